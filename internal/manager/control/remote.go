@@ -1,0 +1,120 @@
+package control
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Remote describes the API on the network for its clients.
+type Remote struct {
+	cluster.RemoteAPI
+	AuditFor time.Duration `json:",omitempty"`
+	Hosts    []string      // addresses of the managers with the port
+	CA       []byte        // verifies them; nil if their certificates are files of the operator
+}
+
+// Remote returns the settings of the API on the network.
+func (a grants) Remote(ctx context.Context) (Remote, error) {
+	return ask(ctx, a.manager, "remote", none{}, a.remote)
+}
+
+func (a grants) remote(context.Context, none) (Remote, error) {
+	v := a.Store.View()
+	c := v.Cluster()
+	if c == nil {
+		return Remote{}, noCluster()
+	}
+	r := Remote{RemoteAPI: c.Remote, AuditFor: auditFor(c)}
+	if r.Port == 0 {
+		return r, nil
+	}
+	port := strconv.Itoa(int(r.Port))
+	for _, name := range r.Names {
+		r.Hosts = append(r.Hosts, net.JoinHostPort(name, port))
+	}
+	for _, n := range v.Nodes() {
+		if n.Manager != nil {
+			if host, _, err := net.SplitHostPort(n.Manager.Addr); err == nil {
+				r.Hosts = append(r.Hosts, net.JoinHostPort(host, port))
+			}
+		}
+	}
+	if r.CertFile == "" {
+		r.CA = slices.Clone(c.RootCA.Cert)
+		if c.RootCA.Next != nil {
+			r.CA = append(r.CA, c.RootCA.Next.Cert...)
+		}
+	}
+	return r, nil
+}
+
+// RemoteChange changes settings of the API on the network. Fields that are nil stay as they are.
+type RemoteChange struct {
+	API      *cluster.RemoteAPI
+	AuditFor *time.Duration
+}
+
+// SetRemote changes the settings of the API on the network.
+func (a grants) SetRemote(ctx context.Context, r RemoteChange) error {
+	_, err := ask(ctx, a.manager, "remote.set", r, a.setRemote)
+	return err
+}
+
+func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
+	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		if v.Cluster() == nil {
+			return nil, noCluster()
+		}
+		if v.Format() < store.FormatThird {
+			return nil, errs.Unavailablef("access over the network needs a newer skep on every manager")
+		}
+		c := *v.Cluster()
+		c.SpecVersion = c.UserVersion()
+		if r.API != nil {
+			if err := checkRemote(*r.API, &c); err != nil {
+				return nil, err
+			}
+			c.Remote = *r.API
+		}
+		if d := r.AuditFor; d != nil {
+			if *d < time.Hour || *d > longest {
+				return nil, errs.Invalidf("the audit log can be kept for 1h to %v, not for %v", longest, *d)
+			}
+			c.AuditFor = *d
+		}
+		return []store.Change{store.PutCluster(&c)}, nil
+	})
+}
+
+func checkRemote(r cluster.RemoteAPI, c *cluster.Cluster) error {
+	_, key, _ := c.RootCA.Signing()
+	switch {
+	case r.Port == 0:
+		return nil
+	case r.Port == 2377 || r.Port == 7946:
+		return errs.Invalidf("port %d belongs to the swarm", r.Port)
+	case len(r.Names) > 50:
+		return errs.Invalidf("the managers can have 50 further names, not %d", len(r.Names))
+	case (r.CertFile == "") != (r.KeyFile == "") || r.CertFile != "" && !(filepath.IsAbs(r.CertFile) && filepath.IsAbs(r.KeyFile)):
+		return errs.Invalidf("a certificate needs the absolute paths of two files: the certificate and its key")
+	case r.CertFile == "" && len(key) == 0:
+		return unmet("the swarm's root key is an external CA's, so the managers need certificates in files: --tls-cert and --tls-key")
+	}
+	for _, n := range r.Names {
+		if !hostName.MatchString(n) && net.ParseIP(n) == nil {
+			return errs.Invalidf("%.255q is neither the name of a host nor an address", n)
+		}
+	}
+	return nil
+}
+
+var hostName = regexp.MustCompile(`^(\*\.)?[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?(\.[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?)*$`)
