@@ -153,6 +153,7 @@ var libraries = []struct {
 		"they follow paths, which a running container can redirect to files of the host: use a rootfs.View"},
 	{[]string{"github.com/compose-spec/"}, []string{"internal/front/stack/compose/"},
 		"only compose translates Compose files to services"},
+	{[]string{"github.com/coreos/go-oidc/", "golang.org/x/oauth2"}, []string{"internal/front/access/openid/"}, "only openid calls OpenID providers"},
 	{[]string{"github.com/container-storage-interface/"}, []string{"internal/node/csi/"}, "only csi calls CSI plugins"},
 	{[]string{"github.com/hashicorp/raft"}, []string{"internal/manager/raftlog/"}, "other packages propose changes without knowing the log"},
 }

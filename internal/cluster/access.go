@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -79,9 +80,13 @@ type Grant struct {
 	Meta
 	Name string
 	ClientRights
-	TokenHash   []byte    `json:",omitempty"` // SHA-256 of the bearer token
-	Certificate []byte    `json:",omitempty"` // SHA-256 of the client certificate
-	Expires     time.Time `json:",omitzero"`  // zero: never
+	// Group is a group of the OpenID provider. If it is set, the grant is for the members of the group, and its
+	// token and certificate are never shown.
+	Group        string    `json:",omitempty"`
+	TokenHash    []byte    `json:",omitempty"` // SHA-256 of the bearer token
+	Certificate  []byte    `json:",omitempty"` // SHA-256 of the client certificate
+	PasswordHash []byte    `json:",omitempty"` // bcrypt hash of the password for the dashboard; nil without one
+	Expires      time.Time `json:",omitzero"`  // zero: never
 }
 
 // Expired reports whether the grant has ended at now.
@@ -105,6 +110,30 @@ type RemoteAPI struct {
 	// CertFile and KeyFile are files on each manager, instead of a certificate from the swarm's CA.
 	CertFile string `json:",omitempty"`
 	KeyFile  string `json:",omitempty"`
+}
+
+// OIDC is the OpenID Connect provider through which users sign in to the dashboard.
+type OIDC struct {
+	Issuer       string // URL
+	ClientID     string
+	ClientSecret string   `json:",omitempty"` // empty for a public client
+	Scopes       []string `json:",omitempty"` // requested besides openid
+	GroupsClaim  string   // the claim that lists a user's groups; dots select a member of an object
+	CA           string   `json:",omitempty"` // PEM; if it is empty, the host's CAs verify the provider
+}
+
+// Validate returns an error if the settings are incomplete or too large.
+func (o *OIDC) Validate() error {
+	u, err := url.Parse(o.Issuer)
+	switch {
+	case err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
+		return errs.Invalidf("the issuer must be a URL such as https://id.example.com, not %.255q", o.Issuer)
+	case o.ClientID == "" || o.GroupsClaim == "":
+		return errs.Invalidf("an OpenID provider needs a client ID and the name of the claim with the groups")
+	case len(o.Issuer)+len(o.ClientID)+len(o.ClientSecret)+len(o.GroupsClaim)+len(strings.Join(o.Scopes, " ")) > 16<<10 || len(o.CA) > 256<<10:
+		return errs.Invalidf("the settings of an OpenID provider may have 16 KB, and its CA 256 KB")
+	}
+	return nil
 }
 
 // Audited is a record of the audit log: a request that changed something, or that was refused.

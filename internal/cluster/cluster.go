@@ -46,6 +46,8 @@ type Cluster struct {
 	Format uint32 `json:",omitempty"`
 	// Remote says how managers serve the API on the network.
 	Remote RemoteAPI `json:",omitzero"`
+	// OIDC is nil if users cannot sign in through an OpenID provider.
+	OIDC *OIDC `json:",omitempty"`
 	// AuditFor is how long records of the audit log are kept. Zero is the default.
 	AuditFor time.Duration `json:",omitempty"`
 	// SpecVersion is the Version of a user's last update, if managers have changed other fields

@@ -31,6 +31,16 @@ type clients struct {
 
 func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *components, log *slog.Logger) *clients {
 	group := listeners.New(log)
+	records := audit.New(host.Hostname, r.events.Publish, func(ctx context.Context, batch []cluster.Audited) error {
+		m, err := node.Control()
+		switch {
+		case errors.Is(err, membership.ErrStarting):
+			return err
+		case err != nil:
+			return nil // not a manager
+		}
+		return m.AddAudit(ctx, batch)
+	}, log.With("component", "audit"))
 	return &clients{
 		group: group,
 		sockets: &sockets.Sockets{
@@ -43,7 +53,7 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 			},
 		},
 		remote: &remote.Server{
-			Group: group, Log: log.With("component", "access"),
+			Group: group, Audit: records.Record, Log: log.With("component", "access"),
 			Names: func() []string { return remote.Names(host.Hostname) },
 			State: func() (*store.Store, error) {
 				m, err := node.Control()
@@ -53,16 +63,7 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 				return m.Store, nil
 			},
 		},
-		audit: audit.New(host.Hostname, r.events.Publish, func(ctx context.Context, records []cluster.Audited) error {
-			m, err := node.Control()
-			switch {
-			case errors.Is(err, membership.ErrStarting):
-				return err
-			case err != nil:
-				return nil // not a manager
-			}
-			return m.AddAudit(ctx, records)
-		}, log.With("component", "audit")),
+		audit: records,
 	}
 }
 

@@ -20,13 +20,13 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
 )
 
-// pages gives the web page on the network API clients with the rights of those who have signed in.
+// pages has the API clients of the dashboard. Each has the rights of a user that has signed in.
 type pages struct {
 	remote *remote.Server
 	group  *listeners.Group
 
 	mu      sync.Mutex
-	clients map[string]*pageClient // by rights
+	clients map[string]*pageClient // by user and address
 }
 
 type pageClient struct {
@@ -34,13 +34,13 @@ type pageClient struct {
 	close func() error
 }
 
-// maxPageClients limits the clients that are kept. Few have more than one for each role.
-const maxPageClients = 64
+// maxPageClients limits the clients that are kept.
+const maxPageClients = 256
 
 // newPage returns the handler of the web page on the network.
 func newPage(s *clients, log *slog.Logger) http.Handler {
 	p := &pages{remote: s.remote, group: s.group, clients: map[string]*pageClient{}}
-	return dashboard.New(dashboard.Config{Authenticate: p.authenticate, Door: s.remote, Compose: reader.Read, Log: log.With("component", "dashboard")})
+	return dashboard.New(dashboard.Config{Authenticate: p.authenticate, Sessions: s.remote, Compose: reader.Read, Log: log.With("component", "dashboard")})
 }
 
 func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
@@ -48,13 +48,15 @@ func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
 	if err != nil {
 		return dashboard.Session{}, err
 	}
-	api, err := p.client(id)
+	from, _, _ := net.SplitHostPort(r.RemoteAddr)
+	api, err := p.client(access.Peer{Identity: id, From: from})
 	return dashboard.Session{User: id.Name, API: api}, err
 }
 
-// client returns an API client with the rights of an identity. It is connected to this daemon within the process.
-func (p *pages) client(id *access.Identity) (client.APIClient, error) {
-	key, err := json.Marshal(id)
+// client returns an API client that is connected to this daemon within the process. Its requests have the rights of
+// the peer, and the audit log has the peer's address for them.
+func (p *pages) client(peer access.Peer) (client.APIClient, error) {
+	key, err := json.Marshal(peer)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +76,7 @@ func (p *pages) client(id *access.Identity) (client.APIClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	member := p.group.Add(l, access.Peer{Identity: id}, nil)
+	member := p.group.Add(l, peer, nil)
 	c := &pageClient{api, func() error { return errors.Join(api.Close(), member.Close()) }}
 	p.clients[string(key)] = c
 	return c, nil

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -78,8 +79,11 @@ func TestAccess(t *testing.T) {
 	})
 	f.eventually("the audit log has the changes of both managers", func() string {
 		log := f.do("m1", "access log")
-		for _, want := range []string{"m2 shop-operator POST /services/", "m2 shop-operator DELETE /services/bank_web: 404", "m1 uid 0 (root) DELETE /skep/access/shop-operator: 204"} {
-			if !strings.Contains(log, want) {
+		for _, want := range []string{
+			`m2 shop-operator from [\d.:]+ POST /services/`, `m2 shop-operator from [\d.:]+ DELETE /services/bank_web: 404`,
+			`m1 uid 0 \(root\) DELETE /skep/access/shop-operator: 204`,
+		} {
+			if !regexp.MustCompile(want).MatchString(log) {
 				return want + " is not in\n" + log
 			}
 		}

@@ -43,6 +43,7 @@ func (f *fleet) shell(machine, line string) result {
 func (f *fleet) commandsFor(machine string) {
 	for _, c := range []struct{ line, want string }{
 		{`$CLI exec web.1 hostname`, "box\n"},
+		{`$CLI exec $($CLI service ps -q web) hostname`, "box\n"},
 		{`$CLI exec web.1 sh -c 'exit 3'; echo $?`, "3\n"},
 		{`seq 200000 | $CLI exec -i web.1 tail -n 1`, "200000\n"},
 		{`script -qec "$CLI exec -it web.1 sh -c 'test -t 0 && hostname'" /dev/null </dev/null | tr -d '\r^@'` /* script may echo the end of its input */, "box\n"},

@@ -3,10 +3,12 @@ package hosts
 import (
 	"bufio"
 	"context"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -14,9 +16,6 @@ import (
 // TestDashboard uses the web page in a browser: all screens and actions, by mouse and by keyboard,
 // as large as a desk and as small as a phone, and while a node dies. The script says what it does.
 func TestDashboard(t *testing.T) {
-	if _, err := os.Stat(built("key")); err != nil {
-		t.Fatalf("%v: run scripts/build-clients.sh first", err)
-	}
 	f := newFleet(t, "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
 	f.load("busybox", "m1", "w1", "w2")
@@ -32,14 +31,73 @@ func TestDashboard(t *testing.T) {
 	}
 	f.running("m1", "talk", 2)
 	f.running("m1", "everywhere", 3)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience) // only ends a hang
+	f.do("m1", "run -d --name plain busybox sh -c", "echo '<b>not bold</b>'; exec sleep 1000")
+	motto := filepath.Join(t.TempDir(), "motto")
+	writeFile(t, motto, "busy as a bee")
+	f.do("m1", "secret create motto "+motto)
+	f.do("m1", "config create motto "+motto)
+	f.browse("dashboard.js", "PAGE="+f.dashboard("m1"))
+}
+
+// TestDashboardSignIn signs in to the page that managers serve: by password, by token and through an OpenID provider.
+func TestDashboardSignIn(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1", "m2")
+	f.swarm([]string{"m1", "m2"}, nil)
+	for _, stack := range []string{"shop", "bank"} {
+		f.do("m1", "service create -d -q --no-resolve-image --constraint node.labels.none==1 --name "+stack+"_web --label com.docker.stack.namespace="+stack+" skep/whoami")
+	}
+	f.do("m1", "dashboard enable")
+	f.do("m1", "access create oncall --role operate --no-context")
+	token := f.do("m1", "access create watch --role read --no-context -q")
+	var host string // this machine's address in the network of the fleet
+	for _, m := range []string{"m1", "m2"} {
+		f.eventually(m+" serves the page", func() string {
+			c, err := net.Dial("tcp", f.ip(m)+":2376")
+			if err != nil {
+				return err.Error()
+			}
+			defer c.Close()
+			host, _, _ = net.SplitHostPort(c.LocalAddr().String())
+			return ""
+		})
+	}
+	dir := t.TempDir()
+	if r := f.exec(nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=provider", "-addext", "subjectAltName=IP:"+host,
+		"-out", filepath.Join(dir, "cert.pem"), "-keyout", filepath.Join(dir, "key.pem")); r.exit != 0 {
+		t.Fatal(r.err)
+	}
+	// The commands go to m2, because the browser uses it next: it has applied a change when it answers.
+	f.browse("signin.js", "MANAGERS="+f.ip("m1")+" "+f.ip("m2"), "TOKEN="+token, "HOST="+host, "TLS="+dir,
+		"DOCKER_HOST=unix://"+filepath.Join(f.root, "m2", "skep.sock"))
+	f.eventually("the audit log has the users and their address", func() string {
+		log := f.do("m1", "access log")
+		for _, want := range []string{
+			`m1 HOST:\d+ POST /ui/sign-in: 401 the name or the password is wrong`, `m1 oncall from HOST:\d+ POST /ui/sign-in: 303`,
+			`m2 developer \(shop-team\) from HOST POST /services/\w+/update.*: 200`, `403 visitor is in no group`,
+		} {
+			if !regexp.MustCompile(strings.ReplaceAll(want, "HOST", host)).MatchString(log) {
+				return want + " is not in\n" + log
+			}
+		}
+		return ""
+	})
+}
+
+// browse runs a script of testdata/dashboard, which drives a browser.
+func (f *fleet) browse(script string, env ...string) {
+	f.t.Helper()
+	if _, err := os.Stat(built("key")); err != nil {
+		f.t.Fatalf("%v: run scripts/build-clients.sh first", err)
+	}
+	ctx, cancel := context.WithTimeout(f.t.Context(), 3*patience) // only ends a hang
 	defer cancel()
-	story := exec.CommandContext(ctx, "node", filepath.Join("testdata", "dashboard", "dashboard.js"))
-	story.Env = append(os.Environ(), "PAGE="+f.dashboard("m1"), "SKEP="+skepBin(), "SKEP_MACHINES="+f.root, "NODE_PATH="+built("node/node_modules"))
-	out, err := story.CombinedOutput()
-	t.Logf("%s", out)
+	cmd := exec.CommandContext(ctx, "node", filepath.Join("testdata", "dashboard", script))
+	cmd.Env = slices.Concat(os.Environ(), env, []string{"SKEP=" + skepBin(), "SKEP_MACHINES=" + f.root, "NODE_PATH=" + built("node/node_modules")})
+	out, err := cmd.CombinedOutput()
+	f.t.Logf("%s", out)
 	if err != nil {
-		t.Error(err)
+		f.t.Fatal(err)
 	}
 }
 

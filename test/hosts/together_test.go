@@ -94,6 +94,8 @@ var elsewhere = map[string]string{
 	"POST /plugins/{name...}":                          "refused",
 	"POST /skep/access/create":                         "needs a swarm whose API is on the network: TestAccess",
 	"POST /skep/access/{id}/rotate":                    "the last secrets win: TestAccess",
+	"POST /skep/access/{id}/password":                  "the last password wins: TestDashboardSignIn",
+	"POST /skep/access/oidc":                           "the last settings win: TestDashboardSignIn",
 	"DELETE /skep/access/{id}":                         "TestAccess",
 	"POST /skep/access/remote":                         "the last settings win: TestAccess",
 	"POST /skep/access/sockets/create":                 "TestAccess",

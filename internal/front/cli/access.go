@@ -61,6 +61,7 @@ or "admin", for the whole swarm or for stacks and labels.`,
 	for _, c := range []*cobra.Command{
 		accessCreateCommand(docker), accessRotateCommand(docker), accessSocketCommand(docker), accessListCommand(docker),
 		accessRemoveCommand(docker), accessEnableCommand(docker), accessDisableCommand(docker), accessLogCommand(docker),
+		accessPasswordCommand(docker), accessOIDCCommand(docker),
 	} {
 		c.DisableFlagsInUseLine = true
 		if c.ValidArgsFunction == nil {
@@ -131,9 +132,11 @@ type accessList struct {
 	Remote *struct {
 		Port  int
 		Hosts []string
+		OIDC  *provider
 	}
 	Grants []struct {
-		Name string
+		Name, Group string
+		HasPassword bool
 		rights
 		Expires time.Time
 	}
@@ -182,13 +185,22 @@ func (l *accessList) print(w io.Writer) error {
 				until = "expired"
 			}
 		}
-		fmt.Fprintf(t, "%s\tnetwork\t%s\t%s\t%s\n", g.Name, g.Role, g.part(), until)
+		by := "network"
+		if g.Group != "" {
+			by = "group " + g.Group
+		} else if g.HasPassword {
+			by = "network, password"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until)
 	}
 	for _, s := range l.Sockets {
 		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\n", s.Path, s.Role, s.part())
 	}
 	if err := t.Flush(); err != nil {
 		return err
+	}
+	if l.Remote != nil && l.Remote.OIDC != nil {
+		fmt.Fprintf(w, "\nGroups are those of the OpenID provider %s.\n", l.Remote.OIDC.Issuer)
 	}
 	if l.Remote != nil && l.Remote.Port == 0 && len(l.Grants) > 0 {
 		fmt.Fprintln(w, "\nAccess over the network is off: 'skep access enable' turns it on.")
@@ -273,8 +285,9 @@ come from the swarm's CA unless --tls-cert and --tls-key name files on each mana
 func dashboardEnableCommand(docker command.Cli) *cobra.Command {
 	cmd := accessEnableCommand(docker)
 	cmd.Short = "Serve the page on all managers with HTTPS"
-	cmd.Long = `Serve the page on all managers with HTTPS, for users that have a token from "skep access
-create". It is the same as "skep access enable": the page and the API have one port.`
+	cmd.Long = `Serve the page on all managers with HTTPS, for users that have a token, a password or
+an account at an OpenID provider; see "skep access". It is the same as "skep access
+enable": the page and the API have one port.`
 	enable := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := enable(cmd, args); err != nil {
@@ -289,7 +302,7 @@ create". It is the same as "skep access enable": the page and the API have one p
 				fmt.Fprintf(docker.Out(), "https://%s/ui/\n", host)
 			}
 		}
-		fmt.Fprintln(docker.Out(), "Make a token for each user: skep access create NAME --role operate")
+		fmt.Fprintln(docker.Out(), "Let users in with: skep access create NAME --role operate")
 		return nil
 	}
 	return cmd

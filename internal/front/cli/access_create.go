@@ -44,7 +44,8 @@ func accessCreateCommand(cli command.Cli) *cobra.Command {
 	var to saving
 	var expires time.Duration
 	var g struct {
-		Name string
+		Name  string
+		Group string `json:",omitempty"`
 		rights
 		Expires *time.Time `json:",omitempty"`
 	}
@@ -53,7 +54,10 @@ func accessCreateCommand(cli command.Cli) *cobra.Command {
 		Short: "Give a client on the network access to the API",
 		Long: `Give a client on the network access to the API of all managers. The command writes a
 Docker context with a client certificate, and prints a token for other programs. Both
-are shown only once.`,
+are shown only once.
+
+With --group, the access is for the members of a group of the OpenID provider, in the
+dashboard. It has no certificate and no token.`,
 		Example: "skep access create shop-operator --role operate --stack shop\ndocker --context shop-operator service ls",
 		Args:    dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -65,6 +69,10 @@ are shown only once.`,
 				end := time.Now().Add(expires)
 				g.Expires = &end
 			}
+			if cmd.Flags().Changed("group") && g.Group == "" {
+				return errors.New("--group: the name is empty")
+			}
+			to.noContext = to.noContext || g.Group != ""
 			if err := to.check(cli, g.Name); err != nil {
 				return err
 			}
@@ -78,6 +86,9 @@ are shown only once.`,
 	g.flags(cmd)
 	to.flags(cmd)
 	cmd.Flags().DurationVar(&expires, "expires", 0, "End the access after this time (e.g., 720h)")
+	cmd.Flags().StringVar(&g.Group, "group", "", "For the members of this group of the OpenID provider (see 'skep access oidc')")
+	cmd.MarkFlagsMutuallyExclusive("group", "dir")
+	cmd.MarkFlagsMutuallyExclusive("group", "host")
 	return cmd
 }
 
@@ -85,7 +96,8 @@ func accessRotateCommand(cli command.Cli) *cobra.Command {
 	var to saving
 	cmd := &cobra.Command{
 		Use: "rotate [OPTIONS] NAME", Short: "Replace the certificate and token of a client on the network",
-		Long: "Replace the certificate and token of a client on the network. The old ones are refused at once.",
+		Long: `Replace the certificate and token of a client on the network. The old ones are refused
+at once, and browsers that are signed in with this access are signed out.`,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var c credentials
@@ -118,6 +130,10 @@ func (s *saving) check(cli command.Cli, name string) error {
 // save writes and prints credentials. If they cannot be written, they are still printed, because they cannot be read
 // again.
 func (s *saving) save(cli command.Cli, c *credentials) error {
+	if c.Token == "" { // of a group
+		fmt.Fprintln(cli.Out(), c.Name)
+		return nil
+	}
 	if s.host == "" && len(c.Hosts) > 0 {
 		s.host = c.Hosts[0]
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,7 +33,11 @@ func printAudit(w io.Writer, body io.Reader) error {
 		} else if err != nil {
 			return err
 		}
-		fmt.Fprintf(w, "%s %s %s %s %s", a.Time.Local().Format(time.DateTime), a.Node, cmp.Or(a.Client, a.From), a.Method, a.Path)
+		client := a.From
+		if a.Client != "" {
+			client = a.Client + " from " + a.From
+		}
+		fmt.Fprintf(w, "%s %s %s %s %s", a.Time.Local().Format(time.DateTime), a.Node, client, a.Method, a.Path)
 		if a.Object != "" {
 			fmt.Fprintf(w, " (%s)", a.Object)
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -126,31 +127,28 @@ func passphrase(docker command.Cli, file string, anew bool) (string, error) {
 			return "", err
 		}
 		defer f.Close()
-		b, err := io.ReadAll(io.LimitReader(f, maxSecret))
-		if err != nil {
-			return "", err
-		}
-		return notEmpty(strings.TrimRight(string(b), "\r\n"))
+		return readSecret(f, "passphrase")
 	}
 	if !docker.In().IsTerminal() {
 		return "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file, or keys")
 	}
-	word, err := askHidden(docker, "Passphrase: ")
-	if err != nil || !anew {
-		return word, err
+	if anew {
+		return askNew(docker, "Passphrase")
+	}
+	return askHidden(docker, "Passphrase: ")
+}
+
+// askNew asks for a new secret twice.
+func askNew(docker command.Cli, what string) (string, error) {
+	word, err := askHidden(docker, what+": ")
+	if err != nil {
+		return "", err
 	}
 	again, err := askHidden(docker, "Once more: ")
 	if err == nil && again != word {
 		err = errors.New("the two are not the same")
 	}
 	return word, err
-}
-
-func notEmpty(word string) (string, error) {
-	if word == "" {
-		return "", errors.New("the passphrase is empty")
-	}
-	return word, nil
 }
 
 // askHidden reads a line without echo.
@@ -177,5 +175,8 @@ func askHidden(docker command.Cli, prompt string) (string, error) {
 		}
 		line = append(line, b[:n]...)
 	}
-	return notEmpty(strings.TrimRight(string(line), "\r"))
+	if line = bytes.TrimRight(line, "\r"); len(line) == 0 {
+		return "", errors.New("nothing was typed")
+	}
+	return string(line), nil
 }

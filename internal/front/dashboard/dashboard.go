@@ -36,11 +36,8 @@ type Config struct {
 	// Authenticate returns the session of a request. For a request without one it returns an
 	// error whose kind is errdefs.ErrUnauthenticated.
 	Authenticate func(r *http.Request) (Session, error)
-	// SignIn is the page to which requests without a session are redirected. If it is empty, they
-	// get an error page.
-	SignIn string
-	// Door adds pages to sign in with a token and to sign out. It may be nil.
-	Door Door
+	// Sessions adds pages to sign in and out. If it is nil, requests without a session get an error page.
+	Sessions Sessions
 	// Compose reads the Compose files that users deploy.
 	Compose stack.Reader
 	// Registries has the credentials that are sent with the images of stacks. It may be nil.
@@ -70,7 +67,7 @@ func New(cfg Config) *Handler {
 		streams: make(limiter, maxStreams), terminals: make(limiter, maxTerminals),
 	}
 	h.routes()
-	if h.Door != nil {
+	if h.Sessions != nil {
 		h.signInRoutes()
 	}
 	return h
@@ -156,8 +153,8 @@ func (h *Handler) signedIn(serve func(http.ResponseWriter, *http.Request, *visit
 	return func(w http.ResponseWriter, r *http.Request) {
 		session, err := h.Authenticate(r)
 		if err != nil {
-			if errdefs.IsUnauthorized(err) && h.SignIn != "" && r.Method == http.MethodGet {
-				http.Redirect(w, r, h.SignIn, http.StatusSeeOther)
+			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet {
+				http.Redirect(w, r, signInPath, http.StatusSeeOther)
 				return
 			}
 			h.fail(w, &visit{Request: r}, err)
@@ -199,6 +196,8 @@ func status(err error) int {
 		return http.StatusConflict
 	case errdefs.IsUnavailable(err), client.IsErrConnectionFailed(err):
 		return http.StatusServiceUnavailable
+	case errdefs.IsResourceExhausted(err):
+		return http.StatusTooManyRequests
 	case errdefs.IsNotImplemented(err):
 		return http.StatusNotImplemented
 	}

@@ -111,7 +111,7 @@ func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) 
 	if v.source != nil {
 		f.Host = v.hostname(v.Context())
 	}
-	if h.Door != nil {
+	if h.Sessions != nil {
 		f.Out = signOutPath
 	}
 	var out bytes.Buffer

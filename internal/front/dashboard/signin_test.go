@@ -12,11 +12,16 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
 )
 
-// oneToken lets in browsers with one token.
-type oneToken string
+// oneToken accepts one token. It has no passwords and no provider.
+type oneToken struct {
+	Sessions
+	token string
+}
 
-func (t oneToken) SignIn(w http.ResponseWriter, token string) error {
-	if token != string(t) {
+func (oneToken) Provider() string { return "" }
+
+func (t oneToken) SignInByToken(w http.ResponseWriter, _ *http.Request, token string) error {
+	if token != t.token {
 		return errdefs.ErrUnauthenticated
 	}
 	http.SetCookie(w, &http.Cookie{Name: "in", Value: "yes", Path: "/"})
@@ -39,7 +44,7 @@ func TestSignIn(t *testing.T) {
 			}
 			return Session{API: api}, nil
 		},
-		Door: oneToken("open sesame"), Compose: reader.Read, Log: slog.New(slog.DiscardHandler),
+		Sessions: oneToken{token: "open sesame"}, Compose: reader.Read, Log: slog.New(slog.DiscardHandler),
 	}))
 	post := func(path, origin string, form url.Values) *http.Response {
 		t.Helper()

@@ -11,16 +11,19 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/front/access/openid"
 	"github.com/skep-dev/skep/internal/front/access/sockets"
 	"github.com/skep-dev/skep/internal/manager/control"
 )
 
 // Grants contains the clients of the API on the network, and the audit log of the swarm.
 type Grants interface {
-	Grants(ctx context.Context) ([]cluster.Grant, error)
+	Grants(ctx context.Context) ([]control.ListedGrant, error)
 	CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error)
 	RotateGrant(ctx context.Context, name string) (cluster.Credentials, error)
 	RemoveGrant(ctx context.Context, name string) error
+	SetPassword(ctx context.Context, name, password string) error
+	SetOIDC(ctx context.Context, o *cluster.OIDC) error
 	Remote(ctx context.Context) (control.Remote, error)
 	SetRemote(ctx context.Context, r control.RemoteChange) error
 	AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error)
@@ -46,8 +49,10 @@ func (h *accessHandlers) routes() []route {
 		{"GET /skep/access", reads, quick, 0, h.list},
 		{"POST /skep/access/create", writes, slow, spec, h.create},
 		{"POST /skep/access/{id}/rotate", writes, slow, 0, h.rotate},
+		{"POST /skep/access/{id}/password", writes, slow, spec, h.setPassword},
 		{"DELETE /skep/access/{id}", writes, slow, 0, h.remove},
 		{"POST /skep/access/remote", writes, slow, spec, h.setRemote},
+		{"POST /skep/access/oidc", writes, slow, spec, h.setOIDC},
 		{"POST /skep/access/sockets/create", writes, slow, spec, h.createSocket},
 		{"DELETE /skep/access/sockets/{name...}", writes, slow, 0, h.removeSocket},
 		{"GET /skep/access/log", reads, streaming, 0, h.log},
@@ -56,9 +61,9 @@ func (h *accessHandlers) routes() []route {
 
 // accessList is the answer to GET /skep/access. Remote and Grants are only on managers.
 type accessList struct {
-	Remote  *control.Remote  `json:",omitempty"`
-	Grants  []cluster.Grant  `json:",omitempty"`
-	Sockets []sockets.Socket // of this host
+	Remote  *control.Remote       `json:",omitempty"`
+	Grants  []control.ListedGrant `json:",omitempty"`
+	Sockets []sockets.Socket      // of this host
 }
 
 func (h *accessHandlers) list(w http.ResponseWriter, r *http.Request) error {
@@ -122,6 +127,45 @@ func (h *accessHandlers) setRemote(_ http.ResponseWriter, r *http.Request) error
 		return err
 	}
 	return c.SetRemote(r.Context(), change)
+}
+
+func (h *accessHandlers) setPassword(w http.ResponseWriter, r *http.Request) error {
+	var req struct{ Password *string }
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	if req.Password == nil {
+		return errs.Invalidf("Password is missing; an empty one removes the password")
+	}
+	c, err := h.grants()
+	if err != nil {
+		return err
+	}
+	return noContent(w, c.SetPassword(r.Context(), r.PathValue("id"), *req.Password))
+}
+
+// setOIDC stores a provider if it answers, so that wrong settings fail now and not when a user signs in.
+func (h *accessHandlers) setOIDC(w http.ResponseWriter, r *http.Request) error {
+	var req struct {
+		Provider *cluster.OIDC
+		Remove   bool
+	}
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	if req.Remove == (req.Provider != nil) {
+		return errs.Invalidf("set either Provider or Remove")
+	}
+	c, err := h.grants()
+	if err != nil {
+		return err
+	}
+	if req.Provider != nil {
+		if _, err := openid.Discover(r.Context(), req.Provider); err != nil {
+			return err
+		}
+	}
+	return noContent(w, c.SetOIDC(r.Context(), req.Provider))
 }
 
 func (h *accessHandlers) createSocket(w http.ResponseWriter, r *http.Request) error {

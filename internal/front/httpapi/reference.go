@@ -22,6 +22,8 @@ var notes = map[string]string{
 	"GET /skep/access":                      "skep only. Lists who has limited access to the API: `skep access ls`.",
 	"POST /skep/access/create":              "skep only. Creates access over the network and returns its secrets once.",
 	"POST /skep/access/{id}/rotate":         "skep only. Replaces the secrets.",
+	"POST /skep/access/{id}/password":       "skep only. Sets the password for the dashboard. An empty one removes it.",
+	"POST /skep/access/oidc":                "skep only. Sets or removes the OpenID provider of the dashboard.",
 	"DELETE /skep/access/{id}":              "skep only.",
 	"POST /skep/access/remote":              "skep only. Says whether and how managers serve the API on the network.",
 	"POST /skep/access/sockets/create":      "skep only. Creates a unix socket on this host whose clients have limited rights.",

@@ -173,6 +173,8 @@ var rights = map[string]right{
 	"GET /skep/access":                      {admin, theWhole},
 	"POST /skep/access/create":              {admin, theWhole},
 	"POST /skep/access/{id}/rotate":         {admin, theWhole},
+	"POST /skep/access/{id}/password":       {admin, theWhole},
+	"POST /skep/access/oidc":                {admin, theWhole},
 	"DELETE /skep/access/{id}":              {admin, theWhole},
 	"POST /skep/access/remote":              {admin, theWhole},
 	"POST /skep/access/sockets/create":      {admin, theWhole},

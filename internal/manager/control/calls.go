@@ -95,6 +95,8 @@ func (a *API) register() {
 	method(m, "grants", reads, a.grants.list)
 	method(m, "grant.put", writes, a.grants.put)
 	method(m, "grant.remove", writes, a.grants.remove)
+	method(m, "grant.password", writes, a.grants.setPassword)
+	method(m, "oidc.set", writes, a.grants.setOIDC)
 	method(m, "remote", reads, a.grants.remote)
 	method(m, "remote.set", writes, a.grants.setRemote)
 

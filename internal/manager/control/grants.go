@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -9,8 +10,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/containerd/errdefs"
+	"golang.org/x/crypto/bcrypt"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -24,6 +27,9 @@ type grants struct{ *manager }
 
 // maxGrants limits the number of grants, which are compared for each connection.
 const maxGrants = 1000
+
+// maxGroup limits the name of a group. Some providers use distinguished names of LDAP.
+const maxGroup = 1024
 
 // tokenPrefix begins each token, so that scanners for leaked secrets find it.
 const tokenPrefix = "skep_"
@@ -44,28 +50,35 @@ func HashSecret(b []byte) []byte {
 	return sum[:]
 }
 
-// Grants lists the grants without the hashes of their secrets.
-func (a grants) Grants(ctx context.Context) ([]cluster.Grant, error) {
+// ListedGrant is a grant without the hashes of its secrets.
+type ListedGrant struct {
+	cluster.Grant
+	HasPassword bool `json:",omitempty"`
+}
+
+// Grants lists the grants by name.
+func (a grants) Grants(ctx context.Context) ([]ListedGrant, error) {
 	return ask(ctx, a.manager, "grants", none{}, a.list)
 }
 
-func (a grants) list(context.Context, none) (out []cluster.Grant, err error) {
+func (a grants) list(context.Context, none) (out []ListedGrant, err error) {
 	for _, g := range store.Grants.List(a.Store.View()) {
-		shown := *g
-		shown.TokenHash, shown.Certificate = nil, nil
+		shown := ListedGrant{*g, g.PasswordHash != nil}
+		shown.TokenHash, shown.Certificate, shown.PasswordHash = nil, nil, nil
 		out = append(out, shown)
 	}
-	slices.SortFunc(out, func(a, b cluster.Grant) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b ListedGrant) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
 // CreateGrant creates a grant and returns its secrets, which cannot be read again.
 func (a grants) CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error) {
-	g.ID, g.Meta = ident.New(), cluster.Meta{}
+	g.ID, g.Meta, g.PasswordHash = ident.New(), cluster.Meta{}, nil
 	return a.issue(ctx, g)
 }
 
-// RotateGrant replaces the secrets of a grant. The old ones are refused at once.
+// RotateGrant replaces the token and the certificate of a grant. The old ones are refused at once, and its sessions
+// in the dashboard end.
 func (a grants) RotateGrant(ctx context.Context, name string) (cluster.Credentials, error) {
 	all, err := a.Grants(ctx)
 	if err != nil {
@@ -73,7 +86,7 @@ func (a grants) RotateGrant(ctx context.Context, name string) (cluster.Credentia
 	}
 	for _, g := range all {
 		if g.Name == name || g.ID == name {
-			return a.issue(ctx, g)
+			return a.issue(ctx, g.Grant)
 		}
 	}
 	return cluster.Credentials{}, errs.NotFoundf("access %s not found", name)
@@ -89,6 +102,9 @@ func (a grants) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentia
 	g.TokenHash, g.Certificate = HashSecret([]byte(c.Token)), HashSecret(der)
 	if _, err := ask(ctx, a.manager, "grant.put", g, a.put); err != nil {
 		return cluster.Credentials{}, err
+	}
+	if g.Group != "" {
+		return cluster.Credentials{Name: g.Name}, nil
 	}
 	r, err := a.Remote(ctx)
 	c.CA, c.Hosts = r.CA, r.Hosts
@@ -109,11 +125,17 @@ func (a grants) put(ctx context.Context, g cluster.Grant) (none, error) {
 	if err := g.Validate(); err != nil {
 		return none{}, err
 	}
+	if len(g.Group) > maxGroup {
+		return none{}, errs.Invalidf("the name of a group has at most %d bytes", maxGroup)
+	}
 	if g.Expired(time.Now()) {
 		return none{}, errs.Invalidf("the access would have ended at %s", g.Expires.UTC().Format(time.RFC3339))
 	}
 	if len(g.TokenHash) != sha256.Size || len(g.Certificate) != sha256.Size || len(g.ID) != ident.Len {
 		return none{}, errs.Invalidf("an access without secrets")
+	}
+	if old := store.Grants.Get(v, g.ID); old != nil {
+		g.PasswordHash = old.PasswordHash
 	}
 	if g.Version != 0 {
 		return none{}, a.propose(ctx, store.Grants.Update(&g))
@@ -150,13 +172,61 @@ func (a grants) RemoveGrant(ctx context.Context, name string) error {
 }
 
 func (a grants) remove(ctx context.Context, r refReq) (none, error) {
-	v := a.Store.View()
-	g := store.Grants.Named(v, r.Ref)
-	if g == nil {
-		g = store.Grants.Get(v, r.Ref)
-	}
-	if g == nil {
-		return none{}, errs.NotFoundf("access %s not found", r.Ref)
+	g, err := findGrant(a.Store.View(), r.Ref)
+	if err != nil {
+		return none{}, err
 	}
 	return none{}, a.propose(ctx, store.Grants.Delete(g))
+}
+
+// findGrant returns a grant by its name or id.
+func findGrant(v store.View, ref string) (*cluster.Grant, error) {
+	if g := cmp.Or(store.Grants.Named(v, ref), store.Grants.Get(v, ref)); g != nil {
+		return g, nil
+	}
+	return nil, errs.NotFoundf("access %s not found", ref)
+}
+
+// Limits of passwords. bcrypt ignores all bytes after the 72nd.
+const (
+	minPassword = 10 // characters
+	maxPassword = 72 // bytes
+)
+
+// PasswordCost is bcrypt's cost of passwords: about a quarter of a second for each attempt.
+const PasswordCost = 12
+
+type passwordReq struct {
+	Ref  string
+	Hash []byte
+}
+
+// SetPassword sets the password of a grant for the dashboard, or removes it if it is empty. The grant's sessions end.
+func (a grants) SetPassword(ctx context.Context, name, password string) (err error) {
+	r := passwordReq{Ref: name}
+	if password != "" {
+		if utf8.RuneCountInString(password) < minPassword || len(password) > maxPassword {
+			return errs.Invalidf("a password has at least %d characters and at most %d bytes", minPassword, maxPassword)
+		}
+		if r.Hash, err = bcrypt.GenerateFromPassword([]byte(password), PasswordCost); err != nil {
+			return err
+		}
+	}
+	_, err = ask(ctx, a.manager, "grant.password", r, a.setPassword)
+	return err
+}
+
+func (a grants) setPassword(ctx context.Context, r passwordReq) (none, error) {
+	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		old, err := findGrant(v, r.Ref)
+		if err != nil {
+			return nil, err
+		}
+		if old.Group != "" {
+			return nil, errs.Invalidf("access %s is for the group %s, whose members sign in through the OpenID provider", old.Name, old.Group)
+		}
+		g := *old
+		g.PasswordHash = r.Hash
+		return []store.Change{store.Grants.Update(&g)}, nil
+	})
 }

@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -103,4 +104,40 @@ func TestTheAuditLogIsBounded(t *testing.T) {
 			t.Errorf("%d records, of which 500 are new enough", count())
 		}
 	})
+}
+
+func TestSecretsOfSignInAreNotShown(t *testing.T) {
+	s := newSwarm(t)
+	a, ctx := s.apis["m2"], t.Context()
+	provider := &cluster.OIDC{Issuer: "https://id.example", ClientID: "skep", ClientSecret: "hush", GroupsClaim: "groups"}
+	if err := a.SetOIDC(ctx, provider); !errdefs.IsFailedPrecondition(err) {
+		t.Errorf("a provider while the port is closed: %v", err)
+	}
+	if err := errors.Join(a.SetRemote(ctx, RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}), a.SetOIDC(ctx, provider)); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.SetOIDC(ctx, &cluster.OIDC{Issuer: "http://id.example", ClientID: "skep", GroupsClaim: "groups"}); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("a provider without TLS: %v", err)
+	}
+	if r, err := a.Remote(ctx); err != nil || r.OIDC.ClientSecret != "" || s.store.View().Cluster().OIDC.ClientSecret != "hush" {
+		t.Errorf("%+v, %v", r.OIDC, err)
+	}
+	read := cluster.ClientRights{Role: cluster.RoleRead}
+	if c, err := a.CreateGrant(ctx, cluster.Grant{Name: "staff", Group: "staff", ClientRights: read}); err != nil || c.Token != "" || c.Key != nil {
+		t.Errorf("the grant of a group: %+v, %v", c, err)
+	}
+	if _, err := a.CreateGrant(ctx, cluster.Grant{Name: "user", ClientRights: read}); err != nil {
+		t.Fatal(err)
+	}
+	for _, bad := range [][2]string{{"user", "too short"}, {"user", strings.Repeat("x", 73)}, {"staff", "a long password"}} {
+		if err := a.SetPassword(ctx, bad[0], bad[1]); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("%q: %v", bad, err)
+		}
+	}
+	for _, password := range []string{"a long password", ""} {
+		err := a.SetPassword(ctx, "user", password)
+		if all, _ := a.Grants(ctx); err != nil || all[1].HasPassword != (password != "") || all[1].PasswordHash != nil {
+			t.Errorf("with the password %q: %+v, %v", password, all, err)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 // Remote describes the API on the network for its clients.
 type Remote struct {
 	cluster.RemoteAPI
+	OIDC     *cluster.OIDC `json:",omitempty"` // without the client secret
 	AuditFor time.Duration `json:",omitempty"`
 	Hosts    []string      // addresses of the managers with the port
 	CA       []byte        // verifies them; nil if their certificates are files of the operator
@@ -34,6 +36,11 @@ func (a grants) remote(context.Context, none) (Remote, error) {
 		return Remote{}, noCluster()
 	}
 	r := Remote{RemoteAPI: c.Remote, AuditFor: auditFor(c)}
+	if c.OIDC != nil {
+		shown := *c.OIDC
+		shown.ClientSecret = ""
+		r.OIDC = &shown
+	}
 	if r.Port == 0 {
 		return r, nil
 	}
@@ -91,6 +98,30 @@ func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 			}
 			c.AuditFor = *d
 		}
+		return []store.Change{store.PutCluster(&c)}, nil
+	})
+}
+
+// SetOIDC sets the OpenID provider of the dashboard, or removes it if o is nil.
+func (a grants) SetOIDC(ctx context.Context, o *cluster.OIDC) error {
+	_, err := ask(ctx, a.manager, "oidc.set", oidcReq{o}, a.setOIDC)
+	return err
+}
+
+type oidcReq struct{ Provider *cluster.OIDC }
+
+func (a grants) setOIDC(ctx context.Context, r oidcReq) (none, error) {
+	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		if v.Cluster() == nil {
+			return nil, noCluster()
+		}
+		if r.Provider != nil {
+			if err := cmp.Or(grantable(v), r.Provider.Validate()); err != nil {
+				return nil, err
+			}
+		}
+		c := *v.Cluster()
+		c.SpecVersion, c.OIDC = c.UserVersion(), r.Provider
 		return []store.Change{store.PutCluster(&c)}, nil
 	})
 }

@@ -2,6 +2,7 @@
 package listeners
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"net"
@@ -74,7 +75,7 @@ func (m *Member) accept() {
 			}
 		}
 		mine := &Conn{Conn: c, member: m, peer: m.peer}
-		mine.peer.From, mine.peer.Conn = access.From(c), mine
+		mine.peer.From, mine.peer.Conn = cmp.Or(m.peer.From, access.From(c)), mine
 		if !m.hold(mine) {
 			c.Close()
 			return
@@ -168,14 +169,14 @@ type Conn struct {
 // Peer implements access.Conn.
 func (c *Conn) Peer() access.Peer { return c.peer }
 
-// Use notes who has used the connection last.
+// Use records the client of the latest request on the connection.
 func (c *Conn) Use(user any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.user = user
 }
 
-// User returns who has used the connection last, or nil.
+// User returns what Use has recorded, or nil.
 func (c *Conn) User() any {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -78,7 +78,7 @@ func freePort(t *testing.T) uint16 {
 func TestClientsOnTheNetwork(t *testing.T) {
 	api, port := newManager(t), freePort(t)
 	group := listeners.New(slog.New(slog.DiscardHandler))
-	s := &Server{State: func() (*store.Store, error) { return api.Store, nil }, Group: group, Names: func() []string { return []string{"127.0.0.1"} }, Log: slog.New(slog.DiscardHandler)}
+	s := &Server{State: func() (*store.Store, error) { return api.Store, nil }, Group: group, Audit: func(cluster.Audited) {}, Names: func() []string { return []string{"127.0.0.1"} }, Log: slog.New(slog.DiscardHandler)}
 	srv := &http.Server{ConnContext: access.WithPeer, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, err := s.Authenticate(r)
 		if err != nil {
@@ -140,10 +140,10 @@ func TestClientsOnTheNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	signedIn := httptest.NewRecorder()
-	if err := s.SignIn(signedIn, made.Token); err != nil {
+	if err := s.SignInByToken(signedIn, from("192.0.2.1"), made.Token); err != nil {
 		t.Fatal(err)
 	}
-	if s.SignIn(httptest.NewRecorder(), made.Token+"0") == nil {
+	if s.SignInByToken(httptest.NewRecorder(), from("192.0.2.1"), made.Token+"0") == nil {
 		t.Error("a wrong token starts a session")
 	}
 	clients := map[string]func(string) (int, string, io.ReadCloser){

@@ -2,29 +2,18 @@
 // makes machines.
 const assert = require('node:assert');
 const { execFileSync } = require('node:child_process');
-const { chromium } = require('playwright-core');
-const axe = require('axe-core');
+const { accessible, run } = require('./browser.js');
 
 const { PAGE, SKEP } = /** @type {Record<string, string>} */ (process.env);
 const base = new URL(PAGE).origin;
 
 /** @type {import('playwright-core').Page} */
 let page;
-/** What the browser complains about. @type {string[]} */
-const complaints = [];
 
-/** Opens a page and looks for faults that those notice who cannot see it. @param {string} path */
+/** Opens a page and checks its accessibility. @param {string} path */
 async function open(path) {
   await page.goto(base + path, { waitUntil: 'load' });
-  await accessible(path);
-}
-
-/** @param {string} what */
-async function accessible(what) {
-  await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => /** @type {any} */ (window).axe.run(document, { resultTypes: ['violations'] }));
-  const grave = violations.filter((/** @type {any} */ v) => ['serious', 'critical'].includes(v.impact));
-  assert.deepEqual(grave.map((/** @type {any} */ v) => `${v.id}: ${v.nodes.map((/** @type {any} */ n) => n.html).slice(0, 3)}`), [], what);
+  await accessible(page, path);
 }
 
 /** Presses a button and agrees to what the dialog shows. @param {string} button @param {RegExp} shows @param {string} [agree] */
@@ -32,6 +21,7 @@ async function change(button, shows, agree = button) {
   await page.locator('main').getByRole('button', { name: button, exact: true }).first().click();
   const dialog = page.locator('#dialog');
   await dialog.getByText(shows).first().waitFor();
+  await accessible(page, `dialog ${agree}`);
   await dialog.getByRole('button', { name: agree, exact: true }).click();
   await dialog.waitFor({ state: 'hidden' });
 }
@@ -39,12 +29,12 @@ async function change(button, shows, agree = button) {
 /** Waits for a text on the page, which is not loaded again. @param {string | RegExp} text */
 const sees = (text) => page.locator('main').getByText(text).first().waitFor();
 
-const story = {
+const steps = {
   async 'a link signs in one browser'() {
     await page.goto(PAGE);
     assert.equal(page.url(), `${base}/ui/services`);
-    await accessible('services');
-    const other = await (await browser.newContext()).newPage();
+    await accessible(page, 'services');
+    const other = await /** @type {import('playwright-core').Browser} */ (page.context().browser()).newPage();
     assert.equal((await other.goto(PAGE))?.status(), 401);
     await other.context().close();
   },
@@ -96,7 +86,7 @@ const story = {
   async 'logs are live, and can be searched'() {
     await page.getByRole('link', { name: 'Logs', exact: true }).click();
     await sees(/^line \d+$/);
-    await accessible('logs');
+    await accessible(page, 'logs');
     await page.getByLabel('Search all lines of the log').fill('line 1');
     await page.locator('.lines mark').first().waitFor();
     await page.locator('.lines p', { hasNotText: 'line 1' }).first().waitFor({ state: 'detached' });
@@ -108,7 +98,23 @@ const story = {
     await page.locator('.xterm-rows', { hasText: '#' }).waitFor();
     await page.keyboard.type('echo $((6 * 7))\n');
     await page.locator('.xterm-rows', { hasText: '42' }).waitFor();
-    await accessible('terminal');
+    await accessible(page, 'terminal');
+  },
+
+  async 'a container of the manager has a log and a terminal'() {
+    await open('/ui/containers');
+    await page.getByRole('link', { name: 'Logs of plain' }).click();
+    await sees('<b>not bold</b>');
+    await page.getByRole('link', { name: 'Terminal', exact: true }).click();
+    await page.locator('.xterm-rows', { hasText: '#' }).waitFor();
+  },
+
+  async 'secrets and configs are listed without their content'() {
+    for (const list of ['secrets', 'configs']) {
+      await open(`/ui/${list}`);
+      await sees('motto');
+      assert(!(await page.content()).includes('busy as a bee'));
+    }
   },
 
   async 'a stack is deployed, changed, rolled back and removed'() {
@@ -147,6 +153,12 @@ const story = {
     await change('Drain', /skep node update --availability drain --wait w1/);
     await sees(/^Drained: no task runs here/);
     await change('Activate', /--availability active/);
+    await change('Pause', /--availability pause/);
+    await change('Activate', /--availability active/);
+    await change('Promote', /skep node promote w1/);
+    await sees(/^manager$|^reachable/i);
+    await change('Demote', /skep node demote w1/);
+    await sees(/^worker$/i);
     await open('/ui/nodes');
     execFileSync(SKEP, ['machine', 'kill', 'w2']);
     await sees(/The node is down/);
@@ -161,37 +173,26 @@ const story = {
     await page.getByRole('button', { name: 'Menu' }).click();
     const paths = await page.locator('#menu a').evaluateAll((all) => all.map((a) => new URL(/** @type {HTMLAnchorElement} */ (a).href).pathname));
     assert(paths.length > 8, `${paths}`);
-    for (const path of [...paths, '/ui/deploy', '/ui/search?q=talk']) {
+    await open('/ui/tasks?q=talk');
+    const task = await page.locator('main th a').first().getAttribute('href');
+    const service = '/ui/services/talk';
+    paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`, '/ui/nodes/w1', `${task}`, `${task}/logs`);
+    for (const path of paths) {
       await open(path);
       const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
       assert(wide <= 0, `${path} is ${wide} pixels too wide`);
     }
   },
+
+  async 'a service and a dead node are removed'() {
+    await open('/ui/services/stuck');
+    await change('Remove', /skep service rm stuck/);
+    await page.getByRole('heading', { name: 'Services', exact: true }).waitFor();
+    await page.getByRole('link', { name: 'stuck' }).waitFor({ state: 'detached' });
+    await open('/ui/nodes/w2');
+    await change('Remove', /skep node rm w2/);
+    await sees('2 nodes');
+  },
 };
 
-/** @type {import('playwright-core').Browser} */
-let browser;
-process.exitCode = 1; // also if what is waited for never comes
-(async () => {
-  browser = await chromium.launch({
-    executablePath: '/usr/bin/chromium',
-    args: ['--no-sandbox', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-first-run'],
-  });
-  const context = await browser.newContext({ viewport: { width: 1280, height: 800 } });
-  context.setDefaultTimeout(30_000);
-  page = await context.newPage();
-  page.on('console', (m) => { if (m.type() === 'error' && !m.text().includes('status of 4')) complaints.push(m.text()); });
-  page.on('pageerror', (e) => complaints.push(e.message));
-  try {
-    for (const [name, part] of Object.entries(story)) {
-      const began = Date.now();
-      await part().catch((e) => { throw new Error(`${name}: at ${page.url()}`, { cause: e }); });
-      console.log(`${name}: ${Date.now() - began} ms`);
-    }
-    assert.deepEqual(complaints, [], 'what the browser complains about');
-    process.exitCode = 0;
-  } finally {
-    if (process.exitCode && process.env.SHOT) await page.screenshot({ path: process.env.SHOT });
-    await browser.close();
-  }
-})();
+run((p) => { page = p; return steps; });

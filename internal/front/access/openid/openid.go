@@ -1,0 +1,157 @@
+// Package openid asks an OpenID Connect provider for the name and the groups of a user. It uses the authorization
+// code flow with PKCE.
+package openid
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// Limits of each request to a provider.
+const (
+	requestTimeout = 15 * time.Second
+	maxResponse    = 1 << 20
+)
+
+// Provider is a provider whose endpoints are known.
+type Provider struct {
+	settings  *cluster.OIDC
+	client    *http.Client
+	endpoints *oidc.Provider
+}
+
+// Discover validates the settings of a provider and asks it for its endpoints.
+func Discover(ctx context.Context, settings *cluster.OIDC) (*Provider, error) {
+	if err := settings.Validate(); err != nil {
+		return nil, err
+	}
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if settings.CA != "" {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM([]byte(settings.CA)) {
+			return nil, errs.Invalidf("the CA of the OpenID provider is not a certificate in PEM format")
+		}
+	}
+	client := &http.Client{Timeout: requestTimeout, Transport: limited{&http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse,
+	}}}
+	endpoints, err := oidc.NewProvider(oidc.ClientContext(ctx, client), settings.Issuer)
+	if err != nil {
+		return nil, errs.Unavailablef("OpenID provider %s: %.500s", settings.Issuer, err)
+	}
+	return &Provider{settings, client, endpoints}, nil
+}
+
+// limited is a transport that limits the size of responses.
+type limited struct{ http.RoundTripper }
+
+func (l limited) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := l.RoundTripper.RoundTrip(r)
+	if err == nil {
+		resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
+	}
+	return resp, err
+}
+
+// Attempt has the random values that bind the answer of a provider to the browser that was sent to it.
+type Attempt struct{ State, Nonce, Verifier string }
+
+// NewAttempt returns new random values.
+func NewAttempt() Attempt { return Attempt{rand.Text(), rand.Text(), oauth2.GenerateVerifier()} }
+
+func (p *Provider) oauth(redirect string) *oauth2.Config {
+	return &oauth2.Config{
+		ClientID: p.settings.ClientID, ClientSecret: p.settings.ClientSecret, Endpoint: p.endpoints.Endpoint(),
+		RedirectURL: redirect, Scopes: append([]string{oidc.ScopeOpenID}, p.settings.Scopes...),
+	}
+}
+
+// URL returns the page of the provider at which a user signs in. It then sends the browser to redirect.
+func (p *Provider) URL(a Attempt, redirect string) string {
+	return p.oauth(redirect).AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
+}
+
+// User is what a provider says about a user.
+type User struct {
+	Name   string
+	Groups []string
+}
+
+// User returns the user for the query with which the provider has sent a browser to redirect.
+func (p *Provider) User(ctx context.Context, a Attempt, redirect string, query url.Values) (User, error) {
+	if a.State == "" || query.Get("state") != a.State {
+		return User{}, errs.Deniedf("this sign-in has expired, or it began in another browser: try again")
+	}
+	if code := query.Get("error"); code != "" {
+		return User{}, errs.Deniedf("the OpenID provider has refused the sign-in: %.300s", cmp.Or(query.Get("error_description"), code))
+	}
+	ctx = oidc.ClientContext(ctx, p.client)
+	token, err := p.oauth(redirect).Exchange(ctx, query.Get("code"), oauth2.VerifierOption(a.Verifier))
+	if err != nil {
+		return User{}, errs.Deniedf("the OpenID provider has issued no token: %.300s", err)
+	}
+	raw, _ := token.Extra("id_token").(string)
+	id, err := p.endpoints.VerifierContext(ctx, &oidc.Config{ClientID: p.settings.ClientID}).Verify(ctx, raw)
+	if err != nil {
+		return User{}, errs.Deniedf("the ID token of the OpenID provider: %.300s", err)
+	}
+	if id.Nonce != a.Nonce {
+		return User{}, errs.Deniedf("the ID token of the OpenID provider is for another sign-in")
+	}
+	var c claims
+	if err := id.Claims(&c); err != nil {
+		return User{}, errs.Deniedf("the ID token of the OpenID provider: %.300s", err)
+	}
+	// Many providers put groups and names only into the answer of their userinfo endpoint.
+	if c.list(p.settings.GroupsClaim) == nil && p.endpoints.UserInfoEndpoint() != "" {
+		info, err := p.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
+		if err == nil && info.Subject == id.Subject {
+			err = info.Claims(&c)
+		}
+		if err != nil {
+			return User{}, errs.Unavailablef("the userinfo of the OpenID provider: %.300s", err)
+		}
+	}
+	return User{cmp.Or(c.text("preferred_username"), c.text("email"), id.Subject), c.list(p.settings.GroupsClaim)}, nil
+}
+
+type claims map[string]any
+
+func (c claims) text(name string) string {
+	s, _ := c[name].(string)
+	return s
+}
+
+// list returns a claim that is a string or a list of strings. If no claim has the name, its dots select members of
+// objects, as in Keycloak's realm_access.roles.
+func (c claims) list(name string) (all []string) {
+	switch v := c[name].(type) {
+	case string:
+		return []string{v}
+	case []any:
+		for _, item := range v {
+			if s, ok := item.(string); ok {
+				all = append(all, s)
+			}
+		}
+		return all
+	}
+	first, rest, _ := strings.Cut(name, ".")
+	if inner, ok := c[first].(map[string]any); ok {
+		return claims(inner).list(rest)
+	}
+	return nil
+}

@@ -1,0 +1,146 @@
+package remote
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/front/access/listeners"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// client is an authenticated client. Its exported fields are the content of a session cookie.
+type client struct {
+	// Grants are the ids of its grants. Only a user of the OpenID provider can have several, one for each group.
+	Grants []string
+	// User is its name at the OpenID provider, or empty.
+	User string `json:",omitempty"`
+	// Until is the end of a session. It is zero for other clients.
+	Until time.Time `json:",omitzero"`
+
+	key []byte // what currentKey returned when it was authenticated
+}
+
+// currentKey returns a hash of the secrets on which the client's access depends, or nil if the access has ended.
+// It also signs session cookies.
+func (c *client) currentKey(v store.View, now time.Time) []byte {
+	// The owner of a token knows its hash, and can sign cookies for it. These must not combine it with other grants,
+	// or have the name of a user.
+	if len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 || !c.Until.IsZero() && !now.Before(c.Until) {
+		return nil
+	}
+	h := sha256.New()
+	for _, id := range c.Grants {
+		g := store.Grants.Get(v, id)
+		if g == nil || g.Expired(now) || (g.Group != "") != (c.User != "") {
+			return nil
+		}
+		fmt.Fprintf(h, "%x %x\n", g.TokenHash, g.PasswordHash)
+	}
+	if c.User != "" {
+		provider := providerOf(v)
+		if provider == nil {
+			return nil
+		}
+		fmt.Fprintf(h, "%q %q\n", provider.Issuer, provider.ClientID)
+	}
+	return h.Sum(nil)
+}
+
+// valid reports whether the client still has the access with which it was authenticated.
+func (c *client) valid(v store.View, now time.Time) bool {
+	return c.key != nil && bytes.Equal(c.key, c.currentKey(v, now))
+}
+
+// identity returns the name and the rights of a valid client. Its grants have the same role, and their parts of
+// the swarm add up.
+func (c *client) identity(v store.View) *access.Identity {
+	var id access.Identity
+	var names []string
+	whole := false
+	for _, grant := range c.Grants {
+		g := store.Grants.Get(v, grant)
+		names, whole = append(names, g.Name), whole || len(g.Stacks)+len(g.Labels) == 0
+		id.Role = g.Role
+		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
+	}
+	if whole {
+		id.Stacks, id.Labels = nil, nil
+	}
+	id.Name = strings.Join(union(names, nil), ", ")
+	if c.User != "" {
+		id.Name = c.User + " (" + id.Name + ")"
+	}
+	return &id
+}
+
+// union returns the strings of two lists, sorted and without duplicates.
+func union(a, b []string) []string {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+var errUnauthorized = errdefs.ErrUnauthenticated.WithMessage("the API needs a client certificate or a token: 'skep access create' makes them")
+
+// Authenticate returns the client of a request by its token, its certificate or its session.
+func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
+	st, err := s.State()
+	if err != nil {
+		return nil, err
+	}
+	v, now := st.View(), time.Now()
+	var g *cluster.Grant
+	if token, found := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "); found {
+		g = byToken(v, token)
+	}
+	if g == nil {
+		g = byCertificate(v, r.TLS)
+	}
+	var c *client
+	if g != nil {
+		c = &client{Grants: []string{g.ID}}
+		c.key = c.currentKey(v, now)
+	} else {
+		c = readSession(v, r, now)
+	}
+	if c == nil || c.key == nil {
+		return nil, errUnauthorized
+	}
+	if conn, ok := access.PeerOf(r.Context()).Conn.(*listeners.Conn); ok {
+		conn.Use(c)
+	}
+	return c.identity(v), nil
+}
+
+func byToken(v store.View, token string) *cluster.Grant {
+	g := store.Grants.Get(v, control.SplitToken(token))
+	if g == nil || !hmac.Equal(control.HashSecret([]byte(token)), g.TokenHash) {
+		return nil
+	}
+	return g
+}
+
+// byCertificate finds a client by its certificate. The handshake has shown that it has the key.
+func byCertificate(v store.View, state *tls.ConnectionState) *cluster.Grant {
+	if state == nil || len(state.PeerCertificates) == 0 {
+		return nil
+	}
+	leaf := state.PeerCertificates[0]
+	g := store.Grants.Get(v, leaf.Subject.CommonName)
+	if g == nil || !bytes.Equal(control.HashSecret(leaf.Raw), g.Certificate) {
+		return nil
+	}
+	return g
+}

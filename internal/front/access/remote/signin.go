@@ -1,0 +1,191 @@
+package remote
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errhttp"
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/access/openid"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+var (
+	errWrongToken    = errdefs.ErrUnauthenticated.WithMessage("this token is not valid, or no longer")
+	errWrongPassword = errdefs.ErrUnauthenticated.WithMessage("the name or the password is wrong")
+	errNoProvider    = errs.NotFoundf("this swarm has no OpenID provider")
+)
+
+// signIn starts the session of the client that find returns, and records the attempt in the audit log. find returns
+// an error or a client.
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, find func(store.View) (*client, error)) error {
+	st, err := s.State()
+	if err != nil {
+		return err
+	}
+	v := st.View()
+	record := cluster.Audited{From: r.RemoteAddr, Method: r.Method, Path: r.URL.Path, Status: http.StatusSeeOther}
+	c, err := find(v)
+	if err == nil && !startSession(w, v, c, time.Now()) {
+		err = refused
+	}
+	switch {
+	case err == nil:
+		record.Client = c.identity(v).Name
+	case errdefs.IsUnauthorized(err), errdefs.IsPermissionDenied(err):
+		record.Status, record.Error = errhttp.ToHTTP(err), fmt.Sprintf("%.300s", err)
+	default:
+		return err // no credentials were checked
+	}
+	record.Time = time.Now().UTC()
+	s.Audit(record)
+	return err
+}
+
+// SignInByToken starts the session of a browser.
+func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token string) error {
+	return s.signIn(w, r, errWrongToken, func(v store.View) (*client, error) {
+		if g := byToken(v, token); g != nil {
+			return &client{Grants: []string{g.ID}}, nil
+		}
+		return nil, errWrongToken
+	})
+}
+
+// SignInByPassword starts the session of a browser. An unknown name takes as long as a wrong password and has the
+// same error.
+func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error {
+	return s.signIn(w, r, errWrongPassword, func(v store.View) (*client, error) {
+		end, err := s.attempts.begin(r, passwordCheck)
+		if err != nil {
+			return nil, err
+		}
+		g := store.Grants.Named(v, name)
+		known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", control.PasswordCost, 0)
+		if known {
+			hash = g.PasswordHash
+		}
+		right := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known
+		end(right)
+		if !right {
+			return nil, errWrongPassword
+		}
+		return &client{Grants: []string{g.ID}}, nil
+	})
+}
+
+func providerOf(v store.View) *cluster.OIDC {
+	if c := v.Cluster(); c != nil {
+		return c.OIDC
+	}
+	return nil
+}
+
+// Provider returns the host name of the OpenID provider, or "" if the swarm has none.
+func (s *Server) Provider() string {
+	st, err := s.State()
+	if err != nil {
+		return ""
+	}
+	if p := providerOf(st.View()); p != nil {
+		if u, err := url.Parse(p.Issuer); err == nil {
+			return u.Hostname()
+		}
+	}
+	return ""
+}
+
+// attemptCookie has the openid.Attempt of a browser while it is at the provider.
+const (
+	attemptCookie = "skep-sign-in"
+	attemptTime   = 15 * time.Minute
+)
+
+// withProvider calls f with the swarm's OpenID provider.
+func (s *Server) withProvider(r *http.Request, v store.View, f func(*openid.Provider) error) error {
+	settings := providerOf(v)
+	if settings == nil {
+		return errNoProvider
+	}
+	end, err := s.attempts.begin(r, providerCall)
+	if err != nil {
+		return err
+	}
+	p, err := openid.Discover(r.Context(), settings)
+	if err == nil {
+		err = f(p)
+	}
+	end(!errdefs.IsPermissionDenied(err))
+	return err
+}
+
+// ProviderURL returns the page of the OpenID provider at which a browser signs in. The provider then sends it to
+// redirect, whose handler calls SignInByProvider.
+func (s *Server) ProviderURL(w http.ResponseWriter, r *http.Request, redirect string) (page string, err error) {
+	st, err := s.State()
+	if err != nil {
+		return "", err
+	}
+	err = s.withProvider(r, st.View(), func(p *openid.Provider) error {
+		a := openid.NewAttempt()
+		setCookie(w, attemptCookie, a.State+"."+a.Nonce+"."+a.Verifier, attemptTime)
+		page = p.URL(a, redirect)
+		return nil
+	})
+	return page, err
+}
+
+// SignInByProvider starts the session of a browser that returns from the OpenID provider.
+func (s *Server) SignInByProvider(w http.ResponseWriter, r *http.Request, redirect string) error {
+	var a openid.Attempt
+	if cookie, err := r.Cookie(attemptCookie); err == nil {
+		if parts := strings.Split(cookie.Value, "."); len(parts) == 3 {
+			a = openid.Attempt{State: parts[0], Nonce: parts[1], Verifier: parts[2]}
+		}
+	}
+	setCookie(w, attemptCookie, "", -time.Second)
+	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View) (*client, error) {
+		var u openid.User
+		err := s.withProvider(r, v, func(p *openid.Provider) (err error) {
+			u, err = p.User(r.Context(), a, redirect, r.URL.Query())
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		c := &client{User: fmt.Sprintf("%.100s", strings.Join(strings.Fields(u.Name), " ")), Grants: grantsOf(v, u.Groups, time.Now())}
+		if len(c.Grants) == 0 {
+			return nil, errs.Deniedf("%s is in no group that has access to this swarm (groups: %.1000s)", c.User, cmp.Or(strings.Join(u.Groups, ", "), "none"))
+		}
+		return c, nil
+	})
+}
+
+// maxGroups limits the grants of a session, because a cookie has at most 4 KB.
+const maxGroups = 64
+
+// grantsOf returns the ids of the grants with the highest role that these groups have.
+func grantsOf(v store.View, groups []string, now time.Time) (ids []string) {
+	highest := cluster.RoleRead
+	for _, g := range store.Grants.List(v) {
+		if g.Group == "" || !slices.Contains(groups, g.Group) || g.Expired(now) || !g.Role.Includes(highest) {
+			continue
+		}
+		if g.Role != highest {
+			highest, ids = g.Role, nil
+		}
+		ids = append(ids, g.ID)
+	}
+	slices.Sort(ids)
+	return ids[:min(len(ids), maxGroups)]
+}
