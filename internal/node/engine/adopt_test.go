@@ -34,8 +34,8 @@ func mustFind(t *testing.T, r *rig, ref string) *Container {
 	return c
 }
 
-// TestAdopt closes the engine while containers run and opens another: nothing
-// they wrote is lost, exit codes are known, policies applied.
+// TestAdopt restarts the engine while containers run. No output is lost, exit codes are known, and restart
+// policies are applied.
 func TestAdopt(t *testing.T) {
 	r := newRig(t)
 	talker := r.run([]string{"sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.02; done"}, nil)
@@ -84,8 +84,7 @@ func TestAdopt(t *testing.T) {
 	r.must(r.Stop(t.Context(), talker, StopOptions{Timeout: new(int)}))
 }
 
-// TestShimDies: what a shim kept is gone with it; its containers count as killed
-// and nothing of them stays behind.
+// TestShimDies checks that the containers of a dead shim count as killed, and leave nothing behind.
 func TestShimDies(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, nil)
@@ -106,8 +105,8 @@ func TestShimDies(t *testing.T) {
 	r.must(r.Kill(t.Context(), id, ""))
 }
 
-// TestReboot: after a reboot the exec root is empty; containers count as ended
-// and those with a policy start.
+// TestReboot empties the exec root, as a reboot does. Containers count as exited, and those with a restart
+// policy are started.
 func TestReboot(t *testing.T) {
 	r := newRig(t)
 	plain := r.run([]string{"sleep", "1000"}, nil)
@@ -134,10 +133,10 @@ func TestReboot(t *testing.T) {
 
 func connectRequest(id string) *taskapi.ConnectRequest { return &taskapi.ConnectRequest{ID: id} }
 
-// TestHalfStarted: the daemon died between the start of a process and the record
-// of it. The next one takes it over as it is, or, where the process was made and
-// never started, ends it; then it can be started again.
-func TestHalfStarted(t *testing.T) {
+// TestUnrecordedStart simulates a daemon that crashed after it started a process and before it recorded that.
+// The next daemon adopts the process, or kills it if it was only created; the container can then be started
+// again.
+func TestUnrecordedStart(t *testing.T) {
 	r := newRig(t)
 	for _, begun := range []bool{true, false} {
 		id := r.create([]string{"sleep", "1000"}, nil)
@@ -172,9 +171,9 @@ func TestHalfStarted(t *testing.T) {
 	}
 }
 
-// TestHalfStartedInAFrozenShim: the same, and its shim does not answer the next
-// daemon in time: that is no reason to end what runs.
-func TestHalfStartedInAFrozenShim(t *testing.T) {
+// TestUnrecordedStartInAFrozenShim is TestUnrecordedStart with a shim that does not answer the next daemon in
+// time. The process must not be killed.
+func TestUnrecordedStartInAFrozenShim(t *testing.T) {
 	r := newRig(t)
 	r.cfg.AdoptWithin = 100 * time.Millisecond
 	id := r.create([]string{"sleep", "1000"}, nil)
@@ -199,15 +198,14 @@ func TestHalfStartedInAFrozenShim(t *testing.T) {
 	}
 }
 
-// runs reports whether there is a process of that number that has not ended.
+// runs reports whether a process with this PID exists and has not exited.
 func runs(pid int) bool {
 	st, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(st), ") Z ")
 }
 
-// TestFrozenShim: a shim that does not answer for longer than any time-out is not
-// a shim that is gone. The daemon starts, serves, stops and starts without it, and
-// goes on with its containers once it answers.
+// TestFrozenShim checks that a shim is not considered gone, however long it does not answer. The daemon
+// starts, serves and restarts without it, and resumes control of its containers once it answers.
 func TestFrozenShim(t *testing.T) {
 	r := newRig(t)
 	r.cfg.AdoptWithin = 100 * time.Millisecond
@@ -215,7 +213,7 @@ func TestFrozenShim(t *testing.T) {
 	r.must(r.Pause(t.Context(), paused))
 	ended := r.run([]string{"sh", "-c", "exit 3"}, nil)
 	r.end(ended)
-	full := r.run([]string{"sleep", "1000"}, nil) // three have a place in a shim
+	full := r.run([]string{"sleep", "1000"}, nil) // a shim holds three containers
 	other := r.run([]string{"sleep", "1000"}, nil)
 	pid := r.inspect(lives).State.Pid
 	resp, err := mustFind(t, r, lives).run.shim.Tasks.Connect(r.deps.namespaced(t.Context()), connectRequest(lives))
@@ -224,7 +222,7 @@ func TestFrozenShim(t *testing.T) {
 	r.must(syscall.Kill(shim, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(shim, syscall.SIGCONT) }()
 
-	for range 2 { // the second daemon goes while it still asks
+	for range 2 { // the second daemon stops while it still polls the shim
 		r.reopen(nil)
 		for _, id := range []string{lives, paused, full, other} {
 			if st := r.inspect(id).State; !st.Running || st.Pid == 0 {
@@ -257,9 +255,8 @@ func TestFrozenShim(t *testing.T) {
 	}
 }
 
-// TestStartUnanswered: a shim is stopped in the midst of a start. That fails, and
-// whatever the shim makes of it later is ended: the next start finds it clear. One
-// that comes before the shim answers is told so, and does not wait.
+// TestStartUnanswered freezes a shim during a start. The start fails, and what the shim creates later is
+// removed before the next start. A start before the shim answers fails without waiting.
 func TestStartUnanswered(t *testing.T) {
 	r := newRig(t)
 	first := r.run([]string{"sleep", "1000"}, nil)
@@ -316,8 +313,8 @@ func pidsBelow(t *testing.T, r *rig, id string) (pids []int) {
 	return pids
 }
 
-// TestBurst starts many at once, and removes them at once.
-func TestBurst(t *testing.T) {
+// TestConcurrentStartsAndRemovals starts many containers at once, and removes them at once.
+func TestConcurrentStartsAndRemovals(t *testing.T) {
 	r := newRig(t)
 	const n = 20
 	var ids []string
@@ -343,8 +340,8 @@ func TestBurst(t *testing.T) {
 	each(func(id string) error { return r.Remove(t.Context(), id, RemoveOptions{Force: true}) })
 }
 
-// TestSweep: a snapshot of a container whose making was cut off is removed; one
-// of another daemon is not touched.
+// TestSweep checks that the snapshot of an interrupted creation is removed, and that of another daemon is
+// kept.
 func TestSweep(t *testing.T) {
 	r := newRig(t)
 	parent := mustFind(t, r, r.create(nil, nil)).View().ChainID

@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// BenchmarkStart measures create, start and the end of busybox's true, and the
-// parts of it, in milliseconds.
+// BenchmarkStart measures the creation, start and exit of a container that runs true, in total and by phase,
+// in milliseconds.
 func BenchmarkStart(b *testing.B) {
 	for _, bench := range []struct{ name, seccomp string }{{"seccomp", ""}, {"unconfined", "seccomp=unconfined"}} {
 		b.Run(bench.name, func(b *testing.B) {

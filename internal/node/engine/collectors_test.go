@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// syslogServer is a server on this host, and the numbers that it gets.
+// syslogServer starts a local syslog server, and returns its address and the numbers that it receives.
 func syslogServer(t *testing.T) (address string, numbers <-chan int) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -55,8 +55,8 @@ func logsTo(driver string, opts ...string) func(*CreateRequest) {
 	}
 }
 
-// TestCollectorWithoutDaemon: lines reach a collector while no daemon runs, and
-// again when the logger was killed; `docker logs` has them all.
+// TestCollectorWithoutDaemon checks that lines reach a collector while no daemon runs, and again after the
+// logger was killed. `docker logs` has all lines.
 func TestCollectorWithoutDaemon(t *testing.T) {
 	r := newRig(t)
 	address, numbers := syslogServer(t)
@@ -87,7 +87,7 @@ func TestCollectorWithoutDaemon(t *testing.T) {
 	shim := r.inspect(id).State.Pid
 	logger := loggerOf(t, shim)
 	kill9(t, logger)
-	gaps := 0 // what it had is lost with it, and nothing else
+	gaps := 0 // only the lines that the logger had buffered are lost
 	for range 100 {
 		select {
 		case n := <-numbers:
@@ -111,8 +111,7 @@ func TestCollectorWithoutDaemon(t *testing.T) {
 	}
 }
 
-// loggerOf is the process of a container's shim that sends its lines; 0 if there is
-// none.
+// loggerOf returns the PID of the logger process of a container's shim, or 0 if there is none.
 func loggerOf(t *testing.T, pid int) int {
 	t.Helper()
 	shim := parentOf(pid)
@@ -138,9 +137,9 @@ func parentOf(pid int) int {
 	return n
 }
 
-// TestCollectorGone: a container that must not lose lines does not start without
-// its collector, with Docker's words; one that may does, and ends as ever.
-func TestCollectorGone(t *testing.T) {
+// TestUnreachableCollector checks that a container that must not lose lines fails to start with Docker's
+// message. One that may lose lines starts and exits normally.
+func TestUnreachableCollector(t *testing.T) {
 	r := newRig(t)
 	opts := []string{"fluentd-address", "127.0.0.1:1", "cache-disabled", "true"}
 	id := r.create([]string{"echo", "x"}, logsTo(hostinfo.LogFluentd, opts...))
@@ -158,9 +157,9 @@ func TestCollectorGone(t *testing.T) {
 	}
 }
 
-// TestCollectorDeaf: one that takes connections and reads nothing holds up the
-// container that wants to wait for it, and neither its end nor its log.
-func TestCollectorDeaf(t *testing.T) {
+// TestStalledCollector uses a collector that accepts connections and reads nothing. It blocks the container's
+// output, but neither a stop nor reading the log.
+func TestStalledCollector(t *testing.T) {
 	r := newRig(t)
 	path := filepath.Join(r.cfg.DataRoot, "deaf")
 	ln, err := net.Listen("unix", path)

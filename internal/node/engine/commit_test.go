@@ -27,8 +27,7 @@ func (r *rig) diff(id string) (list []string) {
 	return list
 }
 
-// TestDiff: what a container has changed is listed, and what its own mounts lie on is
-// not.
+// TestDiff checks that a container's changes are listed, without its mount points.
 func TestDiff(t *testing.T) {
 	r := newRig(t)
 	if got := r.diff(r.create(nil, nil)); len(got) > 0 {
@@ -47,8 +46,8 @@ func TestDiff(t *testing.T) {
 	}
 }
 
-// TestCommit: an image of a container has what it has, without what it has deleted,
-// and runs; its configuration is the container's with the changes asked for.
+// TestCommit checks that the image has the container's files, without deleted ones, and runs. Its
+// configuration is the container's with the requested changes.
 func TestCommit(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sh", "-c", "echo new >/data/new; trap 'exit 0' TERM; echo ready; while :; do sleep 0.1; done"}, func(q *CreateRequest) {
@@ -88,9 +87,9 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// TestCommitOfADeadDaemon: a container that was paused for a commit goes on when the
-// next daemon finds it, and one that a user has paused does not.
-func TestCommitOfADeadDaemon(t *testing.T) {
+// TestCrashDuringCommit checks that the next daemon resumes a container that was paused for a commit, but not
+// one that a user has paused.
+func TestCrashDuringCommit(t *testing.T) {
 	r := newRig(t)
 	borrowed, paused := r.run(forever, nil), r.run(forever, nil)
 	r.must(r.Pause(t.Context(), paused))
@@ -116,9 +115,9 @@ func TestCommitOfADeadDaemon(t *testing.T) {
 	r.must(r.Unpause(t.Context(), paused))
 }
 
-// TestCommitAtTheEnd: a container whose process has just ended is committed, though its
-// record may still call it running.
-func TestCommitAtTheEnd(t *testing.T) {
+// TestCommitDuringExit commits a container whose process has just exited, while its record may still say that
+// it runs.
+func TestCommitDuringExit(t *testing.T) {
 	r := newRig(t)
 	for range 5 {
 		id := r.run(forever, nil)
@@ -129,7 +128,7 @@ func TestCommitAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestExport: the whole file system, without volumes.
+// TestExport checks that the whole file system is exported, without volumes.
 func TestExport(t *testing.T) {
 	r := newRig(t)
 	vol := plainVolume(t, r, "vol")
@@ -148,9 +147,9 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestCopiesEnd: nobody waits for a client who does nothing: not a stop, not a removal,
-// and a start only for a while.
-func TestCopiesEnd(t *testing.T) {
+// TestStalledCopyDoesNotBlock checks that an idle client of a copy delays neither a stop nor a removal, and a
+// start only for a limited time.
+func TestStalledCopyDoesNotBlock(t *testing.T) {
 	r := newRig(t)
 	id := r.run(forever, nil)
 	in, out := io.Pipe()
@@ -164,7 +163,7 @@ func TestCopiesEnd(t *testing.T) {
 	eventually(t, "a copy", copied)
 	r.must(r.Stop(t.Context(), id, StopOptions{}))
 	r.must(c.copies.awaitWriters(t.Context(), 1))
-	go out.Write(make([]byte, 512)) // what comes after it was given up is not taken
+	go out.Write(make([]byte, 512)) // data that arrives after the copy was aborted is not accepted
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "nothing had come") {
 		t.Errorf("the copy ends with %v", err)
 	}
@@ -180,8 +179,8 @@ func TestCopiesEnd(t *testing.T) {
 	}
 }
 
-// TestUpdate: limits are in force at once and after a restart, and what cannot be is
-// refused and changes nothing.
+// TestUpdate checks that limits apply at once and after a restart, and that an invalid update is refused and
+// changes nothing.
 func TestUpdate(t *testing.T) {
 	r := newRig(t)
 	id := r.run(forever, func(q *CreateRequest) { q.Request.HostConfig.Memory = 32 << 20 })

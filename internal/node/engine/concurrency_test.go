@@ -13,14 +13,13 @@ import (
 	storedvolume "github.com/skep-dev/skep/internal/node/volume"
 )
 
-// deaf makes a container that only KILL ends.
-func (r *rig) deaf() string {
+// runIgnoringSignals starts a container that only KILL ends.
+func (r *rig) runIgnoringSignals() string {
 	return r.run([]string{"sh", "-c", "trap '' TERM; while :; do sleep 1; done"}, nil)
 }
 
-// TestGoesOnWithoutItsClient: a stop, restart or removal whose client goes away
-// once it has begun comes to its end.
-func TestGoesOnWithoutItsClient(t *testing.T) {
+// TestOperationsFinishAfterClientDisconnects covers a stop, restart or removal that has begun.
+func TestOperationsFinishAfterClientDisconnects(t *testing.T) {
 	r := newRig(t)
 	second := 1
 	for name, c := range map[string]struct {
@@ -43,7 +42,7 @@ func TestGoesOnWithoutItsClient(t *testing.T) {
 			func(id string, _ int) bool { _, err := r.find(id); return err != nil },
 		},
 	} {
-		id := r.deaf()
+		id := r.runIgnoringSignals()
 		pid := r.inspect(id).State.Pid
 		ctx, leave := context.WithCancel(t.Context())
 		result := make(chan error, 1)
@@ -60,23 +59,23 @@ func TestGoesOnWithoutItsClient(t *testing.T) {
 	}
 }
 
-// noting are volumes that note who mounts them, in turn.
-type noting struct {
+// recordingVolumes is a volume store that records the holders of mounts in order.
+type recordingVolumes struct {
 	storage.Volumes
 	mu     sync.Mutex
 	mounts []string
 }
 
-func (n *noting) Mount(ctx context.Context, name, holder string) (string, error) {
+func (n *recordingVolumes) Mount(ctx context.Context, name, holder string) (string, error) {
 	n.mu.Lock()
 	n.mounts = append(n.mounts, holder)
 	n.mu.Unlock()
 	return n.Volumes.Mount(ctx, name, holder)
 }
 
-// TestStartsAtBootInTurn: with one place for starts, containers start one after
-// the other, the oldest first.
-func TestStartsAtBootInTurn(t *testing.T) {
+// TestStartOrderAtBoot checks that with one start slot, containers start one after the other, the oldest
+// first.
+func TestStartOrderAtBoot(t *testing.T) {
 	r := newRig(t)
 	plainVolume(t, r, "any")
 	var ids []string
@@ -88,7 +87,7 @@ func TestStartsAtBootInTurn(t *testing.T) {
 		r.must(r.Kill(t.Context(), id, ""))
 		ids = append(ids, id)
 	}
-	seen := &noting{Volumes: r.cfg.Volumes}
+	seen := &recordingVolumes{Volumes: r.cfg.Volumes}
 	r.cfg.Volumes, r.cfg.Starts = seen, make(chan struct{}, 1)
 	r.reopen(nil)
 	for _, id := range ids {
@@ -101,21 +100,21 @@ func TestStartsAtBootInTurn(t *testing.T) {
 	}
 }
 
-// pruned is a volume store that is pruned whenever a volume is about to be filled.
-type pruned struct{ *storedvolume.Store }
+// pruningVolumes is a volume store that is pruned whenever a volume is about to be filled.
+type pruningVolumes struct{ *storedvolume.Store }
 
-func (p pruned) Mount(ctx context.Context, name, holder string) (string, error) {
+func (p pruningVolumes) Mount(ctx context.Context, name, holder string) (string, error) {
 	if _, err := p.Prune(ctx, map[string]map[string]bool{"all": {"true": true}}); err != nil {
 		return "", err
 	}
 	return p.Store.Mount(ctx, name, holder)
 }
 
-// TestPruneWhileOneIsMade: the volumes of a container that is being made are in use;
-// once it is made, it alone holds them.
-func TestPruneWhileOneIsMade(t *testing.T) {
+// TestPruneDuringCreate checks that the volumes of a container count as in use while it is being created, and
+// that afterwards only the container holds them.
+func TestPruneDuringCreate(t *testing.T) {
 	r := newRig(t)
-	vols := pruned{r.cfg.Volumes.(*storedvolume.Store)}
+	vols := pruningVolumes{r.cfg.Volumes.(*storedvolume.Store)}
 	r.deps.storage.Volumes = vols
 	id := r.create(nil, func(q *CreateRequest) {
 		q.Request.Config.Volumes = map[string]struct{}{"/a": {}, "/b": {}}

@@ -36,8 +36,8 @@ import (
 
 const recordFile = "container.json"
 
-// TestUnreadableRecord: what a container wrote is not thrown away because its
-// record cannot be read; what has no record never was a container.
+// TestUnreadableRecord checks that a container's files are kept if its record cannot be read. A directory
+// without a record is not a container.
 func TestUnreadableRecord(t *testing.T) {
 	r := newRig(t)
 	mended, spoiled, bare := r.create(nil, nil), r.create(nil, nil), r.create(nil, nil)
@@ -68,9 +68,9 @@ func TestUnreadableRecord(t *testing.T) {
 	r.must(os.RemoveAll(r.deps.records.Dir(spoiled)))
 }
 
-// TestRemovalIsFinished: the daemon died while it removed a container. The next
-// one goes on, and takes only the volumes that were to go.
-func TestRemovalIsFinished(t *testing.T) {
+// TestInterruptedRemovalIsFinished checks that the next daemon finishes a removal, and removes only the
+// volumes that were requested.
+func TestInterruptedRemovalIsFinished(t *testing.T) {
 	r := newRig(t)
 	for _, purge := range []bool{false, true} {
 		id := r.create(nil, func(q *CreateRequest) { q.Request.Config.Volumes = map[string]struct{}{"/kept": {}} })
@@ -88,12 +88,12 @@ func TestRemovalIsFinished(t *testing.T) {
 	}
 }
 
-// TestRemovalIsWrittenDown: that it began is on disk before anything is gone.
-func TestRemovalIsWrittenDown(t *testing.T) {
+// TestRemovalIsRecordedFirst checks that the start of a removal is on disk before anything is deleted.
+func TestRemovalIsRecordedFirst(t *testing.T) {
 	r := newRig(t)
 	id := r.create(nil, func(q *CreateRequest) { q.Request.Config.Volumes = map[string]struct{}{"/v": {}} })
 	c := mustFind(t, r, id)
-	vols := &failing{Volumes: r.cfg.Volumes}
+	vols := &failingVolumes{Volumes: r.cfg.Volumes}
 	r.deps.storage.Volumes = vols
 	if err := r.Remove(t.Context(), id, RemoveOptions{Volumes: true}); err == nil {
 		t.Fatal("it was removed")
@@ -105,19 +105,18 @@ func TestRemovalIsWrittenDown(t *testing.T) {
 	r.must(c.remove(r.deps.namespaced(t.Context()), RemoveOptions{Volumes: true}))
 }
 
-// failing are volumes that cannot be removed. It notes the record as it is on
-// disk when that is tried.
-type failing struct {
+// failingVolumes is a volume store whose Remove fails. Unmount reads the container's record from disk.
+type failingVolumes struct {
 	storage.Volumes
 	seen record.Record
 }
 
-func (f *failing) Unmount(ctx context.Context, name, holder string) error {
+func (f *failingVolumes) Unmount(ctx context.Context, name, holder string) error {
 	_, _, err := atomicfile.Load(filepath.Join(filepath.Dir(filepath.Dir(f.path())), "containers", holder, recordFile), func(data []byte) error { return json.Unmarshal(data, &f.seen) })
 	return errors.Join(err, f.Volumes.Unmount(ctx, name, holder))
 }
 
-func (f *failing) path() string {
+func (f *failingVolumes) path() string {
 	v, err := f.Create(context.Background(), volume.CreateRequest{Name: "any"})
 	if err != nil {
 		panic(err)
@@ -125,7 +124,9 @@ func (f *failing) path() string {
 	return filepath.Dir(filepath.Dir(v.Mountpoint)) + "/x"
 }
 
-func (f *failing) Remove(context.Context, string, bool) error { return errors.New("it is stuck") }
+func (f *failingVolumes) Remove(context.Context, string, bool) error {
+	return errors.New("it is stuck")
+}
 
 // tmpfsVolume makes a volume that has to be mounted.
 func tmpfsVolume(t *testing.T, r *rig, name string) (mountpoint string) {
@@ -150,20 +151,20 @@ func mounted(t *testing.T, path string) bool {
 	return is
 }
 
-// reboundVolumes makes the rig's volumes anew, as a restart of the daemon does.
-func (r *rig) reboundVolumes() {
+// reopenVolumes reopens the rig's volume store, as a restart of the daemon does.
+func (r *rig) reopenVolumes() {
 	var err error
 	r.cfg.Volumes, err = r.openVolumes()
 	r.must(err)
 }
 
-// TestAdoptedVolumes: a volume that two containers have stays mounted when one of
-// them ends, also if both were started by an earlier daemon.
+// TestAdoptedVolumes checks that a volume of two containers stays mounted when one exits, even if an earlier
+// daemon started both.
 func TestAdoptedVolumes(t *testing.T) {
 	r := newRig(t)
 	path := tmpfsVolume(t, r, "shared")
 	one, two := r.run([]string{"sleep", "1000"}, withVolume("shared")), r.run([]string{"sleep", "1000"}, withVolume("shared"))
-	r.reopen(r.reboundVolumes)
+	r.reopen(r.reopenVolumes)
 	r.must(r.Kill(t.Context(), one, ""))
 	if !mounted(t, path) {
 		t.Error("it was unmounted while a container had it")
@@ -172,14 +173,14 @@ func TestAdoptedVolumes(t *testing.T) {
 	eventually(t, "the volume is unmounted", func() bool { return !mounted(t, path) })
 }
 
-// TestStartCutOff: the daemon died while it started a container and before there
-// was a process. What the container held by then is given back.
-func TestStartCutOff(t *testing.T) {
+// TestInterruptedStart simulates a daemon that crashed during a start, before there was a process. The
+// container's resources are released.
+func TestInterruptedStart(t *testing.T) {
 	r := newRig(t)
 	path := tmpfsVolume(t, r, "held")
 	id := r.create([]string{"sleep", "1000"}, withVolume("held"))
 	rec := mustFind(t, r, id).View()
-	vols := &watched{Volumes: r.cfg.Volumes, rundir: rec.RunDir}
+	vols := &unmountableVolumes{Volumes: r.cfg.Volumes, rundir: rec.RunDir}
 	r.deps.storage.Volumes = vols
 	if err := r.Start(t.Context(), id); err == nil || !vols.begun {
 		t.Fatalf("the first thing it holds it holds on record: %t, %v", vols.begun, err)
@@ -191,7 +192,7 @@ func TestStartCutOff(t *testing.T) {
 	r.must(os.MkdirAll(filepath.Join(rec.RunDir, "rootfs"), 0o711))
 	_, err := r.deps.storage.Mount(r.deps.namespaced(t.Context()), &rec)
 	r.must(err)
-	r.reopen(r.reboundVolumes)
+	r.reopen(r.reopenVolumes)
 	eventually(t, "its end", func() bool { return r.inspect(id).State.Status == container.StateExited })
 	if mounted(t, path) {
 		t.Error("its volume is still mounted")
@@ -202,27 +203,27 @@ func TestStartCutOff(t *testing.T) {
 	r.must(r.Start(t.Context(), id))
 }
 
-// watched are volumes that cannot be mounted. It notes whether the start that
-// wants one is on record.
-type watched struct {
+// unmountableVolumes is a volume store whose Mount fails. It notes whether the start that calls it is on
+// record.
+type unmountableVolumes struct {
 	storage.Volumes
 	rundir string
 	begun  bool
 }
 
-func (w *watched) Mount(context.Context, string, string) (string, error) {
+func (w *unmountableVolumes) Mount(context.Context, string, string) (string, error) {
 	_, err := os.Stat(w.rundir)
 	w.begun = err == nil
 	return "", errors.New("it is stuck")
 }
 
-// churnRoot names the rig that a child process makes and removes containers in,
-// until it is killed.
+// churnRoot is the environment variable with the directory in which a child process creates and removes
+// containers until it is killed.
 const churnRoot = "SKEP_TEST_CHURN"
 
 func TestMain(m *testing.M) {
-	// In a clone in which scripts/build-runtime.sh has not run, containers run with this program,
-	// as they do with a skep that embeds none.
+	// If scripts/build-runtime.sh has not run in this clone, the test binary serves as the runtime programs,
+	// as a skep that embeds none does.
 	switch args := os.Args[1:]; filepath.Base(os.Args[0]) {
 	case runtime.ShimFile:
 		os.Exit(shim.Main(args))
@@ -253,7 +254,7 @@ func churnConfig(root string) Config {
 	}
 }
 
-// churn makes, starts and removes containers, several at once, for ever.
+// churn creates, starts and removes containers concurrently, for ever.
 func churn(ctx context.Context, root string) error {
 	cfg := churnConfig(root)
 	store, err := OpenLayers(ctx, cfg)
@@ -294,10 +295,10 @@ func churn(ctx context.Context, root string) error {
 	return <-failed
 }
 
-// TestKilled kills a daemon in the midst of making, starting and removing
-// containers, again and again. The next one can remove what is left, and then
-// nothing is: no process, mount, cgroup, snapshot, bundle or record.
-func TestKilled(t *testing.T) {
+// TestKilledDaemonLeaksNothing repeatedly kills a daemon while it creates, starts and removes containers.
+// After the next daemon has removed the containers, no process, mount, cgroup, snapshot, bundle or record is
+// left.
+func TestKilledDaemonLeaksNothing(t *testing.T) {
 	r := newRig(t)
 	tmpfsVolume(t, r, "shared")
 	r.must(os.Mkdir(filepath.Join(plainVolume(t, r, "kept"), "sub"), 0o755))
@@ -311,7 +312,7 @@ func TestKilled(t *testing.T) {
 		killChurn(t, root, time.Duration(dice.IntN(400))*time.Millisecond)
 		r.rebuild(t, root)
 		for _, c := range r.all() {
-			// One whose removal was cut off may be gone by now.
+			// A container whose removal was interrupted may be gone by now.
 			if err := r.Remove(t.Context(), c.ID, RemoveOptions{Force: true}); err != nil && !errdefs.IsNotFound(err) {
 				t.Errorf("round %d: remove: %v", round, err)
 			}
@@ -363,11 +364,11 @@ func (r *rig) rebuild(t *testing.T, root string) {
 	cfg.Layers = r.store
 	cfg.Images = image.New(image.Config{Client: r.store.Client, Namespace: r.store.Namespace, Snapshotter: r.store.Snapshotter, Log: cfg.Log})
 	r.cfg = cfg
-	r.reboundVolumes()
+	r.reopenVolumes()
 	r.must(r.open(t.Context()))
 }
 
-// leftovers lists what is still there of containers.
+// leftovers lists the remaining resources of containers.
 func (r *rig) leftovers(t *testing.T, root string) (left []string) {
 	t.Helper()
 	for _, pattern := range []string{

@@ -14,20 +14,19 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 )
 
-// noMkdir is a seccomp profile under which no directory is made.
+// noMkdir is a seccomp profile that denies creating directories.
 const noMkdir = `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}`
 
-// said runs a script and returns what it says.
-func (r *rig) said(script string, change func(*CreateRequest)) string {
+// scriptOutput runs a script and returns its output.
+func (r *rig) scriptOutput(script string, change func(*CreateRequest)) string {
 	r.t.Helper()
 	id := r.run([]string{"sh", "-c", "exec 2>&1; " + script}, change)
 	r.end(id)
 	return r.logs(id)
 }
 
-// TestDaemonsDefaults: what the daemon has for all holds for containers that do not
-// say, and for no other.
-func TestDaemonsDefaults(t *testing.T) {
+// TestDaemonDefaults checks that the daemon's defaults apply only to containers that do not set the option.
+func TestDaemonDefaults(t *testing.T) {
 	r := newRig(t)
 	dir := t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s/called\nexec %s \"$@\"\n", dir, r.programs.Runc)
@@ -40,13 +39,13 @@ func TestDaemonsDefaults(t *testing.T) {
 	r.reopen(nil)
 
 	const look = "mkdir /x && echo made; grep NoNewPrivs /proc/self/status; grep ' /dev/shm ' /proc/self/mounts"
-	got := r.said(look, nil)
+	got := r.scriptOutput(look, nil)
 	for _, want := range []string{"mkdir: can't create directory", "NoNewPrivs:\t1", "size=3072k"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("by default: %q is not in %q", want, got)
 		}
 	}
-	got = r.said(look, func(q *CreateRequest) {
+	got = r.scriptOutput(look, func(q *CreateRequest) {
 		q.Request.HostConfig.SecurityOpt = []string{"seccomp=unconfined", "no-new-privileges=false"}
 		q.Request.HostConfig.ShmSize = 5 << 20
 		q.Request.HostConfig.Runtime = "mine"
@@ -59,14 +58,14 @@ func TestDaemonsDefaults(t *testing.T) {
 	if called, err := os.ReadFile(filepath.Join(dir, "called")); err != nil || !strings.Contains(string(called), "create") {
 		t.Errorf("the runtime was called with %q, %v", called, err)
 	}
-	// A privileged container has no filter but one of its own.
+	// A privileged container has a filter only if it names one.
 	privileged := func(opts ...string) func(*CreateRequest) {
 		return func(q *CreateRequest) { q.Request.HostConfig.Privileged, q.Request.HostConfig.SecurityOpt = true, opts }
 	}
-	if got := r.said("mkdir /x && echo made", privileged()); got != "made\n" {
+	if got := r.scriptOutput("mkdir /x && echo made", privileged()); got != "made\n" {
 		t.Errorf("privileged: %q", got)
 	}
-	if got := r.said("mkdir /x && echo made", privileged("seccomp="+noMkdir)); !strings.Contains(got, "can't create") {
+	if got := r.scriptOutput("mkdir /x && echo made", privileged("seccomp="+noMkdir)); !strings.Contains(got, "can't create") {
 		t.Errorf("privileged, with a profile: %q", got)
 	}
 	hc := r.inspect(r.create([]string{"true"}, func(q *CreateRequest) {
@@ -84,7 +83,8 @@ func ipc(mode string) func(*CreateRequest) {
 	return func(q *CreateRequest) { q.Request.HostConfig.IpcMode = container.IpcMode(mode) }
 }
 
-// TestIPC: who joins a container's IPC has its shared memory too, if it shares it.
+// TestIPC checks that a container that joins another's IPC namespace also gets its shared memory, if that is
+// shareable.
 func TestIPC(t *testing.T) {
 	r := newRig(t)
 	donor := r.run([]string{"sh", "-c", "echo shared >/dev/shm/f; sleep 1000"}, func(q *CreateRequest) {
@@ -100,9 +100,9 @@ func TestIPC(t *testing.T) {
 	if mode := r.inspect(friend).HostConfig.IpcMode; string(mode) != "container:"+donor {
 		t.Errorf("shown as %s", mode)
 	}
-	// A friend of a friend, after a restart of the daemon.
+	// Join a container that has itself joined another, after a restart of the daemon.
 	r.reopen(nil)
-	if got := r.said("cat /dev/shm/f", ipc("container:"+friend)); got != "shared\n" {
+	if got := r.scriptOutput("cat /dev/shm/f", ipc("container:"+friend)); got != "shared\n" {
 		t.Errorf("a friend's friend sees %q", got)
 	}
 	alone := r.run([]string{"sleep", "1000"}, ipc("private"))
@@ -118,8 +118,8 @@ func TestIPC(t *testing.T) {
 	}
 }
 
-// TestReadOnlyToTheBottom: a read-only mount takes what is mounted below it along.
-func TestReadOnlyToTheBottom(t *testing.T) {
+// TestRecursiveReadOnly checks that a read-only mount also makes the mounts below it read-only.
+func TestRecursiveReadOnly(t *testing.T) {
 	r := newRig(t)
 	top := t.TempDir()
 	below := filepath.Join(top, "below")
@@ -127,16 +127,16 @@ func TestReadOnlyToTheBottom(t *testing.T) {
 	r.must(unix.Mount("tmpfs", below, "tmpfs", 0, "size=1m"))
 	t.Cleanup(func() { _ = unix.Unmount(below, unix.MNT_DETACH) })
 	const try = "touch /top/below/f && echo written"
-	if got := r.said(try, func(q *CreateRequest) { q.Request.HostConfig.Binds = []string{top + ":/top:ro"} }); !strings.Contains(got, "Read-only") {
+	if got := r.scriptOutput(try, func(q *CreateRequest) { q.Request.HostConfig.Binds = []string{top + ":/top:ro"} }); !strings.Contains(got, "Read-only") {
 		t.Errorf("-v …:ro: %q", got)
 	}
 	for opts, want := range map[mount.BindOptions]string{
 		{}:                             "Read-only",
 		{ReadOnlyForceRecursive: true}: "Read-only",
 		{ReadOnlyNonRecursive: true}:   "written",
-		{NonRecursive: true}:           "Read-only", // what is below is not there
+		{NonRecursive: true}:           "Read-only", // mounts below it are left out
 	} {
-		got := r.said(try, func(q *CreateRequest) {
+		got := r.scriptOutput(try, func(q *CreateRequest) {
 			q.Request.HostConfig.Mounts = []mount.Mount{{Type: mount.TypeBind, Source: top, Target: "/top", ReadOnly: true, BindOptions: &opts}}
 		})
 		if !strings.Contains(got, want) {
@@ -145,8 +145,8 @@ func TestReadOnlyToTheBottom(t *testing.T) {
 	}
 }
 
-// TestHealthChecksThatCannotRun: a check that would never run is refused, and one
-// whose command is missing says so.
+// TestHealthChecksThatCannotRun checks that a health check that would never run is refused, and that a
+// missing command is reported.
 func TestHealthChecksThatCannotRun(t *testing.T) {
 	r := newRig(t)
 	for _, test := range [][]string{{"CMD"}, {"CMD-SHELL"}, {"CMD-SHELL", ""}, {"FOO", "x"}, {""}} {

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// A container has the device that a vendor describes, may use it, and knows its
-// variable; without such a device it does not start.
+// A container gets a CDI device with its environment variable, and may use it. If the device does not exist,
+// the container does not start.
 func TestDescribedDevices(t *testing.T) {
 	r := newRig(t)
 	dir := t.TempDir()
@@ -29,6 +29,6 @@ func TestDescribedDevices(t *testing.T) {
 	}
 	id = r.create([]string{"true"}, asks("example.com/thing=two"))
 	if err := r.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), "CDI device injection failed: unresolvable CDI devices example.com/thing=two") {
-		t.Errorf("a device that nobody has: %v", err)
+		t.Errorf("an unknown device: %v", err)
 	}
 }

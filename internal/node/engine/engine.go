@@ -98,7 +98,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	d.work.Go(e.watchMemory)
 	d.work.Go(func() {
 		if err := d.shims.Warm(d.ctx); err != nil && d.ctx.Err() == nil {
-			d.log.Warn("no shim was started ahead", "err", err)
+			d.log.Warn("cannot start a spare shim", "err", err)
 		}
 	})
 	return nil

@@ -24,12 +24,12 @@ import (
 	"github.com/skep-dev/skep/internal/node/volume"
 )
 
-// rig is an engine on roots of its own, with a busybox image.
+// rig is an engine with its own root directories and a busybox image.
 type rig struct {
 	*Engine
 	t     *testing.T
 	cfg   Config
-	kept  atomic.Pointer[record.Store] // for those who ask while the engine is opened
+	kept  atomic.Pointer[record.Store] // for callbacks that run while the engine is being opened
 	store *layers.Store
 }
 
@@ -197,7 +197,7 @@ func (r *rig) end(id string) int {
 	select {
 	case res := <-ch:
 		return res.ExitCode
-	case <-time.After(patience):
+	case <-time.After(hangTimeout):
 		r.t.Fatalf("container %s does not end: %+v", id[:12], r.inspect(id).State)
 		return 0
 	}
@@ -237,13 +237,13 @@ func (r *rig) exec(id string, cmd ...string) (string, int) {
 	return out.String(), *insp.ExitCode
 }
 
-// patience only ends a hang: no test asserts how long something takes.
-const patience = time.Minute
+// hangTimeout only ends a hang: no test asserts how long something takes.
+const hangTimeout = time.Minute
 
 // eventually waits for a condition.
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); {
+	for end := time.Now().Add(hangTimeout); time.Now().Before(end); {
 		if cond() {
 			return
 		}
@@ -252,7 +252,7 @@ func eventually(t *testing.T, what string, cond func() bool) {
 		case <-t.Context().Done():
 		}
 	}
-	t.Fatalf("not within %v: %s", patience, what)
+	t.Fatalf("not within %v: %s", hangTimeout, what)
 }
 
 type testWriter struct{ t testing.TB }
@@ -262,7 +262,7 @@ func (w testWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// busyboxRoot is the tar of a file system with busybox and little else.
+// busyboxRoot returns a tar of a minimal file system with busybox.
 func busyboxRoot(t testing.TB) io.Reader {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// TestEnvFile: its variables are in every process of the container, whoever starts it, and
-// nowhere that outlives the boot or is shown.
+// TestEnvFile checks that every process of the container gets the file's variables, and that they are neither
+// stored on disk nor shown.
 func TestEnvFile(t *testing.T) {
 	r := newRig(t)
 	file := filepath.Join(t.TempDir(), "env")
@@ -40,10 +40,10 @@ func TestEnvFile(t *testing.T) {
 	}
 	r.must(filepath.WalkDir(r.cfg.DataRoot, func(path string, d fs.DirEntry, err error) error {
 		if path == r.programsDir() {
-			return fs.SkipDir // this test may be among the programs
+			return fs.SkipDir // the test binary, which contains the secret, may be among the programs
 		}
 		if err != nil || !d.Type().IsRegular() || strings.HasSuffix(path, "-json.log") {
-			return nil // what the container itself has written is its own affair
+			return nil // the log has what the container itself has printed
 		}
 		if raw, err := os.ReadFile(path); err == nil && bytes.Contains(raw, []byte("s3cret")) {
 			t.Errorf("%s holds it", path)

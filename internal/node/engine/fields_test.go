@@ -22,32 +22,32 @@ import (
 	"github.com/skep-dev/skep/internal/options"
 )
 
-// field is one of the API's for making a container, and what becomes of it: it is seen
-// in what the container is to the kernel, its network or its log (in); a test of its own
-// shows it (by); it is refused with some words (no); or it is its client's alone (note).
+// field is a field of the API's create request, and how it is checked. One of these is set: contains, a text
+// that the field adds to effectiveConfig; test, the name of a test that covers it; refusal, the message with
+// which it is refused; or note, the reason why it is not checked here.
 type field struct {
-	name string
-	set  func(c *container.Config, h *container.HostConfig)
-	in   string
-	by   string
-	no   string
-	note string
-	mind bool // what is refused is a wrong value alone
+	name        string
+	set         func(c *container.Config, h *container.HostConfig)
+	contains    string
+	test        string
+	refusal     string
+	note        string
+	onlyInvalid bool // only an invalid value is refused
 }
 
-func seen(name, in string, set func(c *container.Config, h *container.HostConfig)) field {
-	return field{name: name, in: in, set: set}
+func seen(name, contains string, set func(c *container.Config, h *container.HostConfig)) field {
+	return field{name: name, contains: contains, set: set}
 }
 
-func shown(name, by string) field { return field{name: name, by: by} }
+func testedBy(name, test string) field { return field{name: name, test: test} }
 
-func refused(name, no string, set func(c *container.Config, h *container.HostConfig)) field {
-	return field{name: name, no: no, set: set}
+func refused(name, refusal string, set func(c *container.Config, h *container.HostConfig)) field {
+	return field{name: name, refusal: refusal, set: set}
 }
 
-// minded is a field whose effect is seen by a value that cannot be.
-func minded(name, no string, set func(c *container.Config, h *container.HostConfig)) field {
-	return field{name: name, no: no, set: set, mind: true}
+// validated returns a field whose effect is shown by the refusal of an invalid value.
+func validated(name, refusal string, set func(c *container.Config, h *container.HostConfig)) field {
+	return field{name: name, refusal: refusal, set: set, onlyInvalid: true}
 }
 
 type (
@@ -69,22 +69,22 @@ var configFields = []field{
 	{name: "AttachStderr", note: "says what the client attaches"},
 	seen("ExposedPorts", `80/tcp`, func(c *cfg, h *host) { c.ExposedPorts, h.PublishAllPorts = apinetwork.PortSet{port80: {}}, true }),
 	seen("Tty", `"terminal":true`, func(c *cfg, _ *host) { c.Tty = true }),
-	shown("OpenStdin", "TestAttach"),
-	shown("StdinOnce", "TestAttach"),
+	testedBy("OpenStdin", "TestAttach"),
+	testedBy("StdinOnce", "TestAttach"),
 	seen("Env", `"A=b"`, func(c *cfg, _ *host) { c.Env = []string{"A=b"} }),
 	seen("Cmd", `"args":["echo","x"]`, func(c *cfg, _ *host) { c.Cmd = []string{"echo", "x"} }),
-	shown("Healthcheck", "TestHealth"),
+	testedBy("Healthcheck", "TestHealth"),
 	{name: "ArgsEscaped", note: "of Windows"},
 	seen("Image", `"args":["sh"]`, func(c *cfg, _ *host) { c.Cmd = nil }),
 	seen("Volumes", `"destination":"/v"`, func(c *cfg, _ *host) { c.Volumes = map[string]struct{}{"/v": {}} }),
 	seen("WorkingDir", `"cwd":"/tmp"`, func(c *cfg, _ *host) { c.WorkingDir = "/tmp" }),
 	seen("Entrypoint", `"args":["env","true"]`, func(c *cfg, _ *host) { c.Entrypoint = []string{"env"} }),
-	shown("NetworkDisabled", "TestNetworkDisabled"),
-	shown("OnBuild", "TestCommit"),
-	shown("Labels", "TestCommit"),
-	shown("StopSignal", "TestStopSignals"),
-	shown("StopTimeout", "TestStopSignals"),
-	shown("Shell", "TestCommit"),
+	testedBy("NetworkDisabled", "TestNetworkDisabled"),
+	testedBy("OnBuild", "TestCommit"),
+	testedBy("Labels", "TestCommit"),
+	testedBy("StopSignal", "TestStopSignals"),
+	testedBy("StopTimeout", "TestStopSignals"),
+	testedBy("Shell", "TestCommit"),
 }
 
 var hostFields = []field{
@@ -97,10 +97,10 @@ var hostFields = []field{
 	seen("PortBindings", `"HostPort":"8080"`, func(_ *cfg, h *host) {
 		h.PortBindings = apinetwork.PortMap{port80: {{HostPort: "8080"}}}
 	}),
-	shown("RestartPolicy", "TestRestartPolicy"),
-	shown("AutoRemove", "TestAutoRemoveAndWait"),
-	minded("VolumeDriver", `"x"`, func(_ *cfg, h *host) { h.VolumeDriver, h.Binds = "x", []string{"vol:/v"} }),
-	minded("VolumesFrom", "No such container: none", func(_ *cfg, h *host) { h.VolumesFrom = []string{"none"} }),
+	testedBy("RestartPolicy", "TestRestartPolicy"),
+	testedBy("AutoRemove", "TestAutoRemoveAndWait"),
+	validated("VolumeDriver", `"x"`, func(_ *cfg, h *host) { h.VolumeDriver, h.Binds = "x", []string{"vol:/v"} }),
+	validated("VolumesFrom", "No such container: none", func(_ *cfg, h *host) { h.VolumesFrom = []string{"none"} }),
 	seen("ConsoleSize", `"consoleSize":{"height":7,"width":9}`, func(c *cfg, h *host) { c.Tty, h.ConsoleSize = true, [2]uint{7, 9} }),
 	seen("Annotations", `"annotations":{"a":"b"}`, func(_ *cfg, h *host) { h.Annotations = map[string]string{"a": "b"} }),
 	seen("CapAdd", `"CAP_SYS_ADMIN"`, func(_ *cfg, h *host) { h.CapAdd = []string{"SYS_ADMIN"} }),
@@ -113,7 +113,7 @@ var hostFields = []field{
 	seen("GroupAdd", `"additionalGids":[0,10,2000]`, func(_ *cfg, h *host) { h.GroupAdd = []string{"hive"} }),
 	seen("IpcMode", `"source":"/dev/shm"`, func(_ *cfg, h *host) { h.IpcMode = "host" }),
 	refused("Cgroup", "a shared cgroup", func(_ *cfg, h *host) { h.Cgroup = "x" }),
-	minded("Links", "could not get container for none", func(_ *cfg, h *host) { h.Links = []string{"none:x"} }),
+	validated("Links", "could not get container for none", func(_ *cfg, h *host) { h.Links = []string{"none:x"} }),
 	seen("OomScoreAdj", `"oomScoreAdj":900`, func(_ *cfg, h *host) { h.OomScoreAdj = 900 }),
 	seen("PidMode", `"namespaces":[{"type":"mount"},{"type":"network"},{"type":"uts"},{"type":"ipc"}]`, func(_ *cfg, h *host) {
 		h.PidMode = "host"
@@ -128,7 +128,7 @@ var hostFields = []field{
 	{name: "UsernsMode", note: "host, which turns userns-remap off: TestRemapped"},
 	seen("ShmSize", `"size=4096"`, func(_ *cfg, h *host) { h.ShmSize = 4096 }),
 	seen("Sysctls", `"net.ipv4.ip_forward":"1"`, func(_ *cfg, h *host) { h.Sysctls = map[string]string{"net.ipv4.ip_forward": "1"} }),
-	minded("Runtime", "unknown or invalid runtime name: x", func(_ *cfg, h *host) { h.Runtime = "x" }),
+	validated("Runtime", "unknown or invalid runtime name: x", func(_ *cfg, h *host) { h.Runtime = "x" }),
 	seen("Umask", `"umask":63`, func(_ *cfg, h *host) { h.Umask = ptr(uint32(0o77)) }),
 	refused("Isolation", "linux does not support hyperv isolation", func(_ *cfg, h *host) { h.Isolation = "hyperv" }),
 	seen("CpuShares", `"shares":512`, func(_ *cfg, h *host) { h.CPUShares = 512 }),
@@ -151,7 +151,7 @@ var hostFields = []field{
 		h.Devices = []container.DeviceMapping{{PathOnHost: "/dev/null", PathInContainer: "/dev/n"}}
 	}),
 	seen("DeviceCgroupRules", `{"allow":true,"type":"c","major":7,"access":"rmw"}`, func(_ *cfg, h *host) { h.DeviceCgroupRules = []string{"c 7:* rmw"} }),
-	shown("DeviceRequests", "TestDescribedDevices"),
+	testedBy("DeviceRequests", "TestDescribedDevices"),
 	seen("MemoryReservation", `"reservation":16777216`, func(_ *cfg, h *host) { h.MemoryReservation = 16 << 20 }),
 	seen("MemorySwap", `"swap":50331648`, func(_ *cfg, h *host) { h.Memory, h.MemorySwap = 32<<20, 48<<20 }),
 	{name: "MemorySwappiness", note: "honoured with cgroups v1, which alone have it, else discarded with a warning"},
@@ -186,8 +186,8 @@ func fieldsOf(typ reflect.Type) (names []string) {
 	return names
 }
 
-// TestEveryField sends each field of the API's types for making a container, and looks
-// for what it is to have done. None may be taken and dropped.
+// TestEveryField sets each field of the API's create request and checks its effect. No field may be accepted
+// and silently ignored.
 func TestEveryField(t *testing.T) {
 	listed := 0
 	for _, part := range []struct {
@@ -198,7 +198,7 @@ func TestEveryField(t *testing.T) {
 		var rows []string
 		for _, f := range part.rows {
 			rows = append(rows, f.name)
-			limited := f.note != "" || f.no != "" && !f.mind
+			limited := f.note != "" || f.refusal != "" && !f.onlyInvalid
 			if limited {
 				listed++
 			}
@@ -215,18 +215,18 @@ func TestEveryField(t *testing.T) {
 	}
 	tests := testsHere(t)
 	r := newRig(t)
-	plain := r.described(t, field{set: func(*cfg, *host) {}})
+	plain := r.effectiveConfig(t, field{set: func(*cfg, *host) {}})
 	for _, f := range append(configFields, hostFields...) {
 		switch {
-		case f.by != "" && !strings.Contains(tests, "func "+f.by+"("):
-			t.Errorf("%s: there is no %s", f.name, f.by)
-		case f.no != "":
-			if _, err := r.tryCreate([]string{"true"}, f.request); err == nil || !strings.Contains(err.Error(), f.no) {
-				t.Errorf("%s: %v, want %s", f.name, err, f.no)
+		case f.test != "" && !strings.Contains(tests, "func "+f.test+"("):
+			t.Errorf("%s: there is no %s", f.name, f.test)
+		case f.refusal != "":
+			if _, err := r.tryCreate([]string{"true"}, f.request); err == nil || !strings.Contains(err.Error(), f.refusal) {
+				t.Errorf("%s: %v, want %s", f.name, err, f.refusal)
 			}
-		case f.in != "":
-			if got := r.described(t, f); !strings.Contains(got, f.in) || strings.Contains(plain, f.in) {
-				t.Errorf("%s: %s is not its doing:\n%s", f.name, f.in, got)
+		case f.contains != "":
+			if got := r.effectiveConfig(t, f); !strings.Contains(got, f.contains) || strings.Contains(plain, f.contains) {
+				t.Errorf("%s: %s is missing, or also present without the field:\n%s", f.name, f.contains, got)
 			}
 		}
 	}
@@ -249,11 +249,11 @@ func testsHere(t *testing.T) (all string) {
 	return all
 }
 
-var itsOwn = regexp.MustCompile(`[0-9a-f]{64}`)
+var containerIDs = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// described makes a container with a field set and returns what it is to the kernel, to
-// its network and to its log.
-func (r *rig) described(t *testing.T, f field) string {
+// effectiveConfig creates a container with a field set, and returns its OCI spec, network request and log
+// configuration as JSON.
+func (r *rig) effectiveConfig(t *testing.T, f field) string {
 	t.Helper()
 	id, err := r.tryCreate([]string{"true"}, f.request)
 	if err != nil {
@@ -274,12 +274,12 @@ func (r *rig) described(t *testing.T, f field) string {
 	r.must(err)
 	var oci specs.Spec
 	r.must(json.Unmarshal(config, &oci))
-	oci.Linux.Seccomp = nil // long, and the profile's
+	oci.Linux.Seccomp = nil // long, and determined by the profile
 	text, err := json.Marshal(map[string]any{"Spec": oci, "Network": r.deps.endpoints.Request(rec), "Mode": rec.HostConfig.NetworkMode, "Log": r.deps.bundles.Output(rec)})
 	r.must(err)
 	r.must(bundle.Remove(rec.RunDir))
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Volumes: true}))
-	return itsOwn.ReplaceAllString(string(text), "ID")
+	return containerIDs.ReplaceAllString(string(text), "ID")
 }
 
 func TestNetworkDisabled(t *testing.T) {
@@ -292,8 +292,8 @@ func TestNetworkDisabled(t *testing.T) {
 	}
 }
 
-// TestChecksAtCreate: what could never be as it was asked for is refused when it is made,
-// in Docker's words; an empty command is not, since its start tells.
+// TestChecksAtCreate checks that a request that can never work is refused at creation, with Docker's message.
+// An empty command is accepted, since the start reports it.
 func TestChecksAtCreate(t *testing.T) {
 	r := newRig(t)
 	other := r.create(nil, nil)

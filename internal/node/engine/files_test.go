@@ -20,11 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forever is a command that ends at once when it is told to.
+// forever is a command that runs until it is stopped, and then exits at once.
 var forever = []string{"sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.1; done"}
 
-// copyOut returns what docker cp gets, one line an entry: its name, with "=" and what
-// is in it, or "->" and where it leads.
+// copyOut returns what docker cp gets, one line for each entry: its name, with "=" and its content or "->"
+// and its target.
 func (r *rig) copyOut(id, path string) ([]string, error) {
 	r.t.Helper()
 	var buf bytes.Buffer
@@ -59,8 +59,8 @@ func entriesOf(t *testing.T, stream io.Reader) (list []string) {
 	}
 }
 
-// archiveOf makes a tar of headers; a regular file holds its own name unless it says
-// what in Linkname.
+// archiveOf returns a tar with the given entries. The content of a regular file is its Linkname, or else its
+// name.
 func archiveOf(t *testing.T, list ...tar.Header) *bytes.Buffer {
 	t.Helper()
 	var buf bytes.Buffer
@@ -85,8 +85,8 @@ func archiveOf(t *testing.T, list ...tar.Header) *bytes.Buffer {
 	return &buf
 }
 
-// TestCopyOut: what a container has is read as the container has it, whether or not it
-// runs: volumes are there, and links that lead out lead to its own files.
+// TestCopyOut checks that files are read as the container sees them, whether or not it runs: volumes are
+// mounted, and links are resolved inside of the container.
 func TestCopyOut(t *testing.T) {
 	r := newRig(t)
 	vol := plainVolume(t, r, "vol")
@@ -133,8 +133,8 @@ func TestCopyOut(t *testing.T) {
 	}
 }
 
-// TestCopyIn: files arrive in a container that runs, has ended or was never started,
-// and in its volumes; what is read-only stays as it is.
+// TestCopyIn copies files into containers that run, have exited or were never started, and into their
+// volumes. Read-only mounts are not changed.
 func TestCopyIn(t *testing.T) {
 	r := newRig(t)
 	vol, host := plainVolume(t, r, "vol"), t.TempDir()
@@ -173,7 +173,7 @@ func TestCopyIn(t *testing.T) {
 			t.Errorf("%s: %v, want %s", c.dir, err, c.want)
 		}
 	}
-	// Where a directory above is written to, what is read-only below it is still so.
+	// A read-only mount stays read-only when the copy goes to a directory above it.
 	err := r.CopyTo(t.Context(), running, "/a", archiveOf(t, tar.Header{Name: "ro/f"}), CopyOptions{})
 	if !errors.Is(err, unix.EROFS) {
 		t.Errorf("into a read-only mount from above: %v", err)
@@ -183,8 +183,8 @@ func TestCopyIn(t *testing.T) {
 	}
 }
 
-// TestCopyOptions: directories and files do not take each other's place, and all can
-// become the container's user's.
+// TestCopyOptions checks that directories and files do not replace each other, and that files can be given to
+// the container's user.
 func TestCopyOptions(t *testing.T) {
 	r := newRig(t)
 	id := r.create(nil, func(q *CreateRequest) { q.Request.Config.User = "bee" })
@@ -204,7 +204,7 @@ func TestCopyOptions(t *testing.T) {
 	}
 }
 
-// TestHostileArchives: nothing of the host is reached, filled up or kept busy.
+// TestHostileArchives checks that an archive cannot reach the host's files, fill its disk or keep it busy.
 func TestHostileArchives(t *testing.T) {
 	r := newRig(t)
 	id, host := r.run(forever, nil), t.TempDir()
@@ -223,7 +223,7 @@ func TestHostileArchives(t *testing.T) {
 			t.Errorf("%s: %v, which says that the container has no /tmp", name, err)
 		}
 	}
-	for _, link := range []string{host, up + host} { // within the container there is none
+	for _, link := range []string{host, up + host} { // the target does not exist in the container
 		r.must(r.CopyTo(t.Context(), id, "/tmp", archiveOf(t,
 			tar.Header{Name: "out", Typeflag: tar.TypeSymlink, Linkname: link}, tar.Header{Name: "out/f"},
 		), CopyOptions{}))
@@ -238,12 +238,12 @@ func TestHostileArchives(t *testing.T) {
 	}
 }
 
-// holeOf is a tar of a few bytes with a sparse file of a given size, in GNU's form.
+// holeOf returns a tiny tar with a sparse file of a given size, in GNU's format.
 func holeOf(t *testing.T, size int64) *bytes.Buffer {
 	t.Helper()
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
-	body := "0\n" + strings.Repeat("\x00", 510) // pieces of data: none
+	body := "0\n" + strings.Repeat("\x00", 510) // the sparse map: no data blocks
 	err := w.WriteHeader(&tar.Header{Name: "hole", Mode: 0o644, Size: 512, Format: tar.FormatPAX, PAXRecords: map[string]string{
 		"XXX.sparse.major": "1", "XXX.sparse.minor": "0", "XXX.sparse.name": "hole", "XXX.sparse.realsize": fmt.Sprint(size),
 	}})
@@ -256,7 +256,7 @@ func holeOf(t *testing.T, size int64) *bytes.Buffer {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// The library writes no sparse files: the records get their names afterwards.
+	// archive/tar writes no sparse files, so the PAX records are renamed afterwards.
 	return bytes.NewBuffer(bytes.ReplaceAll(buf.Bytes(), []byte("XXX.sparse"), []byte("GNU.sparse")))
 }
 
@@ -264,9 +264,9 @@ func tarDir(name string) tar.Header {
 	return tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: 0o755}
 }
 
-// TestTheDataRootInAContainer: who has the daemon's own files mounted lets go of what is
-// unmounted there.
-func TestTheDataRootInAContainer(t *testing.T) {
+// TestBindOfDataRootIsRslave checks that a bind that overlaps the daemon's data root receives the host's
+// unmounts.
+func TestBindOfDataRootIsRslave(t *testing.T) {
 	r := newRig(t)
 	for source, want := range map[string]mount.Propagation{"/": "rslave", r.cfg.DataRoot + "/containers": "rslave", "/etc": "rprivate"} {
 		id := r.run([]string{"true"}, withMounts(mount.Mount{Type: mount.TypeBind, Source: source, Target: "/h", ReadOnly: true}))
@@ -275,7 +275,7 @@ func TestTheDataRootInAContainer(t *testing.T) {
 		}
 	}
 	if fi, err := os.Stat(filepath.Join(r.cfg.ExecRoot, "c")); err != nil || fi.Mode().Perm() != 0o710 {
-		t.Errorf("who passes to the file systems of running containers: %v %v", fi.Mode(), err)
+		t.Errorf("mode of the directory of running containers: %v %v", fi.Mode(), err)
 	}
 	_, err := r.tryCreate(nil, func(q *CreateRequest) { q.Request.HostConfig.Binds = []string{"/:/h:private"} })
 	if err == nil || !strings.Contains(err.Error(), `must use either propagation mode "rslave" or "rshared"`) {
@@ -283,8 +283,8 @@ func TestTheDataRootInAContainer(t *testing.T) {
 	}
 }
 
-// TestCopyWhileItEnds: a container's files are found at every moment of its end.
-func TestCopyWhileItEnds(t *testing.T) {
+// TestCopyDuringExit checks that a container's files can be read at any moment of its exit.
+func TestCopyDuringExit(t *testing.T) {
 	r := newRig(t)
 	for range 10 {
 		id := r.run([]string{"true"}, nil)
@@ -296,8 +296,8 @@ func TestCopyWhileItEnds(t *testing.T) {
 	}
 }
 
-// TestCopyBeforeTheStart: the working directory is there for what is copied into a
-// container before it is started.
+// TestCopyBeforeTheStart checks that files can be copied into the working directory before the container's
+// first start.
 func TestCopyBeforeTheStart(t *testing.T) {
 	r := newRig(t)
 	id := r.create([]string{"cat", "f"}, func(q *CreateRequest) { q.Request.Config.WorkingDir = "/src/app" })

@@ -6,9 +6,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// TestHealthBeginsAnew: a container that is restarted is starting, whatever its
-// last run was.
-func TestHealthBeginsAnew(t *testing.T) {
+// TestHealthResetsOnRestart checks that a restarted container's health is "starting", whatever it was before.
+func TestHealthResetsOnRestart(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) {
 		q.Request.Config.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "false"}, Interval: 50e6, Retries: 1}
@@ -24,7 +23,7 @@ func TestHealthBeginsAnew(t *testing.T) {
 	}
 }
 
-// TestUnhealthyIsRestarted, where the container's label asks for it.
+// TestUnhealthyIsRestarted covers containers whose label asks for a restart.
 func TestUnhealthyIsRestarted(t *testing.T) {
 	r := newRig(t)
 	probed := func(label string) string {

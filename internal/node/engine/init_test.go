@@ -12,8 +12,8 @@ func withInit(yes bool) func(*CreateRequest) {
 	return func(req *CreateRequest) { req.Request.HostConfig.Init = &yes }
 }
 
-// TestInit: a program that as the first process would not hear SIGTERM hears it
-// below an init, which hands its exit code on; inspect shows what was asked for.
+// TestInit checks that a program that would ignore SIGTERM as PID 1 receives it below an init, which passes
+// its exit code on. inspect shows the requested configuration.
 func TestInit(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, func(req *CreateRequest) {
@@ -39,14 +39,14 @@ func TestInit(t *testing.T) {
 	if code := r.end(r.run([]string{"sh", "-c", "exit 7"}, withInit(true))); code != 7 {
 		t.Errorf("exit code %d, want 7", code)
 	}
-	// As with Docker, it is the init that finds no such program.
+	// As with Docker, the init reports a missing program.
 	id = r.run([]string{"nothing"}, withInit(true))
 	if code := r.end(id); code != 127 || !strings.Contains(r.logs(id), "nothing") {
 		t.Errorf("exit code %d, want 127; logs %q", code, r.logs(id))
 	}
 }
 
-// TestInitReaps: an orphan that ended is gone with an init, and a zombie without.
+// TestInitReaps checks that an exited orphan is reaped with an init, and stays a zombie without one.
 func TestInitReaps(t *testing.T) {
 	r := newRig(t)
 	orphan := []string{"sh", "-c", "(sleep 0.05 & echo $! >/tmp/orphan); exec sleep 1000"}
@@ -59,8 +59,8 @@ func TestInitReaps(t *testing.T) {
 	eventually(t, "without an init the orphan stays", func() bool { return strings.Contains(state(without), "zombie") })
 }
 
-// TestInitByDefault: the daemon's setting holds for who does not say, and for
-// nobody who has another's processes, and so another's first.
+// TestInitByDefault checks that the daemon's default applies to containers that do not set Init, and that a
+// container that joins another PID namespace gets no init.
 func TestInitByDefault(t *testing.T) {
 	r := newRig(t)
 	r.cfg.Defaults.Init = true

@@ -48,7 +48,7 @@ func TestLifeCycle(t *testing.T) {
 	}
 }
 
-// TestGone: the end of the process is told by the time the end of the container is.
+// TestGone checks that Gone's channel is closed by the time the container's exit is reported.
 func TestGone(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, nil)
@@ -110,7 +110,7 @@ func TestStopSignals(t *testing.T) {
 	if code := r.inspect(id).State.ExitCode; code != 3 {
 		t.Errorf("exit code after TERM: %d", code)
 	}
-	r.must(r.Stop(t.Context(), id, StopOptions{})) // again: nothing
+	r.must(r.Stop(t.Context(), id, StopOptions{})) // a second stop does nothing
 	id = r.run(heeds, func(req *CreateRequest) { req.Request.Config.StopSignal = "SIGUSR1" })
 	eventually(t, "output", func() bool { return r.logs(id) != "" })
 	r.must(r.Restart(t.Context(), id, StopOptions{Timeout: &one}))
@@ -146,18 +146,18 @@ func TestPause(t *testing.T) {
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Force: true}))
 }
 
-// dying is a shim whose container is killed while it is being paused.
-type dying struct {
+// dyingShim is a shim whose container is killed while it is being paused.
+type dyingShim struct {
 	taskapi.TTRPCTaskService
 	kill func()
 }
 
-func (d dying) Pause(context.Context, *taskapi.PauseRequest) (*emptypb.Empty, error) {
+func (d dyingShim) Pause(context.Context, *taskapi.PauseRequest) (*emptypb.Empty, error) {
 	d.kill()
 	return &emptypb.Empty{}, nil
 }
 
-// TestKilledWhilePaused: a container that is killed while it is being paused has ended.
+// TestKilledWhilePaused checks that a container that is killed while it is being paused counts as exited.
 func TestKilledWhilePaused(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, nil)
@@ -166,7 +166,7 @@ func TestKilledWhilePaused(t *testing.T) {
 	r.must(err)
 	c.Mu.Lock()
 	runs := c.run
-	c.run = &run{c: c, exited: runs.exited, released: runs.released, shim: &shims.Shim{Tasks: dying{kill: func() {
+	c.run = &run{c: c, exited: runs.exited, released: runs.released, shim: &shims.Shim{Tasks: dyingShim{kill: func() {
 		r.must(unix.Kill(pid, unix.SIGKILL))
 		<-runs.released
 	}}}}
@@ -198,7 +198,7 @@ func TestAutoRemoveAndWait(t *testing.T) {
 	}
 }
 
-// Who has ended a container of --rm may give its name to the next one at once.
+// The name of a container of --rm can be reused as soon as the container is stopped.
 func TestNameIsFreeOnceStopped(t *testing.T) {
 	r := newRig(t)
 	for range 5 {
@@ -311,9 +311,9 @@ func TestCreateRefusals(t *testing.T) {
 	}
 }
 
-// TestAStopNeedsNoDisk: a container whose record cannot be written is stopped all the same,
-// and its record follows once the disk takes it: the next daemon does not start it again.
-func TestAStopNeedsNoDisk(t *testing.T) {
+// TestStopOnAFullDisk checks that a container is stopped even if its record cannot be written. The record is
+// written once that is possible, so that the next daemon does not start the container.
+func TestStopOnAFullDisk(t *testing.T) {
 	r := newRig(t)
 	id := r.run(forever, func(q *CreateRequest) { q.Request.HostConfig.RestartPolicy.Name = container.RestartPolicyUnlessStopped })
 	mend := faultfs.Fail(func(_, path string) error {

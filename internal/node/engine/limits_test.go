@@ -26,7 +26,7 @@ func TestLimits(t *testing.T) {
 			Ulimits: []*units.Ulimit{{Name: "nofile", Soft: 1000, Hard: 1 << 40}, {Name: "core", Soft: 0, Hard: 0}},
 		}
 		q.Request.HostConfig.ShmSize = 1 << 20
-		q.Request.HostConfig.OomScoreAdj = -500 // beyond what this daemon may
+		q.Request.HostConfig.OomScoreAdj = -500 // lower than this daemon may set
 		q.Request.HostConfig.Sysctls = map[string]string{"kernel.msgmax": "9000"}
 	})
 	rec := mustFind(t, r, id).View()
@@ -80,7 +80,7 @@ func TestOutOfMemory(t *testing.T) {
 	if m := seen("oom"); m.Actor.ID != id {
 		t.Errorf("event %+v", m)
 	}
-	// One that loses a process and runs on is told of too.
+	// The event is also published if the container loses a process and keeps running.
 	id = r.run([]string{"sh", "-c", "dd if=/dev/zero of=/dev/null bs=64M count=1; sleep 1000"}, func(q *CreateRequest) {
 		q.Request.HostConfig.Memory, q.Request.HostConfig.MemorySwap = 8<<20, 8<<20
 	})
@@ -91,9 +91,9 @@ func TestOutOfMemory(t *testing.T) {
 		t.Errorf("state %+v", st)
 	}
 	if r.deps.spec.Host.Unified {
-		return // there the kernel cannot be told not to kill
+		return // cgroup v2 cannot disable the OOM killer
 	}
-	// A read() into new memory would return less instead of waiting.
+	// A read() into new memory would return fewer bytes instead of waiting.
 	id = r.run([]string{"sh", "-c", "a=x; while :; do a=$a$a; done"}, func(q *CreateRequest) {
 		off := true
 		q.Request.HostConfig.Memory, q.Request.HostConfig.MemorySwap, q.Request.HostConfig.OomKillDisable = 8<<20, 8<<20, &off
@@ -252,7 +252,7 @@ func TestHealth(t *testing.T) {
 	})
 }
 
-// listen collects events from now on; the result waits for the next one of that action.
+// listen collects events from now on. The returned function waits for the next event with an action.
 func (r *rig) listen(t *testing.T, filters map[string]map[string]bool) func(action string) events.Message {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -273,7 +273,7 @@ func (r *rig) listen(t *testing.T, filters map[string]map[string]bool) func(acti
 	t.Cleanup(func() { cancel(); <-done })
 	return func(action string) events.Message {
 		t.Helper()
-		deadline := time.After(patience)
+		deadline := time.After(hangTimeout)
 		for {
 			select {
 			case m := <-got:
@@ -318,7 +318,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestVolumeEvents: a run's volumes are told once, with where they are in it.
+// TestVolumeEvents checks that each volume of a run is published once, with its destination.
 func TestVolumeEvents(t *testing.T) {
 	r := newRig(t)
 	start := time.Now()
@@ -381,7 +381,7 @@ func TestList(t *testing.T) {
 	for _, tt := range []struct {
 		age  time.Duration
 		want string
-	}{{0, b}, {time.Minute, c}} { // one that was created just now may be about to start
+	}{{0, b}, {time.Minute, c}} { // a container that was just created may be about to start
 		never.Mu.Lock()
 		never.Rec.Created = time.Now().Add(-tt.age)
 		never.Mu.Unlock()
@@ -392,8 +392,8 @@ func TestList(t *testing.T) {
 	}
 }
 
-// TestSeccomp: the filter is in force, also when it comes compiled from the
-// cache, and in an exec; and it is off where it is to be.
+// TestSeccomp checks that the filter applies, also from the cache of compiled filters and in an exec, and
+// that it can be disabled.
 func TestSeccomp(t *testing.T) {
 	r := newRig(t)
 	script := []string{"sh", "-c", "exec 2>&1; grep Seccomp: /proc/self/status; unshare -U true || echo refused"}
@@ -405,7 +405,7 @@ func TestSeccomp(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 	}
-	own := !slices.Contains(r.programs.Missing, "runc") // the host's caches nothing
+	own := !slices.Contains(r.programs.Missing, "runc") // the host's runc has no cache
 	if cached, err := os.ReadDir(filepath.Join(r.cfg.ExecRoot, "seccomp")); err != nil || own && len(cached) == 0 {
 		t.Errorf("nothing is cached: %v", err)
 	}

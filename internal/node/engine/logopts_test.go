@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// TestLogAttrsWritten leads them through the shim to the file and back.
+// TestLogAttrsWritten checks that log attributes pass through the shim into the file, and are read back.
 func TestLogAttrsWritten(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sh", "-c", "echo one; echo two >&2"}, func(q *CreateRequest) {

@@ -22,8 +22,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// TestPluginVolumes: containers have the volumes that a plugin keeps, by each way to ask
-// for one, and the plugin is told of each end, also by a later daemon.
+// TestPluginVolumes checks all ways to request a plugin's volume, and that the plugin is notified of each
+// unmount, also by a later daemon.
 func TestPluginVolumes(t *testing.T) {
 	r := newRig(t)
 	p := plugintest.New(t, r.pluginDir(), "comb")
@@ -33,7 +33,7 @@ func TestPluginVolumes(t *testing.T) {
 		h.VolumeDriver, h.Binds = "comb", []string{"host/path:/data"}
 		h.Mounts = []mount.Mount{
 			{Type: mount.TypeVolume, Source: "asked", Target: "/asked", VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Name: "comb", Options: map[string]string{"a": "b"}}}},
-			{Type: mount.TypeVolume, Source: "ours", Target: "/ours"}, // --volume-driver is not --mount's
+			{Type: mount.TypeVolume, Source: "ours", Target: "/ours"}, // --volume-driver does not apply to --mount
 		}
 	})
 	drivers := map[string]string{}
@@ -52,7 +52,7 @@ func TestPluginVolumes(t *testing.T) {
 			mounts++
 		}
 	}
-	if mounts != 4 { // three volumes, and one of them to be filled from the image
+	if mounts != 4 { // three volumes, and one more mount to fill one from the image
 		t.Errorf("the plugin mounted %d times", mounts)
 	}
 	eventually(t, "its file", func() bool { _, err := os.Stat(filepath.Join(p.Path("host/path"), "f")); return err == nil })
@@ -60,7 +60,7 @@ func TestPluginVolumes(t *testing.T) {
 		t.Errorf("what the image has there is not in the volume: %q %v", seed, err)
 	}
 	for range 2 {
-		r.reopen(r.reboundVolumes)
+		r.reopen(r.reopenVolumes)
 		if diff := cmp.Diff([]string{id}, p.Mounted("host/path")); diff != "" {
 			t.Error(diff)
 		}
@@ -77,14 +77,14 @@ func TestPluginVolumes(t *testing.T) {
 	}
 	p.Start(t)
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Volumes: true}))
-	if left, err := os.ReadDir(p.Path("")); err != nil || len(left) != 2 { // asked, and host
+	if left, err := os.ReadDir(p.Path("")); err != nil || len(left) != 2 { // "asked" and "host"
 		t.Errorf("of the plugin's volumes there are %v %v", left, err)
 	}
 }
 
-// TestPluginKeepsNoPlace: while a plugin does not answer, a container that waits for it
-// holds up none that is started beside it, also where one is started at a time.
-func TestPluginKeepsNoPlace(t *testing.T) {
+// TestSlowPluginHoldsNoStartSlot checks that a container that waits for a plugin does not delay the start of
+// others, even with a single start slot.
+func TestSlowPluginHoldsNoStartSlot(t *testing.T) {
 	r := newRig(t)
 	p := plugintest.New(t, r.pluginDir(), "comb")
 	var ids []string
@@ -123,13 +123,13 @@ func imageMount(source, subpath, target string) mount.Mount {
 	return m
 }
 
-// TestImageMounts: an image, or a part of one, is there to be read; it is in use, and
-// there again after a restart, whatever became of its name.
+// TestImageMounts checks that an image, or a subpath of it, is mounted read-only, counts as in use, and is
+// mounted again after a restart even if its name has changed.
 func TestImageMounts(t *testing.T) {
 	r := newRig(t)
 	maker := r.run([]string{"sh", "-c", "echo made > /data/more"}, nil)
 	r.end(maker)
-	two, err := r.Commit(t.Context(), maker, CommitOptions{Ref: "two:1"}) // of two layers
+	two, err := r.Commit(t.Context(), maker, CommitOptions{Ref: "two:1"}) // it has two layers
 	r.must(err)
 	id := r.run([]string{"sh", "-c", "cat /one/data/seed /two/data/more /part/seed /file; touch /one/x /two/x /part/x; exec sleep 1000"}, withMounts(
 		imageMount("busybox:1", "", "/one"), imageMount("two:1", "", "/two"), imageMount("two:1", "data", "/part"), imageMount("busybox:1", "data/seed", "/file"),
@@ -183,8 +183,8 @@ func TestImageMounts(t *testing.T) {
 	}
 }
 
-// TestPlatform: an image of another platform is taken when it is asked for, and with a
-// warning when it is all there is.
+// TestPlatform checks that an image for another platform is used on request, and with a warning if it is the
+// only one.
 func TestPlatform(t *testing.T) {
 	r := newRig(t)
 	arm, amd := &ocispec.Platform{OS: "linux", Architecture: "arm64"}, &ocispec.Platform{OS: "linux", Architecture: "amd64"}
@@ -213,8 +213,8 @@ func TestPlatform(t *testing.T) {
 	}
 }
 
-// TestPropagation: what is mounted below a bind's source comes into the container, and
-// what the container mounts below it goes out, as its propagation says.
+// TestPropagation checks that mounts below a bind propagate into and out of the container according to the
+// bind's propagation mode.
 func TestPropagation(t *testing.T) {
 	r := newRig(t)
 	root := t.TempDir()
@@ -266,8 +266,8 @@ func TestPropagation(t *testing.T) {
 	}
 }
 
-// TestVolumesAreFilledOnce: a container that is created while another one's volume is being
-// filled from the image has all files, and so has the existing part of a volume.
+// TestVolumesAreFilledOnce checks that a container gets all files if it is created while its volume is being
+// filled for another one. An existing subpath of a volume is filled too.
 func TestVolumesAreFilledOnce(t *testing.T) {
 	r := newRig(t)
 	const count = 500

@@ -21,7 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network"
 )
 
-// fullNetworks never have room for a container.
+// fullNetworks is a network manager that never has a free address.
 type fullNetworks struct {
 	endpoints.Networks
 	asked chan struct{}
@@ -36,8 +36,8 @@ func (n fullNetworks) Join(ctx context.Context, _ network.SandboxRequest) (*netw
 	return nil, ctx.Err()
 }
 
-// TestRemovalDoesNotWaitForANetwork: a container that waits for a place in its
-// network is removed at once by force, and its start ends.
+// TestRemovalDoesNotWaitForANetwork checks that a forced removal interrupts a start that waits for an
+// address.
 func TestRemovalDoesNotWaitForANetwork(t *testing.T) {
 	r := newRig(t)
 	full := fullNetworks{asked: make(chan struct{})}
@@ -53,8 +53,8 @@ func TestRemovalDoesNotWaitForANetwork(t *testing.T) {
 	}
 }
 
-// openNetworks take every container, on a host without the default bridge. What is to happen
-// while one leaves is onLeave.
+// openNetworks is a network manager that accepts every container and has no default bridge. Leave calls
+// onLeave.
 type openNetworks struct {
 	fullNetworks
 	onLeave func(id string)
@@ -91,8 +91,8 @@ func (openNetworks) Connect(context.Context, string, network.EndpointRequest) (*
 func (openNetworks) Disconnect(context.Context, string, string, bool) error { return errGone }
 func (openNetworks) Ports(string) apinetwork.PortMap                        { return nil }
 
-// TestWithoutTheDefaultBridge: with --bridge=none a container that names no network has
-// loopback alone.
+// TestWithoutTheDefaultBridge checks that with --bridge=none a container that names no network has only
+// loopback.
 func TestWithoutTheDefaultBridge(t *testing.T) {
 	r := newRig(t)
 	r.cfg.Networks = openNetworks{onLeave: func(string) {}}
@@ -103,8 +103,8 @@ func TestWithoutTheDefaultBridge(t *testing.T) {
 	}
 }
 
-// TestNetworksChangeWhileAContainerEnds: what is connected and disconnected between a
-// container's last instruction and the record of its end stays so.
+// TestNetworksChangeWhileAContainerEnds checks that connects and disconnects are kept if they happen after a
+// container's process has exited and before that is recorded.
 func TestNetworksChangeWhileAContainerEnds(t *testing.T) {
 	r := newRig(t)
 	var change sync.Once
@@ -130,8 +130,8 @@ func TestNetworksChangeWhileAContainerEnds(t *testing.T) {
 	}
 }
 
-// TestNetworksChangeOnAFullDisk: a container whose record cannot be written is connected and
-// disconnected all the same, and its record follows once the disk takes it.
+// TestNetworksChangeOnAFullDisk checks that a container is connected and disconnected even if its record
+// cannot be written, and that the record is written later.
 func TestNetworksChangeOnAFullDisk(t *testing.T) {
 	var endpoints []record.Endpoint
 	for _, name := range []string{"front", "back"} {
@@ -154,7 +154,7 @@ func TestNetworksChangeOnAFullDisk(t *testing.T) {
 		t.Error(err)
 	}
 	mend()
-	e.deps.work.Wait() // for the record
+	e.deps.work.Wait() // until the record is written
 	kept, err := record.Open(filepath.Join(dir, "../.."), nil, e.deps.log)
 	if err != nil {
 		t.Fatal(err)

@@ -17,8 +17,8 @@ import (
 // remapped is set for the process that TestRemapped starts.
 const remapped = "SKEP_TEST_REMAPPED"
 
-// inBoth are the tests that also run with containers in user namespaces of their own.
-var inBoth = []string{
+// remappedTests are the tests that also run with containers in their own user namespaces.
+var remappedTests = []string{
 	"TestLifeCycle", "TestSnapshotsOfOthersStay", "TestAdopt", "TestExec", "TestCopyIn", "TestCommit", "TestSubpath",
 }
 
@@ -31,13 +31,13 @@ func TestRemapped(t *testing.T) {
 	if p := newRig(t).Programs(); !p.MapsUsers() {
 		t.Skipf("SKIPPED: the host's runc %s cannot map users; run scripts/build-runtime.sh for one that can", p.RuncVersion)
 	}
-	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^("+strings.Join(inBoth, "|")+")$", "-test.v")
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^("+strings.Join(remappedTests, "|")+")$", "-test.v")
 	cmd.Env = append(os.Environ(), remapped+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	passed := strings.Count(string(out), "\n--- PASS: ")
-	if err != nil || passed != len(inBoth) {
-		t.Errorf("%d of %d passed, %v:\n%s", passed, len(inBoth), err, out)
+	if err != nil || passed != len(remappedTests) {
+		t.Errorf("%d of %d passed, %v:\n%s", passed, len(remappedTests), err, out)
 	}
 }
 
@@ -46,15 +46,15 @@ func shareMounts() error {
 	return errors.Join(unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""), unix.Mount("", "/", "", unix.MS_SHARED|unix.MS_REC, ""))
 }
 
-// remappedHost is this host with users of their own for containers.
+// remappedHost returns this host with a user mapping for containers.
 func remappedHost(host hostinfo.Host) *hostinfo.Host {
 	all := []user.IDMap{{ID: 0, ParentID: 100000, Count: 65536}}
 	host.Users = hostinfo.Users{IdentityMapping: user.IdentityMapping{UIDMaps: all, GIDMaps: all}}
 	return &host
 }
 
-// TestSnapshotsOfOthersStay: when a container is removed, and its layer cleared away, those
-// that run keep their files, and others can be made.
+// TestSnapshotsOfOthersStay checks that after a container and its layer are removed, running containers keep
+// their files and new ones can be created.
 func TestSnapshotsOfOthersStay(t *testing.T) {
 	r := newRig(t)
 	gone, runs := r.create(nil, nil), r.run(forever, nil)

@@ -35,7 +35,7 @@ func TestExec(t *testing.T) {
 			t.Errorf("exec %s: exit code %v, want %d", cmd, insp.ExitCode, want)
 		}
 	}
-	// Input ends with the client's.
+	// The process's input ends with the client's.
 	xid, err := r.ExecCreate(t.Context(), id, container.ExecCreateRequest{Cmd: []string{"cat"}, AttachStdin: true, AttachStdout: true, User: "bee", WorkingDir: "/tmp"})
 	r.must(err)
 	var out bytes.Buffer
@@ -46,7 +46,7 @@ func TestExec(t *testing.T) {
 	if err := r.ExecStart(t.Context(), xid, false, nil, Streams{}, nil); !errdefs.IsConflict(err) {
 		t.Errorf("second start: %v", err)
 	}
-	// Detached, it is started and left, and may write what nobody reads.
+	// A detached exec keeps running, and may write output that is never read.
 	for _, tty := range []bool{false, true} {
 		xid, err = r.ExecCreate(t.Context(), id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "echo x && echo x >&2 && sleep 1000"}, Tty: tty})
 		r.must(err)
@@ -60,7 +60,7 @@ func TestExec(t *testing.T) {
 		t.Errorf("execs %v, want the two that run", ids)
 	}
 	r.must(r.Kill(t.Context(), id, ""))
-	// Its end is known though its container has ended; its terminal is no more.
+	// Its exit code is known after its container has exited, but it cannot be resized.
 	eventually(t, "the detached exec's end", func() bool {
 		insp, err := r.ExecInspect(t.Context(), xid)
 		return err == nil && insp.ExitCode != nil && *insp.ExitCode == 137
@@ -94,7 +94,7 @@ func TestAttach(t *testing.T) {
 	if code := r.end(id); code != 0 || out.String() != "first\nmiddle\n" || errs.String() != "last\n" {
 		t.Errorf("code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
-	// A later attach with logs gets what was.
+	// A later attach with logs gets the earlier output.
 	out.Reset()
 	r.must(r.Attach(t.Context(), id, AttachOptions{Logs: true, Streams: Streams{Stdout: &out}}))
 	if out.String() != "first\nmiddle\n" {
@@ -148,7 +148,7 @@ func TestTerminal(t *testing.T) {
 	if xout.String() != "20 50\r\n0\r\n" {
 		t.Errorf("exec with a terminal: %q", xout.String())
 	}
-	// TERM is the exec's own terminal's, whatever the container has.
+	// An exec has TERM only if it has a terminal itself, whatever the container has.
 	id = r.run([]string{"sleep", "1000"}, func(q *CreateRequest) { q.Request.Config.Tty = true })
 	if env, _ := r.exec(id, "env"); strings.Contains(env, "TERM=") {
 		t.Errorf("an exec without a terminal has %q", env)
@@ -192,7 +192,7 @@ func TestLogRotation(t *testing.T) {
 	if got[len(got)-1] != "end" || got[len(got)-2] != "line 500" || len(got) < 200 {
 		t.Errorf("end of the log: %q of %d", got[len(got)-3:], len(got))
 	}
-	for i := 1; i < len(got)-1; i++ { // no gap over the files
+	for i := 1; i < len(got)-1; i++ { // no gap between the files
 		var a, b int
 		fmt.Sscanf(got[i-1], "line %d", &a)
 		fmt.Sscanf(got[i], "line %d", &b)
@@ -250,8 +250,8 @@ func TestLogFollow(t *testing.T) {
 	}
 }
 
-// TestBigOutput: a client that reads late loses nothing, and a container that
-// writes much is not held up by a log nobody follows.
+// TestBigOutput checks that a client that reads late loses nothing, and that a container with much output is
+// not blocked by a log that no client follows.
 func TestBigOutput(t *testing.T) {
 	r := newRig(t)
 	id := r.create([]string{"sh", "-c", "dd if=/dev/zero bs=1024 count=4096 2>/dev/null"}, nil)
@@ -277,9 +277,9 @@ func TestBigOutput(t *testing.T) {
 	}
 }
 
-// TestTheEndIsKnownWhenAStreamEnds: a client that reads to the end and then asks
-// is never wrong, whichever stream it read.
-func TestTheEndIsKnownWhenAStreamEnds(t *testing.T) {
+// TestExitIsRecordedBeforeStreamsEnd checks that a client that reads any stream to its end then gets the
+// right state.
+func TestExitIsRecordedBeforeStreamsEnd(t *testing.T) {
 	r := newRig(t)
 	for what, follow := range map[string]func(id string) error{
 		"attach": func(id string) error {
@@ -310,9 +310,9 @@ func TestTheEndIsKnownWhenAStreamEnds(t *testing.T) {
 	}
 }
 
-// TestAClientThatDoesNotReadHoldsNobody: neither the container, nor its end, nor
-// another client; and when it reads after all, it has missed nothing.
-func TestAClientThatDoesNotReadHoldsNobody(t *testing.T) {
+// TestStalledClientBlocksNothing checks that a client that does not read blocks neither the container, its
+// exit nor another client, and still gets all output later.
+func TestStalledClientBlocksNothing(t *testing.T) {
 	const size = 12 << 20
 	r := newRig(t)
 	id := r.create([]string{"sh", "-c", "head -c 12582912 /dev/zero"}, func(q *CreateRequest) {
@@ -337,14 +337,14 @@ func TestAClientThatDoesNotReadHoldsNobody(t *testing.T) {
 	}
 	n, err := io.CopyN(io.Discard, pr, size)
 	if err != nil || n != size {
-		t.Errorf("who reads late has %d bytes: %v", n, err)
+		t.Errorf("the late reader got %d bytes: %v", n, err)
 	}
 	r.must(<-stuck)
 }
 
-// TestAReplayHoldsNobody: nor does one who is still at the log while the container
-// goes on, and he has what it wrote meanwhile.
-func TestAReplayHoldsNobody(t *testing.T) {
+// TestLogReplayBlocksNothing checks that a client that is still reading the log does not block the container,
+// and gets the output that was written meanwhile.
+func TestLogReplayBlocksNothing(t *testing.T) {
 	const size = 1_000_000
 	r := newRig(t)
 	id := r.run([]string{"sh", "-c", "echo first; read x; head -c 1000000 /dev/zero"}, func(q *CreateRequest) {
@@ -373,8 +373,8 @@ func TestAReplayHoldsNobody(t *testing.T) {
 	}
 }
 
-// TestAttachWithoutALog: what cannot be replayed is refused, and leaves no
-// connection behind that the container would wait for.
+// TestAttachWithoutALog checks that a replay without a log is refused, and leaves no connection that would
+// block the container.
 func TestAttachWithoutALog(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sh", "-c", "read x; head -c 1000000 /dev/zero"}, func(q *CreateRequest) {

@@ -32,8 +32,7 @@ func plainVolume(t *testing.T, r *rig, name string) (mountpoint string) {
 	return v.Mountpoint
 }
 
-// subpathVolume is a volume with a directory a/b that has a file f, and a
-// directory of the host that has one of the same name below b.
+// subpathVolume creates a volume with a file a/b/f, and a directory of the host with a file b/f.
 func subpathVolume(t *testing.T, r *rig) (root, host string) {
 	t.Helper()
 	root, host = plainVolume(t, r, "vol"), t.TempDir()
@@ -44,7 +43,7 @@ func subpathVolume(t *testing.T, r *rig) (root, host string) {
 	return root, host
 }
 
-// swap puts a link in the place of a volume's directory a.
+// swap replaces a volume's directory a by a link.
 func swap(t *testing.T, root, link string) {
 	t.Helper()
 	if err := os.Rename(filepath.Join(root, "a"), filepath.Join(root, "was")); err != nil {
@@ -55,7 +54,7 @@ func swap(t *testing.T, root, link string) {
 	}
 }
 
-// pinned lists the mounts that are below a rig's bundles, file systems apart.
+// pinned lists the mounts below a rig's bundles, except root file systems.
 func (r *rig) pinned() (list []string) {
 	r.t.Helper()
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(r.cfg.ExecRoot, "c")))
@@ -68,8 +67,8 @@ func (r *rig) pinned() (list []string) {
 	return list
 }
 
-// TestSubpath: a directory and a file of a volume are mounted alone, links within
-// the volume are followed, a restart finds them again, and nothing stays mounted.
+// TestSubpath mounts a directory and a file of a volume. Links within the volume are followed, a restart
+// mounts them again, and nothing stays mounted.
 func TestSubpath(t *testing.T) {
 	r := newRig(t)
 	root, _ := subpathVolume(t, r)
@@ -103,8 +102,8 @@ func TestSubpath(t *testing.T) {
 	}
 }
 
-// TestSubpathEscapes: a link that leads out of the volume is refused, and so is
-// what is not there or not a path within.
+// TestSubpathEscapes checks that links out of the volume, missing subpaths and paths outside of the volume
+// are refused.
 func TestSubpathEscapes(t *testing.T) {
 	r := newRig(t)
 	root, host := subpathVolume(t, r)
@@ -144,13 +143,13 @@ func TestSubpathEscapes(t *testing.T) {
 	}
 }
 
-// TestSubpathSwapped: what a subpath was when it was looked up is what the
-// container gets, whatever is put in its place before runc mounts it.
+// TestSubpathSwapped checks that the container gets the subpath as it was resolved, even if it is replaced
+// before runc mounts it.
 func TestSubpathSwapped(t *testing.T) {
 	r := newRig(t)
 	root, host := subpathVolume(t, r)
 	id := r.create([]string{"cat", "/d/f"}, withMounts(withSubpath("vol", "a/b", "/d"), mount.Mount{Type: mount.TypeVolume, Source: "later", Target: "/e"}))
-	r.deps.storage.Volumes = &swapping{Volumes: r.cfg.Volumes, swap: func() {
+	r.deps.storage.Volumes = &swappingVolumes{Volumes: r.cfg.Volumes, swap: func() {
 		if len(r.pinned()) != 1 {
 			t.Errorf("mounted by now: %q", r.pinned())
 		}
@@ -166,23 +165,23 @@ func TestSubpathSwapped(t *testing.T) {
 	}
 }
 
-// swapping are volumes of which one has swap called as it is mounted: after the
-// mounts before it in the order of their targets were looked up.
-type swapping struct {
+// swappingVolumes is a volume store that calls swap when one of its volumes is mounted. By then, the mounts
+// with earlier targets have been resolved.
+type swappingVolumes struct {
 	storage.Volumes
 	swap func()
 }
 
-func (s *swapping) Mount(ctx context.Context, name, holder string) (string, error) {
+func (s *swappingVolumes) Mount(ctx context.Context, name, holder string) (string, error) {
 	if name == "later" {
 		s.swap()
 	}
 	return s.Volumes.Mount(ctx, name, holder)
 }
 
-// TestSubpathCutOff: the daemon died with a subpath mounted and no process yet.
-// The next one unmounts it, also of a container that it has no record of.
-func TestSubpathCutOff(t *testing.T) {
+// TestSubpathIsUnmountedAfterACrash simulates a daemon that crashed with a subpath mounted and no process
+// yet. The next daemon unmounts it, even if it has no record of the container.
+func TestSubpathIsUnmountedAfterACrash(t *testing.T) {
 	r := newRig(t)
 	root, _ := subpathVolume(t, r)
 	id := r.create(nil, withMounts(withSubpath("vol", "a/b", "/d")))
@@ -194,7 +193,7 @@ func TestSubpathCutOff(t *testing.T) {
 	if got := r.pinned(); len(got) != 2 {
 		t.Fatalf("mounted: %q", got)
 	}
-	r.reopen(r.reboundVolumes)
+	r.reopen(r.reopenVolumes)
 	eventually(t, "its end", func() bool { return r.inspect(id).State.Status == container.StateExited })
 	if left := r.pinned(); len(left) > 0 {
 		t.Errorf("still mounted: %q", left)

@@ -51,7 +51,7 @@ func TestMergeImage(t *testing.T) {
 	}
 }
 
-// onRecord returns a container with that record, of an engine that was not opened.
+// onRecord returns an unopened engine and a container with that record.
 func onRecord(t *testing.T, rec record.Record) (*Engine, *Container) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
@@ -106,7 +106,7 @@ func TestBackOff(t *testing.T) {
 	}
 }
 
-// TestExecsThatAreNeverStartedAgeOut, and are bounded in number until then.
+// TestExecsThatAreNeverStartedAgeOut also checks that their number is limited until then.
 func TestExecsThatAreNeverStartedAgeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rec := record.Record{ID: "c0", Config: &container.Config{}, State: record.State{Status: container.StateRunning}}
@@ -142,8 +142,8 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// TestNoShim: a container that ended while no daemon was there says for a while
-// that it runs. What needs its shim is refused.
+// TestNoShim covers a container that exited while no daemon ran, and whose record still says that it runs.
+// Operations that need its shim are refused.
 func TestNoShim(t *testing.T) {
 	id := strings.Repeat("a", 64)
 	e, c := onRecord(t, record.Record{ID: id, Config: &container.Config{}, HostConfig: &container.HostConfig{}, State: record.State{Status: container.StateRunning}})

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// TestAllOfItInOrder pushes more than fits through memory and disk, with a reader
-// now slower and now faster than the writer.
-func TestAllOfItInOrder(t *testing.T) {
+// TestAllOutputArrivesInOrder writes more than fits in memory and on disk, with a reader that is at times
+// slower and at times faster than the writer.
+func TestAllOutputArrivesInOrder(t *testing.T) {
 	for seed := range uint64(3) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		want := make([]byte, 2*fileChunk+1)
@@ -48,8 +48,8 @@ func TestAllOfItInOrder(t *testing.T) {
 	}
 }
 
-// TestAClientThatDoesNotReadIsDropped: the writer waits once, for as long as was
-// said, and a reader that comes back is told.
+// TestAClientThatDoesNotReadIsDropped checks that the writer waits once, for StallTimeout, and that a reader
+// that returns later gets an error.
 func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Config{Memory: 1 << 10, Disk: 1 << 20, Dir: t.TempDir(), StallTimeout: 10 * time.Second})
@@ -58,7 +58,7 @@ func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 		if _, err := b.Write(make([]byte, 1<<20)); err != nil || time.Since(began) > 0 {
 			t.Fatalf("what there is room for took %v: %v", time.Since(began), err)
 		}
-		go func() { // one who takes a little now and then is waited for
+		go func() { // a slow reader is not dropped
 			for range 5 {
 				time.Sleep(9 * time.Second)
 				_, _ = b.Read(make([]byte, 100))
@@ -77,9 +77,9 @@ func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 	})
 }
 
-// TestTheEndDoesNotWait: what is left when the source has ended is taken though
-// the backlog is full, but not without bound.
-func TestTheEndDoesNotWait(t *testing.T) {
+// TestFinalOutputDoesNotBlock checks that a full backlog accepts the remaining output of an exited source, up
+// to a limit.
+func TestFinalOutputDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		over := make(chan struct{})
 		b := New(Config{Memory: 1 << 10, Over: func() <-chan struct{} { return over }})
@@ -87,7 +87,7 @@ func TestTheEndDoesNotWait(t *testing.T) {
 		go func() {
 			_, err := b.Write(make([]byte, 64<<10))
 			wrote <- err
-			_, err = b.Write(make([]byte, 2*tail)) // somebody else writes on
+			_, err = b.Write(make([]byte, 2*tail)) // another process keeps writing
 			_, err2 := b.Write([]byte("x"))
 			wrote <- errors.Join(err, err2)
 		}()

@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
-// TestContainerdsClientFindsContainers in Docker's namespace, with what cAdvisor reads of
-// them, and changes none.
+// TestContainerdsClientFindsContainers checks that containerd's client finds containers in Docker's
+// namespace, with the fields that cAdvisor reads, and cannot change them.
 func TestContainerdsClientFindsContainers(t *testing.T) {
 	rec := record.Record{ID: "c1", Name: "web", ImageName: "nginx", Path: "nginx", RunDir: "/run/skep/c/c1", Created: time.Unix(1, 0),
 		Config: &container.Config{Labels: map[string]string{"a.b": "c"}}, HostConfig: &container.HostConfig{}}

@@ -24,8 +24,8 @@ func (named) NameOf(ref string) string {
 	return ""
 }
 
-// TestOneNetworkHoweverItIsCalled: by name, by id and by its beginning.
-func TestOneNetworkHoweverItIsCalled(t *testing.T) {
+// TestNetworkReferencesAreResolved checks that a name, an id and a prefix of the id mean the same network.
+func TestNetworkReferencesAreResolved(t *testing.T) {
 	c := &Connector{Networks: named{}}
 	for _, mode := range []string{"front", "aaa111", "aaa"} {
 		for _, key := range []string{"front", "aaa111", "aaa"} {
@@ -47,8 +47,9 @@ func TestOneNetworkHoweverItIsCalled(t *testing.T) {
 	}
 }
 
-// TestANameIsNoID: a network called by its name is never another whose id begins so.
-func TestANameIsNoID(t *testing.T) {
+// TestNameWinsOverIDPrefix checks that a network's name is never taken for the prefix of another network's
+// id.
+func TestNameWinsOverIDPrefix(t *testing.T) {
 	c := &Connector{Networks: named{}}
 	rec := record.Record{Endpoints: []record.Endpoint{
 		{Network: "other", Settings: &apinetwork.EndpointSettings{NetworkID: "back99"}},
@@ -61,9 +62,9 @@ func TestANameIsNoID(t *testing.T) {
 	}
 }
 
-// TestEndpointsSayTheNetworks: a container is in the networks that it has endpoints in, and in
-// the default one only if it has none.
-func TestEndpointsSayTheNetworks(t *testing.T) {
+// TestEndpointsDecideNetworks checks that a container is in the networks of its endpoints, and in the default
+// network only if it has none.
+func TestEndpointsDecideNetworks(t *testing.T) {
 	c := &Connector{Networks: named{}}
 	for mode, want := range map[container.NetworkMode]string{"default": "back", "bridge": "back", "front": "back", "back": "back"} {
 		rec := record.Record{Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: mode}}
@@ -74,9 +75,9 @@ func TestEndpointsSayTheNetworks(t *testing.T) {
 	}
 }
 
-// TestEndpointSettingsThatCannotBe: what a network cannot give is refused when the container is
-// made or connected; options of other drivers are ignored.
-func TestEndpointSettingsThatCannotBe(t *testing.T) {
+// TestInvalidEndpointSettings checks that settings that a network does not support are refused on create and
+// connect. Options of other drivers are ignored.
+func TestInvalidEndpointSettings(t *testing.T) {
 	ip := &apinetwork.EndpointIPAMConfig{IPv4Address: netip.MustParseAddr("10.1.2.3")}
 	option := func(name, value string) *apinetwork.EndpointSettings {
 		return &apinetwork.EndpointSettings{DriverOpts: map[string]string{name: value}}

@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 )
 
-// TestDamagedDatabases: with the copy nothing is lost; without it nothing is taken
-// for garbage as long as a container's file system is missing.
+// TestDamagedDatabases checks that nothing is lost if there is a copy. Without one, no garbage is collected
+// while a container's file system is missing.
 func TestDamagedDatabases(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: overlayfs needs root")
@@ -65,7 +65,7 @@ func TestDamagedDatabases(t *testing.T) {
 		t.Error(err)
 	}
 	if err := s.Settle(ctx, needed); err == nil || !s.files.unsure() {
-		t.Errorf("a container has lost its file system, and nobody says so: %v", err)
+		t.Errorf("a container has lost its file system, and that is not reported: %v", err)
 	}
 	left, err := filepath.Glob(filepath.Join(cfg.Root, s.Snapshotter, "snapshots", "*", "fs"))
 	if err != nil || len(left) == 0 {

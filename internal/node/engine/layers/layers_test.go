@@ -12,9 +12,9 @@ import (
 	"github.com/moby/sys/mountinfo"
 )
 
-// TestSnapshotCutOff: a daemon that died while it made a snapshot has left a
-// directory of the number that the next one gets. That one is made all the same.
-func TestSnapshotCutOff(t *testing.T) {
+// TestInterruptedSnapshot checks that a snapshot can be created although a crashed daemon has left a
+// directory with its number.
+func TestInterruptedSnapshot(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: snapshots need root")
 	}
@@ -38,9 +38,9 @@ func TestSnapshotCutOff(t *testing.T) {
 	}
 }
 
-// TestMountsLeft: a daemon that died while it looked into a layer has left it
-// mounted. The next one on the same root unmounts it, and no other's.
-func TestMountsLeft(t *testing.T) {
+// TestLeftoverMountsAreUnmounted checks that the next daemon on the same root unmounts the temporary mounts
+// of a crashed daemon, but not those of other daemons.
+func TestLeftoverMountsAreUnmounted(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: mounting needs root")
 	}
@@ -90,7 +90,8 @@ func TestMountsLeft(t *testing.T) {
 	}
 }
 
-// abandon mounts as containerd's libraries do and unmounts at the test's end only.
+// abandon creates a temporary mount as containerd's libraries do, and unmounts it only at the end of the
+// test.
 func abandon(t *testing.T, mounts []mount.Mount) (point string) {
 	t.Helper()
 	in, out := make(chan string), make(chan struct{})

@@ -43,13 +43,13 @@ func (r room) check() error {
 		unix.ENOSPC, units.HumanSize(float64(r.bytes/10*9)), r.files/10*9, r.dir)
 }
 
-// bounded unpacks layers, and fails if one has no room.
+// bounded is a diff service that fails if a layer exceeds its room.
 type bounded struct {
 	containerd.DiffService
 	dir string
 }
 
-const lookEvery = 5 * time.Millisecond // a fast disk takes some MB in that time
+const checkInterval = 5 * time.Millisecond // a fast disk writes a few MB in that time
 
 // Apply unpacks a layer.
 func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
@@ -60,11 +60,11 @@ func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mo
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		look := time.NewTicker(lookEvery)
-		defer look.Stop()
+		ticker := time.NewTicker(checkInterval)
+		defer ticker.Stop()
 		for {
 			select {
-			case <-look.C:
+			case <-ticker.C:
 				if err := r.check(); err != nil {
 					cancel(err)
 				}
@@ -80,13 +80,13 @@ func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mo
 	return d, err
 }
 
-// boundedContent gives up on content that has no room, while it is written.
+// boundedContent is a content store that aborts writes which exceed their room.
 type boundedContent struct {
 	content.Store
 	dir string
 }
 
-// Writer begins or goes on with a piece of content.
+// Writer starts or resumes a write.
 func (b boundedContent) Writer(ctx context.Context, opts ...content.WriterOpt) (content.Writer, error) {
 	var asked content.WriterOpts
 	for _, o := range opts {
@@ -105,7 +105,7 @@ func (b boundedContent) Writer(ctx context.Context, opts ...content.WriterOpt) (
 	return &boundedWriter{Writer: w, room: r, drop: func() error { return b.Store.Abort(context.WithoutCancel(ctx), asked.Ref) }}, nil
 }
 
-// WalkStatusRefs is what the collector of garbage looks for in a store.
+// WalkStatusRefs forwards the optional method that containerd's garbage collector looks for in a store.
 func (b boundedContent) WalkStatusRefs(ctx context.Context, yield func(string) error) error {
 	return b.Store.(interface {
 		WalkStatusRefs(context.Context, func(string) error) error
@@ -120,10 +120,10 @@ type boundedWriter struct {
 	drop    func() error
 }
 
-const unseen = 4 << 20 // that is written between two looks
+const checkEveryBytes = 4 << 20 // bytes written between two checks of the free space
 
 func (w *boundedWriter) Write(p []byte) (n int, err error) {
-	if w.written += len(p); w.written >= unseen {
+	if w.written += len(p); w.written >= checkEveryBytes {
 		w.written = 0
 		err = w.room.check()
 	}
@@ -134,7 +134,7 @@ func (w *boundedWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// Close keeps what was written for the next try, but nothing that has no room.
+// Close keeps a partial write so that it can be resumed, unless it ran out of space.
 func (w *boundedWriter) Close() error {
 	err := w.Writer.Close()
 	if w.full {

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/filters"
 )
 
-// TestFilter types what ps --filter takes, with and without -a.
+// TestFilter checks the filters of ps --filter, with and without -a.
 func TestFilter(t *testing.T) {
 	s := open(t, t.TempDir())
 	p80, p53 := apinetwork.MustParsePort("80/tcp"), apinetwork.MustParsePort("53/udp")

@@ -30,7 +30,7 @@ func open(t *testing.T, root string) *Store {
 	return s
 }
 
-// keep puts a container on record.
+// keep adds a container to the store.
 func keep(t *testing.T, s *Store, rec Record) *Entry {
 	t.Helper()
 	e := s.Entry(rec)
@@ -52,8 +52,8 @@ func plain(digit, name string) Record {
 	return Record{ID: strings.Repeat(digit, 64), Name: name, Config: &container.Config{}, HostConfig: &container.HostConfig{}}
 }
 
-// TestARecordOfAnEarlierDaemon: one written before this package was there is read,
-// and written as it was. It is never to be made anew: users have such containers.
+// TestARecordOfAnEarlierDaemon checks that a record from an earlier version is read, and written back
+// unchanged. Never regenerate the test data: users have such containers.
 func TestARecordOfAnEarlierDaemon(t *testing.T) {
 	const id = "8b669bb3b3742eeac1156976ea97bafdc80b5a330bd31049b0c27a231f7d4b86"
 	was, err := os.ReadFile("testdata/container.json")
@@ -88,8 +88,8 @@ func TestARecordOfAnEarlierDaemon(t *testing.T) {
 	}
 }
 
-// TestCollectorsFindTheName: beside a container's log is what dockerd has there, also for
-// containers of earlier builds, and a dockerd that finds it leaves it alone.
+// TestCollectorsFindTheName checks that dockerd's config.v2.json is beside a container's log, also for
+// containers of earlier versions, and that a dockerd would ignore it.
 func TestCollectorsFindTheName(t *testing.T) {
 	root := t.TempDir()
 	e := keep(t, open(t, root), plain("a", "web"))
@@ -109,7 +109,7 @@ func TestCollectorsFindTheName(t *testing.T) {
 	if err := e.Update(func(rec *Record) { rec.Name = "shop" }); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(filepath.Join(dir, "config.v2.json")); err != nil { // as an earlier build has it
+	if err := os.Remove(filepath.Join(dir, "config.v2.json")); err != nil { // earlier versions did not write it
 		t.Fatal(err)
 	}
 	open(t, root)
@@ -127,9 +127,9 @@ func TestCollectorsFindTheName(t *testing.T) {
 	}
 }
 
-// TestImagesOfAnEarlierDaemon: records that know an image by its configuration are given
-// today's id, once; others stay as they are.
-func TestImagesOfAnEarlierDaemon(t *testing.T) {
+// TestMigrateImages checks that records that identify an image by its configuration get the current id, once.
+// Other records are unchanged.
+func TestMigrateImages(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	old, lost, today := plain("a", "old"), plain("b", "lost"), plain("c", "today")
@@ -153,9 +153,8 @@ func TestImagesOfAnEarlierDaemon(t *testing.T) {
 	}
 }
 
-// TestTheNewestIsOnDisk: what changes a container at the same moment writes its
-// record one after the other.
-func TestTheNewestIsOnDisk(t *testing.T) {
+// TestConcurrentUpdatesSaveTheNewest checks that concurrent changes of a container write its record in order.
+func TestConcurrentUpdatesSaveTheNewest(t *testing.T) {
 	root := t.TempDir()
 	e := keep(t, open(t, root), plain("a", "a"))
 	var wg sync.WaitGroup
@@ -175,13 +174,13 @@ func TestTheNewestIsOnDisk(t *testing.T) {
 	}
 }
 
-// TestUsers: who has an image or a volume is known as soon as the records are open.
+// TestUsers checks that the users of images and volumes are known as soon as the store is open.
 func TestUsers(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	volume := func(name string) []Mount {
 		m := Mount{MountPoint: container.MountPoint{Type: mount.TypeVolume, Name: name}}
-		return []Mount{m, m} // at two places
+		return []Mount{m, m} // mounted twice
 	}
 	old, run, going := plain("a", "old"), plain("b", "run"), plain("c", "going")
 	old.ImageID, run.ImageID, going.ImageID = "i1", "i1", "i2"
@@ -199,10 +198,10 @@ func TestUsers(t *testing.T) {
 		t.Errorf("an image of a container that does not run: %q, %t", id, running)
 	}
 	if id, _ := s.UserOfImage("i3"); id != "" {
-		t.Errorf("an image that nobody has: %q", id)
+		t.Errorf("an unused image: %q", id)
 	}
 	if ids := s.UsersOfVolume("v"); !slices.Equal(ids, []string{old.ID, run.ID}) {
-		t.Errorf("a volume's users: %q", ids) // who is being removed has given it back
+		t.Errorf("a volume's users: %q", ids) // a container that is being removed has released it
 	}
 	s.Drop(run.ID)
 	if err := s.Erase(run.ID); err != nil {
@@ -236,7 +235,7 @@ func TestFind(t *testing.T) {
 	if err := s.Reserve("web", b.ID); !errdefs.IsConflict(err) {
 		t.Errorf("a name that is taken: %v", err)
 	}
-	s.Free("web", b.ID) // it is not his
+	s.Free("web", b.ID) // b does not own the name
 	s.Drop(a.ID)
 	if err := s.Reserve("web", b.ID); err != nil {
 		t.Errorf("the name of one that is gone: %v", err)

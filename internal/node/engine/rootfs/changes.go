@@ -80,7 +80,7 @@ func (l Layer) each(ctx context.Context, yield func(change) error) error {
 		own.Source, image.Layers = splitOverlay(l.Root[0])
 	} else {
 		if len(l.Root) != 1 || len(l.Below) != 1 {
-			return errors.New("a layer without its image")
+			return errors.New("comparing a layer with its image needs one mount of each")
 		}
 		own.Source = l.Root[0].Source
 		walk = func() error { return w.compare("/") }

@@ -74,7 +74,7 @@ func (u *Users) mapIDs(tree int) error {
 // they can be used with other mappings and without one.
 func (u *Users) Mount(root []mount.Mount, point string) error {
 	if len(root) != 1 {
-		return fmt.Errorf("a file system of %d mounts", len(root))
+		return fmt.Errorf("the root file system has %d mounts, want 1", len(root))
 	}
 	done := make(chan error, 1)
 	go func() {

@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A subpath leads to its place in the volume and never out of it, also on a kernel without
-// openat2.
+// A subpath is resolved inside of its volume, also on a kernel without openat2.
 func TestSubpathsStayInTheirVolume(t *testing.T) {
 	outside, volume := t.TempDir(), t.TempDir()
 	if err := os.MkdirAll(filepath.Join(volume, "a/b"), 0o755); err != nil {

@@ -90,7 +90,7 @@ func readIn(root, name string) ([]byte, error) {
 	// effect.
 	st, err := found.Stat()
 	if err == nil && !st.Mode().IsRegular() {
-		err = errs.Invalidf("/%s of the image is no file", name)
+		err = errs.Invalidf("/%s of the image is not a regular file", name)
 	}
 	if err != nil {
 		return nil, err

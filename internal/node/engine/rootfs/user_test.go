@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestOddFiles: what an image has in place of its users' files is read only if it
-// is a file; nobody waits for a FIFO.
-func TestOddFiles(t *testing.T) {
+// TestOnlyRegularUserFilesAreRead checks that a FIFO or another special file in place of /etc/passwd is not
+// read, and does not block.
+func TestOnlyRegularUserFilesAreRead(t *testing.T) {
 	root := t.TempDir()
 	for _, dir := range []string{"etc", "dir/passwd"} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
@@ -39,7 +39,7 @@ func TestOddFiles(t *testing.T) {
 			t.Errorf("%s: %q %v", name, data, err)
 		}
 	}
-	// A directory that is a root already is not mounted: who asks may be inside it.
+	// A bind of a root directory is read without mounting it: the caller may be inside of it.
 	whole := []mount.Mount{{Type: "bind", Source: root}}
 	if data, err := readRootFile(whole, "etc/own"); err != nil || string(data) != "x" {
 		t.Errorf("by a link from the root: %q %v", data, err)

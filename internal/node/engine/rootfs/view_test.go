@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// makeTree makes files with their paths below root as their content, directories where a
-// path ends in a slash, and links where it has an arrow.
+// makeTree creates files below root, each with its path as content. A path that ends in a slash is a
+// directory, and one with an arrow is a link.
 func makeTree(t *testing.T, root string, paths ...string) {
 	t.Helper()
 	for _, p := range paths {
@@ -49,9 +49,8 @@ func bindOf(dir string) []mount.Mount {
 	return []mount.Mount{{Type: "bind", Source: dir, Options: []string{"rbind"}}}
 }
 
-// TestNoDeviceOpensInAView: a device node that a container has made stands for nothing of
-// the host's, in its own file system, in what is bound into it and in what is mounted below
-// that; on kernels with mount_setattr and on older ones.
+// TestNoDeviceOpensInAView checks that a container's device nodes cannot be opened: in its own file system,
+// in binds, and in mounts below those. It covers kernels with and without mount_setattr.
 func TestNoDeviceOpensInAView(t *testing.T) {
 	needRoot(t)
 	root, bound, point := t.TempDir(), t.TempDir(), t.TempDir()
@@ -93,8 +92,8 @@ func TestNoDeviceOpensInAView(t *testing.T) {
 	})
 }
 
-// TestBindsHaveWhatTheContainerHas: what is mounted below a read-only bind is read-only too,
-// and not there below one that is not recursive.
+// TestBindsHaveWhatTheContainerHas checks that mounts below a read-only bind are read-only too, and that a
+// non-recursive bind leaves them out.
 func TestBindsHaveWhatTheContainerHas(t *testing.T) {
 	needRoot(t)
 	root, bound, point := t.TempDir(), t.TempDir(), t.TempDir()
@@ -122,7 +121,7 @@ func TestBindsHaveWhatTheContainerHas(t *testing.T) {
 	}
 }
 
-// TestFIFOsAreNotRead: a FIFO that a container puts in the place of a file holds nobody up.
+// TestFIFOsAreNotRead checks that the reader does not block if a container replaces a file by a FIFO.
 func TestFIFOsAreNotRead(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := unix.Mkfifo(path, 0o600); err != nil {
@@ -133,8 +132,8 @@ func TestFIFOsAreNotRead(t *testing.T) {
 	}
 }
 
-// TestFillStaysInTheVolume: a container that has the volume too, and puts a link in the
-// place of a directory that is being filled, does not have the host's files written.
+// TestFillStaysInTheVolume checks that the host's files are not written if another container replaces a
+// directory that is being filled by a link.
 func TestFillStaysInTheVolume(t *testing.T) {
 	needRoot(t)
 	image, host, point := t.TempDir(), t.TempDir(), t.TempDir()
@@ -165,7 +164,7 @@ func TestFillStaysInTheVolume(t *testing.T) {
 		err := Fill(point, Bind{Source: volume}, bindOf(image), "/data")
 		close(stop)
 		<-done
-		swapped = swapped && err != nil // else it was full by then
+		swapped = swapped && err != nil // otherwise it was already filled
 	}
 	if !swapped {
 		t.Error("no volume was changed while it was filled")
@@ -175,8 +174,8 @@ func TestFillStaysInTheVolume(t *testing.T) {
 	}
 }
 
-// TestFill: a volume gets the files with their modes and owners, once; one that could not be
-// filled is as empty as before.
+// TestFill checks that a volume gets the files once, with their modes and owners, and is empty again after an
+// error.
 func TestFill(t *testing.T) {
 	needRoot(t)
 	image, volume, point := t.TempDir(), t.TempDir(), t.TempDir()
@@ -225,9 +224,9 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// TestLayerStaysInTheContainer: a container that goes on while it is committed, and puts a
-// link to the host in the place of a directory whose turn has come, has none of the host's
-// files in its image; neither with overlayfs nor with whole copies.
+// TestLayerStaysInTheContainer checks that no file of the host gets into an image if the running container
+// replaces a directory by a link during the commit. It covers overlayfs and snapshotters that copy whole
+// layers.
 func TestLayerStaysInTheContainer(t *testing.T) {
 	needRoot(t)
 	for _, kind := range []string{"overlay", "copy"} {
@@ -281,7 +280,7 @@ func TestLayerStaysInTheContainer(t *testing.T) {
 	}
 }
 
-// TestRelabel: the files of a mount get the label, and what a link in it leads to does not.
+// TestRelabel checks that the files of a mount get the label, and the targets of its links do not.
 func TestRelabel(t *testing.T) {
 	needRoot(t)
 	source, host, point := t.TempDir(), t.TempDir(), t.TempDir()
@@ -300,7 +299,7 @@ func TestRelabel(t *testing.T) {
 			t.Errorf("%s: %q, want %q: %v", path, got, want, err)
 		}
 	}
-	for _, path := range []string{"/", "/etc", source + "/l/f"} { // the last one since its path was resolved
+	for _, path := range []string{"/", "/etc", source + "/l/f"} { // the last one has a link, as if swapped in after it was resolved
 		if err := Relabel(point, path, label); err == nil {
 			t.Errorf("%s was given a label", path)
 		}

@@ -15,8 +15,7 @@ import (
 	"github.com/containerd/ttrpc"
 )
 
-// listen makes the socket of a shim that is stopped: the kernel takes connections
-// and nobody reads them.
+// listen creates the socket of a frozen shim: the kernel accepts connections, but they are never read.
 func listen(t *testing.T) (dir string, ln *net.UnixListener) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "shims-") // short: t.TempDir is too long for a socket
@@ -60,9 +59,9 @@ func open(t *testing.T, dir string, patience time.Duration) (*Pool, *Shim) {
 	return p, s
 }
 
-// TestSilentShim: a shim that does not answer is there, is given nothing new, and
-// is asked until it answers. Its end is known from the kernel.
-func TestSilentShim(t *testing.T) {
+// TestUnresponsiveShim checks that a shim that does not answer is kept, gets no new containers, and is polled
+// until it answers. Its exit is detected through the kernel.
+func TestUnresponsiveShim(t *testing.T) {
 	dir, ln := listen(t)
 	p, s := open(t, dir, 20*time.Millisecond)
 	if _, err := s.Tasks.State(t.Context(), &taskapi.StateRequest{ID: "x"}); !errdefs.IsUnavailable(err) || !Unanswered(err) {
@@ -95,7 +94,7 @@ func TestSilentShim(t *testing.T) {
 	}
 }
 
-// TestBrokenConnection: the end of a connection is not the end of a shim.
+// TestBrokenConnection checks that a shim is not considered gone when a connection to it breaks.
 func TestBrokenConnection(t *testing.T) {
 	dir, ln := listen(t)
 	_, s := open(t, dir, time.Minute)
@@ -119,21 +118,20 @@ func TestBrokenConnection(t *testing.T) {
 	}
 }
 
-// TestGoneWhileConnecting: a shim that ends just after a connection to it was made is
-// known to be gone, though nobody asks it anything.
+// TestGoneWhileConnecting checks that the exit of a shim just after a connect is detected without any call.
 func TestGoneWhileConnecting(t *testing.T) {
 	for range 200 {
 		dir, ln := listen(t)
 		s := (&Pool{cfg: Config{Dir: dir}}).newShim("one")
 		go ln.Close()
-		_, _ = s.connect(t.Context()) // before the end or after it
+		_, _ = s.connect(t.Context()) // before or after the exit
 		<-s.Gone
 		_ = os.RemoveAll(dir)
 	}
 }
 
-// TestOpenCutOff: a daemon that is told to stop while it starts removes nothing.
-func TestOpenCutOff(t *testing.T) {
+// TestCancelledOpenRemovesNothing covers a daemon that is stopped while it starts.
+func TestCancelledOpenRemovesNothing(t *testing.T) {
 	dir, ln := listen(t)
 	defer ln.Close()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -146,8 +144,7 @@ func TestOpenCutOff(t *testing.T) {
 	}
 }
 
-// TestOldProgram: a shim from before an upgrade keeps its containers and gets no new
-// ones.
+// TestOldProgram checks that a shim from before an upgrade keeps its containers and gets no new ones.
 func TestOldProgram(t *testing.T) {
 	dir, ln := listen(t)
 	defer ln.Close()

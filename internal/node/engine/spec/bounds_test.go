@@ -64,9 +64,9 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestSetsOfTheHost: CPUs and memory nodes that the host does not have are refused when
-// the container is made.
-func TestSetsOfTheHost(t *testing.T) {
+// TestUnavailableCpusetsAreRefused checks that CPUs and memory nodes that the host lacks are refused when the
+// container is created.
+func TestUnavailableCpusetsAreRefused(t *testing.T) {
 	d := Daemon{Host: hostinfo.Host{CPUs: 4, OnlineCPUs: "0-3", MemoryNodes: "0"}}
 	for want, r := range map[string]container.Resources{
 		"": {CpusetCpus: "0,2-3", CpusetMems: "0"},

@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// described is a host where vendors describe devices that every machine has.
-func described(t *testing.T, vendors ...string) Daemon {
+// cdiDaemon returns a Daemon with CDI files of the vendors, for devices that every machine has.
+func cdiDaemon(t *testing.T, vendors ...string) Daemon {
 	t.Helper()
 	dir := t.TempDir()
 	for _, vendor := range vendors {
@@ -46,7 +46,7 @@ func TestRequestedDevices(t *testing.T) {
 		{nil, container.DeviceRequest{Driver: "other", Capabilities: [][]string{{"tpu"}}}, "", "", `could not select device driver "other" with capabilities: [[tpu]]`},
 	} {
 		s := &specs.Spec{Process: &specs.Process{}, Linux: &specs.Linux{}}
-		err := described(t, c.vendors...).addRequested(s, []container.DeviceRequest{c.request})
+		err := cdiDaemon(t, c.vendors...).addRequested(s, []container.DeviceRequest{c.request})
 		if c.err != "" {
 			if err == nil || err.Error() != c.err {
 				t.Errorf("%+v: %v, want %s", c.request, err, c.err)
@@ -79,9 +79,9 @@ func TestDeviceRequestsRefused(t *testing.T) {
 	}
 }
 
-// TestDiscoveredDevices: info lists them, and names the file that cannot be read.
+// TestDiscoveredDevices checks that info lists the devices, and names a CDI file that cannot be read.
 func TestDiscoveredDevices(t *testing.T) {
-	d := described(t, "example.com")
+	d := cdiDaemon(t, "example.com")
 	broken := filepath.Join(d.Host.CDIDirs[0], "broken.json")
 	if err := os.WriteFile(broken, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
@@ -91,11 +91,11 @@ func TestDiscoveredDevices(t *testing.T) {
 		t.Errorf("%+v, %v", all, bad)
 	}
 	if all, _ := (hostinfo.Host{}).Devices(); len(all) > 0 {
-		t.Errorf("nobody is to look, and %v is found", all)
+		t.Errorf("discovery is disabled, but found %v", all)
 	}
 }
 
-// TestDevices: a device may be called by a link, and a directory means all in it.
+// TestDevices checks that a device may be named by a link, and that a directory stands for all devices in it.
 func TestDevices(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(dir, "null")

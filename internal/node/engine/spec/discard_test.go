@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// TestDiscard: only what the kernel has no place for is taken away.
+// TestDiscard checks that only limits that the kernel does not support are removed.
 func TestDiscard(t *testing.T) {
 	for _, c := range []struct {
 		name, file string

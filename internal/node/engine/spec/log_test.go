@@ -92,9 +92,8 @@ func TestLogOptsRefused(t *testing.T) {
 	}
 }
 
-// TestLogDefaults: the daemon's options hold for its own driver, where the
-// container says nothing else. The docker command sends an empty map when no
-// option was given.
+// TestLogDefaults checks that the daemon's log options apply to its default driver, unless the container
+// overrides them. The docker command sends an empty map if no option was given.
 func TestLogDefaults(t *testing.T) {
 	d := Daemon{LogDriver: hostinfo.LogJSONFile, LogOpts: map[string]string{"labels": "tier", "max-size": "1m", "cache-max-file": "2"}}
 	for _, c := range []struct {
@@ -119,7 +118,7 @@ func TestLogDefaults(t *testing.T) {
 	}
 }
 
-// TestKeepsLog: `docker logs` works with every driver, unless it is told not to.
+// TestKeepsLog checks that `docker logs` works with every driver, unless that is disabled.
 func TestKeepsLog(t *testing.T) {
 	for _, c := range []struct {
 		driver string

@@ -100,8 +100,8 @@ func (d Daemon) Ulimits(hc *container.HostConfig) []*container.Ulimit {
 	return limits
 }
 
-// hasInit says whether the container's command runs below an init of ours. In the
-// processes of the host or of another container there is one already.
+// hasInit reports whether the container's command runs below skep's init. The PID namespace of the host or of
+// another container already has an init.
 func (d Daemon) hasInit(hc *container.HostConfig) bool {
 	if !hc.PidMode.IsPrivate() {
 		return false
@@ -112,7 +112,7 @@ func (d Daemon) hasInit(hc *container.HostConfig) bool {
 	return d.Defaults.Init
 }
 
-// ErrNoInit refuses containers that are to have an init, on a daemon without one.
+// ErrNoInit is returned for a container that needs an init if the daemon has none.
 var ErrNoInit = errs.NotImplementedf("--init: this build of skep has no init that runs in containers; install tini-static (Debian's package tini) and restart the daemon, or build skep with CGO_ENABLED=0")
 
 func (d Daemon) checkInit(hc *container.HostConfig) error {
@@ -122,8 +122,8 @@ func (d Daemon) checkInit(hc *container.HostConfig) error {
 	return nil
 }
 
-// args are those of the container's first process. Only it knows of the init:
-// the record, and so inspect, keeps what the container was made to run.
+// args returns the arguments of the container's first process. The init is added only here: the record, and
+// so inspect, keeps the container's own command.
 func (d Daemon) args(rec record.Record) []string {
 	args := append([]string{rec.Path}, rec.Args...)
 	if d.hasInit(rec.HostConfig) {

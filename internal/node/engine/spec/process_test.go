@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestHeatCountersOfEachProcessorAreMasked(t *testing.T) {
+func TestThermalThrottleCountersAreMasked(t *testing.T) {
 	sys := t.TempDir()
 	var want []string
 	for _, cpu := range []string{"cpu0", "cpu1", "cpu11"} {

@@ -10,7 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
-func TestWhoIsLabelledHow(t *testing.T) {
+func TestLabelOptions(t *testing.T) {
 	labels := map[string]string{
 		"a": "system_u:system_r:container_t:s0:c1,c2", "b": "system_u:system_r:container_t:s0:c3,c4", "off": "",
 	}

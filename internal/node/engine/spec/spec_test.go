@@ -17,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// roomy is a host that allows what containers have by default, and some more.
+// roomy returns a host whose limits exceed the defaults of containers.
 func roomy() hostinfo.Host {
 	h := hostinfo.Host{Unified: true, ReadonlyTrees: true, CPUs: 4, Capabilities: map[string]bool{
 		"CAP_SYS_ADMIN": true, "CAP_NET_ADMIN": true, "CAP_SYS_RESOURCE": true,
@@ -28,8 +28,8 @@ func roomy() hostinfo.Host {
 	return h
 }
 
-// TestNew makes the configurations of testdata's requests. What it has to come to
-// was written by the engine before this package was there.
+// TestNew compares the OCI configurations for the requests in testdata with golden files, which an earlier
+// version of the engine wrote.
 func TestNew(t *testing.T) {
 	notices := map[string]string{"limited": "the daemon does not have the capability CAP_SYS_TIME"}
 	for _, name := range []string{"plain", "limited", "privileged", "joined"} {
@@ -55,7 +55,7 @@ func TestNew(t *testing.T) {
 		if (s.Linux.Seccomp == nil) != rec.HostConfig.Privileged {
 			t.Errorf("%s: a filter of system calls: %t", name, s.Linux.Seccomp != nil)
 		}
-		// These are this host's.
+		// These depend on the host.
 		s.Process.ApparmorProfile, s.Linux.Seccomp = "", nil
 		s.Linux.MaskedPaths = slices.DeleteFunc(slices.Clone(s.Linux.MaskedPaths), func(p string) bool { return path.Base(p) == "thermal_throttle" })
 		if rec.HostConfig.Privileged {
@@ -72,7 +72,7 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// TestSmallHost: what a container asks beyond the host's own is cut down, and said.
+// TestSmallHost checks that requests beyond the host's limits are reduced, with a notice.
 func TestSmallHost(t *testing.T) {
 	d := Daemon{Host: hostinfo.Host{OOMScore: 5}}
 	rec := record.Record{Config: &container.Config{}, HostConfig: &container.HostConfig{
@@ -104,8 +104,8 @@ func TestStopTimeout(t *testing.T) {
 	}
 }
 
-// TestOrderOfMounts: a volume at /etc lies below the files that belong there, and one in
-// a file's place is there alone.
+// TestOrderOfMounts checks that a volume at /etc is mounted before the daemon's files in /etc, and that a
+// mount at the path of such a file replaces it.
 func TestOrderOfMounts(t *testing.T) {
 	with := Start{
 		Etc:   map[string]string{"hosts": "/data/hosts", "hostname": "/data/hostname"},
