@@ -22,7 +22,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// padded makes a document that is too large to be read, and valid otherwise.
+// padded returns a valid document that exceeds the size limit.
 func padded(t *testing.T, v any) string {
 	t.Helper()
 	raw, err := json.Marshal(v)
@@ -38,8 +38,7 @@ func descriptor(mediaType, body string) ocispec.Descriptor {
 	return ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromString(body), Size: int64(len(body))}
 }
 
-// layout makes an archive in OCI's layout of an image without layers. big names
-// the document that is too large.
+// layout returns an OCI layout archive of an image without layers. big names the document that is too large.
 func layout(t *testing.T, big string) []byte {
 	t.Helper()
 	doc := func(name string, v any) string {
@@ -78,9 +77,9 @@ func TestLoadRefusesLargeDocuments(t *testing.T) {
 	}
 }
 
-// TestLoadThatIsCutOffLeavesNothing: a blob that has come in part takes room on
-// the disk, and nobody would ever see it.
-func TestLoadThatIsCutOffLeavesNothing(t *testing.T) {
+// TestInterruptedLoadLeavesNothing checks that a partial blob is removed: it would use disk space and never
+// be listed.
+func TestInterruptedLoadLeavesNothing(t *testing.T) {
 	s := newStore(t)
 	data, _ := dockerArchive(t, strings.Repeat("x", 4<<20), "cut:1")
 	if err := s.Load(t.Context(), bytes.NewReader(data[:2<<20]), nil); err == nil {
@@ -92,7 +91,7 @@ func TestLoadThatIsCutOffLeavesNothing(t *testing.T) {
 	}
 }
 
-// fakeRegistry answers as handle does.
+// fakeRegistry starts a registry that is served by handle.
 func fakeRegistry(t *testing.T, handle http.HandlerFunc) string {
 	t.Helper()
 	srv := httptest.NewServer(handle)
@@ -100,7 +99,7 @@ func fakeRegistry(t *testing.T, handle http.HandlerFunc) string {
 	return strings.TrimPrefix(srv.URL, "http://")
 }
 
-// endless writes JSON without end, until nobody listens or it is far too much.
+// endless writes JSON until the client disconnects, or far more than the limit is written.
 func endless(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	io.WriteString(w, `{"token":"`)
@@ -148,9 +147,8 @@ func TestRegistryThatNeverEnds(t *testing.T) {
 	}
 }
 
-// TestRegistryConfigurations: a manifest's word on its configuration is a
-// stranger's: it may be huge, of no size or of no digest.
-func TestRegistryConfigurations(t *testing.T) {
+// TestUntrustedConfigDescriptors covers manifests whose configuration is huge, or has no size or no digest.
+func TestUntrustedConfigDescriptors(t *testing.T) {
 	s := newStore(t)
 	good := descriptor("application/vnd.own", "{}")
 	for name, change := range map[string]func(*ocispec.Descriptor){
@@ -179,9 +177,9 @@ func TestRegistryConfigurations(t *testing.T) {
 	}
 }
 
-// TestProgressComesOneByOne: what a client is shown is written by one at a time,
-// also while a pull goes on that was broken off before.
-func TestProgressComesOneByOne(t *testing.T) {
+// TestProgressIsNotConcurrent checks that progress is reported by one goroutine at a time, also when an
+// interrupted pull is resumed.
+func TestProgressIsNotConcurrent(t *testing.T) {
 	s := newStore(t)
 	var inside, said atomic.Int32
 	layers := []ocispec.Descriptor{
@@ -225,15 +223,15 @@ func TestProgressComesOneByOne(t *testing.T) {
 		if inside.Add(1) > 1 {
 			t.Error("two at once")
 		}
-		wait(t, 150*time.Millisecond) // longer than from one look at the layers to the next
+		wait(t, 150*time.Millisecond) // longer than the interval between progress reports
 		inside.Add(-1)
 	})
-	if said.Load() < 4 { // where from, and of each layer
+	if said.Load() < 4 { // the repository, and each layer
 		t.Errorf("%d messages: %v", said.Load(), err)
 	}
 }
 
-// TestStatementsAreBounded: who makes an image may list one long statement many times over.
+// TestStatementsAreBounded covers a malicious image that lists one large statement many times.
 func TestStatementsAreBounded(t *testing.T) {
 	s := newStore(t)
 	ctx, done, err := s.client.WithLease(s.space(t.Context()))

@@ -35,7 +35,7 @@ func needRoot(t *testing.T) {
 	}
 }
 
-// newStore opens a store of its own. use sets which container uses which image.
+// newStore opens a new store. change adapts its configuration.
 func newStore(t *testing.T, change ...func(*Config)) *Store {
 	t.Helper()
 	needRoot(t)
@@ -75,8 +75,8 @@ func tarOf(t *testing.T, files ...file) []byte {
 	return b.Bytes()
 }
 
-// dockerArchive makes what docker save writes: an image of one layer. It returns the
-// id that the image has once it is loaded: of the manifest that is made for it.
+// dockerArchive returns an image with one layer in the format of docker save. It also returns the image's id
+// after a load: the digest of the manifest that is generated for it.
 func dockerArchive(t *testing.T, body string, names ...string) (data []byte, id string) {
 	t.Helper()
 	layer := tarOf(t, file{"etc/content", body})
@@ -217,7 +217,7 @@ func TestMovedNameLeavesDanglingImage(t *testing.T) {
 	if _, err := s.Resolve(t.Context(), firstID); err != nil {
 		t.Errorf("dangling image: %v", err)
 	}
-	report, err := s.Prune(t.Context(), false, anything)
+	report, err := s.Prune(t.Context(), false, matchAll)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -227,7 +227,7 @@ func TestMovedNameLeavesDanglingImage(t *testing.T) {
 	if diff := cmp.Diff([]string{"web:latest"}, tags(t, s, nil)); diff != "" {
 		t.Error(diff)
 	}
-	load(t, s, first) // a name for the image again: nothing dangles but the other
+	load(t, s, first) // the image has a name again: only the other one is dangling
 	if err := s.Tag(t.Context(), "web", "kept:1"); err != nil {
 		t.Fatal(err)
 	}
@@ -273,9 +273,9 @@ func TestFilters(t *testing.T) {
 	if _, err := s.List(t.Context(), ListOptions{Filters: map[string]map[string]bool{"colour": {"red": true}}}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("unknown filter: %v", err)
 	}
-	// What comes with the daemon is no garbage.
+	// Images that are shipped with the daemon are not pruned.
 	s.bundled = []string{"db:1"}
-	if _, err := s.Prune(t.Context(), true, anything); err != nil {
+	if _, err := s.Prune(t.Context(), true, matchAll); err != nil {
 		t.Fatal(err)
 	}
 	if left := tags(t, s, nil); len(left) != 1 || !strings.Contains(left[0], "db:1") {
@@ -362,7 +362,7 @@ func TestImportAndSaveAgain(t *testing.T) {
 	}
 }
 
-// TestSaveOfARepository: its name alone means all its tags, also where none is "latest".
+// TestSaveOfARepository checks that a name without a tag selects all tags, even if none is "latest".
 func TestSaveOfARepository(t *testing.T) {
 	s := newStore(t)
 	one, id := dockerArchive(t, "one", "team/web:1", "team/web:old", "other:1")
@@ -400,8 +400,8 @@ func TestSaveOfARepository(t *testing.T) {
 	}
 }
 
-// TestPackedArchives: load and import take what Docker's do.
-func TestPackedArchives(t *testing.T) {
+// TestCompressedArchives checks that load and import accept the same compressions as Docker.
+func TestCompressedArchives(t *testing.T) {
 	s := newStore(t)
 	for _, name := range []string{"testdata/image.tar.xz", "testdata/image.tar.bz2"} {
 		packed, err := os.ReadFile(name)
@@ -421,9 +421,8 @@ func TestPackedArchives(t *testing.T) {
 	}
 }
 
-// TestChangesUseEarlierOnes: variables stand for what the image and the instructions
-// before have set.
-func TestChangesUseEarlierOnes(t *testing.T) {
+// TestChangesExpandVariables checks that variables from the image and from earlier instructions are expanded.
+func TestChangesExpandVariables(t *testing.T) {
 	was := dockerspec.DockerOCIImageConfig{}
 	was.Env = []string{"PATH=/bin"}
 	c, err := parseChanges(was, []string{"ENV PATH=/opt/x:$PATH PORTS='80 443'", "WORKDIR ${PATH%%:*}", `LABEL a="$PATH" b='$PATH'`, "EXPOSE $PORTS", "CMD echo $PATH"})
@@ -457,7 +456,7 @@ func FuzzChanges(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) { parseChanges(dockerspec.DockerOCIImageConfig{}, []string{line}) })
 }
 
-// A load that is cut off must not lend its bytes to the next one.
+// The partial data of an interrupted load must not affect the next load.
 func TestInterruptedLoad(t *testing.T) {
 	s := newStore(t)
 	one, _ := dockerArchive(t, strings.Repeat("one", 9000), "web:1")
@@ -465,7 +464,7 @@ func TestInterruptedLoad(t *testing.T) {
 	if err := s.Load(t.Context(), bytes.NewReader(one[:14000]), nil); err == nil {
 		t.Fatal("half an archive was loaded")
 	}
-	// Nor does one that stalls hold up others.
+	// A stalled load does not block others.
 	stalled, client := io.Pipe()
 	end := make(chan error, 1)
 	go func() { end <- s.Load(t.Context(), stalled, nil) }()
@@ -482,7 +481,8 @@ func TestInterruptedLoad(t *testing.T) {
 	}
 }
 
-// TestImageThatCannotBeUnpacked: it is kept, but takes no name from an image that can be.
+// TestImageThatCannotBeUnpacked checks that such an image is stored, but does not take the name of a usable
+// one.
 func TestImageThatCannotBeUnpacked(t *testing.T) {
 	s := newStore(t)
 	good, id := dockerArchive(t, "one", "web:1")
@@ -521,7 +521,7 @@ func TestImageThatCannotBeUnpacked(t *testing.T) {
 	}
 }
 
-// TestEventsOfCommit: a new image is told of, and then its name.
+// TestEventsOfCommit checks that the new image is published first, and then its name.
 func TestEventsOfCommit(t *testing.T) {
 	var told []string
 	s := newStore(t, func(c *Config) {
@@ -544,5 +544,5 @@ func TestEventsOfCommit(t *testing.T) {
 	}
 }
 
-// anything is what a prune without filters takes.
-func anything(map[string]string, int64) bool { return true }
+// matchAll is the filter of a prune without filters.
+func matchAll(map[string]string, int64) bool { return true }

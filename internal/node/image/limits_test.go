@@ -18,12 +18,12 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// TestRegistriesAreLeftAlone: a registry that answers "too many requests" is asked again
-// when it says, by nobody before, and others go on.
-func TestRegistriesAreLeftAlone(t *testing.T) {
+// TestRetryAfterIsRespected checks that after status 429 a user sends no request to the registry before the
+// given time, and that other users are not delayed.
+func TestRetryAfterIsRespected(t *testing.T) {
 	for name, c := range map[string]struct {
 		after string
-		wait  time.Duration // before the next request reaches the registry; 0: it does not
+		wait  time.Duration // until the next request reaches the registry; 0 if it fails at once
 	}{
 		"seconds":  {"7", 7 * time.Second},
 		"no time":  {"", defaultPause},
@@ -78,9 +78,9 @@ func TestRegistriesAreLeftAlone(t *testing.T) {
 	}
 }
 
-// TestRegistrysOwnReason: what a registry says is wrong reaches the user, also where the
-// question was one whose answer has no text.
-func TestRegistrysOwnReason(t *testing.T) {
+// TestRegistryErrorMessageIsShown checks that a registry's error message reaches the user, even for a HEAD
+// request, whose response has no body.
+func TestRegistryErrorMessageIsShown(t *testing.T) {
 	s := newStore(t)
 	at := serveAt(t, func(w http.ResponseWriter, r *http.Request) {
 		code, why := http.StatusNotFound, ""
@@ -112,9 +112,8 @@ func TestRegistrysOwnReason(t *testing.T) {
 	}
 }
 
-// TestLimitsOfBuilds: a build logs in by itself. Who does is not held to the limit of those
-// who do not.
-func TestLimitsOfBuilds(t *testing.T) {
+// TestAnonymousRateLimitSparesAuthenticatedBuilds covers builds, which add their own credentials to requests.
+func TestAnonymousRateLimitSparesAuthenticatedBuilds(t *testing.T) {
 	asked := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked++

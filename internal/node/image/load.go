@@ -40,7 +40,7 @@ func (s *Store) Load(ctx context.Context, tar io.Reader, progress Progress, only
 	from := archiveStore{s.client.ContentStore(), "load-" + ident.New() + "-"}
 	defer func() {
 		if err := from.dropPartial(context.WithoutCancel(ctx)); err != nil {
-			s.log.Warn("parts of an archive stay for now", "err", err)
+			s.log.Warn("cannot remove the partial blobs of an interrupted load", "err", err)
 		}
 	}()
 	stream, err := Decompress(tar)

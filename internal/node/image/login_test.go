@@ -18,7 +18,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 )
 
-// basic is a registry that knows me by my password, and says why others do not do.
+// basic is a registry with basic authentication for the user "me". It rejects others with a message.
 func basic(w http.ResponseWriter, r *http.Request) {
 	if user, pass, _ := r.BasicAuth(); user != "me" || pass != "right" {
 		w.Header().Set("WWW-Authenticate", `Basic realm="locked"`)
@@ -31,7 +31,7 @@ func basic(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// tokens is a registry that lets in whoever has a token, which it gives to me.
+// tokens is a registry with token authentication. It issues tokens to the user "me".
 func tokens(w http.ResponseWriter, r *http.Request) {
 	r.ParseForm()
 	_, pass, _ := r.BasicAuth()
@@ -101,9 +101,8 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// TestCertsOfARegistry: a registry with a certificate of its own is trusted by its
-// directory, as Docker reads it, and by nothing else; a hosts.toml there leads to
-// another one first.
+// TestCertsOfARegistry checks that a registry's own certificate is trusted only through its directory in
+// certs.d, as in Docker, and that a mirror in a hosts.toml there is tried first.
 func TestCertsOfARegistry(t *testing.T) {
 	var asked []string
 	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { asked = append(asked, r.URL.Path) }))
@@ -111,7 +110,7 @@ func TestCertsOfARegistry(t *testing.T) {
 	_, port, _ := strings.Cut(srv.Listener.Addr().String(), ":")
 	certs := t.TempDir()
 	s := New(Config{Certs: certs})
-	s.settings.Store(&registrySettings{}) // loopback is as strange as any other
+	s.settings.Store(&registrySettings{}) // loopback is not treated as insecure
 	host := "example.com:" + port
 	client := func(host string) (*http.Client, string) {
 		hosts, err := s.hosts(host, nil)
@@ -148,8 +147,8 @@ func TestCertsOfARegistry(t *testing.T) {
 	}
 }
 
-// TestTrust: what the swarm says of a registry holds where the host's own files say
-// nothing of it, and a registry that is known is not spoken to without TLS.
+// TestTrust checks that the swarm's certificates for a registry apply if the host has no files for it, and
+// that a registry with known certificates is never used without TLS.
 func TestTrust(t *testing.T) {
 	srv := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer srv.Close()
@@ -244,9 +243,9 @@ func TestPullAllTags(t *testing.T) {
 	}
 }
 
-// TestTagsByPages: a list of tags may come in pages, and has to end. A registry behind a
-// proxy names the next page as only it can reach it.
-func TestTagsByPages(t *testing.T) {
+// TestTagPagination checks that a list of tags may have several pages, but must end. A registry behind a
+// proxy links to the next page by an address that clients cannot reach.
+func TestTagPagination(t *testing.T) {
 	ends := true
 	at := serveAt(t, func(w http.ResponseWriter, r *http.Request) {
 		last := r.URL.Query().Get("last")

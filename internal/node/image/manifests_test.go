@@ -20,9 +20,9 @@ var (
 	arm = ocispec.Platform{OS: "linux", Architecture: "arm64"}
 )
 
-// forTwo makes an archive of an image for two platforms, with what is attested of the
-// first, as BuildKit writes it. It returns the image's id too.
-func forTwo(t *testing.T, name string) (data []byte, id string) {
+// twoPlatformArchive returns the archive and the id of an image for two platforms, with attestations for the
+// first, as BuildKit writes it.
+func twoPlatformArchive(t *testing.T, name string) (data []byte, id string) {
 	t.Helper()
 	files := []file{{"oci-layout", `{"imageLayoutVersion":"1.0.0"}`}}
 	put := func(mediaType string, v any) ocispec.Descriptor {
@@ -40,7 +40,7 @@ func forTwo(t *testing.T, name string) (data []byte, id string) {
 	manifest := func(p ocispec.Platform, body string) ocispec.Descriptor {
 		layer := put(ocispec.MediaTypeImageLayer, tarOf(t, file{"arch", body}))
 		cfg := ocispec.Image{Platform: p, RootFS: ocispec.RootFS{Type: "layers", DiffIDs: []digest.Digest{layer.Digest}}}
-		layer.Annotations = map[string]string{predicateType: "https://slsa.dev/provenance/v1"} // which only an attestation's has
+		layer.Annotations = map[string]string{predicateType: "https://slsa.dev/provenance/v1"} // only an attestation's layer has it
 		m := ocispec.Manifest{MediaType: ocispec.MediaTypeImageManifest, Config: put(ocispec.MediaTypeImageConfig, cfg), Layers: []ocispec.Descriptor{layer}}
 		m.SchemaVersion = 2
 		d := put(ocispec.MediaTypeImageManifest, m)
@@ -63,7 +63,7 @@ func forTwo(t *testing.T, name string) (data []byte, id string) {
 	return tarOf(t, append(files, file{"index.json", string(raw)})...), whole.Digest.String()
 }
 
-// kinds says what is here of an image: its platforms, and what is attested.
+// kinds lists the present manifests of an image: its platforms and attestations.
 func kinds(t *testing.T, s *Store, ref string) (all []string) {
 	t.Helper()
 	in, err := s.Inspect(t.Context(), ref, InspectOptions{Manifests: true})
@@ -83,12 +83,12 @@ func kinds(t *testing.T, s *Store, ref string) (all []string) {
 	return all
 }
 
-// TestPlatforms: an image for several platforms keeps them all through load, save,
-// tag and push, and each can be looked at, sent and removed by itself.
+// TestPlatforms checks that a multi-platform image keeps all platforms through load, save, tag and push, and
+// that each can be inspected, pushed and removed separately.
 func TestPlatforms(t *testing.T) {
 	reg := realRegistry(t)
 	s := newStore(t)
-	data, id := forTwo(t, "bee:1")
+	data, id := twoPlatformArchive(t, "bee:1")
 	load(t, s, data)
 	every := []string{"amd64", "arm64", "attestation"}
 	check := func(what string, s *Store, ref string, want ...string) {
@@ -156,7 +156,7 @@ func TestPlatforms(t *testing.T) {
 	}
 	check("pulled for another too", puller, reg+"/bee:2", "amd64", "arm64")
 
-	// Of an image without its attestations goes what is here.
+	// If an image's attestations are missing, the present manifests are pushed.
 	if err := puller.Tag(t.Context(), reg+"/bee:2", reg+"/both:1"); err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestPlatforms(t *testing.T) {
 	if _, err := puller.RemovePlatforms(t.Context(), reg+"/bee:2", []ocispec.Platform{amd}, false); !errdefs.IsConflict(err) {
 		t.Errorf("the last one: %v", err)
 	}
-	// What is left of an index is pushed by itself, and the client is told.
+	// The last manifest of an index is pushed without the index, and the client is notified.
 	if err := puller.Tag(t.Context(), reg+"/bee:2", reg+"/rest:1"); err != nil {
 		t.Fatal(err)
 	}
@@ -196,8 +196,8 @@ func TestPlatforms(t *testing.T) {
 	}
 }
 
-// TestUsage: layers that images share take their space once, and what comes with the
-// daemon none until it is used.
+// TestUsage checks that shared layers count once, and that images shipped with the daemon count only if they
+// are used.
 func TestUsage(t *testing.T) {
 	users := map[string][]string{}
 	s := newStore(t, func(c *Config) {
@@ -206,7 +206,7 @@ func TestUsage(t *testing.T) {
 	own, ownID := dockerArchive(t, "own", "own:1")
 	load(t, s, own)
 	if u, err := s.Usage(t.Context()); err != nil || u.TotalSize != 0 || u.TotalCount != 0 {
-		t.Errorf("nobody asked for anything: %+v %v", u, err)
+		t.Errorf("with no image in use: %+v %v", u, err)
 	}
 	users[ownID] = []string{"c1"}
 	u, err := s.Usage(t.Context())
@@ -222,11 +222,11 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestIndexOfOneManifest: an index that lists a manifest without end is refused before
-// it has been read as often.
-func TestIndexOfOneManifest(t *testing.T) {
+// TestIndexWithRepeatedManifest checks that an index that lists one manifest very often is rejected before
+// all entries are read.
+func TestIndexWithRepeatedManifest(t *testing.T) {
 	s := newStore(t)
-	data, _ := forTwo(t, "bee:1")
+	data, _ := twoPlatformArchive(t, "bee:1")
 	load(t, s, data)
 	ctx := s.space(t.Context())
 	f, err := s.index.find(ctx, "bee:1")
@@ -243,15 +243,15 @@ func TestIndexOfOneManifest(t *testing.T) {
 	}
 }
 
-// TestResolveFor: a container can be made of each platform's part of an image, which is
-// then in use, and of none that is not here.
+// TestResolveFor checks that a container can be created for each present platform of an image, which is then
+// in use, and not for a missing one.
 func TestResolveFor(t *testing.T) {
 	used := ""
 	s := newStore(t, func(c *Config) {
 		c.InUse = func(id string) (string, bool) { return map[string]string{used: "c1"}[id], false }
 		c.Users = func() map[string][]string { return map[string][]string{used: {"c1"}} }
 	})
-	data, id := forTwo(t, "bee:1")
+	data, id := twoPlatformArchive(t, "bee:1")
 	load(t, s, data)
 	chains := map[string]bool{}
 	for _, p := range []*ocispec.Platform{nil, &amd, &arm} {

@@ -56,7 +56,7 @@ func realRegistry(t *testing.T) string {
 	}
 }
 
-// wait lets another process work; conditions are what tests wait for.
+// wait gives another process time to work. Tests use it to poll for conditions.
 func wait(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -134,8 +134,8 @@ func TestPushPullDigest(t *testing.T) {
 	}
 }
 
-// TestMirrors: what Docker Hub is asked for comes from the first of the daemon's mirrors
-// that has it.
+// TestMirrors checks that an image of Docker Hub is pulled from the first of the daemon's mirrors that has
+// it.
 func TestMirrors(t *testing.T) {
 	needRoot(t)
 	reg := realRegistry(t)

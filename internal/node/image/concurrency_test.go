@@ -18,13 +18,13 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 )
 
-// ledger counts the images that calls say they have made and deleted.
+// ledger counts the images that calls report as created and deleted.
 type ledger struct {
 	t  *testing.T
 	mu sync.Mutex
 
 	made, deleted map[string]int
-	pushed        map[string]bool // which a pull may have brought back
+	pushed        map[string]bool // a pull may have restored these
 }
 
 func (l *ledger) add(id string) {
@@ -43,13 +43,13 @@ func (l *ledger) remove(lines []dockerimage.DeleteResponse) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, line := range lines {
-		if l.made[line.Deleted] > 0 { // and no layer
+		if l.made[line.Deleted] > 0 { // ignores layers
 			l.deleted[line.Deleted]++
 		}
 	}
 }
 
-// check compares what was said with what there is.
+// check compares the reported changes with the store.
 func (l *ledger) check(s *Store, after string) {
 	l.t.Helper()
 	list, err := s.List(l.t.Context(), ListOptions{})
@@ -78,10 +78,9 @@ func (l *ledger) check(s *Store, after string) {
 	}
 }
 
-// TestImagesOfOneNameAtOnce: of calls that give or take the same name at the same moment,
-// none loses another's image, and none is told of what another has done. SKEP_SEED
-// replays a run's choices.
-func TestImagesOfOneNameAtOnce(t *testing.T) {
+// TestConcurrentChangesOfOneName checks that concurrent calls that set or remove one name neither lose each
+// other's images nor report each other's changes. SKEP_SEED replays a run's random choices.
+func TestConcurrentChangesOfOneName(t *testing.T) {
 	seed := rand.Uint64()
 	if v := os.Getenv("SKEP_SEED"); v != "" {
 		var err error
@@ -112,7 +111,7 @@ func TestImagesOfOneNameAtOnce(t *testing.T) {
 		}
 		return err
 	}
-	// Each call has a number of its own: what it brings is like no other's.
+	// Each call has its own number, so that its image is unique.
 	calls := map[string]func(name string, n int) error{
 		"commit": func(name string, n int) error {
 			return made(s.Commit(ctx, CommitRequest{Parent: parent, Ref: name, Layer: func(w io.Writer) error {
@@ -142,7 +141,7 @@ func TestImagesOfOneNameAtOnce(t *testing.T) {
 			return unless(errdefs.IsNotFound, err)
 		},
 		"prune": func(string, int) error {
-			report, err := s.Prune(ctx, false, anything)
+			report, err := s.Prune(ctx, false, matchAll)
 			l.remove(report.ImagesDeleted)
 			return err
 		},

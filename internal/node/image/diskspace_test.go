@@ -20,9 +20,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 )
 
-// TestBombs: what unpacks to more than the disk holds is refused before the disk is
-// full, by whatever way it comes, and nothing of it stays.
-func TestBombs(t *testing.T) {
+// TestDecompressionBombs checks that pull, import and load reject content larger than the disk before the
+// disk is full, and leave nothing behind.
+func TestDecompressionBombs(t *testing.T) {
 	needRoot(t)
 	const disk, much = 512 << 20, 600 << 20
 	dir := t.TempDir()
@@ -37,8 +37,8 @@ func TestBombs(t *testing.T) {
 	t.Cleanup(func() { l.Close() })
 	s := New(Config{Client: l.Client, Snapshotter: l.Snapshotter})
 
-	// One archive is all: a layer for a registry, a file system to import, and an image
-	// to load, whose first blob never ends.
+	// One archive serves as a layer in a registry, as a file system to import, and as an image to load whose
+	// first blob never ends.
 	bomb := zeros(t, "layer.tar", much)
 	blobs := map[string][]byte{}
 	keep := func(mediaType string, data []byte) ocispec.Descriptor {
@@ -87,7 +87,7 @@ func TestBombs(t *testing.T) {
 	}
 }
 
-// zeros is a small archive of a large file.
+// zeros returns a small archive of a large file.
 func zeros(t *testing.T, name string, size int64) []byte {
 	t.Helper()
 	var b bytes.Buffer

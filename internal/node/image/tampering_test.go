@@ -13,15 +13,15 @@ import (
 	"testing"
 )
 
-// between stands before a registry and does to a layer what lie says, for as long as
-// it is set.
-type between struct {
-	layer atomic.Pointer[string] // its digest
-	lie   atomic.Pointer[func(*http.Response)]
-	begun atomic.Pointer[string] // the Range that was asked for last
+// tamperingProxy is a proxy for a registry. While tamper is set, it is applied to the responses for one
+// layer.
+type tamperingProxy struct {
+	layer  atomic.Pointer[string] // its digest
+	tamper atomic.Pointer[func(*http.Response)]
+	begun  atomic.Pointer[string] // the last requested Range
 }
 
-func (b *between) serve(t *testing.T, registry string) (host string) {
+func (b *tamperingProxy) serve(t *testing.T, registry string) (host string) {
 	t.Helper()
 	to := &url.URL{Scheme: "http", Host: registry}
 	proxy := &httputil.ReverseProxy{
@@ -32,8 +32,8 @@ func (b *between) serve(t *testing.T, registry string) (host string) {
 			}
 			asked := r.Request.Header.Get("Range")
 			b.begun.Store(&asked)
-			if lie := b.lie.Load(); lie != nil {
-				(*lie)(r)
+			if tamper := b.tamper.Load(); tamper != nil {
+				(*tamper)(r)
 			}
 			return nil
 		},
@@ -43,7 +43,7 @@ func (b *between) serve(t *testing.T, registry string) (host string) {
 	return srv.Listener.Addr().String()
 }
 
-// body has an answer's body read through read.
+// body is a response body that is read through read.
 type body struct {
 	io.ReadCloser
 	read func([]byte) (int, error)
@@ -51,8 +51,8 @@ type body struct {
 
 func (b body) Read(p []byte) (int, error) { return b.read(p) }
 
-// spoil turns over the bits of all that is sent.
-func spoil(r *http.Response) {
+// flipBits inverts all bits of the response.
+func flipBits(r *http.Response) {
 	from := r.Body
 	r.Body = body{from, func(p []byte) (int, error) {
 		n, err := from.Read(p)
@@ -63,14 +63,14 @@ func spoil(r *http.Response) {
 	}}
 }
 
-// lengthen sends more than was said.
+// lengthen sends more data than was announced.
 func lengthen(r *http.Response) {
 	r.ContentLength *= 2
 	r.Header.Set("Content-Length", strconv.FormatInt(r.ContentLength, 10))
 	r.Body = body{r.Body, io.MultiReader(r.Body, strings.NewReader(strings.Repeat("x", int(r.ContentLength/2)))).Read}
 }
 
-// cut hangs up in the middle.
+// cut disconnects in the middle of the response.
 func cut(r *http.Response) {
 	left := r.ContentLength / 2
 	from := r.Body
@@ -84,13 +84,13 @@ func cut(r *http.Response) {
 	}}
 }
 
-// TestRegistryThatLies: what a registry sends instead of a layer is refused, whatever
-// it says of it, and does not stand in the way of the true one.
-func TestRegistryThatLies(t *testing.T) {
+// TestTamperedLayersAreRejected checks that wrong content for a layer is rejected, whatever the headers say,
+// and does not prevent a later pull of the right content.
+func TestTamperedLayersAreRejected(t *testing.T) {
 	reg := realRegistry(t)
-	for name, lie := range map[string]func(*http.Response){"spoilt": spoil, "lengthened": lengthen, "cut": cut} {
+	for name, tamper := range map[string]func(*http.Response){"spoilt": flipBits, "lengthened": lengthen, "cut": cut} {
 		t.Run(name, func(t *testing.T) {
-			var b between
+			var b tamperingProxy
 			from, to := newStore(t), newStore(t)
 			ref := b.serve(t, reg) + "/" + name + ":1"
 			data, id := dockerArchive(t, strings.Repeat(name, 1<<16), ref)
@@ -104,14 +104,14 @@ func TestRegistryThatLies(t *testing.T) {
 			}
 			layer := f.manifest.Layers[0].Digest.String()
 			b.layer.Store(&layer)
-			b.lie.Store(&lie)
+			b.tamper.Store(&tamper)
 			if err := to.Pull(t.Context(), ref, nil, nil, nil); err == nil {
 				t.Fatal("it was taken")
 			}
 			if _, err := to.Resolve(t.Context(), ref); err == nil {
 				t.Error("something of it can be run")
 			}
-			b.lie.Store(nil)
+			b.tamper.Store(nil)
 			if err := to.Pull(t.Context(), ref, nil, nil, nil); err != nil {
 				t.Fatal("then the truth: ", err)
 			}

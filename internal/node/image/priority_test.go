@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestUnpackingGivesWay, and takes nobody with it.
-func TestUnpackingGivesWay(t *testing.T) {
+// TestUnpackingRunsAtLowPriority also checks that other goroutines keep their priority.
+func TestUnpackingRunsAtLowPriority(t *testing.T) {
 	niceness := func() int {
-		n, err := unix.Getpriority(unix.PRIO_PROCESS, 0) // 20 less the niceness
+		n, err := unix.Getpriority(unix.PRIO_PROCESS, 0) // the kernel returns 20 minus the nice value
 		if err != nil {
 			t.Fatal(err)
 		}
