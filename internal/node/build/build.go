@@ -84,7 +84,7 @@ func New(cfg Config) *Builder {
 	}
 	b := &Builder{cfg: cfg}
 	if err := b.sweep(); err != nil {
-		b.cfg.Log.Warn("something of earlier builds is left", "err", err)
+		b.cfg.Log.Warn("cannot remove the leftovers of earlier builds", "err", err)
 	}
 	return b
 }

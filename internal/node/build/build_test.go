@@ -37,16 +37,16 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime"
 )
 
-// rig is a builder on roots of its own, with the image busybox.
+// rig is a builder with its own root directories and the image busybox.
 type rig struct {
 	*Builder
 	t      *testing.T
 	root   string
 	images *image.Store
-	made   sync.Map // the images that were told of when they were made, by id
+	made   sync.Map // the ids of the images whose creation was published
 }
 
-// noNetworks is for builds whose RUN has loopback alone; test/hosts has them with one.
+// noNetworks is for builds whose RUN has only loopback. test/hosts tests builds with a network.
 type noNetworks struct{ Networks }
 
 func (noNetworks) Leave(context.Context, string) error { return nil }
@@ -94,7 +94,7 @@ func newRig(t *testing.T) *rig {
 		Images: r.images, Networks: noNetworks{}, Network: "none", Log: log,
 	})
 	t.Cleanup(func() {
-		r.nothingRuns()
+		r.awaitCleanup()
 		if err := errors.Join(r.Close(), store.Close()); err != nil {
 			t.Errorf("close: %v", err)
 		}
@@ -113,8 +113,8 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-// nothingRuns waits until no build has left a container or a context.
-func (r *rig) nothingRuns() {
+// awaitCleanup waits until no container or context of a build is left.
+func (r *rig) awaitCleanup() {
 	r.t.Helper()
 	var left []string
 	for tries := 0; tries < 200; tries++ {
@@ -128,7 +128,7 @@ func (r *rig) nothingRuns() {
 	r.t.Errorf("builds left %v", left)
 }
 
-// busybox is a file system with little else, as a tar.
+// busybox returns a tar of a minimal file system with busybox.
 func busybox(t testing.TB) io.Reader {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")
@@ -142,7 +142,7 @@ func busybox(t testing.TB) io.Reader {
 	return pack(t, map[string]string{"bin/busybox": string(program)}, entries...)
 }
 
-// pack is a tar of those entries, then the files.
+// pack returns a tar with the entries, followed by the files.
 func pack(t testing.TB, files map[string]string, entries ...tar.Header) io.ReadCloser {
 	t.Helper()
 	var buf bytes.Buffer
@@ -164,7 +164,7 @@ func pack(t testing.TB, files map[string]string, entries ...tar.Header) io.ReadC
 	return io.NopCloser(&buf)
 }
 
-// classic builds as a client without BuildKit does, and returns what it was told.
+// classic builds like a client without BuildKit, and returns the output.
 func (r *rig) classic(req Request) (string, error) {
 	var out strings.Builder
 	err := r.Build(r.t.Context(), "1", "", req, func(m jsonstream.Message) error {
@@ -203,8 +203,8 @@ func files(t *testing.T) map[string]string {
 	return map[string]string{"Dockerfile": stages, ".dockerignore": "secret\n.dockerignore\n", "data": "data\n", "secret": "s", "inner.tar": string(inner)}
 }
 
-// TestClassic: the steps are told in order, as they always were, and the second time
-// nothing is done.
+// TestClassic checks that steps are reported in order and in Docker's format, and that a second build is
+// cached.
 func TestClassic(t *testing.T) {
 	r := newRig(t)
 	who := "bees"
@@ -258,7 +258,7 @@ func TestClassic(t *testing.T) {
 		t.Errorf("with nothing to run: %v\n%s", err, out)
 	}
 
-	// What a base image has others do is told, and what no ARG asks for.
+	// The ONBUILD triggers of a base image are reported, and so are unused build arguments.
 	base := pack(t, map[string]string{"Dockerfile": "FROM busybox\nONBUILD RUN echo triggered\nONBUILD ENV A=b"})
 	if out, err = r.classic(Request{Tags: []string{"base"}, Body: base}); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -281,9 +281,9 @@ func TestClassic(t *testing.T) {
 	}
 }
 
-// TestStepsAreFound: BuildKit's names for what it does lead back to the instructions.
-func TestStepsAreFound(t *testing.T) {
-	p, err := read([]byte(stages), "")
+// TestVertexNamesMapToSteps checks that BuildKit's vertex names are mapped to the Dockerfile's instructions.
+func TestVertexNamesMapToSteps(t *testing.T) {
+	p, err := parsePlan([]byte(stages), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,7 +308,7 @@ func TestStepsAreFound(t *testing.T) {
 	}
 }
 
-// TestCachedStepsOutliveTheDaemon: those without a layer are in no cache of BuildKit's.
+// TestCachedStepsOutliveTheDaemon covers steps without a layer, which BuildKit's cache does not have.
 func TestCachedStepsOutliveTheDaemon(t *testing.T) {
 	file := filepath.Join(t.TempDir(), toldFile)
 	for daemon, want := range []bool{false, true, true} {
@@ -325,11 +325,11 @@ func TestCachedStepsOutliveTheDaemon(t *testing.T) {
 	}
 }
 
-// TestNothingToRun: BuildKit reads comments where the builder before it had a command without
-// words, and lines stay where they are.
-func TestNothingToRun(t *testing.T) {
+// TestEmptyRunIsCommentedOut checks that `RUN []`, which only the classic builder accepts, reaches BuildKit
+// as a comment, and that line numbers do not change.
+func TestEmptyRunIsCommentedOut(t *testing.T) {
 	text := "FROM busybox\nRUN []\nRUN echo []\nRUN \\\n\n  []\nRUN [\"true\"]\n"
-	p, err := read([]byte(text), "")
+	p, err := parsePlan([]byte(text), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,13 +342,13 @@ func TestNothingToRun(t *testing.T) {
 	}
 }
 
-// TestClassicErrors: what is wrong with a build is told in the words that it always was.
+// TestClassicErrors checks that errors have the messages of Docker's classic builder.
 func TestClassicErrors(t *testing.T) {
 	r := newRig(t)
 	for name, c := range map[string]struct {
 		req  Request
 		text string // the Dockerfile
-		code int    // of a command; 0: the request is wrong
+		code int    // the command's exit code; 0 for an invalid request
 		want string
 	}{
 		"instruction": {text: "FROM busybox\nFOO x", want: "dockerfile parse error on line 2: unknown instruction: FOO"},
@@ -380,8 +380,7 @@ func TestClassicErrors(t *testing.T) {
 	}
 }
 
-// TestHostileContext: whatever a context's names and links say, nothing outside of it
-// is read or written.
+// TestHostileContext checks that names and links in a context cannot cause reads or writes outside of it.
 func TestHostileContext(t *testing.T) {
 	r := newRig(t)
 	outside := filepath.Join(r.root, "outside")
@@ -403,7 +402,7 @@ func TestHostileContext(t *testing.T) {
 	if !errdefs.IsInvalidArgument(err) || strings.Contains(err.Error(), r.root) {
 		t.Errorf("a link to nothing: %v", err)
 	}
-	// The header alone says what would come.
+	// Only the header is sent, which announces the size.
 	var bomb bytes.Buffer
 	if err := tar.NewWriter(&bomb).WriteHeader(&tar.Header{Name: "bomb", Size: 1 << 50, Mode: 0o644}); err != nil {
 		t.Fatal(err)
@@ -416,8 +415,8 @@ func TestHostileContext(t *testing.T) {
 	}
 }
 
-// TestCancel: a build whose client goes away, or that is told to end, leaves nothing;
-// rig looks.
+// TestCancel checks that a build leaves nothing behind if its client disconnects or cancels it. The rig
+// checks for leftovers.
 func TestCancel(t *testing.T) {
 	r := newRig(t)
 	for name, end := range map[string]func(cancel func()){
@@ -436,16 +435,16 @@ func TestCancel(t *testing.T) {
 		if err == nil {
 			t.Errorf("%s: the build went on", name)
 		}
-		r.nothingRuns()
+		r.awaitCleanup()
 	}
 }
 
-// TestClientThatStalls: a build does not go on for a client whose session is dead.
-func TestClientThatStalls(t *testing.T) {
+// TestStalledSessionEndsBuild checks that a build ends if its client's session is dead.
+func TestStalledSessionEndsBuild(t *testing.T) {
 	r := newRig(t)
 	ours, theirs := net.Pipe()
 	defer ours.Close()
-	go io.Copy(io.Discard, ours) // it takes what is asked and says nothing
+	go io.Copy(io.Discard, ours) // the client reads requests and never answers
 	go r.Session(t.Context(), theirs, map[string][]string{
 		"X-Docker-Expose-Session-Uuid": {"s1"}, "X-Buildkit-Session-Health-Custom-Timeout": {"1000"},
 	})
@@ -454,11 +453,12 @@ func TestClientThatStalls(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "session has ended") {
 		t.Errorf("it ends with %v", err)
 	}
-	r.nothingRuns()
+	r.awaitCleanup()
 }
 
-// TestQuietly: a client that wants the image's id alone prints what it is told as text.
-func TestQuietly(t *testing.T) {
+// TestQuietBuildPrintsOnlyImageID checks the stream messages of a quiet build, which the client prints as
+// they are.
+func TestQuietBuildPrintsOnlyImageID(t *testing.T) {
 	r := newRig(t)
 	for _, version := range []string{"1", "2"} {
 		var out strings.Builder
@@ -480,9 +480,9 @@ func TestQuietly(t *testing.T) {
 	}
 }
 
-// TestBuildsOfOneNameAtOnce: each keeps its image, whichever has the name in the end, unless
-// a prune beside them says that it has taken it.
-func TestBuildsOfOneNameAtOnce(t *testing.T) {
+// TestConcurrentBuildsOfOneName checks that each build's image is kept, whichever gets the name, unless a
+// concurrent prune reports that it has deleted it.
+func TestConcurrentBuildsOfOneName(t *testing.T) {
 	r := newRig(t)
 	var ids [10]string
 	build := func(round, i int) error {
@@ -537,8 +537,8 @@ func TestBuildsOfOneNameAtOnce(t *testing.T) {
 	}
 }
 
-// TestTokensAreFetchedByTheDaemon: it knows whom it trusts for a registry, and whoever
-// gives tokens for one is trusted alike.
+// TestTokensAreFetchedByTheDaemon checks that the daemon's trust in a registry also applies to its token
+// server.
 func TestTokensAreFetchedByTheDaemon(t *testing.T) {
 	r := newRig(t) // registries at loopback are trusted
 	var shown string
@@ -567,8 +567,7 @@ func TestTokensAreFetchedByTheDaemon(t *testing.T) {
 	}
 }
 
-// TestDamagedCache: a power cut that damages the cache costs the cache, and nothing of
-// it stays behind in containerd.
+// TestDamagedCache checks that a cache damaged by a power cut is discarded, and leaves nothing in containerd.
 func TestDamagedCache(t *testing.T) {
 	r := newRig(t)
 	build := func() {
@@ -600,7 +599,7 @@ func TestDamagedCache(t *testing.T) {
 	}
 }
 
-// kitClient is BuildKit's own client, as buildx and skep build have it.
+// kitClient returns BuildKit's own client, which buildx and skep build use.
 func (r *rig) kitClient() *client.Client {
 	r.t.Helper()
 	over := func(serve func(net.Conn) error) (net.Conn, error) {
@@ -620,7 +619,7 @@ func (r *rig) kitClient() *client.Client {
 	return c
 }
 
-// TestKitClient: files, secrets and results go over the client's session.
+// TestKitClient checks that files, secrets and results are transferred over the client's session.
 func TestKitClient(t *testing.T) {
 	r := newRig(t)
 	from, to := t.TempDir(), t.TempDir()
@@ -655,7 +654,7 @@ COPY --from=run /out /out
 	if got, err := os.ReadFile(filepath.Join(to, "out")); err != nil || string(got) != "honey "+text {
 		t.Errorf("the result is %q, %v", got, err)
 	}
-	opt.Exports = []client.ExportEntry{{Type: toImages, Attrs: map[string]string{"name": "fromkit"}}}
+	opt.Exports = []client.ExportEntry{{Type: mobyExporter, Attrs: map[string]string{"name": "fromkit"}}}
 	if _, err := c.Solve(t.Context(), nil, opt, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -95,7 +95,7 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 	if told != nil {
 		told.tellUnused(r.Args)
 	}
-	if err := b.cfg.Images.Inherit(ctx, madeID(res.ExporterResponse)); err != nil {
+	if err := b.cfg.Images.Inherit(ctx, builtImageID(res.ExporterResponse)); err != nil {
 		return err
 	}
 	return conclude(&r, res.ExporterResponse, conclusion)
@@ -111,7 +111,7 @@ func (b *Builder) solveOpt(r *Request) (client.SolveOpt, error) {
 	if err != nil {
 		return client.SolveOpt{}, err
 	}
-	if out.Type != toImages && out.Type != client.ExporterImage {
+	if out.Type != mobyExporter && out.Type != client.ExporterImage {
 		return client.SolveOpt{}, errs.Invalidf("the output type %q needs BuildKit at the client too", out.Type)
 	}
 	opt := client.SolveOpt{
@@ -146,7 +146,7 @@ func (b *Builder) context(ctx context.Context, r *Request) (string, error) {
 
 // follow returns a console that reports the build by the steps of its Dockerfile.
 func (b *Builder) follow(ctx context.Context, dockerfile []byte, r *Request, progress Progress) (*console, error) {
-	p, err := read(dockerfile, r.Target)
+	p, err := parsePlan(dockerfile, r.Target)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (l lines) Write(p []byte) (int, error) {
 
 // conclude reports the id and the names of the new image.
 func conclude(r *Request, res map[string]string, progress Progress) error {
-	id, err := digest.Parse(madeID(res))
+	id, err := digest.Parse(builtImageID(res))
 	if err != nil {
 		return fmt.Errorf("the image was built without an id: %w", err)
 	}

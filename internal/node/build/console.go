@@ -92,7 +92,7 @@ func (c *console) take(s *client.SolveStatus) {
 // tell reports the progress of a step. It returns true if the step is complete.
 func (c *console) tell(i int) bool {
 	s, w := c.steps[i], &c.work[i]
-	if s.place > 0 && !w.known && !c.passed(i) {
+	if s.position > 0 && !w.known && !c.passed(i) {
 		return false
 	}
 	if !w.saidStep {
@@ -108,7 +108,7 @@ func (c *console) tell(i int) bool {
 	}
 	base := s.text == c.stages[s.stage].SourceCode
 	switch {
-	case s.place == 0:
+	case s.position == 0:
 		w.id = digest.FromString(c.id + s.text).Encoded()[:12]
 		if c.chain = digest.FromString(c.chain.String() + s.text); base {
 			from := findStage(c.stages[:s.stage], c.stages[s.stage].BaseName)
@@ -129,10 +129,10 @@ func (c *console) tell(i int) bool {
 		c.printf(" ---> Running in %s\n", w.container[:12])
 	}
 	c.tellLog(w)
-	if s.place > 0 && w.known && !w.done {
+	if s.position > 0 && w.known && !w.done {
 		return false
 	}
-	if s.place > 0 {
+	if s.position > 0 {
 		c.chain = digest.FromString(c.chain.String() + s.text)
 		if base {
 			c.chain = digest.FromString(c.chain.String() + w.id)

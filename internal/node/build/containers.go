@@ -126,7 +126,7 @@ func (w *builtWorker) imageBefore(ctx context.Context, run *stepRun, args map[st
 	if err != nil {
 		return "", err
 	}
-	to, err := w.Exporter(toImages, nil)
+	to, err := w.Exporter(mobyExporter, nil)
 	if err != nil {
 		return "", err
 	}
@@ -142,7 +142,7 @@ func (w *builtWorker) imageBefore(ctx context.Context, run *stepRun, args map[st
 	if desc != nil {
 		err = desc.Release()
 	}
-	return madeID(res), err
+	return builtImageID(res), err
 }
 
 // changes returns the layers that an instruction added to the root file system.

@@ -114,7 +114,7 @@ const maxPadding = 16 << 20
 func toEnd(r io.Reader) error {
 	n, err := io.Copy(io.Discard, io.LimitReader(r, maxPadding+1))
 	if n > maxPadding {
-		return errors.New("it goes on behind the end of the archive")
+		return errors.New("too much data after the end of the archive")
 	}
 	return err
 }
@@ -214,7 +214,7 @@ func readDockerfile(dir string, r *Request) ([]byte, error) {
 	}
 	defer f.Close()
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
-		return nil, errs.Invalidf("the Dockerfile (%s) cannot be read: it is no file", name)
+		return nil, errs.Invalidf("the Dockerfile (%s) cannot be read: it is not a regular file", name)
 	}
 	text, err := io.ReadAll(io.LimitReader(f, maxDockerfile+1))
 	switch {

@@ -39,20 +39,20 @@ func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, a
 	if err != nil {
 		return nil, err
 	}
-	if is, ok := v.Sys().(*pb.Op); ok && len(is.GetFile().GetActions()) == 1 && wholesale(is.GetFile().Actions[0].GetCopy()) {
+	if is, ok := v.Sys().(*pb.Op); ok && len(is.GetFile().GetActions()) == 1 && isPlainCopy(is.GetFile().Actions[0].GetCopy()) {
 		return &copyStep{op, is.GetFile().Actions, w.Worker, file.NewRefManager(w.CacheMgr, v.Name())}, nil
 	}
 	return op, nil
 }
 
-// wholesale reports whether a copy includes all files unchanged.
-func wholesale(c *pb.FileActionCopy) bool {
+// isPlainCopy reports whether a copy includes all files unchanged.
+func isPlainCopy(c *pb.FileActionCopy) bool {
 	return c != nil && c.DirCopyContents && !c.AttemptUnpackDockerCompatibility && c.Owner == nil && c.Mode == -1 && c.ModeStr == "" &&
 		c.Timestamp == -1 && len(c.IncludePatterns)+len(c.ExcludePatterns) == 0 && !strings.ContainsAny(c.Src, `*?[\`)
 }
 
 type copyStep struct {
-	solver.Op // BuildKit's
+	solver.Op // BuildKit's operation
 	actions   []*pb.FileAction
 	worker    worker.Worker
 	refs      *file.RefManager
@@ -79,20 +79,20 @@ func (c *copyStep) Exec(ctx context.Context, job solver.JobContext, inputs []sol
 	return out, err
 }
 
-// copier is BuildKit's, but for large directories.
+// copier is BuildKit's file backend with a faster Copy for large directories.
 type copier struct{ *file.Backend }
 
 func (c copier) Copy(ctx context.Context, from, to, user, group fileoptypes.Mount, a *pb.FileActionCopy) error {
 	all := func() error { return c.Backend.Copy(ctx, from, to, user, group, a) }
 	src, done, err := open(from, a.Src)
 	if err != nil {
-		return all() // which says it as ever
+		return all() // BuildKit reports the error in its usual form
 	}
 	defer done()
 	if !large(src) {
 		return all()
 	}
-	// The directory itself is BuildKit's, and whatever is wrong with where it goes.
+	// BuildKit creates the directory itself, and reports errors about the destination.
 	alone := a.CloneVT()
 	alone.ExcludePatterns = []string{"*"}
 	if err := c.Backend.Copy(ctx, from, to, user, group, alone); err != nil {
@@ -105,10 +105,10 @@ func (c copier) Copy(ctx context.Context, from, to, user, group fileoptypes.Moun
 	case !empty:
 		return all()
 	}
-	return c.Backend.Copy(ctx, from, to, user, group, alone) // its time has changed
+	return c.Backend.Copy(ctx, from, to, user, group, alone) // restores the directory's modification time
 }
 
-// open opens a path of what a step reads or writes.
+// open mounts an input or output of a step and opens a path in it.
 func open(at fileoptypes.Mount, path string) (_ *os.File, done func(), err error) {
 	m, ok := at.(*file.Mount)
 	if !ok {
@@ -121,7 +121,7 @@ func open(at fileoptypes.Mount, path string) (_ *os.File, done func(), err error
 	}
 	var f *os.File
 	if path, err = fs.RootPath(root, path); err == nil {
-		f, err = os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a pipe would wait for its other end
+		f, err = os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // do not block on a FIFO
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, mounted.Unmount())
@@ -129,7 +129,7 @@ func open(at fileoptypes.Mount, path string) (_ *os.File, done func(), err error
 	return f, func() { f.Close(); mounted.Unmount() }, nil
 }
 
-// large says whether a directory is worth the trouble: it has others in it, or many files.
+// large reports whether a concurrent copy pays off: the directory has subdirectories or many files.
 func large(dir *os.File) bool {
 	const few = 32
 	all, err := dir.ReadDir(few)
@@ -139,7 +139,7 @@ func large(dir *os.File) bool {
 	return len(all) == few || slices.ContainsFunc(all, os.DirEntry.IsDir)
 }
 
-// fill copies a directory to where an empty one is, or returns false.
+// fill copies the entries of src to a directory. If that is not empty, fill copies nothing and returns false.
 func fill(ctx context.Context, src *os.File, to fileoptypes.Mount, path string) (empty bool, err error) {
 	dst, done, err := open(to, path)
 	if err != nil {

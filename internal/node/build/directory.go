@@ -32,14 +32,14 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 )
 
-// directories gives builds the directories of their clients. The daemon keeps a copy of
-// each, and is told of all files in every build. BuildKit's own source then compares its
-// copy with them, file by file; this one notes what it was told when it made the copy,
-// and has nothing to do if it is told the same again.
+// directories is the BuildKit source for clients' directories. The daemon keeps a copy of each, and the
+// client lists all files in every build. BuildKit's local source compares the copy with the listing file by
+// file; this one stores a checksum of the listing with the copy, and reuses the copy if the checksum is the
+// same.
 type directories struct {
-	source.Source // BuildKit's own
+	source.Source // BuildKit's local source
 	cache         cache.Accessor
-	life          string // the daemon's: after a power cut a copy may lack what it had
+	life          string // random for each daemon process: after a power cut a copy may be incomplete
 }
 
 func newDirectories(c cache.Accessor) (directories, error) {
@@ -57,7 +57,7 @@ func (d directories) Resolve(ctx context.Context, id source.Identifier, all *ses
 }
 
 type directory struct {
-	source.SourceInstance // BuildKit's own
+	source.SourceInstance // BuildKit's local source
 	of                    *local.LocalIdentifier
 	sessions              *session.Manager
 	kept                  directories
@@ -82,11 +82,11 @@ func (d *directory) Snapshot(ctx context.Context, job solver.JobContext) (ref ca
 	return ref, err
 }
 
-// What is noted of a copy: whose it is, by the name that BuildKit's own source has for
-// that, and the sum of what was told of its files.
+// The metadata keys of a copy: its owner, under the key that BuildKit's local source uses, and the checksum
+// of its file listing.
 const (
-	keyOwner = "local.sharedKey"
-	keyTold  = "skep.told"
+	keyOwner      = "local.sharedKey"
+	keyListingSum = "skep.told"
 )
 
 func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.ImmutableRef, err error) {
@@ -95,20 +95,20 @@ func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.Immutab
 	if err != nil {
 		return nil, err
 	}
-	called, cancel := context.WithCancel(metadata.NewOutgoingContext(c.Context(ctx), d.wish()))
+	called, cancel := context.WithCancel(metadata.NewOutgoingContext(c.Context(ctx), d.requestMetadata()))
 	defer cancel()
 	stream, end, err := filebatch.Ask(called, c)
 	if err != nil {
 		return nil, err
 	}
-	in := &intake{Stream: stream, sum: sha256.New(), show: showTransfer(ctx, d.of.Name)}
+	in := &fileStream{Stream: stream, sum: sha256.New(), show: showTransfer(ctx, d.of.Name)}
 	in.sum.Write([]byte(d.kept.life))
 	defer in.show(0, true)
-	if d.of.Differ == fsutil.DiffMetadata && slices.ContainsFunc(copies, func(m cache.RefMetadata) bool { return m.GetString(keyTold) != "" }) {
-		if err := in.listen(); err != nil {
+	if d.of.Differ == fsutil.DiffMetadata && slices.ContainsFunc(copies, func(m cache.RefMetadata) bool { return m.GetString(keyListingSum) != "" }) {
+		if err := in.readListing(); err != nil {
 			return nil, err
 		}
-		if ref := d.same(ctx, copies, in.told); ref != nil {
+		if ref := d.findUnchanged(ctx, copies, in.listingSum); ref != nil {
 			if err := errors.Join(in.finish(), end()); err != nil {
 				return nil, errors.Join(err, ref.Release(context.WithoutCancel(ctx)))
 			}
@@ -117,13 +117,13 @@ func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.Immutab
 	}
 	ref, err := d.update(ctx, owner, copies, in)
 	if err != nil {
-		return nil, errors.Join(err, stream.Flush()) // the client is told of it
+		return nil, errors.Join(err, stream.Flush()) // Flush sends the error to the client
 	}
 	return ref, end()
 }
 
-// wish says which files are wanted, as BuildKit's clients read it.
-func (d *directory) wish() metadata.MD {
+// requestMetadata returns the gRPC metadata that tells a BuildKit client which files to send.
+func (d *directory) requestMetadata() metadata.MD {
 	all := metadata.MD{"dir-name": {d.of.Name}}
 	for k, v := range map[string][]string{"include-patterns": d.of.IncludePatterns, "exclude-patterns": d.of.ExcludePatterns, "followpaths": d.of.FollowPaths} {
 		if v != nil {
@@ -142,30 +142,30 @@ func (d *directory) wish() metadata.MD {
 	return all
 }
 
-// same returns the copy that was made when the client told the same. Others may use it
-// at that time: nobody changes a copy that is in use.
-func (d *directory) same(ctx context.Context, copies []cache.RefMetadata, told string) cache.ImmutableRef {
+// findUnchanged returns the copy whose listing has this checksum, or nil. Other builds may use it
+// concurrently, since a copy in use is never changed.
+func (d *directory) findUnchanged(ctx context.Context, copies []cache.RefMetadata, listingSum string) cache.ImmutableRef {
 	for _, m := range copies {
-		if told == "" || m.GetString(keyTold) != told {
+		if listingSum == "" || m.GetString(keyListingSum) != listingSum {
 			continue
 		}
 		ref, err := d.kept.cache.Get(ctx, m.ID(), nil)
 		if err != nil {
-			continue // another build changes it
+			continue // another build is changing it
 		}
-		if m.GetString(keyTold) == told {
+		if m.GetString(keyListingSum) == listingSum {
 			return ref
 		}
-		_ = ref.Release(context.WithoutCancel(ctx)) // one has
+		_ = ref.Release(context.WithoutCancel(ctx)) // another build has changed it meanwhile
 	}
 	return nil
 }
 
-// update makes a copy of the directory, of an earlier one if there is one.
-func (d *directory) update(ctx context.Context, owner string, copies []cache.RefMetadata, in *intake) (_ cache.ImmutableRef, err error) {
+// update creates a copy of the directory. It reuses an earlier copy if one is free.
+func (d *directory) update(ctx context.Context, owner string, copies []cache.RefMetadata, in *fileStream) (_ cache.ImmutableRef, err error) {
 	var copied cache.MutableRef
 	for _, m := range copies {
-		if copied, err = d.kept.cache.GetMutable(ctx, m.ID()); err == nil { // or somebody uses it
+		if copied, err = d.kept.cache.GetMutable(ctx, m.ID()); err == nil { // fails if the copy is in use
 			in.restore(copied.GetString(keyFiles))
 			break
 		}
@@ -178,7 +178,7 @@ func (d *directory) update(ctx context.Context, owner string, copies []cache.Ref
 		}
 	}
 	defer func() {
-		if err != nil { // nobody knows what it holds
+		if err != nil { // the content of the copy is unknown
 			err = errors.Join(err, copied.SetCachePolicyDefault())
 			contenthash.ClearCacheContext(copied)
 			err = errors.Join(err, copied.Release(context.WithoutCancel(ctx)))
@@ -190,14 +190,14 @@ func (d *directory) update(ctx context.Context, owner string, copies []cache.Ref
 		}
 		return copied.SetString(key, value, "")
 	}
-	if err := errors.Join(note(keyTold, ""), note(keyFiles, "")); err != nil {
+	if err := errors.Join(note(keyListingSum, ""), note(keyFiles, "")); err != nil {
 		return nil, err
 	}
 	if err := d.receive(ctx, copied, in); err != nil {
 		return nil, err
 	}
 	if d.of.Differ == fsutil.DiffMetadata {
-		if err := errors.Join(note(keyTold, in.told), note(keyFiles, in.note())); err != nil {
+		if err := errors.Join(note(keyListingSum, in.listingSum), note(keyFiles, in.note())); err != nil {
 			return nil, err
 		}
 	}
@@ -209,8 +209,8 @@ func (d *directory) update(ctx context.Context, owner string, copies []cache.Ref
 	return copied.Commit(ctx)
 }
 
-// receive has the client send what differs.
-func (d *directory) receive(ctx context.Context, to cache.MutableRef, in *intake) (err error) {
+// receive fetches the files that differ from the copy.
+func (d *directory) receive(ctx context.Context, to cache.MutableRef, in *fileStream) (err error) {
 	mounts, err := to.Mount(ctx, false, nil)
 	if err != nil {
 		return err
@@ -232,28 +232,28 @@ func (d *directory) receive(ctx context.Context, to cache.MutableRef, in *intake
 	return contenthash.SetCacheContext(ctx, to, sums)
 }
 
-// mostHeld is how much memory, about, the list of a client's files may take before it is
-// decided whether they are the same as before: that of some 200,000.
-const mostHeld = 64 << 20
+// maxBufferedListing is roughly how much memory a client's file listing may take while it is buffered for the
+// comparison of checksums. It is enough for about 200,000 files.
+const maxBufferedListing = 64 << 20
 
-// intake is what a client sends. It sums up what is told of files.
-type intake struct {
+// fileStream is the stream of files from a client. It computes the checksum of the file listing.
+type fileStream struct {
 	*filebatch.Stream
 	changed
-	sum  hash.Hash
-	told string // the sum, at the end
-	held []*types.Stat
-	show func(bytes int, last bool)
+	sum        hash.Hash
+	listingSum string // set when the listing is complete
+	held       []*types.Stat
+	show       func(bytes int, last bool)
 }
 
-// listen hears what the client tells before anybody acts on it.
-func (in *intake) listen() error {
-	for size := 0; in.told == "" && size < mostHeld; {
+// readListing buffers the file listing, up to maxBufferedListing, before any file is requested.
+func (in *fileStream) readListing() error {
+	for size := 0; in.listingSum == "" && size < maxBufferedListing; {
 		var p types.Packet
 		if err := in.next(&p); err != nil {
 			return err
 		}
-		size += p.SizeVT() + 200 // of its own
+		size += p.SizeVT() + 200 // overhead of an entry
 		if p.Type != types.PACKET_STAT {
 			return errors.New("error from sender: " + string(p.Data))
 		}
@@ -262,8 +262,8 @@ func (in *intake) listen() error {
 	return nil
 }
 
-// finish lets the client go, from which nothing else is wanted.
-func (in *intake) finish() error {
+// finish ends the transfer without requesting any file.
+func (in *fileStream) finish() error {
 	if err := in.SendMsg(&types.Packet{Type: types.PACKET_FIN}); err != nil {
 		return err
 	}
@@ -277,8 +277,8 @@ func (in *intake) finish() error {
 	}
 }
 
-// RecvMsg gives what was heard, and then what comes.
-func (in *intake) RecvMsg(m any) error {
+// RecvMsg returns the buffered listing first, and then the packets from the client.
+func (in *fileStream) RecvMsg(m any) error {
 	p := m.(*types.Packet)
 	if len(in.held) > 0 {
 		p.Type, p.Stat = types.PACKET_STAT, in.held[0]
@@ -290,7 +290,7 @@ func (in *intake) RecvMsg(m any) error {
 	return nil
 }
 
-func (in *intake) next(p *types.Packet) error {
+func (in *fileStream) next(p *types.Packet) error {
 	if err := in.Stream.RecvMsg(p); err != nil {
 		return err
 	}
@@ -298,15 +298,15 @@ func (in *intake) next(p *types.Packet) error {
 	switch {
 	case p.Type != types.PACKET_STAT:
 	case p.Stat != nil:
-		add(in.sum, p.Stat)
+		hashStat(in.sum, p.Stat)
 	default:
-		in.told = hex.EncodeToString(in.sum.Sum(nil))
+		in.listingSum = hex.EncodeToString(in.sum.Sum(nil))
 	}
 	return nil
 }
 
-// add adds what is told of a file to a sum.
-func add(to hash.Hash, s *types.Stat) {
+// hashStat adds a file's metadata to a checksum.
+func hashStat(to hash.Hash, s *types.Stat) {
 	b := make([]byte, 0, 256)
 	text := func(s string) { b = append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	text(s.Path)
@@ -321,7 +321,7 @@ func add(to hash.Hash, s *types.Stat) {
 	to.Write(b)
 }
 
-// showTransfer tells of the bytes that come, not of each.
+// showTransfer returns a function that counts received bytes and reports them at a limited rate.
 func showTransfer(ctx context.Context, name string) func(int, bool) {
 	const pace = 100 * time.Millisecond
 	w, _, _ := progress.NewFromContext(ctx)

@@ -21,12 +21,12 @@ import (
 	"github.com/skep-dev/skep/internal/filebatch"
 )
 
-// TestDirectoriesAreKept: a build has the client's files as they are, whatever the daemon
-// keeps of earlier ones, and builds of the same files share one copy.
+// TestDirectoriesAreKept checks that a build sees the client's current files, whatever the daemon keeps from
+// earlier builds, and that builds of the same files share one copy.
 func TestDirectoriesAreKept(t *testing.T) {
 	r := newRig(t)
 	c := r.kitClient()
-	for _, way := range []string{"BuildKit's", "parcels"} {
+	for _, way := range []string{"BuildKit's", "filebatch"} {
 		from := t.TempDir()
 		at := func(name string) string { return filepath.Join(from, name) }
 		write := func(name, text string) {
@@ -40,14 +40,14 @@ func TestDirectoriesAreKept(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if way == "parcels" {
+			if way == "filebatch" {
 				dir = filebatch.Directory{FS: dir, Root: from}
 			}
 			opt := client.SolveOpt{
 				Frontend: "dockerfile.v0", LocalMounts: map[string]fsutil.FS{"context": dir, "dockerfile": dir}, SharedKey: way,
 				Exports: []client.ExportEntry{{Type: client.ExporterLocal, OutputDir: to}},
 			}
-			if way == "parcels" {
+			if way == "filebatch" {
 				files, err := filebatch.Offer(opt.LocalMounts)
 				if err != nil {
 					return err
@@ -64,12 +64,12 @@ func TestDirectoriesAreKept(t *testing.T) {
 			write(fmt.Sprintf("ä/%d/file", d), strings.Repeat("x", d*4000))
 		}
 		write("Dockerfile", "FROM scratch\nCOPY ä /")
-		// alike changes a file and leaves its length and time, which is all that BuildKit's
-		// clients tell of it.
-		alike := func(name string, change func() error) func() error {
+		// keepTime changes a file but keeps its size and modification time, which are all that BuildKit's
+		// clients send to detect changes.
+		keepTime := func(name string, change func() error) func() error {
 			return func() error {
 				st, err := os.Stat(at(name))
-				if err != nil || way != "parcels" {
+				if err != nil || way != "filebatch" {
 					return err
 				}
 				return errors.Join(change(), os.Chtimes(at(name), time.Time{}, st.ModTime()))
@@ -84,9 +84,9 @@ func TestDirectoriesAreKept(t *testing.T) {
 			func() error { return os.Chmod(at("ä/6/file"), 0o751) },
 			func() error { return os.Symlink("../8", at("ä/7/link")) },
 			func() error { return os.Link(at("ä/8/file"), at("ä/9/same")) },
-			alike("ä/3/file", func() error { write("ä/3/file", "ANOTHER"); return nil }),
-			alike("ä/3/file", func() error { write("new", "a third"); return os.Rename(at("new"), at("ä/3/file")) }),
-			alike("ä/8/file", func() error { write("ä/8/file", strings.Repeat("y", 8*4000)); return nil }), // and its other name
+			keepTime("ä/3/file", func() error { write("ä/3/file", "ANOTHER"); return nil }),
+			keepTime("ä/3/file", func() error { write("new", "a third"); return os.Rename(at("new"), at("ä/3/file")) }),
+			keepTime("ä/8/file", func() error { write("ä/8/file", strings.Repeat("y", 8*4000)); return nil }), // also changes its hard link
 		} {
 			if err := change(); err != nil {
 				t.Fatal(err)
@@ -118,13 +118,13 @@ func TestDirectoriesAreKept(t *testing.T) {
 			copies++
 		}
 	}
-	if copies != 2 { // one for each way
+	if copies != 2 { // one for each protocol
 		t.Errorf("the daemon keeps %d copies: %+v", copies, du.Items)
 	}
 }
 
-// TestContextsOfClassicBuilds: those of one Dockerfile have one copy, whatever the image
-// is called, and all have no more than a few.
+// TestContextsOfClassicBuilds checks that builds of one Dockerfile share a copy, whatever their tags, and
+// that the number of copies is limited.
 func TestContextsOfClassicBuilds(t *testing.T) {
 	r := newRig(t)
 	copies := func() (n int) {
@@ -166,8 +166,8 @@ func TestContextsOfClassicBuilds(t *testing.T) {
 	}
 }
 
-// TestClassicContextsDifferByContents: archives that programs write give all files one
-// time, and what changes may be as long as before. To make, files of one time are up to date.
+// TestClassicContextsDifferByContents covers generated archives, in which all files have the same
+// modification time and a changed file may keep its size. make considers files with equal times up to date.
 func TestClassicContextsDifferByContents(t *testing.T) {
 	r := newRig(t)
 	for _, text := range []string{"one", "two", "six", "one"} {
@@ -179,8 +179,8 @@ func TestClassicContextsDifferByContents(t *testing.T) {
 	}
 }
 
-// outline says which files are below a directory, and what is in them. When they changed
-// is no part of what BuildKit knows a step by.
+// outline lists the files below a directory with their content. It omits modification times, which are not
+// part of BuildKit's cache keys.
 func outline(t *testing.T, root string) (all []string) {
 	t.Helper()
 	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
@@ -206,8 +206,8 @@ func outline(t *testing.T, root string) (all []string) {
 	return all
 }
 
-// TestWhatIsTold: nothing that is told of a file can change and leave the sum.
-func TestWhatIsTold(t *testing.T) {
+// TestListingChecksumCoversAllMetadata checks that each change of a file's metadata changes the checksum.
+func TestListingChecksumCoversAllMetadata(t *testing.T) {
 	sums := map[string]*types.Stat{}
 	for _, s := range []*types.Stat{
 		{}, {Path: "a"}, {Linkname: "a"}, {Mode: 1}, {Uid: 1}, {Gid: 1}, {Size: 1}, {ModTime: 1}, {Devmajor: 1}, {Devminor: 1},
@@ -215,9 +215,9 @@ func TestWhatIsTold(t *testing.T) {
 		{Xattrs: map[string][]byte{"a": nil}}, {Xattrs: map[string][]byte{"a": {1}}}, {Xattrs: map[string][]byte{"a": {1}, "b": {2}}}, {Xattrs: map[string][]byte{"a": {2}, "b": {1}}},
 	} {
 		var first string
-		for range 20 { // attributes have no order
+		for range 20 { // extended attributes are a map, whose order varies
 			h := sha256.New()
-			add(h, s)
+			hashStat(h, s)
 			sum := string(h.Sum(nil))
 			if first == "" {
 				first = sum

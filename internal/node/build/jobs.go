@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// jobs are the builds that clients have given an id, to cancel them or to send the
-// context in a request of its own.
+// jobs are the builds that have an id from their client. The client uses the id to cancel the build, or to
+// send the context in a separate request.
 type jobs struct {
 	mu  sync.Mutex
 	all map[string]*job
@@ -22,19 +22,19 @@ type jobs struct {
 type job struct {
 	users  int
 	cancel context.CancelFunc
-	bodies chan *sent
+	bodies chan *uploadBody
 }
 
-// sent is a body that somebody else reads. Once it has ended its request is over, and
-// nobody may ask it again.
-type sent struct {
+// uploadBody is a request body that the handler of another request reads. After its end the request is
+// finished, so the underlying body must not be read again.
+type uploadBody struct {
 	io.ReadCloser
 	once sync.Once
 	done chan struct{}
-	err  error // the end
+	err  error // the error that ended the body
 }
 
-func (s *sent) Read(p []byte) (n int, err error) {
+func (s *uploadBody) Read(p []byte) (n int, err error) {
 	if s.err != nil {
 		return 0, s.err
 	}
@@ -44,9 +44,9 @@ func (s *sent) Read(p []byte) (n int, err error) {
 	return n, s.err
 }
 
-func (s *sent) finish() { s.once.Do(func() { close(s.done) }) }
+func (s *uploadBody) finish() { s.once.Do(func() { close(s.done) }) }
 
-func (s *sent) Close() error {
+func (s *uploadBody) Close() error {
 	s.finish()
 	return s.ReadCloser.Close()
 }
@@ -54,7 +54,8 @@ func (s *sent) Close() error {
 // uploadTime is how long the two requests of a build wait for each other.
 const uploadTime = 30 * time.Second
 
-// join returns the job of that id, until leave is called.
+// join returns the job with an id, and creates it if necessary. The job exists until all callers have called
+// leave.
 func (j *jobs) join(id string) (_ *job, leave func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -63,7 +64,7 @@ func (j *jobs) join(id string) (_ *job, leave func()) {
 	}
 	one := j.all[id]
 	if one == nil {
-		one = &job{bodies: make(chan *sent)}
+		one = &job{bodies: make(chan *uploadBody)}
 		j.all[id] = one
 	}
 	one.users++
@@ -76,12 +77,11 @@ func (j *jobs) join(id string) (_ *job, leave func()) {
 	}
 }
 
-// uploadRequest marks a build whose context comes by itself: the remote of the one
-// request, and what the other's id begins with.
+// uploadRequest marks a build whose context is sent in a separate request. It is the remote of the build
+// request, and the prefix of the upload request's id.
 const uploadRequest = "upload-request"
 
-// Build does what POST /build asks for: version 1 is the builder before BuildKit. id
-// is the client's name for the build, or "".
+// Build implements POST /build. Version 1 is the classic builder. id is the client's id for the build, or "".
 func (b *Builder) Build(ctx context.Context, version, id string, r Request, progress Progress) error {
 	if id, ok := strings.CutPrefix(id, uploadRequest+":"); ok {
 		return b.upload(ctx, id, r.Body)
@@ -112,11 +112,11 @@ func (b *Builder) Build(ctx context.Context, version, id string, r Request, prog
 	return b.Classic(ctx, r, progress)
 }
 
-// upload gives a body to the build that waits for it, and returns once it is read.
+// upload passes a body to the build that waits for it, and returns once it has been read.
 func (b *Builder) upload(ctx context.Context, id string, body io.ReadCloser) error {
 	j, leave := b.jobs.join(id)
 	defer leave()
-	s := &sent{ReadCloser: body, done: make(chan struct{})}
+	s := &uploadBody{ReadCloser: body, done: make(chan struct{})}
 	select {
 	case j.bodies <- s:
 	case <-time.After(uploadTime):
@@ -131,8 +131,7 @@ func (b *Builder) upload(ctx context.Context, id string, body io.ReadCloser) err
 	return nil
 }
 
-// Cancel ends the build that a client has given that id. One that has ended is no
-// error.
+// Cancel cancels the build with a client's id. It does nothing if the build has ended.
 func (b *Builder) Cancel(id string) {
 	b.jobs.mu.Lock()
 	defer b.jobs.mu.Unlock()

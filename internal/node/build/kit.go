@@ -47,34 +47,33 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// What lies in the builder's directory.
+// The files in the builder's directory.
 const (
-	cacheFile    = "cache.db"    // what led to which result
-	historyFile  = "history.db"  // of builds, for buildx
-	metadataFile = "metadata.db" // of results
+	cacheFile    = "cache.db"    // maps cache keys to results
+	historyFile  = "history.db"  // the build history, for buildx
+	metadataFile = "metadata.db" // the metadata of results
 	toldFile     = "told"        // steps without a layer that are cached
-	executorDir  = "run"         // containers of RUN that run now
-	contextsDir  = "contexts"    // what clients sent, while it is built
+	executorDir  = "run"         // running containers of RUN
+	contextsDir  = "contexts"    // the contexts of running builds
 	networksDir  = "net"         // files of containers' networks
 )
 
-// kit is BuildKit, running.
+// kit is a running BuildKit.
 type kit struct {
 	worker   *builtWorker
 	control  *control.Controller
 	sessions *session.Manager
 	uploads  *uploads
 	server   *grpc.Server
-	door     *listener      // where server meets its clients
-	client   *client.Client // this process's own
+	listener *listener      // server accepts its clients here
+	client   *client.Client // for builds that this process starts
 }
 
-// silent is how long a client may say nothing before it is asked, and then until it
-// answers.
-const silent = 20 * time.Second
+// keepaliveTime is how long a client may be idle before it is pinged, and how long it then has to answer.
+const keepaliveTime = 20 * time.Second
 
 func newKit(cfg Config) (_ *kit, err error) {
-	k := &kit{uploads: newUploads(), door: newListener()}
+	k := &kit{uploads: newUploads(), listener: newListener()}
 	if k.sessions, err = session.NewManager(); err != nil {
 		return nil, err
 	}
@@ -93,13 +92,13 @@ func newKit(cfg Config) (_ *kit, err error) {
 	k.server = grpc.NewServer(
 		grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor), grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
 		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize), grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: silent, Timeout: silent}), // a build whose client is gone ends
-		grpc.WaitForHandlers(true), // Stop returns when nobody uses the databases any more
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTime}), // ends a build whose client is gone
+		grpc.WaitForHandlers(true), // Stop returns only when no handler uses the databases
 	)
 	k.control.Register(k.server)
-	go k.server.Serve(k.door)
+	go k.server.Serve(k.listener)
 	k.client, err = client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		return k.door.dial(ctx)
+		return k.listener.dial(ctx)
 	}))
 	if err != nil {
 		return nil, errors.Join(err, k.close())
@@ -107,7 +106,7 @@ func newKit(cfg Config) (_ *kit, err error) {
 	return k, nil
 }
 
-// closeTime is how long builds that are told to end may take.
+// closeTime is how long close waits for cancelled builds.
 const closeTime = 10 * time.Second
 
 func (k *kit) close() error {
@@ -127,7 +126,7 @@ func (k *kit) close() error {
 	return errors.Join(err, k.control.Close())
 }
 
-// newController joins the solver with its frontends and caches.
+// newController connects the solver to its frontends and caches.
 func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *session.Manager) (*control.Controller, error) {
 	workers := &worker.Controller{}
 	if err := workers.Add(w); err != nil {
@@ -166,14 +165,14 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 		HistoryDB:    history, HistoryConfig: &config.HistoryConfig{MaxEntries: &kept},
 		LeaseManager: w.LeaseManager(), ContentStore: w.ContentStore(), GarbageCollect: w.GarbageCollect,
 	})
-	if err != nil { // the next try would wait for their locks for ever
+	if err != nil { // if they stayed open, the next attempt would block on their locks
 		return nil, errors.Join(err, history.Close(), store.Close())
 	}
 	return c, nil
 }
 
-// newWorker gives BuildKit the daemon's containerd to keep results in, its runc to
-// run commands and its networks.
+// newWorker returns a BuildKit worker that stores results in the daemon's containerd, and runs commands with
+// the daemon's runc and networks.
 func newWorker(ctx context.Context, cfg Config, uploads *uploads) (*builtWorker, error) {
 	if err := os.MkdirAll(cfg.Root, 0o711); err != nil {
 		return nil, err
@@ -191,14 +190,14 @@ func newWorker(ctx context.Context, cfg Config, uploads *uploads) (*builtWorker,
 		ID: id, Root: cfg.Root, MetadataStore: md, MountPoolRoot: filepath.Join(cfg.Root, "mounts"),
 		Labels:       labels(cfg),
 		Platforms:    []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
-		GCPolicy:     budget(cfg.Root),
+		GCPolicy:     gcPolicy(cfg.Root),
 		ContentStore: blobs, Applier: applier{cfg.Client.DiffService(), cfg.Namespace}, Differ: walking.NewWalkingDiff(blobs),
 		ImageStore: cfg.Images.Names(), RegistryHosts: cfg.Images.Hosts,
 		LeaseManager:   leaseutil.WithNamespace(cfg.Client.LeasesService(), cfg.Namespace),
 		ParallelismSem: semaphore.NewWeighted(int64(2 * runtime.NumCPU())),
 	}
 	opt.Snapshotter = newSnapshotter(cfg, opt.LeaseManager)
-	opt.GarbageCollect = collector(opt.LeaseManager)
+	opt.GarbageCollect = garbageCollector(opt.LeaseManager)
 	if opt.ResourceMonitor, err = resources.NewMonitor(); err != nil {
 		return nil, errors.Join(err, md.Close())
 	}
@@ -216,9 +215,9 @@ func newWorker(ctx context.Context, cfg Config, uploads *uploads) (*builtWorker,
 	return built, nil
 }
 
-// labels tell clients what host-gateway is in --add-host, which is theirs to fill in.
-// By the snapshotter's name buildx knows that images lie in containerd; without it, it
-// refuses to export caches and archives, and to build for several platforms.
+// labels returns the worker's labels. Clients resolve host-gateway in --add-host themselves, from one of
+// them. The snapshotter's name tells buildx that images are stored in containerd; without it, buildx refuses
+// to export caches and archives, and to build for several platforms.
 func labels(cfg Config) map[string]string {
 	all := map[string]string{workerlabel.Snapshotter: cfg.Snapshotter}
 	if addrs, err := cfg.Networks.HostGateway(); err == nil {
@@ -227,7 +226,7 @@ func labels(cfg Config) map[string]string {
 	return all
 }
 
-// addExecutor adds what runs RUN's commands.
+// addExecutor adds the executor for the commands of RUN.
 func addExecutor(cfg Config, opt *base.WorkerOpt) error {
 	profile, err := cfg.AppArmor()
 	if err != nil {
@@ -241,9 +240,9 @@ func addExecutor(cfg Config, opt *base.WorkerOpt) error {
 	return err
 }
 
-// collector returns what has containerd collect its garbage: a lease that ends asks
-// for it.
-func collector(all *leaseutil.Manager) func(context.Context) (gc.Stats, error) {
+// garbageCollector returns a function that triggers containerd's garbage collection by deleting a lease
+// synchronously.
+func garbageCollector(all *leaseutil.Manager) func(context.Context) (gc.Stats, error) {
 	return func(ctx context.Context) (gc.Stats, error) {
 		l, err := all.Create(ctx, leases.WithRandomID())
 		if err != nil {
@@ -253,9 +252,9 @@ func collector(all *leaseutil.Manager) func(context.Context) (gc.Stats, error) {
 	}
 }
 
-// budget is what the cache may take of the disk: BuildKit's own defaults, which
-// follow its size.
-func budget(root string) []client.PruneInfo {
+// gcPolicy returns the cache's limits of disk space: BuildKit's defaults, which depend on the size of the
+// disk.
+func gcPolicy(root string) []client.PruneInfo {
 	stat, err := disk.GetDiskStat(root)
 	if err != nil {
 		stat = disk.DiskStat{}

@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/network"
 )
 
-// networkProviders are the networks that RUN can have.
+// networkProviders returns the providers for the network modes of RUN.
 func networkProviders(cfg Config) map[pb.NetMode]bknet.Provider {
-	var usual bknet.Provider = ours{cfg}
+	var usual bknet.Provider = networkProvider{cfg}
 	if cfg.Network == "none" {
 		usual = bknet.NewNoneProvider()
 	}
@@ -26,15 +26,14 @@ func networkProviders(cfg Config) map[pb.NetMode]bknet.Provider {
 	}
 }
 
-// ours gives the containers of RUN a place in one of this host's networks, as other
-// containers have it.
-type ours struct{ cfg Config }
+// networkProvider connects the containers of RUN to one of this host's networks, like other containers.
+type networkProvider struct{ cfg Config }
 
-func (ours) Close() error { return nil }
+func (networkProvider) Close() error { return nil }
 
-func (o ours) New(ctx context.Context, hostname string, _ bknet.NamespaceOptions) (bknet.Namespace, error) {
+func (o networkProvider) New(ctx context.Context, hostname string, _ bknet.NamespaceOptions) (bknet.Namespace, error) {
 	id := ident.New()
-	p := &place{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), all: o.cfg.Networks}
+	p := &netNamespace{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), all: o.cfg.Networks}
 	if err := os.MkdirAll(p.dir, 0o711); err != nil {
 		return nil, err
 	}
@@ -49,15 +48,14 @@ func (o ours) New(ctx context.Context, hostname string, _ bknet.NamespaceOptions
 	return p, nil
 }
 
-// place is one container's network namespace.
-type place struct {
+// netNamespace is one container's network namespace.
+type netNamespace struct {
 	id, dir, path string
 	all           Networks
 }
 
-// Set puts the namespace into a container's spec, with the resolver that its network
-// has.
-func (p *place) Set(s *specs.Spec) error {
+// Set puts the namespace and its network's resolv.conf into a container's spec.
+func (p *netNamespace) Set(s *specs.Spec) error {
 	for i := range s.Linux.Namespaces {
 		if s.Linux.Namespaces[i].Type == specs.NetworkNamespace {
 			s.Linux.Namespaces[i].Path = p.path
@@ -75,10 +73,10 @@ func (p *place) Set(s *specs.Spec) error {
 	return nil
 }
 
-// Close gives the place back. It may be called again.
-func (p *place) Close() error {
+// Close disconnects the container from its network. It is idempotent.
+func (p *netNamespace) Close() error {
 	return errors.Join(p.all.Leave(context.Background(), p.id), os.RemoveAll(p.dir))
 }
 
-// Sample has nothing to tell: nobody asks for the traffic of builds.
-func (*place) Sample() (*resourcestypes.NetworkSample, error) { return nil, nil }
+// Sample returns nil: the traffic of builds is not measured.
+func (*netNamespace) Sample() (*resourcestypes.NetworkSample, error) { return nil, nil }

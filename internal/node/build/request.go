@@ -19,18 +19,18 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Request is one build, as POST /build asks for it.
+// Request has the parameters of POST /build.
 type Request struct {
 	Tags       []string
 	Dockerfile string // its path in the context, "Dockerfile" if empty
 	Target     string
-	Args       map[string]*string // a nil one is not set
+	Args       map[string]*string // a nil value leaves the argument unset
 	Labels     map[string]string
 	CacheFrom  []string
 	Platform   string
 	NoCache    bool
-	Pull       bool // ask registries also for images that are here
-	Quiet      bool // say nothing but the image's id
+	Pull       bool // pull base images even if they are present
+	Quiet      bool // print only the image's id
 	// KeepContainers leaves the containers of RUN behind (--rm=false). Without it, a classic
 	// build leaves only that of an instruction that failed, and with ForceRemove none.
 	KeepContainers, ForceRemove bool
@@ -39,31 +39,31 @@ type Request struct {
 	ExtraHosts []string // name:address
 	Ulimits    []*container.Ulimit
 	ShmSize    int64
-	// Limits are those of RUN's containers, by the API's names for them: memory,
-	// memswap, cpushares, cpuperiod, cpuquota, cpusetcpus, cpusetmems.
+	// Limits are the resource limits of RUN's containers, by their names in the API: memory, memswap,
+	// cpushares, cpuperiod, cpuquota, cpusetcpus, cpusetmems.
 	Limits map[string]string
 
-	// Remote is an address to get the context from, if it is not in the body.
+	// Remote is the URL of the context, if that is not in the body.
 	Remote string
-	// Session is the client's, where it has one: from it come files and secrets.
+	// Session is the id of the client's session, which provides files and secrets. It may be empty.
 	Session string
-	Outputs []Output // none: an image of this daemon
-	// Auth is what the client knows of registries, by their names.
+	Outputs []Output // if empty, the result is an image of this daemon
+	// Auth has the client's credentials, by registry.
 	Auth map[string]registry.AuthConfig
 	Body io.ReadCloser
 }
 
-// Output is a way out for a result.
+// Output selects the BuildKit exporter for a result.
 type Output struct {
 	Type  string
 	Attrs map[string]string
 }
 
-// Progress receives what a client is shown, one message after the other. An error
-// means that the client is gone.
+// Progress receives the messages for a client. Calls are not concurrent. An error means that the client is
+// gone.
 type Progress func(jsonstream.Message) error
 
-// attrs returns the request as BuildKit's Dockerfile frontend reads it.
+// attrs converts the request to the attributes of BuildKit's Dockerfile frontend.
 func (r *Request) attrs(net Networks) (map[string]string, error) {
 	all := map[string]string{
 		"filename": r.Dockerfile, "target": r.Target, "cache-from": strings.Join(r.CacheFrom, ","),
@@ -106,7 +106,7 @@ func (r *Request) attrs(net Networks) (map[string]string, error) {
 		}
 	}
 	if r.NoCache {
-		all["no-cache"] = "" // of all stages
+		all["no-cache"] = "" // for all stages
 	}
 	for k, v := range r.Args {
 		if v != nil {
@@ -144,19 +144,19 @@ func addHosts(given []string, net Networks) (string, error) {
 	return strings.Join(all, ","), nil
 }
 
-// output returns the one way out that a request names.
+// output returns the request's output. Only one is supported.
 func (r *Request) output() (Output, error) {
 	switch {
 	case len(r.Outputs) > 1:
 		return Output{}, errs.Invalidf("multiple outputs not supported")
-	case len(r.Outputs) == 1 && r.Outputs[0].Type != toImages && r.Outputs[0].Type != "image":
+	case len(r.Outputs) == 1 && r.Outputs[0].Type != mobyExporter && r.Outputs[0].Type != "image":
 		return r.Outputs[0], nil
 	}
 	names, err := fullNames(r.Tags)
 	if err != nil {
 		return Output{}, err
 	}
-	out := Output{Type: toImages, Attrs: map[string]string{}}
+	out := Output{Type: mobyExporter, Attrs: map[string]string{}}
 	if len(r.Outputs) == 1 {
 		out = r.Outputs[0]
 		out.Attrs = map[string]string{}
@@ -168,8 +168,7 @@ func (r *Request) output() (Output, error) {
 	return out, nil
 }
 
-// inlineCache reports whether the image is to carry what other hosts need to use it
-// as a cache.
+// inlineCache reports whether the image gets the metadata that other hosts need to use it as a cache.
 func (r *Request) inlineCache() bool {
 	v := r.Args["BUILDKIT_INLINE_CACHE"]
 	if v == nil {
@@ -179,14 +178,14 @@ func (r *Request) inlineCache() bool {
 	return err == nil && on
 }
 
-// aux is a message for the client's program rather than its user.
+// aux returns a message with data that the client parses and does not print.
 func aux(id string, v any) (jsonstream.Message, error) {
 	raw, err := json.Marshal(v)
 	msg := json.RawMessage(raw)
 	return jsonstream.Message{ID: id, Aux: &msg}, err
 }
 
-// credentials finds what a client knows of a registry.
+// credentials returns the client's credentials for a registry.
 func (r *Request) credentials(host string) registry.AuthConfig {
 	names := []string{host, "https://" + host}
 	if host == dockerHub || host == "docker.io" || host == "index.docker.io" {
@@ -199,5 +198,5 @@ func (r *Request) credentials(host string) registry.AuthConfig {
 	return r.Auth[names[at]]
 }
 
-// dockerHub is the host behind the names without one.
+// dockerHub is the registry of image names without a host.
 const dockerHub = "registry-1.docker.io"

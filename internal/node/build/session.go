@@ -21,14 +21,14 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Serve answers BuildKit's own API on a connection until its client hangs up.
+// Serve serves BuildKit's gRPC API on a connection until the client disconnects.
 func (b *Builder) Serve(ctx context.Context, conn net.Conn) error {
 	k, err := b.open()
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}
-	c := &watched{Conn: conn, closed: make(chan struct{})}
-	if err := k.door.admit(ctx, c); err != nil {
+	c := &notifyingConn{Conn: conn, closed: make(chan struct{})}
+	if err := k.listener.admit(ctx, c); err != nil {
 		return errors.Join(err, conn.Close())
 	}
 	select {
@@ -39,20 +39,20 @@ func (b *Builder) Serve(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// watched tells when it is closed.
-type watched struct {
+// notifyingConn is a connection that closes a channel when it is closed.
+type notifyingConn struct {
 	net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (w *watched) Close() error {
+func (w *notifyingConn) Close() error {
 	w.once.Do(func() { close(w.closed) })
 	return w.Conn.Close()
 }
 
-// Session keeps a client's connection on which builds ask it for files, secrets and
-// credentials. headers say what it has to offer.
+// Session serves a client's session: the connection over which builds request files, secrets and credentials.
+// headers list the services that the client offers.
 func (b *Builder) Session(ctx context.Context, conn net.Conn, headers map[string][]string) error {
 	k, err := b.open()
 	if err != nil {
@@ -68,8 +68,7 @@ func (r *Request) entitlements() []string {
 	return nil
 }
 
-// WithSession builds for a client with a session, and tells of it in BuildKit's
-// terms.
+// WithSession runs a build for a client with a session, and reports progress in BuildKit's format.
 func (b *Builder) WithSession(ctx context.Context, r Request, progress Progress) error {
 	k, err := b.open()
 	if err != nil {
@@ -89,25 +88,25 @@ func (b *Builder) WithSession(ctx context.Context, r Request, progress Progress)
 		req.FrontendAttrs["context"] = r.Remote
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	followed, stop := context.WithCancel(context.WithoutCancel(ctx)) // it tells of the end, too
+	followed, stop := context.WithCancel(context.WithoutCancel(ctx)) // the final statuses are reported too
 	defer stop()
 	var res *controlapi.SolveResponse
 	solving, solved := context.WithCancel(ctx)
 	defer solved()
-	group.Go(func() error { return k.attended(solving, r.Session) })
+	group.Go(func() error { return k.watchSession(solving, r.Session) })
 	group.Go(func() (err error) {
 		defer solved()
 		res, err = k.client.ControlClient().Solve(ctx, req)
-		time.AfterFunc(lastNews, stop)
+		time.AfterFunc(statusTimeout, stop)
 		return err
 	})
 	group.Go(func() error { return k.trace(followed, req.Ref, progress) })
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	id := madeID(res.ExporterResponse)
+	id := builtImageID(res.ExporterResponse)
 	if id == "" {
-		return nil // it went elsewhere
+		return nil // the output is not an image
 	}
 	m, err := aux("moby.image.id", build.Result{ID: id})
 	if err != nil {
@@ -116,18 +115,18 @@ func (b *Builder) WithSession(ctx context.Context, r Request, progress Progress)
 	if err := progress(m); err != nil || !r.Quiet {
 		return err
 	}
-	return progress(jsonstream.Message{Stream: id + "\n"}) // a quiet client prints what it is told, and this alone
+	return progress(jsonstream.Message{Stream: id + "\n"}) // a quiet client prints all stream messages: this is the only one
 }
 
-// attended returns when ctx ends, or with an error when the client's session does: one
-// that stalls is found out by BuildKit within a minute.
-func (k *kit) attended(ctx context.Context, id string) error {
+// watchSession returns nil when ctx ends, or an error when the client's session ends. BuildKit detects a
+// stalled session within a minute.
+func (k *kit) watchSession(ctx context.Context, id string) error {
 	if id == "" {
 		return nil
 	}
 	client, err := k.sessions.Get(ctx, id, false)
 	if err != nil {
-		return nil // the build says so itself, if it needs one
+		return nil // the build reports the error if it needs a session
 	}
 	<-client.Context(ctx).Done()
 	if ctx.Err() != nil {
@@ -136,15 +135,14 @@ func (k *kit) attended(ctx context.Context, id string) error {
 	return errs.Unavailablef("the client's session has ended")
 }
 
-// madeID is what the image store calls the image that was made: the digest of its
-// manifest or index. "" if the result went elsewhere.
-func madeID(res map[string]string) string {
+// builtImageID returns the id of the built image in the image store: the digest of its manifest or index. It
+// is "" if the output is not an image.
+func builtImageID(res map[string]string) string {
 	return cmp.Or(res[exptypes.ExporterImageDigestKey], res[exptypes.ExporterImageConfigDigestKey])
 }
 
-// lastNews is how long BuildKit may take to say all that happened in a build that has
-// ended.
-const lastNews = 5 * time.Second
+// statusTimeout is how long BuildKit may take to send the remaining statuses of a build that has ended.
+const statusTimeout = 5 * time.Second
 
 func (b *Builder) solveRequest(r *Request) (*controlapi.SolveRequest, error) {
 	attrs, err := r.attrs(b.cfg.Networks)
@@ -168,7 +166,7 @@ func (b *Builder) solveRequest(r *Request) (*controlapi.SolveRequest, error) {
 	return req, nil
 }
 
-// trace sends what BuildKit says of a build as it is.
+// trace forwards BuildKit's statuses of a build unchanged.
 func (k *kit) trace(ctx context.Context, ref string, progress Progress) error {
 	stream, err := k.client.ControlClient().Status(ctx, &controlapi.StatusRequest{Ref: ref})
 	if err != nil {

@@ -13,28 +13,28 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// step is an instruction of a Dockerfile, as the builder before BuildKit counted them.
+// step is an instruction of a Dockerfile, as the classic builder counts them.
 type step struct {
 	text  string
 	stage int
-	// place is what number BuildKit gives it among those of its stage that it works
-	// on, from 1; 0: it only changes the image's configuration.
-	place int
-	from  string // of FROM: the image, or "" for a stage or nothing
+	// position is the step's number among those of its stage that BuildKit executes, from 1. It is 0 if the
+	// step only changes the image's configuration.
+	position int
+	from     string // the base image of FROM; "" for another stage or scratch
 }
 
 // plan is a Dockerfile up to the stage that is built.
 type plan struct {
 	steps  []step
 	stages []instructions.Stage
-	works  []int // by stage: how many of its steps BuildKit works on
-	// triggers is by stage how many instructions of its base image (ONBUILD) are worked on.
+	works  []int // by stage: the number of steps that BuildKit executes
+	// triggers has, by stage, the number of the base image's ONBUILD instructions that BuildKit executes.
 	triggers []int
-	args     map[string]bool // that ARG declares
+	args     map[string]bool // the names that ARG declares
 }
 
-// read parses a Dockerfile. What is wrong with it is told in Docker's words.
-func read(text []byte, target string) (*plan, error) {
+// parsePlan parses a Dockerfile. Errors have Docker's messages.
+func parsePlan(text []byte, target string) (*plan, error) {
 	tree, err := parser.Parse(bytes.NewReader(text))
 	if err != nil {
 		return nil, errs.Invalidf("%v", err)
@@ -69,7 +69,7 @@ func (p *plan) declare(arg *instructions.ArgCommand) {
 	}
 }
 
-// empty reports whether the plan makes nothing: Docker has no image without a step.
+// empty reports whether the last stage is only FROM scratch, for which Docker creates no image.
 func (p *plan) empty() bool {
 	last := p.steps[len(p.steps)-1]
 	return last.stage >= 0 && last.text == p.stages[last.stage].SourceCode && strings.EqualFold(p.stages[last.stage].BaseName, "scratch")
@@ -81,7 +81,7 @@ func (p *plan) addStage(i int) {
 	n := 0
 	if !strings.EqualFold(s.BaseName, "scratch") && findStage(p.stages[:i], s.BaseName) < 0 {
 		n++
-		from.place, from.from = n, s.BaseName
+		from.position, from.from = n, s.BaseName
 	}
 	p.steps = append(p.steps, from)
 	for _, c := range s.Commands {
@@ -95,7 +95,7 @@ func (p *plan) addStage(i int) {
 			p.declare(c)
 		case *instructions.AddCommand, *instructions.CopyCommand, *instructions.RunCommand, *instructions.WorkdirCommand:
 			n++
-			st.place = n
+			st.position = n
 		}
 		p.steps = append(p.steps, st)
 	}
@@ -108,10 +108,10 @@ func runsNothing(c instructions.Command) bool {
 	return ok && !run.PrependShell && len(run.CmdLine) == 0
 }
 
-// forBuildKit returns the plan's Dockerfile with comments in place of what runs nothing.
+// forBuildKit returns the Dockerfile with each `RUN []` commented out.
 func (p *plan) forBuildKit(dockerfile []byte) []byte {
 	text := bytes.Clone(dockerfile)
-	lines := bytes.Split(text, []byte("\n")) // parts of text
+	lines := bytes.Split(text, []byte("\n")) // they share text's memory
 	for _, s := range p.stages {
 		for _, c := range s.Commands {
 			if !runsNothing(c) {
@@ -129,7 +129,7 @@ func (p *plan) forBuildKit(dockerfile []byte) []byte {
 	return text
 }
 
-// findStage finds a stage by its name or its number; -1: there is none.
+// findStage returns the index of the stage with a name or number, or -1.
 func findStage(all []instructions.Stage, ref string) int {
 	for i := len(all) - 1; i >= 0; i-- {
 		if all[i].Name != "" && strings.EqualFold(all[i].Name, ref) {
@@ -142,13 +142,12 @@ func findStage(all []instructions.Stage, ref string) int {
 	return -1
 }
 
-// label is how BuildKit begins the name of what it works on for an instruction: the
-// stage, where there are several, and which of how many it is there.
+// label matches the prefix of a vertex name in BuildKit, as "[stage 2/5] ". The stage is only named if there
+// are several.
 var label = regexp.MustCompile(`^\[(?:([^\]\s]+) )? *(\d+)/(\d+)\] `)
 
-// find returns the step that a piece of BuildKit's work belongs to, -1 if to none. The
-// triggers of a base image (ONBUILD) are counted between FROM and the rest, and
-// belong to FROM.
+// find returns the index of the step that a vertex name belongs to, or -1. The triggers of a base image
+// (ONBUILD) are counted between FROM and the other steps, and belong to FROM.
 func (p *plan) find(name string) int {
 	m := label.FindStringSubmatch(name)
 	if m == nil {
@@ -164,7 +163,7 @@ func (p *plan) find(name string) int {
 	if stage < 0 || stage >= len(p.works) {
 		return -1
 	}
-	place, err := strconv.Atoi(m[2])
+	position, err := strconv.Atoi(m[2])
 	if err != nil {
 		return -1
 	}
@@ -174,11 +173,11 @@ func (p *plan) find(name string) int {
 	}
 	triggers := total - p.works[stage]
 	p.triggers[stage] = max(p.triggers[stage], triggers)
-	if place > 1 {
-		place = max(1, place-triggers)
+	if position > 1 {
+		position = max(1, position-triggers)
 	}
 	for i, s := range p.steps {
-		if s.stage == stage && s.place == place {
+		if s.stage == stage && s.position == position {
 			return i
 		}
 	}

@@ -20,11 +20,11 @@ import (
 	"github.com/skep-dev/skep/internal/disk/boltfile"
 )
 
-// sweepTime is how long the end of one left container may take.
+// sweepTime is the timeout for deleting one leftover container.
 const sweepTime = 10 * time.Second
 
-// sweep ends the containers of builds that a daemon died in, and takes away their
-// mounts and files. The cache stays. Networks know by themselves who is gone.
+// sweep deletes the containers, mounts and files of builds that a crashed daemon left. The cache stays. The
+// network manager releases their endpoints itself.
 func (b *Builder) sweep() error {
 	root := b.cfg.Root
 	if _, err := os.Stat(root); errors.Is(err, fs.ErrNotExist) {
@@ -36,17 +36,17 @@ func (b *Builder) sweep() error {
 	}
 	for _, c := range left {
 		if err := b.end(filepath.Base(filepath.Dir(c))); err != nil {
-			b.cfg.Log.Warn("a container of an earlier build was not ended", "err", err)
+			b.cfg.Log.Warn("cannot delete the container of an earlier build", "err", err)
 		}
 	}
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(root))
 	errs := []error{err}
-	slices.SortFunc(mounts, func(a, b *mountinfo.Info) int { return strings.Compare(b.Mountpoint, a.Mountpoint) }) // the inner first
+	slices.SortFunc(mounts, func(a, b *mountinfo.Info) int { return strings.Compare(b.Mountpoint, a.Mountpoint) }) // innermost first
 	for _, m := range mounts {
 		errs = append(errs, mount.UnmountAll(m.Mountpoint, unix.MNT_DETACH))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return err // what is below a mount is not ours to remove
+		return err // RemoveAll would delete the files of what is still mounted
 	}
 	for _, dir := range []string{executorDir, contextsDir, networksDir} {
 		errs = append(errs, os.RemoveAll(filepath.Join(root, dir)))
@@ -54,9 +54,8 @@ func (b *Builder) sweep() error {
 	return errors.Join(errs...)
 }
 
-// dropDamaged has a cache begin anew whose databases cannot be trusted: BuildKit does
-// not wait for the disk, so that a power cut may damage them, and bbolt ends the whole
-// daemon when it meets that.
+// dropDamaged discards the cache if one of its databases is damaged. BuildKit does not sync them, so a power
+// cut may damage them, and bbolt would then crash the daemon.
 func dropDamaged(ctx context.Context, cfg Config) error {
 	var damage, errs []error
 	all := []string{cacheFile, historyFile, metadataFile}
@@ -68,9 +67,9 @@ func dropDamaged(ctx context.Context, cfg Config) error {
 	if len(damage) == 0 {
 		return nil
 	}
-	cfg.Log.Warn("the build cache is damaged and begins anew", "err", errors.Join(damage...))
-	// Nothing else says what the cache holds of containerd's; so this goes first.
-	errs = append(errs, letGo(ctx, cfg, cfg.Namespace, `labels."containerd.io/gc.flat"`), letGo(ctx, cfg, cfg.Namespace+"_history"))
+	cfg.Log.Warn("the build cache is damaged and is discarded", "err", errors.Join(damage...))
+	// Leases go first: once the databases are gone, nothing would cause them to be deleted.
+	errs = append(errs, deleteLeases(ctx, cfg, cfg.Namespace, `labels."containerd.io/gc.flat"`), deleteLeases(ctx, cfg, cfg.Namespace+"_history"))
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -80,9 +79,9 @@ func dropDamaged(ctx context.Context, cfg Config) error {
 	return errors.Join(errs...)
 }
 
-// letGo ends the leases of a namespace that pass the filters, by which BuildKit holds
-// layers and blobs.
-func letGo(ctx context.Context, cfg Config, namespace string, filters ...string) error {
+// deleteLeases deletes the leases in a namespace that match the filters. BuildKit uses leases to keep layers
+// and blobs.
+func deleteLeases(ctx context.Context, cfg Config, namespace string, filters ...string) error {
 	ctx = namespaces.WithNamespace(ctx, namespace)
 	held, err := cfg.Client.LeasesService().List(ctx, filters...)
 	errs := []error{err}

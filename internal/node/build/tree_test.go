@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTreesAreCopiedAsBuildKitCopiesThem: everything that a directory can hold comes out
-// as from the copier whose place ours takes.
+// TestTreesAreCopiedAsBuildKitCopiesThem compares copyTree with BuildKit's copier for all kinds of directory
+// entries.
 func TestTreesAreCopiedAsBuildKitCopiesThem(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("owners and devices need root")
@@ -72,7 +72,7 @@ func TestTreesAreCopiedAsBuildKitCopiesThem(t *testing.T) {
 	}
 }
 
-// listing says all of what is below a directory, a line for each.
+// listing returns a line with all details for each entry below a directory.
 func listing(t *testing.T, root string) (all []string) {
 	t.Helper()
 	first := map[uint64]string{}

@@ -21,10 +21,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// snapshotter is the daemon's, as BuildKit sees it. BuildKit has names of its own for
-// unpacked layers, and would unpack each image that it builds from, and each that it
-// built, a second time. Here what lies unpacked under one name is there under the
-// other too.
+// snapshotter wraps the daemon's snapshotter for BuildKit. BuildKit has its own names for unpacked layers, so
+// each base image and each built image would be unpacked a second time. The wrapper makes a snapshot that
+// exists under one name available under the other.
 type snapshotter struct {
 	snapshots.Snapshotter
 	leases leases.Manager
@@ -35,7 +34,8 @@ func newSnapshotter(cfg Config, all leases.Manager) snapshot.Snapshotter {
 	return snapshot.FromContainerdSnapshotter(cfg.Snapshotter, snapshotter{own, all}, nil)
 }
 
-// Stat is how BuildKit asks whether something still has to be unpacked.
+// Stat creates a missing snapshot as an alias, if possible. BuildKit calls it to decide whether to unpack a
+// layer.
 func (s snapshotter) Stat(ctx context.Context, name string) (snapshots.Info, error) {
 	info, err := s.Snapshotter.Stat(ctx, name)
 	if !errdefs.IsNotFound(err) {
@@ -44,17 +44,17 @@ func (s snapshotter) Stat(ctx context.Context, name string) (snapshots.Info, err
 	var same string
 	if chain, ok := snapshot.ParseLayerSnapshotID(name); ok {
 		same = chain.String()
-	} else if of, ok := ctx.Value(exported{}).(*exporter.Source); ok {
+	} else if of, ok := ctx.Value(exportSourceKey{}).(*exporter.Source); ok {
 		same = s.result(ctx, name, of)
 	}
-	if same == "" || s.again(ctx, name, same) != nil {
-		return info, err // so BuildKit unpacks it
+	if same == "" || s.alias(ctx, name, same) != nil {
+		return info, err // BuildKit then unpacks the layer
 	}
 	return s.Snapshotter.Stat(ctx, name)
 }
 
-// again gives a snapshot another name: that of an empty one on top of it.
-func (s snapshotter) again(ctx context.Context, name, same string) error {
+// alias gives a snapshot another name, by committing an empty snapshot on top of it.
+func (s snapshotter) alias(ctx context.Context, name, same string) error {
 	ctx, done, err := leaseutil.WithLease(ctx, s.leases, leaseutil.MakeTemporary)
 	if err != nil {
 		return err
@@ -71,14 +71,14 @@ func (s snapshotter) again(ctx context.Context, name, same string) error {
 	return err
 }
 
-// exported is the key of what a context's export is of.
-type exported struct{}
+// exportSourceKey is the context key for the *exporter.Source that is being exported.
+type exportSourceKey struct{}
 
-// keySnapshot is where BuildKit notes the snapshot of a result.
+// keySnapshot is BuildKit's metadata key for the snapshot of a result.
 const keySnapshot = "cache.snapshot"
 
-// result returns the snapshot of what was built, if its layers are those of that chain,
-// one in each snapshot.
+// result returns the snapshot of a build result that has this chain id and one snapshot for each layer, or
+// "".
 func (s snapshotter) result(ctx context.Context, chain string, built *exporter.Source) (same string) {
 	_ = built.EachRef(func(ref cache.ImmutableRef) error {
 		remotes, err := ref.GetRemotes(ctx, false, config.RefConfig{}, false, nil)
@@ -98,7 +98,7 @@ func (s snapshotter) result(ctx context.Context, chain string, built *exporter.S
 	return same
 }
 
-// depth is how many layers a snapshot is made of.
+// depth returns the number of layers of a snapshot, without aliases.
 func (s snapshotter) depth(ctx context.Context, name string) (n int) {
 	for name != "" {
 		info, err := s.Snapshotter.Stat(ctx, name)

@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 )
 
-// TestNothingIsUnpackedTwice: neither what a build is from nor what it made lies on
-// the disk once for builds and once for containers, and either may go first.
+// TestNothingIsUnpackedTwice checks that builds and containers share the unpacked layers of base images and
+// of results, and that the cache and the images can be removed in either order.
 func TestNothingIsUnpackedTwice(t *testing.T) {
 	r := newRig(t)
 	ctx := namespaces.WithNamespace(t.Context(), r.cfg.Namespace)

@@ -27,11 +27,11 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// toImages is the exporter that docker's clients name for the daemon's own images.
-const toImages = "moby"
+// mobyExporter is the exporter that Docker's clients request for an image in the daemon's store.
+const mobyExporter = "moby"
 
-// builtWorker is BuildKit's worker whose results become images of this daemon, and
-// which reads what clients send in a request's body.
+// builtWorker is a BuildKit worker that stores its results as images of this daemon, and reads contexts from
+// request bodies.
 type builtWorker struct {
 	*base.Worker
 	images Images
@@ -52,17 +52,16 @@ func newBuiltWorker(w *base.Worker, images Images, from *uploads) (*builtWorker,
 	return &builtWorker{Worker: w, images: images}, nil
 }
 
-// Exporter returns the way out of that name.
+// Exporter returns the exporter with a name.
 func (w *builtWorker) Exporter(name string, sessions *session.Manager) (exporter.Exporter, error) {
-	if name != toImages && name != client.ExporterImage {
+	if name != mobyExporter && name != client.ExporterImage {
 		return w.Worker.Exporter(name, sessions)
 	}
 	e, err := w.Worker.Exporter(client.ExporterImage, sessions)
 	return imageExporter{e, w.images}, err
 }
 
-// imageExporter has names in full, as the image store keeps them, and layers ready
-// to run.
+// imageExporter normalizes image names for the image store, and unpacks the layers.
 type imageExporter struct {
 	exporter.Exporter
 	images Images
@@ -84,21 +83,21 @@ func (e imageExporter) Resolve(ctx context.Context, id int, attrs map[string]str
 	return imageExport{export, e.images}, err
 }
 
-// imageExport lets the snapshotter know what is unpacked for it, and tells of the image.
+// imageExport tells the snapshotter which result is being unpacked, and publishes the new image.
 type imageExport struct {
 	exporter.ExporterInstance
 	images Images
 }
 
 func (e imageExport) Export(ctx context.Context, from *exporter.Source, info exporter.ExportBuildInfo) (map[string]string, exporter.FinalizeFunc, exporter.DescriptorReference, error) {
-	res, finish, desc, err := e.ExporterInstance.Export(context.WithValue(ctx, exported{}, from), from, info)
-	if id := madeID(res); err == nil && id != "" {
+	res, finish, desc, err := e.ExporterInstance.Export(context.WithValue(ctx, exportSourceKey{}, from), from, info)
+	if id := builtImageID(res); err == nil && id != "" {
 		e.images.Made(id)
 	}
 	return res, finish, desc, err
 }
 
-// fullNames returns names as the image store has them, each once.
+// fullNames returns names in the image store's normalized form, without duplicates.
 func fullNames(given []string) (full []string, err error) {
 	for _, name := range given {
 		if name == "" {
@@ -118,8 +117,8 @@ func fullNames(given []string) (full []string, err error) {
 	return full, nil
 }
 
-// uploads are requests' bodies that BuildKit fetches as if from an address. Other
-// addresses are fetched as ever.
+// uploads is an http.RoundTripper that serves request bodies to BuildKit under made-up URLs. Other URLs are
+// fetched normally.
 type uploads struct {
 	mu   sync.Mutex
 	open map[string]io.ReadCloser // by host name
@@ -127,10 +126,10 @@ type uploads struct {
 
 func newUploads() *uploads { return &uploads{open: map[string]io.ReadCloser{}} }
 
-// uploadDomain ends the addresses of uploads: no resolver knows it (RFC 2606).
+// uploadDomain is the domain of uploads' URLs. It never resolves (RFC 2606).
 const uploadDomain = ".build-context.invalid"
 
-// add returns the address of body, which can be read once. The caller drops it.
+// add returns a URL from which body can be read once. The caller calls drop afterwards.
 func (u *uploads) add(body io.ReadCloser) (url string, drop func()) {
 	host := ident.New() + uploadDomain
 	u.mu.Lock()
@@ -161,7 +160,7 @@ func (u *uploads) RoundTrip(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// applier unpacks layers as the daemon does for all images, with its bounds.
+// applier unpacks layers with the daemon's diff service, so that its limits of disk space apply.
 type applier struct {
 	diff.Applier
 	namespace string
