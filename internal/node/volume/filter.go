@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/filters"
 )
 
-// filter turns the API's filters into a test. Values of one key are
-// alternatives, except those of label and label!, which count together.
+// filter converts the API's filters to a predicate. The values of one key are alternatives, except those of
+// label and label!, which are evaluated together.
 func (s *Store) filter(f filters.Filters, known ...string) (func(record) bool, error) {
 	tests := []func(record) bool{func(r record) bool { return filters.Pruned(f, r.Labels) }}
 	for key, values := range f {
@@ -21,17 +21,17 @@ func (s *Store) filter(f filters.Filters, known ...string) (func(record) bool, e
 		if key == "label" || key == "label!" {
 			continue
 		}
-		var any []func(record) bool
+		var alternatives []func(record) bool
 		for v := range values {
-			t, err := s.test(key, v)
+			t, err := s.predicate(key, v)
 			if err != nil {
 				return nil, err
 			}
-			any = append(any, t)
+			alternatives = append(alternatives, t)
 		}
-		if len(any) > 0 {
+		if len(alternatives) > 0 {
 			tests = append(tests, func(r record) bool {
-				return slices.ContainsFunc(any, func(t func(record) bool) bool { return t(r) })
+				return slices.ContainsFunc(alternatives, func(t func(record) bool) bool { return t(r) })
 			})
 		}
 	}
@@ -40,7 +40,7 @@ func (s *Store) filter(f filters.Filters, known ...string) (func(record) bool, e
 	}, nil
 }
 
-func (s *Store) test(key, v string) (func(record) bool, error) {
+func (s *Store) predicate(key, v string) (func(record) bool, error) {
 	switch key {
 	case "dangling", "all":
 		want, err := strconv.ParseBool(v)

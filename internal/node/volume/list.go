@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// List returns the volumes that pass the filters, by name. Those of a plugin that does
-// not answer are as they were last known, with a warning.
+// List returns the volumes that match the filters, sorted by name. If a plugin does not respond, its recorded
+// volumes are listed, with a warning.
 func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (volume.ListResponse, error) {
 	pass, err := s.filter(filters, "dangling", "driver", "label", "name")
 	if err != nil {
@@ -30,9 +30,9 @@ func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (v
 		return volume.ListResponse{}, err
 	}
 	if only := filters["driver"]; len(only) != 1 || !only[hostinfo.VolumeLocal] {
-		var silent []string
-		all, silent = merge(all, s.listPlugins(ctx))
-		warnings = append(warnings, silent...)
+		var pluginWarnings []string
+		all, pluginWarnings = merge(all, s.listPlugins(ctx))
+		warnings = append(warnings, pluginWarnings...)
 	}
 	slices.SortStableFunc(all, func(a, b record) int { return strings.Compare(a.Name, b.Name) })
 	resp := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}
@@ -44,13 +44,13 @@ func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (v
 	return resp, nil
 }
 
-// onDisk reports whether a volume's data takes room on this host's disk: what is
-// mounted there, and what plugins keep, may lie anywhere.
+// onDisk reports whether a volume's data uses this host's disk. The data of volumes with mount options or a
+// plugin may be anywhere.
 func (r record) onDisk() bool { return r.Driver == "" && len(r.Options) == 0 }
 
-// Prune removes the unused volumes that pass the filters (label, label! and all):
-// anonymous ones, or with all=true every one. As Docker's it gives back disk space:
-// volumes that have none of it stay.
+// Prune removes the unused volumes that match the filters (label, label! and all): the anonymous ones, or all
+// with all=true. As in Docker, its purpose is to reclaim disk space, so it keeps volumes whose data is not on
+// this host's disk.
 func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool) (volume.PruneReport, error) {
 	pass, err := s.filter(filters, "label", "label!", "all")
 	if err != nil {
@@ -67,16 +67,16 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool) (
 	if err != nil {
 		return volume.PruneReport{}, err
 	}
-	goes := func(r record) bool {
+	prunable := func(r record) bool {
 		_, anonymous := r.Labels[Anonymous]
 		return (anonymous || every) && r.onDisk() && pass(r) && len(s.users(r.Name)) == 0
 	}
 	report := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, r := range records {
-		if !goes(r) {
+		if !prunable(r) {
 			continue
 		}
-		size, err := s.pruneOne(ctx, r.Name, goes)
+		size, err := s.pruneOne(ctx, r.Name, prunable)
 		switch {
 		case errdefs.IsConflict(err) || errdefs.IsNotFound(err) || errors.Is(err, fs.ErrNotExist): // another call removed it
 		case err != nil:
@@ -90,9 +90,9 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool) (
 	return report, nil
 }
 
-// pruneOne removes a volume that still goes: since it was listed it may have been removed,
-// and made anew by another client.
-func (s *Store) pruneOne(ctx context.Context, name string, goes func(record) bool) (size int64, err error) {
+// pruneOne removes a volume if it is still prunable. Since it was listed, another client may have removed and
+// recreated it.
+func (s *Store) pruneOne(ctx context.Context, name string, prunable func(record) bool) (size int64, err error) {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
 		return 0, err
@@ -102,14 +102,14 @@ func (s *Store) pruneOne(ctx context.Context, name string, goes func(record) boo
 	if err != nil {
 		return 0, err
 	}
-	if !goes(r) {
-		return 0, errs.Conflictf("volume %s is another one now", name)
+	if !prunable(r) {
+		return 0, errs.Conflictf("volume %s has changed since it was listed", name)
 	}
 	size = faultfs.TreeSize(s.data(name))
 	return size, s.remove(ctx, r, true)
 }
 
-// Usage returns what the volumes take on disk, and how many containers refer to each.
+// Usage returns the disk usage of the volumes, and how many containers refer to each.
 func (s *Store) Usage(ctx context.Context) (*volume.DiskUsage, error) {
 	all, _, err := s.all()
 	if err != nil {

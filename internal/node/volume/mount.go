@@ -19,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// checkOptions checks the local driver's: type, device and o, as mount(8) takes them.
+// checkOptions validates the options of the local driver: type, device and o, as in mount(8).
 func checkOptions(opts map[string]string) error {
 	for k := range opts {
 		switch k {
@@ -30,11 +30,11 @@ func checkOptions(opts map[string]string) error {
 			return errs.Invalidf("invalid option: %q", k)
 		}
 	}
-	if host, _ := cifsHost(opts["device"]); opts["type"] == "cifs" && strings.Contains(host, ":") && net.ParseIP(strings.Trim(host, "[]")) == nil {
+	if host, _ := splitCIFSDevice(opts["device"]); opts["type"] == "cifs" && strings.Contains(host, ":") && net.ParseIP(strings.Trim(host, "[]")) == nil {
 		return errs.Invalidf("port not allowed in CIFS device URL, include 'port' in 'o='")
 	}
-	for have, needs := range map[string][]string{"device": {"type"}, "type": {"device"}, "o": {"device", "type"}} {
-		if _, ok := opts[have]; !ok {
+	for option, needs := range map[string][]string{"device": {"type"}, "type": {"device"}, "o": {"device", "type"}} {
+		if _, ok := opts[option]; !ok {
 			continue
 		}
 		for _, n := range needs {
@@ -46,10 +46,9 @@ func checkOptions(opts map[string]string) error {
 	return nil
 }
 
-// Mount makes a volume's data available for a container and returns its path.
-// Each Mount of a holder is undone by one Unmount. Both are idempotent: after a
-// restart of the daemon a running container's volumes are mounted again, and
-// what is still mounted is left alone.
+// Mount makes a volume's data available to a container and returns its path. Unmount undoes it for the same
+// holder. Both are idempotent: after a restart of the daemon, the volumes of a running container are mounted
+// again, and existing mounts are left alone.
 func (s *Store) Mount(ctx context.Context, name, holder string) (path string, err error) {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
@@ -66,16 +65,16 @@ func (s *Store) Mount(ctx context.Context, name, holder string) (path string, er
 	if r.Driver != "" {
 		path, err = s.mountPluginVolume(ctx, r, holder)
 	} else {
-		path, err = s.mountOwn(ctx, r)
+		path, err = s.mountLocal(ctx, r)
 	}
 	if err != nil {
 		return "", fmt.Errorf("error while mounting volume '%s': %w", cmp.Or(path, name), err)
 	}
-	s.use(name, holder)
+	s.addHolder(name, holder)
 	return path, nil
 }
 
-func (s *Store) mountOwn(ctx context.Context, r record) (path string, err error) {
+func (s *Store) mountLocal(ctx context.Context, r record) (path string, err error) {
 	path = s.data(r.Name)
 	if len(r.Options) == 0 {
 		return path, nil
@@ -86,9 +85,9 @@ func (s *Store) mountOwn(ctx context.Context, r record) (path string, err error)
 	return path, mount(ctx, r.Options, path)
 }
 
-// Adopt takes up, after a restart, which running containers have which volumes,
-// and unmounts what an earlier daemon left mounted for nobody. It is to be called
-// before anything is mounted. Plugins are not asked: what one has mounted is on record.
+// Adopt restores after a restart which running containers hold which volumes, and unmounts the unused volumes
+// that an earlier daemon left mounted. It must be called before anything is mounted. It does not call
+// plugins, because their mounts are in the volumes' records.
 func (s *Store) Adopt(ctx context.Context, holders map[string][]string) error {
 	all, _, err := s.all()
 	if err != nil {
@@ -98,7 +97,7 @@ func (s *Store) Adopt(ctx context.Context, holders map[string][]string) error {
 	for _, r := range all {
 		for _, id := range holders[r.Name] {
 			if r.Driver != "" {
-				s.use(r.Name, id)
+				s.addHolder(r.Name, id)
 				continue
 			}
 			_, err := s.Mount(ctx, r.Name, id)
@@ -111,7 +110,7 @@ func (s *Store) Adopt(ctx context.Context, holders map[string][]string) error {
 	return errors.Join(errs...)
 }
 
-// Unmount gives a volume back.
+// Unmount releases a holder's mount of a volume.
 func (s *Store) Unmount(ctx context.Context, name, holder string) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
@@ -173,8 +172,7 @@ var propagations = map[string]uintptr{
 	"slave": unix.MS_SLAVE, "rslave": unix.MS_SLAVE | unix.MS_REC, "unbindable": unix.MS_UNBINDABLE, "runbindable": unix.MS_UNBINDABLE | unix.MS_REC,
 }
 
-// parseOptions parts mount(8)'s options into the kernel's flags and the data for
-// the file system.
+// parseOptions splits mount(8) options into mount flags, propagation flags and file system data.
 func parseOptions(o string) (flags, propagation uintptr, data []string) {
 	for _, w := range strings.Split(o, ",") {
 		if f, ok := mountFlags[w]; ok {
@@ -203,7 +201,7 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 	}
 	if strings.HasPrefix(typ, "nfs") || typ == "cifs" {
 		var err error
-		if device, err = resolve(ctx, typ, device, data); err != nil {
+		if device, err = resolveServer(ctx, typ, device, data); err != nil {
 			return fmt.Errorf("failed to mount local volume: error resolving passed in network volume address: %w", err)
 		}
 	}
@@ -222,7 +220,7 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 		return wrap(err)
 	}
 	if flags&unix.MS_BIND != 0 && flags&^(unix.MS_BIND|unix.MS_REC) != 0 {
-		// A bind mount takes its other flags only in a second call.
+		// The kernel applies the other flags of a bind mount only in a remount.
 		if err := unix.Mount("", target, "", flags|unix.MS_REMOUNT, joined); err != nil {
 			return errors.Join(wrap(err), unmount(target))
 		}
@@ -237,26 +235,26 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 
 var password = regexp.MustCompile(`\b(pass(?:word)?=)[^,]*`)
 
-// resolve puts an address where a server of files is named, after addr= or, without it,
-// in the device of a CIFS share: the kernel asks no resolver.
-func resolve(ctx context.Context, typ, device string, data []string) (string, error) {
+// resolveServer replaces the file server's host name by its IP address, because the kernel does not resolve
+// names. The name is in the addr= option or, without it, in the device of a CIFS share.
+func resolveServer(ctx context.Context, typ, device string, data []string) (string, error) {
 	for i, w := range data {
 		if host, ok := strings.CutPrefix(w, "addr="); ok {
-			addr, err := address(ctx, host)
+			addr, err := lookupHost(ctx, host)
 			data[i] = "addr=" + addr
 			return device, err
 		}
 	}
-	host, share := cifsHost(device)
+	host, share := splitCIFSDevice(device)
 	if typ != "cifs" || host == "" {
 		return device, nil
 	}
-	addr, err := address(ctx, host)
+	addr, err := lookupHost(ctx, host)
 	return "//" + addr + share, err
 }
 
-// cifsHost parts //HOST/SHARE.
-func cifsHost(device string) (host, share string) {
+// splitCIFSDevice splits //HOST/SHARE into HOST and /SHARE.
+func splitCIFSDevice(device string) (host, share string) {
 	rest, ok := strings.CutPrefix(device, "//")
 	if at := strings.Index(rest, "/"); ok && at >= 0 {
 		return rest[:at], rest[at:]
@@ -264,20 +262,20 @@ func cifsHost(device string) (host, share string) {
 	return "", ""
 }
 
-// address returns a host's address, of IPv4 if it has one.
-func address(ctx context.Context, host string) (string, error) {
+// lookupHost returns an IP address of a host, preferably IPv4.
+func lookupHost(ctx context.Context, host string) (string, error) {
 	if net.ParseIP(strings.Trim(host, "[]")) != nil {
 		return host, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTime)
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	all, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	if err != nil {
 		return "", err
 	}
-	four := slices.IndexFunc(all, func(a net.IPAddr) bool { return a.IP.To4() != nil })
-	return all[max(four, 0)].IP.String(), nil
+	ipv4 := slices.IndexFunc(all, func(a net.IPAddr) bool { return a.IP.To4() != nil })
+	return all[max(ipv4, 0)].IP.String(), nil
 }
 
-// resolveTime is how long a name may take to become an address.
-const resolveTime = 20 * time.Second
+// resolveTimeout bounds the lookup of a host name.
+const resolveTimeout = 20 * time.Second

@@ -77,7 +77,7 @@ func (s *Store) probe(ctx context.Context, r *record) (found bool) {
 
 // describe updates the mount point and the status of a plugin's volume, and reports whether the plugin still
 // has it.
-func (s *Store) describe(ctx context.Context, r *record) (there bool, err error) {
+func (s *Store) describe(ctx context.Context, r *record) (exists bool, err error) {
 	if r.Driver == "" {
 		return true, nil
 	}
@@ -186,7 +186,7 @@ func (s *Store) removePluginVolume(ctx context.Context, r record) error {
 // if necessary by a later daemon.
 func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) (path string, err error) {
 	path, told := r.Mounted[holder]
-	if told && path != "" && s.uses(r.Name, holder) {
+	if told && path != "" && s.hasHolder(r.Name, holder) {
 		return path, nil
 	}
 	d, err := s.driver(ctx, r.Driver)
@@ -219,7 +219,7 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 func (s *Store) unmountUnused(ctx context.Context, r record) {
 	left := maps.Clone(r.Mounted)
 	for _, holder := range slices.Sorted(maps.Keys(r.Mounted)) {
-		if s.uses(r.Name, holder) {
+		if s.hasHolder(r.Name, holder) {
 			continue
 		}
 		d, err := s.driver(ctx, r.Driver)

@@ -15,23 +15,23 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 )
 
-// hive is volumes and where their plugins are.
-type hive struct {
+// pluginFixture is a Store with a directory for plugin sockets.
+type pluginFixture struct {
 	*Store
 	t     *testing.T
 	root  string
 	socks string
-	held  map[string][]string // what containers refer to
+	held  map[string][]string // containers that refer to each volume
 }
 
-func newHive(t *testing.T) *hive {
-	h := &hive{t: t, root: t.TempDir(), socks: t.TempDir(), held: map[string][]string{}}
+func newPluginFixture(t *testing.T) *pluginFixture {
+	h := &pluginFixture{t: t, root: t.TempDir(), socks: t.TempDir(), held: map[string][]string{}}
 	h.restart()
 	return h
 }
 
-// restart has the daemon start anew.
-func (h *hive) restart() {
+// restart simulates a restart of the daemon.
+func (h *pluginFixture) restart() {
 	h.t.Helper()
 	var err error
 	h.Store, err = New(Config{Root: h.root, Plugins: plugins.New(plugins.Dirs{Sockets: h.socks}), Holders: func(name string) []string { return h.held[name] }})
@@ -40,7 +40,7 @@ func (h *hive) restart() {
 	}
 }
 
-func (h *hive) create(name, driver string, opts map[string]string) volume.Volume {
+func (h *pluginFixture) create(name, driver string, opts map[string]string) volume.Volume {
 	h.t.Helper()
 	v, err := h.Create(h.t.Context(), volume.CreateRequest{Name: name, Driver: driver, DriverOpts: opts, Labels: map[string]string{"a": "b"}})
 	if err != nil {
@@ -49,7 +49,7 @@ func (h *hive) create(name, driver string, opts map[string]string) volume.Volume
 	return v
 }
 
-func (h *hive) mount(name, holder string) string {
+func (h *pluginFixture) mount(name, holder string) string {
 	h.t.Helper()
 	path, err := h.Mount(h.t.Context(), name, holder)
 	if err != nil {
@@ -58,16 +58,16 @@ func (h *hive) mount(name, holder string) string {
 	return path
 }
 
-func (h *hive) unmount(name, holder string) {
+func (h *pluginFixture) unmount(name, holder string) {
 	h.t.Helper()
 	if err := h.Unmount(h.t.Context(), name, holder); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-// TestPluginsVolume: its whole life.
-func TestPluginsVolume(t *testing.T) {
-	h := newHive(t)
+// TestPluginVolumeLifecycle creates, mounts, unmounts and removes a plugin's volume.
+func TestPluginVolumeLifecycle(t *testing.T) {
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	opts := map[string]string{"size": "1g"}
 	for _, name := range []string{"data", "host/path"} {
@@ -101,16 +101,16 @@ func TestPluginsVolume(t *testing.T) {
 	}
 }
 
-// TestMountsAreBalanced: each Mount that a plugin hears of has one Unmount, however often
-// the daemon starts anew, and whatever it was doing when it ended.
+// TestMountsAreBalanced checks that a plugin receives one Unmount for each Mount, however often and whenever
+// the daemon restarts.
 func TestMountsAreBalanced(t *testing.T) {
-	h := newHive(t)
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	h.create("data", "comb", nil)
 	path := h.mount("data", "c1")
-	h.mount("data", "c1") // at another place in it
+	h.mount("data", "c1") // at a second path in the container
 	h.mount("data", "c2")
-	h.mount("data", "c1/copy") // a copy that its daemon does not live to end
+	h.mount("data", "c1/copy") // a copy that the restart interrupts
 	want := []string{"c1", "c2", "c1/copy"}
 	for range 3 {
 		h.restart()
@@ -124,7 +124,7 @@ func TestMountsAreBalanced(t *testing.T) {
 			t.Error(diff)
 		}
 	}
-	h.mount("data", "c2") // it had ended meanwhile, and is started again
+	h.mount("data", "c2") // it exited meanwhile and is started again
 	if diff := cmp.Diff([]string{"c1", "c1/copy", "c2"}, p.Mounted("data")); diff != "" {
 		t.Error(diff)
 	}
@@ -133,22 +133,22 @@ func TestMountsAreBalanced(t *testing.T) {
 		t.Error(diff)
 	}
 	p.Stop()
-	h.unmount("data", "c1") // nobody is there to be told
+	h.unmount("data", "c1") // the plugin is down
 	p.Start(t)
 	if err := h.Remove(t.Context(), "data", false); err != nil || len(p.Mounted("data")) > 0 {
 		t.Errorf("%v %v", err, p.Mounted("data"))
 	}
 }
 
-// TestWhoseVolume: a name has one driver, and a volume that only a plugin knows is found.
-func TestWhoseVolume(t *testing.T) {
-	h := newHive(t)
+// TestVolumeNameHasOneDriver also checks that a volume is found if only a plugin knows it.
+func TestVolumeNameHasOneDriver(t *testing.T) {
+	h := newPluginFixture(t)
 	p, q := plugintest.New(t, h.socks, "comb"), plugintest.New(t, h.socks, "wax")
 	h.create("data", "", nil)
 	h.create("theirs", "comb", nil)
 	p.Make("shared")
 	q.Make("shared")
-	q.Make("data") // ours stays ours
+	q.Make("data") // does not replace the existing volume
 	_, err := h.Create(t.Context(), volume.CreateRequest{Name: "data", Driver: "comb"})
 	if !errdefs.IsConflict(err) || err.Error() != "create data: driver 'local' already has volume 'data': volume name must be unique" {
 		t.Errorf("%v", err)
@@ -175,14 +175,14 @@ func TestWhoseVolume(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if r, err := h.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}); err != nil || cmp.Diff([]string{"data"}, r.VolumesDeleted) != "" {
-		t.Errorf("a prune is of this host's disk: %+v %v", r, err)
+		t.Errorf("prune must remove only volumes on this host's disk: %+v %v", r, err)
 	}
 }
 
-// TestLostVolume: one that its plugin has no more is no volume, and can be made anew once
-// no container refers to it.
-func TestLostVolume(t *testing.T) {
-	h := newHive(t)
+// TestVolumeLostByPlugin checks that such a volume is not found, and can be created again once no container
+// refers to it.
+func TestVolumeLostByPlugin(t *testing.T) {
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	for _, name := range []string{"data", "more"} {
 		h.create(name, "comb", nil)
@@ -207,10 +207,10 @@ func TestLostVolume(t *testing.T) {
 	}
 }
 
-// TestPluginIsGone: what is known of its volumes stays, is said to be old, and can be
-// forgotten; nothing else waits for it.
-func TestPluginIsGone(t *testing.T) {
-	h := newHive(t)
+// TestVolumesOfMissingPlugin checks that they are listed with a warning and can be removed by force, and that
+// nothing else waits for the plugin.
+func TestVolumesOfMissingPlugin(t *testing.T) {
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	h.create("data", "comb", nil)
 	p.Stop()
@@ -224,7 +224,7 @@ func TestPluginIsGone(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if err := h.Remove(t.Context(), "data", false); err == nil {
-		t.Error("it was removed by nobody")
+		t.Error("the volume was removed without its plugin")
 	}
 	if err := h.Remove(t.Context(), "data", true); err != nil {
 		t.Error(err)
@@ -234,16 +234,16 @@ func TestPluginIsGone(t *testing.T) {
 	}
 }
 
-// TestPluginHangs: while a plugin does not answer, other volumes do, also its own.
+// TestPluginHangs checks that a hanging call does not block other volumes, even those of the same plugin.
 func TestPluginHangs(t *testing.T) {
-	h := newHive(t)
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	h.create("slow", "comb", nil)
 	h.create("other", "comb", nil)
 	asked, hold := make(chan struct{}), make(chan struct{})
 	p.Answer(func(method string) (string, bool) {
 		if method == "VolumeDriver.Mount" {
-			p.Answer(nil) // the next are answered
+			p.Answer(nil) // later calls get a response
 			close(asked)
 			<-hold
 		}
@@ -262,7 +262,7 @@ func TestPluginHangs(t *testing.T) {
 		t.Error(err)
 	}
 
-	// One that lists nothing for as long as it may is told of, and not waited for again.
+	// A plugin whose List times out causes a warning, and is not waited for again.
 	lists, hold := make(chan struct{}, 10), make(chan struct{})
 	defer close(hold)
 	p.Answer(func(method string) (string, bool) {
@@ -283,16 +283,16 @@ func TestPluginHangs(t *testing.T) {
 	}
 }
 
-// TestPluginLies: what it says goes no further than it can be true.
-func TestPluginLies(t *testing.T) {
-	h := newHive(t)
+// TestInvalidPluginResponses checks that invalid mount points and volume names are rejected.
+func TestInvalidPluginResponses(t *testing.T) {
+	h := newPluginFixture(t)
 	p := plugintest.New(t, h.socks, "comb")
 	h.create("data", "comb", nil)
 	for _, path := range []string{"", "/", "etc", "/x\\u0000"} {
 		p.Answer(func(method string) (string, bool) {
 			return `{"Mountpoint": "` + path + `"}`, method == "VolumeDriver.Mount"
 		})
-		if _, err := h.Mount(t.Context(), "data", "c1"); err == nil || !strings.Contains(err.Error(), "does not say where the volume is") {
+		if _, err := h.Mount(t.Context(), "data", "c1"); err == nil || !strings.Contains(err.Error(), "returned no valid mount point") {
 			t.Errorf("%q: %v", path, err)
 		}
 	}

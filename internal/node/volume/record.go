@@ -28,30 +28,31 @@ type record struct {
 	Labels  map[string]string
 	Options map[string]string
 
-	// What follows is of a volume that a plugin keeps.
+	// The remaining fields are set only for a plugin's volume.
 
 	Driver string `json:",omitempty"`
 	Scope  string `json:",omitempty"`
-	// Mounted is where the volume is, by those for whom the plugin was asked to mount
-	// it: "" until it has said so. It outlives the daemon, as containers do.
+	// Mounted has the mount point by holder, for each Mount request to the plugin. It is empty until the
+	// plugin has responded. It is stored because containers outlive the daemon.
 	Mounted map[string]string `json:",omitempty"`
 
 	now pluginVolume // as the plugin describes it, if it was asked
 }
 
-// driver is the name of who keeps the volume.
+// driver returns the name of the volume's driver.
 func (r record) driver() string { return cmp.Or(r.Driver, hostinfo.VolumeLocal) }
 
 const recordFile = "volume.json"
 
-// How the names of volumes begin that are being made and removed. The next start removes
-// what a daemon has left of them; other hidden directories are not ours.
+// Prefixes of the directories of volumes that are being created or removed. New removes such leftovers of an
+// earlier daemon, but no other hidden directories.
 const (
-	halfMade = ".new-"
-	halfGone = ".gone-"
+	creatingPrefix = ".new-"
+	removingPrefix = ".gone-"
 )
 
-// dir is a volume's directory. A plugin's may have a name that is no file's.
+// dir returns a volume's directory. The name of a plugin's volume need not be a valid file name, so it may be
+// escaped.
 func (s *Store) dir(name string) string {
 	if !validName.MatchString(name) {
 		name = "%" + url.PathEscape(name)
@@ -64,7 +65,7 @@ func (s *Store) file(name string) string { return filepath.Join(s.dir(name), rec
 
 var validName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
-const maxName = 255 // a file's, in bytes
+const maxName = 255 // maximum length of a file name, in bytes
 
 func checkName(name string) error {
 	if len(name) == 1 {
@@ -79,7 +80,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// checkPluginVolumeName checks the name of a plugin's volume, which may be an address.
+// checkPluginVolumeName validates the name of a plugin's volume, which may be an address.
 func checkPluginVolumeName(name string) error {
 	if name == "" || len("%"+url.PathEscape(name)) > maxName || strings.ContainsFunc(name, func(c rune) bool { return c < ' ' || c == 0x7f }) {
 		return errs.Invalidf("volume name is empty, too long or has control characters")
@@ -103,7 +104,7 @@ func (s *Store) read(name string) (record, error) {
 	return r, nil
 }
 
-// save writes the record of a volume that is there anew.
+// save rewrites the record of an existing volume.
 func (s *Store) save(r record) error {
 	raw, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -112,9 +113,9 @@ func (s *Store) save(r record) error {
 	return atomicfile.Save(s.file(r.Name), raw)
 }
 
-// write makes the whole directory aside and moves it into its place.
+// write creates a volume's directory under a temporary name and renames it into place.
 func (s *Store) write(r record) error {
-	tmp, err := os.MkdirTemp(s.root, halfMade)
+	tmp, err := os.MkdirTemp(s.root, creatingPrefix)
 	if err != nil {
 		return err
 	}
@@ -140,7 +141,7 @@ func (s *Store) write(r record) error {
 	return atomicfile.SyncDir(s.root)
 }
 
-// all returns every volume's record, by name. What cannot be read is a warning.
+// all returns the records of all volumes, sorted by name, and a warning for each unreadable one.
 func (s *Store) all() (list []record, warnings []string, err error) {
 	entries, err := os.ReadDir(s.root)
 	if err != nil {
@@ -169,10 +170,10 @@ func (s *Store) all() (list []record, warnings []string, err error) {
 	return list, warnings, nil
 }
 
-// mend sees that every volume has its record. Where it is lost with its copy the
-// data is worth more than what was said of it: the volume is there without labels
-// and options. One that a plugin keeps has no data here, and is found again there.
-func (s *Store) mend() error {
+// repairRecords ensures that every local volume has a record. If the record and its copy are lost, it writes
+// one without labels and options, so that the data stays accessible. A plugin's volume has no data here, and
+// is found again through its plugin.
+func (s *Store) repairRecords() error {
 	entries, err := os.ReadDir(s.root)
 	if err != nil {
 		return fmt.Errorf("volumes: %w", err)
@@ -189,7 +190,7 @@ func (s *Store) mend() error {
 		if err = atomicfile.SetAside(s.file(e.Name())); err == nil || errors.Is(err, fs.ErrNotExist) {
 			err = s.save(record{Name: e.Name(), Created: time.Now()})
 		}
-		if err != nil { // a full disk keeps one volume from being used, not the daemon from starting
+		if err != nil { // a full disk makes this volume unusable, but must not stop the daemon
 			s.log.Error("cannot rewrite the record of a volume", "volume", e.Name(), "err", err)
 		}
 	}

@@ -1,7 +1,6 @@
-// Package volume keeps a host's volumes: named directories under the data root, with
-// their labels and mount options, and what is to be known of those that plugins keep.
-// It never knows of containers except by the ids that hold a volume. engine and httpapi
-// call it.
+// Package volume manages a host's volumes: named directories under the data root with their labels and mount
+// options, and the records of plugins' volumes. It knows containers only as the ids that hold a volume.
+// engine and httpapi call it.
 package volume
 
 import (
@@ -32,27 +31,27 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// Anonymous is the label of a volume that was made without a name.
+// Anonymous is the label of a volume that was created without a name.
 const Anonymous = "com.docker.volume.anonymous"
 
-// Config is what New makes a Store from.
+// Config configures a Store.
 type Config struct {
-	// Root is the directory that holds one directory a volume, as Docker lays
-	// them out: NAME/_data is the data, NAME/volume.json the rest.
+	// Root has one directory for each volume, in Docker's layout: NAME/_data is the data, NAME/volume.json
+	// the metadata.
 	Root string
-	// Holders returns the ids of the containers, running or not, that refer to
-	// a volume. Those that have it mounted are known without it.
+	// Holders returns the ids of the containers, running or not, that refer to a volume. The Store itself
+	// tracks those that have it mounted.
 	Holders func(name string) []string
-	// Plugins are the programs that keep volumes of their own; nil: none.
+	// Plugins provides the volume plugins. If it is nil, there are none.
 	Plugins *plugins.Registry
-	// Publish hears of what happens to volumes; *engine.Engine's has this form.
+	// Publish receives volume events. It has the signature of the method of *engine.Engine.
 	Publish func(typ events.Type, action events.Action, actor events.Actor)
 	Health  *health.Board
 	Log     *slog.Logger
 }
 
-// Store is the volumes of one daemon. What a volume is stands on disk alone;
-// only who has it mounted is held in memory.
+// Store manages the volumes of one daemon. Their metadata is only on disk; memory has just the holders of
+// mounts.
 type Store struct {
 	root    string
 	holders func(string) []string
@@ -63,10 +62,10 @@ type Store struct {
 
 	mu    sync.Mutex
 	using map[string]map[string]bool // volume to the holders it is mounted for; guarded by mu
-	busy  keylock.Keyed              // held by who changes a volume
+	busy  keylock.Keyed              // locked by name while a volume changes
 }
 
-// New opens the volumes under cfg.Root and finishes removals that were cut off.
+// New opens the volumes under cfg.Root and finishes interrupted removals.
 func New(cfg Config) (*Store, error) {
 	s := &Store{
 		root: cfg.Root, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish, health: cfg.Health, log: cfg.Log,
@@ -84,7 +83,7 @@ func New(cfg Config) (*Store, error) {
 	if err := os.MkdirAll(s.root, 0o701); err != nil {
 		return nil, fmt.Errorf("volumes: %w", err)
 	}
-	for _, unfinished := range []string{halfMade + "*", halfGone + "*"} {
+	for _, unfinished := range []string{creatingPrefix + "*", removingPrefix + "*"} {
 		left, err := filepath.Glob(filepath.Join(s.root, unfinished))
 		if err != nil {
 			return nil, fmt.Errorf("volumes: %w", err)
@@ -95,11 +94,11 @@ func New(cfg Config) (*Store, error) {
 			}
 		}
 	}
-	return s, s.mend()
+	return s, s.repairRecords()
 }
 
-// Create makes a volume, or returns the one of that name. An empty name makes an
-// anonymous one.
+// Create creates a volume, or returns the existing one of that name. If the name is empty, the volume is
+// anonymous.
 func (s *Store) Create(ctx context.Context, req volume.CreateRequest) (volume.Volume, error) {
 	old, _ := s.read(req.Name) // Hold returns the error
 	if err := labels.Check(labels.Volume, req.Labels, old.Labels); err != nil {
@@ -108,8 +107,8 @@ func (s *Store) Create(ctx context.Context, req volume.CreateRequest) (volume.Vo
 	return s.Hold(ctx, req, "")
 }
 
-// Hold is Create for a container that is being made: the volume is in use by holder
-// from the first, until it is unmounted for it. Nobody holds it for "".
+// Hold is Create for a container that is being created: the volume is in use by holder from the start, until
+// Unmount. If holder is empty, the volume is not held.
 func (s *Store) Hold(ctx context.Context, req volume.CreateRequest, holder string) (volume.Volume, error) {
 	if req.Name == "" {
 		req.Name = fmt.Sprintf("%x", ident.RandomBytes(32))
@@ -124,33 +123,33 @@ func (s *Store) Hold(ctx context.Context, req volume.CreateRequest, holder strin
 		return volume.Volume{}, err
 	}
 	defer unlock()
-	r, err := s.have(ctx, req)
+	r, err := s.getOrCreate(ctx, req)
 	if err != nil {
 		return volume.Volume{}, fmt.Errorf("create %s: %w", req.Name, err)
 	}
-	s.use(r.Name, holder)
+	s.addHolder(r.Name, holder)
 	return s.api(r), nil
 }
 
-// have returns the volume of a request, which is made if there is none of its name. The
-// caller has it locked.
-func (s *Store) have(ctx context.Context, req volume.CreateRequest) (record, error) {
+// getOrCreate returns the requested volume, and creates it if it does not exist. The caller holds the
+// volume's lock.
+func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (record, error) {
 	if req.ClusterVolumeSpec != nil {
 		return record{}, errs.NotImplementedf("cluster volumes are not supported yet")
 	}
 	r, err := s.read(req.Name)
 	if err == nil {
-		there, err := s.describe(ctx, &r)
+		exists, err := s.describe(ctx, &r)
 		if err != nil {
 			return r, err
 		}
-		if there {
-			return r, r.suits(req)
+		if exists {
+			return r, r.checkMatches(req)
 		}
-		if len(s.users(r.Name)) > 0 { // they wait for its data
+		if len(s.users(r.Name)) > 0 { // containers expect its data
 			return r, errs.Conflictf("found references to volume '%s' in driver '%s' but the volume was not found in the driver -- you may need to remove containers referencing this volume: volume name must be unique", r.Name, r.Driver)
 		}
-		if err := s.forget(r); err != nil {
+		if err := s.removeDir(r); err != nil {
 			return r, err
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -167,20 +166,20 @@ func (s *Store) have(ctx context.Context, req volume.CreateRequest) (record, err
 	return r, nil
 }
 
-// suits says what keeps a volume from being what is asked for by its name. Who names no
-// driver and no options takes it as it is.
-func (r record) suits(req volume.CreateRequest) error {
+// checkMatches returns an error if an existing volume differs from the request. A request without a driver
+// and options matches any volume.
+func (r record) checkMatches(req volume.CreateRequest) error {
 	if req.Driver != "" && strings.TrimSuffix(req.Driver, ":latest") != r.driver() {
 		return errs.Conflictf("driver '%s' already has volume '%s': volume name must be unique", r.driver(), r.Name)
 	}
 	if len(req.DriverOpts) > 0 && !maps.Equal(req.DriverOpts, r.Options) {
-		return errs.Conflictf("the volume exists with the options %s, not with %s", wordOptions(r.Options), wordOptions(req.DriverOpts))
+		return errs.Conflictf("the volume exists with the options %s, not with %s", formatOptions(r.Options), formatOptions(req.DriverOpts))
 	}
 	return nil
 }
 
-// wordOptions says options as they are typed.
-func wordOptions(opts map[string]string) string {
+// formatOptions formats options as on the command line.
+func formatOptions(opts map[string]string) string {
 	if len(opts) == 0 {
 		return "none"
 	}
@@ -207,7 +206,7 @@ func (s *Store) event(action events.Action, r record, more map[string]string) {
 	s.publish(events.VolumeEventType, action, events.Actor{ID: r.Name, Attributes: attrs})
 }
 
-// Inspect returns a volume; an unknown one is errdefs.ErrNotFound.
+// Inspect returns a volume. If it does not exist, the error is errdefs.ErrNotFound.
 func (s *Store) Inspect(ctx context.Context, name string) (volume.Volume, error) {
 	r, err := s.find(ctx, name)
 	if err != nil {
@@ -216,27 +215,27 @@ func (s *Store) Inspect(ctx context.Context, name string) (volume.Volume, error)
 	return s.api(r), nil
 }
 
-// find returns a volume of this host, or of a plugin that alone knows it.
+// find returns a volume that has a record on this host, or that only a plugin knows.
 func (s *Store) find(ctx context.Context, name string) (record, error) {
 	r, err := s.read(name)
-	there := err == nil
+	exists := err == nil
 	if errors.Is(err, fs.ErrNotExist) {
 		r = record{Name: name}
-		there, err = s.probe(ctx, &r), nil
+		exists, err = s.probe(ctx, &r), nil
 	} else if err == nil {
-		there, err = s.describe(ctx, &r)
+		exists, err = s.describe(ctx, &r)
 	}
 	switch {
 	case err != nil:
 		return r, fmt.Errorf("get %s: %w", name, err)
-	case !there:
+	case !exists:
 		return r, errs.NotFoundf("get %s: no such volume", name)
 	}
 	return r, nil
 }
 
-// use notes that a holder has a volume; the caller has it locked.
-func (s *Store) use(name, holder string) {
+// addHolder records that holder uses a volume. The caller holds the volume's lock.
+func (s *Store) addHolder(name, holder string) {
 	if holder == "" {
 		return
 	}
@@ -248,14 +247,13 @@ func (s *Store) use(name, holder string) {
 	s.using[name][holder] = true
 }
 
-func (s *Store) uses(name, holder string) bool {
+func (s *Store) hasHolder(name, holder string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.using[name][holder]
 }
 
-// users returns who holds a volume: containers that refer to it, and whoever
-// has it mounted.
+// users returns the ids of the containers that refer to a volume and of the holders that have it mounted.
 func (s *Store) users(name string) []string {
 	ids := slices.Clone(s.holders(name))
 	s.mu.Lock()
@@ -267,8 +265,8 @@ func (s *Store) users(name string) []string {
 	return slices.Compact(ids)
 }
 
-// Remove removes a volume that no container holds. With force an unknown one is no
-// error, and one whose plugin does not answer is forgotten.
+// Remove removes a volume that no container holds. With force, an unknown volume is not an error, and the
+// record is removed even if the volume's plugin does not respond.
 func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
@@ -292,7 +290,7 @@ func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 	return nil
 }
 
-// remove takes away an unheld volume; the caller has it locked.
+// remove removes a volume unless it is in use. The caller holds the volume's lock.
 func (s *Store) remove(ctx context.Context, r record, force bool) error {
 	if ids := s.users(r.Name); len(ids) > 0 {
 		return errs.Conflictf("volume is in use - [%s]", strings.Join(ids, ", "))
@@ -308,19 +306,19 @@ func (s *Store) remove(ctx context.Context, r record, force bool) error {
 		if !force || answered(err) {
 			return err
 		}
-		s.log.Warn("a volume is forgotten here, and may be left in its plugin", "volume", r.Name, "driver", r.Driver, "err", err)
+		s.log.Warn("removing only the record of a volume; it may still exist in its plugin", "volume", r.Name, "driver", r.Driver, "err", err)
 	}
-	if err := s.forget(r); err != nil {
+	if err := s.removeDir(r); err != nil {
 		return err
 	}
 	s.event(events.ActionDestroy, r, nil)
 	return nil
 }
 
-// checkMounts refuses to remove a volume in which the host has something mounted: its files
-// would be removed too.
+// checkMounts returns an error if the host has a mount inside a volume, because removing the volume would
+// delete the mounted files too.
 func (s *Store) checkMounts(name string) error {
-	dir, err := filepath.EvalSymlinks(s.dir(name)) // as the kernel names it
+	dir, err := filepath.EvalSymlinks(s.dir(name)) // mountinfo has resolved paths
 	if err != nil {
 		return err
 	}
@@ -328,12 +326,12 @@ func (s *Store) checkMounts(name string) error {
 	if err != nil || len(inside) == 0 {
 		return err
 	}
-	return errs.Conflictf("%s is a mount of the host's in the volume: unmount it first", inside[0].Mountpoint)
+	return errs.Conflictf("%s is a host mount inside the volume: unmount it first", inside[0].Mountpoint)
 }
 
-// forget removes what there is of a volume on this host.
-func (s *Store) forget(r record) error {
-	gone := filepath.Join(s.root, fmt.Sprintf("%s%x", halfGone, ident.RandomBytes(8)))
+// removeDir removes a volume's directory, with its record and any local data.
+func (s *Store) removeDir(r record) error {
+	gone := filepath.Join(s.root, fmt.Sprintf("%s%x", removingPrefix, ident.RandomBytes(8)))
 	err := os.Rename(s.dir(r.Name), gone)
 	if errors.Is(err, fs.ErrNotExist) && r.Driver != "" {
 		return nil // only its plugin knew it

@@ -36,7 +36,7 @@ func names(t *testing.T, s *Store, filters map[string]map[string]bool) (all []st
 	return all
 }
 
-func TestLifeOfAVolume(t *testing.T) {
+func TestVolumeLifecycle(t *testing.T) {
 	root := t.TempDir()
 	var held []string
 	s := newStore(t, root, func(string) []string { return held })
@@ -88,9 +88,9 @@ func TestLifeOfAVolume(t *testing.T) {
 	}
 }
 
-// TestOthersFilesStay: what the host has mounted in a volume outlives it, and hidden
-// directories beside the volumes outlive a restart, but for what a daemon had half done.
-func TestOthersFilesStay(t *testing.T) {
+// TestForeignFilesAreNotRemoved checks that removing a volume spares host mounts inside it, and that a
+// restart removes no hidden directories except the daemon's own leftovers.
+func TestForeignFilesAreNotRemoved(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: mounts need root")
 	}
@@ -123,7 +123,7 @@ func TestOthersFilesStay(t *testing.T) {
 	}
 }
 
-func TestErrorsInDockersWords(t *testing.T) {
+func TestErrorsMatchDocker(t *testing.T) {
 	s := newStore(t, t.TempDir(), nil)
 	for _, c := range []struct {
 		req  volume.CreateRequest
@@ -150,14 +150,14 @@ func TestErrorsInDockersWords(t *testing.T) {
 	}
 }
 
-// A volume that has a label which is refused today is still found by who asks for it.
+// An existing volume is still returned if it has a label that new volumes may not have.
 func TestMisspeltLabelsAreRefusedOnNewVolumes(t *testing.T) {
 	s := newStore(t, t.TempDir(), nil)
 	req := volume.CreateRequest{Name: "vol", Labels: map[string]string{"skep.fence": "1m"}}
 	if _, err := s.Create(t.Context(), req); err == nil || !strings.Contains(err.Error(), "not of a volume") {
 		t.Errorf("a new one: %v", err)
 	}
-	if _, err := s.Hold(t.Context(), req, ""); err != nil { // as one of before
+	if _, err := s.Hold(t.Context(), req, ""); err != nil { // skips the check, as an earlier version did
 		t.Fatal(err)
 	}
 	if _, err := s.Create(t.Context(), req); err != nil {
@@ -226,8 +226,7 @@ func TestCreateRace(t *testing.T) {
 	}
 }
 
-// TestAdopt: what an earlier daemon left mounted stays for those who run, and for
-// nobody else.
+// TestAdopt checks that the mounts of an earlier daemon stay only for running containers.
 func TestAdopt(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: mounting needs root")
@@ -330,12 +329,12 @@ func TestMounts(t *testing.T) {
 		t.Errorf("tmpfs: %+v %v", st, err)
 	}
 	s = newStore(t, root, nil)
-	if err := s.Remove(t.Context(), "mem", false); err != nil { // nobody mounted it since the restart
+	if err := s.Remove(t.Context(), "mem", false); err != nil { // not mounted since the restart
 		t.Error(err)
 	}
 }
 
-// TestUsage: a file with two names takes its space once, and a directory none.
+// TestUsage checks that a file with two hard links counts once, and that directories do not count.
 func TestUsage(t *testing.T) {
 	s := newStore(t, t.TempDir(), func(name string) []string { return map[string][]string{"held": {"c1"}}[name] })
 	for _, name := range []string{"held", "free"} {
