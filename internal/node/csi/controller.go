@@ -14,75 +14,73 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// What managers ask a plugin. Every call may be made again: CSI has it so.
+// This file has the controller calls, which managers make. CSI requires all of them to be idempotent.
 
-// Create has a volume made, or finds the one that an earlier call has made.
+// Create creates a volume, or returns the one that an earlier call created.
 func (p *Plugins) Create(ctx context.Context, v *cluster.WantedVolume, spec *volume.CreateRequest) (*volume.Info, error) {
 	req := &csi.CreateVolumeRequest{Name: v.Name, Parameters: spec.DriverOpts, Secrets: v.Secrets}
 	if c := spec.ClusterVolumeSpec.CapacityRange; c != nil && c.RequiredBytes+c.LimitBytes > 0 {
 		req.CapacityRange = &csi.CapacityRange{RequiredBytes: c.RequiredBytes, LimitBytes: c.LimitBytes}
 	}
 	var made *csi.Volume
-	err := p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can abilities) error {
+	err := p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME] {
-			return errs.Invalidf("it cannot make volumes")
+			return errs.Invalidf("creating volumes is not supported")
 		}
-		req.VolumeCapabilities = []*csi.VolumeCapability{capability(v, can.shares())}
-		if can.topology { // without it every volume is at every node, as any requirement has it
+		req.VolumeCapabilities = []*csi.VolumeCapability{capability(v, can.multiWriter())}
+		if can.topology { // otherwise all nodes can access the volume, which meets any requirement
 			req.AccessibilityRequirements = requirement(spec.ClusterVolumeSpec.AccessibilityRequirements)
 		}
-		said, err := c.CreateVolume(ctx, req)
-		made = said.GetVolume()
+		resp, err := c.CreateVolume(ctx, req)
+		made = resp.GetVolume()
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	info := &volume.Info{CapacityBytes: made.GetCapacityBytes(), VolumeContext: made.GetVolumeContext(), VolumeID: made.GetVolumeId()}
-	size := weigh(info.VolumeID, info.VolumeContext)
+	size := totalSize(info.VolumeID, info.VolumeContext)
 	for _, t := range made.GetAccessibleTopology() {
 		info.AccessibleTopology = append(info.AccessibleTopology, volume.Topology{Segments: t.GetSegments()})
-		size += weigh("", t.GetSegments())
+		size += totalSize("", t.GetSegments())
 	}
 	if info.VolumeID == "" || size > maxContext {
-		return nil, errs.Invalidf("CSI plugin %q: what it says of the volume has no id, or more than %d bytes", v.Driver, maxContext)
+		return nil, errs.Invalidf("CSI plugin %q: the created volume has no id, or its description exceeds %d bytes", v.Driver, maxContext)
 	}
 	return info, nil
 }
 
-// Delete has a volume deleted. One that is gone is no error.
+// Delete deletes a volume. It is not an error if the volume does not exist.
 func (p *Plugins) Delete(ctx context.Context, v *cluster.WantedVolume) error {
-	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, _ abilities) error {
+	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, _ controllerCapabilities) error {
 		_, err := c.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: v.PluginID, Secrets: v.Secrets})
 		return err
 	})
 }
 
-// Publish has a volume made ready for a node, and returns what the plugin wants to be told
-// there.
-func (p *Plugins) Publish(ctx context.Context, v *cluster.WantedVolume) (said map[string]string, err error) {
-	err = p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can abilities) error {
+// Publish attaches a volume to a node and returns the publish context, which the node passes to the plugin.
+func (p *Plugins) Publish(ctx context.Context, v *cluster.WantedVolume) (publishContext map[string]string, err error) {
+	err = p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME] {
-			return nil // every node can have it as it is
+			return nil // the volume needs no attaching
 		}
 		rep, err := c.ControllerPublishVolume(ctx, &csi.ControllerPublishVolumeRequest{
-			VolumeId: v.PluginID, NodeId: v.Node, VolumeCapability: capability(v, can.shares()), Secrets: v.Secrets, VolumeContext: v.Context,
+			VolumeId: v.PluginID, NodeId: v.Node, VolumeCapability: capability(v, can.multiWriter()), Secrets: v.Secrets, VolumeContext: v.Context,
 			Readonly: v.Access.Sharing == volume.SharingReadOnly && can.rpc[csi.ControllerServiceCapability_RPC_PUBLISH_READONLY],
 		})
-		said = rep.GetPublishContext()
+		publishContext = rep.GetPublishContext()
 		return err
 	})
-	if err == nil && weigh("", said) > maxContext {
-		err = errs.Invalidf("CSI plugin %q: it has more than %d bytes to say to itself on the node", v.Driver, maxContext)
+	if err == nil && totalSize("", publishContext) > maxContext {
+		err = errs.Invalidf("CSI plugin %q: the publish context exceeds %d bytes", v.Driver, maxContext)
 	}
-	return said, err
+	return publishContext, err
 }
 
-// Unpublish takes a volume back from a node. By the specification a plugin that does not
-// find the volume or the node has not detached it: the caller tries again, and the volume
-// goes to no other node meanwhile.
+// Unpublish detaches a volume from a node. By the CSI specification, NotFound for the volume or the node does
+// not mean that it is detached: the caller retries, and meanwhile publishes the volume to no other node.
 func (p *Plugins) Unpublish(ctx context.Context, v *cluster.WantedVolume) error {
-	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can abilities) error {
+	return p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME] {
 			return nil
 		}
@@ -94,20 +92,20 @@ func (p *Plugins) Unpublish(ctx context.Context, v *cluster.WantedVolume) error 
 	})
 }
 
-// abilities are what a plugin says that it can do for managers.
-type abilities struct {
-	rpc      map[csi.ControllerServiceCapability_RPC_Type]bool // nothing without a controller service
-	topology bool                                              // it has volumes that not every node can have
+// controllerCapabilities are the capabilities of a plugin that matter to managers.
+type controllerCapabilities struct {
+	rpc      map[csi.ControllerServiceCapability_RPC_Type]bool // nil without a controller service
+	topology bool                                              // some volumes are not accessible from all nodes
 }
 
-// shares reports whether it tells one writer on a node from several.
-func (a abilities) shares() bool {
+// multiWriter reports whether the plugin distinguishes one writer on a node from several.
+func (a controllerCapabilities) multiWriter() bool {
 	return a.rpc[csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
 }
 
-// controller calls a plugin's controller service and tells do what that can.
-func (p *Plugins) controller(ctx context.Context, name string, do func(ctx context.Context, c csi.ControllerClient, can abilities) error) error {
-	return p.ask(ctx, name, long, func(ctx context.Context, conn *grpc.ClientConn) error {
+// controller calls do with a client of a plugin's controller service and its capabilities.
+func (p *Plugins) controller(ctx context.Context, name string, do func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error) error {
+	return p.invoke(ctx, name, operationTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		parts, err := csi.NewIdentityClient(conn).GetPluginCapabilities(ctx, &csi.GetPluginCapabilitiesRequest{})
 		if err != nil {
 			return err
@@ -115,16 +113,16 @@ func (p *Plugins) controller(ctx context.Context, name string, do func(ctx conte
 		has := func(t csi.PluginCapability_Service_Type) bool {
 			return slices.ContainsFunc(parts.GetCapabilities(), func(c *csi.PluginCapability) bool { return c.GetService().GetType() == t })
 		}
-		c, can := csi.NewControllerClient(conn), abilities{topology: has(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)}
+		c, can := csi.NewControllerClient(conn), controllerCapabilities{topology: has(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)}
 		if !has(csi.PluginCapability_Service_CONTROLLER_SERVICE) {
 			return do(ctx, c, can)
 		}
-		said, err := c.ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
+		resp, err := c.ControllerGetCapabilities(ctx, &csi.ControllerGetCapabilitiesRequest{})
 		if err != nil {
 			return err
 		}
 		can.rpc = map[csi.ControllerServiceCapability_RPC_Type]bool{}
-		for _, one := range said.GetCapabilities() {
+		for _, one := range resp.GetCapabilities() {
 			can.rpc[one.GetRpc().GetType()] = true
 		}
 		return do(ctx, c, can)
@@ -145,8 +143,8 @@ func requirement(r *volume.TopologyRequirement) *csi.TopologyRequirement {
 	return out
 }
 
-// modes are CSI's words for a volume's scope and sharing, those of one node as every plugin
-// knows them.
+// modes maps a volume's scope and sharing to a CSI access mode. For a single node it has only the modes that
+// every plugin supports.
 var modes = map[volume.Scope]map[volume.SharingMode]csi.VolumeCapability_AccessMode_Mode{
 	volume.ScopeSingleNode: {
 		volume.SharingNone:      csi.VolumeCapability_AccessMode_SINGLE_NODE_WRITER,
@@ -162,11 +160,11 @@ var modes = map[volume.Scope]map[volume.SharingMode]csi.VolumeCapability_AccessM
 	},
 }
 
-// capability returns how a volume is to be used. A plugin that shares tells a volume with one
-// writer on its node from one with several, and refuses a second task for the former.
-func capability(v *cluster.WantedVolume, shares bool) *csi.VolumeCapability {
+// capability returns the access mode and access type of a volume. A plugin with the multiWriter capability
+// distinguishes one writer on a node from several, and refuses a second task for the former.
+func capability(v *cluster.WantedVolume, multiWriter bool) *csi.VolumeCapability {
 	mode := modes[v.Access.Scope][v.Access.Sharing]
-	if shares && v.Access.Scope == volume.ScopeSingleNode && (v.Access.Sharing == volume.SharingAll || v.Access.Sharing == volume.SharingOneWriter) {
+	if multiWriter && v.Access.Scope == volume.ScopeSingleNode && (v.Access.Sharing == volume.SharingAll || v.Access.Sharing == volume.SharingOneWriter) {
 		mode = csi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER
 	}
 	c := &csi.VolumeCapability{AccessMode: &csi.VolumeCapability_AccessMode{Mode: mode}}

@@ -1,8 +1,7 @@
-// Package csi finds the CSI plugins beside the daemon, by their sockets, and has them do
-// what a cluster volume needs: on a manager that it is made, and ready for a node or not
-// any more; on a node that a task has it at a path. It keeps calls and answers within
-// bounds. It decides nothing, and starts no plugin. offers tells managers of the plugins,
-// agent has volumes mounted, membership hands the rest to the managers.
+// Package csi finds a host's CSI plugins by their sockets and calls them for cluster volumes: managers
+// create, delete, publish and unpublish volumes, and nodes mount them for tasks. It bounds the duration of
+// calls and the size of responses. It has no policy and starts no plugins. offers reports the plugins to the
+// managers, agent mounts volumes, and membership passes the controller calls to the managers.
 package csi
 
 import (
@@ -31,32 +30,32 @@ import (
 const Dir = "/run/docker/csi"
 
 const (
-	maxPlugins = 256
-	maxAnswer  = 1 << 20          // bytes of what a plugin answers
-	maxContext = 64 << 10         // and of what it has us keep for it
-	maxError   = 1 << 10          // and of what it says is wrong
-	soon       = 5 * time.Second  // for what a plugin knows
-	long       = 2 * time.Minute  // for what it has to do
-	again      = 10 * time.Second // how long what it said of this node counts
+	maxPlugins       = 256
+	maxResponse      = 1 << 20          // bytes of a response
+	maxContext       = 64 << 10         // bytes of the context that is stored for a plugin
+	maxError         = 1 << 10          // bytes of an error message, or of a node's id and topology
+	queryTimeout     = 5 * time.Second  // for NodeGetInfo
+	operationTimeout = 2 * time.Minute  // for operations on a volume
+	nodeInfoTTL      = 10 * time.Second // how long the result of NodeGetInfo is cached
 )
 
-// Plugins are the CSI plugins of one host. They come and go, and nobody tells the daemon:
-// each question looks into the directory.
+// Plugins has the CSI plugins of one host. It reads the directory for each request, because plugins come and
+// go without notice.
 type Plugins struct {
 	dir   string
 	mu    sync.Mutex
 	known map[string]*plugin // by name
 }
 
-// plugin is what is known of one.
+// plugin is the cached state of one plugin.
 type plugin struct {
-	info   os.FileInfo // its socket's
-	asked  time.Time
-	asking bool
-	node   *swarm.NodeCSIInfo // nil: it does not answer, or keeps nothing for nodes
+	info       os.FileInfo // of its socket
+	refreshed  time.Time
+	refreshing bool
+	node       *swarm.NodeCSIInfo // nil if the plugin does not respond or has no node service
 }
 
-// New returns the plugins whose sockets are in dir. It asks nobody yet.
+// New returns the plugins whose sockets are in dir. It does not contact them yet.
 func New(dir string) *Plugins { return &Plugins{dir: dir, known: map[string]*plugin{}} }
 
 // find returns the plugins' sockets by their names.
@@ -77,8 +76,8 @@ func (p *Plugins) find() map[string]string {
 	return found
 }
 
-// Nodes returns what the plugins call this node, and how much of them it can have. It
-// waits for nobody: one that was not asked lately is asked, for the next time.
+// Nodes returns each plugin's id, topology and volume limit for this node. It does not block: stale entries
+// are refreshed in the background, for a later call.
 func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 	if p == nil {
 		return nil
@@ -90,16 +89,16 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 	for _, name := range slices.Sorted(maps.Keys(found)) {
 		info, err := os.Stat(found[name])
 		if err != nil {
-			continue // it has just gone
+			continue // it was removed meanwhile
 		}
 		k := p.known[name]
 		if k == nil || !os.SameFile(k.info, info) {
 			k = &plugin{info: info}
 			p.known[name] = k
 		}
-		if !k.asking && time.Since(k.asked) > again {
-			k.asking = true
-			go p.greet(k, name, found[name])
+		if !k.refreshing && time.Since(k.refreshed) > nodeInfoTTL {
+			k.refreshing = true
+			go p.refreshNodeInfo(k, name, found[name])
 		}
 		if k.node != nil {
 			all = append(all, *k.node)
@@ -108,26 +107,26 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 	return all
 }
 
-// greet asks a plugin what it calls this node.
-func (p *Plugins) greet(k *plugin, name, path string) {
+// refreshNodeInfo calls NodeGetInfo and caches the result.
+func (p *Plugins) refreshNodeInfo(k *plugin, name, path string) {
 	var node *swarm.NodeCSIInfo
-	err := call(context.Background(), path, soon, func(ctx context.Context, c *grpc.ClientConn) error {
-		said, err := csi.NewNodeClient(c).NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
+	err := call(context.Background(), path, queryTimeout, func(ctx context.Context, c *grpc.ClientConn) error {
+		resp, err := csi.NewNodeClient(c).NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
 		if err != nil {
 			return err
 		}
-		node = &swarm.NodeCSIInfo{PluginName: name, NodeID: said.GetNodeId(), MaxVolumesPerNode: said.GetMaxVolumesPerNode()}
-		if at := said.GetAccessibleTopology(); at != nil {
+		node = &swarm.NodeCSIInfo{PluginName: name, NodeID: resp.GetNodeId(), MaxVolumesPerNode: resp.GetMaxVolumesPerNode()}
+		if at := resp.GetAccessibleTopology(); at != nil {
 			node.AccessibleTopology = &swarm.Topology{Segments: at.GetSegments()}
 		}
 		return nil
 	})
-	if err != nil || weigh(node.NodeID, segmentsOf(node)) > maxError {
+	if err != nil || totalSize(node.NodeID, segmentsOf(node)) > maxError {
 		node = nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	k.node, k.asking, k.asked = node, false, time.Now()
+	k.node, k.refreshing, k.refreshed = node, false, time.Now()
 }
 
 func segmentsOf(n *swarm.NodeCSIInfo) map[string]string {
@@ -137,8 +136,8 @@ func segmentsOf(n *swarm.NodeCSIInfo) map[string]string {
 	return n.AccessibleTopology.Segments
 }
 
-// weigh returns how many bytes a plugin's words take.
-func weigh(id string, more ...map[string]string) int {
+// totalSize returns the number of bytes in id and in the keys and values of the maps.
+func totalSize(id string, more ...map[string]string) int {
 	n := len(id)
 	for _, m := range more {
 		for k, v := range m {
@@ -148,9 +147,10 @@ func weigh(id string, more ...map[string]string) int {
 	return n
 }
 
-// ask has the plugin of a name do something. What it refuses is errdefs.ErrInvalidArgument
-// in its words; one that is away, or busy with the volume, is errdefs.ErrUnavailable.
-func (p *Plugins) ask(ctx context.Context, name string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
+// invoke calls do with a connection to the named plugin. If the plugin rejects the request, the error is
+// errdefs.ErrInvalidArgument with its message. If it is unreachable or busy with the volume, the error is
+// errdefs.ErrUnavailable.
+func (p *Plugins) invoke(ctx context.Context, name string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
 	path := p.find()[name]
 	if path == "" {
 		return errs.Unavailablef("CSI plugin %q: there is no socket of it in %s", name, p.dir)
@@ -159,30 +159,30 @@ func (p *Plugins) ask(ctx context.Context, name string, within time.Duration, do
 	if err == nil {
 		return nil
 	}
-	said, answered := status.FromError(err)
-	text := strings.ToValidUTF8(strings.Join(strings.Fields(said.Message()[:min(len(said.Message()), maxError)]), " "), "")
+	resp, answered := status.FromError(err)
+	text := strings.ToValidUTF8(strings.Join(strings.Fields(resp.Message()[:min(len(resp.Message()), maxError)]), " "), "")
 	switch {
 	case !answered:
 		return fmt.Errorf("CSI plugin %q: %w", name, err)
-	case slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Aborted}, said.Code()):
-		return lateError{errs.Unavailablef("CSI plugin %q: %s", name, text)}
-	case said.Code() == codes.Unavailable:
+	case slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Aborted}, resp.Code()):
+		return pendingError{errs.Unavailablef("CSI plugin %q: %s", name, text)}
+	case resp.Code() == codes.Unavailable:
 		return errs.Unavailablef("CSI plugin %q: %s", name, text)
 	}
 	return errs.Invalidf("CSI plugin %q: %s", name, text)
 }
 
-// lateError is that of a call which the plugin may be at still.
-type lateError struct{ error }
+// pendingError is the error of a call that the plugin may still be executing.
+type pendingError struct{ error }
 
-func (e lateError) Unwrap() error { return e.error }
+func (e pendingError) Unwrap() error { return e.error }
 
-// call makes one connection for one piece of work: a plugin may be started anew between two.
+// call opens a connection for a single operation, because the plugin may be restarted between two.
 func call(ctx context.Context, path string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	conn, err := grpc.NewClient("passthrough:///csi", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", path)
 		}))
@@ -193,10 +193,9 @@ func call(ctx context.Context, path string, within time.Duration, do func(contex
 	return do(ctx, conn)
 }
 
-// unlessGone returns an error of taking a volume from its place on this host, but none where
-// the plugin does not find the volume: whether something is mounted there the host itself
-// knows.
-func unlessGone(err error) error {
+// ignoreNotFound returns nil if err says that the plugin does not find the volume. That is safe when
+// unmounting, because the host itself can tell whether something is still mounted.
+func ignoreNotFound(err error) error {
 	if status.Code(err) == codes.NotFound {
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/csi/csitest"
 )
 
-// mark stands in a directory for what is mounted there: tests need no right to mount.
+// mark is a file that simulates a mount on its directory, so that tests need no privileges.
 const mark = "mounted"
 
 func bind(from, to string, _ bool) error {
@@ -39,7 +39,7 @@ func unbind(at string) error {
 	return nil
 }
 
-// host is a plugin and who calls it.
+// host starts a plugin and returns it with a client and the socket directory.
 func host(t *testing.T) (p *csitest.Plugin, plugins *csi.Plugins, sockets string) {
 	sockets = t.TempDir()
 	p = &csitest.Plugin{Root: t.TempDir(), Node: "n1", Zone: map[string]string{"zone": "z1"}, Bind: bind, Unbind: unbind}
@@ -62,8 +62,8 @@ func wanted() *cluster.WantedVolume {
 		Access: volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}}
 }
 
-// TestLifeOfAVolume: what managers and nodes ask of a plugin, each thing twice.
-func TestLifeOfAVolume(t *testing.T) {
+// TestVolumeLifecycleIsIdempotent makes each controller and node call twice.
+func TestVolumeLifecycleIsIdempotent(t *testing.T) {
 	p, plugins, _ := host(t)
 	ctx, v, dir := t.Context(), wanted(), t.TempDir()
 	ok := func(err error) {
@@ -116,15 +116,15 @@ func TestLifeOfAVolume(t *testing.T) {
 	}
 	ok(plugins.Delete(ctx, v))
 	ok(plugins.Delete(ctx, v))
-	// That it finds no such volume does not say that none is attached.
+	// NotFound does not mean that the volume is detached.
 	if err := plugins.Unpublish(ctx, v); err == nil || !strings.Contains(err.Error(), "may still be attached to node n1") {
 		t.Errorf("%v", err)
 	}
 }
 
-// TestPluginsAreAskedOnlyWhatTheyCan: a request with what a plugin has not said it knows is
-// refused by many.
-func TestPluginsAreAskedOnlyWhatTheyCan(t *testing.T) {
+// TestRequestsRespectCapabilities checks that requests use only the capabilities that a plugin advertises.
+// Many plugins reject other requests.
+func TestRequestsRespectCapabilities(t *testing.T) {
 	for _, can := range []bool{false, true} {
 		p, plugins, _ := host(t)
 		p.Topology, p.ReadOnly, p.Shares = can, can, can
@@ -137,7 +137,7 @@ func TestPluginsAreAskedOnlyWhatTheyCan(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := len(info.AccessibleTopology) > 0; got != can {
-				t.Errorf("the volume's places were asked for: %v, want %v", got, can)
+				t.Errorf("topology was requested: %v, want %v", got, can)
 			}
 			v.PluginID, v.Context = info.VolumeID, info.VolumeContext
 			if v.Published, err = plugins.Publish(t.Context(), v); err != nil {
@@ -154,8 +154,8 @@ func TestPluginsAreAskedOnlyWhatTheyCan(t *testing.T) {
 	}
 }
 
-// TestWhatIsMountedStays: a plugin that says it has unmounted, and has not, loses nobody's data.
-func TestWhatIsMountedStays(t *testing.T) {
+// TestFailedUnmountKeepsData checks that no data is deleted if a plugin wrongly reports a successful unmount.
+func TestFailedUnmountKeepsData(t *testing.T) {
 	p, plugins, _ := host(t)
 	ctx, v, m := t.Context(), wanted(), csi.NewMounts(t.TempDir(), csi.New("/nonexistent"))
 	if _, err := m.Mount(ctx, v, "t1", false); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "there is no socket of it in /nonexistent") {
@@ -183,8 +183,8 @@ func TestWhatIsMountedStays(t *testing.T) {
 	}
 }
 
-// TestPluginsThatDoNotAnswer: calls end, and what a plugin refuses is told in its words.
-func TestPluginsThatDoNotAnswer(t *testing.T) {
+// TestPluginErrorsAndTimeouts checks that calls time out, and that errors contain the plugin's message.
+func TestPluginErrorsAndTimeouts(t *testing.T) {
 	p, plugins, sockets := host(t)
 	if _, err := plugins.Create(t.Context(), wanted(), spec(map[string]string{"refuse": "no \n such size"})); !errdefs.IsInvalidArgument(err) || err.Error() != `CSI plugin "shelf": no such size` {
 		t.Errorf("%v", err)

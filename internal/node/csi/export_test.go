@@ -1,7 +1,7 @@
 package csi
 
-// Look has f say what is mounted, where a test has no right to mount.
-func (m *Mounts) Look(f func(path string) (is, readOnly bool)) *Mounts {
+// WithMountCheck replaces the check for mounts by f, for tests without the privilege to mount.
+func (m *Mounts) WithMountCheck(f func(path string) (is, readOnly bool)) *Mounts {
 	m.mounted = f
 	return m
 }

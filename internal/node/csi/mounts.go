@@ -22,9 +22,8 @@ import (
 	"github.com/skep-dev/skep/internal/limit/keylock"
 )
 
-// Mounts are the cluster volumes that this host's tasks have. Each has a directory with
-// its record, the place where the plugin makes it ready for the host (staged), and one
-// place a task. What is on disk outlives the daemon, as tasks do.
+// Mounts manages the cluster volumes of this host's tasks. Each volume has a directory with its record, its
+// staging path and one target path for each task. The state is on disk, because tasks outlive the daemon.
 type Mounts struct {
 	dir     string
 	plugins *Plugins
@@ -32,47 +31,48 @@ type Mounts struct {
 	mounted func(path string) (is, readOnly bool)
 
 	mu sync.Mutex
-	// left are the tasks that have ended and whose places the plugin has yet to take back,
-	// while it is certain that it is not about to. Guarded by mu; by volume, then task.
-	left map[string]map[string]bool
+	// inheritable has the ended tasks whose target paths are still published, and that the plugin is
+	// certainly not unpublishing right now. It is keyed by volume, then task, and guarded by mu.
+	inheritable map[string]map[string]bool
 }
 
-// NewMounts keeps volumes below dir, where the plugins must see what we see.
+// NewMounts returns a Mounts that keeps volumes below dir. The plugins must see the same mounts there as the
+// daemon.
 func NewMounts(dir string, plugins *Plugins) *Mounts {
-	return &Mounts{dir: dir, plugins: plugins, mounted: mounted, left: map[string]map[string]bool{}}
+	return &Mounts{dir: dir, plugins: plugins, mounted: mounted, inheritable: map[string]map[string]bool{}}
 }
 
-// held is a volume's record: written before a plugin is asked to mount, and again after it
-// has unmounted, so that it never says less than there is.
-type held struct {
+// record is the stored state of a volume. It is written before a plugin mounts and after it has unmounted, so
+// that it covers every mount that may exist.
+type record struct {
 	Driver   string
 	PluginID string
 	Tasks    []string
-	// At says whose place a task has, where it is not its own: that of one before it.
+	// At has the name of the target directory of each task that inherited it from an earlier task.
 	At map[string]string `json:",omitempty"`
 }
 
-// place returns the name of a task's directory.
-func (h *held) place(task string) string { return cmp.Or(h.At[task], task) }
+// targetName returns the name of a task's target directory.
+func (h *record) targetName(task string) string { return cmp.Or(h.At[task], task) }
 
-func (h *held) forget(task string) {
+func (h *record) forget(task string) {
 	h.Tasks = slices.DeleteFunc(h.Tasks, func(t string) bool { return t == task })
 	delete(h.At, task)
 }
 
-// inherit gives a task the place of one that has ended, if there is any that it can use:
-// the volume is mounted there still, and needs no plugin.
-func (m *Mounts) inherit(id string, h *held, task string, readOnly bool) bool {
+// inherit gives a task the target path of an ended task, and reports whether there was a usable one. The
+// volume is still mounted there, so the plugin is not needed.
+func (m *Mounts) inherit(id string, h *record, task string, readOnly bool) bool {
 	m.mu.Lock()
-	left := slices.Sorted(maps.Keys(m.left[id]))
+	inheritable := slices.Sorted(maps.Keys(m.inheritable[id]))
 	m.mu.Unlock()
-	for _, from := range left {
-		at := h.place(from)
+	for _, from := range inheritable {
+		at := h.targetName(from)
 		if is, ro := m.mounted(filepath.Join(m.dir, id, at)); !is || ro && !readOnly || !slices.Contains(h.Tasks, from) {
 			continue
 		}
-		if removeEmpty(filepath.Join(m.dir, id, h.place(task))) != nil {
-			return false // an earlier try has put something there
+		if removeEmpty(filepath.Join(m.dir, id, h.targetName(task))) != nil {
+			return false // an earlier attempt left something there
 		}
 		h.forget(task)
 		h.forget(from)
@@ -81,29 +81,29 @@ func (m *Mounts) inherit(id string, h *held, task string, readOnly bool) bool {
 			h.At = map[string]string{}
 		}
 		h.At[task] = at
-		m.leave(id, from, false)
+		m.setInheritable(id, from, false)
 		return true
 	}
 	return false
 }
 
-// leave notes whether a task that has ended has a place which another may have.
-func (m *Mounts) leave(id, task string, is bool) {
+// setInheritable records whether another task may inherit the target path of an ended task.
+func (m *Mounts) setInheritable(id, task string, inheritable bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !is {
-		if delete(m.left[id], task); len(m.left[id]) == 0 {
-			delete(m.left, id)
+	if !inheritable {
+		if delete(m.inheritable[id], task); len(m.inheritable[id]) == 0 {
+			delete(m.inheritable, id)
 		}
 		return
 	}
-	if m.left[id] == nil {
-		m.left[id] = map[string]bool{}
+	if m.inheritable[id] == nil {
+		m.inheritable[id] = map[string]bool{}
 	}
-	m.left[id][task] = true
+	m.inheritable[id][task] = true
 }
 
-// mounted reports whether something is mounted at a path that answers, and how.
+// mounted reports whether path is the mount point of a working file system, and whether that is read-only.
 func mounted(path string) (is, readOnly bool) {
 	var at unix.Statx_t
 	var fs unix.Statfs_t
@@ -118,20 +118,20 @@ const (
 	stagedDir  = "staged"
 )
 
-// valid reports whether an id may be a directory's name.
-func valid(id string) bool {
+// validID reports whether an id can be used as the name of a directory.
+func validID(id string) bool {
 	return id != "" && id != stagedDir && filepath.Base(id) == id && id[0] != '.'
 }
 
-func (m *Mounts) read(id string) (h held, err error) {
-	raw, _, err := atomicfile.Load(filepath.Join(m.dir, id, recordFile), func(b []byte) error { return json.Unmarshal(b, &held{}) })
+func (m *Mounts) read(id string) (h record, err error) {
+	raw, _, err := atomicfile.Load(filepath.Join(m.dir, id, recordFile), func(b []byte) error { return json.Unmarshal(b, &record{}) })
 	if err == nil {
 		err = json.Unmarshal(raw, &h)
 	}
 	return h, err
 }
 
-func (m *Mounts) write(id string, h held) error {
+func (m *Mounts) write(id string, h record) error {
 	raw, err := json.Marshal(h)
 	if err != nil {
 		return err
@@ -139,27 +139,27 @@ func (m *Mounts) write(id string, h held) error {
 	return atomicfile.Save(filepath.Join(m.dir, id, recordFile), raw)
 }
 
-// Mount has a volume at a path of a task's own, and returns that. Idempotent.
+// Mount mounts a volume at a task's own target path and returns that path. It is idempotent.
 func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string, readOnly bool) (string, error) {
-	if !valid(v.ID) || !valid(task) || task == recordFile {
-		return "", errs.Invalidf("volume %q of the task %q: no such ids", v.ID, task)
+	if !validID(v.ID) || !validID(task) || task == recordFile {
+		return "", errs.Invalidf("volume %q of task %q: invalid id", v.ID, task)
 	}
-	give, err := m.busy.Lock(ctx, v.ID)
+	unlock, err := m.busy.Lock(ctx, v.ID)
 	if err != nil {
 		return "", err
 	}
-	defer give()
+	defer unlock()
 	h, err := m.read(v.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	dir := filepath.Join(m.dir, v.ID)
-	if is, _ := m.mounted(filepath.Join(dir, h.place(task))); is && h.At[task] != "" {
-		return filepath.Join(dir, h.place(task)), nil // an earlier try has inherited it
+	if is, _ := m.mounted(filepath.Join(dir, h.targetName(task))); is && h.At[task] != "" {
+		return filepath.Join(dir, h.targetName(task)), nil // inherited by an earlier attempt
 	} else if !is && m.inherit(v.ID, &h, task, readOnly) {
-		return filepath.Join(dir, h.place(task)), m.write(v.ID, h)
+		return filepath.Join(dir, h.targetName(task)), m.write(v.ID, h)
 	}
-	staged, target := filepath.Join(dir, stagedDir), filepath.Join(dir, h.place(task))
+	staged, target := filepath.Join(dir, stagedDir), filepath.Join(dir, h.targetName(task))
 	if err := os.MkdirAll(staged, 0o700); err != nil {
 		return "", err
 	}
@@ -169,18 +169,18 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 			return "", err
 		}
 	}
-	err = m.plugins.node(ctx, v.Driver, func(ctx context.Context, c csi.NodeClient, can nodeAbilities) error {
-		place := ""
+	err = m.plugins.node(ctx, v.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
+		stagingPath := ""
 		if can.stages {
-			place = staged
+			stagingPath = staged
 			if _, err := c.NodeStageVolume(ctx, &csi.NodeStageVolumeRequest{
-				VolumeId: v.PluginID, PublishContext: v.Published, StagingTargetPath: staged, VolumeCapability: capability(v, can.shares), Secrets: v.Secrets, VolumeContext: v.Context,
+				VolumeId: v.PluginID, PublishContext: v.Published, StagingTargetPath: staged, VolumeCapability: capability(v, can.multiWriter), Secrets: v.Secrets, VolumeContext: v.Context,
 			}); err != nil {
 				return err
 			}
 		}
 		_, err := c.NodePublishVolume(ctx, &csi.NodePublishVolumeRequest{
-			VolumeId: v.PluginID, PublishContext: v.Published, StagingTargetPath: place, TargetPath: target, VolumeCapability: capability(v, can.shares),
+			VolumeId: v.PluginID, PublishContext: v.Published, StagingTargetPath: stagingPath, TargetPath: target, VolumeCapability: capability(v, can.multiWriter),
 			Readonly: readOnly, Secrets: v.Secrets, VolumeContext: v.Context,
 		})
 		return err
@@ -189,13 +189,12 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 		return "", err
 	}
 	if _, err := os.Stat(target); err != nil {
-		return "", errs.Invalidf("CSI plugin %q: it has put nothing at %s: does it see this host's mounts there?", v.Driver, target)
+		return "", errs.Invalidf("CSI plugin %q: nothing is mounted at %s: check that the plugin shares this path with the host", v.Driver, target)
 	}
 	return target, nil
 }
 
-// Unmount takes from a task all volumes that it has; one that no other task has leaves the
-// host. Idempotent.
+// Unmount unpublishes all volumes of a task, and unstages those that no other task uses. It is idempotent.
 func (m *Mounts) Unmount(ctx context.Context, task string) error {
 	entries, err := os.ReadDir(m.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -209,42 +208,42 @@ func (m *Mounts) Unmount(ctx context.Context, task string) error {
 }
 
 func (m *Mounts) release(ctx context.Context, id, task string) error {
-	give, err := m.busy.Lock(ctx, id)
+	unlock, err := m.busy.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
-	defer give()
+	defer unlock()
 	h, err := m.read(id)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // it has just left the host
+		return nil // it was unstaged meanwhile
 	}
 	if err != nil || !slices.Contains(h.Tasks, task) {
-		return err // it never had it, or the next task has its place
+		return err // the task never had the volume, or another task inherited its mount
 	}
-	err = m.vacate(ctx, id, h, task)
-	_, late := errors.AsType[lateError](err)
-	m.leave(id, task, err != nil && !late)
+	err = m.unpublish(ctx, id, h, task)
+	_, pending := errors.AsType[pendingError](err)
+	m.setInheritable(id, task, err != nil && !pending)
 	return err
 }
 
-// vacate has the plugin take back a task's place, and the host's too if it is the last.
-func (m *Mounts) vacate(ctx context.Context, id string, h held, task string) error {
+// unpublish unpublishes a task's target path, and unstages the volume if that was its last task.
+func (m *Mounts) unpublish(ctx context.Context, id string, h record, task string) error {
 	dir := filepath.Join(m.dir, id)
-	staged, target, last := filepath.Join(dir, stagedDir), filepath.Join(dir, h.place(task)), len(h.Tasks) == 1
-	err := m.plugins.node(ctx, h.Driver, func(ctx context.Context, c csi.NodeClient, can nodeAbilities) error {
-		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: h.PluginID, TargetPath: target}); unlessGone(err) != nil {
+	staged, target, last := filepath.Join(dir, stagedDir), filepath.Join(dir, h.targetName(task)), len(h.Tasks) == 1
+	err := m.plugins.node(ctx, h.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
+		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: h.PluginID, TargetPath: target}); ignoreNotFound(err) != nil {
 			return err
 		}
 		if !last || !can.stages {
 			return nil
 		}
 		_, err := c.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: h.PluginID, StagingTargetPath: staged})
-		return unlessGone(err)
+		return ignoreNotFound(err)
 	})
 	if err != nil {
 		return err
 	}
-	// What is not empty is mounted still: it must not be taken for rubbish.
+	// A directory that is not empty is still mounted, so its contents must not be deleted.
 	if err := removeEmpty(target); err != nil {
 		return err
 	}
@@ -264,28 +263,28 @@ func removeEmpty(path string) error {
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errs.Unavailablef("the plugin has left something at %s: %v", path, err)
+	return errs.Unavailablef("cannot remove %s, which the plugin should have unmounted: %v", path, err)
 }
 
-// nodeAbilities are what a plugin says that it can do for nodes.
-type nodeAbilities struct {
-	stages bool // it wants a place for the volume beside those of its tasks
-	shares bool // it tells one writer on a node from several
+// nodeCapabilities are the capabilities of a plugin's node service.
+type nodeCapabilities struct {
+	stages      bool // the plugin needs a staging path besides the target paths
+	multiWriter bool // the plugin distinguishes one writer on a node from several
 }
 
-// node calls a plugin's node service and tells do what that can.
-func (p *Plugins) node(ctx context.Context, name string, do func(ctx context.Context, c csi.NodeClient, can nodeAbilities) error) error {
-	return p.ask(ctx, name, long, func(ctx context.Context, conn *grpc.ClientConn) error {
+// node calls do with a client of a plugin's node service and its capabilities.
+func (p *Plugins) node(ctx context.Context, name string, do func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error) error {
+	return p.invoke(ctx, name, operationTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		c := csi.NewNodeClient(conn)
-		said, err := c.NodeGetCapabilities(ctx, &csi.NodeGetCapabilitiesRequest{})
+		resp, err := c.NodeGetCapabilities(ctx, &csi.NodeGetCapabilitiesRequest{})
 		if err != nil {
 			return err
 		}
 		has := func(t csi.NodeServiceCapability_RPC_Type) bool {
-			return slices.ContainsFunc(said.GetCapabilities(), func(c *csi.NodeServiceCapability) bool { return c.GetRpc().GetType() == t })
+			return slices.ContainsFunc(resp.GetCapabilities(), func(c *csi.NodeServiceCapability) bool { return c.GetRpc().GetType() == t })
 		}
-		return do(ctx, c, nodeAbilities{
-			stages: has(csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME), shares: has(csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
+		return do(ctx, c, nodeCapabilities{
+			stages: has(csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME), multiWriter: has(csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER),
 		})
 	})
 }

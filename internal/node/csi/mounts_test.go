@@ -12,9 +12,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/csi"
 )
 
-// TestTheNextTaskHasTheVolume: while its plugin is away, what a task that has ended cannot
-// give back is the next one's; it is taken back from that one.
-func TestTheNextTaskHasTheVolume(t *testing.T) {
+// TestNextTaskInheritsMount checks that, while the plugin is down, the next task inherits the mount of an
+// ended task, and that it is later unmounted for the new task.
+func TestNextTaskInheritsMount(t *testing.T) {
 	p, plugins, sockets := host(t)
 	ctx, v, dir := t.Context(), wanted(), t.TempDir()
 	info, err := plugins.Create(ctx, v, spec(nil))
@@ -25,7 +25,7 @@ func TestTheNextTaskHasTheVolume(t *testing.T) {
 	v.Published, _ = plugins.Publish(ctx, v)
 	readOnly := false
 	daemon := func() *csi.Mounts {
-		return csi.NewMounts(dir, plugins).Look(func(path string) (bool, bool) {
+		return csi.NewMounts(dir, plugins).WithMountCheck(func(path string) (bool, bool) {
 			_, err := os.Stat(filepath.Join(path, mark))
 			return err == nil, readOnly
 		})
@@ -47,7 +47,7 @@ func TestTheNextTaskHasTheVolume(t *testing.T) {
 	}
 	first := mount("t1")
 
-	// One that does not answer in time may be about to unmount.
+	// A plugin that does not respond in time may be about to unmount.
 	p.Before = func(method string) error {
 		if method == "NodeUnpublishVolume" || method == "NodePublishVolume" {
 			return status.Error(codes.Aborted, "it is at it")
@@ -67,17 +67,17 @@ func TestTheNextTaskHasTheVolume(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	readOnly = true
-	waits("t2") // it is to write
+	waits("t2") // t2 needs write access
 	readOnly = false
 	for range 2 {
 		if got := mount("t2"); got != first {
 			t.Errorf("t2 has it at %s, t1 had it at %s", got, first)
 		}
-		m = daemon() // a new one
+		m = daemon() // the daemon restarts
 	}
-	waits("t3") // it is t2's
+	waits("t3") // t2 has the mount
 	if err := m.Unmount(ctx, "t1"); err != nil {
-		t.Errorf("t1 has nothing to give back: %v", err)
+		t.Errorf("t1 has nothing to unmount: %v", err)
 	}
 	if is, err := os.Stat(filepath.Join(first, mark)); err != nil {
 		t.Errorf("t2 has lost it: %v, %v", is, err)

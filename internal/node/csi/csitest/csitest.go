@@ -1,6 +1,5 @@
-// Package csitest is a CSI plugin that keeps volumes as directories and mounts them with
-// binds, for tests of what calls one. Hosts that share its root share its volumes. It is no
-// part of a program.
+// Package csitest provides a CSI plugin for tests, which stores volumes as directories and bind-mounts them.
+// Hosts that share its root share its volumes. Only tests use it.
 package csitest
 
 import (
@@ -22,26 +21,26 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Plugin is the plugin at one host.
+// Plugin is the plugin on one host.
 type Plugin struct {
 	csi.UnimplementedIdentityServer
 	csi.UnimplementedControllerServer
 	csi.UnimplementedNodeServer
 
-	Root string            // of the volumes: a directory each, and a file with the nodes it is published to
-	Node string            // what this host is called
-	Zone map[string]string // where it is
-	// Bind and Unbind take the place of mounts, where a test has no right to make any.
+	Root string            // has a directory for each volume, with its data and the nodes it is published to
+	Node string            // the id of this node
+	Zone map[string]string // the topology of this node
+	// Bind and Unbind replace mounting and unmounting, for tests without the privilege to mount.
 	Bind   func(from, to string, readOnly bool) error
 	Unbind func(at string) error
-	// Before is called before each call, which fails with its error.
+	// Before is called before each call. If it returns an error, the call fails with it.
 	Before func(method string) error
-	// Topology, ReadOnly and Shares are capabilities that not every plugin has. One without
-	// refuses requests that need them.
+	// Topology, ReadOnly and Shares enable optional capabilities. Requests that need a disabled one are
+	// rejected.
 	Topology, ReadOnly, Shares bool
 }
 
-// Serve answers at a socket until the process ends, or stop is called.
+// Serve serves the plugin on a socket until stop is called or the process exits.
 func (p *Plugin) Serve(socket string) (stop func(), err error) {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(socket), 0o755), os.RemoveAll(socket)); err != nil {
 		return nil, err
@@ -112,7 +111,7 @@ func (p *Plugin) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRe
 	return out, nil
 }
 
-// checkMode refuses an access mode that the plugin has not said it knows.
+// checkMode rejects an access mode that the plugin does not advertise.
 func (p *Plugin) checkMode(c *csi.VolumeCapability) error {
 	switch c.GetAccessMode().GetMode() {
 	case csi.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER, csi.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER:
@@ -131,10 +130,10 @@ func (p *Plugin) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.Nod
 	return out, nil
 }
 
-// record says how a volume is published: by node, and whether it may be at several.
+// record has the nodes that a volume is published to, and whether there may be several.
 type record struct {
 	Many  bool
-	Mode  string // of access, in CSI's words
+	Mode  string // the CSI access mode
 	Nodes map[string]bool
 }
 
@@ -159,7 +158,7 @@ func (p *Plugin) write(id string, r record) error {
 	return os.WriteFile(filepath.Join(p.Root, id, "record"), raw, 0o600)
 }
 
-// Mode returns the access mode that a volume was made for.
+// Mode returns the access mode that a volume was created with.
 func (p *Plugin) Mode(id string) string {
 	r, _ := p.read(id)
 	return r.Mode
@@ -246,7 +245,7 @@ func (p *Plugin) NodeUnstageVolume(_ context.Context, r *csi.NodeUnstageVolumeRe
 }
 
 func (p *Plugin) NodePublishVolume(_ context.Context, r *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
-	if r.GetVolumeCapability().GetBlock() != nil { // a device stands for the volume's
+	if r.GetVolumeCapability().GetBlock() != nil { // /dev/zero stands in for the volume's device
 		if err := os.WriteFile(r.GetTargetPath(), nil, 0o600); err != nil {
 			return nil, err
 		}
@@ -269,7 +268,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// bind mounts from at to, unless an earlier call has.
+// bind bind-mounts from on to, unless to is a mount point already.
 func (p *Plugin) bind(from, to string, readOnly bool) error {
 	if p.Bind != nil {
 		return p.Bind(from, to, readOnly)
