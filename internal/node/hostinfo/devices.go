@@ -9,24 +9,23 @@ import (
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 )
 
-// CDIDirs are where the vendors of devices describe them, unless told otherwise.
+// CDIDirs returns the default directories of CDI specs.
 func CDIDirs() []string { return []string{cdi.DefaultStaticDir, cdi.DefaultDynamicDir} }
 
-// CDI reads the descriptions of devices as they are now; nil if nobody is to look for
-// any. They come and go with drivers and hotplug, and nobody has to tell the daemon.
+// CDI reads the current CDI specs, or returns nil if no directories are configured. It reads them on each
+// call, because drivers and hotplug change them without notice.
 func (h Host) CDI() *cdi.Cache {
 	if len(h.CDIDirs) == 0 {
 		return nil
 	}
 	cache, err := cdi.NewCache(cdi.WithAutoRefresh(false), cdi.WithSpecDirs(h.CDIDirs...))
 	if err != nil {
-		return nil // it never is: what cannot be read is in GetErrors
+		return nil // does not happen: GetErrors reports unreadable specs
 	}
 	return cache
 }
 
-// Devices lists what --device and --gpus can name, and what is wrong with descriptions
-// by their file.
+// Devices returns the devices that --device and --gpus can name, and the errors of CDI specs by file.
 func (h Host) Devices() (all []system.DeviceInfo, bad map[string]string) {
 	cache := h.CDI()
 	if cache == nil {

@@ -8,20 +8,20 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 
-// The kinds of drivers, as the API has them.
+// The kinds of drivers, as named in the API.
 const (
 	Log     = "Log"
 	Network = "Network"
 	Volume  = "Volume"
 )
 
-// The drivers that are built, as users call them.
+// The names of the built-in drivers.
 const (
 	LogFluentd  = "fluentd"
 	LogGELF     = "gelf"
 	LogJournald = "journald"
 	LogJSONFile = "json-file"
-	LogLocal    = "local" // kept in the same format
+	LogLocal    = "local" // stored in the same format as json-file
 	LogSyslog   = "syslog"
 
 	NetworkBridge  = "bridge"
@@ -34,7 +34,7 @@ const (
 	VolumeLocal = "local"
 )
 
-// Drivers lists the drivers of a kind, in order.
+// Drivers returns the sorted names of the built-in drivers of a kind.
 func Drivers(kind string) []string {
 	switch kind {
 	case Log:
@@ -47,11 +47,11 @@ func Drivers(kind string) []string {
 	return nil
 }
 
-// Has reports whether there is a driver of that kind and name.
+// Has reports whether there is a built-in driver of that kind and name.
 func Has(kind, name string) bool { return slices.Contains(Drivers(kind), name) }
 
-// Drivers lists those of a kind that this host has now: ours, as far as they work here,
-// and plugins that have said so. It waits for none.
+// Drivers returns the drivers of a kind that this host has now: the built-in ones that work here, and the
+// plugins that are known to implement it. It does not wait for plugins.
 func (h Host) Drivers(kind string) []string {
 	all := Drivers(kind)
 	switch {
@@ -63,7 +63,7 @@ func (h Host) Drivers(kind string) []string {
 	return all
 }
 
-// Describe is what managers are told of this host, and place tasks by.
+// Describe returns the node description, which managers use to schedule tasks.
 func (h Host) Describe(engineVersion string, labels map[string]string) swarm.NodeDescription {
 	d := swarm.NodeDescription{
 		Hostname:  h.Hostname,

@@ -13,24 +13,23 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// maxGeneric bounds what one node has of such resources, by name.
+// maxGeneric is the maximum number of generic resources of a node.
 const maxGeneric = 1024
 
-// ParseGeneric reads what an operator says that a node has beside processors and
-// memory: KIND=NUMBER of things that are all alike, or KIND=NAME for each that tasks
-// tell apart, several with commas between.
-func ParseGeneric(said []string) ([]swarm.GenericResource, error) {
+// ParseGeneric parses a node's generic resources. Each line is a comma-separated list of KIND=NUMBER for
+// discrete resources, which are interchangeable, and KIND=NAME for named ones.
+func ParseGeneric(lines []string) ([]swarm.GenericResource, error) {
 	bad := func(format string, args ...any) error {
 		return errs.Invalidf("could not parse GenericResource: %s", fmt.Sprintf(format, args...))
 	}
 	values := map[string][]string{}
-	for _, line := range said {
+	for _, line := range lines {
 		if line == "" {
 			continue
 		}
 		terms, err := csv.NewReader(strings.NewReader(line)).Read()
 		if err != nil || strings.Contains(line, "\n") {
-			return nil, bad("%q is no list with commas", line)
+			return nil, bad("%q is not a comma-separated list", line)
 		}
 		for _, term := range terms {
 			kind, value, ok := strings.Cut(term, "=")

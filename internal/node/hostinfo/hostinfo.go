@@ -25,48 +25,49 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 
-// Host is what this machine and the daemon's own privileges allow.
+// Host describes what this machine and the daemon's own privileges allow.
 type Host struct {
 	Hostname  string
-	Kernel    string // its release
-	Machine   string // as uname has it: x86_64
+	Kernel    string // the kernel release
+	Machine   string // as in uname, such as x86_64
 	OS        string // the distribution, with its version
 	OSVersion string
 	CPUs      int
 	Memory    int64 // in bytes
-	// OnlineCPUs and MemoryNodes are as the kernel lists them: "0-3"; "" if it does not.
+	// OnlineCPUs and MemoryNodes are in the kernel's list format, such as "0-3". They are empty if the kernel
+	// does not list them.
 	OnlineCPUs, MemoryNodes string
 
 	Cgroups  string // where the hierarchies are mounted
-	Unified  bool   // cgroup v2 alone
-	AppArmor bool   // confines containers
-	SELinux  bool   // likewise
-	// Capabilities are those that the daemon can hand on.
+	Unified  bool   // only cgroup v2 is mounted
+	AppArmor bool   // AppArmor is enabled
+	SELinux  bool   // SELinux is enabled
+	// Capabilities are those that the daemon can pass on to containers.
 	Capabilities map[string]bool
-	OOMScore     int  // the daemon's own adjustment: nobody can go below it without CAP_SYS_RESOURCE
-	Journal      bool // systemd's, which takes logs
-	// ReadonlyTrees: the kernel can make what is mounted below a mount read-only with it.
+	OOMScore     int  // the daemon's oom_score_adj; a lower one needs CAP_SYS_RESOURCE
+	Journal      bool // journald is available
+	// ReadonlyTrees is true if the kernel supports recursive read-only mounts.
 	ReadonlyTrees bool
 
-	// Users are who containers' users are here, unless they ask for the host's own.
+	// Users is the id mapping of containers, except those that ask for the host's user namespace.
 	Users Users
-	// CDIDirs and Generic are the operator's: where devices are described, and what
-	// else tasks can reserve here.
+	// CDIDirs and Generic are set by the operator: the directories of CDI specs, and the generic resources
+	// that tasks can reserve.
 	CDIDirs []string
 	Generic []swarm.GenericResource
-	// Plugins are the drivers that other programs have. They come and go.
+	// Plugins has the external drivers, which can change while the daemon runs.
 	Plugins *plugins.Registry
 }
 
 // cgroups is where the hierarchies are mounted.
 const cgroups = "/sys/fs/cgroup"
 
-// Read asks the kernel.
+// Read detects the properties of this host.
 func Read(log *slog.Logger) Host {
 	h := Host{Cgroups: cgroups, Capabilities: map[string]bool{}, CPUs: runtime.NumCPU(), AppArmor: apparmor.HostSupports(), SELinux: selinux.GetEnabled()}
 	var uts unix.Utsname
 	if err := unix.Uname(&uts); err == nil {
-		h.Hostname, h.Kernel, h.Machine = text(uts.Nodename[:]), text(uts.Release[:]), text(uts.Machine[:])
+		h.Hostname, h.Kernel, h.Machine = cString(uts.Nodename[:]), cString(uts.Release[:]), cString(uts.Machine[:])
 	}
 	h.OS, h.OSVersion = distribution()
 	h.Journal = unix.Access("/run/systemd/journal/socket", unix.F_OK) == nil
@@ -80,7 +81,7 @@ func Read(log *slog.Logger) Host {
 	}
 	caps, err := boundingSet()
 	if err != nil {
-		log.Warn("own capabilities are unknown", "err", err)
+		log.Warn("cannot read the daemon's capabilities", "err", err)
 	}
 	for _, c := range caps {
 		h.Capabilities[c] = true
@@ -98,7 +99,7 @@ func online(kind string) string {
 	return strings.TrimSpace(string(list))
 }
 
-// RaisesLimits reports whether the daemon may give containers more than it has.
+// RaisesLimits reports whether the daemon may give containers higher resource limits than its own.
 func (h Host) RaisesLimits() bool { return h.Capabilities["CAP_SYS_RESOURCE"] }
 
 // CountsSwap reports whether this kernel can limit swap by cgroup.
@@ -106,8 +107,8 @@ func (h Host) CountsSwap() bool {
 	return h.Unified || unix.Access(h.Cgroups+"/memory/memory.memsw.limit_in_bytes", unix.F_OK) == nil
 }
 
-// WeighsIO reports whether cgroups have a weight for block devices, which the first
-// cgroup of a hierarchy has not.
+// WeighsIO reports whether cgroups support block I/O weights. It looks at child cgroups, because the root
+// cgroup has no weight.
 func (h Host) WeighsIO() bool {
 	pattern := "blkio/*/blkio*.weight"
 	if h.Unified {
@@ -117,7 +118,7 @@ func (h Host) WeighsIO() bool {
 	return err == nil && len(found) > 0
 }
 
-// CgroupVersion is "2" where there is nothing but cgroup v2.
+// CgroupVersion returns "2" if only cgroup v2 is mounted, and "1" otherwise.
 func (h Host) CgroupVersion() string {
 	if h.Unified {
 		return "2"
@@ -140,7 +141,7 @@ func boundingSet() ([]string, error) {
 	return slices.DeleteFunc(permitted, func(name string) bool { return !slices.Contains(bounding, name) }), nil
 }
 
-func text(b []byte) string {
+func cString(b []byte) string {
 	b, _, _ = bytes.Cut(b, []byte{0})
 	return string(b)
 }
@@ -151,7 +152,7 @@ const maxRelease = 1 << 20 // bytes of os-release
 func distribution() (name, version string) {
 	raw, err := faultfs.ReadAtMost("/etc/os-release", maxRelease)
 	if err != nil {
-		raw, _ = faultfs.ReadAtMost("/usr/lib/os-release", maxRelease) // without it, it is Linux
+		raw, _ = faultfs.ReadAtMost("/usr/lib/os-release", maxRelease) // without it, the name is "Linux"
 	}
 	name = "Linux"
 	for line := range strings.Lines(string(raw)) {

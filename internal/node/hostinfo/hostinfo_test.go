@@ -20,7 +20,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestDescribe: what managers are told is what there is.
+// TestDescribe checks that the node description has the host's resources and drivers.
 func TestDescribe(t *testing.T) {
 	h := Host{Hostname: "w1", Machine: "x86_64", CPUs: 2, Memory: 1 << 30}
 	if got := h.Drivers(Log); !slices.Equal(got, []string{LogFluentd, LogGELF, LogJSONFile, LogLocal, LogSyslog}) {
@@ -34,19 +34,19 @@ func TestDescribe(t *testing.T) {
 	for _, kind := range []string{Log, Network, Volume} {
 		for _, name := range Drivers(kind) {
 			if !Has(kind, name) || !slices.Contains(d.Engine.Plugins, swarm.PluginDescription{Type: kind, Name: name}) {
-				t.Errorf("managers do not hear of %s %s", kind, name)
+				t.Errorf("the description lacks %s %s", kind, name)
 			}
 		}
 	}
 	if Has(Log, "none") || Has("", "") {
-		t.Error("there is a driver that nobody has")
+		t.Error("Has reports an unknown driver")
 	}
 }
 
 func TestParseGeneric(t *testing.T) {
 	for _, c := range []struct {
-		said []string
-		want string
+		lines []string
+		want  string
 	}{
 		{nil, ""},
 		{[]string{"gpu=2", "ssd=1,fpga=a"}, "fpga:a gpu:2 ssd:1"},
@@ -56,9 +56,9 @@ func TestParseGeneric(t *testing.T) {
 		{[]string{"=1"}, "incorrect term"},
 		{[]string{"gpu=-1"}, "negative resource gpu"},
 		{[]string{"gpu=1,gpu=x"}, "mixed discrete and named"},
-		{[]string{"a=1\nb=2"}, "no list"},
+		{[]string{"a=1\nb=2"}, "not a comma-separated list"},
 	} {
-		all, err := ParseGeneric(c.said)
+		all, err := ParseGeneric(c.lines)
 		var got []string
 		for _, r := range all {
 			if d := r.DiscreteResourceSpec; d != nil {
@@ -71,7 +71,7 @@ func TestParseGeneric(t *testing.T) {
 			got = []string{err.Error()}
 		}
 		if text := strings.Join(got, " "); text != c.want && (err == nil || !strings.Contains(text, c.want)) {
-			t.Errorf("%q: %s, want %s", c.said, text, c.want)
+			t.Errorf("%q: %s, want %s", c.lines, text, c.want)
 		}
 	}
 }

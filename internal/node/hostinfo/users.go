@@ -16,16 +16,16 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Users are who the users of containers are on the host. The zero value says: the same.
+// Users maps the user and group ids of containers to those of the host. The zero value means no remapping.
 type Users struct{ user.IdentityMapping }
 
-// remapUser is whose ids "default" uses, as with dockerd.
+// remapUser is the user whose subordinate ids "default" uses, as in dockerd.
 const remapUser = "dockremap"
 
-const subIDs = 65536 // that a user gets who has none yet
+const subIDCount = 65536 // subordinate ids in a new range
 
-// ParseUsers reads --userns-remap: USER, USER:GROUP (names or numbers) or default, whose
-// ranges in /etc/subuid and /etc/subgid containers use.
+// ParseUsers parses --userns-remap: USER, USER:GROUP (names or numbers) or default. Containers use the ranges
+// of that user and group in /etc/subuid and /etc/subgid.
 func ParseUsers(value string) (Users, error) {
 	if value == "" {
 		return Users{}, nil
@@ -33,7 +33,7 @@ func ParseUsers(value string) (Users, error) {
 	name, group, both := strings.Cut(value, ":")
 	if value == "default" {
 		name = remapUser
-		if err := makeRemapUser(); err != nil {
+		if err := ensureRemapUser(); err != nil {
 			return Users{}, fmt.Errorf("--userns-remap=default: %w", err)
 		}
 	}
@@ -57,14 +57,14 @@ func ParseUsers(value string) (Users, error) {
 	return m, err
 }
 
-func lookup[T any](who string, byName func(string) (T, error), byID func(int) (T, error)) (T, error) {
-	if id, err := strconv.Atoi(who); err == nil {
+func lookup[T any](nameOrID string, byName func(string) (T, error), byID func(int) (T, error)) (T, error) {
+	if id, err := strconv.Atoi(nameOrID); err == nil {
 		return byID(id)
 	}
-	return byName(who)
+	return byName(nameOrID)
 }
 
-// subRanges returns the ranges that a file gives an owner, one after the other from 0.
+// subRanges returns an owner's ranges in a subordinate id file, mapped to consecutive container ids from 0.
 func subRanges(file, name, id string) ([]user.IDMap, error) {
 	found, err := user.ParseSubIDFileFilter(file, func(s user.SubID) bool { return s.Name == name || s.Name == id })
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -77,13 +77,13 @@ func subRanges(file, name, id string) ([]user.IDMap, error) {
 		next += s.Count
 	}
 	if next == 0 {
-		return nil, errs.Invalidf("%s has no range for %s, which --userns-remap is to use; a line like %[2]s:231072:%[3]d gives one", file, name, subIDs)
+		return nil, errs.Invalidf("%s has no range for %s, which --userns-remap is to use; a line like %[2]s:231072:%[3]d gives one", file, name, subIDCount)
 	}
 	return all, nil
 }
 
-// makeRemapUser makes the user of "default" with ranges of his own, where he has none.
-func makeRemapUser() error {
+// ensureRemapUser creates remapUser and its subordinate id ranges if they are missing.
+func ensureRemapUser() error {
 	if _, err := user.LookupUser(remapUser); err != nil {
 		if out, err := exec.Command("useradd", "--system", "--no-create-home", "--shell", "/bin/false", "--user-group", remapUser).CombinedOutput(); err != nil {
 			return fmt.Errorf("useradd %s: %w: %s", remapUser, err, out)
@@ -105,7 +105,7 @@ func makeRemapUser() error {
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(f, "%s:%d:%d\n", remapUser, from, subIDs)
+		_, err = fmt.Fprintf(f, "%s:%d:%d\n", remapUser, from, subIDCount)
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}
@@ -113,12 +113,12 @@ func makeRemapUser() error {
 	return nil
 }
 
-// Own reports whether containers' users are others than the host's.
+// Own reports whether the ids of containers are remapped.
 func (u Users) Own() bool { return !u.Empty() }
 
-// Start starts a process in a user namespace of these users, which other new namespaces of
-// flags belong to. It stops before its first instruction, and is there to be looked at: the
-// calling thread, which is to be locked, kills it and waits for it.
+// Start starts a process in a new user namespace with this mapping, which owns the other new namespaces in
+// flags. The process stops before its first instruction and only exists so that its namespaces can be opened.
+// The caller must be locked to its thread, and must kill the process and wait for it.
 func (u Users) Start(flags uintptr) (*os.Process, error) {
 	to := func(from []user.IDMap) (all []syscall.SysProcIDMap) {
 		for _, m := range from {
@@ -136,8 +136,8 @@ func (u Users) Start(flags uintptr) (*os.Process, error) {
 	return p, nil
 }
 
-// Open makes a user namespace of these users. It is there for as long as it is open, or
-// somebody is in it.
+// Open creates a user namespace with this mapping. It exists as long as the file is open or a process is in
+// it.
 func (u Users) Open() (*os.File, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -93,15 +93,15 @@ func read(method string, status int, answer []byte, out any) error {
 	if len(answer) > maxAnswer {
 		return fmt.Errorf("%s: the answer is longer than %d bytes", method, maxAnswer)
 	}
-	var wrong struct{ Err, Error string } // address plugins use the second one
-	notJSON := decode(answer, &wrong)
+	var failure struct{ Err, Error string } // address plugins use the second one
+	notJSON := decode(answer, &failure)
 	switch {
-	case wrong.Err+wrong.Error != "":
-		return Refused(clip(cmp.Or(wrong.Err, wrong.Error)))
+	case failure.Err+failure.Error != "":
+		return Refused(clip(cmp.Or(failure.Err, failure.Error)))
 	case status != http.StatusOK:
 		return Refused(clip(fmt.Sprintf("%s: %d %s", method, status, strings.TrimSpace(string(answer)))))
 	case notJSON != nil:
-		return fmt.Errorf("%s: the answer is no JSON: %w", method, notJSON)
+		return fmt.Errorf("%s: the answer is not valid JSON: %w", method, notJSON)
 	}
 	if err := decode(answer, out); err != nil {
 		return fmt.Errorf("%s: %w", method, err)
@@ -194,7 +194,7 @@ func (p *Plugin) endpoint() (*endpoint, error) {
 			}
 		}
 	default:
-		return nil, fmt.Errorf("%s: %q is no address of a plugin: unix://, tcp:// or https://", p.path, addr)
+		return nil, fmt.Errorf("%s: %q is not a plugin address: use unix://, tcp:// or https://", p.path, addr)
 	}
 	return e, nil
 }

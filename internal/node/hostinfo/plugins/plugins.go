@@ -194,17 +194,17 @@ type Plugin struct {
 	info os.FileInfo
 
 	mu         sync.Mutex
-	kinds      []string      // what it implements; nil: it has not said
-	err        error         // why it has not
-	retryAt    time.Time     // until when a silent one is not asked
-	pause      time.Duration // how long it is left alone; it grows while the plugin does nothing but greet
-	requesting chan struct{} // closed when it has said so, or failed to; nil: nobody asks
+	kinds      []string      // the interfaces that it implements; nil if unknown
+	err        error         // why kinds is unknown
+	retryAt    time.Time     // after a timeout, no activation is tried before this time
+	pause      time.Duration // the current backoff; only a successful call other than activate resets it
+	requesting chan struct{} // closed when the running activation ends; nil if there is none
 }
 
 const (
-	activateTimeout = 3 * time.Second  // how long a plugin may take to say what it is
-	minPause        = 10 * time.Second // how long a silent one is left alone at first, and
-	maxPause        = 10 * time.Minute // at last
+	activateTimeout = 3 * time.Second  // bounds the activate call
+	minPause        = 10 * time.Second // first backoff after a timeout
+	maxPause        = 10 * time.Minute // longest backoff
 )
 
 // Kinds returns the names of the interfaces that the plugin implements.
@@ -237,18 +237,18 @@ func (p *Plugin) requestKinds() {
 	p.requesting = done
 	go func() {
 		defer close(done)
-		var said struct{ Implements []string }
-		err := p.Call(context.Background(), activate, activateTimeout, nil, &said)
+		var resp struct{ Implements []string }
+		err := p.Call(context.Background(), activate, activateTimeout, nil, &resp)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.requesting, p.err = nil, err; err == nil {
-			p.kinds = append([]string{}, said.Implements...)
+			p.kinds = append([]string{}, resp.Implements...)
 		}
 	}()
 }
 
-// retry is greet without the pause after a timeout. It is called when a user names the plugin, who
-// may just have fixed it.
+// retry is requestKinds without the backoff after a timeout. It is called when a user names the plugin,
+// because the user may just have fixed it.
 func (p *Plugin) retry() {
 	p.mu.Lock()
 	p.retryAt = time.Time{}
@@ -270,8 +270,7 @@ func (p *Plugin) awaitKinds(ctx context.Context) {
 	}
 }
 
-// recordFailure records that the plugin does not respond. Until it responds to greet again, it has no
-// interfaces.
+// recordFailure records that the plugin does not respond. It has no interfaces until it is activated again.
 func (p *Plugin) recordFailure(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

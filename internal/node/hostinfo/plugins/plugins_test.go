@@ -29,8 +29,8 @@ func write(t *testing.T, path, text string) {
 	}
 }
 
-// TestFind: a plugin is found by its socket or by a file that says where it listens, in
-// Docker's places, and goes with it.
+// TestFind checks that a plugin is found by its socket or spec file in Docker's directories, and disappears
+// with it.
 func TestFind(t *testing.T) {
 	socks, etc, lib := t.TempDir(), t.TempDir(), t.TempDir()
 	r := plugins.New(plugins.Dirs{Sockets: socks, Specs: []string{etc, lib, "/nonexistent"}})
@@ -49,7 +49,7 @@ func TestFind(t *testing.T) {
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	write(t, ca, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})))
 	write(t, filepath.Join(etc, "tls.json"), fmt.Sprintf(`{"Addr": %q, "TLSConfig": {"CAFile": %q}}`, secure.URL, ca))
-	write(t, filepath.Join(etc, "stranger.json"), fmt.Sprintf(`{"Addr": %q}`, secure.URL)) // its certificate is nobody's
+	write(t, filepath.Join(etc, "stranger.json"), fmt.Sprintf(`{"Addr": %q}`, secure.URL)) // its certificate is not trusted
 	write(t, filepath.Join(etc, "odd.spec"), "gopher://x")
 	write(t, filepath.Join(socks, "file.sock"), "no socket")
 	write(t, filepath.Join(lib, "plain.spec"), "unix:///nonexistent") // the socket comes first
@@ -64,16 +64,16 @@ func TestFind(t *testing.T) {
 	if diff := cmp.Diff(names, r.Names(plugins.Volume)); diff != "" {
 		t.Error(diff)
 	}
-	for name, want := range map[string]string{"odd": "is no address of a plugin", "stranger": "certificate"} {
+	for name, want := range map[string]string{"odd": "is not a plugin address", "stranger": "certificate"} {
 		if _, err := r.Get(t.Context(), name, plugins.Volume); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	if _, err := r.Get(t.Context(), "plain", "NetworkDriver"); !errdefs.IsNotFound(err) {
-		t.Errorf("it drives networks: %v", err)
+		t.Errorf("found as a network driver: %v", err)
 	}
 	plain.Stop()
-	if _, err := r.Get(t.Context(), "plain", plugins.Volume); !errdefs.IsUnavailable(err) { // its file counts now
+	if _, err := r.Get(t.Context(), "plain", plugins.Volume); !errdefs.IsUnavailable(err) { // now its spec file applies
 		t.Errorf("a plugin without its socket: %v", err)
 	}
 	plain.Start(t)
@@ -82,24 +82,24 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// TestAnswers: whatever a plugin answers is taken in within bounds, or is its failure.
-func TestAnswers(t *testing.T) {
+// TestResponsesAreValidated checks that an oversized or malformed response counts as a failure of the plugin.
+func TestResponsesAreValidated(t *testing.T) {
 	dir := t.TempDir()
 	r := plugins.New(plugins.Dirs{Sockets: dir})
 	s := plugintest.New(t, dir, "p")
 	for _, c := range []struct {
-		answer string
-		want   string
-		its    bool // the plugin's own word
+		answer    string
+		want      string
+		responded bool // the response is well-formed
 	}{
 		{`{"Mountpoint": "/x"}`, "", true},
 		{`{"Mountpoint": "/x"}` + "\n{}trailing", "", true}, // as Docker reads it
 		{`{"Err": "no\nroom"}`, "no room", true},
 		{`{"Err": "` + strings.Repeat("é", 5000) + `"}`, strings.Repeat("é", 512), true},
-		{`no JSON`, "the answer is no JSON", false},
+		{`no JSON`, "the answer is not valid JSON", false},
 		{`{"Mountpoint": 7}`, "cannot unmarshal number", false},
 		{`{"Mountpoint": "` + strings.Repeat("x", 5<<20) + `"}`, "the answer is longer than", false},
-		{``, "the answer is no JSON", false},
+		{``, "the answer is not valid JSON", false},
 	} {
 		p, err := r.Get(t.Context(), "p", plugins.Volume)
 		if err != nil {
@@ -112,18 +112,17 @@ func TestAnswers(t *testing.T) {
 		switch {
 		case c.want == "" && (err != nil || out.Mountpoint != "/x"):
 			t.Errorf("%v %+v", err, out)
-		case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(err.Error()) > 2000 || errors.As(err, &refused) != c.its):
+		case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(err.Error()) > 2000 || errors.As(err, &refused) != c.responded):
 			t.Errorf("%.50s: %v", c.answer, err)
 		}
-		if known := len(r.Names(plugins.Volume)) == 1; known != c.its {
+		if known := len(r.Names(plugins.Volume)) == 1; known != c.responded {
 			t.Errorf("%.50s: it counts as a plugin: %t", c.answer, known)
 		}
 	}
 }
 
-// TestSilence: a plugin that does not answer is waited for once, and not again until a
-// user names it.
-func TestSilence(t *testing.T) {
+// TestUnresponsivePluginIsAwaitedOnce checks that there is no second wait until a user names the plugin.
+func TestUnresponsivePluginIsAwaitedOnce(t *testing.T) {
 	dir, asked, hold := t.TempDir(), make(chan string, 10), make(chan struct{})
 	s := plugintest.New(t, dir, "p")
 	s.Answer(func(method string) (string, bool) {
@@ -133,9 +132,9 @@ func TestSilence(t *testing.T) {
 	})
 	r := plugins.New(plugins.Dirs{Sockets: dir})
 	if got := r.Names(plugins.Volume); got != nil {
-		t.Errorf("nobody has said so: %v", got)
+		t.Errorf("listed before activation: %v", got)
 	}
-	all := r.All(t.Context()) // as long as a plugin may take
+	all := r.All(t.Context()) // waits for the activation timeout
 	if len(all) != 1 || !errors.Is(all[0].Err(), context.DeadlineExceeded) || !strings.Contains(all[0].Err().Error(), "Plugin.Activate: no answer within 3s") {
 		t.Errorf("%v", all[0].Err())
 	}
@@ -155,7 +154,7 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// TestNoRedirects: a plugin does not send the daemon elsewhere.
+// TestNoRedirects checks that the daemon does not follow a plugin's HTTP redirects.
 func TestNoRedirects(t *testing.T) {
 	inner := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string][]string{"Implements": {plugins.Volume}})
@@ -174,20 +173,20 @@ func TestNoRedirects(t *testing.T) {
 	}
 }
 
-// TestAsk: those who know no plugins are told whether it helps to ask again.
-func TestAsk(t *testing.T) {
+// TestAskClassifiesErrors checks that the kind of error tells callers whether a retry can help.
+func TestAskClassifiesErrors(t *testing.T) {
 	dir := t.TempDir()
 	r := plugins.New(plugins.Dirs{Sockets: dir})
 	vault := plugintest.KeepSecrets(t, dir, "vault")
 	vault.Set("db", "hush", true)
-	ask := func(plugin, secret string) (said struct {
+	ask := func(plugin, secret string) (resp struct {
 		Value      []byte
 		DoNotReuse bool
 	}, err error) {
-		return said, r.Ask(t.Context(), plugin, "secretprovider", "SecretProvider.GetSecret", time.Minute, map[string]string{"SecretName": secret, "ServiceName": "web"}, &said)
+		return resp, r.Ask(t.Context(), plugin, "secretprovider", "SecretProvider.GetSecret", time.Minute, map[string]string{"SecretName": secret, "ServiceName": "web"}, &resp)
 	}
-	if said, err := ask("vault", "db"); err != nil || string(said.Value) != "hush" || !said.DoNotReuse {
-		t.Errorf("%+v, %v", said, err)
+	if resp, err := ask("vault", "db"); err != nil || string(resp.Value) != "hush" || !resp.DoNotReuse {
+		t.Errorf("%+v, %v", resp, err)
 	}
 	if _, err := ask("vault", "other"); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "web may not have it") {
 		t.Errorf("refused: %v", err)

@@ -14,25 +14,25 @@ import (
 	"testing"
 )
 
-// Addresses is a plugin that gives out subnets and addresses. It is strict: what it gave
-// it does not give again, and who gives back what he has not is told so.
+// Addresses is an IPAM plugin. It is strict: it never allocates an address twice, and rejects the release of
+// anything that is not allocated.
 type Addresses struct {
 	Socket string
 
-	mu     sync.Mutex
-	free   []netip.Prefix // to choose from, in order
-	pools  map[string]int // how often each was asked for
-	given  map[string]string
-	wrong  []string // what it had to refuse to take back
-	hung   chan struct{}
-	wait   int // how many wait for an answer
-	needs  map[string]bool
-	spaces []string // that subnets were asked for in
-	opts   map[string]string
+	mu          sync.Mutex
+	free        []netip.Prefix // to choose from, in order
+	pools       map[string]int // number of allocations of each pool
+	given       map[string]string
+	badReleases []string // rejected releases
+	hung        chan struct{}
+	wait        int // number of blocked requests
+	needs       map[string]bool
+	spaces      []string // address spaces of the pool requests
+	opts        map[string]string
 }
 
-// GiveAddresses starts a plugin of a name whose socket is in dir, with subnets to choose
-// from. It ends with the test.
+// GiveAddresses starts an Addresses plugin with its socket in dir and the subnets to choose from. It stops
+// when the test ends.
 func GiveAddresses(t testing.TB, dir, name string, free ...string) *Addresses {
 	t.Helper()
 	a := &Addresses{Socket: filepath.Join(dir, name+".sock"), needs: map[string]bool{}}
@@ -45,21 +45,21 @@ func GiveAddresses(t testing.TB, dir, name string, free ...string) *Addresses {
 	return a
 }
 
-// Forget has the plugin know nothing of what it gave.
+// Forget drops all allocations.
 func (a *Addresses) Forget() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pools, a.given = map[string]int{}, map[string]string{}
 }
 
-// Need has the plugin say that it has to be told something.
+// Need makes the plugin advertise a requirement, such as RequiresMACAddress.
 func (a *Addresses) Need(what string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.needs[what] = true
 }
 
-// Hang has the plugin answer nobody, or answer again.
+// Hang blocks or unblocks all requests.
 func (a *Addresses) Hang(on bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -71,14 +71,14 @@ func (a *Addresses) Hang(on bool) {
 	}
 }
 
-// Waiting returns how many wait for an answer.
+// Waiting returns the number of blocked requests.
 func (a *Addresses) Waiting() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.wait
 }
 
-// Given returns the subnets and addresses that somebody has, in order.
+// Given returns the allocated subnets and addresses, sorted.
 func (a *Addresses) Given() (all []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -92,35 +92,35 @@ func (a *Addresses) Given() (all []string) {
 	return all
 }
 
-// For returns the MAC address that an address was asked for with.
+// For returns the MAC address that an address was requested with.
 func (a *Addresses) For(addr string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.given[addr]
 }
 
-// Asked returns in which spaces subnets were asked for, and the options of the last.
+// Asked returns the address spaces of all pool requests, and the options of the last one.
 func (a *Addresses) Asked() (spaces []string, options map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.spaces, a.opts
 }
 
-// Wrong returns what the plugin was given back that nobody had.
+// Wrong returns the subnets and addresses that were released without being allocated.
 func (a *Addresses) Wrong() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.wrong
+	return a.badReleases
 }
 
 func (a *Addresses) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var ask struct {
+	var req struct {
 		AddressSpace, Pool, SubPool, PoolID, Address string
 		Options                                      map[string]string
 		V6                                           bool
 	}
-	_ = json.NewDecoder(r.Body).Decode(&ask) // some have no body
-	_, _ = io.Copy(io.Discard, r.Body)       // or nobody hears that who asks is gone
+	_ = json.NewDecoder(r.Body).Decode(&req) // some have no body
+	_, _ = io.Copy(io.Discard, r.Body)       // otherwise the server misses a disconnect
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if hung := a.hung; hung != nil {
@@ -145,24 +145,24 @@ func (a *Addresses) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "IpamDriver.GetDefaultAddressSpaces":
 		answer = map[string]string{"LocalDefaultAddressSpace": "here", "GlobalDefaultAddressSpace": "everywhere"}
 	case "IpamDriver.RequestPool":
-		a.spaces, a.opts = append(a.spaces, ask.AddressSpace), ask.Options
-		if ask.Pool, err = a.pool(ask.Pool, ask.V6); err == nil {
-			a.pools[ask.Pool]++
-			answer = map[string]any{"PoolID": "id-" + ask.Pool, "Pool": ask.Pool}
+		a.spaces, a.opts = append(a.spaces, req.AddressSpace), req.Options
+		if req.Pool, err = a.pool(req.Pool, req.V6); err == nil {
+			a.pools[req.Pool]++
+			answer = map[string]any{"PoolID": "id-" + req.Pool, "Pool": req.Pool}
 		}
 	case "IpamDriver.RequestAddress":
 		var got string
-		if got, err = a.address(strings.TrimPrefix(ask.PoolID, "id-"), ask.Address); err == nil {
-			a.given[strings.Split(got, "/")[0]] = ask.Options["com.docker.network.endpoint.macaddress"]
+		if got, err = a.address(strings.TrimPrefix(req.PoolID, "id-"), req.Address); err == nil {
+			a.given[strings.Split(got, "/")[0]] = req.Options["com.docker.network.endpoint.macaddress"]
 			answer = map[string]any{"Address": got}
 		}
 	case "IpamDriver.ReleaseAddress":
-		_, there := a.given[ask.Address]
-		err = a.took(ask.Address, there)
-		delete(a.given, ask.Address)
+		_, allocated := a.given[req.Address]
+		err = a.checkRelease(req.Address, allocated)
+		delete(a.given, req.Address)
 	case "IpamDriver.ReleasePool":
-		pool := strings.TrimPrefix(ask.PoolID, "id-")
-		err = a.took(pool, a.pools[pool] > 0)
+		pool := strings.TrimPrefix(req.PoolID, "id-")
+		err = a.checkRelease(pool, a.pools[pool] > 0)
 		if a.pools[pool]--; a.pools[pool] <= 0 {
 			delete(a.pools, pool)
 		}
@@ -176,20 +176,20 @@ func (a *Addresses) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-func (a *Addresses) took(what string, there bool) error {
-	if !there {
-		a.wrong = append(a.wrong, what)
+func (a *Addresses) checkRelease(what string, allocated bool) error {
+	if !allocated {
+		a.badReleases = append(a.badReleases, what)
 		return fmt.Errorf("nobody has %s", what)
 	}
 	return nil
 }
 
-func (a *Addresses) pool(wanted string, six bool) (string, error) {
+func (a *Addresses) pool(wanted string, ipv6 bool) (string, error) {
 	if wanted != "" {
 		return wanted, nil
 	}
 	for _, p := range a.free {
-		if p.Addr().Is6() == six && a.pools[p.String()] == 0 {
+		if p.Addr().Is6() == ipv6 && a.pools[p.String()] == 0 {
 			return p.String(), nil
 		}
 	}
@@ -201,23 +201,23 @@ func (a *Addresses) address(pool, wanted string) (string, error) {
 	if err != nil || a.pools[pool] == 0 {
 		return "", fmt.Errorf("there is no pool %s", pool)
 	}
-	has := func(addr string) bool { _, there := a.given[addr]; return there }
+	has := func(addr string) bool { _, allocated := a.given[addr]; return allocated }
 	if wanted != "" {
 		if has(wanted) {
 			return "", fmt.Errorf("%s is somebody's", wanted)
 		}
 		return fmt.Sprintf("%s/%d", wanted, in.Bits()), nil
 	}
-	// From behind, so that nobody takes them for addresses of the daemon's own choice.
+	// Count down, so that these addresses differ from those that the daemon would choose.
 	n := 200
-	for has(at(in, n)) {
+	for has(nthAddress(in, n)) {
 		n--
 	}
-	return fmt.Sprintf("%s/%d", at(in, n), in.Bits()), nil
+	return fmt.Sprintf("%s/%d", nthAddress(in, n), in.Bits()), nil
 }
 
-// at is the nth address of a subnet.
-func at(in netip.Prefix, n int) string {
+// nthAddress returns the nth address of a subnet.
+func nthAddress(in netip.Prefix, n int) string {
 	b := in.Addr().AsSlice()
 	b[len(b)-1] += byte(n)
 	a, _ := netip.AddrFromSlice(b)

@@ -1,5 +1,5 @@
-// Package plugintest is a plugin that keeps volumes, on a socket of its own, for tests
-// of what calls one. It is no part of a program.
+// Package plugintest provides volume, IPAM and secret plugins for tests, each on its own socket. Only tests
+// use it.
 package plugintest
 
 import (
@@ -17,8 +17,8 @@ import (
 	"testing"
 )
 
-// Server keeps volumes as directories below Root. A volume is at its path only while it
-// is mounted for somebody, so that who uses one that is not sees it.
+// Server is a volume plugin that stores volumes as directories below Root. A mount point exists only while
+// the volume is mounted, so that using an unmounted volume fails.
 type Server struct {
 	Root   string
 	Socket string
@@ -26,7 +26,7 @@ type Server struct {
 	mu      sync.Mutex
 	volumes map[string]*volume
 	calls   []string
-	answer  func(method string) (text string, ok bool) // instead of the plugin's own
+	answer  func(method string) (text string, ok bool) // overrides responses
 	server  *http.Server
 }
 
@@ -35,7 +35,7 @@ type volume struct {
 	holders []string // one for each Mount without its Unmount
 }
 
-// New starts a plugin of a name whose socket is in dir. It ends with the test.
+// New starts a Server with its socket in dir. It stops when the test ends.
 func New(t testing.TB, dir, name string) *Server {
 	t.Helper()
 	s := &Server{Root: t.TempDir(), Socket: filepath.Join(dir, name+".sock"), volumes: map[string]*volume{}}
@@ -47,7 +47,7 @@ func New(t testing.TB, dir, name string) *Server {
 	return s
 }
 
-// Start has the plugin listen again after Stop.
+// Start makes the plugin listen again after Stop.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	l, err := net.Listen("unix", s.Socket)
@@ -58,17 +58,17 @@ func (s *Server) Start(t testing.TB) {
 	go func(server *http.Server) { _ = server.Serve(l) }(s.server)
 }
 
-// Stop ends the plugin, and cuts off who waits for it. Its socket goes.
+// Stop stops the plugin, closes its connections and removes its socket.
 func (s *Server) Stop() { _ = s.server.Close() }
 
-// Answer has f answer in the plugin's place, where it says ok. Nil: nobody does.
+// Answer overrides the response to each call for which f returns ok. A nil f removes the override.
 func (s *Server) Answer(f func(method string) (text string, ok bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.answer = f
 }
 
-// Mounted returns for whom a volume is mounted, once for each time.
+// Mounted returns the holders of a volume, once for each mount.
 func (s *Server) Mounted(name string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +78,7 @@ func (s *Server) Mounted(name string) []string {
 	return nil
 }
 
-// Options returns what a volume was made with.
+// Options returns the options that a volume was created with.
 func (s *Server) Options(name string) map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,21 +88,21 @@ func (s *Server) Options(name string) map[string]string {
 	return nil
 }
 
-// Make makes a volume as another host would that shares them.
+// Make creates a volume, as another host that shares the plugin's volumes would.
 func (s *Server) Make(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.volumes[name] = &volume{}
 }
 
-// Lose takes a volume away as another host would.
+// Lose removes a volume, as another host would.
 func (s *Server) Lose(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.volumes, name)
 }
 
-// Calls returns the methods that were called, and forgets them.
+// Calls returns the methods that were called since the last call of Calls.
 func (s *Server) Calls() (all []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +110,7 @@ func (s *Server) Calls() (all []string) {
 	return all
 }
 
-// Path is where a volume's files are, mounted or not.
+// Path returns the directory of a volume's files, whether it is mounted or not.
 func (s *Server) Path(name string) string { return filepath.Join(s.Root, "data", name) }
 
 // ServeHTTP implements http.Handler.
@@ -118,10 +118,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	method := strings.TrimPrefix(r.URL.Path, "/")
 	s.mu.Lock()
 	s.calls = append(s.calls, method)
-	other := s.answer
+	override := s.answer
 	s.mu.Unlock()
-	if other != nil {
-		if text, ok := other(method); ok {
+	if override != nil {
+		if text, ok := override(method); ok {
 			_, _ = io.WriteString(w, text)
 			return
 		}
@@ -153,7 +153,7 @@ func (s *Server) do(method, name, id string, opts map[string]string) (map[string
 	case "VolumeDriver.List":
 		var list []any
 		for name, v := range s.volumes {
-			list = append(list, s.shown(name, v))
+			list = append(list, s.describe(name, v))
 		}
 		return map[string]any{"Volumes": list}, nil
 	case "VolumeDriver.Create":
@@ -167,9 +167,9 @@ func (s *Server) do(method, name, id string, opts map[string]string) (map[string
 	}
 	switch method {
 	case "VolumeDriver.Get":
-		return map[string]any{"Volume": s.shown(name, v)}, nil
+		return map[string]any{"Volume": s.describe(name, v)}, nil
 	case "VolumeDriver.Path":
-		return map[string]any{"Mountpoint": s.shown(name, v)["Mountpoint"]}, nil
+		return map[string]any{"Mountpoint": s.describe(name, v)["Mountpoint"]}, nil
 	case "VolumeDriver.Remove":
 		if len(v.holders) > 0 {
 			return nil, fmt.Errorf("it is mounted for %v", v.holders)
@@ -201,7 +201,7 @@ func (s *Server) do(method, name, id string, opts map[string]string) (map[string
 
 func (s *Server) mountpoint(name string) string { return filepath.Join(s.Root, "mnt", name) }
 
-func (s *Server) shown(name string, v *volume) map[string]any {
+func (s *Server) describe(name string, v *volume) map[string]any {
 	at := ""
 	if len(v.holders) > 0 {
 		at = s.mountpoint(name)

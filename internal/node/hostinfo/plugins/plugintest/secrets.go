@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// Secrets is a plugin that keeps secrets. It gives each by its name, to whom it likes.
+// Secrets is a secret provider plugin. It returns secrets by name, and an error for unknown names.
 type Secrets struct {
 	Socket string
 
@@ -22,7 +22,7 @@ type Secrets struct {
 	asked  []map[string]any
 }
 
-// KeepSecrets starts a plugin of a name whose socket is in dir. It ends with the test.
+// KeepSecrets starts a Secrets plugin with its socket in dir. It stops when the test ends.
 func KeepSecrets(t testing.TB, dir, name string) *Secrets {
 	t.Helper()
 	s := &Secrets{Socket: filepath.Join(dir, name+".sock"), values: map[string]string{}}
@@ -30,7 +30,7 @@ func KeepSecrets(t testing.TB, dir, name string) *Secrets {
 	return s
 }
 
-// serve has h answer at a socket until the test ends.
+// serve serves h on a socket until the test ends.
 func serve(t testing.TB, socket string, h http.Handler) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
@@ -45,14 +45,14 @@ func serve(t testing.TB, socket string, h http.Handler) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// Set has a secret hold a value, and says whether each may be used for other tasks.
+// Set sets the value of a secret. once sets DoNotReuse in the responses for all secrets.
 func (s *Secrets) Set(name, value string, once bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.values[name], s.once = value, once
 }
 
-// Asked returns what the plugin was asked, and forgets it.
+// Asked returns the requests since the last call.
 func (s *Secrets) Asked() (all []map[string]any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,15 +68,15 @@ func (s *Secrets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "Plugin.Activate":
 		answer = map[string]any{"Implements": []string{"secretprovider"}}
 	case "SecretProvider.GetSecret":
-		var ask map[string]any
-		if err := json.NewDecoder(r.Body).Decode(&ask); err != nil {
+		var req map[string]any
+		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		s.asked = append(s.asked, ask)
-		value, ok := s.values[fmt.Sprint(ask["SecretName"])]
+		s.asked = append(s.asked, req)
+		value, ok := s.values[fmt.Sprint(req["SecretName"])]
 		if answer = map[string]any{"Value": []byte(value), "DoNotReuse": s.once}; !ok {
-			answer = map[string]any{"Err": fmt.Sprintf("%v may not have it", ask["ServiceName"])}
+			answer = map[string]any{"Err": fmt.Sprintf("%v may not have it", req["ServiceName"])}
 		}
 	default:
 		http.NotFound(w, r)
