@@ -12,7 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// script answers each method with a text; "!" is a refusal, and no text that nobody answers.
+// script is a fake plugin with a fixed response for each method. "!" rejects the call, and "" means that the
+// plugin is unavailable.
 type script struct {
 	answers map[string]string
 	asked   []string
@@ -35,15 +36,15 @@ func (s *script) Ask(_ context.Context, _, kind, method string, _ time.Duration,
 	}
 }
 
-// TestNonsense: what a plugin says is taken in only if it is an answer to what it was asked,
-// and what it gave all the same goes back.
-func TestNonsense(t *testing.T) {
+// TestInvalidAllocationsAreRejected checks that a response must match the request, and that an invalid
+// allocation is released.
+func TestInvalidAllocationsAreRejected(t *testing.T) {
 	const pool, addr = `{"PoolID": "p", "Pool": "10.1.0.0/24"}`, `{"Address": "10.1.0.9/24"}`
 	for _, c := range []struct {
 		name       string
 		pool, addr string
 		want       Subnet
-		wrong      string
+		wantErr    string
 		leases     int
 	}{
 		{"all is well", pool, addr, Subnet{}, "", 2},
@@ -53,23 +54,24 @@ func TestNonsense(t *testing.T) {
 		{"the other family", `{"PoolID": "p", "Pool": "fd00::/64"}`, addr, Subnet{}, "for a subnet", 1},
 		{"another than was asked for", pool, addr, Subnet{Prefix: netip.MustParsePrefix("10.2.0.0/24")}, "for a subnet", 1},
 		{"nothing", `{}`, addr, Subnet{}, `gives "nothing" for a subnet`, 1},
-		{"a stranger's address", pool, `{"Address": "10.9.0.9/24"}`, Subnet{}, `gives "10.9.0.9/24" for an address of 10.1.0.0/24`, 1},
+		{"address outside the subnet", pool, `{"Address": "10.9.0.9/24"}`, Subnet{}, `gives "10.9.0.9/24" for an address of 10.1.0.0/24`, 1},
 		{"another address", pool, addr, Subnet{Gateway: netip.MustParseAddr("10.1.0.1")}, `gives "10.1.0.9/24" for an address`, 1},
 		{"a refusal", "!", addr, Subnet{}, "refused", 0},
 	} {
 		s := &script{answers: map[string]string{"RequestPool": c.pool, "RequestAddress": c.addr, "ReleaseAddress": "{}"}}
 		_, leases, err := Driver{Plugins: s, Name: "phone"}.Take(t.Context(), "here", c.want)
-		if (err == nil) != (c.wrong == "") || err != nil && !strings.Contains(err.Error(), c.wrong) || len(leases) != c.leases {
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) || len(leases) != c.leases {
 			t.Errorf("%s: %v, %v", c.name, leases, err)
 		}
-		back := slices.ContainsFunc(s.asked, func(a string) bool { return strings.HasPrefix(a, "ReleaseAddress") })
-		if back != strings.Contains(c.wrong, "for an address") {
+		released := slices.ContainsFunc(s.asked, func(a string) bool { return strings.HasPrefix(a, "ReleaseAddress") })
+		if released != strings.Contains(c.wantErr, "for an address") {
 			t.Errorf("%s: %v", c.name, s.asked)
 		}
 	}
 }
 
-// TestRelease: what a plugin cannot take back now is left, and what it refuses is done with.
+// TestRelease checks that leases remain if the plugin is unavailable, and are dropped if it rejects the
+// release.
 func TestRelease(t *testing.T) {
 	a := netip.MustParseAddr("10.1.0.9")
 	all := []Lease{{Pool: "p"}, {Pool: "p", Addr: a}}
@@ -84,6 +86,6 @@ func TestRelease(t *testing.T) {
 		}
 	}
 	if _, err := (Driver{Name: "phone"}).Release(t.Context(), all); err == nil {
-		t.Error("without plugins something is given back")
+		t.Error("Release succeeded without plugins")
 	}
 }
