@@ -1,8 +1,7 @@
-// Package template fills in what users write between {{ and }}, in Go's template
-// language with Docker's placeholders and functions. A few bytes of it can ask for
-// loops without an end and for gigabytes: everything here has a bound, and whoever
-// writes a template reaches nothing but the values that he is given. control reads
-// templates, agent fills in those of tasks, engine those of logs' tags.
+// Package template expands users' Go templates with Docker's placeholders and functions. A short template
+// could loop forever or allocate gigabytes, so everything is bounded, and a template can access only the
+// values that are passed to it. control validates templates, agent expands those of tasks, and engine those
+// of log tags.
 package template
 
 import (
@@ -15,44 +14,43 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// The bounds. The longest template is a config's.
+// Limits of templates. maxText allows for configs, which are the longest.
 const (
 	maxText   = 1 << 20
 	maxResult = 4 << 20
-	maxValue  = 64 << 10 // what one function makes
-	maxArgs   = 64       // of one call
-	maxLooped = 256      // parts of a template that are done over and over
+	maxValue  = 64 << 10 // bytes in the result of a function
+	maxArgs   = 64       // arguments of a call
+	maxLooped = 256      // parse nodes inside of loops
 )
 
-// Driver is what users call this language where they name one (--template-driver).
+// Driver is the name of this template language in --template-driver.
 const Driver = "golang"
 
-// Template is one that has been read and has an end.
+// Template is a parsed template that is known to terminate.
 type Template struct{ t *template.Template }
 
-// ForTask reads a template of a service, to be filled in with a Task.
+// ForTask parses a template of a service, to be expanded with a Task.
 func ForTask(text string) (*Template, error) {
-	return read(template.New("expansion").Option("missingkey=error").Funcs(taskFuncs), text)
+	return parseChecked(template.New("expansion").Option("missingkey=error").Funcs(taskFuncs), text)
 }
 
-// Sources say what a task's secrets and configs hold, by the file that each is to be,
-// and its variables.
+// Sources look up a task's secrets and configs by their target file, and its environment variables by name.
 type Sources struct {
 	Secret, Config, Env func(name string) (string, error)
 }
 
-// ForPayload reads the template that a secret or config is, to be filled in with a Task.
+// ForPayload parses the content of a secret or config as a template, to be expanded with a Task.
 func ForPayload(text string, from Sources) (*Template, error) {
-	return read(template.New("expansion").Option("missingkey=error").Funcs(taskFuncs).
+	return parseChecked(template.New("expansion").Option("missingkey=error").Funcs(taskFuncs).
 		Funcs(template.FuncMap{"secret": from.Secret, "config": from.Config, "env": from.Env}), text)
 }
 
-// ForTag reads the template of a log's tag. What a map does not have is empty.
+// ForTag parses the template of a log tag. Missing map keys expand to the empty string.
 func ForTag(text string) (*Template, error) {
-	return read(template.New("log-tag").Option("missingkey=zero").Funcs(tagFuncs), text)
+	return parseChecked(template.New("log-tag").Option("missingkey=zero").Funcs(tagFuncs), text)
 }
 
-func read(t *template.Template, text string) (*Template, error) {
+func parseChecked(t *template.Template, text string) (*Template, error) {
 	if len(text) > maxText {
 		return nil, errs.Invalidf("a template is longer than %d bytes", maxText)
 	}
@@ -63,32 +61,32 @@ func read(t *template.Template, text string) (*Template, error) {
 	if len(t.Templates()) > 1 || len(t.Templates()) == 1 && t.Templates()[0] != t {
 		return nil, errs.Invalidf("a template may not define others")
 	}
-	if t.Tree == nil { // nothing but white space, or nothing
+	if t.Tree == nil { // empty, or only white space
 		return &Template{t}, nil
 	}
 	c := checker{}
 	return &Template{t}, c.list(t.Root, false)
 }
 
-// Fill returns the text with its placeholders filled in from data. Methods of its
-// types could be called: they should have none.
+// Fill expands the template with data. The types in data should have no methods, because the template could
+// call them.
 func (t *Template) Fill(data any) (string, error) {
-	var out limited
+	var out limitedBuilder
 	err := t.t.Execute(&out, data)
 	return out.String(), err
 }
 
-type limited struct{ strings.Builder }
+type limitedBuilder struct{ strings.Builder }
 
-func (l *limited) Write(p []byte) (int, error) {
+func (l *limitedBuilder) Write(p []byte) (int, error) {
 	if l.Len()+len(p) > maxResult {
 		return 0, errs.Invalidf("the expansion is longer than %d bytes", maxResult)
 	}
 	return l.Builder.Write(p)
 }
 
-// checker refuses what could go on without end: loops in loops or over anything but a
-// field, long ones, calls with thousands of values, and templates that call templates.
+// checker rejects constructs that could run for too long: nested loops, loops over anything but a field, long
+// loop bodies, calls with too many arguments, and calls of other templates.
 type checker struct{ looped int }
 
 func (c *checker) list(l *parse.ListNode, looped bool) error {
@@ -143,7 +141,7 @@ func (c *checker) pipe(p *parse.PipeNode) error {
 			return errs.Invalidf("a template calls a function with more than %d values", maxArgs)
 		}
 		for _, arg := range cmd.Args {
-			if of, ok := arg.(*parse.ChainNode); ok { // a field of what a pipe makes
+			if of, ok := arg.(*parse.ChainNode); ok { // a field of a pipeline's result
 				arg = of.Node
 			}
 			if inner, ok := arg.(*parse.PipeNode); ok {
@@ -156,8 +154,8 @@ func (c *checker) pipe(p *parse.PipeNode) error {
 	return nil
 }
 
-// Check says which placeholder of a task's template no task has, without filling it in.
-// Where the dot has another meaning, inside with and range, it may be anything.
+// Check returns an error if the template refers to a field that Task does not have, without expanding it. It
+// skips the bodies of with and range, where the dot has another meaning.
 func (t *Template) Check() error {
 	if t.t.Tree == nil {
 		return nil
@@ -201,7 +199,7 @@ func checkField(t *parse.Tree, n *parse.FieldNode) error {
 	of := reflect.TypeFor[Task]()
 	for _, name := range n.Ident {
 		if of.Kind() == reflect.Map {
-			return nil // the user's own
+			return nil // map keys are chosen by the user
 		}
 		var f reflect.StructField
 		known := of.Kind() == reflect.Struct

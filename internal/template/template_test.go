@@ -19,8 +19,8 @@ func expand(s string, f *Task) (string, error) {
 	return t.Fill(f)
 }
 
-// TestHostileTemplates: templates of a few bytes that would not end, or would
-// fill the node's memory, are refused.
+// TestHostileTemplates checks that short templates are rejected if they would run forever or exhaust the
+// node's memory.
 func TestHostileTemplates(t *testing.T) {
 	f := facts()
 	double := `{{$x := "aaaaaaaaaaaaaaaa"}}` + strings.Repeat(`{{$x = print $x $x}}`, 60)
@@ -63,7 +63,7 @@ func TestHostileTemplates(t *testing.T) {
 	}
 }
 
-// TestTag: Docker's functions for the tags of logs, with bounds.
+// TestTag checks Docker's functions for log tags, and their limits.
 func TestTag(t *testing.T) {
 	data := struct {
 		Name   string
@@ -100,7 +100,8 @@ func TestTag(t *testing.T) {
 	}
 }
 
-// TestPayload: a secret or config can ask for the task's others, and nothing else can.
+// TestPayload checks that only the template of a secret or config can refer to the task's other secrets and
+// configs.
 func TestPayload(t *testing.T) {
 	said := func(what string) func(string) (string, error) {
 		return func(name string) (string, error) { return what + "/" + name, nil }
@@ -113,7 +114,7 @@ func TestPayload(t *testing.T) {
 	if got, err := tmpl.Fill(facts()); err != nil || got != "secret/a config/b env/c web" {
 		t.Errorf("%q, %v", got, err)
 	}
-	if _, err := ForPayload(`{{secret "a"}}`, Sources{}); err != nil { // read only, as managers do
+	if _, err := ForPayload(`{{secret "a"}}`, Sources{}); err != nil { // only parsed, as on managers
 		t.Error(err)
 	}
 }

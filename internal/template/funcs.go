@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Task is what the templates of a service, secret or config can ask for. None of its
-// types has methods: a template could call them.
+// Task is the data that the templates of a service, secret or config can refer to. Its types must have no
+// methods, because a template could call them.
 type Task struct {
 	Service struct {
 		ID, Name string
@@ -25,13 +25,13 @@ type Task struct {
 	Task struct{ ID, Name, Slot string }
 }
 
-// boundFuncs are the language's own, which a few bytes could have make gigabytes.
+// boundFuncs replace the built-in functions with which a short template could produce gigabytes.
 var boundFuncs = template.FuncMap{
 	"print":   func(args ...any) (string, error) { return bounded(fmt.Sprint(args...)) },
 	"println": func(args ...any) (string, error) { return bounded(fmt.Sprintln(args...)) },
 	"printf": func(format string, args ...any) (string, error) {
 		if len(format) > 4096 || wideVerb.MatchString(format) {
-			return "", errs.Invalidf("printf's format is too long, too wide or counts its arguments")
+			return "", errs.Invalidf("printf's format is too long, too wide or uses * or argument indexes")
 		}
 		return bounded(fmt.Sprintf(format, args...))
 	},
@@ -40,11 +40,11 @@ var boundFuncs = template.FuncMap{
 	"urlquery": func(args ...any) (string, error) { return bounded(template.URLQueryEscaper(args...)) },
 }
 
-// wideVerb finds widths and precisions of more than three digits, those taken
-// from arguments, and arguments used again.
+// wideVerb matches widths and precisions that have more than three digits or come from arguments, and
+// explicit argument indexes.
 var wideVerb = regexp.MustCompile(`[0-9]{4}|[*]|\[`)
 
-// taskFuncs are Docker's for services.
+// taskFuncs are Docker's functions for the templates of services.
 var taskFuncs = template.FuncMap{
 	// join takes the separator first.
 	"join": func(s ...string) (string, error) {
@@ -55,7 +55,7 @@ var taskFuncs = template.FuncMap{
 	},
 }
 
-// tagFuncs are Docker's for the tags of logs.
+// tagFuncs are Docker's functions for log tags.
 var tagFuncs = template.FuncMap{
 	"json": func(v any) (string, error) {
 		data, err := json.Marshal(v)
