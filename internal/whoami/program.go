@@ -15,11 +15,11 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// Program is the name by which skep is called as the image's web server.
+// Program is the name under which the skep binary runs as the image's web server.
 const Program = "whoami"
 
-// changes make the image's configuration; scripts/build-whoami.sh has the same for the
-// embedded image.
+// changes are the Dockerfile instructions that configure the image. scripts/build-whoami.sh has the same for
+// the embedded image.
 var changes = []string{
 	`ENTRYPOINT ["/` + Program + `"]`,
 	"EXPOSE 80/tcp 80/udp",
@@ -31,7 +31,7 @@ var changes = []string{
 	"LABEL skep.env.templates=true",
 }
 
-// ensureProgram makes the image of the program at path, unless the store has that image.
+// ensureProgram creates the image from the binary at path, unless the store has that image.
 func ensureProgram(ctx context.Context, store *image.Store, path string) error {
 	if path == "" {
 		return errs.NotImplementedf("this build of skep has none: build skep with CGO_ENABLED=0, or use a released one")
@@ -47,7 +47,7 @@ func ensureProgram(ctx context.Context, store *image.Store, path string) error {
 		return err
 	}
 	version := hex.EncodeToString(sum.Sum(nil))[:12]
-	if there, err := present(ctx, store, version); there || err != nil {
+	if found, err := present(ctx, store, version); found || err != nil {
 		return err
 	}
 	old, err := store.Inspect(ctx, Image, image.InspectOptions{})
@@ -60,14 +60,14 @@ func ensureProgram(ctx context.Context, store *image.Store, path string) error {
 	if _, err := store.Import(ctx, r, Image, "skep as its web server", append(changes[:len(changes):len(changes)], "LABEL "+Label+"="+version), nil); err != nil || old.ID == "" {
 		return err
 	}
-	// The image of the last program has lost its name, and is as large.
+	// The image of the previous binary is now dangling, and as large as the new one.
 	if _, err := store.Remove(ctx, old.ID, false, true); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 		return err
 	}
 	return nil
 }
 
-// pack writes the image's file system: one program.
+// pack writes the image's file system as a tar archive with one binary.
 func pack(to io.Writer, program io.Reader, size int64) error {
 	w := tar.NewWriter(to)
 	if err := w.WriteHeader(&tar.Header{Name: Program, Typeflag: tar.TypeReg, Mode: 0o755, Size: size}); err != nil {

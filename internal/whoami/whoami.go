@@ -1,8 +1,7 @@
-// Package whoami keeps the image skep/whoami on the host. The image is a small
-// web server that tells who answers; it is built by scripts/build-whoami.sh and
-// embedded, so that a fresh swarm has something to run without a registry. A build without
-// it makes the image of skep itself. The daemon calls Ensure and Sweep at its start; nothing
-// else of the store is touched.
+// Package whoami installs the image skep/whoami on the host. The image is a small web server that identifies
+// the task that responds. scripts/build-whoami.sh builds it and it is embedded, so that a new swarm has
+// something to run without a registry. A build without the embedded image creates it from the skep binary.
+// The daemon calls Ensure and Sweep when it starts; they touch no other images.
 package whoami
 
 import (
@@ -26,12 +25,12 @@ import (
 // Image is the name of the image.
 const Image = cluster.ShippedImage + ":latest"
 
-// Label marks the images that Ensure brought; its value tells versions apart.
+// Label marks the images that Ensure installed. Its value is the version.
 const Label = labels.Whoami
 
-// Ensure loads the image into the store if it is absent or another version's.
-// An image that a user has given the name is left alone. If the build has no image and cannot
-// be one, the error is errdefs.ErrNotImplemented.
+// Ensure loads the image into the store if it is missing or of another version. A user's image of the same
+// name is left alone. If the build has no embedded image and its binary cannot serve as one, the error is
+// errdefs.ErrNotImplemented.
 func Ensure(ctx context.Context, store *image.Store) error {
 	if err := ensure(ctx, store, embedded.Whoami(), runtime.Self()); err != nil {
 		return fmt.Errorf("image %s: %w", Image, err)
@@ -39,7 +38,7 @@ func Ensure(ctx context.Context, store *image.Store) error {
 	return nil
 }
 
-// ensure takes the image from files or, if they have none, makes it of a program.
+// ensure loads the image from files or, if they have none, creates it from program.
 func ensure(ctx context.Context, store *image.Store, files fs.FS, program string) error {
 	version, err := fs.ReadFile(files, "version")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -48,7 +47,7 @@ func ensure(ctx context.Context, store *image.Store, files fs.FS, program string
 	if err != nil {
 		return err
 	}
-	if there, err := present(ctx, store, strings.TrimSpace(string(version))); there || err != nil {
+	if found, err := present(ctx, store, strings.TrimSpace(string(version))); found || err != nil {
 		return err
 	}
 	tar, err := fs.ReadFile(files, "whoami.tar.gz")
@@ -58,7 +57,7 @@ func ensure(ctx context.Context, store *image.Store, files fs.FS, program string
 	return store.Load(ctx, bytes.NewReader(tar), nil)
 }
 
-// present reports whether the store has this version of the image, or a user's.
+// present reports whether the store has this version of the image, or a user's image of that name.
 func present(ctx context.Context, store *image.Store, version string) (bool, error) {
 	have, err := store.Inspect(ctx, Image, image.InspectOptions{})
 	if errdefs.IsNotFound(err) {
@@ -71,19 +70,19 @@ func present(ctx context.Context, store *image.Store, version string) (bool, err
 	return !marked || ours == version, nil
 }
 
-// packed is when all versions of the image say they were made; see scripts/build-whoami.sh. What
-// users build from it has the label too, but not this moment.
-var packed = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Unix()
+// createdAt is the creation time of all versions of the image; see scripts/build-whoami.sh. Images that users
+// build from it inherit the label, but have another creation time.
+var createdAt = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Unix()
 
-// Sweep removes the images of earlier versions that no container uses. They lost their name to
-// the one that Ensure brought.
+// Sweep removes the images of earlier versions that no container uses. They have been dangling since Ensure
+// moved the tag.
 func Sweep(ctx context.Context, store *image.Store) error {
 	old, err := store.List(ctx, image.ListOptions{Filters: map[string]map[string]bool{"dangling": {"true": true}, "label": {Label: true}}})
 	if err != nil {
 		return fmt.Errorf("earlier versions of image %s: %w", Image, err)
 	}
 	for _, img := range old {
-		if img.Created != packed {
+		if img.Created != createdAt {
 			continue
 		}
 		if _, err := store.Remove(ctx, img.ID, false, true); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {

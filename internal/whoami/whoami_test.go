@@ -54,7 +54,7 @@ func TestEnsure(t *testing.T) {
 	} else if len(d.Platforms) != 0 {
 		t.Errorf("services of it would run on nodes of these platforms only: %+v", d.Platforms)
 	}
-	// A newer skep brings its own.
+	// A newer skep replaces the image.
 	tar, err := fs.ReadFile(embedded.Whoami(), "whoami.tar.gz")
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestEnsure(t *testing.T) {
 	}
 }
 
-// TestSweep: an earlier version's image goes once a newer one has its name.
+// TestSweep checks that an earlier version's image is removed once a newer one has its tag.
 func TestSweep(t *testing.T) {
 	tar, err := fs.ReadFile(embedded.Whoami(), "whoami.tar.gz")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -123,7 +123,8 @@ func TestBuildWithoutImage(t *testing.T) {
 	}
 }
 
-// TestImageOfTheProgram: a build without the image makes one that differs in its program alone.
+// TestImageOfTheProgram checks that a build without the embedded image creates one that differs only in its
+// binary.
 func TestImageOfTheProgram(t *testing.T) {
 	if _, err := fs.Stat(embedded.Whoami(), "whoami.tar.gz"); errors.Is(err, fs.ErrNotExist) {
 		t.Skip("SKIPPED: scripts/build-whoami.sh has not run")

@@ -1,13 +1,12 @@
-// Package server is the small web server in the image skep/whoami, which is on every
-// node of a swarm: it tells who answers, and keeps nothing. cmd/whoami and cmd/skep run it.
-// Over HTTP and over UDP on one port it answers in plain text with its service, task, slot,
-// node, addresses and host name, and with the address it sees the client at.
+// Package server is the small, stateless web server in the image skep/whoami, which every node of a swarm
+// has. cmd/whoami and cmd/skep run it. It responds over HTTP and UDP on the same port with its identity in
+// plain text: service, task, slot, node, addresses and host name, and the client's address.
 //
-//	/             who answers
+//	/             the identity
 //	/healthz      ok
-//	/slow?d=2s    who answers, after a while
+//	/slow?d=2s    the identity, after a delay
 //
-// On SIGTERM it takes no more connections, finishes what it has begun and ends.
+// On SIGTERM it stops accepting connections, finishes the running requests and exits.
 package server
 
 import (
@@ -30,25 +29,25 @@ import (
 func Main(args []string) int {
 	flags := flag.NewFlagSet("whoami", flag.ExitOnError)
 	listen := flags.String("listen", ":80", "address to answer on, TCP and UDP")
-	_ = flags.Parse(args) // it exits
+	_ = flags.Parse(args) // exits on error
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	if err := run(ctx, *listen, lastWord, func(net.Addr) {}); err != nil {
+	if err := run(ctx, *listen, drainGrace, func(net.Addr) {}); err != nil {
 		fmt.Fprintln(os.Stderr, "whoami:", err)
 		return 1
 	}
 	return 0
 }
 
-// lastWord is how long a connection that is kept alive may still send a request
-// after the signal to stop; the answer to it says that it is the last.
-const lastWord = 500 * time.Millisecond
+// drainGrace is how long a keep-alive connection may still send a request after the stop signal. The response
+// to it closes the connection.
+const drainGrace = 500 * time.Millisecond
 
-const longest = 5 * time.Minute // of a slow request
+const maxDelay = 5 * time.Minute // of a slow request
 
-// run serves until ctx ends and the requests under way are answered. It calls
-// ready with its address once it listens.
-func run(ctx context.Context, listen string, lastWord time.Duration, ready func(net.Addr)) error {
+// run serves until ctx ends and the running requests are finished. It calls ready with its address once it
+// listens.
+func run(ctx context.Context, listen string, drainGrace time.Duration, ready func(net.Addr)) error {
 	tcp, err := net.Listen("tcp", listen)
 	if err != nil {
 		return err
@@ -59,12 +58,12 @@ func run(ctx context.Context, listen string, lastWord time.Duration, ready func(
 		return err
 	}
 	s := &server{}
-	var spoken http.Protocols
-	spoken.SetHTTP1(true)
-	spoken.SetUnencryptedHTTP2(true)
-	web := &http.Server{Handler: s, ReadHeaderTimeout: time.Minute, Protocols: &spoken}
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true)
+	web := &http.Server{Handler: s, ReadHeaderTimeout: time.Minute, Protocols: &protocols}
 	var wg sync.WaitGroup
-	wg.Go(func() { s.datagrams(udp) })
+	wg.Go(func() { s.serveUDP(udp) })
 	served := make(chan error, 1)
 	wg.Go(func() { served <- web.Serve(tcp) })
 	ready(tcp.Addr())
@@ -72,7 +71,7 @@ func run(ctx context.Context, listen string, lastWord time.Duration, ready func(
 	case <-ctx.Done():
 		s.draining.Store(true)
 		tcp.Close()
-		<-time.After(lastWord)
+		<-time.After(drainGrace)
 		err = web.Shutdown(context.Background())
 	case err = <-served:
 	}
@@ -106,13 +105,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.draining.Load() {
 		w.Header().Set("Connection", "close")
 	}
-	fmt.Fprint(w, answer(r.RemoteAddr))
+	fmt.Fprint(w, identity(r.RemoteAddr))
 }
 
 func pause(r *http.Request) error {
 	d, err := time.ParseDuration(r.URL.Query().Get("d"))
-	if err != nil || d < 0 || d > longest {
-		return fmt.Errorf("d is a duration such as 2s, at most %s", longest)
+	if err != nil || d < 0 || d > maxDelay {
+		return fmt.Errorf("d is a duration such as 2s, at most %s", maxDelay)
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -123,8 +122,8 @@ func pause(r *http.Request) error {
 	return nil
 }
 
-// datagrams answers each datagram with one.
-func (s *server) datagrams(conn net.PacketConn) {
+// serveUDP replies to each datagram with the identity.
+func (s *server) serveUDP(conn net.PacketConn) {
 	buf := make([]byte, 1<<16)
 	for {
 		_, from, err := conn.ReadFrom(buf)
@@ -132,23 +131,23 @@ func (s *server) datagrams(conn net.PacketConn) {
 			return
 		}
 		if err != nil {
-			continue // an ICMP error that answers an earlier datagram
+			continue // an ICMP error for an earlier reply
 		}
-		conn.WriteTo([]byte(answer(from.String())), from)
+		conn.WriteTo([]byte(identity(from.String())), from)
 	}
 }
 
-// answer says who this is, a fact a line. What is not known is "-": outside of
-// a swarm there is no service.
-func answer(client string) string {
+// identity describes this server, one field a line. Unknown values, such as the service outside of a swarm,
+// are "-".
+func identity(client string) string {
 	var b strings.Builder
 	for _, f := range [][2]string{
 		{"Service", "SKEP_SERVICE_NAME"}, {"Task", "SKEP_TASK_NAME"}, {"Slot", "SKEP_TASK_SLOT"}, {"Node", "SKEP_NODE_HOSTNAME"},
 	} {
-		fmt.Fprintf(&b, "%s: %s\n", f[0], known(os.Getenv(f[1])))
+		fmt.Fprintf(&b, "%s: %s\n", f[0], valueOrDash(os.Getenv(f[1])))
 	}
 	host, _ := os.Hostname()
-	fmt.Fprintf(&b, "Hostname: %s\n", known(host))
+	fmt.Fprintf(&b, "Hostname: %s\n", valueOrDash(host))
 	for _, a := range addresses() {
 		fmt.Fprintf(&b, "Address: %s\n", a)
 	}
@@ -156,8 +155,8 @@ func answer(client string) string {
 	return b.String()
 }
 
-// known hides a template that nobody has filled in, as in a plain container.
-func known(v string) string {
+// valueOrDash returns "-" if v is empty or an unexpanded template, as in a plain container.
+func valueOrDash(v string) string {
 	if v == "" || strings.Contains(v, "{{") {
 		return "-"
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// start runs a server and returns its address, what stops it, and its end.
+// start runs a server and returns its address, a function that stops it and a channel for its result.
 func start(t *testing.T) (addr string, stop func(), done chan error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -29,7 +29,7 @@ func start(t *testing.T) (addr string, stop func(), done chan error) {
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestRespondsOverHTTPAndUDP(t *testing.T) {
 	t.Setenv("SKEP_SERVICE_NAME", "web")
 	t.Setenv("SKEP_TASK_SLOT", "3")
 	t.Setenv("SKEP_NODE_HOSTNAME", "{{.Node.Hostname}}")
