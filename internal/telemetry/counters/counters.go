@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Work is a kind of thing that takes time. Actions are what tells those of a kind apart.
+// Work is a kind of timed operation. Operations of one kind are distinguished by their action.
 type Work int
 
 // The kinds of work.
@@ -16,13 +16,13 @@ const (
 	Containers Work = iota
 	Networks
 	Images
-	Writes // of a manager to the swarm's log
+	Writes // a manager's writes to the Raft log
 	Snapshots
-	Scheduling // a task's, from its creation until it runs
+	Scheduling // from the creation of a task until it runs
 	works
 )
 
-// Event is a kind of thing that is only counted.
+// Event is a kind of event that is counted but not timed.
 type Event int
 
 // The kinds of events.
@@ -32,28 +32,27 @@ const (
 	events
 )
 
-// Bounds are the upper bounds of the classes that times are counted in, in seconds;
-// what takes longer is in the sum and the count alone.
+// Bounds are the upper bounds of the histogram buckets, in seconds. Longer durations appear only in the sum
+// and the count.
 var Bounds = [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 
-// Times are how long work of one kind and action took.
+// Times is the histogram of the durations of one kind of work and action.
 type Times struct {
 	Action  string
-	Classes [len(Bounds)]uint64 // each without those before
+	Classes [len(Bounds)]uint64 // the buckets; not cumulative
 	Count   uint64
 	Sum     float64 // seconds
 }
 
-// Set holds what was counted. It is for any number of goroutines. A nil one is for who
-// does not want to know.
+// Set holds the counters. It is safe for concurrent use. A nil *Set discards everything.
 type Set struct {
 	mu     sync.Mutex
 	times  [works][]Times
 	events [events]uint64
 }
 
-// Took says that work is done that began at a time. As an argument of defer, time.Now()
-// is when it began.
+// Took records the duration of work that started at began. It is meant to be deferred with time.Now() as the
+// argument.
 func (s *Set) Took(w Work, action string, began time.Time) {
 	if s == nil {
 		return
@@ -84,7 +83,7 @@ func (s *Set) Happened(e Event) {
 	s.events[e]++
 }
 
-// Times returns how long work of a kind took, by action.
+// Times returns the histograms of a kind of work, one for each action.
 func (s *Set) Times(w Work) []Times {
 	if s == nil {
 		return nil
@@ -94,7 +93,7 @@ func (s *Set) Times(w Work) []Times {
 	return slices.Clone(s.times[w])
 }
 
-// Events returns how often something happened.
+// Events returns the count of an event.
 func (s *Set) Events(e Event) uint64 {
 	if s == nil {
 		return 0

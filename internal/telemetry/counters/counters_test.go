@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestWorkIsCountedByHowLongItTook(t *testing.T) {
+func TestDurationsAreCountedInBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Set{}
 		for _, d := range []time.Duration{0, 5 * time.Millisecond, 6 * time.Millisecond, time.Minute} {
@@ -28,6 +28,6 @@ func TestWorkIsCountedByHowLongItTook(t *testing.T) {
 	none.Took(Images, "pull", time.Now())
 	none.Happened(HealthChecks)
 	if none.Times(Images) != nil || none.Events(HealthChecks) != 0 {
-		t.Error("one that does not want to know counts")
+		t.Error("a nil Set has counted something")
 	}
 }

@@ -15,62 +15,61 @@ import (
 	"time"
 )
 
-// Kind is a kind of condition: its name for programs, how grave it is, and what it
-// says of what it is about.
+// Kind is a kind of condition, with a machine-readable name, a severity and a message.
 type Kind struct {
 	Name  string
 	Level slog.Level
-	text  string // the first verb is what it is about, the second is the detail
+	text  string // format; the first argument is About, the second is Detail
 }
 
-// The kinds.
+// The kinds of conditions. Each comment says what About and Detail contain.
 var (
-	// DataPath: the swarm's networks are not as the managers want them.
-	DataPath = Kind{"data-path", slog.LevelWarn, "%[1]s does not follow the swarm and is tried on: %[2]s"}
-	// Path: about a node and what is wrong with the swarm's ways to it; the detail says it.
+	// DataPath means that the swarm's networks on this node differ from the desired state.
+	DataPath = Kind{"data-path", slog.LevelWarn, "%[1]s is out of sync with the swarm (retrying): %[2]s"}
+	// Path is about a node and a problem of the network paths to it. The detail describes the problem.
 	Path = Kind{"path", slog.LevelWarn, "the swarm's networks, %[1]s: %[2]s; 'skep network doctor' says what helps"}
-	// PortTaken: about the port, as "8080/tcp"; the detail is who has it.
+	// PortTaken is about a port, such as "8080/tcp". The detail is the process that holds it.
 	PortTaken = Kind{"port-taken", slog.LevelError, "published port %[1]s is in use on this node, which does not serve it: %[2]s holds it"}
-	// FirewallDrops: about a rule of the host's; the detail is our interface.
-	FirewallDrops = Kind{"firewall-drops", slog.LevelWarn, "the host's firewall drops packets of containers by %[1]s; accept there what comes from and goes to %[2]s"}
-	// FirewallShut: about a firewall that cannot be asked to let packets pass.
+	// FirewallDrops is about a rule of the host's firewall. The detail is skep's interface.
+	FirewallDrops = Kind{"firewall-drops", slog.LevelWarn, "the host's firewall drops packets of containers by %[1]s; add rules there that accept traffic from and to %[2]s"}
+	// FirewallShut is about a firewall that skep cannot configure to accept packets.
 	FirewallShut = Kind{"firewall-shut", slog.LevelWarn, "%[1]s may drop containers' packets: %[2]s"}
-	// RulesGone: about a table of ours.
+	// RulesGone is about one of skep's firewall tables.
 	RulesGone = Kind{"rules-gone", slog.LevelError, "the firewall rules of %[1]s are gone and cannot be put back yet: %[2]s"}
-	// WeakEncryption: about the networks concerned; the detail is the hosts.
+	// WeakEncryption is about the affected networks. The detail lists the hosts.
 	WeakEncryption = Kind{"weak-encryption", slog.LevelWarn, "%[1]s reach %[2]s by skep's own encryption, a last resort without forward secrecy; load the kernel's IPsec on all hosts (modules esp4, esp6 and xfrm_user) and restart skep there"}
-	// BridgeTaken: about Docker's name for it; the detail is ours.
+	// BridgeTaken is about Docker's name for the default bridge. The detail is the name that skep uses.
 	BridgeTaken = Kind{"bridge-taken", slog.LevelWarn, "the default bridge is %[2]s: another engine has %[1]s"}
-	// DiskFull: about a directory; the detail is how much is left.
-	DiskFull = Kind{"disk-full", slog.LevelError, "the disk of %[1]s is all but full: %[2]s"}
-	// LogRefused: about a manager's log; the detail is what the disk said.
-	LogRefused = Kind{"log-refused", slog.LevelError, "the disk refuses writes of %[1]s; this manager takes no part in the swarm's decisions until it takes them: %[2]s"}
-	// ClockJumped and ClockDiffers: about the host's clock.
-	ClockJumped  = Kind{"clock-jumped", slog.LevelWarn, "%[1]s %[2]s; times shown before and after do not fit together"}
-	ClockDiffers = Kind{"clock-differs", slog.LevelWarn, "%[1]s %[2]s the leader's; let one time server set both"}
-	// Setting: about one of the daemon's that is accepted and not followed; the detail is why.
+	// DiskFull is about a directory. The detail is the remaining space.
+	DiskFull = Kind{"disk-full", slog.LevelError, "the disk of %[1]s is almost full: %[2]s"}
+	// LogRefused is about a manager's Raft log. The detail is the write error.
+	LogRefused = Kind{"log-refused", slog.LevelError, "the disk refuses writes of %[1]s; this manager takes no part in the swarm's decisions until writes succeed: %[2]s"}
+	// ClockJumped and ClockDiffers are about the host's clock.
+	ClockJumped  = Kind{"clock-jumped", slog.LevelWarn, "%[1]s %[2]s; timestamps from before and after are not comparable"}
+	ClockDiffers = Kind{"clock-differs", slog.LevelWarn, "%[1]s %[2]s the leader's; synchronize both with the same time server"}
+	// Setting is about a daemon setting that is accepted but ignored. The detail is the reason.
 	Setting = Kind{"setting", slog.LevelWarn, "the setting %[1]s has no effect: %[2]s"}
-	// OpenAPI: about an address at which the API is served; the detail is what is missing.
+	// OpenAPI is about an address of the API. The detail is the missing protection.
 	OpenAPI = Kind{"open-api", slog.LevelWarn, "the API is served at %[1]s without %[2]s: whoever reaches the address is root on this host"}
-	// BadDevice: about a file that describes devices.
+	// BadDevice is about a CDI spec file.
 	BadDevice = Kind{"bad-device", slog.LevelWarn, "CDI: Error associated with spec file %[1]s: %[2]s"}
-	// Exposed: about a directory of the daemon's; the detail is who could change it.
-	Exposed = Kind{"exposed", slog.LevelWarn, "others than root could change what is in %[1]s, keys and programs that run as root among it: %[2]s"}
-	// Damaged: about a file or what it was of; the detail is what is to be done.
+	// Exposed is about one of the daemon's directories. The detail says which users could change it.
+	Exposed = Kind{"exposed", slog.LevelWarn, "users other than root could change the contents of %[1]s, including keys and programs that run as root: %[2]s"}
+	// Damaged is about a file, or the object that it stored. The detail says what to do.
 	Damaged = Kind{"damaged", slog.LevelError, "%[1]s is damaged: %[2]s"}
-	// SameIdentity: about the node; the detail is what is to be done.
+	// SameIdentity is about the node. The detail says what to do.
 	SameIdentity = Kind{"same-identity", slog.LevelError, "%[1]s runs on two hosts: %[2]s"}
 )
 
-// Condition is one thing that is wrong.
+// Condition is one current problem.
 type Condition struct {
 	Kind   Kind
-	About  string // tells those of a kind apart
+	About  string // the subject, which distinguishes conditions of one kind
 	Detail string
 	Since  time.Time
 }
 
-// Text says it in one line, to users.
+// Text returns the message for users, on one line.
 func (c Condition) Text() string {
 	text := fmt.Sprintf(c.Kind.text, c.About, c.Detail)
 	return strings.Join(strings.Fields(text), " ")
@@ -81,30 +80,30 @@ type key struct {
 	about string
 }
 
-// Board holds the conditions of one host. It is for any number of goroutines, and
-// never waits for anybody. A nil one is for who does not want to know.
+// Board holds the conditions of one host. It is safe for concurrent use, and does no I/O under its lock. A
+// nil *Board discards everything.
 type Board struct {
 	log *slog.Logger
 	mu  sync.Mutex
 	all map[key]Condition
 }
 
-// New returns a Board on which nothing is wrong.
+// New returns an empty Board.
 func New(log *slog.Logger) *Board { return &Board{log: log, all: map[key]Condition{}} }
 
-// Set says that something is wrong. Saying it again changes nothing.
+// Set sets a condition. Setting it again with the same detail has no effect.
 func (b *Board) Set(kind Kind, about, detail string) {
-	b.change(func() []news { return b.set(kind, about, detail) })
+	b.change(func() []transition { return b.set(kind, about, detail) })
 }
 
-// Clear says that it is over. What was not there is no error.
+// Clear clears a condition, if it is set.
 func (b *Board) Clear(kind Kind, about string) {
-	b.change(func() []news { return b.clear(key{kind, about}) })
+	b.change(func() []transition { return b.clear(key{kind, about}) })
 }
 
-// Only says all there is of a kind, the details by what they are about.
+// Only replaces all conditions of a kind. details maps each subject to its detail.
 func (b *Board) Only(kind Kind, details map[string]string) {
-	b.change(func() (all []news) {
+	b.change(func() (all []transition) {
 		for k := range b.all {
 			if _, stays := details[k.about]; k.kind == kind && !stays {
 				all = append(all, b.clear(k)...)
@@ -117,14 +116,14 @@ func (b *Board) Only(kind Kind, details map[string]string) {
 	})
 }
 
-// news is what the log is to hear of.
-type news struct {
+// transition is a change of a condition that has to be logged.
+type transition struct {
 	Condition
-	over bool
+	cleared bool
 }
 
-// change makes a change and then tells the log, which may take its time.
-func (b *Board) change(do func() []news) {
+// change calls do under the lock and logs the transitions afterwards, because logging may block.
+func (b *Board) change(do func() []transition) {
 	if b == nil {
 		return
 	}
@@ -132,7 +131,7 @@ func (b *Board) change(do func() []news) {
 	all := do()
 	b.mu.Unlock()
 	for _, n := range all {
-		if n.over {
+		if n.cleared {
 			b.log.Info("over: "+n.Text(), "condition", n.Kind.Name)
 		} else {
 			b.log.Log(context.Background(), n.Kind.Level, n.Text(), "condition", n.Kind.Name)
@@ -140,28 +139,28 @@ func (b *Board) change(do func() []news) {
 	}
 }
 
-func (b *Board) set(kind Kind, about, detail string) []news {
+func (b *Board) set(kind Kind, about, detail string) []transition {
 	now := Condition{Kind: kind, About: about, Detail: detail, Since: time.Now()}
-	if was, there := b.all[key{kind, about}]; there {
+	if was, exists := b.all[key{kind, about}]; exists {
 		if was.Detail == detail {
 			return nil
 		}
 		now.Since = was.Since
 	}
 	b.all[key{kind, about}] = now
-	return []news{{Condition: now}}
+	return []transition{{Condition: now}}
 }
 
-func (b *Board) clear(k key) []news {
-	c, there := b.all[k]
-	if !there {
+func (b *Board) clear(k key) []transition {
+	c, exists := b.all[k]
+	if !exists {
 		return nil
 	}
 	delete(b.all, k)
-	return []news{{Condition: c, over: true}}
+	return []transition{{Condition: c, cleared: true}}
 }
 
-// List returns what is wrong, the gravest first.
+// List returns the conditions, the most severe first.
 func (b *Board) List() []Condition {
 	if b == nil {
 		return nil
@@ -173,7 +172,7 @@ func (b *Board) List() []Condition {
 	})
 }
 
-// Details returns those of a kind, by what they are about.
+// Details returns the details of the conditions of a kind, by subject.
 func (b *Board) Details(kind Kind) map[string]string {
 	out := map[string]string{}
 	for _, c := range b.List() {
@@ -184,10 +183,10 @@ func (b *Board) Details(kind Kind) map[string]string {
 	return out
 }
 
-// maxWarnings bounds what info shows.
+// maxWarnings is the maximum number of conditions that `info` shows.
 const maxWarnings = 50
 
-// Warnings are the conditions as info shows them.
+// Warnings returns the conditions as `info` shows them.
 func (b *Board) Warnings() []string {
 	var out []string
 	for i, c := range b.List() {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestBoard: info shows what is wrong, and the log hears once of what comes and goes.
+// TestBoard checks that the warnings show the current conditions, and that each change is logged once.
 func TestBoard(t *testing.T) {
 	var log bytes.Buffer
 	b := New(slog.New(slog.NewTextHandler(&log, nil)))
@@ -25,7 +25,7 @@ func TestBoard(t *testing.T) {
 		"WARNING: the record of volume a is damaged: its data is there",
 		"WARNING: published port 22/tcp is in use on this node, which does not serve it: sshd holds it",
 		"WARNING: published port 80/tcp is in use on this node, which does not serve it: nginx holds it",
-		"WARNING: this node does not follow the swarm and is tried on: two lines",
+		"WARNING: this node is out of sync with the swarm (retrying): two lines",
 	}
 	if d := cmp.Diff(want, b.Warnings()); d != "" {
 		t.Error(d)
@@ -41,7 +41,7 @@ func TestBoard(t *testing.T) {
 	if left := b.List(); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
-	// Four came, one changed, four went.
+	// Four conditions were set, one changed and four were cleared.
 	if told := strings.Count(log.String(), "condition="); told != 9 || strings.Count(log.String(), "over: ") != 4 {
 		t.Errorf("told %d times:\n%s", told, &log)
 	}
@@ -53,19 +53,19 @@ func TestBoard(t *testing.T) {
 	}
 }
 
-// TestNobodyWantsToKnow: rooms need not ask whether there is a Board.
-func TestNobodyWantsToKnow(t *testing.T) {
+// TestNilBoardDiscardsEverything checks that callers need no nil checks.
+func TestNilBoardDiscardsEverything(t *testing.T) {
 	var b *Board
 	b.Set(DataPath, "a", "b")
 	b.Clear(DataPath, "a")
 	b.Only(DataPath, map[string]string{"a": "b"})
 	b.Compare(time.Hour)
 	if len(b.Warnings()) > 0 {
-		t.Error("nobody has warnings")
+		t.Error("a nil Board has warnings")
 	}
 }
 
-func TestShort(t *testing.T) {
+func TestDiskShortage(t *testing.T) {
 	fs := func(left, of, files uint64) *unix.Statfs_t {
 		return &unix.Statfs_t{Bsize: 4096, Bavail: left >> 12, Blocks: of >> 12, Ffree: files, Files: 10_000_000}
 	}
@@ -79,21 +79,21 @@ func TestShort(t *testing.T) {
 		{fs(gib/2, 10*gib, 1e6), false, ""}, // a twentieth
 		{fs(5*gib, 1000*gib, 1e6), false, ""},
 		{fs(gib+gib/2, 1000*gib, 1e6), false, ""},
-		{fs(gib+gib/2, 1000*gib, 1e6), true, "1.5GiB are left"}, // not over yet
+		{fs(gib+gib/2, 1000*gib, 1e6), true, "1.5GiB are left"}, // not cleared yet
 		{fs(3*gib, 1000*gib, 1e6), true, ""},
-		{fs(50*gib, 100*gib, 12), false, "12 files can still be made"},
+		{fs(50*gib, 100*gib, 12), false, "12 inodes are left"},
 		{&unix.Statfs_t{}, false, ""}, // a file system that counts neither
 	} {
-		if got := short(c.st, c.was); got != c.want {
+		if got := shortage(c.st, c.was); got != c.want {
 			t.Errorf("%+v, %t: %q, want %q", c.st, c.was, got, c.want)
 		}
 	}
 }
 
-func TestClock(t *testing.T) {
+func TestClockJumpsAndSkew(t *testing.T) {
 	var c clock
 	for i, at := range []struct{ wall, boot, by time.Duration }{
-		{100 * time.Hour, time.Hour, 0}, // the first look
+		{100 * time.Hour, time.Hour, 0}, // the first sample
 		{100*time.Hour + time.Minute, time.Hour + time.Minute + time.Second, 0},
 		{103 * time.Hour, time.Hour + 2*time.Minute, 2*time.Hour + 59*time.Minute - time.Minute},
 		{103*time.Hour + time.Minute, time.Hour + 3*time.Minute, 0},

@@ -10,44 +10,44 @@ import (
 )
 
 const (
-	lookEvery = 10 * time.Second
-	jump      = 2 * time.Second // less is what time servers do
-	jumpShown = time.Hour
-	// hostClock is what the conditions of the clock are about.
+	checkInterval   = 10 * time.Second
+	minJump         = 2 * time.Second // smaller steps are normal NTP corrections
+	jumpWarningTime = time.Hour
+	// hostClock is the subject of the clock conditions.
 	hostClock = "this host's clock"
 )
 
-// Watch looks after what no room owns: the room on the disk of a directory, and the
-// clock. It returns when ctx ends.
+// Watch monitors what no other component owns: the free space on the file system of dir, and the clock. It
+// returns when ctx ends.
 func (b *Board) Watch(ctx context.Context, dir string) error {
 	var clock clock
 	for {
-		b.disk(dir)
+		b.checkDisk(dir)
 		if by := clock.moved(now(unix.CLOCK_REALTIME), now(unix.CLOCK_BOOTTIME)); by != 0 {
-			b.Set(ClockJumped, hostClock, "was put "+ahead(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
-			clock.shown = time.Now().Add(jumpShown)
-		} else if !clock.shown.IsZero() && time.Now().After(clock.shown) {
+			b.Set(ClockJumped, hostClock, "was put "+formatShift(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
+			clock.warnUntil = time.Now().Add(jumpWarningTime)
+		} else if !clock.warnUntil.IsZero() && time.Now().After(clock.warnUntil) {
 			b.Clear(ClockJumped, hostClock)
-			clock.shown = time.Time{}
+			clock.warnUntil = time.Time{}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(lookEvery):
+		case <-time.After(checkInterval):
 		}
 	}
 }
 
-// disk looks at the file system of dir. What is nearly full counts, so that there is
-// time to do something; it is over when there is twice as much.
-func (b *Board) disk(dir string) {
+// checkDisk sets DiskFull when the file system of dir is nearly full, so that the operator has time to react.
+// It clears the condition when twice the threshold is free.
+func (b *Board) checkDisk(dir string) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return // it is gone: others will say so
+		return // other components report a missing directory
 	}
 	_, full := b.Details(DiskFull)[dir]
-	if left := short(&st, full); left != "" {
-		if !full { // the number changes all the time
+	if left := shortage(&st, full); left != "" {
+		if !full { // do not log each change of the amount
 			b.Set(DiskFull, dir, left)
 		}
 		return
@@ -55,10 +55,11 @@ func (b *Board) disk(dir string) {
 	b.Clear(DiskFull, dir)
 }
 
-// short says what a file system is short of: less than a hundredth and 1 GiB is left.
-func short(st *unix.Statfs_t, was bool) string {
+// shortage describes what a file system is running out of, or returns "". The threshold is less than 1% free
+// and also less than 1 GiB or 100,000 inodes. It is doubled if wasFull is set.
+func shortage(st *unix.Statfs_t, wasFull bool) string {
 	scarce := func(left, of, few uint64) bool {
-		if was {
+		if wasFull {
 			left /= 2
 		}
 		return of > 0 && left < of/100 && left < few
@@ -67,25 +68,25 @@ func short(st *unix.Statfs_t, was bool) string {
 		return units.BytesSize(float64(free)) + " are left"
 	}
 	if scarce(st.Ffree, st.Files, 100_000) {
-		return fmt.Sprintf("%d files can still be made", st.Ffree)
+		return fmt.Sprintf("%d inodes are left", st.Ffree)
 	}
 	return ""
 }
 
-// clock compares the clock on the wall with one that nobody can set.
+// clock detects jumps by comparing the wall clock with the boot clock, which cannot be set.
 type clock struct {
-	apart time.Duration
-	known bool
-	shown time.Time // until when a jump is
+	offset    time.Duration
+	known     bool
+	warnUntil time.Time // when the warning about a jump is cleared
 }
 
-// moved returns by how much the clock was set since the last call.
+// moved returns how far the wall clock has jumped since the last call.
 func (c *clock) moved(wall, boot time.Duration) time.Duration {
-	apart := wall - boot
-	by := apart - c.apart
+	offset := wall - boot
+	by := offset - c.offset
 	known := c.known
-	c.apart, c.known = apart, true
-	if !known || by.Abs() < jump {
+	c.offset, c.known = offset, true
+	if !known || by.Abs() < minJump {
 		return 0
 	}
 	return by
@@ -99,25 +100,24 @@ func now(id int32) time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-func ahead(by time.Duration, more, less string) string {
+func formatShift(by time.Duration, more, less string) string {
 	if by < 0 {
 		more = less
 	}
 	return more + " by " + by.Abs().Round(time.Second).String()
 }
 
-// tolerated is how far apart the clocks of two hosts may be: what managers take for
-// in order too.
-const tolerated = time.Minute
+// maxClockSkew is how far the clocks of two hosts may differ. Managers tolerate the same.
+const maxClockSkew = time.Minute
 
-// Compare takes in how far the leader's clock is ahead of this host's.
+// Compare sets or clears ClockDiffers, given how far the leader's clock is ahead of this host's.
 func (b *Board) Compare(leader time.Duration) {
-	if leader.Abs() <= tolerated {
+	if leader.Abs() <= maxClockSkew {
 		b.Clear(ClockDiffers, hostClock)
 		return
 	}
-	was := b.Details(ClockDiffers)[hostClock]
-	if text := "is " + leader.Abs().Round(time.Minute).String() + map[bool]string{true: " behind", false: " ahead of"}[leader > 0]; text != was {
+	previous := b.Details(ClockDiffers)[hostClock]
+	if text := "is " + leader.Abs().Round(time.Minute).String() + map[bool]string{true: " behind", false: " ahead of"}[leader > 0]; text != previous {
 		b.Set(ClockDiffers, hostClock, text)
 	}
 }

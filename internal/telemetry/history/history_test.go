@@ -95,8 +95,8 @@ func known(s cluster.Series) (n int) {
 	return n
 }
 
-// TestALaterLeaderLearnsTheLastHour: a leader that hears of a node after half an hour has the same
-// answer as the one before.
+// TestALaterLeaderLearnsTheLastHour checks that a leader that takes over after half an hour returns the same
+// values as the previous one.
 func TestALaterLeaderLearnsTheLastHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewRecorder(host("c-t1"))
@@ -184,8 +184,9 @@ func TestManyTasksHaveAValueAMinute(t *testing.T) {
 	}
 }
 
-// TestOddReports: a node cannot write values of the future, of unknown tasks or of any length.
-func TestOddReports(t *testing.T) {
+// TestInvalidReportsAreIgnored checks that a node cannot store values for the future or for unknown tasks, or
+// of arbitrary length.
+func TestInvalidReportsAreIgnored(t *testing.T) {
 	s, now := NewSwarm(), time.Now()
 	at := intervalOf(now)
 	v := Values{9, 9, 9, 9}.appendTo(nil)
