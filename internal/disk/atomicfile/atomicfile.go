@@ -27,16 +27,15 @@ func WriteFile(path string, b []byte) error {
 		err = faultfs.Rename(tmp, path)
 	}
 	if err != nil {
-		if gone := faultfs.Remove(tmp); !errors.Is(gone, fs.ErrNotExist) {
-			err = errors.Join(err, gone)
+		if removeErr := faultfs.Remove(tmp); !errors.Is(removeErr, fs.ErrNotExist) {
+			err = errors.Join(err, removeErr)
 		}
 		return err
 	}
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir makes durable which files a directory has: after one was made, renamed
-// or removed.
+// SyncDir makes the entries of a directory durable, after a file was created, renamed or removed.
 func SyncDir(dir string) error {
 	d, err := faultfs.OpenFile(dir, os.O_RDONLY, 0)
 	if err != nil {

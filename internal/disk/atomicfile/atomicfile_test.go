@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestWriteFileReplacesTheWhole(t *testing.T) {
+func TestWriteFileReplacesContent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state")
 	if err := os.WriteFile(path+".new", []byte("what a crash left, and longer"), 0o644); err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestWriteFileReplacesTheWhole(t *testing.T) {
 	}
 }
 
-func TestWriteFileThatFailsLeavesWhatWas(t *testing.T) {
+func TestFailedWriteFileKeepsOldContent(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state")
 	if err := os.MkdirAll(filepath.Join(path, "in the way"), 0o700); err != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs/filestest"
 )
 
-// TestARecordIsTheOldOrTheNewOne whichever call of its writing fails, and can be
-// written once the disk is well again.
-func TestARecordIsTheOldOrTheNewOne(t *testing.T) {
+// TestFailedSaveLeavesOldOrNewRecord fails each file operation of Save in turn, and checks that a later Save
+// succeeds.
+func TestFailedSaveLeavesOldOrNewRecord(t *testing.T) {
 	dir := t.TempDir()
 	filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
 		sub, err := os.MkdirTemp(dir, "")
@@ -31,8 +31,8 @@ func TestARecordIsTheOldOrTheNewOne(t *testing.T) {
 		if err := Save(path, []byte(last)); err != nil {
 			t.Error(err)
 		}
-		if b, mended, err := Load(path, validJSON); err != nil || mended != nil || string(b) != last {
-			t.Errorf("%q, %v, %v", b, mended, err)
+		if b, damage, err := Load(path, validJSON); err != nil || damage != nil || string(b) != last {
+			t.Errorf("%q, %v, %v", b, damage, err)
 		}
 	})
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
 
-// A record ends with a line that holds the sum of what is before it, and has a
-// copy beside it: a disk that changes a byte, or loses the file, takes nothing. One of
-// PEM, which other programs read too, begins with that line: text may stand before the
-// blocks, and strict readers refuse it after them (RFC 7468).
+// A record is a file with a checksum and a copy beside it, so that it survives a corrupted byte or the loss
+// of the file. The checksum is on the last line and covers all before it. In a PEM record, which other
+// programs read too, it is on the first line: text may precede the blocks, but strict parsers reject it after
+// them (RFC 7468).
 const (
 	sumMark    = "\n//crc32c "
 	pemSumMark = "crc32c "
@@ -27,14 +27,14 @@ const (
 
 func sumTable() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// Save replaces the record at path by b, as WriteFile does. The copy is not
-// synced, since it counts only where the record itself is lost.
+// Save replaces the record at path by b, as WriteFile does. The copy is not synced, because it is used only
+// if the record itself is lost.
 func Save(path string, b []byte) error {
 	sealed := seal(b)
 	if err := WriteFile(path, sealed); err != nil {
 		return err
 	}
-	return keepCopy(path, sealed)
+	return writeCopy(path, sealed)
 }
 
 func seal(b []byte) []byte {
@@ -45,29 +45,30 @@ func seal(b []byte) []byte {
 	return fmt.Appendf(bytes.Clone(b), "%s%08x\n", sumMark, sum)
 }
 
-// unseal returns what a record says, whose sum is right if it has one. One without is an
-// older version's, or was written by hand.
+// unseal returns the content of a record and reports whether its checksum is correct. A record without one is
+// accepted: it is from an older version, or was written by hand.
 func unseal(raw []byte) (text []byte, ok bool) {
-	var said []byte
+	var stored []byte
 	if at := bytes.LastIndex(raw, []byte(sumMark)); at >= 0 {
-		text, said = raw[:at], bytes.TrimSpace(raw[at+len(sumMark):])
+		text, stored = raw[:at], bytes.TrimSpace(raw[at+len(sumMark):])
 	} else if at := bytes.Index(raw, []byte(pemMark)); at > 0 && (raw[0] != '{' && raw[0] != '[') {
 		var marked bool
 		text = raw[at:]
-		said, marked = bytes.CutPrefix(raw[:at], []byte(pemSumMark))
-		if !marked || len(said) == 0 || said[len(said)-1] != '\n' {
+		stored, marked = bytes.CutPrefix(raw[:at], []byte(pemSumMark))
+		if !marked || len(stored) == 0 || stored[len(stored)-1] != '\n' {
 			return nil, false
 		}
-		said = said[:len(said)-1]
+		stored = stored[:len(stored)-1]
 	} else {
 		return raw, true
 	}
-	sum, err := strconv.ParseUint(string(said), 16, 32)
+	sum, err := strconv.ParseUint(string(stored), 16, 32)
 	return text, err == nil && uint32(sum) == crc32.Checksum(text, sumTable())
 }
 
-// keepCopy writes a record's copy. What a damaged disk has in its place gives way.
-func keepCopy(path string, sealed []byte) error {
+// writeCopy writes a record's copy. If that fails, it removes whatever a damaged disk has at those paths and
+// tries again.
+func writeCopy(path string, sealed []byte) error {
 	tmp := path + copySuffix + ".new"
 	write := func() error {
 		if err := faultfs.WriteFile(tmp, sealed, 0o600); err != nil {
@@ -81,43 +82,43 @@ func keepCopy(path string, sealed []byte) error {
 	return errors.Join(faultfs.RemoveAll(tmp), faultfs.RemoveAll(path+copySuffix), write())
 }
 
-// Load returns the record at path; valid says whether a text can be one. Where
-// the record is damaged or missing its copy takes its place, and mended says why.
-// errors.Is(err, fs.ErrNotExist) when there is neither.
-func Load(path string, valid func([]byte) error) (b []byte, mended, err error) {
-	b, raw, why := load(path, valid)
-	if why == nil {
+// Load returns the content of the record at path, which valid must accept. If the record is damaged or
+// missing, Load restores it from its copy and returns the reason as damage. If neither exists, the error is
+// fs.ErrNotExist.
+func Load(path string, valid func([]byte) error) (b []byte, damage, err error) {
+	b, raw, loadErr := load(path, valid)
+	if loadErr == nil {
 		if have, err := os.ReadFile(path + copySuffix); err != nil || !bytes.Equal(have, raw) {
-			_ = keepCopy(path, raw) // the next start tries again
+			_ = writeCopy(path, raw) // the next start tries again
 		}
 		return b, nil, nil
 	}
 	b, _, err = load(path+copySuffix, valid)
 	if err != nil {
-		return nil, nil, why
+		return nil, nil, loadErr
 	}
-	// On a full disk nothing can be mended: the text is good, and the copy stays.
-	if !errors.Is(why, fs.ErrNotExist) {
-		why = errors.Join(why, SetAside(path))
+	// On a full disk the repair fails, but the content is valid and the copy remains.
+	if !errors.Is(loadErr, fs.ErrNotExist) {
+		loadErr = errors.Join(loadErr, SetAside(path))
 	}
-	return b, errors.Join(why, Save(path, b)), nil
+	return b, errors.Join(loadErr, Save(path, b)), nil
 }
 
-// load returns what a record says, and the file as it is.
+// load returns the content of a record and the raw file.
 func load(path string, valid func([]byte) error) (text, raw []byte, err error) {
 	st, err := os.Stat(path)
 	if err != nil {
 		return nil, nil, err
 	}
 	if st.Size() > maxRecord {
-		return nil, nil, fmt.Errorf("%s: %d bytes are no record", path, st.Size())
+		return nil, nil, fmt.Errorf("%s: %d bytes are too large for a record", path, st.Size())
 	}
 	if raw, err = os.ReadFile(path); err != nil {
 		return nil, nil, err
 	}
 	text, ok := unseal(raw)
 	if !ok {
-		return nil, nil, fmt.Errorf("%s: it is not what was written", path)
+		return nil, nil, fmt.Errorf("%s: checksum mismatch", path)
 	}
 	if err := valid(text); err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
@@ -125,8 +126,8 @@ func load(path string, valid func([]byte) error) (text, raw []byte, err error) {
 	return text, raw, nil
 }
 
-// Remove removes a record, its copy first: a crash in between leaves all of it. It
-// is no error if there is none.
+// Remove removes a record. It removes the copy first, so that a crash in between leaves the record intact. It
+// is not an error if there is no record.
 func Remove(path string) error {
 	for _, name := range []string{path + copySuffix, path} {
 		if err := faultfs.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -136,8 +137,8 @@ func Remove(path string) error {
 	return nil
 }
 
-// SetAside puts a damaged file, or what is in its place, out of the way, where its
-// owner finds it. If there is none, what was set aside before stays.
+// SetAside renames a damaged file, or whatever is at its path, to path.torn, where the operator can find it.
+// If nothing is at path, an earlier path.torn is kept.
 func SetAside(path string) error {
 	if _, err := os.Lstat(path); err != nil {
 		return err

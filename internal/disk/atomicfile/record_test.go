@@ -15,12 +15,12 @@ import (
 
 func validJSON(b []byte) error { return json.Unmarshal(b, new(map[string]string)) }
 
-// TestARecordSurvivesItsFile: any single byte changed, any part cut off, all of it
-// gone or something else in its place.
-func TestARecordSurvivesItsFile(t *testing.T) {
-	survives(t, `{"name":"old"}`, `{"name":"web"}`, validJSON)
+// TestDamagedRecordIsRestored covers a change of any single byte, truncation, removal and replacement by a
+// directory.
+func TestDamagedRecordIsRestored(t *testing.T) {
+	checkRecovery(t, `{"name":"old"}`, `{"name":"web"}`, validJSON)
 	block := func(b string) string { return string(pem.EncodeToMemory(&pem.Block{Type: "X", Bytes: []byte(b)})) }
-	survives(t, block("old"), block("new"), func(b []byte) error {
+	checkRecovery(t, block("old"), block("new"), func(b []byte) error {
 		if p, rest := pem.Decode(b); p == nil || len(rest) > 0 {
 			return errors.New("no PEM")
 		}
@@ -28,9 +28,9 @@ func TestARecordSurvivesItsFile(t *testing.T) {
 	})
 }
 
-// TestOthersReadPEM: nothing stands after the blocks, and a record of
-// the builds that wrote the sum there is read.
-func TestOthersReadPEM(t *testing.T) {
+// TestPEMRecordIsStrictPEM checks that nothing follows the PEM blocks, and that records of older versions,
+// which have the checksum there, can still be read.
+func TestPEMRecordIsStrictPEM(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.crt")
 	text := pem.EncodeToMemory(&pem.Block{Type: "X", Bytes: []byte("x")})
 	if err := Save(path, text); err != nil {
@@ -45,13 +45,13 @@ func TestOthersReadPEM(t *testing.T) {
 		if err := os.WriteFile(path, was, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if b, mended, err := Load(path, func([]byte) error { return nil }); !bytes.Equal(b, text) || mended != nil || err != nil {
-			t.Errorf("%q is read as %q, %v, %v", was, b, mended, err)
+		if b, damage, err := Load(path, func([]byte) error { return nil }); !bytes.Equal(b, text) || damage != nil || err != nil {
+			t.Errorf("%q is read as %q, %v, %v", was, b, damage, err)
 		}
 	}
 }
 
-func survives(t *testing.T, old, text string, valid func([]byte) error) {
+func checkRecovery(t *testing.T, old, text string, valid func([]byte) error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "record")
 	save := func(b string) {
@@ -68,15 +68,15 @@ func survives(t *testing.T, old, text string, valid func([]byte) error) {
 	}
 	check := func(what string, at int) {
 		t.Helper()
-		b, mended, err := Load(path, valid)
-		if err != nil || string(b) != text || mended == nil {
-			t.Fatalf("%s at %d: %q, %v, %v", what, at, b, mended, err)
+		b, damage, err := Load(path, valid)
+		if err != nil || string(b) != text || damage == nil {
+			t.Fatalf("%s at %d: %q, %v, %v", what, at, b, damage, err)
 		}
-		if b, mended, err = Load(path, valid); err != nil || string(b) != text || mended != nil {
-			t.Fatalf("%s at %d, mended: %q, %v, %v", what, at, b, mended, err)
+		if b, damage, err = Load(path, valid); err != nil || string(b) != text || damage != nil {
+			t.Fatalf("%s at %d, mended: %q, %v, %v", what, at, b, damage, err)
 		}
 	}
-	for i := range len(whole) - 1 { // the last newline says nothing
+	for i := range len(whole) - 1 { // the final newline is not significant
 		b := append([]byte(nil), whole...)
 		b[i] ^= 0x21
 		if err := os.WriteFile(path, b, 0o600); err != nil {
@@ -99,12 +99,13 @@ func survives(t *testing.T, old, text string, valid func([]byte) error) {
 	}
 	check("a directory", 0)
 
-	// A disk on which nothing can be written: what is in the way cannot go.
+	// Simulate an unwritable disk: the temporary file's path is blocked by a directory that cannot be
+	// removed.
 	if err := errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path+".new", "x"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if b, mended, err := Load(path, valid); err != nil || string(b) != text || mended == nil {
-		t.Errorf("where it cannot be mended: %q, %v, %v", b, mended, err)
+	if b, damage, err := Load(path, valid); err != nil || string(b) != text || damage == nil {
+		t.Errorf("where it cannot be mended: %q, %v, %v", b, damage, err)
 	}
 	if err := os.RemoveAll(path + ".new"); err != nil {
 		t.Fatal(err)
@@ -120,7 +121,7 @@ func survives(t *testing.T, old, text string, valid func([]byte) error) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if b, mended, err := Load(path, valid); err != nil || mended != nil || string(b) != text {
-		t.Errorf("without a sum: %q, %v, %v", b, mended, err)
+	if b, damage, err := Load(path, valid); err != nil || damage != nil || string(b) != text {
+		t.Errorf("without a sum: %q, %v, %v", b, damage, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// database makes one with buckets in buckets, long values, free pages.
+// database creates a database with nested buckets, long values and free pages.
 func database(t testing.TB, noFreelist bool) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "db")
@@ -47,7 +47,7 @@ func database(t testing.TB, noFreelist bool) string {
 	return path
 }
 
-// use reads and writes all of a database; bbolt panics where it can.
+// use reads and writes the whole database, so that bbolt panics if it is damaged.
 func use(t testing.TB, path string) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
 	if err != nil {
@@ -62,7 +62,7 @@ func use(t testing.TB, path string) {
 	}
 }
 
-func TestADatabaseInOrderPasses(t *testing.T) {
+func TestIntactDatabasePasses(t *testing.T) {
 	for _, noFreelist := range []bool{false, true} {
 		path := database(t, noFreelist)
 		s, err := Check(path)
@@ -76,9 +76,8 @@ func TestADatabaseInOrderPasses(t *testing.T) {
 	}
 }
 
-// TestDamageIsMended: whatever happens to the file, afterwards it can be used, and
-// holds what it held.
-func TestDamageIsMended(t *testing.T) {
+// TestDamageIsRepaired checks that after any damage, Mend leaves a usable database with the same content.
+func TestDamageIsRepaired(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	path := database(t, true)
 	if err := Keep(path); err != nil {
@@ -169,7 +168,7 @@ func TestDamageWithoutACopyIsPutAside(t *testing.T) {
 	}
 }
 
-// FuzzCheck: any bytes end in an answer, and what passes bbolt can open.
+// FuzzCheck checks that Check returns for any input, and that bbolt can open what passes.
 func FuzzCheck(f *testing.F) {
 	b, err := os.ReadFile(database(f, false))
 	if err != nil {

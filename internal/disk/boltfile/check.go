@@ -18,7 +18,7 @@ import (
 const (
 	metaMagic   = 0xED0CDAED
 	metaVersion = 2
-	headSize    = 16 // of a page, and of each element on it
+	headerSize  = 16 // of a page, and of each element on it
 	metaSize    = 64
 
 	flagBranch   = 0x01
@@ -28,23 +28,22 @@ const (
 
 	noFreelist = ^uint64(0)
 	maxPage    = 64 << 10
-	maxSpan    = 1 << 30 // bytes that one page may go on over
+	maxSpan    = 1 << 30 // maximum size of a page with its overflow pages
 	maxDepth   = 64
 )
 
 var order = binary.NativeEndian
 
-// State is what a database in order is at.
+// State identifies the content of an intact database.
 type State struct {
 	Tx uint64 // its last transaction
-	// Half says that one of the file's two heads is damaged: the last transaction
-	// may be missing.
+	// Half is true if one of the two meta pages is damaged, so that the last transaction may be missing.
 	Half bool
-	Sum  uint32 // of all that can be reached
+	Sum  uint32 // checksum of all reachable pages
 }
 
-// Check reads the database at path, which nobody may be writing to. An error says
-// that it must not be opened.
+// Check validates the database at path, which must not be written to meanwhile. If it returns an error, the
+// database must not be opened.
 func Check(path string) (State, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -87,10 +86,10 @@ type meta struct {
 	root, freelist, pages, tx uint64
 }
 
-// newestMeta returns the head that bbolt goes by.
+// newestMeta returns the meta page that bbolt uses, and whether the other one is damaged.
 func newestMeta(r io.ReaderAt) (best meta, half bool, err error) {
 	found := 0
-	// The second head lies one page on, whose size only the heads tell.
+	// The second meta page is at an offset of one page, but only the meta pages record the page size.
 	sizes := []int64{int64(os.Getpagesize())}
 	if m, ok := readMeta(r, 0); ok {
 		best, found, sizes = m, 1, []int64{m.pageSize}
@@ -108,17 +107,17 @@ func newestMeta(r io.ReaderAt) (best meta, half bool, err error) {
 		}
 	}
 	if found == 0 {
-		return best, false, errors.New("it is no database")
+		return best, false, errors.New("not a bbolt database: no valid meta page")
 	}
 	return best, found == 1, nil
 }
 
 func readMeta(r io.ReaderAt, at int64) (m meta, ok bool) {
-	b := make([]byte, headSize+metaSize)
+	b := make([]byte, headerSize+metaSize)
 	if _, err := r.ReadAt(b, at); err != nil {
 		return m, false
 	}
-	b = b[headSize:]
+	b = b[headerSize:]
 	sum := fnv.New64a()
 	sum.Write(b[:metaSize-8])
 	if order.Uint32(b) != metaMagic || order.Uint32(b[4:]) != metaVersion || order.Uint64(b[metaSize-8:]) != sum.Sum64() {
@@ -129,7 +128,7 @@ func readMeta(r io.ReaderAt, at int64) (m meta, ok bool) {
 	return m, m.pageSize >= 1<<10 && m.pageSize <= maxPage
 }
 
-// walk visits every page that can be reached, each once.
+// walk visits each reachable page once.
 type walk struct {
 	r io.ReaderAt
 	meta
@@ -137,63 +136,62 @@ type walk struct {
 	sum  uint32
 }
 
-// read returns a page with all it goes on over.
+// read returns a page with its overflow pages.
 func (w *walk) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= w.pages {
 		return nil, fmt.Errorf("page %d is not in the file", id)
 	}
-	head := make([]byte, headSize)
-	if _, err := w.r.ReadAt(head, int64(id)*w.pageSize); err != nil {
+	header := make([]byte, headerSize)
+	if _, err := w.r.ReadAt(header, int64(id)*w.pageSize); err != nil {
 		return nil, err
 	}
-	more := uint64(order.Uint32(head[12:]))
-	if got := order.Uint64(head); got != id || more >= w.pages-id || int64(more+1)*w.pageSize > maxSpan {
-		return nil, fmt.Errorf("page %d says that it is page %d, with %d more", id, got, more)
+	overflow := uint64(order.Uint32(header[12:]))
+	if got := order.Uint64(header); got != id || overflow >= w.pages-id || int64(overflow+1)*w.pageSize > maxSpan {
+		return nil, fmt.Errorf("page %d has an invalid header: id %d, %d overflow pages", id, got, overflow)
 	}
-	for i := id; i <= id+more; i++ {
+	for i := id; i <= id+overflow; i++ {
 		if w.seen[i] {
 			return nil, fmt.Errorf("page %d is used twice", i)
 		}
 		w.seen[i] = true
 	}
-	b := make([]byte, int64(more+1)*w.pageSize)
+	b := make([]byte, int64(overflow+1)*w.pageSize)
 	_, err := w.r.ReadAt(b, int64(id)*w.pageSize)
 	return b, err
 }
 
-func (w *walk) page(id uint64, least []byte, depth int) error {
+func (w *walk) page(id uint64, minKey []byte, depth int) error {
 	b, err := w.read(id)
 	if err != nil {
 		return err
 	}
 	w.sum = crc32.Update(w.sum, crc32.MakeTable(crc32.Castagnoli), b)
-	if err := w.elements(b, least, depth); err != nil {
+	if err := w.elements(b, minKey, depth); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	return nil
 }
 
-// elements looks at what is on a page, or in a bucket that is small enough to lie
-// within an element.
-func (w *walk) elements(b, least []byte, depth int) error {
+// elements validates the elements of a page or of an inline bucket.
+func (w *walk) elements(b, minKey []byte, depth int) error {
 	flags, count := order.Uint16(b[8:]), int(order.Uint16(b[10:]))
 	if flags != flagBranch && flags != flagLeaf {
 		return fmt.Errorf("unknown page type %#x", flags)
 	}
-	if depth > maxDepth || headSize*(count+1) > len(b) || flags == flagBranch && count == 0 {
+	if depth > maxDepth || headerSize*(count+1) > len(b) || flags == flagBranch && count == 0 {
 		return errors.New("its elements do not fit")
 	}
-	last := least
+	last := minKey
 	for i := range count {
-		at := headSize * (i + 1)
+		at := headerSize * (i + 1)
 		var key, value []byte
 		ok := false
 		e := b[at:]
 		switch flags {
 		case flagBranch:
-			key, _, ok = cut(e, order.Uint32(e), order.Uint32(e[4:]), 0)
+			key, _, ok = keyValue(e, order.Uint32(e), order.Uint32(e[4:]), 0)
 		case flagLeaf:
-			key, value, ok = cut(e, order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:]))
+			key, value, ok = keyValue(e, order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:]))
 		}
 		if !ok {
 			return fmt.Errorf("element %d does not fit", i)
@@ -216,46 +214,46 @@ func (w *walk) elements(b, least []byte, depth int) error {
 	return nil
 }
 
-// cut returns an element's key and value, which lie pos bytes behind its head.
-func cut(e []byte, pos, keySize, valueSize uint32) (key, value []byte, ok bool) {
+// keyValue returns an element's key and value, which start pos bytes after the start of its header.
+func keyValue(e []byte, pos, keySize, valueSize uint32) (key, value []byte, ok bool) {
 	from, mid := uint64(pos), uint64(pos)+uint64(keySize)
 	end := mid + uint64(valueSize)
-	if pos < headSize || end > uint64(len(e)) {
+	if pos < headerSize || end > uint64(len(e)) {
 		return nil, nil, false
 	}
 	return e[from:mid], e[mid:end], true
 }
 
 func (w *walk) bucket(v []byte, depth int) error {
-	if len(v) < headSize {
+	if len(v) < headerSize {
 		return errors.New("a bucket does not fit")
 	}
 	if root := order.Uint64(v); root != 0 {
 		return w.page(root, nil, depth)
 	}
-	if len(v) < 2*headSize || order.Uint16(v[headSize+8:]) != flagLeaf {
+	if len(v) < 2*headerSize || order.Uint16(v[headerSize+8:]) != flagLeaf {
 		return errors.New("a bucket does not fit")
 	}
-	return w.elements(v[headSize:], nil, depth)
+	return w.elements(v[headerSize:], nil, depth)
 }
 
-// freelist looks at the list of pages that may be written to.
+// freelist validates the list of free pages.
 func (w *walk) freelist(id uint64) error {
 	b, err := w.read(id)
 	if err != nil {
 		return err
 	}
-	count, ids := uint64(order.Uint16(b[10:])), b[headSize:]
+	count, ids := uint64(order.Uint16(b[10:])), b[headerSize:]
 	if count == 0xFFFF {
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if order.Uint16(b[8:]) != flagFreelist || count > uint64(len(ids)/8) {
-		return fmt.Errorf("page %d is no list of free pages", id)
+		return fmt.Errorf("page %d is not a valid freelist", id)
 	}
 	for i := range count {
 		free := order.Uint64(ids[8*i:])
 		if free < 2 || free >= w.pages || w.seen[free] {
-			return fmt.Errorf("page %d is free and is not", free)
+			return fmt.Errorf("page %d is on the freelist, but in use or out of range", free)
 		}
 		w.seen[free] = true
 	}

@@ -9,19 +9,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The files beside a database.
+// Suffixes of the files beside a database.
 const (
 	copySuffix = ".copy"
 	tornSuffix = ".torn"
 )
 
-// Keep copies the database at path, which may be in use: what was written to in
-// the meantime is no copy, and is copied again later. It does not sync: a copy
-// that a power cut spoils is one too few, not one too many.
+// Keep copies the database at path, which may be in use. If it changes meanwhile, the copy is discarded and
+// the caller tries again later. Keep does not sync: a power cut can only spoil the copy, which then is not
+// used.
 func Keep(path string) error {
 	before, err := Check(path)
 	if err != nil || before.Half {
-		return err // also of a transaction in the midst
+		return err // may be caused by a transaction in progress
 	}
 	if last, err := Check(path + copySuffix); err == nil && last == before {
 		return nil
@@ -44,40 +44,39 @@ func Keep(path string) error {
 	return errors.Join(os.RemoveAll(path+copySuffix), os.Rename(tmp, path+copySuffix))
 }
 
-// ErrBusy is returned by Keep when the database changed all the while.
-var ErrBusy = errors.New("the database is written to")
+// ErrBusy is returned by Keep if the database changed while it was copied.
+var ErrBusy = errors.New("the database changed while it was copied")
 
-// Mended says what became of a damaged database.
+// Mended describes the repair of a damaged database.
 type Mended struct {
-	Why  error  // what was wrong with it
-	Torn string // where it was put aside
-	// Lost says that there was no copy: the database begins anew. Exact says that
-	// the copy holds all that was written.
+	Why  error  // the damage
+	Torn string // where the damaged file was moved
+	// Lost is true if there was no usable copy, so that the database starts empty. Exact is true if the copy
+	// has all transactions.
 	Lost, Exact bool
 }
 
-// Mend sees that the database at path, which nobody has open, can be opened: one
-// that is damaged, or missing where there is a copy, is replaced by its copy. It
-// returns nil when there was nothing to do.
+// Mend ensures that the database at path, which must not be open, can be opened. If it is damaged, or missing
+// while there is a copy, Mend replaces it by the copy. It returns nil if there was nothing to do.
 func Mend(path string) (*Mended, error) {
-	if busy(path) {
-		return nil, nil // another daemon's: who opens it hears so
+	if isLocked(path) {
+		return nil, nil // another daemon has it open; opening it will report that
 	}
 	now, why := Check(path)
-	old, noCopy := Check(path + copySuffix)
+	old, copyErr := Check(path + copySuffix)
 	missing := errors.Is(why, fs.ErrNotExist)
 	switch {
-	case missing && errors.Is(noCopy, fs.ErrNotExist):
+	case missing && errors.Is(copyErr, fs.ErrNotExist):
 		return nil, nil // the first start
-	case why == nil && (noCopy != nil || now.Sum == old.Sum || now.Tx != old.Tx) && !(now.Half && noCopy == nil && old.Tx > now.Tx):
-		return nil, nil // in order, as far as can be told
+	case why == nil && (copyErr != nil || now.Sum == old.Sum || now.Tx != old.Tx) && !(now.Half && copyErr == nil && old.Tx > now.Tx):
+		return nil, nil // no damage was detected
 	case why == nil:
-		why = fmt.Errorf("%s: it is not what was written", path)
+		why = fmt.Errorf("%s: the content does not match its copy", path)
 	}
-	m := &Mended{Why: why, Torn: path + tornSuffix, Lost: noCopy != nil, Exact: noCopy == nil && !now.Half && now.Tx == old.Tx}
+	m := &Mended{Why: why, Torn: path + tornSuffix, Lost: copyErr != nil, Exact: copyErr == nil && !now.Half && now.Tx == old.Tx}
 	if missing {
 		m.Torn = ""
-	} else if err := errors.Join(os.RemoveAll(m.Torn), os.Rename(path, m.Torn)); err != nil { // one may be a directory
+	} else if err := errors.Join(os.RemoveAll(m.Torn), os.Rename(path, m.Torn)); err != nil { // either may be a directory
 		return nil, err
 	}
 	if m.Lost {
@@ -90,12 +89,12 @@ func Mend(path string) (*Mended, error) {
 	return m, os.WriteFile(path, b, 0o600)
 }
 
-// busy reports whether somebody has the database open.
-func busy(path string) bool {
+// isLocked reports whether a process has the database open.
+func isLocked(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
 	}
-	defer f.Close() // lets go of it, too
+	defer f.Close() // also releases the lock
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil
 }

@@ -11,18 +11,18 @@ import (
 	"syscall"
 )
 
-// faults is asked before each call; nil outside of tests.
+// faults is the hook that is called before each operation. It is nil outside of tests.
 var faults atomic.Pointer[func(op, path string) error]
 
-// Fail has f asked before each call that changes a file, until undo; an error of
-// f's is the call's. One test at a time may do so.
+// Fail installs f as a hook before each operation that changes a file, until undo is called. If f returns an
+// error, the operation fails with it. Only one test at a time may use Fail.
 func Fail(f func(op, path string) error) (undo func()) {
 	faults.Store(&f)
 	return func() { faults.Store(nil) }
 }
 
-// Fault is what a test has an operation on a path end with; nil outside of tests.
-// Who changes files by other means asks it first.
+// Fault returns the error that a test injects for an operation on a path, or nil outside of tests. Code that
+// changes files without this package calls it first.
 func Fault(op, path string) error {
 	if f := faults.Load(); f != nil {
 		return (*f)(op, path)
@@ -45,8 +45,7 @@ func OpenFile(path string, flag int, perm os.FileMode) (*File, error) {
 	return &File{f}, nil
 }
 
-// Write implements io.Writer. A write that is made to fail has written half, as a
-// full disk does.
+// Write implements io.Writer. An injected failure writes half of b, like a full disk.
 func (f *File) Write(b []byte) (int, error) {
 	if err := Fault("write", f.Name()); err != nil {
 		n, _ := f.File.Write(b[:len(b)/2])
@@ -63,7 +62,7 @@ func (f *File) WriteAt(b []byte, at int64) (int, error) {
 	return f.File.WriteAt(b, at)
 }
 
-// Sync puts what was written on the disk.
+// Sync is os.File.Sync.
 func (f *File) Sync() error {
 	if err := Fault("sync", f.Name()); err != nil {
 		return err
@@ -81,17 +80,17 @@ func WriteFile(path string, b []byte, perm os.FileMode) error {
 	return errors.Join(err, f.Close())
 }
 
-// ReadAtMost is os.ReadFile for what others write, who may write without end. A file
-// that is longer is an error of the kind syscall.EFBIG.
-func ReadAtMost(path string, most int64) ([]byte, error) {
+// ReadAtMost is os.ReadFile with a size limit, for files that other programs write. If the file is larger,
+// the error wraps syscall.EFBIG.
+func ReadAtMost(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, most+1))
-	if err == nil && int64(len(b)) > most {
-		return nil, fmt.Errorf("%s is larger than %d bytes: %w", path, most, syscall.EFBIG)
+	b, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && int64(len(b)) > limit {
+		return nil, fmt.Errorf("%s is larger than %d bytes: %w", path, limit, syscall.EFBIG)
 	}
 	return b, err
 }

@@ -16,7 +16,7 @@ func TestReadAtMost(t *testing.T) {
 	if b, err := ReadAtMost(path, 4); string(b) != "1234" || err != nil {
 		t.Errorf("%q, %v", b, err)
 	}
-	if err := os.Truncate(path, 1<<40); err != nil { // as a container can, without a disk
+	if err := os.Truncate(path, 1<<40); err != nil { // a sparse file, which any container can create
 		t.Fatal(err)
 	}
 	if b, err := ReadAtMost(path, 4); b != nil || !errors.Is(err, syscall.EFBIG) || err.Error() != path+" is larger than 4 bytes: file too large" {
@@ -24,7 +24,7 @@ func TestReadAtMost(t *testing.T) {
 	}
 }
 
-// TestTreeSize: each file counts once, and what links lead to does not.
+// TestTreeSize checks that each file counts once, and that symbolic links are not followed.
 func TestTreeSize(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	write := func(path string, size int) {

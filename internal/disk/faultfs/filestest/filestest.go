@@ -1,5 +1,5 @@
-// Package filestest has each call on files fail once, for the tests of who keeps
-// something on a disk. No program imports it.
+// Package filestest makes each file operation fail once, for tests of packages that store data on disk. Only
+// tests use it.
 package filestest
 
 import (
@@ -12,9 +12,9 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
 
-// EachOnce calls try again and again. Each time another call on the files below
-// dir fails, the first, the second and so on, until there is none left to fail.
-// try does what is tested, from a state of its own, and checks what is left of it.
+// EachOnce calls try repeatedly. In the nth run, the nth operation on files below dir inside of faulty fails,
+// until a run has no operation left to fail. try must set up its own state, run the code under test inside of
+// faulty, and check the result.
 func EachOnce(t *testing.T, dir string, try func(t *testing.T, faulty func(func()))) {
 	t.Helper()
 	for at := int64(1); ; at++ {
