@@ -23,36 +23,35 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// crowd is many nodes without hosts, in this process: each has its own identity,
-// issued against the join token, and its own session with the leader, over its
-// own connection, by the code that real nodes use. They do not gossip, and in
-// place of an engine they say at once that a task runs.
-type crowd struct {
+// fakeNodes simulates many nodes in this process. Each joins with the token and has its own identity,
+// connection and session with the leader, using the code of real nodes. They do not gossip and have no
+// engine: they report at once that a task runs.
+type fakeNodes struct {
 	nodes []*fakeNode
 	end   context.CancelFunc
 	wg    sync.WaitGroup
 }
 
-// fakeNode is one of them, and its own dispatch.Agent.
+// fakeNode is a simulated node. It implements dispatch.Agent.
 type fakeNode struct {
 	client  *dispatch.Client
 	changed chan struct{} // capacity 1
 
 	connected atomic.Bool  // it is registered with a leader
-	lost      atomic.Int64 // sessions that ended or could not be had
-	why       atomic.Value // of the last of these: a string
-	told      atomic.Int64 // sessions in which it was told what to do
+	lost      atomic.Int64 // sessions that ended or could not be opened
+	why       atomic.Value // the last session error, a string
+	assigned  atomic.Int64 // sessions in which it received assignments
 
-	mu       sync.Mutex
-	anew     bool // the session has begun, and it has not been told yet
-	statuses map[string]cluster.Status
+	mu                sync.Mutex
+	awaitsAssignments bool // the session has begun, but no assignments have arrived yet
+	statuses          map[string]cluster.Status
 }
 
-// joinCrowd has n nodes join the swarm of the manager at addr, some at a time, and
-// waits until each has its session.
-func joinCrowd(ctx context.Context, addr, token string, n int) (*crowd, error) {
+// joinFakeNodes joins n nodes to the swarm of the manager at addr, 16 at a time, and waits until each has a
+// session.
+func joinFakeNodes(ctx context.Context, addr, token string, n int) (*fakeNodes, error) {
 	run, end := context.WithCancel(context.Background())
-	c := &crowd{nodes: make([]*fakeNode, n), end: end}
+	c := &fakeNodes{nodes: make([]*fakeNode, n), end: end}
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(16)
@@ -65,7 +64,7 @@ func joinCrowd(ctx context.Context, addr, token string, n int) (*crowd, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			c.nodes[i] = node
-			c.wg.Go(func() { _ = node.client.Run(run) }) // it ends with run, and never before
+			c.wg.Go(func() { _ = node.client.Run(run) }) // returns only when run is cancelled
 			return nil
 		})
 	}
@@ -82,13 +81,13 @@ func joinCrowd(ctx context.Context, addr, token string, n int) (*crowd, error) {
 }
 
 // leave ends all sessions.
-func (c *crowd) leave() {
+func (c *fakeNodes) leave() {
 	c.end()
 	c.wg.Wait()
 }
 
 // connected counts the nodes that are registered with a leader.
-func (c *crowd) connected() (n int) {
+func (c *fakeNodes) connected() (n int) {
 	for _, f := range c.nodes {
 		if f != nil && f.connected.Load() {
 			n++
@@ -98,36 +97,34 @@ func (c *crowd) connected() (n int) {
 }
 
 // sessions returns how many sessions each node has had.
-func (c *crowd) sessions() (all []int64) {
+func (c *fakeNodes) sessions() (all []int64) {
 	for _, f := range c.nodes {
-		all = append(all, f.told.Load())
+		all = append(all, f.assigned.Load())
 	}
 	return all
 }
 
-// toldSince counts the nodes that have been told what to do since they had had so many
-// sessions.
-func (c *crowd) toldSince(before []int64) (n int) {
+// assignedSince counts the nodes that have received assignments in a new session. before is an earlier result
+// of sessions.
+func (c *fakeNodes) assignedSince(before []int64) (n int) {
 	for i, f := range c.nodes {
-		if f.told.Load() > before[i] {
+		if f.assigned.Load() > before[i] {
 			n++
 		}
 	}
 	return n
 }
 
-// gossip has every node make sure that its manager answers, as when gossip has
-// given it up, which it does not on all nodes at once: it begins after a while
-// and spreads for a while.
-func (c *crowd) gossip(after, spread time.Duration) {
+// gossip simulates gossip that declares the manager dead: every node checks its connection. Gossip does not
+// reach all nodes at once, so the checks begin after a delay and are spread over a period.
+func (c *fakeNodes) gossip(after, spread time.Duration) {
 	for i, f := range c.nodes {
 		time.AfterFunc(after+spread*time.Duration(i)/time.Duration(len(c.nodes)), f.client.Check)
 	}
 }
 
-// lost counts the sessions that ended, or could not be had, with the commonest
-// reasons.
-func (c *crowd) lost() (n int64, why string) {
+// lost counts the sessions that ended or could not be opened, and lists the most common reasons.
+func (c *fakeNodes) lost() (n int64, why string) {
 	whys := map[string]int{}
 	for _, f := range c.nodes {
 		if f == nil {
@@ -146,7 +143,7 @@ func (c *crowd) lost() (n int64, why string) {
 }
 
 // tasks counts the tasks that nodes have, in any state.
-func (c *crowd) tasks() (n int) {
+func (c *fakeNodes) tasks() (n int) {
 	for _, f := range c.nodes {
 		f.mu.Lock()
 		n += len(f.statuses)
@@ -175,17 +172,17 @@ func joinFake(ctx context.Context, addr, token string, i int) (*fakeNode, error)
 	f.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: f, Hello: func(netip.Addr) dispatch.Hello { return hello },
 		Managers:  []dispatch.Manager{{Addr: got.Manager}},
-		OnSession: func(dispatch.Session) {}, OnConnect: f.noted,
+		OnSession: func(dispatch.Session) {}, OnConnect: f.onConnect,
 		Dial: clusterport.DialTCP, Log: slog.New(slog.DiscardHandler),
 	})
 	return f, err
 }
 
-// noted notes that the node has its session, or why not.
-func (f *fakeNode) noted(err error) {
+// onConnect records that the node has a session, or the error.
+func (f *fakeNode) onConnect(err error) {
 	f.connected.Store(err == nil)
 	f.mu.Lock()
-	f.anew = err == nil
+	f.awaitsAssignments = err == nil
 	f.mu.Unlock()
 	if err != nil {
 		f.lost.Add(1)
@@ -193,8 +190,8 @@ func (f *fakeNode) noted(err error) {
 	}
 }
 
-// fakeHello describes node i as long-windedly as a real one does. Its address is
-// one that no packet leaves this machine for.
+// fakeHello returns a description of node i that is as large as a real one. Its address is a loopback
+// address, so that no packet leaves this machine.
 func fakeHello(i int, root *pki.Root) dispatch.Hello {
 	at := netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)})
 	d := &swarm.NodeDescription{
@@ -212,19 +209,19 @@ func fakeHello(i int, root *pki.Root) dispatch.Hello {
 	return dispatch.Hello{Description: d, Addr: at, DataAddr: at}
 }
 
-// Assign runs what is wanted, and stops what is not.
+// Assign starts and stops tasks according to their desired states.
 func (f *fakeNode) Assign(_ context.Context, complete bool, items []cluster.Item) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.anew {
-		f.anew = false
-		f.told.Add(1)
+	if f.awaitsAssignments {
+		f.awaitsAssignments = false
+		f.assigned.Add(1)
 	}
 	named, changed := map[string]bool{}, false
 	for _, it := range items {
 		if it.Kind == cluster.ItemTask {
 			named[it.ID] = true
-			changed = f.follow(it.ID, it.Task) || changed
+			changed = f.applyTask(it.ID, it.Task) || changed
 		}
 	}
 	if complete {
@@ -239,8 +236,8 @@ func (f *fakeNode) Assign(_ context.Context, complete bool, items []cluster.Item
 	return nil
 }
 
-// follow does what is wanted of one task and reports whether its status changed.
-func (f *fakeNode) follow(id string, t *cluster.WantedTask) bool {
+// applyTask moves a task to its desired state and reports whether its status changed.
+func (f *fakeNode) applyTask(id string, t *cluster.WantedTask) bool {
 	if t == nil {
 		delete(f.statuses, id)
 		return false
@@ -263,7 +260,7 @@ func (f *fakeNode) follow(id string, t *cluster.WantedTask) bool {
 	return true
 }
 
-// Statuses returns what the node says of its tasks.
+// Statuses returns the statuses of the node's tasks.
 func (f *fakeNode) Statuses() map[string]cluster.Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -17,10 +17,10 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// alone measures our start beside containerd, asked by a client in this process
-// as our API is, and beside runc, typed. Both are of the peer's packages;
-// neither makes a network, so ours makes none here.
-func (b *bench) alone(ctx context.Context) error {
+// besideRuntimes compares skep's container start with containerd's and runc's, both from the peer's packages.
+// skep and containerd are called through their APIs from this process, and runc as a command. Neither runtime
+// sets up a network, so skep's container has none either.
+func (b *bench) besideRuntimes(ctx context.Context) error {
 	h := b.peer.hosts[0]
 	client, err := containerd.New(fmt.Sprintf("/proc/%d/root/run/skep/containerd/containerd.sock", h.m.Pid))
 	if err != nil {
@@ -39,7 +39,7 @@ func (b *bench) alone(ctx context.Context) error {
 	defer os.RemoveAll(runc.dir)
 	containerdSide, runcSide := &side{name: "containerd alone"}, &side{name: "runc alone"}
 	for run := range b.m.runs + 1 {
-		if err := b.quiet(ctx); err != nil {
+		if err := b.waitIdle(ctx); err != nil {
 			return err
 		}
 		began := time.Now()
@@ -60,7 +60,7 @@ func (b *bench) alone(ctx context.Context) error {
 			return fmt.Errorf("runc: %w", err)
 		}
 		if run == 0 {
-			continue // the first pays for what is made once
+			continue // the first run includes one-time setup
 		}
 		b.record(b.ours, "beside-containerd-alone", "s", ours)
 		b.record(containerdSide, "beside-containerd-alone", "s", alone)
@@ -161,7 +161,7 @@ func newBundle(h *host, peer string) (bundle, error) {
 func (b bundle) start(id string) (seconds float64, err error) {
 	state := filepath.Join(b.dir, "state")
 	began := time.Now()
-	// The container would hold an output that somebody waits for.
+	// Redirect the output: the container would inherit the pipe and keep it open.
 	if _, err := b.h.inside("sh", "-c", `exec "$0" --root "$1" run -d -b "$2" "$3" </dev/null >/dev/null 2>&1`, b.runc, state, b.dir, id); err != nil {
 		return 0, err
 	}

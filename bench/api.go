@@ -15,13 +15,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The Engine API in the version that the peer speaks, without a client library:
-// both sides are asked the same bytes.
+// apiVersion is the Engine API version that the peer supports. No client library is used, so that both sides
+// receive identical requests.
 const apiVersion = "/v1.41"
 
 const imageName = "127.0.0.1:1/bench:1"
 
-// statusError is an answer of the API that is not a success.
+// statusError is an error response of the API.
 type statusError struct {
 	code    int
 	message string
@@ -29,8 +29,8 @@ type statusError struct {
 
 func (e statusError) Error() string { return fmt.Sprintf("%d: %s", e.code, e.message) }
 
-// unlessBusy returns nil for what passes by itself while managers elect.
-func unlessBusy(err error) error {
+// ignoreServerError returns nil for 5xx responses, which are transient during a leader election.
+func ignoreServerError(err error) error {
 	if e, ok := errors.AsType[statusError](err); ok && e.code >= 500 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (h *host) send(ctx context.Context, method, path, contentType string, body 
 	return json.Unmarshal(b, out)
 }
 
-// load gives an image to a host.
+// load loads an image archive into a host.
 func (h *host) load(ctx context.Context, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -123,8 +123,8 @@ func (h *host) change(ctx context.Context, id string, change func(*swarm.Service
 	return h.call(ctx, "POST", fmt.Sprintf("/services/%s/update?version=%d", id, s.Version.Index), s.Spec, nil)
 }
 
-// running waits until n tasks of a service run and no other number is wanted.
-func (h *host) running(ctx context.Context, id string, n uint64) error {
+// waitRunning waits until a service has n running and n desired tasks.
+func (h *host) waitRunning(ctx context.Context, id string, n uint64) error {
 	every := 50 * time.Millisecond
 	if n <= 10 {
 		every = 10 * time.Millisecond
@@ -132,7 +132,7 @@ func (h *host) running(ctx context.Context, id string, n uint64) error {
 	return await(ctx, fmt.Sprintf("%d tasks running", n), every, func() (bool, error) {
 		var s []swarm.Service
 		if err := h.call(ctx, "GET", "/services?status=true&"+filters("id", id), nil, &s); err != nil {
-			return false, unlessBusy(err)
+			return false, ignoreServerError(err)
 		}
 		if len(s) != 1 || s[0].ServiceStatus == nil {
 			return false, nil
@@ -158,22 +158,22 @@ func (s *side) containers(ctx context.Context) (n int, err error) {
 	return n, nil
 }
 
-// remove removes a service and waits until its containers are gone, down to left.
+// remove removes a service and waits until at most left containers remain.
 func (s *side) remove(ctx context.Context, id string, left int) error {
 	if err := s.hosts[0].call(ctx, "DELETE", "/services/"+id, nil, nil); err != nil {
 		return err
 	}
-	return s.emptied(ctx, left)
+	return s.waitContainers(ctx, left)
 }
 
-func (s *side) emptied(ctx context.Context, left int) error {
+func (s *side) waitContainers(ctx context.Context, left int) error {
 	return await(ctx, fmt.Sprintf("%d containers left", left), 30*time.Millisecond, func() (bool, error) {
 		n, err := s.containers(ctx)
 		return n <= left, err
 	})
 }
 
-// network makes an attachable overlay network.
+// network creates an attachable overlay network.
 func (h *host) network(ctx context.Context, name string, options ...string) error {
 	with := map[string]string{}
 	for _, o := range options {

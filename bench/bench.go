@@ -14,20 +14,20 @@ import (
 	"time"
 )
 
-// roots of the two fleets. Fixed, so that the next run finds what a killed one left.
+// The root directories of the two fleets. They are fixed, so that a run finds the leftovers of a killed one.
 const (
 	oursRoot = "skep-bench-ours"
 	peerRoot = "skep-bench-peer"
 )
 
-// bench is one run of the program: the two sides and what was seen of them.
+// bench holds the two sides of a measurement and the recorded values.
 type bench struct {
 	m      measurement
-	work   string // what run.sh prepared
+	work   string // the directory that run.sh prepared
 	ours   *side
-	peer   *side // nil without one
+	peer   *side // nil if skep is measured alone
 	settle time.Duration
-	names  []string // of figures, in the order first recorded
+	names  []string // names of figures, in the order first recorded
 	units  map[string]string
 	seen   map[string]map[*side][]float64
 	worst  map[string]bool // figures whose worst run counts, not the median
@@ -68,7 +68,7 @@ func newBench(m measurement) (*bench, error) {
 	return b, nil
 }
 
-// disks is where the disks of a side's hosts lie.
+// disks returns the directory for the disks of a side's hosts.
 func disks(side string) string { return filepath.Join(cmp.Or(os.Getenv("DISKS"), "/var/lib"), side) }
 
 func (b *bench) sides() []*side {
@@ -87,7 +87,7 @@ func (b *bench) clear() error {
 	return errors.Join(errs...)
 }
 
-// hosts makes n hosts a side.
+// hosts creates n hosts on each side and loads the image into them.
 func (b *bench) hosts(ctx context.Context, n int) error {
 	for _, s := range b.sides() {
 		if err := s.create(ctx, n); err != nil {
@@ -102,7 +102,7 @@ func (b *bench) hosts(ctx context.Context, n int) error {
 	return nil
 }
 
-// swarms makes a swarm of n hosts a side; the first managers of them manage.
+// swarms creates a swarm of n hosts on each side, with the given number of managers.
 func (b *bench) swarms(ctx context.Context, n, managers int) error {
 	if err := b.hosts(ctx, n); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (b *bench) each(ctx context.Context, do func(run int, s *side) error) error
 			slices.Reverse(sides)
 		}
 		for _, s := range sides {
-			if err := b.quiet(ctx); err != nil {
+			if err := b.waitIdle(ctx); err != nil {
 				return err
 			}
 			if err := do(run, s); err != nil {
@@ -135,8 +135,8 @@ func (b *bench) each(ctx context.Context, do func(run int, s *side) error) error
 	return nil
 }
 
-// quiet waits, for a while at most, until the machine does little.
-func (b *bench) quiet(ctx context.Context) error {
+// waitIdle waits until the machine's CPU usage is below 15%, for at most b.settle.
+func (b *bench) waitIdle(ctx context.Context) error {
 	for end := time.Now().Add(b.settle); time.Now().Before(end); {
 		busy, all := cpuTicks()
 		if err := pause(ctx, 500*time.Millisecond); err != nil {
@@ -150,7 +150,7 @@ func (b *bench) quiet(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// record notes one value of a figure.
+// record records one value of a figure.
 func (b *bench) record(s *side, name, unit string, value float64) {
 	if b.seen[name] == nil {
 		b.names = append(b.names, name)
@@ -161,13 +161,13 @@ func (b *bench) record(s *side, name, unit string, value float64) {
 	fmt.Fprintf(os.Stderr, "%s  %-13s %-40s %10.4g %s\n", time.Now().Format(time.TimeOnly), s.name, name, value, unit)
 }
 
-// recordWorst notes a value of a figure whose largest value counts.
+// recordWorst records a value of a figure that is reported as its maximum.
 func (b *bench) recordWorst(s *side, name, unit string, value float64) {
 	b.worst[name] = true
 	b.record(s, name, unit, value)
 }
 
-// value is what a figure comes to.
+// value returns the reported value of a figure: the median, or the maximum; see recordWorst.
 func (b *bench) value(name string, v []float64) float64 {
 	if b.worst[name] {
 		return slices.Max(v)
@@ -186,7 +186,8 @@ type figure struct {
 	Runs      int      `json:"runs"`
 }
 
-// beside returns what a figure is compared with, nil when with nothing.
+// beside returns the side that a figure is compared with, and its values. It returns nil if there is
+// none.
 func (b *bench) beside(name string) (*side, []float64) {
 	for s, v := range b.seen[name] {
 		if s != b.ours && len(v) > 0 {
@@ -196,7 +197,7 @@ func (b *bench) beside(name string) (*side, []float64) {
 	return nil, nil
 }
 
-// print writes a table for people and then a JSON object a figure and line.
+// print writes a table, and then one line of JSON for each figure.
 func (b *bench) print(out io.Writer, took time.Duration) error {
 	w := tabwriter.NewWriter(out, 0, 1, 3, ' ', 0)
 	fmt.Fprintf(w, "\n%s (median, min–max)\tSKEP\tPEER\tRATIO\tRUNS\n", b.m.name)
@@ -247,7 +248,7 @@ func median(v []float64) float64 {
 	return v[len(v)/2]
 }
 
-// round keeps four digits.
+// round rounds to four significant digits.
 func round(v float64) float64 {
 	var r float64
 	fmt.Sscanf(fmt.Sprintf("%.4g", v), "%g", &r)
@@ -263,23 +264,22 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// patience is how long what cannot be measured before it is there may take, on an emulated
-// machine too.
-const patience = 10 * time.Minute
+// awaitTimeout bounds await. It is long enough for an emulated machine.
+const awaitTimeout = 10 * time.Minute
 
-// await asks again until done says true; it ends after a while with what was awaited.
+// await polls done until it returns true. Its errors, including the timeout, begin with what.
 func await(ctx context.Context, what string, every time.Duration, done func() (bool, error)) error {
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(awaitTimeout); ; {
 		at := time.Now()
 		ok, err := done()
 		if ok {
 			return nil
 		}
 		if err == nil && time.Now().After(end) {
-			err = fmt.Errorf("not after %s", patience)
+			err = fmt.Errorf("not after %s", awaitTimeout)
 		}
 		if err == nil {
-			err = pause(ctx, max(every, 4*time.Since(at))) // asking is not what is measured
+			err = pause(ctx, max(every, 4*time.Since(at))) // keep the cost of polling out of the measurement
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", what, err)

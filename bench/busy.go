@@ -14,9 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// busy loads the machine with forty processes that spin while every host loads a
-// large image again and again, and counts what a swarm in good health takes for lost:
-// nodes seen Down, changes of leader, tasks replaced.
+// busy loads the machine with forty spinning processes while every host repeatedly loads a large image. It
+// counts the false alarms of a healthy swarm: nodes marked Down, leader changes and replaced tasks.
 func busy(ctx context.Context, b *bench) error {
 	const spinners, window = 40, 60 * time.Second
 	if err := b.swarms(ctx, 3, 3); err != nil {
@@ -28,7 +27,7 @@ func busy(ctx context.Context, b *bench) error {
 	}
 	defer os.Remove(archive)
 	for _, s := range b.sides() {
-		if _, err := s.spread(ctx, s.hosts[0], "healthy"); err != nil {
+		if _, err := s.startSpread(ctx, s.hosts[0], "healthy"); err != nil {
 			return err
 		}
 	}
@@ -42,7 +41,7 @@ func busy(ctx context.Context, b *bench) error {
 		}
 		for _, h := range s.hosts {
 			load.Go(func() {
-				for pause(ctx, 100*time.Millisecond) == nil { // what fails under load is tried again
+				for pause(ctx, 100*time.Millisecond) == nil { // errors under load are retried
 					_ = h.load(ctx, archive)
 					_ = h.call(ctx, "DELETE", "/images/127.0.0.1:1/large:1", nil, nil)
 				}
@@ -51,7 +50,7 @@ func busy(ctx context.Context, b *bench) error {
 		seen := make([]alarms, len(s.hosts)) // each manager has its own view
 		for pause(ctx, 250*time.Millisecond) == nil {
 			for i, h := range s.hosts {
-				seen[i].look(ctx, h)
+				seen[i].poll(ctx, h)
 			}
 		}
 		var most alarms
@@ -70,17 +69,17 @@ func busy(ctx context.Context, b *bench) error {
 	})
 }
 
-// alarms are what a manager took for lost.
+// alarms counts the failures that one manager has reported.
 type alarms struct {
 	down, leaders, replaced int
 
 	leader string
 	isDown map[string]bool       // by node
-	tasks  map[string]swarm.Task // all that there ever were, as last seen
+	tasks  map[string]swarm.Task // the last seen state of every task so far
 }
 
-// look notes what a manager says now; one that does not answer in time says nothing.
-func (a *alarms) look(ctx context.Context, h *host) {
+// poll records a manager's current view. It records nothing if the manager does not answer in time.
+func (a *alarms) poll(ctx context.Context, h *host) {
 	if a.isDown == nil {
 		a.isDown, a.tasks = map[string]bool{}, map[string]swarm.Task{}
 	}

@@ -13,17 +13,16 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// typed measures what a command costs before it has done anything: each side's
-// client alone, told of a daemon that is not there.
+// typed measures the startup cost of each side's client, pointed at a socket without a daemon.
 func typed(ctx context.Context, b *bench) error {
 	return b.each(ctx, func(_ int, s *side) error {
-		for _, c := range []struct{ name, line, tells string }{
+		for _, c := range []struct{ name, line, want string }{
 			{"typed-version", "version", "API version:"},
 			{"typed-ps-help", "ps --help", "--no-trunc"},
 			{"typed-help", "--help", "Options:"},
 		} {
-			err := b.client(ctx, s, "/run/nobody.sock", c.name, c.line, c.tells)
-			if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) { // `version` misses the daemon
+			err := b.client(ctx, s, "/run/nobody.sock", c.name, c.line, c.want)
+			if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) { // `version` fails without a daemon
 				return err
 			}
 		}
@@ -31,24 +30,24 @@ func typed(ctx context.Context, b *bench) error {
 	})
 }
 
-// client runs a command of a side's client and records its own CPU time, without the
-// daemon's. What it prints must have a text in it.
-func (b *bench) client(ctx context.Context, s *side, socket, name, line, tells string) error {
+// client runs a command of a side's client and records its CPU time, without the daemon's. The output must
+// contain want.
+func (b *bench) client(ctx context.Context, s *side, socket, name, line, want string) error {
 	cmd := exec.CommandContext(ctx, s.client, strings.Fields(line)...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+socket, "DOCKER_CONFIG="+s.root)
 	out, err := cmd.Output()
-	if !strings.Contains(string(out), tells) {
+	if !strings.Contains(string(out), want) {
 		return fmt.Errorf("%v printed %q, %v", cmd.Args, out, err)
 	}
 	b.record(s, name, "CPU ms", float64((cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()).Microseconds())/1000)
 	return err
 }
 
-// commands measures the clients of both sides at one daemon, skep's, with long lists.
+// commands measures the clients of both sides against one skep daemon with many services and containers.
 func commands(ctx context.Context, b *bench) error {
 	const services, containers = 1000, 500
 	peer := b.peer
-	b.peer = nil // whose host is not needed
+	b.peer = nil // the peer needs no host
 	err := b.swarms(ctx, 1, 1)
 	b.peer = peer
 	if err != nil {
@@ -67,7 +66,7 @@ func commands(ctx context.Context, b *bench) error {
 		return err
 	}
 	return b.each(ctx, func(_ int, s *side) error {
-		for _, c := range []struct{ name, line, tells string }{
+		for _, c := range []struct{ name, line, want string }{
 			{"version", "version", "Server:"},
 			{"stack-ls", "stack ls", "SERVICES"},
 			{"stack-config", "stack config -c " + filepath.Join(b.work, "stack.yml"), "services:"},
@@ -76,7 +75,7 @@ func commands(ctx context.Context, b *bench) error {
 			{"service-ls-1k", "service ls", "service0999"},
 			{"run-d", "run -d --rm --network none " + imageName + " true", "\n"},
 		} {
-			if err := b.client(ctx, s, h.m.Socket(), c.name, c.line, c.tells); err != nil {
+			if err := b.client(ctx, s, h.m.Socket(), c.name, c.line, c.want); err != nil {
 				return err
 			}
 		}
@@ -84,7 +83,7 @@ func commands(ctx context.Context, b *bench) error {
 	})
 }
 
-// services makes services whose tasks wait for a node that there is not.
+// services creates n services whose tasks stay pending, because no node satisfies their constraint.
 func (h *host) services(ctx context.Context, n int, each uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)

@@ -21,11 +21,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What people type all day: builds, copies, pulls, logs, lists, stacks. Each is timed
-// from the command to its end, the client with it.
+// This file measures everyday commands: builds, copies, pulls, logs, lists and stacks. Each is timed from
+// start to exit, including the client.
 
-// typing times a command line at the first host of a side; nobody reads what it prints.
-func (b *bench) typing(ctx context.Context, s *side, name string, args ...string) error {
+// timeCommand times a client command against the first host of a side, and discards its output.
+func (b *bench) timeCommand(ctx context.Context, s *side, name string, args ...string) error {
 	m, err := s.meter()
 	if err != nil {
 		return err
@@ -44,8 +44,8 @@ func (b *bench) typing(ctx context.Context, s *side, name string, args ...string
 	return nil
 }
 
-// builds has both sides' BuildKit build the same. Each run has files of its own, so that
-// nothing has to be pruned before it: that goes on for a while, and would be measured.
+// builds runs the same builds on both sides' BuildKit. Each run has its own files, so that the cache need not
+// be pruned: pruning continues in the background and would be measured.
 func builds(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
@@ -61,14 +61,14 @@ func builds(ctx context.Context, b *bench) error {
 	defer os.RemoveAll(dir)
 	return b.each(ctx, func(run int, s *side) error {
 		few, many := filepath.Join(dir, "few"+strconv.Itoa(run)), filepath.Join(dir, "many"+strconv.Itoa(run))
-		if err := contexts(few, many, run); err != nil {
+		if err := writeContexts(few, many, run); err != nil {
 			return err
 		}
-		unix.Sync() // or the first to write anything through waits for 10,000 new files
+		unix.Sync() // otherwise the next fsync waits for 10,000 new files
 		for _, c := range []struct{ name, dir string }{
 			{"build-cold", few}, {"build-cached", few}, {"build-10k-files", many}, {"build-10k-files-again", many},
 		} {
-			if err := b.typing(ctx, s, c.name, "build", "-q", "-t", "built", c.dir); err != nil {
+			if err := b.timeCommand(ctx, s, c.name, "build", "-q", "-t", "built", c.dir); err != nil {
 				return err
 			}
 		}
@@ -76,8 +76,8 @@ func builds(ctx context.Context, b *bench) error {
 	})
 }
 
-// contexts writes what a run builds, if it is not there.
-func contexts(few, many string, run int) error {
+// writeContexts writes the build contexts of a run, unless they exist.
+func writeContexts(few, many string, run int) error {
 	if _, err := os.Stat(many); err == nil {
 		return nil
 	}
@@ -94,7 +94,7 @@ func contexts(few, many string, run int) error {
 	return nil
 }
 
-// copies moves a gigabyte: into a container, out of it, and as its log.
+// copies measures copying a gigabyte into a container and out of it, and writing and reading it as a log.
 func copies(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
@@ -110,14 +110,14 @@ func copies(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := b.typing(ctx, s, "cp-1GB-in", "cp", filepath.Join(dir, "in"), id+":/in"); err != nil {
+		if err := b.timeCommand(ctx, s, "cp-1GB-in", "cp", filepath.Join(dir, "in"), id+":/in"); err != nil {
 			return err
 		}
-		if err := b.typing(ctx, s, "cp-1GB-out", "cp", id+":/in", filepath.Join(dir, "out")); err != nil {
+		if err := b.timeCommand(ctx, s, "cp-1GB-out", "cp", id+":/in", filepath.Join(dir, "out")); err != nil {
 			return err
 		}
 		for range 5 {
-			if err := b.typing(ctx, s, "exec", "exec", id, "true"); err != nil {
+			if err := b.timeCommand(ctx, s, "exec", "exec", id, "true"); err != nil {
 				return err
 			}
 		}
@@ -132,18 +132,18 @@ func copies(ctx context.Context, b *bench) error {
 		if id, err = h.runContainer(ctx, "none", "sh", "-c", "busybox yes '"+line+"' | busybox head -c 1000000000"); err != nil {
 			return err
 		}
-		if _, err := s.type_(ctx, h, "wait", id); err != nil {
+		if _, err := s.runCLI(ctx, h, "wait", id); err != nil {
 			return err
 		}
 		b.record(s, "log-1GB-written", "s", writing.wall())
-		if err := b.typing(ctx, s, "logs-1GB", "logs", id); err != nil {
+		if err := b.timeCommand(ctx, s, "logs-1GB", "logs", id); err != nil {
 			return err
 		}
 		return h.call(ctx, "DELETE", "/containers/"+id+"?force=1", nil, nil)
 	})
 }
 
-// lists asks for 500 containers and 500 images.
+// lists measures listing 500 containers and 500 images.
 func lists(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
@@ -165,7 +165,7 @@ func lists(ctx context.Context, b *bench) error {
 	}
 	return b.each(ctx, func(_ int, s *side) error {
 		for _, c := range []struct{ name, line string }{{"ps-500", "ps -a"}, {"image-ls-500", "image ls"}} {
-			if err := b.typing(ctx, s, c.name, strings.Fields(c.line)...); err != nil {
+			if err := b.timeCommand(ctx, s, c.name, strings.Fields(c.line)...); err != nil {
 				return err
 			}
 		}
@@ -195,9 +195,9 @@ func stacks(ctx context.Context, b *bench) error {
 		}
 		deploy := []string{"stack", "deploy", "--resolve-image", "never", "-c", filepath.Join(dir, "compose.yml")}
 		if s.daemon == "" {
-			deploy = append(deploy, "--detach") // Docker's never looks whether the stack serves
+			deploy = append(deploy, "--detach") // Docker's client does not wait for the stack either
 		}
-		if _, err := s.type_(ctx, h, append(deploy, "app")...); err != nil {
+		if _, err := s.runCLI(ctx, h, append(deploy, "app")...); err != nil {
 			return err
 		}
 		err = await(ctx, "ten services running", 20*time.Millisecond, func() (bool, error) {
@@ -222,14 +222,14 @@ func stacks(ctx context.Context, b *bench) error {
 			return err
 		}
 		b.record(s, "stack-10-services-cpu", "CPU s", cpu)
-		if _, err := s.type_(ctx, h, "stack", "rm", "app"); err != nil {
+		if _, err := s.runCLI(ctx, h, "stack", "rm", "app"); err != nil {
 			return err
 		}
-		return s.emptied(ctx, 0)
+		return s.waitContainers(ctx, 0)
 	})
 }
 
-// pulls gets an image of four layers, 200 MB in all, from a registry on the host.
+// pulls pulls an image of four layers, 200 MB in all, from a registry on the host.
 func pulls(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
@@ -251,7 +251,7 @@ func pulls(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := b.typing(ctx, s, "pull-200MB", "pull", "-q", "127.0.0.1:5000/big:1"); err != nil {
+		if err := b.timeCommand(ctx, s, "pull-200MB", "pull", "-q", "127.0.0.1:5000/big:1"); err != nil {
 			return err
 		}
 		return h.call(ctx, "DELETE", "/images/127.0.0.1:5000/big:1?force=1", nil, nil)
@@ -260,7 +260,7 @@ func pulls(ctx context.Context, b *bench) error {
 
 // bigImage writes an image's blobs by their digests, and its manifest as `manifest`.
 func bigImage(dir string) error {
-	const layers, files = 4, 100 // of half a megabyte, which compress to half of it
+	const layers, files = 4, 100 // each file has 512 KiB and compresses to half of that
 	type descriptor struct {
 		MediaType string `json:"mediaType"`
 		Size      int    `json:"size"`
@@ -276,7 +276,7 @@ func bigImage(dir string) error {
 		var plain, small bytes.Buffer
 		w := tar.NewWriter(&plain)
 		for i := range files {
-			content := bytes.Repeat(noise(512), 1) // what follows it compresses well
+			content := bytes.Repeat(noise(512), 1) // repeated below, so that it compresses well
 			content = append(noise(256<<10), bytes.Repeat(content, 512)...)
 			if err := w.WriteHeader(&tar.Header{Name: fmt.Sprintf("l%d/f%d", l, i), Mode: 0o644, Size: int64(len(content))}); err != nil {
 				return err

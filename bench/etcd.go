@@ -18,11 +18,10 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// etcd has 1, 8, 64 and 256 clients write to three managers, and to three members of
-// etcd, the store that Kubernetes stands on. Both have hosts of their own on the same
-// disk, and both clients reach the leader by a unix socket. A write is a config there
-// and a key here, of the same name and content. etcd is asked without TLS, also among
-// its members; skep's managers have theirs, and encrypt their logs.
+// etcd measures writes by 1, 8, 64 and 256 clients to three managers, and to three members of etcd,
+// Kubernetes' store. Both have their own hosts on the same disk, and clients reach the leader by a unix
+// socket. A write is a config in skep and a key in etcd, with the same name and content. etcd runs without
+// TLS, also between its members; skep's managers use TLS and encrypt their logs.
 func etcd(ctx context.Context, b *bench) error {
 	b.peer = &side{name: "etcd", root: disks(peerRoot), skep: b.ours.skep, cli: b.ours.cli, client: b.ours.client}
 	for _, s := range b.sides() {
@@ -78,10 +77,10 @@ func etcd(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// members are etcd's, by the sockets on which they answer clients.
+// members lists the client sockets of etcd's members.
 type members []string
 
-// etcdMembers starts a member in each of the peer's hosts. They end with these.
+// etcdMembers starts a member in each of the peer's hosts. The members end with their hosts.
 func (b *bench) etcdMembers(ctx context.Context) (members, error) {
 	var all members
 	var group []string
@@ -94,10 +93,10 @@ func (b *bench) etcdMembers(ctx context.Context) (members, error) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
-		all = append(all, filepath.Join(dir, "clients:1")) // what etcd makes of unix://clients:1
+		all = append(all, filepath.Join(dir, "clients:1")) // etcd's path for unix://clients:1
 		peers := "http://" + h.addr + ":2380"
-		// In the host's cgroup, beside its daemon, it has the share of the CPU that a
-		// manager of ours has, and is counted like it.
+		// etcd runs in the host's cgroup, beside its daemon, so that it gets the same CPU share as a skep
+		// manager and is accounted in the same way.
 		cmd := h.m.Command("sh", "-c", `for g in $0/daemon $1/daemon; do echo 0 2>/dev/null >$g/cgroup.procs; done`+"\n"+`shift; exec "$@"`,
 			filepath.Join(cgroupRoot, h.cgroup), filepath.Join(cgroupRoot, "*", h.cgroup),
 			filepath.Join(b.work, "peer", "etcd"), "--name", h.name, "--data-dir", "data", "--log-level", "error", "--logger", "zap",
@@ -120,7 +119,7 @@ func (b *bench) etcdMembers(ctx context.Context) (members, error) {
 	})
 }
 
-// leader returns the socket of the member that leads.
+// leader returns the leader's socket.
 func (all members) leader(ctx context.Context) (string, error) {
 	for _, socket := range all {
 		c := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dialer(socket)}}
@@ -155,8 +154,8 @@ func dialer(socket string) func(context.Context, string, string) (net.Conn, erro
 	}
 }
 
-// putMany has clients write keys to the leader for a while and returns how many.
-// Eight share a connection, which costs both ends less than one for each.
+// putMany writes keys to the leader for writeSeconds and returns their number. Eight clients share a
+// connection, which costs both ends less than one connection each.
 func (all members) putMany(ctx context.Context, prefix string, clients int) (int64, error) {
 	const share = 8
 	socket, err := all.leader(ctx)
@@ -184,7 +183,7 @@ func (all members) putMany(ctx context.Context, prefix string, clients int) (int
 	})
 }
 
-// putRequest is etcd's PutRequest: its key and its value.
+// putRequest encodes etcd's PutRequest with a key and a value.
 func putRequest(key, value string) []byte {
 	b := protowire.AppendTag(nil, 1, protowire.BytesType)
 	b = protowire.AppendString(b, key)
@@ -192,7 +191,7 @@ func putRequest(key, value string) []byte {
 	return protowire.AppendString(b, value)
 }
 
-// plainBytes is a codec of messages that are written already.
+// plainBytes is a gRPC codec for messages that are already encoded.
 type plainBytes struct{}
 
 func (plainBytes) Name() string                  { return "proto" }

@@ -18,14 +18,14 @@ import (
 	"github.com/skep-dev/skep/internal/machine"
 )
 
-// side is one of the two engines, in hosts of its own fleet.
+// side is one of the two compared engines, with its own fleet of hosts.
 type side struct {
 	name   string
 	root   string
-	skep   string // the binary that makes hosts
-	cli    string // what a user of this side types
-	client string // the program that this becomes
-	daemon string // in place of skep's daemon
+	skep   string // the binary that creates hosts
+	cli    string // the command that users run; may be a wrapper script
+	client string // the client binary that cli executes
+	daemon string // if set, hosts run it instead of skep's daemon
 	fleet  *machine.Fleet
 	hosts  []*host
 }
@@ -48,7 +48,7 @@ func (s *side) clear() error {
 	return f.RemoveAll(ctx)
 }
 
-// create makes n hosts named h1, h2, ….
+// create creates n hosts named h1, h2, ….
 func (s *side) create(ctx context.Context, n int) error {
 	args := []string{"machine", "create"}
 	if s.daemon != "" {
@@ -74,7 +74,7 @@ func (s *side) create(ctx context.Context, n int) error {
 	return nil
 }
 
-// refresh reads what the fleet knows of a host, after it was switched on.
+// refresh reloads a host's details from the fleet after the host has started.
 func (s *side) refresh(h *host) error {
 	m, err := s.fleet.Get(h.name)
 	if err != nil {
@@ -110,8 +110,8 @@ func (h *host) inside(args ...string) (string, error) {
 	return output(cmd, func() error { return h.m.Exec(cmd) })
 }
 
-// type_ runs a command line of the side's own client at a host.
-func (s *side) type_(ctx context.Context, h *host, args ...string) (string, error) {
+// runCLI runs the side's client against a host.
+func (s *side) runCLI(ctx context.Context, h *host, args ...string) (string, error) {
 	return s.run(ctx, s.cli, append([]string{"-H", "unix://" + h.m.Socket()}, args...)...)
 }
 
@@ -126,7 +126,7 @@ func (s *side) start(ctx context.Context, h *host) error {
 	return s.refresh(h)
 }
 
-// swarm makes a swarm of all the side's hosts.
+// swarm creates a swarm of all the side's hosts.
 func (s *side) swarm(ctx context.Context, managers int) error {
 	first := s.hosts[0]
 	if err := first.call(ctx, "POST", "/swarm/init", map[string]any{"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": first.addr}, nil); err != nil {
@@ -146,15 +146,15 @@ func (s *side) swarm(ctx context.Context, managers int) error {
 			return err
 		}
 	}
-	return s.ready(ctx, first)
+	return s.waitReady(ctx, first)
 }
 
-// ready waits until all nodes are, as host h sees them.
-func (s *side) ready(ctx context.Context, h *host) error {
+// waitReady waits until host h reports all nodes as ready.
+func (s *side) waitReady(ctx context.Context, h *host) error {
 	return await(ctx, "all nodes ready", 20*time.Millisecond, func() (bool, error) {
 		var nodes []swarm.Node
 		if err := h.call(ctx, "GET", "/nodes", nil, &nodes); err != nil {
-			return false, unlessBusy(err)
+			return false, ignoreServerError(err)
 		}
 		up := 0
 		for _, n := range nodes {
@@ -166,7 +166,7 @@ func (s *side) ready(ctx context.Context, h *host) error {
 	})
 }
 
-// leader returns the host that leads, and the others.
+// leader returns the leader's host and the other hosts.
 func (s *side) leader(ctx context.Context) (lead *host, others []*host, err error) {
 	err = await(ctx, "a leader", 50*time.Millisecond, func() (bool, error) {
 		lead, others = nil, nil
@@ -177,7 +177,7 @@ func (s *side) leader(ctx context.Context) (lead *host, others []*host, err erro
 			}
 			var n swarm.Node
 			if err := h.call(ctx, "GET", "/nodes/"+id, nil, &n); err != nil {
-				return false, unlessBusy(err)
+				return false, ignoreServerError(err)
 			}
 			if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 				lead = h

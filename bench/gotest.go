@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// What needs no host is a Go benchmark or test of its room; these run them.
+// Measurements that need no hosts are Go benchmarks or tests in their own packages. This file runs them.
 
-// gotest runs tests of a package below the repository's root, where run.sh is.
+// gotest runs go test in the repository's root, which run.sh has made the working directory.
 func gotest(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-count=1"}, args...)...)
 	return output(cmd, cmd.Run)
@@ -22,11 +22,11 @@ var (
 	cpuPerOp  = regexp.MustCompile(`\s([0-9.]+) cpu-s/op`)
 )
 
-// scheduler measures a plan from nothing on one core; the reference in
-// swarmkit's own benchmark is 6 to 16 s for the first.
+// scheduler measures scheduling from an empty state on one core. For the first figure, swarmkit's own
+// benchmark takes 6 to 16 s.
 func scheduler(ctx context.Context, b *bench) error {
 	for range b.m.runs {
-		if err := b.quiet(ctx); err != nil {
+		if err := b.waitIdle(ctx); err != nil {
 			return err
 		}
 		for _, c := range []struct{ name, bench string }{
@@ -59,8 +59,8 @@ func scheduler(ctx context.Context, b *bench) error {
 
 var bytesPerTask = regexp.MustCompile(`(\d+) bytes of log a task`)
 
-// logPerTask reads how much the simulated swarm logs for each of 10k
-// tasks with an address, on 1k nodes; it is the same number each time.
+// logPerTask measures the bytes of Raft log per task in the simulated swarm, for 10k tasks with an address on
+// 1k nodes. The result is deterministic.
 func logPerTask(ctx context.Context, b *bench) error {
 	out, err := gotest(ctx, "-v", "-run", "^TestThousandsOfTasks$", "./internal/sim", "-thousands", "10")
 	if err != nil {

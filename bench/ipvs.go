@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// withIPVS makes swarms of $HOSTS hosts on a kernel that has what the peer needs for virtual
-// addresses and published ports; most build machines' have not.
+// withIPVS creates swarms of $HOSTS hosts. It fails if the kernel lacks IPVS, as on most build machines: the
+// peer needs it for virtual addresses and published ports.
 func (b *bench) withIPVS(ctx context.Context) error {
 	if _, err := os.Stat("/proc/net/ip_vs"); err != nil {
 		return errors.New("this kernel has no IPVS, or modprobe ip_vs is needed; make test-vm PART=ipvs has one")
@@ -26,17 +26,15 @@ func (b *bench) withIPVS(ctx context.Context) error {
 	return b.swarms(ctx, max(hosts, 1), 1)
 }
 
-// updateIPVS counts the requests lost while a service changes that has no health check, as
-// most have none.
+// updateIPVS counts the requests lost during changes to a service that, like most, has no health check.
 func updateIPVS(ctx context.Context, b *bench) error {
 	if err := b.withIPVS(ctx); err != nil {
 		return err
 	}
-	return b.changes(ctx, asked{replicas: 3, pause: 200 * time.Millisecond})
+	return b.changes(ctx, workload{replicas: 3, pause: 200 * time.Millisecond})
 }
 
-// ipvs measures how requests get to a service through its virtual address and its published
-// port, with one service and with many.
+// ipvs measures requests to a service's virtual address and published port, with one service and with many.
 func ipvs(ctx context.Context, b *bench) error {
 	many, err := envInt("MANY", 5)
 	if err != nil {
@@ -47,13 +45,13 @@ func ipvs(ctx context.Context, b *bench) error {
 	}
 	ways := map[*side][]path{}
 	for _, s := range b.sides() {
-		if ways[s], err = b.ways(ctx, s); err != nil {
+		if ways[s], err = b.servicePaths(ctx, s); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
 	for _, more := range []int{0, many} {
 		for _, s := range b.sides() {
-			if err := s.crowd(ctx, more); err != nil {
+			if err := s.addServices(ctx, more); err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
@@ -72,9 +70,9 @@ func ipvs(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// ways are how a client gets to a task on the last host: from a container on the first, and
-// from outside by the ports of either.
-func (b *bench) ways(ctx context.Context, s *side) ([]path, error) {
+// servicePaths returns the paths to a task on the last host: from a container on the first host, and from
+// outside through the published ports of both.
+func (b *bench) servicePaths(ctx context.Context, s *side) ([]path, error) {
 	inside, err := s.overlayPaths(ctx, "back")
 	if err != nil {
 		return nil, err
@@ -89,7 +87,7 @@ func (b *bench) ways(ctx context.Context, s *side) ([]path, error) {
 	return all, nil
 }
 
-// requests measures those over connections that stay, and those with one of their own.
+// requests measures requests over persistent connections, and with a new connection each.
 func (b *bench) requests(ctx context.Context, p path, suffix string) error {
 	for _, kind := range []struct{ how, name string }{{"converse", "requests"}, {"ask", "connections"}} {
 		out, err := p.client(ctx, kind.how, net.JoinHostPort(p.addr, strconv.Itoa(p.port+1)), "1")
@@ -106,19 +104,19 @@ func (b *bench) requests(ctx context.Context, p path, suffix string) error {
 	return nil
 }
 
-// crowdPorts is how many ports each service of a crowd publishes.
-const crowdPorts = 10
+// extraPorts is the number of ports that each extra service publishes.
+const extraPorts = 10
 
-// crowd adds services beside the one that is measured: in its network, with ports of their
-// own. Each has a task, without which the peer would have no rules for it.
-func (s *side) crowd(ctx context.Context, n int) error {
+// addServices adds n extra services to the network of the measured one, each with its own ports. Each has a
+// task, because the peer would otherwise create no rules for it.
+func (s *side) addServices(ctx context.Context, n int) error {
 	var ids []string
 	for i := range n {
 		spec := service(fmt.Sprint("crowd", i), 1)
 		onOverlay(&spec)
 		spec.EndpointSpec = &swarm.EndpointSpec{}
-		for k := range uint32(crowdPorts) {
-			spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, swarm.PortConfig{TargetPort: 80 + k, PublishedPort: 10000 + uint32(i)*crowdPorts + k})
+		for k := range uint32(extraPorts) {
+			spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, swarm.PortConfig{TargetPort: 80 + k, PublishedPort: 10000 + uint32(i)*extraPorts + k})
 		}
 		id, err := s.hosts[0].create(ctx, spec)
 		if err != nil {
@@ -127,7 +125,7 @@ func (s *side) crowd(ctx context.Context, n int) error {
 		ids = append(ids, id)
 	}
 	for _, id := range ids {
-		if err := s.hosts[0].running(ctx, id, 1); err != nil {
+		if err := s.hosts[0].waitRunning(ctx, id, 1); err != nil {
 			return err
 		}
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// largeLists asks a manager for ten thousand tasks, as any program does, and for a
-// thousand services, as typed. The tasks wait for a node that there is not: what
-// they would do costs both sides the same nothing.
+// largeLists lists ten thousand tasks through the API and a thousand services through the CLI. No node
+// satisfies the tasks' constraint, so they stay pending and cost neither side anything.
 func largeLists(ctx context.Context, b *bench) error {
 	const services, each = 1000, 10
 	if err := b.swarms(ctx, 1, 1); err != nil {
@@ -54,11 +53,11 @@ func largeLists(ctx context.Context, b *bench) error {
 		}
 		b.record(s, "tasks-10k", "s", wall)
 		b.record(s, "tasks-10k-cpu", "CPU s", cpu)
-		return b.typing(ctx, s, "service-ls-1k", "service", "ls")
+		return b.timeCommand(ctx, s, "service-ls-1k", "service", "ls")
 	})
 }
 
-// read asks for something and takes the whole answer, without a look at it.
+// read sends a GET request and discards the whole response.
 func (h *host) read(ctx context.Context, path string) error {
 	req, err := http.NewRequestWithContext(ctx, "GET", "http://host"+apiVersion+path, nil)
 	if err != nil {

@@ -17,7 +17,7 @@ func hostLost(ctx context.Context, b *bench) error {
 	}
 	return b.each(ctx, func(run int, s *side) error {
 		lead, victim := s.hosts[0], s.hosts[1+run%2]
-		id, err := s.spread(ctx, lead, fmt.Sprint("w", run))
+		id, err := s.startSpread(ctx, lead, fmt.Sprint("w", run))
 		if err != nil {
 			return err
 		}
@@ -29,34 +29,34 @@ func hostLost(ctx context.Context, b *bench) error {
 		if err := s.cut(ctx, victim); err != nil {
 			return err
 		}
-		down, err := elsewhere(ctx, []*host{lead}, id, node, began)
+		down, err := waitRescheduled(ctx, []*host{lead}, id, node, began)
 		if err != nil {
 			return err
 		}
 		b.record(s, "host-lost-node-down", "s", down.Seconds())
 		b.record(s, "host-lost-tasks-elsewhere", "s", time.Since(began).Seconds())
-		return s.again(ctx, lead, victim, id)
+		return s.restore(ctx, lead, victim, id)
 	})
 }
 
-// spread makes a service of six tasks on all hosts.
-func (s *side) spread(ctx context.Context, h *host, name string) (string, error) {
+// startSpread creates a service of six tasks, spread over all hosts, and waits until they run.
+func (s *side) startSpread(ctx context.Context, h *host, name string) (string, error) {
 	id, err := h.create(ctx, service(name, 6))
 	if err != nil {
 		return "", err
 	}
-	if err := h.running(ctx, id, 6); err != nil {
+	if err := h.waitRunning(ctx, id, 6); err != nil {
 		return "", err
 	}
-	return id, pause(ctx, 3*time.Second) // past the first moments, in which a failure counts as the service's
+	return id, pause(ctx, 3*time.Second) // a failure right after the start would count against the service
 }
 
-// elsewhere waits until six tasks of a service run on nodes that are not node,
-// and returns when the node was seen down. It asks the first of hosts to answer.
-func elsewhere(ctx context.Context, hosts []*host, service, node string, began time.Time) (down time.Duration, err error) {
+// waitRescheduled waits until six tasks of a service run on nodes other than node, and returns the time from
+// began until node was seen down. It polls each of hosts in turn.
+func waitRescheduled(ctx context.Context, hosts []*host, service, node string, began time.Time) (down time.Duration, err error) {
 	err = await(ctx, "the tasks elsewhere", 20*time.Millisecond, func() (bool, error) {
 		for _, h := range hosts {
-			ok, seen := h.elsewhere(ctx, service, node)
+			ok, seen := h.rescheduled(ctx, service, node)
 			if seen && down == 0 {
 				down = time.Since(began)
 			}
@@ -69,7 +69,7 @@ func elsewhere(ctx context.Context, hosts []*host, service, node string, began t
 	return down, err
 }
 
-func (h *host) elsewhere(ctx context.Context, service, node string) (ok, down bool) {
+func (h *host) rescheduled(ctx context.Context, service, node string) (ok, down bool) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // a manager without a leader may not answer
 	defer cancel()
 	var n swarm.Node
@@ -89,18 +89,18 @@ func (h *host) elsewhere(ctx context.Context, service, node string) (ok, down bo
 	return up == 6, true
 }
 
-// again switches a lost host on and takes the service away.
-func (s *side) again(ctx context.Context, h, victim *host, id string) error {
+// restore powers a lost host on again and removes the service.
+func (s *side) restore(ctx context.Context, h, victim *host, id string) error {
 	if err := s.start(ctx, victim); err != nil {
 		return err
 	}
-	if err := s.ready(ctx, h); err != nil {
+	if err := s.waitReady(ctx, h); err != nil {
 		return err
 	}
 	if err := h.call(ctx, "DELETE", "/services/"+id, nil, nil); err != nil {
 		return err
 	}
-	return s.emptied(ctx, 0)
+	return s.waitContainers(ctx, 0)
 }
 
 // leaderLost cuts the leader's power and waits until a write succeeds on one of
@@ -114,7 +114,7 @@ func leaderLost(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		id, err := s.spread(ctx, lead, fmt.Sprint("l", run))
+		id, err := s.startSpread(ctx, lead, fmt.Sprint("l", run))
 		if err != nil {
 			return err
 		}
@@ -131,16 +131,16 @@ func leaderLost(ctx context.Context, b *bench) error {
 			return err
 		}
 		b.record(s, "leader-lost-writes-again", "s", took.Seconds())
-		if _, err := elsewhere(ctx, others, id, node, began); err != nil {
+		if _, err := waitRescheduled(ctx, others, id, node, began); err != nil {
 			return err
 		}
 		b.record(s, "leader-lost-tasks-elsewhere", "s", time.Since(began).Seconds())
-		return s.again(ctx, others[0], lead, id)
+		return s.restore(ctx, others[0], lead, id)
 	})
 }
 
-// firstWrite has a client at each host write until one succeeds. A client gives
-// a call three seconds, as some do not end while there is no leader.
+// firstWrite runs a client at each host until one write succeeds. Calls time out after three seconds, because
+// some hang while there is no leader.
 func firstWrite(ctx context.Context, hosts []*host, prefix string, began time.Time) (took time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

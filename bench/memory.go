@@ -24,7 +24,7 @@ func memory(ctx context.Context, b *bench) error {
 		return err
 	}
 	sample := func(name string) (map[*side]float64, error) {
-		if err := pause(ctx, 8*time.Second); err != nil { // what starting used is given back
+		if err := pause(ctx, 8*time.Second); err != nil { // let the daemon release the memory that it used to start
 			return nil, err
 		}
 		sum := map[*side]float64{}
@@ -60,7 +60,7 @@ func memory(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := s.hosts[0].running(ctx, id, tasks); err != nil {
+		if err := s.hosts[0].waitRunning(ctx, id, tasks); err != nil {
 			return err
 		}
 	}
@@ -74,8 +74,8 @@ func memory(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// stateMemory measures the replicated state of a large swarm alone: a store in
-// this process. What a manager needs for its sessions with the nodes is not in it.
+// stateMemory measures the memory of a large swarm's replicated state, in a store in this process. It
+// excludes a manager's sessions with the nodes.
 func (b *bench) stateMemory(nodes, tasks int) error {
 	heap := func() float64 {
 		runtime.GC()
@@ -93,7 +93,7 @@ func (b *bench) stateMemory(nodes, tasks int) error {
 	return nil
 }
 
-// largeState is a swarm of services of 100 running tasks with an address each.
+// largeState returns a swarm whose services have 100 running tasks, each with an address.
 func largeState(nodes, tasks int) (cs []store.Change) {
 	since := time.Unix(1, 0)
 	nodeID := func(i int) string { return fmt.Sprintf("node%021d", i) }

@@ -11,7 +11,7 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// meter measures a window of time: wall and a side's CPU seconds.
+// meter measures the wall time and a side's CPU time since its creation.
 type meter struct {
 	s     *side
 	began time.Time
@@ -30,8 +30,8 @@ func (m meter) used() (float64, error) {
 	return cpu - m.cpu, err
 }
 
-// cpu is the CPU seconds of all that ran in the side's hosts since they are on:
-// daemons, shims, containers and what they called.
+// cpu returns the CPU seconds used in the side's hosts since they started: by daemons, shims, containers and
+// their child processes.
 func (s *side) cpu() (sum float64, err error) {
 	for _, h := range s.hosts {
 		v, err := h.cpu()
@@ -86,7 +86,7 @@ func keyed(path string) (map[string]float64, error) {
 	return out, nil
 }
 
-// cpuTicks returns the whole machine's busy and all ticks.
+// cpuTicks returns the whole machine's busy and total CPU ticks.
 func cpuTicks() (busy, all int) {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -99,7 +99,7 @@ func cpuTicks() (busy, all int) {
 			break
 		}
 		all += n
-		if i != 3 && i != 4 { // idle, waiting for disks
+		if i != 3 && i != 4 { // idle and iowait
 			busy += n
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// name creates a service whose task runs on the first host and asks for its name
-// in a container on the second until there is an answer.
+// name measures the time until a new service's name resolves. The task runs on the first host, and the client
+// in a container on the second.
 func name(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 2, 1); err != nil {
 		return err
@@ -22,7 +22,7 @@ func name(ctx context.Context, b *bench) error {
 		if err := s.hosts[0].network(ctx, "back"); err != nil {
 			return err
 		}
-		if err := s.hosts[1].refuseNames(); err != nil {
+		if err := s.hosts[1].refuseExternalDNS(); err != nil {
 			return err
 		}
 		id, err := s.hosts[1].runContainer(ctx, "back", "sleep", "3600")
@@ -39,10 +39,10 @@ func name(ctx context.Context, b *bench) error {
 		}
 		answers := make(chan answer, 1)
 		go func() {
-			out, err := s.type_(ctx, s.hosts[1], "exec", clients[s], "bench", "resolve", name)
+			out, err := s.runCLI(ctx, s.hosts[1], "exec", clients[s], "bench", "resolve", name)
 			answers <- answer{out, err}
 		}()
-		if err := pause(ctx, 700*time.Millisecond); err != nil { // it asks by now
+		if err := pause(ctx, 700*time.Millisecond); err != nil { // let the client begin its queries
 			return err
 		}
 		spec := service(name, 1)
@@ -68,9 +68,9 @@ func name(ctx context.Context, b *bench) error {
 	})
 }
 
-// refuseNames has a host ask a server of names that is not there: until the name
-// is known each question goes outside, and must not wait for an answer there.
-func (h *host) refuseNames() error {
+// refuseExternalDNS points a host at an address without a DNS server. Until a name is known, its queries are
+// forwarded, and they must fail at once instead of timing out.
+func (h *host) refuseExternalDNS() error {
 	gateway := h.m.Addr.As4()
 	gateway[3] = 1
 	return os.WriteFile(fmt.Sprintf("/proc/%d/root/etc/resolv.conf", h.m.Pid), []byte("nameserver "+netip.AddrFrom4(gateway).String()+"\n"), 0o644)

@@ -32,7 +32,7 @@ func replicas(name string, kind func(*swarm.ServiceSpec)) func(context.Context, 
 			if err := s.hosts[0].network(ctx, "back"); err != nil {
 				return err
 			}
-			if _, _, err := s.replicas(ctx, 6, kind); err != nil { // warms both up
+			if _, _, err := s.replicas(ctx, 6, kind); err != nil { // warm up
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
@@ -66,7 +66,7 @@ func (s *side) replicas(ctx context.Context, n uint64, kind func(*swarm.ServiceS
 	if err != nil {
 		return 0, 0, err
 	}
-	if err := s.hosts[0].running(ctx, id, n); err != nil {
+	if err := s.hosts[0].waitRunning(ctx, id, n); err != nil {
 		return 0, 0, err
 	}
 	wall = m.wall()
@@ -91,7 +91,7 @@ func rescale(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := lead.running(ctx, id, 1); err != nil {
+		if err := lead.waitRunning(ctx, id, 1); err != nil {
 			return err
 		}
 		for _, step := range []struct {
@@ -105,10 +105,10 @@ func rescale(ctx context.Context, b *bench) error {
 			if err := lead.change(ctx, id, func(spec *swarm.ServiceSpec) { *spec.Mode.Replicated.Replicas = step.n }); err != nil {
 				return err
 			}
-			if err := lead.running(ctx, id, step.n); err != nil {
+			if err := lead.waitRunning(ctx, id, step.n); err != nil {
 				return err
 			}
-			if err := s.emptied(ctx, int(step.n)); err != nil {
+			if err := s.waitContainers(ctx, int(step.n)); err != nil {
 				return err
 			}
 			wall := m.wall()

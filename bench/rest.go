@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// rest measures what three managers with ten services use while nobody asks them
-// for anything: both sides over the same seconds.
+// rest measures what three idle managers with ten services use. Both sides are measured over the same period.
 func rest(ctx context.Context, b *bench) error {
 	const services, window = 10, 40 * time.Second
 	if err := b.swarms(ctx, 3, 3); err != nil {
@@ -19,12 +18,12 @@ func rest(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
-			if err := s.hosts[0].running(ctx, id, 1); err != nil {
+			if err := s.hosts[0].waitRunning(ctx, id, 1); err != nil {
 				return err
 			}
 		}
 	}
-	if err := pause(ctx, 15*time.Second); err != nil { // what starting left to do is done
+	if err := pause(ctx, 15*time.Second); err != nil { // let the work of starting finish
 		return err
 	}
 	for range b.m.runs {

@@ -19,22 +19,20 @@ import (
 	"gonum.org/v1/plot/vg/vgsvg"
 )
 
-// taken is what a step of dispatch's TestScale prints.
-type taken struct {
+// stepCost is what dispatch's TestScale prints for each step.
+type stepCost struct {
 	Step              string
 	Nodes             int
 	Seconds, CPU      float64
 	Log, Memory, Peak int64
 }
 
-// scale runs a whole control plane in one process, without disks and connections, and
-// takes swarms of growing size through what swarms go through: all nodes join, a
-// hundred tasks a node are run, a tenth of the nodes is lost at once, a tenth of the
-// tasks is updated, and a snapshot is made and read. Without $SIZES it draws how that has
-// grown.
+// scale runs a whole control plane in one process, without disks and connections, for swarms of growing size.
+// All nodes join, a hundred tasks per node start, a tenth of the nodes is lost at once, a tenth of the tasks
+// is updated, and a snapshot is written and read. Unless $SIZES is set, it draws a chart of the growth.
 func scale(ctx context.Context, b *bench) error {
 	b.peer = nil
-	var all []taken // never empty: a test that fails is an error
+	var all []stepCost // never empty: a test that fails is an error
 	for size := range strings.SplitSeq(cmp.Or(os.Getenv("SIZES"), "100,300,1000,3000,10000"), ",") {
 		if _, err := strconv.Atoi(size); err != nil {
 			return fmt.Errorf("SIZES: %w", err)
@@ -48,7 +46,7 @@ func scale(ctx context.Context, b *bench) error {
 			if !found {
 				continue
 			}
-			var t taken
+			var t stepCost
 			if err := json.Unmarshal([]byte(line), &t); err != nil {
 				return fmt.Errorf("%s: %w", line, err)
 			}
@@ -67,10 +65,9 @@ func scale(ctx context.Context, b *bench) error {
 	return drawGrowth(filepath.Join("docs", "scale.svg"), all)
 }
 
-// drawGrowth draws what each step takes as a multiple of what it takes in the smallest
-// swarm, on logarithmic axes: what grows with the number of nodes alone runs along the
-// dashed line.
-func drawGrowth(file string, all []taken) error {
+// drawGrowth plots the cost of each step relative to the smallest swarm, on logarithmic axes. The dashed line
+// is linear growth with the number of nodes.
+func drawGrowth(file string, all []stepCost) error {
 	first, last := float64(all[0].Nodes), float64(all[len(all)-1].Nodes)
 	p := plot.New()
 	p.Title.Text = "A control plane with 100 tasks on each node"
@@ -88,13 +85,13 @@ func drawGrowth(file string, all []taken) error {
 	p.Legend.Add("as the nodes", linear)
 	for i, c := range []struct {
 		name, step string
-		of         func(taken) float64
+		of         func(stepCost) float64
 	}{
-		{"CPU: tasks to running", "run", func(t taken) float64 { return t.CPU }},
-		{"CPU: a tenth of the nodes lost", "lose", func(t taken) float64 { return t.CPU }},
-		{"CPU: a tenth of the tasks updated", "update", func(t taken) float64 { return t.CPU }},
-		{"memory", "run", func(t taken) float64 { return float64(t.Memory) }},
-		{"log: tasks to running", "run", func(t taken) float64 { return float64(t.Log) }},
+		{"CPU: tasks to running", "run", func(t stepCost) float64 { return t.CPU }},
+		{"CPU: a tenth of the nodes lost", "lose", func(t stepCost) float64 { return t.CPU }},
+		{"CPU: a tenth of the tasks updated", "update", func(t stepCost) float64 { return t.CPU }},
+		{"memory", "run", func(t stepCost) float64 { return float64(t.Memory) }},
+		{"log: tasks to running", "run", func(t stepCost) float64 { return float64(t.Log) }},
 	} {
 		var points plotter.XYs
 		base := 0.0

@@ -27,7 +27,7 @@ func serving(ctx context.Context, b *bench) error {
 		spec := service("page", 1)
 		onIngress(&spec)
 		spec.TaskTemplate.ContainerSpec.Args = []string{"bench", "serve"}
-		spec.TaskTemplate.ContainerSpec.Hostname = "first" // which the page shows
+		spec.TaskTemplate.ContainerSpec.Hostname = "first" // the page shows the host name
 		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==" + s.hosts[1].name}}
 		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		began := time.Now()
@@ -79,7 +79,7 @@ func restart(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if err := s.hosts[0].running(ctx, id, 10); err != nil {
+		if err := s.hosts[0].waitRunning(ctx, id, 10); err != nil {
 			return err
 		}
 	}
@@ -107,6 +107,6 @@ func restart(ctx context.Context, b *bench) error {
 			return err
 		}
 		b.record(s, "restart-silent", "s", silent.Seconds())
-		return s.ready(ctx, h)
+		return s.waitReady(ctx, h)
 	})
 }

@@ -9,11 +9,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// sessions measures a real manager with a thousand sessions: their joins, what
-// they cost while nothing happens, a service of ten thousand replicas on them, and
-// its end. The nodes are in this process, and what they cost is not counted. Only
-// our nodes can be played, so there is no peer. $NODES makes it a smaller swarm,
-// with ten tasks a node.
+// sessions measures a real manager with a thousand sessions: their joins, their idle cost, and the creation
+// and removal of a service with ten thousand replicas. The nodes are simulated in this process and their cost
+// is not counted. Only skep's nodes can be simulated, so there is no peer. $NODES sets another size, with ten
+// tasks per node.
 func sessions(ctx context.Context, b *bench) error {
 	b.peer = nil
 	nodes, err := envInt("NODES", 1000)
@@ -41,12 +40,12 @@ func (b *bench) sessionsOnce(ctx context.Context, nodes, tasks int) error {
 	if err != nil {
 		return err
 	}
-	if err := b.resting(ctx, "sessions-none"); err != nil {
+	if err := b.measureIdle(ctx, "sessions-none"); err != nil {
 		return err
 	}
-	var c *crowd
-	err = b.busy(ctx, "sessions-join", func() (err error) {
-		c, err = joinCrowd(ctx, h.addr+":2377", token, nodes)
+	var c *fakeNodes
+	err = b.measureStep(ctx, "sessions-join", func() (err error) {
+		c, err = joinFakeNodes(ctx, h.addr+":2377", token, nodes)
 		return err
 	})
 	if err != nil {
@@ -56,24 +55,24 @@ func (b *bench) sessionsOnce(ctx context.Context, nodes, tasks int) error {
 	if err := h.allReady(ctx, nodes); err != nil {
 		return err
 	}
-	if err := b.resting(ctx, "sessions-idle"); err != nil {
+	if err := b.measureIdle(ctx, "sessions-idle"); err != nil {
 		return err
 	}
 	var id string
-	err = b.busy(ctx, "sessions-tasks-running", func() (err error) {
+	err = b.measureStep(ctx, "sessions-tasks-running", func() (err error) {
 		id, err = h.replicate(ctx, "large", tasks)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := b.resting(ctx, "sessions-tasks-idle"); err != nil {
+	if err := b.measureIdle(ctx, "sessions-tasks-idle"); err != nil {
 		return err
 	}
 	if err := h.allReady(ctx, nodes); err != nil {
 		return err
 	}
-	err = b.busy(ctx, "sessions-tasks-gone", func() error {
+	err = b.measureStep(ctx, "sessions-tasks-gone", func() error {
 		if err := h.call(ctx, "DELETE", "/services/"+id, nil, nil); err != nil {
 			return err
 		}
@@ -87,11 +86,10 @@ func (b *bench) sessionsOnce(ctx context.Context, nodes, tasks int) error {
 	return err
 }
 
-// sessionsLost cuts the leader's power under a thousand sessions with ten thousand
-// tasks, and waits until a write succeeds, until new tasks run, and until every
-// node has its session with the next leader and has been told all that it is to
-// do. Real nodes hear of the loss from their gossip; these are told when gossip
-// would have told them.
+// sessionsLost cuts the leader's power in a swarm with a thousand sessions and ten thousand tasks. It
+// measures the time until a write succeeds, until every node has received its assignments from the next
+// leader, and until new tasks run. The simulated nodes are notified of the loss when gossip would notify real
+// ones.
 func sessionsLost(ctx context.Context, b *bench) error {
 	b.peer = nil
 	nodes, err := envInt("NODES", 1000)
@@ -110,7 +108,7 @@ func sessionsLost(ctx context.Context, b *bench) error {
 }
 
 func (b *bench) sessionsLostOnce(ctx context.Context, nodes, tasks int) error {
-	const noticed = 1500 * time.Millisecond // by the first of them
+	const noticed = 1500 * time.Millisecond // until the first node notices the loss
 	s := b.ours
 	if err := s.create(ctx, 3); err != nil {
 		return err
@@ -120,7 +118,7 @@ func (b *bench) sessionsLostOnce(ctx context.Context, nodes, tasks int) error {
 	if err != nil {
 		return err
 	}
-	c, err := joinCrowd(ctx, lead.addr+":2377", token, nodes)
+	c, err := joinFakeNodes(ctx, lead.addr+":2377", token, nodes)
 	if err != nil {
 		return err
 	}
@@ -149,7 +147,7 @@ func (b *bench) sessionsLostOnce(ctx context.Context, nodes, tasks int) error {
 		name  string
 		nodes int
 	}{{"sessions-lost-half-told", nodes / 2}, {"sessions-lost-all-told", nodes}} {
-		err := await(ctx, part.name, 10*time.Millisecond, func() (bool, error) { return c.toldSince(before) >= part.nodes, nil })
+		err := await(ctx, part.name, 10*time.Millisecond, func() (bool, error) { return c.assignedSince(before) >= part.nodes, nil })
 		if err != nil {
 			lost, why := c.lost()
 			return fmt.Errorf("%w; %d sessions were lost: %s", err, lost, why)
@@ -167,16 +165,16 @@ func (b *bench) sessionsLostOnce(ctx context.Context, nodes, tasks int) error {
 	return err
 }
 
-// replicate makes a service and waits until its tasks run.
+// replicate creates a service and waits until its tasks run.
 func (h *host) replicate(ctx context.Context, name string, n int) (id string, err error) {
 	if id, err = h.create(ctx, service(name, uint64(n))); err != nil {
 		return "", err
 	}
-	return id, h.running(ctx, id, uint64(n))
+	return id, h.waitRunning(ctx, id, uint64(n))
 }
 
-// largeSwarm makes a swarm whose networks have room for the nodes, with the hosts
-// as its managers, which take no tasks. It returns the workers' token.
+// largeSwarm creates a swarm whose subnets are large enough for the nodes. The hosts are its managers and are
+// drained. It returns the worker join token.
 func (h *host) largeSwarm(ctx context.Context, others ...*host) (token string, err error) {
 	err = h.call(ctx, "POST", "/swarm/init", map[string]any{
 		"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": h.addr, "Availability": "drain",
@@ -199,7 +197,7 @@ func (h *host) largeSwarm(ctx context.Context, others ...*host) (token string, e
 	return sw.JoinTokens.Worker, nil
 }
 
-// allReady makes sure that the manager sees its nodes, all of them, ready.
+// allReady waits until the manager reports itself and n other nodes as ready.
 func (h *host) allReady(ctx context.Context, n int) error {
 	return await(ctx, "all nodes ready", 500*time.Millisecond, func() (bool, error) {
 		var nodes []swarm.Node
@@ -216,9 +214,9 @@ func (h *host) allReady(ctx context.Context, n int) error {
 	})
 }
 
-// busy measures what something takes, and the most memory that it took meanwhile.
-func (b *bench) busy(ctx context.Context, name string, do func() error) error {
-	if err := b.quiet(ctx); err != nil {
+// measureStep records the wall time, CPU time and peak memory of do.
+func (b *bench) measureStep(ctx context.Context, name string, do func() error) error {
+	if err := b.waitIdle(ctx); err != nil {
 		return err
 	}
 	h := b.ours.hosts[0]
@@ -253,9 +251,9 @@ func (b *bench) busy(ctx context.Context, name string, do func() error) error {
 	return nil
 }
 
-// resting measures memory and CPU of a manager that has nothing to do but hear
-// heartbeats: over four of their periods, after what went before has settled.
-func (b *bench) resting(ctx context.Context, name string) error {
+// measureIdle records the memory and CPU usage of a manager that only receives heartbeats. It lets earlier
+// work settle, and then measures for four heartbeat periods.
+func (b *bench) measureIdle(ctx context.Context, name string) error {
 	const settle, window = 10 * time.Second, 20 * time.Second
 	if err := pause(ctx, settle); err != nil {
 		return err

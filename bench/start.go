@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// containerStart: how long one container takes, as typed, through the API, and
-// what containerd and runc, both the peer's, take without anybody above them.
+// containerStart measures the start of one container through the CLI and the API, and compares it with the
+// peer's containerd and runc alone.
 func containerStart(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
 	}
-	for _, s := range b.sides() { // the first of each kind pays for what is made once
+	for _, s := range b.sides() { // the first start of each kind includes one-time setup
 		for _, network := range []string{"bridge", "none"} {
-			if err := b.typedStart(ctx, s, network, nil); err != nil {
+			if err := b.cliStart(ctx, s, network, nil); err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
 	}
 	err := b.each(ctx, func(_ int, s *side) error {
 		for _, network := range []string{"bridge", "none"} {
-			if err := b.typedStart(ctx, s, network, b.record); err != nil {
+			if err := b.cliStart(ctx, s, network, b.record); err != nil {
 				return err
 			}
 			if err := b.apiStart(ctx, s, network); err != nil {
@@ -30,20 +30,20 @@ func containerStart(ctx context.Context, b *bench) error {
 		}
 		return nil
 	})
-	if err != nil || b.peer == nil || b.peer.daemon == "" { // Docker's packages have both
+	if err != nil || b.peer == nil || b.peer.daemon == "" { // only Docker's packages include containerd and runc
 		return err
 	}
-	return b.alone(ctx)
+	return b.besideRuntimes(ctx)
 }
 
-// typedStart types run -d.
-func (b *bench) typedStart(ctx context.Context, s *side, network string, record func(*side, string, string, float64)) error {
+// cliStart times the command run -d.
+func (b *bench) cliStart(ctx context.Context, s *side, network string, record func(*side, string, string, float64)) error {
 	h := s.hosts[0]
 	m, err := s.meter()
 	if err != nil {
 		return err
 	}
-	id, err := s.type_(ctx, h, "run", "-d", "--network", network, imageName, "sleep", "3600")
+	id, err := s.runCLI(ctx, h, "run", "-d", "--network", network, imageName, "sleep", "3600")
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (b *bench) typedStart(ctx context.Context, s *side, network string, record 
 	return h.call(ctx, "DELETE", "/containers/"+id+"?force=1", nil, nil)
 }
 
-// apiStart creates and starts a container without a client's own time.
+// apiStart times creating and starting a container through the API, which excludes the CLI's own time.
 func (b *bench) apiStart(ctx context.Context, s *side, network string) error {
 	h := s.hosts[0]
 	began := time.Now()

@@ -19,7 +19,7 @@ func TestAmount(t *testing.T) {
 	}
 }
 
-// TestLines: each line of the table names a measurement that there is.
+// TestLines: each line of the table names an existing measurement.
 func TestLines(t *testing.T) {
 	for _, l := range lines {
 		if l.name != "" && !slices.ContainsFunc(measurements(), func(m measurement) bool { return m.name == l.name }) {

@@ -15,29 +15,29 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// path is one way from a client on the first host to a sink on the second.
+// path is a network path from a client on the first host to a sink on the second.
 type path struct {
 	name   string
 	s      *side
-	client func(ctx context.Context, args ...string) (string, error) // runs the bench's own end there
+	client func(ctx context.Context, args ...string) (string, error) // runs bench/inside at the client's end
 	addr   string
-	port   int // for streams; requests go to the next
+	port   int // for streams; requests use port+1
 }
 
-// throughput sends TCP from the first host to the second: as hosts, through a VXLAN and a
-// WireGuard laid by hand, from container to container, and to published ports.
+// throughput measures TCP from the first host to the second: directly, through manually configured VXLAN and
+// WireGuard, from container to container, and to published ports.
 func throughput(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 3, 1); err != nil {
 		return err
 	}
 	tool := filepath.Join(b.work, "inside")
 	first, second, third := b.ours.hosts[0], b.ours.hosts[1], b.ours.hosts[2]
-	laid, end, err := b.laid(tool, first, second)
+	baseline, end, err := b.baselinePaths(tool, first, second)
 	defer end()
 	if err != nil {
 		return err
 	}
-	paths := laid
+	paths := baseline
 	for _, s := range b.sides() {
 		more, err := s.overlayPaths(ctx, "back")
 		if err != nil {
@@ -59,21 +59,21 @@ func throughput(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	asHost := laid[0].client
+	asHost := baseline[0].client
 	paths = append(append(paths,
 		path{"published", b.ours, asHost, second.addr, published},
 		path{"published-elsewhere", b.ours, asHost, third.addr, published}), byHand...)
 	for range b.m.runs {
-		if err := b.quiet(ctx); err != nil {
+		if err := b.waitIdle(ctx); err != nil {
 			return err
 		}
 		got := map[string]float64{}
 		for _, p := range paths {
-			if err := b.carry(ctx, p, got); err != nil {
+			if err := b.measurePath(ctx, p, got); err != nil {
 				return fmt.Errorf("%s: %s: %w", p.s.name, p.name, err)
 			}
 		}
-		// One after the other, so that what else the machine does hits both alike.
+		// Ratios are taken within one run, so that other load on the machine affects both paths alike.
 		for _, r := range []struct{ what, of string }{
 			{"overlay", "plain-vxlan"}, {"virtual-address", "overlay"}, {"encrypted", "wireguard"},
 			{"published-elsewhere", "overlay"}, {"published-elsewhere", "published"}, {"published-elsewhere", "haproxy"}, {"published-elsewhere", "nftables"},
@@ -86,9 +86,9 @@ func throughput(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// carry measures a path: one stream, four, and requests on connections of their own. The
-// CPU is the whole machine's, whose kernel does most of the work on nobody's account.
-func (b *bench) carry(ctx context.Context, p path, got map[string]float64) error {
+// measurePath measures a path with one stream, with four, and with a new connection for each request. It
+// records the whole machine's CPU time, because the kernel does most of the work outside any cgroup.
+func (b *bench) measurePath(ctx context.Context, p path, got map[string]float64) error {
 	for _, streams := range []string{"1", "4"} {
 		busy, _ := cpuTicks()
 		out, err := p.client(ctx, "stream", net.JoinHostPort(p.addr, strconv.Itoa(p.port)), streams, "1")
@@ -120,11 +120,11 @@ func (b *bench) carry(ctx context.Context, p path, got map[string]float64) error
 	return nil
 }
 
-// published is the port under which the sinks of a service are reached.
+// published is the published port of the sink service.
 const published = 8000
 
-// laid returns the ways that nobody's orchestrator has a part in.
-func (b *bench) laid(tool string, first, second *host) (paths []path, end func(), err error) {
+// baselinePaths sets up the paths that involve no orchestrator.
+func (b *bench) baselinePaths(tool string, first, second *host) (paths []path, end func(), err error) {
 	var ends []func()
 	end = func() {
 		for _, f := range ends {
@@ -167,8 +167,8 @@ func (b *bench) laid(tool string, first, second *host) (paths []path, end func()
 	}, end, nil
 }
 
-// forwarders has HAProxy, and nftables alone, lead from one host to another, as the mesh
-// does for a port whose task is elsewhere.
+// forwarders sets up HAProxy and plain nftables rules to forward from one host to another, as the routing
+// mesh does for a task on another node.
 func (b *bench) forwarders(at, to *host) (paths []path, end func(), err error) {
 	const byHAProxy, byRules = 8100, 8200
 	var cfg, rules strings.Builder
@@ -196,8 +196,8 @@ func (b *bench) forwarders(at, to *host) (paths []path, end func(), err error) {
 	return []path{{"haproxy", b.ours, asHost, at.addr, byHAProxy}, {"nftables", b.ours, asHost, at.addr, byRules}}, end, nil
 }
 
-// overlayPaths makes a network, starts a sink in it as a service on the second host, if there is one, and a
-// client on the first, and returns the direct path and that through the service's address.
+// overlayPaths creates a network with a sink service on the second host, if there is one, and a client on the
+// first. It returns the paths to the task's address and to the service's virtual address.
 func (s *side) overlayPaths(ctx context.Context, network string, options ...string) ([]path, error) {
 	first := s.hosts[0]
 	if err := first.network(ctx, network, options...); err != nil {
@@ -206,7 +206,7 @@ func (s *side) overlayPaths(ctx context.Context, network string, options ...stri
 	spec := service("sink-"+network, 1)
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: network}}
 	spec.TaskTemplate.ContainerSpec.Args = []string{"bench", "sink"}
-	if len(options) == 0 { // one network's are published
+	if len(options) == 0 { // only one network's sink publishes ports
 		spec.EndpointSpec = &swarm.EndpointSpec{}
 		for i := range uint32(2) {
 			spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, swarm.PortConfig{TargetPort: 5000 + i, PublishedPort: published + i})
@@ -217,7 +217,7 @@ func (s *side) overlayPaths(ctx context.Context, network string, options ...stri
 	if err != nil {
 		return nil, err
 	}
-	if err := first.running(ctx, id, 1); err != nil {
+	if err := first.waitRunning(ctx, id, 1); err != nil {
 		return nil, err
 	}
 	client, err := first.runContainer(ctx, network, "sleep", "3600")
@@ -246,13 +246,13 @@ func (s *side) overlayPaths(ctx context.Context, network string, options ...stri
 		return nil, errors.New("the sink has no address")
 	}
 	inside := func(ctx context.Context, args ...string) (string, error) {
-		return s.type_(ctx, first, append([]string{"exec", client, "bench"}, args...)...)
+		return s.runCLI(ctx, first, append([]string{"exec", client, "bench"}, args...)...)
 	}
 	return []path{{"overlay", s, inside, direct.String(), 5000}, {"virtual-address", s, inside, virtual.String(), 5000}}, nil
 }
 
-// plainVXLAN lays what an overlay lays between two hosts, and nothing more:
-// namespace, cable, bridge, VXLAN.
+// plainVXLAN sets up the minimum of an overlay between two hosts: a namespace, a veth pair, a bridge and a
+// VXLAN device on each.
 func (b *bench) plainVXLAN(hosts ...*host) error {
 	for i, h := range hosts {
 		other := hosts[1-i]

@@ -13,25 +13,25 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// update asks a published service without a pause, on all hosts and with a new
-// connection each time, while it changes. The peer's mesh needs IPVS: see updateIPVS.
+// update sends continuous requests to a published service while it changes, on all hosts and with a new
+// connection each. The peer's routing mesh needs IPVS: see updateIPVS.
 func update(ctx context.Context, b *bench) error {
 	b.peer = nil
 	if err := b.swarms(ctx, 3, 1); err != nil {
 		return err
 	}
-	return b.changes(ctx, asked{replicas: 6, health: time.Second})
+	return b.changes(ctx, workload{replicas: 6, health: time.Second})
 }
 
-// asked says how a service is asked while it changes.
-type asked struct {
+// workload describes a service and the requests that it receives while it changes.
+type workload struct {
 	replicas uint64
-	health   time.Duration // between checks; 0: a task serves as soon as the engine says so
-	pause    time.Duration // of each client, between two requests
+	health   time.Duration // health check interval; if 0, the service has no health check
+	pause    time.Duration // between two requests of a client
 }
 
 // changes counts the requests lost while a service is updated, scaled and drained.
-func (b *bench) changes(ctx context.Context, a asked) error {
+func (b *bench) changes(ctx context.Context, a workload) error {
 	ids := map[*side]string{}
 	for _, s := range b.sides() {
 		lead := s.hosts[0]
@@ -48,7 +48,7 @@ func (b *bench) changes(ctx context.Context, a asked) error {
 		if err != nil {
 			return err
 		}
-		if err := lead.running(ctx, id, a.replicas); err != nil {
+		if err := lead.waitRunning(ctx, id, a.replicas); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 		ids[s] = id
@@ -66,7 +66,7 @@ func (b *bench) changes(ctx context.Context, a asked) error {
 			{"drain", func() error { return s.drain(ctx, id, a.replicas) }},
 		}
 		if len(s.hosts) == 1 {
-			steps = steps[:4] // nobody would take its tasks
+			steps = steps[:4] // no other host could take the tasks
 		}
 		for _, step := range steps {
 			l, at := s.load(ctx, a.pause), time.Now()
@@ -86,7 +86,7 @@ func (b *bench) changes(ctx context.Context, a asked) error {
 	})
 }
 
-// roll updates the service and waits for its end.
+// roll updates the service and waits until the update has completed.
 func (h *host) roll(ctx context.Context, id, env, order string, n uint64) error {
 	err := h.change(ctx, id, func(spec *swarm.ServiceSpec) {
 		spec.TaskTemplate.ContainerSpec.Env = []string{"RUN=" + env}
@@ -103,7 +103,7 @@ func (h *host) roll(ctx context.Context, id, env, order string, n uint64) error 
 	if err != nil {
 		return err
 	}
-	return h.running(ctx, id, n)
+	return h.waitRunning(ctx, id, n)
 }
 
 func (s *side) rescale(ctx context.Context, id string, n uint64) error {
@@ -111,13 +111,13 @@ func (s *side) rescale(ctx context.Context, id string, n uint64) error {
 	if err := h.change(ctx, id, func(spec *swarm.ServiceSpec) { *spec.Mode.Replicated.Replicas = n }); err != nil {
 		return err
 	}
-	if err := h.running(ctx, id, n); err != nil {
+	if err := h.waitRunning(ctx, id, n); err != nil {
 		return err
 	}
-	return pause(ctx, 2*time.Second) // the old ones stop meanwhile
+	return pause(ctx, 2*time.Second) // let the old tasks stop
 }
 
-// drain empties the second host and opens it again.
+// drain drains the second host and then makes it active again.
 func (s *side) drain(ctx context.Context, id string, n uint64) error {
 	h, node := s.hosts[0], s.hosts[1]
 	nodeID, err := node.nodeID(ctx)
@@ -143,7 +143,7 @@ func (s *side) drain(ctx context.Context, id string, n uint64) error {
 	if err != nil {
 		return err
 	}
-	if err := h.running(ctx, id, n); err != nil {
+	if err := h.waitRunning(ctx, id, n); err != nil {
 		return err
 	}
 	return availability(swarm.NodeAvailabilityActive)

@@ -19,8 +19,8 @@ const (
 	writeSeconds = 2
 )
 
-// writes has eight clients create configs, and services without replicas, on
-// three managers whose disks are one.
+// writes measures how fast eight clients create configs, and services without replicas, on three managers
+// that share a disk.
 func writes(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 3, 3); err != nil {
 		return err
@@ -66,9 +66,8 @@ func writes(ctx context.Context, b *bench) error {
 	})
 }
 
-// createMany creates objects for a while and returns how many. The clients share
-// the managers' cores, so each is as cheap as can be: one connection, on which a
-// request is written and its answer read.
+// createMany creates objects for writeSeconds and returns their number. The clients share the managers'
+// cores, so they are minimal: each writes requests and reads responses on one connection.
 func (h *host) createMany(ctx context.Context, noun, prefix string, clients int, body func(name string) any) (int64, error) {
 	return writeMany(ctx, prefix, clients, func(ctx context.Context, _ int, next func() (string, bool)) error {
 		return h.onConn(ctx, func(conn net.Conn) error {
@@ -83,8 +82,8 @@ func (h *host) createMany(ctx context.Context, noun, prefix string, clients int,
 	})
 }
 
-// writeMany runs clients, which write under one new name after another while there
-// are any, and returns how many there were: so many as a while has room for.
+// writeMany runs clients for writeSeconds and returns the number of their writes. next returns a new name for
+// each write, and false when the time is up.
 func writeMany(ctx context.Context, prefix string, clients int, client func(ctx context.Context, c int, next func() (name string, ok bool)) error) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -96,7 +95,7 @@ func writeMany(ctx context.Context, prefix string, clients int, client func(ctx 
 		go func() {
 			errs <- client(ctx, c, func() (string, bool) {
 				if i > 0 {
-					n.Add(1) // the last one is written
+					n.Add(1) // the previous write has succeeded
 				}
 				i++
 				return fmt.Sprintf("%s-%d-%d", prefix, c, i), time.Now().Before(end) && ctx.Err() == nil
@@ -121,7 +120,7 @@ func (h *host) onConn(ctx context.Context, f func(net.Conn) error) error {
 	return f(conn)
 }
 
-// create is one request and its answer.
+// create sends a create request and reads the response.
 func create(conn net.Conn, answers *bufio.Reader, noun string, in any) error {
 	body, err := json.Marshal(in)
 	if err != nil {

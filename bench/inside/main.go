@@ -1,5 +1,5 @@
-// Command bench, inside a container, is the other end of what bench measures: a
-// web server, a sink and a source of bytes, a client that waits for a name.
+// Command bench runs inside containers and hosts as the other end of a measurement: a web server, a registry,
+// a sink and a source of bytes, or a client that waits for a DNS name.
 package main
 
 import (
@@ -55,14 +55,14 @@ func run(args []string) error {
 	return errors.New("usage: bench serve | check [PORT] | registry DIR | sink | stream ADDR STREAMS SECONDS | ask ADDR SECONDS | converse ADDR SECONDS | resolve NAME")
 }
 
-// serve answers HTTP on port 80 and ends in order on SIGTERM.
+// serve serves HTTP on port 80 and shuts down gracefully on SIGTERM.
 func serve() error {
 	name, err := os.Hostname()
 	if err != nil {
 		return err
 	}
 	s := &http.Server{Addr: ":80", Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(5 * time.Millisecond) // some work, so that a stop meets requests under way
+		time.Sleep(5 * time.Millisecond) // simulate work, so that a stop finds requests in flight
 		fmt.Fprintln(w, name)
 	})}
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -77,7 +77,7 @@ func serve() error {
 	return s.Shutdown(context.Background())
 }
 
-// registry gives one image to all who ask: a file each for its manifest and blobs.
+// registry serves one image, whose manifest and blobs are files in dir.
 func registry(dir string) error {
 	return http.ListenAndServe("127.0.0.1:5000", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		at := filepath.Base(r.URL.Path)
@@ -106,7 +106,7 @@ func check(port string) error {
 	return c.Close()
 }
 
-// sink reads what comes to port 5000, and sends back what comes to the next.
+// sink discards what it receives on port 5000 and echoes what it receives on port 5001.
 func sink() error {
 	ended := make(chan error)
 	for _, port := range []string{"5000", "5001"} {
@@ -131,7 +131,7 @@ func sink() error {
 func drain(c net.Conn, back bool) {
 	defer c.Close()
 	buf := make([]byte, 256<<10)
-	for { // not io.Copy, which would splice: a program reads its bytes
+	for { // io.Copy would splice, but real programs read their data
 		n, err := c.Read(buf)
 		if err == nil && back {
 			_, err = c.Write(buf[:n])
@@ -142,11 +142,10 @@ func drain(c net.Conn, back bool) {
 	}
 }
 
-// ask has eight clients connect, ask and go, again and again, or ask on over a connection
-// that stays. It prints how many requests there were a second, the median and the 99th
-// percentile of how long one took, in milliseconds, and the whole machine's CPU time for
-// each, likewise.
-func ask(addr, seconds string, stay bool) error {
+// ask sends requests from eight clients, each request on a new connection unless keepAlive is set. It prints
+// the requests per second and, in milliseconds, the median and 99th percentile of the latency and the whole
+// machine's CPU time per request.
+func ask(addr, seconds string, keepAlive bool) error {
 	secs, err := strconv.ParseFloat(seconds, 64)
 	if err != nil {
 		return err
@@ -167,8 +166,8 @@ func ask(addr, seconds string, stay bool) error {
 					errs[i] = askOnce(c)
 				}
 				took[i] = append(took[i], time.Since(at))
-				if c != nil && !stay {
-					_ = c.(*net.TCPConn).SetLinger(0) // its port is free at once
+				if c != nil && !keepAlive {
+					_ = c.(*net.TCPConn).SetLinger(0) // avoid TIME_WAIT
 					c.Close()
 					c = nil
 				}
@@ -199,7 +198,7 @@ func askOnce(c net.Conn) error {
 	return err
 }
 
-// busyTicks is how many hundredths of a second all processors have worked.
+// busyTicks returns the busy time of all processors in hundredths of a second.
 func busyTicks() (n int) {
 	b, _ := os.ReadFile("/proc/stat")
 	var user, nice, system, idle, wait, irq, softirq int
@@ -248,9 +247,8 @@ func stream(addr, streams, seconds string) error {
 	return err
 }
 
-// resolve asks Docker's resolver for a name until it has an address, and prints
-// the time then in nanoseconds since 1970. A question that is not answered at
-// once is asked again.
+// resolve queries the embedded DNS server until a name has an address, and then prints the Unix time in
+// nanoseconds. Queries that are not answered at once are repeated.
 func resolve(name string) error {
 	client := &dns.Client{Timeout: 50 * time.Millisecond}
 	question := new(dns.Msg).SetQuestion(name+".", dns.TypeA)

@@ -1,5 +1,5 @@
-// Command tunnel is one end of a WireGuard tunnel between two hosts, carried by the
-// library alone: what encryption in a program's own process costs at the least.
+// Command tunnel is one end of a WireGuard tunnel between two hosts, using only the userspace library. It
+// shows the minimum cost of encryption in userspace.
 package main
 
 import (
