@@ -15,7 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// rebalanced is a service whose tasks move, budget at a time.
+// rebalanced returns a service whose tasks are rebalanced, at most budget at a time.
 func rebalanced(replicas uint64, budget string, order swarm.UpdateOrder) swarm.ServiceSpec {
 	spec := published("web", "ok", replicas)
 	spec.Labels = map[string]string{labels.Rebalance: budget}
@@ -32,7 +32,7 @@ func serving(v store.View, service string) (n int) {
 	return n
 }
 
-// spread reports whether each of so many nodes has as many tasks.
+// spread reports whether a service has exactly each tasks on the given number of nodes.
 func spread(v store.View, service string, nodes, each int) bool {
 	by := ByNode(v, service)
 	for _, n := range by {
@@ -43,11 +43,11 @@ func spread(v store.View, service string, nodes, each int) bool {
 	return len(by) == nodes
 }
 
-// TestTasksMoveBackToANodeThatIsBack, as many at a time as users allow, and then stay.
+// TestTasksMoveBackToANodeThatIsBack: they move as many at a time as the budget allows, and then stay.
 func TestTasksMoveBackToANodeThatIsBack(t *testing.T) {
 	for order, least := range map[swarm.UpdateOrder]int{swarm.UpdateOrderStartFirst: 6, swarm.UpdateOrderStopFirst: 4} {
 		t.Run(string(order), func(t *testing.T) {
-			in(t, 3, func(s *Swarm, nodes []string) {
+			simulate(t, 3, func(s *Swarm, nodes []string) {
 				web := s.Create(rebalanced(6, "2", order))
 				s.Until(2*time.Second, "6 of 6", func(v store.View) bool { return Settled(v, web, 6) })
 				s.Fleet.Kill(nodes[0])
@@ -68,10 +68,9 @@ func TestTasksMoveBackToANodeThatIsBack(t *testing.T) {
 	}
 }
 
-// TestAMoveThatFailsChangesNothing: the task that was to move serves on, and no other
-// try follows at once.
+// TestAMoveThatFailsChangesNothing: the old task keeps serving, and the move is not retried at once.
 func TestAMoveThatFailsChangesNothing(t *testing.T) {
-	in(t, 1, func(s *Swarm, nodes []string) {
+	simulate(t, 1, func(s *Swarm, nodes []string) {
 		web := s.Create(rebalanced(2, "1", swarm.UpdateOrderStartFirst))
 		s.Until(2*time.Second, "2 of 2", func(v store.View) bool { return Settled(v, web, 2) })
 		before := s.View().TasksOf(web)
@@ -87,9 +86,9 @@ func TestAMoveThatFailsChangesNothing(t *testing.T) {
 	})
 }
 
-// TestALeaderLostInTheMiddleOfAMove: the next one ends what was begun.
+// TestALeaderLostInTheMiddleOfAMove: the next leader completes the move.
 func TestALeaderLostInTheMiddleOfAMove(t *testing.T) {
-	in(t, 1, func(s *Swarm, nodes []string) {
+	simulate(t, 1, func(s *Swarm, nodes []string) {
 		spec := rebalanced(4, "1", swarm.UpdateOrderStartFirst)
 		spec.TaskTemplate.ContainerSpec.Image = "slow 3s"
 		web := s.Create(spec)
@@ -106,8 +105,8 @@ func TestALeaderLostInTheMiddleOfAMove(t *testing.T) {
 	})
 }
 
-// TestMovesAmongFaults: whatever happened before, each service that wants it ends up
-// evenly spread, and then nothing is written any more.
+// TestMovesAmongFaults: after any faults, each rebalanced service ends up evenly spread, and then no more
+// entries are written.
 func TestMovesAmongFaults(t *testing.T) {
 	for seed := range int64(6) {
 		synctest.Test(t, func(t *testing.T) {

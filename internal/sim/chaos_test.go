@@ -20,8 +20,8 @@ var (
 	seed  = flag.Int64("seed", -1, "play this seed of chaos only")
 )
 
-// TestChaos lets users, hosts and leaders do what they like for five minutes, then
-// leaves the swarm in peace: every service must come to what was wanted last.
+// TestChaos applies random user actions and faults of hosts and leaders for five minutes. Afterwards every
+// service must converge to its last spec.
 func TestChaos(t *testing.T) {
 	first, last := int64(0), *seeds
 	if *seed >= 0 {
@@ -38,7 +38,7 @@ func TestChaos(t *testing.T) {
 	}
 }
 
-// TestASeedReplays: what a seed has found can be looked at again.
+// TestASeedReplays: a seed always produces the same run, so that failures can be reproduced.
 func TestASeedReplays(t *testing.T) {
 	var seen []string
 	for range 2 {
@@ -58,7 +58,7 @@ type chaos struct {
 	nodes []string
 	down  map[string]bool
 	want  map[string]uint64 // replicas by service; global ones have ^0
-	jobs  map[string]int    // how many of their tasks are to complete
+	jobs  map[string]int    // number of tasks that must complete, by job
 	back  string
 	made  int
 }
@@ -66,7 +66,7 @@ type chaos struct {
 func (c *chaos) play() {
 	c.Flaky(10 * c.Intn(2))
 	c.nodes, c.down = c.Fleet.AddMany(5), map[string]bool{}
-	c.back = c.Network(swarm.NetworkSpec{ // small: its addresses are soon used again
+	c.back = c.Network(swarm.NetworkSpec{ // small, so that addresses are soon reused
 		Annotations: swarm.Annotations{Name: "back"},
 		IPAMOptions: &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: prefix("10.9.0.0/26")}}},
 	})
@@ -77,7 +77,7 @@ func (c *chaos) play() {
 		c.event()
 		time.Sleep(c.Random(20 * time.Second))
 		if i%10 == 9 {
-			c.again()
+			c.rerunJob()
 		}
 	}
 	c.Flaky(0)
@@ -91,7 +91,7 @@ func (c *chaos) play() {
 			if n == ^uint64(0) {
 				n = uint64(len(c.nodes))
 			}
-			if !Settled(v, id, int(n)) || !allOf(v, id) {
+			if !Settled(v, id, int(n)) || !allUpToDate(v, id) {
 				return false
 			}
 		}
@@ -104,9 +104,9 @@ func (c *chaos) play() {
 	})
 	time.Sleep(time.Minute)
 	before := c.View().Index()
-	time.Sleep(2 * time.Minute) // every loop has looked again
+	time.Sleep(2 * time.Minute) // every loop has run again
 	if now := c.View().Index(); now != before {
-		c.T.Errorf("%d entries were written in peace\n%s", now-before, c.Dump())
+		c.T.Errorf("%d entries were written while idle\n%s", now-before, c.Dump())
 	}
 	for id := range c.jobs {
 		if alive := c.Fleet.Alive(id); alive != 0 {
@@ -125,8 +125,8 @@ func (c *chaos) play() {
 	}
 }
 
-// again has one of the jobs run again, whether it is done or not.
-func (c *chaos) again() {
+// rerunJob runs a random job again, whether or not it has completed.
+func (c *chaos) rerunJob() {
 	ids := slices.Sorted(maps.Keys(c.jobs))
 	c.Update(ids[c.Intn(len(ids))], image(fmt.Sprintf("once %ds", 1+c.Intn(30))))
 }
@@ -152,8 +152,8 @@ func (c *chaos) create() {
 	switch c.Intn(5) {
 	case 0, 1:
 		spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
-	case 2: // one of two ports of its host, which others may want, too
-		if port := uint32(8000 + c.Intn(2)); want != ^uint64(0) && c.onHostPort(port) < 2 { // so that there is room
+	case 2: // one of two host ports, for which services compete
+		if port := uint32(8000 + c.Intn(2)); want != ^uint64(0) && c.onHostPort(port) < 2 { // so that all tasks fit
 			spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
 				TargetPort: 80, PublishedPort: port, PublishMode: swarm.PortConfigPublishModeHost,
 			}}}
@@ -206,15 +206,15 @@ func (c *chaos) event() {
 	case e == 11:
 		c.Fleet.Change(node, func(n *cluster.Node) { n.Spec.Labels = map[string]string{"x": fmt.Sprint(c.Intn(3))} })
 	case e == 12:
-		c.part()
+		c.partitionSome()
 	case e == 13:
 		c.isolate()
-	case e == 14: // put right at the end, and sometimes before
+	case e == 14: // clock skew; reset at the end, and sometimes before
 		c.Fleet.Clock(node, []time.Duration{0, c.Random(3 * time.Hour), -c.Random(3 * time.Hour)}[c.Intn(3)])
 	}
 }
 
-// hostPortOf returns the port of their host that a service's tasks want, or 0.
+// hostPortOf returns the host-mode port that a service publishes, or 0.
 func hostPortOf(svc *cluster.Service) uint32 {
 	if e := svc.Spec.EndpointSpec; e != nil && len(e.Ports) > 0 && cluster.HostPort(e.Ports[0]) {
 		return e.Ports[0].PublishedPort
@@ -222,7 +222,7 @@ func hostPortOf(svc *cluster.Service) uint32 {
 	return 0
 }
 
-// onHostPort counts the services that want a port of their hosts.
+// onHostPort counts the services that publish a port in host mode.
 func (c *chaos) onHostPort(port uint32) (n int) {
 	for _, svc := range c.View().Services() {
 		if hostPortOf(svc) == port {
@@ -232,9 +232,9 @@ func (c *chaos) onHostPort(port uint32) (n int) {
 	return n
 }
 
-// part cuts off a group of nodes at one moment. Sometimes they are back before
-// anybody has noticed, and sometimes the leader is lost meanwhile, too.
-func (c *chaos) part() {
+// partitionSome partitions a random group of nodes. Sometimes they are back before the leader notices, and
+// sometimes the leader is lost meanwhile.
+func (c *chaos) partitionSome() {
 	var group []string
 	for _, i := range c.perm(len(c.nodes))[:1+c.Intn(3)] {
 		if id := c.nodes[i]; !c.down[id] && len(c.down) < 4 {
@@ -242,7 +242,7 @@ func (c *chaos) part() {
 			c.down[id] = true
 		}
 	}
-	c.apart(group, c.Random(2*detection))
+	c.partitionFor(group, c.Random(2*detection))
 	if c.Intn(2) == 0 {
 		c.Fleet.Heal(group...)
 		for _, id := range group {
@@ -251,8 +251,7 @@ func (c *chaos) part() {
 	}
 }
 
-// isolate cuts a leader off from all nodes that are left, and brings them back:
-// to it, or to the one that has taken over.
+// isolate partitions the leader from all remaining nodes, and then reconnects them to it or to its successor.
 func (c *chaos) isolate() {
 	var group []string
 	for _, id := range c.nodes {
@@ -260,17 +259,17 @@ func (c *chaos) isolate() {
 			group = append(group, id)
 		}
 	}
-	c.apart(group, c.Random(10*detection))
+	c.partitionFor(group, c.Random(10*detection))
 	c.Fleet.Heal(group...)
 }
 
-// apart cuts nodes off for a while, in which things may happen; those that were
-// not heard of for long are down after it.
-func (c *chaos) apart(group []string, d time.Duration) {
+// partitionFor partitions nodes for d, during which the leader may be lost or a service updated. If d reaches
+// the detection time, the nodes are marked down.
+func (c *chaos) partitionFor(group []string, d time.Duration) {
 	c.Fleet.Partition(group...)
 	time.Sleep(d / 2)
 	if d >= detection && c.Intn(2) == 0 {
-		c.Fleet.Down(group...) // so far it was the same leader
+		c.Fleet.Down(group...) // the leader has not changed yet
 	}
 	switch id, any := c.anyService(); {
 	case c.Intn(3) == 0:

@@ -26,23 +26,23 @@ type Fleet struct {
 // machine is the real state of a node, which managers may not know yet.
 type machine struct {
 	id           string
-	disconnected bool          // nobody hears of it
+	disconnected bool          // partitioned from the managers
 	poweredOff   bool          // nothing runs on it
 	reregister   bool          // it registers again and reports everything
-	ahead        time.Duration // its clock
+	ahead        time.Duration // offset of its clock
 	containers   map[string]*container
 }
 
-// container is a task's as it really is.
+// container is the real state of a task's container.
 type container struct {
 	task    string
 	part    Part
-	desired cluster.State // as it was told last
+	desired cluster.State // from the last assignment
 	holds   []held        // addresses
 	ports   []swarm.PortConfig
 	state   cluster.State
 	serving bool
-	stop    bool // told to
+	stop    bool // a stop was requested
 	due     time.Time
 	ended   time.Time
 	begun   time.Time
@@ -117,7 +117,7 @@ func (f *Fleet) pass(ctx context.Context, now time.Time) time.Time {
 			if f.s.propose(ctx, f.random, f.s.leader(), hard...) != nil {
 				next = minTime(next, now.Add(100*time.Millisecond))
 				hard = nil
-				continue // no leader: told again later
+				continue // no leader: report again later
 			}
 			hard, m.reregister = nil, false
 			v = f.s.View()
@@ -149,7 +149,7 @@ func (f *Fleet) pass(ctx context.Context, now time.Time) time.Time {
 	for len(hard) > 0 {
 		n := min(len(hard), 500)
 		if err := f.s.propose(ctx, f.random, f.s.leader(), hard[:n]...); err != nil {
-			return minTime(next, now.Add(100*time.Millisecond)) // no leader: told again later
+			return minTime(next, now.Add(100*time.Millisecond)) // no leader: report again later
 		}
 		hard = hard[n:]
 	}
@@ -182,7 +182,7 @@ func (f *Fleet) receiveAssignments(m *machine, v store.View, now time.Time) {
 		case c == nil:
 			c = f.container(v, t, now)
 			if t.Desired > cluster.StateRunning || t.Status.State == cluster.StateRunning {
-				// Told to stop what it never had, or lost in a power cut.
+				// The task should stop, but its container never existed or was lost in a power cut.
 				c.state, c.ended = cluster.StateShutdown, now
 				if t.Desired <= cluster.StateRunning {
 					c.state, c.err, c.exit = cluster.StateFailed, "task: non-zero exit (137)", 137

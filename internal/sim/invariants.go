@@ -13,7 +13,7 @@ import (
 
 // Invariants returns an error if the state violates one of the rules that always apply.
 func Invariants(v store.View) error {
-	for _, check := range []func(store.View) error{addresses, ports, places, hostPorts} {
+	for _, check := range []func(store.View) error{addresses, ports, uniqueSlots, hostPorts} {
 		if err := check(v); err != nil {
 			return err
 		}
@@ -93,9 +93,9 @@ func ports(v store.View) error {
 	return nil
 }
 
-// places checks that no slot has two active tasks of the same version. It skips services with the
+// uniqueSlots checks that no slot has two active tasks of the same version. It skips services with the
 // order start-first, where a task on a drained node waits for its successor, and removed services.
-func places(v store.View) error {
+func uniqueSlots(v store.View) error {
 	type key struct {
 		service string
 		place   cluster.SlotKey

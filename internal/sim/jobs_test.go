@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// works returns how many tasks of a service are at work or will soon be.
-func works(v store.View, id string) (n int) {
+// activeTasks returns the number of a service's tasks that run or will soon run.
+func activeTasks(v store.View, id string) (n int) {
 	for _, t := range v.TasksOf(id) {
 		if t.Desired <= cluster.StateRunning && !t.Status.State.Terminal() {
 			n++
@@ -21,18 +21,18 @@ func works(v store.View, id string) (n int) {
 }
 
 func TestAJobRunsSoManyTasksAtATimeUntilAllHaveCompleted(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		job := s.Create(Job("migrate", "once 5s", 7, 2))
-		s.Until(time.Second, "two at work", func(v store.View) bool { return works(v, job) == 2 })
+		s.Until(time.Second, "two at work", func(v store.View) bool { return activeTasks(v, job) == 2 })
 		most := 0
 		s.Until(30*time.Second, "all seven are done", func(v store.View) bool {
-			most = max(most, works(v, job))
+			most = max(most, activeTasks(v, job))
 			return Completed(v, job) == 7
 		})
 		if most != 2 {
 			t.Errorf("%d tasks at a time; want 2", most)
 		}
-		s.Stays(10*time.Minute, "done is done", func(v store.View) bool { return made(v, job) == 7 && works(v, job) == 0 })
+		s.Stays(10*time.Minute, "done is done", func(v store.View) bool { return taskCount(v, job) == 7 && activeTasks(v, job) == 0 })
 	})
 }
 
@@ -47,12 +47,12 @@ func TestAJobsTaskThatFailsIsTriedAgain(t *testing.T) {
 		{"attempts", swarm.RestartPolicy{MaxAttempts: ptr(uint64(1)), Delay: ptr(time.Second)}, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			in(t, 2, func(s *Swarm, nodes []string) {
+			simulate(t, 2, func(s *Swarm, nodes []string) {
 				spec := Job("migrate", "crash 1s", 1, 1)
 				spec.TaskTemplate.RestartPolicy = &c.policy
 				job := s.Create(spec)
 				time.Sleep(15 * time.Second)
-				if n := made(s.View(), job); n != c.made {
+				if n := taskCount(s.View(), job); n != c.made {
 					t.Errorf("%d tasks; want %d\n%s", n, c.made, s.Dump())
 				}
 				s.Update(job, image("once 1s"))
@@ -62,43 +62,43 @@ func TestAJobsTaskThatFailsIsTriedAgain(t *testing.T) {
 	}
 }
 
-// TestAFailureForGoodHoldsUpNoOther: the places of a job are independent.
-func TestAFailureForGoodHoldsUpNoOther(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+// TestAPermanentFailureBlocksNoOtherSlot: the slots of a job are independent.
+func TestAPermanentFailureBlocksNoOtherSlot(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		spec := Job("migrate", "once 10s", 4, 1)
 		spec.TaskTemplate.RestartPolicy.Condition = swarm.RestartPolicyConditionNone
 		job := s.Create(spec)
 		s.Until(3*time.Second, "the first runs", func(v store.View) bool { return Running(v, job) == 1 })
 		s.Fleet.Fail(s.View().TasksOf(job)[0])
 		s.Until(time.Minute, "three of four are done", func(v store.View) bool { return Completed(v, job) == 3 })
-		s.Stays(time.Minute, "the fourth is not tried again", func(v store.View) bool { return made(v, job) == 4 })
+		s.Stays(time.Minute, "the fourth is not tried again", func(v store.View) bool { return taskCount(v, job) == 4 })
 	})
 }
 
 func TestAnUpdateRunsAJobAgain(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		job := s.Create(Job("migrate", "once 1s", 3, 3))
 		s.Until(10*time.Second, "done", func(v store.View) bool { return Completed(v, job) == 3 })
 		s.Update(job, image("once 1h"))
 		s.Until(10*time.Second, "it runs again", func(v store.View) bool { return Running(v, job) == 3 })
 		s.Update(job, image("once 2s"))
 		s.Until(20*time.Second, "what was not done is gone, and the next run done", func(v store.View) bool {
-			return Completed(v, job) == 3 && made(v, job) == 6
+			return Completed(v, job) == 3 && taskCount(v, job) == 6
 		})
 		for range 5 {
 			s.Update(job, image("once 1s"))
 			s.Until(10*time.Second, "done", func(v store.View) bool { return Completed(v, job) == 3 })
 		}
-		s.Until(time.Second, "five are kept of each place", func(v store.View) bool { return made(v, job) == 15 })
+		s.Until(time.Second, "five are kept of each place", func(v store.View) bool { return taskCount(v, job) == 15 })
 		s.Update(job, func(spec *swarm.ServiceSpec) { *spec.Mode.ReplicatedJob.TotalCompletions = 1 })
-		s.Until(10*time.Second, "places that are no more have no history", func(v store.View) bool { return made(v, job) == 5 })
+		s.Until(10*time.Second, "places that are no more have no history", func(v store.View) bool { return taskCount(v, job) == 5 })
 		s.Rollback(job)
 		s.Until(10*time.Second, "and the one before again", func(v store.View) bool { return Completed(v, job) == 3 })
 	})
 }
 
 func TestAJobOutlivesItsHostsAndLeaders(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		job := s.Create(Job("migrate", "once 1m", 3, 3))
 		s.Until(3*time.Second, "three run", func(v store.View) bool { return Running(v, job) == 3 })
 		s.LoseLeader()
@@ -109,37 +109,37 @@ func TestAJobOutlivesItsHostsAndLeaders(t *testing.T) {
 		s.Fleet.Heal(nodes[0])
 		s.Fleet.Availability(nodes[1], swarm.NodeAvailabilityActive)
 		s.Fleet.Leave(nodes[2])
-		s.Stays(5*time.Minute, "done is done, also where its node is gone", func(v store.View) bool { return works(v, job) == 0 && Completed(v, job) == 3 })
+		s.Stays(5*time.Minute, "done is done, also where its node is gone", func(v store.View) bool { return activeTasks(v, job) == 0 && Completed(v, job) == 3 })
 	})
 }
 
-// TestAJobThatWasDoneOutOfSight: a node that was cut off comes back with the work done.
-func TestAJobThatWasDoneOutOfSight(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+// TestAJobCompletesDuringAPartition: a partitioned node comes back with its task completed.
+func TestAJobCompletesDuringAPartition(t *testing.T) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		job := s.Create(Job("migrate", "once 1m", 1, 1))
 		s.Until(3*time.Second, "it runs", func(v store.View) bool { return Running(v, job) == 1 })
 		first := s.View().TasksOf(job)[0]
 		s.Fleet.PartitionUntilDown(first.NodeID)
-		s.Until(30*time.Second, "it runs elsewhere, too", func(v store.View) bool { return Running(v, job) == 1 && made(v, job) == 2 })
+		s.Until(30*time.Second, "it runs elsewhere, too", func(v store.View) bool { return Running(v, job) == 1 && taskCount(v, job) == 2 })
 		time.Sleep(time.Until(first.Status.At.Add(time.Minute + time.Second)))
 		s.Fleet.Heal(first.NodeID)
 		s.Until(5*time.Second, "the first was done before the second, which ends", func(v store.View) bool {
-			return v.Task(first.ID).Status.State == cluster.StateComplete && works(v, job) == 0
+			return v.Task(first.ID).Status.State == cluster.StateComplete && activeTasks(v, job) == 0
 		})
-		s.Stays(time.Minute, "nothing more", func(v store.View) bool { return made(v, job) == 2 })
+		s.Stays(time.Minute, "nothing more", func(v store.View) bool { return taskCount(v, job) == 2 })
 	})
 }
 
 func TestAGlobalJobRunsOnceOnEachNodeThatWasThere(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		s.Fleet.Availability(nodes[2], swarm.NodeAvailabilityPause)
 		job := s.Create(GlobalJob("clean", "once 5s"))
-		s.Until(20*time.Second, "done on two", func(v store.View) bool { return Completed(v, job) == 2 && made(v, job) == 2 })
+		s.Until(20*time.Second, "done on two", func(v store.View) bool { return Completed(v, job) == 2 && taskCount(v, job) == 2 })
 		s.Fleet.Availability(nodes[2], swarm.NodeAvailabilityActive)
 		s.Until(20*time.Second, "and on the third", func(v store.View) bool { return Completed(v, job) == 3 })
 		s.Fleet.Add("late")
 		s.Fleet.Kill(nodes[0])
-		s.Stays(time.Minute, "a node that comes later has no part in it", func(v store.View) bool { return made(v, job) == 3 })
+		s.Stays(time.Minute, "a node that comes later has no part in it", func(v store.View) bool { return taskCount(v, job) == 3 })
 		s.Update(job, image("once 1s"))
 		s.Until(30*time.Second, "but in the next run", func(v store.View) bool { return Completed(v, job) == 3 })
 		s.Fleet.Heal(nodes[0])

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-func TestAGroupCutOffRunsOnUntilItHearsOtherwise(t *testing.T) {
-	in(t, 5, func(s *Swarm, nodes []string) {
+func TestPartitionedNodesKeepTasksUntilTheyReconnect(t *testing.T) {
+	simulate(t, 5, func(s *Swarm, nodes []string) {
 		spec := published("web", "ok", 10)
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: s.Network(swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "back"}})}}
 		web := s.Create(spec)
@@ -43,8 +43,8 @@ func TestAGroupCutOffRunsOnUntilItHearsOtherwise(t *testing.T) {
 	})
 }
 
-func TestACutThatIsShortChangesNothing(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+func TestAShortPartitionChangesNothing(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		s.Until(2*time.Second, "6 of 6", func(v store.View) bool { return Settled(v, web, 6) })
 		before := ids(s.View(), web)
@@ -58,16 +58,16 @@ func TestACutThatIsShortChangesNothing(t *testing.T) {
 	})
 }
 
-// TestLateReportsOfTasksThatWereReplaced: what a node did while it was cut off is
-// written down, and nobody acts on it a second time.
+// TestLateReportsOfTasksThatWereReplaced: what happened on a partitioned node is recorded, but causes no
+// second replacement.
 func TestLateReportsOfTasksThatWereReplaced(t *testing.T) {
 	for part, want := range map[string]cluster.State{
-		"slow 2s":   cluster.StateShutdown, // it comes to run when it is already replaced
+		"slow 2s":   cluster.StateShutdown, // it starts after it has been replaced
 		"crash 20s": cluster.StateFailed,   // it fails meanwhile
 		"once 20s":  cluster.StateComplete,
 	} {
 		t.Run(part, func(t *testing.T) {
-			in(t, 2, func(s *Swarm, nodes []string) {
+			simulate(t, 2, func(s *Swarm, nodes []string) {
 				web := s.Create(Replicated("web", part, 1))
 				s.Until(time.Second, "assigned", func(v store.View) bool {
 					ts := v.TasksOf(web)
@@ -104,7 +104,7 @@ func TestLateReportsOfTasksThatWereReplaced(t *testing.T) {
 }
 
 func TestAServiceRemovedWhileItsNodeIsCutOff(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 4))
 		s.Until(2*time.Second, "4 of 4", func(v store.View) bool { return Settled(v, web, 4) })
 		s.Fleet.PartitionUntilDown(nodes[0])
@@ -117,12 +117,12 @@ func TestAServiceRemovedWhileItsNodeIsCutOff(t *testing.T) {
 	})
 }
 
-// TestALeaderCutOffFromAllNodes: another leads, and hears of no node either; the
-// nodes come back to it before, or after, it has taken them for down.
+// TestALeaderCutOffFromAllNodes: the next leader cannot reach any node either. The nodes reconnect before or
+// after it has marked them down.
 func TestALeaderCutOffFromAllNodes(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		t.Run(map[bool]string{false: "briefly", true: "for long"}[down], func(t *testing.T) {
-			in(t, 3, func(s *Swarm, nodes []string) {
+			simulate(t, 3, func(s *Swarm, nodes []string) {
 				web, each := s.Create(published("web", "ok", 6)), s.Create(Global("each", "ok"))
 				settled := func(v store.View) bool { return Settled(v, web, 6) && Settled(v, each, 3) }
 				s.Until(2*time.Second, "all run", settled)
@@ -149,10 +149,10 @@ func TestALeaderCutOffFromAllNodes(t *testing.T) {
 	}
 }
 
-// TestAMisfitKeepsItsHostPortUntilItHasEnded: the port is not given to a task that
-// waits for it before the container is gone; Fleet checks the containers.
-func TestAMisfitKeepsItsHostPortUntilItHasEnded(t *testing.T) {
-	in(t, 1, func(s *Swarm, nodes []string) {
+// TestARejectedTaskKeepsItsHostPortUntilItHasEnded: a pending task does not get the port before the old
+// container is gone. Fleet checks the containers.
+func TestARejectedTaskKeepsItsHostPortUntilItHasEnded(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, nodes []string) {
 		spec := func(name string) swarm.ServiceSpec {
 			spec := Replicated(name, "ok", 1)
 			spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{

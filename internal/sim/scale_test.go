@@ -13,11 +13,11 @@ import (
 
 var thousands = flag.Int("thousands", 2, "how many thousand tasks the scale test runs, on a tenth as many nodes")
 
-// TestThousandsOfTasks takes many tasks with addresses to RUNNING, within the
-// budget of log that the house sets for a task.
+// TestThousandsOfTasks takes many tasks with addresses to RUNNING, within the budget of Raft log bytes per
+// task.
 func TestThousandsOfTasks(t *testing.T) {
-	in(t, 0, func(s *Swarm, _ []string) {
-		s.Check(nil) // it looks at everything after each entry; once at the end is enough here
+	simulate(t, 0, func(s *Swarm, _ []string) {
+		s.Check(nil) // checking the whole state after each entry is slow; once at the end is enough
 		s.Fleet.AddMany(100 * *thousands)
 		var ids []string
 		before, start := s.LogBytes(), time.Now()
@@ -54,7 +54,7 @@ func TestThousandsOfTasks(t *testing.T) {
 	})
 }
 
-// load counts the tasks on each node's host name.
+// load counts tasks by the host name of their node.
 func load(v store.View) map[string]int {
 	out := map[string]int{}
 	for _, n := range v.Nodes() {

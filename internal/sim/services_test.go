@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// restarting starts one task of the part with the policy.
+// restarting starts a service of one task with the given behaviour and restart policy.
 func restarting(s *Swarm, part string, p swarm.RestartPolicy) string {
 	spec := Replicated("job", part, 1)
 	spec.TaskTemplate.RestartPolicy = &p
@@ -23,7 +23,7 @@ func restarting(s *Swarm, part string, p swarm.RestartPolicy) string {
 
 func ptr[T any](x T) *T { return &x }
 
-func made(v store.View, id string) int { return len(v.TasksOf(id)) }
+func taskCount(v store.View, id string) int { return len(v.TasksOf(id)) }
 
 func TestRestartConditions(t *testing.T) {
 	delay := ptr(time.Second)
@@ -41,10 +41,10 @@ func TestRestartConditions(t *testing.T) {
 		{swarm.RestartPolicyConditionNone, "crash 1s", false},
 	} {
 		t.Run(string(c.condition)+" "+c.part, func(t *testing.T) {
-			in(t, 2, func(s *Swarm, nodes []string) {
+			simulate(t, 2, func(s *Swarm, nodes []string) {
 				id := restarting(s, c.part, swarm.RestartPolicy{Condition: c.condition, Delay: delay})
 				time.Sleep(20 * time.Second)
-				if again := made(s.View(), id) > 1; again != c.again {
+				if again := taskCount(s.View(), id) > 1; again != c.again {
 					t.Errorf("replaced: %t; want %t\n%s", again, c.again, s.Dump())
 				}
 				for _, task := range s.View().TasksOf(id) {
@@ -59,9 +59,9 @@ func TestRestartConditions(t *testing.T) {
 }
 
 func TestAReplacementWaitsReadyThroughTheDelay(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 1s", swarm.RestartPolicy{Delay: ptr(10 * time.Second)})
-		s.Until(5*time.Second, "replaced", func(v store.View) bool { return made(v, id) == 2 })
+		s.Until(5*time.Second, "replaced", func(v store.View) bool { return taskCount(v, id) == 2 })
 		s.Until(time.Second, "prepared", func(v store.View) bool {
 			for _, task := range v.TasksOf(id) {
 				if task.Desired == cluster.StateReady && task.Status.State == cluster.StateReady {
@@ -76,9 +76,9 @@ func TestAReplacementWaitsReadyThroughTheDelay(t *testing.T) {
 }
 
 func TestDelaysResumeAfterALeaderChange(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 1s", swarm.RestartPolicy{Delay: ptr(20 * time.Second)})
-		s.Until(5*time.Second, "replaced", func(v store.View) bool { return made(v, id) == 2 })
+		s.Until(5*time.Second, "replaced", func(v store.View) bool { return taskCount(v, id) == 2 })
 		time.Sleep(5 * time.Second)
 		s.LoseLeader()
 		s.Stays(12*time.Second, "the delay goes on", func(v store.View) bool { return Running(v, id) == 0 })
@@ -86,10 +86,10 @@ func TestDelaysResumeAfterALeaderChange(t *testing.T) {
 	})
 }
 
-// TestPausesGrowWhereUsersWantThat: twice as long each time, up to the limit, and
-// short again after a task that did well.
-func TestPausesGrowWhereUsersWantThat(t *testing.T) {
-	in(t, 1, func(s *Swarm, nodes []string) {
+// TestRestartBackoff: if backoff is configured, the delay doubles up to the limit, and is reset after a task
+// that ran well.
+func TestRestartBackoff(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, nodes []string) {
 		spec := Replicated("web", "crash 1s", 1)
 		spec.Labels = map[string]string{labels.RestartBackoff: "40s"}
 		spec.TaskTemplate.RestartPolicy.Delay = ptr(5 * time.Second)
@@ -118,12 +118,12 @@ func TestPausesGrowWhereUsersWantThat(t *testing.T) {
 }
 
 func TestAttemptsStopAndANewSpecResetsThem(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 1s", swarm.RestartPolicy{Delay: ptr(time.Second), MaxAttempts: ptr(uint64(2))})
-		s.Until(20*time.Second, "three made", func(v store.View) bool { return made(v, id) == 3 })
+		s.Until(20*time.Second, "three made", func(v store.View) bool { return taskCount(v, id) == 3 })
 		time.Sleep(5 * time.Second)
 		s.LoseLeader()
-		s.Stays(time.Minute, "no more", func(v store.View) bool { return made(v, id) == 3 && Settled(v, id, 0) })
+		s.Stays(time.Minute, "no more", func(v store.View) bool { return taskCount(v, id) == 3 && Settled(v, id, 0) })
 		s.Update(id, image("crash 2s"))
 		s.Until(20*time.Second, "the new spec has attempts of its own", func(v store.View) bool {
 			n := 0
@@ -138,7 +138,7 @@ func TestAttemptsStopAndANewSpecResetsThem(t *testing.T) {
 }
 
 func TestAttemptsAgeOutOfTheWindow(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 10s", swarm.RestartPolicy{
 			Delay: ptr(time.Second), MaxAttempts: ptr(uint64(2)), Window: ptr(15 * time.Second),
 		})
@@ -147,21 +147,21 @@ func TestAttemptsAgeOutOfTheWindow(t *testing.T) {
 		if wanted := Settled(s.View(), id, 0); running == 0 && wanted {
 			t.Errorf("it was given up, though only one attempt fell into each window\n%s", s.Dump())
 		}
-		if n := made(s.View(), id); n > 3 {
+		if n := taskCount(s.View(), id); n > 3 {
 			t.Errorf("%d tasks are kept; want at most one more than the attempts", n)
 		}
 	})
 }
 
-// TestAttemptsCountThoughTheDelayIsLongerThanTheWindow: three attempts are three,
-// whatever the delay between them.
+// TestAttemptsCountThoughTheDelayIsLongerThanTheWindow: the limit on attempts applies whatever the delay
+// between them.
 func TestAttemptsCountThoughTheDelayIsLongerThanTheWindow(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 1s", swarm.RestartPolicy{
 			Delay: ptr(10 * time.Second), MaxAttempts: ptr(uint64(3)), Window: ptr(5 * time.Second),
 		})
-		s.Until(2*time.Minute, "one and three attempts", func(v store.View) bool { return made(v, id) == 4 })
-		s.Stays(5*time.Minute, "no more", func(v store.View) bool { return made(v, id) == 4 })
+		s.Until(2*time.Minute, "one and three attempts", func(v store.View) bool { return taskCount(v, id) == 4 })
+		s.Stays(5*time.Minute, "no more", func(v store.View) bool { return taskCount(v, id) == 4 })
 		if Running(s.View(), id) != 0 {
 			t.Errorf("it still runs\n%s", s.Dump())
 		}
@@ -169,12 +169,12 @@ func TestAttemptsCountThoughTheDelayIsLongerThanTheWindow(t *testing.T) {
 }
 
 func TestScaleDownKeepsTheServiceSpread(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 9))
 		s.Until(5*time.Second, "9", func(v store.View) bool { return Settled(v, web, 9) })
 		s.Scale(web, 3)
 		s.Until(5*time.Second, "3, the others gone from the list", func(v store.View) bool {
-			return Settled(v, web, 3) && made(v, web) == 3
+			return Settled(v, web, 3) && taskCount(v, web) == 3
 		})
 		for name, n := range ByNode(s.View(), web) {
 			if n != 1 {
@@ -193,28 +193,28 @@ func TestScaleDownKeepsTheServiceSpread(t *testing.T) {
 			}
 		}
 		s.Scale(web, 0)
-		s.Until(5*time.Second, "none", func(v store.View) bool { return made(v, web) == 0 })
+		s.Until(5*time.Second, "none", func(v store.View) bool { return taskCount(v, web) == 0 })
 	})
 }
 
-func TestScaleDownTakesWhatDoesNotRunFirst(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+func TestScaleDownPrefersTasksThatDoNotRun(t *testing.T) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		spec := Replicated("web", "ok", 2)
 		spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 1}
 		web := s.Create(spec)
 		s.Until(5*time.Second, "2", func(v store.View) bool { return Settled(v, web, 2) })
 		s.Scale(web, 4)
-		s.Until(5*time.Second, "2 wait", func(v store.View) bool { return made(v, web) == 4 })
+		s.Until(5*time.Second, "2 wait", func(v store.View) bool { return taskCount(v, web) == 4 })
 		s.Scale(web, 2)
 		s.Stays(5*time.Second, "the running ones stay", func(v store.View) bool { return Running(v, web) == 2 })
-		if n := made(s.View(), web); n != 2 {
+		if n := taskCount(s.View(), web); n != 2 {
 			t.Errorf("%d tasks are left; want 2", n)
 		}
 	})
 }
 
 func TestUnknownNodesKeepTheirTasks(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		glob := s.Create(Global("agent", "ok"))
 		s.Until(5*time.Second, "all", func(v store.View) bool { return Settled(v, web, 6) && Settled(v, glob, 3) })
@@ -232,7 +232,7 @@ func TestUnknownNodesKeepTheirTasks(t *testing.T) {
 }
 
 func TestGlobalServicesFollowTheNodes(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		spec := Global("agent", "ok")
 		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.no!=agents"}}
 		agent := s.Create(spec)
@@ -263,7 +263,7 @@ func TestATaskThatNoLongerFitsItsNodeIsRejectedAndReplaced(t *testing.T) {
 		"resources": func(n *cluster.Node) { n.Description.Resources.MemoryBytes = 1 << 20 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			in(t, 3, func(s *Swarm, nodes []string) {
+			simulate(t, 3, func(s *Swarm, nodes []string) {
 				spec := published("web", "ok", 3)
 				spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.disk!=slow"}}
 				spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{MemoryBytes: 1 << 30}}
@@ -287,28 +287,28 @@ func TestATaskThatNoLongerFitsItsNodeIsRejectedAndReplaced(t *testing.T) {
 }
 
 func TestTheHistoryIsLimited(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		id := restarting(s, "crash 1s", swarm.RestartPolicy{Delay: ptr(time.Second)})
 		time.Sleep(2 * time.Minute)
-		if n := made(s.View(), id); n < 5 || n > 6 {
+		if n := taskCount(s.View(), id); n < 5 || n > 6 {
 			t.Errorf("%d tasks of the slot are kept; want 5", n)
 		}
 		c := *s.View().Cluster()
 		c.Spec = &swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: ptr(int64(2))}}
 		s.Must(store.PutCluster(&c))
-		s.Until(5*time.Second, "a lower limit works at once", func(v store.View) bool { return made(v, id) <= 2 })
+		s.Until(5*time.Second, "a lower limit works at once", func(v store.View) bool { return taskCount(v, id) <= 2 })
 		c = *s.View().Cluster()
 		c.Spec = &swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: ptr(int64(-1))}}
 		s.Must(store.PutCluster(&c))
 		time.Sleep(time.Minute)
-		if n := made(s.View(), id); n < 10 {
+		if n := taskCount(s.View(), id); n < 10 {
 			t.Errorf("%d tasks are kept; want all", n)
 		}
 	})
 }
 
-func TestScaleDownForgetsThePlacesHistory(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+func TestScaleDownDeletesTheHistoryOfRemovedSlots(t *testing.T) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		spec := Replicated("web", "crash 2s", 3)
 		spec.TaskTemplate.RestartPolicy.Delay = ptr(time.Second)
 		web := s.Create(spec)
@@ -318,9 +318,9 @@ func TestScaleDownForgetsThePlacesHistory(t *testing.T) {
 					return false
 				}
 			}
-			return made(v, web) > 0
+			return taskCount(v, web) > 0
 		})
-		s.Fleet.PartitionUntilDown(nodes[0]) // what may be alive there is remembered
+		s.Fleet.PartitionUntilDown(nodes[0]) // tasks that may still run there are kept
 		s.Scale(web, 1)
 		places := func(v store.View) int { return len(slot.Places(v.TasksOf(web))) }
 		s.Until(5*time.Second, "only what may be alive is left of the others", func(v store.View) bool {
@@ -333,12 +333,12 @@ func TestScaleDownForgetsThePlacesHistory(t *testing.T) {
 		})
 		s.Fleet.Heal(nodes[0])
 		s.Until(5*time.Second, "one place is left", func(v store.View) bool { return places(v) == 1 })
-		s.Stays(10*time.Second, "and stays", func(v store.View) bool { return places(v) == 1 && made(v, web) > 1 })
+		s.Stays(10*time.Second, "and stays", func(v store.View) bool { return places(v) == 1 && taskCount(v, web) > 1 })
 	})
 }
 
 func TestARemovedServiceVanishesWithItsTasks(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		s.Until(5*time.Second, "6", func(v store.View) bool { return Settled(v, web, 6) })
 		s.Remove(web)
@@ -355,7 +355,7 @@ func TestARemovedServiceVanishesWithItsTasks(t *testing.T) {
 }
 
 func TestTasksOfANodeThatStaysDownAreOrphaned(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		web := s.Create(Replicated("web", "ok", 2))
 		s.Until(5*time.Second, "2", func(v store.View) bool { return Settled(v, web, 2) })
 		lost := s.View().TasksOn(nodes[0])[0]
@@ -372,7 +372,7 @@ func TestTasksOfANodeThatStaysDownAreOrphaned(t *testing.T) {
 }
 
 func TestANetworkPendingDeleteGoesWithItsLastTask(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		back := s.Network(swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "back"}})
 		spec := Replicated("web", "ok", 2)
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: back}}
@@ -387,10 +387,10 @@ func TestANetworkPendingDeleteGoesWithItsLastTask(t *testing.T) {
 	})
 }
 
-// TestNobodyJoinsARemovedNetwork: a service that was made in the same breath waits
-// with the reason, and the network goes with the last task that was in it.
-func TestNobodyJoinsARemovedNetwork(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+// TestNoTaskJoinsARemovedNetwork: a service created concurrently with the removal waits and shows the reason.
+// The network is deleted with its last task.
+func TestNoTaskJoinsARemovedNetwork(t *testing.T) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		back := s.Network(swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "back"}})
 		spec := Replicated("web", "ok", 2)
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: back}}
@@ -417,7 +417,7 @@ func TestNobodyJoinsARemovedNetwork(t *testing.T) {
 }
 
 func TestHostPortsMakeReplicasWaitAndMove(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		spec := Replicated("web", "ok", 3)
 		spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{
 			{TargetPort: 80, PublishedPort: 80, PublishMode: swarm.PortConfigPublishModeHost},
@@ -443,7 +443,7 @@ func TestHostPortsMakeReplicasWaitAndMove(t *testing.T) {
 }
 
 func TestAFullSubnetIsExplainedAndWaitedFor(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		back := s.Network(swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "back"}, IPAMOptions: &swarm.IPAMOptions{
 			Configs: []swarm.IPAMConfig{{Subnet: prefix("192.168.7.0/29")}},
 		}})

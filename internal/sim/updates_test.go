@@ -24,8 +24,8 @@ func updateState(v store.View, id string) swarm.UpdateState {
 	return ""
 }
 
-// allOf reports whether every wanted task runs what the service's spec says now.
-func allOf(v store.View, id string) bool {
+// allUpToDate reports whether every desired task has the service's current spec.
+func allUpToDate(v store.View, id string) bool {
 	svc := v.Service(id)
 	for _, t := range v.TasksOf(id) {
 		if t.Desired <= cluster.StateRunning &&
@@ -46,7 +46,7 @@ func updated(s *Swarm, n uint64, cfg *swarm.UpdateConfig) string {
 }
 
 func TestARollingUpdateReplacesAllOneAtATime(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 5, nil)
 		s.Update(web, image("ok v2"))
 		fewest := 5
@@ -58,7 +58,7 @@ func TestARollingUpdateReplacesAllOneAtATime(t *testing.T) {
 		if u.Message != "update completed" || u.CompletedAt == nil || u.CompletedAt.Sub(*u.StartedAt) < 5*time.Second {
 			t.Errorf("the status is %+v", u)
 		}
-		if !allOf(s.View(), web) || !Settled(s.View(), web, 5) {
+		if !allUpToDate(s.View(), web) || !Settled(s.View(), web, 5) {
 			t.Errorf("not all are new\n%s", s.Dump())
 		}
 		if fewest != 4 {
@@ -68,7 +68,7 @@ func TestARollingUpdateReplacesAllOneAtATime(t *testing.T) {
 }
 
 func TestAnUpdateIsInParallelWithADelay(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 6, &swarm.UpdateConfig{Parallelism: 2, Delay: 10 * time.Second, Monitor: time.Second})
 		start := time.Now()
 		s.Update(web, image("ok v2"))
@@ -87,7 +87,7 @@ func TestAnUpdateIsInParallelWithADelay(t *testing.T) {
 }
 
 func TestAnUpdateThatStartsFirstNeverServesLess(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 4, &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst, Monitor: time.Second})
 		s.Update(web, image("ok v2"))
 		s.Until(60*time.Second, "completed", func(v store.View) bool {
@@ -99,8 +99,8 @@ func TestAnUpdateThatStartsFirstNeverServesLess(t *testing.T) {
 	})
 }
 
-// TestAnUpdateThatCannotStartFirstStopsFirst: where no node has room for the old
-// and the new task, the update goes on and says how.
+// TestAnUpdateThatCannotStartFirstStopsFirst: if no node has room for both the old and the new task, the
+// update falls back to stop-first and reports that.
 func TestAnUpdateThatCannotStartFirstStopsFirst(t *testing.T) {
 	startFirst := &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst, Monitor: time.Second}
 	for name, c := range map[string]struct {
@@ -127,7 +127,7 @@ func TestAnUpdateThatCannotStartFirstStopsFirst(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			in(t, 2, func(s *Swarm, nodes []string) {
+			simulate(t, 2, func(s *Swarm, nodes []string) {
 				spec, want := Replicated("web", "ok", 2), 2
 				if c.global {
 					spec = Global("web", "ok")
@@ -144,7 +144,7 @@ func TestAnUpdateThatCannotStartFirstStopsFirst(t *testing.T) {
 					if n := Running(v, web); n < want-1 {
 						t.Fatalf("%d of %d serve: one at a time may be missing\n%s", n, want, s.Dump())
 					}
-					return updateState(v, web) == swarm.UpdateStateCompleted && Settled(v, web, want) && allOf(v, web)
+					return updateState(v, web) == swarm.UpdateStateCompleted && Settled(v, web, want) && allUpToDate(v, web)
 				})
 				if msg := s.View().Service(web).Update.Message; !strings.Contains(msg, "stopping tasks first") {
 					t.Errorf("the update says %q; want that tasks were stopped first", msg)
@@ -156,7 +156,7 @@ func TestAnUpdateThatCannotStartFirstStopsFirst(t *testing.T) {
 
 // TestAnUpdateThatFitsNowhereStopsNothing: stopping would not help it.
 func TestAnUpdateThatFitsNowhereStopsNothing(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		web := updated(s, 2, &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst})
 		s.Update(web, func(spec *swarm.ServiceSpec) {
 			spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e15}}
@@ -166,7 +166,7 @@ func TestAnUpdateThatFitsNowhereStopsNothing(t *testing.T) {
 }
 
 func TestAnUpdatePausesAtTheFirstFailureAndStaysPaused(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 3, nil)
 		s.Update(web, image("reject"))
 		s.Until(10*time.Second, "paused", func(v store.View) bool { return updateState(v, web) == swarm.UpdateStatePaused })
@@ -186,23 +186,23 @@ func TestAnUpdatePausesAtTheFirstFailureAndStaysPaused(t *testing.T) {
 		})
 		s.Update(web, image("ok v3"))
 		s.Until(60*time.Second, "the next update finishes", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateCompleted && allOf(v, web) && Settled(v, web, 3)
+			return updateState(v, web) == swarm.UpdateStateCompleted && allUpToDate(v, web) && Settled(v, web, 3)
 		})
 	})
 }
 
 func TestAnUpdateContinuesThroughFailures(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 3, &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionContinue, Monitor: 2 * time.Second})
 		s.Update(web, image("crash 1s"))
 		s.Until(30*time.Second, "completed", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateCompleted && allOf(v, web)
+			return updateState(v, web) == swarm.UpdateStateCompleted && allUpToDate(v, web)
 		})
 	})
 }
 
 func TestAFailedUpdateRollsBack(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 5, &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback, MaxFailureRatio: 0.3})
 		s.Update(web, image("crash 1s"))
 		s.Until(60*time.Second, "rolling back", func(v store.View) bool {
@@ -232,7 +232,7 @@ func TestAFailedUpdateRollsBack(t *testing.T) {
 }
 
 func TestARollbackThatFailsIsPausedAndNotRolledBack(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		spec := published("web", "crash 1s", 3)
 		spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback}
 		spec.RollbackConfig = &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback}
@@ -250,19 +250,19 @@ func TestARollbackThatFailsIsPausedAndNotRolledBack(t *testing.T) {
 }
 
 func TestAManualRollback(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 3, nil)
 		s.Update(web, image("ok v2"))
 		s.Until(60*time.Second, "updated", func(v store.View) bool { return updateState(v, web) == swarm.UpdateStateCompleted })
 		s.Rollback(web)
 		s.Until(60*time.Second, "rolled back", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateRollbackCompleted && Settled(v, web, 3) && allOf(v, web)
+			return updateState(v, web) == swarm.UpdateStateRollbackCompleted && Settled(v, web, 3) && allUpToDate(v, web)
 		})
 	})
 }
 
 func TestAConstraintOnlyChangeKeepsTasksThatFit(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 6, nil)
 		before := map[string]bool{}
 		for _, task := range s.View().TasksOf(web) {
@@ -284,10 +284,10 @@ func TestAConstraintOnlyChangeKeepsTasksThatFit(t *testing.T) {
 	})
 }
 
-// TestSecretsThatAreVariablesAreOfTheTask: another choice of them is an update, another
-// label of the service is none.
-func TestSecretsThatAreVariablesAreOfTheTask(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+// TestChangingSecretVariablesUpdatesTasks: changing the label that exposes secrets as environment variables
+// replaces the tasks; changing another service label does not.
+func TestChangingSecretVariablesUpdatesTasks(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 2, nil)
 		first := s.View().TasksOf(web)[0].ID
 		s.Update(web, func(spec *swarm.ServiceSpec) { spec.Labels = map[string]string{"a": "b"} })
@@ -301,7 +301,7 @@ func TestSecretsThatAreVariablesAreOfTheTask(t *testing.T) {
 }
 
 func TestANewerSpecCancelsTheRunningUpdate(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 5, &swarm.UpdateConfig{Parallelism: 1, Delay: 20 * time.Second})
 		s.Update(web, image("ok v2"))
 		time.Sleep(5 * time.Second)
@@ -310,13 +310,13 @@ func TestANewerSpecCancelsTheRunningUpdate(t *testing.T) {
 			spec.UpdateConfig.Delay = 0
 		})
 		s.Until(30*time.Second, "the newer one completes", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateCompleted && allOf(v, web) && Settled(v, web, 5)
+			return updateState(v, web) == swarm.UpdateStateCompleted && allUpToDate(v, web) && Settled(v, web, 5)
 		})
 	})
 }
 
 func TestTheSameSpecAgainIsNoUpdate(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 3, nil)
 		before := ids(s.View(), web)
 		s.Update(web, func(spec *swarm.ServiceSpec) { spec.Labels = map[string]string{"a": "b"} })
@@ -327,7 +327,7 @@ func TestTheSameSpecAgainIsNoUpdate(t *testing.T) {
 }
 
 func TestAStuckOldTaskTimesOut(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "stubborn", 1))
 		s.Until(5*time.Second, "1", func(v store.View) bool { return Settled(v, web, 1) })
 		s.Update(web, image("ok v2"))
@@ -338,7 +338,7 @@ func TestAStuckOldTaskTimesOut(t *testing.T) {
 }
 
 func TestAnUpdateDoesNotWaitForEverOnATaskThatNeverRuns(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 3, nil)
 		s.Update(web, image("never"))
 		s.Stays(9*time.Minute, "updating", func(v store.View) bool { return updateState(v, web) != swarm.UpdateStatePaused })
@@ -347,7 +347,7 @@ func TestAnUpdateDoesNotWaitForEverOnATaskThatNeverRuns(t *testing.T) {
 }
 
 func TestAnUpdateGoesOnUnderTheNextLeader(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := updated(s, 6, &swarm.UpdateConfig{Parallelism: 1, Delay: 3 * time.Second, Monitor: time.Second})
 		s.Update(web, image("ok v2"))
 		for range 4 {
@@ -355,13 +355,13 @@ func TestAnUpdateGoesOnUnderTheNextLeader(t *testing.T) {
 			s.LoseLeader()
 		}
 		s.Until(time.Minute, "completed", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateCompleted && allOf(v, web) && Settled(v, web, 6)
+			return updateState(v, web) == swarm.UpdateStateCompleted && allUpToDate(v, web) && Settled(v, web, 6)
 		})
 	})
 }
 
 func TestAGlobalServiceIsUpdated(t *testing.T) {
-	in(t, 4, func(s *Swarm, nodes []string) {
+	simulate(t, 4, func(s *Swarm, nodes []string) {
 		agent := s.Create(Global("agent", "ok"))
 		s.Until(5*time.Second, "on all", func(v store.View) bool { return Settled(v, agent, 4) })
 		s.Fleet.Availability(nodes[3], swarm.NodeAvailabilityPause)
@@ -378,14 +378,14 @@ func TestAGlobalServiceIsUpdated(t *testing.T) {
 	})
 }
 
-func TestPlacesThatAreFinishedAreUpdated(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+func TestFinishedSlotsAreUpdated(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		spec := Replicated("once", "once 1s", 4)
 		spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 		spec.UpdateConfig = &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionContinue}
 		id := s.Create(spec)
-		s.Until(5*time.Second, "all ended", func(v store.View) bool { return made(v, id) == 4 && Settled(v, id, 0) })
-		s.Stays(20*time.Second, "none again", func(v store.View) bool { return made(v, id) == 4 })
+		s.Until(5*time.Second, "all ended", func(v store.View) bool { return taskCount(v, id) == 4 && Settled(v, id, 0) })
+		s.Stays(20*time.Second, "none again", func(v store.View) bool { return taskCount(v, id) == 4 })
 		s.Update(id, image("once 2s"))
 		s.Until(2*time.Second, "all run again, at once", func(v store.View) bool { return Running(v, id) == 4 })
 		s.Until(time.Minute, "completed", func(v store.View) bool {
@@ -395,7 +395,7 @@ func TestPlacesThatAreFinishedAreUpdated(t *testing.T) {
 }
 
 func TestFailuresAreSeenWithoutAHistory(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		c := *s.View().Cluster()
 		c.Spec = &swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: ptr(int64(0))}}
 		s.Must(store.PutCluster(&c))
@@ -404,7 +404,7 @@ func TestFailuresAreSeenWithoutAHistory(t *testing.T) {
 		s.Until(10*time.Second, "paused", func(v store.View) bool { return updateState(v, web) == swarm.UpdateStatePaused })
 		s.Update(web, image("ok v3"))
 		s.Until(time.Minute, "completed, and no history left", func(v store.View) bool {
-			return updateState(v, web) == swarm.UpdateStateCompleted && made(v, web) == 3
+			return updateState(v, web) == swarm.UpdateStateCompleted && taskCount(v, web) == 3
 		})
 	})
 }

@@ -27,9 +27,9 @@ var (
 	hours = flag.Duration("for", 5*time.Minute, "how long, on the clock of the hosts")
 )
 
-// TestHoursOfFaults: whatever happens to hosts, disks and the network, while managers
-// come and go and clients write. Afterwards every confirmed write is there, what
-// clients saw has an order, what runs is what is wanted, and nothing is left to do.
+// TestHoursOfFaults injects faults into hosts, disks and the network, while managers come and go and clients
+// write. Afterwards every confirmed write must exist, the clients' history must be linearizable, the desired
+// tasks must run, and no more entries may be written.
 func TestHoursOfFaults(t *testing.T) {
 	first, last := uint64(1), *seeds
 	if *seed > 0 {
@@ -45,32 +45,32 @@ func TestHoursOfFaults(t *testing.T) {
 	}
 }
 
-// game is one seed's.
-type game struct {
+// chaos is the state of the run of one seed.
+type chaos struct {
 	*Swarm
-	r    *rand.Rand
-	away map[*Host]fault
-	hole *Host // who has lost what a manager must not lose; one at a time
-	want uint64
-	made []string // the names of the writes that were confirmed
-	keys []string // every key that managers were ever locked with
-	n    int
-	past *history
+	r         *rand.Rand
+	away      map[*Host]fault
+	damaged   *Host // the manager that has lost log entries; at most one at a time
+	want      uint64
+	confirmed []string // the names of the writes that were confirmed
+	keys      []string // every unlock key so far
+	n         int
+	past      *history
 }
 
-const registersPlayed = 3
+const numRegisters = 3
 
 func play(t *testing.T, seed uint64, past *history) {
 	r := rand.New(rand.NewPCG(seed, seed))
-	g := &game{Swarm: New(t, 3, 3), r: r, away: map[*Host]fault{}, want: 6, past: past}
+	g := &chaos{Swarm: New(t, 3, 3), r: r, away: map[*Host]fault{}, want: 6, past: past}
 	defer g.Close()
-	g.LAN.rng = rand.New(rand.NewPCG(seed, 1)) // nothing is slow or noisy yet, so that nobody throws it
+	g.LAN.rng = rand.New(rand.NewPCG(seed, 1)) // no host is slow or noisy yet, so rng is not in use
 	spec := service("web", g.want)
 	spec.EndpointSpec = &api.EndpointSpec{Ports: []api.PortConfig{{TargetPort: 80}}}
 	if _, err := g.API().CreateService(t.Context(), spec, control.ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	for i := range registersPlayed {
+	for i := range numRegisters {
 		if _, err := g.API().CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("r", i)}, Data: []byte("x")}); err != nil {
 			t.Fatal(err)
 		}
@@ -90,21 +90,21 @@ func play(t *testing.T, seed uint64, past *history) {
 		g.unlock()
 	}
 	for len(g.away) > 0 {
-		g.mend()
+		g.healOne()
 	}
 	stop()
 	clients.Wait()
-	g.peace()
+	g.checkConverged()
 }
 
-func (g *game) event() {
+func (g *chaos) event() {
 	h := g.Hosts[g.r.IntN(len(g.Hosts))]
 	if _, away := g.away[h]; away {
 		g.end(h)
 	} else if len(g.away) < 3 {
 		f := faults[g.r.IntN(len(faults))]
 		if f.can == nil || f.can(g, h) {
-			g.say("%s: %s", h.name, f.name)
+			g.logf("%s: %s", h.name, f.name)
 			f.begin(g, h)
 			g.away[h] = f
 		}
@@ -124,25 +124,25 @@ func (g *game) event() {
 	}
 }
 
-func (g *game) say(format string, args ...any) {
+func (g *chaos) logf(format string, args ...any) {
 	g.t.Logf("%s "+format, slices.Insert(args, 0, any(time.Now().Format("15:04:05.000")))...)
 }
 
-func (g *game) end(h *Host) {
+func (g *chaos) end(h *Host) {
 	f := g.away[h]
 	delete(g.away, h)
-	g.say("%s: no more: %s", h.name, f.name)
+	g.logf("%s: no more: %s", h.name, f.name)
 	f.end(g, h)
 }
 
-// peace is what must be a while after everything has healed.
-func (g *game) peace() {
+// checkConverged checks the swarm's state after all faults have ended.
+func (g *chaos) checkConverged() {
 	g.t.Helper()
-	g.say("all is healed")
+	g.logf("all is healed")
 	var not error
 	for end := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Second) {
 		g.unlock()
-		if not = g.ask(g.complete); not == nil {
+		if not = g.tryManagers(g.checkMembers); not == nil {
 			break
 		}
 		if time.Now().After(end) {
@@ -156,9 +156,9 @@ func (g *game) peace() {
 	before := index()
 	time.Sleep(time.Minute)
 	if now := index(); now != before {
-		g.t.Errorf("%d entries were written in a minute of peace", now-before)
+		g.t.Errorf("%d entries were written in an idle minute", now-before)
 	}
-	for i := range registersPlayed { // what is read last decides what was made
+	for i := range numRegisters { // the final reads show which writes took effect
 		if _, ok := g.read(g.t.Context(), g.API(), 0, fmt.Sprint("r", i)); !ok {
 			g.t.Errorf("register %d cannot be read", i)
 		}
@@ -171,22 +171,22 @@ func (g *game) peace() {
 	for _, c := range all {
 		have[c.Spec.Name] = true
 	}
-	g.t.Logf("%d of %d writes were confirmed", len(g.made), g.n)
-	for _, name := range g.made {
+	g.t.Logf("%d of %d writes were confirmed", len(g.confirmed), g.n)
+	for _, name := range g.confirmed {
 		if !have[name] {
 			g.t.Errorf("the write %s was confirmed and is gone", name)
 		}
 	}
 }
 
-// complete returns what a manager still misses: of nodes, managers in the group, and
-// certificates.
-func (g *game) complete(ctx context.Context, c *control.API) error {
+// checkMembers returns an error unless all nodes are ready, all managers are reachable members of the Raft
+// group, and the rotations of the root CA and the gossip key have ended.
+func (g *chaos) checkMembers(ctx context.Context, c *control.API) error {
 	nodes, err := c.Nodes(ctx, nil)
 	if err != nil {
 		return err
 	}
-	// A join that was cut off leaves a node without a host, as with Docker.
+	// An interrupted join leaves a node without a host, as with Docker.
 	nodes = slices.DeleteFunc(nodes, func(n api.Node) bool { return n.Description.Hostname == "" })
 	if len(nodes) != len(g.Hosts) {
 		return fmt.Errorf("there are %d nodes", len(nodes))
@@ -207,9 +207,8 @@ func (g *game) complete(ctx context.Context, c *control.API) error {
 	return err
 }
 
-// ask asks the managers, one after the other, until one does it. They may have no
-// leader.
-func (g *game) ask(do func(context.Context, *control.API) error) error {
+// tryManagers calls do on the managers in random order until it succeeds. There may be no leader.
+func (g *chaos) tryManagers(do func(context.Context, *control.API) error) error {
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
 	defer cancel()
 	err := errors.New("no manager runs")
@@ -228,23 +227,23 @@ func (g *game) ask(do func(context.Context, *control.API) error) error {
 	return err
 }
 
-// order is ask until it is done. So that there are enough managers, hosts come back.
-func (g *game) order(what string, do func(context.Context, *control.API) error) {
+// retry repeats tryManagers until it succeeds. After each failure it heals a host, to restore the quorum.
+func (g *chaos) retry(what string, do func(context.Context, *control.API) error) {
 	g.t.Helper()
 	var err error
 	for range 50 {
-		if err = g.ask(do); err == nil {
+		if err = g.tryManagers(do); err == nil {
 			return
 		}
-		g.mend()
+		g.healOne()
 		time.Sleep(10 * time.Second)
 		g.unlock()
 	}
 	g.t.Fatalf("not %s, with everything healed: %v\n%s", what, err, g.dump())
 }
 
-// dump says what each host makes of itself.
-func (g *game) dump() (out string) {
+// dump describes each host's own view of its state.
+func (g *chaos) dump() (out string) {
 	for _, h := range g.Hosts {
 		i := h.Info(g.t.Context())
 		out += fmt.Sprintf("%s %s %s %s", h.name, i.NodeID, i.LocalNodeState, i.Error)
@@ -256,8 +255,8 @@ func (g *game) dump() (out string) {
 	return out
 }
 
-// mend brings one host back.
-func (g *game) mend() {
+// healOne ends the fault of one host.
+func (g *chaos) healOne() {
 	for _, h := range g.Hosts {
 		if _, away := g.away[h]; away {
 			g.end(h)
@@ -266,20 +265,20 @@ func (g *game) mend() {
 	}
 }
 
-func (g *game) write() {
+func (g *chaos) write() {
 	g.n++
 	name := fmt.Sprint("c", g.n)
-	if g.ask(func(ctx context.Context, c *control.API) error {
+	if g.tryManagers(func(ctx context.Context, c *control.API) error {
 		_, err := c.CreateConfig(ctx, api.ConfigSpec{Annotations: api.Annotations{Name: name}, Data: []byte(name)})
 		return err
 	}) == nil {
-		g.made = append(g.made, name)
+		g.confirmed = append(g.confirmed, name)
 	}
 }
 
-func (g *game) scale(want uint64) {
+func (g *chaos) scale(want uint64) {
 	g.want = want
-	g.order("scaled", func(ctx context.Context, c *control.API) error {
+	g.retry("scaled", func(ctx context.Context, c *control.API) error {
 		svc, err := c.Service(ctx, "web", false)
 		if err != nil {
 			return err
@@ -290,9 +289,9 @@ func (g *game) scale(want uint64) {
 	})
 }
 
-// update changes how the swarm is.
-func (g *game) update(what string, flags control.UpdateFlags, change func(*api.Spec)) {
-	g.order(what, func(ctx context.Context, c *control.API) error {
+// update changes the swarm's spec.
+func (g *chaos) update(what string, flags control.UpdateFlags, change func(*api.Spec)) {
+	g.retry(what, func(ctx context.Context, c *control.API) error {
 		sw, err := c.Swarm(ctx)
 		if err != nil {
 			return err
@@ -302,22 +301,22 @@ func (g *game) update(what string, flags control.UpdateFlags, change func(*api.S
 	})
 }
 
-// rotate begins to replace the root.
-func (g *game) rotate() {
-	g.say("another root")
+// rotate starts a rotation of the root CA.
+func (g *chaos) rotate() {
+	g.logf("another root")
 	g.update("begun to replace the root", control.UpdateFlags{}, func(s *api.Spec) { s.CAConfig.ForceRotate++ })
 }
 
-// lock has the managers locked with a new key.
-func (g *game) lock() {
-	g.say("another key")
+// lock enables autolock, or rotates the unlock key.
+func (g *chaos) lock() {
+	g.logf("another key")
 	g.update("locked", control.UpdateFlags{RotateUnlockKey: len(g.keys) > 0}, func(s *api.Spec) { s.EncryptionConfig.AutoLockManagers = true })
-	g.order("told the key", g.hearKey)
+	g.retry("told the key", g.fetchKey)
 }
 
-// unlock unlocks who is locked; one that was away has an older key, or one that nobody
-// was told yet.
-func (g *game) unlock() {
+// unlock unlocks the locked managers. One that was away may need an older key, or one that the test has not
+// fetched yet.
+func (g *chaos) unlock() {
 	for _, h := range g.Hosts {
 		if h.off || h.Info(g.t.Context()).LocalNodeState != api.LocalNodeStateLocked {
 			continue
@@ -329,12 +328,12 @@ func (g *game) unlock() {
 			}
 		}
 		if err != nil {
-			_ = g.ask(g.hearKey) // or later, once there is a leader: in the end nobody may be locked
+			_ = g.tryManagers(g.fetchKey) // may succeed only later, with a leader; all must be unlocked in the end
 		}
 	}
 }
 
-func (g *game) hearKey(ctx context.Context, c *control.API) error {
+func (g *chaos) fetchKey(ctx context.Context, c *control.API) error {
 	key, err := c.UnlockKey(ctx)
 	if err == nil && !slices.Contains(g.keys, key) {
 		g.keys = append(g.keys, key)
@@ -342,49 +341,49 @@ func (g *game) hearKey(ctx context.Context, c *control.API) error {
 	return err
 }
 
-// fault is one way in which a host is away, and how it comes back.
+// fault is a failure of a host, and the recovery from it.
 type fault struct {
 	name       string
-	can        func(*game, *Host) bool // nil: always
-	begin, end func(*game, *Host)
+	can        func(*chaos, *Host) bool // precondition; nil if there is none
+	begin, end func(*chaos, *Host)
 }
 
-// of makes a fault's part of a host's method.
-func of(f func(*Host)) func(*game, *Host) { return func(_ *game, h *Host) { f(h) } }
+// onHost adapts a method of Host to a fault's begin or end.
+func onHost(f func(*Host)) func(*chaos, *Host) { return func(_ *chaos, h *Host) { f(h) } }
 
 var faults = []fault{
-	{"power cut", nil, of((*Host).Cut), of((*Host).Power)},
-	{"daemon stopped", nil, of((*Host).Stop), of((*Host).Start)},
-	{"cut off", nil, of(func(h *Host) { h.lan.move(1, h.ip) }), of(func(h *Host) { h.lan.move(0, h.ip) })},
-	{"cut off with others", nil, of(func(h *Host) { h.lan.move(2, h.ip) }), of(func(h *Host) { h.lan.move(0, h.ip) })},
-	{"disk full", nil, of(func(h *Host) { h.full.Store(true) }), of(func(h *Host) { h.full.Store(false) })},
-	{"slow network", nil, func(g *game, h *Host) { h.lan.Slow(h.ip, time.Duration(1+g.r.IntN(800))*time.Millisecond) }, of(func(h *Host) { h.lan.Slow(h.ip, 0) })},
-	{"bytes flipped on the way", nil, of(func(h *Host) { h.lan.Noisy(h.ip, true) }), of(func(h *Host) { h.lan.Noisy(h.ip, false) })},
-	{"bytes flipped on disk", (*game).spare, flip, of((*Host).Power)},
-	{"other role", (*game).whole, changeRole, changeRole},
-	{"gone for good", (*game).spare, leave, comeBack},
+	{"power cut", nil, onHost((*Host).Cut), onHost((*Host).Power)},
+	{"daemon stopped", nil, onHost((*Host).Stop), onHost((*Host).Start)},
+	{"cut off", nil, onHost(func(h *Host) { h.lan.move(1, h.ip) }), onHost(func(h *Host) { h.lan.move(0, h.ip) })},
+	{"cut off with others", nil, onHost(func(h *Host) { h.lan.move(2, h.ip) }), onHost(func(h *Host) { h.lan.move(0, h.ip) })},
+	{"disk full", nil, onHost(func(h *Host) { h.full.Store(true) }), onHost(func(h *Host) { h.full.Store(false) })},
+	{"slow network", nil, func(g *chaos, h *Host) { h.lan.Slow(h.ip, time.Duration(1+g.r.IntN(800))*time.Millisecond) }, onHost(func(h *Host) { h.lan.Slow(h.ip, 0) })},
+	{"bytes flipped on the way", nil, onHost(func(h *Host) { h.lan.Noisy(h.ip, true) }), onHost(func(h *Host) { h.lan.Noisy(h.ip, false) })},
+	{"bytes flipped on disk", (*chaos).canLoseDisk, corruptLog, onHost((*Host).Power)},
+	{"other role", (*chaos).logsComplete, changeRole, changeRole},
+	{"gone for good", (*chaos).canLoseDisk, leave, rejoin},
 }
 
-// whole reports whether every manager has what it is to have.
-func (g *game) whole(*Host) bool {
-	if g.hole == nil {
+// logsComplete reports whether no manager is missing log entries.
+func (g *chaos) logsComplete(*Host) bool {
+	if g.damaged == nil {
 		return true
 	}
-	c, err := g.hole.Control()
-	if _, away := g.away[g.hole]; away || err != nil {
+	c, err := g.damaged.Control()
+	if _, away := g.away[g.damaged]; away || err != nil {
 		return false
 	}
 	log := c.Raft.(*raftlog.Log)
 	if id, _ := log.Leader(); id == "" || log.MissingEntries() != nil {
 		return false
 	}
-	g.hole = nil
+	g.damaged = nil
 	return true
 }
 
-// spare reports whether the swarm can do without what a host has on its disk.
-func (g *game) spare(h *Host) bool {
-	if !g.whole(h) {
+// canLoseDisk reports whether the swarm survives the loss of a host's disk.
+func (g *chaos) canLoseDisk(h *Host) bool {
+	if !g.logsComplete(h) {
 		return false
 	}
 	managers := 0
@@ -398,17 +397,17 @@ func (g *game) spare(h *Host) bool {
 	return managers >= 2
 }
 
-// flip cuts a host's power and changes some bytes of its log.
-func flip(g *game, h *Host) {
+// corruptLog cuts a host's power and flips some bytes of its Raft log.
+func corruptLog(g *chaos, h *Host) {
 	_, err := h.Control()
 	h.Cut()
 	if err != nil {
-		return // no manager
+		return // not a manager
 	}
-	g.hole = h
+	g.damaged = h
 	segments, err := filepath.Glob(filepath.Join(h.dir, "swarm", "raft", "wal", "*.wal"))
 	if err != nil || len(segments) == 0 {
-		return // it has just become one
+		return // it has only just become a manager
 	}
 	path := segments[g.r.IntN(len(segments))]
 	b, err := os.ReadFile(path)
@@ -423,17 +422,16 @@ func flip(g *game, h *Host) {
 	for i := at; i < min(at+1+g.r.IntN(64), used); i++ {
 		b[i] ^= 0xA5
 	}
-	g.say("%s: %d of %d in %s", h.name, at, used, filepath.Base(path))
+	g.logf("%s: %d of %d in %s", h.name, at, used, filepath.Base(path))
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		g.t.Fatal(err)
 	}
 }
 
-// changeRole makes a worker of a manager, or the other way round. A demotion may be
-// refused, for the sake of the others.
-func changeRole(g *game, h *Host) {
+// changeRole promotes a worker or demotes a manager. A demotion may be refused to protect the quorum.
+func changeRole(g *chaos, h *Host) {
 	id := h.NodeID()
-	g.order("given another role", func(ctx context.Context, c *control.API) error {
+	g.retry("given another role", func(ctx context.Context, c *control.API) error {
 		n, err := c.Node(ctx, id)
 		if err != nil {
 			return err
@@ -445,23 +443,23 @@ func changeRole(g *game, h *Host) {
 		}
 		err = c.UpdateNode(ctx, id, n.Version.Index, n.Spec)
 		if n.Spec.Role == api.NodeRoleWorker && err != nil {
-			g.say("%s stays a manager: %v", h.name, err)
+			g.logf("%s stays a manager: %v", h.name, err)
 			return nil
 		}
 		return err
 	})
 }
 
-// leave takes a host out of the swarm, and its containers with it.
-func leave(g *game, h *Host) {
+// leave removes a host, and with it its containers, from the swarm.
+func leave(g *chaos, h *Host) {
 	id := h.NodeID()
 	if _, err := h.Control(); err == nil {
-		g.hole = h
+		g.damaged = h
 	}
 	if err := h.Leave(g.t.Context(), true); err != nil {
 		g.t.Errorf("%s does not leave: %v", h.name, err)
 	}
-	g.order("removed", func(ctx context.Context, c *control.API) error {
+	g.retry("removed", func(ctx context.Context, c *control.API) error {
 		n, err := c.Node(ctx, id)
 		if errdefs.IsNotFound(err) {
 			return nil
@@ -469,7 +467,7 @@ func leave(g *game, h *Host) {
 		if err != nil {
 			return err
 		}
-		if n.Spec.Role == api.NodeRoleManager { // too few managers were there when it left
+		if n.Spec.Role == api.NodeRoleManager { // too few managers were available when it left
 			n.Spec.Role = api.NodeRoleWorker
 			if err := c.UpdateNode(ctx, id, n.Version.Index, n.Spec); err != nil {
 				return err
@@ -479,10 +477,10 @@ func leave(g *game, h *Host) {
 	})
 }
 
-func comeBack(g *game, h *Host) {
+func rejoin(g *chaos, h *Host) {
 	role := api.NodeRoleWorker
-	if g.r.IntN(2) == 0 || g.hole == h {
+	if g.r.IntN(2) == 0 || g.damaged == h {
 		role = api.NodeRoleManager
 	}
-	g.order("joined by "+h.name, func(ctx context.Context, c *control.API) error { return g.tryJoin(ctx, c, h, role) })
+	g.retry("joined by "+h.name, func(ctx context.Context, c *control.API) error { return g.tryJoin(ctx, c, h, role) })
 }

@@ -15,10 +15,10 @@ import (
 )
 
 // cuts are the ways in which a host can be cut off.
-var cuts = map[string]int{"both ways": 1, "deaf": deaf, "mute": mute}
+var cuts = map[string]int{"both ways": 1, "deaf": sendOnly, "mute": receiveOnly}
 
-// of counts the containers of a service, wherever they run.
-func (s *Swarm) of(service string) (n int) {
+// countContainers counts the running containers of a service on all hosts.
+func (s *Swarm) countContainers(service string) (n int) {
 	for _, h := range s.Hosts {
 		for _, c := range h.Containers.Running() {
 			if strings.HasPrefix(c.Labels[cluster.LabelTaskName], service+".") {
@@ -29,8 +29,8 @@ func (s *Swarm) of(service string) (n int) {
 	return n
 }
 
-// TestAWorkerIsCutOff, in one direction or in both: what is fenced ends there by itself,
-// the rest goes on. Once it is back, nothing runs twice for longer than it takes to tell.
+// TestAWorkerIsCutOff, in one direction or in both: the worker stops its fenced tasks itself, and the others
+// keep running. After it reconnects, duplicates only run until it receives its assignments.
 func TestAWorkerIsCutOff(t *testing.T) {
 	for how, part := range cuts {
 		t.Run(how, func(t *testing.T) {
@@ -47,21 +47,21 @@ func TestAWorkerIsCutOff(t *testing.T) {
 				s.settled(time.Minute, 20)
 				w := s.Hosts[4]
 				s.LAN.move(part, w.ip)
-				Until(t, 30*time.Second, "the others take over", func() bool { return s.of("web") == 12 })
-				Until(t, 20*time.Second, "what is fenced has ended", func() bool { return s.of("once") == 10 })
+				Until(t, 30*time.Second, "the others take over", func() bool { return s.countContainers("web") == 12 })
+				Until(t, 20*time.Second, "what is fenced has ended", func() bool { return s.countContainers("once") == 10 })
 				time.Sleep(time.Minute)
-				if web, once := s.of("web"), s.of("once"); web != 12 || once != 10 {
+				if web, once := s.countContainers("web"), s.countContainers("once"); web != 12 || once != 10 {
 					t.Errorf("%d and %d run while it is cut off", web, once)
 				}
 				s.LAN.move(0, w.ip)
-				Until(t, 10*time.Second, "nothing runs twice", func() bool { return s.of("web") == 10 && s.of("once") == 10 })
+				Until(t, 10*time.Second, "nothing runs twice", func() bool { return s.countContainers("web") == 10 && s.countContainers("once") == 10 })
 				s.settled(time.Second, 20)
 			})
 		})
 	}
 }
 
-// TestALeaderIsCutOff, in one direction or in both: writes go on, and tasks too.
+// TestALeaderIsCutOff, in one direction or in both: writes still succeed and tasks keep running.
 func TestALeaderIsCutOff(t *testing.T) {
 	for how, part := range cuts {
 		t.Run(how, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestALeaderIsCutOff(t *testing.T) {
 					t.Fatal(err)
 				}
 				s.settled(time.Minute, 10)
-				old := s.Hosts[0] // it began the swarm, and leads
+				old := s.Hosts[0] // it created the swarm and is the leader
 				s.LAN.move(part, old.ip)
 				n := 0
 				Until(t, 30*time.Second, "another takes writes", func() bool {

@@ -25,10 +25,9 @@ import (
 	"github.com/skep-dev/skep/internal/options"
 )
 
-// field is one of the API's for a service, or several below one path, and what becomes of
-// it: it is seen in what a task's container is made from (in); a test of its own shows it
-// (by); it is refused with some words (no); or it changes nothing, or not everywhere, and
-// says why (note).
+// field describes how skep handles a field of the service spec, or all fields below a path. Either the text
+// in appears in the spec of a task's container, or the test named by covers it, or it is refused with an
+// error that contains no, or it has no or a limited effect for the reason in note.
 type field struct {
 	path string
 	set  func(*api.ServiceSpec)
@@ -45,25 +44,27 @@ type (
 
 func ptr[T any](v T) *T { return &v }
 
-// made is a field of the container's that is seen in it.
-func made(path, in string, set func(*cont)) field {
+// containerField returns a field of ContainerSpec that shows in the task's container.
+func containerField(path, in string, set func(*cont)) field {
 	return field{path: inContainer + path, in: in, set: func(s *spec) { set(s.TaskTemplate.ContainerSpec) }}
 }
 
-func seen(path, in string, set func(*spec)) field { return field{path: path, in: in, set: set} }
+func specField(path, in string, set func(*spec)) field { return field{path: path, in: in, set: set} }
 
-func shown(path, by string) field { return field{path: path, by: by} }
+func testedBy(path, by string) field { return field{path: path, by: by} }
 
-func no(path, words string, set func(*spec)) field { return field{path: path, no: words, set: set} }
+func refused(path, words string, set func(*spec)) field {
+	return field{path: path, no: words, set: set}
+}
 
-// mounted is a field of a mount's.
+// mounted returns a field of a mount.
 func mounted(path, in string, m mount.Mount) field {
 	m.Target = "/m"
-	return made("Mounts."+path, in, func(c *cont) { c.Mounts = []mount.Mount{m} })
+	return containerField("Mounts."+path, in, func(c *cont) { c.Mounts = []mount.Mount{m} })
 }
 
 func privileged(path, in string, p api.Privileges) field {
-	return made("Privileges."+path, in, func(c *cont) { c.Privileges = &p })
+	return containerField("Privileges."+path, in, func(c *cont) { c.Privileges = &p })
 }
 
 func selinux(path, in string, of api.SELinuxContext) field {
@@ -74,31 +75,31 @@ func selinux(path, in string, of api.SELinuxContext) field {
 
 func probed(path, in string, h container.HealthConfig) field {
 	h.Test = []string{"CMD", "true"}
-	return made("Healthcheck."+path, in, func(c *cont) { c.Healthcheck = &h })
+	return containerField("Healthcheck."+path, in, func(c *cont) { c.Healthcheck = &h })
 }
 
 func given(path, in string, r api.ResourceRequirements) field {
-	return seen("TaskTemplate.Resources."+path, in, func(s *spec) { s.TaskTemplate.Resources = &r })
+	return specField("TaskTemplate.Resources."+path, in, func(s *spec) { s.TaskTemplate.Resources = &r })
 }
 
 const inContainer = "TaskTemplate.ContainerSpec."
 
-// fields are all of the API's, in its order.
+// fields lists all fields of the service spec, in the API's order.
 var fields = []field{
-	seen("Name", `"com.docker.swarm.service.name":"bees"`, func(s *spec) { s.Name = "bees" }),
-	seen("Labels", `"Env":["A=honey"]`, func(s *spec) {
+	specField("Name", `"com.docker.swarm.service.name":"bees"`, func(s *spec) { s.Name = "bees" }),
+	specField("Labels", `"Env":["A=honey"]`, func(s *spec) {
 		s.Labels, s.TaskTemplate.ContainerSpec.Env = map[string]string{"is": "honey"}, []string{"A={{.Service.Labels.is}}"}
 	}),
-	made("Image", `"Image":"busybox:2"`, func(c *cont) { c.Image = "busybox:2" }),
-	made("Labels", `"bee":"7"`, func(c *cont) { c.Labels = map[string]string{"bee": "7"} }),
-	made("Command", `"Entrypoint":["ls"]`, func(c *cont) { c.Command = []string{"ls"} }),
-	made("Args", `"Cmd":["-l"]`, func(c *cont) { c.Args = []string{"-l"} }),
-	made("Hostname", `"Hostname":"bee-1"`, func(c *cont) { c.Hostname = "bee-{{.Task.Slot}}" }),
-	made("Env", `"Env":["B=1"]`, func(c *cont) { c.Env = []string{"B={{.Task.Slot}}"} }),
-	made("Dir", `"WorkingDir":"/srv"`, func(c *cont) { c.Dir = "/srv" }),
-	made("User", `"User":"bee"`, func(c *cont) { c.User = "bee" }),
-	made("Groups", `"GroupAdd":["hive"]`, func(c *cont) { c.Groups = []string{"hive"} }),
-	no(inContainer+"Privileges.CredentialSpec", "a credential spec (--credential-spec)", func(s *spec) {
+	containerField("Image", `"Image":"busybox:2"`, func(c *cont) { c.Image = "busybox:2" }),
+	containerField("Labels", `"bee":"7"`, func(c *cont) { c.Labels = map[string]string{"bee": "7"} }),
+	containerField("Command", `"Entrypoint":["ls"]`, func(c *cont) { c.Command = []string{"ls"} }),
+	containerField("Args", `"Cmd":["-l"]`, func(c *cont) { c.Args = []string{"-l"} }),
+	containerField("Hostname", `"Hostname":"bee-1"`, func(c *cont) { c.Hostname = "bee-{{.Task.Slot}}" }),
+	containerField("Env", `"Env":["B=1"]`, func(c *cont) { c.Env = []string{"B={{.Task.Slot}}"} }),
+	containerField("Dir", `"WorkingDir":"/srv"`, func(c *cont) { c.Dir = "/srv" }),
+	containerField("User", `"User":"bee"`, func(c *cont) { c.User = "bee" }),
+	containerField("Groups", `"GroupAdd":["hive"]`, func(c *cont) { c.Groups = []string{"hive"} }),
+	refused(inContainer+"Privileges.CredentialSpec", "a credential spec (--credential-spec)", func(s *spec) {
 		s.TaskTemplate.ContainerSpec.Privileges = &api.Privileges{CredentialSpec: &api.CredentialSpec{File: "x"}}
 	}),
 	selinux("Disable", "disable", api.SELinuxContext{Disable: true}),
@@ -110,14 +111,14 @@ var fields = []field{
 	privileged("Seccomp.Profile", `"SecurityOpt":["seccomp={}"]`, api.Privileges{Seccomp: &api.SeccompOpts{Mode: api.SeccompModeCustom, Profile: []byte("{}")}}),
 	privileged("AppArmor.Mode", `"SecurityOpt":["apparmor=unconfined"]`, api.Privileges{AppArmor: &api.AppArmorOpts{Mode: api.AppArmorModeDisabled}}),
 	privileged("NoNewPrivileges", `"SecurityOpt":["no-new-privileges=true"]`, api.Privileges{NoNewPrivileges: true}),
-	made("Init", `"Init":true`, func(c *cont) { c.Init = ptr(true) }),
-	made("StopSignal", `"StopSignal":"SIGINT"`, func(c *cont) { c.StopSignal = "SIGINT" }),
-	made("TTY", `"Tty":true`, func(c *cont) { c.TTY = true }),
-	made("OpenStdin", `"OpenStdin":true`, func(c *cont) { c.OpenStdin = true }),
-	made("ReadOnly", `"ReadonlyRootfs":true`, func(c *cont) { c.ReadOnly = true }),
+	containerField("Init", `"Init":true`, func(c *cont) { c.Init = ptr(true) }),
+	containerField("StopSignal", `"StopSignal":"SIGINT"`, func(c *cont) { c.StopSignal = "SIGINT" }),
+	containerField("TTY", `"Tty":true`, func(c *cont) { c.TTY = true }),
+	containerField("OpenStdin", `"OpenStdin":true`, func(c *cont) { c.OpenStdin = true }),
+	containerField("ReadOnly", `"ReadonlyRootfs":true`, func(c *cont) { c.ReadOnly = true }),
 	mounted("Type", `"Type":"image"`, mount.Mount{Type: mount.TypeImage, Source: Image}),
 	mounted("Source", `"Source":"data-1"`, mount.Mount{Type: mount.TypeVolume, Source: "data-{{.Task.Slot}}"}),
-	made("Mounts.Target", `"Target":"/m-1"`, func(c *cont) { c.Mounts = []mount.Mount{{Type: mount.TypeTmpfs, Target: "/m-{{.Task.Slot}}"}} }),
+	containerField("Mounts.Target", `"Target":"/m-1"`, func(c *cont) { c.Mounts = []mount.Mount{{Type: mount.TypeTmpfs, Target: "/m-{{.Task.Slot}}"}} }),
 	mounted("ReadOnly", `"ReadOnly":true`, mount.Mount{Type: mount.TypeTmpfs, ReadOnly: true}),
 	{path: inContainer + "Mounts.Consistency", note: "means nothing on Linux"},
 	mounted("BindOptions.Propagation", `"Propagation":"rslave"`, bound(mount.BindOptions{Propagation: "rslave"})),
@@ -128,88 +129,88 @@ var fields = []field{
 	mounted("VolumeOptions.NoCopy", `"NoCopy":true`, volume(mount.VolumeOptions{NoCopy: true})),
 	mounted("VolumeOptions.Labels", `"Labels":{"of":"1"}`, volume(mount.VolumeOptions{Labels: map[string]string{"of": "{{.Task.Slot}}"}})),
 	mounted("VolumeOptions.Subpath", `"Subpath":"sub"`, volume(mount.VolumeOptions{Subpath: "sub"})),
-	shown(inContainer+"Mounts.VolumeOptions.DriverConfig.Name", "TestVolumesOfServices"),
+	testedBy(inContainer+"Mounts.VolumeOptions.DriverConfig.Name", "TestVolumesOfServices"),
 	mounted("VolumeOptions.DriverConfig.Options", `"Options":{"o":"1"}`, volume(mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"o": "{{.Task.Slot}}"}}})),
 	mounted("ImageOptions.Subpath", `"Subpath":"etc"`, mount.Mount{Type: mount.TypeImage, Source: Image, ImageOptions: &mount.ImageOptions{Subpath: "etc"}}),
 	mounted("TmpfsOptions.SizeBytes", `"SizeBytes":7`, tmpfs(mount.TmpfsOptions{SizeBytes: 7})),
 	mounted("TmpfsOptions.Mode", `"Mode":448`, tmpfs(mount.TmpfsOptions{Mode: 0o700})),
 	mounted("TmpfsOptions.Options", `"Options":[["exec"]]`, tmpfs(mount.TmpfsOptions{Options: [][]string{{"exec"}}})),
-	shown(inContainer+"Mounts.ClusterOptions", "TestClusterVolumes"),
-	made("StopGracePeriod", `"StopTimeout":7`, func(c *cont) { c.StopGracePeriod = ptr(7 * time.Second) }),
-	made("Healthcheck.Test", `"Test":["CMD","true"]`, func(c *cont) { c.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "true"}} }),
+	testedBy(inContainer+"Mounts.ClusterOptions", "TestClusterVolumes"),
+	containerField("StopGracePeriod", `"StopTimeout":7`, func(c *cont) { c.StopGracePeriod = ptr(7 * time.Second) }),
+	containerField("Healthcheck.Test", `"Test":["CMD","true"]`, func(c *cont) { c.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "true"}} }),
 	probed("Interval", `"Interval":7000000000`, container.HealthConfig{Interval: 7 * time.Second}),
 	probed("Timeout", `"Timeout":7000000000`, container.HealthConfig{Timeout: 7 * time.Second}),
 	probed("StartPeriod", `"StartPeriod":7000000000`, container.HealthConfig{StartPeriod: 7 * time.Second}),
 	probed("StartInterval", `"StartInterval":7000000000`, container.HealthConfig{StartInterval: 7 * time.Second}),
 	probed("Retries", `"Retries":7`, container.HealthConfig{Retries: 7}),
-	made("Hosts", `"ExtraHosts":["a:10.1.1.1"]`, func(c *cont) { c.Hosts = []string{"10.1.1.1 a"} }),
-	made("DNSConfig.Nameservers", `"Dns":["10.1.1.1"]`, func(c *cont) {
+	containerField("Hosts", `"ExtraHosts":["a:10.1.1.1"]`, func(c *cont) { c.Hosts = []string{"10.1.1.1 a"} }),
+	containerField("DNSConfig.Nameservers", `"Dns":["10.1.1.1"]`, func(c *cont) {
 		c.DNSConfig = &api.DNSConfig{Nameservers: []netip.Addr{netip.MustParseAddr("10.1.1.1")}}
 	}),
-	made("DNSConfig.Search", `"DnsSearch":["hive"]`, func(c *cont) { c.DNSConfig = &api.DNSConfig{Search: []string{"hive"}} }),
-	made("DNSConfig.Options", `"DnsOptions":["ndots:2"]`, func(c *cont) { c.DNSConfig = &api.DNSConfig{Options: []string{"ndots:2"}} }),
-	shown(inContainer+"Secrets", "TestSecretsAndConfigs"),
-	shown(inContainer+"Configs.File", "TestSecretsAndConfigs"),
-	no(inContainer+"Configs.Runtime", "a config for the runtime", func(s *spec) {
+	containerField("DNSConfig.Search", `"DnsSearch":["hive"]`, func(c *cont) { c.DNSConfig = &api.DNSConfig{Search: []string{"hive"}} }),
+	containerField("DNSConfig.Options", `"DnsOptions":["ndots:2"]`, func(c *cont) { c.DNSConfig = &api.DNSConfig{Options: []string{"ndots:2"}} }),
+	testedBy(inContainer+"Secrets", "TestSecretsAndConfigs"),
+	testedBy(inContainer+"Configs.File", "TestSecretsAndConfigs"),
+	refused(inContainer+"Configs.Runtime", "a config for the runtime", func(s *spec) {
 		s.TaskTemplate.ContainerSpec.Configs = []*api.ConfigReference{{ConfigID: "c", ConfigName: "c", Runtime: &api.ConfigReferenceRuntimeTarget{}}}
 	}),
-	shown(inContainer+"Configs.ConfigID", "TestSecretsAndConfigs"),
-	shown(inContainer+"Configs.ConfigName", "TestSecretsAndConfigs"),
-	no(inContainer+"Isolation", "isolation other than default (--isolation)", func(s *spec) { s.TaskTemplate.ContainerSpec.Isolation = "hyperv" }),
-	made("Sysctls", `"Sysctls":{"net.core.somaxconn":"7"}`, func(c *cont) { c.Sysctls = map[string]string{"net.core.somaxconn": "7"} }),
-	made("CapabilityAdd", `"CapAdd":["CAP_SYS_ADMIN"]`, func(c *cont) { c.CapabilityAdd = []string{"CAP_SYS_ADMIN"} }),
-	made("CapabilityDrop", `"CapDrop":["ALL"]`, func(c *cont) { c.CapabilityDrop = []string{"ALL"} }),
-	made("Ulimits", `"Ulimits":[{"Name":"core","Hard":7,"Soft":7}]`, func(c *cont) { c.Ulimits = []*container.Ulimit{{Name: "core", Hard: 7, Soft: 7}} }),
-	made("OomScoreAdj", `"OomScoreAdj":7`, func(c *cont) { c.OomScoreAdj = 7 }),
-	no("TaskTemplate.PluginSpec", "the runtime plugin", func(s *spec) {
+	testedBy(inContainer+"Configs.ConfigID", "TestSecretsAndConfigs"),
+	testedBy(inContainer+"Configs.ConfigName", "TestSecretsAndConfigs"),
+	refused(inContainer+"Isolation", "isolation other than default (--isolation)", func(s *spec) { s.TaskTemplate.ContainerSpec.Isolation = "hyperv" }),
+	containerField("Sysctls", `"Sysctls":{"net.core.somaxconn":"7"}`, func(c *cont) { c.Sysctls = map[string]string{"net.core.somaxconn": "7"} }),
+	containerField("CapabilityAdd", `"CapAdd":["CAP_SYS_ADMIN"]`, func(c *cont) { c.CapabilityAdd = []string{"CAP_SYS_ADMIN"} }),
+	containerField("CapabilityDrop", `"CapDrop":["ALL"]`, func(c *cont) { c.CapabilityDrop = []string{"ALL"} }),
+	containerField("Ulimits", `"Ulimits":[{"Name":"core","Hard":7,"Soft":7}]`, func(c *cont) { c.Ulimits = []*container.Ulimit{{Name: "core", Hard: 7, Soft: 7}} }),
+	containerField("OomScoreAdj", `"OomScoreAdj":7`, func(c *cont) { c.OomScoreAdj = 7 }),
+	refused("TaskTemplate.PluginSpec", "the runtime plugin", func(s *spec) {
 		s.TaskTemplate = api.TaskSpec{Runtime: api.RuntimePlugin, PluginSpec: &api.RuntimeSpec{Name: "x"}}
 	}),
-	no("TaskTemplate.NetworkAttachmentSpec", "mismatched Runtime and *Spec fields", func(s *spec) { s.TaskTemplate.NetworkAttachmentSpec = &api.NetworkAttachmentSpec{} }),
+	refused("TaskTemplate.NetworkAttachmentSpec", "mismatched Runtime and *Spec fields", func(s *spec) { s.TaskTemplate.NetworkAttachmentSpec = &api.NetworkAttachmentSpec{} }),
 	given("Limits.NanoCPUs", `"NanoCpus":7000000`, api.ResourceRequirements{Limits: &api.Limit{NanoCPUs: 7e6}}),
 	given("Limits.MemoryBytes", `"Memory":33554432`, api.ResourceRequirements{Limits: &api.Limit{MemoryBytes: 32 << 20}}),
 	given("Limits.Pids", `"PidsLimit":7`, api.ResourceRequirements{Limits: &api.Limit{Pids: 7}}),
-	shown("TaskTemplate.Resources.Reservations.NanoCPUs", "TestReservationsAreKeptAndFreedOnDeath"),
+	testedBy("TaskTemplate.Resources.Reservations.NanoCPUs", "TestReservationsAreKeptAndFreedOnDeath"),
 	given("Reservations.MemoryBytes", `"MemoryReservation":16777216`, api.ResourceRequirements{Reservations: &api.Resources{MemoryBytes: 16 << 20}}),
-	no("TaskTemplate.Resources.Reservations.GenericResources.NamedResourceSpec", "only a number of them can be reserved", func(s *spec) {
+	refused("TaskTemplate.Resources.Reservations.GenericResources.NamedResourceSpec", "only a number of them can be reserved", func(s *spec) {
 		s.TaskTemplate.Resources = &api.ResourceRequirements{Reservations: &api.Resources{GenericResources: []api.GenericResource{{NamedResourceSpec: &api.NamedGenericResource{Kind: "k", Value: "v"}}}}}
 	}),
-	shown("TaskTemplate.Resources.Reservations.GenericResources.DiscreteResourceSpec", "TestGenericResources"),
+	testedBy("TaskTemplate.Resources.Reservations.GenericResources.DiscreteResourceSpec", "TestGenericResources"),
 	given("SwapBytes", `"MemorySwap":50331648`, api.ResourceRequirements{Limits: &api.Limit{MemoryBytes: 32 << 20}, SwapBytes: ptr(int64(16 << 20))}),
 	given("MemorySwappiness", `"MemorySwappiness":7`, api.ResourceRequirements{MemorySwappiness: ptr(int64(7))}),
-	shown("TaskTemplate.RestartPolicy.Condition", "TestRestartConditions"),
-	shown("TaskTemplate.RestartPolicy.Delay", "TestDelayHoldsTasksThatFailBeforeTheyStart"),
-	shown("TaskTemplate.RestartPolicy.MaxAttempts", "TestAttemptsStopAndANewSpecResetsThem"),
-	shown("TaskTemplate.RestartPolicy.Window", "TestAttemptsAgeOutOfTheWindow"),
-	shown("TaskTemplate.Placement.Constraints", "TestConstraintsOfOneNode"),
-	shown("TaskTemplate.Placement.Preferences", "TestSpreadPreferences"),
-	shown("TaskTemplate.Placement.MaxReplicas", "TestMaxReplicasANode"),
-	shown("TaskTemplate.Placement.Platforms", "TestPlatforms"),
-	seen("TaskTemplate.Networks.Target", `"NetworkMode":"host"`, func(s *spec) { s.TaskTemplate.Networks = []api.NetworkAttachmentConfig{{Target: "host"}} }),
-	shown("TaskTemplate.Networks.Aliases", "TestAliasesAreTheServices"),
-	seen("TaskTemplate.Networks.DriverOpts", `"DriverOpts":{"com.docker.network.endpoint.ifname":"bee0"}`, func(s *spec) {
+	testedBy("TaskTemplate.RestartPolicy.Condition", "TestRestartConditions"),
+	testedBy("TaskTemplate.RestartPolicy.Delay", "TestDelayHoldsTasksThatFailBeforeTheyStart"),
+	testedBy("TaskTemplate.RestartPolicy.MaxAttempts", "TestAttemptsStopAndANewSpecResetsThem"),
+	testedBy("TaskTemplate.RestartPolicy.Window", "TestAttemptsAgeOutOfTheWindow"),
+	testedBy("TaskTemplate.Placement.Constraints", "TestConstraintsOfOneNode"),
+	testedBy("TaskTemplate.Placement.Preferences", "TestSpreadPreferences"),
+	testedBy("TaskTemplate.Placement.MaxReplicas", "TestMaxReplicasANode"),
+	testedBy("TaskTemplate.Placement.Platforms", "TestPlatforms"),
+	specField("TaskTemplate.Networks.Target", `"NetworkMode":"host"`, func(s *spec) { s.TaskTemplate.Networks = []api.NetworkAttachmentConfig{{Target: "host"}} }),
+	testedBy("TaskTemplate.Networks.Aliases", "TestAliasesAreTheServices"),
+	specField("TaskTemplate.Networks.DriverOpts", `"DriverOpts":{"com.docker.network.endpoint.ifname":"bee0"}`, func(s *spec) {
 		s.TaskTemplate.Networks = []api.NetworkAttachmentConfig{{Target: "meadow", DriverOpts: map[string]string{"com.docker.network.endpoint.ifname": "bee0"}}}
 	}),
-	seen("TaskTemplate.LogDriver.Name", `"LogConfig":{"Type":"none"`, func(s *spec) { s.TaskTemplate.LogDriver = &api.Driver{Name: "none"} }),
-	seen("TaskTemplate.LogDriver.Options", `"Config":{"max-file":"7"}`, func(s *spec) { s.TaskTemplate.LogDriver = &api.Driver{Options: map[string]string{"max-file": "7"}} }),
-	shown("TaskTemplate.ForceUpdate", "TestARollingUpdateReplacesAllOneAtATime"),
+	specField("TaskTemplate.LogDriver.Name", `"LogConfig":{"Type":"none"`, func(s *spec) { s.TaskTemplate.LogDriver = &api.Driver{Name: "none"} }),
+	specField("TaskTemplate.LogDriver.Options", `"Config":{"max-file":"7"}`, func(s *spec) { s.TaskTemplate.LogDriver = &api.Driver{Options: map[string]string{"max-file": "7"}} }),
+	testedBy("TaskTemplate.ForceUpdate", "TestARollingUpdateReplacesAllOneAtATime"),
 	{path: "TaskTemplate.Runtime", note: "`container` is taken, and all there is"},
-	shown("Mode.Replicated", "TestAReplicatedServiceRuns"),
-	shown("Mode.Global", "TestGlobalServicesFollowTheNodes"),
-	shown("Mode.ReplicatedJob", "TestAJobRunsSoManyTasksAtATimeUntilAllHaveCompleted"),
-	shown("Mode.GlobalJob", "TestAGlobalJobRunsOnceOnEachNodeThatWasThere"),
-	shown("UpdateConfig.Parallelism", "TestAnUpdateIsInParallelWithADelay"),
-	shown("UpdateConfig.Delay", "TestAnUpdateIsInParallelWithADelay"),
-	shown("UpdateConfig.FailureAction", "TestAFailedUpdateRollsBack"),
-	shown("UpdateConfig.Monitor", "TestAnUpdatePausesAtTheFirstFailureAndStaysPaused"),
-	shown("UpdateConfig.MaxFailureRatio", "TestAnUpdateContinuesThroughFailures"),
-	shown("UpdateConfig.Order", "TestStartFirstStepByStep"),
-	shown("RollbackConfig", "TestARollbackThatFailsIsPausedAndNotRolledBack"),
-	shown("EndpointSpec.Mode", "TestServicesGetAddressesAndPorts"),
+	testedBy("Mode.Replicated", "TestAReplicatedServiceRuns"),
+	testedBy("Mode.Global", "TestGlobalServicesFollowTheNodes"),
+	testedBy("Mode.ReplicatedJob", "TestAJobRunsSoManyTasksAtATimeUntilAllHaveCompleted"),
+	testedBy("Mode.GlobalJob", "TestAGlobalJobRunsOnceOnEachNodeThatWasThere"),
+	testedBy("UpdateConfig.Parallelism", "TestAnUpdateIsInParallelWithADelay"),
+	testedBy("UpdateConfig.Delay", "TestAnUpdateIsInParallelWithADelay"),
+	testedBy("UpdateConfig.FailureAction", "TestAFailedUpdateRollsBack"),
+	testedBy("UpdateConfig.Monitor", "TestAnUpdatePausesAtTheFirstFailureAndStaysPaused"),
+	testedBy("UpdateConfig.MaxFailureRatio", "TestAnUpdateContinuesThroughFailures"),
+	testedBy("UpdateConfig.Order", "TestStartFirstStepByStep"),
+	testedBy("RollbackConfig", "TestARollbackThatFailsIsPausedAndNotRolledBack"),
+	testedBy("EndpointSpec.Mode", "TestServicesGetAddressesAndPorts"),
 	{path: "EndpointSpec.Ports.Name", note: "is a name for people: nothing goes by it"},
-	seen("EndpointSpec.Ports.Protocol", `"PortBindings":{"53/udp"`, published(api.PortConfig{Protocol: network.UDP, TargetPort: 53})),
-	seen("EndpointSpec.Ports.TargetPort", `"PortBindings":{"54/tcp"`, published(api.PortConfig{TargetPort: 54})),
-	seen("EndpointSpec.Ports.PublishedPort", `"HostPort":"8055"`, published(api.PortConfig{TargetPort: 55, PublishedPort: 8055})),
-	seen("EndpointSpec.Ports.PublishMode", `"PortBindings":{"56/tcp"`, published(api.PortConfig{TargetPort: 56})),
+	specField("EndpointSpec.Ports.Protocol", `"PortBindings":{"53/udp"`, published(api.PortConfig{Protocol: network.UDP, TargetPort: 53})),
+	specField("EndpointSpec.Ports.TargetPort", `"PortBindings":{"54/tcp"`, published(api.PortConfig{TargetPort: 54})),
+	specField("EndpointSpec.Ports.PublishedPort", `"HostPort":"8055"`, published(api.PortConfig{TargetPort: 55, PublishedPort: 8055})),
+	specField("EndpointSpec.Ports.PublishMode", `"PortBindings":{"56/tcp"`, published(api.PortConfig{TargetPort: 56})),
 }
 
 func bound(o mount.BindOptions) mount.Mount {
@@ -229,8 +230,7 @@ func published(p api.PortConfig) func(*spec) {
 	return func(s *spec) { s.EndpointSpec = &api.EndpointSpec{Ports: []api.PortConfig{p}} }
 }
 
-// leaves lists the paths of what can be set in a type; one that has a row of its own is
-// not looked into.
+// leaves lists the paths of a type's settable fields. It does not descend into paths that are in rows.
 func leaves(typ reflect.Type, at string, rows map[string]bool) (all []string) {
 	for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice {
 		typ = typ.Elem()
@@ -248,9 +248,9 @@ func leaves(typ reflect.Type, at string, rows map[string]bool) (all []string) {
 	return all
 }
 
-// TestEveryFieldOfAService sends each field of a service's spec to a manager and looks for
-// what it is to have done in a task's container. None may be taken and dropped; a field
-// that the API gets anew has to be decided about here.
+// TestEveryFieldOfAService sends each field of a service's spec to a manager and checks its effect on a
+// task's container. No field may be accepted and silently ignored, and new fields of the API must be added
+// here.
 func TestEveryFieldOfAService(t *testing.T) {
 	rows, listed := map[string]bool{}, []string{}
 	for _, f := range fields {
@@ -299,8 +299,7 @@ func (f field) spec() spec {
 	return s
 }
 
-// container makes a service with a field set and returns what its task's container is
-// made from.
+// container creates a service with a field set and returns the spec of its task's container.
 func (s *Swarm) container(t *testing.T, f field) (made string) {
 	t.Helper()
 	id, err := s.API().CreateService(t.Context(), f.spec(), control.ServiceOptions{})
@@ -325,7 +324,7 @@ func (s *Swarm) container(t *testing.T, f field) (made string) {
 	return made
 }
 
-// allTests are the names of this repository's tests.
+// allTests returns the names of this repository's tests.
 func allTests(t *testing.T) map[string]bool {
 	all := map[string]bool{}
 	for _, root := range []string{"../..", "../../../test"} {

@@ -19,29 +19,28 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 )
 
-// history is what clients did and saw of registers: configs whose one label is read,
-// and changed by who names the version that he has read. Porcupine says whether there
-// is an order of it in which everything happened at one moment between call and answer.
+// history records the clients' operations on registers. A register is a label of a config, which clients read
+// and update with the version that they have read. Porcupine checks that the history is linearizable.
 type history struct {
 	mu  sync.Mutex // guards ops
 	ops []porcupine.Operation
 }
 
-// deed is what a client wants of a register.
-type deed struct {
+// operation is a read or a compare-and-swap of a register.
+type operation struct {
 	register string
 	read     bool
-	from, to string // a change: from the value that was read to a new one
+	from, to string // for an update: the value that was read, and the new one
 }
 
-// outcome is how it ended.
+// outcome is the result of an operation.
 type outcome struct {
 	value   string // of a read
-	refused bool   // somebody else had changed it
-	unknown bool   // there was no answer: it may have been made, or may yet be
+	refused bool   // version conflict
+	unknown bool   // no answer: the update may have been applied, or may be later
 }
 
-func (h *history) add(client int, d deed, began time.Time, o outcome) {
+func (h *history) add(client int, d operation, began time.Time, o outcome) {
 	ended := time.Now().UnixNano()
 	if o.unknown {
 		ended = math.MaxInt64
@@ -56,7 +55,7 @@ var registers = porcupine.Model{
 	Partition: func(ops []porcupine.Operation) [][]porcupine.Operation {
 		by := map[string][]porcupine.Operation{}
 		for _, o := range ops {
-			r := o.Input.(deed).register
+			r := o.Input.(operation).register
 			by[r] = append(by[r], o)
 		}
 		var out [][]porcupine.Operation
@@ -67,7 +66,7 @@ var registers = porcupine.Model{
 	},
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		d, o, now := input.(deed), output.(outcome), state.(string)
+		d, o, now := input.(operation), output.(outcome), state.(string)
 		switch {
 		case d.read:
 			return o.value == now, now
@@ -81,32 +80,32 @@ var registers = porcupine.Model{
 	DescribeOperation: func(input, output any) string { return fmt.Sprintf("%+v -> %+v", input, output) },
 }
 
-// check fails the test if the history has no such order. It is called outside of the
-// bubble, for it may take real time.
+// check fails the test if the history is not linearizable. It is called outside the synctest bubble, because
+// it may take real time.
 func (h *history) check(t *testing.T) {
 	t.Helper()
 	seen := map[string]bool{}
 	for _, o := range h.ops {
 		seen[o.Output.(outcome).value] = true
-		seen[o.Input.(deed).from] = true
+		seen[o.Input.(operation).from] = true
 	}
-	// What nobody has seen, though all was read at the end, was not made.
+	// All registers were read at the end, so an unanswered update whose value was never seen was not applied.
 	ops := slices.DeleteFunc(h.ops, func(o porcupine.Operation) bool {
-		return o.Output.(outcome).unknown && !seen[o.Input.(deed).to]
+		return o.Output.(outcome).unknown && !seen[o.Input.(operation).to]
 	})
 	switch result, info := porcupine.CheckOperationsVerbose(registers, ops, time.Minute); result {
 	case porcupine.Illegal:
-		t.Errorf("what clients saw of %d deeds is not linearizable; see %s", len(ops), drawn(t, info))
+		t.Errorf("what clients saw of %d operations is not linearizable; see %s", len(ops), visualize(t, info))
 	case porcupine.Unknown:
-		t.Errorf("%d deeds of clients could not be judged in a minute", len(ops))
+		t.Errorf("%d operations of clients could not be judged in a minute", len(ops))
 	}
-	t.Logf("%d deeds of clients, of which %d count", len(h.ops), len(ops))
+	t.Logf("%d operations of clients, of which %d count", len(h.ops), len(ops))
 }
 
 // client reads and changes registers through any manager until ctx ends.
-func (g *game) client(ctx context.Context, n int, r *rand.Rand) {
+func (g *chaos) client(ctx context.Context, n int, r *rand.Rand) {
 	for i := 0; ctx.Err() == nil; i++ {
-		register := fmt.Sprint("r", r.IntN(registersPlayed))
+		register := fmt.Sprint("r", r.IntN(numRegisters))
 		c, err := g.Hosts[r.IntN(len(g.Hosts))].Control()
 		if err == nil {
 			cur, ok := g.read(ctx, c, n, register)
@@ -122,9 +121,9 @@ func (g *game) client(ctx context.Context, n int, r *rand.Rand) {
 	}
 }
 
-// read reads a register from whoever leads: without a leader managers answer with what
-// they know, which is promised to nobody as the newest.
-func (g *game) read(ctx context.Context, c *control.API, client int, register string) (cur api.Config, ok bool) {
+// read reads a register from the leader. Without a leader, managers answer from their local state, which may
+// be stale.
+func (g *chaos) read(ctx context.Context, c *control.API, client int, register string) (cur api.Config, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	began := time.Now()
@@ -135,14 +134,14 @@ func (g *game) read(ctx context.Context, c *control.API, client int, register st
 		}
 		return cur, false
 	}
-	g.past.add(client, deed{register: register, read: true}, began, outcome{value: cur.Spec.Labels["v"]})
+	g.past.add(client, operation{register: register, read: true}, began, outcome{value: cur.Spec.Labels["v"]})
 	return cur, true
 }
 
-func (g *game) change(ctx context.Context, c *control.API, client int, register string, cur api.Config, to string) {
+func (g *chaos) change(ctx context.Context, c *control.API, client int, register string, cur api.Config, to string) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	d, began := deed{register: register, from: cur.Spec.Labels["v"], to: to}, time.Now()
+	d, began := operation{register: register, from: cur.Spec.Labels["v"], to: to}, time.Now()
 	spec := cur.Spec
 	spec.Labels = map[string]string{"v": to}
 	err := c.UpdateConfig(ctx, cur.ID, cur.Version.Index, spec)
@@ -150,8 +149,8 @@ func (g *game) change(ctx context.Context, c *control.API, client int, register 
 	g.past.add(client, d, began, outcome{refused: refused, unknown: err != nil && !refused})
 }
 
-// drawn puts what was seen of a history that cannot be into a page to look at.
-func drawn(t *testing.T, info porcupine.LinearizationInfo) string {
+// visualize writes a non-linearizable history to an HTML file and returns its path.
+func visualize(t *testing.T, info porcupine.LinearizationInfo) string {
 	f, err := os.CreateTemp("", "history-*.html")
 	if err == nil {
 		defer f.Close()

@@ -53,7 +53,7 @@ type Host struct {
 func newHost(t testing.TB, lan *LAN, seen *monitor, n int) *Host {
 	ip := netip.AddrFrom4([4]byte{10, 9, 0, byte(n)})
 	h := &Host{
-		t: t, lan: lan, name: fmt.Sprintf("host%d", n), ip: ip, dir: folder(t), Containers: agenttest.New(Image),
+		t: t, lan: lan, name: fmt.Sprintf("host%d", n), ip: ip, dir: diskDir(t), Containers: agenttest.New(Image),
 		transport: lan.newTransport(netip.AddrPortFrom(ip, 7946)), monitor: seen,
 	}
 	disks.Store(h.dir, h)
@@ -79,9 +79,8 @@ var failing = sync.OnceFunc(func() {
 	})
 })
 
-// folder creates a directory for a disk, in memory if possible, because a swarm often waits for
-// writes.
-func folder(t testing.TB) string {
+// diskDir creates a directory for a disk, in memory if possible, because a swarm often waits for writes.
+func diskDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("/dev/shm", "skep-sim-")
 	if err != nil {
 		return t.TempDir()
@@ -139,10 +138,10 @@ func (h *Host) Stop() {
 // Cut simulates a power cut: the host is disconnected, its containers are lost, and later writes of
 // its daemon do not reach the disk.
 func (h *Host) Cut() {
-	h.lan.move(alone+int(h.ip.As4()[3]), h.ip)
+	h.lan.move(firstIsolated+int(h.ip.As4()[3]), h.ip)
 	synctest.Wait() // no writes during the copy
 	disk := os.DirFS(h.dir)
-	copied := folder(h.t)
+	copied := diskDir(h.t)
 	if err := os.CopyFS(copied, disk); err != nil {
 		h.t.Fatal(err)
 	}
@@ -160,8 +159,8 @@ func (h *Host) Power() {
 	h.Start()
 }
 
-// alone is the first number for parts of the network with a single host.
-const alone = 1000
+// firstIsolated is the first number for partitions with a single host.
+const firstIsolated = 1000
 
 // Until waits for a condition.
 func Until(t testing.TB, within time.Duration, what string, ok func() bool) {
@@ -239,7 +238,7 @@ func (s *Swarm) Close() {
 		}
 	}
 	time.Sleep(time.Minute) // memberlist does not wait for its last probes
-	s.monitor.judge()
+	s.monitor.checkFinal()
 }
 
 // API returns the API of a manager that responds.

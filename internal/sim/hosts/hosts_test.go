@@ -25,7 +25,7 @@ func service(name string, replicas uint64) api.ServiceSpec {
 	}
 }
 
-// running lists the hosts that containers run on, each as often as it has one.
+// running returns the host of each running container.
 func (s *Swarm) running() (on []string) {
 	for _, h := range s.Hosts {
 		for range h.Containers.Running() {
@@ -35,7 +35,7 @@ func (s *Swarm) running() (on []string) {
 	return on
 }
 
-// settled waits until n containers run, on hosts that are there, and stay.
+// settled waits until exactly n containers run on live hosts, and checks that this lasts.
 func (s *Swarm) settled(within time.Duration, n int) {
 	s.t.Helper()
 	Until(s.t, within, fmt.Sprintf("%d containers", n), func() bool { return len(s.running()) == n })
@@ -45,8 +45,8 @@ func (s *Swarm) settled(within time.Duration, n int) {
 	}
 }
 
-// TestAHostIsLost: its tasks run elsewhere and writes go on, whoever it was; it
-// comes back and is used again.
+// TestAHostIsLost: whichever host is lost, its tasks run elsewhere and writes still succeed. After it comes
+// back, it is used again.
 func TestAHostIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 2)
@@ -70,8 +70,9 @@ func TestAHostIsLost(t *testing.T) {
 	})
 }
 
-// TestTheNetworkParts: a minority serves on and heals without a container too many.
-func TestTheNetworkParts(t *testing.T) {
+// TestNetworkPartition: the minority keeps serving, and no surplus container remains after the partition
+// heals.
+func TestNetworkPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 2)
 		defer s.Close()
@@ -91,8 +92,8 @@ func TestTheNetworkParts(t *testing.T) {
 	})
 }
 
-// TestDaemonsComeAndGo: containers do not notice.
-func TestDaemonsComeAndGo(t *testing.T) {
+// TestDaemonRestartsLeaveContainersRunning stops and starts the daemons.
+func TestDaemonRestartsLeaveContainersRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 1)
 		defer s.Close()
@@ -122,8 +123,8 @@ func TestDaemonsComeAndGo(t *testing.T) {
 	})
 }
 
-// end lets the programs of n containers end well.
-func (s *Swarm) end(n int) {
+// completeContainers lets n containers exit successfully.
+func (s *Swarm) completeContainers(n int) {
 	for _, h := range s.Hosts {
 		for _, c := range h.Containers.Running() {
 			if n > 0 {
@@ -134,7 +135,7 @@ func (s *Swarm) end(n int) {
 	}
 }
 
-// TestAJobOutlivesItsHosts: each task completes once, whoever is lost meanwhile.
+// TestAJobOutlivesItsHosts: each task completes once, whichever host is lost meanwhile.
 func TestAJobOutlivesItsHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 2)
@@ -155,12 +156,12 @@ func TestAJobOutlivesItsHosts(t *testing.T) {
 		for i, h := range s.Hosts {
 			h.Cut()
 			Until(t, time.Minute, "four tasks run without "+h.name, func() bool { return len(s.running()) == 4 })
-			s.end(2)
+			s.completeContainers(2)
 			Until(t, time.Minute, "two more are done", func() bool { return done() == uint64(2*(i+1)) })
 			h.Power()
 		}
 		Until(t, time.Minute, "the last two run", func() bool { return len(s.running()) == 2 })
-		s.end(2)
+		s.completeContainers(2)
 		s.settled(time.Minute, 0)
 		if n := done(); n != total {
 			t.Errorf("%d tasks have completed", n)
@@ -168,7 +169,7 @@ func TestAJobOutlivesItsHosts(t *testing.T) {
 	})
 }
 
-// leader returns who leads.
+// leader returns the leader's host.
 func (s *Swarm) leader() (l *Host) {
 	s.t.Helper()
 	Until(s.t, time.Minute, "a leader", func() bool {
@@ -182,9 +183,9 @@ func (s *Swarm) leader() (l *Host) {
 	return l
 }
 
-// TestALeaderCutOffShowsNothingOld: for a while it does not know that another leads.
-// What was confirmed there meanwhile is not denied here.
-func TestALeaderCutOffShowsNothingOld(t *testing.T) {
+// TestAPartitionedLeaderServesNoStaleReads: for a while the old leader does not know of the new one. It must
+// not deny writes that the new leader has confirmed.
+func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 0)
 		defer s.Close()
@@ -216,9 +217,9 @@ func TestALeaderCutOffShowsNothingOld(t *testing.T) {
 	})
 }
 
-// TestARootForWhoMissedOne: a worker is away when a new root takes over, and when the
-// next rotation begins. It finds its way back.
-func TestARootForWhoMissedOne(t *testing.T) {
+// TestAWorkerRejoinsAfterMissingARootRotation: a worker is away while one rotation of the root CA completes
+// and the next begins.
+func TestAWorkerRejoinsAfterMissingARootRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 1, 2)
 		defer s.Close()
@@ -253,10 +254,9 @@ func TestARootForWhoMissedOne(t *testing.T) {
 	})
 }
 
-// TestAManagerOutOfTheGroup: one that is cut off is made a worker, and a manager again,
-// and hears of neither; then a demotion is taken back when it is half done. The group
-// counts it no longer, and has to again.
-func TestAManagerOutOfTheGroup(t *testing.T) {
+// TestAManagerRejoinsTheRaftGroup: a partitioned manager is demoted and promoted without noticing either.
+// Then a half-done demotion is reverted. In both cases it has left the Raft group and must be added again.
+func TestAManagerRejoinsTheRaftGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 0)
 		defer s.Close()

@@ -26,9 +26,9 @@ type LAN struct {
 	mu         sync.Mutex
 	lis        map[string]*listener         // by address and port
 	transports map[netip.Addr]*transport    // by address
-	parts      map[netip.Addr]int           // who is in which part of the network; nobody hears another part
-	delays     map[netip.Addr]time.Duration // how long what a host sends or is sent may take
-	corrupted  map[netip.Addr]bool          // whose cable flips bytes
+	parts      map[netip.Addr]int           // the partition of each host; packets do not cross partitions
+	delays     map[netip.Addr]time.Duration // maximum delay of packets from and to each host
+	corrupted  map[netip.Addr]bool          // hosts whose links corrupt bytes
 	conns      map[*conn]bool
 	rng        *rand.Rand
 }
@@ -71,14 +71,13 @@ func (l *LAN) faults(a, b netip.Addr) (late time.Duration, noise int) {
 // reaches reports whether packets from a reach b. mu is held.
 func (l *LAN) reaches(a, b netip.Addr) bool {
 	from, to := l.parts[a], l.parts[b]
-	return from == to || from == deaf && to == 0 || from == 0 && to == mute
+	return from == to || from == sendOnly && to == 0 || from == 0 && to == receiveOnly
 }
 
-// Parts of the network that are cut off in one direction: who is deaf can only send, who
-// is mute only hear.
-const deaf, mute = -1, -2
+// One-way partitions: hosts in sendOnly receive nothing, and hosts in receiveOnly cannot send.
+const sendOnly, receiveOnly = -1, -2
 
-// move moves hosts to a part of the network.
+// move moves hosts to a partition.
 func (l *LAN) move(part int, hosts ...netip.Addr) {
 	l.mu.Lock()
 	for _, h := range hosts {

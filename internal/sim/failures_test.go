@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// in runs a simulation in a bubble of fake time.
-func in(t *testing.T, nodes int, play func(s *Swarm, nodes []string)) {
+// simulate runs a simulation in a synctest bubble.
+func simulate(t *testing.T, nodes int, play func(s *Swarm, nodes []string)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 1)
@@ -28,7 +28,7 @@ func published(name, part string, replicas uint64) swarm.ServiceSpec {
 }
 
 func TestAReplicatedServiceRuns(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 5))
 		s.Until(2*time.Second, "5 of 5", func(v store.View) bool { return Settled(v, web, 5) })
 		svc := s.View().Service(web)
@@ -49,7 +49,7 @@ func TestAReplicatedServiceRuns(t *testing.T) {
 }
 
 func TestAContainerLostIsReplacedAfterTheDelay(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 3))
 		s.Until(2*time.Second, "3 of 3", func(v store.View) bool { return Settled(v, web, 3) })
 		victim := s.View().TasksOf(web)[0]
@@ -68,7 +68,7 @@ func TestAContainerLostIsReplacedAfterTheDelay(t *testing.T) {
 }
 
 func TestANodeLostIsReplacedAtOnce(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		s.Until(2*time.Second, "6 of 6", func(v store.View) bool { return Settled(v, web, 6) })
 		lost := time.Now()
@@ -90,7 +90,7 @@ func TestANodeLostIsReplacedAtOnce(t *testing.T) {
 }
 
 func TestALeaderLostLeavesTasksAlone(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		s.Until(2*time.Second, "6 of 6", func(v store.View) bool { return Settled(v, web, 6) })
 		before := ids(s.View(), web)
@@ -105,7 +105,7 @@ func TestALeaderLostLeavesTasksAlone(t *testing.T) {
 }
 
 func TestALeaderLostWithANode(t *testing.T) {
-	in(t, 4, func(s *Swarm, nodes []string) {
+	simulate(t, 4, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 8))
 		s.Until(2*time.Second, "8 of 8", func(v store.View) bool { return Settled(v, web, 8) })
 		s.Fleet.do(func() { s.Fleet.machines[nodes[0]].poweredOff, s.Fleet.machines[nodes[0]].disconnected = true, true })
@@ -125,7 +125,7 @@ func ids(v store.View, service string) (out []string) {
 }
 
 func TestADrainMovesTasks(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		web := s.Create(published("web", "ok", 6))
 		s.Until(2*time.Second, "6 of 6", func(v store.View) bool { return Settled(v, web, 6) })
 		s.Fleet.Availability(nodes[1], swarm.NodeAvailabilityDrain)
@@ -138,7 +138,7 @@ func TestADrainMovesTasks(t *testing.T) {
 }
 
 func TestADrainStartsFirstWhereUpdatesDo(t *testing.T) {
-	in(t, 3, func(s *Swarm, nodes []string) {
+	simulate(t, 3, func(s *Swarm, nodes []string) {
 		spec := published("web", "ok", 6)
 		spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst}
 		web := s.Create(spec)
@@ -164,7 +164,7 @@ func TestADrainStartsFirstWhereUpdatesDo(t *testing.T) {
 
 // TestADrainEndsThoughNoOtherNodeHasRoom: the node is emptied all the same.
 func TestADrainEndsThoughNoOtherNodeHasRoom(t *testing.T) {
-	in(t, 2, func(s *Swarm, nodes []string) {
+	simulate(t, 2, func(s *Swarm, nodes []string) {
 		spec := Replicated("web", "ok", 2)
 		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 1}

@@ -122,8 +122,8 @@ func digest(v store.View) uint64 {
 	return h.Sum64()
 }
 
-// judge checks the rules that can only be checked at the end.
-func (w *monitor) judge() {
+// checkFinal checks the rules that can only be checked at the end.
+func (w *monitor) checkFinal() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.leaders) == 0 || len(w.states) == 0 {
