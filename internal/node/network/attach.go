@@ -131,7 +131,8 @@ func (k *kernel) detachOverlay(ctx context.Context, s *sandbox, ep *endpoint) er
 	return k.overlay.Detach(ctx, ep.NetworkID, s.ContainerID)
 }
 
-// macs returns the MAC address of an endpoint in a network of the swarm, and the one that others use. chosen reports that they differ, because a user has chosen the address.
+// macs returns the MAC address of an endpoint in a network of the swarm, and the one that others use. chosen
+// reports that they differ, because a user has chosen the address.
 func (ep *endpoint) macs() (m firewall.MACs, chosen bool) {
 	m.Shown = link.Hardware(ep.Addr.Addr())
 	m.Own, _ = net.ParseMAC(ep.MAC)

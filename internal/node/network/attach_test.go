@@ -83,7 +83,7 @@ func TestAttachable(t *testing.T) {
 	if got := sb.Endpoints[0]; got.NetworkID != "netid" || got.Addr.String() != "10.0.1.77/24" {
 		t.Errorf("endpoint: %+v", got)
 	}
-	knows(t, sb.NetNS, "web", "10.0.1.100")
+	wantResolves(t, sb.NetNS, "web", "10.0.1.100")
 	wish := h.request("wish", nil, "net1")
 	wish.Plain, wish.Endpoints[0].Addr = true, netip.MustParseAddr("10.0.1.88")
 	wished, err := h.Join(ctx, wish)
@@ -100,13 +100,13 @@ func TestAttachable(t *testing.T) {
 	fake.give("10.0.1.99")
 	_, err = h.Connect(ctx, containerID("both"), EndpointRequest{Network: "net1"})
 	must(t, err)
-	knows(t, both.NetNS, "web", "10.0.1.100")
+	wantResolves(t, both.NetNS, "web", "10.0.1.100")
 	gateway := func() int {
 		n, err := h.Inspect(ctx, hostnet.GatewayName)
 		must(t, err)
 		return len(n.Containers)
 	}
-	if gateway() != 2 { // plain and wish
+	if gateway() != 2 { // the containers "plain" and "wish"
 		t.Errorf("%d containers in the gateway network", gateway())
 	}
 	reaches(t, "published, connected", h.outside, "tcp", hostAddr+":8085", outsideAddr)

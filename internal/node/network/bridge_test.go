@@ -89,7 +89,7 @@ func TestPublishedPorts(t *testing.T) {
 		reaches(t, "another bridge", other.NetNS, proto, hostAddr+":8080", "")
 		reaches(t, "127.0.0.1 alone", h.ns, proto, "127.0.0.1:8081", "172.17.0.1")
 		blocked(t, "127.0.0.1 alone", h.outside, proto, hostAddr+":8081")
-		still := keepTalking(t, h.outside, proto, hostAddr+":8080")
+		still := keepOpen(t, h.outside, proto, hostAddr+":8080")
 		must(t, h.Leave(context.Background(), containerID("web"+proto)))
 		still()
 		blocked(t, "after the end", h.outside, proto, hostAddr+":8080")
@@ -123,7 +123,7 @@ func TestPublishedSCTP(t *testing.T) {
 		_, err = out.Write(packet)
 		return err
 	}))
-	must(t, in.SetReadDeadline(time.Now().Add(patience)))
+	must(t, in.SetReadDeadline(time.Now().Add(longTimeout)))
 	buf := make([]byte, 100)
 	n, from, err := in.ReadFrom(buf)
 	if err != nil || n < 4 || from.String() != outsideAddr || binary.BigEndian.Uint16(buf[2:]) != 80 {
@@ -169,9 +169,9 @@ func TestPublishedToSomeClients(t *testing.T) {
 	}
 }
 
-// keepTalking opens a connection. The returned function sends on it again and expects the error of a
+// keepOpen opens a connection. The returned function sends on it again and expects the error of a
 // closed one.
-func keepTalking(t *testing.T, ns, proto, to string) func() {
+func keepOpen(t *testing.T, ns, proto, to string) func() {
 	t.Helper()
 	var c net.Conn
 	must(t, namespace.DoAt(ns, func(netns.NsHandle) (err error) {
@@ -180,7 +180,7 @@ func keepTalking(t *testing.T, ns, proto, to string) func() {
 	}))
 	t.Cleanup(func() { c.Close() })
 	say := func() error {
-		c.SetDeadline(time.Now().Add(patience))
+		c.SetDeadline(time.Now().Add(longTimeout))
 		if _, err := c.Write([]byte("?")); err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func keepTalking(t *testing.T, ns, proto, to string) func() {
 	return func() {
 		t.Helper()
 		var err error
-		for range 3 { // answers still on their way may come first
+		for range 3 { // replies in flight may come first
 			if err = say(); errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
 				return
 			}

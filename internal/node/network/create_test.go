@@ -128,7 +128,7 @@ func TestNamesOfBridges(t *testing.T) {
 		t.Errorf("alone: %s, %q", got, h.warnings())
 	}
 	h.stop()
-	must(t, os.RemoveAll(h.dir+"/run")) // a new daemon after one that is gone for good
+	must(t, os.RemoveAll(h.dir+"/run")) // a new daemon after the old one was uninstalled
 	must(t, os.RemoveAll(h.dir+"/state"))
 	h.start()
 	if got := link(); got != "docker0" {
@@ -137,7 +137,7 @@ func TestNamesOfBridges(t *testing.T) {
 	h.stop()
 	must(t, os.RemoveAll(h.dir+"/state"))
 	h.in("ip link del docker0; ip link add docker0 type bridge; ip link add docker_gwbridge type bridge; ip addr add 172.17.0.1/16 dev docker0")
-	for range 2 { // it stays so
+	for range 2 { // also after a restart
 		h.start()
 		if got := link(); got != "skep0" {
 			t.Errorf("beside Docker: %s", got)
@@ -275,7 +275,7 @@ func TestNoRules(t *testing.T) {
 // loopback checks that a container does not reach the host's 127.0.0.1.
 func loopback(t *testing.T, h *testHost, sb *Sandbox) {
 	t.Helper()
-	got, own, host := heard(t, h.ns), sb.Endpoints[0].Addr.Addr(), sb.Endpoints[0].Gateway
+	got, own, host := receivedUDP(t, h.ns), sb.Endpoints[0].Addr.Addr(), sb.Endpoints[0].Gateway
 	frame(t, sb.NetNS, own, netip.MustParseAddr("127.0.0.1"), link.Hardware(host), "to 127.0.0.1")
 	frame(t, sb.NetNS, own, host, link.Hardware(host), "to the bridge")
 	select {
@@ -283,7 +283,7 @@ func loopback(t *testing.T, h *testHost, sb *Sandbox) {
 		if text != "to the bridge" {
 			t.Errorf("the host hears what a container sends %s", text)
 		}
-	case <-time.After(patience):
+	case <-time.After(longTimeout):
 		t.Error("the host hears nothing of a container")
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
-// TestWhatTheDaemonDecidesForTheDefaultBridge: the daemon's settings also apply to a default bridge
+// TestDaemonSettingsApplyToAnExistingDefaultBridge: the daemon's settings also apply to a default bridge
 // that exists already.
-func TestWhatTheDaemonDecidesForTheDefaultBridge(t *testing.T) {
+func TestDaemonSettingsApplyToAnExistingDefaultBridge(t *testing.T) {
 	h := newTestHost(t)
 	h.stop()
 	must(t, namespace.DoAt(h.ns, func(netns.NsHandle) (err error) {

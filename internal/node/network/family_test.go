@@ -110,7 +110,7 @@ func TestPublishedInBothFamilies(t *testing.T) {
 	h.network(network.CreateRequest{Name: "dual", EnableIPv6: &yes})
 	h.network(network.CreateRequest{Name: "six", EnableIPv6: &yes, EnableIPv4: &no})
 	for _, c := range []struct{ net, own4, own6, seen6 string }{
-		{"bridge", hostAddr, hostAddr6, "172.17.0.1"}, // by way of a relay
+		{"bridge", hostAddr, hostAddr6, "172.17.0.1"}, // through a relay
 		{"dual", hostAddr, hostAddr6, outsideAddr6},
 		{"six", "", hostAddr6, outsideAddr6},
 	} {
@@ -207,7 +207,7 @@ func TestPortsFollowNetworks(t *testing.T) {
 }
 
 // A host keeps its routes from router advertisements when the daemon enables IPv6 forwarding.
-func TestRoutersAreStillHeard(t *testing.T) {
+func TestRouterAdvertisementsSurviveForwarding(t *testing.T) {
 	h := newTestHost(t)
 	h.in("echo 1 > /proc/sys/net/ipv6/conf/up0/accept_ra")
 	h.network(network.CreateRequest{Name: "dual", EnableIPv6: &yes})

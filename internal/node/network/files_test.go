@@ -63,9 +63,9 @@ func TestHostsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestAContainersHostsWithoutEnd: a container can be connected and disconnected however long the
+// TestHugeHostsFile: a container can be connected and disconnected however long the
 // /etc/hosts is that it wrote.
-func TestAContainersHostsWithoutEnd(t *testing.T) {
+func TestHugeHostsFile(t *testing.T) {
 	s := &sandbox{}
 	s.Dir = t.TempDir()
 	path := filepath.Join(s.Dir, "hosts")

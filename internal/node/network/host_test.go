@@ -27,19 +27,19 @@ import (
 // testHost is a host, simulated by a network namespace. A second one simulates the network outside.
 type testHost struct {
 	*Manager
-	t       *testing.T
-	dir     string
-	addr    netip.Addr
-	ns      string // of the host
-	outside string
-	bridge  string // Config.Bridge
-	bus     string // Config.Bus; this machine's own firewalld is left alone
-	swarm   Swarm
-	noRules bool
-	tune    func(*Config)
-	untold  bool // of its own address for overlay traffic
-	board   *health.Board
-	stop    func()
+	t          *testing.T
+	dir        string
+	addr       netip.Addr
+	ns         string // of the host
+	outside    string
+	bridge     string // Config.Bridge
+	bus        string // Config.Bus; this machine's own firewalld is left alone
+	swarm      Swarm
+	noRules    bool
+	tune       func(*Config)
+	noDataAddr bool // the address for overlay traffic is not configured
+	board      *health.Board
+	stop       func()
 }
 
 // warnings returns the host's warnings in info.
@@ -66,8 +66,8 @@ func bridgeAt(name string, addrs ...string) *hostnet.Network {
 	return r
 }
 
-// newWorld creates the network outside, with a bridge to which hosts are connected.
-func newWorld(t *testing.T) string {
+// newOutside creates the network outside, with a bridge to which hosts are connected.
+func newOutside(t *testing.T) string {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Skip("NEEDS ROOT: network namespaces cannot be made without it")
@@ -86,7 +86,7 @@ func newWorld(t *testing.T) string {
 
 func newTestHost(t *testing.T) *testHost {
 	t.Helper()
-	return newHostIn(t, newWorld(t), hostAddr)
+	return newHostIn(t, newOutside(t), hostAddr)
 }
 
 // newHostIn creates a host with an address in that network and starts its daemon.
@@ -154,7 +154,7 @@ func (h *testHost) config() Config {
 }
 
 func (h *testHost) vtep() netip.Addr {
-	if h.untold {
+	if h.noDataAddr {
 		return netip.Addr{}
 	}
 	return h.addr
@@ -275,10 +275,10 @@ func echo(t *testing.T, ns, proto string, port int) {
 	}))
 }
 
-// patience limits calls that are expected to succeed, and brief those that are expected to fail.
+// longTimeout limits calls that are expected to succeed, and shortTimeout those that are expected to fail.
 const (
-	patience = 10 * time.Second
-	brief    = 500 * time.Millisecond
+	longTimeout  = 10 * time.Second
+	shortTimeout = 500 * time.Millisecond
 )
 
 // call connects to an echo server from a namespace and returns the address that the server saw.
@@ -311,7 +311,7 @@ func call(ns, proto, to string, wait time.Duration) (netip.Addr, error) {
 // reaches fails the test unless a call succeeds and comes from the address from, if that is set.
 func reaches(t *testing.T, what, ns, proto, to, from string) {
 	t.Helper()
-	seen, err := call(ns, proto, to, patience)
+	seen, err := call(ns, proto, to, longTimeout)
 	if err != nil {
 		t.Errorf("%s (%s %s): %v", what, proto, to, err)
 	} else if from != "" && seen.String() != from {
@@ -321,7 +321,7 @@ func reaches(t *testing.T, what, ns, proto, to, from string) {
 
 func blocked(t *testing.T, what, ns, proto, to string) {
 	t.Helper()
-	if seen, err := call(ns, proto, to, brief); err == nil {
+	if seen, err := call(ns, proto, to, shortTimeout); err == nil {
 		t.Errorf("%s (%s %s): got through, as %s", what, proto, to, seen)
 	}
 }

@@ -76,7 +76,7 @@ func TestOtherFirewalls(t *testing.T) {
 	echo(t, web.NetNS, "tcp", 80)
 	echo(t, h.outside, "tcp", 90)
 	answers := func(host string) bool {
-		_, err := call(h.outside, "tcp", net.JoinHostPort(host, "8080"), brief)
+		_, err := call(h.outside, "tcp", net.JoinHostPort(host, "8080"), shortTimeout)
 		return err == nil
 	}
 	works := func(what string) {
@@ -84,7 +84,7 @@ func TestOtherFirewalls(t *testing.T) {
 		for host, out := range map[string]string{hostAddr: outsideAddr, hostAddr6: outsideAddr6} {
 			eventually(t, what+": a published port answers at "+host, func() bool { return answers(host) })
 			eventually(t, what+": a container reaches "+out, func() bool {
-				_, err := call(web.NetNS, "tcp", net.JoinHostPort(out, "90"), brief)
+				_, err := call(web.NetNS, "tcp", net.JoinHostPort(out, "90"), shortTimeout)
 				return err == nil
 			})
 		}
@@ -92,7 +92,7 @@ func TestOtherFirewalls(t *testing.T) {
 			t.Errorf("%s: %q", what, w)
 		}
 	}
-	both := func(script string) string { // of both families
+	both := func(script string) string { // for both families
 		t.Helper()
 		return h.in("for t in iptables ip6tables; do " + script + "\ndone")
 	}
@@ -104,7 +104,7 @@ func TestOtherFirewalls(t *testing.T) {
 	both(`$t -P FORWARD DROP; $t -A FORWARD -j REJECT`)
 	h.in(`iptables -P INPUT DROP; ip6tables -A INPUT -p icmpv6 -j ACCEPT; ip6tables -P INPUT DROP`)
 	works("policy DROP")
-	both("$t -F; $t -X || true") // ours may be back already
+	both("$t -F; $t -X || true") // the daemon may have restored its rules already
 	h.in("ip6tables -P INPUT ACCEPT")
 	works("after a flush")
 	both("$t -N DOCKER-USER; $t -A DOCKER-USER -p tcp --dport 80 -j DROP; $t -F FORWARD")
@@ -127,7 +127,7 @@ func TestOtherFirewalls(t *testing.T) {
 
 	h.in("ufw --force disable")
 	both("$t-legacy -P FORWARD DROP")
-	must(t, h.firewall.Others.Accept(context.Background(), nil)) // it is looked at again only after a while
+	must(t, h.firewall.Others.Accept(context.Background(), nil)) // the daemon itself would only check after an interval
 	h.firewall.OpenOthers(context.Background())
 	works("iptables-legacy")
 

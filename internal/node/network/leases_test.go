@@ -20,7 +20,7 @@ import (
 // newLeasingHost returns a host with an IPAM plugin "phone".
 func newLeasingHost(t *testing.T, free ...string) (*testHost, *plugintest.Addresses) {
 	t.Helper()
-	world, dir := newWorld(t), t.TempDir()
+	world, dir := newOutside(t), t.TempDir()
 	phone := plugintest.GiveAddresses(t, dir, "phone", free...)
 	h := newHostIn(t, world, hostAddr)
 	h.stop()
@@ -29,7 +29,7 @@ func newLeasingHost(t *testing.T, free ...string) (*testHost, *plugintest.Addres
 	return h, phone
 }
 
-func (h *testHost) gives(phone *plugintest.Addresses, want ...string) {
+func (h *testHost) wantAssigned(phone *plugintest.Addresses, want ...string) {
 	h.t.Helper()
 	slices.Sort(want)
 	if diff := cmp.Diff(want, phone.Given()); diff != "" {
@@ -49,7 +49,7 @@ func TestPluginsAddresses(t *testing.T) {
 	ctx := context.Background()
 	asked := network.CreateRequest{Name: "far", EnableIPv6: &yes, IPAM: &network.IPAM{Driver: "phone", Options: map[string]string{"site": "north"}}}
 	h.network(asked)
-	h.gives(phone, "10.70.0.0/24", "10.70.0.200", "fd70::/64", "fd70::c8")
+	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "fd70::/64", "fd70::c8")
 	if spaces, opts := phone.Asked(); !slices.Equal(spaces, []string{"here", "here", "here"}) || opts["site"] != "north" {
 		t.Errorf("subnets asked for in %v with %v", spaces, opts)
 	}
@@ -69,7 +69,7 @@ func TestPluginsAddresses(t *testing.T) {
 	must(t, err)
 	reaches(t, "a neighbour", b.NetNS, "tcp", "10.70.0.199:80", ep.Addr.Addr().String())
 	must(t, h.Disconnect(ctx, containerID("b"), "far", false))
-	h.gives(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199", "fd70::/64", "fd70::c8", "fd70::c7")
+	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199", "fd70::/64", "fd70::c8", "fd70::c7")
 
 	// Addresses of a container that ended while the daemon was not running are released.
 	h.join("c", nil, "far")
@@ -77,7 +77,7 @@ func TestPluginsAddresses(t *testing.T) {
 	h.start()
 	must(t, h.Adopt(ctx, []string{containerID("a"), containerID("b")}))
 	h.settled()
-	h.gives(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199", "fd70::/64", "fd70::c8", "fd70::c7")
+	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199", "fd70::/64", "fd70::c8", "fd70::c7")
 
 	wish := h.request("wish", nil, "far")
 	wish.Endpoints[0].Addr = netip.MustParseAddr("10.70.0.9")
@@ -93,7 +93,7 @@ func TestPluginsAddresses(t *testing.T) {
 	}
 	must(t, h.Leave(ctx, containerID("a")))
 	must(t, h.Remove(ctx, "far"))
-	h.gives(phone)
+	h.wantAssigned(phone)
 	if wrong := phone.Wrong(); len(wrong) > 0 {
 		t.Errorf("given back twice: %v", wrong)
 	}
@@ -103,9 +103,9 @@ func TestPluginsAddresses(t *testing.T) {
 	}
 }
 
-// TestPluginsWishes: subnets, gateways and addresses that users choose are requested from the plugin.
-// It gets the data that it requires, and its assignments again after a restart.
-func TestPluginsWishes(t *testing.T) {
+// TestPluginGetsRequestedAddresses: subnets, gateways and addresses that users choose are requested from the
+// plugin. It gets the data that it requires, and its assignments again after a restart.
+func TestPluginGetsRequestedAddresses(t *testing.T) {
 	h, phone := newLeasingHost(t)
 	ctx := context.Background()
 	h.lan()
@@ -121,7 +121,7 @@ func TestPluginsWishes(t *testing.T) {
 	wished, err := h.Join(ctx, wish)
 	must(t, err)
 	reaches(t, "the link", wished.NetNS, "tcp", "10.60.0.1:80", "10.60.0.9")
-	h.gives(phone, all...)
+	h.wantAssigned(phone, all...)
 	if mac := phone.For("10.60.0.9"); mac == "" || mac != wished.Endpoints[0].MAC {
 		t.Errorf("the plugin was told of %q, it is %q", mac, wished.Endpoints[0].MAC)
 	}
@@ -137,11 +137,11 @@ func TestPluginsWishes(t *testing.T) {
 	h.start()
 	must(t, h.Adopt(ctx, []string{wish.ContainerID}))
 	h.join("next", nil, "lan")
-	h.gives(phone, append(all, "10.60.0.200", "fd60::c7")...)
+	h.wantAssigned(phone, append(all, "10.60.0.200", "fd60::c7")...)
 	must(t, h.Leave(ctx, wish.ContainerID))
 	must(t, h.Leave(ctx, containerID("next")))
 	must(t, h.Remove(ctx, "lan"))
-	h.gives(phone)
+	h.wantAssigned(phone)
 }
 
 // TestPluginHangs: only requests that need a plugin wait for it if it does not answer. What could not
@@ -175,14 +175,14 @@ func TestPluginHangs(t *testing.T) {
 		}
 	}
 	eventually(t, "the plugin hears that nobody waits any more", func() bool { return phone.Waiting() == 0 })
-	h.gives(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")
+	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")
 	phone.Hang(false)
-	again := h.join("a", nil, "far") // which first gives back what it had
+	again := h.join("a", nil, "far") // releases its old address first
 	if got := again.Endpoints[0].Addr.String(); got != "10.70.0.199/24" {
 		t.Errorf("it has %s now", got)
 	}
 	h.settled()
-	h.gives(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")
+	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")
 	if wrong := phone.Wrong(); len(wrong) > 0 {
 		t.Errorf("given back twice: %v", wrong)
 	}

@@ -45,16 +45,16 @@ func TestGatewayModes(t *testing.T) {
 		for _, six := range hostnet.Families {
 			own, host := web.Endpoints[0].addr(six), map[bool]string{false: hostAddr, true: "[" + hostAddr6 + "]"}[six]
 			what := mode + " " + hostnet.FamilyName(six)
-			tries(t, what+": a published port", want.published, h.outside, within(own, 80))
-			tries(t, what+": another port", want.other, h.outside, within(own, 81))
-			tries(t, what+": a port of the host", mode != hostnet.ModeRouted, h.outside, host+":8080")
+			wantReachable(t, what+": a published port", want.published, h.outside, within(own, 80))
+			wantReachable(t, what+": another port", want.other, h.outside, within(own, 81))
+			wantReachable(t, what+": a port of the host", mode != hostnet.ModeRouted, h.outside, host+":8080")
 			if !six {
-				tries(t, what+": a published port from another network", want.published, far.NetNS, within(own, 80))
-				tries(t, what+": another port from another network", want.other, far.NetNS, within(own, 81))
+				wantReachable(t, what+": a published port from another network", want.published, far.NetNS, within(own, 80))
+				wantReachable(t, what+": another port from another network", want.other, far.NetNS, within(own, 81))
 			}
-			wait := brief
+			wait := shortTimeout
 			if want.ping {
-				wait = patience
+				wait = longTimeout
 			}
 			if err := ping(h.outside, own.Addr(), wait); (err == nil) != want.ping {
 				t.Errorf("%s: ping: %v", what, err)
@@ -123,7 +123,7 @@ func ping(ns string, to netip.Addr, wait time.Duration) error {
 	})
 }
 
-func tries(t *testing.T, what string, through bool, ns, to string) {
+func wantReachable(t *testing.T, what string, through bool, ns, to string) {
 	t.Helper()
 	if through {
 		reaches(t, what, ns, "tcp", to, "")
@@ -206,11 +206,11 @@ func TestBridgeOptions(t *testing.T) {
 
 // A container gets the addresses that it requests, of both families and link-local ones. Impossible
 // ones are refused.
-func TestAddressesAskedFor(t *testing.T) {
+func TestRequestedAddresses(t *testing.T) {
 	h := newTestHost(t)
 	ctx := context.Background()
 	req := network.CreateRequest{Name: "asked", IPAM: subnet("10.52.0.0/24")}
-	req.IPAM.Config = append(req.IPAM.Config, network.IPAMConfig{Subnet: netip.MustParsePrefix("fd52::/64")}) // which is asking for IPv6
+	req.IPAM.Config = append(req.IPAM.Config, network.IPAMConfig{Subnet: netip.MustParsePrefix("fd52::/64")}) // this enables IPv6
 	h.network(req)
 	four, six, local := netip.MustParseAddr("10.52.0.9"), netip.MustParseAddr("fd52::9"), netip.MustParseAddr("169.254.9.9")
 	join := func(name, net string, er EndpointRequest) (*Sandbox, error) {
@@ -239,7 +239,7 @@ func TestAddressesAskedFor(t *testing.T) {
 	wish := netip.AddrFrom4([4]byte(append(sub.Addr().AsSlice()[:3], 99)))
 	c, err := join("c", "any.size", EndpointRequest{Addr: wish})
 	must(t, err)
-	knows(t, c.NetNS, "c.any.size", wish.String())
+	wantResolves(t, c.NetNS, "c.any.size", wish.String())
 	must(t, h.Leave(ctx, containerID("c")))
 	for want, er := range map[string]EndpointRequest{
 		"invalid IPv4 address: fd52::9":            {Addr: six},
@@ -260,7 +260,7 @@ func TestAddressesAskedFor(t *testing.T) {
 // Settings of the daemon apply to the default bridge and to which traffic containers accept.
 func TestTheDaemonsOwnSettings(t *testing.T) {
 	h := newTestHost(t)
-	h.in("for f in /proc/sys/net/ipv6/conf/*/dad_transmits; do echo 30 > $f; done") // who looks for others with an address takes half a minute
+	h.in("for f in /proc/sys/net/ipv6/conf/*/dad_transmits; do echo 30 > $f; done") // duplicate address detection would take half a minute
 	start := func(tune func(*Config)) {
 		h.stop()
 		h.tune = tune

@@ -58,7 +58,7 @@ func resolve(t *testing.T, ns, proto, name string) []string {
 	return out
 }
 
-func knows(t *testing.T, ns, name string, want ...string) {
+func wantResolves(t *testing.T, ns, name string, want ...string) {
 	t.Helper()
 	for _, proto := range []string{"udp", "tcp"} {
 		if diff := cmp.Diff(want, resolve(t, ns, proto, name)); diff != "" {
@@ -123,22 +123,22 @@ func TestNames(t *testing.T) {
 	closed := h.join("closed", nil, "closed")
 
 	webFront, webBack := web.Endpoints[0].Addr.Addr().String(), web.Endpoints[1].Addr.Addr().String()
-	knows(t, client.NetNS, "web", webFront)
-	knows(t, client.NetNS, "WEB", webFront)
-	knows(t, client.NetNS, "shop", webFront)
-	knows(t, client.NetNS, "linked", webFront)
-	knows(t, client.NetNS, "web.front", webFront)
-	knows(t, client.NetNS, req.ContainerID[:12], webFront)
-	knows(t, client.NetNS, "www", webFront, "172.18.0.3")
-	knows(t, web.NetNS, "web.back", webBack)
+	wantResolves(t, client.NetNS, "web", webFront)
+	wantResolves(t, client.NetNS, "WEB", webFront)
+	wantResolves(t, client.NetNS, "shop", webFront)
+	wantResolves(t, client.NetNS, "linked", webFront)
+	wantResolves(t, client.NetNS, "web.front", webFront)
+	wantResolves(t, client.NetNS, req.ContainerID[:12], webFront)
+	wantResolves(t, client.NetNS, "www", webFront, "172.18.0.3")
+	wantResolves(t, web.NetNS, "web.back", webBack)
 	// There is no server outside yet: the resolver reports that at once, not after a timeout.
-	knows(t, client.NetNS, "plain", "SERVFAIL")
-	knows(t, client.NetNS, "web.back", "SERVFAIL")
+	wantResolves(t, client.NetNS, "plain", "SERVFAIL")
+	wantResolves(t, client.NetNS, "web.back", "SERVFAIL")
 
 	serveNames(t, h.outside, outsideAddr)
-	knows(t, client.NetNS, "outside.example.org", "192.0.2.7")
-	knows(t, client.NetNS, "plain", "NXDOMAIN")
-	knows(t, closed.NetNS, "outside.example.org", "SERVFAIL")
+	wantResolves(t, client.NetNS, "outside.example.org", "192.0.2.7")
+	wantResolves(t, client.NetNS, "plain", "NXDOMAIN")
+	wantResolves(t, closed.NetNS, "outside.example.org", "SERVFAIL")
 	// A container without a gateway may use a server in its own network.
 	serveNames(t, closed.NetNS, closed.Endpoints[0].Addr.Addr().String())
 	asks := h.request("asks", nil, "closed")
@@ -146,7 +146,7 @@ func TestNames(t *testing.T) {
 	inside, err := h.Join(context.Background(), asks)
 	must(t, err)
 	defer h.Leave(context.Background(), asks.ContainerID)
-	knows(t, inside.NetNS, "outside.example.org", "192.0.2.7")
+	wantResolves(t, inside.NetNS, "outside.example.org", "192.0.2.7")
 	if a, err := ask(t, client.NetNS, "udp", "web", dns.TypeAAAA); err != nil || a.Rcode != dns.RcodeSuccess || len(a.Answer) > 0 {
 		t.Errorf("AAAA: %v, %v", a, err)
 	}
@@ -158,8 +158,8 @@ func TestNames(t *testing.T) {
 		t.Error("names are answered on the default bridge")
 	}
 	must(t, h.Rename(context.Background(), req.ContainerID, "shopfront"))
-	knows(t, client.NetNS, "shopfront", webFront)
-	knows(t, client.NetNS, "web", "NXDOMAIN")
+	wantResolves(t, client.NetNS, "shopfront", webFront)
+	wantResolves(t, client.NetNS, "web", "NXDOMAIN")
 
 	for file, want := range map[string]string{
 		"resolv.conf": "nameserver 127.0.0.11\nsearch example.org\noptions ndots:0\n",
@@ -185,8 +185,8 @@ func TestConnect(t *testing.T) {
 	echo(t, sb.NetNS, "tcp", 80)
 	ep, err := h.Connect(ctx, req.ContainerID, EndpointRequest{Network: "front", Aliases: []string{"www"}})
 	must(t, err)
-	knows(t, client.NetNS, "www", ep.Addr.Addr().String())
-	knows(t, sb.NetNS, "client", client.Endpoints[0].Addr.Addr().String())
+	wantResolves(t, client.NetNS, "www", ep.Addr.Addr().String())
+	wantResolves(t, sb.NetNS, "client", client.Endpoints[0].Addr.Addr().String())
 	reaches(t, "connected", client.NetNS, "tcp", ep.Addr.Addr().String()+":80", "")
 	reaches(t, "published", h.outside, "tcp", hostAddr+":8080", outsideAddr)
 	hosts, err := os.ReadFile(req.Dir + "/hosts")

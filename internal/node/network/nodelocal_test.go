@@ -14,9 +14,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 )
 
-// TestHostMade: a node creates a macvlan network of the swarm from its own config-only network when a
-// task needs it, and removes it after the last one.
-func TestHostMade(t *testing.T) {
+// TestNodeLocalNetworkFollowsItsTasks: a node creates a macvlan network of the swarm from its own config-only
+// network when a task needs it, and removes it after the last one.
+func TestNodeLocalNetworkFollowsItsTasks(t *testing.T) {
 	h := newTestHost(t)
 	ctx := context.Background()
 	h.lan()
@@ -54,14 +54,14 @@ func TestHostMade(t *testing.T) {
 	}
 }
 
-// hostsOwn is a swarm with a node-local network "wide".
-type hostsOwn struct {
+// nodeLocalSwarm is a swarm with a node-local network "wide".
+type nodeLocalSwarm struct {
 	host *testHost
 	net  cluster.WantedNetwork
 	held map[string]bool
 }
 
-func (f *hostsOwn) Attach(ctx context.Context, ref, containerID string, _ netip.Addr, _ []string) (Attachment, error) {
+func (f *nodeLocalSwarm) Attach(ctx context.Context, ref, containerID string, _ netip.Addr, _ []string) (Attachment, error) {
 	if ref != f.net.Name && ref != f.net.ID {
 		return Attachment{}, errs.NotFoundf("network %s not found", ref)
 	}
@@ -69,20 +69,20 @@ func (f *hostsOwn) Attach(ctx context.Context, ref, containerID string, _ netip.
 	return Attachment{TaskID: "task" + containerID, NetworkID: f.net.ID}, f.host.Apply(ctx, false, []cluster.Item{{Kind: cluster.ItemNetwork, ID: f.net.ID, Network: &f.net}})
 }
 
-func (f *hostsOwn) Detach(ctx context.Context, id string) error {
+func (f *nodeLocalSwarm) Detach(ctx context.Context, id string) error {
 	if delete(f.held, id); len(f.held) > 0 {
 		return nil
 	}
 	return f.host.Apply(ctx, false, []cluster.Item{{Kind: cluster.ItemNetwork, ID: f.net.ID}})
 }
 
-// TestPlainContainersInHostMade: a container that is not a task can join an attachable node-local
+// TestPlainContainersInNodeLocalNetworks: a container that is not a task can join an attachable node-local
 // network. Its address comes from the node or a plugin there, and the network is removed with its last
 // container.
-func TestPlainContainersInHostMade(t *testing.T) {
+func TestPlainContainersInNodeLocalNetworks(t *testing.T) {
 	h, phone := newLeasingHost(t, "10.70.0.0/24")
 	ctx := context.Background()
-	f := &hostsOwn{host: h, held: map[string]bool{}, net: cluster.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverBridge, ConfigFrom: cluster.FromNothing,
+	f := &nodeLocalSwarm{host: h, held: map[string]bool{}, net: cluster.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverBridge, ConfigFrom: cluster.FromNothing,
 		Attachable: true, Options: map[string]string{hostnet.OptMTU: "1400", hostnet.OptIPv6: "true"}}}
 	h.stop()
 	h.swarm = f
@@ -111,5 +111,5 @@ func TestPlainContainersInHostMade(t *testing.T) {
 			t.Errorf("it is left: %v, %v", err, f.held)
 		}
 	}
-	h.gives(phone)
+	h.wantAssigned(phone)
 }

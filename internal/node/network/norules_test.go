@@ -46,5 +46,5 @@ func TestOneDaemonWithoutRulesHasOverlays(t *testing.T) {
 	a.start()
 	must(t, a.Adopt(ctx, []string{req.ContainerID}))
 	must(t, a.Apply(ctx, true, items))
-	knows(t, sb.NetNS, "web", "10.0.1.100")
+	wantResolves(t, sb.NetNS, "web", "10.0.1.100")
 }

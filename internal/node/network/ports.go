@@ -304,7 +304,7 @@ func (p *ports) bindAll(container string, r portRequest, port uint16) (got []bin
 	return got, binding{}, nil
 }
 
-// owner returns what others that want a container's port are told.
+// owner returns the name of a container in errors about conflicts with its ports.
 func owner(container string) string { return "container " + container[:min(12, len(container))] }
 
 func inUse(err error) bool {

@@ -103,7 +103,7 @@ func TestRestart(t *testing.T) {
 		reaches(t, "after the restart", h.outside, proto, hostAddr+":8080", outsideAddr)
 	}
 	blocked(t, "port of one that ended", h.outside, "tcp", hostAddr+":8081")
-	knows(t, kept.NetNS, "kept", kept.Endpoints[0].Addr.Addr().String())
+	wantResolves(t, kept.NetNS, "kept", kept.Endpoints[0].Addr.Addr().String())
 	again, err := h.Join(ctx, h.request("kept", nil, "front"))
 	must(t, err)
 	if diff := cmp.Diff(kept.NetNS, again.NetNS); diff != "" {
@@ -183,7 +183,7 @@ func TestClear(t *testing.T) {
 	}
 }
 
-func TestRulesComeBack(t *testing.T) {
+func TestRulesAreRestored(t *testing.T) {
 	h := newTestHost(t)
 	web := h.join("web", map[string]string{"80/tcp": "8080"}, "bridge")
 	echo(t, web.NetNS, "tcp", 80)
@@ -198,7 +198,7 @@ func TestRulesComeBack(t *testing.T) {
 		return c.Flush()
 	}))
 	eventually(t, "rules are back", func() bool {
-		_, err := call(h.outside, "tcp", hostAddr+":8080", brief)
+		_, err := call(h.outside, "tcp", hostAddr+":8080", shortTimeout)
 		return err == nil
 	})
 	// The operator's chain exists, and what it drops is dropped.

@@ -40,7 +40,7 @@ func TestMacvlan(t *testing.T) {
 	h := newTestHost(t)
 	ctx := context.Background()
 	h.lan()
-	h.in("ip link set lan0 down") // its first container raises it
+	h.in("ip link set lan0 down") // its first container brings it up
 	for _, mode := range []string{"bridge", "private", "passthru"} {
 		name := "lan-" + mode
 		h.network(onLan(name, hostnet.DriverMacvlan, hostnet.OptMacvlanMode+"="+mode))
@@ -58,7 +58,7 @@ func TestMacvlan(t *testing.T) {
 			b := h.join("b", nil, name)
 			echo(t, b.NetNS, "tcp", 80)
 			for _, six := range hostnet.Families {
-				tries(t, mode+": a neighbour", mode == "bridge", a.NetNS, within(b.Endpoints[0].addr(six), 80))
+				wantReachable(t, mode+": a neighbour", mode == "bridge", a.NetNS, within(b.Endpoints[0].addr(six), 80))
 			}
 			if got := addrsOf(t, a.NetNS, "b", 1); len(got) != 1 || got[0] != b.Endpoints[0].Addr.Addr().String() {
 				t.Errorf("%s: b is found at %s", mode, got)

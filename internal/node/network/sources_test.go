@@ -38,7 +38,7 @@ func frame(t *testing.T, ns string, src, dst netip.Addr, via net.HardwareAddr, p
 			ip = []byte{0x60, 0, 0, 0, byte(size >> 8), byte(size), unix.IPPROTO_UDP, 64}
 		}
 		ip = append(append(ip, src.AsSlice()...), dst.AsSlice()...)
-		if src.Is6() { // where a checksum is needed
+		if src.Is6() { // IPv6 requires a UDP checksum
 			pseudo := append(append(append([]byte{}, ip[8:]...), 0, 0, byte(size>>8), byte(size)), 0, 0, 0, unix.IPPROTO_UDP)
 			binary.BigEndian.PutUint16(udp[6:], sum(append(pseudo, udp...)))
 		} else {
@@ -70,8 +70,8 @@ func raw(link netlink.Link, kind uint16, to net.HardwareAddr, data []byte) error
 	return unix.Sendto(fd, append(head, data...), 0, &unix.SockaddrLinklayer{Ifindex: link.Attrs().Index, Halen: 6})
 }
 
-// heard returns what arrives at UDP port 9 of a namespace.
-func heard(t *testing.T, ns string) <-chan string {
+// receivedUDP returns the payloads that arrive at UDP port 9 of a namespace.
+func receivedUDP(t *testing.T, ns string) <-chan string {
 	t.Helper()
 	out := make(chan string, 100)
 	must(t, namespace.DoAt(ns, func(netns.NsHandle) error {
@@ -105,7 +105,7 @@ func TestSpoofedSources(t *testing.T) {
 	must(t, err)
 	t.Cleanup(func() { must(t, h.Leave(context.Background(), request.ContainerID)) })
 	bad, victim := h.join("bad", nil, "dual"), h.join("victim", nil, "dual")
-	near, far := heard(t, victim.NetNS), heard(t, h.outside)
+	near, far := receivedUDP(t, victim.NetNS), receivedUDP(t, h.outside)
 	mac, err := net.ParseMAC(victim.Endpoints[0].MAC)
 	must(t, err)
 	n := h.store.network("dual")
@@ -126,13 +126,13 @@ func TestSpoofedSources(t *testing.T) {
 		} {
 			frame(t, bad.NetNS, other, c.to, c.via, "as a neighbour")
 			frame(t, bad.NetNS, stranger, c.to, c.via, "as a stranger")
-			frame(t, bad.NetNS, own, c.to, c.via, "as itself") // behind the others
+			frame(t, bad.NetNS, own, c.to, c.via, "as itself") // sent last, so it arrives after the others
 			select {
 			case got := <-c.at:
 				if got != "as itself" {
 					t.Errorf("%s heard a container %s (%s)", c.what, got, hostnet.FamilyName(six))
 				}
-			case <-time.After(patience):
+			case <-time.After(longTimeout):
 				t.Errorf("%s heard nothing of a container (%s)", c.what, hostnet.FamilyName(six))
 			}
 		}
@@ -157,7 +157,7 @@ func TestSpoofedSources(t *testing.T) {
 
 // Answers of a container may leave by another interface than the one on which the request arrived,
 // also if it was connected to that network while it ran.
-func TestAnswersByAnotherWay(t *testing.T) {
+func TestAsymmetricReplies(t *testing.T) {
 	h := newTestHost(t)
 	ctx := context.Background()
 	h.network(network.CreateRequest{Name: "b", EnableIPv6: &yes, Options: map[string]string{hostnet.OptMode4: hostnet.ModeOpen}})
@@ -166,7 +166,7 @@ func TestAnswersByAnotherWay(t *testing.T) {
 	web := h.join("web", nil, "b")
 	echo(t, web.NetNS, "tcp", 80)
 	reaches(t, "directly", h.outside, "tcp", at(web, 0, 80), outsideAddr)
-	_, err := h.Connect(ctx, containerID("web"), EndpointRequest{Network: "a"}) // by which the default route goes now
+	_, err := h.Connect(ctx, containerID("web"), EndpointRequest{Network: "a"}) // it takes over the default route
 	must(t, err)
 	for _, family := range []string{"-4", "-6"} {
 		if got := h.inAt(web.NetNS, "ip "+family+" route show default"); !strings.Contains(got, "eth1") || strings.Count(got, "default") != 1 {

@@ -58,18 +58,18 @@ func taskAddr(network, node int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, 10+node))
 }
 
-func TestSwarm(t *testing.T)            { testSwarm(t, true) }
-func TestSwarmFindsItself(t *testing.T) { testSwarm(t, false) }
+func TestSwarm(t *testing.T)                      { testSwarm(t, true) }
+func TestSwarmDetectsItsDataAddress(t *testing.T) { testSwarm(t, false) }
 
 // testSwarm runs two nodes, whose addresses for overlay traffic are configured or not.
 func testSwarm(t *testing.T, told bool) {
-	world := newWorld(t)
+	world := newOutside(t)
 	ctx := context.Background()
 	hosts := []*testHost{newHostIn(t, world, "10.99.0.11"), newHostIn(t, world, "10.99.0.12")}
 	if !told {
 		for _, h := range hosts {
 			h.stop()
-			h.untold = true
+			h.noDataAddr = true
 			h.start()
 		}
 	}
@@ -110,14 +110,14 @@ func testSwarm(t *testing.T, told bool) {
 			reaches(t, what+": task to task", ns, "tcp", taskAddr(1, 1-i).String()+":80", taskAddr(1, i).String())
 			reaches(t, what+": virtual address", ns, "tcp", "10.0.1.100:80", taskAddr(1, i).String())
 			reaches(t, what+": mesh from a task", ns, "tcp", h.addr.String()+":8080", "")
-			knows(t, ns, "web", "10.0.1.100")
-			knows(t, ns, "tasks.web", "10.0.1.10", "10.0.1.11")
-			knows(t, ns, "tasks.web.net1", "10.0.1.10", "10.0.1.11")
-			knows(t, ns, "web.2", "10.0.1.11")
-			knows(t, ns, "tasks.unknown", "NXDOMAIN")
-			knows(t, ns, "tasks.unknown.net1", "NXDOMAIN")
-			knows(t, ns, "99.1.0.10.in-addr.arpa", "NXDOMAIN")
-			knows(t, ns, "tasks.org", "SERVFAIL") // asked outside, where nobody answers
+			wantResolves(t, ns, "web", "10.0.1.100")
+			wantResolves(t, ns, "tasks.web", "10.0.1.10", "10.0.1.11")
+			wantResolves(t, ns, "tasks.web.net1", "10.0.1.10", "10.0.1.11")
+			wantResolves(t, ns, "web.2", "10.0.1.11")
+			wantResolves(t, ns, "tasks.unknown", "NXDOMAIN")
+			wantResolves(t, ns, "tasks.unknown.net1", "NXDOMAIN")
+			wantResolves(t, ns, "99.1.0.10.in-addr.arpa", "NXDOMAIN")
+			wantResolves(t, ns, "tasks.org", "SERVFAIL") // forwarded, but no upstream server answers
 			reaches(t, what+": outside", ns, "tcp", outsideAddr+":80", h.addr.String())
 		}
 	}
@@ -125,7 +125,7 @@ func testSwarm(t *testing.T, told bool) {
 	check("at first")
 
 	h := hosts[0]
-	for mac, ok := range map[string]bool{"03:42:11:22:33:44": false, "02:42:0a:00:01:63": true} { // nobody's, and that of 10.0.1.99
+	for mac, ok := range map[string]bool{"03:42:11:22:33:44": false, "02:42:0a:00:01:63": true} { // a multicast address, and the MAC of 10.0.1.99
 		req := h.request("mac", nil)
 		req.Endpoints = []EndpointRequest{{Network: "netid", Addr: taskAddr(1, 9), MAC: mac}}
 		if _, err := h.Join(ctx, req); (err == nil) != ok {
@@ -146,8 +146,8 @@ func testSwarm(t *testing.T, told bool) {
 	h.stop()
 	h.start()
 	must(t, h.Adopt(ctx, []string{containerID("web0")}))
-	knows(t, boxes[0].NetNS, "web", "SERVFAIL") // not told yet: no name is denied
-	knows(t, boxes[0].NetNS, "tasks.web", "SERVFAIL")
+	wantResolves(t, boxes[0].NetNS, "web", "SERVFAIL") // no assignments yet, so no NXDOMAIN
+	wantResolves(t, boxes[0].NetNS, "tasks.web", "SERVFAIL")
 	must(t, h.Apply(ctx, true, swarmItems(h.addr, nodes)))
 	check("after a restart")
 
@@ -165,7 +165,7 @@ func testSwarm(t *testing.T, told bool) {
 // TestChosenMAC: a container in an overlay network has the MAC address that it requested. Others reach
 // it by the one that follows from its IP address, in both families.
 func TestChosenMAC(t *testing.T) {
-	world := newWorld(t)
+	world := newOutside(t)
 	ctx := context.Background()
 	hosts := []*testHost{newHostIn(t, world, "10.99.0.11"), newHostIn(t, world, "10.99.0.12")}
 	nodes := []netip.Addr{hosts[0].addr, hosts[1].addr}

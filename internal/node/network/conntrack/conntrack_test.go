@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
 )
 
-// told is a flow as the kernel tells of it: from a client to asked, answered by by.
-func told(proto byte, asked, by netip.AddrPort) []byte {
+// flowMessage encodes a flow as the kernel reports it: from a client to asked, with replies from by.
+func flowMessage(proto byte, asked, by netip.AddrPort) []byte {
 	tuple := func(kind uint16, from, to netip.AddrPort) []byte {
 		src := uint16(ctaIPv4Src)
 		if from.Addr().Is6() {
@@ -33,15 +33,15 @@ func TestBothFamilies(t *testing.T) {
 	for _, c := range [][2]string{{"10.0.0.1:53", "10.0.0.2:5353"}, {"[fd00::1]:53", "[fd00::2]:5353"}} {
 		asked, by := netip.MustParseAddrPort(c[0]), netip.MustParseAddrPort(c[1])
 		var f Flow
-		if !f.parse(told(unix.IPPROTO_UDP, asked, by)) || f.OriginalDest != asked || f.ReplySource != by || f.Proto != unix.IPPROTO_UDP {
+		if !f.parse(flowMessage(unix.IPPROTO_UDP, asked, by)) || f.OriginalDest != asked || f.ReplySource != by || f.Proto != unix.IPPROTO_UDP {
 			t.Errorf("%v is read as %+v", c, f)
 		}
 	}
 }
 
-// FuzzFlow: whatever stands in a netlink message, reading it ends.
+// FuzzFlow: parsing terminates for any netlink message.
 func FuzzFlow(f *testing.F) {
-	f.Add(told(unix.IPPROTO_UDP, netip.MustParseAddrPort("10.0.0.1:53"), netip.MustParseAddrPort("10.0.0.2:53")))
+	f.Add(flowMessage(unix.IPPROTO_UDP, netip.MustParseAddrPort("10.0.0.1:53"), netip.MustParseAddrPort("10.0.0.2:53")))
 	f.Add([]byte{2, 0, 0, 0, 3, 0, 1, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var fl Flow
@@ -51,8 +51,8 @@ func FuzzFlow(f *testing.F) {
 	})
 }
 
-// TestClosedConnectionsAreLeftAlone: a client may begin another from the same port at any
-// moment, which the kernel could not tell from the old one.
+// TestClosedConnectionsAreLeftAlone: a client may open a new connection from the same port at any moment,
+// which the kernel could not distinguish from the old one.
 func TestClosedConnectionsAreLeftAlone(t *testing.T) {
 	c := On(namespacetest.New(t))
 	defer c.Close()
@@ -62,7 +62,7 @@ func TestClosedConnectionsAreLeftAlone(t *testing.T) {
 	const established, timeWait = 3, 7
 	for port, state := range map[uint16]byte{1: established, 2: timeWait} {
 		asked := netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), port)
-		m := message(ctNew, unix.AF_INET, told(unix.IPPROTO_TCP, asked, asked)[4:], attribute(ctaTimeout, []byte{0, 0, 0, 100}),
+		m := message(ctNew, unix.AF_INET, flowMessage(unix.IPPROTO_TCP, asked, asked)[4:], attribute(ctaTimeout, []byte{0, 0, 0, 100}),
 			attribute(ctaProtoInfo|unix.NLA_F_NESTED, attribute(ctaInfoTCP|unix.NLA_F_NESTED, attribute(ctaTCPState, []byte{state}))))
 		binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|unix.NLM_F_CREATE|unix.NLM_F_ACK)
 		if err := c.ask(m, m, func(syscall.NetlinkMessage) {}); err != unix.Errno(0) {

@@ -61,7 +61,7 @@ func (o outside) server(addr string, answer func(w dns.ResponseWriter, q *dns.Ms
 	return Upstream{Addr: netip.MustParseAddr(addr)}
 }
 
-func says(text string) func(dns.ResponseWriter, *dns.Msg) {
+func answersWith(text string) func(dns.ResponseWriter, *dns.Msg) {
 	return func(w dns.ResponseWriter, q *dns.Msg) {
 		a := new(dns.Msg).SetReply(q)
 		a.Answer = []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: q.Question[0].Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{text}}}
@@ -80,8 +80,7 @@ func text(a *dns.Msg) string {
 	return a.Answer[0].(*dns.TXT).Txt[0]
 }
 
-// Servers of the outside may be slow, silent or broken: a question is answered as long as
-// one of them has an answer.
+// Upstream servers may be slow, silent or broken: a query is answered as long as one of them has an answer.
 func TestForward(t *testing.T) {
 	o := outside{t, namespacetest.New(t)}
 	r := New(nil, o.ns, slog.New(slog.DiscardHandler))
@@ -94,9 +93,9 @@ func TestForward(t *testing.T) {
 
 	others := make(chan struct{}, 10)
 	slow := o.server("127.0.0.2", func(w dns.ResponseWriter, q *dns.Msg) {
-		<-others // what it is asked waits until the next server was asked
+		<-others // delay the answer until the next server has been queried
 		others <- struct{}{}
-		says("slow")(w, q)
+		answersWith("slow")(w, q)
 	})
 	busy := o.server("127.0.0.3", func(w dns.ResponseWriter, q *dns.Msg) {
 		others <- struct{}{}
@@ -107,7 +106,7 @@ func TestForward(t *testing.T) {
 	}
 
 	silent := o.server("127.0.0.4", func(dns.ResponseWriter, *dns.Msg) {})
-	good := o.server("127.0.0.5", says("good"))
+	good := o.server("127.0.0.5", answersWith("good"))
 	if got := ask(options, silent, good); got != "good" {
 		t.Errorf("beside a silent server: %s", got)
 	}
@@ -115,7 +114,7 @@ func TestForward(t *testing.T) {
 	var asked atomic.Int32
 	deaf := o.server("127.0.0.6", func(w dns.ResponseWriter, q *dns.Msg) {
 		if asked.Add(1) == 2 { // one packet was lost
-			says("again")(w, q)
+			answersWith("again")(w, q)
 		}
 	})
 	if got := ask(options, deaf); got != "again" {
@@ -130,15 +129,15 @@ func TestForward(t *testing.T) {
 		t.Errorf("no server: %s", got)
 	}
 
-	options.Rotate, r.nextServerDelay = true, nextServerDelay // else the next one may be faster
-	other := o.server("127.0.0.9", says("other"))
+	options.Rotate, r.nextServerDelay = true, nextServerDelay // otherwise the next server may be faster
+	other := o.server("127.0.0.9", answersWith("other"))
 	first, second := ask(options, good, other), ask(options, good, other)
 	if got := []string{first, second}; !slices.Contains(got, "good") || !slices.Contains(got, "other") {
 		t.Errorf("by rotation: %q", got)
 	}
 }
 
-// names knows one name, and servers for all others.
+// names resolves one name and has upstream servers for the others.
 type names struct{ beyond Upstreams }
 
 func (n names) Addrs(_, name string) ([]netip.Addr, bool) {
@@ -153,8 +152,8 @@ func (n names) Fallback(_, name string) Fallback {
 }
 func (n names) Upstreams(string) Upstreams { return n.beyond }
 
-// A container that has ended does not wait for a server of the outside: its questions fail.
-func TestCloseEndsQuestions(t *testing.T) {
+// A container that has ended does not wait for an upstream server: its queries fail.
+func TestCloseEndsQueries(t *testing.T) {
 	o := outside{t, namespacetest.New(t)}
 	asked := make(chan struct{}, 10)
 	silent := o.server("127.0.0.2", func(dns.ResponseWriter, *dns.Msg) { asked <- struct{}{} })
@@ -184,10 +183,10 @@ func TestCloseEndsQuestions(t *testing.T) {
 	}
 }
 
-// An answer has an EDNS record if its query has one, and else none.
-func TestAnswersSpeakEDNS(t *testing.T) {
+// An answer has an EDNS record only if its query has one.
+func TestAnswersMirrorEDNS(t *testing.T) {
 	o := outside{t, namespacetest.New(t)}
-	old := o.server("127.0.0.2", says("old")) // which knows no EDNS
+	old := o.server("127.0.0.2", answersWith("old")) // without EDNS support
 	r := New(names{Upstreams{[]Upstream{old}, ParseOptions(nil)}}, o.ns, slog.New(slog.DiscardHandler))
 	for name, rcode := range map[string]int{"web.": dns.RcodeSuccess, "nobody.": dns.RcodeNameError, "example.org.": dns.RcodeSuccess} {
 		q := new(dns.Msg).SetQuestion(name, dns.TypeTXT)

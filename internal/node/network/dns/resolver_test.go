@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestEachContainerHasItsShareOfQuestions: however many containers have questions
-// that nobody answers, the next one can still ask.
-func TestEachContainerHasItsShareOfQuestions(t *testing.T) {
+// TestEachContainerHasItsShareOfQueries: however many containers have unanswered queries, the next container
+// can still send its own.
+func TestEachContainerHasItsShareOfQueries(t *testing.T) {
 	r := New(nil, 0, nil)
 	flood := func(a *asker) (held []func()) {
 		for {

@@ -99,8 +99,8 @@ func (b *builder) of(n Bridge) []Subnet {
 	return slices.DeleteFunc(slices.Clone(n.Subnets), func(s Subnet) bool { return nft.FamilyOf(s.Addr()) != b.f })
 }
 
-// directly accepts packets to containers of a bridge that need no NAT.
-func (b *builder) directly(fwd nft.ChainRef, n Bridge) {
+// acceptRouted accepts packets to containers of a bridge that need no NAT.
+func (b *builder) acceptRouted(fwd nft.ChainRef, n Bridge) {
 	icmp := uint8(unix.IPPROTO_ICMP)
 	if b.f == nft.IP6 {
 		icmp = unix.IPPROTO_ICMPV6
@@ -138,7 +138,7 @@ func (b *builder) filter() {
 		b.rule(fwd, nft.In(b.bridges, nft.OifName), nft.Marked(b.passes.Value, b.passes.Mask), nft.Accept())
 	}
 	for _, n := range b.nets {
-		b.directly(fwd, n)
+		b.acceptRouted(fwd, n)
 	}
 	b.links(fwd, b.linked)
 	b.rule(fwd, nft.In(b.bridges, nft.IifName), nft.In(b.bridges, nft.OifName), nft.Drop())

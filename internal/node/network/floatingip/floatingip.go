@@ -107,7 +107,7 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	a := link.Address(f)
 	a.LinkIndex, a.ValidLft = index, int(lease/time.Second)
 	n := neighbours{h.ns, index, dev.Attrs().HardwareAddr}
-	if alone && had && n.have(f.Addr()) {
+	if alone && had && n.anyHas(f.Addr()) {
 		h.yielded[f.Addr()] = true
 		return h.drop(*a, "no manager answers, and another host has it")
 	}
@@ -120,7 +120,7 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	if alone {
 		return nil // do not compete with a node that managers may have chosen since
 	}
-	if err := n.tell(f.Addr()); err != nil {
+	if err := n.announce(f.Addr()); err != nil {
 		return fmt.Errorf("floating address %s: announcing it to neighbours: %w", f, err)
 	}
 	return nil

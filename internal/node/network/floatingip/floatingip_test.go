@@ -16,14 +16,14 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 )
 
-// one is a host on a wire with another one.
-type one struct {
+// testHost is one of two hosts on a link.
+type testHost struct {
 	*Host
 	dev netlink.Link
 }
 
-// twoHosts have the addresses 10.9.0.1 and 10.9.0.2 on a wire between them.
-func twoHosts(t *testing.T) (hosts [2]one) {
+// twoHosts creates hosts with the addresses 10.9.0.1 and 10.9.0.2 on a common link.
+func twoHosts(t *testing.T) (hosts [2]testHost) {
 	if os.Geteuid() != 0 {
 		t.Skip("namespaces need root")
 	}
@@ -64,20 +64,20 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func (o one) has(t *testing.T, f netip.Prefix) bool {
+func (o testHost) has(t *testing.T, f netip.Prefix) bool {
 	t.Helper()
 	own, err := o.links.Addresses()
 	check(t, err)
 	return own[f.Addr()]
 }
 
-// TestFollow: a host has the addresses that it is to have, says so to its neighbours, and
-// lets go of them, also where another process of it took them.
+// TestFollow: a host adds the addresses that are assigned to it, announces them to its neighbours, and
+// removes them, also if an earlier daemon added them.
 func TestFollow(t *testing.T) {
 	hosts := twoHosts(t)
 	a, b := hosts[0], hosts[1]
 	floats := []netip.Prefix{netip.MustParsePrefix("10.9.0.50/32"), netip.MustParsePrefix("fd09::50/128")}
-	for _, f := range floats { // b takes a third host for the holder
+	for _, f := range floats { // b's neighbour cache points to a third host
 		check(t, b.links.NeighSet(&netlink.Neigh{LinkIndex: b.dev.Attrs().Index, IP: f.Addr().AsSlice(), HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 0, 9}, State: netlink.NUD_STALE}))
 	}
 	check(t, a.Reconcile(floats, netip.Addr{}, 0))
@@ -86,7 +86,7 @@ func TestFollow(t *testing.T) {
 			t.Errorf("the host has not got %s", f)
 		}
 		for end := time.Now().Add(20 * time.Second); ; runtime.Gosched() {
-			check(t, a.Reconcile(floats, netip.Addr{}, 0)) // it is said again with each lease
+			check(t, a.Reconcile(floats, netip.Addr{}, 0)) // each lease renewal announces it again
 			var mac net.HardwareAddr
 			all, err := b.links.NeighList(b.dev.Attrs().Index, 0)
 			check(t, err)
@@ -105,7 +105,7 @@ func TestFollow(t *testing.T) {
 	}
 	own := netip.MustParsePrefix("10.9.0.60/32")
 	check(t, a.links.AddrAdd(a.dev, link.Address(own)))
-	next := New(a.links, a.ns, a.log) // as a daemon that starts anew
+	next := New(a.links, a.ns, a.log) // a restarted daemon
 	check(t, next.Reconcile([]netip.Prefix{floats[1], own}, netip.Addr{}, 0))
 	if a.has(t, floats[0]) || !a.has(t, floats[1]) {
 		t.Error("a daemon that starts anew does not go on from what there is")
@@ -116,8 +116,9 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestAlone: a host that hears no manager keeps an address until another one has it.
-func TestAlone(t *testing.T) {
+// TestAddressIsKeptWithoutManagers: a host that has lost its managers keeps an address until another host has
+// it.
+func TestAddressIsKeptWithoutManagers(t *testing.T) {
 	hosts := twoHosts(t)
 	a, b := hosts[0], hosts[1]
 	for _, f := range []netip.Prefix{netip.MustParsePrefix("10.9.0.50/24"), netip.MustParsePrefix("fd09::50/128")} {

@@ -17,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
-// answerTime is how long have waits for replies.
+// answerTime is how long anyHas waits for replies.
 const answerTime = 200 * time.Millisecond
 
 // neighbours are the hosts on the link of an interface, which has the address mac.
@@ -27,9 +27,9 @@ type neighbours struct {
 	mac   net.HardwareAddr
 }
 
-// tell announces an address of this interface, by an ARP announcement (RFC 5227, 2.3) or an unsolicited
+// announce announces an address of this interface, by an ARP announcement (RFC 5227, 2.3) or an unsolicited
 // neighbour advertisement (RFC 4861, 7.2.6).
-func (n neighbours) tell(a netip.Addr) error {
+func (n neighbours) announce(a netip.Addr) error {
 	if len(n.mac) != 6 {
 		return nil // a link without neighbours
 	}
@@ -50,8 +50,8 @@ func (n neighbours) tell(a netip.Addr) error {
 	return err
 }
 
-// have reports whether a neighbour replies that it has an address.
-func (n neighbours) have(a netip.Addr) bool {
+// anyHas reports whether a neighbour replies that it has an address.
+func (n neighbours) anyHas(a netip.Addr) bool {
 	if len(n.mac) != 6 {
 		return false
 	}

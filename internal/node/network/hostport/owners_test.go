@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
-// TestOwnersOfPorts: all that are asked for are found in one look, by protocol.
+// TestOwnersOfPorts: one scan finds the owners of all requested ports, by protocol.
 func TestOwnersOfPorts(t *testing.T) {
 	ns, err := namespace.Here()
 	if err != nil {

@@ -58,15 +58,15 @@ func Elsewhere(ns netns.NsHandle, four netip.Addr) (l *net.TCPListener, at uint1
 	go func() {
 		defer unix.Close(own)
 		relay{ns: netns.NsHandle(own), each: func(c *net.TCPConn) (Onward, bool) {
-			port, err := asked(c)
+			port, err := originalPort(c)
 			return Onward{To: netip.AddrPortFrom(four, port)}, err == nil && port != at
 		}}.run(l)
 	}()
 	return l, at, nil
 }
 
-// asked returns the port of a connection before DNAT.
-func asked(c *net.TCPConn) (port uint16, err error) {
+// originalPort returns the port of a connection before DNAT.
+func originalPort(c *net.TCPConn) (port uint16, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return 0, err

@@ -17,7 +17,7 @@ func generations(ids ...uint32) (all []cluster.DataKey) {
 	return all
 }
 
-// host is one with a key of its own.
+// host is a peer with its private key.
 type host struct {
 	Peer
 	own *ecdh.PrivateKey
@@ -44,8 +44,8 @@ func (h host) plan(t *testing.T, keys []cluster.DataKey, peers ...host) map[stat
 	return got
 }
 
-// TestPlan: what a host says, those it is for hear, also while one of them has a newer key
-// of the swarm's than the other; and nobody else could.
+// TestPlan: the receiver of a host's packets can decrypt them, also while one of the two has a newer swarm
+// key than the other. No other host can.
 func TestPlan(t *testing.T) {
 	for _, at := range [][3]string{{"10.0.0.1", "10.0.0.2", "10.0.0.3"}, {"fd00::1", "fd00::2", "fd00::3"}} {
 		a, b, c := newHost(t, at[0]), newHost(t, at[1]), newHost(t, at[2])
@@ -80,9 +80,9 @@ func ids(keys []cluster.DataKey) (all []uint32) {
 	return all
 }
 
-// TestNothingTwice: each key seals in one direction, and a host that has booted, or has
-// another address, has none of those before.
-func TestNothingTwice(t *testing.T) {
+// TestKeysAreNeverReused: each key encrypts in one direction, and a host gets new keys after a reboot or a
+// change of its address.
+func TestKeysAreNeverReused(t *testing.T) {
 	a, b := newHost(t, "10.0.0.1"), newHost(t, "10.0.0.2")
 	booted, moved := newHost(t, "10.0.0.1"), a
 	moved.Addr = netip.MustParseAddr("10.0.0.9")
@@ -103,8 +103,8 @@ func TestNothingTwice(t *testing.T) {
 	}
 }
 
-// TestWrongKey: a peer that gives an impossible key is alone with that.
-func TestWrongKey(t *testing.T) {
+// TestInvalidPeerKey: a peer with an invalid key does not affect the other peers.
+func TestInvalidPeerKey(t *testing.T) {
 	a, b, evil := newHost(t, "10.0.0.1"), newHost(t, "10.0.0.2"), host{Peer: Peer{Addr: netip.MustParseAddr("10.0.0.3")}}
 	if got := a.plan(t, generations(1, 2, 3), evil, b); len(got) != 4 {
 		t.Errorf("%d states", len(got))

@@ -46,7 +46,7 @@ func (l *Host) Bridge(b Bridge) (existed bool, err error) {
 		}
 	}
 	if err == nil {
-		err = l.dress(link, b)
+		err = l.configureBridge(link, b)
 	}
 	if err != nil {
 		return existed, fmt.Errorf("bridge %s: %w", b.Name, err)
@@ -54,8 +54,8 @@ func (l *Host) Bridge(b Bridge) (existed bool, err error) {
 	return existed, nil
 }
 
-func (l *Host) dress(link netlink.Link, b Bridge) error {
-	if sixth(b.Addrs) == "0" {
+func (l *Host) configureBridge(link netlink.Link, b Bridge) error {
+	if disableIPv6Value(b.Addrs) == "0" {
 		if _, err := l.Forward(true); err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (l *Host) forget(link netlink.Link, keep []netip.Prefix) error {
 // Raise adds addresses to an interface and sets it up. IPv6 is disabled on an interface that gets no IPv6
 // address.
 func (l *Host) Raise(link netlink.Link, addrs ...netip.Prefix) error {
-	if _, err := namespace.SetAll(l.ns, speaking(link.Attrs().Name, addrs)); err != nil {
+	if _, err := namespace.SetAll(l.ns, ipv6Sysctls(link.Attrs().Name, addrs)); err != nil {
 		return err
 	}
 	for _, a := range addrs {
@@ -111,7 +111,7 @@ func (l *Host) RaiseBare(link netlink.Link, six bool) error {
 		return l.Raise(link)
 	}
 	name := link.Attrs().Name
-	set := speaking(name, []netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)})
+	set := ipv6Sysctls(name, []netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)})
 	set[setting("ipv6", name, "addr_gen_mode")] = "1" // not even a link-local address
 	if _, err := namespace.SetAll(l.ns, set); err != nil {
 		return err
@@ -158,7 +158,7 @@ func (l *Host) Plug(p Pair, ns netns.NsHandle) (int, error) {
 			return index, fmt.Errorf("interface %s: %w", p.Name, err)
 		}
 	}
-	if err := dressInside(ns, p); err != nil {
+	if err := configureInside(ns, p); err != nil {
 		return index, fmt.Errorf("interface %s: %w", p.Inside, err)
 	}
 	return index, nil
@@ -174,14 +174,14 @@ func (l *Host) Pin(index int, mac net.HardwareAddr) error {
 	})
 }
 
-func dressInside(ns netns.NsHandle, p Pair) error {
+func configureInside(ns netns.NsHandle, p Pair) error {
 	return Inside(ns, func(h *Handle) error {
 		link, err := h.LinkByName(p.Inside)
 		if err != nil {
 			return err
 		}
-		if sixth(p.Addrs) == "0" {
-			if _, err := namespace.SetAll(ns, speaking(p.Inside, p.Addrs)); err != nil {
+		if disableIPv6Value(p.Addrs) == "0" {
+			if _, err := namespace.SetAll(ns, ipv6Sysctls(p.Inside, p.Addrs)); err != nil {
 				return err
 			}
 		}

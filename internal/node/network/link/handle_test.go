@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
 )
 
-// A list that changes while the kernel writes it is asked for again, and is no error.
-func TestListsChangeMeanwhile(t *testing.T) {
+// A netlink dump that is interrupted by a change is repeated, without an error.
+func TestInterruptedDumpIsRepeated(t *testing.T) {
 	fault := errors.New("no such thing")
 	for _, c := range []struct {
 		interrupted int
@@ -34,7 +34,7 @@ func TestListsChangeMeanwhile(t *testing.T) {
 	}
 }
 
-// Interfaces come and go on a busy host, and all of them can be listed at any moment.
+// Interfaces can be listed at any moment, also while a busy host creates and deletes them.
 func TestInterfacesComeAndGo(t *testing.T) {
 	ns := namespacetest.New(t)
 	h, err := NewHandle(ns)
@@ -42,7 +42,7 @@ func TestInterfacesComeAndGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer h.Close()
-	const many = 200 // more than the kernel writes in one part
+	const many = 200 // more than fit into one part of a dump
 	bridge := func(i int) *netlink.Bridge {
 		return &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprint("b", i)}}
 	}

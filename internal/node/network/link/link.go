@@ -174,8 +174,8 @@ func setting(family, ifname, key string) string {
 	return "net/" + family + "/conf/" + strings.ReplaceAll(ifname, "/", ".") + "/" + key
 }
 
-// sixth returns the value of disable_ipv6 for an interface with these addresses.
-func sixth(addrs []netip.Prefix) string {
+// disableIPv6Value returns the value of disable_ipv6 for an interface with these addresses.
+func disableIPv6Value(addrs []netip.Prefix) string {
 	for _, a := range addrs {
 		if a.Addr().Is6() {
 			return "0"
@@ -184,12 +184,12 @@ func sixth(addrs []netip.Prefix) string {
 	return "1"
 }
 
-// speaking returns the IPv6 settings of an interface with these addresses. Router advertisements and
+// ipv6Sysctls returns the IPv6 settings of an interface with these addresses. Router advertisements and
 // redirects are ignored, because only containers could send them. Duplicate address detection is off: until
 // it ends, the host would send no neighbour solicitations, and packets for containers would be lost.
-func speaking(ifname string, addrs []netip.Prefix) map[string]string {
-	set := map[string]string{setting("ipv6", ifname, "disable_ipv6"): sixth(addrs)}
-	if sixth(addrs) == "0" {
+func ipv6Sysctls(ifname string, addrs []netip.Prefix) map[string]string {
+	set := map[string]string{setting("ipv6", ifname, "disable_ipv6"): disableIPv6Value(addrs)}
+	if disableIPv6Value(addrs) == "0" {
 		set[setting("ipv6", ifname, "accept_dad")] = "0"
 		set[setting("ipv6", ifname, "accept_ra")] = "0"
 		set[setting("ipv6", ifname, "accept_redirects")] = "0"

@@ -89,7 +89,7 @@ func (l *Host) PlugShared(s Share, ns netns.NsHandle) error {
 	if err != nil {
 		return fmt.Errorf("failed to create the %s port: %w", s.Kind, err)
 	}
-	return dressInside(ns, Pair{Inside: s.Inside, Addrs: s.Addrs})
+	return configureInside(ns, Pair{Inside: s.Inside, Addrs: s.Addrs})
 }
 
 // Unplug deletes an interface in a container's namespace, if it exists.
@@ -115,11 +115,11 @@ func (l *Host) Parent(name string, nowhere bool) (made bool, err error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name
 	if nowhere {
-		err := l.raiseNew(&netlink.Dummy{LinkAttrs: attrs})
+		err := l.bringUpNew(&netlink.Dummy{LinkAttrs: attrs})
 		if errors.Is(err, unix.EOPNOTSUPP) { // without the module dummy, use a veth pair
 			peer := netlink.NewVeth(attrs)
 			peer.PeerName = "dp" + strings.TrimPrefix(name, "dm")
-			if err = l.raiseNew(peer); err == nil {
+			if err = l.bringUpNew(peer); err == nil {
 				err = l.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: peer.PeerName}})
 			}
 		}
@@ -140,14 +140,14 @@ func (l *Host) Parent(name string, nowhere bool) (made bool, err error) {
 		return false, errs.Invalidf("-o parent interface was not found on the host: %s", of)
 	}
 	attrs.ParentIndex = over.Attrs().Index
-	err = l.raiseNew(&netlink.Vlan{LinkAttrs: attrs, VlanId: id, VlanProtocol: netlink.VLAN_PROTOCOL_8021Q})
+	err = l.bringUpNew(&netlink.Vlan{LinkAttrs: attrs, VlanId: id, VlanProtocol: netlink.VLAN_PROTOCOL_8021Q})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return false, errs.NotImplementedf("failed to create %s vlan link: this kernel has no VLANs (modprobe 8021q)", name)
 	}
 	return err == nil, err
 }
 
-func (l *Host) raiseNew(link netlink.Link) error {
+func (l *Host) bringUpNew(link netlink.Link) error {
 	err := l.LinkAdd(link)
 	if err == nil {
 		err = l.LinkSetUp(link)

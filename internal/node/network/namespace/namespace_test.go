@@ -21,8 +21,8 @@ func needRoot(t *testing.T) {
 	}
 }
 
-// where is the namespace a function finds itself in.
-func where(t *testing.T) string {
+// currentNS returns the calling thread's network namespace.
+func currentNS(t *testing.T) string {
 	t.Helper()
 	to, err := os.Readlink(ofThread)
 	if err != nil {
@@ -45,22 +45,22 @@ func TestDo(t *testing.T) {
 	if !Exists(path) || Exists(filepath.Dir(path)) || Exists(path+"x") {
 		t.Errorf("a namespace: %v, its folder: %v, nothing: %v", Exists(path), Exists(filepath.Dir(path)), Exists(path+"x"))
 	}
-	home, inner := where(t), ""
+	home, inner := currentNS(t), ""
 	wrong := errors.New("what f returns")
 	err = DoAt(path, func(ns netns.NsHandle) error {
-		inner = where(t)
+		inner = currentNS(t)
 		return Do(ns, func() error { return wrong })
 	})
-	if err != wrong || inner == home || where(t) != home {
-		t.Errorf("error %v, namespace %s inside, %s before, %s after", err, inner, home, where(t))
+	if err != wrong || inner == home || currentNS(t) != home {
+		t.Errorf("error %v, namespace %s inside, %s before, %s after", err, inner, home, currentNS(t))
 	}
-	// A test that gives up inside, and a namespace that is none.
+	// A function that calls runtime.Goexit, as t.Fatal does, and a path that is not a namespace.
 	_ = DoAt(path, func(netns.NsHandle) error { runtime.Goexit(); return nil })
 	if err := DoAt(os.DevNull, func(netns.NsHandle) error { t.Error("called"); return nil }); err == nil {
 		t.Error("entered a device")
 	}
-	if where(t) != home {
-		t.Errorf("%s is not home", where(t))
+	if currentNS(t) != home {
+		t.Errorf("%s is not home", currentNS(t))
 	}
 }
 
@@ -127,7 +127,7 @@ func TestPool(t *testing.T) {
 	if n := left(); n != 1 {
 		t.Errorf("%d left by the pool; want the one that is ours", n)
 	}
-	// What an earlier process left goes, what is in use stays.
+	// Leftovers of an earlier process are removed, but namespaces in use are kept.
 	if _, err := Make(dir); err != nil {
 		t.Fatal(err)
 	}

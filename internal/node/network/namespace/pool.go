@@ -135,14 +135,14 @@ func makeIn(dir string, users hostinfo.Users) (string, error) {
 // bindNew creates and configures a namespace and binds it to path.
 func bindNew(path string) error {
 	return visit(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() error {
-		return errors.Join(unix.Mount(ofThread, path, "bind", unix.MS_BIND, ""), dress())
+		return errors.Join(unix.Mount(ofThread, path, "bind", unix.MS_BIND, ""), configure())
 	})
 }
 
 // bindNewOf is bindNew for containers with a user namespace. A user namespace with the same ids owns the
 // network namespace, so that root in the container has its capabilities there.
 func bindNewOf(users hostinfo.Users, path string) error {
-	runtime.LockOSThread() // who traces a process is a thread
+	runtime.LockOSThread() // a ptrace tracer is a thread, not a process
 	defer runtime.UnlockOSThread()
 	p, err := users.Start(unix.CLONE_NEWNET)
 	if err != nil {
@@ -154,7 +154,7 @@ func bindNewOf(users hostinfo.Users, path string) error {
 	if err := errors.Join(err, waited); err != nil {
 		return err
 	}
-	return DoAt(path, func(netns.NsHandle) error { return dress() })
+	return DoAt(path, func(netns.NsHandle) error { return configure() })
 }
 
 // settings are the sysctls of new namespaces. Bridged frames must not pass the IP hooks. Reverse path
@@ -176,8 +176,8 @@ var settings = map[string]string{
 	"net/ipv4/conf/default/accept_redirects": "0",
 }
 
-// dress configures the namespace of the calling thread.
-func dress() error {
+// configure configures the namespace of the calling thread.
+func configure() error {
 	for key, value := range settings {
 		if _, err := Set(key, value); err != nil {
 			return err

@@ -11,9 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
 )
 
-// Each of thousands of back ends gets its part of the connections, in both families, also
-// where some get more than others: the kernel's map has an entry for every number that the
-// rule may draw.
+// Each of thousands of backends gets its share of the connections, in both families and also with unequal
+// weights: the kernel's map has an entry for every number that the rule may generate.
 func TestBalanceReachesEveryBackEnd(t *testing.T) {
 	c := On(namespacetest.New(t))
 	defer c.Close()
@@ -52,7 +51,7 @@ func TestBalanceReachesEveryBackEnd(t *testing.T) {
 	}
 }
 
-// backEnd is the address of one of many.
+// backEnd returns the address of backend i.
 func backEnd(f Family, i int) netip.Addr {
 	if f == IP6 {
 		b := netip.MustParseAddr("fd00::").As16()
@@ -62,7 +61,7 @@ func backEnd(f Family, i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 }
 
-// Named sets take and give back any number of elements, also of the longest kind.
+// Any number of elements can be added to and read from named sets, also with the longest key type.
 func TestSetsTakeThousandsOfElements(t *testing.T) {
 	c := On(namespacetest.New(t))
 	defer c.Close()

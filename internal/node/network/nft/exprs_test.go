@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 )
 
-// matches does what the kernel does with Within.
+// matches evaluates the expressions of Within as the kernel does.
 func matches(w Exprs, a netip.Addr) bool {
 	got, mask := a.AsSlice(), w[1].(*expr.Bitwise).Mask
 	for i := range got {

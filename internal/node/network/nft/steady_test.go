@@ -7,7 +7,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
 )
 
-// Rules that somebody changes while they are read are read again.
+// Rules that change while they are read are read again.
 func TestRulesChangeMeanwhile(t *testing.T) {
 	ns := namespacetest.New(t)
 	c, other := On(ns), On(ns)

@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// crowd is a network of services with ten tasks each, here and elsewhere.
-func crowd(services int) *plan {
+// largePlan returns a network of services with ten tasks each, on this node and others.
+func largePlan(services int) *plan {
 	p := &plan{net: cluster.WantedNetwork{
 		ID: "crowd", Name: "crowd", Driver: "overlay", VNI: 0x2000, Port: 4789,
 		Subnet: netip.MustParsePrefix("10.32.0.0/16"), Gateway: netip.MustParseAddr("10.32.0.1"),
@@ -36,11 +36,11 @@ func crowd(services int) *plan {
 	return p
 }
 
-// BenchmarkChange is one back end leaving or coming back, in a network of 200
-// services and 2,000 tasks, with 100 of the tasks on this host.
+// BenchmarkChange measures removing or restoring one backend in a network of 200 services and 2,000 tasks,
+// with 100 of the tasks on this host.
 func BenchmarkChange(b *testing.B) {
 	l := newLab(b)
-	p := crowd(200)
+	p := largePlan(200)
 	h := l.hosts[1]
 	start := time.Now()
 	if err := h.Apply(context.Background(), true, p.items(1)); err != nil {
@@ -70,26 +70,26 @@ func BenchmarkChange(b *testing.B) {
 	b.Logf("complete Apply that changes nothing: %v", time.Since(start))
 }
 
-// BenchmarkOfPlain compares a TCP stream from task to task with one between
-// namespaces on a VXLAN laid by hand, on the same two hosts.
+// BenchmarkOfPlain compares a TCP stream from task to task with one between namespaces on a manually
+// configured VXLAN, on the same two hosts.
 func BenchmarkOfPlain(b *testing.B) {
 	l := newLab(b)
 	startApp(l)
 	for i := 1; i <= 2; i++ {
 		l.plainVXLAN(i)
 	}
-	turns(b, way{"plain", l.pipe("skov-p1", "skov-p2", "10.200.0.2:90").burst}, way{"task", l.pipe("skov-c1", "skov-c2", "10.0.1.12:90").burst})
+	compareVariants(b, variant{"plain", l.pipe("skov-p1", "skov-p2", "10.200.0.2:90").burst}, variant{"task", l.pipe("skov-c1", "skov-c2", "10.0.1.12:90").burst})
 }
 
-// BenchmarkPublished compares a TCP stream from another host to a task, over the overlay,
-// with those to its published port: of a node without a task, and of its own node.
+// BenchmarkPublished compares a TCP stream from another host to a task over the overlay with streams to its
+// published port, on a node without a task and on the task's node.
 func BenchmarkPublished(b *testing.B) {
 	l := newLab(b)
 	p := ingressPlan().endpoint("m1", 1, "10.0.9.11", "none")
 	port := p.services[0].Ports[0]
 	port.PublishedPort, port.TargetPort = 9001, 91
 	p.services[0].Ports = append(p.services[0].Ports, port)
-	l.tell(p)
+	l.assign(p)
 	containers := map[int]string{}
 	for i := 1; i <= 2; i++ {
 		name := fmt.Sprint("m", i)
@@ -98,21 +98,21 @@ func BenchmarkPublished(b *testing.B) {
 		containers[i] = ns
 	}
 	task := containers[2]
-	turns(b, way{"task", l.pipeTo(containers[1], "10.0.9.12:90", task, ":90").burst},
-		way{"hop", l.pipeTo("skov-cl1", "10.99.0.1:9001", task, ":91").burst}, way{"own", l.pipeTo("skov-cl1", "10.99.0.2:8080", task, ":80").burst})
+	compareVariants(b, variant{"task", l.pipeTo(containers[1], "10.0.9.12:90", task, ":90").burst},
+		variant{"hop", l.pipeTo("skov-cl1", "10.99.0.1:9001", task, ":91").burst}, variant{"own", l.pipeTo("skov-cl1", "10.99.0.2:8080", task, ":80").burst})
 }
 
-// way is one to be compared: a burst tells its speed, and the CPU seconds that it took for
-// as much.
-type way struct {
+// variant is one of the paths that a benchmark compares. burst returns its speed and its CPU seconds per
+// unit.
+type variant struct {
 	name  string
 	burst func() (speed, cost float64)
 }
 
-// turns compares ways with the first. They take turns every few hundredths of a second, in
-// any order, so that what else the machine does hits all alike; with a few hundred turns
-// the medians stand still.
-func turns(b *testing.B, ways ...way) {
+// compareVariants compares variants with the first. They alternate every few hundredths of a second in random
+// order, so that other load on the machine affects all alike. The medians are stable after a few hundred
+// rounds.
+func compareVariants(b *testing.B, ways ...variant) {
 	speed, cost := make([][]float64, len(ways)), make([][]float64, len(ways))
 	for b.Loop() {
 		s, c := make([]float64, len(ways)), make([]float64, len(ways))
@@ -130,8 +130,8 @@ func turns(b *testing.B, ways ...way) {
 	}
 }
 
-// BenchmarkEncrypted is what a TCP stream between two hosts carries in an encrypted
-// network, by our own port, beside what one in clear does.
+// BenchmarkEncrypted compares a TCP stream between two hosts in a network that package udptunnel encrypts
+// with one in an unencrypted network.
 func BenchmarkEncrypted(b *testing.B) {
 	l := newLab(b)
 	for _, h := range l.hosts[1:] {
@@ -144,7 +144,7 @@ func BenchmarkEncrypted(b *testing.B) {
 		sealed.endpoints[i].NetworkID = "sealed"
 	}
 	sealed.services = nil
-	l.tell(appPlan(), sealed)
+	l.assign(appPlan(), sealed)
 	for i := 1; i <= 2; i++ {
 		for _, net := range []string{"app", "sealed"} {
 			name := fmt.Sprint(net, i)
@@ -166,28 +166,27 @@ func BenchmarkEncrypted(b *testing.B) {
 	b.ReportMetric(median(cost), "CPU-s/GB")
 }
 
-// BenchmarkVirtualAddress compares a TCP stream through a service's address with one to
-// its task, led by the socket and by the rules.
+// BenchmarkVirtualAddress compares a TCP stream to a task with streams to its service's virtual IP, balanced
+// at the socket and by nftables rules.
 func BenchmarkVirtualAddress(b *testing.B) {
 	l := newLab(b)
 	startApp(l)
 	one := appPlan()
 	one.endpoints[0].Serving, one.endpoints[2].Serving = false, false // the service is one task, on host 2
-	l.tell(one)
+	l.assign(one)
 	task, socket := l.pipe("skov-c1", "skov-c2", "10.0.1.12:90"), l.pipe("skov-c1", "skov-c2", "10.0.1.100:91")
 	if err := l.hosts[1].sockets.close(); err != nil {
 		b.Fatal(err)
 	}
-	turns(b, way{"task", task.burst}, way{"socket", socket.burst}, way{"rules", l.pipe("skov-c1", "skov-c2", "10.0.1.100:92").burst})
+	compareVariants(b, variant{"task", task.burst}, variant{"socket", socket.burst}, variant{"rules", l.pipe("skov-c1", "skov-c2", "10.0.1.100:92").burst})
 }
 
-// BenchmarkServices compares new connections, by a service's address and by its port, from
-// and through a host that knows of 20,000 services, 5,000 of them published, with those of
-// one that knows of ten.
+// BenchmarkServices compares the rate of new connections to a virtual IP and to a published port on a host
+// with 20,000 services, 5,000 of them published, with that on a host with ten.
 func BenchmarkServices(b *testing.B) {
 	l := newLab(b)
 	plans := func(services int) []*plan {
-		app, mesh := crowd(0), ingressPlan()
+		app, mesh := largePlan(0), ingressPlan()
 		app.net.Subnet, mesh.net.Subnet = netip.MustParsePrefix("10.32.0.0/16"), netip.MustParsePrefix("10.0.0.0/16")
 		app.endpoint("c1", 1, "10.32.1.1", "clients").endpoint("c3", 3, "10.32.1.3", "clients")
 		mesh.endpoints = nil
@@ -234,7 +233,7 @@ func BenchmarkServices(b *testing.B) {
 		"address": {l.dials(clients[3], "10.32.100.1:80"), l.dials(clients[1], "10.32.100.1:80")},
 		"port":    {l.dials("skov-cl1", "10.99.0.3:10000"), l.dials("skov-cl1", "10.99.0.1:10000")},
 	} {
-		b.Run(name, func(b *testing.B) { turns(b, way{"ten", at[0]}, way{"20000", at[1]}) })
+		b.Run(name, func(b *testing.B) { compareVariants(b, variant{"ten", at[0]}, variant{"20000", at[1]}) })
 	}
 }
 
@@ -248,7 +247,7 @@ func (l *lab) dials(ns, addr string) func() (speed, cost float64) {
 				if err != nil {
 					return err
 				}
-				_ = c.(*net.TCPConn).SetLinger(0) // its port is free again
+				_ = c.(*net.TCPConn).SetLinger(0) // avoid TIME_WAIT
 				c.Close()
 			}
 			speed, cost = float64(n)/time.Since(start).Seconds(), (cpuTime()-spent).Seconds()/float64(n)
@@ -261,8 +260,7 @@ func (l *lab) dials(ns, addr string) func() (speed, cost float64) {
 	}
 }
 
-// plainVXLAN lays host i's half of a VXLAN between hosts 1 and 2: a namespace,
-// a cable, a bridge.
+// plainVXLAN sets up host i's half of a VXLAN between hosts 1 and 2: a namespace, a veth pair and a bridge.
 func (l *lab) plainVXLAN(i int) {
 	host, ns := fmt.Sprint("skov-h", i), fmt.Sprint("skov-p", i)
 	l.netns(ns)
@@ -293,7 +291,7 @@ func (l *lab) pipe(from, to, addr string) *pipe {
 	return l.pipeTo(from, addr, to, addr[strings.LastIndex(addr, ":"):])
 }
 
-// pipeTo is pipe where the sink has another address than the one that leads to it.
+// pipeTo is like pipe, but dials another address than the one on which the sink listens.
 func (l *lab) pipeTo(from, addr, to, at string) *pipe {
 	l.t.Helper()
 	p := &pipe{more: make(chan struct{}, 1)}
@@ -304,17 +302,17 @@ func (l *lab) pipeTo(from, addr, to, at string) *pipe {
 		default:
 		}
 	})
-	l.write(from, "/proc/sys/net/ipv4/tcp_slow_start_after_idle", "0") // it rests while others have their turn
+	l.write(from, "/proc/sys/net/ipv4/tcp_slow_start_after_idle", "0") // it is idle during the other variants' bursts
 	if err := l.in(from, func() (err error) { p.Conn, err = net.Dial("tcp4", addr); return }); err != nil {
 		l.t.Fatal(err)
 	}
 	l.t.Cleanup(func() { p.Close() })
-	p.burst() // to full speed
+	p.burst() // warm up
 	return p
 }
 
-// burst sends for 40 ms and waits until all of it has arrived. It tells bytes a second and
-// CPU seconds a byte, of both ends.
+// burst sends for 40 ms and waits until all data has arrived. It returns bytes per second, and the CPU
+// seconds per byte of both ends.
 func (p *pipe) burst() (speed, cost float64) {
 	buf := make([]byte, 128<<10)
 	before, start, spent := p.sent, time.Now(), cpuTime()
@@ -343,7 +341,7 @@ func median(v []float64) float64 {
 	return v[len(v)/2]
 }
 
-// sinkTo reads and forgets, and tells how much it got.
+// sinkTo starts a server that discards data and calls got with the size of each read.
 func (l *lab) sinkTo(ns, addr string, got func(n int)) {
 	var s net.Listener
 	if err := l.in(ns, func() (err error) { s, err = net.Listen("tcp4", addr); return }); err != nil {
@@ -371,11 +369,11 @@ func (l *lab) sinkTo(ns, addr string, got func(n int)) {
 	}()
 }
 
-// BenchmarkAttach is a container coming and going in a network of five services.
+// BenchmarkAttach measures attaching and detaching a container in a network of five services.
 func BenchmarkAttach(b *testing.B) {
 	l := newLab(b)
 	h := l.hosts[1]
-	if err := h.Apply(context.Background(), true, crowd(5).items(1)); err != nil {
+	if err := h.Apply(context.Background(), true, largePlan(5).items(1)); err != nil {
 		b.Fatal(err)
 	}
 	l.netns("skov-b")

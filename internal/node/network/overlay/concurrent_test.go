@@ -11,13 +11,13 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestConcurrent: containers come and go while the swarm changes; each that
-// stays ends up with the rules of the last word.
+// TestConcurrent: containers are attached and detached while the swarm changes. Those that remain end up with
+// the rules of the last update.
 func TestConcurrent(t *testing.T) {
 	l := newLab(t)
 	h := l.hosts[1]
-	p := crowd(3)
-	l.tell(p)
+	p := largePlan(3)
+	l.assign(p)
 	ctx := context.Background()
 	attach := func(i int, ns string) error {
 		return h.Attach(ctx, AttachRequest{NetworkID: "crowd", ID: fmt.Sprint("b", i),

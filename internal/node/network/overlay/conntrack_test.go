@@ -8,8 +8,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
-// TestRenewalsAreBounded: a client may have a flow from each port of many addresses. Those
-// that are too many for the kernel to be told of end softly.
+// TestRenewalsAreBounded: a client may have a flow from each port of many addresses. Flows beyond maxRenewed
+// are left to expire instead of being renewed.
 func TestRenewalsAreBounded(t *testing.T) {
 	r := renewals{newest: map[nft.Ends]uint16{}, leave: map[nft.Family]map[nft.Ends]uint16{nft.IP4: {}}}
 	to, fades := netip.MustParseAddrPort("10.0.0.1:53"), 0

@@ -18,7 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// secret is what must not be seen between hosts.
+// secret is a payload that must not be visible between hosts.
 var secret = bytes.Repeat([]byte("nobody else is to read this. "), 40)
 
 func dataKeys(ids ...uint32) (all []cluster.DataKey) {
@@ -28,37 +28,37 @@ func dataKeys(ids ...uint32) (all []cluster.DataKey) {
 	return all
 }
 
-// TestEncrypted: what tasks of an encrypted network say to each other arrives, whole and
-// in both families, over an underlay of either, and nobody on the way can read it: by our
-// own port, by the kernels' IPsec, and where one host's kernel has none.
+// TestEncrypted: traffic between tasks of an encrypted network arrives intact and is unreadable on the wire,
+// in both families and over an underlay of either. It covers package udptunnel, the kernel's IPsec, and a mix
+// in which one host lacks IPsec.
 func TestEncrypted(t *testing.T) {
-	for _, way := range []struct {
-		name    string
-		esp     int // so many hosts have it
-		overSix bool
+	for _, variant := range []struct {
+		name     string
+		esp      int // number of hosts with IPsec
+		overIPv6 bool
 	}{
 		{"port over IPv4", 0, false}, {"port over IPv6", 0, true},
 		{"kernel over IPv4", 3, false}, {"kernel over IPv6", 3, true},
 		{"both over IPv4", 2, false}, {"both over IPv6", 2, true},
 	} {
-		t.Run(way.name, func(t *testing.T) {
+		t.Run(variant.name, func(t *testing.T) {
 			l := newLab(t)
-			p := sixthPlan(way.overSix)
+			p := dualStackPlan(variant.overIPv6)
 			p.net.Encrypted, p.net.Keys, p.net.HostKeys = true, dataKeys(1, 2, 3), dataKeys(1, 2, 3)
 			for i, h := range l.hosts[1:] {
-				if way.overSix {
-					h.addr = six(h.addr)
+				if variant.overIPv6 {
+					h.addr = underlayIPv6(h.addr)
 				}
 				if _, err := h.place.choose(4789); err != nil {
 					t.Fatal(err)
 				}
-				if i >= way.esp {
+				if i >= variant.esp {
 					h.withoutESP()
 				} else if p.esp[i+1] = h.ESP(); p.esp[i+1] == nil {
 					t.Skip("NOT TESTED: this kernel has no ESP; see make test-vm PART=crypt")
 				}
 			}
-			testEncrypted(t, l, p, way.esp)
+			testEncrypted(t, l, p, variant.esp)
 			if t.Failed() {
 				t.Log(l.log.String())
 			}
@@ -70,8 +70,8 @@ func (h *host) withoutESP() { h.esp.ipsec.Close() }
 
 func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 	wire := capture(t, l)
-	l.tell(p)
-	for i, a := range sixthTasks {
+	l.assign(p)
+	for i, a := range dualStackTasks {
 		ns, gw := l.hosts[i+1].container(fmt.Sprint("c", i+1))
 		l.hosts[i+1].attach("app", fmt.Sprint("t", i+1), ns, a[0], "eth0", gw)
 		l.serve(ns, fmt.Sprint("t", i+1), ":80")
@@ -79,16 +79,16 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 	if weak := l.hosts[1].cfg.Health.Details(health.WeakEncryption)["encrypted networks"]; (esp < 3) != strings.Contains(weak, p.data(3).String()) {
 		t.Errorf("%d hosts have IPsec, and info warns of the ways to %q", esp, weak)
 	}
-	t.Run("between tasks", func(t *testing.T) { testSixthReach(t, l) })
-	t.Run("virtual address", func(t *testing.T) { testSixthVIP(t, l) })
-	c, d := l.talk("skov-c1", "[fd00:1::c]:80"), l.talk("skov-c1", "[fd00:1::10d]:80")
+	t.Run("between tasks", func(t *testing.T) { testIPv6Reach(t, l) })
+	t.Run("virtual address", func(t *testing.T) { testIPv6VIP(t, l) })
+	c, d := l.connect("skov-c1", "[fd00:1::c]:80"), l.connect("skov-c1", "[fd00:1::10d]:80")
 	defer c.Close()
 	defer d.Close()
-	much := func(t *testing.T) { testMuch(t, c); testMuch(t, d) }
+	much := func(t *testing.T) { testLargeTransfer(t, c); testLargeTransfer(t, d) }
 	t.Run("much at once", much)
 	t.Run("keys change", func(t *testing.T) {
 		p.net.Keys, p.net.HostKeys = dataKeys(2, 3, 4), dataKeys(2, 3, 4)
-		for i, h := range l.hosts[1:] { // one after the other, as it happens
+		for i, h := range l.hosts[1:] { // one host at a time, as in a real swarm
 			if err := h.Apply(context.Background(), false, p.items(i + 1)[:1]); err != nil {
 				t.Fatal(err)
 			}
@@ -103,7 +103,7 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 		} else if !bytes.Equal(h.ESP(), p.esp[1]) {
 			t.Error("it has another key, with the kernel's states as they were")
 		}
-		l.tell(p)
+		l.assign(p)
 		much(t)
 	})
 	got := wire()
@@ -121,14 +121,14 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if wire().clear == 0 { // and there may be an answer that quotes it
+	if wire().clear == 0 { // a reply may quote it, so the count can exceed 1
 		t.Error("a packet that can be read was not seen")
 	}
-	t.Run("in clear", func(t *testing.T) { testClear(t, l, p.six) })
+	t.Run("in clear", func(t *testing.T) { testPlaintextIsDropped(t, l, p.six) })
 }
 
-// testMuch has a connection carry some megabytes there and back.
-func testMuch(t *testing.T, c *talk) {
+// testLargeTransfer echoes some megabytes over a connection.
+func testLargeTransfer(t *testing.T, c *tcpConn) {
 	t.Helper()
 	const times = 2000
 	_ = c.SetDeadline(time.Now().Add(10 * patience))
@@ -147,14 +147,14 @@ func testMuch(t *testing.T, c *talk) {
 	}
 }
 
-// traffic counts packets: to the port of package udptunnel, of ESP, and those that show the
-// secret or are VXLAN's.
+// traffic counts packets: those to the port of package udptunnel, ESP packets, and those that are plain VXLAN
+// or contain the secret.
 type traffic struct{ port, esp, clear int }
 
-// capture listens on the hosts' link. What it returns ends that and tells what there was.
+// capture captures packets on the hosts' link. The returned function stops it and returns the counts.
 func capture(t *testing.T, l *lab) func() traffic {
 	t.Helper()
-	const every = unix.ETH_P_ALL<<8 | unix.ETH_P_ALL>>8 // as the wire has it
+	const every = unix.ETH_P_ALL<<8 | unix.ETH_P_ALL>>8 // in network byte order
 	fd := -1
 	err := l.in("skov-u", func() (err error) {
 		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW, every&0xffff); err != nil {
@@ -213,9 +213,9 @@ func capture(t *testing.T, l *lab) func() traffic {
 	}
 }
 
-// testClear: a frame in clear, as VXLAN sends it, is not taken, nor one that nobody of the
-// network has sealed.
-func testClear(t *testing.T, l *lab, overSix bool) {
+// testPlaintextIsDropped: plain VXLAN frames are dropped, and so are frames that are not sealed with the
+// network's key.
+func testPlaintextIsDropped(t *testing.T, l *lab, overIPv6 bool) {
 	var heard net.PacketConn
 	if err := l.in("skov-c2", func() (err error) { heard, err = net.ListenPacket("udp4", ":99"); return }); err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ func testClear(t *testing.T, l *lab, overSix bool) {
 		0x45, 0, 0, 32, 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0x64, 0xb5, 10, 0, 1, 11, 10, 0, 1, 12) // IP
 	frame = append(frame, 0, 99, 0, 99, 0, 12, 0, 0, 'e', 'v', 'i', 'l')
 	at := "10.99.0.2"
-	if overSix {
+	if overIPv6 {
 		at = "fd99::2"
 	}
 	send := func(port string, head ...byte) {
@@ -245,7 +245,7 @@ func testClear(t *testing.T, l *lab, overSix bool) {
 	send("4789", 8, 0, 0, 0, 0, 0x10, 1, 0)
 	send("4793", 8, 0, 0, 0, 0, 0x10, 1, 0)
 	send("4790", append([]byte{1, 0, 0x10, 1, 0, 0, 0, 3}, make([]byte, 20+10)...)...)
-	// What is sent behind them in the network comes first.
+	// A valid packet that is sent after them must be the first to arrive.
 	if err := l.in("skov-c1", func() error {
 		c, err := net.Dial("udp4", "10.0.1.12:99")
 		if err == nil {

@@ -208,8 +208,8 @@ func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
 	return nil
 }
 
-// encrypt tells package udptunnel the network's keys and where the addresses of other nodes are.
-// least is the MTU of the way to every node.
+// encrypt passes the network's keys and the locations of other nodes' addresses to package udptunnel. least
+// is the smallest path MTU to any node.
 func (d *device) encrypt(v *view, least int) error {
 	n := udptunnel.Network{
 		VNI: v.net.VNI, Keys: v.net.Keys, MTU: min(d.mtu, least-v.overhead()), Fourth: v.subnets.Fourth,

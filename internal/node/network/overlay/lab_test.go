@@ -44,7 +44,7 @@ type host struct {
 	nextGW  int
 	noHook  bool // its kernel has no egress hook for nftables
 	noRules bool
-	// suffix and id tell nodes apart that share a network namespace.
+	// suffix and id distinguish nodes that share a network namespace.
 	suffix, id string
 }
 
@@ -87,12 +87,12 @@ func (l *lab) onLink(ns, end, addr string) {
 	l.ip("skov-u", "link add "+end+" type veth peer name eth0 netns "+ns)
 	l.ip("skov-u", "link set "+end+" master ubr up")
 	l.ip(ns, "addr add "+addr+"/24 dev eth0")
-	l.ip(ns, "addr add "+six(netip.MustParseAddr(addr)).String()+"/64 dev eth0 nodad")
+	l.ip(ns, "addr add "+underlayIPv6(netip.MustParseAddr(addr)).String()+"/64 dev eth0 nodad")
 	l.ip(ns, "link set eth0 up")
 }
 
-// six is the IPv6 address of who has a in the underlay.
-func six(a netip.Addr) netip.Addr {
+// underlayIPv6 returns the IPv6 address that is paired with the IPv4 address a in the underlay.
+func underlayIPv6(a netip.Addr) netip.Addr {
 	b := netip.MustParseAddr("fd99::").As16()
 	b[15] = a.As4()[3]
 	return netip.AddrFrom16(b)
@@ -112,7 +112,7 @@ func (l *lab) addHost(i int) {
 	h.restart()
 }
 
-// restart is a new daemon process on the host.
+// restart simulates a new daemon process on the host.
 func (h *host) restart() {
 	h.lab.t.Helper()
 	if h.Overlay != nil {
@@ -213,7 +213,7 @@ func (l *lab) in(ns string, fn func() error) error {
 	return namespace.Do(h, fn)
 }
 
-// container makes a namespace with an interface on the host's gateway bridge.
+// container creates a namespace with an interface on the host's gateway bridge.
 func (h *host) container(name string) (ns string, gw *GatewayInfo) {
 	h.lab.t.Helper()
 	ns = "skov-" + name
@@ -242,7 +242,7 @@ func (l *lab) serve(ns, id, addr string) {
 	l.t.Helper()
 	var tcp net.Listener
 	var udp net.PacketConn
-	family := "" // both
+	family := "" // both families
 	if strings.HasPrefix(addr, "0.0.0.0:") {
 		family = "4"
 	}
@@ -299,8 +299,8 @@ func hostOf(a net.Addr) string {
 	return h.Addr().Unmap().String()
 }
 
-// of is the family of an address with its port, as the net package names them.
-func of(addr string) string {
+// familySuffix returns the family of an address with a port, as the suffix of a network name of package net.
+func familySuffix(addr string) string {
 	if strings.HasPrefix(addr, "[") {
 		return "6"
 	}
@@ -323,14 +323,14 @@ func exchange(kind, addr string) (string, error) {
 	if kind == "udpun" {
 		return exchangeUnconnected(addr)
 	}
-	c, err := net.DialTimeout(kind+of(addr), addr, patience)
+	c, err := net.DialTimeout(kind+familySuffix(addr), addr, patience)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(patience))
 	if kind == "tcp" {
-		_ = c.(*net.TCPConn).CloseWrite() // if it was reset meanwhile, reading tells
+		_ = c.(*net.TCPConn).CloseWrite() // if it was reset meanwhile, the read reports that
 		b, err := io.ReadAll(c)
 		return string(b), err
 	}
@@ -342,23 +342,23 @@ func exchange(kind, addr string) (string, error) {
 	return string(b[:n]), err
 }
 
-// talk is a connection that stays.
-type talk struct{ net.Conn }
+// tcpConn is a persistent connection to an echo server.
+type tcpConn struct{ net.Conn }
 
-func (l *lab) talk(ns, addr string) *talk {
+func (l *lab) connect(ns, addr string) *tcpConn {
 	l.t.Helper()
-	return l.talkFrom(ns, nil, addr)
+	return l.connectFrom(ns, nil, addr)
 }
 
-// talkFrom is talk from an address that another connection may have too.
-func (l *lab) talkFrom(ns string, from net.Addr, addr string) *talk {
+// connectFrom is like connect, from a local address that another connection may share.
+func (l *lab) connectFrom(ns string, from net.Addr, addr string) *tcpConn {
 	l.t.Helper()
 	c, err := l.dialFrom(ns, from, addr, patience)
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	_, _ = c.Write([]byte("talk"))
-	k := &talk{c}
+	k := &tcpConn{c}
 	if _, err := k.line(); err != nil {
 		l.t.Fatal(err)
 	}
@@ -370,12 +370,12 @@ func (l *lab) dialFrom(ns string, from net.Addr, addr string, within time.Durati
 		no := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 		return errors.Join(err, no)
 	}}
-	err = l.in(ns, func() (err error) { c, err = d.Dial("tcp"+of(addr), addr); return })
+	err = l.in(ns, func() (err error) { c, err = d.Dial("tcp"+familySuffix(addr), addr); return })
 	return c, err
 }
 
-// say expects what it says to come back.
-func (k *talk) say() error {
+// echo sends a line and expects it back.
+func (k *tcpConn) echo() error {
 	if _, err := k.Write([]byte("hello")); err != nil {
 		return err
 	}
@@ -386,29 +386,29 @@ func (k *talk) say() error {
 	return err
 }
 
-func (k *talk) line() (string, error) {
+func (k *tcpConn) line() (string, error) {
 	b := make([]byte, 100)
 	_ = k.SetReadDeadline(time.Now().Add(patience))
 	n, err := k.Read(b)
 	return string(b[:n]), err
 }
 
-// udpTalk is a UDP socket that stays.
-type udpTalk struct{ net.Conn }
+// udpConn is a persistent UDP socket.
+type udpConn struct{ net.Conn }
 
-func (l *lab) talkUDP(ns, addr string) *udpTalk {
+func (l *lab) connectUDP(ns, addr string) *udpConn {
 	l.t.Helper()
 	var c net.Conn
-	if err := l.in(ns, func() (err error) { c, err = net.Dial("udp"+of(addr), addr); return }); err != nil {
+	if err := l.in(ns, func() (err error) { c, err = net.Dial("udp"+familySuffix(addr), addr); return }); err != nil {
 		l.t.Fatal(err)
 	}
-	f := &udpTalk{c}
-	f.say()
+	f := &udpConn{c}
+	f.echo()
 	return f
 }
 
-// say returns who answers, or the error.
-func (f *udpTalk) say() string {
+// echo sends a datagram and returns the reply, or the text of the error.
+func (f *udpConn) echo() string {
 	_ = f.SetDeadline(time.Now().Add(patience))
 	if _, err := f.Write([]byte("x")); err != nil {
 		return err.Error()
@@ -421,9 +421,9 @@ func (f *udpTalk) say() string {
 	return string(b[:n])
 }
 
-// moves asks once more: another back end than the one named answers, and none is missed.
-func (f *udpTalk) moves(from string) error {
-	got := f.say()
+// movedFrom sends one datagram and returns an error unless a backend other than from answers it.
+func (f *udpConn) movedFrom(from string) error {
+	got := f.echo()
 	if !strings.HasPrefix(got, "t") && !strings.HasPrefix(got, "m") || strings.HasPrefix(got, from+" ") {
 		return errors.New(got)
 	}
@@ -431,13 +431,13 @@ func (f *udpTalk) moves(from string) error {
 }
 
 func exchangeUnconnected(addr string) (string, error) {
-	u, err := net.ListenPacket("udp"+of(addr), ":0")
+	u, err := net.ListenPacket("udp"+familySuffix(addr), ":0")
 	if err != nil {
 		return "", err
 	}
 	defer u.Close()
 	_ = u.SetDeadline(time.Now().Add(patience))
-	to, err := net.ResolveUDPAddr("udp"+of(addr), addr)
+	to, err := net.ResolveUDPAddr("udp"+familySuffix(addr), addr)
 	if err != nil {
 		return "", err
 	}
@@ -465,21 +465,21 @@ func (l *lab) ping(ns, addr string, args ...string) error {
 	return nil
 }
 
-// A plan is a network as the manager has it; the items of each node follow.
+// plan is a network as the manager has it. Each node's items are derived from it.
 type plan struct {
 	net       cluster.WantedNetwork
-	six       bool      // the underlay is of IPv6
-	esp       [4][]byte // what each node says of itself
+	six       bool      // the underlay is IPv6
+	esp       [4][]byte // each node's announced IPsec key
 	nodeAddrs [4]string // ingress: each node's own address
 	endpoints []cluster.Endpoint
 	services  []cluster.VirtualService
 }
 
-// data is a node's address in the underlay.
+// data returns a node's address in the underlay.
 func (p *plan) data(node int) netip.Addr {
 	a := netip.AddrFrom4([4]byte{10, 99, 0, byte(node)})
 	if p.six {
-		return six(a)
+		return underlayIPv6(a)
 	}
 	return a
 }
@@ -492,7 +492,7 @@ func (p *plan) endpoint(task string, node int, addr, service string, names ...st
 	return p
 }
 
-// items are what node n is told.
+// items returns the assignments of node n.
 func (p *plan) items(n int) []cluster.Item {
 	w := p.net
 	w.ESP = p.esp[n]
@@ -523,8 +523,8 @@ func endpointItem(e cluster.Endpoint) cluster.Item {
 	return cluster.Item{Kind: cluster.ItemEndpoint, ID: e.NetworkID + "/" + e.TaskID, Endpoint: &e}
 }
 
-// tell sends each host the complete set of the plans.
-func (l *lab) tell(plans ...*plan) {
+// assign sends each host the complete set of the plans' items.
+func (l *lab) assign(plans ...*plan) {
 	l.t.Helper()
 	for i := 1; i <= 3; i++ {
 		var items []cluster.Item

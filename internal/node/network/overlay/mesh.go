@@ -43,7 +43,7 @@ func newMesh(ns netns.NsHandle, cfg Config, wire *wire) *mesh {
 	}
 }
 
-// meshState is what the rules of the routing mesh follow from.
+// meshState is the state from which the rules of the routing mesh are generated.
 type meshState struct {
 	bridge  string
 	addrs   []netip.Addr // of this node in the ingress network, one for each family
@@ -369,7 +369,7 @@ func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publicati
 	}
 	for p, to := range now {
 		old, had := was[p]
-		if !t.Matches(p.Addr) || had && old.like(to) && old.alike(to.target) {
+		if !t.Matches(p.Addr) || had && old.like(to) && old.sameBackends(to.target) {
 			continue
 		}
 		chain := b.EmptyChain(t, name(p))
@@ -378,7 +378,7 @@ func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publicati
 		}
 		// With an empty chain, the packet reaches the input hook, which rejects it.
 		if len(to.backends) > 0 {
-			b.Balance(chain, to.ways(), to.port, to.svc.BySource)
+			b.Balance(chain, to.weightedBackends(), to.port, to.svc.BySource)
 		}
 		if !had {
 			b.Add(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), name(p)))

@@ -51,7 +51,7 @@ func ingressPlan() *plan {
 func startMesh(l *lab) *plan {
 	p := ingressPlan()
 	p.endpoint("o1", 1, "10.0.9.11", "other")
-	l.tell(p)
+	l.assign(p)
 	for i, addr := range map[int]string{1: "10.0.9.11", 2: "10.0.9.12"} {
 		ns, gw := l.hosts[i].container(fmt.Sprint("c", i))
 		l.hosts[i].attach("ingress", p.endpoints[map[int]int{2: 0, 1: 1}[i]].TaskID, ns, addr, "eth0", gw)
@@ -60,7 +60,7 @@ func startMesh(l *lab) *plan {
 	return p
 }
 
-// meshPaths are who asks whom, and the address the task is to see.
+// meshPaths lists clients, the addresses they connect to, and the client address that the task must see.
 var meshPaths = []struct{ from, to, client string }{
 	{"cl1", "10.99.0.1", "10.99.0.100"},
 	{"cl2", "10.99.0.1", "192.0.2.10"},
@@ -84,12 +84,12 @@ func TestMesh(t *testing.T) {
 	p := startMesh(l)
 	t.Run("45 paths", func(t *testing.T) { testPaths(t, l) })
 	t.Run("from IPv6", func(t *testing.T) { testRelayed(t, l) })
-	t.Run("strict reverse path filter", func(t *testing.T) { testStrict(t, l) })
-	t.Run("large without ICMP", func(t *testing.T) { testLarge(t, l) })
-	t.Run("narrow path to the client", func(t *testing.T) { testNarrowClient(t, l) })
-	t.Run("nobody listens", func(t *testing.T) { testDeaf(t, l) })
+	t.Run("strict reverse path filter", func(t *testing.T) { testStrictRPFilter(t, l) })
+	t.Run("large without ICMP", func(t *testing.T) { testLargeWithoutICMP(t, l) })
+	t.Run("narrow path to the client", func(t *testing.T) { testClientPathMTU(t, l) })
+	t.Run("nobody listens", func(t *testing.T) { testNotListening(t, l) })
 	t.Run("from another bridge", func(t *testing.T) { testLocalBridge(t, l) })
-	t.Run("unpublished", func(t *testing.T) { testClosed(t, l) })
+	t.Run("unpublished", func(t *testing.T) { testUnpublished(t, l) })
 	t.Run("no back end", func(t *testing.T) { testMeshRefused(t, l) })
 	t.Run("some addresses and clients", func(t *testing.T) { testPublishing(t, l, p) })
 	t.Run("outward", func(t *testing.T) { testOutward(t, l) })
@@ -141,8 +141,8 @@ func testPaths(t *testing.T, l *lab) {
 	t.Logf("%d of 45 paths", good)
 }
 
-// testClosed: who routes to a node's ingress network reaches no task by that.
-func testClosed(t *testing.T, l *lab) {
+// testUnpublished: a client with a route to the ingress network cannot reach a task directly.
+func testUnpublished(t *testing.T, l *lab) {
 	l.ip("skov-cl1", "route add 10.0.9.0/24 via 10.99.0.2")
 	defer l.ip("skov-cl1", "route del 10.0.9.0/24")
 	for _, kind := range []string{"tcp", "udp"} {
@@ -152,8 +152,8 @@ func testClosed(t *testing.T, l *lab) {
 	}
 }
 
-// testStrict: distributions set 1, for hosts and so for new namespaces.
-func testStrict(t *testing.T, l *lab) {
+// testStrictRPFilter: distributions set rp_filter to 1 on hosts, and new namespaces inherit it.
+func testStrictRPFilter(t *testing.T, l *lab) {
 	for i := 1; i <= 3; i++ {
 		for _, conf := range []string{"all", "eth0", "gwb", "sk-001000"} {
 			l.write(fmt.Sprint("skov-h", i), "/proc/sys/net/ipv4/conf/"+conf+"/rp_filter", "1")
@@ -166,8 +166,8 @@ func testStrict(t *testing.T, l *lab) {
 	testPaths(t, l)
 }
 
-// testLarge: no size of packet may depend on ICMP errors, which firewalls drop.
-func testLarge(t *testing.T, l *lab) {
+// testLargeWithoutICMP: large packets must not depend on ICMP errors, which firewalls drop.
+func testLargeWithoutICMP(t *testing.T, l *lab) {
 	const rules = "table ip deaf {\n chain input {\n type filter hook input priority 0\n icmp type destination-unreachable drop\n }\n}\n"
 	for _, ns := range []string{"skov-cl2", "skov-c2"} {
 		l.nft(ns, rules)
@@ -180,7 +180,7 @@ func testLarge(t *testing.T, l *lab) {
 
 func testBulk(t *testing.T, l *lab) {
 	for _, node := range []string{"10.99.0.1", "10.99.0.2"} {
-		c := l.talk("skov-cl2", node+":8080")
+		c := l.connect("skov-cl2", node+":8080")
 		const size = 1 << 20
 		go func() { _, _ = c.Write(make([]byte, size)) }()
 		_ = c.SetReadDeadline(time.Now().Add(patience))
@@ -191,9 +191,8 @@ func testBulk(t *testing.T, l *lab) {
 	}
 }
 
-// testNarrowClient: a router's word on the size of packets finds its way to the
-// task.
-func testNarrowClient(t *testing.T, l *lab) {
+// testClientPathMTU: a router's ICMP "fragmentation needed" reaches the task.
+func testClientPathMTU(t *testing.T, l *lab) {
 	l.ip("skov-u", "route add 192.0.2.10/32 dev uc2 mtu lock 1300")
 	testBulk(t, l)
 	l.ip("skov-u", "route del 192.0.2.10/32 dev uc2")
@@ -203,8 +202,8 @@ func testNarrowClient(t *testing.T, l *lab) {
 	l.ip("skov-c2", "route flush cache")
 }
 
-// testDeaf: a task that does not listen on the port says so to the client.
-func testDeaf(t *testing.T, l *lab) {
+// testNotListening: the client's connection is refused if the task does not listen on the port.
+func testNotListening(t *testing.T, l *lab) {
 	s := ingressPlan().services[0]
 	s.ServiceID, s.Name = "deaf", "deaf"
 	for i := range s.Ports {
@@ -224,8 +223,8 @@ func testDeaf(t *testing.T, l *lab) {
 	l.change(endpointItem(e), cluster.Item{Kind: cluster.ItemService, ID: "ingress/deaf"})
 }
 
-// testLocalBridge: a container of host 1 that is not the swarm's, on a bridge
-// whose addresses are the same as those of the task's host's gateway bridge.
+// testLocalBridge: the client is a plain container on host 1, on a bridge with the same subnet as the gateway
+// bridge of the task's host.
 func testLocalBridge(t *testing.T, l *lab) {
 	l.netns("skov-x")
 	l.ip("skov-h1", "link add br-test type bridge")
@@ -267,19 +266,19 @@ func testOutward(t *testing.T, l *lab) {
 	}
 }
 
-// testSamePort: a client's connections to two nodes may have one source port, and meet
-// at one task. Both go on, also while they are open at once.
+// testSamePort: a client's connections to two nodes may have the same source port and reach the same task.
+// Both work, also while they are open at once.
 func testSamePort(t *testing.T, l *lab) {
 	for range 5 {
-		first := l.talk("skov-cl1", "10.99.0.1:8080")
-		second := l.talkFrom("skov-cl1", first.LocalAddr(), "10.99.0.3:8080")
-		for _, k := range []*talk{second, first, second} {
-			if err := k.say(); err != nil {
+		first := l.connect("skov-cl1", "10.99.0.1:8080")
+		second := l.connectFrom("skov-cl1", first.LocalAddr(), "10.99.0.3:8080")
+		for _, k := range []*tcpConn{second, first, second} {
+			if err := k.echo(); err != nil {
 				t.Errorf("%s to %s: %v", k.LocalAddr(), k.RemoteAddr(), err)
 			}
 		}
 		first.Close()
-		if err := second.say(); err != nil {
+		if err := second.echo(); err != nil {
 			t.Errorf("after the other has ended: %v", err)
 		}
 		second.Close()
@@ -287,7 +286,7 @@ func testSamePort(t *testing.T, l *lab) {
 }
 
 func testMeshRestart(t *testing.T, l *lab, p *plan) {
-	kept := l.talk("skov-cl2", "10.99.0.1:8080")
+	kept := l.connect("skov-cl2", "10.99.0.1:8080")
 	defer kept.Close()
 	for i := 1; i <= 2; i++ {
 		l.hosts[i].restart()
@@ -296,24 +295,23 @@ func testMeshRestart(t *testing.T, l *lab, p *plan) {
 		t.Errorf("before the first Apply: %q, %v", got, err)
 	}
 	attachTasks(l)
-	l.tell(p)
+	l.assign(p)
 	testPaths(t, l)
-	if err := kept.say(); err != nil {
+	if err := kept.echo(); err != nil {
 		t.Errorf("a connection from before the restart: %v", err)
 	}
 }
 
-// attachTasks has daemons that start anew take up the tasks of startMesh.
+// attachTasks attaches the tasks of startMesh again after the daemons have restarted.
 func attachTasks(l *lab) {
 	gw := &GatewayInfo{IfName: "eth9", Addr: netip.MustParseAddr("172.18.0.5"), Via: netip.MustParseAddr("172.18.0.1")}
 	l.hosts[1].attach("ingress", "o1", "skov-c1", "10.0.9.11", "eth0", gw)
 	l.hosts[2].attach("ingress", "m2", "skov-c2", "10.0.9.12", "eth0", gw)
 }
 
-// testNoEgressHook: on kernels before 5.16 answers find the node that their question came
-// through, too.
+// testNoEgressHook: also on kernels before 5.16, replies return through the node that received the request.
 func testNoEgressHook(t *testing.T, l *lab, p *plan) {
-	l.tell(p)
+	l.assign(p)
 	l.nft("skov-c2", "delete table netdev "+taskTable)
 	if c, err := l.dialFrom("skov-cl1", nil, "10.99.0.3:8080", 300*time.Millisecond); err == nil {
 		t.Errorf("%s answers without either way", c.RemoteAddr())
@@ -321,17 +319,16 @@ func testNoEgressHook(t *testing.T, l *lab, p *plan) {
 	l.hosts[2].noHook = true
 	l.hosts[2].restart()
 	attachTasks(l)
-	l.tell(p)
+	l.assign(p)
 	testMeshRestart(t, l, p)
-	testLarge(t, l)
+	testLargeWithoutICMP(t, l)
 	testSamePort(t, l)
 	if tables := l.nft("skov-c2", "list tables"); strings.Contains(tables, "netdev") {
 		t.Errorf("the egress hook is used:\n%s", tables)
 	}
 }
 
-// testUnderLoad: two tasks take turns in serving, as in a rolling update, and no
-// request is lost.
+// testUnderLoad: two tasks alternate in serving, as in a rolling update, and no request is lost.
 func testUnderLoad(t *testing.T, l *lab, p *plan) {
 	e1, e2 := p.endpoints[1], p.endpoints[0]
 	e1.ServiceID = "web"
@@ -363,17 +360,17 @@ func testUnderLoad(t *testing.T, l *lab, p *plan) {
 			t.Errorf("%s: nothing was asked", kinds[i])
 		}
 	}
-	l.tell(p)
+	l.assign(p)
 }
 
-// testMeshMove: the task gets a second one beside it, then leaves.
+// testMeshMove: a second task starts, and then the first leaves.
 func testMeshMove(t *testing.T, l *lab, p *plan) {
-	// A UDP flow that is kept, from one socket to one port, moves too.
-	kept := l.talkUDP("skov-cl1", "10.99.0.1:8080")
+	// A long-lived UDP flow, from one socket to one port, moves too.
+	kept := l.connectUDP("skov-cl1", "10.99.0.1:8080")
 	defer kept.Close()
-	open := l.talk("skov-cl1", "10.99.0.3:8080")
+	open := l.connect("skov-cl1", "10.99.0.3:8080")
 	defer open.Close()
-	if got := kept.say(); got != "m2 10.99.0.100" {
+	if got := kept.echo(); got != "m2 10.99.0.100" {
 		t.Errorf("the flow: %q", got)
 	}
 	e1 := p.endpoints[1]
@@ -398,18 +395,18 @@ func testMeshMove(t *testing.T, l *lab, p *plan) {
 			t.Fatalf("after m2 left: %q, %v", got, err)
 		}
 	}
-	if err := open.say(); err != nil {
+	if err := open.echo(); err != nil {
 		t.Errorf("an established connection to m2: %v", err)
 	}
-	if err := kept.moves("m2"); err != nil {
+	if err := kept.movedFrom("m2"); err != nil {
 		t.Errorf("the flow after m2 left: %v", err)
 	}
 }
 
-// testMeshVanish: an established connection to a task that is no more is reset
-// when its client next speaks. The task is now the one on host 1.
+// testMeshVanish: an established connection to a task that has vanished is reset when its client next sends.
+// The task is now the one on host 1.
 func testMeshVanish(t *testing.T, l *lab) {
-	var silent net.Listener // accepts and says nothing
+	var silent net.Listener // accepts, but sends nothing
 	if err := l.in("skov-c1", func() (err error) { silent, err = net.Listen("tcp4", ":81"); return }); err != nil {
 		t.Fatal(err)
 	}
@@ -454,7 +451,7 @@ func testMeshVanish(t *testing.T, l *lab) {
 		}
 		c.Close()
 	}
-	// What was not answered does not lead the same port's next connection astray.
+	// The unanswered attempt must not misdirect the next connection from the same port.
 	var heir net.Listener
 	if err := l.in("skov-c2", func() (err error) { heir, err = net.Listen("tcp4", ":81"); return }); err != nil {
 		t.Fatal(err)
@@ -471,7 +468,8 @@ func testMeshVanish(t *testing.T, l *lab) {
 	}
 }
 
-// TestMeshOfANewIngressNetwork: it does not wait until the last task has left the old one.
+// TestMeshOfANewIngressNetwork: the mesh switches to the new network before the last task has left the old
+// one.
 func TestMeshOfANewIngressNetwork(t *testing.T) {
 	old := cluster.WantedNetwork{ID: "a", VNI: 1, Ingress: true, Removed: true, NodeAddr: netip.MustParseAddr("10.0.0.2")}
 	next := cluster.WantedNetwork{ID: "b", VNI: 2, Ingress: true, NodeAddr: netip.MustParseAddr("10.0.1.2")}
@@ -480,8 +478,8 @@ func TestMeshOfANewIngressNetwork(t *testing.T) {
 	}
 }
 
-// testLoopback: a host routes 127.0.0.0/8 by the ingress network only while it has the rule
-// that keeps others out.
+// testLoopback: route_localnet is set on the ingress bridge only while the host has the rule that blocks
+// other senders from 127.0.0.0/8.
 func testLoopback(t *testing.T, l *lab, p *plan) {
 	h := l.hosts[3]
 	for _, want := range []string{"1\n", "0\n"} {
@@ -495,7 +493,7 @@ func testLoopback(t *testing.T, l *lab, p *plan) {
 		}
 		h.noRules = true
 		h.restart()
-		l.tell(p)
+		l.assign(p)
 	}
 }
 
@@ -515,7 +513,7 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 		}
 	}
 	has(fmt.Sprintf("map[2222/tcp:overlay.test (pid %d)]", os.Getpid()))
-	// It is not taken from its owner there; elsewhere it is served.
+	// The port's owner keeps it on that host. The other hosts serve it.
 	go func() {
 		if c, err := ssh.Accept(); err == nil {
 			fmt.Fprint(c, "ssh")
@@ -525,7 +523,7 @@ func testConflict(t *testing.T, l *lab, p *plan) {
 	if got, err := l.ask("skov-cl1", "tcp", "10.99.0.3:2222"); got != "ssh" || err != nil {
 		t.Errorf("the owner of the port: %q, %v", got, err)
 	}
-	// Others see a served port as taken.
+	// Other programs cannot bind a published port.
 	err := l.in("skov-h2", func() error {
 		s, err := net.Listen("tcp4", ":2222")
 		if err == nil {

@@ -86,18 +86,18 @@ func put[T any](m map[string]*T, id string, v *T) {
 
 // view is the wanted state of one network. It is immutable.
 type view struct {
-	net       cluster.WantedNetwork
-	subnets   cluster.Subnets
-	self      ownNode
-	peers     []cluster.Peer
-	endpoints []*cluster.Endpoint
-	remote    map[netip.Addr]netip.AddrPort // address in the network to where its node receives VXLAN
-	nodes     map[netip.AddrPort]bool       // where the other nodes of the network receive VXLAN
-	targets   map[string]*target            // by service id
-	sixes     map[string]*target            // the same for IPv6, if the network has it
-	names     map[string]name
-	pointers  map[netip.Addr]string
-	owners    map[netip.Addr]string // the services of tasks, by address
+	net         cluster.WantedNetwork
+	subnets     cluster.Subnets
+	self        ownNode
+	peers       []cluster.Peer
+	endpoints   []*cluster.Endpoint
+	remote      map[netip.Addr]netip.AddrPort // address in the network to where its node receives VXLAN
+	nodes       map[netip.AddrPort]bool       // where the other nodes of the network receive VXLAN
+	targets     map[string]*target            // by service id
+	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
+	names       map[string]name
+	pointers    map[netip.Addr]string
+	owners      map[netip.Addr]string // the services of tasks, by address
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
 	// clients do not wait for a timeout.
 	gone []netip.Addr
@@ -126,7 +126,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 	v := &view{
 		net: *n.net, subnets: n.net.Subnets(), self: self,
 		remote: map[netip.Addr]netip.AddrPort{}, nodes: map[netip.AddrPort]bool{},
-		targets: map[string]*target{}, sixes: map[string]*target{},
+		targets: map[string]*target{}, ipv6Targets: map[string]*target{},
 	}
 	for _, p := range n.peers {
 		v.peers = append(v.peers, *p)
@@ -172,7 +172,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		}
 		v.targets[s.ServiceID] = t
 		if v.subnets.IPv6().Is6() {
-			v.sixes[s.ServiceID] = v.sixth(t, old)
+			v.ipv6Targets[s.ServiceID] = v.ipv6Target(t, old)
 		}
 	}
 	v.gone = v.departed(old)
@@ -203,10 +203,10 @@ func (v *view) reaches(node string, at netip.AddrPort) bool {
 	return at.IsValid() && at != v.own() && (v.self.node == "" || node != v.self.node) && at.Addr().Is4() == v.self.addr.Is4()
 }
 
-// sixth returns a target for IPv6.
-func (v *view) sixth(t *target, old *view) *target {
-	if old != nil && old.targets[t.svc.ServiceID] == t && old.sixes[t.svc.ServiceID] != nil {
-		return old.sixes[t.svc.ServiceID]
+// ipv6Target returns the IPv6 counterpart of a target.
+func (v *view) ipv6Target(t *target, old *view) *target {
+	if old != nil && old.targets[t.svc.ServiceID] == t && old.ipv6Targets[t.svc.ServiceID] != nil {
+		return old.ipv6Targets[t.svc.ServiceID]
 	}
 	svc := *t.svc
 	svc.VIP = v.subnets.Sixth(svc.VIP)
@@ -233,7 +233,7 @@ func (t *target) equal(u *target) bool {
 		slices.Equal(t.svc.Aliases, u.svc.Aliases) &&
 		slices.Equal(t.svc.Ports, u.svc.Ports) &&
 		t.svc.Publishing.Equal(u.svc.Publishing) &&
-		slices.Equal(t.own, u.own) && t.alike(u)
+		slices.Equal(t.own, u.own) && t.sameBackends(u)
 }
 
 // departed returns the addresses of old.gone and those that only old has.
@@ -316,7 +316,7 @@ func (v *view) published() map[hostport.Key]publication {
 			}
 			for _, a := range at {
 				to := t
-				if six := v.sixes[id]; a.Is6() && (six == nil || proxy == 0) {
+				if six := v.ipv6Targets[id]; a.Is6() && (six == nil || proxy == 0) {
 					to = six
 				}
 				k := hostport.Key{Addr: a, Proto: proto, Port: uint16(p.PublishedPort)}

@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestIncrements: a node that is told changes one by one ends up with what a
-// node knows that is told everything at once, whatever the order.
+// TestIncrements: a node that receives changes one by one, in any order, ends up with the same view as one
+// that receives the complete set.
 func TestIncrements(t *testing.T) {
 	self := ownNode{addr: netip.MustParseAddr("10.99.0.1")}
 	for seed := range uint64(200) {
@@ -49,7 +49,7 @@ func TestIncrements(t *testing.T) {
 		opts := []cmp.Option{
 			cmp.AllowUnexported(*want, target{}, name{}, ownNode{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }),
 			cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
-			cmpopts.IgnoreFields(*want, "gone"), // the one thing that is about the past
+			cmpopts.IgnoreFields(*want, "gone"), // the only field that depends on history
 			cmpopts.EquateEmpty(),
 			cmpopts.SortSlices(func(a, b netip.Addr) bool { return a.Less(b) }),
 		}
@@ -66,7 +66,7 @@ func TestIncrements(t *testing.T) {
 	}
 }
 
-// randomItem is a change of one of a few things in the network app.
+// randomItem returns a random change to one of a few objects in the network app.
 func randomItem(r *rand.Rand) cluster.Item {
 	i := r.IntN(6)
 	forget := r.IntN(4) == 0

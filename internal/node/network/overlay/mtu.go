@@ -10,14 +10,14 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/udptunnel"
 )
 
-// pathMTUs remembers the MTU of the way to each node. It belongs to the holder of Overlay.ioLock.
+// pathMTUs caches the path MTU to each node. It belongs to the holder of Overlay.ioLock.
 type pathMTUs struct {
 	links *link.Host
 	known map[netip.Addr]int
 }
 
-// network returns a network's MTU: that of its options, or the least of the ways to the other
-// nodes less the overhead of encapsulation.
+// network returns a network's MTU: that of its options, or the smallest path MTU to the other nodes minus the
+// overhead of encapsulation.
 func (m *pathMTUs) network(v *view) (int, error) {
 	if v.net.MTU > 0 {
 		return v.net.MTU, nil
@@ -36,7 +36,7 @@ func (v *view) overhead() int {
 	return overhead(v.self.addr)
 }
 
-// least returns the least MTU of the ways to the nodes of a network.
+// least returns the smallest path MTU to the nodes of a network.
 func (m *pathMTUs) least(v *view) (int, error) {
 	least := 0
 	addrs := []netip.Addr{v.self.addr}
@@ -57,8 +57,8 @@ func (m *pathMTUs) least(v *view) (int, error) {
 	return min(least, 65535), nil
 }
 
-// find returns the MTU of the way to an address, or of the interface that has it. It is 0 if there
-// is none at present.
+// find returns the MTU of the route to an address, or of the interface that has it. It is 0 if there is none
+// at present.
 func (m *pathMTUs) find(a netip.Addr, own bool) int {
 	index := 0
 	if own {

@@ -55,10 +55,9 @@ type Config struct {
 	// NodeID returns this node's id. If it is nil or returns "", the node is distinguished from
 	// others by its address alone.
 	NodeID func() string
-	// LocalBridges are the host's own bridges, with the one that gives tasks their
-	// way out. Their addresses repeat on every node, so what comes from them into
-	// the mesh gets the node's ingress address as its source. A name that ends in *
-	// is a prefix.
+	// LocalBridges are the host's own bridges, including the tasks' gateway bridge. Their addresses repeat on
+	// every node, so their traffic into the mesh is masqueraded with the node's ingress address. A name that
+	// ends in * is a prefix.
 	LocalBridges []string
 	// Links are the host's interfaces. If it is nil, New opens them.
 	Links *link.Host
@@ -188,7 +187,7 @@ func (o *Overlay) Close() error {
 	o.mu.Unlock()
 	for _, sb := range sandboxes {
 		sb.ioLock.Lock()
-		sb.hangUp()
+		sb.disconnect()
 		sb.ioLock.Unlock()
 	}
 	o.wire.close()

@@ -34,10 +34,10 @@ func appPlan() *plan {
 	return p
 }
 
-// startApp tells the hosts of the network and runs a task on each.
+// startApp assigns the network to the hosts and runs a task on each.
 func startApp(l *lab) *plan {
 	p := appPlan()
-	l.tell(p)
+	l.assign(p)
 	for i := 1; i <= 3; i++ {
 		ns, gw := l.hosts[i].container(fmt.Sprint("c", i))
 		addr := fmt.Sprint("10.0.1.1", i)
@@ -58,9 +58,9 @@ func TestOverlay(t *testing.T) {
 	t.Run("no back end", func(t *testing.T) { testRefused(t, l, "10.0.1.101:80") })
 	t.Run("packets of the MTU", func(t *testing.T) { testMTU(t, l) })
 	t.Run("a back end leaves", func(t *testing.T) { testLeave(t, l, p) })
-	t.Run("without sockets that are led", func(t *testing.T) { testRulesAlone(t, l, p) })
+	t.Run("without socket load balancing", func(t *testing.T) { testWithoutSocketLB(t, l, p) })
 	t.Run("restart", func(t *testing.T) { testRestart(t, l, p) })
-	t.Run("peer on a narrower path", func(t *testing.T) { testNarrow(t, l, p) })
+	t.Run("peer on a narrower path", func(t *testing.T) { testPeerPathMTU(t, l, p) })
 	t.Run("flushed", func(t *testing.T) { testFlushed(t, l) })
 	t.Run("leave swarm", func(t *testing.T) { testLeaveSwarm(t, l) })
 	if t.Failed() {
@@ -84,10 +84,8 @@ func testReach(t *testing.T, l *lab) {
 	}
 }
 
-// testSecondNode: another swarm node in a host's network namespace says why it cannot be in a
-// network there, and does not disturb the first.
-// systemd-udevd lets a device keep its MAC if that was set (3), not if the kernel
-// made it up (1); a change takes the neighbours' entries along.
+// testMACs: systemd-udevd leaves a device's MAC alone if it was set explicitly (addr_assign_type 3), but
+// replaces a random one (1). A change of the MAC flushes the neighbour entries.
 func testMACs(t *testing.T, l *lab) {
 	for _, link := range []string{"sk-001001", "skx-001001"} {
 		how, err := exec.Command("ip", "netns", "exec", l.hosts[1].ns, "cat", "/sys/class/net/"+link+"/addr_assign_type").CombinedOutput()
@@ -119,8 +117,8 @@ func testVIP(t *testing.T, l *lab) {
 	}
 }
 
-// A refusal is at once. For TCP it is a reset; UDP's sender in the same
-// namespace hears it from the write itself.
+// testRefused: connections are refused at once, TCP by a reset. A UDP sender in the same namespace gets the
+// error from its write.
 func testRefused(t *testing.T, l *lab, addr string) {
 	for kind, want := range map[string]error{"tcp": unix.ECONNREFUSED, "udp": unix.EPERM} {
 		if got, err := l.ask("skov-c1", kind, addr); !errors.Is(err, want) {
@@ -129,11 +127,11 @@ func testRefused(t *testing.T, l *lab, addr string) {
 	}
 }
 
-// testRulesAlone: connections to virtual addresses are led by their sockets where the
-// kernel can, and by the rules where it cannot.
-func testRulesAlone(t *testing.T, l *lab, p *plan) {
+// testWithoutSocketLB: connections to virtual IPs are balanced at the socket if the kernel supports that, and
+// otherwise by nftables rules.
+func testWithoutSocketLB(t *testing.T, l *lab, p *plan) {
 	if l.hosts[1].sockets.lb == nil {
-		t.Skip("NOT TESTED: this kernel leads no sockets; the rules were tested before")
+		t.Skip("NOT TESTED: this kernel has no socket load balancing; the rules were tested before")
 	}
 	l.nft("skov-c1", "flush chain ip skep-overlay vip-out\n")
 	if got, err := l.ask("skov-c1", "tcp", web); err != nil {
@@ -178,24 +176,24 @@ func testMTU(t *testing.T, l *lab) {
 func testLeave(t *testing.T, l *lab, p *plan) {
 	gone := p.endpoints[2]
 	gone.Serving = false
-	// UDP flows that last, one a socket: most likely one of them with t3.
-	var flows []*udpTalk
+	// Long-lived UDP flows, one per socket. Most likely one of them goes to t3.
+	var flows []*udpConn
 	for range 12 {
-		flows = append(flows, l.talkUDP("skov-c1", web))
+		flows = append(flows, l.connectUDP("skov-c1", web))
 	}
-	var kept []*talk
-	for range 12 { // some of them with t3, but for one run in a hundred
-		kept = append(kept, l.talk("skov-c1", web))
+	var kept []*tcpConn
+	for range 12 { // in 99 of 100 runs, some go to t3
+		kept = append(kept, l.connect("skov-c1", web))
 	}
 	l.change(endpointItem(gone))
 	for _, f := range flows {
-		if err := f.moves("t3"); err != nil {
+		if err := f.movedFrom("t3"); err != nil {
 			t.Errorf("a UDP flow after t3 left: %v", err)
 		}
 		f.Close()
 	}
 	for _, c := range kept {
-		if err := c.say(); err != nil {
+		if err := c.echo(); err != nil {
 			t.Errorf("an established connection: %v", err)
 		}
 		c.Close()
@@ -225,14 +223,14 @@ func testLeave(t *testing.T, l *lab, p *plan) {
 
 func testRestart(t *testing.T, l *lab, p *plan) {
 	h := l.hosts[1]
-	kept := map[string]*talk{}
+	kept := map[string]*tcpConn{}
 	for _, task := range []string{"10.0.1.12", "10.0.1.13"} {
-		kept[task] = l.talk("skov-c1", task+":80")
+		kept[task] = l.connect("skov-c1", task+":80")
 		defer kept[task].Close()
 	}
 	before := l.links(h.ns) + l.links("skov-c1")
 	h.restart()
-	// Until the manager is heard what was there goes on.
+	// The existing state keeps working until the manager sends assignments.
 	h.attach("app", "t1", "skov-c1", "10.0.1.11", "eth0", nil)
 	if got, err := l.ask("skov-c1", "tcp", web); err != nil {
 		t.Errorf("before the first Apply: %q, %v", got, err)
@@ -255,20 +253,20 @@ func testRestart(t *testing.T, l *lab, p *plan) {
 	if out := l.ip(h.ns, "neigh show dev skx-001001"); strings.Contains(out, "10.0.1.12 ") || !strings.Contains(out, "10.0.1.13 ") {
 		t.Errorf("neighbours: %s", out)
 	}
-	if err := kept["10.0.1.13"].say(); err != nil {
+	if err := kept["10.0.1.13"].echo(); err != nil {
 		t.Errorf("a connection from before the restart: %v", err)
 	}
-	if err := kept["10.0.1.12"].say(); !errors.Is(err, unix.ECONNRESET) {
+	if err := kept["10.0.1.12"].echo(); !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("a connection to a task that left during the restart: %v; want a reset", err)
 	}
-	l.tell(p)
+	l.assign(p)
 }
 
-// testNarrow: the way to one host gets narrower, and the network with it.
-func testNarrow(t *testing.T, l *lab, p *plan) {
+// testPeerPathMTU: when the path MTU to one host shrinks, the network's MTU does too.
+func testPeerPathMTU(t *testing.T, l *lab, p *plan) {
 	for _, mtu := range []int{1400, 1500} {
 		l.ip("skov-h1", fmt.Sprint("route replace 10.99.0.3 dev eth0 mtu ", mtu))
-		l.tell(p)
+		l.assign(p)
 		want := fmt.Sprint("mtu ", mtu-50, " ")
 		for ns, link := range map[string]string{"skov-h1": "sk-001001", "skov-c1": "eth0"} {
 			if out := l.ip(ns, "link show "+link); !strings.Contains(out, want) {
@@ -341,7 +339,7 @@ func TestLookup(t *testing.T) {
 			t.Errorf("%s: %s, want %s", name, got, want)
 		}
 	}
-	// A task finds itself before it serves, and its service's address alone.
+	// A task that does not serve yet finds its own address. A name with a virtual IP returns only that.
 	m["app"].endpoints["app/t1"].Serving, m["app"].endpoints["app/d1"].Serving = false, false
 	o.views["app"] = m["app"].view(o.views["app"], ownNode{addr: netip.MustParseAddr("10.99.0.1")})
 	for _, c := range []struct{ asker, name, want string }{

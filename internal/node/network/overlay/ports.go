@@ -103,13 +103,13 @@ func (h *meshPorts) hold(p hostport.Key, to publication) error {
 	if to.proxy != 0 {
 		return h.table.HoldEach(meshOwner, p, h.onward(p))
 	}
-	return h.table.HoldFor(meshOwner, p, h.byFour(p))
+	return h.table.HoldFor(meshOwner, p, h.ipv4Target(p))
 }
 
-// byFour returns the target for IPv6 connections that no rule redirects: the same port over IPv4, which the
+// ipv4Target returns the target for IPv6 connections that no rule redirects: the same port over IPv4, which the
 // rules redirect. The task then sees the node as its client. The rules do too, so this function checks whether
 // the client may connect.
-func (h *meshPorts) byFour(p hostport.Key) hostport.Leads {
+func (h *meshPorts) ipv4Target(p hostport.Key) hostport.Leads {
 	if p.Addr != netip.IPv6Unspecified() {
 		return nil
 	}

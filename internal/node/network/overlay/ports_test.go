@@ -10,12 +10,12 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 )
 
-// The relay of a port in IPv6 connects to tasks as this host: it is for those clients alone
-// that may connect themselves, whatever the service says of this host.
+// The IPv6 relay of a port connects to tasks from this host's address. It must admit only clients that the
+// service allows, whether or not the service allows this host.
 func TestRelayKeepsToSources(t *testing.T) {
 	p := hostport.Key{Addr: netip.IPv6Unspecified(), Proto: unix.IPPROTO_TCP, Port: 8080}
 	var h meshPorts
-	leads := h.byFour(p)
+	leads := h.ipv4Target(p)
 	for _, c := range []struct {
 		sources, client string
 		want            bool

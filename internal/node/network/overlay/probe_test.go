@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// probeAll has the three hosts try their networks at one time.
+// probeAll probes the networks from all three hosts at the same time.
 func (l *lab) probeAll(sizes ...int) (found [4]cluster.Probed) {
 	l.t.Helper()
 	var all sync.WaitGroup
@@ -33,8 +33,8 @@ func (l *lab) probeAll(sizes ...int) (found [4]cluster.Probed) {
 	return found
 }
 
-// ways writes who heard what of whom, by networks: "1-2 ingress 160 1450 offload".
-func ways(found [4]cluster.Probed) (out []string) {
+// describeProbes formats the received probes by sender, receiver and network: "1-2 ingress 160 1450 offload".
+func describeProbes(found [4]cluster.Probed) (out []string) {
 	for i, p := range found {
 		for _, w := range p.Heard {
 			slices.Sort(w.Sizes)
@@ -53,10 +53,10 @@ func TestProbe(t *testing.T) {
 	}
 	app := appPlan()
 	app.net.Encrypted, app.net.Keys = true, dataKeys(1, 2, 3)
-	l.tell(in, app)
+	l.assign(in, app)
 	same := func(what string, want ...string) {
 		t.Helper()
-		if got := ways(l.probeAll(0, 200)); !slices.Equal(got, want) {
+		if got := describeProbes(l.probeAll(0, 200)); !slices.Equal(got, want) {
 			t.Errorf("%s:\n%s\nwant\n%s", what, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
@@ -78,7 +78,7 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestAskServices: a service is asked from where a node's containers are.
+// TestAskServices: services are probed from the network position of a node's containers.
 func TestAskServices(t *testing.T) {
 	l := newLab(t)
 	startApp(l)

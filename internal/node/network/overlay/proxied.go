@@ -34,7 +34,8 @@ func proxy(led, held map[hostport.Key]publication) {
 	}
 }
 
-// onward says what becomes of the connections to a port that is proxied.
+// onward returns a function that selects the target and the PROXY header of each connection to a proxied
+// port.
 func (h *meshPorts) onward(p hostport.Key) func(*net.TCPConn) (hostport.Onward, bool) {
 	return func(c *net.TCPConn) (on hostport.Onward, ok bool) {
 		client, here := addrOf(c.RemoteAddr()), addrOf(c.LocalAddr())
@@ -43,7 +44,7 @@ func (h *meshPorts) onward(p hostport.Key) func(*net.TCPConn) (hostport.Onward, 
 			return on, false
 		}
 		on.To = netip.AddrPortFrom(to.inner(), p.Port)
-		if to.svc.BySource { // the rules choose by who comes, as they see it
+		if to.svc.BySource { // the rules hash the source address, so derive it from the client's
 			h := fnv.New32a()
 			h.Write(client.AsSlice())
 			s := h.Sum(nil)

@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// testPublishing: ports that answer at one address, or some clients, alone. The others
-// are refused as if the port were not published.
+// testPublishing: ports can be restricted to one host address or to some clients. Other connections are
+// refused as if the port were not published.
 func testPublishing(t *testing.T, l *lab, p *plan) {
 	say := func(what *cluster.Publishing) {
 		t.Helper()
@@ -36,7 +36,7 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 	answers("h3", "10.99.0.3:8080", "10.99.0.3")
 	answers("cl1", "10.99.0.2:8080", "")
 	answers("h3", "127.0.0.1:8080", "")
-	err := l.in("skov-h2", func() error { // where it does not answer, the port is free
+	err := l.in("skov-h2", func() error { // on the other addresses, the port is free
 		s, err := net.Listen("tcp4", ":8080")
 		if err == nil {
 			err = s.Close()
@@ -57,15 +57,15 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 	answers("cl2", "10.99.0.2:8080", "")
 	answers("h1", "127.0.0.1:8080", "")
 	if _, err := l.ask("skov-cl1", "tcp", "[fd99::2]:8080"); !errors.Is(err, unix.ECONNREFUSED) {
-		t.Errorf("by IPv6, past the sources: %v", err) // a relay would hide who comes
+		t.Errorf("by IPv6, past the sources: %v", err) // a relay would hide the client's address
 	}
 	l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	answers("cl2", "10.99.0.2:8080", "192.0.2.10")
 	testProxied(t, l, p)
 }
 
-// testProxied: tasks see a node and hear who it speaks for, by every way to the port, and
-// clients that may not come are not spoken for.
+// testProxied: on every path to the port, tasks see a node's address and get the client's in the PROXY
+// header. Clients that are not allowed are not proxied.
 func testProxied(t *testing.T, l *lab, p *plan) {
 	s := p.services[0]
 	s.VIP = netip.MustParseAddr("10.0.9.100")
@@ -90,8 +90,8 @@ func testProxied(t *testing.T, l *lab, p *plan) {
 	}
 }
 
-// testShared: a service takes its part of another's connections, and a client's go to one
-// task where its service wants that.
+// testShared: a service receives its share of another's connections. With affinity by source, all connections
+// of a client go to one task.
 func testShared(t *testing.T, l *lab, p *plan) {
 	canary, web := p.endpoints[2], p.services[0]
 	canary.ServiceID = "next"
@@ -113,7 +113,7 @@ func testShared(t *testing.T, l *lab, p *plan) {
 		return by
 	}
 	for _, kind := range []string{"tcp", "udp"} {
-		if by := seen("skov-c1", kind, 200); by["t3"] < 10 || by["t3"] > 80 || by["t1"] < 40 || by["t2"] < 40 { // 40 and 80, by five deviations
+		if by := seen("skov-c1", kind, 200); by["t3"] < 10 || by["t3"] > 80 || by["t1"] < 40 || by["t2"] < 40 { // expected: 40 and 80, within five standard deviations
 			t.Errorf("%s: of 200 went %v; 20 in 100 are t3's", kind, by)
 		}
 	}
@@ -121,11 +121,11 @@ func testShared(t *testing.T, l *lab, p *plan) {
 	l.change(item(web))
 	for _, from := range []string{"skov-c1", "skov-c2", "skov-c3"} {
 		one, same := seen(from, "tcp", 20), seen(from, "udp", 20)
-		for task := range one { // UDP from a port that was used before goes on where it went
+		for task := range one { // UDP from a previously used port keeps its old backend
 			if len(one) != 1 || same[task] < 15 {
 				t.Errorf("%s was sent to %v and %v, want one task", from, one, same)
 			}
 		}
 	}
-	l.tell(p)
+	l.assign(p)
 }

@@ -111,7 +111,7 @@ func (d *device) removeForward(a netip.Addr) error {
 func (d *device) eachNeighbour(v *view, a netip.Addr, do func(*netlink.Neigh) error) error {
 	mac := link.Hardware(a)
 	for _, a := range v.inBoth(a) {
-		for _, link := range d.answering(v) {
+		for _, link := range d.neighbourLinks(v) {
 			if err := do(&netlink.Neigh{
 				LinkIndex: link, Family: familyOf(a), State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice(),
 			}); err != nil {
@@ -138,7 +138,7 @@ func (d *device) readRemotes(v *view) (map[netip.Addr]netip.AddrPort, error) {
 			have[netip.AddrFrom4([4]byte(f.MAC[2:]))] = f.To
 		}
 	}
-	for _, link := range d.answering(v) {
+	for _, link := range d.neighbourLinks(v) {
 		if err := d.readNeighbours(v, link, have); err != nil {
 			return nil, err
 		}
@@ -146,8 +146,8 @@ func (d *device) readRemotes(v *view) (map[netip.Addr]netip.AddrPort, error) {
 	return have, nil
 }
 
-// answering returns the interfaces with neighbour entries for the addresses of other nodes.
-func (d *device) answering(v *view) (links []int) {
+// neighbourLinks returns the interfaces with neighbour entries for the addresses of other nodes.
+func (d *device) neighbourLinks(v *view) (links []int) {
 	if d.vxlan != 0 { // without VXLAN the question goes to the other container
 		links = append(links, d.vxlan)
 	}
@@ -199,8 +199,8 @@ func familyOf(a netip.Addr) int {
 	return unix.AF_INET
 }
 
-// setPort tells a bridge that has both VXLAN and package udptunnel's interface which of them leads
-// to an address.
+// setPort sets the FDB entry of an address in a bridge that has both a VXLAN device and package udptunnel's
+// interface.
 func (d *device) setPort(a netip.Addr, node netip.AddrPort) error {
 	if d.vxlan == 0 || d.tap == 0 {
 		return nil
@@ -209,7 +209,7 @@ func (d *device) setPort(a netip.Addr, node netip.AddrPort) error {
 	if d.esp.reaches(node) {
 		index = d.vxlan
 	}
-	return d.links.NeighSet(behind(index, a))
+	return d.links.NeighSet(fdbEntry(index, a))
 }
 
 // removePort removes the entry that setPort made.
@@ -217,10 +217,10 @@ func (d *device) removePort(a netip.Addr) error {
 	if d.vxlan == 0 || d.tap == 0 {
 		return nil
 	}
-	return errors.Join(ignoreMissing(d.links.NeighDel(behind(d.vxlan, a))), ignoreMissing(d.links.NeighDel(behind(d.tap, a))))
+	return errors.Join(ignoreMissing(d.links.NeighDel(fdbEntry(d.vxlan, a))), ignoreMissing(d.links.NeighDel(fdbEntry(d.tap, a))))
 }
 
-// behind returns the entry of a bridge that says which port leads to an address.
-func behind(index int, a netip.Addr) *netlink.Neigh {
+// fdbEntry returns the bridge FDB entry that forwards an address's MAC to the port with the given index.
+func fdbEntry(index int, a netip.Addr) *netlink.Neigh {
 	return &netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_MASTER, State: netlink.NUD_NOARP, HardwareAddr: link.Hardware(a)}
 }

@@ -34,15 +34,15 @@ type sandbox struct {
 	att    map[string]*attachment // by network; guarded by Overlay.mu
 	hook   func() bool            // whether nftables has an egress hook; see Overlay.hook
 	// The following belong to the holder of ioLock.
-	have    *taskRules       // in the kernel; nil if they are not known
-	wire    *wire            // nil if it is not open
-	lost    bool             // the rules were written more than once
-	four    *net.TCPListener // see leadToFour
-	cookie  uint64           // see socklb.Cookie; 0 if it is not known yet
-	sockets *sockets
+	have      *taskRules       // in the kernel; nil if they are not known
+	wire      *wire            // nil if it is not open
+	lost      bool             // the rules were written more than once
+	ipv4Relay *net.TCPListener // see startIPv4Relay
+	cookie    uint64           // see socklb.Cookie; 0 if it is not known yet
+	sockets   *sockets
 }
 
-// taskRules is what the tables in a task's namespace follow from, for both families.
+// taskRules is the state from which the tables in a task's namespace are generated, for both families.
 type taskRules struct {
 	subnets  []netip.Prefix     // of the networks, sorted
 	networks []uint32           // VXLAN ids
@@ -119,7 +119,7 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 				w.vips[id+"/"+service] = t
 			}
 		}
-		for service, t := range v.sixes {
+		for service, t := range v.ipv6Targets {
 			if t.svc.VIP.IsValid() {
 				w.vips[id+"/"+service+"/6"] = t
 			}
@@ -140,7 +140,7 @@ func (o *Overlay) syncSandbox(ctx context.Context, sb *sandbox) error {
 		return nil
 	}
 	if err := sb.change(want); err != nil {
-		sb.hangUp()
+		sb.disconnect()
 		return fmt.Errorf("namespace %s: %w", sb.path, err)
 	}
 	return nil
@@ -156,15 +156,15 @@ func (sb *sandbox) change(want *taskRules) error {
 		return err
 	}
 	// An earlier process may have left rules of a family that is not used any more.
-	left := was == nil && !want.tracked && !want.speaks(nft.IP6) && sb.wire.nft.Has(nft.IP6, taskTable)
+	left := was == nil && !want.tracked && !want.hasFamily(nft.IP6) && sb.wire.nft.Has(nft.IP6, taskTable)
 	b := sb.wire.nft.Batch()
 	for _, f := range families {
 		switch {
-		case !want.speaks(f):
-			if left || was != nil && was.speaks(f) {
+		case !want.hasFamily(f):
+			if left || was != nil && was.hasFamily(f) {
 				b.DeleteTable(f, taskTable)
 			}
-		case was == nil || !was.speaks(f):
+		case was == nil || !was.hasFamily(f):
 			installTask(b, f, want, sb.hook())
 		default:
 			changeTask(b, f, was, want, sb.hook())
@@ -173,7 +173,7 @@ func (sb *sandbox) change(want *taskRules) error {
 	if err := b.Commit(); err != nil {
 		return err
 	}
-	if err := sb.sockets.attend(sb, was, want); err != nil {
+	if err := sb.sockets.enableVIPs(sb, was, want); err != nil {
 		return err
 	}
 	if want.fresh && (was == nil || was.ingress != want.ingress) {
@@ -185,9 +185,9 @@ func (sb *sandbox) change(want *taskRules) error {
 	}
 	sb.have = want
 	if was != nil && was.ingress != want.ingress {
-		sb.stopFour()
+		sb.stopIPv4Relay()
 	}
-	if err := sb.leadToFour(want.ingress); err != nil {
+	if err := sb.startIPv4Relay(want.ingress); err != nil {
 		sb.log.Info("IPv6 clients do not reach programs in this container that only listen on IPv4", "namespace", sb.path, "err", err)
 	}
 	stale, of := staleVIPFlows(was, want)
@@ -210,7 +210,7 @@ func (sb *sandbox) returnByMark(was, want *taskRules) error {
 // table, which takes some milliseconds because all namespaces share it: most services do not use UDP.
 func (w *wire) anyUDP(r *taskRules, of map[netip.Addr][]netip.Addr) bool {
 	for _, f := range families {
-		if !r.speaks(f) {
+		if !r.hasFamily(f) {
 			continue
 		}
 		seen, err := w.nft.Addrs(udpSet(nft.TableOf(f, taskTable)))
@@ -235,11 +235,11 @@ func (sb *sandbox) dial() (bool, error) {
 	return err == nil, err
 }
 
-// hangUp closes the connection to the namespace. The next change writes all rules again.
-func (sb *sandbox) hangUp() {
-	sb.stopFour()
+// disconnect closes the connection to the namespace. The next change writes all rules again.
+func (sb *sandbox) disconnect() {
+	sb.stopIPv4Relay()
 	if sb.wire != nil {
-		if err := sb.sockets.attend(sb, sb.have, nil); err != nil {
+		if err := sb.sockets.enableVIPs(sb, sb.have, nil); err != nil {
 			sb.log.Warn("cannot disable eBPF for a container's connections", "namespace", sb.path, "err", err)
 		}
 	}
@@ -251,8 +251,8 @@ func (sb *sandbox) hangUp() {
 // families are the address families, each with its own table. That for IPv6 exists only if a network has IPv6.
 var families = []nft.Family{nft.IP4, nft.IP6}
 
-// speaks reports whether a namespace has rules of a family.
-func (r *taskRules) speaks(f nft.Family) bool {
+// hasFamily reports whether a namespace has rules of a family.
+func (r *taskRules) hasFamily(f nft.Family) bool {
 	return f == nft.IP4 || r.ingress.six.IsValid() || slices.ContainsFunc(r.subnets, func(p netip.Prefix) bool { return nft.FamilyOf(p.Addr()) == f })
 }
 
@@ -335,10 +335,10 @@ func changeVIPs(b *nft.Batch, t *nft.Table, was, w *taskRules) {
 	for _, id := range slices.Sorted(maps.Keys(w.vips)) {
 		old, now := was.vips[id], w.vips[id]
 		fresh := old == nil || old.svc.VIP != now.svc.VIP
-		if !t.Matches(now.svc.VIP) || !fresh && old.alike(now) {
+		if !t.Matches(now.svc.VIP) || !fresh && old.sameBackends(now) {
 			continue
 		}
-		b.Balance(b.EmptyChain(t, name(now)), now.ways(), 0, now.svc.BySource)
+		b.Balance(b.EmptyChain(t, name(now)), now.weightedBackends(), 0, now.svc.BySource)
 		if fresh {
 			b.Add(vips, element(now))
 		}
@@ -411,7 +411,7 @@ func removeIngress(b *nft.Batch, t *nft.Table, in ingressRules, hook bool) {
 	b.DeleteChain(t, "ingress-out")
 	b.DeleteTable(f, waysTable)
 	if f == nft.IP6 {
-		b.DeleteTable(f, fourTable)
+		b.DeleteTable(f, ipv4RelayTable)
 		b.DeleteChain(t, "ingress-only")
 		return
 	}
@@ -443,7 +443,7 @@ func (o *Overlay) clearSandbox(ctx context.Context, sb *sandbox) error {
 }
 
 func (sb *sandbox) dropTables() error {
-	defer sb.hangUp()
+	defer sb.disconnect()
 	there, err := sb.dial()
 	if err != nil || !there {
 		return err
@@ -451,7 +451,7 @@ func (sb *sandbox) dropTables() error {
 	six := sb.wire.nft.Has(nft.IP6, taskTable)
 	b := sb.wire.nft.Batch()
 	if six {
-		b.DeleteTable(nft.IP6, fourTable)
+		b.DeleteTable(nft.IP6, ipv4RelayTable)
 	}
 	for _, table := range []string{taskTable, waysTable, sb.wire.zones} {
 		b.DeleteTable(nft.IP4, table)
@@ -507,12 +507,12 @@ func (sb *sandbox) complete(ctx context.Context) bool {
 	ns, id, err := namespace.Open(sb.path)
 	namespace.Close(ns)
 	if err != nil || id != sb.id {
-		sb.hangUp()
+		sb.disconnect()
 		return true
 	}
 	if sb.have == nil || sb.wire == nil || sb.wire.nft.Rules(nft.IP4, taskTable, "vip-out") > 0 {
 		return true
 	}
-	sb.hangUp()
+	sb.disconnect()
 	return false
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// vxlan returns a VXLAN packet that has a UDP datagram with a text for a task.
+// vxlan returns a VXLAN packet that carries a UDP datagram with a text for a task.
 func vxlan(vni uint32, from, to netip.AddrPort, text string) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni<<8)
 	mac := cluster.MAC(to.Addr())
@@ -34,8 +34,8 @@ func vxlan(vni uint32, from, to netip.AddrPort, text string) []byte {
 	return append(append(append(b, ip...), append(udp, 0, 0)...), text...)
 }
 
-// inject has a program in a namespace, at an address of it, send a text to task n as hosts
-// send it to each other.
+// inject sends a text to task n in a VXLAN packet, as another host would, from the address own in a
+// namespace.
 func (l *lab) inject(ns, own string, p *plan, n int, text string) {
 	l.t.Helper()
 	to := p.endpoints[n-1]
@@ -53,8 +53,8 @@ func (l *lab) inject(ns, own string, p *plan, n int, text string) {
 	}
 }
 
-// heard returns the texts that reach task n while send runs, up to the last one.
-func (l *lab) heard(n int, last string, send func()) (texts []string) {
+// received returns the texts that reach task n while send runs, up to the text last.
+func (l *lab) received(n int, last string, send func()) (texts []string) {
 	l.t.Helper()
 	var c net.PacketConn
 	if err := l.in(fmt.Sprint("skov-c", n), func() (err error) { c, err = net.ListenPacket("udp4", ":7777"); return }); err != nil {
@@ -81,8 +81,7 @@ func (l *lab) texts(c net.PacketConn, last string, send func()) (texts []string)
 	}
 }
 
-// testSenders: a network takes packets from the hosts that have a part in it, and from
-// nobody else.
+// testSenders: a network accepts packets only from the hosts that participate in it.
 func testSenders(t *testing.T, l *lab, p *plan) {
 	host := func(n int) string { return p.data(n).String() }
 	plain := map[int]string{}
@@ -90,15 +89,15 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 		plain[n], _ = l.hosts[n].container(fmt.Sprint("plain", n))
 		l.ip(plain[n], "route add default via 172.18.0.1")
 	}
-	l.ip(plain[1], "addr add "+host(3)+"/32 dev eth9") // which takes NET_ADMIN
-	got := l.heard(1, "host 2", func() {
+	l.ip(plain[1], "addr add "+host(3)+"/32 dev eth9") // requires NET_ADMIN
+	got := l.received(1, "host 2", func() {
 		l.inject("skov-cl1", "", p, 1, "another host")
 		l.inject(plain[1], "", p, 1, "a container")
 		l.inject(plain[2], "", p, 1, "a container of host 2")
 		l.inject(plain[1], host(3), p, 1, "a container that says it is host 3")
 		l.inject(l.hosts[2].ns, host(2), p, 1, "host 2")
 	})
-	got = append(got, l.heard(2, "host 3", func() {
+	got = append(got, l.received(2, "host 3", func() {
 		l.inject(plain[1], host(3), p, 2, "a container of host 1 that says it is host 3")
 		l.inject(l.hosts[3].ns, host(3), p, 2, "host 3")
 	})...)
@@ -111,19 +110,19 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 	}
 
 	l.change(cluster.Item{Kind: cluster.ItemPeer, ID: "app/n3"}, cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
-	got = l.heard(1, "host 2", func() {
+	got = l.received(1, "host 2", func() {
 		l.inject(l.hosts[3].ns, host(3), p, 1, "a host that has left")
 		l.inject(l.hosts[2].ns, host(2), p, 1, "host 2")
 	})
 	if len(got) > 0 {
 		t.Errorf("the network takes packets from %q", got)
 	}
-	l.tell(p)
-	if got := l.heard(1, "host 3", func() { l.inject(l.hosts[3].ns, host(3), p, 1, "host 3") }); len(got) > 0 {
+	l.assign(p)
+	if got := l.received(1, "host 3", func() { l.inject(l.hosts[3].ns, host(3), p, 1, "host 3") }); len(got) > 0 {
 		t.Error(got)
 	}
 
-	// A host gets another address, as its daemon notices when it starts.
+	// A host's address changes, which its daemon notices when it starts.
 	h, e := l.hosts[3], p.endpoints[2]
 	l.ip(h.ns, "addr add 10.99.0.33/24 dev eth0")
 	e.DataAddr = netip.MustParseAddr("10.99.0.33")
@@ -145,5 +144,5 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 	}
 	move(e.DataAddr, peer(e.DataAddr), endpointItem(e))
 	move(p.data(3), peer(p.data(3)), endpointItem(p.endpoints[2]))
-	h.attach("app", "t3", "skov-c3", e.Addr.String(), "eth0", nil) // the daemon is another
+	h.attach("app", "t3", "skov-c3", e.Addr.String(), "eth0", nil) // the daemon has restarted
 }

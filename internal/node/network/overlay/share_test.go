@@ -23,12 +23,12 @@ type testSwarm struct {
 	lab          *lab
 	app, ingress cluster.WantedNetwork
 	nodes        []*host
-	ports        []uint32 // that the service publishes
+	ports        []uint32 // published by the service
 	publishing   *cluster.Publishing
 	left         *host // one of the nodes, if it has left the swarm
 }
 
-// newTestSwarm makes a swarm. Others have networks with the same names, VXLAN ids and subnets.
+// newTestSwarm creates a swarm. All test swarms have networks with the same names, VXLAN ids and subnets.
 func newTestSwarm(l *lab, name string, ports []uint32, nodes ...*host) *testSwarm {
 	s := &testSwarm{lab: l, app: appPlan().net, ingress: ingressPlan().net, nodes: nodes, ports: ports}
 	s.app.ID, s.ingress.ID = name+"-app", name+"-ingress"
@@ -89,9 +89,8 @@ func (s *testSwarm) items(self *host) (all []cluster.Item) {
 	return all
 }
 
-// tell gives all nodes the complete set, and once more, since the nodes say only then which
-// ports they have.
-func (s *testSwarm) tell() {
+// assign sends all nodes the complete set twice, because nodes report their ports only after the first.
+func (s *testSwarm) assign() {
 	s.lab.t.Helper()
 	for range 2 {
 		for _, h := range s.nodes {
@@ -107,7 +106,7 @@ func (s *testSwarm) tell() {
 
 func (s *testSwarm) start() {
 	s.lab.t.Helper()
-	s.tell()
+	s.assign()
 	for i, h := range s.nodes {
 		ns, gw := h.container(h.id)
 		h.attach(s.app.ID, h.id, ns, within(s.app, i+11).String(), "eth0", gw)
@@ -196,14 +195,14 @@ func TestSharedNamespace(t *testing.T) {
 			if taken := other.cfg.Health.Details(health.PortTaken); len(taken) != 1 || taken["8080/tcp"] == "" {
 				t.Errorf("ports that the second swarm's node does not serve: %v", taken)
 			}
-			t.Run("VXLAN packets of strangers", func(t *testing.T) { testStrangers(t, one, guest) })
+			t.Run("VXLAN packets of strangers", func(t *testing.T) { testForeignSenders(t, one, guest) })
 			t.Run("the daemons start anew", func(t *testing.T) {
 				before := l.links("skov-h1")
 				for _, h := range []*host{other, guest, l.hosts[1]} {
 					h.restart()
 				}
-				two.tell() // the ports of the first swarm are free now, but not for the second
-				one.tell()
+				two.assign() // the ports of the first swarm are free now, but not for the second
+				one.assign()
 				one.answers(t, "skov-cl1", "tcp", "10.99.0.1:8080")
 				if after := l.links("skov-h1"); after != before {
 					t.Errorf("interfaces before:\n%safter:\n%s", before, after)
@@ -224,8 +223,8 @@ func TestSharedNamespace(t *testing.T) {
 					t.Fatal(err)
 				}
 				one.left = l.hosts[1]
-				one.tell()
-				one.answers(t, "skov-cl1", "tcp", "10.99.0.1:8080") // by the other node there
+				one.assign()
+				one.answers(t, "skov-cl1", "tcp", "10.99.0.1:8080") // through the other node on that host
 			})
 			if t.Failed() {
 				t.Log(l.log.String(), l.ip("skov-h1", "-d link show"), l.nft("skov-h1", "list ruleset"))
@@ -234,9 +233,9 @@ func TestSharedNamespace(t *testing.T) {
 	}
 }
 
-// testStrangers: the ports of a node that shares its host's address take VXLAN packets of a
-// network only from the hosts of the network.
-func testStrangers(t *testing.T, s *testSwarm, node *host) {
+// testForeignSenders: the ports of a node that shares its host's address accept a network's VXLAN packets
+// only from the hosts of that network.
+func testForeignSenders(t *testing.T, s *testSwarm, node *host) {
 	n := slices.Index(s.nodes, node)
 	inject := func(ns, text string) {
 		t.Helper()
@@ -269,8 +268,8 @@ func testStrangers(t *testing.T, s *testSwarm, node *host) {
 	}
 }
 
-// testSameSubnet: a host can reach only one of two ingress networks with the same subnet. The
-// node that comes later says so, and the first one's published ports work on.
+// testSameSubnet: a host can reach only one of two ingress networks with the same subnet. The later node
+// reports that, and the first one's published ports keep working.
 func testSameSubnet(t *testing.T, l *lab) {
 	late := l.hosts[1].sharing("-c")
 	three := newTestSwarm(l, "three", []uint32{8100}, late)
@@ -293,7 +292,7 @@ func testSameSubnet(t *testing.T, l *lab) {
 	}
 	leave(late)
 
-	// Two that start at the same time both see no other, and take an address.
+	// Two nodes that start at the same time do not see each other, and both take an address.
 	twin := l.hosts[1].sharing("-d")
 	four, five := newTestSwarm(l, "four", []uint32{8100}, late), newTestSwarm(l, "five", []uint32{8101}, twin)
 	for _, s := range []*testSwarm{four, five} {

@@ -100,13 +100,13 @@ func spread(parts []part) []netip.Addr {
 	}
 }
 
-// alike reports whether new connections have the same backends.
-func (t *target) alike(u *target) bool {
+// sameBackends reports whether new connections have the same backends.
+func (t *target) sameBackends(u *target) bool {
 	return t.svc.BySource == u.svc.BySource && slices.Equal(t.backends, u.backends) && slices.Equal(t.slots, u.slots)
 }
 
-// ways returns the backends, repeated by their weights.
-func (t *target) ways() []netip.Addr {
+// weightedBackends returns the backends, repeated by their weights.
+func (t *target) weightedBackends() []netip.Addr {
 	if len(t.slots) > 0 {
 		return t.slots
 	}

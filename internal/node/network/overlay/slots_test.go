@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestSpread: tasks have slots for their part, and keep them when another goes.
+// TestSpread: tasks get slots in proportion to their share, and keep them when another task leaves.
 func TestSpread(t *testing.T) {
 	tasks := func(from, n int) (all []netip.Addr) {
 		for i := range n {

@@ -51,10 +51,10 @@ func (s *sockets) follow(id string, v *view) error {
 	now, vni := map[netip.Addr][]netip.Addr{}, uint32(0)
 	if v != nil && !v.net.Ingress {
 		vni = v.net.VNI
-		for _, all := range []map[string]*target{v.targets, v.sixes} {
+		for _, all := range []map[string]*target{v.targets, v.ipv6Targets} {
 			for _, t := range all {
 				if t.svc.VIP.IsValid() && !t.svc.BySource { // the programs have no source affinity
-					now[t.svc.VIP] = t.ways()
+					now[t.svc.VIP] = t.weightedBackends()
 				}
 			}
 		}
@@ -86,8 +86,8 @@ func (s *sockets) follow(id string, v *view) error {
 	return errors.Join(errs...)
 }
 
-// attend enables the virtual IPs of a namespace's networks after these have changed.
-func (s *sockets) attend(sb *sandbox, was, now *taskRules) error {
+// enableVIPs enables the virtual IPs of a namespace's networks after these have changed.
+func (s *sockets) enableVIPs(sb *sandbox, was, now *taskRules) error {
 	if len(was.in())+len(now.in()) == 0 || s.balancer() == nil {
 		return nil
 	}

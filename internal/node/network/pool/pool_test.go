@@ -22,7 +22,7 @@ func TestFree(t *testing.T) {
 	}{
 		{nil, "172.17.0.0/16"},
 		{[]string{"172.17.0.0/16"}, "172.18.0.0/16"},
-		{[]string{"172.17.200.0/24", "172.18.0.0/15"}, "172.20.0.0/16"}, // the host routes there
+		{[]string{"172.17.200.0/24", "172.18.0.0/15"}, "172.20.0.0/16"}, // the host has routes to these
 		{[]string{"172.16.0.0/12"}, "192.168.0.0/20"},
 		{[]string{"172.16.0.0/12", "192.168.1.0/24"}, "192.168.16.0/20"},
 		{[]string{"172.16.0.0/12", "192.168.0.0/16"}, ""},
@@ -53,9 +53,8 @@ func TestFree(t *testing.T) {
 	}
 }
 
-// A host has a pool of IPv6 of its own, the same at each start and another than its
-// neighbours'.
-func TestOwn(t *testing.T) {
+// Each host has its own IPv6 pool, which is the same at each start and differs from other hosts'.
+func TestEachHostHasItsOwnIPv6Pool(t *testing.T) {
 	a, b := Own("a"), Own("b")
 	if a != Own("a") || a.Base == b.Base || a.Base.Bits() != 48 || a.Size != 64 || !netip.MustParsePrefix("fd00::/8").Overlaps(a.Base) {
 		t.Errorf("%v, %v", a, b)
@@ -98,7 +97,7 @@ func TestPick(t *testing.T) {
 }
 
 // An IPv6 subnet has no broadcast address.
-func TestPickSixth(t *testing.T) {
+func TestPickIPv6(t *testing.T) {
 	r := Subnet{Prefix: netip.MustParsePrefix("fd00::/126"), Gateway: First(netip.MustParsePrefix("fd00::/126"))}
 	taken := map[netip.Addr]bool{}
 	for _, want := range []string{"fd00::2", "fd00::3", "invalid IP"} {
@@ -119,7 +118,7 @@ func TestUse(t *testing.T) {
 	}{
 		{Subnet{Prefix: netip.MustParsePrefix("172.16.0.0/16"), Gateway: netip.MustParseAddr("172.16.0.1")}, one("172.16.0.2"), 4, 65532},
 		{Subnet{Prefix: netip.MustParsePrefix("172.16.0.0/16"), Gateway: netip.MustParseAddr("172.16.0.1"), Range: netip.MustParsePrefix("172.16.1.0/24"),
-			Aux: one2("a", "172.16.1.9")}, one("172.16.1.7"), 5, 254},
+			Aux: namedAddr("a", "172.16.1.9")}, one("172.16.1.7"), 5, 254},
 		{Subnet{Prefix: netip.MustParsePrefix("10.0.0.0/31")}, one("10.0.0.0"), 1, 1},
 		{Subnet{Prefix: netip.MustParsePrefix("fd00::/96"), Gateway: netip.MustParseAddr("fd00::1")}, one("fd00::2"), 3, 1<<32 - 3},
 		{Subnet{Prefix: netip.MustParsePrefix("fd00::/64")}, nil, 1, 1<<64 - 2},
@@ -130,6 +129,6 @@ func TestUse(t *testing.T) {
 	}
 }
 
-func one2(name, a string) map[string]netip.Addr {
+func namedAddr(name, a string) map[string]netip.Addr {
 	return map[string]netip.Addr{name: netip.MustParseAddr(a)}
 }

@@ -2,7 +2,7 @@ package probe
 
 import "testing"
 
-// TestFrame: what is written is read again, and nothing that was changed on the way.
+// TestFrame: a frame survives a round trip, and a corrupted one is rejected.
 func TestFrame(t *testing.T) {
 	a := []byte{2, 0x42, 1, 2, 3, 4}
 	for _, encrypted := range []bool{false, true} {

@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace/namespacetest"
 )
 
-// TestLead connects to virtual addresses that no rule and no route knows.
-func TestLead(t *testing.T) {
+// TestSocketsAreRedirected connects to virtual IPs for which there is no rule and no route.
+func TestSocketsAreRedirected(t *testing.T) {
 	ns := namespacetest.New(t)
 	root, err := Root()
 	if err != nil {

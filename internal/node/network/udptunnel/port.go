@@ -186,7 +186,7 @@ func (p *Port) listen(at netip.AddrPort) error {
 	if p.sock != nil && p.at == at {
 		return nil
 	}
-	p.hangUp()
+	p.closeSocket()
 	return namespace.Do(p.ns, func() error {
 		s, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		if err != nil {
@@ -209,7 +209,7 @@ func (p *Port) listen(at netip.AddrPort) error {
 	})
 }
 
-func (p *Port) hangUp() {
+func (p *Port) closeSocket() {
 	if p.sock != nil {
 		_ = p.sock.Close()
 		p.sock = nil
@@ -225,7 +225,7 @@ func (p *Port) Drop(vni uint32) {
 		delete(p.nets, vni)
 	}
 	if len(p.nets) == 0 {
-		p.hangUp()
+		p.closeSocket()
 	}
 }
 
@@ -237,7 +237,7 @@ func (p *Port) Close() {
 		d.close()
 		delete(p.nets, vni)
 	}
-	p.hangUp()
+	p.closeSocket()
 }
 
 // receive passes packets to the devices of their networks, until the socket is closed.

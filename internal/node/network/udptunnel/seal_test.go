@@ -17,12 +17,12 @@ func keys(ids ...uint32) (all []cluster.DataKey) {
 	return all
 }
 
-// hearing is an opener that has just begun.
-func hearing(t testing.TB, keys ...cluster.DataKey) *opener {
-	return hearingAgain(t, filepath.Join(t.TempDir(), "heard"), keys...)
+// freshOpener returns an opener without earlier state.
+func freshOpener(t testing.TB, keys ...cluster.DataKey) *opener {
+	return openerWithMarks(t, filepath.Join(t.TempDir(), "heard"), keys...)
 }
 
-func hearingAgain(t testing.TB, file string, keys ...cluster.DataKey) *opener {
+func openerWithMarks(t testing.TB, file string, keys ...cluster.DataKey) *opener {
 	t.Helper()
 	m, err := openMarks(file)
 	if err != nil {
@@ -34,7 +34,7 @@ func hearingAgain(t testing.TB, file string, keys ...cluster.DataKey) *opener {
 	return o
 }
 
-// packets are a frame as it is sent.
+// packets returns the sealed packets of a frame.
 func packets(s *sealer, frame []byte, size int) (all [][]byte) {
 	of := (len(frame) + size - 1) / size
 	for i := range of {
@@ -49,7 +49,7 @@ func TestFramesArriveOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, _ := newSealer(7, keys(2)[0])
-	o := hearing(t, keys(1, 2, 3)...)
+	o := freshOpener(t, keys(1, 2, 3)...)
 	frame := bytes.Repeat([]byte("0123456789"), 500)
 	take := func(p []byte) []byte {
 		t.Helper()
@@ -85,16 +85,16 @@ func TestFramesArriveOnce(t *testing.T) {
 	}
 }
 
-// TestNothingAgain: what a process has heard that was killed, the next one does not take
-// again, nor what was overtaken; what comes later it takes at once.
-func TestNothingAgain(t *testing.T) {
+// TestReplayIsRejectedAfterARestart: after a process is killed, the next one rejects the packets that the
+// first received, and older ones. It accepts newer packets at once.
+func TestReplayIsRejectedAfterARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "heard")
 	a, err := newSealer(7, keys(2)[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	b, _ := newSealer(7, keys(2)[0])
-	o := hearingAgain(t, file, keys(1, 2, 3)...)
+	o := openerWithMarks(t, file, keys(1, 2, 3)...)
 	var was [][]byte
 	for i := range 200 {
 		p := packets(a, []byte("frame"), 1400)[0]
@@ -102,7 +102,7 @@ func TestNothingAgain(t *testing.T) {
 		if _, err := o.open(p); err != nil {
 			t.Fatal(i, err)
 		}
-		o = hearingAgain(t, file, keys(1, 2, 3)...) // what it had in memory is lost
+		o = openerWithMarks(t, file, keys(1, 2, 3)...) // the state in memory is lost
 		for _, p := range was[max(0, i-70):] {
 			if _, err := o.open(bytes.Clone(p)); !errors.Is(err, errReplay) {
 				t.Fatalf("after %d: a packet from before is %v", i, err)
@@ -114,16 +114,16 @@ func TestNothingAgain(t *testing.T) {
 			t.Errorf("%q, %v", got, err)
 		}
 	}
-	o = hearingAgain(t, file, keys(3, 4, 5)...)
+	o = openerWithMarks(t, file, keys(3, 4, 5)...)
 	if len(o.marks.old) != 0 || len(o.marks.free) != maxSessions {
 		t.Errorf("of keys that are gone there are %d sessions, and %d places are free", len(o.marks.old), len(o.marks.free))
 	}
 }
 
-// TestHalfFrames: however many senders begin a frame and never end it, there is memory for
-// some of them alone, and the last ones' arrive.
-func TestHalfFrames(t *testing.T) {
-	o := hearing(t, keys(1)...)
+// TestPartialFramesAreBounded: however many senders leave a frame incomplete, only maxPartial frames are
+// buffered, and those of the latest senders still arrive.
+func TestPartialFramesAreBounded(t *testing.T) {
+	o := freshOpener(t, keys(1)...)
 	frame := bytes.Repeat([]byte("0123456789"), 500)
 	var of [3 * maxPartial][][]byte
 	for i := range of {
@@ -149,12 +149,12 @@ func TestHalfFrames(t *testing.T) {
 	}
 }
 
-func TestWhatDoesNotOpen(t *testing.T) {
+func TestInvalidPacketsAreRejected(t *testing.T) {
 	s, err := newSealer(7, keys(2)[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := hearing(t, keys(1, 2, 3)...)
+	o := freshOpener(t, keys(1, 2, 3)...)
 	good := packets(s, []byte("frame"), 1400)[0]
 	for i := range good {
 		bad := bytes.Clone(good)
@@ -178,7 +178,7 @@ func TestWhatDoesNotOpen(t *testing.T) {
 	}
 }
 
-// TestWindow compares it with a list of all that was here.
+// TestWindow compares the replay window with a list of all numbers seen.
 func TestWindow(t *testing.T) {
 	var w window
 	was, top := map[uint64]bool{}, uint64(0)
@@ -200,13 +200,13 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// BenchmarkCipher is what sealing and opening alone cost: a large frame, packet by packet.
+// BenchmarkCipher measures only sealing and opening: a large frame, packet by packet.
 func BenchmarkCipher(b *testing.B) {
 	s, err := newSealer(7, keys(2)[0])
 	if err != nil {
 		b.Fatal(err)
 	}
-	o, frame, out := hearing(b, keys(2)...), make([]byte, 60000), []byte{}
+	o, frame, out := freshOpener(b, keys(2)...), make([]byte, 60000), []byte{}
 	b.SetBytes(int64(len(frame)))
 	for b.Loop() {
 		const size = 1428
@@ -226,7 +226,7 @@ func FuzzOpen(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(packets(s, []byte("frame"), 1400)[0])
-	o := hearing(f, keys(1)...)
+	o := freshOpener(f, keys(1)...)
 	f.Fuzz(func(t *testing.T, p []byte) {
 		if got, err := o.open(p); err == nil {
 			t.Errorf("%x opens: %x", p, got)

@@ -116,9 +116,9 @@ func (h hosts) between(a, b netip.Addr) (via cluster.Host, any bool) {
 	return via, any
 }
 
-// differ returns the configuration that changes the peers of a device from has to want. It leaves out the
+// diffPeers returns the configuration that changes the peers of a device from has to want. It leaves out the
 // endpoint of a peer unless it has changed, since WireGuard may have learned a newer one.
-func differ(has, want map[wgtypes.Key]peer) (changes []wgtypes.PeerConfig) {
+func diffPeers(has, want map[wgtypes.Key]peer) (changes []wgtypes.PeerConfig) {
 	order := func(a, b wgtypes.Key) int { return slices.Compare(a[:], b[:]) }
 	for _, key := range slices.SortedFunc(maps.Keys(has), order) {
 		if _, stays := want[key]; !stays {

@@ -13,8 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// someHosts are a few of each kind: managers that can be called, workers that can and
-// such that cannot.
+// someHosts returns a random mix of reachable relays, other reachable hosts, and unreachable hosts.
 func someHosts(r *rand.Rand) (hosts, map[netip.Addr]wgtypes.Key) {
 	all, keys := hosts{}, map[netip.Addr]wgtypes.Key{}
 	for i := range 2 + r.IntN(12) {
@@ -31,10 +30,9 @@ func someHosts(r *rand.Rand) (hosts, map[netip.Addr]wgtypes.Key) {
 	return all, keys
 }
 
-// TestWhoTalksToWhom: what one host sends to another arrives, directly or by one relay, and
-// each host on the way takes it: where a packet with that sender comes from is where an
-// answer goes to. Two that nobody can call need a relay.
-func TestWhoTalksToWhom(t *testing.T) {
+// TestAllHostsReachEachOther: a packet arrives directly or through one relay, and each hop accepts it,
+// because the route to its source points to the peer that it came from. Two unreachable hosts need a relay.
+func TestAllHostsReachEachOther(t *testing.T) {
 	for seed := range uint64(100) {
 		all, keys := someHosts(rand.New(rand.NewPCG(seed, 1)))
 		relays := slices.ContainsFunc(slices.Collect(maps.Values(all)), func(h cluster.Host) bool { return h.Relay })
@@ -42,7 +40,7 @@ func TestWhoTalksToWhom(t *testing.T) {
 		for a, k := range keys {
 			at[k] = a
 		}
-		// next is the host to which one sends what is for another.
+		// next returns the next hop from one host to another.
 		next := func(from, to netip.Addr) (netip.Addr, bool) {
 			var found []netip.Addr
 			for key, p := range all.peers(from) {
@@ -81,9 +79,9 @@ func TestWhoTalksToWhom(t *testing.T) {
 	}
 }
 
-// TestADeviceIsToldTheDifference: whatever a device knew, with what differ says it knows what
-// it should, and an address has one holder at each moment.
-func TestADeviceIsToldTheDifference(t *testing.T) {
+// TestPeerDiffConverges: whatever peers a device had, the changes from diffPeers give it the wanted ones, and
+// each address belongs to one peer at any moment.
+func TestPeerDiffConverges(t *testing.T) {
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		self := cluster.TunnelAddr("c", "node0")
@@ -96,14 +94,14 @@ func TestADeviceIsToldTheDifference(t *testing.T) {
 				holder[addr.String()] = k
 			}
 		}
-		for _, c := range differ(was, want) {
+		for _, c := range diffPeers(was, want) {
 			for addr, k := range holder {
 				if k == c.PublicKey && (c.Remove || c.ReplaceAllowedIPs) {
 					delete(holder, addr)
 				}
 			}
 			for _, n := range c.AllowedIPs {
-				holder[n.IP.String()] = c.PublicKey // WireGuard takes it from who had it
+				holder[n.IP.String()] = c.PublicKey // WireGuard takes it from the previous peer
 			}
 		}
 		n := 0
@@ -117,7 +115,7 @@ func TestADeviceIsToldTheDifference(t *testing.T) {
 		if n != len(holder) {
 			t.Fatalf("seed %d: the device knows %d addresses, it should know %d", seed, len(holder), n)
 		}
-		if more := differ(want, want); len(more) > 0 {
+		if more := diffPeers(want, want); len(more) > 0 {
 			t.Fatalf("seed %d: a device that knows all is told %v", seed, more)
 		}
 	}

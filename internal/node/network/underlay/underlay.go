@@ -232,7 +232,7 @@ func (u *Underlay) follow() error {
 		return nil // no manager has sent them yet
 	}
 	want := u.all.peers(u.at)
-	if changes := differ(u.told, want); len(changes) > 0 {
+	if changes := diffPeers(u.told, want); len(changes) > 0 {
 		if err := u.dev.set(wgtypes.Config{Peers: changes}); err != nil {
 			return fmt.Errorf("the swarm's WireGuard underlay: %w", err)
 		}

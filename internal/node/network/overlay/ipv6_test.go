@@ -14,56 +14,56 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// sixthPlan is appPlan with IPv6 and a second subnet of IPv4, where the third task is.
-func sixthPlan(overSix bool) *plan {
+// dualStackPlan is appPlan with IPv6 and a second IPv4 subnet, which has the third task.
+func dualStackPlan(overIPv6 bool) *plan {
 	p := appPlan()
-	p.six = overSix
+	p.six = overIPv6
 	p.net.More = []cluster.Subnet{
 		{Prefix: netip.MustParsePrefix("10.0.7.0/24"), Gateway: netip.MustParseAddr("10.0.7.1")},
 		{Prefix: netip.MustParsePrefix("fd00:1::/64"), Gateway: netip.MustParseAddr("fd00:1::1")},
 	}
 	p.endpoints = nil
-	for i, a := range sixthTasks {
+	for i, a := range dualStackTasks {
 		p.endpoint(fmt.Sprint("t", i+1), i+1, a[0], "web", fmt.Sprint("web.", i+1))
 	}
 	return p
 }
 
-// sixthTasks are the tasks' addresses in both families.
-var sixthTasks = [][2]string{{"10.0.1.11", "fd00:1::b"}, {"10.0.1.12", "fd00:1::c"}, {"10.0.7.13", "fd00:1::10d"}}
+// dualStackTasks are the tasks' addresses in both families.
+var dualStackTasks = [][2]string{{"10.0.1.11", "fd00:1::b"}, {"10.0.1.12", "fd00:1::c"}, {"10.0.7.13", "fd00:1::10d"}}
 
-// TestSixth: tasks reach each other, and services, in both families, from one subnet to
-// the other, over an underlay of either.
+// TestSixth: tasks reach each other and services in IPv4 and IPv6, across subnets, over an underlay of either
+// family.
 func TestSixth(t *testing.T) {
-	for _, overSix := range []bool{false, true} {
-		t.Run(map[bool]string{false: "over IPv4", true: "over IPv6"}[overSix], func(t *testing.T) {
+	for _, overIPv6 := range []bool{false, true} {
+		t.Run(map[bool]string{false: "over IPv4", true: "over IPv6"}[overIPv6], func(t *testing.T) {
 			l := newLab(t)
-			p := sixthPlan(overSix)
-			if overSix {
+			p := dualStackPlan(overIPv6)
+			if overIPv6 {
 				for _, h := range l.hosts[1:] {
-					h.addr = six(h.addr)
+					h.addr = underlayIPv6(h.addr)
 				}
 			}
-			l.tell(p)
-			for i, a := range sixthTasks {
+			l.assign(p)
+			for i, a := range dualStackTasks {
 				ns, gw := l.hosts[i+1].container(fmt.Sprint("c", i+1))
 				l.hosts[i+1].attach("app", fmt.Sprint("t", i+1), ns, a[0], "eth0", gw)
 				l.serve(ns, fmt.Sprint("t", i+1), ":80")
 			}
-			t.Run("between tasks", func(t *testing.T) { testSixthReach(t, l) })
-			t.Run("virtual address", func(t *testing.T) { testSixthVIP(t, l) })
-			t.Run("names", func(t *testing.T) { testSixthNames(t, l) })
+			t.Run("between tasks", func(t *testing.T) { testIPv6Reach(t, l) })
+			t.Run("virtual address", func(t *testing.T) { testIPv6VIP(t, l) })
+			t.Run("names", func(t *testing.T) { testIPv6Names(t, l) })
 			t.Run("a daemon starts anew", func(t *testing.T) {
 				before := l.ip("skov-h1", "-6 neigh show dev skx-001001")
 				l.hosts[1].restart()
-				l.tell(p)
-				l.hosts[1].attach("app", "t1", "skov-c1", sixthTasks[0][0], "eth0", nil)
+				l.assign(p)
+				l.hosts[1].attach("app", "t1", "skov-c1", dualStackTasks[0][0], "eth0", nil)
 				if after := l.ip("skov-h1", "-6 neigh show dev skx-001001"); after != before || strings.Count(after, "PERMANENT") != 2 {
 					t.Errorf("neighbours before:\n%safter:\n%s", before, after)
 				}
-				testSixthReach(t, l)
+				testIPv6Reach(t, l)
 			})
-			t.Run("a task leaves", func(t *testing.T) { testSixthLeave(t, l) })
+			t.Run("a task leaves", func(t *testing.T) { testIPv6Leave(t, l) })
 			if t.Failed() {
 				t.Log(l.log.String(), l.nft("skov-c1", "list ruleset"))
 			}
@@ -71,10 +71,10 @@ func TestSixth(t *testing.T) {
 	}
 }
 
-func testSixthReach(t *testing.T, l *lab) {
+func testIPv6Reach(t *testing.T, l *lab) {
 	for _, kind := range []string{"tcp", "udp", "udpun"} {
-		for from, a := range sixthTasks {
-			for to, b := range sixthTasks {
+		for from, a := range dualStackTasks {
+			for to, b := range dualStackTasks {
 				for family := range a {
 					at := netip.AddrPortFrom(netip.MustParseAddr(b[family]), 80).String()
 					got, err := l.ask(fmt.Sprint("skov-c", from+1), kind, at)
@@ -87,7 +87,7 @@ func testSixthReach(t *testing.T, l *lab) {
 	}
 }
 
-func testSixthVIP(t *testing.T, l *lab) {
+func testIPv6VIP(t *testing.T, l *lab) {
 	for _, kind := range []string{"tcp", "udp", "udpun"} {
 		seen := map[string]bool{}
 		for range 60 {
@@ -104,7 +104,7 @@ func testSixthVIP(t *testing.T, l *lab) {
 	testRefused(t, l, "[fd00:1::65]:80")
 }
 
-func testSixthNames(t *testing.T, l *lab) {
+func testIPv6Names(t *testing.T, l *lab) {
 	o := l.hosts[2].Overlay
 	for name, want := range map[string][]string{
 		"web": {"10.0.1.100", "fd00:1::64"}, "web.3": {"10.0.7.13", "fd00:1::10d"},
@@ -125,9 +125,8 @@ func testSixthNames(t *testing.T, l *lab) {
 	}
 }
 
-// testSixthLeave: who still talks to a task that left is refused, and a service leads
-// there no more.
-func testSixthLeave(t *testing.T, l *lab) {
+// testIPv6Leave: connections to a task that has left are refused, and its service no longer balances to it.
+func testIPv6Leave(t *testing.T, l *lab) {
 	l.change(cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
 	if got, err := l.ask("skov-c1", "tcp", "[fd00:1::10d]:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("a task that left: %q, %v", got, err)
@@ -142,8 +141,8 @@ func testSixthLeave(t *testing.T, l *lab) {
 	}
 }
 
-// testRelayed: an ingress network without IPv6 is reached by it all the same. The task
-// hears the node.
+// testRelayed: IPv6 clients reach published ports through a relay if the ingress network has no IPv6. The
+// task sees the node's address.
 func testRelayed(t *testing.T, l *lab) {
 	for _, kind := range []string{"tcp", "udp"} {
 		for _, from := range []string{"cl1", "cl2", "h3"} {
@@ -157,34 +156,34 @@ func testRelayed(t *testing.T, l *lab) {
 	}
 }
 
-// sixthPaths are who asks whom in IPv6, and the address the task is to see.
-var sixthPaths = []struct{ from, to, client string }{
+// ipv6Paths lists clients, the addresses they connect to, and the client address that the task must see.
+var ipv6Paths = []struct{ from, to, client string }{
 	{"cl1", "fd99::1", "fd99::64"},
 	{"cl2", "fd99::1", "2001:db8::10"},
 	{"cl1", "fd99::2", "fd99::64"},
 	{"cl2", "fd99::2", "2001:db8::10"},
 	{"cl2", "fd99::3", "2001:db8::10"},
-	{"h1", "::1", "10.0.9.1"}, // nothing leads out from there but a relay
+	{"h1", "::1", "10.0.9.1"}, // ::1 cannot be routed, so it is relayed
 	{"h1", "fd99::1", "fd99::1"},
 	{"h1", "fd99::3", "fd99::1"},
 	{"h2", "fd99::2", "fd99::2"},
 	{"cl2", "10.99.0.1", "192.0.2.10"},
 }
 
-// TestSixthMesh: through an ingress network with IPv6 a task sees its client's own
-// address, whichever node that asked.
-func TestSixthMesh(t *testing.T) {
+// TestIPv6Mesh: if the ingress network has IPv6, a task sees the client's own address, whichever node the
+// client connected to.
+func TestIPv6Mesh(t *testing.T) {
 	for _, encrypted := range []bool{false, true} {
-		t.Run(fmt.Sprint("encrypted ", encrypted), func(t *testing.T) { testSixthMesh(t, encrypted) })
+		t.Run(fmt.Sprint("encrypted ", encrypted), func(t *testing.T) { testIPv6Mesh(t, encrypted) })
 	}
 }
 
-func testSixthMesh(t *testing.T, encrypted bool) {
+func testIPv6Mesh(t *testing.T, encrypted bool) {
 	l := newLab(t)
 	p := ingressPlan()
 	p.net.Encrypted, p.net.Keys = encrypted, dataKeys(1, 2, 3)
 	p.net.More = []cluster.Subnet{{Prefix: netip.MustParsePrefix("fd00:9::/64"), Gateway: netip.MustParseAddr("fd00:9::fe")}}
-	if encrypted { // so that both are tried
+	if encrypted { // cover hosts with and without the egress hook
 		l.hosts[2].noHook = true
 		l.hosts[2].restart()
 	}
@@ -192,7 +191,7 @@ func testSixthMesh(t *testing.T, encrypted bool) {
 	p.services = append(p.services, cluster.VirtualService{NetworkID: "ingress", ServiceID: "old", Name: "old", Ports: []swarm.PortConfig{
 		{Protocol: "tcp", PublishedPort: 8082, TargetPort: 80}, {Protocol: "tcp", PublishedPort: 8083, TargetPort: 81},
 	}})
-	l.tell(p)
+	l.assign(p)
 	old, oldGW := l.hosts[1].container("c1")
 	l.hosts[1].attach("ingress", "o1", old, "10.0.9.11", "eth0", oldGW)
 	l.serve(old, "o1", "0.0.0.0:80")
@@ -200,7 +199,7 @@ func testSixthMesh(t *testing.T, encrypted bool) {
 	l.hosts[2].attach("ingress", "m2", ns, "10.0.9.12", "eth0", gw)
 	l.serve(ns, "m2", ":80")
 	paths := func(t *testing.T) {
-		for _, c := range sixthPaths {
+		for _, c := range ipv6Paths {
 			for _, kind := range []string{"tcp", "udp", "udpun"} {
 				if kind == "udpun" && c.to == "::1" {
 					continue
@@ -247,20 +246,20 @@ func testSixthMesh(t *testing.T, encrypted bool) {
 			t.Errorf("where nobody listens: %q, %v", got, err)
 		}
 	})
-	t.Run("no way out", func(t *testing.T) { // answers alone have one
+	t.Run("no way out", func(t *testing.T) { // only replies may leave
 		if got, err := l.ask(ns, "tcp", "[2001:db8::10]:80"); !errors.Is(err, unix.ECONNREFUSED) {
 			t.Errorf("%q, %v", got, err)
 		}
 	})
 	t.Run("a daemon starts anew", func(t *testing.T) {
-		c := l.talk("skov-cl2", "[fd99::1]:8080")
+		c := l.connect("skov-cl2", "[fd99::1]:8080")
 		defer c.Close()
 		for _, h := range l.hosts[1:] {
 			h.restart()
 		}
-		l.tell(p)
+		l.assign(p)
 		l.hosts[2].attach("ingress", "m2", ns, "10.0.9.12", "eth0", gw)
-		if err := c.say(); err != nil {
+		if err := c.echo(); err != nil {
 			t.Error(err)
 		}
 		paths(t)

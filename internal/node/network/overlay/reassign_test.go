@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// TestHeldTwice: a host that hears no manager any more still runs the last
-// holder of an address that was given again, and the rest of the swarm never
-// meets it. When it hears of it, it takes its own away.
-func TestHeldTwice(t *testing.T) {
+// TestReassignedAddress: a host that has lost its managers still runs the previous holder of a reassigned
+// address. The rest of the swarm never reaches that task. When the host learns of the new holder, it
+// disconnects the old one.
+func TestReassignedAddress(t *testing.T) {
 	const addr = "10.0.1.30"
 	l := newLab(t)
 	startApp(l)
-	l.tell(appPlan().endpoint("old", 3, addr, ""))
+	l.assign(appPlan().endpoint("old", 3, addr, ""))
 	ns, gw := l.hosts[3].container("old")
 	l.hosts[3].attach("app", "old", ns, addr, "eth0", gw)
 	l.serve(ns, "old", ":80")
@@ -33,7 +33,7 @@ func TestHeldTwice(t *testing.T) {
 	answers("old", "skov-c1", "skov-c2", "skov-c3")
 
 	ctx, now := context.Background(), appPlan().endpoint("new", 2, addr, "")
-	tell := func(hosts ...int) {
+	assign := func(hosts ...int) {
 		t.Helper()
 		for _, n := range hosts {
 			if err := l.hosts[n].Apply(ctx, true, now.items(n)); err != nil {
@@ -41,40 +41,40 @@ func TestHeldTwice(t *testing.T) {
 			}
 		}
 	}
-	tell(1, 2)
+	assign(1, 2)
 	newNS, newGW := l.hosts[2].container("new")
 	l.hosts[2].attach("app", "new", newNS, addr, "eth0", newGW)
 	l.serve(newNS, "new", ":80")
 	answers("new", "skov-c1", "skov-c2")
-	quiet := l.chatter(ns, "skov-c2", "10.0.1.12:81") // on the new one's host
+	stop := l.sendContinuously(ns, "skov-c2", "10.0.1.12:81") // on the new holder's host
 	answers("new", "skov-c1", "skov-c2")
-	quiet()
+	stop()
 
-	// The old one's host hears of it, and what is more, gets the address' third
-	// holder while the second has left and the first is still there.
-	tell(3)
+	// The old holder's host catches up. It also gets the address's third holder, after the second has left
+	// and while the first is still attached.
+	assign(3)
 	now = appPlan().endpoint("third", 3, addr, "")
 	if err := l.hosts[2].Detach(ctx, "app", "new"); err != nil {
 		t.Fatal(err)
 	}
-	tell(1, 2, 3)
+	assign(1, 2, 3)
 	thirdNS, thirdGW := l.hosts[3].container("third")
 	l.hosts[3].attach("app", "third", thirdNS, addr, "eth0", thirdGW)
 	l.serve(thirdNS, "third", ":80")
-	quiet = l.chatter(ns, "skov-c3", "10.0.1.13:81")
+	stop = l.sendContinuously(ns, "skov-c3", "10.0.1.13:81")
 	answers("third", "skov-c1", "skov-c2", "skov-c3")
-	quiet()
+	stop()
 	if err := l.hosts[3].Detach(ctx, "app", "old"); err != nil {
 		t.Fatal(err)
 	}
 	answers("third", "skov-c1", "skov-c2", "skov-c3")
 
-	// Elsewhere again, and nobody of its former host is left.
+	// The address moves to another host again, and no holder is left on the previous one.
 	if err := l.hosts[3].Detach(ctx, "app", "third"); err != nil {
 		t.Fatal(err)
 	}
 	now = appPlan().endpoint("fourth", 1, addr, "")
-	tell(1, 2, 3)
+	assign(1, 2, 3)
 	fourthNS, fourthGW := l.hosts[1].container("fourth")
 	l.hosts[1].attach("app", "fourth", fourthNS, addr, "eth0", fourthGW)
 	l.serve(fourthNS, "fourth", ":80")
@@ -84,9 +84,9 @@ func TestHeldTwice(t *testing.T) {
 	}
 }
 
-// chatter sends UDP from one namespace to an address in another, all the time
-// until the returned function is called. It returns when some has arrived.
-func (l *lab) chatter(from, to, addr string) (quiet func()) {
+// sendContinuously sends UDP from one namespace to an address in another until the returned function is
+// called. It returns once some has arrived.
+func (l *lab) sendContinuously(from, to, addr string) (stop func()) {
 	l.t.Helper()
 	var out net.Conn
 	err := l.in(from, func() (err error) { out, err = net.Dial("udp4", addr); return })
