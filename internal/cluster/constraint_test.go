@@ -26,7 +26,7 @@ func TestConstraints(t *testing.T) {
 		"node.platform.os==linux":     true,
 		"node.platform.arch==x86_64":  true,
 		"node.labels.Zone==east":      true,
-		"node.labels.zone==east":      false, // a label's name is as it is written
+		"node.labels.zone==east":      false, // label names are case-sensitive
 		"node.labels.nope==x":         false,
 		"node.labels.nope!=x":         true, // a missing value is ""
 		"engine.labels.disk==ssd":     true,
@@ -55,7 +55,7 @@ func TestConstraints(t *testing.T) {
 	}
 }
 
-func TestConstraintsThatCannotBeRead(t *testing.T) {
+func TestInvalidConstraints(t *testing.T) {
 	for expr, want := range map[string]string{
 		"bogus":            "constraint expected one operator from ==, !=",
 		"":                 "constraint expected one operator from ==, !=",
@@ -81,6 +81,6 @@ func FuzzParseConstraints(f *testing.F) {
 		if err == nil && len(cs) != 1 {
 			t.Fatalf("%q gives %d constraints", s, len(cs))
 		}
-		MatchAll(cs, n) // must not panic on a node that says nothing
+		MatchAll(cs, n) // must not panic on a node without a description
 	})
 }

@@ -14,8 +14,9 @@ func subnetsOf(prefixes ...string) (s Subnets) {
 	return s
 }
 
-// TestSixth: who has an IPv4 address in a network has exactly one of IPv6 with it.
-func TestSixth(t *testing.T) {
+// TestIPv4AndIPv6AddressesArePaired checks that each IPv4 address of a network is paired with exactly one
+// IPv6 address.
+func TestIPv4AndIPv6AddressesArePaired(t *testing.T) {
 	for _, c := range []struct {
 		in        Subnets
 		four, six string
@@ -50,8 +51,9 @@ func TestSixth(t *testing.T) {
 	}
 }
 
-// TestSubnetsAreLoggedWhole: an address type in a struct may take over its encoding.
-func TestSubnetsAreLoggedWhole(t *testing.T) {
+// TestSubnetEncodingKeepsAllFields guards against an embedded address type taking over the encoding of the
+// struct.
+func TestSubnetEncodingKeepsAllFields(t *testing.T) {
 	in := Subnet{netip.MustParsePrefix("10.0.0.0/24"), netip.MustParseAddr("10.0.0.1")}
 	b, err := json.Marshal(in)
 	if err != nil {

@@ -27,7 +27,7 @@ func TestMisspeltLabelsAreRefusedWithTheNearest(t *testing.T) {
 		{Network, "skep.underlay", "a label of the swarm, not of a network"},
 		{Swarm, "skep.underly", "the nearest is skep.underlay"},
 		{Container, "skep.restart.unhealty", "the nearest is skep.restart.unhealthy"},
-		{Container, "skep.privileged", ""}, // of a task's container that is made anew
+		{Container, "skep.privileged", ""}, // from a task's container that is recreated
 		{Task, "skep.env.templates", ""},   // of an image
 		{Service, "com.example.skep.x", ""},
 		{Service, "skeptic", ""},
@@ -42,7 +42,7 @@ func TestMisspeltLabelsAreRefusedWithTheNearest(t *testing.T) {
 	}
 }
 
-func TestALabelLikeNoOtherIsNotCompared(t *testing.T) {
+func TestDissimilarLabelGetsNoSuggestion(t *testing.T) {
 	if err := Check(Service, map[string]string{"skep.colour": "red"}, nil); err == nil || strings.Contains(err.Error(), "nearest") {
 		t.Errorf("got %v", err)
 	}

@@ -165,7 +165,7 @@ func (l *ledger) followTasks(v store.View) {
 		if t.Status.State.Terminal() {
 			delete(l.tasks, t.ID)
 			if l.round == 1 { // it may have the address that was assigned last
-				l.goOnAfter(t)
+				l.continueAfter(t)
 			}
 			continue
 		}
@@ -179,10 +179,10 @@ func (l *ledger) followTasks(v store.View) {
 	}
 }
 
-func (l *ledger) goOnAfter(t *cluster.Task) {
+func (l *ledger) continueAfter(t *cluster.Task) {
 	for _, at := range t.Networks {
 		if p := l.pools[at.NetworkID]; p != nil {
-			p.goOnAfter(at.Addr, t.CreatedAt.UnixNano())
+			p.continueAfter(at.Addr, t.CreatedAt.UnixNano())
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (l *ledger) hold(h *hold, networkID string, a netip.Addr, created time.Time
 	if p := l.pools[networkID]; p != nil {
 		p.take(a)
 		if l.round == 1 { // a new leader continues after the last assigned address
-			p.goOnAfter(a, created.UnixNano())
+			p.continueAfter(a, created.UnixNano())
 		}
 	}
 }

@@ -564,7 +564,7 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 func (p *planner) mayHave(n *cluster.Network, a *netip.Addr) error {
 	asked, subnets := *a, n.Subnets()
 	if *a = p.pools[n.ID].four(asked); !a.IsValid() && subnets.Contains(asked) {
-		return fmt.Errorf("network %s: address %s has no IPv4 address that goes with it: the first addresses of %s have, in the order of %s", n.Spec.Name, asked, subnets.Of(asked), n.Subnet)
+		return fmt.Errorf("network %s: address %s has no corresponding IPv4 address: only the first addresses of %s are paired, in order, with those of %s", n.Spec.Name, asked, subnets.Of(asked), n.Subnet)
 	}
 	if in := subnets.Of(*a); in.IsValid() {
 		if lo, hi := bounds(in); number(*a) != lo && number(*a) != hi {

@@ -204,7 +204,7 @@ func TestNetworksGetTheirSubnetsInOrder(t *testing.T) {
 	}
 }
 
-func TestNetworksThatCannotBe(t *testing.T) {
+func TestNetworksThatCannotBeAllocated(t *testing.T) {
 	g := newStage(t)
 	c := *g.s.View().Cluster()
 	c.DefaultAddrPool, c.SubnetSize = []netip.Prefix{netip.MustParsePrefix("10.5.0.0/25")}, 26
@@ -366,13 +366,13 @@ func TestReadyNodesHaveAnIngressAddress(t *testing.T) {
 	}
 }
 
-func TestAnAddressRestsBeforeItIsUsedAgain(t *testing.T) {
+func TestReleasedAddressIsNotReusedAtOnce(t *testing.T) {
 	g := newStage(t)
 	g.network("back", subnet("10.9.0.0/28"))
 	g.service("web", in("back"))
 	g.settle()
 	var seen []string
-	for i := range 11 { // of 14, the gateway and the VIP have one each
+	for i := range 11 { // of 14 addresses, the gateway and the VIP use one each
 		id := fmt.Sprint("t", i)
 		g.task(id, "web")
 		if i == 5 {
@@ -408,8 +408,8 @@ func TestAFullSubnetIsExplained(t *testing.T) {
 	}
 }
 
-// TestWhatWaitsSaysWhy: the network, the service and its tasks show the reason until it is gone.
-func TestWhatWaitsSaysWhy(t *testing.T) {
+// TestWaitingObjectsShowTheReason: the network, the service and its tasks show the reason until it is gone.
+func TestWaitingObjectsShowTheReason(t *testing.T) {
 	reasons := func(g *stage, network string) []string {
 		v := g.s.View()
 		return []string{v.Network(network).AllocErr, v.Service("web").AllocErr, v.Task("t").Status.Err}
@@ -473,8 +473,8 @@ func TestWhatWaitsSaysWhy(t *testing.T) {
 	})
 }
 
-// TestANewIngressNetworkIsUsed though the last tasks of a removed service are still
-// in the old one, whichever is listed first.
+// TestANewIngressNetworkIsUsed checks this while the last tasks of a removed service are still in the old
+// network, whichever is listed first.
 func TestANewIngressNetworkIsUsed(t *testing.T) {
 	for old, next := range map[string]string{"a": "b", "d": "c"} {
 		g := newStage(t)
@@ -542,9 +542,9 @@ func TestTheSameSpecsOnAFreshStateGiveTheSameResult(t *testing.T) {
 	}
 }
 
-// TestNothingIsEverHeldTwice throws events, lost proposals and leader changes at
-// the allocator; settle checks that all is unique and stable.
-func TestNothingIsEverHeldTwice(t *testing.T) {
+// TestNothingIsAssignedTwice applies random events, lost proposals and leader changes. settle checks that
+// all assignments are unique and stable.
+func TestNothingIsAssignedTwice(t *testing.T) {
 	for seed := range int64(20) {
 		rng := rand.New(rand.NewSource(seed))
 		g := newStage(t)

@@ -126,8 +126,8 @@ func (p *pool) take(a netip.Addr) {
 	}
 }
 
-// goOnAfter continues the search after a if its user is the newest so far.
-func (p *pool) goOnAfter(a netip.Addr, created int64) {
+// continueAfter continues the search after a if its user is the newest so far.
+func (p *pool) continueAfter(a netip.Addr, created int64) {
 	if !a.Is4() || created <= 0 || created < p.lastUsed {
 		return
 	}

@@ -14,7 +14,7 @@ import (
 
 func six(s *swarm.NetworkSpec) { s.IPv6Enabled = true }
 
-// configs are subnets with a range or without.
+// configs returns subnets with or without a range.
 func configs(pairs ...[2]string) func(*swarm.NetworkSpec) {
 	return func(s *swarm.NetworkSpec) {
 		s.IPAMOptions = &swarm.IPAMOptions{}
@@ -28,8 +28,8 @@ func configs(pairs ...[2]string) func(*swarm.NetworkSpec) {
 	}
 }
 
-// TestSubnetsOfBothFamilies: a network that is to have IPv6 gets a subnet of the swarm's
-// own range, or of the pools that the swarm was made with.
+// TestSubnetsOfBothFamilies checks that a network with IPv6 gets a subnet of the swarm's default range, or
+// of the pools that the swarm was created with.
 func TestSubnetsOfBothFamilies(t *testing.T) {
 	g := newStage(t)
 	g.network("a", six)
@@ -69,8 +69,8 @@ func TestSubnetsOfBothFamilies(t *testing.T) {
 	}
 }
 
-// TestSeveralSubnets: addresses come from all of a network's subnets, within their
-// ranges, and those that somebody keeps for himself are left alone.
+// TestSeveralSubnets checks that addresses come from all subnets of a network, within their ranges, and
+// that reserved addresses are skipped.
 func TestSeveralSubnets(t *testing.T) {
 	g := newStage(t)
 	spec := &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "back"}}
@@ -88,7 +88,7 @@ func TestSeveralSubnets(t *testing.T) {
 		got = append(got, g.addrs(id)...)
 	}
 	slices.Sort(got)
-	// .1 is the gateway, .3 the printer's, .4 goes with fd00::4.
+	// .1 is the gateway, .3 is reserved for the printer, .4 is paired with fd00::4.
 	want := []string{"10.8.0.64", "10.8.0.65", "10.8.0.66", "10.8.0.67", "10.9.0.2", "10.9.0.5", "10.9.0.6"}
 	if !slices.Equal(got, want) {
 		t.Errorf("%v\nwant %v", got, want)

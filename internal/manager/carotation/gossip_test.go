@@ -11,9 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestGossipKeyGivesWay: each key is accepted a step before it is used and a step after, and
-// what makes it stale meanwhile has another one follow.
-func TestGossipKeyGivesWay(t *testing.T) {
+// TestGossipKeyRotation checks that each key is accepted one step before and one step after its use, and
+// that a key which becomes stale during the change is replaced again.
+func TestGossipKeyRotation(t *testing.T) {
 	s, index := store.New(), uint64(0)
 	apply := func(c *cluster.Cluster) {
 		t.Helper()
@@ -26,7 +26,7 @@ func TestGossipKeyGivesWay(t *testing.T) {
 	fresh := func() []byte { made++; return []byte{made} }
 	present := func(c *cluster.Cluster) []byte {
 		if c.GossipKey == nil {
-			return []byte{0} // what follows from the root
+			return []byte{0} // the key derived from the root
 		}
 		return c.GossipKey
 	}

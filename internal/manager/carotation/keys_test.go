@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestRotate: three generations are there from the beginning, each is replaced after its
-// time, and the one that is sent by was known before.
+// TestRotate checks that there are three keys from the start, that each is replaced after its lifetime,
+// and that nodes know a key before it is used for sending.
 func TestRotate(t *testing.T) {
 	s, index := store.New(), uint64(0)
 	apply := func(c store.Change) {
@@ -58,8 +58,8 @@ func TestRotate(t *testing.T) {
 	}
 }
 
-// TestRotateAfterPause: while there was no encrypted network no key was replaced. The next
-// network gets none that a node removed meanwhile may know.
+// TestRotateAfterPause checks that after a time without encrypted networks, in which no key was replaced,
+// the next network gets no key that a removed node may know.
 func TestRotateAfterPause(t *testing.T) {
 	const known = 7
 	for name, c := range map[string]struct {

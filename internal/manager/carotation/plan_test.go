@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestPlan: the next root waits for every node that ever had a session, and is not
-// looked at again once it has taken over.
+// TestPlan checks that the rotation waits for every node that ever had a session, and that nothing is
+// planned once it is complete.
 func TestPlan(t *testing.T) {
 	st := store.New()
 	apply := func(changes ...store.Change) {

@@ -27,9 +27,9 @@ func readsOf(a *API) map[string]func(context.Context) (int, error) {
 	}
 }
 
-// TestNoReadShowsAPart: without a leader, a manager answers reads if its state is complete, and
+// TestIncompleteStateIsNotRead: without a leader, a manager answers reads if its state is complete, and
 // otherwise returns an error.
-func TestNoReadShowsAPart(t *testing.T) {
+func TestIncompleteStateIsNotRead(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
 	if _, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
@@ -51,8 +51,8 @@ func TestNoReadShowsAPart(t *testing.T) {
 	}
 }
 
-// TestCallsSayWhetherTheyWrite: a leader that was cut off must not answer a read, and no
-// write may be made twice.
+// TestCallsSayWhetherTheyWrite checks that a leader that was cut off answers no read, and that no write is
+// made twice.
 func TestCallsSayWhetherTheyWrite(t *testing.T) {
 	s := newSwarm(t)
 	s.lost = errs.ErrNotLeader // m1 leads as far as it knows, and a majority follows another

@@ -13,8 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// A proposal is refused with the words with which its parts would be, at any manager, and
-// whatever comes of it, the swarm stays as it is.
+// On any manager, a proposal is refused with the same errors as its parts. The swarm never changes.
 func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	s := newSwarm(t)
 	taken, err := s.apis["m1"].CreateService(t.Context(), published(webSpec("taken"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), ServiceOptions{})
@@ -59,8 +58,8 @@ func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	}
 }
 
-// A misspelt label would be ignored silently. Services that have one already go on, and
-// can be updated.
+// A misspelt label would be silently ignored. Services that already have one keep running and can be
+// updated.
 func TestMisspeltLabelsAreRefused(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
@@ -100,7 +99,7 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 	}
 }
 
-func TestMisspeltLabelsOfTheSwarmsPartsAreRefused(t *testing.T) {
+func TestMisspeltLabelsOfOtherObjectsAreRefused(t *testing.T) {
 	s := newSwarm(t)
 	a, now := s.apis["m1"], s.store.View().Cluster()
 	misspelt := swarm.Annotations{Labels: map[string]string{"skep.underly": "wireguard"}}

@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestWhichTaskAReferenceMeans: what users type for a container on any node.
-func TestWhichTaskAReferenceMeans(t *testing.T) {
+// TestContainerReferenceResolvesToTask covers the references that users type for a container on any node.
+func TestContainerReferenceResolvesToTask(t *testing.T) {
 	s := newSwarm(t)
 	web, agent := webSpec("web"), webSpec("agent")
 	agent.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}

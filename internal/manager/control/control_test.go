@@ -23,17 +23,17 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// group is a Raft group of one store that all its managers share.
+// group is a fake Raft group whose managers share one store.
 type group struct {
 	store   *store.Store
 	leader  string
 	members []raftlog.Member
-	lose    error // what the next proposal comes to
+	lose    error // result of the next proposal
 	lost    error // answer of a majority about the leader
-	part    error // why a manager's own state is not to be shown
+	part    error // why a manager's own state must not be read
 }
 
-// seat is one manager's part in it.
+// seat is one manager's member of the group.
 type seat struct {
 	*group
 	id string
@@ -77,7 +77,7 @@ func (s seat) CheckRemove(_ context.Context, id string) error {
 	return nil
 }
 
-// swarmOf is two managers, m1 leading, on one group.
+// swarmOf is a group of two managers, with m1 as the leader.
 type swarmOf struct {
 	*group
 	apis map[string]*API
@@ -93,7 +93,7 @@ func (s *swarmOf) Forward(ctx context.Context, name string, _ bool, body []byte)
 
 func newSwarm(t testing.TB) *swarmOf { return swarmIn(t, store.Format) }
 
-// swarmIn is a swarm whose state is in a format.
+// swarmIn returns a swarm whose state has the given format.
 func swarmIn(t testing.TB, format uint32) *swarmOf {
 	t.Helper()
 	root, err := pki.NewRoot(time.Now())
@@ -150,7 +150,7 @@ func published(spec swarm.ServiceSpec, ports ...swarm.PortConfig) swarm.ServiceS
 	return spec
 }
 
-// TestServiceErrors holds Docker's words and kinds; see transcripts 07, 11, 18.
+// TestServiceErrors checks Docker's error texts and kinds; see transcripts 07, 11, 18.
 func TestServiceErrors(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
@@ -238,7 +238,7 @@ func TestServiceErrors(t *testing.T) {
 	}
 }
 
-func TestServiceLife(t *testing.T) {
+func TestServiceLifecycle(t *testing.T) {
 	s := newSwarm(t)
 	for _, id := range []string{"m1", "m2"} { // m2 forwards
 		a, name := s.apis[id], "web-"+id

@@ -11,9 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestEveryFilterPicks: each filter that a list of the swarm knows finds the one
-// object it is true of, and none where it is true of none.
-func TestEveryFilterPicks(t *testing.T) {
+// TestEveryFilterMatches checks that each filter of the swarm's lists finds the one matching object, and
+// nothing if none matches.
+func TestEveryFilterMatches(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	labels := map[string]string{"com.docker.stack.namespace": "shop", "tier": "front"}
@@ -57,7 +57,7 @@ func TestEveryFilterPicks(t *testing.T) {
 		noun   string
 		known  filters.Keys
 		list   func(Filters) (int, error)
-		values map[string][2]string // true of one, of none
+		values map[string][2]string // matches one object, matches none
 	}{
 		{"nodes", filters.Nodes, counted(t, a.Nodes), map[string][2]string{
 			"id": {"m1", "no"}, "label": {label, "tier=back"}, "node.label": {label, "tier=back"}, "name": {"manager", "no"}, "role": {"manager", ""}, "membership": {"", "pending"}}},

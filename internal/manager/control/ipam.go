@@ -12,17 +12,17 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Bounds on what users may say of a network's addresses.
+// Limits of a network's IPAM configuration.
 const (
 	maxSubnets  = 16
 	maxReserved = 256
 )
 
-// ownIPAM is the driver of networks whose addresses the swarm gives itself.
+// ownIPAM is the IPAM driver of networks whose addresses the swarm assigns itself.
 const ownIPAM = "default"
 
-// sixthWanted reports whether a network is to have IPv6: who names a subnet of it wants it.
-func sixthWanted(r *network.CreateRequest) bool {
+// wantsIPv6 reports whether a network has IPv6. If EnableIPv6 is not set, an IPv6 subnet enables it.
+func wantsIPv6(r *network.CreateRequest) bool {
 	if r.EnableIPv6 != nil {
 		return *r.EnableIPv6
 	}
@@ -36,13 +36,13 @@ func sixthWanted(r *network.CreateRequest) bool {
 	return false
 }
 
-// ipamOf validates the addresses a user wants for a network.
+// ipamOf validates the IPAM configuration of a new network.
 func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 	in := r.IPAM
 	if in == nil {
 		return nil, nil
 	}
-	if err := checkLabels(in.Options); err != nil { // the driver's to understand; ours knows none but serial, which it always is
+	if err := checkLabels(in.Options); err != nil { // the driver interprets them; ours only knows serial, and is always serial
 		return nil, err
 	}
 	if len(in.Driver) > maxNameLen {
@@ -91,7 +91,7 @@ func checkSubnet(c network.IPAMConfig) error {
 	case anywhere(c.Subnet) && c.Subnet.Bits() == 0: // of the default size
 		return nil
 	case a.Is4In6():
-		return errs.Invalidf("the subnet %s is an IPv4 address in IPv6's clothes", c.Subnet)
+		return errs.Invalidf("the subnet %s is an IPv4-mapped IPv6 address", c.Subnet)
 	case c.Subnet.Bits() < least || c.Subnet.Bits() > most:
 		return errs.Invalidf("the subnet %s must have a prefix of %d to %d bits", c.Subnet, least, most)
 	case a.IsLoopback() || a.IsMulticast() || a.IsLinkLocalUnicast():
@@ -114,7 +114,7 @@ func checkSubnet(c network.IPAMConfig) error {
 	return nil
 }
 
-// checkSubnets checks what a network's subnets must be together.
+// checkSubnets checks the rules that apply to the subnets of a network together.
 func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm.IPAMConfig) error {
 	if len(all) > maxSubnets {
 		return errs.Invalidf("a network of %d subnets: it may have %d", len(all), maxSubnets)
@@ -125,12 +125,12 @@ func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm
 			continue
 		}
 		if sixes++; sixes > 1 {
-			return errs.Invalidf("a swarm's network has one subnet of IPv6 at the most: who has an address of IPv4 has the one there that goes with it")
+			return errs.Invalidf("a swarm's network can have only one IPv6 subnet, because each IPv6 address is derived from an IPv4 address")
 		}
 		if r.EnableIPv6 != nil && !*r.EnableIPv6 {
-			return errs.Invalidf("the subnet %s is of IPv6, which the network is not to have", sub.Prefix)
+			return errs.Invalidf("the subnet %s is an IPv6 subnet, but IPv6 is disabled for the network", sub.Prefix)
 		}
-		// Addresses of IPv6 stand in their subnet as those of IPv4 do in theirs.
+		// An IPv6 address has the same offset in its subnet as its IPv4 address.
 		inRange := append(cluster.Subnets{}, all...)
 		if rang := configs[i].Range; rang.IsValid() {
 			inRange[i].Prefix = rang
@@ -176,7 +176,7 @@ func takeSizes(ipam *swarm.IPAMOptions, c *cluster.Cluster) (sizes []netip.Prefi
 
 func within(p, in netip.Prefix) bool { return p.Bits() >= in.Bits() && in.Contains(p.Addr()) }
 
-// reserved are the addresses that a user keeps for himself.
+// reserved returns the auxiliary addresses of a network by name. They are not assigned automatically.
 func reserved(in *network.IPAM) map[string]netip.Addr {
 	if in == nil {
 		return nil

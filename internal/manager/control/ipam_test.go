@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// ipam is a request for subnets, each with a gateway, a range or a reserved address.
+// ipam returns a request for subnets, each with a gateway, a range or a reserved address.
 func ipam(parts ...string) *network.IPAM {
 	out := &network.IPAM{}
 	for _, part := range parts {
@@ -36,8 +36,8 @@ func ipam(parts ...string) *network.IPAM {
 	return out
 }
 
-// TestAddressesOfANetwork: what users say of a network's addresses is kept as it is, or
-// refused with what is wrong.
+// TestAddressesOfANetwork checks that the IPAM configuration is stored unchanged, or refused with the
+// reason.
 func TestAddressesOfANetwork(t *testing.T) {
 	s := newSwarm(t)
 	a, no := s.apis["m2"], false
@@ -52,10 +52,10 @@ func TestAddressesOfANetwork(t *testing.T) {
 		{network.CreateRequest{IPAM: ipam("10.3.0.0/24", "10.3.0.128/25")}, "the subnets 10.3.0.0/24 and 10.3.0.128/25 overlap"},
 		{network.CreateRequest{IPAM: ipam("10.3.0.0/24", "fd03::/121")}, "fd03::/121 is too small: each IPv4 address of the network needs one in it"},
 		{network.CreateRequest{IPAM: ipam("fd03::/64 range=fd03::100/120")}, "the range fd03::100/120 must begin where its subnet fd03::/64 does"},
-		{network.CreateRequest{IPAM: ipam("fd03::/64", "fd04::/64")}, "a swarm's network has one subnet of IPv6 at the most: who has an address of IPv4 has the one there that goes with it"},
-		{network.CreateRequest{IPAM: ipam("fd03::/64"), EnableIPv6: &no}, "the subnet fd03::/64 is of IPv6, which the network is not to have"},
-		{network.CreateRequest{IPAM: ipam("::ffff:10.1.0.0/120")}, "the subnet ::ffff:10.1.0.0/120 is an IPv4 address in IPv6's clothes"},
-		{network.CreateRequest{IPAM: &network.IPAM{Options: map[string]string{"a": "b"}}}, ""}, // the driver's to understand
+		{network.CreateRequest{IPAM: ipam("fd03::/64", "fd04::/64")}, "a swarm's network can have only one IPv6 subnet, because each IPv6 address is derived from an IPv4 address"},
+		{network.CreateRequest{IPAM: ipam("fd03::/64"), EnableIPv6: &no}, "the subnet fd03::/64 is an IPv6 subnet, but IPv6 is disabled for the network"},
+		{network.CreateRequest{IPAM: ipam("::ffff:10.1.0.0/120")}, "the subnet ::ffff:10.1.0.0/120 is an IPv4-mapped IPv6 address"},
+		{network.CreateRequest{IPAM: &network.IPAM{Options: map[string]string{"a": "b"}}}, ""}, // the driver interprets them
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/22", "10.3.0.0/24", "0.0.0.0/22", "::/80")}, ""},
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/0")}, ""},
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/30")}, "the subnet 0.0.0.0/30 must have a prefix of 8 to 29 bits"},
@@ -99,7 +99,8 @@ func TestAddressesInUse(t *testing.T) {
 	if err != nil || n.Status == nil {
 		t.Fatalf("%+v, %v", n, err)
 	}
-	// The first and the last, the gateway, one reserved, one task; in the range are three of them.
+	// In use: the first and the last address, the gateway, a reserved one and a task's. Three are in the
+	// range.
 	if got := n.Status.IPAM.Subnets[four]; got.IPsInUse != 5 || got.DynamicIPsAvailable != 128-3 {
 		t.Errorf("%s: %+v", four, got)
 	}

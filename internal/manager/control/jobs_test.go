@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestJobs: what users see of a job, in Docker's numbers, which begin with 0.
+// TestJobs checks what users see of a job. As in Docker, the numbers start at 0.
 func TestJobs(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]

@@ -114,7 +114,7 @@ func (a networks) create(ctx context.Context, r network.CreateRequest) (string, 
 		Annotations:         swarm.Annotations{Name: r.Name, Labels: r.Labels},
 		DriverConfiguration: &swarm.Driver{Name: cmp.Or(r.Driver, "overlay"), Options: r.Options},
 		Internal:            r.Internal, Attachable: r.Attachable, Ingress: r.Ingress, IPAMOptions: ipam, Scope: "swarm",
-		IPv6Enabled: sixthWanted(&r), ConfigFrom: r.ConfigFrom,
+		IPv6Enabled: wantsIPv6(&r), ConfigFrom: r.ConfigFrom,
 	}}
 	special := !n.Overlay() || n.Spec.IPv6Enabled || n.Encrypted() || len(n.Reserved)+len(sizes) > 0 || ipam != nil && len(ipam.Configs) > 1 || n.Plugin() != ""
 	if special && v.Format() < store.FormatSecond {

@@ -214,9 +214,9 @@ func TestNetworks(t *testing.T) {
 	}
 }
 
-// TestServiceAndNetworkGoInOneBreath: a network can be removed while tasks of a removed service
+// TestNetworkCanBeRemovedRightAfterItsService: a network can be removed while tasks of a removed service
 // are still in it, and its name can be used again at once.
-func TestServiceAndNetworkGoInOneBreath(t *testing.T) {
+func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	overlay := network.CreateRequest{Name: "back", Driver: "overlay"}
@@ -257,7 +257,8 @@ func TestServiceAndNetworkGoInOneBreath(t *testing.T) {
 	}
 }
 
-// TestNetworksSayWhatTheyWaitFor: inspect has no field for it but the options.
+// TestNetworksSayWhatTheyWaitFor checks that inspect shows the reason in the options, since the API has no
+// field for it.
 func TestNetworksSayWhatTheyWaitFor(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
@@ -338,8 +339,9 @@ func TestSecretsAndConfigs(t *testing.T) {
 	}
 }
 
-// TestSecretsThatAPluginKeeps: they have a driver and no data, which does not change.
-func TestSecretsThatAPluginKeeps(t *testing.T) {
+// TestSecretsWithADriver checks that such secrets have a driver and no data, and that updates do not
+// change this.
+func TestSecretsWithADriver(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
 	spec := func(change func(*swarm.SecretSpec)) swarm.SecretSpec {
@@ -392,8 +394,9 @@ func TestNamelessServicesGetNames(t *testing.T) {
 	}
 }
 
-// TestNewNetworksWait until every manager knows how their addresses are given.
-func TestNewNetworksWait(t *testing.T) {
+// TestNewNetworkFeaturesNeedUpgradedManagers checks that new kinds of networks are refused until every
+// manager supports them.
+func TestNewNetworkFeaturesNeedUpgradedManagers(t *testing.T) {
 	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
 	yes := true
 	for name, req := range map[string]network.CreateRequest{

@@ -13,9 +13,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestWhoReachesAService: labels with invalid values are refused, and all of them while a manager
+// TestPublishingLabelsAreValidated: labels with invalid values are refused, and all of them while a manager
 // does not support them.
-func TestWhoReachesAService(t *testing.T) {
+func TestPublishingLabelsAreValidated(t *testing.T) {
 	s := newSwarm(t)
 	a, old := s.apis["m1"], swarmIn(t, store.FormatSecond-1).apis["m1"]
 	made := &cluster.Network{ID: "app", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "app"}}, Subnet: netip.MustParsePrefix("10.5.0.0/24")}
@@ -84,9 +84,9 @@ func TestWhoReachesAService(t *testing.T) {
 	}
 }
 
-// TestTheMeshNeedsItsNetwork: without an ingress network a service cannot publish through
-// it, neither when it is made nor later.
-func TestTheMeshNeedsItsNetwork(t *testing.T) {
+// TestRoutingMeshNeedsIngressNetwork checks that without an ingress network a service cannot publish ports
+// in the routing mesh, in create or in update.
+func TestRoutingMeshNeedsIngressNetwork(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	if _, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/skep-dev/skep/test/surface"
 )
 
-// TestLabelsOfReleasesAreTaken makes services, secrets and configs with each label that a
-// released build knew, and a value that it had there.
-func TestLabelsOfReleasesAreTaken(t *testing.T) {
+// TestLabelsOfReleasesAreAccepted creates services, secrets and configs with each label of a released
+// build, and a value that was valid there.
+func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 	had, err := surface.Released("label")
 	if err != nil || len(had) == 0 {
 		t.Fatalf("%d labels: %v", len(had), err)

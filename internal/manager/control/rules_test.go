@@ -103,7 +103,7 @@ func configAs(id, file string) *swarm.ConfigReference {
 	return &swarm.ConfigReference{ConfigID: id, ConfigName: id, File: &swarm.ConfigReferenceFileTarget{Name: file}}
 }
 
-// ruleCase breaks one rule, and meets it beside that.
+// ruleCase has a spec that breaks one rule, and a similar one that meets it.
 type ruleCase struct {
 	rule   string
 	broken edit

@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestAPortThatAnotherProgramHolds: the node that cannot serve it is named in the
-// answers to create and update, and by the service's tasks.
-func TestAPortThatAnotherProgramHolds(t *testing.T) {
+// TestPortInUseByAnotherProgram checks that the answers to create and update, and the service's tasks,
+// name the node that cannot publish the port.
+func TestPortInUseByAnotherProgram(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	n := *s.store.View().Node("m1")

@@ -15,7 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// fill sets every field of v, and what its fields point at, to something.
+// fill sets every field of v, recursively, to a non-zero value.
 func fill(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Struct:
@@ -52,7 +52,7 @@ func fill(v reflect.Value, depth int) {
 	}
 }
 
-// A field that a later version of the API's types has, and that is not written, fails here.
+// This fails if a later version of the API's types adds a field that is not written.
 func TestTasksAreWrittenAsEncodingJSONDoes(t *testing.T) {
 	full := swarm.Task{}
 	fill(reflect.ValueOf(&full).Elem(), 3)
@@ -80,7 +80,7 @@ func TestTasksAreWrittenAsEncodingJSONDoes(t *testing.T) {
 	}
 }
 
-// someTasks makes services with tasks in each state that differs in what is shown.
+// someTasks creates services with tasks in every state that is shown differently.
 func someTasks(t testing.TB, s *swarmOf, services, each int) {
 	t.Helper()
 	for _, n := range []string{"n1", "n2"} {

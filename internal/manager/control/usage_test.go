@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestUsageIsTheLeaders: every manager answers with what the leader knows, and takes names.
-func TestUsageIsTheLeaders(t *testing.T) {
+// TestUsageComesFromTheLeader checks that every manager answers with the leader's data, and accepts names.
+func TestUsageComesFromTheLeader(t *testing.T) {
 	s := newSwarm(t)
 	var asked cluster.UsageQuery
 	s.apis["m1"].Measured = func(q cluster.UsageQuery) (cluster.Usage, error) {

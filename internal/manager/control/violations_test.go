@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestStoredValuesStayAllowed: a rule that came after an object was stored does not keep
-// users from updating the rest of it. Services are in TestWhatCouldNeverRunIsRefused.
+// TestStoredValuesStayAllowed checks that a rule added after an object was stored does not prevent updates
+// of its other fields. TestUnrunnableSpecsAreRefused covers services.
 func TestStoredValuesStayAllowed(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
@@ -57,9 +57,9 @@ func TestStoredValuesStayAllowed(t *testing.T) {
 	told(t, "swarm", a.UpdateSwarm(t.Context(), v().Cluster().Version, history, UpdateFlags{}), "invalid election tick")
 }
 
-// TestAPreviousSpecFindsWhatItNeedsTaken: that a service once had a port, a network or a
-// secret does not give it back what another service has now, or what is gone.
-func TestAPreviousSpecFindsWhatItNeedsTaken(t *testing.T) {
+// TestPreviousSpecIsCheckedForConflicts checks that a service does not get back an earlier port, network
+// or secret if another service now has it, or it was removed.
+func TestPreviousSpecIsCheckedForConflicts(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	secret, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
@@ -73,7 +73,7 @@ func TestAPreviousSpecFindsWhatItNeedsTaken(t *testing.T) {
 	withKey, inNet := webSpec("b"), webSpec("c")
 	withKey.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: secret, SecretName: "key", File: &swarm.SecretReferenceFileTarget{Name: "key"}}}
 	inNet.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
-	specs := map[string]swarm.ServiceSpec{ // by why they are refused in the end
+	specs := map[string]swarm.ServiceSpec{ // by the expected error
 		"port '8080' is already in use by service 'other'": published(webSpec("a"), port),
 		"secret not found: key":                            withKey,
 		"network net not found":                            inNet,

@@ -15,9 +15,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// Cluster volumes. What is written here is a wish; the volumes loop has a CSI plugin
-// bring it about.
-
 // volumes implements the calls about cluster volumes. Package volumes then calls their CSI
 // plugins.
 type volumes struct{ *manager }

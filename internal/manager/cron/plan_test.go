@@ -7,7 +7,7 @@ import (
 	"github.com/skep-dev/skep/internal/cronspec"
 )
 
-func TestLast(t *testing.T) {
+func TestLastDueTime(t *testing.T) {
 	now := time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 	for _, c := range []struct {
 		text        string

@@ -70,7 +70,7 @@ func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile
 			continue
 		}
 		if f == nil || f.Digest != a.digest {
-			// Without a digest in the spec nobody knows which image the tasks have: begin with this one.
+			// Without a digest in the spec, the image of the tasks is unknown: start with this one.
 			todo.Add(record(s, &cluster.Followed{Digest: a.digest, Since: now.UTC(), Used: f == nil && current(s) == "" || current(s) == a.digest}))
 			continue
 		}

@@ -37,8 +37,7 @@ func (g *stage) apply(cs ...store.Change) {
 	g.now = g.now.Add(time.Second)
 }
 
-// pass makes passes until nothing is left to do and returns the ids of the tasks
-// that are left.
+// pass plans and applies until nothing is left to do, and returns the ids of the remaining tasks.
 func (g *stage) pass() (left []string) {
 	g.t.Helper()
 	for range 10 {
@@ -65,7 +64,7 @@ func (g *stage) task(id string, desired, state cluster.State) {
 	}))
 }
 
-func TestTheOldestOfTheHistoryGoFirst(t *testing.T) {
+func TestOldestTasksAreDeletedFirst(t *testing.T) {
 	g := newStage(t)
 	for i := range 8 {
 		g.task(fmt.Sprint("t", i), cluster.StateShutdown, cluster.StateFailed)
@@ -76,7 +75,7 @@ func TestTheOldestOfTheHistoryGoFirst(t *testing.T) {
 	}
 }
 
-func TestWhatHasNotEndedIsNotForgotten(t *testing.T) {
+func TestUnfinishedTasksAreKept(t *testing.T) {
 	g := newStage(t)
 	g.task("t0", cluster.StateShutdown, cluster.StateRunning)
 	for i := 1; i < 8; i++ {
@@ -87,9 +86,9 @@ func TestWhatHasNotEndedIsNotForgotten(t *testing.T) {
 	}
 }
 
-// TestWhoHasAVolumeIsNotForgotten: a task that ended long ago, and whose node has yet to give
-// back its volumes.
-func TestWhoHasAVolumeIsNotForgotten(t *testing.T) {
+// TestTasksWithVolumesAreKept checks that a task that ended long ago is kept while its node has not
+// released its volumes.
+func TestTasksWithVolumesAreKept(t *testing.T) {
 	g := newStage(t)
 	g.task("t0", cluster.StateShutdown, cluster.StateRunning)
 	g.s.ObserveAll([]store.Observation{{TaskID: "t0", Status: cluster.Status{State: cluster.StateRunning, Ended: cluster.StateFailed}}})

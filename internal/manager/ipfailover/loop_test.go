@@ -14,9 +14,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestLostHolder: an address is another node's within a second of its holder's last answer,
-// long before the swarm calls that node down.
-func TestLostHolder(t *testing.T) {
+// TestAddressMovesFromLostNode checks that an address moves to another node within a second of its node's
+// last answer, long before that node is marked down.
+func TestAddressMovesFromLostNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, index := store.New(), uint64(0)
 		propose := func(_ context.Context, cs ...store.Change) error {

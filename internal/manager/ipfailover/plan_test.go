@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestPlan: each address has one holder, that keeps it for as long as it can; when a plan is
-// applied there is nothing left to do.
+// TestPlan checks that each address has one node, which keeps it as long as it can, and that an applied
+// plan leaves nothing to do.
 func TestPlan(t *testing.T) {
 	node := func(id, addr string) *cluster.Node {
 		return &cluster.Node{ID: id, DataAddr: netip.MustParseAddr(addr), Reads: store.FormatSecond, Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}

@@ -25,7 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 )
 
-// swarmOf is a leader's loops over a store, with a plugin "phone" beside them.
+// swarmOf runs a leader's loops on a store, with an IPAM plugin named "phone".
 type swarmOf struct {
 	t     *testing.T
 	s     *store.Store
@@ -86,7 +86,7 @@ func (g *swarmOf) until(what string, done func(v store.View) bool) {
 	for !done(g.s.View()) {
 		select {
 		case <-wake:
-		case <-time.After(20 * time.Millisecond): // what the plugin has is not in the store
+		case <-time.After(20 * time.Millisecond): // the plugin's state is not in the store
 		case <-late:
 			for _, n := range g.s.View().Networks() {
 				g.t.Logf("%s: %s %q %+v", n.Spec.Name, n.Subnet, n.AllocErr, n.Leased)
@@ -118,7 +118,7 @@ func (g *swarmOf) service(name, network string, tasks int, labels map[string]str
 	}
 }
 
-// addrs are those that tasks of a network have, in order; "" for one that has none.
+// addrs returns the addresses of a network's tasks in order, and "" for a task without one.
 func addrs(v store.View, of string) (all []string) {
 	for _, t := range v.Tasks() {
 		if strings.HasPrefix(t.ID, of) {
@@ -133,9 +133,9 @@ func addrs(v store.View, of string) (all []string) {
 	return all
 }
 
-// TestPluginGivesASwarmsAddresses: subnet, gateway, virtual addresses and those of tasks are
-// the plugin's, more than it was asked for at first, and it gets all of them back.
-func TestPluginGivesASwarmsAddresses(t *testing.T) {
+// TestPluginAssignsAddresses checks that the subnet, the gateway, virtual IPs and task addresses come from
+// the plugin, also beyond the initial stock, and that all of them are released.
+func TestPluginAssignsAddresses(t *testing.T) {
 	g := newSwarm(t, "10.0.0.0/24", "10.70.0.0/24")
 	g.apply(store.Networks.Create(&cluster.Network{ID: "own", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "own"}}}))
 	g.until("the swarm's own network has a subnet", func(v store.View) bool { return v.Network("own").Subnet.IsValid() })
@@ -211,8 +211,8 @@ func TestChosenAddresses(t *testing.T) {
 	}
 }
 
-// TestPluginIsAway: a network waits for its plugin without delaying other networks.
-func TestPluginIsAway(t *testing.T) {
+// TestPluginIsDown: a network waits for its plugin without delaying other networks.
+func TestPluginIsDown(t *testing.T) {
 	g := newSwarm(t, "10.70.0.0/24")
 	g.phone.Hang(true)
 	g.network("far", nil)

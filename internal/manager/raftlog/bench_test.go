@@ -17,8 +17,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// BenchmarkLogStores compares raft-wal, which we use, with raft-boltdb: appends of one
-// entry or a batch of 32, each made durable.
+// BenchmarkLogStores compares raft-wal, which skep uses, with raft-boltdb: synced appends of one entry or
+// of a batch of 32.
 func BenchmarkLogStores(b *testing.B) {
 	stores := map[string]func(b *testing.B) raft.LogStore{
 		"wal": func(b *testing.B) raft.LogStore {

@@ -12,9 +12,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestWhatAManagerMayShowAlone: one that has joined, or was started, shows its own state
-// once that is whole, and until then what is on its disk can be read for a backup.
-func TestWhatAManagerMayShowAlone(t *testing.T) {
+// TestStateIsReadableOnlyWhenComplete checks that a manager that has joined or restarted serves its own
+// state only once it is complete. Until then, the state on its disk can be read for a backup.
+func TestStateIsReadableOnlyWhenComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		ms := three(t, n)

@@ -86,7 +86,7 @@ func checkMeta(walDir string, force bool) error {
 	}
 	st, err := boltfile.Check(path)
 	if err == nil && st.Half && !force {
-		return fmt.Errorf("%s: one of its heads is damaged", path)
+		return fmt.Errorf("%s: one of its meta pages is damaged", path)
 	}
 	return err
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// damages are what can happen to a manager's log while it is off.
+// damages are ways in which a manager's log can be damaged while it is stopped.
 var damages = map[string]func(t *testing.T, dir string){
 	"cut off":         cutOff,
 	"removed":         func(t *testing.T, dir string) { must(t, os.RemoveAll(filepath.Join(dir, "wal"))) },
@@ -69,7 +69,7 @@ func flip(t *testing.T, path string, at int64) {
 	must(t, err)
 }
 
-// cutOff leaves half of a log, in good order: no library notices.
+// cutOff truncates a log to half its entries, so cleanly that no library notices.
 func cutOff(t *testing.T, dir string) {
 	t.Helper()
 	dir = filepath.Join(dir, "wal")
@@ -82,17 +82,17 @@ func cutOff(t *testing.T, dir string) {
 	must(t, errors.Join(w.Close(), meta.Close()))
 }
 
-// end opens nothing more: it runs a log for as long as it takes to end it.
+// end shuts down a log that is open but not running.
 func end(l *Log) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return l.Run(ctx)
 }
 
-// TestLessThanAcknowledgedHasNoVote: a write is acknowledged by two of three; one
-// of them loses it from its disk, the other is cut off. The two that are left must
-// not go on without the write. When it is back all have it, and the vote returns.
-func TestLessThanAcknowledgedHasNoVote(t *testing.T) {
+// TestManagerThatLostEntriesHasNoVote lets two of three managers acknowledge a write. One of them then
+// loses it from its disk, and the other is cut off. The remaining two must not continue without the write.
+// When it is back, all have it and the vote is restored.
+func TestManagerThatLostEntriesHasNoVote(t *testing.T) {
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { lostOnDisk(t, damage) })
@@ -100,14 +100,14 @@ func TestLessThanAcknowledgedHasNoVote(t *testing.T) {
 	}
 }
 
-// TestLostWithItsMark: the log and its mark are lost, so nothing shows what was acknowledged.
-func TestLostWithItsMark(t *testing.T) {
+// TestLogAndMarkAreLost: the log and its mark are lost, so nothing shows what was acknowledged.
+func TestLogAndMarkAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lostOnDisk(t, func(t *testing.T, dir string) { must(t, errors.Join(os.RemoveAll(dir), os.Remove(dir+markSuffix))) })
 	})
 }
 
-// TestLogWithoutAMark: an older version kept none. It is made of what is there.
+// TestLogWithoutAMark checks that a missing mark, as after an older version, is created from the log.
 func TestLogWithoutAMark(t *testing.T) {
 	n := &network{hosts: map[string]*host{}}
 	root := t.TempDir()
@@ -149,7 +149,7 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 	if ms[1].MissingEntries() == nil {
 		t.Error("the manager does not know what it lost")
 	}
-	time.Sleep(time.Minute) // of the bubble's: many elections
+	time.Sleep(time.Minute) // on the fake clock: time for many elections
 	if ms[1].IsLeader() || ms[2].IsLeader() {
 		t.Fatal("a leader was elected that lacks an acknowledged write")
 	}
@@ -174,7 +174,7 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 	}
 }
 
-// threeIn is three, with the log in a directory of its own.
+// threeIn is like three, with the log in a directory of its own.
 func threeIn(t *testing.T, n *network) []*manager {
 	t.Helper()
 	var ms []*manager
@@ -190,9 +190,9 @@ func threeIn(t *testing.T, n *network) []*manager {
 	return ms
 }
 
-// TestTornAndAlone: a manager without others reports the damage and changes nothing. Its user can
+// TestDamagedLogOfOnlyManager: a manager without others reports the damage and changes nothing. Its user can
 // continue with what is left.
-func TestTornAndAlone(t *testing.T) {
+func TestDamagedLogOfOnlyManager(t *testing.T) {
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
 			n := &network{hosts: map[string]*host{}}
@@ -237,9 +237,9 @@ func TestTornAndAlone(t *testing.T) {
 	}
 }
 
-// TestDamagedWhereItWasDropped: all that can still be read of a log are entries that a
-// snapshot has taken the place of.
-func TestDamagedWhereItWasDropped(t *testing.T) {
+// TestOnlyCompactedEntriesAreReadable covers a log whose only readable entries were already replaced by a
+// snapshot.
+func TestOnlyCompactedEntriesAreReadable(t *testing.T) {
 	n, dir := &network{hosts: map[string]*host{}}, t.TempDir()
 	quick := func(c *Config) { c.Tick, c.Limits.Trailing = 50*time.Millisecond, 10 }
 	m := n.manager(t, "m1", dir, quick)
@@ -251,7 +251,7 @@ func TestDamagedWhereItWasDropped(t *testing.T) {
 	must(t, m.Snapshot())
 	must(t, m.Propose(t.Context(), named("late")))
 	m.end()
-	for at := range int64(10) { // a frame's head among them
+	for at := range int64(10) { // including the header of a frame
 		flip(t, newestSegment(t, dir), 3000+64*at)
 	}
 

@@ -17,10 +17,9 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs/filestest"
 )
 
-// TestAWriteIsMadeOrNot whichever call on the disk fails: what was confirmed is
-// there, also after a restart, and the manager takes writes once its disk is well
-// again.
-func TestAWriteIsMadeOrNot(t *testing.T) {
+// TestWritesAreAtomicUnderDiskFaults fails each disk operation in turn. Confirmed writes must survive,
+// also after a restart, and the manager must accept writes once its disk works again.
+func TestWritesAreAtomicUnderDiskFaults(t *testing.T) {
 	dir := t.TempDir()
 	filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
 		n := &network{hosts: map[string]*host{}}
@@ -49,8 +48,8 @@ func TestAWriteIsMadeOrNot(t *testing.T) {
 	})
 }
 
-// TestTheLogGoesOn over the ends of its files, and what was stored stays.
-func TestTheLogGoesOn(t *testing.T) {
+// TestLogSpansSegments checks that no entry is lost at the end of a segment file.
+func TestLogSpansSegments(t *testing.T) {
 	dir := t.TempDir()
 	filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
 		home, meta := filepath.Join(dir, filepath.Base(t.Name())), &metadb.BoltMetaDB{}
@@ -101,7 +100,7 @@ func TestTheLogGoesOn(t *testing.T) {
 	})
 }
 
-// TestAFullFileIsFollowedByTheNext also where the manager was stopped in between.
+// TestAFullFileIsFollowedByTheNext checks this even if the manager was stopped between the two files.
 func TestAFullFileIsFollowedByTheNext(t *testing.T) {
 	dir := t.TempDir()
 	for i := uint64(1); i <= 40; i++ {
@@ -119,7 +118,7 @@ func TestAFullFileIsFollowedByTheNext(t *testing.T) {
 	}
 }
 
-// refusing is a disk that takes no terms until a moment.
+// refusing is a disk that refuses to store terms until a given time.
 type refusing struct {
 	raft.StableStore
 	until time.Time
@@ -134,7 +133,7 @@ func (s refusing) SetUint64([]byte, uint64) error {
 	return nil
 }
 
-// TestATermWaitsForTheDisk: Raft would end the process if it could not be kept.
+// TestATermWaitsForTheDisk checks that writing a term is retried, since Raft would panic on an error.
 func TestATermWaitsForTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _, err := openMark(filepath.Join(t.TempDir(), "mark"))
@@ -160,9 +159,9 @@ func TestATermWaitsForTheDisk(t *testing.T) {
 	})
 }
 
-// TestASnapshotComesLate: its leader had given up waiting for the answer, sent it again and
-// gone on. Now the first one is read, by a manager that has more.
-func TestASnapshotComesLate(t *testing.T) {
+// TestLateSnapshotLosesNoEntries covers a leader that timed out, sent the snapshot again and continued.
+// The first copy then reaches a manager that already has more.
+func TestLateSnapshotLosesNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		m1 := n.manager(t, "m1", t.TempDir(), func(c *Config) { c.Limits.Trailing = 1 })
@@ -170,7 +169,7 @@ func TestASnapshotComesLate(t *testing.T) {
 		leaderOf(t, m1)
 		must(t, m1.Propose(t.Context(), named("first")))
 		must(t, m1.Snapshot())
-		m2 := n.manager(t, "m2", t.TempDir(), nil) // its log begins behind the snapshot
+		m2 := n.manager(t, "m2", t.TempDir(), nil) // its log begins after the snapshot
 		must(t, m1.AddVoter(t.Context(), "m2", "m2"))
 		must(t, m1.Propose(t.Context(), named("second")))
 		until(t, "m2 has all", func() bool { return m2.has("second") })

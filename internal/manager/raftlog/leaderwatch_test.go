@@ -10,9 +10,9 @@ import (
 	"github.com/skep-dev/skep/internal/limit/keylock"
 )
 
-// TestHeldLeaderLeadsOn: a leader that sends nothing for over a second keeps its leadership if its
+// TestSuspendedLeaderKeepsLeadership: a leader that sends nothing for over a second keeps its leadership if its
 // host answers.
-func TestHeldLeaderLeadsOn(t *testing.T) {
+func TestSuspendedLeaderKeepsLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ms := three(t, &network{hosts: map[string]*host{}})
 		term := ms[0].raft.CurrentTerm()
@@ -49,9 +49,9 @@ func TestHungLeaderIsReplaced(t *testing.T) {
 	})
 }
 
-// TestBrokenLinkUnseatsNobody: if only one manager has lost its connection to the leader, it
+// TestBrokenLinkStartsNoElection: if only one manager has lost its connection to the leader, it
 // starts no election.
-func TestBrokenLinkUnseatsNobody(t *testing.T) {
+func TestBrokenLinkStartsNoElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		ms := three(t, n)
@@ -69,11 +69,11 @@ func TestBrokenLinkUnseatsNobody(t *testing.T) {
 	})
 }
 
-// TestACommitIsToldAtOnce: followers have a write when its writer gets the answer.
-func TestACommitIsToldAtOnce(t *testing.T) {
+// TestCommitIsSentAtOnce: followers have a write when its writer gets the answer.
+func TestCommitIsSentAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ms := three(t, &network{hosts: map[string]*host{}})
-		time.Sleep(time.Second) // they are asked nothing meanwhile
+		time.Sleep(time.Second) // no other request is sent meanwhile
 		if err := ms[0].Propose(t.Context(), named("web")); err != nil {
 			t.Fatal(err)
 		}
@@ -99,7 +99,8 @@ func (w *tap) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesRespo
 	return nil, nil
 }
 
-// TestNothingNewIsNotSent: but for now and then, and whatever is new is sent at once.
+// TestNothingNewIsNotSent checks that requests without news are rarely sent, and that news is sent at
+// once.
 func TestNothingNewIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &tap{}
@@ -139,9 +140,9 @@ func (b *blocked) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesR
 
 func (b *blocked) Close() error { close(b.closed); return nil }
 
-// TestNobodyWaitsForAFullPipeline: a full pipeline returns an error to Raft instead of blocking
+// TestFullPipelineDoesNotBlock: a full pipeline returns an error to Raft instead of blocking
 // it.
-func TestNobodyWaitsForAFullPipeline(t *testing.T) {
+func TestFullPipelineDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipeline{AppendPipeline: &blocked{closed: make(chan struct{})}, repeat: time.Second, patience: time.Second, ioLock: keylock.NewMutex()}
 		p.last = raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 4}

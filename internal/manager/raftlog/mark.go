@@ -163,7 +163,7 @@ func (s stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(b) != 8 {
-		return 0, fmt.Errorf("%s: %d bytes are no number", key, len(b))
+		return 0, fmt.Errorf("%s: a value of %d bytes is not a valid number", key, len(b))
 	}
 	return binary.LittleEndian.Uint64(b), nil
 }

@@ -197,7 +197,7 @@ func (l *Log) answer(group []*proposal, f raft.ApplyFuture) {
 	if err == nil {
 		each, _ = f.Response().([]error)
 		if len(each) != len(group) {
-			err = errors.New("the log was applied otherwise than it was written")
+			err = errors.New("the number of results differs from the number of proposed entries")
 		}
 	}
 	for i, p := range group {

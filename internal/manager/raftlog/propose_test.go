@@ -17,7 +17,7 @@ func TestAFrameWaitsForTheWritersItExpects(t *testing.T) {
 		name     string
 		writers  int
 		patience time.Duration
-		later    int // come after 100 µs, beside the one that is there
+		later    int // arrive after 100 µs, in addition to the queued one
 		took     time.Duration
 	}{
 		{"one that writes alone", 1, time.Millisecond, 0, 0},
@@ -52,7 +52,7 @@ func TestAFrameWaitsForTheWritersItExpects(t *testing.T) {
 	}
 }
 
-func TestAQueueThatIsClosedTakesNothing(t *testing.T) {
+func TestClosedQueueRefusesProposals(t *testing.T) {
 	q := newQueue()
 	queued(q, maxInFrame+2)
 	if n := len(q.nextFrame()); n != maxInFrame {

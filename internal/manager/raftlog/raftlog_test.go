@@ -104,7 +104,7 @@ func (w *wire) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// answers reports whether there is a host at addr; a silent one is given half a second.
+// answers reports whether there is a host at addr. It waits half a second for a silent one.
 func (h *host) answers(ctx context.Context, addr string) bool {
 	h.net.mu.Lock()
 	to := h.net.hosts[addr]
@@ -176,7 +176,7 @@ func (n *network) manager(t testing.TB, id, dir string, change func(*Config)) *m
 	return m
 }
 
-// end stops the manager in order.
+// end stops the manager cleanly.
 func (m *manager) end() {
 	m.t.Helper()
 	m.stop()
@@ -215,10 +215,10 @@ func leaderOf(t testing.TB, ms ...*manager) *manager {
 	return leader
 }
 
-// three makes a group of three managers, the first of them leading.
+// three creates a group of three managers with the first as the leader.
 func three(t testing.TB, n *network) []*manager { t.Helper(); return group(t, n, 3, nil) }
 
-// group makes a group of any size, the first of them leading.
+// group creates a group of any size with the first manager as the leader.
 func group(t testing.TB, n *network, size int, change func(*Config)) []*manager {
 	t.Helper()
 	var ms []*manager
@@ -234,7 +234,7 @@ func group(t testing.TB, n *network, size int, change func(*Config)) []*manager 
 			t.Fatal(err)
 		}
 	}
-	for _, m := range ms { // one that does not know of the last voter would give it no vote
+	for _, m := range ms { // a manager that does not know the last voter would not vote for it
 		until(t, m.id+" knows all voters", func() bool { return m.voters() == size })
 	}
 	return ms
@@ -300,7 +300,7 @@ func TestLeadershipIsAnnounced(t *testing.T) {
 			t.Fatal("the new leader was not told")
 		}
 		began := time.Now()
-		leader.end() // an orderly stop hands over at once
+		leader.end() // a clean stop transfers the leadership at once
 		rest := []*manager{}
 		for _, m := range ms {
 			if m != leader {
@@ -410,7 +410,7 @@ func TestMembersKeepTheQuorum(t *testing.T) {
 	})
 }
 
-func TestStateIsKeptOnDiskAndSealed(t *testing.T) {
+func TestStateIsPersistedAndEncrypted(t *testing.T) {
 	n := &network{hosts: map[string]*host{}}
 	dir := t.TempDir()
 	quick := func(c *Config) { c.Tick = 50 * time.Millisecond }

@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestAManagerStopsAtWhatItCannotRead: it changes nothing, and continues from there after an
+// TestManagerStopsAtUnreadableEntry: it changes nothing, and continues from there after an
 // upgrade.
-func TestAManagerStopsAtWhatItCannotRead(t *testing.T) {
+func TestManagerStopsAtUnreadableEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		dir := t.TempDir()
@@ -31,7 +31,7 @@ func TestAManagerStopsAtWhatItCannotRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		index := m.store.View().Index()
-		m.raft.Apply(encodeFrame([][]byte{good, {99}}), time.Second) // a newer manager's
+		m.raft.Apply(encodeFrame([][]byte{good, {99}}), time.Second) // an entry from a newer manager
 		check := func(when string) {
 			t.Helper()
 			if err := <-m.done; !errors.As(err, new(*UnreadError)) {

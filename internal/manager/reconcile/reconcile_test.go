@@ -50,9 +50,8 @@ func TestApplyPacksGroupsAndNeverSplitsOne(t *testing.T) {
 	}
 }
 
-// TestWhatTheLogNeverTakesDoesNotHoldUpTheOthers: the log refuses an entry that is
-// too large, however often it is asked.
-func TestWhatTheLogNeverTakesDoesNotHoldUpTheOthers(t *testing.T) {
+// TestOversizedEntryDoesNotBlockOthers uses an entry that the log always refuses because it is too large.
+func TestOversizedEntryDoesNotBlockOthers(t *testing.T) {
 	var todo Todo
 	for i := range 40 {
 		spec := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: strings.Repeat("x", 100<<10)}}
@@ -213,8 +212,8 @@ func ids(ts []*cluster.Task) (out string) {
 	return out
 }
 
-// TestChanges: what has changed is known from the store's own notes, and found by
-// comparison where a snapshot has replaced everything.
+// TestChanges checks that changes come from the store's change lists, and from a comparison after a
+// snapshot has replaced the state.
 func TestChanges(t *testing.T) {
 	s, index := store.New(), uint64(0)
 	do := func(cs ...store.Change) {
@@ -262,7 +261,7 @@ func TestChanges(t *testing.T) {
 	look("f", "")
 }
 
-func TestALoopThatPlansForLongGathersWakeUps(t *testing.T) {
+func TestSlowLoopMergesWakeUps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := store.New()
 		passes, index := 0, uint64(0)
@@ -274,7 +273,7 @@ func TestALoopThatPlansForLongGathersWakeUps(t *testing.T) {
 				Name: "test", Store: s, Kinds: []store.Kind{store.KindNode}, Log: slog.New(slog.DiscardHandler),
 				Plan: func(time.Time) (Todo, time.Time) {
 					passes++
-					time.Sleep(10 * time.Millisecond) // as if it were work
+					time.Sleep(10 * time.Millisecond) // simulates work
 					return nil, time.Time{}
 				},
 			}.Run(ctx)
@@ -293,12 +292,12 @@ func TestALoopThatPlansForLongGathersWakeUps(t *testing.T) {
 	})
 }
 
-// A clock that was hours ahead holds up nothing for hours once it is put right.
+// A clock that was hours ahead causes no delay of hours once it is corrected.
 func TestAfter(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
 		what   string
-		from   time.Duration // beside now
+		from   time.Duration // relative to now
 		left   time.Duration // of a wait of ten seconds
 		isOver bool
 	}{

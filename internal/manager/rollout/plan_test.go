@@ -135,13 +135,13 @@ func TestStopFirstStepByStep(t *testing.T) {
 	g.want(swarm.UpdateStateUpdating, "new1 1 ready", "old2 2 running")
 	g.end("old1", cluster.StateShutdown)
 	g.pass()
-	g.want(swarm.UpdateStateUpdating, "new1 1 ready", "old2 2 running") // starting it is services'
+	g.want(swarm.UpdateStateUpdating, "new1 1 ready", "old2 2 running") // package services starts it
 	g.run("new1")
 	g.pass()
 	g.want(swarm.UpdateStateUpdating, "new1 1 running", "new2 2 ready")
 	g.run("new2")
 	again := g.pass()
-	g.want(swarm.UpdateStateUpdating, "new1 1 running", "new2 2 running") // watched for a while
+	g.want(swarm.UpdateStateUpdating, "new1 1 running", "new2 2 running") // the monitoring period
 	if d := again.Sub(g.now); d != 5*time.Second {
 		t.Errorf("the last one is watched for %v; want 5s", d)
 	}
@@ -169,9 +169,9 @@ func TestANewTaskThatDoesNotServeDoesNotEndAnOldOne(t *testing.T) {
 	g.want(swarm.UpdateStateUpdating, "new1 1 running", "old1 1 running")
 }
 
-// TestPlacesThatNobodyHasHeardOfCount: the update before has taken a place out of
-// service, on a node that a new leader has not heard from yet.
-func TestPlacesThatNobodyHasHeardOfCount(t *testing.T) {
+// TestPlacesOnUnknownNodesCount covers a place that an earlier update has taken out of service, on a node
+// that has not reconnected to a new leader yet.
+func TestPlacesOnUnknownNodesCount(t *testing.T) {
 	g := newStage(t, 2, &swarm.UpdateConfig{Parallelism: 1})
 	node := &cluster.Node{ID: "b", Spec: &swarm.NodeSpec{}, Description: &swarm.NodeDescription{}, Status: cluster.NodeStatus{State: swarm.NodeStateUnknown}}
 	g.apply(store.Nodes.Create(node))
@@ -183,8 +183,8 @@ func TestPlacesThatNobodyHasHeardOfCount(t *testing.T) {
 	g.want(swarm.UpdateStateUpdating, "away1 1 running", "old2 2 running")
 }
 
-// TestPlacesOnPausedNodesCount: the update before has taken a global service's place out
-// of service on a node that is paused since; its task is on its way.
+// TestPlacesOnPausedNodesCount covers a global service's place that an earlier update has taken out of
+// service, on a node that was paused while the new task was starting.
 func TestPlacesOnPausedNodesCount(t *testing.T) {
 	g := newStage(t, 1, &swarm.UpdateConfig{Parallelism: 1})
 	g.apply(store.Nodes.Create(&cluster.Node{ID: "b", Spec: &swarm.NodeSpec{Availability: swarm.NodeAvailabilityPause},
@@ -203,7 +203,7 @@ func TestPlacesOnPausedNodesCount(t *testing.T) {
 	g.want(swarm.UpdateStateUpdating, "new1 0 ready", "on-b 0 running")
 }
 
-func TestAScalingDoesNotHurryAnUpdate(t *testing.T) {
+func TestScalingDoesNotSpeedUpAnUpdate(t *testing.T) {
 	g := newStage(t, 2, &swarm.UpdateConfig{Parallelism: 1})
 	g.update()
 	g.pass()
@@ -224,7 +224,7 @@ func TestParallelismZeroIsAllAtOnce(t *testing.T) {
 	g.want(swarm.UpdateStateUpdating, "new1 1 ready", "new2 2 ready", "new3 3 ready", "new4 4 ready")
 }
 
-func TestWhatServesNothingIsReplacedFirst(t *testing.T) {
+func TestPlacesWithoutServingTaskAreReplacedFirst(t *testing.T) {
 	g := newStage(t, 3, &swarm.UpdateConfig{Parallelism: 1})
 	g.apply(store.SetStatus("old3", cluster.Status{State: cluster.StateRunning}))
 	g.update()
@@ -260,7 +260,7 @@ func TestFailures(t *testing.T) {
 			g.end("new1", cluster.StateFailed)
 			todo, _ := Plan(g.now, g.s.View(), g.began, g.memo)
 			for _, group := range todo {
-				if len(group) == 1 { // the status alone
+				if len(group) == 1 { // only the status
 					g.apply(group...)
 				}
 			}
@@ -271,7 +271,7 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-func TestATaskThatWasToldToStopIsNoFailure(t *testing.T) {
+func TestStoppedTaskIsNotAFailure(t *testing.T) {
 	g := newStage(t, 1, nil)
 	g.update()
 	g.pass()

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// balanced lets a service's tasks move, budget at a time.
+// balanced enables rebalancing for a service, with up to budget moves at a time.
 func balanced(replicas, budget int, change ...func(*swarm.ServiceSpec)) func(*swarm.ServiceSpec) {
 	return func(s *swarm.ServiceSpec) {
 		n := uint64(replicas)
@@ -27,7 +27,7 @@ func balanced(replicas, budget int, change ...func(*swarm.ServiceSpec)) func(*sw
 	}
 }
 
-// serving adds tasks that serve since long.
+// serving adds tasks that have been serving for a long time.
 func (g *stage) serving(service, node string, n int) {
 	g.t.Helper()
 	if svc := *g.s.View().Service(service); svc.Allocated != svc.SpecVersion {
@@ -39,8 +39,8 @@ func (g *stage) serving(service, node string, n int) {
 	}
 }
 
-// balance makes one pass a minute later; what it moves serves at its end. It returns
-// the moves as SERVICE:FROM>TO.
+// balance runs one pass a minute later and lets the moved tasks serve. It returns the moves as
+// SERVICE:FROM>TO.
 func (g *stage) balance() (moves []string) {
 	g.t.Helper()
 	g.now = g.now.Add(2 * time.Minute)
@@ -79,13 +79,13 @@ func TestTasksMoveToANewNode(t *testing.T) {
 	g.running("stays", "b", 1)
 	g.moves()
 	g.node("c", func(n *cluster.Node) { n.Status.Since = g.now.Add(2 * time.Minute) })
-	g.moves() // it has only just come
+	g.moves() // it has only just joined
 	g.moves("web:a>c")
 	g.moves("web:b>c") // two on each, and b has another
 	g.moves()
 }
 
-func TestWhatKeepsTasksWhereTheyAre(t *testing.T) {
+func TestReasonsNotToMoveTasks(t *testing.T) {
 	for name, set := range map[string]func(g *stage) func(*swarm.ServiceSpec){
 		"no label": func(*stage) func(*swarm.ServiceSpec) { return func(s *swarm.ServiceSpec) { s.Labels = nil } },
 		"constraint": func(*stage) func(*swarm.ServiceSpec) {
@@ -124,8 +124,8 @@ func TestWhatKeepsTasksWhereTheyAre(t *testing.T) {
 	})
 }
 
-// TestANodeThatComesAndGoes has to stay for longer each time.
-func TestANodeThatComesAndGoes(t *testing.T) {
+// TestFlappingNodeWaitsLonger checks that a node must be ready for longer after each return.
+func TestFlappingNodeWaitsLonger(t *testing.T) {
 	g := newStage(t)
 	g.node("a")
 	g.node("b")
@@ -143,9 +143,9 @@ func TestANodeThatComesAndGoes(t *testing.T) {
 	g.moves("web:a>b")
 }
 
-// TestMovesComeToAnEnd: whatever there is, each move makes things better and none is
-// ever taken back, so that there is an end; then the spread is even.
-func TestMovesComeToAnEnd(t *testing.T) {
+// TestRebalancingConverges checks that from any state each move improves the balance and none is undone,
+// so that the moves end with an even spread.
+func TestRebalancingConverges(t *testing.T) {
 	for seed := range int64(60) {
 		r, g := rand.New(rand.NewSource(seed)), newStage(t)
 		nodes := 2 + r.Intn(6)

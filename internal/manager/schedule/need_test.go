@@ -57,9 +57,9 @@ func TestGenericResources(t *testing.T) {
 	g.want("train", map[string]int{"named": 1, "discrete": 2})
 }
 
-// TestPiecesHaveOneOwner: named generic resources belong to one task until it has ended, also if
+// TestNamedResourcesHaveOneOwner: named generic resources belong to one task until it has ended, also if
 // its node was fixed before.
-func TestPiecesHaveOneOwner(t *testing.T) {
+func TestNamedResourcesHaveOneOwner(t *testing.T) {
 	g := newStage(t)
 	g.node("n", func(n *cluster.Node) {
 		for _, v := range []string{"u1", "u2", "u3"} {
@@ -130,7 +130,7 @@ func TestPlatforms(t *testing.T) {
 	}
 }
 
-func TestOneHostPortANode(t *testing.T) {
+func TestOneHostPortPerNode(t *testing.T) {
 	port := func(proto string) func(*swarm.ServiceSpec) {
 		return func(s *swarm.ServiceSpec) {
 			s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{
@@ -208,8 +208,8 @@ func TestConstraintsOfOneNode(t *testing.T) {
 	}
 }
 
-// TestGates: tasks with additional rights only run on nodes that allow them.
-func TestGates(t *testing.T) {
+// TestPrivilegedTasksNeedNodePermission: tasks with additional rights only run on nodes that allow them.
+func TestPrivilegedTasksNeedNodePermission(t *testing.T) {
 	g := newStage(t)
 	allows := func(words string) func(*cluster.Node) {
 		return func(n *cluster.Node) { n.Description.Engine.Labels = map[string]string{labels.Allow: words} }

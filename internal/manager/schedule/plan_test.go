@@ -123,7 +123,7 @@ func TestANodeWhereAVersionFailedOftenIsAvoided(t *testing.T) {
 	g.schedule()
 	g.want("web", map[string]int{"b": 1})
 
-	g.service("web") // a new version starts with a clean sheet
+	g.service("web") // a new version has no failures
 	g.pending("web", 1)
 	g.schedule()
 	g.want("web", map[string]int{"a": 1, "b": 1})
@@ -175,8 +175,8 @@ func TestObsoleteWaitingTasksAreShutDown(t *testing.T) {
 	}
 }
 
-// TestAnyOrderOfEventsGivesAFairAndStablePlan throws nodes, tasks and deaths at
-// the scheduler and checks what must hold after each pass.
+// TestAnyOrderOfEventsGivesAFairAndStablePlan applies random additions and losses of nodes and tasks, and
+// checks the invariants after each pass.
 func TestAnyOrderOfEventsGivesAFairAndStablePlan(t *testing.T) {
 	for seed := range int64(30) {
 		rng := rand.New(rand.NewSource(seed))
@@ -211,8 +211,7 @@ func TestAnyOrderOfEventsGivesAFairAndStablePlan(t *testing.T) {
 	}
 }
 
-// within checks that no node has promised more than it has, and that a task
-// waits only when none has room.
+// within checks that no node is overcommitted, and that a task only waits if no node has room.
 func (g *stage) within(seed int64) {
 	g.t.Helper()
 	v := g.s.View()

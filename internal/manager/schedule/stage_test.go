@@ -116,7 +116,7 @@ func spreadOver(keys ...string) func(*swarm.ServiceSpec) {
 	return placement(p)
 }
 
-// pending adds waiting tasks of a service; on names a node for each, if given.
+// pending adds waiting tasks of a service. on optionally has a node for each.
 func (g *stage) pending(service string, n int, on ...string) (ids []string) {
 	g.t.Helper()
 	var cs []store.Change
@@ -158,7 +158,7 @@ func (g *stage) end(id string, st cluster.State) {
 	g.apply(store.UpdateTask(&c), store.SetStatus(id, cluster.Status{State: st, At: g.now}))
 }
 
-// placed counts the tasks of a service by node that are assigned and wanted.
+// placed counts the assigned and wanted tasks of a service by node.
 func (g *stage) placed(service string) map[string]int {
 	out := map[string]int{}
 	for _, t := range g.s.View().TasksOf(service) {

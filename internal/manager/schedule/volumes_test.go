@@ -46,12 +46,12 @@ func (g *stage) has() map[string]int {
 	return out
 }
 
-// TestVolumesSayWhoMayHaveThem: how many tasks with a volume run, and on how many nodes.
-func TestVolumesSayWhoMayHaveThem(t *testing.T) {
+// TestVolumeAccessModes checks how many tasks with a volume run, and on how many nodes.
+func TestVolumeAccessModes(t *testing.T) {
 	for _, c := range []struct {
 		scope            volume.Scope
 		sharing          volume.SharingMode
-		writers, readers int // of three that want it
+		writers, readers int // of three tasks that need it
 		spread           bool
 	}{
 		{volume.ScopeSingleNode, volume.SharingNone, 1, 0, false},
@@ -84,8 +84,8 @@ func TestVolumesSayWhoMayHaveThem(t *testing.T) {
 	}
 }
 
-// TestGroupsZonesAndRoom: any volume of a group will do, where the node can have it.
-func TestGroupsZonesAndRoom(t *testing.T) {
+// TestVolumeGroupsTopologyAndLimits checks that a task gets any volume of a group that its node can use.
+func TestVolumeGroupsTopologyAndLimits(t *testing.T) {
 	g := newStage(t)
 	g.node("a", shelf("z1", 1))
 	g.node("b", shelf("z2", 0))
@@ -118,7 +118,7 @@ func TestGroupsZonesAndRoom(t *testing.T) {
 		t.Error(got)
 	}
 
-	// One that waits has its place when another ends, and none in a volume that pauses.
+	// A waiting task is placed when another ends, but not with a paused volume.
 	v := *store.Volumes.Named(g.s.View(), "v1")
 	spec, own := *v.Spec, *v.Spec.ClusterVolumeSpec
 	own.Availability = volume.AvailabilityPause
@@ -137,9 +137,10 @@ func TestGroupsZonesAndRoom(t *testing.T) {
 	}
 }
 
-// TestAVolumeThatIsNotGivenBack: while a plugin is away, the next task has the volume only
-// where that is still, unless it may be at several nodes; but never two write where one may.
-func TestAVolumeThatIsNotGivenBack(t *testing.T) {
+// TestVolumeThatStaysMounted checks that while a plugin is down, the next task only gets the volume on the
+// node where it is still mounted, unless the volume allows several nodes. A volume for one writer never
+// gets two.
+func TestVolumeThatStaysMounted(t *testing.T) {
 	for _, c := range []struct {
 		scope   volume.Scope
 		sharing volume.SharingMode

@@ -92,7 +92,7 @@ func down(n *cluster.Node)  { n.Status.State = swarm.NodeStateDown }
 func drain(n *cluster.Node) { n.Spec = &swarm.NodeSpec{Availability: swarm.NodeAvailabilityDrain} }
 func pause(n *cluster.Node) { n.Spec = &swarm.NodeSpec{Availability: swarm.NodeAvailabilityPause} }
 
-// pass makes one pass; then planning again must yield nothing.
+// pass runs one pass and checks that planning again yields nothing.
 func (g *stage) pass() (again time.Time) {
 	g.t.Helper()
 	again = g.part()
@@ -102,7 +102,7 @@ func (g *stage) pass() (again time.Time) {
 	return again
 }
 
-// part makes one pass, which may leave something for the next.
+// part runs one pass, which may leave work for the next.
 func (g *stage) part() (again time.Time) {
 	g.t.Helper()
 	todo, again := Plan(g.now, g.s.View(), g.memo)
@@ -127,7 +127,7 @@ func (g *stage) end(id string, st cluster.State) {
 	g.apply(store.SetStatus(id, cluster.Status{State: st, At: g.now}))
 }
 
-// String lists the tasks: id, place, node, what is wanted, what is.
+// String lists the tasks: id, place, node, desired state and observed state.
 func (g *stage) String() string { return strings.Join(g.rows(), "\n") }
 
 func (g *stage) rows() (out []string) {
@@ -225,7 +225,7 @@ func TestOrderOfScaleDown(t *testing.T) {
 	}
 }
 
-func TestWhatBecomesOfATaskThatEnded(t *testing.T) {
+func TestReplacementOfEndedTasks(t *testing.T) {
 	g := newStage(t, replicas(1), "a")
 	g.pass()
 	g.run("t0001", "a")
@@ -244,9 +244,9 @@ func TestWhatBecomesOfATaskThatEnded(t *testing.T) {
 	g.want("t0001 1 shutdown failed", "t0002 1 running new")
 }
 
-// TestVolumesHoldUpNoReplacement: a task that has ended is replaced by the restart policy even
+// TestMountedVolumesDoNotDelayReplacement: a task that has ended is replaced by the restart policy even
 // while its volumes are still mounted.
-func TestVolumesHoldUpNoReplacement(t *testing.T) {
+func TestMountedVolumesDoNotDelayReplacement(t *testing.T) {
 	once := uint64(1)
 	g := newStage(t, replicas(2, func(s *swarm.ServiceSpec) {
 		s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure, MaxAttempts: &once}
@@ -340,7 +340,7 @@ func TestGlobalServices(t *testing.T) {
 	g.pass()
 	g.want("t0001 a shutdown running", "t0002 b shutdown running", "t0003 c running running", "t0004 e running new")
 	g.node("a", func(n *cluster.Node) { n.Status.State = swarm.NodeStateReady })
-	g.pass() // it comes back, and what ran there is still to stop
+	g.pass() // the node returns, and its old task must still be stopped
 	g.want("t0001 a shutdown running", "t0002 b shutdown running", "t0003 c running running", "t0004 e running new", "t0005 a ready new")
 	g.end("t0001", cluster.StateFailed)
 	g.pass()
@@ -360,7 +360,7 @@ func TestAMisfitIsRejectedAndReplaced(t *testing.T) {
 		g.apply(group...)
 	}
 	g.want("t0001 1 shutdown running", "t0002 1 ready new")
-	g.pass() // it may hold a port, or a volume: waited for
+	g.pass() // it may hold a port or a volume, so the replacement waits
 	g.want("t0001 1 shutdown running", "t0002 1 ready new")
 	g.end("t0001", cluster.StateShutdown)
 	g.pass()
@@ -370,7 +370,7 @@ func TestAMisfitIsRejectedAndReplaced(t *testing.T) {
 	}
 }
 
-func TestAModeThatChangesLeavesNothingBehind(t *testing.T) {
+func TestModeChangeLeavesNoTasks(t *testing.T) {
 	g := newStage(t, replicas(2), "a")
 	g.pass()
 	g.update(func(s *swarm.ServiceSpec) { *s = global(); s.Name = "web" })
@@ -379,9 +379,9 @@ func TestAModeThatChangesLeavesNothingBehind(t *testing.T) {
 	g.want("t0001 1 remove new", "t0002 2 remove new", "t0003 a running new")
 }
 
-// A leader's clock was three hours ahead while a task failed: once it is put right,
-// the successor does not wait for three hours.
-func TestAClockThatIsPutRightHoldsNothingUp(t *testing.T) {
+// A leader's clock was three hours ahead when a task failed. Once it is corrected, the replacement does
+// not wait for three hours.
+func TestCorrectedClockDelaysNothing(t *testing.T) {
 	g, memo := newStage(t, replicas(1), "a"), reconcile.NewMemo()
 	g.pass()
 	right := g.now
@@ -401,8 +401,8 @@ func TestAClockThatIsPutRightHoldsNothingUp(t *testing.T) {
 	g.want("t0001 1 shutdown failed", "t0002 1 running new")
 }
 
-// A task that fails while it waits for its delay has not used the delay up: a
-// service whose image is missing must not make a task at every pass.
+// A task that fails during its restart delay has not used up the delay. Otherwise a service with a missing
+// image would create a task in every pass.
 func TestDelayHoldsTasksThatFailBeforeTheyStart(t *testing.T) {
 	g := newStage(t, replicas(1), "a")
 	g.pass()
@@ -423,8 +423,8 @@ func TestDelayHoldsTasksThatFailBeforeTheyStart(t *testing.T) {
 	g.want("t0001 1 shutdown failed", "t0002 1 shutdown rejected", "t0003 1 ready new")
 }
 
-// TestAPieceThatIsGone: tasks leave a node that has lost a generic resource.
-func TestAPieceThatIsGone(t *testing.T) {
+// TestLostGenericResource: tasks leave a node that has lost a generic resource.
+func TestLostGenericResource(t *testing.T) {
 	named := func(name string) swarm.GenericResource {
 		return swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: name}}
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestAHugeServiceLeavesOthersTheirTurn: what one service has made or removed in
-// a pass is bounded; the rest follows, and a small one beside it does not wait.
-func TestAHugeServiceLeavesOthersTheirTurn(t *testing.T) {
+// TestHugeServiceDoesNotStarveOthers checks that a pass creates or removes a limited number of tasks for
+// one service. The rest follows later, and a small service does not wait.
+func TestHugeServiceDoesNotStarveOthers(t *testing.T) {
 	const n = 2*maxPerPass + 500
 	g := newStage(t, replicas(n), "n1")
 	small := replicas(1)
@@ -52,8 +52,8 @@ func TestAHugeServiceLeavesOthersTheirTurn(t *testing.T) {
 	}
 }
 
-// BenchmarkScaleToOne shows what a task costs as a service of many is scaled down:
-// the figure must stay about the same from line to line.
+// BenchmarkScaleToOne measures the cost of each task when a large service is scaled down. It must be about
+// the same for all sizes.
 func BenchmarkScaleToOne(b *testing.B) {
 	for _, n := range []uint64{1_000, 10_000, 40_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -9,7 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-func TestWhatNeedsNoAllocationIsAllocatedAtOnce(t *testing.T) {
+func TestSpecWithoutNewNeedsIsAllocatedAtOnce(t *testing.T) {
 	l := newLog(t)
 	l.do(Services.Create(service("s1", "web", "a:1")))
 	get := func() *cluster.Service { return l.View().Service("s1") }

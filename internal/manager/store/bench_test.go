@@ -55,7 +55,7 @@ func BenchmarkUpdate(b *testing.B) {
 	}
 }
 
-// BenchmarkCreateBatch creates 1000 tasks an entry; the figure is for one task.
+// BenchmarkCreateBatch creates 1000 tasks in each entry. The result is for one task.
 func BenchmarkCreateBatch(b *testing.B) {
 	s, _ := filled(b, 10000)
 	var entries []Entry

@@ -126,7 +126,7 @@ func (t *tables) fromWire(c *Change, w *wireChange) error {
 	*c = Change{Op: w.Op, Kind: w.Kind, ID: string(w.ID), Expect: w.Expect}
 	obj := t.blank(c.Kind)
 	if c.Op < OpCreate || c.Op > OpStatus || obj == nil && c.Kind != KindTask {
-		return errs.Invalidf("a log entry does the unknown %d to the kind %d", c.Op, c.Kind)
+		return errs.Invalidf("a log entry has the unknown operation %d for the kind %d", c.Op, c.Kind)
 	}
 	if w.Status != nil {
 		st := w.Status.status()

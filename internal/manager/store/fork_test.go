@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// A fork and its original go their own ways, also at the same moment.
-func TestAForkGoesItsOwnWay(t *testing.T) {
+// A fork and its original can be changed independently, also concurrently.
+func TestForkIsIndependent(t *testing.T) {
 	s := New()
 	secret := func(name string) Change {
 		return Secrets.Create(&cluster.Secret{ID: name, Spec: &swarm.SecretSpec{Annotations: swarm.Annotations{Name: name}}})

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// newer changes an entry to what a newer skep could have written: a field of another
-// name, as long as the one it replaces.
+// newer changes an entry as if a newer skep had written it: it gives a field another name of the same
+// length.
 func (l *log) newer(field, by string, changes ...Change) error {
 	l.t.Helper()
 	b, err := l.Encode(Entry{At: t0, Changes: changes})
@@ -29,7 +29,7 @@ func (l *log) newer(field, by string, changes ...Change) error {
 	return l.Apply(l.View().Index()+1, e)
 }
 
-// text returns a service as the log and snapshots have it.
+// text returns a service in the form of the log and of snapshots.
 func (l *log) text(id string) string {
 	l.t.Helper()
 	b, err := l.View().marshal(KindService, id, l.View().Service(id))
@@ -64,9 +64,9 @@ func hosted(hostname string) *cluster.Service {
 	return s
 }
 
-// TestFieldsThatAreNotKnownStay: a manager that does not know a field writes the
-// object, and the field is there as it was, also after a snapshot.
-func TestFieldsThatAreNotKnownStay(t *testing.T) {
+// TestUnknownFieldsArePreserved checks that a manager preserves an unknown field when it writes the
+// object, also after a snapshot.
+func TestUnknownFieldsArePreserved(t *testing.T) {
 	l := atFormat(t, Format)
 	s := hosted("one")
 	s.RegistryAuth = "new"
@@ -86,12 +86,12 @@ func TestFieldsThatAreNotKnownStay(t *testing.T) {
 		}
 		spec := *n.Spec
 		n = *l.View().Service("s1")
-		n.Spec = &spec // a user's, of the same
+		n.Spec = &spec // a user's write of the same spec
 		l.do(Services.Update(&n))
 		if s := l.View().Service("s1"); s.SpecVersion != before.SpecVersion {
 			t.Errorf("%s: the same spec again is a new version", name)
 		}
-		spec.Labels = map[string]string{"a": "b"} // a user's, of another
+		spec.Labels = map[string]string{"a": "b"} // a user's write of another spec
 		n = *l.View().Service("s1")
 		changed := spec
 		n.Spec = &changed
@@ -107,8 +107,8 @@ func TestFieldsThatAreNotKnownStay(t *testing.T) {
 	}
 }
 
-// TestSpecsAreComparedAsTheyAreLogged: what differs in the log differs for all
-// managers, once all of them judge like that.
+// TestSpecsAreComparedAsTheyAreLogged checks that specs which differ in the log differ for all managers,
+// once the format requires that comparison.
 func TestSpecsAreComparedAsTheyAreLogged(t *testing.T) {
 	for format, want := range map[uint32]uint64{FormatFirst: 2, FormatSecond: 3} {
 		l := atFormat(t, format)
@@ -126,9 +126,9 @@ func TestSpecsAreComparedAsTheyAreLogged(t *testing.T) {
 	}
 }
 
-// TestWhatCannotBeKeptIsNotRead: nothing that this program would take in otherwise
-// than a newer one.
-func TestWhatCannotBeKeptIsNotRead(t *testing.T) {
+// TestUnpreservableDataIsRefused checks that data which this version would apply differently from a newer
+// one is refused.
+func TestUnpreservableDataIsRefused(t *testing.T) {
 	l := atFormat(t, 0)
 	for what, c := range map[string]Change{
 		"an operation": {Op: 9, Kind: KindTask, ID: "t"},
@@ -177,9 +177,9 @@ func TestTheFormatOnlyRises(t *testing.T) {
 	}
 }
 
-// TestGivenThingsAreKept: what a task was given of its node is in the log and in
-// snapshots, and loops that write the task leave it alone.
-func TestGivenThingsAreKept(t *testing.T) {
+// TestAssignedResourcesArePreserved checks that the node's resources assigned to a task are in the log and
+// in snapshots, and that loops preserve them when they write the task.
+func TestAssignedResourcesArePreserved(t *testing.T) {
 	l := atFormat(t, Format)
 	given := []swarm.GenericResource{
 		{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "u1"}},

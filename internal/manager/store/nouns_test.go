@@ -22,7 +22,7 @@ var volumes = &store.Noun[volume]{
 	Head: func(v *volume) store.Head { return store.Head{ID: v.ID, Name: v.Name, Meta: &v.Meta} },
 }
 
-func TestANounIsARow(t *testing.T) {
+func TestNewNounNeedsOnlyARow(t *testing.T) {
 	s := store.New(volumes)
 	var told []string
 	defer s.Follow(store.Follower{Whole: func(_, _ store.View) {}, Steps: func(steps []store.Step) {

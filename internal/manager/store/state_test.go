@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestEntriesAppliedTogetherAreAsThoseAppliedInTurn also has one refused after it
-// has changed something, and one that depends on an earlier one.
-func TestEntriesAppliedTogetherAreAsThoseAppliedInTurn(t *testing.T) {
+// TestApplyAllEqualsApplyingInTurn includes an entry that is refused after it has changed something, and
+// one that depends on an earlier one.
+func TestApplyAllEqualsApplyingInTurn(t *testing.T) {
 	create := func(id, name string) Change { return Services.Create(service(id, name, "a:1")) }
 	for name, entries := range map[string][]Entry{
 		"none":    nil,
@@ -55,7 +55,7 @@ func TestEntriesAppliedTogetherAreAsThoseAppliedInTurn(t *testing.T) {
 	}
 }
 
-func TestAListIsMadeOnceWhileItsTableIsTheSame(t *testing.T) {
+func TestListIsCachedUntilItsTableChanges(t *testing.T) {
 	l := newLog(t)
 	l.do(Services.Create(service("s1", "web", "a:1")))
 	first := l.View().Services()

@@ -77,7 +77,7 @@ func names(tasks []*cluster.Task) (out []string) {
 	return out
 }
 
-func TestEntryIsWholeOrNothing(t *testing.T) {
+func TestEntryIsAtomic(t *testing.T) {
 	l := newLog(t)
 	l.do(Services.Create(service("s1", "web", "a")))
 	before := l.View()
@@ -187,7 +187,7 @@ func TestStatusNeverGoesBack(t *testing.T) {
 		t.Errorf("a final state became %v", got)
 	}
 	l.do(SetStatus("nosuch", cluster.Status{State: cluster.StateRunning}))
-	// One that the managers stop because it no longer fits was rejected in the end.
+	// A task that managers stop because it no longer fits its node ends as REJECTED.
 	misfit := task("t2", "s1", 1, 2)
 	misfit.Rejected = "no longer fits"
 	l.do(CreateTask(misfit))
@@ -208,7 +208,7 @@ func TestStatusNeverGoesBack(t *testing.T) {
 	}
 }
 
-func TestSoftStatusesAreShownAndForgotten(t *testing.T) {
+func TestObservedStatusesAreShownAndForgotten(t *testing.T) {
 	l := newLog(t)
 	l.do(Services.Create(service("s1", "web", "a")))
 	l.do(CreateTask(task("t1", "s1", 1, 1)))
@@ -375,7 +375,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 			t.Fatalf("a snapshot cut to %d of %d bytes is taken", n, len(whole))
 		}
 	}
-	// Both go on alike.
+	// Both stores continue identically.
 	l2 := &log{t, other}
 	for _, x := range []*log{l, l2} {
 		x.do(DeleteTask(x.View().TasksOf("s1")[0]))
@@ -398,8 +398,7 @@ func TestPackedIDs(t *testing.T) {
 	}
 }
 
-// TestLogPerTask holds the budget of 0.4 KB of log for a task from its creation
-// to RUNNING.
+// TestLogPerTask enforces the budget of 0.4 KB of log for a task from its creation to RUNNING.
 func TestLogPerTask(t *testing.T) {
 	const n = 100
 	svc, node, net := ident.New(), ident.New(), ident.New()

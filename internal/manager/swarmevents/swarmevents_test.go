@@ -27,7 +27,7 @@ func service(image string, replicas uint64) *swarm.ServiceSpec {
 	}
 }
 
-func TestTheLifeOfAService(t *testing.T) {
+func TestServiceLifecycleEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := store.New()
 		var index uint64
@@ -58,7 +58,7 @@ func TestTheLifeOfAService(t *testing.T) {
 
 		time.Sleep(lookAgain * 3 / 2)
 		apply(store.Nodes.Create(&cluster.Node{ID: "n0", Spec: &swarm.NodeSpec{Availability: "active", Role: "worker"}, Description: &swarm.NodeDescription{Hostname: "host"}}))
-		time.Sleep(lookAgain) // the node is there before this one is a manager
+		time.Sleep(lookAgain) // the node exists before this one becomes a manager
 		manager.Store(true)
 		apply(store.Services.Create(&cluster.Service{ID: "q0", Spec: &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "quick"}}}))
 		time.Sleep(2 * lookAgain)
@@ -66,7 +66,7 @@ func TestTheLifeOfAService(t *testing.T) {
 
 		apply(store.Services.Create(&cluster.Service{ID: "s0", Spec: service("a:1", 1)}))
 		s := *st.View().Service("s0")
-		s.Ports = []swarm.PortConfig{{TargetPort: 80}} // the allocator's business
+		s.Ports = []swarm.PortConfig{{TargetPort: 80}} // the allocator's write
 		apply(store.Services.Update(&s))
 		s = *st.View().Service("s0")
 		s.Spec, s.SpecVersion = service("a:2", 1), s.SpecVersion+1
@@ -82,7 +82,7 @@ func TestTheLifeOfAService(t *testing.T) {
 		apply(store.Nodes.Update(&n))
 		apply(store.Secrets.Create(&cluster.Secret{ID: "k0", Spec: &swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}}}))
 		apply(store.Configs.Create(&cluster.Config{ID: "c0", Spec: &swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "conf"}}}))
-		var snapshot bytes.Buffer // of the same: no news
+		var snapshot bytes.Buffer // restoring the same state causes no events
 		if err := st.Freeze().Write(&snapshot); err != nil {
 			t.Fatal(err)
 		}
@@ -122,9 +122,9 @@ func TestTheLifeOfAService(t *testing.T) {
 	})
 }
 
-// TestEveryChangeIsToldOnce: every manager publishes each change once and in order, through a
+// TestEveryChangeIsPublishedOnce: every manager publishes each change once and in order, through a
 // change of leader and a snapshot.
-func TestEveryChangeIsToldOnce(t *testing.T) {
+func TestEveryChangeIsPublishedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := store.New()
 		var got []string
@@ -150,7 +150,7 @@ func TestEveryChangeIsToldOnce(t *testing.T) {
 			}
 		}
 		apply(entries[:30])
-		st.ForgetObserved() // as a leader does that leads no more
+		st.ForgetObserved() // as a leader does when it loses the leadership
 		apply(entries[30:50])
 		var snapshot bytes.Buffer
 		if err := st.Freeze().Write(&snapshot); err != nil {
@@ -166,8 +166,8 @@ func TestEveryChangeIsToldOnce(t *testing.T) {
 	})
 }
 
-// TestALogThatIsReadAgainIsNoNews: entries from before this node became a manager cause no events.
-func TestALogThatIsReadAgainIsNoNews(t *testing.T) {
+// TestReplayedLogCausesNoEvents: entries from before this node became a manager cause no events.
+func TestReplayedLogCausesNoEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := store.New()
 		told := 0
@@ -184,9 +184,9 @@ func TestALogThatIsReadAgainIsNoNews(t *testing.T) {
 	})
 }
 
-// TestANewSwarm: a swarm that this node begins is watched from its first moment,
-// also right after another was left.
-func TestANewSwarm(t *testing.T) {
+// TestNewSwarmIsWatchedFromTheStart checks that a swarm which this node creates is watched from the start,
+// even right after the node has left another.
+func TestNewSwarmIsWatchedFromTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var cur atomic.Pointer[store.Store]
 		var got []string

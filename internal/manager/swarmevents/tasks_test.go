@@ -16,9 +16,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestTheLifeOfATask: the leader, which also has observed states, publishes the same events as
+// TestTaskLifecycleEvents: the leader, which also has observed states, publishes the same events as
 // followers. A manager that got a snapshot only misses what happened in between.
-func TestTheLifeOfATask(t *testing.T) {
+func TestTaskLifecycleEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stores []*store.Store
 		told := make([][]string, 3)

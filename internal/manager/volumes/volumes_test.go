@@ -26,7 +26,7 @@ type stage struct {
 	mu    sync.Mutex
 	index uint64
 	said  []string
-	err   map[string]error // by deed and volume
+	err   map[string]error // by operation and volume
 	hang  string           // a driver that does not answer
 }
 
@@ -69,7 +69,7 @@ func (g *stage) Unpublish(ctx context.Context, v *cluster.WantedVolume) error {
 	return g.asked(ctx, "unpublish", v)
 }
 
-// heard checks what plugins were asked since the last time, in any order.
+// heard checks the calls to plugins since the last check, in any order.
 func (g *stage) heard(want ...string) {
 	g.t.Helper()
 	g.mu.Lock()
@@ -144,8 +144,8 @@ func usersOf(v store.View) users {
 	return u
 }
 
-// TestAVolumeFollowsItsTasks: one of a single node is taken back from the last before the
-// next has it.
+// TestAVolumeFollowsItsTasks checks that a single-node volume is unpublished from one node before it is
+// published to the next.
 func TestAVolumeFollowsItsTasks(t *testing.T) {
 	play(t, func(g *stage) {
 		g.volume("v", "shelf", volume.ScopeSingleNode)
@@ -162,7 +162,7 @@ func TestAVolumeFollowsItsTasks(t *testing.T) {
 		g.end("t1")
 		g.heard("unpublish v at-a", "publish v at-b")
 		g.at("v", "b published")
-		g.do(store.Nodes.Delete(g.s.View().Node("b"))) // the plugin's name of it is needed still
+		g.do(store.Nodes.Delete(g.s.View().Node("b"))) // the plugin's id of the node is still needed
 		g.end("t2")
 		g.heard("unpublish v at-b")
 		o := *store.Volumes.Get(g.s.View(), "v")

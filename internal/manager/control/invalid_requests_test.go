@@ -19,8 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// whole is a service's spec that uses every field; %s are the ids of a secret, a
-// config and a network.
+// whole is a service spec that uses every field. The %s are the ids of a secret, a config and a network.
 const whole = `{"Name":"whole","Labels":{"a":"b"},"TaskTemplate":{"ContainerSpec":{"Image":"busybox:1","Labels":{"x":"y"},"Command":["a"],"Args":["b"],
 "Hostname":"h","Env":["A=b"],"Dir":"/","User":"0","Groups":["1"],"Privileges":{"Seccomp":{"Mode":"unconfined","Profile":"eA=="},"AppArmor":{"Mode":"default"},"NoNewPrivileges":true},
 "Init":true,"StopSignal":"SIGTERM","TTY":false,"OpenStdin":false,"ReadOnly":true,"Mounts":[
@@ -37,7 +36,7 @@ const whole = `{"Name":"whole","Labels":{"a":"b"},"TaskTemplate":{"ContainerSpec
 "RollbackConfig":{"Parallelism":1,"Delay":1,"FailureAction":"pause","Monitor":1,"MaxFailureRatio":0.5,"Order":"stop-first"},
 "EndpointSpec":{"Mode":"vip","Ports":[{"Name":"p","Protocol":"tcp","TargetPort":80,"PublishedPort":9090,"PublishMode":"ingress"}]}}`
 
-// instead are what each value of a request is exchanged for, one at a time.
+// instead returns the values that replace each value of a request, one at a time.
 func instead() []any {
 	return []any{
 		nil, -1, 0, 1e18, 1.5, true, "", "a\x00b\nc", "../../etc/passwd", strings.Repeat("x", 9_000),
@@ -45,30 +44,30 @@ func instead() []any {
 	}
 }
 
-// bend yields v with each of its parts, itself included, exchanged for x.
-func bend(v, x any, yield func(where string, bent any)) {
+// mutate yields v with each of its parts, including v itself, replaced by x.
+func mutate(v, x any, yield func(where string, mutated any)) {
 	yield("", x)
 	switch v := v.(type) {
 	case map[string]any:
 		for _, k := range slices.Sorted(maps.Keys(v)) {
-			bend(v[k], x, func(where string, bent any) {
+			mutate(v[k], x, func(where string, mutated any) {
 				c := maps.Clone(v)
-				c[k] = bent
+				c[k] = mutated
 				yield("."+k+where, c)
 			})
 		}
 	case []any:
 		for i := range v {
-			bend(v[i], x, func(where string, bent any) {
+			mutate(v[i], x, func(where string, mutated any) {
 				c := slices.Clone(v)
-				c[i] = bent
+				c[i] = mutated
 				yield(fmt.Sprintf("[%d]%s", i, where), c)
 			})
 		}
 	}
 }
 
-// state is everything users can see of a swarm.
+// state returns everything that users can see of a swarm.
 func (s *swarmOf) state(t *testing.T) string {
 	t.Helper()
 	v := s.store.View()
@@ -79,20 +78,20 @@ func (s *swarmOf) state(t *testing.T) string {
 	return string(b)
 }
 
-// bendAll sends a request with every part of it bent in every way. Nothing may
-// panic; what is refused is refused with a kind and words, and changes nothing.
-func bendAll(t *testing.T, s *swarmOf, method, whole string, frame func(body []byte) string) (taken, refused int) {
+// mutateAll sends a request with each of its parts replaced by each value of instead. Nothing may panic. A
+// refused request must have an error with a kind and a message, and change nothing.
+func mutateAll(t *testing.T, s *swarmOf, method, whole string, frame func(body []byte) string) (taken, refused int) {
 	t.Helper()
 	var v any
 	if err := json.Unmarshal([]byte(whole), &v); err != nil {
 		t.Fatal(err)
 	}
-	// No loop and no node follows this store: what waits for one returns at once.
+	// No loop or node watches this store, so calls that wait for one must return at once.
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, x := range instead() {
-		bend(v, x, func(where string, bent any) {
-			body, err := json.Marshal(bent)
+		mutate(v, x, func(where string, mutated any) {
+			body, err := json.Marshal(mutated)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -127,7 +126,7 @@ func bendAll(t *testing.T, s *swarmOf, method, whole string, frame func(body []b
 	return taken, refused
 }
 
-func TestBentRequests(t *testing.T) {
+func TestMutatedRequests(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	sec, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "sec"}, Data: []byte("x")})
@@ -149,7 +148,7 @@ func TestBentRequests(t *testing.T) {
 	}
 	service := fmt.Sprintf(whole, sec, cfg, ovl.ID)
 	check := func(method, whole string, frame func(body []byte) string) {
-		taken, refused := bendAll(t, s, method, whole, frame)
+		taken, refused := mutateAll(t, s, method, whole, frame)
 		t.Logf("%s: %d taken, %d refused", method, taken, refused)
 		if taken == 0 || refused == 0 {
 			t.Errorf("%s: %d taken, %d refused", method, taken, refused)
@@ -159,7 +158,7 @@ func TestBentRequests(t *testing.T) {
 		t.Fatal("the whole spec is refused:", err)
 	}
 	whole := func(body []byte) string { return fmt.Sprintf(`{"Spec":%s}`, body) }
-	// What is taken must not be in the way of the next.
+	// An accepted request must not conflict with the next one.
 	mine := strings.Replace(strings.Replace(service, `"PublishedPort":9090,`, "", 1), `"Name":"whole",`, "", 1)
 	check("service.create", mine, whole)
 	check("service.update", service, func(body []byte) string {
@@ -168,7 +167,7 @@ func TestBentRequests(t *testing.T) {
 	n := 0
 	check("network.create", strings.ReplaceAll(network, `"10.123.0`, `"10.124.0`), func(body []byte) string {
 		n++
-		for _, n := range s.store.View().Networks() { // their address ranges must not meet
+		for _, n := range s.store.View().Networks() { // their address ranges must not overlap
 			if n.Spec.Name != "ovl" && !n.Spec.Ingress {
 				s.propose(t, store.Networks.Delete(n))
 			}
@@ -190,8 +189,8 @@ func TestBentRequests(t *testing.T) {
 	})
 }
 
-// TestOverLarge: values above the limits are refused with an error that names the limit.
-func TestOverLarge(t *testing.T) {
+// TestOversizedValuesAreRefused: values above the limits are refused with an error that names the limit.
+func TestOversizedValuesAreRefused(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	big := strings.Repeat("x", 10<<20)
@@ -276,8 +275,8 @@ func TestOverLarge(t *testing.T) {
 	}
 }
 
-// FuzzService feeds any JSON to what makes and changes services. What is taken
-// keeps what the loops stand on.
+// FuzzService feeds arbitrary JSON to the creation and update of services. Accepted specs must keep the
+// invariants that the control loops rely on.
 func FuzzService(f *testing.F) {
 	s := newSwarm(f)
 	f.Add([]byte(fmt.Sprintf(whole, "s", "c", "n")))

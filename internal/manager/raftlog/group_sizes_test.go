@@ -48,9 +48,9 @@ func TestGroupsOfEachSize(t *testing.T) {
 	}
 }
 
-// TestALeaderCutOffComesBack: an isolated leader has more unconfirmed entries than the snapshot of
+// TestIsolatedLeaderCatchesUp: an isolated leader has more unconfirmed entries than the snapshot of
 // the next leader covers, and still catches up.
-func TestALeaderCutOffComesBack(t *testing.T) {
+func TestIsolatedLeaderCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		ms := three(t, n)

@@ -13,9 +13,10 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// What users choose of ports and addresses.
+// Tests of ports and addresses that users choose.
 
-// TestOnePortAtTwoAddresses is two services', and one that wants it everywhere waits.
+// TestOnePortAtTwoAddresses checks that two services can share a port at different addresses, and that a
+// service that needs it at all addresses waits.
 func TestOnePortAtTwoAddresses(t *testing.T) {
 	g := newStage(t)
 	g.apply(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
@@ -91,8 +92,8 @@ func TestChosenAddresses(t *testing.T) {
 	}
 }
 
-// TestInheritedAddress: the one task of a service without a virtual address has the address
-// that its user wants, after the task before it has ended, or was lost with its node.
+// TestInheritedAddress checks that the only task of a service without a virtual IP gets the requested
+// address after the previous task has ended or was lost with its node.
 func TestInheritedAddress(t *testing.T) {
 	g := newStage(t)
 	g.network("app", subnet("10.1.0.0/24"))

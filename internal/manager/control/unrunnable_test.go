@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestWhatCouldNeverRunIsRefused: what the managers can know to fail on every node
-// is refused, in create and in update alike, and changes nothing.
-func TestWhatCouldNeverRunIsRefused(t *testing.T) {
+// TestUnrunnableSpecsAreRefused checks that a spec which would fail on every node is refused, in create
+// and in update, and changes nothing.
+func TestUnrunnableSpecsAreRefused(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	if _, err := a.CreateService(t.Context(), webSpec("good"), ServiceOptions{}); err != nil {
@@ -68,7 +68,7 @@ func TestWhatCouldNeverRunIsRefused(t *testing.T) {
 	long := strings.Repeat("h", cluster.MaxHostname+1)
 	for name, c := range map[string]struct {
 		make func(*swarm.ServiceSpec)
-		want string // "": it is taken
+		want string // "": it is accepted
 	}{
 		"memory above its limit": {resources(swarm.Limit{MemoryBytes: 128 << 20}, swarm.Resources{MemoryBytes: 256 << 20}),
 			"invalid memory reservation: 256MiB are more than the limit of 128MiB"},
@@ -124,8 +124,8 @@ func TestWhatCouldNeverRunIsRefused(t *testing.T) {
 	}
 }
 
-// editable stores a service as a build did that knew no rule against its spec: each update
-// that leaves the wrong value alone is taken, one that adds another is not.
+// editable stores a service as a build without the rule would have. Updates that keep the invalid value
+// must be accepted, and one that adds another must be refused.
 func editable(t *testing.T, s *swarmOf, spec swarm.ServiceSpec) {
 	t.Helper()
 	a := s.apis["m1"]
