@@ -14,10 +14,10 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
-// TestTheNextLeaderTellsWhatDiffers: whatever a node has from one leader, the changes from the
+// TestNextLeaderSendsOnlyDifferences: whatever a node has from one leader, the changes from the
 // next one result in the complete set of that leader. Without differences nothing is sent. The
 // state of the next leader was restored from a snapshot.
-func TestTheNextLeaderTellsWhatDiffers(t *testing.T) {
+func TestNextLeaderSendsOnlyDifferences(t *testing.T) {
 	codec, err := clusterport.NewCodec()
 	if err != nil {
 		t.Fatal(err)
@@ -85,8 +85,8 @@ func TestTheNextLeaderTellsWhatDiffers(t *testing.T) {
 	}
 }
 
-// BenchmarkDiffering is what a node that comes back costs its next leader, with a
-// thousand others in its networks.
+// BenchmarkDiffering measures what a reconnecting node costs the next leader, with a thousand other nodes
+// in its networks.
 func BenchmarkDiffering(b *testing.B) {
 	var items []*Item
 	for i := range 1000 {

@@ -155,7 +155,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn, known bool) (*admitt
 	switch {
 	case cs.NegotiatedProtocol == pki.ProtoRaft:
 		if peer.Zero() || peer.Role != swarm.NodeRoleManager {
-			return nil, nil, fmt.Errorf("node %q may not talk Raft", peer.NodeID)
+			return nil, nil, fmt.Errorf("node %q may not open a Raft connection", peer.NodeID)
 		}
 		a.reserve(&p.rafts, peer.NodeID, true)
 		p.trackRaft(a) // before Guard is asked, so that Recheck sees the connection in any case
@@ -168,7 +168,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn, known bool) (*admitt
 		return nil, nil, fmt.Errorf("unknown protocol %q", cs.NegotiatedProtocol)
 	case peer.Zero() || peer.Expired:
 		if !a.reserve(&p.unauthenticated, host, known) {
-			return nil, nil, errors.New("too many are without a certificate")
+			return nil, nil, errors.New("too many connections without a certificate")
 		}
 		a.late = time.AfterFunc(UnauthenticatedTimeout, a.cut)
 		return a, p.calls[AnyHost], nil

@@ -14,9 +14,9 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// TestRecheckCutsWhoMayNotTalkRaftAnyMore: a demoted manager loses the connection that it
+// TestRecheckClosesRaftConnectionOfDemotedManager: a demoted manager loses the connection that it
 // has, another one keeps its own.
-func TestRecheckCutsWhoMayNotTalkRaftAnyMore(t *testing.T) {
+func TestRecheckClosesRaftConnectionOfDemotedManager(t *testing.T) {
 	root, err := pki.NewRoot(time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -90,7 +90,7 @@ func guarded[Rep any](s *Service, name string, f func() (Rep, error)) (rep Rep, 
 	defer func() {
 		if p := recover(); p != nil {
 			s.log.Error("panic in a call from another node", "call", name, "err", p, "stack", string(debug.Stack()))
-			err = fmt.Errorf("%s met a defect of the manager, which its log tells of: %v", name, p)
+			err = fmt.Errorf("%s caused an internal error in the manager; see its log: %v", name, p)
 		}
 	}()
 	return f()

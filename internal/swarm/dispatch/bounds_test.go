@@ -19,9 +19,9 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// TestAHelloOfMegabytes: a huge description from one worker does not prevent writes for other
+// TestHugeHello: a huge description from one worker does not prevent writes for other
 // nodes.
-func TestAHelloOfMegabytes(t *testing.T) {
+func TestHugeHello(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, _, n2 := oneLeader(w)
 		control := strings.Repeat("\x01", 3900<<10)
@@ -51,8 +51,8 @@ func many(n int) map[string]string {
 	return out
 }
 
-// TestAWriteThatNeverFits is dropped, and those beside it are made.
-func TestAWriteThatNeverFits(t *testing.T) {
+// TestOversizedWriteIsDropped checks that the write is dropped and that the others succeed.
+func TestOversizedWriteIsDropped(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		m1, _, _ := oneLeader(w)
 		w.service("web", "")
@@ -88,9 +88,9 @@ func TestAWriteThatNeverFits(t *testing.T) {
 	})
 }
 
-// TestWhatANodeSaysIsMadeToFit: a node keeps its session however long and many its task statuses
+// TestStatusesAreTruncated: a node keeps its session however long and many its task statuses
 // are.
-func TestWhatANodeSaysIsMadeToFit(t *testing.T) {
+func TestStatusesAreTruncated(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		w.service("web", "")
@@ -115,8 +115,9 @@ func TestWhatANodeSaysIsMadeToFit(t *testing.T) {
 	})
 }
 
-// TestWhatANodeSaysCanBePrinted: clients write it to terminals, which it must not steer.
-func TestWhatANodeSaysCanBePrinted(t *testing.T) {
+// TestNodeTextsArePrintable checks that texts from a node have no control characters, since clients print
+// them to terminals.
+func TestNodeTextsArePrintable(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, n2 := oneLeader(w)
 		w.service("web", "")
@@ -140,7 +141,8 @@ func TestWhatANodeSaysCanBePrinted(t *testing.T) {
 	})
 }
 
-// TestABusyNodeKeepsItsSession: more happens on a node than a manager listens to.
+// TestABusyNodeKeepsItsSession covers a node with more status changes than the manager's rate limit
+// allows.
 func TestABusyNodeKeepsItsSession(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
@@ -162,7 +164,7 @@ func TestABusyNodeKeepsItsSession(t *testing.T) {
 	})
 }
 
-// TestAttachmentsAreBounded in their names, their number and their pace.
+// TestAttachmentsAreBounded checks the limits of their names, their number and their rate.
 func TestAttachmentsAreBounded(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
@@ -190,9 +192,9 @@ func TestAttachmentsAreBounded(t *testing.T) {
 	})
 }
 
-// TestAStrangerHoldsLittle: without a certificate there is one request at a time, and
-// not for long.
-func TestAStrangerHoldsLittle(t *testing.T) {
+// TestUnauthenticatedClientsAreLimited checks that a client without a certificate has one request at a
+// time, with a short timeout.
+func TestUnauthenticatedClientsAreLimited(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		oneLeader(w)
 		cc := w.stranger(t, "m1:2377", nobody(pki.ProtoRPC))

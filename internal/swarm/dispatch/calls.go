@@ -163,10 +163,10 @@ func (s *Server) join(ctx context.Context, caller clusterport.Caller, in *JoinRe
 func checkAddr(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || net.ParseIP(host) == nil || net.ParseIP(host).IsUnspecified() {
-		return errs.Invalidf("%q is no manager's address", addr)
+		return errs.Invalidf("%q is not a valid address for a manager", addr)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return errs.Invalidf("%q is no manager's address", addr)
+		return errs.Invalidf("%q is not a valid address for a manager", addr)
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func TestRenewal(t *testing.T) {
 		w.lead(w.manager("m1"))
 		id := w.identity("w1", worker, time.Hour)
 		n := w.nodeAs(id, "m1:2377")
-		settle(2 * time.Hour) // now it has ended
+		settle(2 * time.Hour) // now it has expired
 		if w.state("w1") != swarm.NodeStateReady {
 			t.Error("a session should outlive its certificate")
 		}
@@ -120,7 +120,7 @@ func TestRenewal(t *testing.T) {
 		if r := w.store.View().Node("w1").Role; r != manager {
 			t.Errorf("registered as %v", r)
 		}
-		// An expired certificate is good for nothing but a new one.
+		// An expired certificate can only be used to request a new one.
 		old := w.nodeAs(w.identity("w1", worker, time.Hour), "m1:2377")
 		old.stop()
 		ended := w.identity("w1", worker, time.Hour)
@@ -263,8 +263,8 @@ func TestStreams(t *testing.T) {
 	})
 }
 
-// TestAStreamThatIsLostWithTheLeader is not taken for one that has ended, and the node can be
-// asked again at once.
+// TestAStreamThatIsLostWithTheLeader checks that the loss is not taken for the end of the stream, and that
+// the node can be asked again at once.
 func TestAStreamThatIsLostWithTheLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.addNode("m1", manager)
@@ -345,7 +345,7 @@ func TestAttach(t *testing.T) {
 		if _, err := n1.client.Attach(t.Context(), AttachRequest{Network: "net", ContainerID: "c1", Names: []string{"lost"}}); err != nil {
 			t.Fatal(err)
 		}
-		// Its answer was lost: the container asks again, and has one place.
+		// The answer was lost: the container asks again and has only one attachment.
 		rep, err := n1.client.Attach(t.Context(), AttachRequest{Network: "net", ContainerID: "c1", Names: []string{"box"}})
 		if err != nil || rep.Addr.String() != "10.0.1.77" || rep.NetworkID != "net" {
 			t.Fatalf("%+v, %v", rep, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
-// rise has the state in the newest format, as after an upgrade.
+// rise raises the state to the newest format, as after an upgrade.
 func (w *world) rise() {
 	w.t.Helper()
 	c := *w.store.View().Cluster()
@@ -20,9 +20,9 @@ func (w *world) rise() {
 	w.write(store.PutCluster(&c))
 }
 
-// TestTheFirstFormatIsSparedNewFields: fields that some managers would remove are not written. A
+// TestNewFieldsAreNotWrittenInTheFirstFormat: fields that some managers would remove are not written. A
 // copy of a host is refused anyway, and the record is complete after the upgrade.
-func TestTheFirstFormatIsSparedNewFields(t *testing.T) {
+func TestNewFieldsAreNotWrittenInTheFirstFormat(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.addNode("m1", manager)
 		w.addNode("w1", worker)
@@ -54,8 +54,8 @@ func (n *fakeNode) refusals() (count int) {
 	return count
 }
 
-// identityOf is a world with a leader, a worker whose daemon has started twice, and what
-// starts further daemons with the worker's identity.
+// identityOf is a world with a leader, a worker whose daemon has started twice, and a way to start more
+// daemons with the worker's identity.
 func identityOf(w *world) (first *fakeNode, start func(run string, before ...string) *fakeNode) {
 	w.addNode("m1", manager)
 	w.addNode("w1", worker)
@@ -104,8 +104,8 @@ func TestACopyOfANodeIsRefused(t *testing.T) {
 	}
 }
 
-// TestTheOriginalIsKnownToTheNextLeader: the leader is lost just when a copy has passed for
-// the original after a restart.
+// TestTheOriginalIsKnownToTheNextLeader covers the loss of the leader just after a copy was taken for a
+// restart of the original.
 func TestTheOriginalIsKnownToTheNextLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		for _, m := range []string{"m1", "m2"} {
@@ -129,12 +129,12 @@ func TestTheOriginalIsKnownToTheNextLeader(t *testing.T) {
 	})
 }
 
-// TestACopyMayReplaceAHostThatIsOff, and the host is refused when it is back.
+// TestACopyMayReplaceAHostThatIsOff also checks that the original host is refused when it returns.
 func TestACopyMayReplaceAHostThatIsOff(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		first, start := identityOf(w)
 		first.stop()
-		second := start("c", "a") // of a backup, before the other was missed
+		second := start("c", "a") // from a backup, before the original was marked down
 		settle(time.Minute)
 		if second.refusals() != 0 || w.store.View().Node("w1").Run != "c" || w.state("w1") != swarm.NodeStateReady {
 			t.Fatalf("refused %d times, the session is of %q", second.refusals(), w.store.View().Node("w1").Run)
@@ -147,9 +147,9 @@ func TestACopyMayReplaceAHostThatIsOff(t *testing.T) {
 	})
 }
 
-// TestARestartIsNoCopy: a host that returns before its old session has ended is accepted at once,
+// TestRestartIsNotTakenForACopy: a host that returns before its old session has ended is accepted at once,
 // also by a leader that does not know its last start.
-func TestARestartIsNoCopy(t *testing.T) {
+func TestRestartIsNotTakenForACopy(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.addNode("m1", manager)
 		w.addNode("w1", worker)

@@ -81,7 +81,7 @@ func TestAConnectionCarriesDataBothWays(t *testing.T) {
 	})
 }
 
-func TestOneDirectionEndsAndTheOtherGoesOn(t *testing.T) {
+func TestHalfClose(t *testing.T) {
 	eachManager(t, func(t *testing.T, here, there net.Conn) {
 		halfClose(t, here)
 		if got, err := io.ReadAll(there); len(got) != 0 || err != nil {
@@ -106,8 +106,8 @@ func TestOneDirectionEndsAndTheOtherGoesOn(t *testing.T) {
 	})
 }
 
-// TestWhatWasWrittenBeforeCloseArrives even if the reader is slow.
-func TestWhatWasWrittenBeforeCloseArrives(t *testing.T) {
+// TestDataWrittenBeforeCloseArrives checks this with a slow reader.
+func TestDataWrittenBeforeCloseArrives(t *testing.T) {
 	eachManager(t, func(t *testing.T, here, there net.Conn) {
 		go func() {
 			if _, err := there.Write(make([]byte, 1<<20)); err != nil {
@@ -133,7 +133,7 @@ func TestWhatWasWrittenBeforeCloseArrives(t *testing.T) {
 	})
 }
 
-// TestASlowReaderBlocksTheWriter, until the reader closes the connection.
+// TestASlowReaderBlocksTheWriter checks that the writer blocks until the reader closes the connection.
 func TestASlowReaderBlocksTheWriter(t *testing.T) {
 	eachManager(t, func(t *testing.T, here, there net.Conn) {
 		written, ended := 0, make(chan error)
@@ -170,7 +170,7 @@ func TestDeadlines(t *testing.T) {
 			ended <- err
 		}()
 		synctest.Wait()
-		there.SetReadDeadline(time.Unix(1, 0)) // as net/http does before a connection is taken over
+		there.SetReadDeadline(time.Unix(1, 0)) // as net/http does before a connection is hijacked
 		if err := <-ended; !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a pending read: %v", err)
 		}
@@ -193,8 +193,8 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// TestALostConnectionIsNotTakenForOneThatHasEnded when the leader or the node is lost.
-func TestALostConnectionIsNotTakenForOneThatHasEnded(t *testing.T) {
+// TestLostConnectionIsNotEOF covers the loss of the leader and of the node.
+func TestLostConnectionIsNotEOF(t *testing.T) {
 	for what, lose := range map[string]func(w *world, stop func()){
 		"together with the leader":           func(_ *world, stop func()) { stop() },
 		"the connection to node w1 was lost": func(w *world, _ func()) { w.sever() },

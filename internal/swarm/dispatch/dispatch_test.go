@@ -90,8 +90,8 @@ func TestPortOffset(t *testing.T) {
 	})
 }
 
-// TestCallsReachTheManagerOfTheSession: while the swarm has only an earlier address of the leader on
-// record, calls go where the session is.
+// TestCallsReachTheManagerOfTheSession checks that calls go to the address of the session while the state
+// has only an earlier address of the leader.
 func TestCallsReachTheManagerOfTheSession(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
@@ -145,7 +145,7 @@ func TestEncryptedNetwork(t *testing.T) {
 	})
 }
 
-func TestNodeIsToldAndReports(t *testing.T) {
+func TestNodeGetsAssignmentsAndReports(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, n2 := oneLeader(w)
 		n := w.store.View().Node("w1")
@@ -159,7 +159,7 @@ func TestNodeIsToldAndReports(t *testing.T) {
 		w.service("web", "net")
 		w.task("t1", "web", "w1", "net", 11)
 		w.task("t2", "web", "w2", "net", 12)
-		synctest.Wait() // no time passes: on the leading edge
+		synctest.Wait() // no time passes: the first change is sent at once
 		settle(10 * time.Millisecond)
 		want := []string{"1 t1", "2 net", "3 net/w2", "4 net/t1", "4 net/t2", "5 net/web"}
 		if d := cmp.Diff(want, n1.keys()); d != "" {
@@ -186,7 +186,7 @@ func TestNodeIsToldAndReports(t *testing.T) {
 		if e := n2.item(cluster.ItemEndpoint, "net/t1"); e == nil || !e.Endpoint.Serving || e.Endpoint.Addr.String() != "10.0.1.11" {
 			t.Errorf("w2 sees %+v", e)
 		}
-		// Backwards is dropped.
+		// A state that goes back is dropped.
 		n1.observe("t1", cluster.Status{State: cluster.StateStarting})
 		settle(10 * time.Millisecond)
 		if st := w.store.View().Task("t1").Status; st.State != running {
@@ -204,8 +204,8 @@ func TestNodeIsToldAndReports(t *testing.T) {
 	})
 }
 
-// TestTheNextLeaderTellsWhatHasChanged: a node keeps what it has from the last leader.
-func TestTheNextLeaderTellsWhatHasChanged(t *testing.T) {
+// TestNextLeaderSendsOnlyChanges: a node keeps what it has from the last leader.
+func TestNextLeaderSendsOnlyChanges(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		for _, m := range []string{"m1", "m2"} {
 			w.addNode(m, manager)
@@ -251,8 +251,8 @@ func TestTheNextLeaderTellsWhatHasChanged(t *testing.T) {
 	})
 }
 
-// TestAliasesAreTheServices: an alias is another word for the service, and leads
-// where its name does; a task answers to its own name alone.
+// TestAliasesAreTheServices checks that an alias is another name of the service and resolves like it. A
+// task only has its own name.
 func TestAliasesAreTheServices(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
@@ -277,7 +277,7 @@ func TestAliasesAreTheServices(t *testing.T) {
 	})
 }
 
-// twoServe has a task of a service on each of two nodes.
+// twoServe starts a task of a service on each of two nodes.
 func twoServe(w *world) (n1, n2 *fakeNode) {
 	_, n1, n2 = oneLeader(w)
 	w.network("net", false)
@@ -290,7 +290,7 @@ func twoServe(w *world) (n1, n2 *fakeNode) {
 	return n1, n2
 }
 
-// stick has a node acknowledge nothing, or all again.
+// stick makes a node stop or resume its acknowledgements.
 func (n *fakeNode) stick(stuck bool) {
 	n.fakeAgent.mu.Lock()
 	defer n.fakeAgent.mu.Unlock()
@@ -362,7 +362,7 @@ func TestLeavingWaitsForTheBalancers(t *testing.T) {
 	})
 }
 
-func TestStopIsTold(t *testing.T) {
+func TestStopIsSent(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, n2 := oneLeader(w)
 		w.network("net", false)
@@ -438,7 +438,7 @@ func TestShorterPeriod(t *testing.T) {
 				t.Fatal("a live node was taken for down")
 			}
 		}
-		w.addNode("w8", worker) // one that knows nothing but the short period
+		w.addNode("w8", worker) // a node that only knows the short period
 		n := w.node("w8", worker, "m1:2377")
 		settle(10 * time.Second)
 		if w.state("w8") != swarm.NodeStateReady || n.completes() != 1 {
@@ -517,7 +517,7 @@ func TestChangeOfLeader(t *testing.T) {
 	})
 }
 
-func TestNewNodeIsToldOnceItHasAName(t *testing.T) {
+func TestNewNodeGetsAssignmentsOnceItHasAName(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		oneLeader(w)
 		w.addNode("w9", worker)
@@ -556,7 +556,7 @@ func TestRegistrationsAreLimited(t *testing.T) {
 	})
 }
 
-func TestStatusOfAnothersTask(t *testing.T) {
+func TestStatusOfAnotherNodesTask(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		w.service("web", "")

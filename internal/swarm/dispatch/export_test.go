@@ -19,7 +19,7 @@ type Row struct {
 	New                   func() any // an empty message
 }
 
-// Rows returns the port's table with a message for each row; one without is a nil.
+// Rows returns the port's table with a message for each row, or nil if the row has none.
 func Rows() (out []Row) {
 	messages := map[string]func() any{
 		"Issue": func() any { return new(IssueRequest) }, "Session": func() any { return &fromNode{Hello: new(Hello)} }, "Reverse": func() any { return new(frame) },
@@ -37,7 +37,7 @@ func Rows() (out []Row) {
 // Intruder sends any messages to a manager, with a given identity.
 type Intruder struct{ cc *grpc.ClientConn }
 
-// Intrude returns an intruder; one without an identity has no certificate.
+// Intrude returns an Intruder. Without an identity, it has no certificate.
 func Intrude(dial clusterport.Dialer, addr string, id *pki.Identity) (*Intruder, error) {
 	cfg := nobody(pki.ProtoRPC)
 	if id != nil {
@@ -54,12 +54,12 @@ func Intrude(dial clusterport.Dialer, addr string, id *pki.Identity) (*Intruder,
 // Close ends its connection.
 func (i *Intruder) Close() { i.cc.Close() }
 
-// Elsewhere is the answer of a manager that does not lead: where the leader is.
+// Elsewhere is the answer of a follower, with the address of the leader.
 type Elsewhere string
 
 func (e Elsewhere) Error() string { return "the leader is at " + string(e) }
 
-// Say makes a call and returns how it ends. It leaves a stream after the answer.
+// Say makes a call and returns its result. It closes a stream after the answer.
 func (i *Intruder) Say(ctx context.Context, name string, stream bool, m any) error {
 	if !stream {
 		return clusterport.FromGRPC(i.cc.Invoke(ctx, clusterport.Method(name), m, new(empty)))

@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
-// FuzzMessages feeds anything to the decoders of what the other end sends: they
-// return an error or a message that can be dealt with, and never panic.
+// FuzzMessages feeds arbitrary data to the decoders of messages. They must return an error or a usable
+// message, and never panic.
 func FuzzMessages(f *testing.F) {
 	c, err := clusterport.NewCodec()
 	if err != nil {

@@ -27,8 +27,8 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
 
-// world is managers and nodes in one process, on a network in memory. There is
-// one store: what is under test is the sessions, not Raft.
+// world has managers and nodes in one process, on an in-memory network. They share one store, since the
+// sessions are under test and not Raft.
 type world struct {
 	t     testing.TB
 	root  *pki.Root
@@ -43,14 +43,14 @@ type world struct {
 	voters map[string]string
 	dead   []string
 	deadCh chan struct{}
-	answer bool          // what a probe finds
-	probes time.Duration // how long it takes
+	answer bool          // result of a probe
+	probes time.Duration // duration of a probe
 	lag    time.Duration // how long a write takes
 	conns  []net.Conn
 
 	written atomic.Int64 // bytes of log
 
-	usage map[string]func() []history.Counters // what nodes that are started from now on measure
+	usage map[string]func() []history.Counters // usage that nodes report if they are started later
 }
 
 func newWorld(t testing.TB) *world {
@@ -144,7 +144,7 @@ func (w *world) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// sever breaks every connection that there is. New ones can be made.
+// sever breaks all existing connections. New ones can be made.
 func (w *world) sever() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -276,7 +276,7 @@ type fakeAgent struct {
 	assigns  int
 	complete int
 	last     int // how many items the last assignment had
-	sessions int // in which it got assignments
+	sessions int // sessions in which it got assignments
 	anew     bool
 	statuses map[string]cluster.Status
 	stuck    bool // Assign does not return
@@ -355,8 +355,8 @@ type fakeNode struct {
 	mu      sync.Mutex
 	session Session
 	lost    []error
-	clocks  []time.Duration // how far its managers' were ahead
-	held    time.Duration   // its client is, the next time it describes itself
+	clocks  []time.Duration // how far the managers' clocks were ahead
+	held    time.Duration   // how long its client blocks when it next describes the node
 	offset  uint16          // Hello.PortOffset
 }
 
@@ -387,7 +387,7 @@ func (a *fakeAgent) completes() int {
 	return a.complete
 }
 
-// entries is how long the log is.
+// entries returns the length of the log.
 func (w *world) entries() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -410,7 +410,7 @@ func (w *world) nodeAs(ident *pki.Identity, addrs ...string) *fakeNode {
 	return w.daemon(ident, "", nil, addrs...)
 }
 
-// daemon is one start of a node's daemon, by name, after those before it.
+// daemon is one start of a node's daemon: its name and those of earlier starts.
 func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs ...string) *fakeNode {
 	w.t.Helper()
 	id := ident.Peer().NodeID

@@ -89,7 +89,7 @@ func eventually(t *testing.T, what string, ok func() error) {
 	t.Fatalf("never: %s; last: %v", what, last)
 }
 
-// attack is hostile clients at a swarm of three managers and two workers.
+// attack runs hostile clients against a swarm of three managers and two workers.
 type attack struct {
 	t      *testing.T
 	hosts  [5]*host
@@ -264,7 +264,7 @@ func (a *attack) silence(ctx context.Context, addr string) {
 	}
 }
 
-// attachments asks for places with as many long names as a worker may, for ever.
+// attachments keeps requesting attachments with as many long names as a worker may send.
 func (a *attack) attachments(ctx context.Context, addr, network string) {
 	in, err := dispatch.Intrude(from("127.61.0.66"), addr, a.ids[1])
 	if err != nil {
@@ -335,10 +335,10 @@ func TestHostileClients(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&m)
 	t.Logf("all together hold %d MB", m.HeapAlloc>>20)
-	if m.HeapAlloc > mostMemory {
+	if m.HeapAlloc > maxMemory {
 		t.Errorf("three managers, their nodes and the intruders hold %d MB", m.HeapAlloc>>20)
 	}
 }
 
-// mostMemory limits the memory of this process.
-const mostMemory = 256 << 20
+// maxMemory limits the memory of this process.
+const maxMemory = 256 << 20

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// forwardAs has the leader m1 answer a call of control's API for the holder of a certificate.
+// forwardAs makes the leader m1 answer a call of package control for the holder of a certificate.
 func forwardAs(t *testing.T, w *world, id *pki.Identity) error {
 	t.Helper()
 	in, err := Intrude(w.dial, "m1:2377", id)
@@ -23,8 +23,8 @@ func forwardAs(t *testing.T, w *world, id *pki.Identity) error {
 	return in.Say(t.Context(), "Forward", false, &forwardRequest{Method: "unlockkey"})
 }
 
-// TestTheStateDecidesWhoIsAManager: certificates outlive the role that they name.
-func TestTheStateDecidesWhoIsAManager(t *testing.T) {
+// TestRoleComesFromTheState: certificates outlive the role that they name.
+func TestRoleComesFromTheState(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		for _, id := range []string{"m1", "m2", "m3"} {
 			w.addNode(id, manager)
@@ -60,7 +60,8 @@ func TestTheStateDecidesWhoIsAManager(t *testing.T) {
 	})
 }
 
-// TestCertificatesAreRemembered: what a node has shown is known when it is removed.
+// TestCertificatesAreRemembered checks that the certificates that a node has used are known when it is
+// removed.
 func TestCertificatesAreRemembered(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.addNode("m1", manager)

@@ -116,7 +116,7 @@ func newScale(t *testing.T, nodes int) *scale {
 	return s
 }
 
-// join has all nodes open their sessions, and beat from then on.
+// join makes all nodes open their sessions and send heartbeats.
 func (s *scale) join() {
 	var cs []store.Change
 	for _, n := range s.nodes {
@@ -161,7 +161,7 @@ func (s *scale) join() {
 	})
 }
 
-// lose takes the power of so many hosts at once; their peers notice.
+// lose cuts the power of several hosts at once. Their peers notice.
 func (s *scale) lose(n int) {
 	var ids []string
 	for _, node := range s.nodes[:n] {
@@ -210,7 +210,7 @@ func (s *scale) updated(ids []string) bool {
 	return true
 }
 
-// running counts the tasks that run, as users see them, where there is power.
+// running counts the tasks that users see as running, on hosts that have power.
 func (s *scale) running() (n int) {
 	v := s.store.View()
 	for _, node := range s.nodes {
@@ -226,7 +226,7 @@ func (s *scale) running() (n int) {
 	return n
 }
 
-// until waits for a condition; looking takes a hundredth of the time at the most.
+// until waits for a condition. Checking it takes at most a hundredth of the time.
 func (s *scale) until(what string, ok func() bool) {
 	s.t.Helper()
 	for {
@@ -242,8 +242,8 @@ func (s *scale) until(what string, ok func() bool) {
 	}
 }
 
-// playedNode is a node and its end of a session, which is a grpc.ServerStream without a
-// connection: what a manager sends is taken in by its own call.
+// playedNode is a simulated node and its end of a session: a grpc.ServerStream without a connection.
+// Messages from the manager are applied within the manager's call.
 type playedNode struct {
 	grpc.ServerStream
 	id    string
@@ -324,7 +324,7 @@ func (n *playedNode) SendMsg(m any) error {
 	return nil
 }
 
-// usage is what has been used at a moment.
+// usage is the use of resources up to a moment.
 type usage struct {
 	s       *scale
 	at      time.Time
@@ -339,8 +339,8 @@ func (s *scale) measure() usage {
 	return usage{s, time.Now(), cpuTime(s.t), s.written.Load()}
 }
 
-// taken is what a step has taken, in seconds and bytes. Memory is what lives at its end, and the
-// most that the process had, both of the whole swarm.
+// taken is the cost of a step, in seconds and bytes. The memory figures are the live memory at its end and
+// the peak of the process, both for the whole swarm.
 type taken struct {
 	Step              string
 	Nodes             int

@@ -76,9 +76,9 @@ func TestSecretsFollowTasks(t *testing.T) {
 	})
 }
 
-// TestRegistriesAreToldAll: every node gets the secrets with certificates of registries, even
+// TestRegistrySecretsReachAllNodes: every node gets the secrets with certificates of registries, even
 // without a task.
-func TestRegistriesAreToldAll(t *testing.T) {
+func TestRegistrySecretsReachAllNodes(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, n2 := oneLeader(w)
 		hub := &cluster.Secret{ID: "hub", Spec: &swarm.SecretSpec{
@@ -103,7 +103,7 @@ func TestRegistriesAreToldAll(t *testing.T) {
 	})
 }
 
-// keeper is a plugin that keeps one secret.
+// keeper is a plugin that stores one secret.
 type keeper struct {
 	value string
 	err   error

@@ -384,7 +384,7 @@ func (l *lead) statuses(node string, in []TaskStatus) error {
 // checkStatus refuses states that nodes may not report, and shortens texts.
 func checkStatus(st *cluster.Status) error {
 	if st.State.API() == "" || st.State < cluster.StateAccepted || st.State > cluster.StateRejected {
-		return errs.Invalidf("state %d is not a node's to report", st.State)
+		return errs.Invalidf("nodes may not report the state %d", st.State)
 	}
 	if st.Ended != 0 && (st.Ended.API() == "" || !st.Ended.Terminal() || st.Ended > cluster.StateRejected || st.State.Terminal()) {
 		return errs.Invalidf("no task in state %d can have ended in %d", st.State, st.Ended)

@@ -14,9 +14,9 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// TestWhereATunnelEnds: a node's WireGuard endpoint follows from its own description and the
+// TestTunnelEndpoint: a node's WireGuard endpoint follows from its own description and the
 // remote address of its session. Its address in the tunnel is always its own.
-func TestWhereATunnelEnds(t *testing.T) {
+func TestTunnelEndpoint(t *testing.T) {
 	addr := netip.MustParseAddr
 	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
 	taken := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{8}, 32))

@@ -28,7 +28,7 @@ func node(t *testing.T, id string, addr netip.Addr, key []byte, peers ...netip.A
 	return g, run(t, g, key)
 }
 
-// run has a node gossip until the returned function is called.
+// run runs a node's gossip until the returned function is called.
 func run(t *testing.T, g *Gossip, key []byte, others ...[]byte) func() {
 	t.Helper()
 	if err := g.Use(key, others...); err != nil {
@@ -119,8 +119,8 @@ func TestHostAnswers(t *testing.T) {
 	}
 }
 
-// silentHost returns where nothing is answered: a listener whose queue is full, once
-// it has taken a few connections.
+// silentHost returns an address that does not answer: a listener whose backlog is full after a few
+// connections.
 func silentHost(t *testing.T) (netip.Addr, uint16) {
 	t.Helper()
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -142,11 +142,11 @@ func silentHost(t *testing.T) (netip.Addr, uint16) {
 	return addr, uint16(at.(*unix.SockaddrInet4).Port)
 }
 
-// TestHostThatIsSilent: one that answers nothing is given up after half a second in
-// which this host could listen, although the caller has all the time in the world.
+// TestHostThatIsSilent checks that a silent host is given up after half a second in which this host was
+// not suspended, even if the caller has no deadline.
 func TestHostThatIsSilent(t *testing.T) {
 	addr, port := silentHost(t)
-	synctest.Test(t, func(t *testing.T) { // no look is late
+	synctest.Test(t, func(t *testing.T) { // no check is late
 		for range 100 {
 			began := time.Now()
 			if HostAnswers(t.Context(), addr, port) {
@@ -161,9 +161,9 @@ func TestHostThatIsSilent(t *testing.T) {
 	})
 }
 
-// TestStrangers: a host without the key does not become a member, whether it sends in clear or
+// TestHostsWithoutTheKeyCannotJoin: a host without the key does not become a member, whether it sends in clear or
 // with another key, and it cannot read names.
-func TestStrangers(t *testing.T) {
+func TestHostsWithoutTheKeyCannotJoin(t *testing.T) {
 	key, other := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	a, b, c, d := netip.MustParseAddr("127.46.0.1"), netip.MustParseAddr("127.46.0.2"), netip.MustParseAddr("127.46.0.3"), netip.MustParseAddr("127.46.0.4")
 	wire := &tap{}
@@ -246,8 +246,8 @@ func TestKeyLength(t *testing.T) {
 	}
 }
 
-// TestTransportEndsWithStreamsOnTheirWay: Shutdown returns although nothing reads the streams.
-func TestTransportEndsWithStreamsOnTheirWay(t *testing.T) {
+// TestShutdownWithPendingStreams: Shutdown returns although nothing reads the streams.
+func TestShutdownWithPendingStreams(t *testing.T) {
 	tr, err := newTransport("127.46.9.3", 17946, log.New(io.Discard, "", 0))
 	if err != nil {
 		t.Fatal(err)
@@ -264,9 +264,9 @@ func TestTransportEndsWithStreamsOnTheirWay(t *testing.T) {
 	}
 }
 
-// TestStrangersDoNotKeepNodesApart: a host without the key can only hold a few connections and
+// TestHostsWithoutTheKeyAreLimited: a host without the key can only hold a few connections and
 // little memory.
-func TestStrangersDoNotKeepNodesApart(t *testing.T) {
+func TestHostsWithoutTheKeyAreLimited(t *testing.T) {
 	key := make([]byte, 32)
 	a, b := netip.MustParseAddr("127.46.9.1"), netip.MustParseAddr("127.46.9.2")
 	node(t, "a", a, key)

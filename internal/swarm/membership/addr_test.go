@@ -123,8 +123,8 @@ func TestThisHost(t *testing.T) {
 	}
 }
 
-// TestFollow: whose address a node keeps, and when it takes another.
-func TestFollow(t *testing.T) {
+// TestAddressFollowsInterface checks when a node keeps its address and when it changes to another.
+func TestAddressFollowsInterface(t *testing.T) {
 	at := func(addr, on string) addresses {
 		a := netip.MustParseAddr(addr)
 		return addresses{Listen: netip.MustParseAddrPort("0.0.0.0:2377"), Advertise: netip.AddrPortFrom(a, 2377), Data: a, Interface: on}
@@ -147,8 +147,8 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// A host reaches only one ingress network with a subnet: a new swarm takes one that no other
-// swarm's node on the host has an address in.
+// A host can reach only one ingress network with a given subnet. A new swarm takes a subnet in which no
+// other swarm's node on the host has an address.
 func TestIngressSubnet(t *testing.T) {
 	prefixes := func(all ...string) (out []netip.Prefix) {
 		for _, p := range all {

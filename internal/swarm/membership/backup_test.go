@@ -13,9 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestRestoredElsewhere: all managers are lost, with their disks. Another host that has
-// the address of one makes the swarm again of a backup, and the worker comes back with
-// the certificate and the task that it had.
+// TestRestoredElsewhere loses all managers with their disks. Another host with the address of one of them
+// restores the swarm from a backup, and the worker reconnects with its old certificate and task.
 func TestRestoredElsewhere(t *testing.T) {
 	t.Parallel()
 	m1, m2, w := newHost(t, "63.0", 1), newHost(t, "63.0", 2), newHost(t, "63.0", 3)
@@ -89,7 +88,7 @@ func TestRestoredElsewhere(t *testing.T) {
 	joins.join(n, asManager)
 }
 
-// badBackups are refused, and the host is as free as before.
+// badBackups checks that invalid backups are refused and leave the host outside of a swarm.
 func (h *host) badBackups(good []byte, req api.InitRequest) {
 	h.t.Helper()
 	for name, c := range map[string]struct {
@@ -113,7 +112,7 @@ func (h *host) badBackups(good []byte, req api.InitRequest) {
 	}
 }
 
-// taskIDs are the tasks that run on the host.
+// taskIDs returns the ids of the tasks that run on the host.
 func (h *host) taskIDs() (ids []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -125,7 +124,8 @@ func (h *host) taskIDs() (ids []string) {
 	return ids
 }
 
-// FuzzReadBackup: a backup may come from anywhere. What is taken can be worked with.
+// FuzzReadBackup exists because backups may come from untrusted sources. An accepted backup must be
+// usable.
 func FuzzReadBackup(f *testing.F) {
 	st := store.New()
 	put := store.PutCluster(&cluster.Cluster{ID: "c", Spec: &api.Spec{}})
@@ -147,8 +147,8 @@ func FuzzReadBackup(f *testing.F) {
 	})
 }
 
-// TestRestoredBesideALostMajority: one manager of two is left, which can decide nothing.
-// Once the other's address has a swarm of the backup, it is a worker there.
+// TestRestoredBesideALostMajority leaves one of two managers, which has no quorum. When the backup is
+// restored at the other's address, it becomes a worker of that swarm.
 func TestRestoredBesideALostMajority(t *testing.T) {
 	t.Parallel()
 	m1, m2 := newHost(t, "64.0", 1), newHost(t, "64.0", 2)
@@ -171,7 +171,7 @@ func TestRestoredBesideALostMajority(t *testing.T) {
 		return err == errWorker, err
 	})
 
-	// The same host again, which has left.
+	// The same host again, after it has left.
 	backup.Reset()
 	if err := n.Backup(t.Context(), &backup); err != nil {
 		t.Fatal(err)

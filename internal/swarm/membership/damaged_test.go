@@ -13,8 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// spoil flips 64 bytes in the middle of each file that a pattern names; of those
-// with "!" all is removed.
+// spoil flips 64 bytes in the middle of each file that matches a pattern. If the pattern begins with "!",
+// it removes the files instead.
 func (h *host) spoil(patterns ...string) {
 	h.t.Helper()
 	for _, p := range patterns {
@@ -41,7 +41,7 @@ func flipFile(path string) error {
 	if err != nil {
 		return err
 	}
-	if strings.HasSuffix(path, ".wal") { // most of it is not written to yet
+	if strings.HasSuffix(path, ".wal") { // most of it is not written yet
 		b = b[:2000]
 	}
 	for i := len(b) / 2; i < min(len(b), len(b)/2+64); i++ {
@@ -56,9 +56,9 @@ func flipFile(path string) error {
 	return err
 }
 
-// TestTornManagerIsFilled: whatever a manager among others loses of its files, it
-// comes back by itself, as the node that it was, with all that was written.
-func TestTornManagerIsFilled(t *testing.T) {
+// TestDamagedManagerRecovers checks that a manager that loses any of its files recovers by itself from the
+// others, as the same node and with all writes.
+func TestDamagedManagerRecovers(t *testing.T) {
 	t.Parallel()
 	hosts := []*host{newHost(t, "58.0", 1), newHost(t, "58.0", 2), newHost(t, "58.0", 3)}
 	hosts[0].init(quick())
@@ -93,9 +93,9 @@ func TestTornManagerIsFilled(t *testing.T) {
 	}
 }
 
-// TestTornLogsWaitForALeader: two of three logs are damaged. Without a leader they may be the only
+// TestDamagedLogsWaitForALeader: two of three logs are damaged. Without a leader they may be the only
 // ones left, so they are not changed.
-func TestTornLogsWaitForALeader(t *testing.T) {
+func TestDamagedLogsWaitForALeader(t *testing.T) {
 	t.Parallel()
 	hosts := []*host{newHost(t, "58.1", 1), newHost(t, "58.1", 2), newHost(t, "58.1", 3)}
 	hosts[0].init(quick())
@@ -136,9 +136,9 @@ func TestTornLogsWaitForALeader(t *testing.T) {
 	expectNodes(t, hosts[2], all)
 }
 
-// TestTornAndAloneSaysSo: the daemon keeps running and shows the damage and a way out, which
+// TestOnlyManagerReportsDamage: the daemon keeps running and shows the damage and a way out, which
 // works.
-func TestTornAndAloneSaysSo(t *testing.T) {
+func TestOnlyManagerReportsDamage(t *testing.T) {
 	t.Parallel()
 	for i, damage := range [][]string{
 		{"raft/wal/*.wal"}, {"!raft"}, {"!raft/wal/*.wal"}, {"!raft-keys.json*"}, {"state.json*"}, {"certificates/*"}, {"!certificates"},
@@ -175,8 +175,8 @@ func TestTornAndAloneSaysSo(t *testing.T) {
 	}
 }
 
-// TestWhatIsLeftIsTakenOver: the only manager's log has lost its end.
-func TestWhatIsLeftIsTakenOver(t *testing.T) {
+// TestNewClusterFromTruncatedLog: the only manager's log has lost its end.
+func TestNewClusterFromTruncatedLog(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "59.100", 1)
 	id := h.init(quick())
@@ -196,8 +196,8 @@ func TestWhatIsLeftIsTakenOver(t *testing.T) {
 	expectNodes(t, h, all)
 }
 
-// TestNothingIsTakenOver: not even the swarm's first entry is left.
-func TestNothingIsTakenOver(t *testing.T) {
+// TestNoNewClusterFromEmptyLog covers a log that has lost even the swarm's first entry.
+func TestNoNewClusterFromEmptyLog(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "59.101", 1)
 	h.init(quick())
@@ -217,7 +217,7 @@ func TestNothingIsTakenOver(t *testing.T) {
 	h.init(quick())
 }
 
-// cutLog shortens the log's only file to what cut makes of its length.
+// cutLog truncates the log's only file. cut returns the new length for the old one.
 func (h *host) cutLog(cut func(end int) int) {
 	h.t.Helper()
 	wal, err := filepath.Glob(filepath.Join(h.dir, dirRaft, "wal", "*.wal"))
@@ -233,7 +233,7 @@ func (h *host) cutLog(cut func(end int) int) {
 	}
 }
 
-// takeOver makes a manager whose log has lost its end the only one.
+// takeOver makes a manager whose log has lost its end the only manager.
 func (h *host) takeOver() (string, error) {
 	h.t.Helper()
 	eventually(h.t, "it says so", func() (bool, any) {

@@ -8,7 +8,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 )
 
-// copyOf is another machine with what h has on its disk.
+// copyOf returns another machine with a copy of h's disk.
 func (h *host) copyOf(n int) *host {
 	h.t.Helper()
 	to := newHost(h.t, h.ip[len("127."):strings.LastIndex(h.ip, ".")], n)
@@ -61,8 +61,8 @@ func TestACopyOfAHostIsRefused(t *testing.T) {
 	}
 }
 
-// TestAManagerMovesAndComesBack: a copy of it, elsewhere, is the manager for a while, then
-// it is that itself again. With it the swarm bears the loss of another one.
+// TestAManagerMovesAndComesBack lets a copy at another address be the manager for a while, and then the
+// original again. With it, the swarm survives the loss of another manager.
 func TestAManagerMovesAndComesBack(t *testing.T) {
 	t.Parallel()
 	var m [3]*host

@@ -172,7 +172,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Error("it is another swarm")
 	}
 	expectNodes(t, m1, map[string]string{"host1": "manager ready reachable", "host2": "worker down", "host3": "worker ready"})
-	// It lasts over a restart, and takes new managers.
+	// The new cluster survives a restart and accepts new managers.
 	m1.stop()
 	m1.start()
 	eventually(t, "the swarm is back", func() (bool, any) {
@@ -198,7 +198,7 @@ func TestLeftoversOfACrash(t *testing.T) {
 	h.init(quick())
 }
 
-func TestAllWereOffForTooLong(t *testing.T) {
+func TestAllCertificatesHaveExpired(t *testing.T) {
 	t.Parallel()
 	hosts := []*host{newHost(t, "57.0", 1), newHost(t, "57.0", 2), newHost(t, "57.0", 3), newHost(t, "57.0", 4)}
 	hosts[0].init(quick())
@@ -219,7 +219,7 @@ func TestAllWereOffForTooLong(t *testing.T) {
 	for _, h := range hosts {
 		h.kill()
 	}
-	for _, h := range hosts { // until all certificates have ended
+	for _, h := range hosts { // until all certificates have expired
 		cert, key := endedCert(t, root, ids[h])
 		id, err := pki.NewIdentity(filepath.Join(h.dir, dirCerts), root, cert, key)
 		if err != nil {
@@ -254,7 +254,7 @@ func TestAllWereOffForTooLong(t *testing.T) {
 	}
 }
 
-// endedCert is a certificate of p's that ended a minute ago.
+// endedCert returns a certificate for p that expired a minute ago.
 func endedCert(t *testing.T, root *pki.Root, p pki.Peer) (cert, key []byte) {
 	t.Helper()
 	_, key, err := pki.NewRequest()

@@ -41,8 +41,7 @@ type host struct {
 	wants map[string]cluster.State
 }
 
-// newHost makes a machine and starts its daemon. network is the test's own part
-// of 127/8.
+// newHost creates a machine and starts its daemon. network is the test's own part of 127/8.
 func newHost(t *testing.T, network string, n int) *host {
 	t.Helper()
 	h := &host{
@@ -95,7 +94,7 @@ func (h *host) start() {
 	})
 }
 
-// Interfaces and IsLocal are membership's Host: there is one interface.
+// Interfaces and IsLocal implement membership.Host with one interface.
 func (h *host) Interfaces() ([]Interface, error) {
 	return []Interface{{Name: "eth0", Up: true, Addrs: []netip.Addr{netip.MustParseAddr(h.ip)}}}, nil
 }
@@ -157,7 +156,7 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return h.wire(c), nil
 }
 
-// wire notes a connection, so that a power cut ends it.
+// wire records a connection, so that a power cut closes it.
 func (h *host) wire(c net.Conn) net.Conn {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -266,7 +265,7 @@ func (h *host) running() (n int) {
 	return n
 }
 
-// init makes a swarm on h.
+// init creates a swarm on h.
 func (h *host) init(spec api.Spec) string {
 	h.t.Helper()
 	id, err := h.Init(h.t.Context(), api.InitRequest{ListenAddr: h.ip + ":2377", AdvertiseAddr: h.ip, Spec: spec})

@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 )
 
-// autolock turns autolock on or off, or has another key made, and returns the key.
+// autolock turns autolock on or off, or rotates the key, and returns the key.
 func (h *host) autolock(on, another bool) string {
 	h.t.Helper()
 	var key string
@@ -39,7 +39,7 @@ func (h *host) autolock(on, another bool) string {
 	return key
 }
 
-// locks waits until all that h has on disk is locked with key, "" for nothing.
+// locks waits until all files of h are locked with key, or unlocked if key is "".
 func (h *host) locks(key string) {
 	h.t.Helper()
 	eventually(h.t, h.name+" has its files locked", func() (bool, any) {
@@ -86,8 +86,8 @@ func (h *host) restartLocked() {
 	eventually(h.t, h.name+" is locked", func() (bool, any) { return h.state() == api.LocalNodeStateLocked, h.state() })
 }
 
-// TestLockedManager: a swarm that is locked from the start has no readable key on disk,
-// and after a restart its manager wants the key before anything else.
+// TestLockedManager checks that a swarm with autolock from the start has no readable key on disk, and that
+// after a restart its manager needs the key before anything else.
 func TestLockedManager(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "81.0", 1)
@@ -167,7 +167,7 @@ func TestUnlockKeyRotatedWhileAway(t *testing.T) {
 	hosts[2].join(hosts[0], asManager)
 	all := map[string]string{"host1": "manager ready reachable", "host2": "manager ready reachable", "host3": "manager ready reachable"}
 	expectNodes(t, hosts[0], all)
-	old := hosts[1].autolock(true, false) // through one that does not lead
+	old := hosts[1].autolock(true, false) // through a follower
 	for _, h := range hosts {
 		h.locks(old)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-// rotate has the root replaced by another.
+// rotate rotates the root CA.
 func (h *host) rotate(ca api.CAConfig) {
 	h.t.Helper()
 	eventually(h.t, "the rotation begins", func() (bool, any) {
@@ -32,7 +32,7 @@ func (h *host) rotate(ca api.CAConfig) {
 	})
 }
 
-// rotated waits until all hosts trust another root than old and it has signed them.
+// rotated waits until all hosts trust a root other than old and have certificates from it.
 func rotated(t *testing.T, old []byte, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {
@@ -48,8 +48,8 @@ func rotated(t *testing.T, old []byte, hosts ...*host) {
 	}
 }
 
-// TestRootRotation: every node gets a certificate of the new root and no node is
-// missed for it, though one is away at first and the leader is lost on the way.
+// TestRootRotation checks that every node gets a certificate of the new root and none is marked down
+// because of it, although one is off at first and the leader is lost meanwhile.
 func TestRootRotation(t *testing.T) {
 	t.Parallel()
 	hosts := make([]*host, 5)
@@ -86,11 +86,11 @@ func TestRootRotation(t *testing.T) {
 		}
 		return issued == 4, issued
 	})
-	sixth := newHost(t, "82.0", 6) // joins by the old root
+	sixth := newHost(t, "82.0", 6) // joins with the old root
 	if err := sixth.tryJoin(hosts[0], token); err != nil {
 		t.Fatal(err)
 	}
-	hosts[3].stop() // misses only that the new root takes over
+	hosts[3].stop() // only misses the switch to the new root
 	lead := leaderOf(t, hosts[:3]...)
 	lead.kill()
 	lead.start()
@@ -123,8 +123,8 @@ func TestRootRotation(t *testing.T) {
 	expectNodes(t, hosts[0], all)
 }
 
-// TestRootOfOnesOwn: a root that a user brings takes over, and gives way again.
-func TestRootOfOnesOwn(t *testing.T) {
+// TestUserProvidedRoot rotates to a root that the user provides, and away from it again.
+func TestUserProvidedRoot(t *testing.T) {
 	t.Parallel()
 	hosts := []*host{newHost(t, "82.1", 1), newHost(t, "62.1", 2)}
 	hosts[0].init(quick())
@@ -149,7 +149,8 @@ func TestRootOfOnesOwn(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeIsRefusedAtOnce: its certificate is good for months, and for nothing.
+// TestRemovedNodeIsRefusedAtOnce checks that the node's certificate is refused although it is valid for
+// months.
 func TestRemovedNodeIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	hosts := []*host{newHost(t, "82.2", 1), newHost(t, "62.2", 2)}

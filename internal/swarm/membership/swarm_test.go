@@ -74,7 +74,7 @@ func expectNodes(t *testing.T, h *host, want map[string]string) {
 	})
 }
 
-// setRole is node promote or demote.
+// setRole promotes or demotes a node.
 func setRole(t *testing.T, hosts []*host, id string, role api.NodeRole) {
 	t.Helper()
 	write(t, hosts, func(v store.View) store.Change {
@@ -99,7 +99,7 @@ type five struct {
 	service  string
 }
 
-func TestLifeOfASwarm(t *testing.T) {
+func TestSwarmLifecycle(t *testing.T) {
 	t.Parallel()
 	f := &five{t: t}
 	for i := range f.h {
@@ -120,7 +120,7 @@ func (f *five) sees(name, want string) {
 	})
 }
 
-// made makes the swarm.
+// made creates the swarm.
 func (f *five) made() {
 	m1, m2 := f.h[0], f.h[1]
 	start := time.Now()
@@ -141,7 +141,7 @@ func (f *five) made() {
 	}
 }
 
-// known is what the nodes know of the swarm and of themselves.
+// known checks what the nodes know about the swarm and themselves.
 func (f *five) known() {
 	m1, m2 := f.h[0], f.h[1]
 	expectNodes(f.t, m1, map[string]string{"host1": "manager ready reachable", "host2": "manager ready reachable",
@@ -183,7 +183,7 @@ func (f *five) serviceRuns() {
 	})
 }
 
-// leaderLost cuts the leader's power, and gives it back.
+// leaderLost cuts the leader's power and restores it.
 func (f *five) leaderLost() {
 	lost := leaderOf(f.t, f.managers...)
 	var rest []*host
@@ -216,8 +216,7 @@ func (f *five) leaderLost() {
 	f.sees(lost.name, "manager ready reachable")
 }
 
-// rolesChange demotes a manager, which cannot go on with a Raft connection that it has, and
-// promotes it again.
+// rolesChange demotes a manager, which must lose its open Raft connections, and promotes it again.
 func (f *five) rolesChange() {
 	lead := leaderOf(f.t, f.managers...)
 	victim := f.managers[0]
@@ -250,7 +249,8 @@ func (f *five) rolesChange() {
 	})
 }
 
-// TestTheFounderIsDemotedAndComesBack into its own swarm, and makes no second one.
+// TestTheFounderIsDemotedAndComesBack checks that it rejoins its own swarm and does not create a second
+// one.
 func TestTheFounderIsDemotedAndComesBack(t *testing.T) {
 	t.Parallel()
 	h := []*host{newHost(t, "60.0", 1), newHost(t, "60.0", 2), newHost(t, "60.0", 3)}
@@ -299,7 +299,7 @@ func (f *five) workerLeaves() {
 	}
 }
 
-// leaderLeaves takes the leader out, which needs force, and lets it join again.
+// leaderLeaves makes the leader leave, which needs force, and join again.
 func (f *five) leaderLeaves() {
 	lead := leaderOf(f.t, f.managers...)
 	err := lead.Leave(f.t.Context(), false)
@@ -319,8 +319,8 @@ func (f *five) leaderLeaves() {
 	lead.join(leaderOf(f.t, f.managers...), asManager)
 }
 
-// TestAdvertisedElsewhere: a manager behind a forwarded port reaches itself by
-// what it listens on, and so gets work, also after a restart.
+// TestAdvertisedElsewhere checks that a manager behind a forwarded port reaches itself at its listen
+// address, and so gets tasks, also after a restart.
 func TestAdvertisedElsewhere(t *testing.T) {
 	h := newHost(t, "78.1", 1)
 	req := api.InitRequest{ListenAddr: h.ip + ":2477", AdvertiseAddr: h.ip + ":2377", Spec: quick()}
@@ -341,9 +341,9 @@ func TestAdvertisedElsewhere(t *testing.T) {
 	}
 }
 
-// TestAManagerUnderAnotherAddress: its host has got another address while it was off. It
-// finds the others, they find it, and the swarm can do without one of them.
-func TestAManagerUnderAnotherAddress(t *testing.T) {
+// TestManagerChangesAddress changes a host's address while it is off. The manager and the others find each
+// other, and the swarm can lose one of them.
+func TestManagerChangesAddress(t *testing.T) {
 	t.Parallel()
 	h := []*host{newHost(t, "79.0", 1), newHost(t, "79.0", 2), newHost(t, "79.0", 3)}
 	h[0].init(quick())
@@ -369,8 +369,8 @@ func TestAManagerUnderAnotherAddress(t *testing.T) {
 	})
 }
 
-// TestAloneUnderAnotherAddress: a swarm of one manager follows its host's address.
-func TestAloneUnderAnotherAddress(t *testing.T) {
+// TestOnlyManagerChangesAddress: a swarm of one manager follows its host's address.
+func TestOnlyManagerChangesAddress(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "79.2", 1)
 	h.init(quick())

@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// TestExternalAnswers: what an external CA answers is believed only if it is the
-// certificate that was asked for.
+// TestExternalAnswers checks that the answer of an external CA is only accepted if it is the requested
+// certificate.
 func TestExternalAnswers(t *testing.T) {
 	root, other := newRootT(t), newRootT(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -88,7 +88,7 @@ func TestExternalAnswers(t *testing.T) {
 			t.Errorf("%v, want %q", err, c.err)
 		}
 	}
-	e.Root = other // the CA's own certificate is not of it
+	e.Root = other // the CA's own certificate is not from that root
 	if err := e.Check(t.Context()); err == nil {
 		t.Error("a CA of another root was taken")
 	}

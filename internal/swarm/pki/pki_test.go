@@ -186,8 +186,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// handshake connects the two configurations and returns both ends' errors and
-// what the server saw.
+// handshake connects the two configurations and returns the errors of both ends and the peer that the
+// server saw.
 func handshake(t *testing.T, client, server *tls.Config) (tls.ConnectionState, error, error) {
 	t.Helper()
 	a, b := net.Pipe()
@@ -284,7 +284,7 @@ func TestExpiredCertificateIsKnownAsSuch(t *testing.T) {
 		if err != nil || !p.Expired || p.NodeID != "w" {
 			t.Errorf("%+v, %v", p, err)
 		}
-		// A manager whose own certificate has ended is refused by clients.
+		// Clients refuse a manager whose certificate has expired.
 		time.Sleep(DefaultValidity)
 		if _, cerr, _ = handshake(t, worker.ClientTLS(ProtoRPC, ""), manager.ServerTLS()); cerr == nil {
 			t.Error("an expired manager was trusted")
@@ -328,7 +328,7 @@ func TestRenewer(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- r.Run(ctx) }()
 
-		wants <- Wanted{Role: swarm.NodeRoleWorker} // as it is: nothing to do
+		wants <- Wanted{Role: swarm.NodeRoleWorker} // unchanged: nothing to do
 		synctest.Wait()
 		if asked.Load() != 0 {
 			t.Errorf("asked %d times for the role it has", asked.Load())
@@ -350,7 +350,7 @@ func TestRenewer(t *testing.T) {
 		fails.Store(1000)
 		wants <- Wanted{Role: swarm.NodeRoleWorker}
 		time.Sleep(time.Hour)
-		fails.Store(0) // what held it up is over
+		fails.Store(0) // the cause of the failure is gone
 		time.Sleep(2 * time.Minute)
 		if synctest.Wait(); id.Peer().Role != swarm.NodeRoleWorker {
 			t.Error("it does not come to it soon after an hour of failures")

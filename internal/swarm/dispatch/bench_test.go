@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// BenchmarkNextLeader is what a thousand nodes cost, both ends together, from the loss
-// of their leader until each has its session with the next and knows its tasks.
+// BenchmarkNextLeader measures the cost of a thousand nodes, at both ends, from the loss of the leader
+// until each has a session with the next one and knows its tasks.
 func BenchmarkNextLeader(b *testing.B) {
 	const nodes = 300
 	w := newWorld(b)

@@ -9,9 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestAHeldLeaderTakesNobodyDown: the time in which the leader itself was held is
-// not held against nodes, and afterwards it misses a silent one as soon as ever.
-func TestAHeldLeaderTakesNobodyDown(t *testing.T) {
+// TestSuspendedLeaderMarksNoNodeDown checks that the time in which the leader was suspended does not count
+// against nodes, and that afterwards it detects a silent node as quickly as before.
+func TestSuspendedLeaderMarksNoNodeDown(t *testing.T) {
 	for _, held := range []time.Duration{10 * time.Second, time.Minute} {
 		bubble(t, func(t *testing.T, w *world) {
 			m1, n1, _ := oneLeader(w)
@@ -33,8 +33,8 @@ func TestAHeldLeaderTakesNobodyDown(t *testing.T) {
 	}
 }
 
-// TestPeersMayHearOfIt: a host that is silent to the leader alone is not lost.
-func TestPeersMayHearOfIt(t *testing.T) {
+// TestHostThatPeersReachIsNotLost checks that a host is not lost if only the leader cannot reach it.
+func TestHostThatPeersReachIsNotLost(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		n1.stop()
@@ -56,8 +56,8 @@ func TestPeersMayHearOfIt(t *testing.T) {
 	})
 }
 
-// TestAHeldNodeKeepsItsSession: a node that was suspended does not consider its manager lost.
-func TestAHeldNodeKeepsItsSession(t *testing.T) {
+// TestSuspendedNodeKeepsItsSession: a node that was suspended does not consider its manager lost.
+func TestSuspendedNodeKeepsItsSession(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		n1.mu.Lock()

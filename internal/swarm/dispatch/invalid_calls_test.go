@@ -63,7 +63,7 @@ func opened(t *testing.T, cc *grpc.ClientConn, name string, m any) error {
 	}
 }
 
-// everyCall makes each call of the port but Issue, and returns the errors.
+// everyCall makes each call of the port except Issue, and returns the errors.
 func everyCall(t *testing.T, cc *grpc.ClientConn) map[string]error {
 	t.Helper()
 	out := map[string]error{}
@@ -104,8 +104,8 @@ func TestWithoutCertificate(t *testing.T) {
 	})
 }
 
-// TestAnothersCertificate: that of another swarm is none.
-func TestAnothersCertificate(t *testing.T) {
+// TestCertificateOfAnotherSwarm checks that a certificate of another swarm is not accepted.
+func TestCertificateOfAnotherSwarm(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		oneLeader(w)
 		own := w.root
@@ -126,8 +126,8 @@ func TestAnothersCertificate(t *testing.T) {
 	})
 }
 
-// TestWorkerCalls: a worker's certificate opens no manager's calls, nor Raft, nor
-// other nodes' tasks.
+// TestWorkerCalls checks that a worker's certificate gives no access to managers' calls, Raft or other
+// nodes' tasks.
 func TestWorkerCalls(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		oneLeader(w)
@@ -206,8 +206,8 @@ func TestMessagesTooLarge(t *testing.T) {
 	})
 }
 
-// TestPanicEndsOneCall: gRPC does not catch panics; one call must not take the
-// manager with it.
+// TestPanicEndsOneCall exists because gRPC does not recover from panics. One call must not crash the
+// manager.
 func TestPanicEndsOneCall(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		m1, _, _ := oneLeader(w)
@@ -216,15 +216,15 @@ func TestPanicEndsOneCall(t *testing.T) {
 		cc := w.stranger(t, "m1:2377", w.identity("m2", manager, 0).ClientTLS(pki.ProtoRPC, ""))
 		for range 2 {
 			err := clusterport.FromGRPC(cc.Invoke(t.Context(), clusterport.Method("Forward"), &forwardRequest{Method: "service.create"}, new(forwardReply)))
-			if err == nil || !strings.Contains(err.Error(), "Forward met a defect of the manager") {
+			if err == nil || !strings.Contains(err.Error(), "Forward caused an internal error in the manager") {
 				t.Errorf("%v", err)
 			}
 		}
 	})
 }
 
-// TestGarbageOnThePort: what is no handshake ends the connection; what is slow is
-// not waited for longer than a handshake may take.
+// TestGarbageOnThePort checks that data which is not a handshake closes the connection, and that a slow
+// handshake times out.
 func TestGarbageOnThePort(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		oneLeader(w)
@@ -275,9 +275,9 @@ func TestGarbageOnThePort(t *testing.T) {
 	})
 }
 
-// TestTextsOfAnyBytes: texts from container runtimes may be invalid UTF-8, and shortened texts may
+// TestInvalidUTF8InTexts: texts from container runtimes may be invalid UTF-8, and shortened texts may
 // end within a character.
-func TestTextsOfAnyBytes(t *testing.T) {
+func TestInvalidUTF8InTexts(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		w.service("web", "")
