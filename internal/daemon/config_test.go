@@ -21,7 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// configured loads a configuration from flags, environment and a file's text.
+// configured loads a configuration from flags, the environment and the content of a file.
 func configured(t *testing.T, args []string, env map[string]string, file string) (Config, error) {
 	t.Helper()
 	c := Default()
@@ -67,7 +67,7 @@ func TestFlagBeatsEnvironmentBeatsFile(t *testing.T) {
 	}
 }
 
-func TestWhatADaemonIsToldWrong(t *testing.T) {
+func TestInvalidSettings(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		file string
@@ -116,8 +116,8 @@ func TestMirrorsOfEarlierBuilds(t *testing.T) {
 	}
 }
 
-// TestSettingsOfEarlierBuilds: what dockerd or an earlier skep started with still starts,
-// and what of it is not followed is named to the operator.
+// TestSettingsOfEarlierBuilds checks that settings which dockerd or an earlier skep accepted still start
+// the daemon, and that the ignored ones are reported.
 func TestSettingsOfEarlierBuilds(t *testing.T) {
 	file := `{"graph": "/old", "exec-opts": ["native.cgroupdriver=systemd"], "storage-driver": "btrfs", "storage-opts": ["overlay2.size=9G"],
 		"ip-forward": false, "api-cors-header": "*", "oom-score-adjust": -500, "cluster-store-opts": {"a": "b"}, "labels": ["c=file"], "mtu": 1400,
@@ -159,9 +159,9 @@ func TestSettingsOfEarlierBuilds(t *testing.T) {
 	}
 }
 
-// TestWhoIsVerified: clients are verified as by dockerd, and nobody else is let in at an
-// address that the operator has not named.
-func TestWhoIsVerified(t *testing.T) {
+// TestClientVerification checks that clients are verified as in dockerd, and that unverified clients are
+// only accepted at addresses that the operator has set.
+func TestClientVerification(t *testing.T) {
 	for _, c := range []struct {
 		args            string
 		verified, local bool
@@ -182,9 +182,9 @@ func TestWhoIsVerified(t *testing.T) {
 	}
 }
 
-// TestAFileThatWasAskedFor: whoever names a file wants what it says, also in the
-// environment.
-func TestAFileThatWasAskedFor(t *testing.T) {
+// TestNamedConfigFileMustExist checks that a configuration file must exist if it is named, by a flag or in
+// the environment.
+func TestNamedConfigFileMustExist(t *testing.T) {
 	_, err := configured(t, nil, map[string]string{"SKEP_DAEMON_CONFIG_FILE": "/nosuch/daemon.json"}, "")
 	if err == nil || !strings.Contains(err.Error(), "no such file") {
 		t.Errorf("a file that is not there: %v", err)
@@ -214,12 +214,12 @@ func TestStaleSocketIsReplacedAndALiveOneIsNot(t *testing.T) {
 	if _, err := listenUnix(path, "docker", log); err == nil || !strings.Contains(err.Error(), "another process serves") {
 		t.Errorf("second daemon: %v", err)
 	}
-	l.(socketFile).Listener.Close() // as a daemon that was killed leaves it
+	l.(socketFile).Listener.Close() // like the socket of a killed daemon
 	again, err := listenUnix(path, "docker", log)
 	if err != nil {
 		t.Fatalf("stale socket: %v", err)
 	}
-	// Another engine took the place over: its socket is not ours to remove.
+	// Another engine has replaced the socket, so it must not be removed.
 	if err := os.Rename(path, path+".old"); err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestShownProxy(t *testing.T) {
 	}
 }
 
-func TestAHostSaidTwice(t *testing.T) {
+func TestDuplicateHost(t *testing.T) {
 	host := "unix://" + filepath.Join(t.TempDir(), "s.sock")
 	ls, err := listen(&Config{Hosts: []string{host, host}, Group: "docker", DockerSocket: "never"}, slog.New(slog.DiscardHandler))
 	if err != nil || len(ls) != 1 {
@@ -255,7 +255,7 @@ func TestAHostSaidTwice(t *testing.T) {
 
 func TestPidFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "skep.pid")
-	for _, old := range []string{"", "garbage", "999999999", strconv.Itoa(os.Getppid())} { // the parent is no daemon
+	for _, old := range []string{"", "garbage", "999999999", strconv.Itoa(os.Getppid())} { // the parent process is not a daemon
 		if err := os.WriteFile(path, []byte(old), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +268,7 @@ func TestPidFile(t *testing.T) {
 	}
 }
 
-// Systemd's watchdog hears of the daemon as long as it answers.
+// The daemon notifies systemd's watchdog as long as the engine responds.
 func TestWatchdog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})

@@ -33,7 +33,7 @@ func linkContainers(own, run, at string, log *slog.Logger) {
 		err = errors.Join(os.MkdirAll(filepath.Dir(at), 0o711), os.Symlink(run, at))
 	}
 	if err != nil {
-		log.Warn("collectors do not find the containers' logs", "link", at, "err", err)
+		log.Warn("cannot create the link by which log collectors find the containers' logs", "link", at, "err", err)
 	}
 }
 

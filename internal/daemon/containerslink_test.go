@@ -11,8 +11,9 @@ import (
 	"testing"
 )
 
-// TestCollectorsAreLedToTheLogs only where Docker has never been, and the way is taken back.
-func TestCollectorsAreLedToTheLogs(t *testing.T) {
+// TestLinkForLogCollectors checks that the link is only created if Docker was never on the host, and that
+// it is removed again.
+func TestLinkForLogCollectors(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	root, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	run, at := filepath.Join(root, "run"), filepath.Join(root, "docker", "containers")
@@ -66,7 +67,7 @@ func TestDockerFindsNoLink(t *testing.T) {
 	}
 }
 
-// beforeDocker runs what skep install has systemd run before dockerd, with other places.
+// beforeDocker runs the command that `skep install` makes systemd run before dockerd, with other paths.
 func beforeDocker(t *testing.T, run, at string) {
 	t.Helper()
 	unit, err := os.ReadFile("../install/docker.conf")

@@ -134,7 +134,7 @@ func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 	programs := parts.engine.Programs()
 	host.Runc, host.Init = programs.RuncVersion, programs.InitVersion
 	if err := whoami.Ensure(ctx, parts.images); err != nil {
-		log.Warn("skep/whoami is not on this host", "err", err)
+		log.Warn("cannot load the image skep/whoami", "err", err)
 	}
 
 	l.now.Store(&c)
@@ -158,7 +158,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return l.follow(ctx, parts, &host, log) })
 	group.Go(func() error {
 		if err := whoami.Sweep(ctx, parts.images); err != nil && ctx.Err() == nil {
-			log.Warn("an earlier version's image stays", "err", err)
+			log.Warn("cannot remove an earlier version's image skep/whoami", "err", err)
 		}
 		return nil
 	})
@@ -169,7 +169,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		defer endNetworks()
 		<-ctx.Done()
 		if _, err := systemd.SdNotify(false, systemd.SdNotifyStopping); err != nil {
-			log.Warn("systemd was not told", "err", err)
+			log.Warn("cannot notify systemd", "err", err)
 		}
 		halt(l.now.Load(), parts.engine, node, endSwarm, log)
 		return nil
@@ -195,7 +195,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return serveMetrics(ctx, c.MetricsAddr, host, parts, node, log) })
 	log.Info("daemon is ready", "version", host.Version, "hosts", c.Hosts, "data", c.DataRoot)
 	if _, err := systemd.SdNotify(false, systemd.SdNotifyReady); err != nil {
-		log.Warn("systemd was not told", "err", err)
+		log.Warn("cannot notify systemd", "err", err)
 	}
 	return group.Wait()
 }

@@ -8,10 +8,9 @@ import (
 	"testing"
 )
 
-// TestDirectoriesAreClosed: other users of the host reach nothing below the data root, also
-// where an earlier daemon or the user has made it otherwise, and info says so if they could
-// have changed what is there.
-func TestDirectoriesAreClosed(t *testing.T) {
+// TestDirectoriesArePrivate checks that other users cannot access the data root, even if an earlier daemon
+// or the operator has changed its mode, and that info warns if they could have changed its content.
+func TestDirectoriesArePrivate(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: the directories are root's")
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestDataOfANewerSkepIsLeftAlone: the daemon says what to do and has changed nothing, not
-// even the mode of the directory. Data without a number, or with a damaged one, is its own.
+// TestDataOfANewerSkepIsLeftAlone checks that the daemon says what to do and changes nothing, not even the
+// mode of the directory. Data with a missing or damaged format number is accepted.
 func TestDataOfANewerSkepIsLeftAlone(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: the directories are root's")

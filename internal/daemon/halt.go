@@ -76,7 +76,7 @@ func halt(c *Config, e *engine.Engine, node *membership.Node, endSwarm func(), l
 	within := c.haltWithin()
 	log.Info("the host is shutting down: containers are stopped", "within", within)
 	if _, err := systemd.SdNotify(false, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (within+10*time.Second).Microseconds())); err != nil {
-		log.Warn("systemd was not told", "err", err)
+		log.Warn("cannot notify systemd", "err", err)
 	}
 	node.Halt(context.Background())
 	endSwarm()

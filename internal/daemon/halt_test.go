@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestTimeToEndBeforeTheHost(t *testing.T) {
+func TestHostShutdownTimeout(t *testing.T) {
 	for _, c := range []struct {
 		flags []string
 		want  time.Duration

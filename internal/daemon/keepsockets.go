@@ -89,7 +89,7 @@ func listenStored(path, group string, log *slog.Logger) (net.Listener, error) {
 		err = notify("FDSTORE=1\nFDPOLL=0\nFDNAME="+name, l.(socketFile).Listener.(*net.UnixListener))
 	}
 	if err != nil {
-		log.Warn("a socket is a new file after the next start of the daemon", "socket", path, "err", err)
+		log.Warn("cannot store a socket in systemd: containers that mount it lose access when the daemon restarts", "socket", path, "err", err)
 		return l, nil
 	}
 	return &storedSocket{l.(socketFile).Listener, path, name}, nil

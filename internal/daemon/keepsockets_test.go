@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSocketsAreStored: systemd gets a socket with limited rights, and the next daemon finds it apart from those of
-// the unit, which have all rights.
+// TestSocketsAreStored checks that systemd stores a socket with limited rights, and that the next daemon
+// tells it from the unit's sockets, which have all rights.
 func TestSocketsAreStored(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: sockets belong to root")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLabelsOfTheDaemonThatMeanNothing(t *testing.T) {
+func TestInvalidDaemonLabels(t *testing.T) {
 	for label, want := range map[string]string{
 		"skep.allow=privileged,devices,host": "", "zone=a": "",
 		"skep.alow=host":               "the nearest is skep.allow",

@@ -155,7 +155,7 @@ func listenContainerd(c *Config, log *slog.Logger) net.Listener {
 		return nil
 	}
 	if err != nil {
-		log.Warn("programs that ask containerd find no containers", "socket", containerdSocket, "err", err)
+		log.Warn("cannot serve containerd's socket: its clients will find no containers", "socket", containerdSocket, "err", err)
 		return nil
 	}
 	return l
@@ -224,10 +224,10 @@ func share(path, group string, log *slog.Logger) error {
 		if group != "docker" {
 			return err
 		}
-		log.Debug("sockets belong to root alone", "socket", path, "err", err)
+		log.Debug("there is no group docker: only root can use the socket", "socket", path, "err", err)
 	}
 	if err := os.Chown(path, 0, gid); err != nil {
-		log.Warn("socket keeps its owner", "socket", path, "err", err)
+		log.Warn("cannot change the group of the socket", "socket", path, "err", err)
 	}
 	return os.Chmod(path, 0o660)
 }

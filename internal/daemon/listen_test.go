@@ -9,8 +9,8 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// TestDockersSocketIsALinkToSystemds: what was mounted from Docker's path is the socket that
-// systemd holds, a Docker that is there keeps its own, and the link goes with the daemon's files.
+// TestDockersSocketIsALinkToSystemds checks that Docker's path links to the socket that systemd holds,
+// that an existing Docker keeps its own socket, and that the link is removed with the daemon's files.
 func TestDockersSocketIsALinkToSystemds(t *testing.T) {
 	dir := t.TempDir()
 	held, docker := filepath.Join(dir, "skep", "skep.sock"), filepath.Join(dir, "docker.sock")

@@ -31,7 +31,7 @@ func inMemory(dir string) (bool, error) {
 
 func mountMemory(dir string) error {
 	if there, err := os.ReadDir(dir); err != nil || len(there) > 0 {
-		return fmt.Errorf("it holds %d things of an earlier daemon, whose containers may run (%v)", len(there), err)
+		return fmt.Errorf("it has %d entries from an earlier daemon, whose containers may still be running (%v)", len(there), err)
 	}
 	return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=711")
 }

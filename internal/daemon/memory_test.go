@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestThisBootsFilesAreInMemory: a directory on a disk is covered while it is empty, and a
-// daemon that comes later finds it so.
-func TestThisBootsFilesAreInMemory(t *testing.T) {
+// TestExecRootIsInMemory checks that a tmpfs is mounted on an empty directory on a disk, and that a later
+// daemon finds it mounted.
+func TestExecRootIsInMemory(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: mounting needs root")
 	}

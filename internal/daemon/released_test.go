@@ -7,13 +7,13 @@ import (
 	"github.com/skep-dev/skep/test/surface"
 )
 
-// refusedSince are the keys of daemon.json that released builds took and dropped, and that
-// keep the daemon from starting today.
+// refusedSince lists the keys of daemon.json that released builds accepted and ignored, and that now
+// prevent the daemon from starting.
 var refusedSince = map[string]string{}
 
-// TestKeysOfReleasesAreTaken starts, as far as the configuration goes, with each key of
-// daemon.json that a released build started with.
-func TestKeysOfReleasesAreTaken(t *testing.T) {
+// TestKeysOfReleasesAreAccepted loads the configuration with each key of daemon.json that a released build
+// accepted.
+func TestKeysOfReleasesAreAccepted(t *testing.T) {
 	had, err := surface.Released("key")
 	if err != nil || len(had) == 0 {
 		t.Fatalf("%d keys: %v", len(had), err)

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// TestReload: the settings that can change at once do, the others are named, and a flag still
-// comes before the file.
+// TestReload checks that reloadable settings are applied, that other changes are reported, and that a flag
+// still takes precedence over the file.
 func TestReload(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "daemon.json")
 	write := func(text string) {

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// said is a value of each setting that works, as a flag and in the file. The
-// configuration has to change by it.
+// said has a value for each supported setting, as a flag and in the file. Each must change the
+// configuration.
 var said = map[string]struct{ flag, file string }{
 	"add-runtime":                  {"x=/bin/x", `{"x": {"path": "/bin/x"}}`},
 	"bip":                          {"10.9.0.1/16", `"10.9.0.1/16"`},
@@ -83,7 +83,7 @@ var said = map[string]struct{ flag, file string }{
 	"tlsverify":                    {"true", `true`},
 }
 
-// TestEverySettingIsHonouredOrRefused sends each as a flag and in the file.
+// TestEverySettingIsHonouredOrRefused sets each setting as a flag and in the file.
 func TestEverySettingIsHonouredOrRefused(t *testing.T) {
 	for _, s := range settings {
 		if !s.inFile() {
@@ -119,7 +119,7 @@ func TestEverySettingIsHonouredOrRefused(t *testing.T) {
 	}
 }
 
-// sent checks what became of one setting.
+// sent checks how one setting was handled.
 func sent(t *testing.T, s setting, called string, args []string, file string) {
 	t.Helper()
 	// TLS needs its files to be valid.
@@ -161,7 +161,7 @@ func sent(t *testing.T, s setting, called string, args []string, file string) {
 	}
 }
 
-// TestSettingsAreTheFlags: what can be typed stands in the table, and the other way round.
+// TestSettingsAreTheFlags checks that every flag is in the table of settings, and the other way round.
 func TestSettingsAreTheFlags(t *testing.T) {
 	c := Default()
 	fs := pflag.NewFlagSet("daemon", pflag.ContinueOnError)
@@ -181,16 +181,16 @@ func TestSettingsAreTheFlags(t *testing.T) {
 	})
 }
 
-// TestAFileOfNothings: a file that names each setting and leaves it empty, as
-// templates do, says nothing.
-func TestAFileOfNothings(t *testing.T) {
+// TestEmptySettingsHaveNoEffect checks that a file which leaves every setting empty, as templates do, has
+// no effect.
+func TestEmptySettingsHaveNoEffect(t *testing.T) {
 	for _, empty := range []string{`""`, `null`, `[]`, `{}`} {
 		for _, s := range settings {
 			switch {
 			case !s.inFile() || proxies[s.flag]:
 				continue
 			case empty != `null` && (s.flag == "default-address-pool" && empty != `[]` || (s.flag == "default-ulimit" || s.flag == "add-runtime" || s.flag == "default-network-opt") && empty != `{}`):
-				continue // of the wrong kind
+				continue // of the wrong type
 			}
 			c, err := configured(t, nil, nil, fmt.Sprintf(`{%q: %s}`, s.name(), empty))
 			plain := Default()

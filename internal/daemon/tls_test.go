@@ -24,7 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/httpapi"
 )
 
-// certificate writes a certificate and its key; parent nil makes a CA.
+// certificate writes a certificate and its key. If parent is nil, it is a CA.
 func certificate(t *testing.T, dir, name string, parent *x509.Certificate, signer *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -60,7 +60,7 @@ func certificate(t *testing.T, dir, name string, parent *x509.Certificate, signe
 	return c, key
 }
 
-// alone is in no swarm.
+// alone is a node that is not in a swarm.
 type alone struct{ httpapi.Member }
 
 func (alone) Info(context.Context) swarm.Info { return swarm.Info{} }

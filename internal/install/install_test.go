@@ -35,7 +35,7 @@ func files(t *testing.T, root string) (all []string) {
 	return all
 }
 
-func TestWhatWasInstalledGoesAgain(t *testing.T) {
+func TestUninstallRemovesInstalledFiles(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)
 	for range 2 { // the second time is an upgrade
@@ -57,8 +57,8 @@ func TestWhatWasInstalledGoesAgain(t *testing.T) {
 	}
 }
 
-// TestTheCommandLineIsInstalledToo: the small program comes from beside the full one; where
-// it is not, typing skep starts the full one.
+// TestTheCommandLineIsInstalledToo checks that the small program is copied from the directory of the full
+// one. If it is missing, skep is a link to the full one.
 func TestTheCommandLineIsInstalledToo(t *testing.T) {
 	dir := t.TempDir()
 	put := func(name, text string) {
@@ -78,7 +78,7 @@ func TestTheCommandLineIsInstalledToo(t *testing.T) {
 	check("skepd", "skepd")
 	put("skep", "small")
 	check("skepd", "small")
-	check("skep-linux-amd64", "skepd") // what lies beside that may be anything
+	check("skep-linux-amd64", "skepd") // a file in that directory could be any program
 
 	p := place(t, new(bytes.Buffer))
 	if err := p.Install(); err != nil {
@@ -93,8 +93,8 @@ func TestTheCommandLineIsInstalledToo(t *testing.T) {
 	}
 }
 
-// TestHowADaemonWasStarted: settings are tried whichever way the daemon was started.
-func TestHowADaemonWasStarted(t *testing.T) {
+// TestArgumentsOfTheRunningDaemon checks that the daemon's settings are validated however it was started.
+func TestArgumentsOfTheRunningDaemon(t *testing.T) {
 	for line, want := range map[string]string{
 		"/usr/local/bin/skep daemon --host fd://": "daemon --host fd://",
 		"/usr/local/bin/skepd --host fd://":       "daemon --host fd://",
@@ -108,7 +108,7 @@ func TestHowADaemonWasStarted(t *testing.T) {
 	}
 }
 
-func TestWhatAUserChangedStays(t *testing.T) {
+func TestModifiedFilesAreKept(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)
 	if err := p.Install(); err != nil {
@@ -135,7 +135,7 @@ func TestWhatAUserChangedStays(t *testing.T) {
 	}
 }
 
-// TestMain: the test's program is its own new daemon, which knows one setting.
+// TestMain lets the test binary act as the new daemon, which knows one setting.
 func TestMain(m *testing.M) {
 	if len(os.Args) < 2 || os.Args[1] != "daemon" {
 		os.Exit(m.Run())
@@ -168,8 +168,8 @@ func TestAProgramThatWouldNotStartReplacesNothing(t *testing.T) {
 	}
 }
 
-// TestAnOperatorsUnitStays: settings in a unit that skep did not write, such as another
-// data root, are not lost to an upgrade. One that skep wrote is replaced.
+// TestAnOperatorsUnitStays checks that an upgrade keeps a unit that skep did not write, with settings such
+// as another data root. A unit that skep wrote is replaced.
 func TestAnOperatorsUnitStays(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)
@@ -211,7 +211,8 @@ func TestAnOperatorsUnitStays(t *testing.T) {
 	}
 }
 
-// TestManPage: a page has what help has, and nothing in it is taken for a command.
+// TestManPage checks that a page has the content of the help, and that none of it is read as a roff
+// request.
 func TestManPage(t *testing.T) {
 	root, c := &cobra.Command{Use: "skep"}, &cobra.Command{
 		Use: "put [OPTIONS] FILE", Short: "Put a file", Long: "Put a file.\n.profile too\n\n  skep put x\n\n'quoted'", DisableFlagsInUseLine: true, Run: func(*cobra.Command, []string) {}}
@@ -251,8 +252,8 @@ Where (default "C:\e\ex")
 	}
 }
 
-// TestAnOperatorsSocketStays: another group or a further address in skep.socket outlives an
-// upgrade, and the unit that belongs to it is still skep's.
+// TestAnOperatorsSocketStays checks that another group or an additional address in skep.socket survives an
+// upgrade, and that the service unit is still skep's.
 func TestAnOperatorsSocketStays(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)

@@ -14,9 +14,9 @@ import (
 	"testing"
 )
 
-// TestAPackageHasWhatInstallHas: the same files, at the package manager's places. A second
-// installation beside the package is refused, and so is its removal by uninstall.
-func TestAPackageHasWhatInstallHas(t *testing.T) {
+// TestPackageHasTheFilesOfInstall checks that a package has the same files, at the package manager's
+// paths. With a package, install and uninstall are refused.
+func TestPackageHasTheFilesOfInstall(t *testing.T) {
 	var out bytes.Buffer
 	p, local := place(t, &out), place(t, &out)
 	if err := errors.Join(p.WritePackage(), local.Install()); err != nil {
@@ -44,8 +44,8 @@ func TestAPackageHasWhatInstallHas(t *testing.T) {
 	}
 }
 
-// TestThePackageReplacesInstall: of 'skep install' stay the settings and what the operator has
-// changed, which has the effect that it had.
+// TestThePackageReplacesInstall checks that the settings of 'skep install' and the files that the operator
+// has changed are kept and stay in effect.
 func TestThePackageReplacesInstall(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)
@@ -84,7 +84,7 @@ func TestThePackageReplacesInstall(t *testing.T) {
 	}
 }
 
-// TestCertificates has a client and a server use what was made for them.
+// TestCertificates connects a client and a server with the generated certificates.
 func TestCertificates(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 { // the second time they are kept

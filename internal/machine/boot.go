@@ -26,7 +26,7 @@ func (f *Fleet) boot(m *Machine) error {
 	// The parent closes its end of the pipe when the network interface is connected.
 	gate := os.NewFile(3, "gate")
 	if _, err := gate.Read(make([]byte, 1)); err == nil {
-		return errors.New("the cable was not plugged in")
+		return errors.New("the network interface was not connected")
 	}
 	gate.Close()
 	if err := enterCgroup(f.cgroup(m)); err != nil {

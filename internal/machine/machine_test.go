@@ -23,7 +23,7 @@ import (
 	"github.com/mdlayher/netlink"
 )
 
-// The test binary is its own machines' first process and daemon.
+// The test binary acts as the first process and the daemon of its machines.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "machine" {
 		c := Command()
@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// fakeDaemon answers _ping on every socket, and on TCP port 8080 with the
-// machine's host name. It does all that a machine asks of its daemon.
+// fakeDaemon answers _ping on every socket, and on TCP port 8080 with the machine's host name. A machine
+// needs no more of its daemon.
 func fakeDaemon(args []string) error {
 	host, err := os.Hostname()
 	if err != nil {
@@ -116,7 +116,7 @@ func (f *Fleet) make(t *testing.T, name string) *Machine {
 	return m
 }
 
-// get asks the machine's port 8080; from is another machine or nil for the host.
+// get requests port 8080 of the machine. from is another machine, or nil for the host.
 func get(t *testing.T, from, m *Machine) (string, error) {
 	t.Helper()
 	if from == nil {
@@ -137,8 +137,7 @@ func get(t *testing.T, from, m *Machine) (string, error) {
 	return out.String(), err
 }
 
-// Fleets made at the same moment, as tests side by side make them, never share a
-// subnet.
+// Fleets that are created concurrently, as by parallel tests, never share a subnet.
 func TestFleetsChooseTheirSubnetsOneAtATime(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: machines need root")
@@ -212,8 +211,8 @@ func TestMachinesAreHostsOfTheirOwn(t *testing.T) {
 	}
 }
 
-// hasMountsLikeSystemd checks that every mount of the machine is shared, as systemd
-// makes them, and that a new one does not reach the host outside.
+// hasMountsLikeSystemd checks that every mount of the machine is shared, as under systemd, and that a new
+// mount does not propagate to the host.
 func (m *Machine) hasMountsLikeSystemd(t *testing.T) {
 	t.Helper()
 	mark := filepath.Join(m.dir, "mark")
@@ -227,7 +226,7 @@ func (m *Machine) hasMountsLikeSystemd(t *testing.T) {
 			t.Errorf("not shared inside %s: %s", m.Name, line)
 		}
 	}
-	outside, err := os.ReadFile("/proc/thread-self/mountinfo") // Exec may have taken the first thread along
+	outside, err := os.ReadFile("/proc/thread-self/mountinfo") // Exec may have moved the main thread into the machine
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -269,7 +268,7 @@ func TestPowerAndPartition(t *testing.T) {
 		t.Errorf("after heal: %q, %v", got, err)
 	}
 
-	// Something of the machine's disk must survive both ways of going down.
+	// The machine's disk must survive both a shutdown and a power cut.
 	mark := filepath.Join(a.DataRoot(), "mark")
 	if err := os.WriteFile(mark, nil, 0o644); err != nil {
 		t.Fatal(err)
@@ -304,7 +303,7 @@ func TestPowerAndPartition(t *testing.T) {
 		t.Errorf("its daemon was not told that the host stops: %v\n%s", err, log)
 	}
 
-	// One machine that cannot be removed keeps none of the others.
+	// A machine that cannot be removed does not prevent the removal of the others.
 	stuck := filepath.Join(a.DataRoot(), "stuck")
 	if err := errors.Join(os.Mkdir(stuck, 0o755), syscall.Mount("tmpfs", stuck, "tmpfs", 0, "")); err != nil {
 		t.Fatal(err)
@@ -341,8 +340,8 @@ until grep -q -e FROZEN -e 'frozen 1' $group/$is; do :; done`, f.cgroup(m)}, nil
 	}
 }
 
-// TestTablesKeepAPartition: whenever the fleet's tables are written, they part the machines that are on
-// different sides, a new one included.
+// TestTablesKeepAPartition checks that every write of the fleet's tables separates machines on different
+// sides, including a new machine.
 func TestTablesKeepAPartition(t *testing.T) {
 	f := &Fleet{Root: t.TempDir(), Bridge: "skm0", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
 	sides := map[string]string{"alpha": "alpha", "beta": "", "gamma": "alpha", "new": ""}
