@@ -18,8 +18,8 @@ import (
 
 const manager = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`
 
-// daemonOf answers each "METHOD /path" with its body, and 503 with Docker's own
-// words to everything else.
+// daemonOf answers each "METHOD /path" with its body, and all other requests with 503 and Docker's error
+// text.
 func daemonOf(t *testing.T, answers map[string]string) string {
 	t.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +47,7 @@ type result struct {
 	out, err string
 }
 
-// typed runs a command line in an environment of its own.
+// typed runs a command line in an isolated environment.
 func typed(t *testing.T, name string, env map[string]string, args ...string) result {
 	t.Helper()
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
@@ -149,7 +149,7 @@ func TestHelp(t *testing.T) {
 	}
 	for _, hasNot := range []string{"Docker", "docker", "\n  plugin ", "manifest", "checkpoint"} {
 		for line := range strings.Lines(got.out) {
-			// Texts that speak of Docker's own things (its hub, its endpoint) stay.
+			// Texts about Docker itself, such as its hub and its endpoint, are not changed.
 			if strings.Contains(line, hasNot) && !strings.Contains(line, "Docker Hub") && !strings.Contains(line, "Dockerfile") && !strings.Contains(line, "~/.docker") &&
 				!strings.Contains(line, "/root/.docker") && !strings.Contains(line, "DOCKER_HOST") {
 				t.Errorf("help has %q: %s", hasNot, line)
@@ -162,7 +162,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-func TestWhichDaemonIsAsked(t *testing.T) {
+func TestDaemonSelection(t *testing.T) {
 	a := daemonOf(t, map[string]string{"GET /info": `{"Name":"a"}`})
 	b := daemonOf(t, map[string]string{"GET /info": `{"Name":"b"}`})
 	name := func(env map[string]string, args ...string) string {
@@ -184,7 +184,7 @@ func TestWhichDaemonIsAsked(t *testing.T) {
 	}
 }
 
-// Stacks are the binary's own under skep's name, and docker's under docker's.
+// Called as skep, the program has skep's stack commands. Called as docker, it has docker's.
 func TestStacksDependOnTheName(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	t.Setenv("DOCKER_HOST", daemonOf(t, nil))
@@ -202,8 +202,8 @@ func TestStacksDependOnTheName(t *testing.T) {
 	}
 }
 
-// A deploy tries again while the managers have no leader or the daemon is away, and goes on
-// without a check that the daemon does not know. It tells these by the kinds of errors.
+// A deployment retries while the managers have no leader or the daemon is unreachable, and skips a check
+// that the daemon does not implement. It tells these cases apart by the kind of error.
 func TestErrorsOfCallsHaveTheirKind(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	without := httptest.NewServer(http.NotFoundHandler())
@@ -248,7 +248,7 @@ func TestVersionAndExtra(t *testing.T) {
 	}
 }
 
-// writes counts them.
+// writes counts calls of Write.
 type writes struct {
 	bytes.Buffer
 	n int
@@ -256,7 +256,7 @@ type writes struct {
 
 func (w *writes) Write(p []byte) (int, error) { w.n++; return w.Buffer.Write(p) }
 
-func TestListsAreWrittenInOneGo(t *testing.T) {
+func TestListsAreBuffered(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	for _, name := range []string{NameSkep, NameDocker} {
 		var out writes

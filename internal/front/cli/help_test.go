@@ -34,7 +34,7 @@ func TestHelpMarksWhatIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhereADaemonIsToBeHad(t *testing.T) {
+func TestHintToStartADaemon(t *testing.T) {
 	if _, err := os.Stat(strings.TrimPrefix(DefaultHost, "unix://")); err == nil {
 		t.Skip("SKIPPED: a skep daemon runs on this host")
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// TestPublishRm: exactly the mapping that is named goes; one that is not there is
-// an error that says what is.
+// TestPublishRm checks that exactly the named mapping is removed. If it does not exist, the error lists
+// the existing ones.
 func TestPublishRm(t *testing.T) {
 	var sent *swarm.ServiceSpec
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

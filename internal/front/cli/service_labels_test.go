@@ -12,7 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// TestLabelFlags: what the API has no field for is sent as labels, beside the user's own.
+// TestLabelFlags checks that options without an API field are sent as labels, together with the user's
+// labels.
 func TestLabelFlags(t *testing.T) {
 	var sent swarm.ServiceSpec
 	at := ""

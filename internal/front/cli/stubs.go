@@ -140,7 +140,7 @@ func execFull(command string, args []string) error {
 		err = fmt.Errorf("%s is a link to this program", full)
 	} else {
 		environ := os.Environ()
-		if !slices.Contains(args, "daemon") { // which goes on, and starts others
+		if !slices.Contains(args, "daemon") { // the daemon runs for long and starts other processes
 			environ = gctune.BriefEnviron(environ)
 		}
 		err = syscall.Exec(full, append([]string{os.Args[0]}, args...), environ)

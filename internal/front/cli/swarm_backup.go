@@ -51,7 +51,7 @@ are not in it. It is an age file: "age --decrypt" opens it too.`,
 			}
 			if args[0] == "-" {
 				if docker.Out().IsTerminal() {
-					return errors.New("the backup is not text: name a file, or lead the output into a program")
+					return errors.New("the backup is not text: name a file, or pipe the output into a program")
 				}
 				return write(docker.Out())
 			}
@@ -141,7 +141,7 @@ func passphrase(docker command.Cli, file string, anew bool) (string, error) {
 	}
 	again, err := askHidden(docker, "Once more: ")
 	if err == nil && again != word {
-		err = errors.New("the two are not the same")
+		err = errors.New("the passphrases do not match")
 	}
 	return word, err
 }

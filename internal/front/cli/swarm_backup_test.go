@@ -16,8 +16,8 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// TestBackupFile: a backup is there whole and for its owner alone, or what was there
-// before still is.
+// TestBackupFile checks that a backup is written completely and only readable by its owner, or else the
+// previous file is kept.
 func TestBackupFile(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -87,8 +87,7 @@ func TestBackupFile(t *testing.T) {
 	}
 }
 
-// TestKeysWithAPassphrase: a backup is restored with a key that has a passphrase of its own,
-// of SSH and of age.
+// TestKeysWithAPassphrase restores a backup with SSH and age keys that are encrypted with a passphrase.
 func TestKeysWithAPassphrase(t *testing.T) {
 	_, secret, err := ed25519.GenerateKey(nil)
 	if err != nil {

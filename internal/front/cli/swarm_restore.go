@@ -39,7 +39,7 @@ same tokens as before. A host that is in a swarm is refused.`,
 				defer f.Close()
 				in = f
 			} else if docker.In().IsTerminal() {
-				return errors.New("nothing is led into the command: name a file")
+				return errors.New("standard input is a terminal: name a file, or pipe the backup into the command")
 			}
 			plain, err := openBackup(docker, args[0], in, identity, passphrase)
 			if err != nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal opens a pseudo-terminal; what is written to tty can be read from screen.
+// terminal opens a pseudo-terminal. Data written to tty can be read from screen.
 func terminal(t *testing.T) (screen, tty *os.File) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -35,7 +35,7 @@ func terminal(t *testing.T) (screen, tty *os.File) {
 	return screen, tty
 }
 
-// shown runs a command on a terminal and returns what that is sent.
+// shown runs a command on a terminal and returns its output.
 func shown(t *testing.T, inv Invocation) string {
 	t.Helper()
 	screen, tty := terminal(t)
@@ -46,13 +46,13 @@ func shown(t *testing.T, inv Invocation) string {
 	for buf := make([]byte, 4096); ; {
 		n, err := screen.Read(buf)
 		all = append(all, buf[:n]...)
-		if err != nil { // EIO: nobody has the terminal open any more
+		if err != nil { // EIO: no process has the terminal open any more
 			return string(all)
 		}
 	}
 }
 
-func TestOtherHostsDoNotSteerTheTerminal(t *testing.T) {
+func TestControlCharactersAreReplaced(t *testing.T) {
 	const node = `{"ID":"n0","Description":{"Hostname":"\u001b]0;owned\u0007evil\u009b2J"},"Status":{"State":"ready"},"Spec":{"Availability":"active"}}`
 	host := daemonOf(t, map[string]string{"GET /nodes": "[" + node + "]", "GET /nodes/n0": node, "GET /info": `{"Swarm":{"NodeID":"n0"}}`})
 	t.Setenv("DOCKER_CONFIG", t.TempDir())

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// treeFor returns the commands that are made where args are typed.
+// treeFor returns the commands that are created for args.
 func treeFor(t *testing.T, args ...string) *cobra.Command {
 	t.Helper()
 	docker, err := command.NewDockerCli(command.WithInputStream(io.NopCloser(strings.NewReader(""))), command.WithCombinedStreams(io.Discard))
@@ -24,7 +24,7 @@ func treeFor(t *testing.T, args ...string) *cobra.Command {
 	return root
 }
 
-// usage is all that a command's help says, and that of all below it.
+// usage returns the help of a command and of all its subcommands.
 func usage(c *cobra.Command) string {
 	var text bytes.Buffer
 	c.SetOut(&text)
@@ -36,8 +36,8 @@ func usage(c *cobra.Command) string {
 	return text.String()
 }
 
-// What is typed finds the same command whether all were made or only it.
-func TestTheTypedCommandIsMade(t *testing.T) {
+// Arguments resolve to the same command whether all commands were created or only that one.
+func TestTypedCommandIsCreated(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	all := treeFor(t).Commands()
 	if len(all) < 50 {
@@ -57,8 +57,8 @@ func TestTheTypedCommandIsMade(t *testing.T) {
 	}
 }
 
-// Where somebody asks what there is, all is there.
-func TestAllCommandsAreMade(t *testing.T) {
+// Arguments that list commands create all of them.
+func TestAllCommandsAreCreated(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	all := len(treeFor(t).Commands())
 	for _, args := range [][]string{{"help"}, {"nosuch"}, {"manifest"}, {"completion", "bash"}, {cobra.ShellCompRequestCmd, ""}, {"daemon"}, {"install"}} {

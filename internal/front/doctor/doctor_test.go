@@ -32,7 +32,7 @@ func in(fs []Finding, about string) (out []Finding) {
 	return out
 }
 
-// TestExamine: what is wrong is found below what it is about, and says what helps.
+// TestExamine checks that each problem is reported by the right check, with a solution.
 func TestExamine(t *testing.T) {
 	modules := t.TempDir()
 	if err := os.Mkdir(filepath.Join(modules, "6.1"), 0o755); err != nil {

@@ -104,10 +104,10 @@ func (d *Doctor) disk() []Finding {
 	}
 	left := st.Bavail * uint64(st.Bsize)
 	if st.Bavail*100 < st.Blocks*littleRoom || left < littleLeft {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("%s has %d MB left", d.DataRoot, left>>20), Do: "remove what nobody uses with 'skep system prune', or make the disk larger"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("%s has %d MB left", d.DataRoot, left>>20), Do: "remove unused data with 'skep system prune', or make the disk larger"}}
 	}
 	if st.Files > 0 && st.Ffree*100 < st.Files*littleRoom {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has room for only %d more files", d.DataRoot, st.Ffree), Do: "remove what nobody uses with 'skep system prune'"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has room for only %d more files", d.DataRoot, st.Ffree), Do: "remove unused data with 'skep system prune'"}}
 	}
 	return nil
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// cable is a swarm's network of which the test says what passes.
+// cable is a fake swarm network. The test decides which packets pass.
 type cable struct {
 	mtu    int
 	passes func(from, to string, size int, encrypted bool) bool
 	deaf   func(from, to string) bool
-	old    string // a node that does not know the question
+	old    string // a node that does not support the request
 }
 
-// Ask implements Nodes. A node hears all that could come: only what was sent counts.
+// Ask implements Nodes. A node reports every packet that could arrive; only those that were sent count.
 func (c *cable) Ask(_ context.Context, node, _ string, req any) ([]byte, error) {
 	p := req.(cluster.Probe)
 	if node == c.old {
@@ -58,12 +58,13 @@ func (c *cable) sizes(of []int) (all []int) {
 	return all
 }
 
-// TestLook: what is wrong between nodes is found, said once, and no more than that.
-func TestLook(t *testing.T) {
+// TestPathProblemsAreReportedOnce checks that each problem between nodes is reported once, and that
+// nothing else is.
+func TestPathProblemsAreReportedOnce(t *testing.T) {
 	all := func(string, string, int, bool) bool { return true }
 	for name, c := range map[string]struct {
 		cable cable
-		want  []string // beginnings of texts
+		want  []string // prefixes of the texts
 	}{
 		"nothing": {cable{passes: all}, nil},
 		"one host's firewall": {cable{passes: func(_, to string, _ int, encrypted bool) bool { return to != "c" || encrypted }},
@@ -101,7 +102,8 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestRing: in a large swarm each node sends to no more than its part, and every node hears.
+// TestRing checks that in a large swarm each node sends to a limited number of nodes, and that every node
+// receives.
 func TestRing(t *testing.T) {
 	var nodes []string
 	for i := range 200 {
@@ -127,7 +129,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestPrintable: a node's words are no commands to the terminal of who reads them.
+// TestPrintable checks that text from a node cannot control the user's terminal.
 func TestPrintable(t *testing.T) {
 	found := judgeServices(map[string][]cluster.ServiceProbe{"a": {{Service: "web", Network: "app", Address: "\x1b[2J" + strings.Repeat("ü", maxText)}}}, nil, func(id string) string { return id })
 	for _, f := range printable(found) {

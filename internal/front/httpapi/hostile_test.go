@@ -27,8 +27,8 @@ import (
 // patience ends a test that hangs. No test asserts a time.
 const patience = 3 * time.Minute
 
-// mostMemory is the memory that the API may use for all clients together.
-const mostMemory = 384 << 20
+// maxMemory is the memory that the API may use for all clients together.
+const maxMemory = 384 << 20
 
 // busyEngine has a list of a megabyte and containers with endless output.
 type busyEngine struct{ fakeEngine }
@@ -231,7 +231,7 @@ func TestHostileClients(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&m)
 		t.Logf("%s: %d MB", by, m.HeapAlloc>>20)
-		if m.HeapAlloc > mostMemory {
+		if m.HeapAlloc > maxMemory {
 			t.Errorf("%s: all together hold %d MB", by, m.HeapAlloc>>20)
 		}
 	}

@@ -467,7 +467,7 @@ func (s *scope) showNetworks(ctx context.Context, all []network.Inspect) []netwo
 	return mine
 }
 
-// showNetwork hides who else is in a network that is not the client's.
+// showNetwork hides the other members of a network that is not the client's.
 func (s *scope) showNetwork(n network.Inspect) network.Inspect {
 	if !s.id.Owns(n.Labels) {
 		n.Containers, n.Services, n.Peers = nil, nil, nil

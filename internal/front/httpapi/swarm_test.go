@@ -25,7 +25,7 @@ import (
 // fakeSwarm is a manager that records the calls.
 type fakeSwarm struct {
 	noMember
-	Control  // nil: what is not below is not called
+	Control  // nil: only the methods below are called
 	calls    []string
 	networks []network.Inspect
 }

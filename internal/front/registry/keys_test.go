@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestIssue: who has a node's key comes in, at the names that were asked for; nobody
-// else does, and a node cannot pass for the registry.
+// TestIssue checks that only clients with a node's key are accepted, at the requested names, and that a
+// node cannot impersonate the registry.
 func TestIssue(t *testing.T) {
 	own, node, _, err := issue([]string{"localhost", "10.1.2.3"})
 	if err != nil {
@@ -36,7 +36,7 @@ func TestIssue(t *testing.T) {
 	}
 }
 
-// meet is a handshake; client trusts what came with its own key, as image.Store does.
+// meet runs a handshake. The client trusts the CA that came with its own key, as image.Store does.
 func meet(t *testing.T, host string, server, client []byte) error {
 	t.Helper()
 	config := func(blocks []byte) *tls.Config {

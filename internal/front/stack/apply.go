@@ -66,7 +66,7 @@ func (a *applier) apply(ctx context.Context, plan *Plan) error {
 				if left := a.undo(ctx); left != nil {
 					err = fmt.Errorf("%w\nsome of what this deploy had made is left: %w", err, left)
 				} else if len(a.undos) > 0 {
-					err = fmt.Errorf("%w\nwhat this deploy had made was taken away again", err)
+					err = fmt.Errorf("%w\nthe objects that this deploy had created were removed", err)
 				}
 			}
 			return err
@@ -210,7 +210,7 @@ func (a *applier) update(ctx context.Context, s Step) error {
 	}
 	r, err := a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: a.spec(s.Service), EncodedRegistryAuth: auth})
 	if err != nil && strings.Contains(err.Error(), "update out of sequence") {
-		err = fmt.Errorf("somebody has changed it since the plan was made: deploy again (%w)", err)
+		err = fmt.Errorf("it has been changed since the plan was made: deploy again (%w)", err)
 	}
 	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && s.imageChanges() && !strings.Contains(image, "@") {
 		a.warn([]string{unpinned(image)})
@@ -311,7 +311,7 @@ const maxRevision = 1000<<10 - 1 // the maximum size of a config
 
 func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	data, err := json.Marshal(r)
-	if len(data) > maxRevision { // the way back is worth more than the text
+	if len(data) > maxRevision { // being able to roll back matters more than keeping the Compose file
 		short := *r
 		short.File = ""
 		data, err = json.Marshal(&short)

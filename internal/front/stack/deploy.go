@@ -95,8 +95,8 @@ func (f *sourceFlags) ignored(w io.Writer, p compose.Files) error {
 	if f.strict {
 		return errs.Invalidf("a swarm cannot honour these fields of the Compose files:\n  %s", strings.Join(fields, "\n  "))
 	}
-	var short []string             // without which service: most are said of several
-	for _, field := range fields { // without the services' names, since most fields are in several services
+	var short []string // without the services' names, since most fields are in several services
+	for _, field := range fields {
 		if parts := strings.SplitN(field, ".", 3); len(parts) == 3 {
 			field = parts[2]
 		}

@@ -25,7 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
 )
 
-// fakeDocker is a command line whose daemon has networks alone.
+// fakeDocker is a command line whose daemon only has networks.
 type fakeDocker struct {
 	command.Cli
 	client.APIClient
@@ -77,7 +77,7 @@ func (f *fakeDocker) ServiceUpdate(_ context.Context, _ string, o client.Service
 	return r, nil
 }
 
-// plan makes the networks a, b and c, as far as they are not there.
+// plan plans the creation of those of the networks a, b and c that do not exist.
 func (f *fakeDocker) plan(context.Context) (*Plan, *State, error) {
 	if err := f.fails["plan"]; err != nil {
 		delete(f.fails, "plan")
@@ -92,12 +92,12 @@ func (f *fakeDocker) plan(context.Context) (*Plan, *State, error) {
 	return p, &State{}, nil
 }
 
-func TestADeployOutlivesTheLossOfTheLeader(t *testing.T) {
+func TestDeploySurvivesLeaderLoss(t *testing.T) {
 	gone := errs.Unavailablef("The swarm does not have a leader.")
 	f := &fakeDocker{fails: map[string]error{"b": gone}}
 	run := runFlags{detach: true}
 	err := run.carryOut(t.Context(), f, func(ctx context.Context) (*Plan, *State, error) {
-		if len(f.networks) == 1 && f.fails["told"] == nil { // the leader is still away at the first look
+		if len(f.networks) == 1 && f.fails["told"] == nil { // there is still no leader at the first retry
 			f.fails["told"] = gone
 			return nil, nil, gone
 		}
@@ -111,7 +111,7 @@ func TestADeployOutlivesTheLossOfTheLeader(t *testing.T) {
 		t.Errorf("nothing is said of a network that waits:\n%s", f.out.String())
 	}
 
-	// What is refused later takes away all that the deploy has made.
+	// A later refusal removes everything that the deployment has created.
 	f = &fakeDocker{fails: map[string]error{"b": gone, "c": errs.Invalidf("no")}}
 	run = runFlags{detach: true}
 	if err := run.carryOut(t.Context(), f, f.plan); err == nil || len(f.networks) > 0 {
@@ -119,8 +119,8 @@ func TestADeployOutlivesTheLossOfTheLeader(t *testing.T) {
 	}
 }
 
-// New credentials are sent for services that stay as they are, and change nothing else of
-// them. Where there are none the services keep what they have, and jobs do not run again.
+// New credentials are sent for unchanged services and change nothing else. Without credentials, services
+// keep their old ones. Jobs do not run again.
 func TestADeploySendsNewCredentials(t *testing.T) {
 	text := "services: {web: {image: registry.example/web}, public: {image: busybox}, once: {image: registry.example/once, deploy: {mode: replicated-job}}}"
 	s := newSwarmed()
@@ -150,7 +150,7 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 	}
 }
 
-func TestAPlanThatIsTooLargeToBeCheckedSaysSo(t *testing.T) {
+func TestPlanTooLargeToCheckIsReported(t *testing.T) {
 	for size, checked := range map[int]bool{1 << 10: true, maxProposal: false} {
 		f, asked := &fakeDocker{}, false
 		const text = "services: {web: {image: busybox, environment: {A: '${A}', B: '${A}', C: '${A}'}}}"
@@ -165,9 +165,9 @@ func TestAPlanThatIsTooLargeToBeCheckedSaysSo(t *testing.T) {
 	}
 }
 
-// A bridge network is one host's: the plan is refused before anything is made, also in a diff
+// A bridge network is local to a host, so the plan is refused before anything is created, also in a diff
 // and a dry run.
-func TestAStackHasNoNetworkOfOneHost(t *testing.T) {
+func TestHostLocalNetworkIsRefused(t *testing.T) {
 	for driver, refused := range map[string]bool{"bridge": true, "macvlan": true, "overlay": false, `""`: false} {
 		s := newSwarmed()
 		text := "services: {web: {image: busybox, networks: [front]}}\nnetworks: {front: {driver: " + driver + "}}"
@@ -178,7 +178,7 @@ func TestAStackHasNoNetworkOfOneHost(t *testing.T) {
 	}
 }
 
-// One Ctrl-C, which ends the context, ends the command while the files are read.
+// One Ctrl-C, which cancels the context, ends the command while it reads the files.
 func TestConfigEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in, typed := io.Pipe()

@@ -24,7 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
 )
 
-// anyPayload is a swarm that has every secret and config that it is asked for.
+// anyPayload is a swarm in which every requested secret and config exists.
 type anyPayload struct{ client.APIClient }
 
 func (anyPayload) SecretList(_ context.Context, o client.SecretListOptions) (r client.SecretListResult, err error) {
@@ -41,7 +41,7 @@ func (anyPayload) ConfigList(_ context.Context, o client.ConfigListOptions) (r c
 	return r, nil
 }
 
-// dockersSpecs returns the services that docker's own stack deploy makes of files.
+// dockersSpecs returns the services that docker's stack deploy creates from files.
 func dockersSpecs(t *testing.T, dir string, env []string, files ...string) (map[string]swarm.ServiceSpec, error) {
 	t.Helper()
 	details := types.ConfigDetails{WorkingDir: dir, Environment: map[string]string{}}
@@ -75,8 +75,8 @@ func dockersSpecs(t *testing.T, dir string, env []string, files ...string) (map[
 	return convert.Services(t.Context(), convert.NewNamespace("app"), config, anyPayload{})
 }
 
-// comparesWithDocker deploys files with docker's conversion and ours, and compares the
-// services field by field. It returns how many there were.
+// comparesWithDocker converts files with docker's code and with ours, and compares the services field by
+// field. It returns the number of services.
 func comparesWithDocker(t *testing.T, dir string, env []string, files ...string) int {
 	t.Helper()
 	theirs, err := dockersSpecs(t, dir, env, files...)
@@ -116,8 +116,8 @@ func comparesWithDocker(t *testing.T, dir string, env []string, files ...string)
 	return len(theirs)
 }
 
-// userSettings returns the settings of a service whose names its user chooses, without the help of
-// fields, which is under test too.
+// userSettings returns the settings of a service that have user-defined names. It does not use fields,
+// which is under test too.
 func userSettings(s *swarm.ServiceSpec) string {
 	c, options := s.TaskTemplate.ContainerSpec, map[string]string{}
 	if s.TaskTemplate.LogDriver != nil {
@@ -139,7 +139,7 @@ func changesNothingTheSecondTime(t *testing.T, want *compose.Stack) {
 	}
 	for _, service := range want.Services {
 		for _, ref := range service.Spec.TaskTemplate.ContainerSpec.Secrets {
-			if !own[ref.SecretName] { // one that is there before the stack
+			if !own[ref.SecretName] { // an object that exists before the stack
 				s.Secrets, own[ref.SecretName] = append(s.Secrets, Payload{ID: s.id(), Name: ref.SecretName}), true
 			}
 		}
@@ -150,7 +150,7 @@ func changesNothingTheSecondTime(t *testing.T, want *compose.Stack) {
 	}
 }
 
-// readsItsOwnConfig reads what config prints: it is the same stack.
+// readsItsOwnConfig checks that the output of config yields the same stack.
 func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 	t.Helper()
 	text, err := p.YAML()
@@ -179,8 +179,8 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 	}
 }
 
-// A file that docker's stack deploy takes makes the same services here.
-func TestFilesMakeTheServicesThatDockerMakes(t *testing.T) {
+// A file that docker's stack deploy accepts yields the same services here.
+func TestServicesMatchDockers(t *testing.T) {
 	logrus.SetOutput(io.Discard)
 	var files []string
 	for _, pattern := range []string{"testdata/*.yml", "../../../test/*/testdata/*/*.yml", "../../../test/*/testdata/*/*/*.y*ml"} {
@@ -205,7 +205,7 @@ func TestFilesMakeTheServicesThatDockerMakes(t *testing.T) {
 	}
 }
 
-// variations are ways to write the fields of a service that stacks use, a line a field.
+// variations are ways to write the common fields of a service, one line for each field.
 var variations = [][]string{
 	{`command: sleep 5`, `command: ["sh", "-c", "echo $$HOME"]`, `command: sh -c "echo 'a  b' $$X"`, `command: []`},
 	{`entrypoint: /run.sh -x`, `entrypoint: ["/run.sh"]`},
@@ -234,7 +234,7 @@ var variations = [][]string{
 	{`network_mode: bridge`}, {`links: [b]`}, {`shm_size: 64m`}, {`domainname: x`}, {`mac_address: "02:42:ac:11:65:43"`}, {`pid: host`}, {`userns_mode: host`},
 }
 
-// deployments are the same for what stands under deploy.
+// deployments are the same for the fields under deploy.
 var deployments = [][]string{
 	{`replicas: 3`, `replicas: 0`, `mode: global`, `mode: replicated`},
 	{`labels: {a: 1}`, `labels: ["a=1", "b=x=y"]`},
@@ -255,14 +255,14 @@ secrets: {k: {file: e.env}, outside: {external: true}}
 configs: {c: {file: e.env, name: "c-${TAG}"}}
 `
 
-// overrides are what a second file says of a service.
+// overrides are fields that a second file sets for a service.
 var overrides = [][]string{
 	{`ports: [{target: 80, published: 8080, mode: host}]`, `ports: [{target: 81, published: 8080}]`, `ports: ["8080:80", "8081:81"]`, `ports: ["53:54/udp"]`},
 	{`environment: {A: 2, NEW: x}`, `environment: ["B=2"]`}, {`labels: {a: 2}`}, {`user: other`}, {`restart: always`}, {`read_only: true`},
 	{`volumes: ["other:/data"]`, `volumes: ["./x:/x"]`}, {`image: "busybox:2"`}, {`networks: [back]`}, {`stop_grace_period: 3s`},
 }
 
-// someLines writes some of the lines, each with one of its ways.
+// someLines writes some of the lines, each in one of its variants.
 func someLines(r *rand.Rand, lines [][]string, indent string) string {
 	var b strings.Builder
 	for _, ways := range lines {
@@ -273,9 +273,9 @@ func someLines(r *rand.Rand, lines [][]string, indent string) string {
 	return b.String()
 }
 
-// Whatever fields a service has, and in which syntax, it is the one that docker makes,
-// and what config prints of it is the same service.
-func TestEveryWayToWriteAServiceMeansWhatItDoesToDocker(t *testing.T) {
+// For any fields in any syntax, the service is the same as docker's, and the output of config yields the
+// same service.
+func TestEveryServiceSyntaxMatchesDocker(t *testing.T) {
 	logrus.SetOutput(io.Discard)
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -287,7 +287,7 @@ func TestEveryWayToWriteAServiceMeansWhatItDoesToDocker(t *testing.T) {
 	}
 	write("e.env", "FROM=file\nA=file\n# comment\nURL=http://x/?a=b\n")
 	write("f.env", "FROM=other\n")
-	var alone []string // a service for each way
+	var alone []string // one service for each variant
 	for _, ways := range variations {
 		for _, way := range ways {
 			alone = append(alone, "    "+way+"\n")
@@ -299,7 +299,7 @@ func TestEveryWayToWriteAServiceMeansWhatItDoesToDocker(t *testing.T) {
 		}
 	}
 	r := rand.New(rand.NewPCG(7, 2))
-	var together, changed []string // services of several fields, and what a second file says of them
+	var together, changed []string // services with several fields, and overrides in a second file
 	for range 80 {
 		text := someLines(r, variations, "    ")
 		if d := someLines(r, deployments, "      "); d != "" {
@@ -307,7 +307,8 @@ func TestEveryWayToWriteAServiceMeansWhatItDoesToDocker(t *testing.T) {
 		}
 		together, changed = append(together, text), append(changed, someLines(r, overrides, "    "))
 	}
-	// Of several files docker keeps one port a number, whatever its protocol, and one target a config.
+	// When docker merges files, it keeps one port for each number, whatever its protocol, and one target
+	// for each config.
 	lost := strings.NewReplacer(`"53:53/udp", `, "", `[c, {`, `[{`)
 	var kept []string
 	for _, s := range together {

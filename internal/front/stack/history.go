@@ -133,7 +133,7 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 	for i, s := range plan.Steps {
 		switch {
 		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
-			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which somebody has removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
+			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
 		case s.Revision != nil:
 			plan.Steps[i].Revision.Note, plan.Steps[i].Revision.File = "back to "+strconv.Itoa(r.Number), r.File
 		}

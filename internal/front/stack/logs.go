@@ -40,8 +40,8 @@ func logsCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-// showLogs prints what the services have written so far in the order of time. When it
-// follows, more comes as it arrives.
+// showLogs prints the logs of the services in chronological order. With --follow, it then prints new lines
+// as they arrive.
 func showLogs(ctx context.Context, docker command.Cli, stack string, only []string, o client.ServiceLogsOptions) error {
 	services, err := pick(ctx, docker.Client(), stack, only)
 	if err != nil {
@@ -72,7 +72,7 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	if err != nil || !o.Follow || ctx.Err() != nil {
 		return cmp.Or(err, missing)
 	}
-	if missing != nil { // as of a node that is down: what runs elsewhere is followed
+	if missing != nil { // for example, a node is down; follow the tasks on the others
 		fmt.Fprintln(docker.Err(), plain(missing.Error()))
 	}
 	var one sync.Mutex
@@ -97,12 +97,12 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	return all.Wait()
 }
 
-// history prints the lines of all logs, or so many of the last, in the order of time. It also
-// returns why some of them are missing.
+// history prints the lines of all logs in chronological order, or only the last ones if last is not
+// negative. It also returns why some lines are missing.
 func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last int) (missing, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var all errgroup.Group // the log of one service is shown without that of another
+	var all errgroup.Group // an error in one service's log does not cancel the others
 	sources := make([]logmerge.Source[logLine], len(logs))
 	for i, l := range logs {
 		lines := make(chan logmerge.Line[logLine])
@@ -131,16 +131,16 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last
 	return missing, err
 }
 
-// log is one service's: it knows whose each line is.
+// log reads the log of one service and attributes each line to its task.
 type log struct {
 	docker  command.Cli
 	service swarm.Service
 	name    string
 	head    func(who string) string
-	raw     bool              // no details in front of lines
-	slots   map[string]string // of tasks, by id
+	raw     bool              // lines have no details
+	slots   map[string]string // by task id
 
-	// What history has read: the times of the first and the last line, and of each task's last.
+	// The times of the first and the last line that history has read, and of each task's last line.
 	first, last time.Time
 	until       map[string]time.Time
 }
@@ -148,7 +148,7 @@ type log struct {
 // maxSkew is how far the clocks of nodes may be apart for a log to be followed without a gap.
 const maxSkew = time.Minute
 
-// note keeps in mind that history has read a line.
+// note records that history has read a line.
 func (l *log) note(line logLine) {
 	if line.Stamp == "" {
 		return
@@ -159,7 +159,7 @@ func (l *log) note(line logLine) {
 	l.last, l.until[line.Task] = line.Time, line.Time
 }
 
-// had reports whether history has read a line, or left it out as one before the last.
+// had reports whether history has read a line, or has skipped it because of --tail.
 func (l *log) had(line logLine) bool {
 	return line.Stamp != "" && (line.Time.Before(l.first) || !line.Time.After(l.until[line.Task]))
 }
@@ -183,7 +183,7 @@ func (l *log) read(ctx context.Context, o client.ServiceLogsOptions, yield func(
 	})
 }
 
-// print writes a line with the name of its service and the number of its task in front.
+// print writes a line, prefixed with the name of its service and the slot of its task.
 func (l logLine) print(ctx context.Context, stamped bool) error {
 	who, text := l.name, l.Text
 	if l.Task != "" {

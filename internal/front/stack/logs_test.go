@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// logging is a daemon with the services web and db, whose logs are written in turn.
+// logging is a daemon with the services web and db, whose log lines alternate.
 type logging struct {
 	fakeDocker
 	mu       sync.Mutex
@@ -45,7 +45,7 @@ func frame(to *bytes.Buffer, task string, at int64, text string) {
 
 func (l *logging) ServiceLogs(_ context.Context, id string, o client.ServiceLogsOptions) (client.ServiceLogsResult, error) {
 	var out bytes.Buffer
-	if o.Follow { // the rest comes as it is written
+	if o.Follow { // the rest is streamed
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.followed = append(l.followed, o)
@@ -68,7 +68,7 @@ func (l *logging) ServiceLogs(_ context.Context, id string, o client.ServiceLogs
 	return io.NopCloser(&out), nil
 }
 
-func TestTheLogOfAStackIsInTheOrderOfTime(t *testing.T) {
+func TestStackLogsAreChronological(t *testing.T) {
 	for tail, want := range map[string]string{
 		"all": "web.1 | line 0|db.1  | line 1|web.1 | line 2|db.1  | line 3|web.1 | line 4|db.1  | line 5", "3": "db.1  | line 3|web.1 | line 4|db.1  | line 5", "0": "",
 	} {
@@ -80,9 +80,9 @@ func TestTheLogOfAStackIsInTheOrderOfTime(t *testing.T) {
 	}
 }
 
-// Following begins where the log so far has ended, for each task by its own clock, and also
-// when a node that has a part of the log is down.
-func TestTheLogOfAStackIsFollowedWithoutAGap(t *testing.T) {
+// Following continues where the history ended, for each task by its own clock, even if a node with a part
+// of the log is down.
+func TestStackLogsAreFollowedWithoutAGap(t *testing.T) {
 	l := &logging{}
 	if err := showLogs(t.Context(), l, "app", []string{"db"}, client.ServiceLogsOptions{Tail: "2", Follow: true}); err != nil {
 		t.Fatal(err)

@@ -29,7 +29,7 @@ func stackOf(t testing.TB, text string, env ...string) *compose.Stack {
 		t.Fatalf("%v in\n%s", err, text)
 	}
 	for i, p := range s.Secrets {
-		s.Secrets[i].Sum = configSum(p.Data) // seal's are slow on purpose
+		s.Secrets[i].Sum = configSum(p.Data) // the real checksums are slow on purpose
 	}
 	for i, p := range s.Configs {
 		s.Configs[i].Sum = configSum(p.Data)
@@ -37,7 +37,7 @@ func stackOf(t testing.TB, text string, env ...string) *compose.Stack {
 	return s
 }
 
-// swarmed is a swarm as far as plans know it.
+// swarmed is the part of a swarm that plans see.
 type swarmed struct {
 	State
 	ids int
@@ -45,8 +45,7 @@ type swarmed struct {
 
 func (s *swarmed) id() string { s.ids++; return fmt.Sprint("id", s.ids) }
 
-// do carries out a plan as a swarm would: it fills in what specs leave open, and
-// refuses to remove what is in use.
+// do applies a plan as a swarm would: it fills in defaults, and refuses to remove objects that are in use.
 func (s *swarmed) do(t testing.TB, p *Plan) {
 	t.Helper()
 	for _, step := range p.Steps {
@@ -119,7 +118,7 @@ func (s *swarmed) remove(t testing.TB, step Step) {
 	}
 }
 
-// filled is a spec as a swarm shows it.
+// filled returns a spec with the defaults that a swarm fills in.
 func (s *swarmed) filled(t testing.TB, spec swarm.ServiceSpec) swarm.ServiceSpec {
 	t.Helper()
 	raw, err := json.Marshal(spec)
@@ -268,8 +267,9 @@ func TestPlanShowsAddedSettingsAsWritten(t *testing.T) {
 	}
 }
 
-// What a file or another host says is text, and only the plan's own colours are more.
-func TestAPlanDoesNotSteerTheTerminal(t *testing.T) {
+// Text from files and other hosts is printed without control characters. Only the plan's own colours
+// remain.
+func TestPlanHasNoControlCharacters(t *testing.T) {
 	s := newSwarmed()
 	s.deploy(t, `services: {web: {image: nginx, environment: {A: "x"}}}`, false)
 	p := NewPlan(withVersionNames(stackOf(t, `services: {web: {image: nginx, environment: {A: "\e[2Jy"}}}`), &s.State), &s.State, false)
@@ -295,9 +295,9 @@ func TestRestartWithWhatItDependsOn(t *testing.T) {
 	}
 }
 
-// TestAPlanThatWasCarriedOutLeavesNothingToDo: whatever a stack was, planning it
-// again after applying yields nothing, old versions and revisions included.
-func TestAPlanThatWasCarriedOutLeavesNothingToDo(t *testing.T) {
+// TestAppliedPlanLeavesNothingToDo checks that for any earlier stack, planning again after applying yields
+// nothing, old versions and revisions included.
+func TestAppliedPlanLeavesNothingToDo(t *testing.T) {
 	for seed := range uint64(8) {
 		r, s := rand.New(rand.NewPCG(seed, 1)), newSwarmed()
 		for range 15 {
@@ -344,9 +344,9 @@ func someStack(r *rand.Rand) string {
 	return b.String()
 }
 
-// TestDockersOwnStackIsTheSame compares a Compose file with what Docker's swarm shows
+// TestStackDeployedByDockerIsUnchanged compares a Compose file with what Docker's swarm shows
 // after docker's own deploy of it.
-func TestDockersOwnStackIsTheSame(t *testing.T) {
+func TestStackDeployedByDockerIsUnchanged(t *testing.T) {
 	raw, err := os.ReadFile("testdata/docker-services.json")
 	if err != nil {
 		t.Fatal(err)
@@ -376,7 +376,7 @@ func TestDockersOwnStackIsTheSame(t *testing.T) {
 	}
 }
 
-func TestSealsAreOfOneSwarmAndName(t *testing.T) {
+func TestChecksumsDependOnSwarmAndName(t *testing.T) {
 	seen := map[string]bool{}
 	for _, swarm := range []string{"one", "two"} {
 		s := &compose.Stack{Secrets: []compose.Payload{{Name: "a", Data: []byte("x")}, {Name: "b", Data: []byte("x")}, {Name: "a", Data: []byte("y")}}}
@@ -394,7 +394,8 @@ func TestSealsAreOfOneSwarmAndName(t *testing.T) {
 	}
 }
 
-// A node refuses a task that wants a volume otherwise than it is: the service would stop.
+// A node rejects a task whose volume options differ from the existing volume's, which would stop the
+// service.
 func TestAVolumeInUseKeepsItsOptions(t *testing.T) {
 	const files = `
 services:
@@ -423,8 +424,8 @@ volumes: {data: {driver_opts: {type: nfs, device: "${DEVICE}"}}}
 	}
 }
 
-// Swarms taken over from Docker have mounts with a slash at their end.
-func TestASlashAtTheEndOfATargetMeansNothing(t *testing.T) {
+// Swarms migrated from Docker have mount targets with a trailing slash.
+func TestTrailingSlashOfTargetIsIgnored(t *testing.T) {
 	s := newSwarmed()
 	const files = "services: {a: {image: b, volumes: ['data:/data/', '/x:/y/']}}\nvolumes: {data: }"
 	s.deploy(t, files, false)

@@ -7,14 +7,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// task is one of a service's, made so many seconds ago.
+// task returns a task of a service with the given age in seconds.
 func task(slot, age int, wanted, state swarm.TaskState, why string) swarm.Task {
 	t := swarm.Task{ID: string(state), Slot: slot, DesiredState: wanted, Status: swarm.TaskStatus{State: state, Err: why}}
 	t.CreatedAt = time.Unix(int64(1000-age), 0)
 	return t
 }
 
-func TestWhatKeepsAServiceFromServing(t *testing.T) {
+func TestReasonsForMissingTasks(t *testing.T) {
 	const run, down = swarm.TaskStateRunning, swarm.TaskStateShutdown
 	two := uint64(2)
 	plain := swarm.ServiceSpec{Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &two}}}
@@ -77,9 +77,8 @@ func TestWhatKeepsAServiceFromServing(t *testing.T) {
 	}
 }
 
-// An image that was missing has been loaded: a stack deployed again is not judged by
-// the tasks that ended for want of it.
-func TestWhatEndedBeforeADeployDoesNotCount(t *testing.T) {
+// A missing image has been loaded. The next deployment ignores the tasks that failed without it.
+func TestFailuresBeforeADeployDoNotCount(t *testing.T) {
 	old := swarm.Service{ID: "s1", Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "old"}}}
 	young := swarm.Service{ID: "s2", Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "young"}}}
 	w := newWatcher(nil, "x", &State{Services: []swarm.Service{old}})

@@ -114,7 +114,7 @@ func TestScreensFit(t *testing.T) {
 	p.shows("host1 · 1 node · 1000 services", "! web005: 1/3 tasks run: no suitable node[2J (insufficient", "!web005", "0.05", "5.0M", "Problems (1)")
 }
 
-func TestWaysThroughTheViews(t *testing.T) {
+func TestNavigation(t *testing.T) {
 	p := newPage(t, 10)
 	p.keys("3")
 	p.shows("shop0", "shop1", "13/15")

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/buildkit/client"
 )
 
-// TestFilesOfAContext: a Dockerfile may be called so in lower case, and what is wrong with
-// the list of ignored files is told with its line.
+// TestFilesOfAContext checks that the name of the Dockerfile may be in lower case, and that an error in
+// the ignore file names its line.
 func TestFilesOfAContext(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
@@ -28,7 +28,7 @@ func TestFilesOfAContext(t *testing.T) {
 	if _, err := add(); err == nil || !strings.Contains(err.Error(), filepath.Join(dir, "Dockerfile")) {
 		t.Errorf("without a Dockerfile: %v", err)
 	}
-	for _, name := range []string{"dockerfile", "Dockerfile"} { // the second goes first
+	for _, name := range []string{"dockerfile", "Dockerfile"} { // the second takes precedence
 		write(name, "FROM scratch")
 		if opt, err := add(); err != nil || opt.FrontendAttrs["filename"] != name {
 			t.Errorf("%s: %+v, %v", name, opt.FrontendAttrs, err)

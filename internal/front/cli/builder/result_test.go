@@ -48,7 +48,8 @@ func TestAnnotations(t *testing.T) {
 	}
 }
 
-// TestLoadStoresTheImageToo: with --load, the daemon has the image whatever else is made of the result.
+// TestLoadStoresTheImageToo checks that --load stores the image in the daemon, whatever other outputs
+// there are.
 func TestLoadStoresTheImageToo(t *testing.T) {
 	for flags, want := range map[string]string{
 		"":                                    "moby",
@@ -102,8 +103,9 @@ func TestBuildResult(t *testing.T) {
 	}
 }
 
-// TestContextsAreToldApart: what the daemon keeps of one directory is not made into another's.
-func TestContextsAreToldApart(t *testing.T) {
+// TestContextsHaveDistinctKeys checks that the daemon does not reuse the cached files of one directory for
+// another.
+func TestContextsHaveDistinctKeys(t *testing.T) {
 	one, other := t.TempDir(), t.TempDir()
 	for _, dir := range []string{one, other} {
 		if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), nil, 0o600); err != nil {

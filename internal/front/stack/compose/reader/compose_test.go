@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
-// files writes files into a folder of the test and returns it.
+// files writes files to a temporary directory and returns it.
 func files(t testing.TB, named map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -32,7 +32,7 @@ func files(t testing.TB, named map[string]string) string {
 	return dir
 }
 
-// load reads c.yml of some files as the stack app.
+// load loads c.yml from the given files as the stack app.
 func load(t testing.TB, named map[string]string, change func(*compose.Source)) (*compose.Stack, *Project, error) {
 	t.Helper()
 	dir := files(t, named)
@@ -106,7 +106,7 @@ func TestPorts(t *testing.T) {
 	for text, has := range map[string]string{
 		`["99999:80"]`:                           "99999",
 		`[{target: 80, published: "9000-8000"}]`: "9000-8000",
-		`[{target: 80, published: "1-65535"}]`:   "1000 at the most",
+		`[{target: 80, published: "1-65535"}]`:   "at most 1000 ports",
 		`[{target: 70000}]`:                      "70000",
 	} {
 		refused(t, "services: {a: {image: busybox, ports: "+text+"}}", has)
@@ -140,7 +140,7 @@ func refused(t *testing.T, text, has string) {
 	}
 }
 
-// What `docker compose config` prints is a Compose file like any other.
+// The output of `docker compose config` is a valid Compose file.
 func TestOutputOfComposeConfig(t *testing.T) {
 	s := read1(t, `
 name: shop
@@ -167,7 +167,7 @@ secrets: {k: {name: shop_k, environment: KEY}}
 	equal(t, "default: null", read1(t, "services: {a: {image: b}}\nnetworks: {default: null}").Networks[0].Name, "app_default")
 }
 
-// What config prints can be deployed, and is the same stack.
+// The output of config can be deployed and yields the same stack.
 func TestConfigIsAFixedPoint(t *testing.T) {
 	text := map[string]string{"c.yml": `
 services:
@@ -309,7 +309,8 @@ services:
 	}
 }
 
-// TestJobs: a service whose end another waits for is a job, whatever the file calls it.
+// TestJobs checks that a service is a job if another waits for its completion, whatever mode the file
+// gives it.
 func TestJobs(t *testing.T) {
 	s, p, err := load(t, map[string]string{"c.yml": `
 services:
@@ -341,14 +342,14 @@ services:
 	refused(t, "services: {a: {image: b, deploy: {mode: global-job, replicas: 2}}}", "replicas can only be used with replicated or replicated-job mode")
 }
 
-// The same stack comes of the same file, whatever the order of what it says.
-func TestOrderMeansNothing(t *testing.T) {
+// A file yields the same stack whatever the order of its fields.
+func TestFieldOrderDoesNotMatter(t *testing.T) {
 	one := `services: {a: {image: b, environment: {X: 1, Y: 2}, ports: ["53:53/udp", "53:53/tcp"], networks: [n, m], extra_hosts: ["x:1.1.1.1", "y:2.2.2.2"], ulimits: {nofile: 5, nproc: 6}}, b: {image: b}}
 networks: {n: , m: }`
 	other := `networks: {m: , n: }
 services: {b: {image: b}, a: {ulimits: {nproc: 6, nofile: 5}, networks: [m, n], ports: ["53:53/tcp", "53:53/udp"], extra_hosts: ["y:2.2.2.2", "x:1.1.1.1"], environment: ["Y=2", "X=1"], image: b}}`
 	want, _ := json.Marshal(read1(t, one))
-	for range 5 { // maps have another order each time
+	for range 5 { // the order of maps is random
 		got, _ := json.Marshal(read1(t, other))
 		equal(t, "stack", string(got), string(want))
 	}
@@ -390,7 +391,7 @@ services:
 	refused(t, "jobs: {a: {image: b}}\nservices: {a: {image: b}}", "jobs")
 }
 
-// A Compose file may come from anywhere.
+// Compose files may come from untrusted sources.
 func TestHostileFiles(t *testing.T) {
 	bomb := "x-a: &a [1,1,1,1,1,1,1,1,1,1]\n"
 	for c := 'b'; c < 'm'; c++ {
@@ -460,7 +461,8 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestSwap: a file says it together with the memory, a swarm without.
+// TestSwap checks the conversion of the swap limit, which includes memory in a Compose file but not in a
+// swarm.
 func TestSwap(t *testing.T) {
 	for text, want := range map[string]int64{"mem_limit: 64m, memswap_limit: 96m": 32 << 20, "mem_limit: 64m, memswap_limit: 64m": 0, "memswap_limit: -1": -1} {
 		got := read1(t, "services: {a: {image: busybox, "+text+"}}").Services[0].Spec.TaskTemplate.Resources.SwapBytes

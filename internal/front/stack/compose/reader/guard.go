@@ -22,11 +22,11 @@ const maxDirs = 1000 // directories with files
 // guard limits the files that compose-go reads in addition to the given ones. compose-go calls it
 // as a resource loader, for each file that is included or extended.
 type guard struct {
-	asked map[string]bool              // names
+	asked map[string]bool              // names that compose-go has requested
 	seen  map[string]bool              // paths of Compose files
-	read  map[string]bool              // and of files of variables
-	dirs  []string                     // where files have been found: names are relative to one of them
-	look  func(variables string) error // refuses a file of variables that is too large, or becomes so
+	read  map[string]bool              // paths of env files
+	dirs  []string                     // directories in which files were found; names are relative to one of them
+	look  func(variables string) error // refuses an env file that is too large, before or after expansion
 	err   error
 
 	literal bool // variables are not replaced, so compose-go calls no casts

@@ -183,7 +183,7 @@ func (p *Project) note(format string, args ...any) {
 	}
 }
 
-// listening is held by the reader that gets the messages of the process's logger.
+// listening is held by the reader that receives the messages of the global logger.
 var listening sync.Mutex
 
 // listen turns compose-go's log messages into notes.
@@ -224,11 +224,11 @@ func (n noting) Fire(e *logrus.Entry) error {
 // details reads the given files and their variables.
 func (p *Project) details(src compose.Source) (d types.ConfigDetails, err error) {
 	if len(src.Files) > maxFiles {
-		return d, errs.Invalidf("%d Compose files are given: %d may be", len(src.Files), maxFiles)
+		return d, errs.Invalidf("%d Compose files are given: the maximum is %d", len(src.Files), maxFiles)
 	}
 	first := src.Files[0]
 	if first == "-" { // relative paths are relative to the working directory
-		first = "stdin" // beside it is where the command was typed
+		first = "stdin" // a name in the working directory
 	}
 	if first, err = filepath.Abs(first); err != nil {
 		return d, err

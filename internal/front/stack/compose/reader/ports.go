@@ -27,7 +27,7 @@ func (c converter) endpoint(s types.ServiceConfig, mode string) (_ *swarm.Endpoi
 	}
 	for _, p := range ports {
 		if p.Target == 0 || p.Target > 65535 {
-			return nil, nil, errs.Invalidf("port %d is none: 1 to 65535 are", p.Target)
+			return nil, nil, errs.Invalidf("invalid port %d: it must be between 1 and 65535", p.Target)
 		}
 		from, to, err := portRange(p.Published)
 		if err != nil {
@@ -72,7 +72,7 @@ func portRange(published string) (from, to uint64, err error) {
 		to, err = strconv.ParseUint(last, 10, 16)
 	}
 	if err != nil || to < from || to-from >= maxRange {
-		return 0, 0, errs.Invalidf("published port %q is none: 1 to 65535 are, and a range is first-last, of %d at the most", published, maxRange)
+		return 0, 0, errs.Invalidf("invalid published port %q: it must be between 1 and 65535, or a range FIRST-LAST of at most %d ports", published, maxRange)
 	}
 	return from, to, nil
 }

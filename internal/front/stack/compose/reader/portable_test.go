@@ -7,14 +7,15 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
-// alone makes a text the only file, as one from another computer.
+// alone makes text the only Compose file, like one uploaded from another computer.
 func alone(text string) func(*compose.Source) {
 	return func(src *compose.Source) {
 		src.Files, src.Stdin, src.Environ, src.Alone = []string{"-"}, strings.NewReader(text), nil, true
 	}
 }
 
-// TestAFileFromAnotherComputerReadsNoOthers: they would be those of the computer that reads it.
+// TestAFileFromAnotherComputerReadsNoOthers checks that references to files are refused, since they would
+// be resolved on the computer that reads the Compose file.
 func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 	for name, text := range map[string]string{
 		"include":         "include: [/etc/hostname]\nservices: {a: {image: b}}",
@@ -35,8 +36,9 @@ func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 	}
 }
 
-// TestAPortableFileIsWhole: it makes the same services elsewhere, without the files beside it.
-func TestAPortableFileIsWhole(t *testing.T) {
+// TestPortableFileIsSelfContained checks that a portable file yields the same services elsewhere, without
+// the files beside it.
+func TestPortableFileIsSelfContained(t *testing.T) {
 	was, p, err := load(t, map[string]string{
 		"c.yml": "services: {a: {image: 'b:$SHELL_HAS', env_file: e.env, configs: [c], secrets: [s]}}\n" +
 			"configs: {c: {file: c.txt}}\nsecrets: {s: {file: s.txt}}",

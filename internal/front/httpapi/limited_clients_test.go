@@ -23,7 +23,8 @@ func (h *hostOfTwo) Stats(context.Context, string) (container.StatsResponse, err
 	return container.StatsResponse{}, nil
 }
 
-// TestProgramsWorkWithLimitedRights sends the requests of programs that people give a part of the API.
+// TestProgramsWorkWithLimitedRights sends the requests of programs that are commonly given limited access
+// to the API.
 func TestProgramsWorkWithLimitedRights(t *testing.T) {
 	const base = "/_ping /version /info /events /containers/json?all=1 /containers/own-container/json "
 	programs := map[string]struct {

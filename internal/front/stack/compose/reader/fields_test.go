@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
-// noted loads a file that is taken, with what is said of it.
+// noted loads a valid file and also returns the notes about it.
 func noted(t *testing.T, named map[string]string, change func(*compose.Source)) (*compose.Stack, string) {
 	t.Helper()
 	s, p, err := load(t, named, change)
@@ -73,7 +73,7 @@ func TestPortsOfALaterFileReplaceThoseBefore(t *testing.T) {
 		equal(t, text, got, want)
 		equal(t, "addresses", service(t, s, "a").Spec.Labels["skep.publish.address"], "127.0.0.1:9000/tcp,192.0.2.1:9000/tcp")
 	}
-	// In one file both are meant, and the swarm says what is wrong.
+	// Within one file both ports are kept, and the swarm reports the conflict.
 	equal(t, "one file", len(ports(service(t, read1(t, "services: {a: {image: b, ports: ['8080:80', '8080:81']}}"), "a"))), 2)
 }
 
@@ -145,8 +145,8 @@ func TestAVolumeMayHaveANameOfOneLetter(t *testing.T) {
 	refused(t, "services: {a: {image: b, volumes: ['d:/data']}}", "undefined volume d")
 }
 
-// What is honoured is not called ignored, in whichever syntax it stands.
-func TestHonouredFieldsAreNotCalledIgnored(t *testing.T) {
+// Supported fields are not reported as ignored, in any syntax.
+func TestSupportedFieldsAreNotReportedAsIgnored(t *testing.T) {
 	for _, text := range []string{
 		"env_file: e.env", "env_file: [e.env]", "env_file: [{path: e.env, required: false, format: raw}]", "label_file: e.env", "label_file: [e.env]", "restart: always",
 		"extends: {service: b}", "depends_on: [b]", "networks: [default]", "networks: {default: {aliases: [x]}}", "ulimits: {nofile: 5}", "ulimits: {nofile: {soft: 5, hard: 6}}",
@@ -162,7 +162,7 @@ func TestHonouredFieldsAreNotCalledIgnored(t *testing.T) {
 	}
 }
 
-// What config prints is a Compose file: read again, each $ is where it was.
+// The output of config keeps every $ when it is read again.
 func TestConfigKeepsDollars(t *testing.T) {
 	named := map[string]string{"c.yml": `
 services: {a: {image: b, command: ["sh", "-c", "echo $$HOME $${X}"], environment: {PRICE: "a$$b"}, env_file: e.env, labels: {"$k": "^(.*)$$"}}}
@@ -194,8 +194,8 @@ configs: {c: {content: "$$B"}}`, "e.env": "HASH='$apr1$x'\n"}
 	}
 }
 
-// Env files follow the Compose specification, in which a $ begins a variable; who means
-// the sign itself is told where it is taken for one.
+// Env files follow the Compose specification, in which $ begins a variable. Users who meant a literal $
+// are told where it was read as a variable.
 func TestUnsetVariablesInEnvFilesAreNamed(t *testing.T) {
 	s, notes := noted(t, map[string]string{
 		"c.yml": "services: {a: {image: b, env_file: e.env}}", "e.env": "B=x\n\nPASSWORD=pa$word\nSET=$B\nQUOTED='pa$word2'\nDEFAULT=${NONE:-d}\n", ".env": "X=a$unset\n",
