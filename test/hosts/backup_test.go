@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestBackup: the only manager is lost with its disk. A new host at its address makes
-// the swarm again of a backup; the worker finds it, and its container has run on.
+// TestBackup loses the only manager with its disk and restores the swarm from a backup on a new
+// host at the same address. The worker reconnects, and its container keeps running.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
@@ -47,7 +47,7 @@ func TestBackup(t *testing.T) {
 	}
 	f.refused(1, "already part of a swarm", "m1", "swarm restore --passphrase-file "+word+" "+file)
 
-	f.restorable("m1")
+	f.checkRestore("m1")
 	f.skep("machine", "rm", "-f", "m1")
 	f.skep("machine", "create", "new") // gets the address that is free
 	for name, b := range map[string][]byte{"cut": b[:len(b)-100], "changed": append(bytes.Clone(b[:len(b)-1]), b[len(b)-1]^1), "other": []byte("hello")} {
@@ -84,9 +84,9 @@ func TestBackup(t *testing.T) {
 	}
 }
 
-// restorable makes a backup and a swarm of it on a host of its own: what users made is
-// there, all of it.
-func (f *fleet) restorable(manager string) {
+// checkRestore restores a backup of manager on a spare host and checks that it has the same
+// services, configs, secrets and networks.
+func (f *fleet) checkRestore(manager string) {
 	f.t.Helper()
 	dir := f.t.TempDir()
 	file, word := filepath.Join(dir, "swarm.age"), filepath.Join(dir, "word")

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// rawAPI speaks plain HTTP with a machine's engine, as no client does.
+// rawAPI sends raw HTTP requests to a machine's engine, including ones that no real client sends.
 type rawAPI struct {
 	f       *fleet
 	machine string
@@ -60,7 +60,7 @@ func (a *rawAPI) send(method, path string, body io.Reader, header ...string) (in
 	return resp.StatusCode, out
 }
 
-// refused sends a request that must be answered with code and these words.
+// refused sends a request that must fail with the status code and with words in its body.
 func (a *rawAPI) refused(code int, words, method, path, body string, header ...string) {
 	a.f.t.Helper()
 	var r io.Reader
@@ -74,8 +74,8 @@ func (a *rawAPI) refused(code int, words, method, path, body string, header ...s
 	}
 }
 
-// seen is all that the machine shows; what is refused must not change it.
-func (a *rawAPI) seen() string {
+// snapshot returns the state that the machine's API shows. A refused request must not change it.
+func (a *rawAPI) snapshot() string {
 	a.f.t.Helper()
 	var all []string
 	for _, path := range []string{"/swarm", "/services", "/tasks", "/networks", "/secrets", "/configs", "/containers/json?all=1", "/volumes", "/images/json?all=1"} {
@@ -88,23 +88,23 @@ func (a *rawAPI) seen() string {
 		if err := json.Unmarshal(raw, &v); err != nil {
 			a.f.t.Fatal(path, err)
 		}
-		raw, _ = json.Marshal(still(v))
+		raw, _ = json.Marshal(withoutStatus(v))
 		all = append(all, path+" "+string(raw))
 	}
 	return strings.Join(all, "\n")
 }
 
-// still leaves out what time alone changes.
-func still(v any) any {
+// withoutStatus removes the Status fields, which change with time alone.
+func withoutStatus(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
-		delete(v, "Status") // of a container: up for so long; of a task: since
+		delete(v, "Status") // a container's uptime, a task's timestamp
 		for k := range v {
-			v[k] = still(v[k])
+			v[k] = withoutStatus(v[k])
 		}
 	case []any:
 		for i := range v {
-			v[i] = still(v[i])
+			v[i] = withoutStatus(v[i])
 		}
 	}
 	return v
@@ -112,8 +112,8 @@ func still(v any) any {
 
 func quote(s string) string { b, _ := json.Marshal(s); return string(b) }
 
-// TestBadInput sends a running swarm what nobody should. Each thing is refused
-// with the right status and a sentence, changes nothing, and ends no daemon.
+// TestBadInput sends invalid and hostile input to a running swarm. Each input is refused with the
+// right status and a message, changes nothing, and crashes no daemon.
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "x1", "o1")
@@ -123,24 +123,24 @@ func TestBadInput(t *testing.T) {
 	f.do("m1", "service create --name web --no-resolve-image --replicas 2 --publish 8080:80 skep/whoami")
 	f.running("m1", "web", 2)
 	f.do("m1", "run -d --name box skep/whoami")
-	pid := daemons(f)
+	pid := daemonPIDs(f)
 
 	t.Run("requests", func(t *testing.T) { badRequests(f.in(t)) })
-	t.Run("bent", func(t *testing.T) { bentServices(f.in(t)) })
+	t.Run("bent", func(t *testing.T) { unrunnableServices(f.in(t)) })
 	t.Run("names", func(t *testing.T) { badNames(f.in(t)) })
 	t.Run("archives", func(t *testing.T) { badArchives(f.in(t)) })
 	t.Run("join", func(t *testing.T) { badJoins(f.in(t)) })
 	t.Run("ports", func(t *testing.T) { badPeers(f.in(t)) })
 	t.Run("secrecy", func(t *testing.T) { secrecy(f.in(t)) })
 
-	if now := daemons(f); now != pid {
+	if now := daemonPIDs(f); now != pid {
 		t.Errorf("a daemon has ended: %s, before %s", now, pid)
 	}
 	f.running("m1", "web", 2)
 }
 
-// daemons are the daemons' process numbers.
-func daemons(f *fleet) string {
+// daemonPIDs returns the process IDs of the daemons.
+func daemonPIDs(f *fleet) string {
 	var all []string
 	for _, m := range []string{"m1", "w1", "x1", "o1"} {
 		raw, err := os.ReadFile(filepath.Join(f.root, m, "machine.json"))
@@ -160,7 +160,7 @@ func daemons(f *fleet) string {
 
 func badRequests(f *fleet) {
 	a := f.api("m1")
-	before := a.seen()
+	before := a.snapshot()
 	_, raw := a.send("GET", "/services/web", nil)
 	var web struct {
 		ID      string
@@ -231,14 +231,14 @@ func badRequests(f *fleet) {
 	a.refused(400, "client version 9.1 is too new", "GET", "/v9.1/containers/json", "")
 	a.refused(400, "unsupported Content-Type header (text/plain)", "POST", "/services/create", "{}", "Content-Type", "text/plain")
 	a.refused(400, "repository name must not be more than 255 characters", "GET", "/images/"+strings.Repeat("x/", 2000)+"/json", "")
-	if after := a.seen(); after != before {
+	if after := a.snapshot(); after != before {
 		f.t.Errorf("what was refused has changed:\n%s\n--- before\n%s", after, before)
 	}
 }
 
-// bentServices runs services that pass the managers and that nodes cannot run:
-// the task fails, the node does not.
-func bentServices(f *fleet) {
+// unrunnableServices creates services that managers accept but nodes cannot run. The task must
+// fail, not the node.
+func unrunnableServices(f *fleet) {
 	a := f.api("m1")
 	for i, c := range []string{
 		`"StopSignal":"SIGNONE"`, `"Dir":"../../etc"`, `"User":"../../etc/passwd"`, `"CapabilityAdd":["FLY"]`, `"Sysctls":{"../x":"1"}`,
@@ -279,10 +279,10 @@ func bentServices(f *fleet) {
 	})
 }
 
-// badNames tries to leave the data root by names of things.
+// badNames tries path traversal out of the data root through object names.
 func badNames(f *fleet) {
 	a := f.api("m1")
-	before := a.seen()
+	before := a.snapshot()
 	for _, name := range []string{"../../../etc/passwd", "a/../../b", "a\nb", "a\x00b", "-rf", "%2e%2e", strings.Repeat("x", 300), "é", "${x}", "$(id)", "a b"} {
 		q := url.QueryEscape(name)
 		p := url.PathEscape(name)
@@ -305,7 +305,7 @@ func badNames(f *fleet) {
 			}
 			code, raw := a.send(c.method, c.path, body)
 			if len(name) == 300 && code < 300 && strings.HasPrefix(c.path, "/containers/") {
-				// Docker takes names of any length.
+				// Docker accepts names of any length.
 				if strings.Contains(c.path, "rename") {
 					f.do("m1", "rename "+name+" box")
 				} else if c.method == "POST" {
@@ -318,7 +318,7 @@ func badNames(f *fleet) {
 			}
 		}
 	}
-	if after := a.seen(); after != before {
+	if after := a.snapshot(); after != before {
 		f.t.Errorf("what was refused has changed:\n%s\n--- before\n%s", after, before)
 	}
 	for _, name := range []string{"../x", "a/b", "..", "", "a b", strings.Repeat("x", 300)} {
@@ -328,7 +328,7 @@ func badNames(f *fleet) {
 	}
 }
 
-// badArchives loads and imports what would write outside of the image.
+// badArchives loads and imports archives that try to write outside the image.
 func badArchives(f *fleet) {
 	a := f.api("m1")
 	mark := filepath.Join(f.root, "escaped")
@@ -390,7 +390,7 @@ func tarOf(pairs ...string) []byte {
 	return b.Bytes()
 }
 
-// badJoins are all the ways of not getting into a swarm.
+// badJoins tries joins that must be refused.
 func badJoins(f *fleet) {
 	token := f.do("m1", "swarm join-token -q worker")
 	other := f.do("o1", "swarm join-token -q worker")
@@ -437,7 +437,7 @@ func badJoins(f *fleet) {
 	if left, _ := filepath.Glob(filepath.Join(f.root, "x1", "data", "swarm", "*")); len(left) > 0 {
 		f.t.Errorf("left behind: %v", left)
 	}
-	// A node that was removed does not come back with its old certificate.
+	// A removed node cannot rejoin with its old certificate.
 	f.do("x1", "swarm join --advertise-addr eth0 --token "+token+" "+lead)
 	id := f.do("x1", "info --format {{.Swarm.NodeID}}")
 	f.do("m1", "node rm --force "+id)
@@ -458,7 +458,7 @@ func badJoins(f *fleet) {
 	f.do("x1", "swarm leave --force")
 }
 
-// badPeers sends the cluster port and the gossip port what peers do not.
+// badPeers sends invalid traffic to the cluster port and the gossip port.
 func badPeers(f *fleet) {
 	ip := f.ip("m1")
 	junk := make([]byte, 32<<10)
@@ -483,7 +483,7 @@ func badPeers(f *fleet) {
 			c.Close()
 		}
 	}
-	// Many who begin a handshake and do not go on; the swarm goes on beside them.
+	// Many stalled handshakes must not block the swarm.
 	var slow []net.Conn
 	for range 300 {
 		c, err := net.DialTimeout("tcp", ip+":2377", 5*time.Second)
@@ -504,7 +504,7 @@ func badPeers(f *fleet) {
 		}
 		c.Close()
 	}
-	// TLS without a certificate does not get as far as Raft.
+	// A TLS client without a certificate does not reach Raft.
 	c, err := tls.Dial("tcp", ip+":2377", &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"skep-raft", "raft"}})
 	if err == nil {
 		c.SetReadDeadline(time.Now().Add(time.Minute))

@@ -7,13 +7,13 @@ import (
 	"testing"
 )
 
-// TestBuild: an application is built with both command lines, on the way that each
-// takes, and its commands reach other containers.
+// TestBuild builds an application with both command lines, each through its own build API. RUN
+// instructions can reach other containers.
 func TestBuild(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, cli string) {
 		f := newFleet(t, "solo")
-		f.cli, f.env = cli, []string{"DOCKER_BUILDKIT=0"} // which skep does not ask for
+		f.cli, f.env = cli, []string{"DOCKER_BUILDKIT=0"} // skep's command line ignores it
 		f.load("busybox", "solo")
 		f.load("nginx", "solo")
 		f.do("solo", "run -d --name web nginx")
@@ -45,7 +45,7 @@ CMD ["sh", "-c", "cat /page /context/*"]
 			t.Errorf("the id is %s, told was %s, %v", got, id, err)
 		}
 
-		// Killed in the middle of a command, the daemon leaves nothing of it.
+		// A daemon that is killed during a RUN instruction leaves nothing of it behind.
 		write("Dockerfile", "FROM busybox\nRUN touch /begun && sleep 1000\n")
 		built := make(chan result, 1)
 		go func() { built <- f.try("solo", "build", dir) }()

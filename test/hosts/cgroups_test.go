@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestUnifiedCgroups: containers are paused, counted and ended with cgroups v2 alone, also
-// where the kernel has its controllers in v1, so that limits cannot be tried.
+// TestUnifiedCgroups pauses, inspects and stops a container with cgroups v2 only. It also runs
+// where the kernel's controllers are bound to v1, so it does not test limits.
 func TestUnifiedCgroups(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "--cgroup-version=2", "solo")

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// built is where `make test` puts the clients that are not Debian's.
+// built returns the path of a client that `make test` builds instead of taking it from Debian.
 func built(file string) string { return filepath.Join(repo(), ".cache", "clients", file) }
 
-// TestClients: the main story of each client.
+// TestClients runs a typical session with each client.
 func TestClients(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat(built("key")); err != nil {
@@ -22,7 +22,7 @@ func TestClients(t *testing.T) {
 	here := filepath.Join("testdata", "clients")
 	host := "unix://" + filepath.Join(f.root, "solo", "skep.sock")
 	env := []string{"DOCKER_HOST=" + host, "HOST_IP=" + f.ip("solo"), "NODE_PATH=" + built("node/node_modules"),
-		// Its collector of leftovers is an image that has to be pulled.
+		// Ryuk, the cleanup container of Testcontainers, would have to be pulled.
 		"TESTCONTAINERS_RYUK_DISABLED=true", "TESTCONTAINERS_HOST_OVERRIDE=" + f.ip("solo")}
 
 	for name, program := range map[string][]string{
@@ -42,12 +42,12 @@ func TestClients(t *testing.T) {
 		t.Run(name, func(t *testing.T) { docker(f.in(t), program, here) })
 	}
 	t.Run("docker-compose", func(t *testing.T) { compose(f.in(t), env, here) })
-	t.Run("compose", func(t *testing.T) { composeToday(f.in(t), host, filepath.Join(here, "today")) })
+	t.Run("compose", func(t *testing.T) { composePlugin(f.in(t), host, filepath.Join(here, "today")) })
 	t.Run("buildx", func(t *testing.T) { buildx(f.in(t), host, filepath.Join(here, "today")) })
 	t.Run("prometheus", func(t *testing.T) { targets(f.in(t), host) })
 }
 
-// nothingLeft looks for what a client did not take away.
+// nothingLeft checks that a client removed its containers, volumes and networks.
 func (f *fleet) nothingLeft() {
 	f.t.Helper()
 	if left := f.do("solo", "ps -aq") + f.do("solo", "volume ls -q") + f.do("solo", "network ls -q --filter type=custom"); left != "" {
@@ -55,7 +55,7 @@ func (f *fleet) nothingLeft() {
 	}
 }
 
-// targets looks for a service's task as Prometheus does.
+// targets discovers services, tasks and nodes as Prometheus does.
 func targets(f *fleet, host string) {
 	f.do("solo", "swarm init --advertise-addr eth0")
 	f.do("solo", "service create -q --name web --label team=bees --publish 8092:80 nginx")
@@ -73,7 +73,7 @@ func targets(f *fleet, host string) {
 	f.do("solo", "swarm leave --force")
 }
 
-// compose brings an application up, changes it and takes it away.
+// compose brings an application up with docker-compose, changes it and removes it.
 func compose(f *fleet, env []string, dir string) {
 	version := "1"
 	do := func(exit int, line, want string) {

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/csi/csitest"
 )
 
-// csiPlugins runs a CSI plugin on each host. All have their volumes in one directory, as they
-// would on a server of storage.
+// csiPlugins runs a CSI plugin on each host. The plugins share one directory of volumes, which
+// stands for a storage server.
 func (f *fleet) csiPlugins(hosts ...string) *csitest.Plugin {
 	f.t.Helper()
 	dir := filepath.Join(f.root, "csi") // machines have a /tmp and a /run of their own
@@ -34,8 +34,8 @@ func (f *fleet) csiPlugin(dir, host string) {
 	}
 }
 
-// TestClusterVolumes: a volume of a CSI plugin is made, follows the one task that has it
-// from host to host with what is in it, leaves its tasks when it is drained, and goes.
+// TestClusterVolumes creates a CSI volume, moves it with its data and its task to another host,
+// drains it and removes it.
 func TestClusterVolumes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
@@ -91,7 +91,7 @@ func TestClusterVolumes(t *testing.T) {
 	}
 	f.do("m1", "node update --availability active "+first)
 
-	// A plugin that is away holds up the end of its own task alone; then another goes on.
+	// An unavailable plugin delays only the shutdown of the task that uses it. Other tasks are not affected.
 	second := f.running("m1", "db", 1)[0].node
 	if r := f.exec(nil, skepBin(), "machine", "ssh", second, "kill $(cat /run/csi.pid)"); r.exit != 0 {
 		t.Fatal(r.err)
@@ -124,10 +124,10 @@ func TestClusterVolumes(t *testing.T) {
 	}
 }
 
-// TestAPluginThatIsAway: while a plugin is away, the next task of a place has the volume where
-// that is mounted still, or on another host if it may be at several. Once the plugin is back,
-// all is given back.
-func TestAPluginThatIsAway(t *testing.T) {
+// TestCSIPluginOutage replaces tasks while a plugin is down. A replacement uses the volume on the
+// host where it is still mounted, or on another host if the volume has multi-node scope. When the
+// plugin returns, the unused volumes are unpublished.
+func TestCSIPluginOutage(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
 	f.cli = "docker"
@@ -154,7 +154,7 @@ func TestAPluginThatIsAway(t *testing.T) {
 		t.Fatal(r.err)
 	}
 
-	f.do("w1", "kill "+f.container(f.running("m1", "db", 1)[0])) // it fails
+	f.do("w1", "kill "+f.container(f.running("m1", "db", 1)[0])) // makes the task fail
 	written("data", 2)
 	f.do("m1", "service update -q --detach=false --force db")
 	written("data", 3)
@@ -195,7 +195,7 @@ func TestAPluginThatIsAway(t *testing.T) {
 	}
 }
 
-// TestBlockVolumes: a volume without a file system is a device in its task's container.
+// TestBlockVolumes checks that a block volume appears as a device in its task's container.
 func TestBlockVolumes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1")

@@ -23,15 +23,15 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// buildkit is a folder with buildkitd and buildctl. With it the digests that the
-// test compares with are made anew: see `make dockerfiles`.
+// buildkit is a directory with buildkitd and buildctl. If it is set, the test regenerates the
+// expected digests; see `make dockerfiles`.
 var buildkit = flag.String("buildkit", "", "write testdata/dockerfiles/digests with the BuildKit in this folder")
 
 const dockerfiles = "testdata/dockerfiles"
 
-// TestDockerfiles: a hundred Dockerfiles of all features give the images that
-// BuildKit's own daemon makes of them: the same files in the same layers, the same
-// configuration. Each is an archive of the context; its first line has the options.
+// TestDockerfiles checks that a hundred Dockerfiles, covering all features, produce the same images
+// as buildkitd: the same files in the same layers, and the same configuration. Each case is a txtar
+// archive of the context, with the build options in its first line.
 func TestDockerfiles(t *testing.T) {
 	f := newFleet(t, "solo")
 	f.load("busybox", "solo")
@@ -49,7 +49,7 @@ func TestDockerfiles(t *testing.T) {
 	}
 	base := f.layersOf("busybox")
 	got := make([]string, len(archives))
-	t.Run("build", func(t *testing.T) { // which waits for all of them
+	t.Run("build", func(t *testing.T) { // returns when all parallel subtests are done
 		for i, a := range archives {
 			name := strings.TrimSuffix(filepath.Base(a), ".txtar")
 			t.Run(name, func(t *testing.T) {
@@ -68,10 +68,10 @@ func TestDockerfiles(t *testing.T) {
 	}
 }
 
-// builds has a Dockerfile's image written to out.
+// builds is a builder: it builds the context in dir and writes the image to out.
 type builds func(dir string, options []string, out string) result
 
-// digestOf is one of all that is in the image that a builder makes of an archive.
+// digestOf builds an archive and returns a digest of the image's contents.
 func digestOf(t *testing.T, build builds, archive string, base []digest.Digest) string {
 	dir, out := t.TempDir(), filepath.Join(t.TempDir(), "image.tar")
 	options := unpackContext(t, archive, dir)
@@ -87,8 +87,8 @@ func digestOf(t *testing.T, build builds, archive string, base []digest.Digest) 
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(says)))
 }
 
-// unpackContext writes an archive's files and returns its first line. What lies in
-// a folder NAME.tar becomes an archive of that name.
+// unpackContext writes an archive's files to dir and returns the options in its first line. The
+// files of a directory NAME.tar are packed into a tar file of that name.
 func unpackContext(t *testing.T, archive, dir string) []string {
 	t.Helper()
 	a, err := txtar.ParseFile(archive)
@@ -122,7 +122,7 @@ func unpackContext(t *testing.T, archive, dir string) []string {
 }
 
 func (f *fleet) skepBuilds(dir string, options []string, out string) result {
-	for i, o := range options { // files are the context's
+	for i, o := range options { // paths are relative to the context
 		if name, src, ok := strings.Cut(o, "src="); ok {
 			options[i] = name + "src=" + filepath.Join(dir, src)
 		} else if name, path, ok := strings.Cut(o, "="); ok && options[i-1] == "--build-context" {
@@ -134,7 +134,7 @@ func (f *fleet) skepBuilds(dir string, options []string, out string) result {
 	return f.try("solo", "build --progress plain --output type=oci,dest="+out, append(options, dir)...)
 }
 
-// buildkitBuilds starts BuildKit's own daemon on the machine.
+// buildkitBuilds starts buildkitd on the machine and returns a builder that uses it.
 func (f *fleet) buildkitBuilds() builds {
 	f.t.Helper()
 	root := f.t.TempDir()
@@ -154,7 +154,7 @@ func (f *fleet) buildkitBuilds() builds {
 	f.t.Cleanup(func() {
 		f.exec(nil, skepBin(), "machine", "ssh", "solo", "pkill buildkitd")
 		daemon.Wait()
-		f.exec(nil, "sh", "-c", "rmdir /sys/fs/cgroup/buildkit /sys/fs/cgroup/*/buildkit") // which it leaves
+		f.exec(nil, "sh", "-c", "rmdir /sys/fs/cgroup/buildkit /sys/fs/cgroup/*/buildkit") // buildkitd leaves these behind
 		if f.t.Failed() {
 			f.t.Log(log.String())
 		}
@@ -201,7 +201,7 @@ func readJSON(t *testing.T, path string, v any) {
 	}
 }
 
-// layersOf lists the layers of an image by what is in them.
+// layersOf returns the diff IDs of an image's layers.
 func (f *fleet) layersOf(image string) []digest.Digest {
 	f.t.Helper()
 	var ids []digest.Digest
@@ -211,8 +211,8 @@ func (f *fleet) layersOf(image string) []digest.Digest {
 	return ids
 }
 
-// describe says what is in an image but for its times and the layers of its base:
-// a line for each file of a layer.
+// describe returns an image's configuration and a line for each file of each layer. It omits
+// timestamps and the layers of the base image.
 func describe(t *testing.T, archive string, base []digest.Digest) string {
 	t.Helper()
 	blobs := map[string][]byte{}
@@ -284,7 +284,7 @@ func eachFile(t *testing.T, r io.Reader, do func(*tar.Header, io.Reader)) {
 	}
 }
 
-// attributes are a file's extended ones.
+// attributes returns a file's extended attributes, sorted.
 func attributes(h *tar.Header) (all []string) {
 	for k, v := range h.PAXRecords {
 		if strings.HasPrefix(k, "SCHILY.xattr.") {

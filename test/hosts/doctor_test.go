@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestNetworkDoctor: what is wrong between hosts is found and said in words, on request
-// and, without any, as a warning: a firewall, a narrow way, a service nobody answers for.
+// TestNetworkDoctor checks that network problems between hosts are diagnosed, both on request and
+// as unprompted warnings: a firewall, a small MTU, and a service that does not listen on its port.
 func TestNetworkDoctor(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
@@ -25,7 +25,7 @@ func TestNetworkDoctor(t *testing.T) {
 	}
 	examined := func(exit int, want ...string) {
 		t.Helper()
-		f.eventually("what the doctor finds", func() string { // on a busy machine a packet may come too late
+		f.eventually("what the doctor finds", func() string { // on a busy machine a probe may time out
 			r := f.try("m1", "network doctor")
 			lines := strings.Join(strings.Fields(r.out), " ")
 			for _, w := range want {
@@ -52,11 +52,11 @@ func TestNetworkDoctor(t *testing.T) {
 		"names ok containers find services by their names, 1 in all", "services ok", "mesh ok published ports answered this host at each node, 3 in all")
 
 	sh("w1", "nft 'table ip cut { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }'")
-	warned("vxlan of w1", true) // nobody has asked
+	warned("vxlan of w1", true) // without running network doctor
 	examined(1, "underlay ok", "vxlan error packets of the swarm's networks do not pass from m1, w2 to w1, where TCP does → let UDP port 4789 pass", "encryption ok")
 	sh("w1", "nft delete table ip cut")
 	sh("w2", "ip link set eth0 mtu 1400")
-	// Here a link takes 4 bytes more than its MTU, for a VLAN's.
+	// This link accepts 4 bytes more than its MTU, for a VLAN tag.
 	examined(1, "vxlan ok", "mtu error packets of more than 1354 bytes do not pass from m1, w1 to w2, and containers send 1450")
 	warned("vxlan of w1", false)
 	warned("mtu of w2", true)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestEngine: the engine as somebody uses it who never heard of swarms, with
-// both command lines.
+// TestEngine uses the engine without a swarm, with both command lines.
 func TestEngine(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, cli string) {
@@ -49,7 +48,7 @@ func TestEngine(t *testing.T) {
 		}
 		expect(do("ps --format {{.Names}}|{{.Image}} --filter label=tier=web"), "web|nginx")
 		expect(do("exec web cat /proc/1/comm"), "nginx")
-		if _, err := exec.LookPath("containerd"); err != nil { // its clients find the containers here
+		if _, err := exec.LookPath("containerd"); err != nil { // containerd's clients can see the containers
 			expect(strings.TrimSpace(f.exec(nil, skepBin(), "machine", "ssh", "solo", "stat -c '%a %U' /run/containerd/containerd.sock").out), "600 root")
 		}
 		f.refused(1, "Conflict. The container name \"/web\" is already in use by container", "solo", "create --name web busybox")
@@ -72,7 +71,7 @@ func TestEngine(t *testing.T) {
 		do("rm talker")
 		f.refused(1, "No such container: talker", "solo", "rm talker")
 
-		// The daemon is killed: the container goes on, and its restart policy too.
+		// After the daemon is killed, the container keeps running and its restart policy still applies.
 		before := do("inspect --format {{.State.Pid}} web")
 		f.exec(nil, skepBin(), "machine", "ssh", "solo", "kill -9 $(cat /run/skep.pid)")
 		f.eventually("the daemon is back", func() string {

@@ -1,6 +1,5 @@
-// Package hosts tests skep as its users have it: the built binary, several hosts
-// made by `skep machine`, real containers, and both command lines, skep's own
-// and the real docker.
+// Package hosts tests skep end to end: the built binary, several hosts made by `skep machine`, real
+// containers, and both command lines, skep's own and the real docker.
 package hosts
 
 import (
@@ -39,7 +38,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// writeFile is for the files of a context.
+// writeFile writes text to path, for example a file of a build context.
 func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -57,12 +56,12 @@ func repo() string {
 
 func skepBin() string { return filepath.Join(repo(), "bin", "skep") }
 
-// fleet is a set of machines of one test. They are gone when the test ends,
-// however it ends, and what an earlier run left is removed first.
+// fleet is the set of machines of one test. They are removed when the test ends, however it ends.
+// Leftovers of an earlier run are removed first.
 type fleet struct {
 	t    *testing.T
 	root string
-	cli  string   // "skep" or "docker": what typed commands run as
+	cli  string   // "skep" or "docker": the command line that try runs
 	env  []string // of all commands, as NAME=VALUE; the last value of a name counts
 }
 
@@ -98,8 +97,8 @@ func (f *fleet) in(t *testing.T) *fleet {
 	return &g
 }
 
-// leftovers removes what runs of this test that were killed have left. A run's
-// process is in the name of its fleet.
+// leftovers removes the machines that killed runs of this test left behind. A fleet's name ends
+// with the PID of its run.
 func (f *fleet) leftovers(prefix string) {
 	f.t.Helper()
 	old, _ := filepath.Glob(prefix + "*")
@@ -129,7 +128,7 @@ func (f *fleet) logs() {
 	}
 }
 
-// result is what a command printed and how it ended.
+// result is a command's output and exit code.
 type result struct {
 	out, err string
 	exit     int
@@ -163,7 +162,7 @@ func (f *fleet) skep(cmd string, args ...string) string {
 	return r.out
 }
 
-// try types a command line at a machine's engine, as skep or docker.
+// try runs a skep or docker command line against a machine's engine.
 func (f *fleet) try(machine, line string, more ...string) result {
 	f.t.Helper()
 	bin := "docker"
@@ -178,7 +177,7 @@ func (f *fleet) try(machine, line string, more ...string) result {
 	return r
 }
 
-// do types a command that must succeed and returns what it printed, trimmed.
+// do runs a command that must succeed and returns its trimmed output.
 func (f *fleet) do(machine, line string, more ...string) string {
 	f.t.Helper()
 	r := f.try(machine, line, more...)
@@ -188,7 +187,7 @@ func (f *fleet) do(machine, line string, more ...string) string {
 	return strings.TrimSpace(r.out)
 }
 
-// refused types a command that must fail with an exit code and these words.
+// refused runs a command that must fail with the given exit code and with words in its output.
 func (f *fleet) refused(exit int, words, machine, line string, more ...string) {
 	f.t.Helper()
 	r := f.try(machine, line, more...)
@@ -197,9 +196,8 @@ func (f *fleet) refused(exit int, words, machine, line string, more ...string) {
 	}
 }
 
-// eventually waits until check returns "", and shows its last complaint when
-// that does not happen. It checks less often the longer it waits: a check starts
-// processes, and other tests run at the same time.
+// eventually polls until check returns "". On timeout it fails the test with check's last result.
+// It backs off because a check starts processes, and other tests run at the same time.
 func (f *fleet) eventually(what string, check func() string) {
 	f.t.Helper()
 	began := time.Now()
@@ -212,7 +210,7 @@ func (f *fleet) eventually(what string, check func() string) {
 		if waited > patience {
 			f.t.Fatalf("%s: %s", what, complaint)
 		}
-		time.Sleep(min(max(pollEvery, waited/20), time.Second)) // the machines' own processes are what we wait for
+		time.Sleep(min(max(pollEvery, waited/20), time.Second)) // polls other processes
 	}
 }
 
@@ -221,7 +219,7 @@ func (f *fleet) ip(machine string) string {
 	return strings.TrimSpace(f.skep("machine", "ip", machine))
 }
 
-// swarm makes the first name a swarm's first manager and joins the others.
+// swarm initializes a swarm on the first manager and joins the other machines to it.
 func (f *fleet) swarm(managers, workers []string) {
 	f.t.Helper()
 	f.do(managers[0], "swarm init --advertise-addr eth0")
@@ -236,7 +234,7 @@ func (f *fleet) swarm(managers, workers []string) {
 	}
 }
 
-// load gives images (of .cache/images) to machines.
+// load loads an image from .cache/images on the machines.
 func (f *fleet) load(image string, machines ...string) {
 	f.t.Helper()
 	tar := filepath.Join(repo(), ".cache", "images", image+".tar")
@@ -268,7 +266,7 @@ func (f *fleet) tasks(machine, service string, filters ...string) []task {
 	return ts
 }
 
-// running waits until a service has n running tasks and no others wanted.
+// running waits until exactly n tasks of a service have the desired state running, and all of them run.
 func (f *fleet) running(machine, service string, n int) []task {
 	f.t.Helper()
 	var up []task

@@ -12,10 +12,10 @@ import (
 // staleAfter is how long an answer may point at a task that is gone.
 const staleAfter = time.Second
 
-// span is a piece of time; a zero until has not ended.
+// span is a time interval. If until is zero, the interval is still open.
 type span struct{ from, until time.Time }
 
-func (s span) holds(t time.Time) bool {
+func (s span) contains(t time.Time) bool {
 	return !t.Before(s.from) && (s.until.IsZero() || t.Before(s.until))
 }
 
@@ -23,11 +23,11 @@ func (s span) holds(t time.Time) bool {
 type lifespan struct {
 	id, node string
 	addrs    []string // in the overlay network
-	// gone is when its process ended; with its host, when the cluster took the
-	// host for lost, as nobody can know before. Zero: it lives.
+	// gone is when the task's process exited, or zero while it runs. If the task was lost with its host, it
+	// is when the cluster marked the host as down, the earliest time at which that is known.
 	gone time.Time
 	cut  bool
-	up   time.Time // when it was first seen to run
+	up   time.Time // when it was first seen running
 }
 
 // answered is one answer of a checker; see checker.Answer for the fields.
@@ -40,16 +40,15 @@ type answered struct {
 
 func (a answered) at() time.Time { return time.Unix(0, a.Asked) }
 
-// truth is what happened, to judge answers by.
-type truth struct {
+// timeline records what really happened. Answers are judged against it.
+type timeline struct {
 	tasks map[string]*lifespan
-	// deaf are the times in which a node had no session with a leader, by host
-	// name: while a new leader is being found and until the node has found it,
-	// and from a power cut until the node is ready again. It hears of nothing
-	// then, and what ends on it becomes known only afterwards.
-	deaf map[string][]span
-	vip  string
-	done []event // what the test did
+	// disconnected holds, by host name, the intervals in which a node had no session with a leader: from the
+	// loss of a leader until the node finds the next, and from a power cut until the node is ready again. The
+	// node gets no updates then, and exits of its tasks are reported only afterwards.
+	disconnected map[string][]span
+	vip          string
+	done         []event // what the test did
 }
 
 type event struct {
@@ -59,8 +58,8 @@ type event struct {
 
 const clock = "15:04:05.000"
 
-// around tells what happened about the time of an answer, for a reader.
-func (h *truth) around(a answered) string {
+// around describes the events near the time of an answer, for a failure message.
+func (h *timeline) around(a answered) string {
 	all := []event{{a.at(), fmt.Sprintf("-> %s asked on %s", a.Kind, a.Node)}}
 	add := func(at time.Time, what string, args ...any) {
 		if d := at.Sub(a.at()); d > -4*time.Second && d < 2*time.Second {
@@ -74,7 +73,7 @@ func (h *truth) around(a answered) string {
 		add(l.up, "%s on %s (%v) is seen to run", l.id, l.node, l.addrs)
 		add(l.gone, "%s on %s (%v) is gone", l.id, l.node, l.addrs)
 	}
-	for node, spans := range h.deaf {
+	for node, spans := range h.disconnected {
 		for _, s := range spans {
 			add(s.from, "%s hears no leader", node)
 			add(s.until, "%s hears a leader", node)
@@ -88,8 +87,8 @@ func (h *truth) around(a answered) string {
 	return text
 }
 
-// known returns when the swarm could know that a task was gone.
-func (h *truth) known(l *lifespan) (time.Time, bool) {
+// known returns the earliest time at which the swarm could know that a task was gone.
+func (h *timeline) known(l *lifespan) (time.Time, bool) {
 	if l.gone.IsZero() {
 		return time.Time{}, false
 	}
@@ -97,8 +96,8 @@ func (h *truth) known(l *lifespan) (time.Time, bool) {
 	if l.cut {
 		return at, true
 	}
-	for _, s := range h.deaf[l.node] {
-		if s.holds(at) {
+	for _, s := range h.disconnected[l.node] {
+		if s.contains(at) {
 			if s.until.IsZero() {
 				return time.Time{}, false
 			}
@@ -108,15 +107,15 @@ func (h *truth) known(l *lifespan) (time.Time, bool) {
 	return at, true
 }
 
-// age returns for how long an answer's node could have known that a task was
-// gone when it was asked; negative or false if it could not.
-func (h *truth) age(a answered, l *lifespan) (time.Duration, bool) {
+// age returns for how long the answering node could have known that a task was gone. It returns a
+// negative duration or false if the node could not know.
+func (h *timeline) age(a answered, l *lifespan) (time.Duration, bool) {
 	at, ok := h.known(l)
 	if !ok {
 		return 0, false
 	}
-	for _, s := range h.deaf[a.Node] {
-		if s.holds(a.at()) {
+	for _, s := range h.disconnected[a.Node] {
+		if s.contains(a.at()) {
 			return 0, false
 		}
 		if s.from.Before(a.at()) && s.until.After(at) {
@@ -126,13 +125,13 @@ func (h *truth) age(a answered, l *lifespan) (time.Duration, bool) {
 	return a.at().Sub(at), true
 }
 
-// judge returns for how long the youngest task was gone that each part of an
-// answer can mean, at most over its parts, or what is wrong with it altogether.
-func (h *truth) judge(a answered) (worst time.Duration, task, complaint string) {
+// judge returns how stale an answer is, or a complaint if the answer is invalid. Each part of the
+// answer counts with the least stale task that it can refer to, and the stalest part decides.
+func (h *timeline) judge(a answered) (worst time.Duration, task, complaint string) {
 	for _, got := range a.Got {
 		var meant []*lifespan
 		if at, err := netip.ParseAddr(got); err == nil && at.Is6() {
-			got = fourth(at)
+			got = pairedIPv4(at)
 		}
 		switch strings.TrimSuffix(a.Kind, "6") {
 		case "name":
@@ -175,17 +174,16 @@ func (h *truth) judge(a answered) (worst time.Duration, task, complaint string) 
 // dying is how long before its recorded end a process may have closed its sockets.
 const dying = 250 * time.Millisecond
 
-// calm reports whether nothing could excuse a connection that fails: since a
-// second before it was asked for, no task came or went, or was about to, and its
-// node heard the leader all the time.
-func (h *truth) calm(a answered) bool {
+// calm reports whether a failed connection has no excuse: from a second before the attempt, no task
+// started, stopped or was about to, and the node was connected to the leader.
+func (h *timeline) calm(a answered) bool {
 	from, until := a.at().Add(-staleAfter), a.at().Add(time.Duration(a.Took))
 	meets := func(s span) bool { return s.from.Before(until) && (s.until.IsZero() || s.until.After(from)) }
-	if slices.ContainsFunc(h.deaf[a.Node], meets) {
+	if slices.ContainsFunc(h.disconnected[a.Node], meets) {
 		return false
 	}
 	for _, l := range h.tasks {
-		// It runs a little before it listens, and was seen to run a little after.
+		// A task runs shortly before it listens, and is seen running shortly after.
 		if !l.up.IsZero() && meets(span{l.up.Add(-staleAfter), l.up.Add(staleAfter)}) {
 			return false
 		}
@@ -193,8 +191,8 @@ func (h *truth) calm(a answered) bool {
 			continue
 		}
 		began := l.gone.Add(-dying)
-		for _, s := range h.deaf[l.node] {
-			if s.holds(l.gone) { // cut off with its host, at the latest then
+		for _, s := range h.disconnected[l.node] {
+			if s.contains(l.gone) { // it was unreachable from the moment its host was disconnected
 				began = s.from
 			}
 		}
@@ -205,11 +203,11 @@ func (h *truth) calm(a answered) bool {
 	return true
 }
 
-// TestJudge: TestFollow's verdicts, on made-up histories.
-func TestJudge(t *testing.T) {
+// TestStaleAnswerDetection tests TestFollow's verdicts on synthetic timelines.
+func TestStaleAnswerDetection(t *testing.T) {
 	start := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-	h := &truth{vip: "10.0.0.2", deaf: map[string][]span{"n2": {{at(4000), at(6000)}}, "n3": {{at(9000), time.Time{}}}},
+	h := &timeline{vip: "10.0.0.2", disconnected: map[string][]span{"n2": {{at(4000), at(6000)}}, "n3": {{at(9000), time.Time{}}}},
 		tasks: map[string]*lifespan{
 			"live":  {id: "live", node: "n1", addrs: []string{"10.0.0.3"}},
 			"dead":  {id: "dead", node: "n1", addrs: []string{"10.0.0.4"}, gone: at(1000)},
@@ -254,7 +252,7 @@ func TestJudge(t *testing.T) {
 		asked int
 		calm  bool
 	}{
-		{"long before", "n1", 500, false}, // took a second: the first tasks end
+		{"long before", "n1", 500, false}, // the request takes a second, in which the first tasks exit
 		{"all quiet", "n1", 2500, true},
 		{"on a deaf node", "n2", 4500, false},
 		{"something ends on a deaf node", "n1", 5500, false},

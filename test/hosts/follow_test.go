@@ -22,22 +22,19 @@ import (
 
 const (
 	followNet   = "follow"
-	followShare = 40 // of the 200 changes, in a run that does not ask for more
+	followShare = 40 // the default; a full run makes 200 changes
 )
 
-// TestFollow: names, virtual addresses and the mesh follow the replicated state.
-// While a service is scaled, its containers are killed, nodes are drained, lose
-// power and lead no more, at random, a checker on every node asks for its names,
-// connects to it by its virtual address and through the mesh. No answer may
-// point at a task that was gone for more than a second.
+// TestFollow checks that DNS names, virtual IPs and the routing mesh follow the replicated state.
+// At random it scales a service, kills its containers, drains nodes, cuts their power and kills the
+// leader. Meanwhile every node resolves the service's names and is used to connect through the
+// virtual IP and the mesh. No answer may point at a task that has been gone for more than a second.
 //
-// A task is gone when its process has ended. When it ended with its host, it is
-// gone from the moment on that the cluster takes the host for lost: before, no
-// one can know. A node that has no session with a leader, because there is none
-// or because it has just come back, can hear of nothing; the second begins when
-// it hears again (truth.deaf).
+// A task is gone when its process has exited. If it was lost with its host, it is gone once the
+// cluster marks the host as down. A node without a session with a leader, during an election or
+// after a reboot, gets no updates; its second starts when it reconnects (timeline.disconnected).
 //
-// SKEP_SEED replays a run's choices, SKEP_CHANGES says how many (200 for all).
+// SKEP_SEED replays a run. SKEP_CHANGES sets the number of changes (200 for a full run).
 func TestFollow(t *testing.T) {
 	seed, changes := uint64(time.Now().UnixNano()), followShare
 	for env, to := range map[string]func(string) error{
@@ -66,12 +63,12 @@ func TestFollow(t *testing.T) {
 	c.w.h.vip = f.vip("web", followNet)
 	dir := f.checkers(nodes)
 	for _, n := range nodes {
-		c.f.addSix(n)
+		c.f.addIPv6(n)
 	}
 	mesh := f.askMesh(nodes, f.ip, "mesh")
-	mesh6 := f.askMesh(nodes, func(n string) string { return "[" + f.six(n) + "]" }, "mesh6")
+	mesh6 := f.askMesh(nodes, func(n string) string { return "[" + f.ipv6(n) + "]" }, "mesh6")
 	f.eventually("the first leader is seen", func() string {
-		if c.w.heard() {
+		if c.w.allConnected() {
 			return ""
 		}
 		return "it is not"
@@ -80,7 +77,7 @@ func TestFollow(t *testing.T) {
 		c.change()
 	}
 	c.settle()
-	answers := slices.Concat(mesh(), mesh6(), read(t, dir))
+	answers := slices.Concat(mesh(), mesh6(), readAnswers(t, dir))
 	c.report(answers, c.w.end())
 }
 
@@ -97,8 +94,8 @@ func (f *fleet) vip(service, network string) string {
 	return ""
 }
 
-// checkers starts a checker on every node, as a plain container that a drain
-// leaves alone, and returns where they write.
+// checkers starts a checker on every node and returns the directory of their output. They are
+// standalone containers, so a drain does not stop them.
 func (f *fleet) checkers(nodes []string) string {
 	f.t.Helper()
 	dir := f.t.TempDir()
@@ -121,9 +118,8 @@ func (f *fleet) checkers(nodes []string) string {
 	return dir
 }
 
-// read returns what the checkers wrote. A line cut short by a power cut does not
-// count.
-func read(t *testing.T, dir string) []answered {
+// readAnswers returns the checkers' answers. It skips lines that a power cut truncated.
+func readAnswers(t *testing.T, dir string) []answered {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
 	if err != nil {
@@ -146,21 +142,21 @@ func read(t *testing.T, dir string) []answered {
 	return all
 }
 
-// fourth is the IPv4 address that goes with one of IPv6 in the network; see cluster.Subnets.
-func fourth(six netip.Addr) string {
+// pairedIPv4 returns the IPv4 address paired with an IPv6 address of the network; see cluster.Subnets.
+func pairedIPv4(six netip.Addr) string {
 	b := six.As16()
 	return fmt.Sprintf("10.45.%d.%d", b[14], b[15])
 }
 
-// six is a machine's address of IPv6, once addSix has given it to it.
-func (f *fleet) six(machine string) string {
+// ipv6 returns the IPv6 address that addIPv6 gives a machine.
+func (f *fleet) ipv6(machine string) string {
 	return "fd78::" + strings.ReplaceAll(f.ip(machine), ".", ":")
 }
 
-// addSix lets a machine and this host speak IPv6 with each other.
-func (f *fleet) addSix(machine string) {
+// addIPv6 sets up IPv6 between a machine and this host.
+func (f *fleet) addIPv6(machine string) {
 	f.t.Helper()
-	f.inside(machine, "ip addr add "+f.six(machine)+"/64 dev eth0 nodad")
+	f.inside(machine, "ip addr add "+f.ipv6(machine)+"/64 dev eth0 nodad")
 	_, dev, _ := strings.Cut(f.exec(nil, "ip", "-o", "route", "get", f.ip(machine)).out, " dev ")
 	f.exec(nil, "ip", "addr", "replace", "fd78::1/64", "dev", strings.Fields(dev)[0], "nodad")
 }
@@ -200,7 +196,7 @@ func (f *fleet) askMesh(nodes []string, at func(node string) string, kind string
 	return sync.OnceValue(func() []answered { close(stop); done.Wait(); return all })
 }
 
-// changer changes things at random.
+// changer makes random changes to the swarm.
 type changer struct {
 	f               *fleet
 	w               *watcher
@@ -208,7 +204,7 @@ type changer struct {
 	managers, nodes []string
 	replicas        int
 	drained, off    string // at most one node each
-	onAfter         int    // changes until the machine that is off comes back
+	onAfter         int    // changes left until the machine that is off is started
 	elections       []time.Duration
 	moves           []time.Duration
 	counts          [5]int
@@ -216,8 +212,7 @@ type changer struct {
 
 var changeNames = [5]string{"scale", "kill", "drain", "power", "lead"}
 
-// change makes one change and waits a random while; the longer waits let all
-// come to rest.
+// change makes one change and waits for a random time. The longer waits let the swarm converge.
 func (c *changer) change() {
 	if c.off != "" {
 		if c.onAfter--; c.onAfter <= 0 {
@@ -229,7 +224,7 @@ func (c *changer) change() {
 		kind = c.r.IntN(3)
 	}
 	c.counts[kind]++
-	c.did(kind)
+	c.record(kind)
 	switch kind {
 	case 0:
 		c.replicas = 2 + c.r.IntN(7)
@@ -241,13 +236,13 @@ func (c *changer) change() {
 	case 3:
 		c.cut(c.nodes[c.r.IntN(len(c.nodes))])
 	case 4:
-		c.depose()
+		c.killLeader()
 	}
 	time.Sleep([]time.Duration{0, 100, 300, 1000, 2500}[c.r.IntN(5)] * time.Millisecond)
 }
 
-// did keeps what is about to be done, for those who want to know why.
-func (c *changer) did(kind int) {
+// record adds the next change to the timeline, for failure messages.
+func (c *changer) record(kind int) {
 	c.w.mu.Lock()
 	defer c.w.mu.Unlock()
 	c.w.h.done = append(c.w.h.done, event{time.Now(), changeNames[kind]})
@@ -260,7 +255,7 @@ func (c *changer) via() string {
 		c.w.mu.Lock()
 		defer c.w.mu.Unlock()
 		for _, m := range c.nodes {
-			if c.w.isDeaf(m) && m != c.off {
+			if c.w.isDisconnected(m) && m != c.off {
 				return m + " does not"
 			}
 		}
@@ -280,11 +275,11 @@ func (c *changer) kill() {
 	slices.SortFunc(ts, func(a, b task) int { return cmp.Compare(a.name, b.name) })
 	x := ts[c.r.IntN(len(ts))]
 	if id := c.f.try(x.node, "ps -q --filter label=com.docker.swarm.task.id="+x.id); strings.TrimSpace(id.out) != "" {
-		c.f.try(x.node, "kill "+strings.TrimSpace(id.out)) // it may have ended by itself
+		c.f.try(x.node, "kill "+strings.TrimSpace(id.out)) // it may have exited already
 	}
 }
 
-// drain empties a node, or lets the last one in again.
+// drain drains a random node, or reactivates the one that is drained.
 func (c *changer) drain() {
 	if c.drained != "" {
 		c.f.do(c.via(), "node update --availability active "+c.drained)
@@ -306,8 +301,8 @@ func (c *changer) cut(machine string) {
 	}
 	c.off, c.onAfter = machine, 1+c.r.IntN(3)
 	if machine == leader {
-		c.w.losing(cut)
-		c.leads(begun, machine)
+		c.w.loseLeader(cut)
+		c.waitForLeader(begun, machine)
 	} else {
 		cut()
 	}
@@ -330,8 +325,8 @@ func (c *changer) cut(machine string) {
 	}
 }
 
-// leads waits until a leader takes writes again.
-func (c *changer) leads(since time.Time, lost string) {
+// waitForLeader waits until a leader accepts writes again.
+func (c *changer) waitForLeader(since time.Time, lost string) {
 	on := slices.DeleteFunc(slices.Clone(c.managers), func(m string) bool { return m == lost })
 	c.f.eventually("another leader takes writes", func() string {
 		return c.f.try(on[0], "service update --detach --label-add n="+strconv.Itoa(len(c.elections))+" web").err
@@ -341,24 +336,24 @@ func (c *changer) leads(since time.Time, lost string) {
 
 func (c *changer) powerOn() {
 	c.f.skep("machine", "start", c.off)
-	c.f.addSix(c.off)
+	c.f.addIPv6(c.off)
 	c.w.power(c.off, true)
 	c.off = ""
 	c.via()
 }
 
-// depose ends the leader's daemon, which is started again at once.
-func (c *changer) depose() {
+// killLeader kills the leader's daemon, which is restarted at once.
+func (c *changer) killLeader() {
 	c.via()
 	leader, _ := c.w.state("")
 	begun := time.Now()
-	c.w.losing(func() {
+	c.w.loseLeader(func() {
 		c.f.exec(nil, skepBin(), "machine", "ssh", leader, "kill -9 $(cat /run/skep.pid)")
 	})
-	c.leads(begun, leader)
+	c.waitForLeader(begun, leader)
 }
 
-// settle brings everything back and waits until the service is whole.
+// settle restores all nodes and waits until all replicas run.
 func (c *changer) settle() {
 	if c.off != "" {
 		c.powerOn()
@@ -367,11 +362,11 @@ func (c *changer) settle() {
 		c.drain()
 	}
 	c.f.running(c.via(), "web", c.replicas)
-	time.Sleep(2 * staleAfter) // what is still wrong now is asked for once more
+	time.Sleep(2 * staleAfter) // gives the checkers time to see anything that is still stale
 }
 
 // report judges all answers.
-func (c *changer) report(all []answered, h *truth) {
+func (c *changer) report(all []answered, h *timeline) {
 	t := c.f.t
 	var ages []time.Duration
 	asked, failed := map[string]int{}, map[string]int{}
@@ -417,7 +412,7 @@ func (c *changer) report(all []answered, h *truth) {
 	}
 }
 
-// median names the middle of some times, and the least and the most.
+// median formats the median, minimum and maximum of ds.
 func median(ds []time.Duration) string {
 	if len(ds) == 0 {
 		return "(never)"

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// ending are the commands that stop or remove something. NAME is another in each row; made
-// makes what the command is for, and left is what the last one, typed afterwards, prints.
-var ending = []struct{ made, command, last, left string }{
+// fullDiskCases lists commands that stop or remove something. NAME is replaced by a different name in each
+// row. made creates the object, and left is the expected output of last, which runs after the command.
+var fullDiskCases = []struct{ made, command, last, left string }{
 	{"service create --detach --name NAME skep/whoami", "service rm NAME", "ps -q --filter name=NAME.", ""},
 	{"service create --detach --name NAME skep/whoami", "service scale --detach NAME=0", "ps -q --filter name=NAME.", ""},
 	{"run -d --name NAME -p 80 skep/whoami", "stop -t 1 NAME", state, "exited"},
@@ -31,9 +31,9 @@ var ending = []struct{ made, command, last, left string }{
 
 const state = "inspect --format {{.State.Status}} NAME"
 
-// fillToTheLast fills a disk until no file of one byte can be written. What the file system
-// had set aside for the last writes is free again once they are on the disk.
-func (f *fleet) fillToTheLast(host string) {
+// fillCompletely fills a disk until not even a one-byte file can be written. It loops because the
+// file system frees the space reserved for writes once they are synced.
+func (f *fleet) fillCompletely(host string) {
 	f.t.Helper()
 	f.inside(host, "cd "+f.data(host)+`; n=0
 		while (echo > full-$$-$n && sync full-$$-$n) 2>/dev/null; do
@@ -44,25 +44,25 @@ func (f *fleet) fillToTheLast(host string) {
 		true`)
 }
 
-// endsOnAFullDisk types each of the commands while there is no room on a host's disk: what
-// has filled it can be ended.
-func (f *fleet) endsOnAFullDisk(host string) {
+// checkCleanupOnFullDisk runs each of fullDiskCases on a full disk. Users must be able to stop or
+// remove whatever filled it.
+func (f *fleet) checkCleanupOnFullDisk(host string) {
 	f.t.Helper()
 	name := func(i int, line string) string { return strings.ReplaceAll(line, "NAME", "ending"+string(rune('a'+i))) }
 	f.do(host, "create --name base skep/whoami")
-	for i, c := range ending {
+	for i, c := range fullDiskCases {
 		f.do(host, name(i, c.made))
 	}
-	for i, c := range ending {
+	for i, c := range fullDiskCases {
 		if strings.HasPrefix(c.made, "service") {
 			f.running(host, name(i, "NAME"), 1)
 		}
 	}
 	f.fill(host)
-	for i, c := range ending {
+	for i, c := range fullDiskCases {
 		f.t.Run(c.command, func(t *testing.T) {
 			f := f.in(t)
-			f.fillToTheLast(host)
+			f.fillCompletely(host)
 			f.do(host, name(i, c.command))
 			f.eventually("it has ended", func() string {
 				if got := f.try(host, name(i, c.last)); got.exit != 0 || strings.TrimSpace(got.out) != c.left {
@@ -72,5 +72,5 @@ func (f *fleet) endsOnAFullDisk(host string) {
 			})
 		})
 	}
-	emptied(&nemesis{f: f}, host)
+	freeDisk(&nemesis{f: f}, host)
 }

@@ -10,8 +10,9 @@ import (
 
 const skepModule = "github.com/skep-dev/skep"
 
-// TestGoInstall: the program that `go install` makes of the last commit runs containers and
-// services with the host's runc. They go on when it is removed and a released skep follows it.
+// TestGoInstall checks that the binary that `go install` builds from the last commit runs
+// containers and services with the host's runc. They keep running when the binary is removed and a
+// release build replaces it.
 func TestGoInstall(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("runc"); err != nil {
@@ -83,9 +84,9 @@ func (f *fleet) answers(service string) {
 	})
 }
 
-// goInstall runs `go install` for a commit as in a folder without a clone, and returns the
-// program. Go takes the module from a clone of this repository, and others from the cache of
-// modules that this repository was built with, where their checksums were verified.
+// goInstall runs `go install` for a commit in an empty directory and returns the binary's path. Go
+// fetches the module from a clone of this repository. Dependencies come from this repository's
+// module cache, where their checksums were verified.
 func goInstall(t *testing.T, commit string) string {
 	t.Helper()
 	if output(t, repo(), nil, "git", "rev-parse", "--is-shallow-repository") != "false" {
@@ -106,7 +107,7 @@ func goInstall(t *testing.T, commit string) string {
 		t.Fatal(err)
 	}
 	output(t, work, append(env,
-		"CGO_ENABLED=0", "GOFLAGS=-tags=grpcnotrace -trimpath -modcacherw", // as make build, whose compiled packages serve
+		"CGO_ENABLED=0", "GOFLAGS=-tags=grpcnotrace -trimpath -modcacherw", // as in make build, to reuse its build cache
 		"GOBIN="+filepath.Join(dir, "bin"), "GOMODCACHE="+filepath.Join(dir, "mod"),
 		"GOPROXY="+proxies, "GOPRIVATE="+skepModule, "GOSUMDB=off",
 	), "nice", "go", "install", skepModule+"/cmd/skep@"+commit) // other tests run at the same time

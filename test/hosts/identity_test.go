@@ -10,11 +10,11 @@ import (
 	"testing"
 )
 
-// outside is a real cfssl that signs for a root of its own.
-type outside struct {
+// externalCA is a real cfssl server with its own root certificate.
+type externalCA struct {
 	f    *fleet
 	dir  string
-	cert string // of its root
+	cert string // path of the root certificate
 	url  string
 }
 
@@ -22,11 +22,11 @@ const cfsslConfig = `{"signing": {
 	"default": {"expiry": "8760h", "usages": ["signing", "key encipherment", "server auth", "client auth"]},
 	"profiles": {"CA": {"expiry": "43800h", "usages": ["cert sign", "crl sign"], "ca_constraint": {"is_ca": true}}}}}`
 
-// newOutside makes the root and has cfssl serve at a machine. It answers nodes alone:
-// those whose certificate is of the swarm's present root or of its own.
-func newOutside(f *fleet, machine string) *outside {
+// newExternalCA creates the root and starts cfssl on a machine. cfssl accepts only client
+// certificates issued by the swarm's current root or by its own.
+func newExternalCA(f *fleet, machine string) *externalCA {
 	f.t.Helper()
-	o := &outside{f: f, dir: f.t.TempDir(), url: fmt.Sprintf("https://%s:8888/api/v1/cfssl/sign", f.ip(machine))}
+	o := &externalCA{f: f, dir: f.t.TempDir(), url: fmt.Sprintf("https://%s:8888/api/v1/cfssl/sign", f.ip(machine))}
 	o.write("config.json", cfsslConfig)
 	o.write("csr.json", `{"CN": "outside", "key": {"algo": "ecdsa", "size": 256}}`)
 	o.generate("ca", "-initca", "csr.json")
@@ -49,7 +49,7 @@ func newOutside(f *fleet, machine string) *outside {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() {
-		_ = serve.Process.Kill() // the machine takes what it runs with it
+		_ = serve.Process.Kill() // cfssl itself ends with the machine
 		_ = serve.Wait()
 		if b, _ := os.ReadFile(log.Name()); f.t.Failed() {
 			f.t.Logf("--- cfssl\n%s", b)
@@ -59,15 +59,15 @@ func newOutside(f *fleet, machine string) *outside {
 	return o
 }
 
-func (o *outside) write(name, text string) {
+func (o *externalCA) write(name, text string) {
 	o.f.t.Helper()
 	if err := os.WriteFile(filepath.Join(o.dir, name), []byte(text), 0o600); err != nil {
 		o.f.t.Fatal(err)
 	}
 }
 
-// generate has cfssl make a key and its certificate.
-func (o *outside) generate(name string, args ...string) {
+// generate creates a key and a certificate with cfssl.
+func (o *externalCA) generate(name string, args ...string) {
 	o.f.t.Helper()
 	cmd := exec.Command(built("cfssl"), append([]string{"gencert"}, args...)...)
 	cmd.Dir = o.dir
@@ -83,7 +83,7 @@ func (o *outside) generate(name string, args ...string) {
 	o.write(name+"-key.pem", made.Key)
 }
 
-// TestExternalCA: a swarm whose certificates a real cfssl signs, and back again.
+// TestExternalCA rotates a swarm's CA to a real cfssl server and back to an internal one.
 func TestExternalCA(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat(built("cfssl")); err != nil {
@@ -92,7 +92,7 @@ func TestExternalCA(t *testing.T) {
 	f := newFleet(t, "m1", "w1", "w2")
 	f.cli = "docker"
 	f.swarm([]string{"m1"}, []string{"w1"})
-	o := newOutside(f, "m1")
+	o := newExternalCA(f, "m1")
 	own := f.do("m1", "swarm ca")
 	ready := func(n int) {
 		t.Helper()
@@ -121,15 +121,15 @@ func TestExternalCA(t *testing.T) {
 	f.do("w2", "swarm join --advertise-addr eth0 --token "+f.do("m1", "swarm join-token -q worker")+" "+f.ip("m1")+":2377")
 	ready(3)
 
-	f.do("m1", "swarm ca --rotate --quiet") // cfssl vouches for the next root
+	f.do("m1", "swarm ca --rotate --quiet") // cfssl cross-signs the new root
 	if now := f.do("m1", "swarm ca"); now == own || now == strings.TrimSpace(string(b)) {
 		t.Errorf("the swarm's root is\n%s", now)
 	}
 	ready(3)
 }
 
-// TestTasksOutliveALock: what a manager runs goes on while it waits for its key, and
-// is the same afterwards.
+// TestTasksOutliveALock checks that a locked manager's tasks keep running, and are not replaced
+// when it is unlocked.
 func TestTasksOutliveALock(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1")

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestAHostInAContainer uses the image skep/skep as users of docker:dind use that: a privileged
-// container is the daemon, and others reach it by TCP with the certificates that it has made.
+// TestAHostInAContainer uses the image skep/skep like docker:dind. The daemon runs in a privileged
+// container, and other containers connect over TCP with the certificates that it generated.
 func TestAHostInAContainer(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "h1")
@@ -42,7 +42,7 @@ func TestAHostInAContainer(t *testing.T) {
 		t.Error("the daemon answers a client without a certificate")
 	}
 
-	// A stop is the host's shutdown, and the next start its boot.
+	// Stopping and starting the container acts as a shutdown and a boot of the host.
 	f.do("h1", "stop dind")
 	if code := f.do("h1", "inspect --format {{.State.ExitCode}} dind"); code != "0" {
 		t.Errorf("it ended with %s", code)

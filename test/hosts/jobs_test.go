@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// migrated has a web page whose tables must be there first.
+// migrated is a stack whose web service depends on a migration job.
 const migrated = `
 services:
   web: {image: "busybox:1", command: sleep 1000, init: true, depends_on: {migrate: {condition: service_completed_successfully}}}
   migrate: {image: "busybox:1", command: 'sh -c "sleep 1; echo making tables; exit $FAILS"'}
 `
 
-// TestJobs: what is to end does so once, whatever becomes of the hosts, and a stack
-// waits for it.
+// TestJobs checks that a job completes exactly once even if nodes are drained or lost, and that a
+// stack waits for it.
 func TestJobs(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
@@ -49,7 +49,7 @@ func TestJobs(t *testing.T) {
 	if now := f.do("m1", "stack ps -q --no-trunc app"); now != was {
 		t.Errorf("the same file again touched tasks:\n%s\nwas\n%s", now, was)
 	}
-	f.cli = "docker" // its own parser, which makes no jobs of its own accord
+	f.cli = "docker" // docker's own parser does not infer jobs
 	if err := os.WriteFile(file, []byte(`{version: "3.8", services: {rows: {image: "busybox:1", command: "true", deploy: {mode: replicated-job, replicas: 2}}, each: {image: "busybox:1", command: "true", deploy: {mode: global-job}}}}`), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -12,15 +12,15 @@ import (
 	"github.com/skep-dev/skep/internal/filters"
 )
 
-// list is a command that lists, and what it is to say.
+// list is a list command and its expected output.
 type list struct {
 	command string
-	page    string // of docker's own reference, which has the fields
+	page    string // the page of Docker's CLI reference that documents the fields
 	name    string // the field that names a row
-	quiet   string // the field that -q shows, if it knows it
-	none    string // fields that have no value here
+	quiet   string // the field that -q prints; empty if there is no -q
+	none    string // fields that are expected to be empty
 	keys    filters.Keys
-	filters []string // KEY=VALUE and who passes of all that this table names; ID is the first one's
+	filters []string // KEY=VALUE, then the matching rows among those named here; ID is the first match's ID
 }
 
 var lists = []list{
@@ -49,14 +49,14 @@ var lists = []list{
 	{"config ls", "config_ls", "Name", "ID", "", filters.Payloads, []string{"id=ID one", "label=team=a one", "name=on one", "names=one one"}},
 	{"stack services st", "stack_services", "Name", "ID", "", nil, []string{"id=ID st_one", "name=st_one st_one", "mode=global st_other", "label=team=a st_one"}},
 	{"stack ps st", "stack_ps", "Node", "ID", "Error Ports", nil, []string{"id=ID m1", "name=st_one m1", "node=w1 w1"}},
-	{"stack ls", "stack_ls", "Name", "", "Orchestrator Namespace", nil, nil}, // which no docker has had for long
+	{"stack ls", "stack_ls", "Name", "", "Orchestrator Namespace", nil, nil}, // docker dropped these fields long ago
 	{"context ls", "context_ls", "Name", "", "", nil, nil},
 	{"stats --no-stream", "container_stats", "Name", "", "", nil, nil},
 	{"history one:1", "image_history", "ID", "ID", "", nil, nil},
 	{"system df", "system_df", "Type", "", "", nil, nil},
 }
 
-// TestLists: each list has every field that docker's reference has, and heeds every
+// TestLists checks that each list command has every field in Docker's reference and applies every
 // filter that the daemon knows.
 func TestLists(t *testing.T) {
 	t.Parallel()
@@ -91,7 +91,7 @@ func TestLists(t *testing.T) {
 	for _, service := range []string{"one", "other", "st_one", "st_other"} {
 		f.running("m1", service, 1)
 	}
-	for line, want := range map[string]string{ // what a shell asks for
+	for line, want := range map[string]string{ // shell completion
 		"stop": "one", "rm": "other", "run": "one:1", "volume rm": "other", "network rm": "one", "image rm": "other:1", "service logs": "other",
 		"secret rm": "one", "stack ps": "st", "node update": "w1", "context use": "default", "run --network": "one", "service create --network": "other",
 	} {
@@ -105,7 +105,7 @@ func TestLists(t *testing.T) {
 	}
 }
 
-// docs is where docker's own reference lies: its command line is a library of ours.
+// docs returns the directory of Docker's CLI reference, in the docker/cli module that skep depends on.
 func docs(t *testing.T) string {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/docker/cli").Output()

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestManual types the commands of the manual, page by page, as they stand there. Readers
-// see nothing of what their code blocks say about it, behind the language:
+// TestManual runs the commands of the manual verbatim, page by page. It is controlled by the info
+// strings of the code blocks, which readers do not see:
 //
 //	```sh                   typed on this host
 //	```sh on=m1 NODE=w1     typed on the machine m1, with w1 for the word NODE
@@ -39,13 +39,13 @@ func TestManual(t *testing.T) {
 type block struct {
 	at   string // page and line
 	text string
-	on   string // machine on which it is typed; "": this host
-	file string // that it is the content of; "": it is commands
+	on   string // the machine to run it on; if empty, this host
+	file string // the file to write it to; if empty, the block holds commands
 }
 
 var fence = regexp.MustCompile("(?ms)^```(sh|yaml)\\b *([^\n]*)\n(.*?)^```$")
 
-// blocksOf returns the blocks of a page that are typed or written.
+// blocksOf returns the blocks of a page that are run or written to a file.
 func blocksOf(t *testing.T, page string) (all []block) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repo(), page))
@@ -78,8 +78,8 @@ func blocksOf(t *testing.T, page string) (all []block) {
 	return all
 }
 
-// typeBlock types a block into a shell in dir. The machine that a block on this host selects
-// is the next one's too.
+// typeBlock runs a block in a shell in dir. If a block on this host sets DOCKER_HOST, the next one
+// inherits it.
 func (f *fleet) typeBlock(dir string, b block) {
 	f.t.Helper()
 	if b.on == "spare" { // a host in no swarm, for this block alone

@@ -16,45 +16,44 @@ import (
 	"github.com/moby/moby/api/types/system"
 )
 
-// fault is one way to break a host and to mend it.
+// fault is one way to break a host and to repair it.
 type fault struct {
-	name         string
-	who          func(*nemesis) string
-	strike, lift func(n *nemesis, host string)
-	least, most  time.Duration // between the two
+	name           string
+	target         func(*nemesis) string
+	inject, repair func(n *nemesis, host string)
+	least, most    time.Duration // bounds of the time between inject and repair
 }
 
 var faults = []fault{
 	{"power cut of", (*nemesis).manager, powerOff, powerOn, time.Second, 8 * time.Second},
 	{"power cut of", (*nemesis).worker, powerOff, powerOn, time.Second, 8 * time.Second},
-	{"the death of the daemon on", (*nemesis).any, signalled("KILL"), itself, 0, time.Second},
-	{"a hanging daemon on", (*nemesis).any, signalled("STOP"), signalled("CONT"), 5 * time.Second, 20 * time.Second},
-	{"a partition from", (*nemesis).any, parted("partition"), parted("heal"), 3 * time.Second, 10 * time.Second},
-	{"demotion of", (*nemesis).manager, roled("demote"), roled("promote"), 0, 5 * time.Second},
-	{"removal of", (*nemesis).manager, removed, joined("manager"), 0, 5 * time.Second},
-	{"the leaving of", (*nemesis).worker, left, joined("worker"), 0, 5 * time.Second},
-	{"flipped bytes in the log of", (*nemesis).manager, flipped, itself, 0, time.Second},
-	{"a full disk on", (*nemesis).any, filled, emptied, 5 * time.Second, 15 * time.Second},
-	{"another root while the power is off at", (*nemesis).any, rotated, rootTakesOver, time.Second, 8 * time.Second},
-	{"a lock and a power cut on", (*nemesis).manager, lockedUp, unlocked, time.Second, 8 * time.Second},
+	{"the death of the daemon on", (*nemesis).any, signalDaemon("KILL"), noRepair, 0, time.Second},
+	{"a hanging daemon on", (*nemesis).any, signalDaemon("STOP"), signalDaemon("CONT"), 5 * time.Second, 20 * time.Second},
+	{"a partition from", (*nemesis).any, partitionCommand("partition"), partitionCommand("heal"), 3 * time.Second, 10 * time.Second},
+	{"demotion of", (*nemesis).manager, changeRole("demote"), changeRole("promote"), 0, 5 * time.Second},
+	{"removal of", (*nemesis).manager, demoteAndLeave, rejoinAs("manager"), 0, 5 * time.Second},
+	{"the leaving of", (*nemesis).worker, leaveSwarm, rejoinAs("worker"), 0, 5 * time.Second},
+	{"flipped bytes in the log of", (*nemesis).manager, corruptLog, noRepair, 0, time.Second},
+	{"a full disk on", (*nemesis).any, fillDisk, freeDisk, 5 * time.Second, 15 * time.Second},
+	{"another root while the power is off at", (*nemesis).any, startRootRotation, finishRootRotation, time.Second, 8 * time.Second},
+	{"a lock and a power cut on", (*nemesis).manager, lockAndPowerOff, powerOnAndUnlock, time.Second, 8 * time.Second},
 	{"a clock that jumps on", (*nemesis).any, clockJumps, clockJumpsBack, 2 * time.Second, 10 * time.Second},
 }
 
-// longer are the faults that a run of its own, with SKEP_NEMESIS, has besides: they need
-// another host and much time.
-var longer = []fault{
-	{"a copy of", (*nemesis).any, copied, copyEnds, 0, 5 * time.Second},
-	{"a move to another host and back of", (*nemesis).manager, moved, movedBack, 5 * time.Second, 10 * time.Second},
+// slowFaults are added when SKEP_NEMESIS is set. They need an extra host and much time.
+var slowFaults = []fault{
+	{"a copy of", (*nemesis).any, startClone, stopClone, 0, 5 * time.Second},
+	{"a move to another host and back of", (*nemesis).manager, moveToSpare, moveFromSpare, 5 * time.Second, 10 * time.Second},
 }
 
-// spare is a host in no swarm, which is off until another one's disk is put into it.
+// spare is a host outside the swarm. It is off until it gets a copy of another host's disk.
 const spare = "standin"
 
-// diskTo shuts a host down and gives the spare one a copy of its disk.
-func diskTo(n *nemesis, host string) {
+// cloneToSpare shuts a host down and copies its disk to the spare host.
+func cloneToSpare(n *nemesis, host string) {
 	n.f.skep("machine", "stop", host)
 	from, to := n.f.data(host)+".img", n.f.data(spare)+".img"
-	n.f.eventually("the disks of both are unmounted", func() string { // the kernel does it after the last process has ended
+	n.f.eventually("the disks of both are unmounted", func() string { // the kernel unmounts them after the last process exits
 		in, err := exec.Command("sh", "-c", `losetup -j "$0"; losetup -j "$1"`, from, to).CombinedOutput()
 		if err != nil {
 			return fmt.Sprintf("%v: %s", err, in)
@@ -66,10 +65,10 @@ func diskTo(n *nemesis, host string) {
 	}
 }
 
-// copied has a host and its copy run at the same time. The copy comes second: which of the
-// two that is nobody could tell otherwise.
-func copied(n *nemesis, host string) {
-	diskTo(n, host)
+// startClone runs a host and its clone at the same time. The clone starts second, because only the
+// order tells the two apart.
+func startClone(n *nemesis, host string) {
+	cloneToSpare(n, host)
 	powerOn(n, host)
 	n.f.eventually(host+" is back", func() string {
 		if r := n.f.try(n.via(host), "node inspect --format {{.Status.State}} "+host); strings.TrimSpace(r.out) != "ready" {
@@ -80,34 +79,34 @@ func copied(n *nemesis, host string) {
 	powerOn(n, spare)
 }
 
-func copyEnds(n *nemesis, _ string) {
-	n.f.barred(spare)
+func stopClone(n *nemesis, _ string) {
+	n.f.waitDuplicateRefused(spare)
 	powerOff(n, spare)
 }
 
-func moved(n *nemesis, host string) {
-	diskTo(n, host)
+func moveToSpare(n *nemesis, host string) {
+	cloneToSpare(n, host)
 	powerOn(n, spare)
 }
 
-func movedBack(n *nemesis, host string) {
+func moveFromSpare(n *nemesis, host string) {
 	n.f.skep("machine", "stop", spare)
 	powerOn(n, host)
 }
 
-// itself is how a host mends what needs no help.
-func itself(*nemesis, string) {}
+// noRepair is the repair of a fault that the host recovers from by itself.
+func noRepair(*nemesis, string) {}
 
 func powerOff(n *nemesis, host string) { n.f.skep("machine", "kill", host) }
 func powerOn(n *nemesis, host string)  { n.f.skep("machine", "start", host) }
 
-// rotated has the swarm's root replaced while a host is away, which holds that up.
-func rotated(n *nemesis, host string) {
+// startRootRotation starts a root CA rotation while a host is off, which keeps it from completing.
+func startRootRotation(n *nemesis, host string) {
 	powerOff(n, host)
-	n.order(host, "swarm ca --rotate --detach")
+	n.retry(host, "swarm ca --rotate --detach")
 }
 
-func rootTakesOver(n *nemesis, host string) {
+func finishRootRotation(n *nemesis, host string) {
 	powerOn(n, host)
 	n.f.eventually("the next root takes over", func() string {
 		var s swarm.Swarm
@@ -118,14 +117,14 @@ func rootTakesOver(n *nemesis, host string) {
 	})
 }
 
-// lockedUp locks the managers and cuts the power of one, which may not have come to it.
-func lockedUp(n *nemesis, host string) {
-	n.order(host, "swarm update --autolock=true")
+// lockAndPowerOff enables autolock and cuts a manager's power, possibly before it has applied the change.
+func lockAndPowerOff(n *nemesis, host string) {
+	n.retry(host, "swarm update --autolock=true")
 	powerOff(n, host)
 }
 
-func unlocked(n *nemesis, host string) {
-	key := n.order(host, "swarm unlock-key --quiet")
+func powerOnAndUnlock(n *nemesis, host string) {
+	key := n.retry(host, "swarm unlock-key --quiet")
 	powerOn(n, host)
 	n.f.eventually(host+" is unlocked", func() string {
 		var i system.Info
@@ -138,25 +137,25 @@ func unlocked(n *nemesis, host string) {
 		}
 		return ""
 	})
-	n.order(host, "swarm update --autolock=false") // the other faults know no key
+	n.retry(host, "swarm update --autolock=false") // the other faults do not unlock managers
 }
 
-func signalled(sig string) func(*nemesis, string) {
+func signalDaemon(sig string) func(*nemesis, string) {
 	return func(n *nemesis, host string) { n.f.inside(host, "kill -"+sig+" $(cat /run/skep.pid)") }
 }
 
-func parted(how string) func(*nemesis, string) {
+func partitionCommand(how string) func(*nemesis, string) {
 	return func(n *nemesis, host string) { n.f.skep("machine", how, host) }
 }
 
-func roled(how string) func(*nemesis, string) {
-	return func(n *nemesis, host string) { n.order(host, "node "+how+" "+host) }
+func changeRole(how string) func(*nemesis, string) {
+	return func(n *nemesis, host string) { n.retry(host, "node "+how+" "+host) }
 }
 
-func left(n *nemesis, host string) { n.f.do(host, "swarm leave") }
+func leaveSwarm(n *nemesis, host string) { n.f.do(host, "swarm leave") }
 
-func removed(n *nemesis, host string) {
-	n.order(host, "node demote "+host)
+func demoteAndLeave(n *nemesis, host string) {
+	n.retry(host, "node demote "+host)
 	n.f.eventually(host+" is a worker", func() string {
 		var i system.Info
 		if err := n.f.call(host, "GET", "/info", nil, &i); err != nil || i.Swarm.ControlAvailable {
@@ -164,40 +163,40 @@ func removed(n *nemesis, host string) {
 		}
 		return ""
 	})
-	left(n, host)
+	leaveSwarm(n, host)
 }
 
-func joined(role string) func(*nemesis, string) {
+func rejoinAs(role string) func(*nemesis, string) {
 	return func(n *nemesis, host string) {
-		n.order(host, "node rm "+host)
-		token := n.order(host, "swarm join-token -q "+role)
+		n.retry(host, "node rm "+host)
+		token := n.retry(host, "swarm join-token -q "+role)
 		n.f.do(host, "swarm join --advertise-addr eth0 --token "+token+" "+n.f.ip(n.via(host))+":2377")
 	}
 }
 
-// flipped harms the newest part of a manager's log while its daemon is off.
-func flipped(n *nemesis, host string) {
-	n.f.harmed(host, func() error {
+// corruptLog flips bytes in the newest segment of a manager's Raft log while its daemon is down.
+func corruptLog(n *nemesis, host string) {
+	n.f.whileDaemonDown(host, func() error {
 		segments, err := filepath.Glob(filepath.Join(n.f.disk(host), "swarm", "raft", "wal", "*.wal"))
 		if err != nil || len(segments) == 0 {
 			return fmt.Errorf("the log of %s: %v, %w", host, segments, err)
 		}
-		return harms[0].do(slices.Max(segments))
+		return corruptions[0].do(slices.Max(segments))
 	})
 }
 
-// filled leaves not a byte free on a host's disk. What is freed there goes too.
-func filled(n *nemesis, host string) { n.f.fill(host) }
+// fillDisk leaves no free space on a host's disk, and also takes the space that is freed meanwhile.
+func fillDisk(n *nemesis, host string) { n.f.fill(host) }
 
-func emptied(n *nemesis, host string) { n.f.inside(host, "rm "+n.f.data(host)+"/full*") }
+func freeDisk(n *nemesis, host string) { n.f.inside(host, "rm "+n.f.data(host)+"/full*") }
 
 func (f *fleet) fill(host string) {
 	data := f.data(host)
 	f.inside(host, "fallocate -l $(df --output=avail -B1 "+data+" | tail -1) "+data+"/full; cat /dev/zero > "+data+"/full2 2>/dev/null; test $(df --output=avail "+data+" | tail -1) = 0")
 }
 
-// clockJumps puts a host's clock some hours forward or back. What that does to
-// certificates is theirs to tell: they are good from an hour before they are made.
+// clockJumps moves a host's clock forward or back by up to about three hours. Certificates may
+// become invalid for that host: they are valid from an hour before they were issued.
 func clockJumps(n *nemesis, host string) {
 	by := time.Minute + time.Duration(n.r.Int64N(int64(3*time.Hour)))
 	if n.r.IntN(2) == 0 {
@@ -220,21 +219,21 @@ func clockJumps(n *nemesis, host string) {
 
 func clockJumpsBack(n *nemesis, host string) { n.f.inside(host, "rm /run/clock-ahead") }
 
-// inside runs a shell's line in a machine; it must succeed.
+// inside runs a shell command in a machine; it must succeed.
 func (f *fleet) inside(machine, line string) string {
 	f.t.Helper()
 	return f.skep("machine", "ssh", machine, line)
 }
 
-// data is a machine's data root, disk the same place as the test sees it: the
-// disk may be mounted in the machine alone.
+// data returns a machine's data root. The disk may be mounted only inside the machine, so disk
+// returns a path by which the test can reach it.
 func (f *fleet) data(machine string) string { return filepath.Join(f.root, machine, "data") }
 
 func (f *fleet) disk(machine string) string {
 	return filepath.Join("/proc", fmt.Sprint(f.pid(machine)), "root", f.data(machine))
 }
 
-// pid is a machine's first process.
+// pid returns the PID of a machine's init process.
 func (f *fleet) pid(machine string) int {
 	f.t.Helper()
 	var m struct{ Pid int }
@@ -245,7 +244,7 @@ func (f *fleet) pid(machine string) int {
 	return m.Pid
 }
 
-// bridge names the fleet's bridge on the host, and its cgroups.
+// bridge returns the name of the fleet's bridge on the host, which is also the name of its cgroups.
 func (f *fleet) bridge() string {
 	f.t.Helper()
 	var fleet struct{ Bridge string }
@@ -256,16 +255,16 @@ func (f *fleet) bridge() string {
 	return fleet.Bridge
 }
 
-// smallDisks returns what gives machines a disk of their own, to be filled. program is the
-// skep that they run.
+// smallDisks returns the machine flags that give each machine a small disk that a test can fill.
+// The machines run the skep binary program.
 func smallDisks(t *testing.T, program string) []string {
 	t.Helper()
 	t.Setenv("SKEP_TEST_DAEMON", program) // machines inherit it
 	return []string{"--daemon", filepath.Join(repo(), "test", "hosts", "testdata", "small-disk.sh")}
 }
 
-// disksAndClocks returns what gives machines such a disk and a clock of their own, to be put
-// wrong: skep as it is, linked with one more file (testdata/clock).
+// disksAndClocks is like smallDisks, and also gives each machine an adjustable clock. For that it
+// builds skep with the extra files in testdata/clock.
 func disksAndClocks(t *testing.T) []string {
 	t.Helper()
 	dir := t.TempDir()
@@ -281,7 +280,7 @@ func disksAndClocks(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := filepath.Join(repo(), ".cache", "skep-clock") // made anew only when it has changed
+	program := filepath.Join(repo(), ".cache", "skep-clock") // relinked only when it has changed
 	build := exec.Command("go", "build", "-trimpath", "-overlay", filepath.Join(dir, "overlay.json"), "-ldflags", "-s -w -checklinkname=0", "-o", program, "./cmd/skep")
 	build.Dir, build.Env = repo(), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -290,18 +289,18 @@ func disksAndClocks(t *testing.T) []string {
 	return smallDisks(t, program)
 }
 
-// TestFullDisk: the only manager's disk is full. It says so, and once there is room
-// it works again, with all that it acknowledged.
+// TestFullDisk fills the only manager's disk. The manager reports the error, recovers once there is
+// space, and keeps every acknowledged write.
 func TestFullDisk(t *testing.T) {
 	f := newFleet(t, append(smallDisks(t, skepBin()), "m1")...)
 	f.swarm([]string{"m1"}, nil)
 	f.do("m1", "service create --detach --name web --replicas 2 skep/whoami")
 	f.running("m1", "web", 2)
-	f.endsOnAFullDisk("m1")
+	f.checkCleanupOnFullDisk("m1")
 	f.fill("m1")
 
 	var kept []string
-	create := func() error { // the log's newest file has room for some of them
+	create := func() error { // the newest log segment has room for a few of these
 		spec := swarm.ConfigSpec{Annotations: swarm.Annotations{Name: fmt.Sprint("c", len(kept))}, Data: []byte(strings.Repeat("x", 400<<10))}
 		err := f.call("m1", "POST", "/configs/create", spec, nil)
 		if err == nil {
@@ -323,7 +322,7 @@ func TestFullDisk(t *testing.T) {
 		return ""
 	})
 
-	emptied(&nemesis{f: f}, "m1")
+	freeDisk(&nemesis{f: f}, "m1")
 	f.eventually("it takes writes again", func() string {
 		if err := create(); err != nil {
 			return err.Error()

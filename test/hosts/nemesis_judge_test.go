@@ -22,8 +22,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 )
 
-// call asks a machine's engine without a command line between. It may be called
-// from any goroutine.
+// call sends an API request directly to a machine's engine. It may be called from any goroutine.
 func (f *fleet) call(machine, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -54,9 +53,8 @@ func (f *fleet) call(machine, method, path string, in, out any) error {
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// whole waits until every host has its part in the swarm and does what is wanted
-// of it.
-func (n *nemesis) whole() {
+// waitConverged waits until every host is active in its role and runs the tasks assigned to it.
+func (n *nemesis) waitConverged() {
 	n.f.t.Helper()
 	n.f.eventually("the swarm is whole", func() string {
 		for _, m := range n.nodes {
@@ -68,13 +66,13 @@ func (n *nemesis) whole() {
 				return fmt.Sprintf("%s is %s, a manager: %v, %s", m, s.LocalNodeState, s.ControlAvailable, s.Error)
 			}
 		}
-		return n.unlike()
+		return n.inconsistency()
 	})
 }
 
-// unlike says where nodes, services, tasks and containers do not agree. What has
-// two holders in one view ends the test at once.
-func (n *nemesis) unlike() string {
+// inconsistency describes a mismatch between nodes, services, tasks and containers, or returns "".
+// An address or port that is allocated twice within one response fails the test at once.
+func (n *nemesis) inconsistency() string {
 	var nodes []swarm.Node
 	var services []swarm.Service
 	var tasks []swarm.Task
@@ -83,10 +81,10 @@ func (n *nemesis) unlike() string {
 			return err.Error()
 		}
 	}
-	if x := slices.Concat(twice(services, nil), twice(nil, tasks)); len(x) > 0 {
+	if x := slices.Concat(doubleAllocations(services, nil), doubleAllocations(nil, tasks)); len(x) > 0 {
 		n.f.t.Fatalf("%v", x)
 	}
-	if x := twice(services, tasks); len(x) > 0 { // seen one after the other
+	if x := doubleAllocations(services, tasks); len(x) > 0 { // may be a race between the two requests
 		return fmt.Sprint(x)
 	}
 	hosts := map[string]string{}
@@ -112,12 +110,12 @@ func (n *nemesis) unlike() string {
 			return fmt.Sprintf("%s has %d of %d tasks", x.Spec.Name, up[x.ID], want)
 		}
 	}
-	return n.contained(known, where)
+	return n.compareContainers(known, where)
 }
 
-// contained compares the hosts' containers with the tasks that are known, and with
-// the host of each that runs.
-func (n *nemesis) contained(known map[string]bool, where map[string]string) string {
+// compareContainers checks that each container belongs to a known task, and that each running task
+// has a container on its host.
+func (n *nemesis) compareContainers(known map[string]bool, where map[string]string) string {
 	found := 0
 	for _, m := range n.nodes {
 		var all []container.Summary
@@ -142,23 +140,23 @@ func (n *nemesis) contained(known map[string]bool, where map[string]string) stri
 	return ""
 }
 
-// chronicle is what the managers said of tasks, and when: it explains what nobody broke.
-type chronicle struct {
+// taskLog records the task changes that managers reported. It helps to explain requests that fail
+// outside a fault.
+type taskLog struct {
 	stop context.CancelFunc
 	done sync.WaitGroup
-	said []told
+	said []taskChange
 }
 
-type told struct {
+type taskChange struct {
 	at   time.Time
 	what string
 }
 
-// chronicle notes each change of a service's tasks, as the first manager to answer
-// has them.
-func (n *nemesis) chronicle(service string) *chronicle {
+// logTasks records each change of a service's tasks, as reported by the first manager that answers.
+func (n *nemesis) logTasks(service string) *taskLog {
 	ctx, cancel := context.WithCancel(context.Background())
-	c, last := &chronicle{stop: cancel}, map[string]string{}
+	c, last := &taskLog{stop: cancel}, map[string]string{}
 	c.done.Go(func() {
 		for tick := time.NewTicker(pollEvery); ctx.Err() == nil; <-tick.C {
 			var tasks []swarm.Task
@@ -174,7 +172,7 @@ func (n *nemesis) chronicle(service string) *chronicle {
 				}
 				if last[x.ID] != now {
 					last[x.ID] = now
-					c.said = append(c.said, told{time.Now(), x.ID + " " + now})
+					c.said = append(c.said, taskChange{time.Now(), x.ID + " " + now})
 				}
 			}
 		}
@@ -182,13 +180,13 @@ func (n *nemesis) chronicle(service string) *chronicle {
 	return c
 }
 
-func (c *chronicle) end() {
+func (c *taskLog) end() {
 	c.stop()
 	c.done.Wait()
 }
 
-// around tells what changed shortly before a moment, or just after it.
-func (c *chronicle) around(at time.Time) (lines string) {
+// around returns the changes shortly before and just after at.
+func (c *taskLog) around(at time.Time) (lines string) {
 	for _, x := range c.said {
 		if d := x.at.Sub(at); d > -15*time.Second && d < 3*time.Second {
 			lines += "\n" + x.at.Format(clock) + " " + x.what
@@ -197,8 +195,8 @@ func (c *chronicle) around(at time.Time) (lines string) {
 	return lines
 }
 
-// twice returns the addresses and published ports that have two holders.
-func twice(services []swarm.Service, tasks []swarm.Task) (found []string) {
+// doubleAllocations returns the addresses and published ports that have two owners.
+func doubleAllocations(services []swarm.Service, tasks []swarm.Task) (found []string) {
 	holders := map[string]string{}
 	hold := func(what, who string) {
 		if other := holders[what]; other != "" && other != who {
@@ -227,13 +225,12 @@ func twice(services []swarm.Service, tasks []swarm.Task) (found []string) {
 	return found
 }
 
-// during reports whether a request was under way in a fault's span.
-func (s suffered) during(a answered) bool {
+// during reports whether a request overlapped the fault.
+func (s pastFault) during(a answered) bool {
 	return a.at().Before(s.until) && a.at().Add(time.Duration(a.Took)).After(s.from)
 }
 
-// report tells what each fault cost. Requests that were lost without one fail the
-// test.
+// report logs the requests lost to each fault. Requests lost outside a fault fail the test.
 func (n *nemesis) report(answers []answered) {
 	t := n.f.t
 	type cost struct {
@@ -246,14 +243,14 @@ func (n *nemesis) report(answers []answered) {
 		if a.Err == "" {
 			continue
 		}
-		i := slices.IndexFunc(n.past, func(s suffered) bool { return s.during(a) })
-		if i < 0 && a.timedOut() && (n.late.worst(a.at().Add(-allowance), a.at().Add(time.Duration(a.Took))) > tooLate || a.among(answers) > busy) {
+		i := slices.IndexFunc(n.past, func(s pastFault) bool { return s.during(a) })
+		if i < 0 && a.timedOut() && (n.late.worst(a.at().Add(-allowance), a.at().Add(time.Duration(a.Took))) > tooLate || a.nearbyLatency(answers) > busyLatency) {
 			held++
 			continue
 		}
 		if i < 0 {
 			if without++; without <= 20 {
-				t.Errorf("%s was asked at %s and did not answer, while nothing was broken and others took %v: %s%s", a.Node, a.at().Format(clock), a.among(answers), a.Err, n.web.around(a.at()))
+				t.Errorf("%s was asked at %s and did not answer, while nothing was broken and others took %v: %s%s", a.Node, a.at().Format(clock), a.nearbyLatency(answers), a.Err, n.web.around(a.at()))
 			}
 			continue
 		}
@@ -271,11 +268,12 @@ func (n *nemesis) report(answers []answered) {
 	t.Logf("%d requests; %d were lost while nothing was broken, %d more ran out of time while this machine held us up", len(answers), without, held)
 }
 
-// busy is what answers take where one in thousands can take a client's two seconds.
-const busy = 100 * time.Millisecond
+// busyLatency is the mean latency above which one request in thousands can hit the client's
+// two-second timeout.
+const busyLatency = 100 * time.Millisecond
 
-// among returns what requests took that were answered at about the same time.
-func (a answered) among(all []answered) time.Duration {
+// nearbyLatency returns the mean latency of the requests that succeeded at about the same time as a.
+func (a answered) nearbyLatency(all []answered) time.Duration {
 	took, n := time.Duration(0), time.Duration(0)
 	for _, b := range all {
 		if b.Err == "" && b.at().Sub(a.at()).Abs() < 2*allowance {
@@ -286,16 +284,16 @@ func (a answered) among(all []answered) time.Duration {
 	return took / max(n, 1)
 }
 
-// kept wants every acknowledged write in each manager's own store, which a manager
-// shows when it is cut off from the others.
-func (n *nemesis) kept(names []string) {
+// checkWrites checks that each manager's own store has every acknowledged write. It partitions the
+// managers so that they answer from their own stores.
+func (n *nemesis) checkWrites(names []string) {
 	n.f.t.Helper()
 	n.f.t.Logf("%d writes were acknowledged", len(names))
 	if len(names) == 0 {
 		n.f.t.Error("no write was acknowledged")
 	}
 	n.f.eventually("each manager has every acknowledged write", func() string {
-		n.whole()
+		n.waitConverged()
 		for _, m := range n.managers {
 			n.f.skep("machine", "partition", m)
 		}
@@ -324,11 +322,10 @@ func (n *nemesis) kept(names []string) {
 	})
 }
 
-// gone removes the machines and wants nothing of them left: links, cgroups, and
-// processes with their namespaces.
-func (n *nemesis) gone() {
+// checkTeardown removes the machines and checks that no links, cgroups, processes or namespaces remain.
+func (n *nemesis) checkTeardown() {
 	if n.f.t.Failed() || os.Getenv("SKEP_KEEP") != "" {
-		return // their logs are still wanted
+		return // keep the logs
 	}
 	bridge := n.f.bridge()
 	n.f.removeAll()
@@ -339,27 +336,28 @@ func (n *nemesis) gone() {
 	})
 }
 
-// TestNemesisJudges: when a request is a fault's, and what is held twice.
-func TestNemesisJudges(t *testing.T) {
+// TestFaultAttribution tests which requests are attributed to a fault, and the detection of double
+// allocations.
+func TestFaultAttribution(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(1000+s), 0) }
-	s := suffered{span: span{at(10), at(20)}}
+	s := pastFault{span: span{at(10), at(20)}}
 	for asked, want := range map[int]bool{7: false, 9: true, 15: true, 19: true, 20: false} {
 		if got := s.during(answered{Asked: at(asked).UnixNano(), Took: int64(2 * time.Second)}); got != want {
 			t.Errorf("asked at %d, for two seconds: %v", asked, got)
 		}
 	}
 	all := []answered{{Asked: at(10).UnixNano(), Took: int64(time.Second)}, {Asked: at(11).UnixNano(), Took: int64(3 * time.Second)}, {Asked: at(30).UnixNano()}, {Asked: at(10).UnixNano(), Took: 1 << 60, Err: "timeout"}}
-	if got := all[3].among(all); got != 2*time.Second {
+	if got := all[3].nearbyLatency(all); got != 2*time.Second {
 		t.Errorf("others took %v", got)
 	}
 	web, api := swarm.Service{}, swarm.Service{}
 	web.Spec.Name, api.Spec.Name = "web", "api"
 	web.Endpoint.Ports = []swarm.PortConfig{{Protocol: "tcp", PublishedPort: 80}, {Protocol: "udp", PublishedPort: 80}}
-	if got := twice([]swarm.Service{web, api}, nil); len(got) != 0 {
+	if got := doubleAllocations([]swarm.Service{web, api}, nil); len(got) != 0 {
 		t.Errorf("nothing is held twice: %v", got)
 	}
 	api.Endpoint.Ports = web.Endpoint.Ports[:1]
-	if got := twice([]swarm.Service{web, api}, nil); len(got) != 1 {
+	if got := doubleAllocations([]swarm.Service{web, api}, nil); len(got) != 1 {
 		t.Errorf("one port is held twice: %v", got)
 	}
 }

@@ -15,34 +15,32 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// nemesis breaks a swarm, one host at a time, and knows what must hold after it.
+// nemesis injects faults into a swarm, one host at a time, and checks invariants afterwards.
 type nemesis struct {
 	f                        *fleet
 	r                        *rand.Rand
 	managers, workers, nodes []string
-	before                   map[string]holding // what each host held before there were services
+	before                   map[string]resourceUsage // each host's usage before there were services
 	faults                   []fault
-	late                     *lateness
-	web                      *chronicle
-	past                     []suffered
-	extras                   int // services made while something was broken
+	late                     *stallMonitor
+	web                      *taskLog
+	past                     []pastFault
+	extras                   int // services created during faults
 }
 
-// suffered is a fault that was. Its span ends when the swarm is whole again.
-type suffered struct {
+// pastFault is a fault that was injected. Its span ends when the swarm has recovered.
+type pastFault struct {
 	span
 	what, host string
 	lifted     time.Time
 }
 
-// TestNemesis: hosts of a swarm suffer the faults, one after the other, while
-// configs are written and a service is asked through the mesh. A majority of
-// managers can always work. Afterwards every acknowledged write is there, all runs
-// as wanted, nothing has two holders, nothing is left over, daemons hold no more
-// than before, and no request was lost but between a fault's beginning and the
-// swarm's recovery from it.
+// TestNemesis injects one fault after another while clients write configs and send requests through the
+// routing mesh. A quorum of managers is always available. Afterwards every acknowledged write must exist, all
+// tasks must be in their desired state, nothing may be allocated twice or left behind, and the daemons must
+// not have leaked resources. Requests may fail only between the start of a fault and the swarm's recovery.
 //
-// SKEP_NEMESIS says for how long (2m); SKEP_SEED replays a run's choices.
+// SKEP_NEMESIS sets the duration (default 2m). SKEP_SEED replays a run.
 func TestNemesis(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("SKEP_NEMESIS"), "2m"))
 	if err != nil {
@@ -60,75 +58,75 @@ func TestNemesis(t *testing.T) {
 	n.nodes = slices.Concat(n.managers, n.workers)
 	machines := n.nodes
 	if n.faults = faults; os.Getenv("SKEP_NEMESIS") != "" {
-		n.faults, machines = slices.Concat(faults, longer), append(slices.Clone(n.nodes), spare)
+		n.faults, machines = slices.Concat(faults, slowFaults), append(slices.Clone(n.nodes), spare)
 	}
 	n.f = newFleet(t, append(disksAndClocks(t), machines...)...)
 	if len(machines) > len(n.nodes) {
 		powerOff(n, spare)
 	}
-	n.late = watchLateness()
+	n.late = watchStalls()
 	t.Cleanup(n.late.end)
 	n.f.swarm(n.managers, n.workers)
-	n.furnish()
+	n.measureBaseline()
 	n.f.do("m1", "service create --detach --name web --replicas 5 --network inner --publish 8080:80 --restart-delay 0s skep/whoami")
-	n.whole()
+	n.waitConverged()
 
-	n.web = n.chronicle("web")
+	n.web = n.logTasks("web")
 	t.Cleanup(n.web.end)
 	written, asked := n.f.writes(n.managers), n.f.askMesh(n.nodes, n.f.ip, "mesh")
 	t.Cleanup(func() { written(); asked() })
 	n.calm()
 	var round []int
-	for begin := time.Now(); n.goesOn(time.Since(begin), length); round = round[1:] {
+	for begin := time.Now(); n.moreFaults(time.Since(begin), length); round = round[1:] {
 		if len(round) == 0 {
-			round = n.r.Perm(len(n.faults)) // each of them once, before one comes again
+			round = n.r.Perm(len(n.faults)) // every fault runs once before any repeats
 		}
-		n.suffer(n.faults[round[0]])
+		n.runFault(n.faults[round[0]])
 	}
 	names, answers := written(), asked()
 	n.web.end()
 
 	n.report(answers)
-	n.kept(names)
-	n.whole()
-	n.f.restorable(n.managers[1])
-	n.cleared(len(names))
-	n.gone()
+	n.checkWrites(names)
+	n.waitConverged()
+	n.f.checkRestore(n.managers[1])
+	n.checkNoLeaks(len(names))
+	n.checkTeardown()
 }
 
-// goesOn reports whether there is another fault to come: on a busy machine each of
-// them comes once, if that takes no more than twice the time.
-func (n *nemesis) goesOn(since, length time.Duration) bool {
+// moreFaults reports whether to inject another fault. On a busy machine the test runs up to twice
+// as long, so that each fault runs once.
+func (n *nemesis) moreFaults(since, length time.Duration) bool {
 	return since < length || since < 2*length && len(n.past) < len(n.faults)
 }
 
-// suffer has one host broken and mended, and waits until the swarm is whole.
-func (n *nemesis) suffer(x fault) {
-	host, leader := x.who(n), n.leader()
-	s := suffered{what: x.name + " " + host, host: host, span: span{from: time.Now()}}
+// runFault breaks and repairs one host, and waits until the swarm has recovered.
+func (n *nemesis) runFault(x fault) {
+	host, leader := x.target(n), n.leader()
+	s := pastFault{what: x.name + " " + host, host: host, span: span{from: time.Now()}}
 	if host == leader {
 		s.what += ", the leader,"
 	}
 	n.f.t.Logf("%s %s", s.from.Format(clock), s.what)
-	x.strike(n, host)
+	x.inject(n, host)
 	n.churn(host)
 	time.Sleep(x.least + time.Duration(n.r.Int64N(int64(x.most-x.least))))
-	x.lift(n, host)
+	x.repair(n, host)
 	s.lifted = time.Now()
-	n.whole()
+	n.waitConverged()
 	s.until = time.Now().Add(allowance + n.late.worst(s.from, time.Now()))
 	n.past = append(n.past, s)
 	n.calm()
 }
 
-// allowance is for the last node to hear that the swarm is whole.
+// allowance is the time for the last node to learn that the swarm has recovered.
 const allowance = 2 * time.Second
 
-// calm lets time pass in which no request may be lost.
+// calm waits for a period in which no request may fail.
 func (n *nemesis) calm() { time.Sleep(2*allowance + time.Second) }
 
-// churn has ports, addresses and tasks given out and taken back while a host is
-// broken. It may fail: the leader may be the one.
+// churn allocates and releases ports, addresses and tasks during a fault. Its commands may fail,
+// because the broken host may be the leader.
 func (n *nemesis) churn(broken string) {
 	via := n.via(broken)
 	n.f.try(via, fmt.Sprintf("service create --detach --name extra-%d --replicas 2 --network inner --publish 80 skep/whoami", n.extras))
@@ -146,13 +144,13 @@ func (n *nemesis) via(broken string) string {
 	return n.managers[0]
 }
 
-// order types a command until it is taken: a leader may just have been lost.
-func (n *nemesis) order(broken, line string) (out string) {
+// retry runs a command until it succeeds, because the leader may just have been lost.
+func (n *nemesis) retry(broken, line string) (out string) {
 	n.f.t.Helper()
 	n.f.eventually(line, func() string {
 		r := n.f.try(n.via(broken), line)
 		out = strings.TrimSpace(r.out)
-		if r.exit == 0 || strings.Contains(r.err, "not found") { // it was taken, and the answer lost
+		if r.exit == 0 || strings.Contains(r.err, "not found") { // an earlier attempt succeeded, but its response was lost
 			return ""
 		}
 		return r.err
@@ -163,7 +161,7 @@ func (n *nemesis) order(broken, line string) (out string) {
 func (n *nemesis) any() string    { return n.nodes[n.r.IntN(len(n.nodes))] }
 func (n *nemesis) worker() string { return n.workers[n.r.IntN(len(n.workers))] }
 
-// manager is the leader every other time.
+// manager returns the leader half of the time, and otherwise a random manager.
 func (n *nemesis) manager() string {
 	m, lead := n.managers[n.r.IntN(len(n.managers))], n.r.IntN(2) == 0
 	if lead {
@@ -196,7 +194,7 @@ func (f *fleet) writes(managers []string) func() []string {
 	var mu sync.Mutex
 	var names []string
 	var done sync.WaitGroup
-	stop, began := make(chan struct{}), time.Now().UnixNano() // no name comes again
+	stop, began := make(chan struct{}), time.Now().UnixNano() // keeps names unique across calls
 	for _, m := range managers {
 		done.Go(func() {
 			tick := time.NewTicker(2 * pollEvery)

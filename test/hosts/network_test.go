@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 )
 
-// answer is what skep/whoami says: its lines as a map.
+// answer parses a response of skep/whoami into a map.
 func answer(body string) map[string]string {
 	a := map[string]string{}
 	for line := range strings.Lines(body) {
@@ -62,8 +62,8 @@ func askWithin(wait time.Duration, proto, addr string, port int) (map[string]str
 	return a, nil
 }
 
-// TestMesh: a published port answers on every node, TCP and UDP, balanced over
-// the tasks of all nodes, with the client's own address at the task.
+// TestMesh checks that a published port answers on every node over TCP and UDP, balances across the
+// tasks of all nodes, and preserves the client's address.
 func TestMesh(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "manager1", "worker1", "worker2")
@@ -99,7 +99,7 @@ func TestMesh(t *testing.T) {
 	}
 	f.do("manager1", "service scale --detach web=1")
 	f.running("manager1", "web", 1)
-	f.eventually("the one that is left has all", func() string { // worker2 hears of it a moment later
+	f.eventually("the one that is left has all", func() string { // worker2 learns of it a moment later
 		seen := map[string]bool{}
 		for range 20 {
 			a, err := askWithin(gaveUp, "tcp", f.ip("worker2"), 8080)
@@ -123,8 +123,7 @@ func TestMesh(t *testing.T) {
 	})
 }
 
-// TestOverlay: names, virtual addresses and containers of several hosts in one
-// network.
+// TestOverlay tests DNS names, virtual IPs and standalone containers in a network that spans several hosts.
 func TestOverlay(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "manager1", "worker1", "worker2")
@@ -161,7 +160,7 @@ func TestOverlay(t *testing.T) {
 			t.Errorf("ping web on %s:\n%s", c.node, out)
 		}
 	}
-	// A plain container joins, reaches the service and is reached by name.
+	// A standalone container joins, reaches the service and is reached by name.
 	if a := answer(f.do("worker1", "run --rm --network net1 busybox timeout 5 wget -q -O - http://web/")); a["Service"] != "web" {
 		t.Errorf("a container of worker1 got %v", a)
 	}
@@ -178,13 +177,13 @@ func TestOverlay(t *testing.T) {
 	if !strings.Contains(out, "169.254.7.7/16") || !strings.Contains(out, "02:ab:cd:ef:01:23") || answer(out)["Service"] != "web" {
 		t.Errorf("a container with an address of the link and a MAC that it chose:\n%s", out)
 	}
-	pluginsAddresses(f)
-	madeByNodes(f)
+	checkIPAMPlugin(f)
+	checkSwarmScopedBridge(f)
 }
 
-// pluginsAddresses: a plugin beside the manager gives the addresses of a swarm's network, and
-// one beside a worker those of its own.
-func pluginsAddresses(f *fleet) {
+// checkIPAMPlugin checks that an IPAM plugin on the manager allocates the addresses of a swarm
+// network, and one on a worker those of a local network.
+func checkIPAMPlugin(f *fleet) {
 	t := f.t
 	phone := plugintest.GiveAddresses(t, filepath.Join(f.root, "plugin"), "phone", "10.70.0.0/24", "10.71.0.0/24") // machines have a /run of their own
 	for _, m := range []string{"manager1", "worker1"} {
@@ -220,8 +219,9 @@ func pluginsAddresses(f *fleet) {
 	f.eventually("the plugin has all back", func() string { return strings.Join(phone.Given(), " ") })
 }
 
-// madeByNodes: each node makes a swarm's bridge itself, for tasks and for plain containers.
-func madeByNodes(f *fleet) {
+// checkSwarmScopedBridge checks that each node creates its own instance of a swarm-scoped bridge
+// network, for tasks and for standalone containers.
+func checkSwarmScopedBridge(f *fleet) {
 	t := f.t
 	f.do("manager1", "network create -d bridge --scope swarm --attachable -o com.docker.network.driver.mtu=1300 own")
 	f.do("manager1", "service create --detach --name own --mode global --network own skep/whoami")
@@ -238,7 +238,7 @@ func madeByNodes(f *fleet) {
 	f.eventually("no node has it", func() string { return f.do("worker1", "network ls -q --filter name=own") })
 }
 
-// TestHostModePublishing: the port opens on the task's own node alone.
+// TestHostModePublishing checks that a host-mode port opens only on the task's node.
 func TestHostModePublishing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "manager1", "worker1")
@@ -256,7 +256,7 @@ func TestHostModePublishing(t *testing.T) {
 			t.Errorf("the other node answers over %s too", proto)
 		}
 	}
-	// A second task for the same port has nowhere to go, and says so.
+	// A second task with the same port stays pending and reports why.
 	f.do("manager1", "service scale --detach one=2")
 	f.eventually("the second task says why it waits", func() string {
 		for _, x := range f.tasks("manager1", "one", "desired-state=running") {

@@ -12,8 +12,8 @@ const (
 	badToken   = "A valid join token is necessary to join this cluster"
 )
 
-// TestNewcomersErrors: the errors a newcomer meets first have Docker's words and
-// exit codes, and change nothing. They are typed with the real docker command.
+// TestNewcomersErrors checks that common beginner mistakes get Docker's messages and exit codes,
+// and change nothing. It uses the real docker command.
 func TestNewcomersErrors(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "manager1", "worker1")
@@ -59,7 +59,7 @@ func TestNewcomersErrors(t *testing.T) {
 	if n := f.do("manager1", "service ls -q"); n != id[:12] {
 		t.Errorf("refused commands changed the services: %q", n)
 	}
-	// An image that cannot be found: the task says so.
+	// The task reports an image that cannot be found.
 	f.do("manager1", "service create --detach --name ghost --restart-condition none registry.invalid/no/such:1")
 	f.eventually("the task is rejected for its image", func() string {
 		for _, x := range f.tasks("manager1", "ghost") {

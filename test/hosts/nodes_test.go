@@ -24,8 +24,8 @@ func (f *fleet) roles(machine string, want ...string) {
 	})
 }
 
-// taskEvents wants each manager to tell the same of the four tasks of web, and nothing
-// of them to those who do not ask for it.
+// taskEvents checks that all managers report the same events for the four tasks of web, and only to
+// clients that filter for task events.
 func (f *fleet) taskEvents(since int64, managers ...string) {
 	f.t.Helper()
 	ask := func(m, filter string) string {
@@ -37,7 +37,7 @@ func (f *fleet) taskEvents(since int64, managers ...string) {
 		f.t.Errorf("%s tells of its tasks\n%s", managers[0], first)
 	}
 	for _, m := range managers[1:] {
-		f.eventually(m+" tells the same", func() string { // it may hear a moment later
+		f.eventually(m+" tells the same", func() string { // it may lag a moment
 			if other := ask(m, "type=task"); other != first {
 				return fmt.Sprintf("%s tells\n%s\n%s tells\n%s", managers[0], first, m, other)
 			}
@@ -49,7 +49,7 @@ func (f *fleet) taskEvents(since int64, managers ...string) {
 	}
 }
 
-// TestNodes: promote, demote, leave, rm, update, a lost quorum.
+// TestNodes tests promote, demote, leave, rm, update and recovery from a lost quorum.
 func TestNodes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "m2", "m3", "w1")
@@ -71,7 +71,7 @@ func TestNodes(t *testing.T) {
 		t.Errorf("inspect --pretty:\n%s", out)
 	}
 
-	f.eventually("each manager tells what happens", func() string { // within a second of being one
+	f.eventually("each manager tells what happens", func() string { // within a second of its promotion
 		now := time.Now()
 		f.do("m1", fmt.Sprintf("node update --label-add at=%d w1", now.UnixNano()))
 		for _, m := range []string{"m1", "m2", "m3"} {
@@ -93,8 +93,8 @@ func TestNodes(t *testing.T) {
 		t.Errorf("demote said %q", out)
 	}
 	f.roles("m1", "m1 Ready Leader", "m2 Ready Reachable", "m3 Ready", "w1 Ready")
-	f.refused(1, "This node is not a swarm manager", "m3", "node ls") // "any more", if it has just heard of it
-	f.running("m1", "web", 4)                                         // its tasks went on
+	f.refused(1, "This node is not a swarm manager", "m3", "node ls") // ends in "any more" just after the demotion
+	f.running("m1", "web", 4)                                         // its tasks kept running
 
 	f.refused(1, "is not down and can't be removed", "m1", "node rm w1")
 	if out := f.do("w1", "swarm leave"); out != "Node left the swarm." {
@@ -117,8 +117,7 @@ func TestNodes(t *testing.T) {
 		return out
 	})
 
-	// Both other managers are gone for good: the last one begins anew with all
-	// the state.
+	// The other manager is lost for good. The last one forces a new cluster with the existing state.
 	f.skep("machine", "kill", "m2")
 	f.refused(1, "", "m1", "service create --detach --name lost skep/whoami")
 	f.do("m1", "swarm init --force-new-cluster --advertise-addr eth0")

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// daemon starts one more daemon in a machine, with a data root of its own. Commands reach it
-// under the name that is returned.
+// daemon starts another daemon in a machine, with its own data root. It returns a name that can be
+// used as a machine name in commands.
 func (f *fleet) daemon(machine, name string) string {
 	f.t.Helper()
 	dir := filepath.Join(f.root, machine, name)
@@ -26,8 +26,8 @@ func (f *fleet) daemon(machine, name string) string {
 	return other
 }
 
-// TestNodesOnOneHost: daemons with different data roots on one host are nodes of one swarm or
-// of two. Each has overlay networks, and services answer at their published ports.
+// TestNodesOnOneHost runs several daemons on one host, as nodes of the same swarm and of different
+// ones. Overlay networks and published ports work for each.
 func TestNodesOnOneHost(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "m2")
@@ -48,7 +48,7 @@ func TestNodesOnOneHost(t *testing.T) {
 			f.do(x.nodes[0], fmt.Sprintf("service create --detach --name web%s --mode global --network %s skep/whoami", name, name))
 			f.running(x.nodes[0], "web"+name, len(x.nodes))
 			for _, from := range x.nodes {
-				f.all(len(x.nodes), "a container of "+from+" in "+name, func() (map[string]string, error) {
+				f.waitDistinctTasks(len(x.nodes), "a container of "+from+" in "+name, func() (map[string]string, error) {
 					r := f.try(from, "run --rm --network "+name+" busybox timeout 5 wget -q -O - http://web"+name)
 					if r.exit != 0 {
 						return nil, fmt.Errorf("exit %d: %s", r.exit, r.err)
@@ -61,11 +61,11 @@ func TestNodesOnOneHost(t *testing.T) {
 			t.Errorf("one node of a host serves the port for all: %s", out)
 		}
 		f.running(x.nodes[0], "open", len(x.nodes))
-		f.all(len(x.nodes), "a client of m1", func() (map[string]string, error) { return f.ask("tcp", "m1", x.port) })
+		f.waitDistinctTasks(len(x.nodes), "a client of m1", func() (map[string]string, error) { return f.ask("tcp", "m1", x.port) })
 	}
-	f.all(3, "a client of m2", func() (map[string]string, error) { return f.ask("tcp", "m2", 8080) })
+	f.waitDistinctTasks(3, "a client of m2", func() (map[string]string, error) { return f.ask("tcp", "m2", 8080) })
 
-	// The first to publish a port has it.
+	// The first swarm to publish a port owns it.
 	f.do(third, "service create --detach --name late -p 8080:80 skep/whoami")
 	f.eventually("the other swarm's node says that it does not serve the port", func() string {
 		if out := f.do(third, "node inspect self"); !strings.Contains(out, "skep.port.8080/tcp.taken") {
@@ -74,7 +74,7 @@ func TestNodesOnOneHost(t *testing.T) {
 		return ""
 	})
 	f.do(third, "swarm leave --force")
-	f.all(3, "a client of m1 when the other swarm is gone", func() (map[string]string, error) { return f.ask("tcp", "m1", 8080) })
+	f.waitDistinctTasks(3, "a client of m1 when the other swarm is gone", func() (map[string]string, error) { return f.ask("tcp", "m1", 8080) })
 
 	// Two nodes of a swarm with WireGuard would drop each other's packets.
 	f.do(third, "swarm init --underlay wireguard --listen-addr 0.0.0.0:2379 --advertise-addr eth0:2379")
@@ -86,8 +86,8 @@ func TestNodesOnOneHost(t *testing.T) {
 	}
 }
 
-// all waits until so many tasks have answered.
-func (f *fleet) all(tasks int, who string, ask func() (map[string]string, error)) {
+// waitDistinctTasks calls ask until the given number of different tasks have answered.
+func (f *fleet) waitDistinctTasks(tasks int, who string, ask func() (map[string]string, error)) {
 	f.t.Helper()
 	seen := map[string]bool{}
 	f.eventually(fmt.Sprintf("%s reaches %d tasks", who, tasks), func() string {

@@ -10,16 +10,16 @@ import (
 	"testing"
 )
 
-// asking is a client that asks a machine's port all the time, a new connection each.
-type asking struct {
+// httpPoller requests a URL continuously, on a new connection each time.
+type httpPoller struct {
 	asked, failed atomic.Int64
 	last          atomic.Pointer[string] // the last failure
 	stop          func()
 }
 
-func ask(t *testing.T, url string) *asking {
+func startHTTPPoller(t *testing.T, url string) *httpPoller {
 	ctx, cancel := context.WithCancel(t.Context())
-	a, done := &asking{}, make(chan struct{})
+	a, done := &httpPoller{}, make(chan struct{})
 	a.stop = func() { cancel(); <-done }
 	c := &http.Client{Timeout: gaveUp, Transport: &http.Transport{DisableKeepAlives: true}}
 	go func() {
@@ -47,16 +47,16 @@ func ask(t *testing.T, url string) *asking {
 	return a
 }
 
-// TestOperator: what whoever runs a swarm asks of it: to drain a node and be told when
-// that is done, without losing a request; a task's way; a host's health; metrics.
+// TestOperator tests the operator's tools: a drain that waits for completion and loses no request,
+// task traces, metrics, configuration reload and doctor.
 func TestOperator(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "--daemon-arg", "--metrics-addr=0.0.0.0:9323", "--daemon-arg", "--debug", "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
-	f.do("m1", "node update --availability drain --wait m1") // nothing is there: it returns
+	f.do("m1", "node update --availability drain --wait m1") // returns at once: the node has no tasks
 	f.do("m1", "service create -d --name web --replicas 4 -p 8080:80 --update-order start-first skep/whoami")
 	f.running("m1", "web", 4)
-	client := ask(t, "http://"+f.ip("m1")+":8080/")
+	client := startHTTPPoller(t, "http://"+f.ip("m1")+":8080/")
 	f.eventually("the service answers", func() string {
 		if client.asked.Load() > client.failed.Load() {
 			return ""
@@ -88,14 +88,14 @@ func TestOperator(t *testing.T) {
 	}
 	f.refused(1, "--wait goes with --availability drain", "m1", "node update --availability active --wait w1")
 
-	t.Run("trace", func(t *testing.T) { f.in(t).traced() })
-	t.Run("metrics", func(t *testing.T) { f.in(t).watched() })
-	t.Run("reload", func(t *testing.T) { f.in(t).reloaded() })
-	t.Run("doctor", func(t *testing.T) { f.in(t).examined() }) // which loses the manager
+	t.Run("trace", func(t *testing.T) { f.in(t).checkTrace() })
+	t.Run("metrics", func(t *testing.T) { f.in(t).checkMetrics() })
+	t.Run("reload", func(t *testing.T) { f.in(t).checkReload() })
+	t.Run("doctor", func(t *testing.T) { f.in(t).checkDoctor() }) // last, because it kills the manager
 }
 
-// reloaded changes a host's settings while its daemon runs: the managers hear of a label.
-func (f *fleet) reloaded() {
+// checkReload reloads a running daemon's configuration and checks that the managers see its new label.
+func (f *fleet) checkReload() {
 	pid := f.inside("w2", `mkdir -p /etc/skep && echo '{"labels": ["rack=7"], "mtu": 1400}' >/etc/skep/daemon.json && kill -HUP $(cat /run/skep.pid) && cat /run/skep.pid`)
 	f.eventually("the managers know the node's label", func() string {
 		if r := f.try("m1", "node inspect --format {{.Description.Engine.Labels.rack}} w2"); strings.TrimSpace(r.out) != "7" {
@@ -117,7 +117,7 @@ func (f *fleet) reloaded() {
 	}
 }
 
-func (f *fleet) traced() {
+func (f *fleet) checkTrace() {
 	x := f.running("m1", "web", 4)[0]
 	last := -1
 	out := f.do("m1", "task trace "+x.id)
@@ -143,8 +143,8 @@ func (f *fleet) traced() {
 	})
 }
 
-// watched reads what Prometheus would, and a profile.
-func (f *fleet) watched() {
+// checkMetrics fetches the Prometheus metrics and a profile.
+func (f *fleet) checkMetrics() {
 	get := func(url string) string {
 		resp, err := http.Get(url)
 		if err != nil {
@@ -181,7 +181,7 @@ func (f *fleet) watched() {
 	}
 }
 
-func (f *fleet) examined() {
+func (f *fleet) checkDoctor() {
 	r := f.try("m1", "doctor")
 	if !strings.Contains(r.out, "there is one manager") || !strings.Contains(r.out, "certificate  ok") {
 		f.t.Errorf("doctor: %+v", r)

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// plugged types at the docker command's plugins, with the files of a folder that may change.
-type plugged struct {
+// cliPlugins runs docker CLI plugins on a writable copy of a directory.
+type cliPlugins struct {
 	*fleet
 	dir string
 	env []string
 }
 
-func plug(f *fleet, host, from string) plugged {
+func newCLIPlugins(f *fleet, host, from string) cliPlugins {
 	f.t.Helper()
-	p := plugged{fleet: f, dir: f.t.TempDir()}
+	p := cliPlugins{fleet: f, dir: f.t.TempDir()}
 	if err := os.CopyFS(p.dir, os.DirFS(from)); err != nil {
 		f.t.Fatal(err)
 	}
@@ -30,9 +30,9 @@ func plug(f *fleet, host, from string) plugged {
 	return p
 }
 
-// command is a line as it is typed, with DIR for the folder. Docker's command is told
-// of the host; skep has it as its own.
-func (p plugged) command(line string) (env []string, name string, args []string) {
+// command expands a command line, replacing DIR by the directory. For docker it sets DOCKER_HOST;
+// skep uses SKEP_HOST.
+func (p cliPlugins) command(line string) (env []string, name string, args []string) {
 	words := strings.Fields(strings.ReplaceAll(line, "DIR", p.dir))
 	if words[0] == "skep" {
 		return p.env, skepBin(), words[1:]
@@ -40,8 +40,8 @@ func (p plugged) command(line string) (env []string, name string, args []string)
 	return append(p.env, strings.Replace(p.env[3], "SKEP", "DOCKER", 1)), words[0], words[1:]
 }
 
-// types types a line that must end so and print this, and returns what it printed.
-func (p plugged) types(exit int, line, want string) string {
+// expect runs a command line that must exit with the given code and print want. It returns the output.
+func (p cliPlugins) expect(exit int, line, want string) string {
 	p.t.Helper()
 	env, name, args := p.command(line)
 	r := p.exec(env, name, args...)
@@ -51,34 +51,34 @@ func (p plugged) types(exit int, line, want string) string {
 	return r.out
 }
 
-// composeToday brings an application up by today's Compose, works in it and takes it away.
-func composeToday(f *fleet, host, from string) {
-	p := plug(f, host, from)
-	p.types(0, "docker compose up --build -d --wait", "") // web ends unless store was healthy first
-	up := p.types(0, "skep compose ps -q", "")
-	p.types(0, "docker compose ps --format {{.Service}}:{{.Health}}:{{.Ports}}", "web:healthy:0.0.0.0:8091->80/tcp")
-	p.types(0, "skep compose logs --no-log-prefix web", "serving\n")
-	p.types(0, "skep compose exec -T web cat /run/secrets/word /motto /inline /built", "honey\nall for one\nmade of today\nbuilt\n")
-	p.types(1, "skep compose exec -T web test -e /nothing", "")
-	p.types(0, "docker compose run --rm -T tool", "rows\n")
-	p.types(0, "docker compose cp DIR/word store:/tmp/word", "")
-	p.types(0, "docker compose cp store:/tmp/word DIR/back", "")
+// composePlugin brings an application up with the Compose plugin, uses it and removes it.
+func composePlugin(f *fleet, host, from string) {
+	p := newCLIPlugins(f, host, from)
+	p.expect(0, "docker compose up --build -d --wait", "") // web exits unless store was healthy first
+	up := p.expect(0, "skep compose ps -q", "")
+	p.expect(0, "docker compose ps --format {{.Service}}:{{.Health}}:{{.Ports}}", "web:healthy:0.0.0.0:8091->80/tcp")
+	p.expect(0, "skep compose logs --no-log-prefix web", "serving\n")
+	p.expect(0, "skep compose exec -T web cat /run/secrets/word /motto /inline /built", "honey\nall for one\nmade of today\nbuilt\n")
+	p.expect(1, "skep compose exec -T web test -e /nothing", "")
+	p.expect(0, "docker compose run --rm -T tool", "rows\n")
+	p.expect(0, "docker compose cp DIR/word store:/tmp/word", "")
+	p.expect(0, "docker compose cp store:/tmp/word DIR/back", "")
 	if b, err := os.ReadFile(filepath.Join(p.dir, "back")); string(b) != "honey\n" {
 		f.t.Errorf("copied out: %q, %v", b, err)
 	}
-	p.types(0, "docker compose up -d --wait", "")
-	if again := p.types(0, "docker compose ps -a -q", ""); again != up {
+	p.expect(0, "docker compose up -d --wait", "")
+	if again := p.expect(0, "docker compose ps -a -q", ""); again != up {
 		f.t.Errorf("nothing has changed, but there were\n%sand now are\n%s", up, again)
 	}
-	p.watches()
-	p.types(0, "docker compose --profile tools up -d", "")
-	p.types(0, "docker compose --profile tools ps -a --services", "tool\n")
-	p.types(0, "docker compose --profile tools down -v --rmi local", "")
+	p.checkWatch()
+	p.expect(0, "docker compose --profile tools up -d", "")
+	p.expect(0, "docker compose --profile tools ps -a --services", "tool\n")
+	p.expect(0, "docker compose --profile tools down -v --rmi local", "")
 	f.nothingLeft()
 }
 
-// watches changes a file that `compose watch` keeps the same in the container.
-func (p plugged) watches() {
+// checkWatch changes a file and waits until `compose watch` has synced it into the container.
+func (p cliPlugins) checkWatch() {
 	env, name, args := p.command("skep compose watch --no-up")
 	var said strings.Builder
 	watch := exec.Command(name, args...)
@@ -94,37 +94,37 @@ func (p plugged) watches() {
 	}()
 	var written time.Time
 	p.eventually("the changed page", func() string {
-		// Written anew now and then, since nothing says when the watch has begun. It waits
-		// until half a second has brought no change.
+		// Rewrite the file periodically, because nothing signals that the watch has started.
+		// Compose syncs only after half a second without changes.
 		if time.Since(written) > 3*time.Second {
 			if err := os.WriteFile(filepath.Join(p.dir, "site", "index.html"), []byte("second\n"), 0o644); err != nil {
 				return err.Error()
 			}
 			written = time.Now()
 		}
-		if page := p.types(0, "docker compose exec -T web wget -q -O - http://127.0.0.1/", ""); page != "second\n" {
+		if page := p.expect(0, "docker compose exec -T web wget -q -O - http://127.0.0.1/", ""); page != "second\n" {
 			return page
 		}
 		return ""
 	})
 }
 
-// buildx builds through the daemon's BuildKit by Docker's own program for it.
+// buildx builds with Docker's buildx plugin through the daemon's BuildKit.
 func buildx(f *fleet, host, from string) {
-	p := plug(f, host, from)
-	p.types(0, "docker buildx inspect", "running")
-	p.types(0, "docker buildx build -t bees:1 --load DIR", "")
-	p.types(0, "docker run --rm bees:1 cat /built", "built\n")
-	p.types(0, "docker build -t bees:2 --build-arg BUILDKIT_INLINE_CACHE=1 DIR", "")
-	p.types(0, "skep buildx build -o DIR/out DIR", "")
+	p := newCLIPlugins(f, host, from)
+	p.expect(0, "docker buildx inspect", "running")
+	p.expect(0, "docker buildx build -t bees:1 --load DIR", "")
+	p.expect(0, "docker run --rm bees:1 cat /built", "built\n")
+	p.expect(0, "docker build -t bees:2 --build-arg BUILDKIT_INLINE_CACHE=1 DIR", "")
+	p.expect(0, "skep buildx build -o DIR/out DIR", "")
 	if b, err := os.ReadFile(filepath.Join(p.dir, "out", "site", "index.html")); string(b) != "first\n" {
 		f.t.Errorf("written out: %q, %v", b, err)
 	}
-	p.types(0, "docker buildx build -o type=oci,dest=DIR/image.tar --cache-to type=local,dest=DIR/cache -t bees:3 DIR", "")
-	p.types(0, "docker load -i DIR/image.tar", "Loaded image: bees:3")
-	p.types(0, "docker buildx du", "Reclaimable:")
-	p.types(0, "docker image rm bees:1 bees:2 bees:3", "")
-	p.types(0, "docker buildx prune -af", "Total:")
-	p.types(0, "docker buildx du", "Total:\t\t0B")
+	p.expect(0, "docker buildx build -o type=oci,dest=DIR/image.tar --cache-to type=local,dest=DIR/cache -t bees:3 DIR", "")
+	p.expect(0, "docker load -i DIR/image.tar", "Loaded image: bees:3")
+	p.expect(0, "docker buildx du", "Reclaimable:")
+	p.expect(0, "docker image rm bees:1 bees:2 bees:3", "")
+	p.expect(0, "docker buildx prune -af", "Total:")
+	p.expect(0, "docker buildx du", "Total:\t\t0B")
 	f.nothingLeft()
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/olareg/olareg/config"
 )
 
-// TestRegistry: a host has a registry of its own, which its swarm takes over with all
-// its images: every node pushes and pulls at once, also one that came later, and nobody
-// else does.
+// TestRegistry starts a host's built-in registry, which its swarm then takes over with all images.
+// Every node can push and pull at once, including nodes that join later. Other hosts cannot.
 func TestRegistry(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2", "alien")
@@ -56,7 +55,7 @@ func TestRegistry(t *testing.T) {
 	f.refused(1, "the swarm has a registry already", "m1", "registry start")
 	build("w1", addr+"/team/app:1")
 	f.do("w1", "push "+addr+"/team/app:1")
-	f.do("w1", "swarm leave") // it takes what it knew of the registry along
+	f.do("w1", "swarm leave") // leaving removes its access to the registry
 	f.refused(1, "", "w1", "push "+addr+"/team/app:1")
 	f.do("w2", "swarm join --advertise-addr eth0 --token "+f.do("m1", "swarm join-token -q worker")+" "+f.ip("m1")+":2377")
 	f.do("m1", "service create --detach --name app --replicas 2 --constraint node.role==worker "+addr+"/team/app:1")
@@ -90,8 +89,8 @@ func TestRegistry(t *testing.T) {
 		t.Errorf("one without a certificate is answered %+v, %v", r, err)
 	}
 
-	// Who may use a node's daemon can let other programs in: what docker manifest, crane and
-	// skopeo send is this.
+	// A user with access to a node's daemon can log other programs in. These are the requests that
+	// docker manifest, crane and skopeo send.
 	authority := x509.NewCertPool()
 	authority.AppendCertsFromPEM([]byte(f.do("m1", "registry ca")))
 	client.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authority}}
@@ -153,8 +152,8 @@ func TestRegistry(t *testing.T) {
 	}
 }
 
-// TestRegistryCredentials: what a user has logged in with reaches the nodes that pull
-// for him, and what he logs in with anew takes its place, also where a helper keeps it.
+// TestRegistryCredentials checks that a user's credentials reach the nodes that pull the image. A
+// new login replaces them, also when a credential helper stores it.
 func TestRegistryCredentials(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, cli string) {
@@ -208,7 +207,7 @@ func TestRegistryCredentials(t *testing.T) {
 		f.do("w2", "build -q --pull -t "+hub+"/more", dir)
 		f.do("w2", "push "+hub+"/more")
 
-		// The same registry by another name, as certs.d has it.
+		// The same registry under another name, configured in certs.d.
 		f.exec(nil, skepBin(), "machine", "ssh", "w1", "mkdir -p /etc/docker/certs.d/hub.test && echo 'server = \"http://"+hub+"\"' > /etc/docker/certs.d/hub.test/hosts.toml")
 		f.refused(1, "no basic auth credentials", "w1", "pull hub.test/more")
 		f.do("m1", "logout "+hub)
@@ -218,8 +217,7 @@ func TestRegistryCredentials(t *testing.T) {
 	})
 }
 
-// credentialHelper keeps one login beside itself, and speaks as the helpers of docker's
-// command do.
+// credentialHelper is a docker credential helper that stores one login in its own directory.
 const credentialHelper = `#!/bin/sh
 kept=$(dirname "$0")/kept
 case $1 in
@@ -230,7 +228,7 @@ list) echo '{}' ;;
 esac
 `
 
-// lockedRegistry is a registry that lets in who knows the password.
+// lockedRegistry starts a registry that requires the password.
 func (f *fleet) lockedRegistry(password *atomic.Pointer[string]) (host string) {
 	return f.registry(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if user, given, _ := r.BasicAuth(); user != "me" || given != *password.Load() {
@@ -242,8 +240,8 @@ func (f *fleet) lockedRegistry(password *atomic.Pointer[string]) (host string) {
 	})
 }
 
-// registry serves one on the test's own host, behind door.
-func (f *fleet) registry(door func(http.ResponseWriter, *http.Request, http.Handler)) (host string) {
+// registry starts a registry on the test's own host. Every request passes through middleware.
+func (f *fleet) registry(middleware func(http.ResponseWriter, *http.Request, http.Handler)) (host string) {
 	f.t.Helper()
 	route := f.exec(nil, skepBin(), "machine", "ssh", "m1", "ip", "route").out
 	gateway := regexp.MustCompile(`default via (\S+)`).FindStringSubmatch(route)
@@ -255,7 +253,7 @@ func (f *fleet) registry(door func(http.ResponseWriter, *http.Request, http.Hand
 		f.t.Fatal(err)
 	}
 	registry := olareg.New(config.Config{Storage: config.ConfigStorage{StoreType: config.StoreMem}})
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { door(w, r, registry) })}
+	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { middleware(w, r, registry) })}
 	go srv.Serve(l)
 	f.t.Cleanup(func() { srv.Close(); registry.Close() })
 	return l.Addr().String()

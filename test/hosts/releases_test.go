@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// releases returns the commits of the released builds, one for each format of what is
-// stored.
+// releases returns the commits of the released builds, one for each storage format.
 func releases(t *testing.T) []string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", "releases"))
@@ -20,7 +19,7 @@ func releases(t *testing.T) []string {
 	return strings.Fields(string(b))
 }
 
-// release builds skep as it was at a commit. What was built before is kept.
+// release builds skep at a commit and caches the binary.
 func release(t *testing.T, commit string) (bin string) {
 	t.Helper()
 	bin = filepath.Join(repo(), ".cache", "earlier", "skep-"+commit)
@@ -37,8 +36,8 @@ func release(t *testing.T, commit string) (bin string) {
 	return bin
 }
 
-// fleetOf makes machines whose daemons are of another build, and returns what
-// replaces the daemon of one by this build's.
+// fleetOf creates machines whose daemons run the binary bin. replace switches one machine's daemon
+// to the current build.
 func fleetOf(t *testing.T, bin string, names []string) (f *fleet, replace func(machine string)) {
 	t.Helper()
 	dir, err := os.MkdirTemp(filepath.Dir(bin), "daemons.")

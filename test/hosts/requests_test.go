@@ -18,9 +18,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// TestNoRequestIsLost asks a service in every way that clients have, at every host, while
-// all is done to it and its hosts that users do. SKEP_REQUESTS=100000 goes on until each
-// kind of client has asked that often, every other time of a service with a health check.
+// TestNoRequestIsLost sends requests with every kind of client to every host during routine
+// operations on the service and its hosts. With SKEP_REQUESTS=100000 it repeats until each kind of
+// client has sent that many, with a health check in every other round.
 func TestNoRequestIsLost(t *testing.T) {
 	f := newFleet(t, "manager1", "manager2", "manager3", "worker1", "worker2")
 	f.swarm([]string{"manager1", "manager2", "manager3"}, []string{"worker1", "worker2"})
@@ -89,7 +89,7 @@ func TestNoRequestIsLost(t *testing.T) {
 	}
 	for round := 0; ; round++ {
 		if round > 0 {
-			during("health", []string{"manager1", "worker1", "worker2"}, func() { f.probed("web", round%2 == 1) })
+			during("health", []string{"manager1", "worker1", "worker2"}, func() { f.setHealthCheck("web", round%2 == 1) })
 		}
 		for _, step := range steps {
 			machines := []string{"manager1", "worker1", "worker2"}
@@ -105,11 +105,11 @@ func TestNoRequestIsLost(t *testing.T) {
 	}
 }
 
-// probed gives a service a health check, or takes it away. Docker's flags know only those
-// that need a shell.
-func (f *fleet) probed(name string, on bool) {
+// setHealthCheck adds or removes a service's health check. It uses the API because Docker's flags
+// create only checks that need a shell.
+func (f *fleet) setHealthCheck(name string, on bool) {
 	f.t.Helper()
-	f.eventually("its health check is changed", func() string { // a loop may have written meanwhile
+	f.eventually("its health check is changed", func() string { // a control loop may have changed the version
 		var s swarm.Service
 		if err := f.call("manager1", "GET", "/services/"+name, nil, &s); err != nil {
 			return err.Error()
@@ -126,9 +126,8 @@ func (f *fleet) probed(name string, on bool) {
 	f.updateState(name, "completed")
 }
 
-// clients asks port 8080 of the machines, each kind of client by itself, the slower a kind
-// the more of them where many answers are wanted. The function that it returns ends them,
-// tells what they lost and adds what they asked.
+// clients starts every kind of client against port 8080 of the machines. The larger want is, the more clients
+// run, especially of the slow kind. end stops them, reports lost requests and adds their counts to asked.
 func (f *fleet) clients(want int, asked map[string]int, machines ...string) (end func()) {
 	var addrs []string
 	for _, m := range machines {
@@ -173,8 +172,8 @@ func (f *fleet) clients(want int, asked map[string]int, machines ...string) (end
 
 const longAnswers = "long answers"
 
-// gaveUp is when a request is lost that nobody answers. On a busy machine one can take
-// seconds; what is late for the swarm's fault is so beside the others.
+// gaveUp is the timeout after which a request counts as lost. It is long because a request can take
+// seconds on a busy machine; delays caused by the swarm are found by comparison with the mean.
 const gaveUp = 30 * time.Second
 
 var clients = map[string]func(testing.TB) (ask func(addr string) error, hangUp func()){
@@ -224,7 +223,7 @@ func fromOnePort(t testing.TB) (func(string) error, func()) {
 		for {
 			n, from, err := c.ReadFrom(buf)
 			if err == nil && from.String() != to.String() {
-				continue // an answer to one that was given up
+				continue // a late answer to a request that timed out
 			}
 			if err == nil && answer(string(buf[:n]))["Task"] == "" {
 				err = fmt.Errorf("%s answered %q", from, buf[:n])

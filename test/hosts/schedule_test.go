@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestSchedules runs a job on a schedule while managers are killed: each time has one run. Then it types
-// the commands about jobs. Meanwhile a service gets more replicas because of its load.
+// TestSchedules runs a scheduled job while managers are killed, and expects one run for each scheduled time.
+// It then tests the job commands. Meanwhile a service scales up because of its load.
 func TestSchedules(t *testing.T) {
 	f := newFleet(t, "m1", "m2", "m3")
 	f.load("busybox", "m1", "m2", "m3")

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// secrecy: keys are root's alone, and what is secret is shown nowhere.
+// secrecy checks that only root can read keys, and that secrets appear in no API response or log.
 func secrecy(f *fleet) {
 	const secret, password = "s3cr3t-v4lue-xyzzy", "p4ssw0rd-plugh"
 	a := f.api("m1")
@@ -85,7 +85,7 @@ func permissions(f *fleet, machine, secret string) {
 				f.t.Errorf("%s: %v", p, st.Mode())
 			}
 			if raw, err := os.ReadFile(p); err == nil && !d.IsDir() {
-				// Secrets rest encrypted on managers, and on no worker's disk.
+				// Secrets are encrypted at rest on managers, and never written to a worker's disk.
 				if bytes.Contains(raw, []byte(secret)) || bytes.Contains(raw, []byte("czNjcjN0LXY0bHVlLXh5enp5")) {
 					f.t.Errorf("%s holds a secret in the clear", p)
 				}

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 )
 
-// TestSecrets: a plugin beside the manager keeps a secret, and others are variables of
-// tasks; both are exchanged, shown nowhere and on no worker's disk.
+// TestSecrets tests secrets from a plugin on the manager, and secrets as environment variables.
+// Both can be rotated, and neither appears in the worker's API or on its disk.
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
@@ -40,7 +40,7 @@ func TestSecrets(t *testing.T) {
 	if r := f.exec(nil, skepBin(), "machine", "ssh", "m1", "mkdir -p /etc/docker/plugins && echo unix://"+vault.Socket+" > /etc/docker/plugins/vault.spec"); r.exit != 0 {
 		t.Fatal(r.err)
 	}
-	// says waits until the only task that is wanted says so.
+	// says waits until cmd prints want in the service's only running task.
 	says := func(cmd, want string) {
 		t.Helper()
 		f.eventually(cmd+" says "+want, func() string {
@@ -60,7 +60,7 @@ func TestSecrets(t *testing.T) {
 	if len(asked) == 0 || asked[0]["SecretName"] != "kept" || asked[0]["ServiceName"] != "app" || asked[0]["TaskImage"] == nil {
 		t.Errorf("the plugin was asked %v", asked)
 	}
-	f.hidden("xyzzy")
+	f.checkNotExposed("xyzzy")
 
 	f.do("m1", "service update --detach --secret-rm one --secret-add source=two,target=pw app")
 	says("echo $PW $DB", "swarm-two-xyzzy vault-one-xyzzy")
@@ -69,12 +69,12 @@ func TestSecrets(t *testing.T) {
 	says("echo $PW $DB", "swarm-two-xyzzy vault-two-xyzzy")
 	f.do("m1", "service update --detach --label-add skep.secret.env=ONLY=pw app")
 	says("echo $ONLY$DB", "swarm-two-xyzzy")
-	f.hidden("xyzzy")
+	f.checkNotExposed("xyzzy")
 }
 
-// hidden checks that a word is in nothing that the worker's API says of its containers, nor
-// on its disk.
-func (f *fleet) hidden(word string) {
+// checkNotExposed checks that word appears neither in the inspect output of the worker's containers
+// nor on its disk.
+func (f *fleet) checkNotExposed(word string) {
 	f.t.Helper()
 	for id := range strings.FieldsSeq(f.do("w1", "ps -aq")) {
 		if out := f.do("w1", "inspect "+id); strings.Contains(out, word) {
@@ -83,7 +83,7 @@ func (f *fleet) hidden(word string) {
 	}
 	err := filepath.WalkDir(filepath.Join(f.root, "w1"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
-			return nil // it has just gone
+			return nil // it was just removed
 		}
 		if raw, err := os.ReadFile(path); err == nil && bytes.Contains(raw, []byte(word)) {
 			f.t.Errorf("%s holds it", path)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestServices: what a service can be told, and what its user sees of it.
+// TestServices tests the options of services and the output of the service commands.
 func TestServices(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
@@ -17,13 +17,13 @@ func TestServices(t *testing.T) {
 	f.do("m1", "node update --label-add zone=a w1")
 	f.do("m1", "node update --label-add zone=b w2")
 
-	t.Run("create", func(t *testing.T) { f.in(t).created() })
+	t.Run("create", func(t *testing.T) { f.in(t).checkCreateOptions() })
 	t.Run("global", func(t *testing.T) { f.in(t).global() })
 	t.Run("placement", func(t *testing.T) { f.in(t).placement() })
 	t.Run("logs", func(t *testing.T) { f.in(t).serviceLogs() })
 	t.Run("health", func(t *testing.T) { f.in(t).health() })
 	t.Run("restart", func(t *testing.T) { f.in(t).restarts() })
-	t.Run("waiting", func(t *testing.T) { f.in(t).waiting() })
+	t.Run("waiting", func(t *testing.T) { f.in(t).checkPendingReasons() })
 	t.Run("progress", func(t *testing.T) { f.in(t).progress() })
 }
 
@@ -33,7 +33,7 @@ func (f *fleet) container(x task) string {
 	return f.do(x.node, "ps -q --filter label=com.docker.swarm.task.id="+x.id)
 }
 
-func (f *fleet) created() {
+func (f *fleet) checkCreateOptions() {
 	filled := filepath.Join(f.t.TempDir(), "filled")
 	if err := os.WriteFile(filled, []byte(`{{.Service.Name}} {{.Node.Hostname}} {{env "A"}}`), 0o600); err != nil {
 		f.t.Fatal(err)
@@ -97,7 +97,7 @@ func (f *fleet) global() {
 	f.refused(1, "", "m1", "service scale everywhere=5")
 	f.do("m1", "service rm everywhere")
 	f.do("w3", "swarm leave")
-	f.do("w3", "restart -t 0 plain") // which has lost the swarm's network
+	f.do("w3", "restart -t 0 plain") // it has lost the swarm's network
 	f.skep("machine", "rm", "-f", "w3")
 	f.eventually("w3 is down", func() string {
 		if strings.Contains(f.do("m1", "node ls", "--format", "{{.Hostname}} {{.Status}}"), "w3 Down") {
@@ -158,7 +158,7 @@ func (f *fleet) health() {
 	f.do("m1", "service create --detach --name sick --health-cmd", "test ! -e /tmp/sick",
 		"--health-interval", "200ms", "--health-retries", "2", "--restart-delay", "0s", "busybox", "sleep", "1000000")
 	x := f.running("m1", "sick", 1)[0]
-	f.try(x.node, "exec "+f.container(x)+" touch /tmp/sick") // which may be cut off by the end of the task
+	f.try(x.node, "exec "+f.container(x)+" touch /tmp/sick") // the task may be stopped before exec returns
 	f.eventually("the sick task is replaced", func() string {
 		for _, y := range f.tasks("m1", "sick") {
 			if y.id == x.id && strings.HasPrefix(y.state, "Failed") && strings.Contains(y.err, "unhealthy") {
@@ -196,7 +196,7 @@ func (f *fleet) restarts() {
 	f.do("m1", "service rm once thrice")
 }
 
-func (f *fleet) waiting() {
+func (f *fleet) checkPendingReasons() {
 	f.do("m1", "service create --detach --name big --reserve-memory 1000g busybox sleep 1")
 	f.do("m1", "service create --detach --name nowhere --constraint node.labels.zone==z busybox sleep 1")
 	for service, why := range map[string]string{"big": "insufficient resources on 3 nodes", "nowhere": "scheduling constraints not satisfied on 3 nodes"} {

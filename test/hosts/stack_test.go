@@ -35,8 +35,7 @@ configs:
 secrets: {token: {environment: TOKEN}}
 `
 
-// TestStack types what somebody does who describes his application in a Compose file
-// of today.
+// TestStack deploys, updates, rolls back and removes a stack from a Compose file in the current format.
 func TestStack(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
@@ -103,7 +102,7 @@ volumes: {data: }
 	f.refused(1, "port '8081' is already in use by service 'shop_web'", "m1", "stack deploy --dry-run -c "+
 		file("port.yml", `services: {a: {image: "busybox:1", ports: ["8081:80"]}}`)+" port")
 
-	// One that cannot serve says why; one that is refused leaves nothing.
+	// A stack that fails reports why. A stack that is refused leaves nothing behind.
 	f.refused(2, " times: task: non-zero exit (3)\n  | no such table", "m1", "stack deploy -c "+
 		file("bad.yml", `services: {db: {image: "busybox:1", command: 'sh -c "echo no such table; exit 3"', deploy: {restart_policy: {delay: 100ms}}}}`)+" bad")
 	f.refused(1, "constraint expected one operator", "m1", "stack deploy -c "+
@@ -122,8 +121,8 @@ volumes: {data: }
 	}
 }
 
-// takesOverFromDocker deploys a stack as docker does. To skep's command it is as the files
-// have it, before and after a deploy of its own.
+// takesOverFromDocker deploys a stack as docker does. skep's stack diff must find no difference
+// from the files, before and after its own deploy.
 func (f *fleet) takesOverFromDocker(files string) {
 	f.t.Helper()
 	docker := filepath.Join(f.t.TempDir(), "docker")
@@ -141,8 +140,8 @@ func (f *fleet) takesOverFromDocker(files string) {
 	f.do("m1", "stack rm taken")
 }
 
-// inspectsTasks looks for a service's tasks in network inspect --verbose, where they
-// are at home.
+// inspectsTasks checks that network inspect --verbose lists a service's tasks with the addresses of
+// their hosts.
 func (f *fleet) inspectsTasks(name, service string) {
 	f.t.Helper()
 	var n []network.Inspect

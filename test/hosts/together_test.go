@@ -20,9 +20,9 @@ import (
 	"time"
 )
 
-// TestTogether makes each writing call of the API twice, and ten times, at once on the same
-// thing, and looks for results that are lost or doubled. docs/reference/api.md lists the router's
-// table: a new route fails here until it is described. SKEP_SEED replays a run.
+// TestTogether sends each mutating API call from two, then ten, concurrent clients to the same
+// object, and looks for lost or duplicated results. It reads the routes from docs/reference/api.md,
+// so a new route fails here until it has a case. SKEP_SEED replays a run.
 func TestTogether(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1")
@@ -34,7 +34,7 @@ func TestTogether(t *testing.T) {
 		seed = uint64(time.Now().UnixNano())
 	}
 	t.Logf("SKEP_SEED=%d", seed)
-	dice := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(seed, 0))
 	page, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestTogether(t *testing.T) {
 		}
 		t.Run(route, func(t *testing.T) {
 			for _, n := range []int{2, 10} {
-				play(&crowd{api: f.in(t).api("m1"), n: n, name: fmt.Sprintf("r%dx%d", i, n), dice: dice})
+				play(&crowd{api: f.in(t).api("m1"), n: n, name: fmt.Sprintf("r%dx%d", i, n), rng: rng})
 			}
 		})
 	}
@@ -64,7 +64,7 @@ func TestTogether(t *testing.T) {
 	}
 }
 
-// elsewhere are the routes that one host cannot play, and who does.
+// elsewhere lists the routes that are not tested here, with the reason or the test that covers them.
 var elsewhere = map[string]string{
 	"PUT /volumes/{name}":                              "needs a CSI plugin: TestClusterVolumes",
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
@@ -105,7 +105,7 @@ var elsewhere = map[string]string{
 
 const sleeper = `{"Image":"busybox","Cmd":["sleep","1000000"],"StopSignal":"SIGKILL","Labels":{"of":"NAME"}`
 
-// plays says for each route what several calls at once come to.
+// plays holds the concurrency test of each route.
 var plays = map[string]func(*crowd){
 	"POST /volumes/create": func(c *crowd) {
 		c.each(201, c.together("POST", "/volumes/create", `{"Name":"NAME"}`))
@@ -171,27 +171,27 @@ var plays = map[string]func(*crowd){
 		c.must("POST", "/containers/create?name=NAME", strings.Replace(sleeper, `"sleep","1000000"`, `"sh","-c","echo x >>/ran; exec sleep 1000000"`, 1)+"}")
 		all := c.together("POST", "/containers/NAME/start", "")
 		if got := codes(all); got[204] == 0 || got[204]+got[304] != c.n {
-			c.wrong("%v", all)
+			c.errorf("%v", all)
 		}
 		c.ranOnce(c.name, "/ran")
 		c.must("DELETE", "/containers/NAME?force=1", "")
 	},
-	"POST /containers/{id}/stop": ends("/containers/NAME/stop"),
-	"POST /containers/{id}/kill": ends("/containers/NAME/kill"),
+	"POST /containers/{id}/stop": stopCase("/containers/NAME/stop"),
+	"POST /containers/{id}/kill": stopCase("/containers/NAME/kill"),
 	"POST /containers/{id}/restart": func(c *crowd) {
-		c.runs()
+		c.startContainer()
 		c.each(204, c.together("POST", "/containers/NAME/restart", ""))
 		c.holds(`"Running":true`, 1, "/containers/NAME/json")
 		c.must("DELETE", "/containers/NAME?force=1", "")
 	},
 	"POST /containers/{id}/pause": func(c *crowd) {
-		c.runs()
+		c.startContainer()
 		c.one(c.together("POST", "/containers/NAME/pause", ""))
 		c.holds(`"Paused":true`, 1, "/containers/NAME/json")
 		c.must("DELETE", "/containers/NAME?force=1", "")
 	},
 	"POST /containers/{id}/unpause": func(c *crowd) {
-		c.runs()
+		c.startContainer()
 		c.must("POST", "/containers/NAME/pause", "")
 		c.one(c.together("POST", "/containers/NAME/unpause", ""))
 		c.holds(`"Paused":false`, 1, "/containers/NAME/json")
@@ -213,14 +213,14 @@ var plays = map[string]func(*crowd){
 			HostConfig struct{ CPUShares, PidsLimit int }
 		}
 		if err := json.Unmarshal(raw, &got); err != nil || got.HostConfig.CPUShares < 1000 || got.HostConfig.CPUShares != got.HostConfig.PidsLimit {
-			c.wrong("parts of two updates: %+v %v", got, err)
+			c.errorf("parts of two updates: %+v %v", got, err)
 		}
 		c.must("DELETE", "/containers/NAME", "")
 	},
 	"DELETE /containers/{id}": func(c *crowd) {
-		c.runs()
+		c.startContainer()
 		if got := codes(c.together("DELETE", "/containers/NAME?force=1", "")); got[204] == 0 || got[204]+got[404]+got[409] != c.n {
-			c.wrong("%v", got)
+			c.errorf("%v", got)
 		}
 		c.gone("/containers/NAME/json")
 	},
@@ -229,7 +229,7 @@ var plays = map[string]func(*crowd){
 		c.each(200, c.together("PUT", "/containers/NAME/archive?path=/", "tar"))
 		for i := range c.n {
 			if code, _ := c.ask("HEAD", fmt.Sprintf("/containers/NAME/archive?path=/file-%d", i), ""); code != 200 {
-				c.wrong("file-%d is lost: %d", i, code)
+				c.errorf("file-%d is lost: %d", i, code)
 			}
 		}
 		c.must("DELETE", "/containers/NAME", "")
@@ -240,7 +240,7 @@ var plays = map[string]func(*crowd){
 			ids[a.id()] = true
 		}
 		if len(ids) != c.n {
-			c.wrong("%d calls made the commands %v", c.n, ids)
+			c.errorf("%d calls made the commands %v", c.n, ids)
 		}
 	},
 	"POST /exec/{id}/start": func(c *crowd) {
@@ -263,19 +263,19 @@ var plays = map[string]func(*crowd){
 	"POST /nodes/{id}/update": func(c *crowd) { c.edits("/nodes/m1", "/nodes/m1/update") },
 	"DELETE /nodes/{id}": func(c *crowd) {
 		if got := codes(c.together("DELETE", "/nodes/m1?force=1", "")); got[200]+got[204] > 0 {
-			c.wrong("the only manager was removed: %v", got)
+			c.errorf("the only manager was removed: %v", got)
 		}
 		c.holds(`"Hostname":"m1"`, 1, "/nodes")
 	},
-	"POST /services/create":      created("/services", idle),
-	"POST /services/{id}/update": edited("/services", idle),
-	"DELETE /services/{id}":      takenAway("/services", idle),
-	"POST /secrets/create":       created("/secrets", payload),
-	"POST /secrets/{id}/update":  edited("/secrets", payload),
-	"DELETE /secrets/{id}":       takenAway("/secrets", payload),
-	"POST /configs/create":       created("/configs", payload),
-	"POST /configs/{id}/update":  edited("/configs", payload),
-	"DELETE /configs/{id}":       takenAway("/configs", payload),
+	"POST /services/create":      createCase("/services", idle),
+	"POST /services/{id}/update": updateCase("/services", idle),
+	"DELETE /services/{id}":      removeCase("/services", idle),
+	"POST /secrets/create":       createCase("/secrets", payload),
+	"POST /secrets/{id}/update":  updateCase("/secrets", payload),
+	"DELETE /secrets/{id}":       removeCase("/secrets", payload),
+	"POST /configs/create":       createCase("/configs", payload),
+	"POST /configs/{id}/update":  updateCase("/configs", payload),
+	"DELETE /configs/{id}":       removeCase("/configs", payload),
 }
 
 const (
@@ -283,7 +283,7 @@ const (
 	payload = `{"Name":"NAME","Data":"eA=="}`
 )
 
-func created(noun, spec string) func(*crowd) {
+func createCase(noun, spec string) func(*crowd) {
 	return func(c *crowd) {
 		c.one(c.together("POST", noun+"/create", spec))
 		c.count(1, noun+"?filters=", `{"name":["NAME"]}`)
@@ -291,7 +291,7 @@ func created(noun, spec string) func(*crowd) {
 	}
 }
 
-func edited(noun, spec string) func(*crowd) {
+func updateCase(noun, spec string) func(*crowd) {
 	return func(c *crowd) {
 		c.must("POST", noun+"/create", spec)
 		c.edits(noun+"/NAME", noun+"/NAME/update")
@@ -299,7 +299,7 @@ func edited(noun, spec string) func(*crowd) {
 	}
 }
 
-func takenAway(noun, spec string) func(*crowd) {
+func removeCase(noun, spec string) func(*crowd) {
 	return func(c *crowd) {
 		c.must("POST", noun+"/create", spec)
 		c.one(c.together("DELETE", noun+"/NAME", ""))
@@ -307,12 +307,12 @@ func takenAway(noun, spec string) func(*crowd) {
 	}
 }
 
-// ends is a route that ends a container: no call fails but by being late.
-func ends(path string) func(*crowd) {
+// stopCase tests a route that stops a container. A call may fail only because another was first.
+func stopCase(path string) func(*crowd) {
 	return func(c *crowd) {
-		c.runs()
+		c.startContainer()
 		if got := codes(c.together("POST", path, "")); got[204] == 0 || got[204]+got[304]+got[409] != c.n {
-			c.wrong("%v", got)
+			c.errorf("%v", got)
 		}
 		c.api.f.eventually("it has ended", func() string {
 			if _, raw := c.ask("GET", "/containers/NAME/json", ""); !strings.Contains(string(raw), `"Running":false`) {
@@ -324,20 +324,20 @@ func ends(path string) func(*crowd) {
 	}
 }
 
-// crowd is n clients that do the same thing at once. In what they send NAME is a name for
-// this crowd alone, and EACH the client's number.
+// crowd is n clients that send the same request at once. In a request, NAME is replaced by the
+// crowd's unique name and EACH by the client's number.
 type crowd struct {
 	api  *rawAPI
 	n    int
 	name string
-	dice *rand.Rand
+	rng  *rand.Rand
 }
 
 type answer201 []byte
 
 func (a answer201) id() string { return reply{raw: a}.id() }
 
-// reply is what one client was answered.
+// reply is the response that one client received.
 type reply struct {
 	code int
 	raw  []byte
@@ -359,12 +359,12 @@ func codes(all []reply) map[int]int {
 	return n
 }
 
-func (c *crowd) wrong(format string, args ...any) {
+func (c *crowd) errorf(format string, args ...any) {
 	c.api.f.t.Helper()
 	c.api.f.t.Errorf("%d at once: %s", c.n, fmt.Sprintf(format, args...))
 }
 
-// try sends one request. It is for any goroutine.
+// try sends one request. It may be called from any goroutine.
 func (c *crowd) try(method, path, body string, i int) (reply, error) {
 	fill := strings.NewReplacer("NAME", c.name, "EACH", strconv.Itoa(i)).Replace
 	var content io.Reader = http.NoBody
@@ -419,7 +419,7 @@ func (c *crowd) together(method, path, body string) []reply {
 	var clients sync.WaitGroup
 	begin := make(chan struct{})
 	for i := range c.n {
-		late := time.Duration(c.dice.IntN(1000)) * time.Microsecond
+		late := time.Duration(c.rng.IntN(1000)) * time.Microsecond
 		clients.Go(func() {
 			<-begin
 			time.Sleep(late)
@@ -433,13 +433,13 @@ func (c *crowd) together(method, path, body string) []reply {
 			c.api.f.t.Fatalf("%s %s: %v", method, path, err)
 		}
 		if all[i].code >= 500 && all[i].code != 503 {
-			c.wrong("%s %s: %s", method, path, all[i])
+			c.errorf("%s %s: %s", method, path, all[i])
 		}
 	}
 	return all
 }
 
-// one wants one call to succeed, and the others to be told why they do not.
+// one checks that exactly one call succeeded.
 func (c *crowd) one(all []reply) {
 	c.api.f.t.Helper()
 	good := 0
@@ -449,18 +449,18 @@ func (c *crowd) one(all []reply) {
 		}
 	}
 	if good != 1 {
-		c.wrong("%d calls succeeded, want one: %v", good, all)
+		c.errorf("%d calls succeeded, want one: %v", good, all)
 	}
 }
 
 func (c *crowd) each(code int, all []reply) {
 	c.api.f.t.Helper()
 	if codes(all)[code] != c.n {
-		c.wrong("all are to be told %d: %v", code, all)
+		c.errorf("all are to be told %d: %v", code, all)
 	}
 }
 
-// count wants a list to have n entries.
+// count checks that a list has n entries.
 func (c *crowd) count(n int, path, filter string) {
 	c.api.f.t.Helper()
 	raw := c.must("GET", path+url.QueryEscape(strings.ReplaceAll(filter, "NAME", c.name)), "")
@@ -473,25 +473,25 @@ func (c *crowd) count(n int, path, filter string) {
 		list = volumes.Volumes
 	}
 	if len(list) != n {
-		c.wrong("%s%s lists %d, want %d", path, filter, len(list), n)
+		c.errorf("%s%s lists %d, want %d", path, filter, len(list), n)
 	}
 }
 
 func (c *crowd) holds(text string, times int, path string) {
 	c.api.f.t.Helper()
 	if raw := c.must("GET", path, ""); strings.Count(string(raw), text) != times {
-		c.wrong("%s holds %s not %d times: %s", path, text, times, raw)
+		c.errorf("%s holds %s not %d times: %s", path, text, times, raw)
 	}
 }
 
 func (c *crowd) gone(path string) {
 	c.api.f.t.Helper()
 	if code, raw := c.ask("GET", path, ""); code != 404 {
-		c.wrong("%s is still there: %d %s", path, code, raw)
+		c.errorf("%s is still there: %d %s", path, code, raw)
 	}
 }
 
-// ranOnce waits for a file that a command adds a line to each time it runs.
+// ranOnce checks that a command ran once. The command appends a line to file on each run.
 func (c *crowd) ranOnce(container, file string) {
 	c.api.f.t.Helper()
 	var lines string
@@ -503,18 +503,18 @@ func (c *crowd) ranOnce(container, file string) {
 		return ""
 	})
 	if lines != "x\n" {
-		c.wrong("the command ran as often as there are lines:\n%s", lines)
+		c.errorf("the command ran as often as there are lines:\n%s", lines)
 	}
 }
 
-// pruned wants each of n things to be reported as removed once.
+// pruned checks that each of n objects is reported as removed exactly once.
 func (c *crowd) pruned(n int, all []reply) {
 	c.api.f.t.Helper()
 	times := map[string]int{}
 	for _, r := range all {
 		var report map[string]any
 		if err := json.Unmarshal(r.raw, &report); err != nil || r.code != 200 {
-			c.wrong("%s: %v", r, err)
+			c.errorf("%s: %v", r, err)
 		}
 		for _, v := range report {
 			removed, _ := v.([]any)
@@ -524,12 +524,12 @@ func (c *crowd) pruned(n int, all []reply) {
 		}
 	}
 	if len(times) != n || slices.Max(slices.Collect(maps.Values(times))) != 1 {
-		c.wrong("%d things are to be removed once each: %v", n, times)
+		c.errorf("%d things are to be removed once each: %v", n, times)
 	}
 }
 
-// runs starts the crowd's container.
-func (c *crowd) runs() {
+// startContainer creates and starts the crowd's container.
+func (c *crowd) startContainer() {
 	c.api.f.t.Helper()
 	c.must("POST", "/containers/create?name=NAME", sleeper+"}")
 	c.must("POST", "/containers/NAME/start", "")
@@ -546,8 +546,8 @@ func (c *crowd) ready() {
 	})
 }
 
-// edits has each client add a label of its own, as command lines do: read, change, write,
-// and again if somebody was faster. None may be lost.
+// edits has each client add its own label by read-modify-write, retrying on a version conflict. No
+// label may be lost.
 func (c *crowd) edits(object, update string) {
 	c.api.f.t.Helper()
 	errs := make([]error, c.n)
@@ -564,7 +564,7 @@ func (c *crowd) edits(object, update string) {
 	}
 	for i, err := range errs {
 		if label := fmt.Sprintf("%s-%d", c.name, i); err != nil || now.Spec.Labels[label] != "x" {
-			c.wrong("%s is not among %v: %v", label, now.Spec.Labels, err)
+			c.errorf("%s is not among %v: %v", label, now.Spec.Labels, err)
 		}
 	}
 }

@@ -17,21 +17,21 @@ import (
 	"testing"
 )
 
-// harms are what is done to a file while its host's daemon is off. A file that
-// cannot be read has something else in its place: root reads all others.
-var harms = []struct {
+// corruptions lists the ways to damage a file while the daemon is down. "unreadable" replaces the
+// file with a directory, because permissions do not stop root.
+var corruptions = []struct {
 	name string
 	do   func(path string) error
 }{
-	{"flipped", changed(func(b []byte) []byte {
+	{"flipped", rewriteFile(func(b []byte) []byte {
 		used := len(bytes.TrimRight(b, "\x00"))
 		for i := used / 2; i < min(used, used/2+64); i++ {
 			b[i] ^= 0xA5
 		}
 		return b
 	})},
-	{"cut off", changed(func(b []byte) []byte { return b[:len(b)/2] })},
-	{"emptied", changed(func([]byte) []byte { return nil })},
+	{"cut off", rewriteFile(func(b []byte) []byte { return b[:len(b)/2] })},
+	{"emptied", rewriteFile(func([]byte) []byte { return nil })},
 	{"removed", os.Remove},
 	{"unreadable", func(path string) error {
 		if err := os.Remove(path); err != nil {
@@ -41,9 +41,9 @@ var harms = []struct {
 	}},
 }
 
-// changed puts a changed file in a file's place: programs that run cannot be
-// written to.
-func changed(change func([]byte) []byte) func(path string) error {
+// rewriteFile returns a corruption that replaces a file with a changed copy. A running executable
+// cannot be written in place.
+func rewriteFile(change func([]byte) []byte) func(path string) error {
 	return func(path string) error {
 		st, err := os.Stat(path)
 		if err != nil {
@@ -65,10 +65,9 @@ var (
 	numbers = regexp.MustCompile(`[0-9]+`)
 )
 
-// kinds returns one file of each kind below a data root as it is, by its name
-// without ids and numbers. What is inside images, containers and volumes is
-// theirs.
-func kinds(t *testing.T, root string) map[string]string {
+// fileKinds returns one existing file of each kind below a data root, keyed by its path without IDs
+// and numbers. It skips the contents of images, containers and volumes.
+func fileKinds(t *testing.T, root string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -89,12 +88,11 @@ func kinds(t *testing.T, root string) map[string]string {
 	return found
 }
 
-// TestTornDisk: any one file below the data root is harmed while a manager of a
-// swarm is off. Its daemon starts and serves, containers that ran still do, and it
-// is a whole manager again or says what is wrong with it.
+// TestTornDisk corrupts files below a manager's data root while its daemon is down. The daemon must start and
+// serve, running containers must survive, and the manager must recover or report what is wrong.
 //
-// Each kind of file is harmed in one way, chosen by SKEP_SEED; with SKEP_TORN=all in
-// every way, one at a time.
+// Each kind of file is corrupted in one way, chosen by SKEP_SEED. With SKEP_TORN=all it is
+// corrupted in every way, one at a time.
 func TestTornDisk(t *testing.T) {
 	t.Parallel()
 	seed := uint64(1)
@@ -119,71 +117,70 @@ func TestTornDisk(t *testing.T) {
 	root := filepath.Join(f.root, "m2", "data")
 	pid := f.do("m2", "inspect --format {{.State.Pid}} plain")
 
-	all := kinds(t, root)
+	all := fileKinds(t, root)
 	if len(all) < 15 {
 		t.Fatalf("only these kinds of files: %v", all)
 	}
 	for _, round := range rounds(slices.Sorted(maps.Keys(all)), os.Getenv("SKEP_TORN") == "all", r) {
-		now := kinds(t, root)
-		f.harmed("m2", func() (err error) {
+		now := fileKinds(t, root)
+		f.whileDaemonDown("m2", func() (err error) {
 			for _, x := range round {
-				if path := now[x.kind]; path != "" { // some come and go
-					t.Logf("%s: %s", path, harms[x.how].name)
-					err = errors.Join(err, harms[x.how].do(path))
+				if path := now[x.kind]; path != "" { // some files are temporary
+					t.Logf("%s: %s", path, corruptions[x.how].name)
+					err = errors.Join(err, corruptions[x.how].do(path))
 				}
 			}
 			return err
 		})
-		f.survived(fmt.Sprint(round), pid)
+		f.checkRecovered(fmt.Sprint(round), pid)
 	}
 }
 
-// harm is a kind of file, and what is done to it.
-type harm struct {
+// corruption is a kind of file and an index into corruptions.
+type corruption struct {
 	kind string
 	how  int
 }
 
-// rounds says what is harmed together. Of all there is one at a time; of a sample,
-// one in each room's directory, where rooms share nothing.
-func rounds(kinds []string, all bool, r *rand.Rand) (out [][]harm) {
+// rounds groups the corruptions that are applied together. With all, each round has one. Otherwise
+// a round has one for each top-level directory, because their components share no files.
+func rounds(kinds []string, all bool, r *rand.Rand) (out [][]corruption) {
 	next := map[string]int{}
 	for _, kind := range kinds {
 		if all {
-			for how := range harms {
-				out = append(out, []harm{{kind, how}})
+			for how := range corruptions {
+				out = append(out, []corruption{{kind, how}})
 			}
 			continue
 		}
-		room, _, inside := strings.Cut(kind, "/")
+		dir, _, inside := strings.Cut(kind, "/")
 		if !inside {
-			room = ""
+			dir = ""
 		}
-		if next[room] == len(out) {
+		if next[dir] == len(out) {
 			out = append(out, nil)
 		}
-		out[next[room]] = append(out[next[room]], harm{kind, r.IntN(len(harms))})
-		next[room]++
+		out[next[dir]] = append(out[next[dir]], corruption{kind, r.IntN(len(corruptions))})
+		next[dir]++
 	}
 	return out
 }
 
-// harmed kills a machine's daemon, and keeps it from being started again for as
-// long as harm takes.
-func (f *fleet) harmed(machine string, harm func() error) {
+// whileDaemonDown kills a machine's daemon and delays its restart until fn returns.
+func (f *fleet) whileDaemonDown(machine string, fn func() error) {
 	f.t.Helper()
 	first := f.pid(machine)
 	if err := syscall.Kill(first, syscall.SIGSTOP); err != nil {
 		f.t.Fatal(err)
 	}
 	f.exec(nil, skepBin(), "machine", "ssh", machine, "kill -9 $(cat /run/skep.pid)")
-	err := harm()
+	err := fn()
 	if err := errors.Join(err, syscall.Kill(first, syscall.SIGCONT)); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *fleet) survived(what, pid string) {
+func (f *fleet) checkRecovered(what, pid string) {
 	f.t.Helper()
 	f.eventually("after "+what+" the engine serves, and its containers run", func() string {
 		r := f.try("m2", "inspect --format {{.State.Pid}} plain")

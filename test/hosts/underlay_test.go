@@ -8,17 +8,16 @@ import (
 	"testing"
 )
 
-// TestUnderlay: a swarm whose hosts talk through WireGuard, two of them behind a NAT each.
-// Their containers find each other by name and are reached through the mesh; a host that
-// is suddenly seen at another address, or whose daemon is killed, is found again; one that
-// is removed is cut off. The link between the hosts carries nothing but WireGuard and what
-// goes to the managers' port.
+// TestUnderlay runs a swarm over WireGuard with two hosts behind separate NATs. Containers reach
+// each other by name and through the routing mesh. A host reconnects after its public address
+// changes or its daemon is killed, and a removed host is cut off. The link between the hosts
+// carries only WireGuard and traffic to the managers' port.
 func TestUnderlay(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"manager1", "worker1", "worker2"}
 	f := newFleet(t, nodes...)
 	for i, m := range nodes[1:] {
-		f.hide(m, i+1)
+		f.putBehindNAT(m, i+1)
 	}
 	seen := f.watchLink()
 	f.refused(1, "Valid values: wireguard", "manager1", "swarm init --underlay ipsec")
@@ -28,7 +27,7 @@ func TestUnderlay(t *testing.T) {
 		f.do(m, "swarm join --token "+token+" "+f.ip("manager1")+":2377")
 	}
 	for i, m := range nodes[1:] {
-		f.seenAt(m, f.behind(i+1, 200))
+		f.seenAt(m, f.routerAddr(i+1, 200))
 	}
 	for _, m := range nodes {
 		if out := f.do(m, "info --format", "{{.Labels}}"); !strings.Contains(out, "skep.underlay=wireguard") {
@@ -61,13 +60,13 @@ func TestUnderlay(t *testing.T) {
 		})
 	}
 	all("at first")
-	f.underlayIsTheHosts()
+	f.checkTunnelIsolation()
 
 	f.moveRouter(1, 200, 210)
-	f.seenAt("worker1", f.behind(1, 210))
+	f.seenAt("worker1", f.routerAddr(1, 210))
 	all("after worker1 was seen elsewhere")
 
-	f.harmed("worker2", func() error {
+	f.whileDaemonDown("worker2", func() error {
 		if out := f.inside("worker2", "ip link show type tun"); strings.Contains(out, "skep-wg") {
 			t.Errorf("the killed daemon's device is left: %s", out)
 		}
@@ -90,22 +89,22 @@ func TestUnderlay(t *testing.T) {
 	}
 }
 
-// TestUnderlayBetweenClouds: two managers that have public addresses by translation alone,
-// as clouds give them, and a worker, are one swarm.
+// TestUnderlayBetweenClouds forms a swarm of a worker and two managers whose public addresses are
+// provided by NAT, as in clouds.
 func TestUnderlayBetweenClouds(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"manager1", "manager2", "worker1"}
 	f := newFleet(t, nodes...)
 	for i, m := range nodes[:2] {
-		f.hide(m, i+1)
+		f.putBehindNAT(m, i+1)
 		for _, proto := range []string{"tcp", "udp"} {
 			f.host(fmt.Sprintf("ip netns exec %s nft add rule ip nat pre iifname out %s dport 2377 dnat to 192.168.%d.2", f.router(i+1), proto, 71+i))
 		}
 	}
-	f.refused(1, "is not an address of this host", "manager1", "swarm init --advertise-addr "+f.behind(1, 200))
-	f.do("manager1", "swarm init --underlay wireguard --advertise-addr "+f.behind(1, 200))
-	f.do("manager2", "swarm join --advertise-addr "+f.behind(2, 200)+" --token "+f.do("manager1", "swarm join-token -q manager")+" "+f.behind(1, 200)+":2377")
-	f.do("worker1", "swarm join --token "+f.do("manager1", "swarm join-token -q worker")+" "+f.behind(2, 200)+":2377")
+	f.refused(1, "is not an address of this host", "manager1", "swarm init --advertise-addr "+f.routerAddr(1, 200))
+	f.do("manager1", "swarm init --underlay wireguard --advertise-addr "+f.routerAddr(1, 200))
+	f.do("manager2", "swarm join --advertise-addr "+f.routerAddr(2, 200)+" --token "+f.do("manager1", "swarm join-token -q manager")+" "+f.routerAddr(1, 200)+":2377")
+	f.do("worker1", "swarm join --token "+f.do("manager1", "swarm join-token -q worker")+" "+f.routerAddr(2, 200)+":2377")
 	f.do("manager2", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
 	f.running("manager2", "web", 3)
 	f.everyHost("through the mesh", func() string {
@@ -117,7 +116,7 @@ func TestUnderlayBetweenClouds(t *testing.T) {
 	})
 }
 
-// everyHost waits until an answer has come from a task of each of three hosts.
+// everyHost waits until tasks on three different hosts have answered.
 func (f *fleet) everyHost(what string, ask func() string) {
 	f.t.Helper()
 	hosts := map[string]bool{}
@@ -133,8 +132,8 @@ func (f *fleet) everyHost(what string, ask func() string) {
 	})
 }
 
-// underlayIsTheHosts: a container cannot speak to the hosts' addresses in the tunnel.
-func (f *fleet) underlayIsTheHosts() {
+// checkTunnelIsolation checks that a container cannot reach the hosts' tunnel addresses.
+func (f *fleet) checkTunnelIsolation() {
 	f.t.Helper()
 	f.do("worker1", "network create --ipv6 six")
 	for _, m := range []string{"manager1", "worker1"} {
@@ -153,12 +152,12 @@ func (f *fleet) tunnelAddr(machine string) string {
 	return addr
 }
 
-// answersIn reports whether a host takes connections for gossip at an address.
+// answersIn reports whether machine can connect to the gossip port at addr.
 func (f *fleet) answersIn(machine, addr string) bool {
 	return f.exec(nil, skepBin(), "machine", "ssh", machine, "busybox nc -w 3 "+addr+" 7946 -e true").exit == 0
 }
 
-// reaches waits until a host has a connection to an address in the tunnel.
+// reaches waits until machine can connect to a tunnel address.
 func (f *fleet) reaches(machine, addr string) {
 	f.t.Helper()
 	f.eventually(machine+" reaches "+addr+" in the tunnel", func() string {
@@ -169,7 +168,7 @@ func (f *fleet) reaches(machine, addr string) {
 	})
 }
 
-// seenAt waits until the swarm knows a node by an address.
+// seenAt waits until the swarm reports addr as the node's address.
 func (f *fleet) seenAt(node, addr string) {
 	f.t.Helper()
 	f.eventually(node+" is seen at "+addr, func() string {
@@ -180,16 +179,16 @@ func (f *fleet) seenAt(node, addr string) {
 	})
 }
 
-// behind is the address on the fleet's link of the n-th router.
-func (f *fleet) behind(n, from int) string {
+// routerAddr returns the n-th router's address on the fleet's link. Its last byte is from+n.
+func (f *fleet) routerAddr(n, from int) string {
 	ip := f.ip("manager1")
 	return fmt.Sprint(ip[:strings.LastIndex(ip, ".")+1], from+n)
 }
 
-// router names the n-th router's namespace; this test's process is in it.
+// router returns the name of the n-th router's network namespace, which is unique to this fleet.
 func (f *fleet) router(n int) string { return fmt.Sprint(f.bridge(), "-r", n) }
 
-// host runs a line on the host that the machines are on.
+// host runs a shell command on the host that the machines run on.
 func (f *fleet) host(line string) string {
 	f.t.Helper()
 	out, err := exec.Command("sh", "-ec", line).CombinedOutput()
@@ -199,12 +198,12 @@ func (f *fleet) host(line string) string {
 	return string(out)
 }
 
-// hide takes a machine off the fleet's link and puts it behind a router that hides it.
-func (f *fleet) hide(machine string, n int) {
+// putBehindNAT takes a machine off the fleet's link and puts it behind the n-th router, which masquerades it.
+func (f *fleet) putBehindNAT(machine string, n int) {
 	f.t.Helper()
 	r, pid := f.router(n), f.pid(machine)
-	f.t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", r).Run() }) // its links go with it
-	f.host(strings.NewReplacer("ROUTER", r, "UP", f.bridge()+fmt.Sprint("-up", n), "BRIDGE", f.bridge(), "PID", fmt.Sprint(pid), "OUT", f.behind(n, 200), "NET", fmt.Sprint("192.168.", 70+n)).Replace(`
+	f.t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", r).Run() }) // this also deletes its links
+	f.host(strings.NewReplacer("ROUTER", r, "UP", f.bridge()+fmt.Sprint("-up", n), "BRIDGE", f.bridge(), "PID", fmt.Sprint(pid), "OUT", f.routerAddr(n, 200), "NET", fmt.Sprint("192.168.", 70+n)).Replace(`
 		ip netns del ROUTER 2>/dev/null || true
 		ip netns add ROUTER
 		ip link add UP type veth peer name out netns ROUTER
@@ -219,15 +218,15 @@ func (f *fleet) hide(machine string, n int) {
 		nsenter --net=/proc/PID/ns/net sh -ec 'ip link set eth0 down; ip addr add NET.2/24 dev eth1; ip link set eth1 up; ip route replace default via NET.1'`))
 }
 
-// moveRouter gives a router another address outside. What it translated is forgotten.
+// moveRouter changes a router's external address, which drops its NAT mappings.
 func (f *fleet) moveRouter(n, from, to int) {
 	f.t.Helper()
 	r := f.router(n)
-	f.host(fmt.Sprintf("ip -n %s addr del %s/24 dev out; ip -n %s addr add %s/24 dev out", r, f.behind(n, from), r, f.behind(n, to)))
+	f.host(fmt.Sprintf("ip -n %s addr del %s/24 dev out; ip -n %s addr add %s/24 dev out", r, f.routerAddr(n, from), r, f.routerAddr(n, to)))
 }
 
-// watchLink counts what comes to the fleet's bridge from a machine or a router and is for
-// another. What it returns tells of the packets of each kind, and names others.
+// watchLink counts the packets that machines and routers send each other over the fleet's bridge.
+// The returned function gives the count of each expected kind and describes all other packets.
 func (f *fleet) watchLink() func() (packets map[string]int, others string) {
 	f.t.Helper()
 	table, ports := "netdev watch-"+f.bridge(), f.host("ls /sys/class/net/"+f.bridge()+"/brif")
@@ -250,7 +249,7 @@ func (f *fleet) watchLink() func() (packets map[string]int, others string) {
 				tcp sport 2377 counter name managers accept
 				add @others { meta l4proto . th dport . ip saddr . ip daddr }
 			}
-		}'`, table, strings.Join(strings.Fields(ports), ", "), f.behind(1, 0), strings.TrimSuffix(f.behind(0, 0), "0")))
+		}'`, table, strings.Join(strings.Fields(ports), ", "), f.routerAddr(1, 0), strings.TrimSuffix(f.routerAddr(0, 0), "0")))
 	return func() (map[string]int, string) {
 		n := map[string]int{}
 		for _, m := range regexp.MustCompile(`counter (\w+) \{\s*packets (\d+)`).FindAllStringSubmatch(f.host("nft list counters table "+table), -1) {

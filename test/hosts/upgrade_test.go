@@ -17,10 +17,10 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// TestUpgrade replaces the daemons of each released build by today's, one by one, on
-// managers that have all which that build could store, while clients ask for pages and
-// write to the swarm. Nothing of it may be lost, stopped or shown otherwise, and all
-// managers make the same of the log, byte by byte.
+// TestUpgrade upgrades managers one by one from each released build to the current one, while
+// clients send requests and write to the swarm. The managers hold every kind of object that the
+// release could store. Nothing may be lost, stopped or displayed differently, and all managers must
+// derive byte-identical state from the log.
 func TestUpgrade(t *testing.T) {
 	for _, commit := range releases(t) {
 		t.Run(commit[:7], func(t *testing.T) { upgrade(t, commit) })
@@ -32,18 +32,18 @@ func upgrade(t *testing.T, commit string) {
 	bin := release(t, commit)
 	f, replace := fleetOf(t, bin, managers)
 	f.swarm(managers, nil)
-	f.do("m1", "swarm update --snapshot-interval 10") // what the earlier build made of the log, not the log alone
+	f.do("m1", "swarm update --snapshot-interval 10") // tests the old build's snapshots, not only its log
 	f.do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
 	f.running("m1", "web", 3)
-	f.store(bin, commit)
+	f.populate(bin, commit)
 	f.settle("m1")
-	before, pids := f.shown(managers), f.sleepers(managers)
-	format := f.alike(managers).Format()
+	before, pids := f.inspectAll(managers), f.sleepers(managers)
+	format := f.identicalState(managers).Format()
 	for i, m := range managers {
-		if now := f.alike(managers).Format(); now != format {
+		if now := f.identicalState(managers).Format(); now != format {
 			t.Fatalf("the state is in format %d, which the earlier build does not read", now)
 		}
-		written, served := f.writes(managers), f.pages(managers)
+		written, served := f.writes(managers), f.startTraffic(managers)
 		replace(m)
 		f.eventually(m+" is back", func() string {
 			return wants(3, strings.Count(f.try(m, "node ls", "--format", "{{.Status}}").out, "Ready"), "nodes that are ready")
@@ -51,9 +51,9 @@ func upgrade(t *testing.T, commit string) {
 		served("while " + m + " was upgraded")
 		f.do(m, "service update --detach --env-add STEP="+m+" web")
 		f.do(m, fmt.Sprintf("service scale --detach web=%d", 4+i))
-		f.settle(m) // a host whose daemon is away does not hear which tasks end
+		f.settle(m) // a host whose daemon is down does not learn which tasks stop
 		names := written()
-		v := f.alike(managers)
+		v := f.identicalState(managers)
 		for _, name := range names {
 			if store.Configs.Named(v, name) == nil {
 				t.Errorf("the config %s was acknowledged and is gone", name)
@@ -64,21 +64,21 @@ func upgrade(t *testing.T, commit string) {
 		}
 	}
 	f.eventually("the state rises to the newest format", func() string {
-		return wants(store.Format, int(f.alike(managers).Format()), "as its format")
+		return wants(store.Format, int(f.identicalState(managers).Format()), "as its format")
 	})
 	f.running("m1", "web", 6)
-	f.unchanged(before, f.shown(managers))
+	f.checkUnchanged(before, f.inspectAll(managers))
 	if now := f.sleepers(managers); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}
-	f.kept()
+	f.checkStillUsable()
 	if commit[:7] == "0adf334" {
 		f.staysEditable()
 	}
 }
 
-// staysEditable changes a service that today's rules would refuse: what the change does not
-// touch stays allowed.
+// staysEditable updates a service that current validation would refuse. Fields that an update does
+// not touch remain allowed.
 func (f *fleet) staysEditable() {
 	f.t.Helper()
 	for _, change := range []string{"scale --detach old=1", "update --detach --label-add a=b old", "update --detach --force old", "update --detach --replicas 0 old", "rollback --detach old"} {
@@ -94,8 +94,8 @@ func wants(want, got int, what string) string {
 	return fmt.Sprintf("%d %s, not %d", got, what, want)
 }
 
-// alike waits until the managers' states are the same, byte by byte, and returns it.
-func (f *fleet) alike(managers []string) store.View {
+// identicalState waits until the managers' states are byte-identical, and returns that state.
+func (f *fleet) identicalState(managers []string) store.View {
 	f.t.Helper()
 	var first *store.Store
 	f.eventually("all managers have the same state", func() string {
@@ -120,7 +120,7 @@ func (f *fleet) alike(managers []string) store.View {
 	return first.View()
 }
 
-// state returns what a manager has on its disk: its last snapshot, and the log since.
+// state loads a manager's state from its disk: the last snapshot and the log after it.
 func (f *fleet) state(machine string) (*store.Store, error) {
 	dir := f.t.TempDir()
 	from := filepath.Join(f.root, machine, "data", "swarm")
@@ -131,13 +131,13 @@ func (f *fleet) state(machine string) (*store.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	st := store.New()
 	log, err := raftlog.New(raftlog.Config{
-		ID: machine, Addr: nobody.Addr().String(), Dir: filepath.Join(dir, "raft"), Keys: keys, Store: st, Listener: nobody,
+		ID: machine, Addr: listener.Addr().String(), Dir: filepath.Join(dir, "raft"), Keys: keys, Store: st, Listener: listener,
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, errors.New("nobody is asked") },
 		Log:  slog.New(slog.DiscardHandler), ForceNewCluster: true, Tick: time.Second,
 	})

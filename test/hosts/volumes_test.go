@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
 )
 
-// TestVolumesOfServices: a task with a volume of a plugin waits for a node that has the
-// plugin, and one with an image beside its own reads it.
+// TestVolumesOfServices checks that a task with a plugin's volume waits for a node that has the
+// plugin, and that a task can read an image mount.
 func TestVolumesOfServices(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1")
@@ -60,25 +60,25 @@ func TestVolumesOfServices(t *testing.T) {
 	f.do("m1", "service rm far")
 	f.eventually("the plugin is told that nobody has it", func() string { return strings.Join(p.Mounted("data"), " ") })
 
-	// One file, for Compose on the plugin's host and as a stack.
+	// The same file works with Compose on the plugin's host and as a stack.
 	from := t.TempDir()
 	writeFile(t, filepath.Join(from, "compose.yaml"), `name: hive
 services: {keeps: {image: busybox, command: [sh, -c, "echo kept > /d/file; exec sleep 1000"], stop_grace_period: 0s, volumes: [jar:/d]}}
 volumes: {jar: {driver: comb, driver_opts: {a: b}}}
 `)
-	host := plug(f, "unix://"+filepath.Join(f.root, "w1", "skep.sock"), from)
+	host := newCLIPlugins(f, "unix://"+filepath.Join(f.root, "w1", "skep.sock"), from)
 	for _, line := range [][2]string{{"skep compose up -d", "skep compose down -v"}, {"skep stack deploy -c DIR/compose.yaml hive", "skep stack rm hive"}} {
 		if strings.Contains(line[0], "stack") {
 			host.env[3] = "SKEP_HOST=unix://" + filepath.Join(f.root, "m1", "skep.sock")
 		}
-		host.types(0, line[0], "")
+		host.expect(0, line[0], "")
 		f.eventually(line[0]+": the plugin's volume has its file", func() string {
 			if _, err := os.Stat(filepath.Join(p.Path("hive_jar"), "file")); err != nil {
 				return err.Error()
 			}
 			return ""
 		})
-		host.types(0, line[1], "")
+		host.expect(0, line[1], "")
 		f.eventually(line[1]+": the plugin is told that nobody has it", func() string { return strings.Join(p.Mounted("hive_jar"), " ") })
 		f.try("w1", "volume rm hive_jar")
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// blogStack keeps its rows on the manager and answers from the workers.
+// blogStack runs the database on the manager and WordPress on the workers.
 const blogStack = `
 version: "3"
 services:
@@ -40,7 +40,7 @@ networks: {inside: }
 volumes: {rows: }
 `
 
-// blogCompose is the same for one host, as Compose had it when Swarm mode was new.
+// blogCompose is the same application for one host, in version 2 of the Compose format.
 const blogCompose = `
 version: "2"
 services:
@@ -58,8 +58,7 @@ services:
     environment: {WORDPRESS_DB_HOST: "db:3306", WORDPRESS_DB_USER: wordpress, WORDPRESS_DB_PASSWORD: wordpress}
 `
 
-// TestWordPress brings up what everybody tries first, as a stack over a swarm and with
-// Compose on one of its nodes.
+// TestWordPress deploys WordPress as a stack on a swarm, and with Compose on one of its nodes.
 func TestWordPress(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -75,7 +74,7 @@ func TestWordPress(t *testing.T) {
 	f.load("visualizer", "manager1")
 	f.do("manager1", "run -d --name=viz --publish=9000:8080/tcp --mount=type=bind,src=/var/run/docker.sock,dst=/var/run/docker.sock visualizer")
 	f.blogOnSwarm(filepath.Join(dir, "stack.yml"))
-	f.visitors(filepath.Join(dir, "visitors"))
+	f.checkAttach(filepath.Join(dir, "visitors"))
 	f.blogOnNode(dir)
 }
 
@@ -92,7 +91,7 @@ func (f *fleet) blogOnSwarm(file string) {
 	f.shows("http://"+f.ip("manager1")+":8080/", "WordPress &rsaquo; Installation")
 	f.shows("http://"+f.ip("manager1")+":9000/", "<li>wp_web.2 running</li>")
 
-	// What is written outlives the database's container.
+	// The data outlives the database's container.
 	said, err := browse(site+"wp-admin/install.php?step=2", url.Values{
 		"weblog_title": {"Bees of the moor"}, "user_name": {"keeper"}, "admin_email": {"keeper@example.org"},
 		"admin_password": {"long enough 1"}, "admin_password2": {"long enough 1"},
@@ -105,8 +104,8 @@ func (f *fleet) blogOnSwarm(file string) {
 	f.do("manager1", "stack remove --detach=false wp")
 }
 
-// visitors watches them by attach to a task whose port is its own node's alone.
-func (f *fleet) visitors(log string) {
+// checkAttach attaches to a task with a host-mode port and waits for a request in its access log.
+func (f *fleet) checkAttach(log string) {
 	f.do("manager1", "service create --name open --constraint node.role==worker --publish mode=host,published=8001,target=80 wordpress")
 	seen, err := os.Create(log)
 	if err != nil {
@@ -149,7 +148,7 @@ func (f *fleet) blogOnNode(dir string) {
 	}
 }
 
-// dockerCompose runs it for a folder's application on a machine.
+// dockerCompose runs docker-compose for the application in dir on a machine.
 func (f *fleet) dockerCompose(machine, dir string, args ...string) string {
 	f.t.Helper()
 	host := "DOCKER_HOST=unix://" + filepath.Join(f.root, machine, "skep.sock")
@@ -163,7 +162,7 @@ func (f *fleet) dockerCompose(machine, dir string, args ...string) string {
 	return r.out + r.err
 }
 
-// shows waits until a page has words in it.
+// shows waits until a page contains words.
 func (f *fleet) shows(page, words string) {
 	f.t.Helper()
 	f.eventually(page, func() string {
@@ -174,7 +173,7 @@ func (f *fleet) shows(page, words string) {
 	})
 }
 
-// browse gets a page, or sends it a form.
+// browse gets a page, or posts form to it if form is not nil.
 func browse(page string, form url.Values) (string, error) {
 	c := http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
 	get := func() (*http.Response, error) { return c.Get(page) }

@@ -1,6 +1,5 @@
-// Command checker runs inside a container of TestFollow. It asks for a service's
-// name, for the names of its tasks, and connects to it, again and again, and
-// writes every answer with its time as a line of JSON to a file.
+// Command checker runs inside a container of TestFollow. In a loop, it resolves the names of a service and of
+// its tasks and connects to the service. It writes each answer, with its time, to a file as a line of JSON.
 package main
 
 import (
@@ -16,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Answer is one line. Times are nanoseconds; Got are addresses, or the task that
+// Answer is one line of output. Times are in nanoseconds. Got holds addresses, or the task that
 // answered a connection.
 type Answer struct {
 	Asked, Took int64
@@ -25,7 +24,7 @@ type Answer struct {
 	Err         string
 }
 
-// ask is a question about a service.
+// ask is one kind of probe of a service.
 type ask struct {
 	kind string
 	ask  func(service string) ([]string, error)
@@ -67,7 +66,7 @@ func main() {
 	}
 }
 
-// resolve asks the container's own resolver once, without a cache.
+// resolve queries the container's resolver once, without a cache.
 func resolve(name string, kind uint16) ([]string, error) {
 	c := dns.Client{Timeout: time.Second}
 	a, _, err := c.Exchange(new(dns.Msg).SetQuestion(dns.Fqdn(name), kind), "127.0.0.11:53")

@@ -12,22 +12,23 @@ import (
 	"time"
 )
 
-// TestReach: what services can be asked for about who reaches their tasks, and where.
-func TestReach(t *testing.T) {
+// TestServiceTraffic tests the options that control which clients reach a service's tasks, and at
+// which addresses.
+func TestServiceTraffic(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
 	f.load("busybox", "m1", "w1", "w2")
 
-	t.Run("unready", func(t *testing.T) { f.in(t).unready() })
-	t.Run("published", func(t *testing.T) { f.in(t).publishedAt() })
-	t.Run("chosen", func(t *testing.T) { f.in(t).chosen() })
-	t.Run("canary", func(t *testing.T) { f.in(t).canary() })
-	t.Run("proxied", func(t *testing.T) { f.in(t).proxied() })
-	t.Run("floating", func(t *testing.T) { f.in(t).floating() })
+	t.Run("unready", func(t *testing.T) { f.in(t).checkUnready() })
+	t.Run("published", func(t *testing.T) { f.in(t).checkRestrictedPorts() })
+	t.Run("chosen", func(t *testing.T) { f.in(t).checkStaticVIP() })
+	t.Run("canary", func(t *testing.T) { f.in(t).checkCanary() })
+	t.Run("proxied", func(t *testing.T) { f.in(t).checkProxyProtocol() })
+	t.Run("floating", func(t *testing.T) { f.in(t).checkFloatingIP() })
 }
 
-// get returns what an address answers, or why it does not.
+// get returns the trimmed body of an HTTP GET of addr.
 func get(addr string) (string, error) {
 	client := &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + addr + "/")
@@ -39,9 +40,9 @@ func get(addr string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// unready: a task that is not well gets no connections on any node, is left alone, and
-// has them again once it is well.
-func (f *fleet) unready() {
+// checkUnready checks that an unhealthy task gets no connections from any node, is not replaced,
+// and gets connections again once it is healthy.
+func (f *fleet) checkUnready() {
 	f.do("m1", "service create --detach --name moody --replicas 2 --publish 8080:80 --unready-grace 10m --hostname {{.Task.Slot}} --health-cmd", "test ! -e /tmp/sick",
 		"--health-interval", "200ms", "--health-retries", "2", "busybox", "sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -h /www")
 	tasks := f.running("m1", "moody", 2)
@@ -84,15 +85,15 @@ func (f *fleet) unready() {
 	f.do("m1", "service rm moody")
 }
 
-// from asks an address from one of the machines.
-func (f *fleet) from(machine, addr string) (map[string]string, string) {
+// curlFrom sends an HTTP request to addr from one of the machines.
+func (f *fleet) curlFrom(machine, addr string) (map[string]string, string) {
 	f.t.Helper()
 	r := f.exec(nil, skepBin(), "machine", "ssh", machine, "curl", "-sS", "--max-time", "3", "http://"+addr+"/")
 	return answer(r.out), r.err
 }
 
-// publishedAt: ports that answer at one address, or some clients, alone.
-func (f *fleet) publishedAt() {
+// checkRestrictedPorts tests ports that are published on one address only, or to some clients only.
+func (f *fleet) checkRestrictedPorts() {
 	f.do("m1", "service create --detach --name one -p "+f.ip("w1")+":8081:80 skep/whoami")
 	f.do("m1", "service create --detach --name two -p "+f.ip("w2")+":8081:80 skep/whoami")
 	f.refused(1, "port '8081' is already in use by service", "m1", "service create --detach -p 8081:80 skep/whoami")
@@ -115,7 +116,7 @@ func (f *fleet) publishedAt() {
 			{"w2", f.ip("w1") + ":8089", "close"},
 			{"m1", f.ip("w1") + ":8089", ""},
 		} {
-			if a, err := f.from(c.from, c.at); a["Service"] != c.want {
+			if a, err := f.curlFrom(c.from, c.at); a["Service"] != c.want {
 				return fmt.Sprintf("%s from %s: %q %s, want %q", c.at, c.from, a["Service"], err, c.want)
 			}
 		}
@@ -124,10 +125,10 @@ func (f *fleet) publishedAt() {
 	f.eventually("each answers where it should", check)
 	f.do("m1", "service update --detach --publish-add "+f.ip("m1")+":8081:80 --publish-sources "+f.ip("w1")+" one")
 	f.eventually("once more is said", func() string {
-		if a, err := f.from("w1", f.ip("m1")+":8081"); a["Service"] != "one" {
+		if a, err := f.curlFrom("w1", f.ip("m1")+":8081"); a["Service"] != "one" {
 			return err
 		}
-		if a, _ := f.from("m1", f.ip("w1")+":8081"); a["Service"] != "" {
+		if a, _ := f.curlFrom("m1", f.ip("w1")+":8081"); a["Service"] != "" {
 			return "who is not among the sources still connects"
 		}
 		return ""
@@ -136,8 +137,8 @@ func (f *fleet) publishedAt() {
 	f.do("m1", "service rm one two few near close")
 }
 
-// chosen: a service has the virtual address that its user wants.
-func (f *fleet) chosen() {
+// checkStaticVIP checks that a service gets the virtual IP that the user requests.
+func (f *fleet) checkStaticVIP() {
 	f.do("m1", "network create -d overlay --attachable --subnet 10.77.0.0/24 app")
 	f.do("m1", "service create --detach --name fixed --network app --ip 10.77.0.50 --replicas 2 skep/whoami")
 	f.running("m1", "fixed", 2)
@@ -160,7 +161,7 @@ func (f *fleet) chosen() {
 			}
 			return ""
 		})
-		f.do(x.node, "rm -f "+f.container(x)) // and so has the next
+		f.do(x.node, "rm -f "+f.container(x)) // its replacement gets the same address
 		f.eventually("there is another task", func() string {
 			if now := f.tasks("m1", "own", "desired-state=running"); len(now) != 1 || now[0].id == x.id {
 				return fmt.Sprint(now)
@@ -172,9 +173,9 @@ func (f *fleet) chosen() {
 	f.do("m1", "service rm fixed own")
 }
 
-// canary: a new service takes its part of another's connections on every node, and all of
-// them when it is told so; a client can be kept at one task.
-func (f *fleet) canary() {
+// checkCanary checks that a new service gets its weighted share of another's connections on every
+// node, up to all of them. It also checks that source affinity pins a client to one task.
+func (f *fleet) checkCanary() {
 	f.do("m1", "service create --detach --name old --replicas 3 -p 8085:80 skep/whoami")
 	f.do("m1", "service create --detach --name new --replicas 2 --weight old=20 skep/whoami")
 	f.running("m1", "old", 3)
@@ -197,7 +198,7 @@ func (f *fleet) canary() {
 		}
 		return ""
 	})
-	if by := count("Service"); by["new"] < 25 || by["new"] > 95 { // 60, by five deviations
+	if by := count("Service"); by["new"] < 25 || by["new"] > 95 { // 60 expected, within five standard deviations
 		f.t.Errorf("of 300 requests went %v; 20 in 100 are the new one's", by)
 	}
 	f.do("m1", "service update --detach --affinity source old")
@@ -218,13 +219,13 @@ func (f *fleet) canary() {
 	f.do("m1", "service rm old new")
 }
 
-// floating: an address that one node has is another's soon after that node has lost its
-// power, and stays there when it is back.
-func (f *fleet) floating() {
+// checkFloatingIP checks that a floating IP moves to another node soon after its node loses power,
+// and does not move back when that node returns.
+func (f *fleet) checkFloatingIP() {
 	four := netip.MustParseAddr(f.ip("m1")).As4()
 	four[3] = 250
 	at := netip.AddrFrom4(four).String()
-	f.do("m1", "node update --availability drain m1") // a lost manager would be another story
+	f.do("m1", "node update --availability drain m1") // keeps the IP off the only manager, which must not be killed
 	f.do("m1", "service create --detach --name moving --constraint node.hostname==m1 -p 8086:80 --publish-float "+at+" skep/whoami")
 	f.do("m1", "node update --availability active m1")
 	f.running("m1", "moving", 1)
@@ -281,7 +282,7 @@ func (f *fleet) floating() {
 	if now := holder(""); now != second {
 		f.t.Errorf("%s went on from %s to %s when %s was back", at, second, now, first)
 	}
-	f.do("m1", "service update --detach --constraint-rm node.hostname==m1 moving") // which may be drained now
+	f.do("m1", "service update --detach --constraint-rm node.hostname==m1 moving") // m1 may be drained next
 	f.do("m1", "node update --availability drain "+second)
 	f.eventually("it leaves a drained node", func() string {
 		if holder("") == second {
@@ -296,9 +297,10 @@ func (f *fleet) floating() {
 	})
 }
 
-// proxied: a task hears by the PROXY protocol who connects, and to which node.
-func (f *fleet) proxied() {
-	f.do("m1", "service create --detach --name told --publish-proxy v1 -p 8087:80 busybox nc -ll -p 80 -e cat") // says what it hears
+// checkProxyProtocol checks that a task learns the client's and the node's address through the
+// PROXY protocol.
+func (f *fleet) checkProxyProtocol() {
+	f.do("m1", "service create --detach --name told --publish-proxy v1 -p 8087:80 busybox nc -ll -p 80 -e cat") // echoes its input
 	f.running("m1", "told", 1)
 	for _, m := range []string{"m1", "w1", "w2"} {
 		f.eventually("it hears of clients through "+m, func() string {

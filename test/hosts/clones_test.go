@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/system"
 )
 
-// copied gives a machine that is off what another one that is off has on its disk.
-func (f *fleet) copied(from, to string) {
+// cloneData replaces one machine's data root with a copy of another's. Both must be stopped.
+func (f *fleet) cloneData(from, to string) {
 	f.t.Helper()
 	if err := os.RemoveAll(f.data(to)); err != nil {
 		f.t.Fatal(err)
@@ -22,8 +22,8 @@ func (f *fleet) copied(from, to string) {
 	}
 }
 
-// barred waits until a host says that another one runs with its identity, and runs no task.
-func (f *fleet) barred(machine string) {
+// waitDuplicateRefused waits until a host reports that another host uses its identity, and runs no task.
+func (f *fleet) waitDuplicateRefused(machine string) {
 	f.t.Helper()
 	f.eventually(machine+" is refused", func() string {
 		var i system.Info
@@ -39,7 +39,7 @@ func (f *fleet) barred(machine string) {
 	}
 }
 
-// managersAt waits until the managers of a swarm are all reachable, one at another's address.
+// managersAt waits until want managers are reachable and the manager id has the address of machine at.
 func (f *fleet) managersAt(via string, want int, id, at string) {
 	f.t.Helper()
 	f.eventually(fmt.Sprintf("%d managers are reachable, one of them at %s", want, at), func() string {
@@ -63,10 +63,10 @@ func (f *fleet) managersAt(via string, want int, id, at string) {
 	})
 }
 
-// TestCopiesOfHosts: a cloned worker and a cloned manager are refused beside the original,
-// and can join anew. A copy of a manager that is off replaces it, also when that comes back
-// in its turn, and the swarm then bears the loss of another one.
-func TestCopiesOfHosts(t *testing.T) {
+// TestClonedHosts checks that clones of a worker and of a manager are refused while the original
+// runs, and can join as new nodes. The clone of a stopped manager replaces it, and the original can
+// replace the clone in turn. The swarm then survives the loss of another manager.
+func TestClonedHosts(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "m2", "m3", "w1", "copy")
 	f.swarm([]string{"m1", "m2", "m3"}, []string{"w1"})
@@ -74,7 +74,7 @@ func TestCopiesOfHosts(t *testing.T) {
 	f.running("m1", "web", 4)
 
 	f.skep("machine", "stop", "w1", "copy")
-	f.copied("w1", "copy")
+	f.cloneData("w1", "copy")
 	f.skep("machine", "start", "w1") // whichever comes first keeps the identity
 	f.eventually("w1 is back", func() string {
 		if state := f.do("m1", "node inspect --format {{.Status.State}} w1"); state != "ready" {
@@ -83,7 +83,7 @@ func TestCopiesOfHosts(t *testing.T) {
 		return ""
 	})
 	f.skep("machine", "start", "copy")
-	f.barred("copy")
+	f.waitDuplicateRefused("copy")
 	f.running("m1", "web", 4)
 	if r := f.try("m1", "node ls"); !strings.Contains(r.err, "WARNING: node w1: another host, at "+f.ip("copy")) {
 		t.Errorf("node ls at a manager says:\n%s%s", r.out, r.err)
@@ -95,14 +95,14 @@ func TestCopiesOfHosts(t *testing.T) {
 
 	id := f.do("m3", "info --format {{.Swarm.NodeID}}")
 	f.skep("machine", "stop", "m3", "copy")
-	f.copied("m3", "copy")
+	f.cloneData("m3", "copy")
 	f.skep("machine", "start", "copy")
 	f.managersAt("m1", 3, id, "copy")
 	f.skep("machine", "stop", "copy")
 	f.skep("machine", "start", "m3")
 	f.managersAt("m1", 3, id, "m3")
 	f.skep("machine", "start", "copy")
-	f.barred("copy")
+	f.waitDuplicateRefused("copy")
 	f.managersAt("m1", 3, id, "m3")
 
 	f.skep("machine", "kill", "m2")

@@ -9,22 +9,22 @@ import (
 	"time"
 )
 
-// holding is what a machine has of what could leak. The host's own network namespaces,
-// which come and go as they like, are seen in it and do not count.
-type holding struct {
-	things              []string // links, mounts (of which namespaces are some), cgroups, processes of containers
-	descriptors, memory int      // of the daemon; memory in KiB, without what is in files
+// resourceUsage lists a machine's resources that could leak. It excludes the host's own network
+// namespaces, which are visible in the machine and change independently.
+type resourceUsage struct {
+	things              []string // links, mounts (including namespaces), cgroups and container processes
+	descriptors, memory int      // of the daemon; memory is anonymous RSS in KiB
 }
 
-// What a daemon may have more of at the end than at the beginning, beside the writes
-// that it keeps: connections come and go, and the heap keeps what it freed a while.
+// Allowed growth of a daemon during the test, in addition to the writes that it stores. The number
+// of connections varies, and the heap releases freed memory slowly.
 const (
 	moreDescriptors = 30
 	moreMemory      = 96 << 10 // KiB
-	aWrite          = 8        // KiB
+	memoryPerWrite  = 8        // KiB
 )
 
-func (f *fleet) holds(machine string) (h holding) {
+func (f *fleet) resourceUsage(machine string) (h resourceUsage) {
 	f.t.Helper()
 	h.things = strings.Fields(f.inside(machine, `ip -o link | cut -d' ' -f2; cut -d' ' -f2 /proc/self/mounts | grep -v ^/run/netns
 		find /sys/fs/cgroup -type d -path "*/`+f.bridge()+"/"+machine+`/containers/*"
@@ -40,8 +40,8 @@ func (f *fleet) holds(machine string) (h holding) {
 	return h
 }
 
-// more says what h has that is not in before.
-func (h holding) more(before holding, writes int) string {
+// leaked describes what h has in excess of before, or returns "".
+func (h resourceUsage) leaked(before resourceUsage, writes int) string {
 	rest := slices.Clone(before.things)
 	new := slices.DeleteFunc(slices.Clone(h.things), func(x string) bool {
 		i := slices.Index(rest, x)
@@ -55,62 +55,62 @@ func (h holding) more(before holding, writes int) string {
 		return fmt.Sprintf("it held %d things, and these are new: %v", len(before.things), new)
 	case h.descriptors > before.descriptors+moreDescriptors:
 		return fmt.Sprintf("its daemon had %d descriptors and has %d", before.descriptors, h.descriptors)
-	case h.memory > before.memory+moreMemory+writes*aWrite:
+	case h.memory > before.memory+moreMemory+writes*memoryPerWrite:
 		return fmt.Sprintf("its daemon had %d KiB and has %d, with %d writes", before.memory, h.memory, writes)
 	}
 	return ""
 }
 
-// furnish gives every host a task once, and notes what it holds when that is gone.
-func (n *nemesis) furnish() {
+// measureBaseline runs and removes one task on every host, then records the host's resource usage.
+func (n *nemesis) measureBaseline() {
 	n.f.do("m1", "network create -d overlay inner")
 	n.f.do("m1", "service create --detach --name first --mode global --network inner --publish 80 skep/whoami")
 	n.f.running("m1", "first", len(n.nodes))
 	n.f.do("m1", "service rm first")
-	n.before = map[string]holding{}
+	n.before = map[string]resourceUsage{}
 	for _, m := range n.nodes {
 		n.f.eventually(m+" is empty", func() string { return n.f.do(m, "ps -aq") })
-		n.before[m] = n.f.holds(m)
+		n.before[m] = n.f.resourceUsage(m)
 	}
 }
 
-// cleared removes all services and wants nothing left of them on any host.
-func (n *nemesis) cleared(writes int) {
+// checkNoLeaks removes all services and checks that each host returns to its baseline.
+func (n *nemesis) checkNoLeaks(writes int) {
 	n.f.t.Helper()
-	for _, name := range strings.Fields(n.order("", "service ls --format {{.Name}}")) {
-		n.order("", "service rm "+name)
+	for _, name := range strings.Fields(n.retry("", "service ls --format {{.Name}}")) {
+		n.retry("", "service rm "+name)
 	}
 	for _, m := range n.nodes {
-		var now holding
+		var now resourceUsage
 		n.f.eventually(m+" holds no more than before", func() string {
 			if ps := n.f.do(m, "ps -aq"); ps != "" {
 				return "containers " + ps
 			}
-			now = n.f.holds(m)
-			return now.more(n.before[m], writes)
+			now = n.f.resourceUsage(m)
+			return now.leaked(n.before[m], writes)
 		})
 		n.f.t.Logf("the daemon of %s had %d descriptors and %d MiB, and has %d and %d", m,
 			n.before[m].descriptors, n.before[m].memory>>10, now.descriptors, now.memory>>10)
 	}
-	n.order("", "network rm inner")
+	n.retry("", "network rm inner")
 }
 
-// lateness watches how late this machine has us run: what is late in here was so in
-// its hosts.
-type lateness struct {
+// stallMonitor records when the test process was starved of CPU. The machines share the host, so
+// they stalled too.
+type stallMonitor struct {
 	end  func()
 	mu   sync.Mutex
-	held []span // in which a tick was due and did not come
+	held []span // intervals in which a tick was overdue
 }
 
 const (
 	lateTick = 20 * time.Millisecond
-	tooLate  = 500 * time.Millisecond // to take a time-out for the swarm's fault
+	tooLate  = 500 * time.Millisecond // a longer stall excuses a timeout
 )
 
-func watchLateness() *lateness {
+func watchStalls() *stallMonitor {
 	stop := make(chan struct{})
-	l := &lateness{end: sync.OnceFunc(func() { close(stop) })}
+	l := &stallMonitor{end: sync.OnceFunc(func() { close(stop) })}
 	go func() {
 		tick := time.NewTicker(lateTick)
 		defer tick.Stop()
@@ -132,8 +132,8 @@ func watchLateness() *lateness {
 	return l
 }
 
-// worst returns how long we were held up in a time at the most.
-func (l *lateness) worst(from, until time.Time) (d time.Duration) {
+// worst returns the longest stall that overlaps an interval.
+func (l *stallMonitor) worst(from, until time.Time) (d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.held {
@@ -144,6 +144,5 @@ func (l *lateness) worst(from, until time.Time) (d time.Duration) {
 	return d
 }
 
-// timedOut reports whether a request was lost to time: what is refused or broken off
-// never is.
+// timedOut reports whether a request timed out, as opposed to being refused or reset.
 func (a answered) timedOut() bool { return strings.Contains(a.Err, "timeout") }

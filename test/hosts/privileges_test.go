@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestWhatAHostHasForTasks: pieces that its operator made up, and what he allows beyond
-// what Docker's services can have.
-func TestWhatAHostHasForTasks(t *testing.T) {
+// TestPrivilegesAndResources tests what an operator can configure on a host for its tasks: generic
+// resources, and privileges that Docker's services cannot have.
+func TestPrivilegesAndResources(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1")
 	f.swarm([]string{"m1"}, nil)

@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// store types what testdata/stored has for a release, with its own command line.
-func (f *fleet) store(bin, commit string) {
+// populate runs the scripts in testdata/stored for a release, with that release's command line.
+func (f *fleet) populate(bin, commit string) {
 	f.t.Helper()
 	dir := f.t.TempDir()
 	if err := os.Symlink(bin, filepath.Join(dir, "skep")); err != nil {
@@ -31,7 +31,7 @@ func (f *fleet) store(bin, commit string) {
 	for _, script := range []string{"all.sh", commit[:7] + ".sh"} {
 		script = filepath.Join("testdata", "stored", script)
 		if _, err := os.Stat(script); err != nil {
-			continue // the release can store no more than all can
+			continue // the release has no script of its own
 		}
 		if r := f.exec(env, "bash", "-x", script); r.exit != 0 {
 			f.t.Fatalf("%s: exit %d\n%s%s", script, r.exit, r.out, r.err)
@@ -39,7 +39,7 @@ func (f *fleet) store(bin, commit string) {
 	}
 }
 
-// settle waits until all tasks of a swarm are what they are to be.
+// settle waits until no service is updating and every task has reached its desired state or ended.
 func (f *fleet) settle(machine string) {
 	f.t.Helper()
 	f.eventually("all tasks have come to rest", func() string {
@@ -62,7 +62,7 @@ func (f *fleet) settle(machine string) {
 	})
 }
 
-// sleepers are the processes of containers that nobody has told to end.
+// sleepers returns the PIDs of the containers' sleep processes, which must survive an upgrade.
 func (f *fleet) sleepers(machines []string) (all string) {
 	f.t.Helper()
 	for _, m := range machines {
@@ -71,9 +71,9 @@ func (f *fleet) sleepers(machines []string) (all string) {
 	return all
 }
 
-// pages asks for pages of services and of plain containers all the time, on new
-// connections and on those that they have. The function that it returns ends them.
-func (f *fleet) pages(machines []string) (end func(when string)) {
+// startTraffic sends requests continuously to a service and a standalone container, on new and on
+// kept-alive connections. end stops them and reports lost requests.
+func (f *fleet) startTraffic(machines []string) (end func(when string)) {
 	f.t.Helper()
 	addrs := []string{f.ip("m1") + ":8081"}
 	for _, m := range machines {
@@ -110,8 +110,8 @@ func page(c *http.Client, addr string) error {
 	return err
 }
 
-// shown returns what the API shows of each thing that machines and their swarm have.
-func (f *fleet) shown(machines []string) map[string]any {
+// inspectAll returns the inspect output of every object of the machines and their swarm.
+func (f *fleet) inspectAll(machines []string) map[string]any {
 	f.t.Helper()
 	all := map[string]any{}
 	add := func(machine, path string) {
@@ -120,7 +120,7 @@ func (f *fleet) shown(machines []string) map[string]any {
 			f.t.Fatal(err)
 		}
 		if strings.HasPrefix(path, "/networks/") {
-			delete(v, "Containers") // each says so itself, and those of web come and go
+			delete(v, "Containers") // containers list their networks too, and those of web change
 			delete(v, "Status")
 		}
 		all[machine+" "+path] = v
@@ -150,7 +150,7 @@ func (f *fleet) shown(machines []string) map[string]any {
 	}
 	for _, m := range machines {
 		each(m, "/containers/json?all=1", func(c map[string]any) string {
-			if name := first("Names")(c); !strings.HasPrefix(name, "web.") { // it is updated meanwhile
+			if name := first("Names")(c); !strings.HasPrefix(name, "web.") { // web is updated during the test
 				return name
 			}
 			return ""
@@ -183,7 +183,7 @@ func (f *fleet) shown(machines []string) map[string]any {
 	return all
 }
 
-// differences are what an upgrade may change of what is shown, with the reason.
+// differences lists the changes of inspect output that an upgrade may cause, each with its reason.
 var differences = []struct{ what, why string }{
 	{`/containers/\S+/json Image: `, "an image's id is the digest of its index or manifest, as with Docker today"},
 	{`/containers/\S+/json HostConfig Ulimits: `, "the daemon's limits are shown beside the container's own, as with Docker"},
@@ -198,9 +198,9 @@ var differences = []struct{ what, why string }{
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
-// unchanged compares what is shown after an upgrade with what was before it, field by
-// field. What came beside it is no loss.
-func (f *fleet) unchanged(before, after map[string]any) {
+// checkUnchanged compares the inspect output before and after an upgrade, field by field. New
+// fields and objects are allowed.
+func (f *fleet) checkUnchanged(before, after map[string]any) {
 	f.t.Helper()
 	for _, what := range slices.Sorted(maps.Keys(before)) {
 		now, there := after[what]
@@ -216,7 +216,7 @@ func (f *fleet) unchanged(before, after map[string]any) {
 	}
 }
 
-// fieldsChanged lists the fields that were something and are something else now.
+// fieldsChanged lists the fields of was that have a different value in is.
 func fieldsChanged(at string, was, is any) (all []string) {
 	switch was := was.(type) {
 	case map[string]any:
@@ -239,8 +239,8 @@ func fieldsChanged(at string, was, is any) (all []string) {
 	return []string{fmt.Sprintf("%s: it was %v and is %v", at, was, is)}
 }
 
-// kept checks what only those see who use what was stored.
-func (f *fleet) kept() {
+// checkStillUsable uses the stored objects, to check what inspect does not show.
+func (f *fleet) checkStillUsable() {
 	f.t.Helper()
 	for _, c := range []struct{ line, want string }{
 		{"exec all cat /changed /data/file", "changed\nkept"},
@@ -273,7 +273,7 @@ func (f *fleet) kept() {
 	}
 	f.refused(1, "conflict: unable to remove repository reference", "m1", "rmi imported:1")
 	for _, c := range strings.Fields(f.do("m1", "ps -aq --filter name=^made$ --filter name=^ofnameless$")) {
-		f.do("m1", "start "+c) // their images have one name, or none
+		f.do("m1", "start "+c) // their images have one tag, or none
 	}
 	for _, service := range []string{"full", "every", "changed", "stack_one"} {
 		f.do("m1", "service update --detach --force "+service)

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestWalkthroughOf112 is what people typed in the days of Docker 1.12, when
-// Swarm mode was new: a swarm, a service, and then losing things.
-func TestWalkthroughOf112(t *testing.T) {
+// TestSwarmTutorial follows the Swarm mode tutorials of Docker 1.12: it creates a swarm and a
+// service, then kills a container and the leader.
+func TestSwarmTutorial(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, cli string) {
 		f := newFleet(t, "manager1", "manager2", "manager3", "worker1")
@@ -112,7 +112,7 @@ func walkService(f *fleet, nodes []string) {
 	}
 }
 
-// serves waits until a machine answers on port 8080 with words in it.
+// serves waits until the response from a machine's port 8080 contains words.
 func (f *fleet) serves(machine, words string) {
 	f.t.Helper()
 	addr := "http://" + f.ip(machine) + ":8080/"
@@ -141,7 +141,7 @@ func slot(f *fleet, ts []task, name string) task {
 	return ts[i]
 }
 
-// kill kills a task's container on its node, by the first letters of its id.
+// kill kills a task's container on its node, by a prefix of its ID.
 func (f *fleet) kill(t task) {
 	f.t.Helper()
 	id := f.container(t)[:6]
@@ -170,7 +170,7 @@ func walkKillContainer(f *fleet) {
 	}
 }
 
-// leader returns the node that leads, asked at machine.
+// leader returns the leader, as reported by machine.
 func (f *fleet) leader(machine string) string {
 	f.t.Helper()
 	for line := range strings.Lines(f.try(machine, "node ls", "--format", "{{.Hostname}} {{.ManagerStatus}}").out) {

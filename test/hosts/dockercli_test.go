@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// docker types a day's work with a docker command.
+// docker runs everyday commands with the given docker binary.
 func docker(f *fleet, program, dir string) {
 	f.cli = program
 	says := func(line, want string) {

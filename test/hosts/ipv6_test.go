@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestSixth: a swarm whose hosts have nothing but IPv6 between them. Its overlay has
-// both families, and its published ports answer in IPv6.
-func TestSixth(t *testing.T) {
+// TestIPv6OnlySwarm runs a swarm whose hosts are connected by IPv6 only. Its overlay network is
+// dual-stack, and its published ports answer over IPv6.
+func TestIPv6OnlySwarm(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"manager1", "worker1", "worker2"}
 	f := newFleet(t, nodes...)
@@ -58,15 +58,15 @@ func TestSixth(t *testing.T) {
 			}
 			seen[a["Task"]] = true
 		}
-		if len(seen) != 3 { // one is missed once in 60,000 runs
+		if len(seen) != 3 { // misses a task by chance once in 60,000 runs
 			t.Errorf("through the virtual address %s on %s answered %v, want three tasks", vip, c.node, seen)
 		}
 	}
-	// A plain container has the address that it asks for.
+	// A standalone container gets the address that it requests.
 	if out := f.do("worker1", "run --rm --network six --ip6 fd44::77 busybox ip addr show eth0"); !strings.Contains(out, "fd44::77/64") || !strings.Contains(out, "10.44.0.119/24") {
 		t.Errorf("asked for fd44::77:\n%s", out)
 	}
-	// In an encrypted network it is the same; the overlay's own tests look at the wire.
+	// An encrypted network works too. The tests of package overlay check the encryption itself.
 	f.do("manager1", "network create -d overlay --opt encrypted --ipv6 --attachable secret")
 	f.do("manager1", "service create --detach --name hidden --replicas 3 --network secret skep/whoami")
 	f.running("manager1", "hidden", 3)
@@ -98,9 +98,9 @@ func TestSixth(t *testing.T) {
 		}
 	}
 	published("a published port, by a relay,", "10.0.0.")
-	// The operator's own ingress network has IPv6: then clients keep their addresses.
+	// With a custom ingress network that has IPv6, client addresses are preserved.
 	f.do("manager1", "service update --detach --publish-rm 8080:80 web")
-	f.eventually("the first ingress network is gone", func() string { // which the command asks about
+	f.eventually("the first ingress network is gone", func() string { // the command asks for confirmation
 		r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "manager1", "skep.sock")}, "sh", "-c", "yes | "+skepBin()+" network rm ingress")
 		if r.exit == 0 && strings.Contains(f.do("manager1", "network ls"), " ingress ") {
 			return "it is there: " + r.out

@@ -10,16 +10,15 @@ import (
 	"time"
 )
 
-// What images/build.sh makes of two Debian releases.
+// The redis images that images/build.sh builds from two Debian releases.
 const (
 	redisOld = "redis:7.0"
 	redisNew = "redis:8.0"
 )
 
-// TestSecondWalkthrough is a service's life in the hands of its operator: a new
-// version, back, and back again; ports, size, nodes in and out; where tasks go; and
-// what is missed while a manager is off.
-func TestSecondWalkthrough(t *testing.T) {
+// TestRollingUpdateTutorial takes a service through an update and two rollbacks, then tests
+// published ports, scaling, draining, placement and a manager outage.
+func TestRollingUpdateTutorial(t *testing.T) {
 	t.Parallel()
 	both(t, func(t *testing.T, cli string) {
 		f := newFleet(t, "manager1", "worker1", "worker2")
@@ -29,7 +28,7 @@ func TestSecondWalkthrough(t *testing.T) {
 		f.load("redis-7.0", nodes...)
 		f.load("redis-8.0", nodes...)
 		delay := 2 * time.Second
-		if cli == "skep" { // as it was typed in the first tutorials; once is enough
+		if cli == "skep" { // the delay of the original tutorials; once is enough
 			delay = 10 * time.Second
 		}
 		f.walkPing()
@@ -44,7 +43,7 @@ func TestSecondWalkthrough(t *testing.T) {
 	})
 }
 
-// walkAddresses makes the swarm on one address of each host.
+// walkAddresses creates the swarm with explicit listen and advertise addresses.
 func (f *fleet) walkAddresses(nodes []string) {
 	on := func(n string) string { return " --advertise-addr " + f.ip(n) + " --listen-addr " + f.ip(n) }
 	f.do(nodes[0], "swarm init"+on(nodes[0]))
@@ -79,25 +78,25 @@ func (f *fleet) walkPing() {
 	f.do("manager1", "service rm helloworld")
 }
 
-// walkUpdate brings redis to its new version, one task at a time.
+// walkUpdate updates redis to the new version, one task at a time.
 func (f *fleet) walkUpdate(delay time.Duration) {
 	f.do("manager1", fmt.Sprintf("service create --detach --name redis --replicas 3 --update-delay %v --update-monitor 1s --rollback-monitor 1s %s", delay, redisOld))
 	if n := perNode(f.running("manager1", "redis", 3)); len(n) != 3 {
 		f.t.Errorf("three tasks on %v", n)
 	}
-	f.runs(redisOld, 3)
+	f.checkRedisVersion(redisOld, 3)
 	if out := f.do("manager1", "service inspect --pretty redis"); !strings.Contains(out, fmt.Sprintf(" Delay:\t\t%v\n", delay)) {
 		f.t.Errorf("inspect --pretty does not show the delay of %v:\n%s", delay, out)
 	}
 	f.do("manager1", "service update --detach --image "+redisNew+" redis")
 	f.updateState("redis", "completed")
-	f.runs(redisNew, 3)
-	f.oneByOne(delay)
+	f.checkRedisVersion(redisNew, 3)
+	f.checkUpdateDelay(delay)
 	f.history(redisOld, redisNew)
 }
 
-// runs waits until n tasks are up, and asks each which redis it is.
-func (f *fleet) runs(image string, n int) {
+// checkRedisVersion waits until n tasks run, and checks that each is the redis version of image.
+func (f *fleet) checkRedisVersion(image string, n int) {
 	f.t.Helper()
 	version := strings.TrimPrefix(image, "redis:")
 	for _, x := range f.running("manager1", "redis", n) {
@@ -114,14 +113,14 @@ func (f *fleet) runs(image string, n int) {
 	}
 }
 
-// oneByOne checks that the running tasks came up at least a delay apart.
-func (f *fleet) oneByOne(delay time.Duration) {
+// checkUpdateDelay checks that the running tasks were created at least delay apart.
+func (f *fleet) checkUpdateDelay(delay time.Duration) {
 	f.t.Helper()
 	var at []time.Time
 	for _, x := range f.running("manager1", "redis", 3) {
 		when, err := time.Parse(time.RFC3339Nano, f.do("manager1", "inspect --type task --format {{.CreatedAt}} "+x.id))
 		if err != nil {
-			// The command line prints a time as Go does.
+			// The command line prints times in Go's default format.
 			when, err = time.Parse("2006-01-02 15:04:05.999999999 -0700 MST", f.do("manager1", "inspect --type task --format {{.CreatedAt}} "+x.id))
 		}
 		if err != nil {
@@ -150,20 +149,19 @@ func (f *fleet) history(older, newer string) {
 	}
 }
 
-// walkRollback goes back to the version before, twice: the second time the
-// version before is the one that the first left.
+// walkRollback rolls back twice. The second rollback undoes the first.
 func (f *fleet) walkRollback() {
 	f.do("manager1", "service rollback --detach redis")
 	f.updateState("redis", "rollback_completed")
-	f.runs(redisOld, 3)
-	// The second by the older spelling, waited for and shown.
+	f.checkRedisVersion(redisOld, 3)
+	// The second uses the older syntax and waits, showing progress.
 	r := f.try("manager1", "service update --rollback redis")
 	if r.exit != 0 || !strings.Contains(r.out, "rollback: manually requested rollback") ||
 		!strings.Contains(r.out, "rolling back update: 3 out of 3 tasks") || !strings.Contains(r.out, "converged") {
 		f.t.Errorf("service update --rollback, exit %d:\n%s%s", r.exit, r.out, r.err)
 	}
 	f.updateState("redis", "rollback_completed")
-	f.runs(redisNew, 3)
+	f.checkRedisVersion(redisNew, 3)
 	f.refused(1, "other flags may not be combined with --rollback", "manager1", "service update --rollback --image "+redisOld+" redis")
 	f.do("manager1", "service create --detach --name never "+redisOld)
 	f.refused(1, "does not have a previous spec", "manager1", "service rollback never")
@@ -174,9 +172,9 @@ func (f *fleet) walkRollback() {
 func (f *fleet) walkPorts(nodes []string) {
 	f.do("manager1", "service update --detach --update-delay 0s --publish-add 6379:6379 redis")
 	f.updateState("redis", "completed")
-	f.runs(redisNew, 3)
+	f.checkRedisVersion(redisNew, 3)
 	for _, n := range nodes {
-		f.eventually("redis on "+n, func() string { return f.pings(n, 6379) })
+		f.eventually("redis on "+n, func() string { return f.redisPing(n, 6379) })
 	}
 	if out := f.do("manager1", "service ls"); !strings.Contains(out, "*:6379->6379/tcp") {
 		f.t.Errorf("service ls shows no port:\n%s", out)
@@ -184,10 +182,10 @@ func (f *fleet) walkPorts(nodes []string) {
 	f.refused(1, "port '6379' is already in use by service 'redis'", "manager1", "service create --detach --name thief -p 6379:1 "+redisOld)
 	f.do("manager1", "service update --detach --publish-rm 6379 redis")
 	f.updateState("redis", "completed")
-	f.runs(redisNew, 3)
+	f.checkRedisVersion(redisNew, 3)
 	for _, n := range nodes {
 		f.eventually("the port is closed on "+n, func() string {
-			if f.pings(n, 6379) == "" {
+			if f.redisPing(n, 6379) == "" {
 				return "redis answers"
 			}
 			return ""
@@ -198,8 +196,8 @@ func (f *fleet) walkPorts(nodes []string) {
 	}
 }
 
-// pings asks redis on a machine's port for a sign of life; "" if it gives one.
-func (f *fleet) pings(machine string, port int) string {
+// redisPing sends PING to redis on a machine's port. It returns "" on success, and otherwise the error.
+func (f *fleet) redisPing(machine string, port int) string {
 	c, err := net.DialTimeout("tcp", fmt.Sprintf("%s:%d", f.ip(machine), port), 2*time.Second)
 	if err != nil {
 		return err.Error()
@@ -217,8 +215,7 @@ func (f *fleet) pings(machine string, port int) string {
 	return ""
 }
 
-// walkDrain changes the size, empties a node, takes it back, and spreads the
-// tasks over it again by force.
+// walkDrain scales the service, drains and reactivates a node, and rebalances with a forced update.
 func (f *fleet) walkDrain() {
 	if out := f.do("manager1", "service scale redis=6"); !strings.Contains(out, "redis scaled to 6") || !strings.Contains(out, "converged") {
 		f.t.Errorf("service scale said:\n%s", out)
@@ -247,11 +244,11 @@ func (f *fleet) walkDrain() {
 	if n := perNode(f.running("manager1", "redis", 4)); len(n) != 3 {
 		f.t.Errorf("after update --force four tasks are on %v", n)
 	}
-	f.runs(redisNew, 4)
+	f.checkRedisVersion(redisNew, 4)
 	f.do("manager1", "service rm redis")
 }
 
-// walkPlacement says where tasks go, and opens ports on their own nodes alone.
+// walkPlacement tests placement constraints, global mode and host-mode ports.
 func (f *fleet) walkPlacement(nodes []string) {
 	f.do("manager1", "service create --detach --name top --replicas 2 --constraint node.role==manager "+redisNew)
 	if n := perNode(f.running("manager1", "top", 2)); n["manager1"] != 2 {
@@ -262,19 +259,19 @@ func (f *fleet) walkPlacement(nodes []string) {
 		f.t.Errorf("a global service's tasks are on %v", n)
 	}
 	for _, n := range nodes {
-		f.eventually("its port on "+n, func() string { return f.pings(n, 6380) })
+		f.eventually("its port on "+n, func() string { return f.redisPing(n, 6380) })
 	}
 	f.do("manager1", "node update --availability drain worker2")
 	f.running("manager1", "everywhere", 2)
 	f.eventually("the port is closed on worker2", func() string {
-		if f.pings("worker2", 6380) == "" {
+		if f.redisPing("worker2", 6380) == "" {
 			return "it answers"
 		}
 		return ""
 	})
 	f.do("manager1", "node update --availability active worker2")
 	f.running("manager1", "everywhere", 3)
-	f.eventually("the port is open on worker2 again", func() string { return f.pings("worker2", 6380) })
+	f.eventually("the port is open on worker2 again", func() string { return f.redisPing("worker2", 6380) })
 
 	f.do("manager1", "service create --detach --name host --replicas 4 --publish mode=host,published=6381,target=6379 "+redisNew)
 	f.eventually("one task of four has no node with the port free", func() string {
@@ -299,8 +296,8 @@ func (f *fleet) walkPlacement(nodes []string) {
 	}
 }
 
-// walkManager switches the only manager off and on, and then again with two more beside
-// it: services go on, and only by force does it get tasks again.
+// walkManager restarts the only manager, and then again as one of three managers. Services keep
+// running, and the manager gets tasks back only by a forced update.
 func (f *fleet) walkManager() {
 	f.do("manager1", "service create --detach --name web --replicas 6 "+redisNew)
 	f.running("manager1", "web", 6)

@@ -16,11 +16,11 @@ import (
 	"time"
 )
 
-const half = 16 << 20 // of what is on its way when the daemon is killed
+const half = 16 << 20 // half the size of the data in transfer when the daemon is killed
 
-// TestKilledInTheMiddle: a daemon that is killed while it pulls, pushes, loads, imports,
-// builds, commits or copies has lost nothing, and the next one finds nothing of it.
-func TestKilledInTheMiddle(t *testing.T) {
+// TestDaemonKilledMidTransfer kills the daemon during a pull, push, load, import, build, commit or
+// copy. No existing data is lost, and no partial data remains after the restart.
+func TestDaemonKilledMidTransfer(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "--daemon-arg=--insecure-registry=0.0.0.0/0", "m1")
 	f.load("busybox", "m1")
@@ -31,8 +31,8 @@ func TestKilledInTheMiddle(t *testing.T) {
 	writeFile(t, blob, string(random))
 	writeFile(t, filepath.Join(dir, "Dockerfile"), "FROM busybox\nCOPY blob /\n")
 
-	var held atomic.Pointer[chan struct{}] // closed when a blob is half through; nil: nothing is held
-	begun := func(r *http.Request) {       // and holds it until its connection breaks
+	var held atomic.Pointer[chan struct{}] // closed when half a blob is transferred; if nil, nothing stalls
+	begun := func(r *http.Request) {       // stalls the request until its connection breaks
 		close(*held.Swap(nil))
 		<-r.Context().Done()
 	}
@@ -55,7 +55,7 @@ func TestKilledInTheMiddle(t *testing.T) {
 	f.do("m1", "tag "+hub+"/app "+hub+"/other")
 	images := f.do("m1", "images -q --no-trunc")
 
-	archive := func(w io.Writer) { // half of one
+	archive := func(w io.Writer) { // writes half an archive
 		tw := tar.NewWriter(w)
 		tw.WriteHeader(&tar.Header{Name: "blob", Mode: 0o644, Size: 2 * half, Typeflag: tar.TypeReg})
 		tw.Write(random[:half])
@@ -63,8 +63,8 @@ func TestKilledInTheMiddle(t *testing.T) {
 	var before int64
 	for _, c := range []struct {
 		line  string
-		input bool // it gets half an archive, and no end
-		hub   bool // it is held by the registry
+		input bool // stdin gets half an archive and stays open
+		hub   bool // the registry stalls the transfer
 	}{
 		{line: "push " + hub + "/new", hub: true},
 		{line: "load", input: true},
@@ -87,9 +87,9 @@ func TestKilledInTheMiddle(t *testing.T) {
 				f.do("m1", "rmi "+hub+"/app "+hub+"/other")
 				images = f.do("m1", "images -q --no-trunc")
 			}
-			if verb == "push" || verb == "commit" || verb == "pull" { // a cut-off copy leaves what had come
+			if verb == "push" || verb == "commit" || verb == "pull" { // an interrupted cp leaves partial data
 				f.do("m1", "builder prune -af")
-				f.settled()
+				f.waitDiskIdle()
 				before = f.used("m1")
 			}
 			through := make(chan struct{})
@@ -124,11 +124,11 @@ func TestKilledInTheMiddle(t *testing.T) {
 				t.Error("it went well")
 			}
 			f.eventually("the daemon is back", func() string { return f.try("m1", "version").err })
-			if verb == "build" { // what has come of a context is in the cache, as all that was fetched
+			if verb == "build" { // a partial context stays in the build cache, like everything fetched
 				f.do("m1", "builder prune -af")
 			}
 			f.eventually("nothing is left", func() string {
-				if now := f.used("m1"); now > before+half/8 && verb != "cp" { // what has come into a container is there
+				if now := f.used("m1"); now > before+half/8 && verb != "cp" { // data copied into a container stays there
 					return "the disk holds more than before"
 				}
 				return ""
@@ -144,7 +144,7 @@ func TestKilledInTheMiddle(t *testing.T) {
 	f.do("m1", "run --rm "+hub+"/app sh -c", "ls /blob")
 }
 
-// halfWriter sends so much, and then calls then.
+// halfWriter writes up to left bytes, then calls then and fails.
 type halfWriter struct {
 	http.ResponseWriter
 	left int
@@ -160,7 +160,7 @@ func (h *halfWriter) Write(p []byte) (int, error) {
 	return h.ResponseWriter.Write(p)
 }
 
-// used is what a machine's daemon has on its disk.
+// used returns the size of the files in a machine's data root.
 func (f *fleet) used(machine string) (bytes int64) {
 	filepath.WalkDir(filepath.Join(f.root, machine, "data"), func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -173,8 +173,8 @@ func (f *fleet) used(machine string) (bytes int64) {
 	return bytes
 }
 
-// settled waits until garbage is collected.
-func (f *fleet) settled() {
+// waitDiskIdle waits until disk usage stops changing, which means that garbage collection is done.
+func (f *fleet) waitDiskIdle() {
 	f.t.Helper()
 	last, since := int64(-1), time.Time{}
 	f.eventually("the disk is at rest", func() string {

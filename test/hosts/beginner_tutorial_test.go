@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// TestBook is what a beginner's book has its readers type: a job by the clock, rows that
-// outlive their server, all of it brought to another host by way of a registry, and at the
-// end a swarm whose hosts are containers. Its files are in testdata/book.
-func TestBook(t *testing.T) {
+// TestBeginnerTutorial follows a beginner's book: a cron job, a database whose data outlives its
+// container, a move to another host through a registry, and a swarm whose hosts are containers. Its
+// files are in testdata/book.
+func TestBeginnerTutorial(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "book"))); err != nil {
@@ -37,7 +37,7 @@ func TestBook(t *testing.T) {
 	})
 }
 
-// bookRows writes rows, changes their server, and takes them to another host.
+// bookRows writes database rows, replaces the server's container, and moves the data to another host.
 func (f *fleet) bookRows(dir string) {
 	f.do("here", "image build -t example/rows", filepath.Join(dir, "rows"))
 	f.do("here", "container run -d --name rows example/rows")
@@ -63,7 +63,7 @@ func (f *fleet) bookRows(dir string) {
 	}
 }
 
-// push gives an image to the registry here.
+// push pushes an image to the registry on the machine "here".
 func (f *fleet) push(image, as string) {
 	f.t.Helper()
 	f.do("here", "image tag "+image+" localhost:5000/"+as)
@@ -75,8 +75,8 @@ func (f *fleet) push(image, as string) {
 	})
 }
 
-// bookSwarm makes the containers that are hosts a swarm, with a service on it, then an
-// application, the swarm as a page, and a way in from outside.
+// bookSwarm forms a swarm of the host containers. It deploys a service, then an application stack,
+// a visualizer and an ingress proxy.
 func (f *fleet) bookSwarm() {
 	in := func(host, line string) string {
 		f.t.Helper()
@@ -135,7 +135,7 @@ func (f *fleet) bookSwarm() {
 	says(in("manager", "stack rm echo"), "Removing service echo_nginx")
 }
 
-// mysql starts a server whose rows are in another container's volume.
+// mysql starts a server whose data is in another container's volume.
 func (f *fleet) mysql(machine, image string) {
 	f.t.Helper()
 	f.do(machine, "container run -d --rm --name mysql --volumes-from rows -e MYSQL_ALLOW_EMPTY_PASSWORD=yes -e MYSQL_DATABASE=shop "+image)
@@ -147,7 +147,7 @@ func (f *fleet) mysql(machine, image string) {
 	})
 }
 
-// sql asks the server and returns its rows.
+// sql runs a query and returns its rows.
 func (f *fleet) sql(machine, query string) string {
 	f.t.Helper()
 	return f.do(machine, "container exec mysql mysql -u root -N shop -e", query)

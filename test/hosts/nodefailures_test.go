@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestLosses: a worker's power cut, a restarted daemon, a link that carries one way.
-func TestLosses(t *testing.T) {
+// TestNodeFailures covers a daemon restart, a one-way partition and a worker's power cut.
+func TestNodeFailures(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "manager1", "worker1", "worker2")
 	f.swarm([]string{"manager1"}, []string{"worker1", "worker2"})
@@ -17,12 +17,12 @@ func TestLosses(t *testing.T) {
 	f.running("manager1", "web", 6)
 
 	t.Run("daemon", func(t *testing.T) { daemonRestarts(f.in(t)) })
-	t.Run("one way", func(t *testing.T) { oneWay(f.in(t)) })
+	t.Run("one way", func(t *testing.T) { oneWayPartition(f.in(t)) })
 	t.Run("worker", func(t *testing.T) { workerLost(f.in(t)) })
 	t.Run("rebalance", func(t *testing.T) { rebalanced(f.in(t)) })
 }
 
-// daemonRestarts kills the daemon of each node: its tasks never stop.
+// daemonRestarts kills the daemons of a worker and a manager. Their tasks must keep running.
 func daemonRestarts(f *fleet) {
 	before := f.running("manager1", "web", 6)
 	for _, m := range []string{"worker1", "manager1"} {
@@ -53,9 +53,9 @@ func ids(ts []task) map[string]string {
 	return m
 }
 
-// oneWay loses what a worker sends to its manager, then what it is sent: what must not run
-// twice ends there, the rest goes on, and nothing is left of either once the link is whole.
-func oneWay(f *fleet) {
+// oneWayPartition drops a worker's packets to its manager, then those in the other direction. The fenced task
+// stops on that worker while its other tasks keep running. Once the link is restored, no task runs twice.
+func oneWayPartition(f *fleet) {
 	f.do("manager1", "service create --detach --name once --label skep.fence=2s --constraint node.role==worker skep/whoami")
 	all := func() string {
 		return f.do("worker1", "ps --format {{.Names}}") + "\n" + f.do("worker2", "ps --format {{.Names}}") + "\n" + f.do("manager1", "ps --format {{.Names}}")
@@ -118,7 +118,7 @@ func workerLost(f *fleet) {
 	f.eventually("no old container runs on it", func() string { return f.do("worker2", "ps -q") })
 }
 
-// rebalanced lets tasks move back to the worker that was lost, without a gap.
+// rebalanced rebalances tasks onto the worker that was lost. No request may fail.
 func rebalanced(f *fleet) {
 	f.refused(1, "skep.rebalance", "manager1", "service update --detach --label-add skep.rebalance=all web")
 	l := f.load8080("manager1", "worker1", "worker2")
@@ -138,7 +138,7 @@ func rebalanced(f *fleet) {
 	}
 }
 
-// updateState waits for a service's update to come to a state.
+// updateState waits until a service's update has the given state.
 func (f *fleet) updateState(service, want string) {
 	f.t.Helper()
 	f.eventually("the update is "+want, func() string {
@@ -150,15 +150,15 @@ func (f *fleet) updateState(service, want string) {
 	})
 }
 
-// load is a client that asks port 8080 of one machine after another.
+// load is a client that sends requests to port 8080 of several machines in turn.
 type load struct {
 	end         func()
 	asked, lost int
 	last        error
-	took, most  time.Duration // all answers together, and the slowest
+	took, most  time.Duration // total and maximum latency
 }
 
-// load8080 starts a client that makes a connection each time.
+// load8080 starts a client that opens a new connection for each request.
 func (f *fleet) load8080(machines ...string) *load {
 	var addrs []string
 	for _, m := range machines {
@@ -167,7 +167,7 @@ func (f *fleet) load8080(machines ...string) *load {
 	return ask8080(addrs, func(addr string) error { _, err := askWithin(gaveUp, "tcp", addr, 8080); return err })
 }
 
-// ask8080 asks one address after another; the figures may be read after end.
+// ask8080 calls ask for each address in turn. The counters may be read after end returns.
 func ask8080(addrs []string, ask func(addr string) error) *load {
 	stop, done := make(chan struct{}), make(chan struct{})
 	l := &load{end: sync.OnceFunc(func() { close(stop); <-done })}

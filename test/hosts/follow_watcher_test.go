@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// watcher gathers the truth while it happens: the processes' ends from every
-// engine's events, the rest from the leader.
+// watcher records the timeline. It takes process exits from each engine's events, and everything
+// else from the leader.
 type watcher struct {
 	f        *fleet
 	service  string
@@ -26,23 +26,23 @@ type watcher struct {
 	stop     context.CancelFunc
 	done     sync.WaitGroup
 
-	mu       sync.Mutex
-	h        truth
-	names    map[string]string // host name by node id
-	states   map[string]swarm.NodeState
-	leads    string    // who led at the last poll
-	polled   time.Time // when the last poll began
-	terms    int       // leaders seen
-	off      map[string]bool
-	holding  bool // a leader is being lost: who hears it is not known
-	running  int
-	clearing []time.Duration // from a process's end to the engine's event
+	mu           sync.Mutex
+	h            timeline
+	names        map[string]string // host name by node id
+	states       map[string]swarm.NodeState
+	leads        string    // the leader at the last poll
+	polled       time.Time // when the last poll began
+	terms        int       // leaders seen
+	off          map[string]bool
+	losingLeader bool // the leader is being killed, so the nodes' connections are unknown
+	running      int
+	clearing     []time.Duration // from a process's exit to the engine's event
 }
 
 func watch(f *fleet, service string, machines []string) *watcher {
 	w := &watcher{f: f, service: service, machines: machines, clients: map[string]*http.Client{}, off: map[string]bool{},
 		names: map[string]string{}, states: map[string]swarm.NodeState{},
-		h: truth{tasks: map[string]*lifespan{}, deaf: map[string][]span{}}}
+		h: timeline{tasks: map[string]*lifespan{}, disconnected: map[string][]span{}}}
 	ctx, cancel := context.WithCancel(context.Background())
 	w.stop = cancel
 	for _, m := range machines {
@@ -50,7 +50,7 @@ func watch(f *fleet, service string, machines []string) *watcher {
 		w.clients[m] = &http.Client{Transport: &http.Transport{MaxIdleConns: 2, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", sock)
 		}}}
-		w.done.Go(func() { w.ends(ctx, m) })
+		w.done.Go(func() { w.watchExits(ctx, m) })
 	}
 	w.done.Go(func() {
 		for tick := time.NewTicker(pollEvery); ctx.Err() == nil; {
@@ -65,8 +65,8 @@ func watch(f *fleet, service string, machines []string) *watcher {
 	return w
 }
 
-// end stops watching and returns what was seen.
-func (w *watcher) end() *truth {
+// end stops watching and returns the timeline.
+func (w *watcher) end() *timeline {
 	w.stop()
 	w.done.Wait()
 	return &w.h
@@ -90,8 +90,8 @@ func (w *watcher) get(ctx context.Context, machine, path string, into any) error
 	return json.NewDecoder(resp.Body).Decode(into)
 }
 
-// ends follows an engine's events and notes when processes of tasks ended.
-func (w *watcher) ends(ctx context.Context, machine string) {
+// watchExits follows an engine's events and records when the processes of tasks exit.
+func (w *watcher) watchExits(ctx context.Context, machine string) {
 	for ctx.Err() == nil {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://skep/events?filters="+url.QueryEscape(`{"type":{"container":true},"event":{"die":true}}`), nil)
 		if err != nil {
@@ -115,8 +115,8 @@ func (w *watcher) ends(ctx context.Context, machine string) {
 	}
 }
 
-// exited returns when the process of an event ended. The event comes when all that
-// the container held is cleared away.
+// exited returns when the process of a die event exited. The event itself is sent later, after the
+// container's resources are released.
 func (w *watcher) exited(ctx context.Context, machine string, e events.Message) time.Time {
 	at := time.Unix(0, e.TimeNano)
 	var c container.InspectResponse
@@ -133,7 +133,7 @@ func (w *watcher) exited(ctx context.Context, machine string, e events.Message) 
 	return exact
 }
 
-// ended notes a task's end, unless an earlier one is known.
+// ended records a task's end, unless an earlier one is known.
 func (w *watcher) ended(task string, at time.Time, cut bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -153,7 +153,7 @@ func (w *watcher) task(id string) *lifespan {
 	return w.h.tasks[id]
 }
 
-// leader finds the manager that says of itself that it leads.
+// leader finds the manager that reports itself as the leader.
 func (w *watcher) leader(ctx context.Context) (string, []swarm.Node) {
 	first := w.leads
 	for _, m := range append([]string{first}, w.machines...) {
@@ -186,10 +186,10 @@ func (w *watcher) poll(ctx context.Context) {
 	w.nodes(name, nodes, begun, now)
 	w.polled = begun
 	w.mu.Unlock()
-	w.note(tasks, now)
+	w.recordTasks(tasks, now)
 }
 
-// nodes notes who hears the leader. Its mutex is held.
+// nodes records which nodes are connected to the leader. The caller holds w.mu.
 func (w *watcher) nodes(leader string, nodes []swarm.Node, begun, now time.Time) {
 	changed := leader != w.leads
 	if changed {
@@ -203,12 +203,12 @@ func (w *watcher) nodes(leader string, nodes []swarm.Node, begun, now time.Time)
 		if w.polled.IsZero() {
 			continue
 		}
-		if (changed || n.Status.State != swarm.NodeStateReady) && !w.isDeaf(host) {
-			w.h.deaf[host] = append(w.h.deaf[host], span{from: w.polled})
+		if (changed || n.Status.State != swarm.NodeStateReady) && !w.isDisconnected(host) {
+			w.h.disconnected[host] = append(w.h.disconnected[host], span{from: w.polled})
 		}
-		// The first answer of a new leader may be older than its first look.
-		if !changed && !w.holding && n.Status.State == swarm.NodeStateReady && !w.off[host] && w.isDeaf(host) {
-			last := &w.h.deaf[host][len(w.h.deaf[host])-1]
+		// A new leader's first answer may still show the node states from before its election.
+		if !changed && !w.losingLeader && n.Status.State == swarm.NodeStateReady && !w.off[host] && w.isDisconnected(host) {
+			last := &w.h.disconnected[host][len(w.h.disconnected[host])-1]
 			if begun.After(last.from) {
 				last.until = now
 			}
@@ -216,13 +216,13 @@ func (w *watcher) nodes(leader string, nodes []swarm.Node, begun, now time.Time)
 	}
 }
 
-func (w *watcher) isDeaf(host string) bool {
-	s := w.h.deaf[host]
+func (w *watcher) isDisconnected(host string) bool {
+	s := w.h.disconnected[host]
 	return len(s) > 0 && s[len(s)-1].until.IsZero()
 }
 
-// note notes tasks with their addresses and ends.
-func (w *watcher) note(tasks []swarm.Task, now time.Time) {
+// recordTasks records the addresses, starts and ends of tasks.
+func (w *watcher) recordTasks(tasks []swarm.Task, now time.Time) {
 	here := map[string]bool{}
 	running := 0
 	for _, t := range tasks {
@@ -243,7 +243,7 @@ func (w *watcher) note(tasks []swarm.Task, now time.Time) {
 		}
 		if l.up.IsZero() && t.Status.State == swarm.TaskStateRunning {
 			l.up = now
-			l.gone = time.Time{} // what had ended was a start in whose midst the daemon was killed
+			l.gone = time.Time{} // the earlier exit was a start interrupted by a killed daemon
 		}
 		lost := w.off[host] && w.states[host] == swarm.NodeStateDown
 		w.mu.Unlock()
@@ -278,48 +278,48 @@ func ended(s swarm.TaskState) bool {
 	return false
 }
 
-// power notes that a machine is switched off, or is on again.
+// power records that a machine was switched off or on.
 func (w *watcher) power(machine string, on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.off[machine] = !on
-	if !on && !w.isDeaf(machine) {
-		w.h.deaf[machine] = append(w.h.deaf[machine], span{from: time.Now()})
+	if !on && !w.isDisconnected(machine) {
+		w.h.disconnected[machine] = append(w.h.disconnected[machine], span{from: time.Now()})
 	}
 }
 
-// losing has the leader lost by a function: nobody hears it from now on, until
-// another answers.
-func (w *watcher) losing(lose func()) {
-	w.silence(true)
+// loseLeader calls lose, which kills the leader. All nodes count as disconnected until a leader
+// answers again.
+func (w *watcher) loseLeader(lose func()) {
+	w.disconnectAll(true)
 	lose()
-	w.silence(false)
+	w.disconnectAll(false)
 }
 
-func (w *watcher) silence(begin bool) {
+func (w *watcher) disconnectAll(begin bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.holding, w.leads = begin, ""
+	w.losingLeader, w.leads = begin, ""
 	for _, m := range w.machines {
-		if !w.isDeaf(m) {
-			w.h.deaf[m] = append(w.h.deaf[m], span{from: time.Now()})
+		if !w.isDisconnected(m) {
+			w.h.disconnected[m] = append(w.h.disconnected[m], span{from: time.Now()})
 		}
 	}
 }
 
-// state returns who leads and what it thinks of a node.
+// state returns the leader and the state that it reports for a node.
 func (w *watcher) state(machine string) (leader string, s swarm.NodeState) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.leads, w.states[machine]
 }
 
-// heard reports whether every node hears the leader.
-func (w *watcher) heard() bool {
+// allConnected reports whether every node is connected to the leader.
+func (w *watcher) allConnected() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, m := range w.machines {
-		if w.isDeaf(m) {
+		if w.isDisconnected(m) {
 			return false
 		}
 	}

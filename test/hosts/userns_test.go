@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestUserNamespaces: with userns-remap a container's root is nobody special on the
-// host, and notices nothing of it. Its files lie on disk as everybody's do, so that the
-// daemon may be started with it and without.
+// TestUserNamespaces checks that with userns-remap a container's root is unprivileged on the host,
+// transparently to the container. Files keep their unmapped owners on disk, so the daemon can be
+// started with or without the option.
 func TestUserNamespaces(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "--daemon-arg=--userns-remap=default", "--daemon-arg=--debug", "u1")
@@ -38,7 +38,7 @@ func TestUserNamespaces(t *testing.T) {
 	}
 	says("0:0 33:33", "exec web sh -c", `touch /data/a /data/b /b; chown 33:33 /data/b /b; echo $(stat -c %u:%g /data/a /b)`)
 
-	// Files go in and out as if nothing were.
+	// Copies in and out show unmapped owners.
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "in"), "in")
 	f.do("u1", "cp "+filepath.Join(dir, "in")+" web:/data/in")
@@ -67,7 +67,7 @@ func TestUserNamespaces(t *testing.T) {
 	}
 	f.do("u1", "run --rm --privileged --network host --pid host --userns=host busybox true")
 
-	// A task's secret is for its root alone.
+	// A task's root can read a secret that only root may read.
 	f.do("u1", "swarm init --advertise-addr eth0")
 	writeFile(t, filepath.Join(dir, "secret"), "sesame")
 	f.do("u1", "secret create s "+filepath.Join(dir, "secret"))
@@ -79,7 +79,7 @@ func TestUserNamespaces(t *testing.T) {
 		return ""
 	})
 
-	// The next daemon finds the container, and can do without the namespaces.
+	// A restarted daemon finds the container and can restart it.
 	f.exec(nil, skepBin(), "machine", "ssh", "u1", "kill -9 $(cat /run/skep.pid)")
 	f.eventually("the daemon is back", func() string { return f.try("u1", "exec web sh -c :").err })
 	f.do("u1", "restart -t 1 web")
