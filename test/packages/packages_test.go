@@ -1,6 +1,6 @@
-// Package packages tests skep's packages as dpkg and rpm see them: built from the description
-// that ships, installed, upgraded and removed in a directory of their own. They have a small
-// program in skep's place; test/vm/package.sh installs real ones on real guests.
+// Package packages tests skep's packages with dpkg and rpm. They are built from the real package
+// description, then installed, upgraded and removed in a separate root directory. A small stub
+// replaces skep in them; test/vm/package.sh installs real packages in virtual machines.
 package packages
 
 import (
@@ -19,7 +19,7 @@ import (
 
 const repository = "../.."
 
-// run returns what a command prints, and fails the test if the command does.
+// run returns a command's output, and fails the test if the command fails.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := try(name, args...)
@@ -31,13 +31,13 @@ func run(t *testing.T, name string, args ...string) string {
 
 func try(name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	// dpkg wants the system's directories of programs.
+	// dpkg needs the system directories in PATH.
 	cmd.Env = append(os.Environ(), "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
-// work has the packages that all tests use.
+// work is the directory of the packages that all tests share.
 var work string
 
 func TestMain(m *testing.M) {
@@ -81,7 +81,7 @@ func build(t *testing.T, version string) string {
 	return name
 }
 
-// has are files that a package must have, with mode and owner.
+// has lists the files that a package must contain, with mode and owner.
 var has = []string{
 	"-rwxr-xr-x root/root /usr/bin/skep",
 	"-rwxr-xr-x root/root /usr/bin/skepd",
@@ -98,7 +98,7 @@ var has = []string{
 	"drwxr-xr-x root/root /etc/skep",
 }
 
-// TestContents: both formats have the same files, and scripts that a shell can read.
+// TestContents checks that both formats contain the same files, and scripts with valid shell syntax.
 func TestContents(t *testing.T) {
 	name := build(t, "1.0.0")
 	var deb []string
@@ -111,7 +111,7 @@ func TestContents(t *testing.T) {
 			t.Errorf("the .deb does not have %s among\n%s", want, strings.Join(deb, "\n"))
 		}
 	}
-	files := func(all []string) (files []string) { // without directories: formats differ in which are theirs
+	files := func(all []string) (files []string) { // without directories: the formats differ in which ones they own
 		for _, f := range all {
 			if !strings.HasPrefix(f, "d") {
 				files = append(files, f)
@@ -181,7 +181,7 @@ func put(t *testing.T, from, to string) {
 	run(t, "cp", "--", from, to)
 }
 
-// data is what a daemon has left in the data directory.
+// data simulates what a daemon leaves in the data directory.
 func data(t *testing.T, root string) string {
 	t.Helper()
 	file := filepath.Join(root, "var/lib/skep/volumes/db")
@@ -194,7 +194,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// TestDeb takes a package through its life on Debian, as apt does.
+// TestDeb installs, upgrades and removes a package on Debian, as apt does.
 func TestDeb(t *testing.T) {
 	root := debian(t)
 	for _, version := range []string{"1.0.0", "1.0.1-refusing", "1.0.2"} {
@@ -217,7 +217,7 @@ func TestDeb(t *testing.T) {
 	}
 	must("getent", "group", "docker")
 
-	// One that would not start changes nothing.
+	// An upgrade to a version that would not start changes nothing.
 	out, err := in("dpkg", "-i", "/root/1.0.1-refusing.deb")
 	if err == nil || !strings.Contains(out, "unknown flag: --old") || !strings.Contains(out, "the installed version stays") {
 		t.Errorf("an upgrade that the settings forbid: %v\n%s", err, out)

@@ -17,21 +17,21 @@ import (
 	"testing"
 )
 
-// reader reads the API out of its package's source: the table of routes, and from each
-// handler what it takes and answers.
+// reader extracts the API from its package's source: the route table, and each handler's request
+// and response.
 type reader struct {
 	info   *types.Info
 	bodies map[*types.Func]*ast.BlockStmt
 	lines  map[string]bool
-	known  map[string]bool // types that are among the lines
+	known  map[string]bool // types that are already listed
 }
 
-// written are answers that are written without their types. Tests of control compare them
-// with what encoding/json makes of these.
+// written lists responses that are encoded without their Go types. Tests of package control compare
+// them with the encoding/json output of these types.
 var written = map[string]bool{"answer GET /tasks []swarm.Task": true}
 
-// api returns the routes, the parameters of their queries, and the types of what they read
-// and answer, field by field. Routes that only refuse are left out.
+// api returns the routes, their query parameters, and the fields of their request and response
+// types. Routes that only refuse are left out.
 func api(t *testing.T, dir string) []string {
 	t.Helper()
 	r := &reader{bodies: map[*types.Func]*ast.BlockStmt{}, lines: map[string]bool{}, known: map[string]bool{}}
@@ -71,8 +71,7 @@ func api(t *testing.T, dir string) []string {
 	return slices.Collect(maps.Keys(r.lines))
 }
 
-// check parses and type-checks a package with what the go command has compiled of those
-// that it imports.
+// check parses and type-checks a package, using the go command's export data for its imports.
 func (r *reader) check(t *testing.T, dir string) []*ast.File {
 	t.Helper()
 	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", "./"+dir)
@@ -95,7 +94,7 @@ func (r *reader) check(t *testing.T, dir string) []*ast.File {
 	return files
 }
 
-// refuses reports whether a handler is for a part of the API that is known and absent.
+// refuses reports whether a handler only refuses an unsupported part of the API.
 func (r *reader) refuses(serve ast.Expr) bool {
 	call, ok := serve.(*ast.CallExpr)
 	if !ok {
@@ -105,7 +104,7 @@ func (r *reader) refuses(serve ast.Expr) bool {
 	return ok && fn.Name == "absent"
 }
 
-// given are the types that a generic function was called with.
+// given holds the type arguments of a call of a generic function.
 type given map[*types.TypeParam]types.Type
 
 // walk looks through a handler and all functions of its package that it calls.
@@ -138,7 +137,7 @@ func (r *reader) walk(route string, code ast.Node, with given, seen map[string]b
 	})
 }
 
-// call notes what a call says of a route.
+// call records what a call reveals about a route.
 func (r *reader) call(route string, call *ast.CallExpr, with given) {
 	name := ""
 	switch fn := ast.Unparen(call.Fun).(type) {
@@ -157,7 +156,7 @@ func (r *reader) call(route string, call *ast.CallExpr, with given) {
 			}
 		}
 	}
-	if list := r.info.TypeOf(first(call.Args)); name == "append" && list != nil && list.String() == "[]any" { // of answers for several versions
+	if list := r.info.TypeOf(first(call.Args)); name == "append" && list != nil && list.String() == "[]any" { // responses for several API versions
 		for _, one := range call.Args[1:] {
 			if typ := r.name(with.apply(r.info.TypeOf(one))); typ != "any" {
 				r.lines["answer "+route+" []"+typ] = true
@@ -186,7 +185,7 @@ func first(args []ast.Expr) ast.Expr {
 
 func isQuery(t types.Type) bool { return t != nil && t.String() == "net/url.Values" }
 
-// apply puts types in the place of parameters.
+// apply substitutes the type arguments in t.
 func (g given) apply(t types.Type) types.Type {
 	switch t := t.(type) {
 	case *types.TypeParam:
@@ -201,7 +200,7 @@ func (g given) apply(t types.Type) types.Type {
 	return t
 }
 
-// name returns what a type is in JSON, and adds the fields of one that has some.
+// name returns the name of a type's JSON form, and records its fields if it has any.
 func (r *reader) name(t types.Type) string {
 	switch t := types.Unalias(t).(type) {
 	case *types.Pointer:
@@ -225,7 +224,7 @@ func (r *reader) name(t types.Type) string {
 	case *types.Named:
 		for _, method := range []string{"MarshalJSON", "MarshalText"} {
 			if m, _, _ := types.LookupFieldOrMethod(types.NewPointer(t), true, t.Obj().Pkg(), method); m != nil {
-				return t.Obj().Name() // it has a form of its own
+				return t.Obj().Name() // it has a custom encoding
 			}
 		}
 		if s, ok := t.Underlying().(*types.Struct); ok && s.NumFields() > 0 {

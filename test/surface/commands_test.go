@@ -17,7 +17,7 @@ import (
 func commands(t *testing.T) (lines []string) {
 	t.Helper()
 	for name, value := range map[string]string{"HOME": "/root", "DOCKER_CONFIG": "", "DOCKER_CERT_PATH": "", "DOCKER_HOST": "", "DOCKER_DEFAULT_PLATFORM": "", "BUILDKIT_PROGRESS": ""} {
-		t.Setenv(name, value) // defaults follow them
+		t.Setenv(name, value) // flag defaults depend on them
 	}
 	root, err := program.All(cli.NameSkep).Tree()
 	if err != nil {
@@ -50,7 +50,7 @@ func commands(t *testing.T) (lines []string) {
 	return lines
 }
 
-// describe says all of a flag that scripts rely on.
+// describe returns the properties of a flag that scripts rely on.
 func describe(f *pflag.Flag) string {
 	s := "--" + f.Name
 	if f.Shorthand != "" {

@@ -1,10 +1,9 @@
-// Package surface has the lists of what each released build offers: commands, flags,
-// exit codes, the API's routes and fields, labels, settings, metrics, fields of stack
-// files. What worked with a released build works in every later one: the tests here, and
-// those of the packages that know how to try a label or a setting, hold today's build to
-// the lists. No program imports it.
+// Package surface lists the public interface of each released build: commands, flags, exit codes,
+// API routes and fields, labels, settings, metrics and fields of stack files. Whatever worked in a
+// release must work in every later one. The tests here, and those of the packages that handle
+// labels and settings, check the current build against the lists. Only tests import it.
 //
-// A release gets its list by
+// To record the list of a release, run
 //
 //	go test ./test/surface -record NAME
 //
@@ -21,7 +20,7 @@ import (
 //go:embed *.txt
 var lists embed.FS
 
-// Releases returns the lists by the names of their releases, line by line.
+// Releases returns the lines of each list, by release name.
 func Releases() (map[string][]string, error) {
 	files, err := fs.Glob(lists, "*.txt")
 	all := map[string][]string{}

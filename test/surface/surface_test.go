@@ -11,8 +11,8 @@ import (
 
 var record = flag.String("record", "", "write what this build offers to the list of a release of that name")
 
-// corrected is what a release offered and today's build does not, with the reason: as a rule
-// that it gave a wrong result, or none.
+// corrected lists what a release offered and the current build does not, with the reason. Usually
+// it gave a wrong result, or none.
 var corrected = []struct {
 	release string
 	line    *regexp.Regexp
@@ -50,7 +50,7 @@ func TestWhatWasReleasedIsStillThere(t *testing.T) {
 	for name, lines := range releases {
 		for _, line := range expand(lines) {
 			kind, _, _ := strings.Cut(line, " ")
-			if has[line] || kind == "key" || kind == "label" { // daemon and control try these
+			if has[line] || kind == "key" || kind == "label" { // the tests of daemon and control cover these
 				continue
 			}
 			known := false
@@ -81,13 +81,13 @@ func offered(t *testing.T) []string {
 	return slices.Compact(all)
 }
 
-// parameter is a part of a route's path, which only the source has a name for.
+// parameter matches a path parameter, whose name is not part of the API.
 var parameter = regexp.MustCompile(`\{[a-z]+(\.\.\.)?\}`)
 
-// expand puts the fields of what requests and answers are made of in place of the names of
-// their types, which are nobody's but the source's.
+// expand replaces the type names of requests and responses by their fields, because type names are
+// not part of the API.
 func expand(lines []string) (all []string) {
-	types := map[string][][2]string{} // fields with their types, by the type that has them
+	types := map[string][][2]string{} // fields and their types, by struct type
 	for _, line := range lines {
 		if of, ok := strings.CutPrefix(line, "type "); ok {
 			w := strings.Fields(of)

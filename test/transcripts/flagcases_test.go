@@ -185,7 +185,7 @@ var flagGroups = []group{
 	}},
 }
 
-// bothFlags are typed alike in service create and service update.
+// bothFlags have the same syntax in service create and service update.
 var bothFlags = []flagCase{
 	ok("--cap-add", "--cap-add NET_ADMIN", `"CapabilityAdd":["CAP_NET_ADMIN"]`),
 	ok("--cap-drop", "--cap-drop MKNOD", `"CapabilityDrop":["CAP_MKNOD"]`),
@@ -324,6 +324,6 @@ var updateFlags = slices.Concat(bothFlags, []flagCase{
 	ok("--update-order", "--update-order start-first", `"Order":"start-first"},"RollbackConfig"`),
 	unseen("--with-registry-auth", "--with-registry-auth", `"Name":"u"`),
 	ok("--workdir", "--workdir /tmp", `"Dir":"/tmp"`),
-	// The spec before is the one without a working folder.
+	// The previous spec is the one without a working directory.
 	ok("--rollback", "docker service update -d --rollback u && docker service inspect --format '{{json .Spec}}' u", `!"Dir":"/tmp"`),
 })

@@ -12,14 +12,13 @@ import (
 	"github.com/skep-dev/skep/internal/front/cli"
 )
 
-// group is the flags of one command. Each is typed with line, %s being the flag
-// and its value, and what line prints must hold want; a want that begins with "!"
-// must not be there. A line of its own may be given instead of arguments.
+// group holds the flags of one command. Each flag is tested by running line with the flag and its
+// value in place of %s. The output must contain want, or must not if want begins with "!". A case
+// may give a whole command line instead of arguments.
 //
-// A want proves something only if it is the flag's doing: line is typed without
-// any flag too, and a want that is met by that is an error. What a command of
-// which an earlier one's traces stay (keeps) prints is compared with what was
-// printed last.
+// To prove that the flag causes the output, line is also run without any flag, and it is an error
+// if that satisfies want. If the effects of earlier commands persist (keeps), the baseline is the
+// previous output instead.
 type group struct {
 	command string
 	machine string
@@ -31,21 +30,21 @@ type group struct {
 }
 
 type flagCase struct {
-	flag    string // with a value only where the value makes the difference
+	flag    string // includes a value only if the value matters
 	args    string // the flag as it is typed; a whole command line if it begins with "docker"
 	want    string
-	refused bool // want is what names it in the refusal
-	unseen  bool // it does nothing that could be seen where it is tried
+	refused bool // want is the flag's name in the error
+	unseen  bool // the flag has no observable effect in this test
 }
 
-// met reports whether a command went well and printed what is wanted.
+// met reports whether a command succeeded and its output satisfies want.
 func (c flagCase) met(b block) bool {
 	want, not := strings.CutPrefix(c.want, "!")
 	return b.exit == 0 && strings.Contains(b.stdout+b.stderr, want) != not
 }
 
-// TestFlags types every flag of every command of a swarm. Each does what it is
-// for, or is refused by name and is in cli.Refused.
+// TestFlags runs every flag of every swarm command. Each either works, or is refused by name and
+// listed in cli.Refused.
 func TestFlags(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("testdata/flags")
@@ -95,7 +94,7 @@ func TestFlags(t *testing.T) {
 	checkRefused(t, refused)
 }
 
-// typeFlag types a group's line with a flag.
+// typeFlag runs a group's line with a flag.
 func (f *fleet) typeFlag(t *testing.T, g group, args string) block {
 	line := args
 	if !strings.HasPrefix(line, "docker") {
@@ -109,7 +108,7 @@ func (f *fleet) typeFlag(t *testing.T, g group, args string) block {
 	return b
 }
 
-// tryFlag tries one flag; without is what its command printed without it.
+// tryFlag tests one flag. without is the command's output without the flag.
 func (f *fleet) tryFlag(t *testing.T, g group, c flagCase, without block) block {
 	t.Helper()
 	b := f.typeFlag(t, g, c.args)
@@ -156,7 +155,7 @@ func no(flag, args, name string) flagCase {
 // ok is a flag that works.
 func ok(flag, args, want string) flagCase { return flagCase{flag: flag, args: args, want: want} }
 
-// unseen is a flag that is taken, and whose doing cannot be seen where it is tried.
+// unseen is a flag that is accepted but has no observable effect in this test.
 func unseen(flag, args, want string) flagCase {
 	return flagCase{flag: flag, args: args, want: want, unseen: true}
 }

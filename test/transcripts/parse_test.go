@@ -12,7 +12,7 @@ type block struct {
 	notes      []string // comment lines and empty lines in front of it
 	host       string
 	command    string
-	eventually bool // typed again until it prints this
+	eventually bool // the command is retried until it prints this
 	stdout     string
 	stderr     string
 	exit       int
@@ -20,10 +20,10 @@ type block struct {
 
 // script is a transcript: what it needs, and its commands.
 type script struct {
-	hosts  []string // machines it types at
-	swarm  []string // machines that are a swarm when it begins; the first manages
+	hosts  []string // machines that its commands run on
+	swarm  []string // machines that form a swarm at the start; the first is the manager
 	blocks []block
-	tail   []string // comments behind the last block
+	tail   []string // comments after the last block
 }
 
 const (
@@ -42,7 +42,7 @@ var (
 func parse(text string) (script, error) {
 	var s script
 	var b *block
-	var out *string // what body lines are added to
+	var out *string // receives the body lines
 	var notes []string
 	for n, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 		switch {
@@ -125,7 +125,7 @@ func (s script) String() string {
 // with -, lines of the second alone with +.
 func diffLines(first, second string) string {
 	a, b := strings.Split(strings.TrimSuffix(first, "\n"), "\n"), strings.Split(strings.TrimSuffix(second, "\n"), "\n")
-	common := make([][]int, len(a)+1) // how many lines the rests have in common
+	common := make([][]int, len(a)+1) // length of the longest common subsequence of the suffixes
 	for i := range common {
 		common[i] = make([]int, len(b)+1)
 	}

@@ -1,9 +1,9 @@
-// Package transcripts types commands at skep with the real docker command line
-// and compares what it prints, word for word, with transcripts.
+// Package transcripts runs the real docker command line against skep and compares its output, word
+// for word, with transcripts.
 //
-// The transcripts in testdata were made from those of Docker itself and differ
-// only where docs/coming-from-docker.md says so. `go test -update` writes what skep says
-// now; the difference is then for the reader of the commit to judge.
+// The transcripts in testdata were made from those of Docker itself and differ only where
+// docs/coming-from-docker.md says so. `go test -update` rewrites them with skep's current output;
+// review the diff before committing it.
 package transcripts
 
 import (
@@ -36,23 +36,22 @@ const (
 	testRoot   = "/var/lib/skep-test-transcripts"
 )
 
-// fleet is the machines that a row of transcripts shares.
+// fleet is the set of machines that a sequence of transcripts shares.
 type fleet struct {
 	root   string
-	config string // an empty folder of settings for the docker command
+	config string // an empty configuration directory for the docker command
 	addrs  map[string]string
 
 	machines []string
 	ver      string
-	images   string // what a machine has at first, one a line
+	images   string // a machine's initial images, one per line
 }
 
-// TestMain lets more tests run side by side than there are cores: most of a
-// transcript is waiting, as its user would.
+// TestMain runs more tests in parallel than there are cores, because a transcript mostly waits.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if f := flag.Lookup("test.parallel"); f.Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
-		_ = f.Value.Set(strconv.Itoa(fleets + 1)) // the flags' fleet is beside them
+		_ = f.Value.Set(strconv.Itoa(fleets + 1)) // one more for TestFlags
 	}
 	os.Exit(m.Run())
 }
@@ -66,7 +65,7 @@ func repo(t *testing.T, path ...string) string {
 	return filepath.Join(append([]string{dir}, path...)...)
 }
 
-// skepBin is the binary under test; SKEP_BIN says another.
+// skepBin returns the binary under test. SKEP_BIN overrides it.
 func skepBin(t *testing.T) string {
 	if b := os.Getenv("SKEP_BIN"); b != "" {
 		return b
@@ -74,7 +73,7 @@ func skepBin(t *testing.T) string {
 	return repo(t, "bin", "skep")
 }
 
-// newFleet makes a fleet without machines. What it is given ends with the test.
+// newFleet returns an empty fleet. Its machines are removed when the test ends.
 func newFleet(t *testing.T) *fleet {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -102,7 +101,7 @@ func newFleet(t *testing.T) *fleet {
 
 func busybox(t *testing.T) string { return repo(t, ".cache", "images", "busybox.tar") }
 
-// need makes the machines that are not there yet, with busybox on each.
+// need creates the machines that do not exist yet, with busybox on each.
 func (f *fleet) need(t *testing.T, machines []string) {
 	t.Helper()
 	for _, m := range machines {
@@ -112,12 +111,12 @@ func (f *fleet) need(t *testing.T, machines []string) {
 		f.skep(t, "machine", "create", m)
 		f.machines = append(f.machines, m)
 		f.addrs[m] = f.skep(t, "machine", "ip", m)
-		// Nobody answers for names: no registry is found, here or in CI.
+		// DNS lookups fail, so that no registry is reachable, locally or in CI.
 		f.skep(t, "machine", "ssh", m, "sh", "-c", "echo nameserver 127.0.0.1 > /etc/resolv.conf")
 		f.do(t, m, "docker load -q -i "+busybox(t))
 	}
 	if f.ver == "" {
-		// An address beside the machines' that nobody has.
+		// An unused address in the machines' subnet.
 		first := f.addrs[f.machines[0]]
 		f.addrs["nobody"] = first[:strings.LastIndex(first, ".")] + ".250"
 		f.ver = f.do(t, f.machines[0], "docker version --format '{{.Server.Version}}'")
@@ -125,7 +124,7 @@ func (f *fleet) need(t *testing.T, machines []string) {
 	}
 }
 
-// logSizes returns how long the daemons' logs are now.
+// logSizes returns the current sizes of the daemons' logs.
 func (f *fleet) logSizes() map[string]int64 {
 	sizes := map[string]int64{}
 	for _, m := range f.machines {
@@ -195,7 +194,7 @@ func (f *fleet) skep(t *testing.T, args ...string) string {
 
 const (
 	listImages = "docker images --format '{{.Repository}}:{{.Tag}}'"
-	// Containers first: many would let the time of grace pass.
+	// Remove containers first: many would use up their stop grace period.
 	forget = "docker ps -aq | xargs -r docker rm -f; docker swarm leave --force; docker ps -aq | xargs -r docker rm -f; docker volume prune -af; docker network prune -f; " +
 		listImages + " | grep -vxF '%s' | xargs -r docker rmi"
 )
@@ -205,7 +204,7 @@ const (
 func (f *fleet) swarm(t *testing.T, members []string) {
 	t.Helper()
 	each(f.machines[1:], func(m string) { f.run(t, m, fmt.Sprintf(forget, f.images)) })
-	f.run(t, f.machines[0], fmt.Sprintf(forget, f.images)) // last, so that the others can tell it
+	f.run(t, f.machines[0], fmt.Sprintf(forget, f.images)) // last, so that the others can notify it
 	if len(members) == 0 {
 		return
 	}
@@ -221,7 +220,7 @@ func (f *fleet) swarm(t *testing.T, members []string) {
 	}
 }
 
-// each does something for every machine at once.
+// each calls do for all machines concurrently.
 func each(machines []string, do func(machine string)) {
 	var wg sync.WaitGroup
 	for _, m := range machines {
@@ -230,9 +229,9 @@ func each(machines []string, do func(machine string)) {
 	wg.Wait()
 }
 
-// play types a script's commands and returns it with what they printed. Commands
-// that are to print something eventually are typed until they do; once one has
-// not, what follows may well not either and is given little time.
+// play runs a script's commands and returns the script with their actual output. Commands marked as
+// eventual are retried until their output matches. After one times out, later ones get a short
+// timeout, because they are likely to fail too.
 func (f *fleet) play(t *testing.T, s script) script {
 	t.Helper()
 	f.swarm(t, s.swarm)
@@ -247,7 +246,7 @@ func (f *fleet) play(t *testing.T, s script) script {
 		line := n.expand(want.command)
 		var b block
 		began := time.Now()
-		for { // the machines' own processes are what we wait for
+		for { // polls other processes
 			try := n.clone()
 			b = f.run(t, want.host, line)
 			b.stdout, b.stderr = try.normal(b.stdout), try.normal(b.stderr)
@@ -273,21 +272,21 @@ func same(a, b block) bool {
 	return a.stdout == b.stdout && a.stderr == b.stderr && a.exit == b.exit
 }
 
-// long is about how many seconds the longest transcripts take.
+// long holds the approximate duration, in seconds, of the longest transcripts.
 var long = map[string]int{"11-service-update": 60, "26-update-failure": 55, "10-service-scale": 40, "07-service-create": 30, "04-node": 30, "09-service-ps-history": 30, "20-swarm-leave": 30, "18-service-errors": 25}
 
-// name returns what a transcript's file is about.
+// name returns a transcript's file name without directory and extension.
 func name(file string) string { return strings.TrimSuffix(filepath.Base(file), ".txt") }
 
-// TestTranscripts plays every transcript in testdata: several side by side, each
-// row on machines of its own.
+// TestTranscripts plays every transcript in testdata. Several sequences run in parallel, each on
+// its own machines.
 func TestTranscripts(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no transcripts: %v", err)
 	}
-	// The longest first, so that none begins when the others are at their end.
+	// Start the longest first, so that none starts when the others are nearly done.
 	slices.SortStableFunc(files, func(a, b string) int { return cmp.Compare(-long[name(a)], -long[name(b)]) })
 	var taken atomic.Int64
 	for i := range fleets {

@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// What differs from run to run is replaced by names in angle brackets. A name
-// with a number always stands for the same value within a transcript, so that an
-// id that is shown in one place must be the id shown in another.
+// Values that differ between runs are replaced by placeholders in angle brackets. A numbered placeholder
+// stands for the same value throughout a transcript, so an ID shown in two places must be the same.
 
 // rule replaces what a pattern finds. If the pattern has a group, only the group
 // is replaced.
@@ -46,11 +45,11 @@ var rules = []rule{
 	{"release", regexp.MustCompile(`\n (?:containerd|runc|init) version: (.*)`), false},
 	{"folder", regexp.MustCompile(`Docker Root Dir: (.*)`), false},
 	{"name", regexp.MustCompile(`\b([a-z]+_[a-z]+)(?:\.\d| +(?:replicated|global)|","Ports")`), true},
-	{"address", regexp.MustCompile(`"Addr": ?"10\.0\.\d+\.(\d+)/24"`), false}, // which one it is depends on how many nodes and tasks had theirs before
+	{"address", regexp.MustCompile(`"Addr": ?"10\.0\.\d+\.(\d+)/24"`), false}, // depends on how many addresses nodes and tasks took before
 	{"mac", regexp.MustCompile(`\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b`), false},
 }
 
-// Ids: whole, and cut to twelve characters where command lines show them so.
+// idRules match IDs, in full and truncated to twelve characters.
 var idRules = []*regexp.Regexp{
 	regexp.MustCompile(`\b[0-9a-f]{64}\b`),
 	regexp.MustCompile(`\b[0-9a-z]{25}\b`),
@@ -60,9 +59,9 @@ var idRules = []*regexp.Regexp{
 
 // names holds what each numbered name stands for in one transcript.
 type names struct {
-	fixed  [][2]string         // value and name of what is known before, longest value first
+	fixed  [][2]string         // values known in advance and their names, longest value first
 	values map[string][]string // kind to the values in the order they were seen
-	bound  map[string]string   // name as written to the whole value
+	bound  map[string]string   // from the written name to the full value
 
 	version *regexp.Regexp
 }
@@ -79,7 +78,7 @@ func newNames(addrs map[string]string, version string) *names {
 	return n
 }
 
-// clone returns a copy: names that a repeated command binds are of its last try.
+// clone returns a copy, so that a retried command keeps only the bindings of its last attempt.
 func (n *names) clone() *names {
 	c := *n
 	c.bound = maps.Clone(n.bound)
@@ -90,7 +89,7 @@ func (n *names) clone() *names {
 	return &c
 }
 
-// expand puts values for the names in a command.
+// expand replaces the placeholders in a command by their values.
 func (n *names) expand(command string) string {
 	return anyName.ReplaceAllStringFunc(command, func(name string) string {
 		if v, ok := n.bound[name]; ok {
@@ -102,7 +101,7 @@ func (n *names) expand(command string) string {
 
 var anyName = regexp.MustCompile(`<[a-z][a-z0-9 :]*>`)
 
-// normal replaces what differs from run to run.
+// normal replaces the values that differ between runs by placeholders.
 func (n *names) normal(text string) string {
 	text = strings.ReplaceAll(text, "\r\n", "\n")
 	for _, r := range rules {
@@ -150,8 +149,7 @@ func (n *names) number(kind, value string) string {
 	return name
 }
 
-// id numbers ids by their first twelve characters, and says how many are shown
-// if it is not the usual 25.
+// id numbers IDs by their first twelve characters. It adds the length if that is not the usual 25.
 func (n *names) id(value string) string {
 	name := n.number("id", value[:12])
 	if len(value) != 25 {
@@ -165,13 +163,12 @@ var (
 	columns  = regexp.MustCompile(`(\S) {3,}`)
 	progress = regexp.MustCompile(`^(overall progress: |job progress: |active tasks: |\d+/\d+: |verify: Waiting |rollback: )`)
 	overall  = regexp.MustCompile(`^(overall progress|active tasks): `)
-	// onNode is a row of service ps: which node a task runs on is not said.
+	// onNode matches a row of service ps, from which the node name is removed.
 	onNode = regexp.MustCompile(`^(\S+   (?:\\_ )?\S+\.\S+   \S+   )(?:manager|worker)\d   `)
 )
 
-// squeeze makes columns, whose width depends on what is in them, three blanks
-// apart, and keeps of the progress that is printed while tasks change only its
-// end.
+// squeeze separates columns by three spaces, because their widths depend on the content. Of
+// progress output it keeps only the final state.
 func squeeze(text string) string {
 	var out []string
 	lines := strings.Split(text, "\n")

@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// What is read out of the source, because it stands there in tables.
+// This file extracts the parts of the interface that the source declares in tables.
 
-// set knows where in the source everything stands.
+// set holds the positions of all parsed files.
 var set = token.NewFileSet()
 
 func root(dir string) string { return filepath.Join("..", "..", filepath.FromSlash(dir)) }
@@ -42,7 +42,7 @@ func parse(t *testing.T, dir string) (files []*ast.File) {
 	return files
 }
 
-// text returns the value of a literal string.
+// text returns the value of a string literal.
 func text(e ast.Expr) (string, bool) {
 	lit, ok := e.(*ast.BasicLit)
 	if !ok || lit.Kind != token.STRING {
@@ -71,7 +71,7 @@ func exits(t *testing.T, dir string) (lines []string) {
 	return lines
 }
 
-// nouns are the words for what a label is on.
+// nouns names the kinds of object that a label can be set on.
 var nouns = map[labels.Noun]string{
 	labels.Service: "service", labels.Task: "task", labels.Container: "container", labels.Image: "image", labels.Secret: "secret",
 	labels.Config: "config", labels.Network: "network", labels.Volume: "volume", labels.Node: "node", labels.Engine: "engine", labels.Swarm: "swarm",
@@ -87,8 +87,8 @@ func labelled() (lines []string) {
 	return lines
 }
 
-// TestLabelsOfReleases: what a label was on, it may be on. That a service or a secret may
-// have it with its value is for the tests of control.
+// TestLabelsOfReleases checks that a label is still allowed on every kind of object on which a release
+// allowed it. The tests of package control check that services and secrets accept its value.
 func TestLabelsOfReleases(t *testing.T) {
 	had, err := Released("label")
 	if err != nil || len(had) == 0 {
@@ -108,7 +108,7 @@ func TestLabelsOfReleases(t *testing.T) {
 	}
 }
 
-// keys returns the keys of daemon.json that do not keep the daemon from starting.
+// keys returns the keys of daemon.json that the daemon accepts.
 func keys(t *testing.T, dir string) (lines []string) {
 	t.Helper()
 	each(t, dir, "settings", func(fields map[string]ast.Expr) {
@@ -226,8 +226,8 @@ func stackFields(t *testing.T, dir string) (lines []string) {
 	return lines
 }
 
-// variables returns the names of variables of the environment that programs read.
-// Those of the daemon's settings follow from its flags.
+// variables returns the names of the environment variables that the programs read. Those for the
+// daemon's settings are derived from its flags.
 func variables(t *testing.T, dirs ...string) (lines []string) {
 	t.Helper()
 	for _, dir := range dirs {
