@@ -1,18 +1,18 @@
-# checks.sh: what the parts of `make test-vm` are written in; they source it. Each
-# line of their output is a check and how it went.
+# checks.sh has the helpers that the parts of `make test-vm` source. Each line of their output is a
+# check and its result.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 vm=test/vm/vm
 failed=0
 
-# on K CMD…: a command line in guest K.
+# on K CMD…: runs a command line in guest K.
 on() {
 	local k=$1
 	shift
 	$vm on "$k" "export PATH=\$PATH:/usr/sbin; $*"
 }
 
-# get K PORT: what a published port of guest K answers, asked from outside.
+# get K PORT: requests a published port of guest K from outside.
 get() { $vm in curl -sS -m 20 "http://10.99.0.$1:$2"; }
 
 # check WHAT SECONDS CMD…: tries until the command succeeds; emulation is slow.
@@ -30,7 +30,7 @@ check() {
 	echo "ok    $what ($((SECONDS - t0)) s)"
 }
 
-is() { # is WANT CMD…: the command prints what is wanted
+is() { # is WANT CMD…: the command prints WANT
 	local want=$1 got
 	shift
 	got=$("$@") && [ "$got" = "$want" ] || { echo "got: $got; want: $want"; return 1; }
@@ -38,7 +38,7 @@ is() { # is WANT CMD…: the command prints what is wanted
 
 ready() { check "vm$1: $2" 600 on "$1" 'docker info >/dev/null'; }
 
-install() { # install K: this build, and an image that is not built in
+install() { # install K: installs this build, and an image that is not built in
 	[ -x bin/skep ] || { echo "run make build first"; exit 1; }
 	$vm put "$1" bin/skep /root/skep
 	$vm put "$1" bin/skepd /root/skepd

@@ -1,7 +1,7 @@
 #!/bin/bash
-# Encrypted networks on stock Debian's kernel, which has IPsec: what the tests of package
-# overlay cannot show on a build machine, in one guest, and a swarm of two, of which one
-# does without at first. `make test-vm PART=crypt` calls this.
+# Tests encrypted networks on stock Debian's kernel, which has IPsec. One guest runs the tests of
+# package overlay that a build machine cannot run. Then two guests form a swarm, one of them without
+# IPsec at first. `make test-vm PART=crypt` calls this.
 . "$(dirname "$0")/checks.sh"
 
 # Three hosts in one guest, with captures: see TestEncrypted.
@@ -12,7 +12,7 @@ lab() {
 }
 
 guests() {
-	# vm2's kernel has no ESP at first, as others have none.
+	# At first vm2's kernel lacks ESP, as some kernels do.
 	on 2 'echo "install esp4 /bin/false" >/etc/modprobe.d/no-esp.conf'
 	install 1
 	install 2
@@ -50,7 +50,7 @@ asks() { on 1 'docker exec $(docker ps -lqf name=^ask) timeout 20 wget -qO- http
 
 way() { on 1 "docker network inspect -f '{{index .Options \"skep.encrypted.$1\"}}' secret"; }
 
-# watch counts from now on what passes between the guests. Other networks' VXLAN may.
+# watch starts counting the packets between the guests. VXLAN of other networks is allowed.
 watch() {
 	local vni
 	vni=$(on 1 "docker network inspect -f '{{index .Options \"com.docker.network.driver.overlay.vxlanid_list\"}}' secret")

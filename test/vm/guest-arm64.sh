@@ -35,7 +35,7 @@ kernel() {
 	rm -rf "$small"
 }
 
-# settle ROOT: what scripts of packages would have done, and the init.
+# settle ROOT: does what the packages' scripts would have done, and installs the init.
 settle() {
 	local name
 	sed 's/^root:\*/root:/' "$1/usr/share/base-passwd/passwd.master" >"$1/etc/passwd"
@@ -48,7 +48,7 @@ settle() {
 		ln -sf $name-nft-restore "$1/usr/sbin/$name-restore"
 	done
 	ln -sf mawk "$1/usr/bin/awk"
-	ln -sf /bin/busybox "$1/sbin/modprobe" # that of kmod wants indexes which only its depmod makes
+	ln -sf /bin/busybox "$1/sbin/modprobe" # kmod's modprobe needs indexes that only its depmod creates
 	ssh-keygen -q -A -f "$1"
 	mkdir -p -m 700 "$1/root/.ssh"
 	cp "$key.pub" "$1/root/.ssh/authorized_keys"

@@ -1,9 +1,9 @@
 #!/bin/bash
-# Docker's virtual addresses and published ports need IPVS, which build machines often lack:
-# the bench runs in one stock Debian guest, where both engines have hosts in namespaces, and
-# prints its tables. `make test-vm PART=ipvs` calls this. MANY is how many services are beside
-# the one that is measured, HOSTS how many each engine has, RUNS how often each figure is
-# taken. docs/benchmarks.md says what emulation means for them.
+# Docker's virtual IPs and published ports need IPVS, which build machines often lack. This runs the
+# benchmark in one stock Debian guest, where both engines have hosts in namespaces, and prints its
+# tables. `make test-vm PART=ipvs` calls this. MANY is the number of services besides the measured
+# one, HOSTS the number of hosts of each engine, and RUNS the number of samples of each figure.
+# docs/benchmarks.md explains how emulation affects them.
 . "$(dirname "$0")/checks.sh"
 
 bring() {

@@ -1,10 +1,10 @@
 #!/bin/bash
-# A stock Debian 11 guest, with its own kernel, 5.10: services with published ports, and
-# what an old kernel lacks is named. `make test-vm PART=old` calls this.
+# Tests a stock Debian 11 guest with its own kernel, 5.10: services with published ports work, and
+# missing kernel features are reported. `make test-vm PART=old` calls this.
 export SUITE=bullseye
 . "$(dirname "$0")/checks.sh"
 
-# A task's answers go back through the node that was asked, with the client's own address.
+# A task sees the client's address, and its replies return through the node that received the request.
 service() {
 	check 'swarm init' 1 on 1 'docker swarm init --advertise-addr 10.99.0.1'
 	on 1 'docker network create -d overlay inner' >/dev/null

@@ -1,7 +1,6 @@
 #!/bin/bash
-# One stock Debian guest: what this machine's own kernel and init cannot show.
-# Each line of its output is a check and how it went; see
-# docs/testing.md. `make test-vm PART=one` calls this.
+# Tests in one stock Debian guest what this machine's kernel and init cannot. Each line of its
+# output is a check and its result; see docs/testing.md. `make test-vm PART=one` calls this.
 . "$(dirname "$0")/checks.sh"
 
 reachable() { # reachable WHEN: a published port answers, and a container gets out
@@ -10,7 +9,7 @@ reachable() { # reachable WHEN: a published port answers, and a container gets o
 	check "$1: no warning of a firewall" 30 on 1 '! docker info 2>&1 | grep firewall'
 }
 
-# The swarm on one machine of docs/getting-started.md, typed as it stands there.
+# The single-machine swarm of docs/getting-started.md, run verbatim.
 readme() {
 	install 1
 	check "what install says to try" 1 on 1 "$(on 1 ./skep install | sed -n 's/.*Try: //p')"
@@ -43,8 +42,8 @@ restart() {
 	check 'its limits too' 1 is 67108864 on 1 "cat /sys/fs/cgroup\$(cut -d: -f3 /proc/$pid/cgroup)/memory.max"
 }
 
-# Networks that share the host's interface, and kernel modules for it that build machines
-# have not: ipvlan, VLANs.
+# Networks that share the host's interface. They need kernel modules that build machines lack:
+# ipvlan and VLANs.
 networks() {
 	local parent d
 	parent=$(on 1 "ip -o route get 10.99.0.254 | sed 's/.* dev \\([^ ]*\\).*/\\1/'")
@@ -76,8 +75,8 @@ firewalls() {
 	on 1 'nft delete table inet own'
 }
 
-# What a host's shutdown owes its containers: their own stop signal and the grace
-# that they asked for, KILL for those that do not listen, and no wait beyond that.
+# At a host's shutdown, containers get their own stop signal and grace period, then KILL if they
+# ignore the signal. The shutdown waits no longer than that.
 shutdown() {
 	local was t0
 	on 1 'docker rm -f late deaf; docker volume rm late' >/dev/null 2>&1
@@ -95,8 +94,8 @@ shutdown() {
 	check 'the deaf one was killed' 1 is 137 on 1 'docker inspect -f "{{.State.ExitCode}}" deaf'
 }
 
-# halted K: from the word that the host stops to its end no more than half a minute
-# went by, on the guest's own clock; the slowest container took 15 s of it.
+# halted K: the shutdown took at most half a minute by the guest's clock, of which the slowest
+# container took 15 s.
 halted() {
 	local told ended
 	told=$(on "$1" 'journalctl -b -1 -u skep -o short-monotonic' | sed -n 's/^\[ *\([0-9]*\).*the host is shutting down.*/\1/p')
@@ -112,7 +111,7 @@ uninstall() {
 	check 'nothing of it is left but its data' 1 is '' on 1 "$traces"
 }
 
-# What runs, listens, is mounted or lies about in skep's name.
+# Any processes, listeners, mounts or files of skep.
 traces='pgrep -l skep; ip -o link | grep -v " lo:\| en\| eth"; nft list ruleset | grep -i skep; grep skep /proc/mounts /sys/kernel/security/apparmor/profiles
 	find / -xdev \( -path /var/lib/skep -o -path /root -o -path /proc -o -path /sys -o -path /var/log \) -prune -o -iname "*skep*" -print; find /run /sys/fs/cgroup -iname "*skep*"; ls /run/docker.sock 2>/dev/null; true'
 

@@ -1,7 +1,6 @@
 #!/bin/bash
-# Stock Debian guests live with the package: it is installed beside Docker, used, rebooted, upgraded
-# under load and removed. `make test-vm PART=package` calls this for Debian 11, 12 and 13, or for
-# SUITE alone.
+# Tests the package in stock Debian guests: it is installed beside Docker, used, rebooted, upgraded under load
+# and removed. `make test-vm PART=package` calls this for Debian 11, 12 and 13, or only for SUITE.
 if [ -z "${SUITE:-}" ]; then
 	failed=0
 	for suite in bullseye bookworm trixie; do
@@ -11,7 +10,7 @@ if [ -z "${SUITE:-}" ]; then
 	exit $failed
 fi
 . "$(dirname "$0")/checks.sh"
-next=1.0.1 # than the one in VERSION, as far as the package manager knows
+next=1.0.1 # newer than VERSION, for the package manager
 
 packages() {
 	export PARTS=deb
@@ -23,7 +22,7 @@ packages() {
 
 apt() { on 1 "export DEBIAN_FRONTEND=noninteractive; apt-get -q -y $*"; }
 
-# A host that has skep by 'skep install' gets the package instead.
+# The package replaces an installation made by 'skep install'.
 move() {
 	$vm put 1 bin/skep /root/skep
 	$vm put 1 bin/skepd /root/skepd
@@ -38,7 +37,7 @@ move() {
 	on 1 'skep rm -f moved'
 }
 
-# Docker is installed in the guest, and disabled. Its address is its own whenever it runs.
+# Docker is installed in the guest, and disabled. While it runs, it owns its socket.
 beside() {
 	ready 1 "Docker's own command reaches it"
 	check "its answers are skep's" 1 on 1 'docker version | grep -i skep'
@@ -103,7 +102,7 @@ remove() {
 	check 'the data is left, and nothing else' 1 is /var/lib/skep on 1 "$traces"
 }
 
-# What runs, is mounted or lies about in skep's name.
+# Any processes, mounts or files of skep.
 traces='pgrep -l skep; ip -o link | grep -v " lo:\| en\| eth"; grep skep /proc/mounts
 	find / -xdev \( -path /root -o -path /proc -o -path /sys -o -path /var/log -o -path /var/cache -o -path "/var/lib/skep/*" \) -prune -o -iname "*skep*" -print
 	find /run /sys/fs/cgroup -iname "*skep*"; ls /run/docker.sock 2>/dev/null; true'

@@ -63,7 +63,7 @@ asksSix() {
 	on 3 "docker exec \$(docker ps -lqf name=^asksix) timeout 20 wget -qO- http://[$addr]" | grep 'Node: vm2'
 }
 
-# requests: clients of two guests ask on while a service is updated, scaled and drained.
+# requests: clients keep sending requests to two guests while a service is updated, scaled and drained.
 requests() {
 	local k clients=()
 	on 1 'docker service scale -d web=3' >/dev/null
@@ -85,7 +85,7 @@ requests() {
 	check 'no request was lost' 1 is '' sed '/^answered$/d' .cache/vm/run/asked1 .cache/vm/run/asked2
 }
 
-# links: networks whose containers are on the host's own link, which need the kernel's drivers.
+# links: networks that put containers on the host's own link. They need the kernel's drivers.
 links() {
 	local way driver
 	way=$(on 1 "ip -o -4 addr show to 10.99.0.0/24 | awk '{print \$2}'")
