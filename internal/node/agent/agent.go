@@ -1,8 +1,7 @@
-// Package agent is a node's side of the swarm: it takes in what managers want of
-// the node, has one worker a task bring it about, and says what it observes. It
-// keeps the tasks on disk, so that a restart of the daemon finds its containers
-// and goes on before any manager is reached. It never talks to managers: a
-// dispatch.Client feeds it and reads its statuses. swarm makes one for each node.
+// Package agent runs the swarm's tasks on a node. It receives assignments from the managers, runs one worker
+// for each task, and reports the observed status. Tasks are stored on disk, so that a restarted daemon finds
+// its containers and continues before it reaches a manager. The agent never talks to managers: a
+// dispatch.Client passes it assignments and reads its statuses. swarm creates one for each node.
 package agent
 
 import (
@@ -24,65 +23,63 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// Network is what the agent asks of the network manager; see network.Manager.
+// Network is the part of network.Manager that the agent uses.
 type Network interface {
 	Apply(ctx context.Context, complete bool, items []cluster.Item) error
 	LeaveSwarm(ctx context.Context) error
-	// Connected tells it whether a manager answers this node. It does not wait.
+	// Connected records whether this node is connected to a manager. It does not block.
 	Connected(yes bool)
 }
 
-// Config is what New makes an Agent from. All but Log is needed.
+// Config configures an Agent. All fields but Log are required, unless they say what nil means.
 type Config struct {
-	// Dir keeps the tasks; it outlives a reboot.
+	// Dir stores the tasks. It must survive a reboot.
 	Dir string
-	// RunDir keeps the payloads of secrets and configs; a reboot clears it. It
-	// should be in memory.
+	// RunDir stores the payloads of secrets and configs. It is cleared by a reboot, and should be in memory.
 	RunDir  string
 	Runtime Runtime
 	Network Network
 	NodeID  string
-	// Describe returns what the node is; templates see its host name and platform.
+	// Describe returns the node's description. Templates use its host name and platform.
 	Describe func() swarm.NodeDescription
-	// Starts is held by each task that is being created or started. The engine's
-	// is shared with it; one of its own if nil.
+	// Starts is a semaphore that limits how many tasks are created or started at once. It is shared with the
+	// engine. If it is nil, the agent uses its own.
 	Starts chan struct{}
 	// Registries is called with the certificates of the swarm's own registries, by HOST:PORT, when
 	// they change; see labels.Registry. If it is nil, tasks use the host's settings only.
 	Registries func(map[string][]byte)
-	// Provided asks a manager what a secret holds that a plugin keeps, for a task of
-	// this node. No such secret can be had if nil.
+	// Provided asks a manager for the value of a plugin's secret, for a task of this node. If it is nil, such
+	// secrets are unavailable.
 	Provided func(ctx context.Context, task, secret string) (cluster.Provided, error)
-	// Volumes has cluster volumes where tasks find them. No task can have one if nil.
+	// Volumes mounts cluster volumes. If it is nil, tasks cannot use them.
 	Volumes Volumes
 	Health  *health.Board
 	Log     *slog.Logger
 }
 
-// retryAfter is how long what failed for a passing reason waits.
+// retryAfter is the delay before a retry after a temporary error.
 const retryAfter = time.Second
 
-// followWithin is how long Assign waits for a network that cannot be built.
-// After that the rest of the assignment counts; the network is tried on, and the
-// tasks that need it wait and say why.
-const followWithin = 5 * time.Second
+// networkTimeout is how long Assign waits for a network that cannot be set up. After that, the assignment
+// counts as applied. The network is still retried, and the tasks that need it wait and report the error.
+const networkTimeout = 5 * time.Second
 
 // Agent runs a node's tasks. Run owns the workers.
 type Agent struct {
 	cfg     Config
 	log     *slog.Logger
 	assigns chan assignment
-	ended   chan string   // ids of tasks that are done with
+	ended   chan string   // IDs of tasks whose workers have finished
 	changed chan struct{} // capacity 1
 
-	link chan bool // whether a manager answers; capacity 1
+	link chan bool // whether a manager is connected; capacity 1
 
-	workers map[string]*worker // Run's alone
-	fence   fence              // Run's alone
-	items   map[itemKey]cluster.Item
-	wg      sync.WaitGroup
-	room    room  // its own lock
-	trail   trail // its own lock
+	workers     map[string]*worker // owned by Run
+	fence       fence              // owned by Run
+	items       map[itemKey]cluster.Item
+	wg          sync.WaitGroup
+	pullBackoff pullBackoff // has its own lock
+	trail       trail       // has its own lock
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status         // guarded by mu
@@ -90,8 +87,8 @@ type Agent struct {
 	secrets  map[string]*cluster.Secret        // guarded by mu
 	configs  map[string]*cluster.Config        // guarded by mu
 	volumes  map[string]*cluster.WantedVolume  // guarded by mu
-	provided map[provision][]byte              // what plugins have said that secrets hold; guarded by mu
-	netErr   error                             // why the data path does not follow; guarded by mu
+	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
+	netErr   error                             // the last error of Network.Apply; guarded by mu
 }
 
 type itemKey struct {
@@ -106,7 +103,7 @@ type assignment struct {
 	done     chan error
 }
 
-// New makes an agent. It reads nothing.
+// New returns an agent. It does no I/O.
 func New(cfg Config) *Agent {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -123,12 +120,12 @@ func New(cfg Config) *Agent {
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		workers: map[string]*worker{}, items: map[itemKey]cluster.Item{},
 		statuses: map[string]cluster.Status{}, networks: map[string]*cluster.WantedNetwork{},
-		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[provision][]byte{},
+		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
 }
 
-// Run takes up the tasks found on disk and serves until ctx ends. Containers go
-// on without it.
+// Run resumes the tasks found on disk and applies assignments until ctx ends. Containers keep running after it
+// returns.
 func (a *Agent) Run(ctx context.Context) error {
 	records, err := a.load()
 	if err != nil {
@@ -137,7 +134,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer a.wg.Wait()
 	defer cancel()
-	a.fence.told(false, time.Now())
+	a.fence.setConnected(false, time.Now())
 	for _, r := range records {
 		a.trail.load(r.Task.ID, r.Steps)
 		a.spawn(ctx, r)
@@ -149,13 +146,13 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 		select {
 		case as := <-a.assigns:
-			as.done <- a.follow(ctx, as)
+			as.done <- a.apply(ctx, as)
 		case id := <-a.ended:
 			a.forget(id)
 		case yes := <-a.link:
-			a.fence.told(yes, time.Now())
+			a.fence.setConnected(yes, time.Now())
 		case <-a.fence.due():
-			a.end(a.fence.over(time.Now()))
+			a.stopFenced(a.fence.takeExpired(time.Now()))
 		case <-again:
 			a.setNetworkErr(a.cfg.Network.Apply(ctx, true, a.networkItems()))
 		case <-ctx.Done():
@@ -164,8 +161,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 }
 
-// Assign brings the node to the wanted items: the whole set when complete, else
-// what changed. It returns when the tasks are told and the data path follows.
+// Assign applies an assignment: all items if complete is set, or else the changed ones. It returns when the
+// workers have been notified and the data path is updated.
 func (a *Agent) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
 	as := assignment{ctx: ctx, complete: complete, items: items, done: make(chan error, 1)}
 	select {
@@ -181,33 +178,32 @@ func (a *Agent) Assign(ctx context.Context, complete bool, items []cluster.Item)
 	}
 }
 
-// Statuses returns what is observed of every task the node has, by task id.
+// Statuses returns the observed status of every task on the node, by task ID.
 func (a *Agent) Statuses() map[string]cluster.Status {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return maps.Clone(a.statuses)
 }
 
-// Changed signals after each change of Statuses. It carries no data, merges, and
-// has one reader.
+// Changed signals each change of Statuses. Signals are coalesced, and there must be only one reader.
 func (a *Agent) Changed() <-chan struct{} { return a.changed }
 
-// follow takes in an assignment: networks first, so that they are there when a
-// task starts and a task has left the balancers when it is told to stop.
-func (a *Agent) follow(ctx context.Context, as assignment) error {
-	forNetwork := a.remember(as)
-	a.tellRegistries()
+// apply applies an assignment. Networks come first, so that they exist when a task starts, and so that a task
+// has left the load balancers before it is stopped.
+func (a *Agent) apply(ctx context.Context, as assignment) error {
+	forNetwork := a.storeItems(as)
+	a.updateRegistries()
 	err := a.cfg.Network.Apply(ctx, as.complete, forNetwork)
 	a.setNetworkErr(err)
-	a.tellWorkers(ctx, as)
+	a.updateWorkers(ctx, as)
 	if err == nil {
 		return nil
 	}
-	if cluster.Concerning(err) == nil { // what is wrong holds up single networks' tasks alone
+	if cluster.Concerning(err) == nil { // the error only blocks the tasks of particular networks
 		a.cfg.Health.Set(health.DataPath, dataPath, err.Error())
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, followWithin)
+	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
 	defer cancel()
 	stop := context.AfterFunc(as.ctx, cancel)
 	defer stop()
@@ -226,8 +222,8 @@ func (a *Agent) follow(ctx context.Context, as assignment) error {
 	}
 }
 
-// remember notes everything but tasks and returns what the network is to apply.
-func (a *Agent) remember(as assignment) (forNetwork []cluster.Item) {
+// storeItems stores all items but tasks, and returns those that the network must apply.
+func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if as.complete {
@@ -271,7 +267,7 @@ func (a *Agent) remember(as assignment) (forNetwork []cluster.Item) {
 			continue
 		}
 		if it.Network != nil && it.Network.Driver != overlay && it.Network.ConfigFrom == "" {
-			continue // a network that the host has
+			continue // a local network of the host
 		}
 		forNetwork = append(forNetwork, it)
 		key := itemKey{it.Kind, it.ID}
@@ -281,12 +277,12 @@ func (a *Agent) remember(as assignment) (forNetwork []cluster.Item) {
 			a.items[key] = it
 		}
 	}
-	maps.DeleteFunc(a.provided, func(p provision, _ []byte) bool { return a.secrets[p.secret] == nil })
+	maps.DeleteFunc(a.provided, func(p providedKey, _ []byte) bool { return a.secrets[p.secret] == nil })
 	return forNetwork
 }
 
-// tellRegistries passes on what secrets say of registries.
-func (a *Agent) tellRegistries() {
+// updateRegistries passes the registry certificates among the secrets to Config.Registries.
+func (a *Agent) updateRegistries() {
 	if a.cfg.Registries == nil {
 		return
 	}
@@ -323,22 +319,22 @@ func (a *Agent) networkItems() []cluster.Item {
 	return all
 }
 
-// tellWorkers hands each task's worker what is wanted of it.
-func (a *Agent) tellWorkers(ctx context.Context, as assignment) {
+// updateWorkers sends each worker the desired state of its task.
+func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
 	named := map[string]bool{}
 	for _, it := range as.items {
 		if it.Kind != cluster.ItemTask {
 			continue
 		}
 		if it.Task == nil {
-			a.tell(it.ID, nil)
+			a.updateWorker(it.ID, nil)
 			continue
 		}
 		named[it.ID] = true
 		if a.workers[it.ID] == nil {
 			a.accept(ctx, it.Task)
 		} else {
-			a.tell(it.ID, it.Task)
+			a.updateWorker(it.ID, it.Task)
 		}
 	}
 	if !as.complete {
@@ -346,48 +342,48 @@ func (a *Agent) tellWorkers(ctx context.Context, as assignment) {
 	}
 	for id := range a.workers {
 		if !named[id] {
-			a.tell(id, nil)
+			a.updateWorker(id, nil)
 		}
 	}
 }
 
-func (a *Agent) tell(id string, t *cluster.WantedTask) {
+func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
 	if t != nil {
-		a.fence.want(t)
+		a.fence.track(t)
 	}
-	a.send(id, wish{task: t})
+	a.send(id, taskUpdate{task: t})
 }
 
-func (a *Agent) send(id string, x wish) {
+func (a *Agent) send(id string, x taskUpdate) {
 	w := a.workers[id]
 	if w == nil {
 		return
 	}
 	select {
-	case <-w.wants: // what it has not read yet is overtaken
+	case <-w.updates: // replace an unread update
 	default:
 	}
-	w.wants <- x
+	w.updates <- x
 }
 
-// accept takes on a new task.
+// accept records a new task and starts its worker.
 func (a *Agent) accept(ctx context.Context, t *cluster.WantedTask) {
 	if !validID(t.ID) || t.Spec == nil {
-		a.log.Warn("a task that is not understood is left alone", "task", t.ID)
+		a.log.Warn("ignoring a task with an invalid ID or no spec", "task", t.ID)
 		return
 	}
 	r := record{Task: t, Status: cluster.Status{State: cluster.StateAccepted, At: time.Now(), Message: "accepted"}}
 	a.trail.add(t.ID, "accepted by the node", time.Time{})
 	if err := a.save(r); err != nil {
-		a.log.Warn("a task may be forgotten at a restart", "task", t.ID, "err", err)
+		a.log.Warn("cannot save a task's record; it may be lost at a restart", "task", t.ID, "err", err)
 	}
 	a.spawn(ctx, r)
 }
 
 func (a *Agent) spawn(ctx context.Context, r record) {
-	w := &worker{a: a, wants: make(chan wish, 1), task: r.Task, status: r.Status}
+	w := &worker{a: a, updates: make(chan taskUpdate, 1), task: r.Task, status: r.Status}
 	a.workers[r.Task.ID] = w
-	a.fence.want(r.Task)
+	a.fence.track(r.Task)
 	a.publish(r.Task.ID, r.Status)
 	a.wg.Go(func() { w.run(ctx) })
 }
@@ -397,7 +393,7 @@ func (a *Agent) forget(id string) {
 	delete(a.workers, id)
 	delete(a.fence.after, id)
 	if err := a.erase(id); err != nil {
-		a.log.Warn("a task's record stays", "task", id, "err", err)
+		a.log.Warn("cannot remove a task's record", "task", id, "err", err)
 	}
 	a.mu.Lock()
 	delete(a.statuses, id)
@@ -432,13 +428,13 @@ func (a *Agent) setNetworkErr(err error) {
 	a.mu.Lock()
 	a.netErr = err
 	a.mu.Unlock()
-	if err == nil { // the log hears of it, which may take its time
+	if err == nil { // Clear logs, which may block, so mu is not held
 		a.cfg.Health.Clear(health.DataPath, dataPath)
 	}
 }
 
-// Leave stops and removes every task's container and what the swarm built on
-// this host. It is for after Run has ended; a second call finishes a first.
+// Leave stops and removes the containers of all tasks, and the swarm's networks on this host. It must be
+// called after Run has returned. If it fails, another call completes the work.
 func (a *Agent) Leave(ctx context.Context) error {
 	records, err := a.load()
 	if err != nil {
@@ -448,7 +444,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 		a.cfg.Registries(nil)
 	}
 	tasks := map[string]*cluster.WantedTask{}
-	for id, w := range a.workers { // a full disk may have no record of them
+	for id, w := range a.workers { // their records may be missing if the disk was full
 		tasks[id] = w.task
 	}
 	for _, r := range records {
@@ -461,8 +457,8 @@ func (a *Agent) Leave(ctx context.Context) error {
 			if err := a.removeContainer(ctx, t); err != nil {
 				return fmt.Errorf("task %s: %w", id, err)
 			}
-			if err := a.giveBack(ctx, t); err != nil { // a plugin that is gone for good keeps nobody in a swarm
-				a.log.Warn("a cluster volume may be mounted still", "task", id, "err", err)
+			if err := a.unmountVolumes(ctx, t); err != nil { // a missing plugin must not prevent leaving the swarm
+				a.log.Warn("cannot unmount a cluster volume", "task", id, "err", err)
 			}
 			return a.erase(id)
 		})

@@ -31,7 +31,7 @@ func TestFakeConforms(t *testing.T) {
 	agenttest.Conform(t, rt, "image", func(id string, code int) { rt.Exit("conform-a", code) })
 }
 
-// node is an agent on a fake host, inside a bubble of fake time.
+// node is an agent on a fake host, inside a synctest bubble.
 type node struct {
 	t        *testing.T
 	dir      string
@@ -72,7 +72,7 @@ func (n *node) boot() {
 	}
 }
 
-// task returns a wanted task; change may make it another one.
+// task returns an assigned task, modified by change.
 func task(id string, desired cluster.State, change ...func(*cluster.WantedTask)) cluster.Item {
 	t := &cluster.WantedTask{
 		ID: id, Name: "web.1." + id, ServiceID: "svc", ServiceName: "web", ServiceLabels: map[string]string{"tier": "front"},
@@ -131,7 +131,7 @@ func TestLifeOfATask(t *testing.T) {
 		if st := n.is("t1", cluster.StateRunning, true, ""); st.Message != "started" || st.PID == 0 || st.At.IsZero() {
 			t.Errorf("%+v", st)
 		}
-		n.rt.Gone("web.1.t1") // nobody may be sent to it while it is cleared away
+		n.rt.Gone("web.1.t1") // it must get no requests during the cleanup
 		synctest.Wait()
 		n.is("t1", cluster.StateRunning, false, "")
 		n.rt.Exit("web.1.t1", 137)
@@ -213,7 +213,7 @@ func TestRemoveEndsAndRemoves(t *testing.T) {
 	})
 }
 
-func TestChangeOfMindWhilePulling(t *testing.T) {
+func TestDesiredStateChangesDuringPull(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.rt.Offer("big:1", nil)
 		n.rt.Delay("pull", time.Hour)
@@ -233,7 +233,7 @@ func TestPullThatStalls(t *testing.T) {
 		n.rt.Delay("pull", time.Hour)
 		n.assign(true, task("t1", cluster.StateRunning, func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Image = "big:1" }))
 		n.after(5 * time.Minute)
-		n.is("t1", cluster.StateRejected, false, "No such image: big:1 (pulling big:1: nothing came for 5m0s)")
+		n.is("t1", cluster.StateRejected, false, "No such image: big:1 (pulling big:1: no progress for 5m0s)")
 	})
 }
 
@@ -287,8 +287,7 @@ func TestPullWithCredentials(t *testing.T) {
 	})
 }
 
-// TestNewCredentialsReachATaskThatPulls: what its registry refuses meanwhile is asked for
-// again.
+// TestNewCredentialsReachATaskThatPulls: a pull that fails with the old credentials is retried.
 func TestNewCredentialsReachATaskThatPulls(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		as := func(user string) cluster.Item {
@@ -308,9 +307,9 @@ func TestNewCredentialsReachATaskThatPulls(t *testing.T) {
 	})
 }
 
-// TestCredentialsAreOnNoDisk: a daemon that starts in the middle of a pull goes on with it
-// once a manager has told it again what the registry is shown.
-func TestCredentialsAreOnNoDisk(t *testing.T) {
+// TestCredentialsAreNotStored: a daemon that restarts during a pull resumes it once a manager has sent the
+// registry credentials again.
+func TestCredentialsAreNotStored(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		auth, err := authconfig.Encode(registry.AuthConfig{Username: "me", Password: "secret"})
 		if err != nil {
@@ -329,7 +328,7 @@ func TestCredentialsAreOnNoDisk(t *testing.T) {
 		n.rt.Delay("pull", 0)
 		n.boot()
 		synctest.Wait()
-		n.is("t1", cluster.StatePreparing, false, "pulling mine:1 waits until a manager tells what its registry is shown")
+		n.is("t1", cluster.StatePreparing, false, "pulling mine:1 waits until a manager sends the registry credentials")
 		n.assign(true, wanted)
 		n.after(time.Minute)
 		n.is("t1", cluster.StateRunning, true, "")
@@ -398,7 +397,7 @@ func TestHealth(t *testing.T) {
 		n.rt.Delay("stop", 4*time.Second)
 		n.rt.Health("web.1.t1", container.Unhealthy)
 		synctest.Wait()
-		n.is("t1", cluster.StateRunning, false, "") // out of the balancers before it is told to stop
+		n.is("t1", cluster.StateRunning, false, "") // removed from the load balancers before the stop
 		n.after(4 * time.Second)
 		n.is("t1", cluster.StateFailed, false, "task: non-zero exit (143): unhealthy container")
 	})
@@ -429,9 +428,9 @@ func TestContainerRemovedByHand(t *testing.T) {
 	})
 }
 
-// TestANetworkHoldsUpItsOwnTasksAlone: one that cannot be set up delays neither the tasks in
-// others nor what the node is told next.
-func TestANetworkHoldsUpItsOwnTasksAlone(t *testing.T) {
+// TestBrokenNetworkBlocksOnlyItsTasks: a network that cannot be set up delays neither tasks in other networks
+// nor later assignments.
+func TestBrokenNetworkBlocksOnlyItsTasks(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		var nets []cluster.Item
 		in := map[string]func(*cluster.WantedTask){}
@@ -472,8 +471,8 @@ func TestNetworksComeFirst(t *testing.T) {
 	})
 }
 
-// TestWhatCameIsAccepted: a task that is to end, or to go, has first what waits for it.
-func TestWhatCameIsAccepted(t *testing.T) {
+// TestStopWaitsForPendingConnections: a task accepts its pending connections before it is stopped or removed.
+func TestStopWaitsForPendingConnections(t *testing.T) {
 	for _, desired := range []cluster.State{cluster.StateShutdown, cluster.StateRemove} {
 		l, err := net.Listen("tcp4", "127.0.0.1:0")
 		if err != nil {
@@ -530,7 +529,7 @@ func TestRestartOfTheDaemon(t *testing.T) {
 	})
 }
 
-func TestRestartInTheMiddle(t *testing.T) {
+func TestRestartDuringAStep(t *testing.T) {
 	for _, op := range []string{"create", "start", "stop"} {
 		t.Run(op, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *node) {

@@ -14,8 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
 )
 
-// BenchmarkTasks brings fifty tasks to RUNNING on a real engine, without a
-// network, and takes them away again.
+// BenchmarkTasks brings fifty tasks to RUNNING on a real engine, without a network, and removes them again.
 func BenchmarkTasks(b *testing.B) {
 	h := newHost(b)
 	a := agent.New(agent.Config{Dir: filepath.Join(h.root, "agent"), RunDir: filepath.Join(h.root, "agent-run"), Runtime: h, Network: &agenttest.Network{}, NodeID: "n1"})

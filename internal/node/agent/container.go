@@ -19,23 +19,23 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// request turns a task into the container it is to be, with Docker's meaning of
-// every field. What is not built is refused by name.
+// request converts a task to a request to create its container, with Docker's meaning of every field. If the
+// task uses an unsupported feature, the error names it.
 func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNetwork, node *swarm.NodeDescription) (engine.CreateRequest, error) {
 	req := engine.CreateRequest{Name: t.Name, Swarm: true}
 	cs := t.Spec.ContainerSpec
 	if err := refused(cs); err != nil {
 		return req, err
 	}
-	cfg, err := config(t, img, factsOf(t, node))
+	cfg, err := config(t, img, templateDataOf(t, node))
 	if err != nil {
 		return req, err
 	}
-	host, err := hostConfig(t, factsOf(t, node))
+	host, err := hostConfig(t, templateDataOf(t, node))
 	if err != nil {
 		return req, err
 	}
-	if err := grant(host, t, node); err != nil {
+	if err := grantPrivileges(host, t, node); err != nil {
 		return req, err
 	}
 	cfg.ExposedPorts, host.PortBindings, err = ports(t.HostPorts, t.Publishing)
@@ -50,12 +50,12 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 
 func refused(cs *swarm.ContainerSpec) error {
 	if p := cs.Privileges; p != nil && p.CredentialSpec != nil {
-		return errs.NotImplementedf("credential specs are Windows'")
+		return errs.NotImplementedf("credential specs are only supported on Windows")
 	}
 	return nil
 }
 
-func config(t *cluster.WantedTask, img Image, f *facts) (*container.Config, error) {
+func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Config, error) {
 	cs := t.Spec.ContainerSpec
 	env, err := f.env(cs.Env)
 	if err != nil {
@@ -88,8 +88,8 @@ func config(t *cluster.WantedTask, img Image, f *facts) (*container.Config, erro
 	return c, nil
 }
 
-// genericEnv tells a task what it was given of its node's generic resources:
-// DOCKER_RESOURCE_GPU=UUID1,UUID2, or how many.
+// genericEnv returns the variables that list the generic resources assigned to a task:
+// DOCKER_RESOURCE_GPU=UUID1,UUID2, or a count.
 func genericEnv(given []swarm.GenericResource) (env []string) {
 	values := map[string][]string{}
 	for _, r := range given {
@@ -105,8 +105,8 @@ func genericEnv(given []swarm.GenericResource) (env []string) {
 	return env
 }
 
-// labels are the service's for its containers, and those that say whose one is.
-func (f *facts) labels(t *cluster.WantedTask) (all map[string]string, err error) {
+// labels returns the container labels of the spec, and the labels that identify the task, service and node.
+func (f *templateData) labels(t *cluster.WantedTask) (all map[string]string, err error) {
 	all = maps.Clone(t.Spec.ContainerSpec.Labels)
 	if labels.Parse(all).LabelTemplates {
 		if all, err = f.values(all); err != nil {
@@ -122,7 +122,7 @@ func (f *facts) labels(t *cluster.WantedTask) (all map[string]string, err error)
 	all[cluster.LabelNodeID] = t.NodeID
 	all[cluster.LabelServiceID] = t.ServiceID
 	all[cluster.LabelServiceName] = t.ServiceName
-	if from := t.Publishing.From(); len(from) > 0 { // of ports of host mode, which the engine publishes
+	if from := t.Publishing.From(); len(from) > 0 { // for host-mode ports, which the engine publishes
 		words := make([]string, len(from))
 		for i, f := range from {
 			words[i] = f.String()
@@ -132,7 +132,7 @@ func (f *facts) labels(t *cluster.WantedTask) (all map[string]string, err error)
 	return all, nil
 }
 
-func hostConfig(t *cluster.WantedTask, f *facts) (*container.HostConfig, error) {
+func hostConfig(t *cluster.WantedTask, f *templateData) (*container.HostConfig, error) {
 	cs := t.Spec.ContainerSpec
 	own := slices.DeleteFunc(slices.Clone(cs.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeCluster }) // see volumes
 	mounts, err := f.mounts(own)
@@ -152,7 +152,7 @@ func hostConfig(t *cluster.WantedTask, f *facts) (*container.HostConfig, error) 
 	return h, nil
 }
 
-// extraHosts turns lines of hosts(5) into name:address.
+// extraHosts converts lines of hosts(5) to name:address.
 func extraHosts(lines []string) []string {
 	var all []string
 	for _, l := range lines {
@@ -232,8 +232,8 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 	return c
 }
 
-// ports turns host-mode ports into what the engine binds. One without a number
-// is bound to any, one without an address to all.
+// ports converts host-mode ports to the engine's port bindings. Without a published port, any free port is
+// bound. Without an address, all addresses are bound.
 func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSet, network.PortMap, error) {
 	exposed, bindings := network.PortSet{}, network.PortMap{}
 	for _, p := range wanted {
@@ -257,8 +257,8 @@ func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSe
 	return exposed, bindings, nil
 }
 
-// attachments returns the network mode and the places in networks. A task
-// without networks is in the host's bridge, as Docker's is.
+// attachments returns the network mode and the endpoints. As in Docker, a task without networks is attached to
+// the default bridge.
 func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) (container.NetworkMode, map[string]*network.EndpointSettings) {
 	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true
 	endpoints := map[string]*network.EndpointSettings{}
@@ -267,9 +267,9 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) 
 		name := n.ID
 		ep := &network.EndpointSettings{Aliases: at.Aliases, DriverOpts: driverOpts(t.Spec.Networks, at.NetworkID)}
 		if n.Driver != overlay {
-			name = n.Name // a network of the host's own
+			name = n.Name // a local network of the host
 			if n.ConfigFrom != "" {
-				ep.Aliases = append(slices.Clone(at.Aliases), t.ServiceName) // no other host knows it there
+				ep.Aliases = append(slices.Clone(at.Aliases), t.ServiceName) // the service name resolves on this host only
 			}
 		} else if at.Addr.IsValid() {
 			ep.IPAMConfig = &network.EndpointIPAMConfig{IPv4Address: at.Addr}
@@ -285,7 +285,7 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) 
 	return mode, endpoints
 }
 
-// driverOpts are what a service asks of a network's driver for its tasks alone.
+// driverOpts returns the driver options of a service's attachment to a network.
 func driverOpts(asked []swarm.NetworkAttachmentConfig, id string) map[string]string {
 	i := slices.IndexFunc(asked, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == id })
 	if i < 0 {

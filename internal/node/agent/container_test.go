@@ -124,7 +124,7 @@ func TestImageEnvTemplates(t *testing.T) {
 	}
 }
 
-func TestWhatIsRefused(t *testing.T) {
+func TestInvalidSpecsAreRefused(t *testing.T) {
 	for _, c := range []struct {
 		change func(*cluster.WantedTask)
 		want   string
@@ -147,15 +147,15 @@ func TestWhatIsRefused(t *testing.T) {
 
 func TestBoundPorts(t *testing.T) {
 	have := network.PortMap{network.MustParsePort("80/tcp"): {{HostPort: "8080"}}, network.MustParsePort("53/udp"): {{HostPort: "40001"}}}
-	got := bound([]swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080, Protocol: "tcp"}, {TargetPort: 53, Protocol: "udp"}, {TargetPort: 99, Protocol: "tcp"}}, have)
+	got := boundPorts([]swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080, Protocol: "tcp"}, {TargetPort: 53, Protocol: "udp"}, {TargetPort: 99, Protocol: "tcp"}}, have)
 	want := []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080, Protocol: "tcp"}, {TargetPort: 53, PublishedPort: 40001, Protocol: "udp"}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// TestRights: the host has the last word on what a task gets of it.
-func TestRights(t *testing.T) {
+// TestPrivileges: a task only gets the privileges that the host allows.
+func TestPrivileges(t *testing.T) {
 	task := wanted(func(w *cluster.WantedTask) {
 		w.Spec.ContainerSpec.Labels = map[string]string{"skep.privileged": "true", "skep.devices": "/dev/fuse", "skep.ipc": "host"}
 		w.Generic = []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "acme.com/gpu", Value: "u1"}}}

@@ -12,30 +12,30 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
 
-// record is what is kept of a task on disk.
+// record is the state of a task on disk.
 type record struct {
 	Task   *cluster.WantedTask
 	Status cluster.Status
 	Steps  []cluster.Step `json:",omitempty"`
 }
 
-// validID reports whether an id may be a file's name: up to 64 small letters and digits.
+// validID reports whether id is safe as a file name: up to 64 lower-case letters and digits.
 func validID(id string) bool {
 	return id != "" && len(id) <= 64 && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
 func (a *Agent) file(id string) string { return filepath.Join(a.cfg.Dir, "tasks", id+".json") }
 
-// withheld stands on disk for what a registry is shown: only the managers keep that.
-const withheld = "-"
+// redactedAuth replaces registry credentials on disk, because only managers store them.
+const redactedAuth = "-"
 
-// save writes a task down. It is not synced: what a power cut takes back is what
-// the power cut has ended anyway.
+// save writes a task's record. It does not sync, because a power failure that loses the record also ends the
+// container.
 func (a *Agent) save(r record) error {
 	r.Steps = a.trail.of(r.Task.ID)
 	if r.Task.RegistryAuth != "" {
 		task := *r.Task
-		task.RegistryAuth, r.Task = withheld, &task
+		task.RegistryAuth, r.Task = redactedAuth, &task
 	}
 	raw, err := json.Marshal(r)
 	if err != nil {
@@ -51,10 +51,10 @@ func (a *Agent) save(r record) error {
 	if faultfs.Rename(path+".new", path) == nil {
 		return nil
 	}
-	return errors.Join(faultfs.RemoveAll(path), faultfs.Rename(path+".new", path)) // it is no file
+	return errors.Join(faultfs.RemoveAll(path), faultfs.Rename(path+".new", path)) // path is not a regular file
 }
 
-// erase forgets a task and its payloads.
+// erase removes a task's record and its payloads.
 func (a *Agent) erase(id string) error {
 	err := faultfs.Remove(a.file(id))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,8 +63,8 @@ func (a *Agent) erase(id string) error {
 	return errors.Join(err, faultfs.RemoveAll(a.payloadDir(id)))
 }
 
-// load returns the tasks on disk. One that cannot be read is left where it is:
-// the manager's complete set brings it again.
+// load returns the tasks on disk. It skips unreadable records, because the manager's next complete assignment
+// includes those tasks again.
 func (a *Agent) load() ([]record, error) {
 	entries, err := os.ReadDir(filepath.Join(a.cfg.Dir, "tasks"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -88,7 +88,7 @@ func (a *Agent) load() ([]record, error) {
 			err = errors.New("incomplete record")
 		}
 		if err != nil {
-			a.log.Warn("a task's record is left alone", "task", id, "err", err)
+			a.log.Warn("ignoring an unreadable task record", "task", id, "err", err)
 			continue
 		}
 		all = append(all, r)

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// Host is the Runtime of a real host: its engine and its images.
+// Host implements Runtime with a real engine and image store.
 type Host struct {
 	Engine *engine.Engine
 	Events *eventbus.Bus // the engine's
@@ -78,19 +78,19 @@ func (h Host) Inspect(ctx context.Context, ref string) (Container, error) {
 	return c, nil
 }
 
-// Changed implements Runtime. The container's end comes from Wait; its health,
-// if it has any, and its return after a restart by hand from the engine's events.
+// Changed implements Runtime. It learns of the container's exit from Wait, and of health changes and manual
+// restarts from the engine's events.
 func (h Host) Changed(ctx context.Context, ref string, last Container) (Container, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	since := time.Now()
-	ended := make(chan struct{}) // closed when the listener is
-	told := make(chan struct{}, 1)
+	ended := make(chan struct{}) // closed when the listener has returned
+	changed := make(chan struct{}, 1)
 	if last.Health == "" && !last.Gone {
 		close(ended)
 	} else {
 		go func() {
 			defer close(ended)
-			h.events(ctx, last.ID, since, told)
+			h.events(ctx, last.ID, since, changed)
 		}()
 	}
 	defer func() { cancel(); <-ended }()
@@ -99,7 +99,7 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 		return Container{}, err
 	}
 	for {
-		// Before the state: of a run that begins in between, the end is told again.
+		// Call Gone before Inspect: if a new run starts in between, the last exit is only reported again.
 		gone, err := h.Engine.Gone(ref)
 		if err != nil {
 			return Container{}, err
@@ -107,7 +107,7 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 		c, err := h.Inspect(ctx, ref)
 		select {
 		case <-gone:
-			c.Gone, gone = true, nil // what is left to wait for is the end of the clearing
+			c.Gone, gone = true, nil // only the cleanup is left to wait for
 		default:
 		}
 		if err != nil || !c.same(last) {
@@ -120,7 +120,7 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 			if ctx.Err() != nil {
 				return Container{}, context.Cause(ctx)
 			}
-		case <-told:
+		case <-changed:
 		case <-ctx.Done():
 			return Container{}, context.Cause(ctx)
 		}

@@ -14,11 +14,11 @@ import (
 	"github.com/skep-dev/skep/internal/template"
 )
 
-// facts are what the templates of one task are filled in with.
-type facts template.Task
+// templateData is the data for the templates of one task.
+type templateData template.Task
 
-func factsOf(t *cluster.WantedTask, node *swarm.NodeDescription) *facts {
-	f := &facts{}
+func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templateData {
+	f := &templateData{}
 	f.Service.ID, f.Service.Name, f.Service.Labels = t.ServiceID, t.ServiceName, t.ServiceLabels
 	f.Node.ID, f.Node.Hostname = t.NodeID, node.Hostname
 	f.Node.Platform.Architecture, f.Node.Platform.OS = node.Platform.Architecture, node.Platform.OS
@@ -29,7 +29,7 @@ func factsOf(t *cluster.WantedTask, node *swarm.NodeDescription) *facts {
 	return f
 }
 
-func (f *facts) expand(s string) (string, error) {
+func (f *templateData) expand(s string) (string, error) {
 	if !strings.Contains(s, "{{") {
 		return s, nil
 	}
@@ -41,7 +41,7 @@ func (f *facts) expand(s string) (string, error) {
 }
 
 // env expands the values of variables.
-func (f *facts) env(values []string) ([]string, error) {
+func (f *templateData) env(values []string) ([]string, error) {
 	var all []string
 	for _, v := range values {
 		name, value, ok := strings.Cut(v, "=")
@@ -58,7 +58,7 @@ func (f *facts) env(values []string) ([]string, error) {
 }
 
 // mounts expands sources, targets, and the labels and driver options of volumes.
-func (f *facts) mounts(mounts []mount.Mount) ([]mount.Mount, error) {
+func (f *templateData) mounts(mounts []mount.Mount) ([]mount.Mount, error) {
 	all := slices.Clone(mounts)
 	for i := range all {
 		m := &all[i]
@@ -89,7 +89,7 @@ func (f *facts) mounts(mounts []mount.Mount) ([]mount.Mount, error) {
 	return all, nil
 }
 
-func (f *facts) values(in map[string]string) (map[string]string, error) {
+func (f *templateData) values(in map[string]string) (map[string]string, error) {
 	out := maps.Clone(in)
 	for k, v := range in {
 		expanded, err := f.expand(v)

@@ -11,9 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs/filestest"
 )
 
-// TestATaskIsWrittenDownWholeOrNot whichever call on the disk fails: a restart
-// finds it as it was or as it is, and it can be written once the disk is well.
-func TestATaskIsWrittenDownWholeOrNot(t *testing.T) {
+// TestSaveIsAtomic: whichever file operation fails, a restart finds the old or the new record, and a save
+// succeeds once the disk works again.
+func TestSaveIsAtomic(t *testing.T) {
 	dir := t.TempDir()
 	filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
 		home, err := os.MkdirTemp(dir, "")

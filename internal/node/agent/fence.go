@@ -8,11 +8,11 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// Connected says whether a manager answers this node. It never waits.
+// Connected records whether this node is connected to a manager. It never blocks.
 func (a *Agent) Connected(yes bool) {
 	a.cfg.Network.Connected(yes)
 	select {
-	case <-a.link: // what Run has not read yet is overtaken
+	case <-a.link: // replace an unread value
 	default:
 	}
 	select {
@@ -21,14 +21,15 @@ func (a *Agent) Connected(yes bool) {
 	}
 }
 
-// fence is what Run knows of a node that is cut off, and of the tasks that end for it.
+// fence tracks how long the node has been disconnected from the managers, and which tasks must then stop. Run
+// owns it.
 type fence struct {
-	cut   time.Time                // zero: a manager answers
-	after map[string]time.Duration // by task; only of those that have the label
+	cut   time.Time                // zero while a manager is connected
+	after map[string]time.Duration // timeouts by task, for tasks with the fence label
 }
 
-// want notes how long a task may run on alone.
-func (f *fence) want(t *cluster.WantedTask) {
+// track records how long a task may keep running without a manager.
+func (f *fence) track(t *cluster.WantedTask) {
 	if d := labels.Parse(t.ServiceLabels).Fence; d > 0 {
 		f.after[t.ID] = d
 	} else {
@@ -36,8 +37,8 @@ func (f *fence) want(t *cluster.WantedTask) {
 	}
 }
 
-// told takes in whether a manager answers.
-func (f *fence) told(connected bool, now time.Time) {
+// setConnected records whether a manager is connected.
+func (f *fence) setConnected(connected bool, now time.Time) {
 	switch {
 	case connected:
 		f.cut = time.Time{}
@@ -46,7 +47,7 @@ func (f *fence) told(connected bool, now time.Time) {
 	}
 }
 
-// due returns when the next task is to end, nil for never.
+// due returns a channel that fires when the next task must stop, or nil if none must.
 func (f *fence) due() <-chan time.Time {
 	if f.cut.IsZero() || len(f.after) == 0 {
 		return nil
@@ -60,8 +61,8 @@ func (f *fence) due() <-chan time.Time {
 
 const maxWait = 24 * time.Hour
 
-// over takes out the tasks that have run alone for too long.
-func (f *fence) over(now time.Time) (ids []string) {
+// takeExpired removes and returns the tasks that have run without a manager for too long.
+func (f *fence) takeExpired(now time.Time) (ids []string) {
 	for id, d := range f.after {
 		if !f.cut.IsZero() && now.Sub(f.cut) >= d {
 			ids = append(ids, id)
@@ -71,10 +72,10 @@ func (f *fence) over(now time.Time) (ids []string) {
 	return ids
 }
 
-// end ends tasks that the managers may have running elsewhere by now.
-func (a *Agent) end(ids []string) {
+// stopFenced stops tasks that the managers may have replaced on other nodes by now.
+func (a *Agent) stopFenced(ids []string) {
 	for _, id := range ids {
-		a.log.Warn("no manager answers: the task ends, as its service wants", "task", id, "since", a.fence.cut)
-		a.send(id, wish{cut: fmt.Sprintf("no manager has answered this node since %s (%s)", a.fence.cut.UTC().Format(time.TimeOnly), labels.Fence)})
+		a.log.Warn("no manager is reachable: stopping the task because of its service's fence label", "task", id, "since", a.fence.cut)
+		a.send(id, taskUpdate{cut: fmt.Sprintf("no manager has answered this node since %s (%s)", a.fence.cut.UTC().Format(time.TimeOnly), labels.Fence)})
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// TestFence: a node that is cut off ends what wants that, once its time is over, and
-// nothing else; also when it was started anew meanwhile.
+// TestFence: a disconnected node stops the tasks with the fence label after their timeout, and no others, even
+// if the daemon was restarted in between.
 func TestFence(t *testing.T) {
 	fenced := func(w *cluster.WantedTask) { w.ServiceLabels = map[string]string{labels.Fence: "30s"} }
 	const why = "no manager has answered this node since 00:01:49 (skep.fence)"
@@ -26,7 +26,7 @@ func TestFence(t *testing.T) {
 		n.is("t1", cluster.StateRunning, true, "")
 		n.a.Connected(false)
 		n.after(20 * time.Second)
-		n.a.Connected(false) // another try that failed
+		n.a.Connected(false) // another failed attempt
 		n.after(9 * time.Second)
 		n.is("t1", cluster.StateRunning, true, "")
 		n.after(time.Second)

@@ -25,8 +25,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
-// host is a real engine with one image, sleeper: it runs until it is told to
-// end, with code 3 on SIGUSR1.
+// host is a real engine with one image, sleeper, which runs until it is signaled. It exits with code 3 on
+// SIGUSR1.
 type host struct {
 	agent.Host
 	t     testing.TB
@@ -127,8 +127,8 @@ func TestHostConforms(t *testing.T) {
 	})
 }
 
-// The agent with real containers: a loss, a health check, and restarts of the
-// daemon that no container notices.
+// TestAgentOnAHost runs the agent with real containers: a lost container, a health check, and daemon restarts
+// that do not affect containers.
 func TestAgentOnAHost(t *testing.T) {
 	h := newHost(t)
 	ctx := t.Context()
@@ -192,7 +192,7 @@ func TestAgentOnAHost(t *testing.T) {
 		t.Errorf("the restart was noticed: %+v, before %+v", after, before)
 	}
 
-	// A user restarts a task's container: the task goes on in it.
+	// A user restarts a task's container: the task keeps running in it.
 	none0 := 0
 	if err := h.Engine.Restart(ctx, "web.1.plain", engine.StopOptions{Timeout: &none0}); err != nil {
 		t.Fatal(err)
@@ -231,7 +231,7 @@ func TestAgentOnAHost(t *testing.T) {
 	if st.Err != "task: non-zero exit (137)" {
 		t.Errorf("%+v", st)
 	}
-	// It will be replaced: started again by hand there would be two.
+	// The task will be replaced, so a manual start would result in two containers.
 	for name, begin := range map[string]func() error{
 		"start":   func() error { return h.Engine.Start(ctx, "web.1.plain") },
 		"restart": func() error { return h.Engine.Restart(ctx, "web.1.plain", engine.StopOptions{}) },

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	// listenWait bounds how long a task without a health check is given to listen on
-	// the TCP ports that its service publishes, before it counts as running.
+	// listenWait is how long a task without a health check may take to listen on the TCP ports that its
+	// service publishes. After that, it counts as running anyway.
 	listenWait = 2 * time.Second
-	// acceptWait bounds how long a task's end waits for it to accept connections.
+	// acceptWait is how long a stop waits for the task to accept pending connections.
 	acceptWait = time.Second
 )
 
-// awaitListener returns once the container's process listens on the ports, its
-// time is up, or it cannot be told. A process is there well before it listens:
-// without this the first connections to a new task are refused.
+// awaitListener waits until the container's process listens on the ports, listenWait has passed, or its
+// sockets cannot be read. A process starts well before it listens, so the first connections to a new task
+// would otherwise be refused.
 func awaitListener(ctx context.Context, pid int, ports []uint32) {
 	if len(ports) == 0 || pid <= 0 {
 		return
@@ -33,9 +33,9 @@ func awaitListener(ctx context.Context, pid int, ports []uint32) {
 	})
 }
 
-// awaitAccepted returns once no connection waits for the container's process to accept
-// it, its time is up, or it cannot be told. What waits when a process ceases to listen,
-// as most do when they are told to end, is reset by the kernel.
+// awaitAccepted waits until the container's accept queues are empty, acceptWait has passed, or its sockets
+// cannot be read. Most processes close their listeners on the stop signal, and the kernel then resets the
+// queued connections.
 func awaitAccepted(ctx context.Context, pid int) {
 	if pid <= 0 {
 		return
@@ -46,9 +46,9 @@ func awaitAccepted(ctx context.Context, pid int) {
 	})
 }
 
-// await looks until it is done, or the time is up.
-func await(ctx context.Context, most time.Duration, done func() bool) {
-	ctx, cancel := context.WithTimeout(ctx, most)
+// await polls done until it returns true or the timeout has passed.
+func await(ctx context.Context, timeout time.Duration, done func() bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -61,9 +61,8 @@ func await(ctx context.Context, most time.Duration, done func() bool) {
 	}
 }
 
-// listening returns the TCP ports that are listened on in a process's network
-// namespace, and how many connections to each are not accepted yet, as the kernel's
-// tables tell (proc(5), /proc/net/tcp).
+// listening returns the listening TCP ports in a process's network namespace, each with the number of
+// connections that are not accepted yet. See /proc/net/tcp in proc(5).
 func listening(pid int) (map[uint32]int, error) {
 	open := map[uint32]int{}
 	for _, table := range []string{"tcp", "tcp6"} {
@@ -76,23 +75,23 @@ func listening(pid int) (map[uint32]int, error) {
 		}
 		sc := bufio.NewScanner(f)
 		for sc.Scan() {
-			const local, state, queues, again = 1, 3, 4, 6
+			const local, state, queues, retransmits = 1, 3, 4, 6
 			cols := strings.Fields(sc.Text())
-			if len(cols) <= again {
+			if len(cols) <= retransmits {
 				continue
 			}
 			_, hex, _ := strings.Cut(cols[local], ":")
 			port, err := strconv.ParseUint(hex, 16, 16)
 			if err != nil {
-				continue // the headline
+				continue // the header
 			}
 			switch cols[state] {
 			case "0A": // LISTEN
 				_, hex, _ = strings.Cut(cols[queues], ":")
 				waiting, _ := strconv.ParseUint(hex, 16, 31)
 				open[uint32(port)] += int(waiting)
-			case "03": // SYN_RECV; who has not answered for a second may never do so
-				if strings.Trim(cols[again], "0") == "" {
+			case "03": // SYN_RECV; after a retransmission, the client may never answer
+				if strings.Trim(cols[retransmits], "0") == "" {
 					open[uint32(port)]++
 				}
 			}

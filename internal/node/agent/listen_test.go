@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestListeningTellsWhatIsOpen(t *testing.T) {
+func TestListeningReportsOpenPorts(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -21,10 +21,10 @@ import (
 	"github.com/skep-dev/skep/internal/template"
 )
 
-// payloadDir is where the files of a task's secrets and configs are.
+// payloadDir returns the directory with the files of a task's secrets and configs.
 func (a *Agent) payloadDir(task string) string { return filepath.Join(a.cfg.RunDir, "payloads", task) }
 
-// payload is one file that a task wants in its container.
+// payload is a secret or config that is mounted as a file in a task's container.
 type payload struct {
 	target   string
 	secret   string // the name of its file, if it is a secret
@@ -33,14 +33,14 @@ type payload struct {
 	data     []byte
 }
 
-// payloads writes a task's secrets and configs and returns their mounts, and the file
-// with those that are variables, "" if there are none.
+// payloads writes a task's secrets and configs, and returns their mounts. env is the file with the secrets
+// that are passed as environment variables, or "" if there are none.
 func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []mount.Mount, env string, err error) {
-	kept, err := a.ask(ctx, t)
+	provided, err := a.fetchProvided(ctx, t)
 	if err != nil {
 		return nil, "", err
 	}
-	files, err := a.payloadsOf(t, kept)
+	files, err := a.payloadsOf(t, provided)
 	if err != nil || len(files) == 0 {
 		return nil, "", err
 	}
@@ -49,7 +49,7 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 		return nil, "", err
 	}
 	dir := a.payloadDir(t.ID)
-	if err := os.RemoveAll(dir); err != nil { // of a try that was cut off
+	if err := os.RemoveAll(dir); err != nil { // left by an interrupted attempt
 		return nil, "", err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -69,17 +69,16 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 	return mounts, env, err
 }
 
-// maxVariable is what Linux lets a program have in one variable, its name and the end
-// included.
+// maxVariable is Linux's limit for one environment variable, including its name and the final NUL.
 const maxVariable = 128 << 10
 
-// variables makes what the engine reads as variables of the secrets that are to be some.
-// As where a shell reads a file, the newlines at the end are none of the value.
+// variables returns the engine's environment file for the secrets that are passed as variables. Trailing
+// newlines are removed, as in a shell's command substitution.
 func variables(wanted []labels.SecretVar, files []payload) (all []byte, err error) {
 	for _, v := range wanted {
 		i := slices.IndexFunc(files, func(f payload) bool { return f.secret == v.Target })
 		if i < 0 {
-			return nil, errs.Invalidf("the variable %s is to hold the secret %s, which the task does not have", v.Name, v.Target)
+			return nil, errs.Invalidf("the variable %s refers to the secret %s, which the task does not have", v.Name, v.Target)
 		}
 		value := bytes.TrimRight(files[i].data, "\r\n")
 		if bytes.IndexByte(value, 0) >= 0 {
@@ -122,19 +121,19 @@ func ownerID(s string) (int, error) {
 	return int(n), nil
 }
 
-// provision is what a plugin was asked for: a secret, for tasks of a service that were
-// made alike. An update, also one that is forced, asks anew.
-type provision struct {
+// providedKey is the cache key of a plugin's secret. The tasks of a service share the value until a forced
+// update.
+type providedKey struct {
 	secret, service string
 	forced          uint64
 }
 
-// ask returns what the task's secrets hold that plugins keep, by the secrets' ids. What a
-// plugin does not want to be used again is for this task alone.
-func (a *Agent) ask(ctx context.Context, t *cluster.WantedTask) (map[string][]byte, error) {
-	kept := map[string][]byte{}
+// fetchProvided returns the values of the task's secrets that plugins provide, by secret ID. A value is not
+// cached if the plugin forbids its reuse.
+func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[string][]byte, error) {
+	provided := map[string][]byte{}
 	for _, ref := range t.Spec.ContainerSpec.Secrets {
-		of := provision{ref.SecretID, t.ServiceID, t.Spec.ForceUpdate}
+		of := providedKey{ref.SecretID, t.ServiceID, t.Spec.ForceUpdate}
 		a.mu.Lock()
 		s, known := a.secrets[ref.SecretID], a.provided[of]
 		a.mu.Unlock()
@@ -143,36 +142,36 @@ func (a *Agent) ask(ctx context.Context, t *cluster.WantedTask) (map[string][]by
 		}
 		if known == nil {
 			if a.cfg.Provided == nil {
-				return nil, errs.Unavailablef("secret %s: no manager can be asked for it", ref.SecretName)
+				return nil, errs.Unavailablef("secret %s: no manager is available to provide it", ref.SecretName)
 			}
-			said, err := a.cfg.Provided(ctx, t.ID, ref.SecretID)
+			answer, err := a.cfg.Provided(ctx, t.ID, ref.SecretID)
 			if err != nil {
 				return nil, fmt.Errorf("secret %s: %w", ref.SecretName, err)
 			}
-			if known = said.Data; !said.Once {
+			if known = answer.Data; !answer.Once {
 				a.mu.Lock()
-				maps.DeleteFunc(a.provided, func(p provision, _ []byte) bool { // what earlier updates were told
+				maps.DeleteFunc(a.provided, func(p providedKey, _ []byte) bool { // values of earlier updates
 					return p.secret == of.secret && p.service == of.service
 				})
 				a.provided[of] = known
 				a.mu.Unlock()
 			}
 		}
-		kept[ref.SecretID] = known
+		provided[ref.SecretID] = known
 	}
-	return kept, nil
+	return provided, nil
 }
 
-// payloadsOf collects what the task refers to; kept is what plugins keep of it. A secret
-// that has not come yet may still come.
-func (a *Agent) payloadsOf(t *cluster.WantedTask, kept map[string][]byte) ([]payload, error) {
+// payloadsOf returns the secrets and configs that the task refers to. provided has the values from plugins. A
+// missing secret is a temporary error, because it may still arrive.
+func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([]payload, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	fill := func(driver *swarm.Driver, data []byte) ([]byte, error) {
 		if driver == nil {
 			return data, nil
 		}
-		return a.filled(t, kept, data)
+		return a.expandPayload(t, provided, data)
 	}
 	var all []payload
 	for _, ref := range t.Spec.ContainerSpec.Secrets {
@@ -183,7 +182,7 @@ func (a *Agent) payloadsOf(t *cluster.WantedTask, kept map[string][]byte) ([]pay
 		if ref.File == nil {
 			return nil, errs.Invalidf("secret %s: target file is missing", ref.SecretName)
 		}
-		data, err := fill(s.Spec.Templating, dataOf(s, kept))
+		data, err := fill(s.Spec.Templating, dataOf(s, provided))
 		if err != nil {
 			return nil, errs.Invalidf("failed to expand templated secret %s: %s", ref.SecretName, err)
 		}
@@ -208,16 +207,16 @@ func (a *Agent) payloadsOf(t *cluster.WantedTask, kept map[string][]byte) ([]pay
 	return all, nil
 }
 
-// filled fills in a secret or config that is a template. It can hold the task's other
-// ones, as they are before they are filled in, and its variables. a.mu is held.
-func (a *Agent) filled(t *cluster.WantedTask, kept map[string][]byte, data []byte) ([]byte, error) {
+// expandPayload expands a templated secret or config. The template can refer to the task's variables and to
+// its other secrets and configs, which are inserted unexpanded. a.mu must be held.
+func (a *Agent) expandPayload(t *cluster.WantedTask, provided map[string][]byte, data []byte) ([]byte, error) {
 	node := a.cfg.Describe()
-	f, cs := factsOf(t, &node), t.Spec.ContainerSpec
+	f, cs := templateDataOf(t, &node), t.Spec.ContainerSpec
 	text, err := template.ForPayload(string(data), template.Sources{
 		Secret: func(target string) (string, error) {
 			for _, ref := range cs.Secrets {
 				if s := a.secrets[ref.SecretID]; s != nil && ref.File != nil && ref.File.Name == target {
-					return string(dataOf(s, kept)), nil
+					return string(dataOf(s, provided)), nil
 				}
 			}
 			return "", errs.NotFoundf("secret target %s not found", target)
@@ -246,10 +245,10 @@ func (a *Agent) filled(t *cluster.WantedTask, kept map[string][]byte, data []byt
 	return []byte(out), err
 }
 
-// dataOf is what a secret holds, whoever keeps it.
-func dataOf(s *cluster.Secret, kept map[string][]byte) []byte {
+// dataOf returns a secret's value, from its plugin or its spec.
+func dataOf(s *cluster.Secret, provided map[string][]byte) []byte {
 	if s.Spec.Driver != nil {
-		return kept[s.ID]
+		return provided[s.ID]
 	}
 	return s.Spec.Data
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// TestPayloadTemplates: a secret or config made with --template-driver holds what
-// Docker's placeholders say of this task.
+// TestPayloadTemplates: Docker's placeholders are expanded for the task in a secret or config that was created
+// with --template-driver.
 func TestPayloadTemplates(t *testing.T) {
 	golang := &swarm.Driver{Name: "golang"}
 	a := &Agent{

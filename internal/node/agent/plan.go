@@ -8,17 +8,17 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// step is what a worker does next about its task.
+// step is the next action of a worker.
 type step int
 
 const (
-	idle    step = iota // nothing until something else is wanted
-	prepare             // fetch the image, make the container
+	idle    step = iota // wait until the desired state changes
+	prepare             // pull the image, create the container
 	start               // start it and wait until it is healthy
-	watch               // wait for its end
-	stop                // end it
-	remove              // end it and take it away
-	release             // it has ended: give back its volumes
+	watch               // wait until it exits
+	stop                // stop it
+	remove              // stop and remove it
+	release             // the task has ended: unmount its volumes
 	done                // forget the task
 )
 
@@ -26,9 +26,8 @@ func (s step) String() string {
 	return [...]string{"idle", "prepare", "start", "watch", "stop", "remove", "release", "done"}[s]
 }
 
-// next says what to do about a task: from what is wanted of it (gone: it is not
-// mentioned any more), how far it has come, and whether its container has been
-// removed.
+// next returns the next step for a task, given its desired state, its status, and whether its container has
+// been removed. gone means that the task is no longer assigned to this node.
 func next(desired cluster.State, gone bool, st cluster.Status, removed bool) step {
 	have := st.State
 	switch {
@@ -52,7 +51,7 @@ func next(desired cluster.State, gone bool, st cluster.Status, removed bool) ste
 	return watch
 }
 
-// exitError is a task's end with another exit code than 0, in Docker's words.
+// exitError describes the failure of a task's container, with Docker's text.
 type exitError struct {
 	code  int
 	cause string
@@ -68,7 +67,7 @@ func (e exitError) Error() string {
 	return fmt.Sprintf("task: non-zero exit (%d)", e.code)
 }
 
-// ended turns a container's end into a status.
+// ended returns the status of a task whose container has exited.
 func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	st.Serving, st.ExitCode, st.PID = false, c.ExitCode, 0
 	if c.ExitCode == 0 && cause == "" {
@@ -85,7 +84,7 @@ func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	return st
 }
 
-// outOfMemory says why the kernel killed a container.
+// outOfMemory returns the message for a container that the OOM killer has killed.
 func outOfMemory(limit int64) string {
 	if limit == 0 {
 		return "out of memory: the host had none left, and the container has no limit"
@@ -93,8 +92,7 @@ func outOfMemory(limit int64) string {
 	return "out of memory: it needed more than its limit of " + units.BytesSize(float64(limit))
 }
 
-// failed turns an error that will not pass into a status: before the start the
-// node refuses the task, afterwards the task has failed.
+// failed returns the status after a permanent error: REJECTED before the start, FAILED after it.
 func failed(st cluster.Status, err error) cluster.Status {
 	st.Serving, st.Err = false, err.Error()
 	if st.State < cluster.StateStarting {

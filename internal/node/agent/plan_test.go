@@ -51,7 +51,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-func TestEndedInDockersWords(t *testing.T) {
+func TestExitStatusHasDockersText(t *testing.T) {
 	for _, c := range []struct {
 		c     Container
 		cause string

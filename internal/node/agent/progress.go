@@ -7,24 +7,24 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 )
 
-// progress sums up how a pull comes along, for the task's message.
+// progress sums up the progress of a pull, for the task's message.
 type progress struct {
-	layers map[string]*jsonstream.Progress
-	said   time.Time
+	layers   map[string]*jsonstream.Progress
+	reported time.Time
 }
 
-const sayEvery = 2 * time.Second
+const reportEvery = 2 * time.Second
 
-// add takes in one message and returns what to say, or "" when it is too soon.
+// add records a message. It returns the text to report, or "" if the last report was too recent.
 func (p *progress) add(m jsonstream.Message, now time.Time) string {
 	if m.Progress == nil || m.Progress.Total <= 0 || m.ID == "" {
 		return ""
 	}
 	p.layers[m.ID] = m.Progress
-	if now.Sub(p.said) < sayEvery {
+	if now.Sub(p.reported) < reportEvery {
 		return ""
 	}
-	p.said = now
+	p.reported = now
 	var have, all int64
 	for _, l := range p.layers {
 		have += l.Current

@@ -11,52 +11,51 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// Runtime is what the agent asks of the container engine and the image store.
-// A ref is a container's name or id. An unknown image or container is
-// errdefs.ErrNotFound; errdefs.ErrUnavailable is tried again, other errors are
-// the task's end.
+// Runtime is the part of the container engine and the image store that the agent uses. A ref is a container's
+// name or ID. An unknown image or container is errdefs.ErrNotFound. The agent retries after
+// errdefs.ErrUnavailable; other errors fail the task.
 type Runtime interface {
 	// Image returns an image that is present on this host.
 	Image(ctx context.Context, ref string) (Image, error)
 	// Pull fetches an image from its registry, with the credentials if there are any.
 	Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress func(jsonstream.Message)) error
-	// Create makes a container. A name that is taken is errdefs.ErrConflict.
+	// Create creates a container. If the name is in use, it returns errdefs.ErrConflict.
 	Create(ctx context.Context, req engine.CreateRequest) (id string, err error)
 	Inspect(ctx context.Context, ref string) (Container, error)
-	// Start starts a container; a running one is left alone.
+	// Start starts a container. It does nothing if the container is running.
 	Start(ctx context.Context, ref string) error
-	// Stop ends a container within the seconds given (nil: its own) and returns
-	// when it has ended. One that does not run is left alone.
+	// Stop stops a container and waits until it has exited. timeout is in seconds; if it is nil, the
+	// container's own is used. Stop does nothing if the container is not running.
 	Stop(ctx context.Context, ref string, timeout *int) error
-	// Remove takes away a container and its anonymous volumes, running or not.
+	// Remove removes a container, even a running one, and its anonymous volumes.
 	Remove(ctx context.Context, ref string) error
-	// Changed returns the container once its state, health or process is not as in last.
+	// Changed waits until the container's state, health or process differs from last, and returns it.
 	Changed(ctx context.Context, ref string, last Container) (Container, error)
 }
 
-// Image is what the agent wants to know of an image.
+// Image is the part of an image's configuration that the agent uses.
 type Image struct {
 	Env    []string
 	Labels map[string]string
 }
 
-// Container is what the agent wants to know of a container.
+// Container is the part of a container's state that the agent uses.
 type Container struct {
 	ID     string
 	Labels map[string]string
 	State  container.ContainerState
-	// Gone: its process has ended, but not all is cleared away, and State does not
-	// say so yet. Only Changed tells of it.
+	// Gone means that the process has exited, but the cleanup is not finished and State is not updated yet.
+	// Only Changed sets it.
 	Gone bool
 	// Health is empty without a health check.
 	Health   container.HealthStatus
 	PID      int
 	ExitCode int
 	Err      string // why it could not be started
-	OOM      bool   // the kernel killed something of it for want of memory
-	// MemoryLimit is in bytes; 0: none.
+	OOM      bool   // the OOM killer has killed one of its processes
+	// MemoryLimit is in bytes. Zero means no limit.
 	MemoryLimit int64
-	Ports       network.PortMap // as they were bound
+	Ports       network.PortMap // the actual bindings
 }
 
 // running reports whether the container has been started and has not ended.
@@ -73,7 +72,7 @@ func (c Container) serving() bool {
 	return c.running() && !c.Gone && (c.Health == "" || c.Health == container.Healthy)
 }
 
-// same reports whether nothing has changed that Changed tells of.
+// same reports whether c equals last in the fields that Changed watches.
 func (c Container) same(last Container) bool {
 	return c.running() == last.running() && c.Health == last.Health && c.Gone == last.Gone && (!c.running() || c.PID == last.PID)
 }

@@ -46,8 +46,8 @@ func TestSecretsAndConfigs(t *testing.T) {
 	})
 }
 
-// TestProvidedSecrets: what a plugin keeps is asked for once for the tasks of an update,
-// and with each task where the plugin wants that.
+// TestProvidedSecrets: a plugin's secret is fetched once for the tasks of an update, or for each task if the
+// plugin forbids reuse.
 func TestProvidedSecrets(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: secrets' files are given to their owners, which needs root")
@@ -94,15 +94,15 @@ func TestProvidedSecrets(t *testing.T) {
 			n.assign(false, task(fmt.Sprint("u", i), cluster.StateRunning, with(2+i)))
 			holds(fmt.Sprint("u", i), fmt.Sprint("s1 ", 4+i))
 		}
-		n.assign(false, task("u3", cluster.StateRunning, with(2))) // of what an earlier one was told nothing is kept
+		n.assign(false, task("u3", cluster.StateRunning, with(2))) // the value of an earlier update is not kept
 		holds("u3", "s1 7")
-		n.assign(true, task("t1", cluster.StateRunning, with(0))) // nobody needs it any more
+		n.assign(true, task("t1", cluster.StateRunning, with(0))) // no task needs it any more
 		n.assign(false, secret, task("t5", cluster.StateRunning, with(0)))
 		holds("t5", "s1 8")
 	})
 }
 
-// TestSecretVariables: a secret that is a variable too is in a file for the engine alone.
+// TestSecretVariables: a secret that is also a variable is written to a file that only the engine reads.
 func TestSecretVariables(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: secrets' files are given to their owners, which needs root")

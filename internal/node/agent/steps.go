@@ -24,37 +24,37 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// running is one step that a worker has under way. It works on its own copy of
-// the task; what it finds on the way it notes.
-type running struct {
+// stepRun is one execution of a step. It has its own copy of the task, and sends status changes to the worker
+// through notes.
+type stepRun struct {
 	a      *Agent
 	task   *cluster.WantedTask
 	status cluster.Status
 	notes  chan func(*cluster.Status)
 }
 
-// note changes the task's status while the step goes on.
-func (r *running) note(ctx context.Context, change func(*cluster.Status)) {
+// note changes the task's status while the step is running.
+func (r *stepRun) note(ctx context.Context, change func(*cluster.Status)) {
 	select {
 	case r.notes <- change:
 	case <-ctx.Done():
 	}
 }
 
-// waits is what a task says that has ended, but for its volumes.
-const waits = "it waits to give back its volumes: "
+// releasePendingMessage begins the message of a task that has ended but still has its volumes mounted.
+const releasePendingMessage = "it waits to give back its volumes: "
 
-// do does a step. A task whose volumes cannot be given back has ended and yet has not: its
-// place may have another, but only the next task on this node may have its volumes, unless
-// these may be at several.
-func (r *running) do(ctx context.Context, s step) outcome {
+// do runs a step, and unmounts the task's volumes if the task has ended. If that fails, the task keeps its
+// state, and the final state is stored in Ended. The task can then be replaced, but only a task on this node
+// may use its volumes, unless they allow access from several nodes.
+func (r *stepRun) do(ctx context.Context, s step) outcome {
 	out := r.work(ctx, s)
-	again := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // if it failed
+	again := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // whether an error is retried
 	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && again || out.err == nil && !out.status(r.status).State.Terminal() {
 		return out
 	}
 	r.note(ctx, func(st *cluster.Status) { st.Serving = false })
-	err := r.a.giveBack(ctx, r.task)
+	err := r.a.unmountVolumes(ctx, r.task)
 	if err == nil {
 		return out
 	}
@@ -65,12 +65,12 @@ func (r *running) do(ctx context.Context, s step) outcome {
 		} else {
 			end = out.status(st)
 		}
-		end.State, end.Ended, end.Message = st.State, end.State, waits+err.Error()
+		end.State, end.Ended, end.Message = st.State, end.State, releasePendingMessage+err.Error()
 		return end
 	}}
 }
 
-func (r *running) work(ctx context.Context, s step) outcome {
+func (r *stepRun) work(ctx context.Context, s step) outcome {
 	switch s {
 	case prepare:
 		return r.prepare(ctx)
@@ -81,7 +81,7 @@ func (r *running) work(ctx context.Context, s step) outcome {
 	case stop:
 		return r.stop(ctx)
 	case release:
-		if err := r.a.giveBack(ctx, r.task); err != nil {
+		if err := r.a.unmountVolumes(ctx, r.task); err != nil {
 			return outcome{err: err}
 		}
 		return outcome{status: shutdown}
@@ -93,19 +93,19 @@ func (r *running) work(ctx context.Context, s step) outcome {
 	}
 }
 
-// ref is the task's container: by its id once that is known.
-func (r *running) ref() string {
+// ref returns the ID of the task's container or, until that is known, its name.
+func (r *stepRun) ref() string {
 	if r.status.ContainerID != "" {
 		return r.status.ContainerID
 	}
 	return r.task.Name
 }
 
-// shutdown is the status of a task that was told to end.
+// shutdown returns the status of a task that was stopped on request.
 func shutdown(st cluster.Status) cluster.Status {
 	st.Serving = false
 	if st.Ended != 0 {
-		st.State, st.Ended, st.Message = st.Ended, 0, "ended, and gave back its volumes"
+		st.State, st.Ended, st.Message = st.Ended, 0, "ended; volumes unmounted"
 	}
 	if !st.State.Terminal() {
 		st.State, st.Message, st.Err, st.PID = cluster.StateShutdown, "shutdown", "", 0
@@ -113,10 +113,10 @@ func shutdown(st cluster.Status) cluster.Status {
 	return st
 }
 
-// turn holds one of the places for creating and starting, so that a hundred
-// tasks at once do not all run at half speed. A task with a volume that a plugin keeps
-// needs none: it would keep it for as long as the plugin does not answer.
-func (r *running) turn(ctx context.Context, f func() error) error {
+// withStartSlot calls f while it holds a start slot, so that many tasks that start at once do not slow each
+// other down. A task with a plugin's volume takes no slot, because it would hold it for as long as the plugin
+// hangs.
+func (r *stepRun) withStartSlot(ctx context.Context, f func() error) error {
 	if len(r.task.Volumes) > 0 {
 		return f()
 	}
@@ -134,8 +134,8 @@ func (r *running) turn(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// prepare makes the container, unless an earlier try has made it.
-func (r *running) prepare(ctx context.Context) outcome {
+// prepare creates the container, unless an earlier attempt has created it.
+func (r *stepRun) prepare(ctx context.Context) outcome {
 	c, err := r.a.cfg.Runtime.Inspect(ctx, r.task.Name)
 	switch {
 	case err == nil && c.Labels[cluster.LabelTaskID] == r.task.ID:
@@ -157,7 +157,7 @@ func (r *running) prepare(ctx context.Context) outcome {
 		return outcome{err: err}
 	}
 	if err := labels.Parse(img.Labels).Err(labels.EnvTemplates); err != nil { // an invalid label of an image does not stop its services
-		r.a.log.Warn("templates in the image's variables are not filled in", "task", r.task.ID, "image", r.task.Spec.ContainerSpec.Image, "err", err)
+		r.a.log.Warn("templates in the image's variables are not expanded", "task", r.task.ID, "image", r.task.Spec.ContainerSpec.Image, "err", err)
 	}
 	node := r.a.cfg.Describe()
 	req, err := request(r.task, img, nets, &node)
@@ -181,7 +181,7 @@ func (r *running) prepare(ctx context.Context) outcome {
 	req.EnvFile = env
 	req.Request.HostConfig.Mounts = append(req.Request.HostConfig.Mounts, files...)
 	var id string
-	err = r.turn(ctx, func() error {
+	err = r.withStartSlot(ctx, func() error {
 		began := time.Now()
 		if id, err = r.a.cfg.Runtime.Create(ctx, req); err == nil {
 			r.a.trail.add(r.task.ID, "container created", began)
@@ -194,15 +194,15 @@ func (r *running) prepare(ctx context.Context) outcome {
 	return r.prepared(id)
 }
 
-func (r *running) prepared(id string) outcome {
+func (r *stepRun) prepared(id string) outcome {
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st.State, st.Message, st.Err, st.ContainerID = cluster.StateReady, "prepared", "", id
 		return st
 	}}
 }
 
-// networks returns the networks that the task is in, once the host has them.
-func (r *running) networks() (map[string]*cluster.WantedNetwork, error) {
+// networks returns the task's networks, or a temporary error if they are not set up yet.
+func (r *stepRun) networks() (map[string]*cluster.WantedNetwork, error) {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
 	nets := map[string]*cluster.WantedNetwork{}
@@ -219,26 +219,26 @@ func (r *running) networks() (map[string]*cluster.WantedNetwork, error) {
 	return nets, nil
 }
 
-// stalled is how long a pull may bring nothing before it is given up.
-const stalled = 5 * time.Minute
+// pullStallTimeout is how long a pull may make no progress before it is canceled.
+const pullStallTimeout = 5 * time.Minute
 
-// image returns an image that the task needs, pulled if it is not here. One that is here
-// is pulled again only with registry credentials: see docs/design/images-and-builds.md.
-func (r *running) image(ctx context.Context, ref string) (Image, error) {
+// image returns an image that the task needs, and pulls it if it is missing. An image that is present is
+// pulled again only with registry credentials: see docs/design/images-and-builds.md.
+func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	img, missing := r.a.cfg.Runtime.Image(ctx, ref)
 	switch {
 	case missing != nil && !errdefs.IsNotFound(missing):
 		return img, missing
 	case missing == nil && (r.task.RegistryAuth == "" || strings.Contains(ref, "@")):
 		return img, nil
-	case r.task.RegistryAuth == withheld:
-		return img, errs.Unavailablef("pulling %s waits until a manager tells what its registry is shown", ref)
+	case r.task.RegistryAuth == redactedAuth:
+		return img, errs.Unavailablef("pulling %s waits until a manager sends the registry credentials", ref)
 	}
-	err := r.a.room.try(ref, time.Now())
+	err := r.a.pullBackoff.check(ref, time.Now())
 	if err == nil {
 		began := time.Now()
 		err = r.pull(ctx, ref)
-		r.a.room.tried(ref, err, time.Now())
+		r.a.pullBackoff.record(ref, err, time.Now())
 		if err == nil {
 			r.a.trail.add(r.task.ID, "image pulled: "+ref, began)
 		}
@@ -247,15 +247,15 @@ func (r *running) image(ctx context.Context, ref string) (Image, error) {
 		return r.a.cfg.Runtime.Image(ctx, ref)
 	}
 	if missing == nil && ctx.Err() == nil {
-		r.a.log.Info("the image that is here is used", "task", r.task.ID, "image", ref, "err", err)
+		r.a.log.Info("pull failed; using the local image", "task", r.task.ID, "image", ref, "err", err)
 		return img, nil
 	}
-	// Docker's words first; then the reason, which Docker keeps to its log.
+	// Docker's text comes first, followed by the cause, which Docker only logs.
 	return Image{}, errs.NotFoundf("%v (%v)", missing, err)
 }
 
-// pull fetches an image and shows in the task's message how that comes along.
-func (r *running) pull(ctx context.Context, ref string) error {
+// pull pulls an image and reports the progress in the task's message.
+func (r *stepRun) pull(ctx context.Context, ref string) error {
 	var auth *registry.AuthConfig
 	if r.task.RegistryAuth != "" {
 		var err error
@@ -266,13 +266,13 @@ func (r *running) pull(ctx context.Context, ref string) error {
 	r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref })
 	pullCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	giveUp := time.AfterFunc(stalled, func() {
-		cancel(fmt.Errorf("pulling %s: nothing came for %s", ref, stalled))
+	giveUp := time.AfterFunc(pullStallTimeout, func() {
+		cancel(fmt.Errorf("pulling %s: no progress for %s", ref, pullStallTimeout))
 	})
 	defer giveUp.Stop()
 	p := &progress{layers: map[string]*jsonstream.Progress{}}
 	err := r.a.cfg.Runtime.Pull(pullCtx, ref, auth, func(m jsonstream.Message) {
-		giveUp.Reset(stalled)
+		giveUp.Reset(pullStallTimeout)
 		if text := p.add(m, time.Now()); text != "" {
 			r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref + ": " + text })
 		}
@@ -283,9 +283,9 @@ func (r *running) pull(ctx context.Context, ref string) error {
 	return err
 }
 
-// start starts the container and returns once it is healthy or, without a health
-// check, listens on what its service publishes; or has ended.
-func (r *running) start(ctx context.Context) outcome {
+// start starts the container and waits until it is healthy or has exited. Without a health check, it waits
+// until the container listens on the ports that its service publishes.
+func (r *stepRun) start(ctx context.Context) outcome {
 	rt := r.a.cfg.Runtime
 	c, err := rt.Inspect(ctx, r.ref())
 	if err != nil {
@@ -295,7 +295,7 @@ func (r *running) start(ctx context.Context) outcome {
 		if _, err := r.networks(); err != nil {
 			return outcome{err: err}
 		}
-		err := r.turn(ctx, func() error {
+		err := r.withStartSlot(ctx, func() error {
 			began := time.Now()
 			err := rt.Start(ctx, r.ref())
 			if err == nil {
@@ -328,7 +328,7 @@ func (r *running) start(ctx context.Context) outcome {
 		case c.Health == container.Unhealthy:
 			return r.unhealthy(ctx)
 		}
-		seen := c // the note is read by the worker while c moves on
+		seen := c // a copy, because the worker runs the note while c changes
 		r.note(ctx, func(st *cluster.Status) { r.observe(st, seen) })
 		if c, err = rt.Changed(ctx, r.ref(), c); err != nil {
 			return outcome{err: err}
@@ -336,12 +336,12 @@ func (r *running) start(ctx context.Context) outcome {
 	}
 }
 
-// watch waits for the container's end. Its health decides whether it serves. One
-// that a user restarts is the task's still, and serves when it would at its start.
-func (r *running) watch(ctx context.Context) outcome {
+// watch waits until the container exits, and updates Serving from its health. A container that a user restarts
+// still belongs to the task, and serves again under the same conditions as after its first start.
+func (r *stepRun) watch(ctx context.Context) outcome {
 	rt := r.a.cfg.Runtime
 	c, err := rt.Inspect(ctx, r.ref())
-	served := 0 // the process that requests may be sent to
+	served := 0 // the PID of the process that may receive requests
 	if r.status.Serving {
 		served = c.PID
 	}
@@ -365,11 +365,11 @@ func (r *running) watch(ctx context.Context) outcome {
 			}
 			served = c.PID
 		}
-		seen, serving := c, !c.Gone && c.PID == served // read by the worker while c moves on
+		seen, serving := c, !c.Gone && c.PID == served // copies, because the worker runs the note while c changes
 		r.note(ctx, func(st *cluster.Status) {
 			r.observe(st, seen)
-			// It was healthy once. After a restart of the daemon its checks begin
-			// anew, which is no reason to take it out of the balancers.
+			// The container has been healthy. Its checks start over after a restart of the daemon, which is no
+			// reason to remove it from the load balancers.
 			if st.Serving = serving; serving {
 				st.Err = ""
 			}
@@ -378,9 +378,9 @@ func (r *running) watch(ctx context.Context) outcome {
 	}
 }
 
-// unready takes an unhealthy container out of the balancers. It returns once something
-// about the container has changed, or with over set when it has had its time.
-func (r *running) unready(ctx context.Context, c Container) (now Container, over bool, err error) {
+// unready removes an unhealthy container from the load balancers. It returns when the container changes or,
+// with over set, when the grace period has passed.
+func (r *stepRun) unready(ctx context.Context, c Container) (now Container, over bool, err error) {
 	grace := labels.Parse(r.task.ServiceLabels).UnreadyGrace
 	if grace == 0 {
 		r.note(ctx, func(st *cluster.Status) { st.Serving = false })
@@ -397,20 +397,20 @@ func (r *running) unready(ctx context.Context, c Container) (now Container, over
 	return now, err != nil && ctx.Err() == nil && waiting.Err() != nil, err
 }
 
-// observe notes what is known of the running container.
-func (r *running) observe(st *cluster.Status, c Container) {
-	st.ContainerID, st.PID, st.Ports = c.ID, c.PID, bound(r.task.HostPorts, c.Ports)
+// observe copies the running container's ID, PID and ports to st.
+func (r *stepRun) observe(st *cluster.Status, c Container) {
+	st.ContainerID, st.PID, st.Ports = c.ID, c.PID, boundPorts(r.task.HostPorts, c.Ports)
 }
 
-func (r *running) ended(c Container, cause string) outcome {
+func (r *stepRun) ended(c Container, cause string) outcome {
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st.ContainerID = c.ID
 		return ended(st, c, cause)
 	}}
 }
 
-// unhealthy ends the container that fails its health check, and the task with it.
-func (r *running) unhealthy(ctx context.Context) outcome {
+// unhealthy stops a container that fails its health check, and fails the task.
+func (r *stepRun) unhealthy(ctx context.Context) outcome {
 	c, err := r.halt(ctx)
 	if err != nil {
 		return outcome{err: err}
@@ -418,17 +418,17 @@ func (r *running) unhealthy(ctx context.Context) outcome {
 	return r.ended(c, "unhealthy container")
 }
 
-// halt ends the container within its grace period and returns what became of it.
-func (r *running) halt(ctx context.Context) (Container, error) {
+// halt stops the container within its grace period and returns its final state.
+func (r *stepRun) halt(ctx context.Context) (Container, error) {
 	if err := r.a.cfg.Runtime.Stop(ctx, r.ref(), grace(r.task)); err != nil {
 		return Container{}, err
 	}
 	return r.a.cfg.Runtime.Inspect(ctx, r.ref())
 }
 
-func (r *running) stop(ctx context.Context) outcome {
+func (r *stepRun) stop(ctx context.Context) outcome {
 	if c, err := r.a.cfg.Runtime.Inspect(ctx, r.ref()); err == nil {
-		r.a.accepts(ctx, r.task, c.PID)
+		r.a.drainAcceptQueue(ctx, r.task, c.PID)
 	}
 	c, err := r.halt(ctx)
 	if err != nil && !errdefs.IsNotFound(err) {
@@ -443,7 +443,7 @@ func (r *running) stop(ctx context.Context) outcome {
 	}}
 }
 
-// grace returns the seconds that a task has to end, or nil for the engine's own.
+// grace returns a task's stop timeout in seconds, or nil for the engine's default.
 func grace(t *cluster.WantedTask) *int {
 	if t.Spec.ContainerSpec == nil || t.Spec.ContainerSpec.StopGracePeriod == nil {
 		return nil
@@ -452,8 +452,8 @@ func grace(t *cluster.WantedTask) *int {
 	return &s
 }
 
-// accepts returns once a task that has left the balancers has accepted what came to it.
-func (a *Agent) accepts(ctx context.Context, t *cluster.WantedTask, pid int) {
+// drainAcceptQueue waits until a task that has left the load balancers has accepted its pending connections.
+func (a *Agent) drainAcceptQueue(ctx context.Context, t *cluster.WantedTask, pid int) {
 	a.mu.Lock()
 	balanced := slices.ContainsFunc(t.Networks, func(at cluster.Attachment) bool {
 		n := a.networks[at.NetworkID]
@@ -465,8 +465,7 @@ func (a *Agent) accepts(ctx context.Context, t *cluster.WantedTask, pid int) {
 	}
 }
 
-// removeContainer ends and removes a task's container and its payloads. It is
-// idempotent.
+// removeContainer stops and removes a task's container. It is idempotent.
 func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) error {
 	c, err := a.cfg.Runtime.Inspect(ctx, t.Name)
 	switch {
@@ -475,9 +474,9 @@ func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) erro
 	case err != nil:
 		return err
 	case c.Labels[cluster.LabelTaskID] != t.ID:
-		return nil // somebody else's
+		return nil // the container belongs to another task or to a user
 	}
-	a.accepts(ctx, t, c.PID)
+	a.drainAcceptQueue(ctx, t, c.PID)
 	if err := a.cfg.Runtime.Stop(ctx, c.ID, grace(t)); err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
@@ -487,8 +486,8 @@ func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) erro
 	return nil
 }
 
-// bound returns the host-mode ports with the numbers they were bound to.
-func bound(wanted []swarm.PortConfig, have network.PortMap) []swarm.PortConfig {
+// boundPorts returns the host-mode ports with the numbers that they were bound to.
+func boundPorts(wanted []swarm.PortConfig, have network.PortMap) []swarm.PortConfig {
 	var all []swarm.PortConfig
 	for _, p := range wanted {
 		port, ok := network.PortFrom(uint16(p.TargetPort), network.IPProtocol(p.Protocol))
@@ -510,9 +509,9 @@ func bound(wanted []swarm.PortConfig, have network.PortMap) []swarm.PortConfig {
 	return all
 }
 
-// guarded does a step. A panic is the task's failure and not the node's: the next
-// node that is given the task would fall as well.
-func (r *running) guarded(ctx context.Context, s step) (out outcome) {
+// doWithRecover runs a step and turns a panic into a failure of the task. Otherwise the task would crash this
+// daemon, and then that of each node that it is rescheduled to.
+func (r *stepRun) doWithRecover(ctx context.Context, s step) (out outcome) {
 	defer func() {
 		if p := recover(); p != nil {
 			r.a.log.Error("a step panicked", "task", r.task.ID, "err", p, "stack", string(debug.Stack()))

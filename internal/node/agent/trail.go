@@ -8,20 +8,20 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// Bounds of what is remembered of tasks' ways.
+// Limits of the task history.
 const (
-	maxSteps = 64  // of a task: its first, and its last
-	maxEnded = 256 // tasks that are forgotten otherwise
+	maxSteps = 64  // for each task; the first and the last steps are kept
+	maxEnded = 256 // removed tasks whose steps are kept
 )
 
-// trail remembers the steps of the node's tasks, and those of the last that are gone.
+// trail records the steps of the node's tasks, including the most recently removed ones.
 type trail struct {
 	mu    sync.Mutex
 	steps map[string][]cluster.Step
 	ended []string
 }
 
-// add notes a step that is done now. Of one that took time, began is when it began.
+// add records a step that has just finished. If began is not zero, the duration is recorded too.
 func (t *trail) add(id, what string, began time.Time) {
 	s := cluster.Step{At: time.Now(), What: what, Node: true}
 	if !began.IsZero() {
@@ -36,7 +36,7 @@ func (t *trail) add(id, what string, began time.Time) {
 	t.set(id, append(all, s))
 }
 
-// load takes up what an earlier daemon has noted.
+// load restores the steps that an earlier daemon has saved.
 func (t *trail) load(id string, steps []cluster.Step) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -50,7 +50,7 @@ func (t *trail) set(id string, steps []cluster.Step) {
 	t.steps[id] = steps
 }
 
-// end says that a task is forgotten: its steps are, some time later.
+// end marks a task as removed. Its steps are dropped after maxEnded more tasks were removed.
 func (t *trail) end(id string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -66,5 +66,5 @@ func (t *trail) of(id string) []cluster.Step {
 	return slices.Clone(t.steps[id])
 }
 
-// Steps returns what this node saw of a task's way, nil if nothing is remembered.
+// Steps returns the steps that this node has recorded for a task, or nil if there are none.
 func (a *Agent) Steps(id string) []cluster.Step { return a.trail.of(id) }

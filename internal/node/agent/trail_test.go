@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A task that starts over and over keeps its first and its last steps; one that is gone
-// is remembered for a while.
+// A task that restarts repeatedly keeps its first and last steps. Those of a removed task are kept for a
+// while.
 func TestTrailIsBounded(t *testing.T) {
 	var tr trail
 	for i := range 1000 {

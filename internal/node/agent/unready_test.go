@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// TestUnready: an unhealthy task gets no connections, and ends only if it stays so for as
-// long as its service says; also when the service says so later, or the daemon was away.
+// TestUnready: an unhealthy task gets no connections, and is stopped only if it stays unhealthy for its
+// service's grace period. This also holds if the label is set later, or the daemon was restarted.
 func TestUnready(t *testing.T) {
 	patient := func(w *cluster.WantedTask) { w.ServiceLabels = map[string]string{labels.UnreadyGrace: "30s"} }
 	const why = "unhealthy container: it gets no connections, and ends at 00:01:30 if it stays so (skep.unready.grace)"
@@ -47,7 +47,7 @@ func TestUnready(t *testing.T) {
 		unwell(n)
 		n.is("t1", cluster.StateRunning, false, why)
 		n.stop()
-		n.rt.Health("web.1.t1", container.Starting) // a daemon begins its checks anew
+		n.rt.Health("web.1.t1", container.Starting) // a restarted daemon starts the checks over
 		n.boot()
 		n.after(time.Second)
 		if st := n.a.Statuses()["t1"]; st.Serving {

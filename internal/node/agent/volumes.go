@@ -12,17 +12,18 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Volumes has cluster volumes where tasks find them; *csi.Mounts is one. Both calls are
-// bounded in time and idempotent; errdefs.ErrUnavailable is tried again.
+// Volumes mounts cluster volumes for tasks; *csi.Mounts implements it. Both methods have timeouts and are
+// idempotent. The agent retries after errdefs.ErrUnavailable.
 type Volumes interface {
-	// Mount has a volume at a path that is the task's own.
+	// Mount mounts a volume at a path that only this task uses.
 	Mount(ctx context.Context, v *cluster.WantedVolume, task string, readOnly bool) (path string, err error)
-	// Unmount takes all its volumes from a task.
+	// Unmount unmounts all volumes of a task.
 	Unmount(ctx context.Context, task string) error
 }
 
-// volumes gives a container the cluster volumes of its task, once they are at this node.
-func (r *running) volumes(ctx context.Context, host *container.HostConfig) error {
+// volumes mounts the task's cluster volumes and adds them to host. It returns a temporary error if one is not
+// available on this node yet.
+func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig) error {
 	mounts := cluster.VolumeMounts(r.task.Spec.ContainerSpec)
 	if len(mounts) == 0 {
 		return nil
@@ -38,7 +39,7 @@ func (r *running) volumes(ctx context.Context, host *container.HostConfig) error
 		if v == nil {
 			return errs.Unavailablef("the volume %s is not ready for this node yet", m.Source)
 		}
-		// One that is at two places of the container is mounted once.
+		// A volume with several targets is mounted once, and writable if any target is.
 		writes := slices.ContainsFunc(mounts, func(o mount.Mount) bool { return o.Source == m.Source && !o.ReadOnly })
 		r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: mounting " + v.Name })
 		path, err := r.a.cfg.Volumes.Mount(ctx, v, r.task.ID, !writes)
@@ -58,8 +59,8 @@ func (r *running) volumes(ctx context.Context, host *container.HostConfig) error
 	return nil
 }
 
-// giveBack takes its cluster volumes from a task whose container runs no more.
-func (a *Agent) giveBack(ctx context.Context, t *cluster.WantedTask) error {
+// unmountVolumes unmounts the cluster volumes of a task whose container has stopped.
+func (a *Agent) unmountVolumes(ctx context.Context, t *cluster.WantedTask) error {
 	if len(t.Volumes) == 0 || a.cfg.Volumes == nil {
 		return nil
 	}

@@ -18,8 +18,8 @@ import (
 // volumes are agent.Volumes that mount nothing.
 type volumes struct {
 	mu  sync.Mutex
-	at  map[string]string // by task: the volume that it has
-	err error             // of each call
+	at  map[string]string // the mounted volume, by task
+	err error             // returned by each call
 }
 
 func (v *volumes) Mount(_ context.Context, w *cluster.WantedVolume, task string, readOnly bool) (string, error) {
@@ -73,7 +73,7 @@ func wanted(block bool) cluster.Item {
 	return cluster.Item{Kind: cluster.ItemVolume, ID: "v1", Volume: v}
 }
 
-// waits checks a task that has ended, but for its volumes.
+// waits checks a task that has ended but still has its volumes mounted.
 func (n *node) waits(id string, state, ended cluster.State, why string) {
 	n.t.Helper()
 	st := n.a.Statuses()[id]
@@ -82,8 +82,8 @@ func (n *node) waits(id string, state, ended cluster.State, why string) {
 	}
 }
 
-// TestVolumesOfATask: a task waits until its volume is at the node, and one that has ended
-// keeps it, and says so, however long its plugin is away.
+// TestVolumesOfATask: a task waits until its volume is available on the node. After its end, it keeps the
+// volume and reports that for as long as the plugin is unavailable.
 func TestVolumesOfATask(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.assign(true, task("t1", cluster.StateRunning, withVolume(true)), task("other", cluster.StateRunning))
@@ -106,10 +106,10 @@ func TestVolumesOfATask(t *testing.T) {
 		n.after(time.Minute)
 		n.waits("t1", cluster.StateRunning, cluster.StateFailed, "no answer")
 		at := n.a.Statuses()["t1"].At
-		n.stop() // what is left to do outlives the daemon
+		n.stop() // the pending unmount survives a restart
 		n.boot()
 		n.after(time.Second)
-		n.assign(false, task("t1", cluster.StateShutdown, withVolume(true))) // the managers have another in its place
+		n.assign(false, task("t1", cluster.StateShutdown, withVolume(true))) // the managers have replaced it
 		n.waits("t1", cluster.StateRunning, cluster.StateFailed, "no answer")
 		n.volumes.has(t, map[string]string{"t1": "v1"})
 		n.volumes.fail(nil)
@@ -122,8 +122,8 @@ func TestVolumesOfATask(t *testing.T) {
 	})
 }
 
-// TestVolumesThatFail: what a plugin refuses is the task's end; a task that is stopped or
-// forgotten gives back what it has.
+// TestVolumesThatFail: a permanent error of a plugin fails the task. A task that is stopped or unassigned
+// unmounts its volumes.
 func TestVolumesThatFail(t *testing.T) {
 	bubble(t, func(t *testing.T, n *node) {
 		n.assign(true, wanted(true), task("t1", cluster.StateRunning, withVolume(false)), task("t2", cluster.StateRunning, withVolume(false)))
@@ -142,7 +142,7 @@ func TestVolumesThatFail(t *testing.T) {
 		n.waits("t3", cluster.StatePreparing, cluster.StateRejected, "no such file system")
 		n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t3"})
 		n.after(time.Minute)
-		n.waits("t3", cluster.StatePreparing, cluster.StateRejected, "no such file system") // it is not forgotten before
+		n.waits("t3", cluster.StatePreparing, cluster.StateRejected, "no such file system") // it is not forgotten before the unmount
 		n.volumes.fail(nil)
 		n.after(2 * time.Second)
 		if st, is := n.a.Statuses()["t3"]; is {

@@ -12,26 +12,26 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// worker brings about one task. Its fields are its goroutine's alone, but wants.
+// worker drives one task to its desired state. Its goroutine owns all fields except updates.
 type worker struct {
-	a     *Agent
-	wants chan wish // capacity 1: the latest wish
+	a       *Agent
+	updates chan taskUpdate // capacity 1: the latest update
 
 	task    *cluster.WantedTask
 	status  cluster.Status
-	gone    bool   // the manager does not mention the task any more
-	removed bool   // its container is gone
-	cut     string // why it ends though it is wanted; "": it does not
+	gone    bool   // the task is no longer assigned to this node
+	removed bool   // its container has been removed
+	cut     string // if not empty, why the task is fenced
 }
 
-// wish is what is wanted of a task: task, nil for forgetting it; or, where cut says why,
-// that it ends because no manager can be asked.
-type wish struct {
+// taskUpdate is a message to a worker. If cut is not empty, the task must stop because no manager is
+// reachable, and cut is its error. Otherwise task is the assigned task, or nil if it is no longer assigned.
+type taskUpdate struct {
 	task *cluster.WantedTask
 	cut  string
 }
 
-// outcome is how a step ended: with an error, or with what the status becomes.
+// outcome is the result of a step: an error, or a function that returns the new status.
 type outcome struct {
 	status func(cluster.Status) cluster.Status
 	err    error
@@ -45,14 +45,14 @@ func (w *worker) next() step {
 	return next(desired, w.gone, w.status, w.removed)
 }
 
-// run does step after step until the task is forgotten or ctx ends.
+// run performs steps until the task is forgotten or ctx ends.
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		switch s := w.next(); s {
 		case done:
 			select {
 			case w.a.ended <- w.task.ID:
-			case x := <-w.wants: // it is wanted after all
+			case x := <-w.updates: // the task may be assigned again
 				w.take(x)
 				continue
 			case <-ctx.Done():
@@ -66,17 +66,17 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// wait waits for a wish, or for the timer if there is one.
+// wait waits for an update, or for the timer if there is one.
 func (w *worker) wait(ctx context.Context, timer <-chan time.Time) {
 	select {
-	case x := <-w.wants:
+	case x := <-w.updates:
 		w.take(x)
 	case <-timer:
 	case <-ctx.Done():
 	}
 }
 
-func (w *worker) take(x wish) {
+func (w *worker) take(x taskUpdate) {
 	if w.cut = x.cut; w.cut != "" {
 		return
 	}
@@ -85,13 +85,13 @@ func (w *worker) take(x wish) {
 		return
 	}
 	if reflect.DeepEqual(w.task, x.task) {
-		return // a complete set repeats what is known
+		return // a complete assignment repeats unchanged tasks
 	}
 	w.task = x.task
 	w.persist()
 }
 
-// perform does one step, until it is done or something else is wanted.
+// perform runs one step. It cancels the step if an update makes it obsolete.
 func (w *worker) perform(ctx context.Context, s step) {
 	switch s {
 	case prepare:
@@ -102,12 +102,12 @@ func (w *worker) perform(ctx context.Context, s step) {
 	began := time.Now()
 	stepCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := &running{a: w.a, task: w.task, status: w.status, notes: make(chan func(*cluster.Status))}
+	r := &stepRun{a: w.a, task: w.task, status: w.status, notes: make(chan func(*cluster.Status))}
 	result := make(chan outcome, 1)
-	go func() { result <- r.guarded(stepCtx, s) }()
+	go func() { result <- r.doWithRecover(stepCtx, s) }()
 	for {
 		select {
-		case x := <-w.wants:
+		case x := <-w.updates:
 			w.take(x)
 			if w.next() != s || s == watch && !maps.Equal(r.task.ServiceLabels, w.task.ServiceLabels) {
 				cancel()
@@ -121,7 +121,7 @@ func (w *worker) perform(ctx context.Context, s step) {
 			}
 		case out := <-result:
 			if out.err != nil && s == prepare && r.task.RegistryAuth != w.task.RegistryAuth {
-				return // the registry may have refused what it is no longer shown
+				return // the error may be due to the old credentials: retry
 			}
 			w.finish(ctx, s, out, stepCtx.Err() != nil, began)
 			return
@@ -129,8 +129,7 @@ func (w *worker) perform(ctx context.Context, s step) {
 	}
 }
 
-// finish takes in how a step ended. One that failed for a passing reason is done
-// again after a while.
+// finish applies the outcome of a step. After a temporary error, it waits before the step is retried.
 func (w *worker) finish(ctx context.Context, s step, out outcome, canceled bool, began time.Time) {
 	switch {
 	case out.err == nil:
@@ -138,21 +137,21 @@ func (w *worker) finish(ctx context.Context, s step, out outcome, canceled bool,
 		w.status = out.status(w.status)
 		w.removed = w.removed || s == remove
 		if w.cut != "" && w.status.State == cluster.StateShutdown {
-			w.status.State, w.status.Err = cluster.StateFailed, w.cut // the managers are to replace it, where it is wanted still
+			w.status.State, w.status.Err = cluster.StateFailed, w.cut // so that the managers replace it if necessary
 		}
 		if w.status.Outcome() != before {
 			w.status.At = time.Now()
-			w.passed(began)
+			w.recordStep(began)
 		}
 		w.publish()
 		w.persist()
 	case canceled:
-		// Something else is wanted, or the daemon ends; the next step finds what
-		// this one has left.
+		// The desired state has changed, or the daemon is stopping. The next step handles what this one has
+		// left.
 	case s == stop || s == remove || s == release || temporary(out.err):
 		w.a.log.Debug("task will be tried again", "task", w.task.ID, "step", s, "err", out.err)
-		if s == release { // why it has ended is to be seen still
-			w.status.Message = waits + out.err.Error()
+		if s == release { // Err must still show why the task ended
+			w.status.Message = releasePendingMessage + out.err.Error()
 		} else {
 			w.status.Err = out.err.Error()
 		}
@@ -162,18 +161,18 @@ func (w *worker) finish(ctx context.Context, s step, out outcome, canceled bool,
 		w.a.log.Info("task failed", "task", w.task.ID, "step", s, "err", out.err)
 		w.status = failed(w.status, out.err)
 		w.status.At = time.Now()
-		w.passed(began)
+		w.recordStep(began)
 		w.publish()
 		w.persist()
 	}
 }
 
-// temporary reports whether an error may pass by itself.
+// temporary reports whether a retry may succeed after err.
 func temporary(err error) bool {
 	return errdefs.IsUnavailable(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// advance notes that the task has come to a state; it never goes back.
+// advance moves the task forward to a state. It never moves it back.
 func (w *worker) advance(to cluster.State, message string) {
 	if w.status.State >= to {
 		return
@@ -183,8 +182,8 @@ func (w *worker) advance(to cluster.State, message string) {
 	w.persist()
 }
 
-// passed notes that a step has brought the task to its state.
-func (w *worker) passed(began time.Time) {
+// recordStep adds the task's new state to its history.
+func (w *worker) recordStep(began time.Time) {
 	what := w.status.Outcome().String()
 	if w.status.Err != "" {
 		what += ": " + w.status.Err
@@ -196,6 +195,6 @@ func (w *worker) publish() { w.a.publish(w.task.ID, w.status) }
 
 func (w *worker) persist() {
 	if err := w.a.save(record{Task: w.task, Status: w.status}); err != nil {
-		w.a.log.Warn("a task may be forgotten at a restart", "task", w.task.ID, "err", err)
+		w.a.log.Warn("cannot save a task's record; it may be lost at a restart", "task", w.task.ID, "err", err)
 	}
 }

@@ -13,9 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// Conform tests what the agent relies on in a Runtime. image is present on the
-// host and its containers run until they are told to end; end has one end by
-// itself with an exit code.
+// Conform tests the behaviour of a Runtime that the agent relies on. image must be present on the host, and
+// its containers must run until they are stopped. end makes a container exit with an exit code.
 func Conform(t *testing.T, rt agent.Runtime, image string, end func(id string, code int)) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -68,7 +67,7 @@ func Conform(t *testing.T, rt agent.Runtime, image string, end func(id string, c
 	if c.ID != id || c.State != container.StateCreated || c.Labels["task"] != "conform-a" || c.Health != "" {
 		t.Errorf("created: %+v", c)
 	}
-	check(rt.Stop(ctx, id, nil)) // not running: left alone
+	check(rt.Stop(ctx, id, nil)) // does nothing if it is not running
 	for range 2 {
 		check(rt.Start(ctx, id))
 	}
@@ -89,7 +88,7 @@ func Conform(t *testing.T, rt agent.Runtime, image string, end func(id string, c
 	watch := func() {
 		go func() {
 			now, err := rt.Changed(ctx, id, c)
-			for err == nil && now.Gone && now.State == container.StateRunning { // its end follows
+			for err == nil && now.Gone && now.State == container.StateRunning { // the exit is reported next
 				now, err = rt.Changed(ctx, id, now)
 			}
 			changed <- result{now, err}

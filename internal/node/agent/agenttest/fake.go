@@ -1,6 +1,5 @@
-// Package agenttest holds a container runtime in memory and the tests that it
-// and a real host both pass, so that simulations cannot drift from the truth.
-// agent's tests and sim's hosts use it; no program does.
+// Package agenttest provides an in-memory container runtime, and conformance tests that both it and a real
+// host pass, so that simulations behave like the real engine. Only agent's tests and sim's hosts use it.
 package agenttest
 
 import (
@@ -22,13 +21,13 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// Runtime is an agent.Runtime without processes: containers run until Exit or
-// Stop. All it does takes no time unless Delay says otherwise.
+// Runtime is an agent.Runtime without processes: containers run until Exit or Stop. Operations take no time
+// unless Delay is called.
 type Runtime struct {
 	mu      sync.Mutex
 	images  map[string]agent.Image
-	pulls   map[string]error  // what a registry answers; absent: denied
-	users   map[string]string // who alone is given an image; "": anybody
+	pulls   map[string]error  // the result of a pull, by image; if absent, access is denied
+	users   map[string]string // the only user that may pull an image; "" allows all
 	byID    map[string]*fakeContainer
 	byName  map[string]*fakeContainer
 	delay   map[string]time.Duration
@@ -69,10 +68,10 @@ func (r *Runtime) change(f func()) {
 // AddImage puts an image on the host.
 func (r *Runtime) AddImage(ref string, img agent.Image) { r.change(func() { r.images[ref] = img }) }
 
-// Offer lets a registry have ref; with an error it answers that.
+// Offer makes ref available in the registry. If err is not nil, pulls fail with it.
 func (r *Runtime) Offer(ref string, err error) { r.change(func() { r.pulls[ref] = err }) }
 
-// OfferTo makes an image one that its registry gives to a user alone.
+// OfferTo makes an image available to one user only.
 func (r *Runtime) OfferTo(user, ref string) {
 	r.change(func() { r.pulls[ref], r.users[ref] = nil, user })
 }
@@ -80,13 +79,13 @@ func (r *Runtime) OfferTo(user, ref string) {
 // Delay makes an operation (pull, create, start, stop) take that long.
 func (r *Runtime) Delay(op string, d time.Duration) { r.change(func() { r.delay[op] = d }) }
 
-// Fail makes an operation (inspect, create, start, stop, remove) fail; nil: work again.
+// Fail makes an operation (inspect, create, start, stop, remove) fail. A nil error makes it work again.
 func (r *Runtime) Fail(op string, err error) { r.change(func() { r.failing[op] = err }) }
 
-// IgnoreStop makes containers end at the end of their grace period only.
+// IgnoreStop makes containers ignore the stop signal, so that they run until their grace period is over.
 func (r *Runtime) IgnoreStop() { r.change(func() { r.ignores = true }) }
 
-// Exit ends a container.
+// Exit makes a container exit.
 func (r *Runtime) Exit(name string, code int) {
 	r.change(func() {
 		if c := r.byName[name]; c != nil {
@@ -95,10 +94,10 @@ func (r *Runtime) Exit(name string, code int) {
 	})
 }
 
-// Process has a container be that of a real process.
+// Process gives a container the PID of a real process.
 func (r *Runtime) Process(name string, pid int) { r.change(func() { r.byName[name].PID = pid }) }
 
-// Gone ends a container's process; what it held is not given back yet.
+// Gone ends a container's process, but leaves its cleanup pending.
 func (r *Runtime) Gone(name string) {
 	r.change(func() {
 		if c := r.byName[name]; c != nil {
@@ -107,7 +106,7 @@ func (r *Runtime) Gone(name string) {
 	})
 }
 
-// Health sets what a container's health check finds.
+// Health sets a container's health status.
 func (r *Runtime) Health(name string, h container.HealthStatus) {
 	r.change(func() {
 		if c := r.byName[name]; c != nil {
@@ -116,7 +115,7 @@ func (r *Runtime) Health(name string, h container.HealthStatus) {
 	})
 }
 
-// Container returns a container by name, and what it was made from.
+// Container returns a container by name, and the request that created it.
 func (r *Runtime) Container(name string) (agent.Container, engine.CreateRequest, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +126,7 @@ func (r *Runtime) Container(name string) (agent.Container, engine.CreateRequest,
 	return c.Container, c.req, true
 }
 
-// Running returns the containers that run.
+// Running returns the running containers.
 func (r *Runtime) Running() (all []agent.Container) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,7 +145,7 @@ func (r *Runtime) Log() []string {
 	return append([]string(nil), r.log...)
 }
 
-// begin logs an operation, waits as long as it takes, and says how it fails.
+// begin logs an operation, waits for its delay, and returns its injected error.
 func (r *Runtime) begin(ctx context.Context, op, what string) error {
 	r.mu.Lock()
 	r.log = append(r.log, op+" "+what)
@@ -358,7 +357,7 @@ func (r *Runtime) Changed(ctx context.Context, ref string, last agent.Container)
 	}
 }
 
-// Network is an agent.Network that notes what it is given.
+// Network is an agent.Network that records the applied items.
 type Network struct {
 	mu    sync.Mutex
 	items map[string]cluster.Item
@@ -366,7 +365,7 @@ type Network struct {
 	Left  bool
 }
 
-// Fail makes Apply fail; nil: work again.
+// Fail makes Apply fail. A nil error makes it work again.
 func (n *Network) Fail(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -10,17 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The pause after an image could not be stored: each is twice the one before.
+// The backoff after an image could not be stored. It doubles with each failure.
 const (
 	firstPause   = 15 * time.Second
 	longestPause = 10 * time.Minute
-	maxPauses    = 256 // images that are remembered
+	maxPauses    = 256 // number of images that are tracked
 )
 
-// room remembers the images that this host could not store. A pull that fails so
-// has filled the disk, and the next one would again: until the pause is over, a
-// task that needs the image is told so at once, and may go to another node.
-type room struct {
+// pullBackoff tracks the images that did not fit on this host's disk. Such a pull fills the disk, and so would
+// the next one. During the backoff, a task that needs the image fails at once, and can be scheduled on another
+// node.
+type pullBackoff struct {
 	mu     sync.Mutex
 	pauses map[string]pause // guarded by mu; by image
 }
@@ -31,8 +31,8 @@ type pause struct {
 	why    error
 }
 
-// try returns an error while an image is not to be pulled.
-func (r *room) try(ref string, now time.Time) error {
+// check returns an error if the image must not be pulled yet.
+func (r *pullBackoff) check(ref string, now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p, known := r.pauses[ref]
@@ -42,11 +42,11 @@ func (r *room) try(ref string, now time.Time) error {
 	return fmt.Errorf("it could not be stored here and is tried again after %s: %w", p.until.UTC().Format(time.TimeOnly), p.why)
 }
 
-// tried takes in how a pull ended.
-func (r *room) tried(ref string, err error, now time.Time) {
+// record records the result of a pull.
+func (r *pullBackoff) record(ref string, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !unstorable(err) {
+	if !isDiskFull(err) {
 		if err == nil {
 			delete(r.pauses, ref)
 		}
@@ -59,9 +59,9 @@ func (r *room) tried(ref string, err error, now time.Time) {
 	r.pauses[ref] = pause{length: length, until: now.Add(length), why: err}
 }
 
-// unstorable reports whether an image was not kept for want of room on the disk.
-// The store's errors do not always keep their kind.
-func unstorable(err error) bool {
+// isDiskFull reports whether err is ENOSPC or EDQUOT. It also compares the text, because the image store does
+// not always wrap its errors.
+func isDiskFull(err error) bool {
 	return err != nil && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) ||
 		strings.Contains(err.Error(), unix.ENOSPC.Error()) || strings.Contains(err.Error(), unix.EDQUOT.Error()))
 }

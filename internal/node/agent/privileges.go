@@ -11,9 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// grant gives a container what its task asks for beyond what Docker's services can
-// have, if this host allows it, and the devices that the scheduler gave it.
-func grant(h *container.HostConfig, t *cluster.WantedTask, node *swarm.NodeDescription) error {
+// grantPrivileges applies the privileges that a task requests beyond those of Docker's services, if this host
+// allows them. It also adds the devices that the scheduler assigned.
+func grantPrivileges(h *container.HostConfig, t *cluster.WantedTask, node *swarm.NodeDescription) error {
 	rights, err := cluster.RightsOf(t.Spec)
 	if err != nil {
 		return errs.Invalidf("%v", err)
@@ -31,15 +31,14 @@ func grant(h *container.HostConfig, t *cluster.WantedTask, node *swarm.NodeDescr
 	if rights.UTS {
 		h.UTSMode = "host"
 	}
-	if ids := append(rights.Devices.CDI, assigned(t.Generic)...); len(ids) > 0 {
+	if ids := append(rights.Devices.CDI, cdiDevices(t.Generic)...); len(ids) > 0 {
 		h.DeviceRequests = []container.DeviceRequest{{Driver: "cdi", DeviceIDs: ids}}
 	}
 	return nil
 }
 
-// assigned are the pieces of a node that are devices by their vendor's name: the
-// operator has called their kind VENDOR/CLASS.
-func assigned(given []swarm.GenericResource) (ids []string) {
+// cdiDevices returns the generic resources that are CDI devices: those whose kind has the form VENDOR/CLASS.
+func cdiDevices(given []swarm.GenericResource) (ids []string) {
 	for _, r := range given {
 		if p := r.NamedResourceSpec; p != nil && strings.Contains(p.Kind, "/") {
 			ids = append(ids, p.Kind+"="+p.Value)
