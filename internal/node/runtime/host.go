@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// self is the file of this program, also after another file has taken its path.
+// self is this program's executable, even if its path has been replaced.
 const self = "/proc/self/exe"
 
 const (
@@ -21,13 +21,13 @@ const (
 	idmapRunc  = "1.2.0" // the first with ID-mapped mounts, which --userns-remap needs
 )
 
-// Check returns an error if this build has no runc and the host none that it can use.
+// Check returns an error if this build embeds no runc and the host has no usable one.
 func Check() error {
 	_, _, err := find(embedded.Runtime())
 	return err
 }
 
-// MapsUsers reports whether runc can show files in a container with other owners.
+// MapsUsers reports whether runc supports ID-mapped mounts.
 func (p Programs) MapsUsers() bool { return !older(p.RuncVersion, idmapRunc) }
 
 // findRunc returns the host's runc and its version.
@@ -47,9 +47,9 @@ func findRunc() (path, version string, err error) {
 	return path, version, nil
 }
 
-// findInit returns the program to run as containers' init, and its version: the host's tini,
-// which needs the least memory, or else this program. Containers have no libraries for it, so
-// it must be static; if neither is, both results are empty.
+// findInit returns the program to run as containers' init, and its version: the host's tini, which needs the
+// least memory, or else this program. It must be statically linked, because containers lack its libraries. If
+// neither is, both results are empty.
 func findInit() (path, version string) {
 	for _, name := range []string{"tini-static", "docker-init"} {
 		path, err := exec.LookPath(name)
@@ -66,8 +66,8 @@ func findInit() (path, version string) {
 	return "", ""
 }
 
-// Self returns the file of this program if it runs in any container, or "" if it needs shared
-// libraries, as one that was built with cgo.
+// Self returns this program's executable if it can run in any container, or "" if it needs shared libraries,
+// as a build with cgo does.
 func Self() string {
 	if static(self) {
 		return self
@@ -85,7 +85,7 @@ func static(path string) bool {
 	return !slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP })
 }
 
-// versionOf asks runc or tini, which answer "NAME version VERSION" and more.
+// versionOf returns the version of runc or tini, whose output begins with "NAME version VERSION".
 func versionOf(path string) (string, error) {
 	out, err := exec.Command(path, "--version").Output()
 	if err != nil {
@@ -98,6 +98,6 @@ func versionOf(path string) (string, error) {
 	return words[2], nil
 }
 
-// older compares versions. One that is not three numbers, as Debian 11's "1.0.0~rc93+ds1", is
-// from before runc's first release.
+// older compares versions. A version that is not three numbers, such as Debian 11's "1.0.0~rc93+ds1", predates
+// runc's first release.
 func older(version, than string) bool { return semver.Compare("v"+version, "v"+than) < 0 }

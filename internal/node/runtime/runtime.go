@@ -1,8 +1,7 @@
-// Package runtime provides the programs that containers run with: runc, the shim, its logger
-// and containers' init. They are built from pinned modules (the init is Debian's tini) by
-// scripts/build-runtime.sh, compressed, embedded, and put on disk where they can be executed. A
-// build that lacks some, as one by `go install` does, uses the host's runc, and skep itself for
-// the others. The package runs no containers: engine calls it, and does.
+// Package runtime provides the programs that containers run with: runc, the shim, its logger and containers'
+// init. scripts/build-runtime.sh builds them from pinned modules (the init is Debian's tini) and compresses
+// them for embedding, and this package unpacks them to disk. A build that lacks them, such as one by `go
+// install`, uses the host's runc, and skep itself for the others. The package runs no containers; engine does.
 package runtime
 
 import (
@@ -23,18 +22,18 @@ import (
 // PinnedRunc is the version of the embedded runc, which third_party/runc pins.
 const PinnedRunc = "1.5.2"
 
-// File names of the programs. A skep that is called by one of these names is that program.
+// File names of the programs. When skep is invoked by one of these names, it acts as that program.
 const (
 	ShimFile   = "skep-shim"
-	LoggerFile = "skep-logger" // the shim finds it beside itself
+	LoggerFile = "skep-logger" // in the same directory as the shim
 	InitFile   = "docker-init"
 )
 
-// Programs are the paths of what containers are run with, and their versions.
+// Programs has the paths and versions of the programs.
 type Programs struct {
 	Shim string
 	Runc string
-	Init string // static: it runs in any container's file system; "": there is none
+	Init string // statically linked, to run in any container; "" if there is none
 
 	RuncVersion string
 	InitVersion string
@@ -45,15 +44,15 @@ type Programs struct {
 // program is one of the programs and where its content comes from.
 type program struct {
 	file   string // its name on disk
-	packed fs.FS  // has the compressed program as embedded; nil: it is a copy of source
-	source string // in packed, or else on disk
+	packed fs.FS  // contains the compressed program; if nil, source is copied from disk
+	source string // path in packed, or else on disk
 	end    []byte // checksum and size of a packed program's content
-	twin   string // a file beside it with the same content, written before it; "": none
+	twin   string // an earlier file in the directory with the same content, or ""
 }
 
-// Unpack makes sure that the programs are on disk below dir and returns their paths. The
-// directory's name carries a hash of their content, so that an upgraded daemon leaves the
-// programs of running containers alone. Only a runc of the host's stays where it is.
+// Unpack writes the programs below dir, if necessary, and returns their paths. The directory's name includes a
+// hash of their content, so that an upgrade does not replace the programs of running containers. The host's
+// runc is used in place.
 func Unpack(dir string) (Programs, error) { return unpackFrom(embedded.Runtime(), dir) }
 
 func unpackFrom(files fs.FS, dir string) (Programs, error) {
@@ -90,8 +89,8 @@ func unpackFrom(files fs.FS, dir string) (Programs, error) {
 
 const runcFile = "runc"
 
-// find returns the programs that are to be on disk, in a fixed order, and what is known of them
-// before they are there.
+// find returns the programs to unpack, in a fixed order, and the fields of Programs that are known before
+// that.
 func find(files fs.FS) (p Programs, programs []program, err error) {
 	for _, x := range []struct{ name, file string }{{"runc", runcFile}, {"shim", ShimFile}, {"logger", LoggerFile}, {"init", InitFile}} {
 		end, err := gzipEnd(files, x.name+".gz")
@@ -130,8 +129,8 @@ func find(files fs.FS) (p Programs, programs []program, err error) {
 	return p, programs, nil
 }
 
-// gzipEnd returns the last 8 bytes of a compressed file: the checksum and the size of its content
-// (RFC 1952). It reads nothing else, since the daemon has 9 MB of them to look at in each start.
+// gzipEnd returns the last 8 bytes of a gzip file: the checksum and the size of its content (RFC 1952). It
+// reads nothing else, because the daemon checks 9 MB of programs at each start.
 func gzipEnd(files fs.FS, name string) ([]byte, error) {
 	f, err := files.Open(name)
 	if err != nil {
@@ -150,7 +149,7 @@ func gzipEnd(files fs.FS, name string) ([]byte, error) {
 	return end, err
 }
 
-// hash adds what tells the program's content apart to sum.
+// hash adds a fingerprint of the program's content to sum.
 func (p program) hash(sum io.Writer) error {
 	switch {
 	case p.packed != nil:

@@ -23,7 +23,7 @@ func TestRuncVersionIsThePinnedOne(t *testing.T) {
 	}
 }
 
-// hostRunc makes a runc that says which version it is the only program in $PATH.
+// hostRunc makes a fake runc with the given version the only program in $PATH.
 func hostRunc(t *testing.T, version string) (path string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -58,9 +58,9 @@ func TestHostRunc(t *testing.T) {
 	}
 }
 
-// TestMissingProgramsAreThisOne: what a build does not embed is a copy of the program, which
-// stays when the program is replaced, and is taken once.
-func TestMissingProgramsAreThisOne(t *testing.T) {
+// TestMissingProgramsAreCopiesOfSelf: programs that a build does not embed are copies of the executable. The
+// copy is made once, and survives a replacement of the executable.
+func TestMissingProgramsAreCopiesOfSelf(t *testing.T) {
 	hostRunc(t, "1.1.5")
 	dir := t.TempDir()
 	p, err := unpackFrom(fstest.MapFS{}, dir)
@@ -107,9 +107,9 @@ func TestMissingProgramsAreThisOne(t *testing.T) {
 	}
 }
 
-// TestUnpackHalves: what a power cut left of a program is replaced; what is whole
-// is left alone, since it runs.
-func TestUnpackHalves(t *testing.T) {
+// TestUnpackReplacesPartialFiles: a program that a power failure has truncated is replaced. An intact one is
+// not, because it may be running.
+func TestUnpackReplacesPartialFiles(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := fs.Stat(embedded.Runtime(), "runc.gz"); err != nil {
 		t.Skipf("SKIPPED: %v: run scripts/build-runtime.sh first", err)

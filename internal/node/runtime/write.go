@@ -13,9 +13,8 @@ import (
 	"slices"
 )
 
-// write puts the program on disk, complete or not at all, and synced: a power cut that
-// left half of it would leave a host that can start nothing. One that is there, as it
-// should be, is left, since it may be running.
+// write writes the program atomically and syncs it, because a partial file after a power failure would prevent
+// all container starts. An intact file is not replaced, because it may be running.
 func (p program) write(path string) error {
 	if p.written(path) {
 		return nil
@@ -45,7 +44,7 @@ func (p program) write(path string) error {
 	if os.Rename(f.Name(), path) == nil {
 		return nil
 	}
-	return errors.Join(os.RemoveAll(path), os.Rename(f.Name(), path)) // it is no file
+	return errors.Join(os.RemoveAll(path), os.Rename(f.Name(), path)) // path is not a regular file
 }
 
 func (p program) open() (io.ReadCloser, error) {
@@ -59,8 +58,8 @@ func (p program) open() (io.ReadCloser, error) {
 	return gzip.NewReader(bytes.NewReader(packed))
 }
 
-// written reports whether the program is on disk as it should be. Of a copy, whose content is
-// in the directory's name, only the size is compared.
+// written reports whether the program is intact on disk. For a copy, only the size is compared, because the
+// directory's name covers its content.
 func (p program) written(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -83,8 +82,8 @@ func (p program) written(path string) bool {
 	return err == nil && sum.Sum32() == binary.LittleEndian.Uint32(p.end)
 }
 
-// Sweep removes what Unpack put below dir, except for the directories of the used programs. It
-// goes by the directories' names alone, since the data root may have been given by another path.
+// Sweep removes the directories that Unpack created below dir, except those of the programs in use. It
+// compares only the directories' names, because the data root may have been given by another path.
 func Sweep(dir string, used []string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

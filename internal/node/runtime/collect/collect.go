@@ -1,9 +1,8 @@
-// Package collect sends containers' lines to collectors: syslog, journald, fluentd
-// and GELF. It runs in a program of its own, logger, that a shim starts once a
-// container wants it; stdio feeds it. A collector that hangs or is gone costs lines,
-// or the container's time where its log is to block, and nothing else: neither the
-// shim nor a daemon ever waits here. It never touches the files that `docker logs`
-// reads. engine asks it what the drivers' options may be.
+// Package collect sends containers' log lines to collectors: syslog, journald, fluentd and GELF. It runs in a
+// separate process, the logger, which a shim starts on demand and feeds through stdio. If a collector hangs or
+// is unreachable, lines are dropped or, in blocking mode, the container's writes block. The shim and the
+// daemon are never blocked. The package does not touch the files that `docker logs` reads. engine uses it to
+// validate the drivers' options.
 package collect
 
 import (
@@ -21,7 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
 
-// The drivers, as users call them.
+// The names of the log drivers.
 const (
 	Fluentd  = "fluentd"
 	GELF     = "gelf"
@@ -29,19 +28,19 @@ const (
 	Syslog   = "syslog"
 )
 
-// Target is where a container's lines go, and what is said of it there. It travels
-// to the logger as JSON.
+// Target is the destination of a container's lines, with the container's metadata. It is sent to the logger as
+// JSON.
 type Target struct {
 	Driver  string
 	Options map[string]string
 	Tag     string
-	Attrs   map[string]string // what labels, env and their likes have picked
+	Attrs   map[string]string // selected by the options labels, env and their variants
 
 	ID, Name, Image, ImageID, Command string
 	Created                           time.Time
 }
 
-// line is one line on its way, or a part of a long one.
+// line is a log line, or a part of a long one.
 type line struct {
 	at     time.Time
 	stream stdio.Stream
@@ -49,36 +48,35 @@ type line struct {
 	part   *part  // nil if the line is whole
 }
 
-// part says which part of a longer line a line is, from 1.
+// part identifies a part of a long line. n counts from 1.
 type part struct {
 	id   string
 	n    int
 	last bool
 }
 
-// A driver speaks one collector's protocol. It is used by one goroutine.
+// A driver implements one collector's protocol. It is used by one goroutine.
 type driver interface {
-	// open connects, if nothing is connected. The end of ctx ends the connection too.
+	// open connects, unless it is connected. The connection is closed when ctx ends.
 	open(ctx context.Context) error
-	// send tries once, over a new connection if there is none. A line that no other
-	// try would send either is errUnfit.
+	// send makes one attempt, and connects if necessary. It returns errTooLarge if the line can never be sent.
 	send(ctx context.Context, l line) error
 }
 
-var errUnfit = errors.New("the collector's protocol has no room for the line")
+var errTooLarge = errors.New("the line is too large for the collector's protocol")
 
-// manner is how lines wait for their collector.
-type manner struct {
-	blocks bool          // who writes waits while the queue is full; if not, lines are dropped
-	queue  int           // bytes that may wait
-	tries  int           // to send a line; 0: until it is sent
-	pause  time.Duration // between tries
+// policy configures buffering and retries.
+type policy struct {
+	blocks bool          // block the writer while the queue is full, instead of dropping lines
+	queue  int           // size of the queue in bytes
+	tries  int           // attempts for each line; 0: no limit
+	pause  time.Duration // between attempts
 }
 
-// common are the options that every driver has. What they mean is not ours.
+// common are the options that all drivers accept. This package does not interpret them.
 var common = []string{"env", "env-regex", "labels", "labels-regex", "tag"}
 
-// Validate says what is wrong with the options of a driver, in Docker's words.
+// Validate checks the options of a driver. Its errors have Docker's text.
 func Validate(driver string, opts map[string]string) error {
 	own, unknown := map[string][]string{
 		Fluentd:  fluentdOptions,
@@ -98,9 +96,9 @@ func Validate(driver string, opts map[string]string) error {
 	return err
 }
 
-// open makes a target's driver, which is not connected yet.
-func open(t Target) (driver, manner, error) {
-	m := manner{blocks: t.Options["mode"] != "non-blocking", queue: 1e6, pause: time.Second}
+// open returns a target's driver, which is not connected yet.
+func open(t Target) (driver, policy, error) {
+	m := policy{blocks: t.Options["mode"] != "non-blocking", queue: 1e6, pause: time.Second}
 	if n, err := units.RAMInBytes(t.Options["max-buffer-size"]); err == nil {
 		m.queue = int(n)
 	}
@@ -119,20 +117,19 @@ func open(t Target) (driver, manner, error) {
 		err = fmt.Errorf("logger: no log driver named '%s' is registered", t.Driver)
 	}
 	if m.blocks {
-		m.queue = min(m.queue, 64<<10) // who may wait needs little, and loses it with the logger
+		m.queue = min(m.queue, 64<<10) // blocking needs little buffer, and it is lost if the logger dies
 	}
 	m.pause = max(m.pause, 10*time.Millisecond)
 	return d, m, err
 }
 
-// number reads a whole number that is not negative.
-func number(s string) (int, bool) {
+// parseCount parses a non-negative integer.
+func parseCount(s string) (int, bool) {
 	n, err := strconv.Atoi(s)
 	return n, err == nil && n >= 0
 }
 
-// oneLine is a name as it may stand in a line's head: what a user called a thing
-// must not begin another message.
+// oneLine replaces control characters, so that a user's name in a header cannot inject another message.
 func oneLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {

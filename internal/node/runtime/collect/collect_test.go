@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
 
-// logger is the program, in this process.
+// logger runs the logger in this process.
 func logger(t *testing.T) stdio.OpenFeed {
 	t.Helper()
 	ours, theirs, err := stdio.Pair()
@@ -30,7 +30,7 @@ func logger(t *testing.T) stdio.OpenFeed {
 	return func(target string, anew bool) (*stdio.Feed, error) { return stdio.Offer(ours, target, anew) }
 }
 
-// box is a container's output on its way from the shim.
+// box is a container's output in the shim.
 type box struct {
 	*stdio.Output
 	t              *testing.T
@@ -38,7 +38,7 @@ type box struct {
 	stdout, stderr *io.PipeWriter
 }
 
-// start starts a container with a driver and its options, one after the other.
+// start starts a container with a driver and its options, as pairs of key and value.
 func start(t *testing.T, open stdio.OpenFeed, driver string, opts ...string) (*box, error) {
 	t.Helper()
 	target := Target{
@@ -53,7 +53,7 @@ func start(t *testing.T, open stdio.OpenFeed, driver string, opts ...string) (*b
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("", "collect") // a socket's path is short
+	dir, err := os.MkdirTemp("", "collect") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,13 +87,13 @@ func (b *box) write(text string) {
 	}
 }
 
-// end ends the container, and returns when its output has.
+// end ends the container and waits until its output is closed.
 func (b *box) end(limit time.Duration) {
 	_, _ = b.stdout.Close(), b.stderr.Close()
 	b.Wait(limit)
 }
 
-// logged is what `docker logs` would show.
+// logged returns what `docker logs` would show.
 func (b *box) logged() string {
 	b.t.Helper()
 	r, err := stdio.OpenReader(b.log, -1)
@@ -111,7 +111,7 @@ func (b *box) logged() string {
 	}
 }
 
-// patient is how long a test waits for what it knows will come.
+// patient is the timeout for events that are expected.
 const patient = time.Minute
 
 func next[T any](t *testing.T, from <-chan T) (v T) {
@@ -124,9 +124,9 @@ func next[T any](t *testing.T, from <-chan T) (v T) {
 	return v
 }
 
-// TestGone: a collector that is not there fails the start of who may not lose lines,
-// and of nobody else.
-func TestGone(t *testing.T) {
+// TestUnreachableCollector: an unreachable collector fails the start only of containers that must not lose
+// lines.
+func TestUnreachableCollector(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +157,7 @@ func TestGone(t *testing.T) {
 	}
 }
 
-// deaf takes connections and reads nothing.
+// deaf accepts connections and never reads.
 func deaf(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -178,11 +178,11 @@ func deaf(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-// TestDeaf: a collector that hangs holds up who wants to wait for it, but not the
-// container's end; and nobody else at all. Their logs miss nothing.
-func TestDeaf(t *testing.T) {
+// TestHungCollector: a hung collector blocks the writes of a container in blocking mode, but neither its exit
+// nor other containers. Their log files are complete.
+func TestHungCollector(t *testing.T) {
 	address, open := deaf(t), logger(t)
-	many := strings.Repeat(strings.Repeat("x", 10_000)+"\n", 800) // more than the kernel keeps for it
+	many := strings.Repeat(strings.Repeat("x", 10_000)+"\n", 800) // more than the socket buffers hold
 	b, err := start(t, open, Syslog, "syslog-address", "tcp://"+address, "mode", "non-blocking", "max-buffer-size", "100k")
 	if err != nil {
 		t.Fatal(err)
@@ -201,7 +201,7 @@ func TestDeaf(t *testing.T) {
 		_, err := io.WriteString(b.stdout, many)
 		written <- errors.Join(err, b.stdout.Close())
 	}()
-	for last := int64(-1); ; { // until it stands still
+	for last := int64(-1); ; { // until the writer is blocked
 		select {
 		case <-written:
 			t.Fatal("nobody was held up")

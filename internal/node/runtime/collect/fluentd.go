@@ -24,28 +24,28 @@ var fluentdOptions = []string{
 	"fluentd-read-timeout", "fluentd-request-ack", "fluentd-retry-wait", "fluentd-sub-second-precision", "fluentd-write-timeout",
 }
 
-// fluentd speaks the forward protocol in its version 1, a message a line.
+// fluentd implements version 1 of the forward protocol, with one message per line.
 type fluentd struct {
-	wire
-	tag    string
-	fields map[string]string // of every record
-	exact  bool              // times have nanoseconds
-	renew  time.Duration     // how old a connection may be; 0: any age
-	hear   time.Duration     // how long an answer may take; 0: any time
+	connection
+	tag         string
+	fields      map[string]string // added to every record
+	subSecond   bool              // timestamps have nanoseconds
+	maxAge      time.Duration     // maximum age of a connection; 0: no limit
+	readTimeout time.Duration     // timeout for an acknowledgement; 0: none
 }
 
-func newFluentd(t Target, m *manner) (driver, error) {
+func newFluentd(t Target, m *policy) (driver, error) {
 	f := &fluentd{tag: t.Tag, fields: map[string]string{"container_id": t.ID, "container_name": "/" + t.Name}}
 	maps.Copy(f.fields, t.Attrs)
 	if err := f.parseAddress(t.Options["fluentd-address"]); err != nil {
 		return nil, fmt.Errorf("invalid fluentd-address (%s): %w", t.Options["fluentd-address"], err)
 	}
-	if err := f.waiting(t.Options, m); err != nil {
+	if err := f.parsePolicy(t.Options, m); err != nil {
 		return nil, err
 	}
 	async := false
 	for k, to := range map[string]*bool{
-		"fluentd-async": &async, "fluentd-request-ack": &f.answers, "fluentd-sub-second-precision": &f.exact,
+		"fluentd-async": &async, "fluentd-request-ack": &f.answers, "fluentd-sub-second-precision": &f.subSecond,
 	} {
 		if v := t.Options[k]; v != "" {
 			var err error
@@ -60,8 +60,8 @@ func newFluentd(t Target, m *manner) (driver, error) {
 	return f, f.timeouts(t.Options)
 }
 
-// waiting reads how lines wait for fluentd.
-func (f *fluentd) waiting(opts map[string]string, m *manner) error {
+// parsePolicy parses the options for buffering and retries.
+func (f *fluentd) parsePolicy(opts map[string]string, m *policy) error {
 	if v := opts["fluentd-buffer-limit"]; v != "" {
 		n, err := units.RAMInBytes(v)
 		if err != nil {
@@ -90,7 +90,7 @@ func (f *fluentd) waiting(opts map[string]string, m *manner) error {
 }
 
 func (f *fluentd) timeouts(opts map[string]string) error {
-	for k, to := range map[string]*time.Duration{"fluentd-write-timeout": &f.patience, "fluentd-read-timeout": &f.hear} {
+	for k, to := range map[string]*time.Duration{"fluentd-write-timeout": &f.writeTimeout, "fluentd-read-timeout": &f.readTimeout} {
 		if v := opts[k]; v != "" {
 			d, err := time.ParseDuration(v)
 			if err != nil {
@@ -111,7 +111,7 @@ func (f *fluentd) timeouts(opts map[string]string) error {
 		if d != 0 && (d < least || d > most) {
 			return fmt.Errorf("invalid value for %s: value (%q) must be between %s and %s", k, d, least, most)
 		}
-		f.renew = d
+		f.maxAge = d
 	}
 	return nil
 }
@@ -156,8 +156,8 @@ func (f *fluentd) parseAddress(address string) error {
 }
 
 func (f *fluentd) send(ctx context.Context, l line) error {
-	if f.renew > 0 && time.Since(f.since) > f.renew {
-		f.hangUp() // its name may lead elsewhere by now
+	if f.maxAge > 0 && time.Since(f.since) > f.maxAge {
+		f.disconnect() // the name may resolve to another address by now
 	}
 	chunk := ""
 	if f.answers {
@@ -167,14 +167,13 @@ func (f *fluentd) send(ctx context.Context, l line) error {
 		return err
 	}
 	if err := f.acknowledged(chunk); err != nil {
-		f.hangUp()
+		f.disconnect()
 		return err
 	}
 	return nil
 }
 
-// encode makes a message: tag, time, record and, if an answer is wanted, what it
-// is to name.
+// encode returns a message: tag, time, record and, if an acknowledgement is requested, the chunk ID.
 func (f *fluentd) encode(l line, chunk string) []byte {
 	record := maps.Clone(f.fields)
 	record["source"], record["log"] = l.stream.String(), l.text
@@ -188,7 +187,7 @@ func (f *fluentd) encode(l line, chunk string) []byte {
 	}
 	b := msgp.AppendArrayHeader(nil, size)
 	b = msgp.AppendString(b, f.tag)
-	if f.exact {
+	if f.subSecond {
 		b = append(b, 0xd7, 0) // EventTime: an extension of 8 bytes, of type 0
 		at := uint64(uint32(l.at.Unix()))<<32 | uint64(l.at.Nanosecond())
 		for shift := 56; shift >= 0; shift -= 8 {
@@ -204,13 +203,13 @@ func (f *fluentd) encode(l line, chunk string) []byte {
 	return b
 }
 
-// longestAnswer is how much a server may say to one message.
+// longestAnswer limits the size of the server's answer to one message.
 const longestAnswer = 4 << 10
 
 // acknowledged reads the answer to a message.
 func (f *fluentd) acknowledged(chunk string) error {
-	if f.hear > 0 {
-		_ = f.conn.SetReadDeadline(time.Now().Add(f.hear))
+	if f.readTimeout > 0 {
+		_ = f.conn.SetReadDeadline(time.Now().Add(f.readTimeout))
 	}
 	var got []byte
 	buf := make([]byte, 512)
@@ -232,7 +231,7 @@ func (f *fluentd) acknowledged(chunk string) error {
 	return errors.New("fluentd answers at too great a length")
 }
 
-// acked reads which message an answer is to.
+// acked parses an answer and returns the chunk ID that it acknowledges.
 func acked(b []byte) (string, error) {
 	n, b, err := msgp.ReadMapHeaderBytes(b)
 	for ; err == nil && n > 0; n-- {

@@ -22,15 +22,14 @@ import (
 	"github.com/tinylib/msgp/msgp"
 )
 
-// streams takes connections and tells what next reads from them.
+// streams accepts connections and returns the messages that next reads from them.
 func streams[T any](t *testing.T, ln net.Listener, read func(*bufio.Reader, net.Conn) (T, error)) <-chan T {
 	got := make(chan T, 100)
 	serve(t, ln, got, read)
 	return got
 }
 
-// serve sends to got what it reads from connections, until ln is closed, and they
-// with it.
+// serve sends the messages from all connections to got. When ln is closed, it closes them too.
 func serve[T any](t *testing.T, ln net.Listener, got chan<- T, read func(*bufio.Reader, net.Conn) (T, error)) {
 	t.Cleanup(func() { _ = ln.Close() })
 	go func() {
@@ -55,7 +54,7 @@ func serve[T any](t *testing.T, ln net.Listener, got chan<- T, read func(*bufio.
 
 func readLine(r *bufio.Reader, _ net.Conn) (string, error) { return r.ReadString('\n') }
 
-// datagrams tells what arrives at a socket, a datagram each.
+// datagrams returns the datagrams that arrive at a socket.
 func datagrams(t *testing.T, network, address string) (string, <-chan string) {
 	t.Helper()
 	c, err := net.ListenPacket(network, address)
@@ -85,7 +84,7 @@ func listen(t *testing.T, network, address string) net.Listener {
 	return ln
 }
 
-// TestSyslog: a server of each kind gets what RFC 3164, 5424 and 5425 say.
+// TestSyslog: each kind of server receives the format of RFC 3164, 5424 or 5425.
 func TestSyslog(t *testing.T) {
 	dir := t.TempDir()
 	web := httptest.NewTLSServer(nil)
@@ -143,8 +142,8 @@ func TestSyslog(t *testing.T) {
 	}
 }
 
-// TestSyslogHeadersKeepToTheirBounds: RFC 5424 says how long the words of a header may be, and
-// that they have no blanks. The names of tasks are longer.
+// TestSyslogHeadersKeepToTheirBounds: RFC 5424 limits the length of header fields and forbids spaces. The
+// names of tasks exceed that length.
 func TestSyslogHeadersKeepToTheirBounds(t *testing.T) {
 	s := &syslog{format: "rfc5424", host: "h", tag: "my shop_" + strings.Repeat("x", 60) + ".1.0123456789abcdefghijklmno"}
 	f := strings.Fields(string(s.encode(line{text: "one"})))
@@ -157,7 +156,7 @@ func TestSyslogHeadersKeepToTheirBounds(t *testing.T) {
 	}
 }
 
-// gelfMessage puts together what a GELF server gets.
+// gelfMessage reassembles a GELF message.
 func gelfMessage(t *testing.T, from <-chan string) map[string]any {
 	t.Helper()
 	msg := next(t, from)
@@ -200,7 +199,7 @@ func TestGELF(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var noise strings.Builder // that no compression makes fit into a datagram
+	var noise strings.Builder // too large for a datagram, even if compressed
 	for i := range 1500 {
 		fmt.Fprintf(&noise, "%x", i*7919*7919)
 	}
@@ -215,7 +214,7 @@ func TestGELF(t *testing.T) {
 	} {
 		b := mustStart(t, GELF, c.opts...)
 		for _, text := range []string{"short", noise.String()} {
-			b.write("\n \t\n" + text + "\n") // what is blank is left out
+			b.write("\n \t\n" + text + "\n") // blank lines are skipped
 			got := gelfMessage(t, c.from)
 			if at, ok := got["timestamp"].(float64); !ok || at < 1e9 {
 				t.Errorf("timestamp %v", got["timestamp"])
@@ -280,7 +279,7 @@ func TestFluentd(t *testing.T) {
 		t.Error(diff)
 	}
 
-	// A long line arrives in parts that say so.
+	// A long line arrives in parts that are marked as such.
 	b.write(strings.Repeat("x", 40<<10) + "\n")
 	var text, id string
 	for n := 1; ; n++ {
@@ -302,9 +301,9 @@ func TestFluentd(t *testing.T) {
 	b.end(patient)
 }
 
-// TestComesBack: a collector goes away and comes back, again and again. What it has
-// to acknowledge arrives, in order; a line whose answer was lost does so twice.
-func TestComesBack(t *testing.T) {
+// TestReconnect: a collector stops and restarts repeatedly. With acknowledgements, all lines arrive in order;
+// a line whose acknowledgement was lost arrives twice.
+func TestReconnect(t *testing.T) {
 	ln := listen(t, "tcp", "127.0.0.1:0")
 	address, got := ln.Addr().String(), make(chan forward, 100)
 	serve(t, ln, got, readForward)

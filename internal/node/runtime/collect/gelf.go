@@ -29,17 +29,17 @@ var gelfOptions = []string{
 const (
 	gelfDatagram = 1420
 	gelfHead     = 12
-	gelfChunks   = 128 // more than that no server puts together
+	gelfChunks   = 128 // servers do not reassemble more chunks
 )
 
 type gelf struct {
-	wire
+	connection
 	compression string // gzip, zlib or none
 	level       int
-	fields      map[string]any // of every message
+	fields      map[string]any // added to every message
 }
 
-func newGELF(t Target, m *manner) (driver, error) {
+func newGELF(t Target, m *policy) (driver, error) {
 	g := &gelf{compression: "gzip", level: flate.BestSpeed}
 	if err := g.parseAddress(t.Options["gelf-address"]); err != nil {
 		return nil, err
@@ -91,8 +91,8 @@ func (g *gelf) parseAddress(address string) error {
 	return nil
 }
 
-// option takes one option in, if it is GELF's own.
-func (g *gelf) option(k, v string, m *manner) error {
+// option applies an option, if it is specific to GELF.
+func (g *gelf) option(k, v string, m *policy) error {
 	switch k {
 	case "gelf-compression-level", "gelf-compression-type":
 		if g.network != "udp" {
@@ -111,7 +111,7 @@ func (g *gelf) option(k, v string, m *manner) error {
 		if g.network != "tcp" {
 			return fmt.Errorf("%q is only valid for TCP", k)
 		}
-		n, ok := number(v)
+		n, ok := parseCount(v)
 		if !ok {
 			return fmt.Errorf("%q must be a positive integer", k)
 		}
@@ -126,11 +126,11 @@ func (g *gelf) option(k, v string, m *manner) error {
 
 func (g *gelf) send(ctx context.Context, l line) error {
 	if l.text == "" || l.part == nil && strings.TrimSpace(l.text) == "" {
-		return nil // Graylog refuses a message of blanks
+		return nil // Graylog rejects blank messages
 	}
 	msg, err := g.encode(l)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errUnfit, err)
+		return fmt.Errorf("%w: %w", errTooLarge, err)
 	}
 	if g.network == "tcp" {
 		return g.write(ctx, append(msg, 0))
@@ -165,15 +165,15 @@ func (g *gelf) encode(l line) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// chunks cuts a message into datagrams: magic, an id, the chunk's number and how
-// many there are.
+// chunks splits a message into datagrams. Each has a header with the magic bytes, the message ID, the chunk's
+// number and the count.
 func chunks(msg []byte) ([][]byte, error) {
 	if len(msg) <= gelfDatagram {
 		return [][]byte{msg}, nil
 	}
 	all := slices.Collect(slices.Chunk(msg, gelfDatagram-gelfHead))
 	if len(all) > gelfChunks {
-		return nil, errUnfit
+		return nil, errTooLarge
 	}
 	head := make([]byte, gelfHead)
 	head[0], head[1] = 0x1e, 0x0f

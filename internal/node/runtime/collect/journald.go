@@ -16,7 +16,7 @@ import (
 )
 
 type journald struct {
-	fields map[string]string // of every entry
+	fields map[string]string // added to every entry
 	sent   uint64
 }
 
@@ -33,11 +33,11 @@ func newJournald(t Target) driver {
 	return j
 }
 
-// maxField is how long a field's name may be: the journal drops a field with a longer one.
+// maxField is the maximum length of a field's name. The journal drops fields with longer names.
 const maxField = 64
 
-// fieldName returns a label's or variable's name as the journal takes it: capitals,
-// digits and underscores, beginning with a capital.
+// fieldName converts the name of a label or variable to a journal field name: upper-case letters, digits and
+// underscores, beginning with a letter.
 func fieldName(s string) string {
 	s = strings.Map(func(r rune) rune {
 		switch {
@@ -62,7 +62,7 @@ func (j *journald) open(context.Context) error {
 	return nil
 }
 
-// send waits while the journal's socket is full, whatever becomes of ctx.
+// send blocks while the journal's socket is full, even if ctx ends.
 func (j *journald) send(_ context.Context, l line) error {
 	fields := maps.Clone(j.fields)
 	fields["SYSLOG_TIMESTAMP"] = l.at.Format(time.RFC3339Nano)

@@ -11,8 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestJournald plays the journal in a mount namespace of its own: this host's is not
-// for tests, if it has one.
+// TestJournald fakes the journal in its own mount namespace, so that it does not write to the host's.
 func TestJournald(t *testing.T) {
 	const inside = "SKEP_TEST_JOURNAL"
 	if os.Getenv(inside) == "" {
@@ -61,7 +60,7 @@ func TestJournald(t *testing.T) {
 	b.end(patient)
 }
 
-// TestJournalFieldNames: the journal drops fields whose names it does not take.
+// TestJournalFieldNames: the journal drops fields with invalid names.
 func TestJournalFieldNames(t *testing.T) {
 	for name, want := range map[string]string{
 		"com.example.tier": "COM_EXAMPLE_TIER", "__x": "X", "2nd": "X_2ND", "_": "", strings.Repeat("a", 70): strings.Repeat("A", 64),

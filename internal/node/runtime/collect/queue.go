@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// queue is what waits for a collector: lines of at most limit bytes, or one.
+// queue buffers lines for a collector, up to limit bytes. An empty queue accepts a line of any size.
 type queue struct {
 	limit int
-	ready chan struct{} // something is to be got, or the queue was closed
-	room  chan struct{} // something was got
+	ready chan struct{} // signals that a line was added, or the queue was closed
+	room  chan struct{} // signals that a line was removed
 
 	mu     sync.Mutex
 	lines  []line
@@ -17,18 +17,18 @@ type queue struct {
 	closed bool
 }
 
-// weight is what a line takes beside its text, so that empty ones count too.
-const weight = 64
+// lineOverhead is added to the size of each line, so that empty lines count too.
+const lineOverhead = 64
 
 func newQueue(limit int) *queue {
 	return &queue{limit: limit, ready: make(chan struct{}, 1), room: make(chan struct{}, 1)}
 }
 
-// put reports whether there was room.
+// put adds a line and reports whether there was room for it.
 func (q *queue) put(l line) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	size := weight + len(l.text)
+	size := lineOverhead + len(l.text)
 	if len(q.lines) > 0 && q.size+size > q.limit {
 		return false
 	}
@@ -38,7 +38,7 @@ func (q *queue) put(l line) bool {
 	return true
 }
 
-// get waits for a line. There is none after the last of a closed queue.
+// get waits for a line. It returns false if the queue is closed and empty, or ctx ends.
 func (q *queue) get(ctx context.Context) (line, bool) {
 	for {
 		q.mu.Lock()
@@ -46,7 +46,7 @@ func (q *queue) get(ctx context.Context) (line, bool) {
 			l := q.lines[0]
 			q.lines[0] = line{}
 			q.lines = q.lines[1:]
-			q.size -= weight + len(l.text)
+			q.size -= lineOverhead + len(l.text)
 			q.mu.Unlock()
 			wake(q.room)
 			return l, true

@@ -23,14 +23,13 @@ var syslogOptions = []string{
 	"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify",
 }
 
-// facilities are RFC 5424's, each at its number; those without a name in Docker are
-// asked for by number.
+// facilities are those of RFC 5424, indexed by number. Those without a name in Docker are selected by number.
 var facilities = []string{
 	"kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp",
 	"", "", "", "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 }
 
-// The severities of what containers write.
+// The severities of stderr and stdout.
 const (
 	severityError = 3
 	severityInfo  = 6
@@ -44,14 +43,14 @@ func severity(s stdio.Stream) int {
 }
 
 type syslog struct {
-	wire
+	connection
 	facility  int
 	format    string
-	counted   bool // RFC 5425: each message says its length first
+	counted   bool // RFC 5425: each message is prefixed with its length
 	host, tag string
 }
 
-func newSyslog(t Target, m *manner) (driver, error) {
+func newSyslog(t Target, m *policy) (driver, error) {
 	s := &syslog{format: t.Options["syslog-format"], tag: oneLine(t.Tag)}
 	secure, err := s.parseAddress(t.Options["syslog-address"])
 	if err != nil {
@@ -74,7 +73,7 @@ func newSyslog(t Target, m *manner) (driver, error) {
 		return nil, err
 	}
 	if m.blocks {
-		m.tries = 10 // who writes is not held for a server that stays away, as with Docker
+		m.tries = 10 // as in Docker, an unreachable server does not block the container forever
 	}
 	return s, nil
 }
@@ -87,7 +86,7 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 	})
 }
 
-// parseAddress reads where the server is; the host's own, if address is empty.
+// parseAddress parses the server's address. An empty address means the local syslog socket.
 func (s *syslog) parseAddress(address string) (secure bool, err error) {
 	if address == "" {
 		return false, nil
@@ -124,22 +123,22 @@ func parseFacility(name string) (int, error) {
 	if n := slices.Index(facilities, name); n >= 0 {
 		return n, nil
 	}
-	if n, ok := number(name); ok && n < len(facilities) {
+	if n, ok := parseCount(name); ok && n < len(facilities) {
 		return n, nil
 	}
 	return 0, errors.New("invalid syslog facility")
 }
 
-// open finds the host's own server where no address was given.
+// open connects to the server or, if no address was given, to the local syslog socket.
 func (s *syslog) open(ctx context.Context) error {
 	if s.address != "" || s.conn != nil {
-		return s.wire.open(ctx)
+		return s.connection.open(ctx)
 	}
 	for _, network := range []string{"unixgram", "unix"} {
 		for _, path := range []string{"/dev/log", "/var/run/syslog", "/var/run/log"} {
 			s.network, s.address = network, path
-			if s.wire.open(ctx) == nil {
-				s.address = "" // it may come back as the other kind
+			if s.connection.open(ctx) == nil {
+				s.address = "" // search again next time, because the socket type may change
 				return nil
 			}
 		}
@@ -159,9 +158,9 @@ func (s *syslog) send(ctx context.Context, l line) error {
 	return s.write(ctx, s.encode(l))
 }
 
-// word returns text as a field of RFC 5424's header: visible ASCII of at most so many
-// characters. Strict servers drop a message with another.
-func word(text string, most int) string {
+// headerField converts text to a field of RFC 5424's header: printable ASCII of limited length. Strict servers
+// drop messages with invalid fields.
+func headerField(text string, most int) string {
 	text = strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' {
 			return '_'
@@ -184,7 +183,7 @@ func (s *syslog) encode(l line) []byte {
 		if s.format == "rfc5424micro" {
 			at = l.at.Format("2006-01-02T15:04:05.000000Z07:00")
 		}
-		msg = fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, at, word(s.host, 255), word(s.tag, 48), pid, word(s.tag, 32), text)
+		msg = fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, at, headerField(s.host, 255), headerField(s.tag, 48), pid, headerField(s.tag, 32), text)
 	}
 	if s.counted {
 		msg = fmt.Sprintf("%d %s", len(msg), msg)

@@ -49,8 +49,8 @@ func Main(args []string) int {
 func supervise(args []string) int {
 	signals := make(chan os.Signal, 64)
 	signal.Notify(signals)
-	// Only the child itself can take the terminal before the command reads from it, so it is
-	// this program first.
+	// Only the child can take the terminal before the command reads from it, so the child runs this program
+	// first.
 	pid, err := syscall.ForkExec("/proc/self/exe", append([]string{os.Args[0], child}, args...), &syscall.ProcAttr{
 		Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
@@ -59,11 +59,11 @@ func supervise(args []string) int {
 		return exitFailed
 	}
 	for s := range signals {
-		// The Go runtime sends itself SIGURG, which cannot be told from one of others.
+		// The Go runtime sends itself SIGURG, which cannot be distinguished from an external one.
 		if s != unix.SIGCHLD && s != unix.SIGURG {
 			_ = unix.Kill(pid, s.(syscall.Signal)) // it may have ended
 		}
-		// After any signal: a SIGCHLD is dropped while the channel is full.
+		// Reap after every signal, because a SIGCHLD is dropped while the channel is full.
 		if code, ended := reap(pid); ended {
 			return code
 		}

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// command returns a shell's script as it runs below the init.
+// command returns a command that runs a shell script under the init.
 func command(script string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Args = []string{"docker-init", "--", "sh", "-c", script}
@@ -82,7 +82,7 @@ func TestOrphansAreReaped(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("SKIPPED: a PID namespace needs root")
 	}
-	// The orphan's ID is known outside of the namespace by what /proc, which is the host's, says.
+	// /proc is the host's, so it shows the orphan's PID outside the namespace.
 	cmd := command(`(sh -c 'read -r pid rest </proc/self/stat; echo $pid' &); read -r wait`)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	in, err := cmd.StdinPipe()
@@ -101,7 +101,7 @@ func TestOrphansAreReaped(t *testing.T) {
 		t.Fatal("no orphan was started")
 	}
 	orphan := "/proc/" + lines.Text()
-	for { // as long as a test may take
+	for { // until the test times out
 		if _, err := os.Stat(orphan); os.IsNotExist(err) {
 			break
 		}
@@ -113,8 +113,7 @@ func TestOrphansAreReaped(t *testing.T) {
 	_ = cmd.Wait()
 }
 
-// TestTheCommandHasTheTerminal: the kernel stops a process that reads from a terminal in
-// whose background it is.
+// TestTheCommandHasTheTerminal: the kernel stops a background process that reads from its terminal.
 func TestTheCommandHasTheTerminal(t *testing.T) {
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {

@@ -14,21 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// commands runs runc for containerd's task service. Each command of runc is a fresh program of
-// 9 MB, so what a start can do without one is done here.
+// commands runs runc for containerd's task service. Each runc command executes a 9 MB program, so `runc start`
+// is implemented here where possible.
 type commands struct {
 	*reaper.Monitor
-	runc string // the embedded runc; other runtimes are called as they are
+	runc string // the embedded runc; commands of other runtimes are not changed
 }
 
-// newCommands returns the commands of a shim, which has the embedded runc beside it.
+// newCommands returns the commands of a shim. The embedded runc is in the shim's directory.
 func newCommands() (*commands, error) {
 	self, err := os.Executable()
 	return &commands{reaper.Default, filepath.Join(filepath.Dir(self), "runc")}, err
 }
 
-// brief are the settings of Go for a program that ends within milliseconds: it collects no garbage
-// below 64 MB and needs one thread at a time.
+// brief is the Go environment for a program that exits within milliseconds: no garbage collection below 64 MB,
+// and one thread at a time.
 var brief = []string{"GOGC=off", "GOMEMLIMIT=64MiB", "GOMAXPROCS=1"}
 
 // StartLocked implements runc.ProcessMonitor.
@@ -47,15 +47,15 @@ func (c *commands) StartLocked(cmd *exec.Cmd) (chan runc.Exit, error) {
 
 // Wait implements runc.ProcessMonitor.
 func (c *commands) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
-	if cmd.Process == nil { // StartLocked has done it
+	if cmd.Process == nil { // StartLocked has handled the command without runc
 		return (<-exits).Status, nil
 	}
 	return c.Monitor.Wait(cmd, exits)
 }
 
-// startCreated does what `runc start` does, if args are such a command: the container's init waits
-// until exec.fifo is read, and then executes the container's program. It returns false if runc has
-// to be called, also to say why a container does not start.
+// startCreated implements `runc start`, if args are such a command: the container's init waits until exec.fifo
+// is read, and then executes the container's program. It returns false if runc must be called, which includes
+// errors, so that runc reports them.
 func startCreated(args []string) bool {
 	var root, log string
 	for i := 1; i+1 < len(args); i++ {

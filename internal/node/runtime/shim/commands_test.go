@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestStartOfACreatedContainer: its init is let go as by `runc start`. If init has ended, or runc has
-// another command, runc is called.
+// TestStartOfACreatedContainer: its init is released as by `runc start`. runc is called if init has exited,
+// and for other commands.
 func TestStartOfACreatedContainer(t *testing.T) {
 	for _, c := range []struct {
 		name, init, command string

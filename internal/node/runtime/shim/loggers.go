@@ -12,11 +12,11 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
 
-// loggers keeps the program that takes lines to collectors: one for all containers
-// of this shim, from the first that wants it, and another where it died.
+// loggers manages the logger process, which all containers of this shim share. It starts the logger on demand,
+// and again if it has died.
 type loggers struct {
 	mu      sync.Mutex
-	control *net.UnixConn // nil while there is none
+	control *net.UnixConn // nil while no logger is running
 }
 
 // open implements stdio.OpenFeed.
@@ -30,7 +30,7 @@ func (l *loggers) open(target string, anew bool) (*stdio.Feed, error) {
 		if err == nil || !again || !stdio.Over(err) {
 			return feed, err
 		}
-		l.forget(control) // it died, and nobody has noticed yet
+		l.forget(control) // the logger died but has not been reaped yet
 	}
 }
 

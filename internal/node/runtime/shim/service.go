@@ -21,16 +21,15 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
 
-// service is containerd's task service, with the output of containers that ask
-// for it served here.
+// service wraps containerd's task service. It serves the output of containers whose stdout is a stdio URI.
 type service struct {
 	taskapi.TTRPCTaskService
 	exits   *exitWriter
 	loggers loggers
 
 	mu      sync.Mutex
-	outputs map[string]*stdio.Output // by container; nil for one without
-	busy    bool                     // something happened since takeBusy
+	outputs map[string]*stdio.Output // by container; nil if the output is not served here
+	busy    bool                     // a container was created or deleted since takeBusy
 }
 
 func newService(inner taskapi.TTRPCTaskService, exits *exitWriter) *service {
@@ -43,7 +42,7 @@ func (s *service) count() int {
 	return len(s.outputs)
 }
 
-// running counts the containers whose first process has not ended.
+// running counts the containers whose init process has not exited.
 func (s *service) running() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,8 +63,8 @@ func (s *service) takeBusy() bool {
 	return b
 }
 
-// Create is containerd's, with the task's stdout and stderr led through two
-// FIFOs to the Output that r.Stdout asks for.
+// Create calls containerd's Create, with the task's stdout and stderr redirected through two FIFOs to the
+// Output that r.Stdout describes.
 func (s *service) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*taskapi.CreateTaskResponse, error) {
 	spec, ours, err := stdio.ParseURI(r.Stdout)
 	if err != nil {
@@ -95,7 +94,7 @@ func (s *service) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*ta
 		closeAll(stdout, stderr)
 		return nil, err
 	}
-	// Only now does each FIFO have its writer: read before, it would look ended.
+	// Only now do the FIFOs have writers. An earlier read would return EOF.
 	if stderr == nil {
 		out.Run(stdout, nil)
 	} else {
@@ -112,10 +111,10 @@ func (s *service) keep(id string, out *stdio.Output) {
 	s.busy = true
 }
 
-// lastLines is how long a container's last output may take.
-const lastLines = 2 * time.Second
+// drainTimeout is how long the output may take to drain after a container's exit.
+const drainTimeout = 2 * time.Second
 
-// Delete is containerd's, and returns once the output is in the log.
+// Delete calls containerd's Delete, and waits until the output is in the log.
 func (s *service) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi.DeleteResponse, error) {
 	resp, err := s.TTRPCTaskService.Delete(ctx, r)
 	if err != nil || r.ExecID != "" {
@@ -127,15 +126,14 @@ func (s *service) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskap
 	s.busy = true
 	s.mu.Unlock()
 	if out != nil {
-		out.Ended(lastLines) // if nothing has said so
-		out.Wait(lastLines)
+		out.Ended(drainTimeout) // in case no exit event has called it
+		out.Wait(drainTimeout)
 	}
 	s.exits.forget(r.ID)
 	return resp, nil
 }
 
-// openFIFOs makes the FIFOs in the bundle, opens their reading ends and puts
-// their paths into r.
+// openFIFOs creates the FIFOs in the bundle, opens them for reading and stores their paths in r.
 func openFIFOs(r *taskapi.CreateTaskRequest) (stdout, stderr *os.File, err error) {
 	r.Stdout = filepath.Join(r.Bundle, "stdout")
 	if stdout, err = openFIFO(r.Stdout); err != nil {
@@ -167,17 +165,17 @@ func closeAll(files ...*os.File) {
 	}
 }
 
-// exitWriter takes the task service's events and keeps, as files, how first
-// processes ended: a daemon that was away learns it even if the shim is gone too.
+// exitWriter receives the task service's events and writes the exit status of init processes to files. A
+// daemon that was not running can read it later, even if the shim is gone too.
 type exitWriter struct {
 	mu   sync.Mutex
 	runs map[string]watched // by container
-	done map[string]bool    // containers that have ended and are not deleted
+	done map[string]bool    // containers that have exited and are not deleted yet
 }
 
-// watched is a container whose end is waited for.
+// watched is a container whose exit is awaited.
 type watched struct {
-	path   string // of the file that says how it ended; "" for none
+	path   string // the file for the exit status; "" for none
 	output *stdio.Output
 }
 
@@ -190,7 +188,7 @@ func (w *exitWriter) ended(id string) bool {
 func (w *exitWriter) watch(id string, run watched) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.done, id) // the end of its last run may have been told after it was forgotten
+	delete(w.done, id) // the exit of its previous run may have been published after forget
 	w.runs[id] = run
 }
 
@@ -216,7 +214,7 @@ func (w *exitWriter) Publish(_ context.Context, _ string, event events.Event) er
 		w.done[e.ContainerID] = true
 	}()
 	if ok {
-		run.output.Ended(lastLines)
+		run.output.Ended(drainTimeout)
 	}
 	if run.path == "" {
 		return nil

@@ -1,9 +1,8 @@
-// Package shim is the process that stays with containers: the parent of their first
-// processes, which runs runc for them, keeps their exit codes, and carries their
-// output to the log and to attached clients, whether or not a daemon is there.
-// One shim serves several containers over containerd's task API (ttrpc). The
-// daemon starts it with the listening socket as file 3; see engine/shims. It is a small
-// program of its own (cmd/shim) or, in a build that does not embed that, skep itself (cmd/skep).
+// Package shim implements the parent process of containers. It runs runc, records exit codes, and copies
+// output to the log and to attached clients, whether or not a daemon is running. One shim serves several
+// containers over containerd's task API (ttrpc). The daemon starts it with the listening socket as file
+// descriptor 3; see engine/shims. It is a small program of its own (cmd/shim) or, in a build that does not
+// embed that, skep itself (cmd/skep).
 package shim
 
 import (
@@ -29,14 +28,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idle is how long a shim without containers waits for a daemon to come back.
+// idle is how long a shim without containers waits for a daemon to reconnect.
 const idle = time.Minute
 
 // Main runs a shim with the arguments after the program's name and returns its exit code.
 func Main(args []string) int {
 	flags := flag.NewFlagSet("shim", flag.ExitOnError)
 	namespace := flags.String("namespace", "skep", "containerd's namespace, part of runc's state path")
-	_ = flags.Parse(args) // it exits
+	_ = flags.Parse(args) // exits on errors
 	if err := run(*namespace); err != nil {
 		fmt.Fprintln(os.Stderr, "shim:", err)
 		return 1
@@ -49,11 +48,11 @@ func run(namespace string) error {
 	goruntime.GOMAXPROCS(2)
 	_ = log.SetLevel("warn")
 	signals := make(chan os.Signal, 32)
-	// The containers' parent does not leave them: told to end, it goes after them.
+	// The shim must outlive its containers, so no signal ends it while they run.
 	signal.Ignore(unix.SIGINT, unix.SIGHUP, unix.SIGPIPE)
 	signal.Notify(signals, unix.SIGCHLD)
-	told := make(chan os.Signal, 1)
-	signal.Notify(told, unix.SIGTERM)
+	sigterm := make(chan os.Signal, 1)
+	signal.Notify(sigterm, unix.SIGTERM)
 	if err := reaper.SetSubreaper(1); err != nil {
 		return fmt.Errorf("subreaper: %w", err)
 	}
@@ -81,8 +80,8 @@ func run(namespace string) error {
 		return err
 	}
 	taskapi.RegisterTTRPCTaskService(server, svc)
-	go leaveWhenIdle(ctx, sd, clients, svc)
-	go leaveWhenTold(ctx, sd, clients, svc, told)
+	go exitWhenIdle(ctx, sd, clients, svc)
+	go exitAfterSIGTERM(ctx, sd, clients, svc, sigterm)
 	serve := make(chan error, 1)
 	go func() { serve <- server.Serve(ctx, listener) }()
 	select {
@@ -106,9 +105,9 @@ func reap(ctx context.Context, signals <-chan os.Signal) {
 	}
 }
 
-// leaveWhenIdle ends a shim that neither a container nor a daemon needs, and
-// gives memory back while it is quiet.
-func leaveWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc *service) {
+// exitWhenIdle shuts the shim down when it has neither containers nor clients. It also returns free memory to
+// the OS after activity.
+func exitWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc *service) {
 	tick := time.NewTicker(idle / 2)
 	defer tick.Stop()
 	rounds := 0
@@ -132,14 +131,14 @@ func leaveWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc
 	}
 }
 
-// leaveWhenTold ends a shim that was sent TERM, as all that is left on a host that
-// shuts down, once no container runs and no daemon is there: nobody has to wait
-// for it. How its containers ended is in their files.
-func leaveWhenTold(ctx context.Context, sd shutdown.Service, clients *peers, svc *service, told <-chan os.Signal) {
+// exitAfterSIGTERM shuts the shim down after SIGTERM, once no container runs and no daemon is connected. A
+// host that shuts down sends SIGTERM to all remaining processes, and should not have to wait for the shim. The
+// containers' exit statuses are in their files.
+func exitAfterSIGTERM(ctx context.Context, sd shutdown.Service, clients *peers, svc *service, sigterm <-chan os.Signal) {
 	select {
 	case <-ctx.Done():
 		return
-	case <-told:
+	case <-sigterm:
 	}
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -153,7 +152,7 @@ func leaveWhenTold(ctx context.Context, sd shutdown.Service, clients *peers, svc
 	sd.Shutdown()
 }
 
-// peers admits connections of the same user and knows how many are open.
+// peers accepts connections from the same user only, and counts the open ones.
 type peers struct {
 	mu sync.Mutex
 	n  int

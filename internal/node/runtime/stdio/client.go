@@ -19,11 +19,11 @@ type Conn struct {
 	r *bufio.Reader
 }
 
-// Attach connects to the output behind socket. What the container writes after
-// Attach has returned will be read.
+// Attach connects to a container's output socket. Everything that the container writes after Attach has
+// returned can be read.
 func Attach(ctx context.Context, socket string) (*Conn, error) { return dial(ctx, socket, wantOutput) }
 
-// Watch connects to be woken when something is written.
+// Watch connects to a container's output socket to be notified of writes; see Wake.
 func Watch(ctx context.Context, socket string) (*Conn, error) { return dial(ctx, socket, wantNotify) }
 
 func dial(ctx context.Context, socket string, want byte) (*Conn, error) {
@@ -32,8 +32,8 @@ func dial(ctx context.Context, socket string, want byte) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A shim that is stopped takes the connection and does not answer. One that waits
-	// for another client does later.
+	// A suspended shim accepts the connection but never answers. A shim that is blocked by another client
+	// answers after writeTimeout.
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
 	_ = c.SetDeadline(time.Now().Add(2 * writeTimeout))
@@ -50,11 +50,11 @@ func dial(ctx context.Context, socket string, want byte) (*Conn, error) {
 	return &Conn{c: c, r: bufio.NewReader(c)}, nil
 }
 
-// Read returns the output as it arrives, in the frames that Split takes apart.
+// Read returns the output as it arrives, in frames that Split demultiplexes.
 func (c *Conn) Read(p []byte) (int, error) { return c.r.Read(p) }
 
-// Split writes the frames that r has until they end, which is no error. A nil
-// writer does not want its stream.
+// Split demultiplexes the frames in r until EOF, which is not an error. If a writer is nil, its stream is
+// discarded.
 func Split(r io.Reader, stdout, stderr io.Writer) error {
 	in := bufio.NewReader(r)
 	var head [5]byte
@@ -79,14 +79,13 @@ func Split(r io.Reader, stdout, stderr io.Writer) error {
 	}
 }
 
-// Over reports whether an error of Attach or Watch means that the output has
-// ended: its socket goes with it.
+// Over reports whether an error of Attach or Watch means that the output has ended and its socket is closed.
 func Over(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF)
 }
 
-// Wake waits for the next wake; io.EOF says that the output has ended.
+// Wake waits for the next notification. It returns io.EOF when the output has ended.
 func (c *Conn) Wake() error {
 	if _, err := c.r.ReadByte(); err != nil {
 		return io.EOF
@@ -95,7 +94,7 @@ func (c *Conn) Wake() error {
 	return nil
 }
 
-// Close hangs up.
+// Close closes the connection.
 func (c *Conn) Close() error { return c.c.Close() }
 
 func ended(err error) error {

@@ -11,27 +11,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxLine is where a longer line is cut into parts, as Docker does.
+// MaxLine is the length at which lines are split into parts, as in Docker.
 const MaxLine = 16 << 10
 
 const (
-	feedHead = 9                // of a packet: the lines' stream, and their time in nanoseconds
-	opening  = 20 * time.Second // for the logger to say that a feed is open
-	stuck    = time.Second      // that a logger which is to drop lines may leave them unread
+	feedHeaderLen = 9                // packet header: the stream, and the time in nanoseconds
+	openTimeout   = 20 * time.Second // for the logger's answer to a new feed
+	dropTimeout   = time.Second      // for a write in non-blocking mode
 )
 
-// Feed is the way of one container's lines from its shim to the logger, the program
-// that sends them on: a socket that keeps packets apart, so that a line, or part of a
-// long one, arrives whole or not at all.
+// Feed carries one container's lines from its shim to the logger, the process that forwards them. It is a
+// SOCK_SEQPACKET socket, so a line, or a part of a long one, arrives completely or not at all.
 type Feed struct {
 	c     *net.UnixConn
-	waits bool   // for a full logger; if not, lines are dropped
-	buf   []byte // what was read last
+	waits bool   // block while the logger is full, instead of dropping lines
+	buf   []byte // the last packet read
 }
 
-// Offer opens a feed to the logger that reads control. target says where the lines
-// go, in the logger's words. The first time, anew, a collector that must not miss
-// lines has to be there; the error is the logger's then.
+// Offer opens a feed to the logger that reads control. target is the destination, in the logger's format. anew
+// is set when the container starts, and not on a reconnect. In blocking mode, the collector must then be
+// reachable, or Offer returns the logger's error.
 func Offer(control *net.UnixConn, target string, anew bool) (*Feed, error) {
 	ours, theirs, err := Pair()
 	if err != nil {
@@ -49,8 +48,7 @@ func Offer(control *net.UnixConn, target string, anew bool) (*Feed, error) {
 	return f, nil
 }
 
-// Pair makes two sockets that are connected and keep packets apart; the second is for
-// another process.
+// Pair returns a pair of connected SOCK_SEQPACKET sockets. The second is for another process.
 func Pair() (*net.UnixConn, *os.File, error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -64,7 +62,7 @@ func Pair() (*net.UnixConn, *os.File, error) {
 	return ours, theirs, nil
 }
 
-// unixConn takes over a socket.
+// unixConn wraps a socket and takes ownership of fd.
 func unixConn(fd int) (*net.UnixConn, error) {
 	f := os.NewFile(uintptr(fd), "socket")
 	defer f.Close()
@@ -74,18 +72,18 @@ func unixConn(fd int) (*net.UnixConn, error) {
 	}
 	u, ok := c.(*net.UnixConn)
 	if !ok {
-		return nil, errors.Join(errors.New("a socket of another kind"), c.Close())
+		return nil, errors.Join(errors.New("not a Unix socket"), c.Close())
 	}
 	return u, nil
 }
 
-// begin says where lines go and hears whether they can.
+// begin sends the target and reads the logger's answer.
 func (f *Feed) begin(target string, anew bool) error {
 	first := byte('a')
 	if anew {
 		first = 'n'
 	}
-	_ = f.c.SetDeadline(time.Now().Add(opening))
+	_ = f.c.SetDeadline(time.Now().Add(openTimeout))
 	if _, err := f.c.Write(append([]byte{first}, target...)); err != nil {
 		return err
 	}
@@ -107,17 +105,16 @@ func (f *Feed) begin(target string, anew bool) error {
 // write sends a packet.
 func (f *Feed) write(packet []byte) error {
 	if !f.waits {
-		_ = f.c.SetWriteDeadline(time.Now().Add(stuck))
+		_ = f.c.SetWriteDeadline(time.Now().Add(dropTimeout))
 	}
 	_, err := f.c.Write(packet)
 	return err
 }
 
-// Close ends the feed, also under who waits in it.
+// Close closes the feed, which unblocks pending reads and writes.
 func (f *Feed) Close() error { return f.c.Close() }
 
-// Accept takes in the next feed that comes over control, in the logger. There is
-// none once control has ended.
+// Accept receives the next feed from control, in the logger. It returns nil when control is closed.
 func Accept(control *net.UnixConn) (*Feed, error) {
 	oob := make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := control.ReadMsgUnix(make([]byte, 1), oob)
@@ -139,13 +136,13 @@ func Accept(control *net.UnixConn) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Feed{c: c, buf: make([]byte, feedHead+MaxLine)}, nil
+	return &Feed{c: c, buf: make([]byte, feedHeaderLen+MaxLine)}, nil
 }
 
-// longestTarget is more than a packet can be.
+// longestTarget is larger than any packet.
 const longestTarget = 256 << 10
 
-// Target says where the lines are to go, and whether the container begins anew.
+// Target reads the destination of the lines, and whether the container is starting.
 func (f *Feed) Target() (target string, anew bool, err error) {
 	buf := make([]byte, longestTarget)
 	n, err := f.c.Read(buf)
@@ -155,8 +152,8 @@ func (f *Feed) Target() (target string, anew bool, err error) {
 	return string(buf[1:n]), buf[0] == 'n', nil
 }
 
-// Ready says whether lines can come, and whether who writes them is to wait while
-// the logger reads none.
+// Ready answers Offer with an error or, if cause is nil, with whether writes must block while the logger is
+// not reading.
 func (f *Feed) Ready(wait bool, cause error) error {
 	answer := "d"
 	switch {
@@ -169,20 +166,19 @@ func (f *Feed) Ready(wait bool, cause error) error {
 	return err
 }
 
-// Next returns the next lines, which were written at once, or a part of a long one.
+// Next returns the next packet: lines that were written at once, or a part of a long line.
 func (f *Feed) Next() (at time.Time, s Stream, text string, err error) {
 	n, err := f.c.Read(f.buf)
-	if err == nil && n < feedHead {
-		err = errors.New("a line without a head")
+	if err == nil && n < feedHeaderLen {
+		err = errors.New("log packet is shorter than its header")
 	}
 	if err != nil {
 		return time.Time{}, 0, "", err
 	}
-	return time.Unix(0, int64(binary.BigEndian.Uint64(f.buf[1:]))), Stream(f.buf[0]), string(f.buf[feedHead:n]), nil
+	return time.Unix(0, int64(binary.BigEndian.Uint64(f.buf[1:]))), Stream(f.buf[0]), string(f.buf[feedHeaderLen:n]), nil
 }
 
-// Over reports whether the container's end of the feed is closed, whatever is still
-// to be read.
+// Over reports whether the container's end of the feed is closed, even if there are unread packets.
 func (f *Feed) Over() bool {
 	over := false
 	raw, err := f.c.SyscallConn()

@@ -11,35 +11,35 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
 
-// Log appends lines to a file in Docker's json-file format: one object a line,
-// {"log":"text\n","stream":"stdout","attrs":{},"time":"RFC 3339"}, without attrs
-// if the container has none. Text without its newline is part of a longer line, or
-// the unfinished last one. It is not safe for concurrent use.
+// Log appends lines to a file in Docker's json-file format, one object per line:
+// {"log":"text\n","stream":"stdout","attrs":{},"time":"RFC 3339"}. attrs is omitted if the container has none.
+// Text without a newline is a part of a longer line, or the unfinished last line. A Log is not safe for
+// concurrent use.
 //
-// An error costs the lines that it is returned for and nothing more: the log goes
-// on in the file that it has, and does what it could not when it can.
+// An error only loses the lines that it is returned for. The log continues in its current file, and retries a
+// failed rotation later.
 type Log struct {
-	path     string
-	maxSize  int64
-	maxFiles int
-	attrs    string
-	packer   *packer // nil if rotated files stay as they are
+	path       string
+	maxSize    int64
+	maxFiles   int
+	attrs      string
+	compressor *compressor // nil if rotated files are not compressed
 
 	f     *faultfs.File
 	size  int64
-	moved bool // f was rotated away, and what follows it could not be opened yet
+	moved bool // f was rotated, but the new file could not be opened yet
 	torn  bool // f ends in the middle of a line
 	buf   []byte
 
-	at    time.Time // of the last line; many have the same
-	stamp []byte    // how it is written
+	at    time.Time // time of the last line; consecutive lines often share it
+	stamp []byte    // at, formatted
 }
 
 // OpenLog opens the log that s describes for appending.
 func OpenLog(s Spec) (l *Log, err error) {
 	l = &Log{path: s.Log, maxSize: s.MaxSize, maxFiles: max(s.MaxFiles, 1), attrs: s.Attrs}
 	if s.Compress && l.maxFiles > 1 {
-		l.packer = &packer{stop: make(chan struct{})}
+		l.compressor = &compressor{stop: make(chan struct{})}
 	}
 	l.f, l.size, err = openFile(l.path)
 	return l, err
@@ -77,7 +77,7 @@ func (l *Log) Append(t time.Time, s Stream, line []byte) error {
 	l.buf = append(l.buf, l.stamp...)
 	l.buf = append(l.buf, "\"}\n"...)
 	if l.maxSize > 0 && l.size+int64(from) > 0 && l.size+int64(len(l.buf)) > l.maxSize {
-		return l.turn(from)
+		return l.rotateAt(from)
 	}
 	if len(l.buf) > flushAt {
 		return l.Flush()
@@ -85,12 +85,12 @@ func (l *Log) Append(t time.Time, s Stream, line []byte) error {
 	return nil
 }
 
-// appendText appends a line as JSON. Most are plain text, and quicker than the encoder.
+// appendText appends a line as a JSON string. Most lines need no escaping, and bypass the slower encoder.
 func appendText(b, line []byte) []byte {
 	text, ended := bytes.CutSuffix(line, []byte("\n"))
 	for _, c := range text {
 		if c < ' ' || c > '~' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
-			quoted, _ := json.Marshal(string(line)) // of a string there is no error
+			quoted, _ := json.Marshal(string(line)) // cannot fail for a string
 			return append(b, quoted...)
 		}
 	}
@@ -101,12 +101,11 @@ func appendText(b, line []byte) []byte {
 	return append(b, '"')
 }
 
-// flushAt is how much is gathered before it is written without being asked.
+// flushAt is the buffer size at which Append flushes.
 const flushAt = 32 << 10
 
-// turn writes what was gathered up to from, rotates, and keeps the rest for the
-// new file.
-func (l *Log) turn(from int) error {
+// rotateAt writes the buffer up to from, rotates, and keeps the rest for the new file.
+func (l *Log) rotateAt(from int) error {
 	rest := append([]byte(nil), l.buf[from:]...)
 	l.buf = l.buf[:from]
 	err := l.Flush()
@@ -117,12 +116,12 @@ func (l *Log) turn(from int) error {
 	return err
 }
 
-// Flush writes what was appended. What cannot be written is dropped.
+// Flush writes the buffered lines. Those that cannot be written are dropped.
 func (l *Log) Flush() error {
 	if len(l.buf) == 0 {
 		return nil
 	}
-	if l.torn { // a full disk took a part of the last line: it must not spoil the next
+	if l.torn { // terminate a partial write, so that it does not corrupt the next line
 		l.buf = append([]byte{'\n'}, l.buf...)
 	}
 	n, err := l.f.Write(l.buf)
@@ -136,11 +135,10 @@ func (l *Log) Flush() error {
 	return err
 }
 
-// rotate moves the files up by one and starts a new one. Readers that hold the
-// old one read it to its end.
+// rotate renames the files and starts a new one. Readers that have the old one open read it to its end.
 func (l *Log) rotate() error {
-	if l.packer != nil {
-		l.packer.done.Wait() // it has these files in its hands
+	if l.compressor != nil {
+		l.compressor.done.Wait() // it must not be working on the files that are renamed
 	}
 	if !l.moved {
 		if err := l.shift(); err != nil {
@@ -157,17 +155,17 @@ func (l *Log) rotate() error {
 	if l.maxFiles == 1 {
 		return faultfs.Remove(rotated(l.path, 1))
 	}
-	if l.packer != nil {
-		l.packer.run(l.path, l.maxFiles)
+	if l.compressor != nil {
+		l.compressor.run(l.path, l.maxFiles)
 	}
 	return nil
 }
 
-// shift moves the files up by one, as far as the first that is missing: an attempt
-// that failed half-way has left one out, and the oldest is not to go for each.
+// shift increments the numbers of the files, up to the first gap. A failed attempt leaves a gap, and retries
+// must not drop the oldest file each time.
 func (l *Log) shift() error {
 	free := 1
-	for free < l.maxFiles-1 && there(l.path, free) {
+	for free < l.maxFiles-1 && rotatedExists(l.path, free) {
 		free++
 	}
 	for i := free; i > 0; i-- {
@@ -178,49 +176,49 @@ func (l *Log) shift() error {
 	return nil
 }
 
-// there reports whether a log has an i-th file, compressed or not.
-func there(path string, i int) bool {
+// rotatedExists reports whether a log has an i-th file, compressed or not.
+func rotatedExists(path string, i int) bool {
 	_, plain := os.Lstat(rotated(path, i))
-	_, small := os.Lstat(rotated(path, i) + packed)
+	_, small := os.Lstat(rotated(path, i) + gzipSuffix)
 	return !errors.Is(plain, os.ErrNotExist) || !errors.Is(small, os.ErrNotExist)
 }
 
-// move puts one file in the place of the next, whether they are compressed or not.
+// move replaces the file with the number to by that with the number from, compressed or not.
 func (l *Log) move(from, to int) error {
 	err := faultfs.Rename(rotated(l.path, from), rotated(l.path, to))
-	if l.packer == nil || err != nil && !errors.Is(err, os.ErrNotExist) {
-		return ignore(err)
+	if l.compressor == nil || err != nil && !errors.Is(err, os.ErrNotExist) {
+		return ignoreNotExist(err)
 	}
 	if err != nil {
 		err = faultfs.Remove(rotated(l.path, to))
 	}
-	if err := ignore(err); err != nil {
+	if err := ignoreNotExist(err); err != nil {
 		return err
 	}
-	err = faultfs.Rename(rotated(l.path, from)+packed, rotated(l.path, to)+packed)
+	err = faultfs.Rename(rotated(l.path, from)+gzipSuffix, rotated(l.path, to)+gzipSuffix)
 	if errors.Is(err, os.ErrNotExist) {
-		err = faultfs.Remove(rotated(l.path, to) + packed)
+		err = faultfs.Remove(rotated(l.path, to) + gzipSuffix)
 	}
-	return ignore(err)
+	return ignoreNotExist(err)
 }
 
-// ignore takes it for no error that a file is not there.
-func ignore(err error) error {
+// ignoreNotExist returns nil if err is os.ErrNotExist, and err otherwise.
+func ignoreNotExist(err error) error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
-// Close writes what is left and closes the file.
+// Close flushes the buffer and closes the file.
 func (l *Log) Close() error {
-	if l.packer != nil {
-		l.packer.close()
+	if l.compressor != nil {
+		l.compressor.close()
 	}
 	return errors.Join(l.Flush(), l.f.Close())
 }
 
-// rotated names the i-th file of a log, 0 being the current one.
+// rotated returns the path of the i-th file of a log. File 0 is the current one.
 func rotated(path string, i int) string {
 	if i == 0 {
 		return path

@@ -13,42 +13,40 @@ import (
 	"time"
 )
 
-// What a client says first on the attach socket, and what it is answered.
+// The first byte that a client sends on the attach socket, and the answer.
 const (
 	wantOutput = 'a' // frames of everything written from now on
 	wantNotify = 'w' // a byte after something was written, unless unread ones fill the socket
 	ready      = 'r'
 )
 
-// writeTimeout is how long a client may block the output before it is disconnected.
-// They are daemons, which keep for their own clients what these have not read: only
-// one that hangs is ever waited for.
+// writeTimeout is how long a client may block the output before it is disconnected. Clients are daemons, which
+// buffer for their own clients, so only a hung daemon blocks.
 const writeTimeout = 60 * time.Second
 
-// Output carries one container's output to its log and its clients, in the shim.
+// Output copies one container's output to its log and to attached clients. It runs in the shim.
 type Output struct {
-	listener net.Listener
-	copies   sync.WaitGroup // the streams
-	served   sync.WaitGroup // the listener and its connections
-	done     chan struct{}
-	outlet   *outlet // nil if lines go nowhere but to the log
+	listener  net.Listener
+	copies    sync.WaitGroup // the streams
+	served    sync.WaitGroup // the listener and its connections
+	done      chan struct{}
+	forwarder *forwarder // nil if there is no collector
 
-	mu      sync.Mutex // guards what follows and orders the log
+	mu      sync.Mutex // guards the fields below and serializes writes to the log
 	log     *Log
-	clients map[net.Conn]byte // what each wants
+	clients map[net.Conn]byte // wantOutput or wantNotify
 	ended   bool
 }
 
-// OpenOutput opens the log, the socket and, by open, the way to a collector. Close or
-// Wait ends it.
+// OpenOutput opens the log, the socket and, with open, the feed for a collector. Close or Wait closes them.
 func OpenOutput(s Spec, open OpenFeed) (*Output, error) {
 	o := &Output{clients: map[net.Conn]byte{}, done: make(chan struct{})}
 	if s.Target != "" {
-		out, err := openOutlet(open, s.Target)
+		out, err := openForwarder(open, s.Target)
 		if err != nil {
 			return nil, fmt.Errorf("%s%w", NoLogger, err)
 		}
-		o.outlet = out
+		o.forwarder = out
 	}
 	if err := o.openFiles(s); err != nil {
 		return nil, errors.Join(err, o.closeLog())
@@ -57,8 +55,7 @@ func OpenOutput(s Spec, open OpenFeed) (*Output, error) {
 	return o, nil
 }
 
-// NoLogger begins the error of a container whose log driver would not start, in
-// Docker's words.
+// NoLogger is Docker's prefix for the error of a log driver that did not start.
 const NoLogger = "failed to initialize logging driver: "
 
 func (o *Output) openFiles(s Spec) error {
@@ -78,8 +75,8 @@ func (o *Output) openFiles(s Spec) error {
 }
 
 func (o *Output) closeLog() error {
-	if o.outlet != nil {
-		o.outlet.close()
+	if o.forwarder != nil {
+		o.forwarder.close()
 	}
 	if o.log == nil {
 		return nil
@@ -87,8 +84,8 @@ func (o *Output) closeLog() error {
 	return o.log.Close()
 }
 
-// Run copies the streams until they end, and then ends the output. A nil stream
-// is none. It does not wait.
+// Run starts to copy the streams, and closes the output when they have ended. A nil stream is skipped. Run
+// does not block.
 func (o *Output) Run(stdout, stderr io.ReadCloser) {
 	for s, r := range map[Stream]io.ReadCloser{Stdout: stdout, Stderr: stderr} {
 		if r != nil {
@@ -102,22 +99,21 @@ func (o *Output) Run(stdout, stderr io.ReadCloser) {
 	}()
 }
 
-// Ended says that the container's first process has. A collector that takes nothing
-// holds up what is left no longer than limit: the log has room for it.
+// Ended must be called when the container's init process has exited. A blocked collector then delays the
+// remaining output for no longer than limit; the rest goes to the log only.
 func (o *Output) Ended(limit time.Duration) {
-	if o.outlet != nil {
-		time.AfterFunc(limit, o.outlet.close)
+	if o.forwarder != nil {
+		time.AfterFunc(limit, o.forwarder.close)
 	}
 }
 
-// Wait waits until everything was written, but no longer than limit: something
-// else may hold the container's output open. The time that Ended gives a collector
-// comes before.
+// Wait waits until all output is written, but no longer than limit, because another process may keep the
+// container's output open. limit starts after the time that Ended allows the collector.
 func (o *Output) Wait(limit time.Duration) {
-	if o.outlet != nil {
+	if o.forwarder != nil {
 		select {
 		case <-o.done:
-		case <-o.outlet.closed:
+		case <-o.forwarder.closed:
 		}
 	}
 	select {
@@ -127,7 +123,7 @@ func (o *Output) Wait(limit time.Duration) {
 	}
 }
 
-// Close ends the output: the log is closed and clients are cut off.
+// Close closes the log and disconnects the clients.
 func (o *Output) Close() {
 	o.mu.Lock()
 	if o.ended {
@@ -135,7 +131,7 @@ func (o *Output) Close() {
 		return
 	}
 	o.ended = true
-	_ = o.closeLog() // written already; there is nobody to tell
+	_ = o.closeLog() // already flushed; the error cannot be reported
 	for c := range o.clients {
 		_ = c.Close()
 	}
@@ -148,11 +144,11 @@ func (o *Output) Close() {
 func (o *Output) copy(s Stream, r io.ReadCloser) {
 	defer r.Close()
 	buf := make([]byte, 8<<10)
-	var part []byte // what has been read of a line that has not ended
+	var part []byte // the unfinished line
 	for {
 		n, err := r.Read(buf)
 		if n > 0 {
-			part = o.take(s, buf[:n], part)
+			part = o.process(s, buf[:n], part)
 		}
 		if err != nil {
 			if len(part) > 0 {
@@ -163,19 +159,17 @@ func (o *Output) copy(s Stream, r io.ReadCloser) {
 	}
 }
 
-// take hands on what was read, after an unfinished line, and returns the line that
-// is unfinished then.
-func (o *Output) take(s Stream, data, part []byte) []byte {
+// process passes on data, which continues the unfinished line part, and returns the new unfinished line.
+func (o *Output) process(s Stream, data, part []byte) []byte {
 	lines, rest := split(data, part)
 	o.pass(s, data, lines)
 	if cap(part) > MaxLine && len(rest) == 0 {
 		return nil // do not keep a large line's memory
 	}
-	return append(part[:0], rest...) // only now: the first line may lie in part
+	return append(part[:0], rest...) // after pass, because the first line may share memory with part
 }
 
-// split cuts data into lines, the first of which began with part, and an unfinished
-// rest. None is longer than MaxLine.
+// split splits part followed by data into lines and an unfinished rest. None is longer than MaxLine.
 func split(data, part []byte) (lines [][]byte, rest []byte) {
 	for len(data) > 0 {
 		end := bytes.IndexByte(data, '\n') + 1
@@ -196,8 +190,8 @@ func split(data, part []byte) (lines [][]byte, rest []byte) {
 	return lines, rest
 }
 
-// pass hands data to the clients, and lines to the log and the collector. Only the
-// stream itself waits for the collector.
+// pass sends data to the clients, and lines to the log and the collector. A slow collector blocks only this
+// stream.
 func (o *Output) pass(s Stream, data []byte, lines [][]byte) {
 	o.mu.Lock()
 	now := time.Now() // later than any attach that missed it
@@ -210,8 +204,8 @@ func (o *Output) pass(s Stream, data []byte, lines [][]byte) {
 	o.flush()
 	o.notify()
 	o.mu.Unlock()
-	if o.outlet != nil {
-		o.outlet.lines(now, s, lines)
+	if o.forwarder != nil {
+		o.forwarder.lines(now, s, lines)
 	}
 }
 
@@ -228,7 +222,7 @@ func (o *Output) flush() {
 	}
 }
 
-// send writes a frame to each client that wants output: stream, length, data.
+// send writes a frame (stream, length, data) to each client that wants output.
 func (o *Output) send(s Stream, data []byte) {
 	var frame []byte
 	until := time.Now().Add(writeTimeout) // for all of them together
@@ -279,7 +273,7 @@ func (o *Output) accept() {
 	}
 }
 
-// serve takes one client in and stays until it hangs up.
+// serve registers a client and returns when it has disconnected.
 func (o *Output) serve(c net.Conn) {
 	defer c.Close()
 	var want [1]byte
@@ -298,7 +292,7 @@ func (o *Output) serve(c net.Conn) {
 		o.clients[c] = want[0]
 	}
 	o.mu.Unlock()
-	_, _ = io.Copy(io.Discard, c) // until the client, or Close, closes
+	_, _ = io.Copy(io.Discard, c) // until the client or Close closes the connection
 	o.mu.Lock()
 	delete(o.clients, c)
 	o.mu.Unlock()

@@ -19,23 +19,23 @@ type Entry struct {
 	Attrs  map[string]string // nil if it has none
 }
 
-// Reader reads a log from the oldest of its files to the newest and goes on, at
-// the end, when more was written: Next then returns io.EOF until there is more.
+// Reader reads a log from its oldest file to its newest. At the end, Next returns io.EOF until more is
+// written.
 type Reader struct {
 	path string
-	now  *piece // nil before the first
-	part []byte // a line whose end is not written yet
-	next []*piece
+	cur  *segment // nil before the first
+	part []byte   // an unfinished line
+	next []*segment
 }
 
-// longestEntry is more than we write of a line with all its attributes. What is
-// longer is damaged, and not kept to be looked at.
+// longestEntry is larger than any valid line with its attributes. A longer line is corrupt, and the excess is
+// not buffered.
 const longestEntry = 4 << 20
 
 // OpenReader opens a log at its last tail lines; at its beginning if tail < 0. A
 // log that was never written to is empty.
 func OpenReader(path string, tail int) (*Reader, error) {
-	all, err := openPieces(path)
+	all, err := openSegments(path)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (l *Reader) seekTail(n int) error {
 			return err
 		}
 		if n -= found; n <= 0 {
-			closePieces(l.next[:i])
+			closeSegments(l.next[:i])
 			l.next = l.next[i:]
 			return nil
 		}
@@ -101,13 +101,13 @@ func seekLines(f *os.File, n int) (int, error) {
 	return found, err
 }
 
-// Next returns the next line. io.EOF says that there is none yet.
+// Next returns the next line, or io.EOF if there is none yet.
 func (l *Reader) Next() (Entry, error) {
 	for {
-		if l.now == nil && !l.advance() {
+		if l.cur == nil && !l.advance() {
 			return Entry{}, io.EOF
 		}
-		line, err := l.now.reader().ReadSlice('\n')
+		line, err := l.cur.reader().ReadSlice('\n')
 		if len(l.part) < longestEntry {
 			l.part = append(l.part, line...)
 		}
@@ -129,8 +129,7 @@ func (l *Reader) Next() (Entry, error) {
 	}
 }
 
-// advance goes to the next file if the current one is finished: it was rotated,
-// and another followed it.
+// advance moves to the next file if the current one was rotated and has been read to its end.
 func (l *Reader) advance() bool {
 	if len(l.next) == 0 {
 		l.next = l.followers()
@@ -138,54 +137,54 @@ func (l *Reader) advance() bool {
 	if len(l.next) == 0 {
 		return false
 	}
-	if l.now != nil {
-		if l.now.more() {
-			return true // written to between our last read and its rotation
+	if l.cur != nil {
+		if l.cur.more() {
+			return true // written to between the last read and the rotation
 		}
-		l.now.close()
+		l.cur.close()
 	}
-	l.now, l.next = l.next[0], l.next[1:]
+	l.cur, l.next = l.next[0], l.next[1:]
 	l.part = l.part[:0]
 	return true
 }
 
 // followers returns the files that are newer than the current one.
-func (l *Reader) followers() []*piece {
-	if l.now != nil {
+func (l *Reader) followers() []*segment {
+	if l.cur != nil {
 		if f, err := os.Open(l.path); err == nil {
-			current := l.now.is(&piece{f: f})
+			current := l.cur.is(&segment{f: f})
 			_ = f.Close()
 			if current {
 				return nil
 			}
 		}
 	}
-	all, err := openPieces(l.path)
+	all, err := openSegments(l.path)
 	if err != nil {
 		return nil
 	}
-	if l.now == nil {
+	if l.cur == nil {
 		return all
 	}
-	for i, p := range slices.Backward(all) { // a file's number may have been another's before
-		if l.now.is(p) {
-			closePieces(all[:i+1])
+	for i, p := range slices.Backward(all) { // newest first, because inode numbers are reused
+		if l.cur.is(p) {
+			closeSegments(all[:i+1])
 			return all[i+1:]
 		}
 	}
-	return all // ours was removed already: all of these are newer
+	return all // the current file was removed, so all of these are newer
 }
 
 // Close closes the files.
 func (l *Reader) Close() error {
-	closePieces(l.next)
-	if l.now != nil {
-		return l.now.f.Close()
+	closeSegments(l.next)
+	if l.cur != nil {
+		return l.cur.f.Close()
 	}
 	return nil
 }
 
-// decode reads one line of the file; a damaged one is skipped.
+// decode parses one line of the file. It returns false if the line is corrupt.
 func decode(line []byte) (Entry, bool) {
 	if e, ok := decodePlain(line); ok {
 		return e, true
@@ -205,8 +204,8 @@ func decode(line []byte) (Entry, bool) {
 	return Entry{Time: raw.Time, Stream: raw.Stream, Text: raw.Log, Attrs: raw.Attrs}, true
 }
 
-// decodePlain reads a line as Append writes it where nothing in it has to be escaped:
-// most are, and millions of them are read at once.
+// decodePlain is the fast path of decode, for lines that Append wrote without escapes. Most lines are like
+// that, and a reader may decode millions.
 func decodePlain(line []byte) (e Entry, ok bool) {
 	line, ok = bytes.CutPrefix(line, []byte(`{"log":"`))
 	text, line, found := bytes.Cut(line, []byte(`","stream":"`))

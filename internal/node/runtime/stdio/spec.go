@@ -1,7 +1,6 @@
-// Package stdio is how a container's output gets from the shim to its log and to
-// whoever is attached: the log's file format with its rotation, its reader, and
-// the small protocol on the attach socket. The writing half runs in the shim, so
-// that output flows, and is stamped and rotated, while no daemon is there.
+// Package stdio carries a container's output from the shim to its log and to attached clients. It implements
+// the log's file format, rotation and reader, and the protocol of the attach socket. The writer runs in the
+// shim, so that output is timestamped, logged and rotated even while no daemon is running.
 package stdio
 
 import (
@@ -11,23 +10,23 @@ import (
 	"time"
 )
 
-// Scheme marks a task's stdout as one the shim itself serves.
+// Scheme is the URI scheme of a task's stdout that the shim serves itself.
 const Scheme = "skep"
 
-// Spec tells the shim what to do with a container's output. It travels as the
-// stdout of the task's creation, as a URI.
+// Spec tells the shim what to do with a container's output. It is passed as a URI, in the Stdout field of the
+// request that creates the task.
 type Spec struct {
-	Log      string // the log's file; "" keeps none
+	Log      string // path of the log file; "" disables the log
 	MaxSize  int64  // bytes after which a file is rotated; 0: never
 	MaxFiles int    // how many files are kept, the current one included; at least 1
-	Compress bool   // the files that are rotated away
-	Attrs    string // what is written beside each line: a JSON object, or ""
-	Target   string // where lines go besides, in the logger's words; "" is nowhere
-	Socket   string // where attaching clients connect
-	Exit     string // file that receives how the first process ended
+	Compress bool   // compress rotated files
+	Attrs    string // added to each line: a JSON object, or ""
+	Target   string // the collector, in the logger's format; "" for none
+	Socket   string // path of the attach socket
+	Exit     string // path of the file for the init process's exit status
 }
 
-// URI returns s as a task's stdout.
+// URI encodes s as a task's stdout.
 func (s Spec) URI() string {
 	q := url.Values{}
 	q.Set("log", s.Log)
@@ -47,7 +46,7 @@ func (s Spec) URI() string {
 	return Scheme + ":?" + q.Encode()
 }
 
-// ParseURI reads what URI wrote. ok is false for a URI of another scheme.
+// ParseURI decodes the result of URI. ok is false for a URI of another scheme.
 func ParseURI(uri string) (s Spec, ok bool, err error) {
 	u, err := url.Parse(uri)
 	if err != nil || u.Scheme != Scheme {
@@ -67,7 +66,7 @@ func ParseURI(uri string) (s Spec, ok bool, err error) {
 	return s, true, nil
 }
 
-// Stream is which of a container's outputs something was written to.
+// Stream identifies stdout or stderr.
 type Stream byte
 
 // The streams. A container with a terminal has only Stdout.
@@ -83,8 +82,7 @@ func (s Stream) String() string {
 	return "stdout"
 }
 
-// Exit is how a container's first process ended, as the shim leaves it in the
-// file Spec.Exit.
+// Exit is the exit status of a container's init process. The shim writes it to the file Spec.Exit.
 type Exit struct {
 	Code int       `json:"code"`
 	At   time.Time `json:"at"`

@@ -36,8 +36,8 @@ func TestURI(t *testing.T) {
 	}
 }
 
-// TestReadWhileWritten reads a log that is written and rotated at the same time,
-// in every order of the two: nothing that is still on disk is missed or doubled.
+// TestReadWhileWritten interleaves reads with writes and rotations in every order: no line that is still on
+// disk is missed or duplicated.
 func TestReadWhileWritten(t *testing.T) {
 	for step := 1; step < 40; step++ {
 		path := filepath.Join(t.TempDir(), "log")
@@ -89,9 +89,9 @@ func TestReadWhileWritten(t *testing.T) {
 	}
 }
 
-// TestTheLogGoesOn after any call on its files has failed, in the middle of a line
-// or at a rotation. Only what was refused is missing.
-func TestTheLogGoesOn(t *testing.T) {
+// TestLogSurvivesFileErrors fails each file operation, in the middle of a line or at a rotation. Only the
+// refused lines are missing.
+func TestLogSurvivesFileErrors(t *testing.T) {
 	for _, kept := range []int{1, 2, 4} {
 		dir := t.TempDir()
 		filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
@@ -131,7 +131,7 @@ func TestTheLogGoesOn(t *testing.T) {
 	}
 }
 
-// texts are the lines that a log has, from its beginning.
+// texts returns all lines of a log.
 func texts(t *testing.T, path string) (got []string) {
 	t.Helper()
 	r, err := OpenReader(path, -1)
@@ -151,9 +151,8 @@ func texts(t *testing.T, path string) (got []string) {
 	}
 }
 
-// TestAFileInTheWay: what cannot be moved is written on, and nothing older is lost
-// by trying again.
-func TestAFileInTheWay(t *testing.T) {
+// TestBlockedRotation: if a file cannot be renamed, the log continues in it, and retries lose no older lines.
+func TestBlockedRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	if err := os.MkdirAll(path+".1/x", 0o700); err != nil {
 		t.Fatal(err)
@@ -164,7 +163,7 @@ func TestAFileInTheWay(t *testing.T) {
 	}
 	defer l.Close()
 	for i := range 10 {
-		_ = l.Append(time.Now(), Stdout, fmt.Appendf(nil, "line %d\n", i)) // says that it could not rotate
+		_ = l.Append(time.Now(), Stdout, fmt.Appendf(nil, "line %d\n", i)) // reports the failed rotation
 		if err := l.Flush(); err != nil {
 			t.Fatal(err)
 		}
@@ -198,8 +197,8 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// TestText: what is written and read quickly is what the encoder and its decoder make of it.
-func TestText(t *testing.T) {
+// TestFastPathsMatchJSON: the fast paths for writing and reading agree with encoding/json.
+func TestFastPathsMatchJSON(t *testing.T) {
 	lines := []string{"", "\n", "plain ~ text\n", "no end", "a\nb", "\"", `\`, "<&>\n", "\x7f\x00\t", "\u2028é\xff\n", "\r\n"}
 	for c := range 256 {
 		lines = append(lines, string([]byte{'a', byte(c), '\n'}))
@@ -246,7 +245,7 @@ func TestAttrs(t *testing.T) {
 	}
 }
 
-// TestOutput leads two streams to the log and a client.
+// TestOutput copies two streams to the log and a client.
 func TestOutput(t *testing.T) {
 	dir, err := os.MkdirTemp("", "stdio")
 	if err != nil {
@@ -301,7 +300,7 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// TestAttachGivesUp: a shim that is stopped takes a connection and answers nothing.
+// TestAttachGivesUp: a suspended shim accepts a connection but never answers.
 func TestAttachGivesUp(t *testing.T) {
 	dir, err := os.MkdirTemp("", "stdio")
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
 
-// farewell is how long lines may still be sent once their container has ended. It
-// waits for none of them.
-const farewell = 10 * time.Second
+// drainTimeout is how long queued lines may still be sent after their container has exited. The container does
+// not wait for them.
+const drainTimeout = 10 * time.Second
 
-// Serve takes in containers, each by a socket that comes over control, until control
-// ends, and returns when the last of their lines has gone.
+// Serve receives a feed for each container from control, until control is closed. It returns when their last
+// lines have been sent.
 func Serve(control *net.UnixConn) error {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -33,29 +33,29 @@ func Serve(control *net.UnixConn) error {
 		}
 		all.Go(func() {
 			defer feed.Close()
-			if err := carry(feed); err != nil {
+			if err := forwardFeed(feed); err != nil {
 				fmt.Fprintln(os.Stderr, "logger:", err)
 			}
 		})
 	}
 }
 
-// carrier takes one container's lines to its collector.
-type carrier struct {
+// forwarder sends one container's lines to its collector.
+type forwarder struct {
 	driver
-	manner
+	policy
 	feed  *stdio.Feed
 	name  string
 	queue *queue
-	parts map[stdio.Stream]*part // of the long line that each stream is in
+	parts map[stdio.Stream]*part // the last part of each stream's unfinished long line
 
-	gaveUp bool      // lines are dropped while it is not again
-	again  time.Time // when to try the next
-	said   time.Time // when it was last said that the collector fails
+	gaveUp   bool      // lines are dropped until retryAt
+	retryAt  time.Time // when to try the collector again
+	loggedAt time.Time // when a failure was last logged
 }
 
-// carry serves one container to its end.
-func carry(feed *stdio.Feed) error {
+// forwardFeed forwards one container's lines until its feed is closed.
+func forwardFeed(feed *stdio.Feed) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	text, anew, err := feed.Target()
@@ -66,37 +66,36 @@ func carry(feed *stdio.Feed) error {
 	if err := json.Unmarshal([]byte(text), &t); err != nil {
 		return errors.Join(err, feed.Ready(false, err))
 	}
-	c := &carrier{feed: feed, name: t.Name, parts: map[stdio.Stream]*part{}}
-	if c.driver, c.manner, err = open(t); err != nil {
+	c := &forwarder{feed: feed, name: t.Name, parts: map[stdio.Stream]*part{}}
+	if c.driver, c.policy, err = open(t); err != nil {
 		return feed.Ready(false, err)
 	}
-	c.queue = newQueue(c.manner.queue)
-	// Who must not lose lines learns at once that there is nobody to take them, as
-	// with Docker. After that it is ours to find the collector again.
+	c.queue = newQueue(c.policy.queue)
+	// As in Docker, a container that must not lose lines fails to start if the collector is unreachable. After
+	// the start, the logger reconnects by itself.
 	if anew && (c.blocks || t.Driver == Journald) {
 		err = c.open(ctx)
 	}
 	if err := errors.Join(err, feed.Ready(c.blocks, err)); err != nil {
-		return nil // who asked has been told, or is gone
+		return nil // the shim has received the error, or is gone
 	}
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
 		c.send(ctx)
 	}()
-	over := sync.OnceFunc(func() { time.AfterFunc(farewell, cancel) })
-	c.take(ctx, over)
+	over := sync.OnceFunc(func() { time.AfterFunc(drainTimeout, cancel) })
+	c.receive(ctx, over)
 	over()
 	select {
 	case <-sent:
-	case <-ctx.Done(): // the journal may hold a line for as long as it likes
+	case <-ctx.Done(): // a write to the journal may block indefinitely
 	}
 	return nil
 }
 
-// take puts lines into the queue until the container ends, and calls over where it
-// has ended before all of them had room.
-func (c *carrier) take(ctx context.Context, over func()) {
+// receive queues lines until the feed is closed. It calls over if the container exits while the queue is full.
+func (c *forwarder) receive(ctx context.Context, over func()) {
 	defer c.queue.close()
 	for {
 		at, stream, text, err := c.feed.Next()
@@ -109,7 +108,7 @@ func (c *carrier) take(ctx context.Context, over func()) {
 	}
 }
 
-func (c *carrier) enqueue(ctx context.Context, l line, over func()) {
+func (c *forwarder) enqueue(ctx context.Context, l line, over func()) {
 	for !c.queue.put(l) && c.blocks && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -122,9 +121,9 @@ func (c *carrier) enqueue(ctx context.Context, l line, over func()) {
 	}
 }
 
-// line makes a line of what a container wrote. What does not end where lines are
-// cut ends there because its stream did.
-func (c *carrier) line(at time.Time, s stdio.Stream, text string) line {
+// line converts text to a line, and numbers the parts of long lines. Text without a newline that is shorter
+// than stdio.MaxLine is the end of its stream.
+func (c *forwarder) line(at time.Time, s stdio.Stream, text string) line {
 	whole := strings.HasSuffix(text, "\n")
 	l := line{at: at, stream: s, text: strings.TrimSuffix(text, "\n")}
 	p := c.parts[s]
@@ -142,7 +141,7 @@ func (c *carrier) line(at time.Time, s stdio.Stream, text string) line {
 }
 
 // send empties the queue.
-func (c *carrier) send(ctx context.Context) {
+func (c *forwarder) send(ctx context.Context) {
 	for {
 		l, ok := c.queue.get(ctx)
 		if !ok {
@@ -152,27 +151,27 @@ func (c *carrier) send(ctx context.Context) {
 	}
 }
 
-// deliver sends a line, again and again if it must.
-func (c *carrier) deliver(ctx context.Context, l line) {
-	if c.gaveUp && time.Now().Before(c.again) {
+// deliver sends a line, with retries.
+func (c *forwarder) deliver(ctx context.Context, l line) {
+	if c.gaveUp && time.Now().Before(c.retryAt) {
 		return
 	}
 	for tries := 1; ctx.Err() == nil; tries++ {
 		err := c.driver.send(ctx, l)
-		if err == nil || errors.Is(err, errUnfit) || errors.Is(err, unix.EMSGSIZE) {
+		if err == nil || errors.Is(err, errTooLarge) || errors.Is(err, unix.EMSGSIZE) {
 			c.gaveUp = false
 			return
 		}
-		if tries > 1 && time.Since(c.said) > time.Hour {
+		if tries > 1 && time.Since(c.loggedAt) > time.Hour {
 			fmt.Fprintf(os.Stderr, "logger: %s: %v\n", c.name, err)
-			c.said = time.Now()
+			c.loggedAt = time.Now()
 		}
 		if c.gaveUp || c.tries > 0 && tries >= c.tries {
-			c.gaveUp, c.again = true, time.Now().Add(c.pause)
+			c.gaveUp, c.retryAt = true, time.Now().Add(c.pause)
 			return
 		}
 		if tries == 1 {
-			continue // the connection was old: a new one may do
+			continue // the connection may have been stale: retry at once
 		}
 		select {
 		case <-ctx.Done():

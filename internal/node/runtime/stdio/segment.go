@@ -11,31 +11,31 @@ import (
 	"syscall"
 )
 
-// piece is one file of a log.
-type piece struct {
+// segment is one file of a log.
+type segment struct {
 	f    *os.File
 	z    *gzip.Reader // nil if the file is not compressed
-	from string       // which file was compressed
+	from string       // the inode of the original, if the file is compressed
 	r    *bufio.Reader
 }
 
-// openPieces opens the files of a log, the oldest first.
-func openPieces(path string) ([]*piece, error) {
-	var all []*piece // the newest first
+// openSegments opens the files of a log, the oldest first.
+func openSegments(path string) ([]*segment, error) {
+	var all []*segment // the newest first
 	for i := 0; ; i++ {
-		p, err := openPiece(rotated(path, i))
+		p, err := openSegment(rotated(path, i))
 		if errors.Is(err, os.ErrNotExist) {
 			if i == 0 {
-				continue // rotated just now, or not there yet
+				continue // just rotated, or not created yet
 			}
 			break
 		}
 		if err != nil {
-			closePieces(all)
+			closeSegments(all)
 			return nil, err
 		}
 		if len(all) > 0 && all[len(all)-1].is(p) {
-			p.close() // rotated while we looked
+			p.close() // rotated during this loop
 			continue
 		}
 		all = append(all, p)
@@ -44,36 +44,36 @@ func openPieces(path string) ([]*piece, error) {
 	return all, nil
 }
 
-// openPiece opens a file, or what it was compressed to.
-func openPiece(path string) (*piece, error) {
+// openSegment opens a file or its compressed version.
+func openSegment(path string) (*segment, error) {
 	f, err := os.Open(path)
 	if err == nil {
-		return &piece{f: f}, nil
+		return &segment{f: f}, nil
 	}
 	if !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	if f, err = os.Open(path + packed); err != nil {
+	if f, err = os.Open(path + gzipSuffix); err != nil {
 		return nil, err
 	}
-	p := &piece{f: f}
+	p := &segment{f: f}
 	if p.z, err = gzip.NewReader(f); err != nil {
-		p.z = new(gzip.Reader) // damaged: nothing can be read of it
+		p.z = new(gzip.Reader) // corrupt: it reads as empty
 	}
 	p.from = p.z.Comment
 	return p, nil
 }
 
-func closePieces(all []*piece) {
+func closeSegments(all []*segment) {
 	for _, p := range all {
 		p.close()
 	}
 }
 
-func (p *piece) close() { _ = p.f.Close() }
+func (p *segment) close() { _ = p.f.Close() }
 
 // is reports whether q is the same file as p, also if it was compressed since.
-func (p *piece) is(q *piece) bool {
+func (p *segment) is(q *segment) bool {
 	if p.z == nil && q.z != nil {
 		return q.from == strconv.FormatUint(inode(p.f), 10)
 	}
@@ -93,24 +93,24 @@ func inode(f *os.File) uint64 {
 	return 0
 }
 
-// reader reads the piece from where it stands.
-func (p *piece) reader() *bufio.Reader {
+// reader returns a reader at the segment's current position.
+func (p *segment) reader() *bufio.Reader {
 	switch {
 	case p.r != nil:
 	case p.z != nil:
-		p.r = bufio.NewReader(unpacked{p.z})
+		p.r = bufio.NewReader(lenientGzip{p.z})
 	default:
 		p.r = bufio.NewReader(p.f)
 	}
 	return p.r
 }
 
-// unpacked ends where what was compressed is damaged: the files after it are not.
-type unpacked struct{ z *gzip.Reader }
+// lenientGzip reports corruption as EOF, so that the following files can still be read.
+type lenientGzip struct{ z *gzip.Reader }
 
-func (u unpacked) Read(b []byte) (n int, err error) {
+func (u lenientGzip) Read(b []byte) (n int, err error) {
 	if u.z.Header.Comment == "" {
-		return 0, io.EOF // not by us
+		return 0, io.EOF // not written by compressor
 	}
 	if n, err = u.z.Read(b); err != nil {
 		err = io.EOF
@@ -118,8 +118,8 @@ func (u unpacked) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// more reports whether the file has grown past what was read of it.
-func (p *piece) more() bool {
+// more reports whether the file has grown beyond the read position.
+func (p *segment) more() bool {
 	if p.z != nil || p.reader().Buffered() > 0 {
 		return false
 	}
@@ -131,8 +131,8 @@ func (p *piece) more() bool {
 	return err == nil && st.Size() > pos
 }
 
-// tail goes to the last n lines and returns how many it found.
-func (p *piece) tail(n int) (int, error) {
+// tail seeks to the last n lines and returns how many it found.
+func (p *segment) tail(n int) (int, error) {
 	if p.z == nil {
 		return seekLines(p.f, n)
 	}
@@ -144,7 +144,7 @@ func (p *piece) tail(n int) (int, error) {
 		return 0, err
 	}
 	if err := p.z.Reset(p.f); err != nil {
-		return 0, nil // damaged: it has no lines
+		return 0, nil // corrupt: it has no lines
 	}
 	p.r = nil
 	for range found - n {
@@ -153,8 +153,8 @@ func (p *piece) tail(n int) (int, error) {
 	return min(found, n), nil
 }
 
-// skip passes over one line, however long, and reports whether there was one.
-func (p *piece) skip() bool {
+// skip skips one line of any length, and reports whether there was one.
+func (p *segment) skip() bool {
 	for some := false; ; some = true {
 		part, err := p.reader().ReadSlice('\n')
 		if !errors.Is(err, bufio.ErrBufferFull) {

@@ -6,39 +6,37 @@ import (
 	"time"
 )
 
-// OpenFeed opens a feed to the logger, which it starts if there is none.
+// OpenFeed opens a feed to the logger, and starts the logger if necessary.
 type OpenFeed func(target string, anew bool) (*Feed, error)
 
-// outlet leads one container's lines out of the shim, and finds the logger again
-// where it died.
-type outlet struct {
+// forwarder sends one container's lines from the shim to the logger, and reconnects if the logger dies.
+type forwarder struct {
 	open    OpenFeed
 	target  string
-	waits   bool      // lines wait for a logger that is gone or reads nothing
-	packets [3][]byte // a buffer for each stream, whose goroutine alone uses it
+	waits   bool      // block while the logger is gone or not reading
+	packets [3][]byte // a buffer for each stream, owned by the stream's goroutine
 
 	mu     sync.Mutex
 	feed   *Feed         // nil while there is no logger
-	back   chan struct{} // closed when there is one again
+	back   chan struct{} // closed when the feed has been reopened
 	closed chan struct{}
 }
 
-func openOutlet(open OpenFeed, target string) (*outlet, error) {
+func openForwarder(open OpenFeed, target string) (*forwarder, error) {
 	f, err := open(target, true)
 	if err != nil {
 		return nil, err
 	}
-	return &outlet{open: open, target: target, waits: f.waits, feed: f, closed: make(chan struct{})}, nil
+	return &forwarder{open: open, target: target, waits: f.waits, feed: f, closed: make(chan struct{})}, nil
 }
 
-// lines sends lines of one time, as many at once as a packet takes. Where lines are
-// to be dropped rather than waited for, it takes no longer than a logger needs to
-// read, and a second at the most.
-func (o *outlet) lines(t time.Time, s Stream, lines [][]byte) {
+// lines sends lines with the same timestamp, in as few packets as possible. In non-blocking mode, it only
+// waits for the logger to read, for a second at most.
+func (o *forwarder) lines(t time.Time, s Stream, lines [][]byte) {
 	for len(lines) > 0 {
 		p := append(o.packets[s][:0], byte(s))
 		p = binary.BigEndian.AppendUint64(p, uint64(t.UnixNano()))
-		for len(lines) > 0 && (len(p) == feedHead || len(p)+len(lines[0]) <= feedHead+MaxLine) {
+		for len(lines) > 0 && (len(p) == feedHeaderLen || len(p)+len(lines[0]) <= feedHeaderLen+MaxLine) {
 			p, lines = append(p, lines[0]...), lines[1:]
 		}
 		o.packets[s] = p
@@ -46,7 +44,7 @@ func (o *outlet) lines(t time.Time, s Stream, lines [][]byte) {
 	}
 }
 
-func (o *outlet) send(packet []byte) {
+func (o *forwarder) send(packet []byte) {
 	for {
 		o.mu.Lock()
 		feed, back := o.feed, o.back
@@ -61,7 +59,7 @@ func (o *outlet) send(packet []byte) {
 			return
 		}
 		if feed != nil {
-			continue // there is something to wait for now
+			continue // o.back is set now
 		}
 		select {
 		case <-back:
@@ -71,8 +69,8 @@ func (o *outlet) send(packet []byte) {
 	}
 }
 
-// lost lets go of a feed that has ended, and looks for another.
-func (o *outlet) lost(feed *Feed) {
+// lost closes a broken feed and starts to reconnect.
+func (o *forwarder) lost(feed *Feed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.feed != feed {
@@ -83,7 +81,7 @@ func (o *outlet) lost(feed *Feed) {
 	go o.reopen()
 }
 
-func (o *outlet) reopen() {
+func (o *forwarder) reopen() {
 	for {
 		select {
 		case <-o.closed:
@@ -109,8 +107,8 @@ func (o *outlet) reopen() {
 	}
 }
 
-// close ends it. The logger has what was sent and goes on without us.
-func (o *outlet) close() {
+// close closes the feed. The logger still delivers the lines that it has received.
+func (o *forwarder) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	select {

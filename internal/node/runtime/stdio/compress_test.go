@@ -17,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs/filestest"
 )
 
-// fill writes lines from..to and waits for what is being compressed.
+// fill writes lines from..to and waits until the compression is done.
 func fill(t *testing.T, l *Log, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
@@ -25,11 +25,11 @@ func fill(t *testing.T, l *Log, from, to int) {
 			t.Fatal(err)
 		}
 	}
-	l.packer.done.Wait()
+	l.compressor.done.Wait()
 }
 
-// TestCompressed: a log is the same to its readers when its full files are
-// compressed, from the start, from any of its last lines, and while it is followed.
+// TestCompressed: compression of rotated files is transparent to readers that read from the start, read the
+// tail, or follow.
 func TestCompressed(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	l, err := OpenLog(Spec{Log: path, MaxSize: 500, MaxFiles: 30, Compress: true})
@@ -45,7 +45,7 @@ func TestCompressed(t *testing.T) {
 	read := 0
 	for i := range all {
 		fill(t, l, i, i+1)
-		if i%13 > 0 { // some files are compressed under it, some before it comes to them
+		if i%13 > 0 { // some files are compressed while they are read, others before
 			continue
 		}
 		for {
@@ -88,8 +88,8 @@ func TestCompressed(t *testing.T) {
 	}
 }
 
-// TestCompressingFails: after any call on the files has failed, only lines that were
-// refused are missing, and there are no more files than asked for.
+// TestCompressingFails: whichever file operation fails, only lines that were refused are missing, and there
+// are no more files than configured.
 func TestCompressingFails(t *testing.T) {
 	dir := t.TempDir()
 	filestest.EachOnce(t, dir, func(t *testing.T, faulty func(func())) {
@@ -105,7 +105,7 @@ func TestCompressingFails(t *testing.T) {
 		faulty(func() {
 			for i := range 12 {
 				_ = errors.Join(l.Append(time.Now(), Stdout, fmt.Appendf(nil, "line %02d\n", i)), l.Flush())
-				l.packer.done.Wait()
+				l.compressor.done.Wait()
 			}
 		})
 		fill(t, l, 12, 24)
@@ -122,9 +122,8 @@ func TestCompressingFails(t *testing.T) {
 	})
 }
 
-// TestBomb: a compressed file that grows without end when it is read, or is damaged,
-// takes neither memory nor the lines of the other files.
-func TestBomb(t *testing.T) {
+// TestGzipBomb: a gzip bomb or a corrupt file neither exhausts memory nor hides the lines of the other files.
+func TestGzipBomb(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	l, err := OpenLog(Spec{Log: path, MaxSize: 100, MaxFiles: 5, Compress: true})
 	if err != nil {
