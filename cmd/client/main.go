@@ -1,6 +1,6 @@
-// Command client is skep's command line without the libraries of the daemon, so that a
-// command starts quickly. `make build` writes it to bin/skep. What needs those libraries
-// is done by cmd/skep, which lies beside it as skepd. This package only wires.
+// Command client is skep's command line without the libraries of the daemon, so that commands start quickly.
+// `make build` writes it to bin/skep. Commands that need those libraries are run by cmd/skep, which is
+// installed next to it as skepd. This package only wires.
 package main
 
 import (

@@ -29,8 +29,8 @@ func built(t *testing.T, name string) string {
 	return path
 }
 
-// says runs a program called by a name, and returns its output, its errors and its exit code.
-func says(t *testing.T, program, called, line string) string {
+// runAs runs a program under a name, and returns its output, its errors and its exit code.
+func runAs(t *testing.T, program, called, line string) string {
 	t.Helper()
 	args := []string{called}
 	for _, word := range strings.Fields(line) {
@@ -44,8 +44,8 @@ func says(t *testing.T, program, called, line string) string {
 	return fmt.Sprintf("%s\nstderr: %s\nexit %d", out.String(), errs.String(), cmd.ProcessState.ExitCode())
 }
 
-// TestWhatItSaysIsWhatTheFullProgramSays: both programs print the same help, completion and errors.
-func TestWhatItSaysIsWhatTheFullProgramSays(t *testing.T) {
+// TestOutputMatchesFullProgram: both programs print the same help, completion and errors.
+func TestOutputMatchesFullProgram(t *testing.T) {
 	small, full := built(t, "skep"), built(t, "skepd")
 	config := t.TempDir()
 	t.Setenv("DOCKER_CONFIG", config)
@@ -66,14 +66,14 @@ echo '{"SchemaVersion":"0.1.0","Vendor":"us","Version":"1","ShortDescription":"S
 			"__complete ''", "__complete b", "__complete build", "__complete build --no", "__complete image b", "__complete machine ''",
 			"__completeNoDesc machine create --", "__complete stack ''", "__complete help b", "completion bash", "completion zsh",
 		} {
-			if diff := cmp.Diff(says(t, full, called, line), says(t, small, called, line)); diff != "" {
+			if diff := cmp.Diff(runAs(t, full, called, line), runAs(t, small, called, line)); diff != "" {
 				t.Errorf("%s %s (-full +small):\n%s", called, line, diff)
 			}
 		}
 	}
 }
 
-// TestStacksAreListedAlike: the small program lists stacks itself, and the full one by Docker's commands.
+// TestStacksAreListedAlike: the small program lists stacks itself, and the full one uses Docker's commands.
 func TestStacksAreListedAlike(t *testing.T) {
 	small, full := built(t, "skep"), built(t, "skepd")
 	answers := map[string]string{
@@ -103,15 +103,16 @@ func TestStacksAreListedAlike(t *testing.T) {
 			"stack ps --no-resolve app", "stack ps", "stack ps ' '", "stack services app", "stack services -q app", "stack services --format {{.Name}}={{.Replicas}} -f mode=global app",
 			"stack services --nosuch app", "stack --orchestrator all ls", "stack ps --help", "help stack services",
 		} {
-			want := says(t, full, called, line) + asked
-			if diff := cmp.Diff(want, says(t, small, called, line)+asked); diff != "" {
+			want := runAs(t, full, called, line) + asked
+			if diff := cmp.Diff(want, runAs(t, small, called, line)+asked); diff != "" {
 				t.Errorf("%s %s (-full +small):\n%s", called, line, diff)
 			}
 		}
 	}
 }
 
-// TestWithoutTheFullProgram: the command line alone does what it can and names what is missing.
+// TestWithoutTheFullProgram: without skepd, the client runs the commands that it can, and otherwise names the
+// missing program.
 func TestWithoutTheFullProgram(t *testing.T) {
 	program, err := os.ReadFile(built(t, "skep"))
 	if err != nil {
@@ -121,23 +122,23 @@ func TestWithoutTheFullProgram(t *testing.T) {
 	if err := os.WriteFile(alone, program, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if got := says(t, alone, "skep", "context ls"); !strings.HasSuffix(got, "exit 0") {
+	if got := runAs(t, alone, "skep", "context ls"); !strings.HasSuffix(got, "exit 0") {
 		t.Error(got)
 	}
 	want := "skep build is run by the program skepd: no such file or directory\n\nInstall all of skep, or put skepd of the same version beside " + alone
-	if got := says(t, alone, "skep", "build ."); !strings.Contains(got, want) {
+	if got := runAs(t, alone, "skep", "build ."); !strings.Contains(got, want) {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
 	if err := os.Symlink("skep", alone+"d"); err != nil {
 		t.Fatal(err)
 	}
-	if got := says(t, alone, "skep", "licenses"); !strings.Contains(got, alone+"d is a link to this program") {
+	if got := runAs(t, alone, "skep", "licenses"); !strings.Contains(got, alone+"d is a link to this program") {
 		t.Error(got)
 	}
 }
 
-// TestItStaysSmall: each package that is linked is initialised whenever a command starts.
-func TestItStaysSmall(t *testing.T) {
+// TestClientStaysSmall: every linked package is initialised whenever a command starts.
+func TestClientStaysSmall(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "-tags", "grpcnotrace", ".").Output()
 	if err != nil || len(out) == 0 {
 		t.Fatal(err)

@@ -1,5 +1,5 @@
-// Command logger takes containers' log lines to collectors, as the small program that
-// scripts/build-runtime.sh embeds in skep. All of it is in internal/node/runtime/logger.
+// Command logger forwards containers' log lines to collectors. scripts/build-runtime.sh embeds it in skep. It
+// is implemented in internal/node/runtime/logger.
 package main
 
 import (

@@ -11,7 +11,7 @@ import (
 
 // command is a command that docker does not have.
 type command struct {
-	Use   string // with the names of its groups
+	Use   string // including its parent commands
 	Help  string
 	Flags []*pflag.Flag
 }
@@ -22,7 +22,7 @@ type addedFlag struct {
 	Commands []string
 }
 
-// additions is what one tree of commands has and another does not.
+// additions are the commands and flags that one command tree has and another does not.
 type additions struct {
 	commands []command
 	flags    []*addedFlag
@@ -61,7 +61,7 @@ func (a *additions) addFlag(f *pflag.Flag, path string) {
 	a.flags = append(a.flags, &addedFlag{f, []string{path}})
 }
 
-// use returns how a command is typed.
+// use returns a command's usage line.
 func use(c *cobra.Command) string {
 	_, args, _ := strings.Cut(c.Use, " ")
 	return strings.TrimSpace(c.CommandPath() + " " + args)
@@ -90,8 +90,8 @@ func flagsOf(c, other *cobra.Command) (flags []*pflag.Flag) {
 	return flags
 }
 
-// word returns how help shows the value of a flag; "" if it takes none.
-func word(f *pflag.Flag) string {
+// placeholder returns the name of a flag's value in the help, or "" if it takes none.
+func placeholder(f *pflag.Flag) string {
 	name, _ := pflag.UnquoteUsage(f)
 	if name == "strings" || name == "stringArray" {
 		return "list"
@@ -111,7 +111,7 @@ type refusal struct {
 	Names []string
 }
 
-// refused groups what is refused by the reason.
+// refused groups the refused commands and flags by reason.
 func refused() (all []*refusal) {
 	byReason := map[string]*refusal{}
 	for _, r := range cli.Refused() {

@@ -78,7 +78,7 @@ func render() (map[string][]byte, error) {
 	own.compare(skep, docker)
 	t.Commands, t.Flags = own.commands, own.flags
 
-	all, err := template.New("").Funcs(template.FuncMap{"cell": cell, "join": strings.Join, "noun": noun, "word": word, "usage": usage}).ParseFS(templates, "pages/*.md")
+	all, err := template.New("").Funcs(template.FuncMap{"cell": cell, "join": strings.Join, "noun": noun, "word": placeholder, "usage": usage}).ParseFS(templates, "pages/*.md")
 	if err != nil {
 		return nil, err
 	}
@@ -93,12 +93,12 @@ func render() (map[string][]byte, error) {
 	return pages, nil
 }
 
-// cell fits a text into a cell of a table.
+// cell formats a text for a table cell.
 func cell(text string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(text), " "), "|", `\|`)
 }
 
-// noun returns what a label is on without an article and the flag that sets it.
+// noun returns the kind of object that a label applies to, without the article and the flag that sets it.
 func noun(on labels.Noun) string {
 	if on == labels.Task {
 		return "container of a service"

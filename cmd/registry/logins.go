@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// minPassword is how long a password must be: the whole network can try some.
+	// minPassword is the minimum length of a password, because any host on the network can try to guess it.
 	minPassword = 24
 	maxPassword = 1 << 10
 	maxLogins   = 1000
 )
 
-// logins are the passwords by which programs come in that have no node's certificate. A
-// node vouches for one by showing it beside its certificate, as its daemon does at a
-// docker login: only clients with access to a node's daemon can log in.
+// logins stores the passwords of clients that have no node certificate. A node registers a password by sending
+// it together with its certificate, as its daemon does for docker login. So only clients with access to a
+// node's daemon can log in.
 type logins struct {
 	file string
 	log  *slog.Logger
@@ -34,8 +34,8 @@ type logins struct {
 	known []string // hashes, the oldest first; guarded by mu
 }
 
-// loadLogins returns the logins that an earlier process has kept in dir. Those of another
-// authority than ca are forgotten.
+// loadLogins returns the logins that an earlier process has stored in dir. It removes those that were
+// registered under another CA than ca.
 func loadLogins(dir string, ca []byte, log *slog.Logger) (*logins, error) {
 	sum := sha256.Sum256(ca)
 	l := &logins{file: filepath.Join(dir, ".logins-"+hex.EncodeToString(sum[:8])), log: log}
@@ -56,7 +56,7 @@ func loadLogins(dir string, ca []byte, log *slog.Logger) (*logins, error) {
 	return l, err
 }
 
-// hash returns what is kept of a login. Passwords are long, so that it need not be slow.
+// hash returns the stored form of a login. A fast hash is enough, because passwords are long.
 func hash(user, password string) string {
 	sum := sha256.Sum256([]byte(user + "\x00" + password))
 	return hex.EncodeToString(sum[:])
@@ -68,7 +68,7 @@ func (l *logins) knows(user, password string) bool {
 	return slices.Contains(l.known, hash(user, password))
 }
 
-// add keeps a login; the oldest makes room for it.
+// add stores a login. If there are maxLogins already, the oldest is dropped.
 func (l *logins) add(user, password string) error {
 	if n := len(password); n < minPassword || n > maxPassword {
 		return fmt.Errorf("a password for this registry has %d to %d characters; skep registry login makes one", minPassword, maxPassword)
@@ -92,18 +92,18 @@ func (l *logins) add(user, password string) error {
 	return nil
 }
 
-// guard lets requests through to next that show a node's certificate or a known password.
-// At /v2/, where programs ask whether they have to log in, it wants a password of nodes, too.
+// guard passes requests with a node's certificate or a known password to next. At /v2/, where clients check
+// whether they must log in, nodes need a password too.
 func (l *logins) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		user, password, shown := r.BasicAuth()
+		user, password, hasAuth := r.BasicAuth()
 		node := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
 		why := "authentication required"
 		switch {
-		case node && strings.Trim(r.URL.Path, "/") != "v2", shown && l.knows(user, password):
+		case node && strings.Trim(r.URL.Path, "/") != "v2", hasAuth && l.knows(user, password):
 			next.ServeHTTP(w, r)
 			return
-		case node && shown:
+		case node && hasAuth:
 			err := l.add(user, password)
 			if err == nil {
 				next.ServeHTTP(w, r)

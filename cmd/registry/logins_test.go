@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// TestNodesVouchForPasswords: a password lets in once a client with a node's certificate has
-// shown it, also after a restart, and until the registry has another authority.
-func TestNodesVouchForPasswords(t *testing.T) {
+// TestNodesRegisterPasswords: a password is accepted once a client with a node's certificate has sent it. It
+// survives a restart, but not a change of the CA.
+func TestNodesRegisterPasswords(t *testing.T) {
 	dir := t.TempDir()
 	var registry http.Handler
 	var kept *logins
@@ -51,7 +51,7 @@ func TestNodesVouchForPasswords(t *testing.T) {
 		{false, "/v2/app/manifests/1", "", "401"},
 		{true, "/v2/app/manifests/1", "", "200"},
 		{false, "/v2/", long, "401"},
-		{true, "/v2/", "", "401"}, // its daemon shows the password then
+		{true, "/v2/", "", "401"}, // the node's daemon then sends the password
 		{true, "/v2/", "short", "a password for this registry has 24"},
 		{false, "/v2/app/manifests/1", "short", "401"},
 		{true, "/v2/", long, "200"},

@@ -1,5 +1,5 @@
-// Command shim is the process that stays with containers, as the small program that
-// scripts/build-runtime.sh embeds in skep. All of it is in internal/node/runtime/shim.
+// Command shim is the parent process of containers. scripts/build-runtime.sh embeds it in skep. It is
+// implemented in internal/node/runtime/shim.
 package main
 
 import (

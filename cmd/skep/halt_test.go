@@ -6,10 +6,9 @@ import (
 	"testing"
 )
 
-// TestHostGoesDown: when the host is what stops, containers get their stop signal
-// and their grace before the daemon ends, no shim stays, and the next daemon
-// starts those whose policy says so.
-func TestHostGoesDown(t *testing.T) {
+// TestHostShutdown: when the host shuts down, containers get their stop signal and grace period before the
+// daemon exits, and no shim remains. The next daemon starts containers according to their restart policies.
+func TestHostShutdown(t *testing.T) {
 	h := newHost(t)
 	h.importBusybox(t)
 	h.out(t, "run", "-d", "--name", "polite", "--stop-signal", "USR1", "busybox:1", "sh", "-c", "trap 'echo bye; exit 7' USR1; echo up; while :; do sleep 0.1; done")
@@ -21,7 +20,7 @@ func TestHostGoesDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.stop(t)
-	if left := h.firsts(); len(left) > 0 {
+	if left := h.shimChildren(); len(left) > 0 {
 		t.Errorf("still running: %v", left)
 	}
 	if left, err := os.ReadDir(filepath.Join(h.dir, "run", "shims")); err != nil || len(left) > 0 {

@@ -1,6 +1,6 @@
-// Command skep is the full program: the command line, the daemon (skep daemon, or the
-// program called as skepd) and, called as docker, a stand-in for it. This package only
-// wires. cmd/client is the command line alone.
+// Command skep is the full program: the command line, the daemon (skep daemon, or when invoked as skepd) and,
+// when invoked as docker, a replacement for Docker's command line. This package only wires. cmd/client is the
+// command line alone.
 package main
 
 import (
@@ -24,8 +24,8 @@ func main() {
 	if name == cli.FullProgram {
 		os.Args = slices.Insert(os.Args, 1, "daemon")
 	}
-	if slices.Contains(os.Args, "daemon") { // which goes on, and tunes its heap itself
-		runtime.LockOSThread() // other threads may change their namespaces: /proc/self is this one's
+	if slices.Contains(os.Args, "daemon") { // the daemon is long-lived, and tunes its heap itself
+		runtime.LockOSThread() // other threads may change namespaces; /proc/self refers to this one
 	} else {
 		gctune.Brief()
 	}

@@ -17,13 +17,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// The test binary is also skep, and docker's stand-in, so that what is typed in
-// the scripts runs the code under test.
+// The test binary also acts as skep and docker, so that the commands in the scripts run the code under test.
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"skep": main, "skepd": main})
 }
 
-// host is a daemon on real parts, in a network namespace of its own.
+// host is a real daemon in its own network namespace.
 type host struct {
 	dir    string
 	socket string
@@ -88,7 +87,7 @@ func (h *host) makeNamespace(t *testing.T, path string) {
 	}
 }
 
-// stop ends the daemon in order; its containers go on.
+// stop shuts the daemon down gracefully. Its containers keep running.
 func (h *host) stop(t *testing.T) {
 	t.Helper()
 	if h.cmd == nil {
@@ -159,7 +158,7 @@ func (h *host) log() string {
 	return string(raw)
 }
 
-// docker is the real docker command line, pointed at this host.
+// docker returns a command of the real docker command line that talks to this host.
 func (h *host) docker(args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	cmd := exec.CommandContext(ctx, "docker", args...)
@@ -180,7 +179,7 @@ func until(t *testing.T, what string, log func() string, ok func() bool) {
 	}
 }
 
-// importBusybox makes the image that the scripts run: one static program.
+// importBusybox imports the image that the scripts run, which has one static program.
 func (h *host) importBusybox(t *testing.T) {
 	t.Helper()
 	program, err := os.ReadFile("/bin/busybox")
@@ -216,7 +215,7 @@ func (h *host) importBusybox(t *testing.T) {
 
 func second(_ int, err error) error { return err }
 
-// TestEngine types what people type, with docker and with skep, at one daemon.
+// TestEngine runs the scripts with docker and with skep against one daemon.
 func TestEngine(t *testing.T) {
 	h := newHost(t)
 	h.importBusybox(t)

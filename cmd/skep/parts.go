@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/whoami/server"
 )
 
-// parts are the programs that containers run with, and the one in skep/whoami, by the names
-// that skep is called by if the build does not embed them. Each returns its exit code.
+// parts maps the names of the runtime's programs, and of the one in skep/whoami, to their main functions. A
+// build that does not embed them invokes skep by these names. Each function returns its exit code.
 var parts = map[string]func(args []string) int{
 	runtime.ShimFile:   shim.Main,
 	runtime.LoggerFile: func([]string) int { return logger.Main() },

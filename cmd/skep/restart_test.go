@@ -22,8 +22,8 @@ func (h *host) out(t *testing.T, args ...string) string {
 	return strings.TrimSpace(string(raw))
 }
 
-// TestDaemonRestart ends the daemon in order and by a kill: its containers go
-// on, and the next daemon knows them with their logs, exit codes and policies.
+// TestDaemonRestart stops the daemon gracefully and with SIGKILL. Its containers keep running, and the next
+// daemon has their logs, exit codes and restart policies.
 func TestDaemonRestart(t *testing.T) {
 	h := newHost(t)
 	h.importBusybox(t)
@@ -54,8 +54,8 @@ func TestDaemonRestart(t *testing.T) {
 		t.Errorf("volume and network: %q", got)
 	}
 
-	// A daemon that is killed leaves its socket and pid file behind, and nobody
-	// who restarts what ends.
+	// A killed daemon leaves its socket and pid file behind, and containers that exit are not restarted
+	// meanwhile.
 	before := atoi(t, h.out(t, "inspect", "-f", "{{.State.Pid}}", "again"))
 	h.cmd.Process.Kill()
 	h.cmd.Wait()

@@ -8,7 +8,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestSwarm types what a newcomer to a swarm types, at a swarm of one node.
+// TestSwarm runs a new user's commands against a swarm of one node.
 func TestSwarm(t *testing.T) {
 	h := newHost(t)
 	h.importBusybox(t)

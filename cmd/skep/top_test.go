@@ -16,7 +16,7 @@ import (
 )
 
 // watchInTerminal opens `skep top` in a terminal, scales a service there, and reads its log. Afterwards the
-// terminal has its settings again, also if the page is killed.
+// terminal's settings are restored, even if the command is killed.
 func (h *host) watchInTerminal(t *testing.T) {
 	t.Helper()
 	for _, args := range [][]string{

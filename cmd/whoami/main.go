@@ -1,5 +1,5 @@
-// Command whoami is the web server in the image skep/whoami, as the small program that
-// scripts/build-whoami.sh packs into it. All of it is in internal/whoami/server.
+// Command whoami is the web server in the image skep/whoami, which scripts/build-whoami.sh builds. It is
+// implemented in internal/whoami/server.
 package main
 
 import (

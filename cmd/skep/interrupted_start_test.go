@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// process is one that must not change: what it is, when it began and whose it is.
+// process identifies a process by its start time and parent.
 type process struct{ began, parent string }
 
 func look(pid string) (p process, ok bool) {
@@ -24,9 +24,8 @@ func look(pid string) (p process, ok bool) {
 	return process{began: f[19], parent: f[1]}, f[0] != "Z"
 }
 
-// firsts are the processes of this host's containers that are children of a shim:
-// the first of each container, and of each exec.
-func (h *host) firsts() map[string]process {
+// shimChildren returns the children of this host's shims: the main process of each container and of each exec.
+func (h *host) shimChildren() map[string]process {
 	found := map[string]process{}
 	procs, _ := filepath.Glob("/proc/[0-9]*/cgroup")
 	for _, path := range procs {
@@ -43,9 +42,8 @@ func (h *host) firsts() map[string]process {
 	return found
 }
 
-// TestStoppedAtAnyMoment stops the daemon at fifty moments of its start, in order
-// and by a kill in turn. Containers of every kind go on, each with its process and
-// its shim, and none is there twice.
+// TestStoppedAtAnyMoment stops the daemon at fifty points of its start, alternately gracefully and with
+// SIGKILL. Containers of every kind keep their process and their shim, and none is duplicated.
 func TestStoppedAtAnyMoment(t *testing.T) {
 	h := newHost(t)
 	h.importBusybox(t)
@@ -62,8 +60,8 @@ func TestStoppedAtAnyMoment(t *testing.T) {
 	h.out(t, "pause", "frozen")
 	h.out(t, "exec", "-d", "entered", "sleep", "2000")
 	until(t, "the probe fails", h.log, func() bool { return h.out(t, "inspect", "-f", "{{.State.Health.Status}}", "sick") == "unhealthy" })
-	was := map[string]process{} // without probes, which come and go
-	until(t, "the exec runs", h.log, func() bool { was = h.firsts(); return len(was) == 7 })
+	was := map[string]process{} // without the short-lived processes of health checks
+	until(t, "the exec runs", h.log, func() bool { was = h.shimChildren(); return len(was) == 7 })
 	h.stop(t)
 	began := time.Now()
 	h.start(t)
@@ -92,10 +90,10 @@ func TestStoppedAtAnyMoment(t *testing.T) {
 	if got := h.out(t, "inspect", "-f", "{{.State.Status}}", "frozen"); got != "paused" {
 		t.Errorf("frozen: %s", got)
 	}
-	until(t, "no process more or less than before", func() string { return fmt.Sprint(was, h.firsts()) }, func() bool { return maps.Equal(was, h.firsts()) })
+	until(t, "no process more or less than before", func() string { return fmt.Sprint(was, h.shimChildren()) }, func() bool { return maps.Equal(was, h.shimChildren()) })
 }
 
-// stopAfter starts the daemon and ends it after a while, however far it has come.
+// stopAfter starts the daemon and stops it after a delay, whether or not it is ready.
 func (h *host) stopAfter(t *testing.T, after time.Duration, sig syscall.Signal) {
 	t.Helper()
 	log, err := os.OpenFile(filepath.Join(h.dir, "daemon.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
