@@ -1,6 +1,6 @@
-// Package metrics shows what a daemon does and how it is to those who watch it:
-// Prometheus' text format on an address of its own (--metrics-addr). It reads what
-// other rooms have when it is asked, and keeps nothing. daemon gives it its sources.
+// Package metrics serves a daemon's metrics in Prometheus' text format, on a separate address
+// (--metrics-addr). It reads them from other packages at each scrape, and keeps no state. daemon provides the
+// sources.
 package metrics
 
 import (
@@ -29,7 +29,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// Facts are what does not change while the daemon runs.
+// Facts are the values that do not change while the daemon runs.
 type Facts struct {
 	Version, Commit, Architecture, Driver, Kernel, OS, OSVersion, ID string
 
@@ -37,7 +37,7 @@ type Facts struct {
 	Memory int64
 }
 
-// Server answers whoever scrapes. Its fields are its sources, all required.
+// Server serves scrapes. Its fields are the sources of the metrics, and all are required.
 type Server struct {
 	Facts      Facts
 	Measured   *counters.Set
@@ -48,12 +48,12 @@ type Server struct {
 	Events interface {
 		Counts() (told uint64, listeners int)
 	}
-	// Member is this node's part in a swarm.
+	// Member is this node's membership in a swarm.
 	Member interface {
 		Info(context.Context) swarm.Info
-		// Certificate returns when the node's certificate ends; zero in no swarm.
+		// Certificate returns when the node's certificate expires, or zero outside a swarm.
 		Certificate() time.Time
-		// Control is an error on a node that is no manager.
+		// Control returns an error if the node is not a manager.
 		Control() (*control.API, error)
 	}
 	Log *slog.Logger
@@ -61,21 +61,21 @@ type Server struct {
 	began time.Time
 }
 
-// Bounds of a scrape.
+// Limits of scrapes.
 const (
 	headTime   = 10 * time.Second
 	answerTime = time.Minute
-	atOnce     = 4 // scrapes; those beyond are told to come again
+	maxScrapes = 4 // concurrent scrapes; more are asked to retry
 )
 
 // Serve answers on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	s.began = time.Now()
-	mux, turns := http.NewServeMux(), make(chan struct{}, atOnce)
+	mux, slots := http.NewServeMux(), make(chan struct{}, maxScrapes)
 	mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) {
 		select {
-		case turns <- struct{}{}:
-			defer func() { <-turns }()
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
 		default:
 			http.Error(w, "others are being answered: try again", http.StatusServiceUnavailable)
 			return
@@ -101,7 +101,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// collect reads all there is.
+// collect reads all metrics.
 func (s *Server) collect(ctx context.Context) (*page, error) {
 	p := &page{}
 	if err := s.engine(ctx, p); err != nil {
@@ -159,23 +159,23 @@ func (s *Server) node(ctx context.Context, p *page) {
 		}
 		p.put(nodeInfo, 1, id, info.NodeID)
 	}
-	p.put(nodeManager, truth(info.ControlAvailable))
+	p.put(nodeManager, boolValue(info.ControlAvailable))
 	if ends := s.Member.Certificate(); !ends.IsZero() {
 		p.put(certificateEnds, float64(ends.Unix()))
 	}
 }
 
-func truth(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// manager shows the swarm as this manager has it.
+// manager adds the metrics of the swarm, from this manager's state.
 func (s *Server) manager(api *control.API, p *page) {
 	v := api.Store.View()
-	p.put(leads, truth(api.Raft.IsLeader()))
+	p.put(leads, boolValue(api.Raft.IsLeader()))
 	reachable := map[bool]int{}
 	for _, m := range api.Raft.Members() {
 		reachable[m.Reachable]++
@@ -200,14 +200,14 @@ func (s *Server) manager(api *control.API, p *page) {
 	p.times(schedulingLag, s.Measured.Times(counters.Scheduling))
 }
 
-// states are those of tasks that Docker's metric has.
+// states are the task states in Docker's metric.
 var states = []cluster.State{
 	cluster.StateNew, cluster.StatePending, cluster.StateAssigned, cluster.StateAccepted, cluster.StatePreparing, cluster.StateReady,
 	cluster.StateStarting, cluster.StateRunning, cluster.StateComplete, cluster.StateShutdown, cluster.StateFailed, cluster.StateRejected,
 	cluster.StateRemove, cluster.StateOrphaned,
 }
 
-// services counts tasks, all of them and each service's.
+// services counts tasks, in total and for each service.
 func (s *Server) services(v store.View, p *page) {
 	in, wanted, running := map[cluster.State]int{}, map[string]int{}, map[string]int{}
 	for _, t := range v.Tasks() {
@@ -235,7 +235,7 @@ func (s *Server) services(v store.View, p *page) {
 	}
 }
 
-// process tells of the daemon's own process, under the names that every Go program has.
+// process adds the metrics of the daemon's process, under the standard names for Go programs.
 func (s *Server) process(p *page) {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) == nil {

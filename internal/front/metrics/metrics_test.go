@@ -61,7 +61,7 @@ func (raft) Members() []raftlog.Member {
 	return []raftlog.Member{{ID: "n1", Reachable: true}, {ID: "n2"}}
 }
 
-// manager is a server of a manager on which everything has happened once.
+// manager returns the server of a manager that has a value for every metric.
 func manager(t *testing.T) *Server {
 	st := store.New()
 	replicas := uint64(3)
@@ -83,7 +83,7 @@ func manager(t *testing.T) *Server {
 	return &Server{Measured: measured, Health: board, Containers: f, Events: f, Member: f, Log: slog.New(slog.DiscardHandler)}
 }
 
-// scrape asks as Prometheus does.
+// scrape requests the metrics as Prometheus does.
 func scrape(t *testing.T, s *Server) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -114,9 +114,9 @@ var (
 	sample  = regexp.MustCompile(`^([a-z_]+)(\{([a-z_]+="([^"\\]|\\["\\n])*",?)*\})? ([0-9.e+-]+|\+Inf)$`)
 )
 
-// said returns the kind and help of each metric in an answer. It checks that Prometheus can
-// read every line.
-func said(t *testing.T, text string) map[string]string {
+// describedMetrics returns the kind and help of each metric in an answer. It checks that Prometheus can parse
+// every line.
+func describedMetrics(t *testing.T, text string) map[string]string {
 	t.Helper()
 	rows, help, now := map[string]string{}, "", ""
 	for line := range strings.Lines(text) {
@@ -146,7 +146,7 @@ func TestMetricsAreServed(t *testing.T) {
 	for _, m := range Metrics() {
 		listed[m.Name] = m.Kind + " " + m.Help
 	}
-	if diff := cmp.Diff(listed, said(t, scrape(t, manager(t)))); diff != "" {
+	if diff := cmp.Diff(listed, describedMetrics(t, scrape(t, manager(t)))); diff != "" {
 		t.Errorf("listed (-) and served (+):\n%s", diff)
 	}
 }
@@ -172,7 +172,7 @@ func TestValues(t *testing.T) {
 	}
 	s := manager(t)
 	s.Member, s.Measured = fakes{}, nil
-	alone := said(t, scrape(t, s))
+	alone := describedMetrics(t, scrape(t, s))
 	if _, is := alone["swarm_manager_leader"]; is || alone["swarm_node_manager"] == "" {
 		t.Errorf("a host in no swarm says %v", slices.Sorted(maps.Keys(alone)))
 	}

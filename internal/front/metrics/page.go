@@ -10,7 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
 
-// kind is what a value means to Prometheus.
+// kind is a Prometheus metric type.
 type kind string
 
 const (
@@ -19,7 +19,7 @@ const (
 	histogram kind = "histogram"
 )
 
-// metric is one name with all that is said of it. The docs have the same list.
+// metric is the name and description of a metric. The docs have the same list.
 type metric struct {
 	name   string
 	kind   kind
@@ -38,7 +38,7 @@ var (
 	escapeHelp  = strings.NewReplacer(`\`, `\\`, "\n", `\n`)
 )
 
-// put adds a value. Those of one metric are put one after another.
+// put adds a value. The values of one metric must be added consecutively.
 func (p *page) put(m *metric, value float64, labels ...string) {
 	p.head(m)
 	p.line(m.name, m.labels, labels, value)
@@ -72,7 +72,7 @@ func number(v float64) string {
 	return strconv.FormatFloat(v, 'g', -1, 64)
 }
 
-// times adds how long work took, by action where the metric has a label for it.
+// times adds durations, by action if the metric has a label for it.
 func (p *page) times(m *metric, all []counters.Times) {
 	p.head(m)
 	if len(all) == 0 && len(m.labels) == 0 {

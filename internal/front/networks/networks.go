@@ -1,6 +1,6 @@
-// Package networks is what users take for one thing: the networks of this host and
-// those of its swarm. It finds, lists, makes and removes them where they belong, and
-// keeps none. httpapi calls it; daemon gives it both sides.
+// Package networks presents the networks of this host and those of its swarm as one set. It finds, lists,
+// creates and removes each in its own scope, and keeps no state. httpapi calls it; daemon provides both
+// scopes.
 package networks
 
 import (
@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Host is this host's networks, and its part in those of the swarm;
-// *network.Manager is one. An unknown network is errdefs.ErrNotFound.
+// Host manages this host's networks, including its local part of the swarm's. *network.Manager implements it.
+// An unknown network is errdefs.ErrNotFound.
 type Host interface {
 	Create(ctx context.Context, req network.CreateRequest) (network.CreateResponse, error)
 	Remove(ctx context.Context, ref string) error
@@ -25,7 +25,7 @@ type Host interface {
 	Inspect(ctx context.Context, ref string) (network.Inspect, error)
 }
 
-// Swarm is the networks of scope swarm, as a manager has them.
+// Swarm manages the swarm-scoped networks, on a manager.
 type Swarm interface {
 	Networks(ctx context.Context) ([]network.Inspect, error)
 	Network(ctx context.Context, ref string) (network.Inspect, error)
@@ -42,23 +42,23 @@ type Networks struct {
 	SwarmInfo func(ctx context.Context) swarm.Info
 }
 
-// overlay is the driver of networks whose hosts share one.
+// overlay is the driver of networks that span hosts.
 const overlay = "overlay"
 
 // inSwarm is the scope of the networks that span hosts.
 const inSwarm = "swarm"
 
-// Predefined reports whether a network is one of a host's own three.
+// Predefined reports whether a network is one of the three that every host has.
 func Predefined(name string) bool {
 	return name == network.NetworkBridge || name == network.NetworkHost || name == network.NetworkNone
 }
 
-// gateway is made for the swarm's tasks when they need it, not by users.
+// gateway is created on demand for the swarm's tasks, not by users.
 const gateway = "docker_gwbridge"
 
-// List returns every network once. What the swarm knows of one wins; who is in it
-// here is the host's to say. If a manager that is starting cannot tell the swarm's networks
-// yet, the host's own are listed alone and missing says why.
+// List returns every network once. The swarm's data takes precedence, but the attached containers come from
+// the host. If a starting manager cannot list the swarm's networks yet, only the host's are listed, and
+// missing says why.
 func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, err error) {
 	local, err := n.Host.List(ctx)
 	if err != nil {
@@ -75,7 +75,7 @@ func (n *Networks) List(ctx context.Context) (all []network.Inspect, missing, er
 	for _, w := range global {
 		byID[w.ID] = w
 	}
-	if len(global) > 0 { // a swarm network that the swarm no longer has is one whose last tasks end here
+	if len(global) > 0 { // hide removed swarm networks whose last tasks are still stopping here
 		local = slices.DeleteFunc(local, func(l network.Inspect) bool {
 			_, there := byID[l.ID]
 			return l.Scope == inSwarm && !there
@@ -129,9 +129,8 @@ func merge(global, local network.Inspect) network.Inspect {
 	return global
 }
 
-// Find returns the network that ref, an id, a name or a unique prefix of an id,
-// means: the host's first, then the swarm's. A scope, if given, is the only one to
-// look in.
+// Find returns the network with the ID, name or unique ID prefix ref. It searches the host first and then the
+// swarm, or only one of them if a scope is given.
 func (n *Networks) Find(ctx context.Context, ref, scope string) (network.Inspect, error) {
 	find := n.find
 	if scope == inSwarm {
@@ -193,7 +192,7 @@ func (n *Networks) inspectSwarm(ctx context.Context, ref string) (network.Inspec
 	return s.Network(ctx, ref)
 }
 
-// Create makes a network on this host, or in the swarm if its driver spans hosts.
+// Create creates a network on this host, or in the swarm if its driver spans hosts.
 func (n *Networks) Create(ctx context.Context, req network.CreateRequest) (network.CreateResponse, error) {
 	var none network.CreateResponse
 	if Predefined(req.Name) {
@@ -250,7 +249,7 @@ func (n *Networks) taken(ctx context.Context, name string, swarmScope bool) (boo
 		others = n.Host.List
 	}
 	list, err := others(ctx)
-	if errdefs.IsUnavailable(err) { // a host without a swarm, or one that cannot tell, makes its own networks all the same
+	if errdefs.IsUnavailable(err) { // a host can create its own networks even if no swarm is reachable
 		err = nil
 	}
 	return slices.ContainsFunc(list, func(o network.Inspect) bool {
@@ -258,7 +257,7 @@ func (n *Networks) taken(ctx context.Context, name string, swarmScope bool) (boo
 	}), err
 }
 
-// Remove removes the network that ref means.
+// Remove removes the network that ref refers to.
 func (n *Networks) Remove(ctx context.Context, ref string) error {
 	found, err := n.find(ctx, ref)
 	if err != nil {
@@ -278,15 +277,14 @@ func (n *Networks) remove(ctx context.Context, found network.Inspect) error {
 	return s.RemoveNetwork(ctx, found.ID)
 }
 
-// Prune removes the users' networks that nobody uses and goes passes, and returns
-// their names.
-func (n *Networks) Prune(ctx context.Context, goes func(network.Inspect) bool) (removed []string, err error) {
+// Prune removes the unused user-defined networks for which match returns true, and returns their names.
+func (n *Networks) Prune(ctx context.Context, match func(network.Inspect) bool) (removed []string, err error) {
 	list, _, err := n.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, one := range list {
-		if Predefined(one.Name) || one.Name == gateway || one.Ingress || one.ConfigOnly || len(one.Containers) > 0 || !goes(one) {
+		if Predefined(one.Name) || one.Name == gateway || one.Ingress || one.ConfigOnly || len(one.Containers) > 0 || !match(one) {
 			continue
 		}
 		err := n.remove(ctx, one)

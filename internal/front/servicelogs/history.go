@@ -12,8 +12,8 @@ import (
 	"github.com/skep-dev/skep/internal/logmerge"
 )
 
-// history yields what the tasks of a service have written so far, in the order of time.
-// When the reader follows, tasks whose nodes did not answer are left for later.
+// history yields the existing log entries of a service's tasks, ordered by time. With Follow, tasks whose
+// nodes did not answer are read later.
 func (r *reading) history(ctx context.Context, sel map[string]map[string]bool, yield func(Entry) error) error {
 	tasks, err := r.Control.Tasks(ctx, sel)
 	if err != nil {
@@ -52,7 +52,7 @@ func (r *reading) history(ctx context.Context, sel map[string]map[string]bool, y
 			missing[t.NodeID] = true
 			continue
 		}
-		r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting // nothing more will come
+		r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting // its log is complete
 	}
 	switch {
 	case r.opts.Follow:

@@ -17,19 +17,18 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// Frames is what a node sends; see dispatch.Frames.
+// Frames is a stream from a node; see dispatch.Frames.
 type Frames interface {
 	Next() ([]byte, error)
 	Close()
 }
 
-// Nodes opens a stream on a node. One that cannot be reached is
-// errdefs.ErrUnavailable.
+// Nodes opens streams to nodes. If a node is unreachable, Open returns errdefs.ErrUnavailable.
 type Nodes interface {
 	Open(ctx context.Context, nodeID, kind string, req any) (Frames, error)
 }
 
-// Control is what a manager's end needs of the swarm's state.
+// Control is the part of the control API that a Reader uses.
 type Control interface {
 	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
 	Task(ctx context.Context, ref string) (swarm.Task, error)
@@ -37,18 +36,18 @@ type Control interface {
 	Steps(ctx context.Context, ref string) ([]cluster.Step, error)
 }
 
-// Entry is a piece of a task's log, and whose it is.
+// Entry is a log entry with the IDs of its node, service and task.
 type Entry struct {
 	engine.LogEntry
 	NodeID, ServiceID, TaskID string
 }
 
-// Times of a reader.
+// Intervals and limits of a Reader.
 const (
-	lookAgain   = time.Second     // when it follows, for tasks that came up meanwhile
-	retryNode   = 3 * time.Second // when it follows, after a node went away
-	retryLeader = 250 * time.Millisecond
-	leaderTries = 20 // without an entry, after the leader was lost
+	pollInterval = time.Second     // with Follow, between checks for new tasks
+	retryNode    = 3 * time.Second // with Follow, after a node became unreachable
+	retryLeader  = 250 * time.Millisecond
+	leaderTries  = 20 // consecutive attempts without an entry, after the leader was lost
 )
 
 // Reader reads the logs of tasks on whichever nodes they run.
@@ -57,12 +56,11 @@ type Reader struct {
 	Nodes   Nodes
 }
 
-// Logs yields the entries of a service's tasks, or of one task: one of service
-// and task is set. It calls head first. yield is called by one goroutine at a time.
-// What tasks have written so far comes in the order of time, and Tail counts its lines
-// as a whole. When it follows, more comes as it arrives: tasks that come up are followed
-// too, and a node that went away is asked again, from where it was. When it does not, an
-// error at the end names the nodes that did not answer.
+// Logs yields the entries of a service's tasks, or of one task: either service or task is set. It calls head
+// first, and never calls yield concurrently. Existing entries are ordered by time, and Tail applies to the
+// merged log. With Follow, new entries are yielded as they arrive, new tasks are included, and the stream of
+// an unreachable node is resumed where it stopped. Without Follow, the error names the nodes that did not
+// answer.
 func (r *Reader) Logs(ctx context.Context, service, task string, opts engine.LogsOptions, head func(tty bool), yield func(Entry) error) error {
 	sel, tty, err := r.find(ctx, service, task)
 	if err != nil {
@@ -85,7 +83,7 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts engine.Log
 	for e := range read.entries {
 		if err == nil {
 			if err = yield(e); err != nil {
-				cancel() // and drain, so that nobody is left behind
+				cancel() // keep draining, so that no goroutine leaks
 			}
 		}
 	}
@@ -95,7 +93,7 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts engine.Log
 	return <-ended
 }
 
-// find resolves what is asked for to a filter on tasks.
+// find resolves the service or task to a task filter.
 func (r *Reader) find(ctx context.Context, service, task string) (sel map[string]map[string]bool, tty bool, err error) {
 	if task != "" {
 		t, err := r.Control.Task(ctx, task)
@@ -120,16 +118,16 @@ type reading struct {
 	opts    engine.LogsOptions
 	entries chan Entry
 	begun   map[string]bool
-	until   map[string]time.Time // the last entries that history had, by task
+	until   map[string]time.Time // by task, the time of the last entry that history has read
 }
 
-// result is how the reading of one task ended.
+// result is the result of reading one task's log.
 type result struct {
 	node string
 	err  error
 }
 
-// all reads every task, those that come up later too when it follows.
+// all reads the log of every task and, with Follow, of tasks that start later.
 func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error {
 	results := make(chan result)
 	running := 0
@@ -152,7 +150,7 @@ func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error
 				go func() { results <- result{t.NodeID, r.task(ctx, t)} }()
 			}
 			if r.opts.Follow {
-				again.Reset(lookAgain)
+				again.Reset(pollInterval)
 			}
 		case res := <-results:
 			running--
@@ -165,7 +163,7 @@ func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error
 			}
 			return nil
 		}
-		one := len(sel["id"]) > 0 && len(r.begun) > 0 // one task, whose log ends with it
+		one := len(sel["id"]) > 0 && len(r.begun) > 0 // the log of a single task ends with the task
 		if running == 0 && (one || !r.opts.Follow) {
 			return incomplete(missing)
 		}
@@ -185,7 +183,7 @@ func hasLog(t swarm.Task) bool {
 	return true
 }
 
-// incomplete says which nodes did not answer, in Docker's words.
+// incomplete returns Docker's error for nodes that did not answer, or nil if there are none.
 func incomplete(missing map[string]bool) error {
 	if len(missing) == 0 {
 		return nil
@@ -198,8 +196,8 @@ func incomplete(missing map[string]bool) error {
 	return errs.Unavailablef("warning: incomplete log stream. some logs could not be retrieved for the following reasons: %s", strings.Join(why, ", "))
 }
 
-// task reads one task's log to its end. When it follows it goes on after a node
-// was away, and ends with the task.
+// task reads one task's log to its end. With Follow, it reconnects to the node if necessary, and returns when
+// the task ends.
 func (r *reading) task(ctx context.Context, t swarm.Task) error {
 	req := r.request(t)
 	req.Follow = r.opts.Follow
@@ -217,9 +215,9 @@ func (r *reading) task(ctx context.Context, t swarm.Task) error {
 	return err
 }
 
-// read reads until the log ends, or send does not take an entry, and returns the time of the
-// last one. A stream that breaks is taken up again from there: always if the request follows,
-// else if the leader was lost, through which other managers read.
+// read reads until the log ends or send returns false, and returns the time of the last entry. A broken stream
+// is resumed from there: always with Follow, and otherwise only after the loss of the leader, through which
+// other managers read.
 func (r *reading) read(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
 	for tries := 0; ; tries++ {
 		at, err := r.once(ctx, t, req, send)
@@ -242,13 +240,12 @@ func (r *reading) read(ctx context.Context, t swarm.Task, req Request, send func
 	}
 }
 
-// request asks for what a task has written.
+// request returns the request for a task's existing entries.
 func (r *reading) request(t swarm.Task) Request {
 	return Request{Task: t.ID, Stdout: r.opts.Stdout, Stderr: r.opts.Stderr, Tail: r.opts.Tail, Since: r.opts.Since, Until: r.opts.Until}
 }
 
-// once reads until the stream ends, or send does not take an entry, and returns the time
-// of the last one.
+// once reads one stream until it ends or send returns false, and returns the time of the last entry.
 func (r *reading) once(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
 	frames, err := r.Nodes.Open(ctx, t.NodeID, Kind, req)
 	if err != nil {

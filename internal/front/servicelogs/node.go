@@ -1,6 +1,6 @@
-// Package servicelogs carries the logs of tasks from the nodes they run on to
-// the manager that a user asks. It knows neither HTTP nor how nodes and managers
-// reach each other: daemon gives it both. It keeps nothing.
+// Package servicelogs streams the logs of tasks from their nodes to the manager that serves the user's
+// request. It depends neither on HTTP nor on the transport between nodes: daemon provides both. It keeps no
+// state.
 package servicelogs
 
 import (
@@ -28,24 +28,24 @@ type Request struct {
 	Since, Until           time.Time
 }
 
-// entry is one piece of a log on its way: an engine.LogEntry.
+// entry is the wire format of an engine.LogEntry.
 type entry struct {
 	Time    int64 `json:"t"` // in nanoseconds since 1970
 	Stderr  bool  `json:"e,omitempty"`
 	Partial bool  `json:"p,omitempty"`
-	// Line is the text; JSON carries bytes in base64, so that any are welcome.
+	// Line is the text. JSON encodes it in base64, so it may contain any bytes.
 	Line  []byte            `json:"l"`
 	Attrs map[string]string `json:"a,omitempty"`
 }
 
-// Engine is what a node's end needs of its engine.
+// Engine is the part of the engine that Serve uses.
 type Engine interface {
 	List(ctx context.Context, opts engine.ListOptions) ([]container.Summary, error)
 	Logs(ctx context.Context, ref string, opts engine.LogsOptions, head func(tty bool), yield func(engine.LogEntry) error) error
 }
 
-// Serve answers managers' requests on a node: it is a dispatch.StreamHandler of
-// the kind Kind. A task whose container is gone has no log, which is no error.
+// Serve returns a node's dispatch.StreamHandler for streams of Kind. If a task's container is gone, its log is
+// empty, which is not an error.
 func Serve(e Engine) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 		var req Request

@@ -25,7 +25,7 @@ import (
 type fakeSwarm struct {
 	tasks func() []swarm.Task
 	nodes map[string]*fakeEngine
-	steps map[string][]cluster.Step // what tasks' nodes saw
+	steps map[string][]cluster.Step // the steps that nodes have recorded, by task
 }
 
 func (f *fakeSwarm) Steps(context.Context, string) ([]cluster.Step, error) {
@@ -209,9 +209,9 @@ func TestAllTasksOfAService(t *testing.T) {
 	}
 }
 
-// What several tasks have written is one log: its lines are in the order of time, each time
-// the same, and the last of them are counted as a whole.
-func TestAServicesLogIsInTheOrderOfTime(t *testing.T) {
+// The logs of several tasks are merged: lines are ordered by time, deterministically, and Tail applies to the
+// merged log.
+func TestServiceLogIsOrderedByTime(t *testing.T) {
 	f := &fakeSwarm{
 		tasks: func() []swarm.Task {
 			return []swarm.Task{task("t1", "n1", swarm.TaskStateRunning), task("t2", "n2", swarm.TaskStateFailed), task("t3", "n1", swarm.TaskStateShutdown)}
@@ -236,7 +236,7 @@ func TestAServicesLogIsInTheOrderOfTime(t *testing.T) {
 	}
 }
 
-// TestLogsOutliveALeader: a log that is read when the leader is lost is complete, once.
+// TestLogsOutliveALeader: if the leader is lost during a read, no line is missing or duplicated.
 func TestLogsOutliveALeader(t *testing.T) {
 	for what, ask := range map[string][2]string{"a service": {"web", ""}, "a task": {"", "t1"}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestFollowTakesUpNewTasksAndNodesThatComeBack(t *testing.T) {
 	})
 }
 
-func TestAReaderThatHasHadEnoughEndsEverything(t *testing.T) {
+func TestYieldErrorStopsAllReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeSwarm{
 			tasks: func() []swarm.Task { return []swarm.Task{task("t1", "n1", swarm.TaskStateRunning)} },

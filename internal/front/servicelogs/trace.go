@@ -11,10 +11,10 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// KindTrace is the kind of stream that carries the steps of a task's way.
+// KindTrace is the kind of stream that carries the steps of a task's history.
 const KindTrace = "trace"
 
-// ServeTrace answers managers' requests for what a node saw of a task.
+// ServeTrace answers managers' requests for the steps that a node has recorded for a task.
 func ServeTrace(steps func(task string) []cluster.Step) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	return func(_ context.Context, decode func(any) error, send func([]byte) error) error {
 		var req Request
@@ -29,8 +29,8 @@ func ServeTrace(steps func(task string) []cluster.Step) func(ctx context.Context
 	}
 }
 
-// Trace returns the steps of a task's way: what the managers saw of it, then what its
-// node did. missing says why the node's are not there.
+// Trace returns a task's history: the steps that the managers recorded, followed by those of its node. If the
+// node's are unavailable, missing says why.
 func (r *Reader) Trace(ctx context.Context, task string) (steps []cluster.Step, missing, err error) {
 	t, err := r.Control.Task(ctx, task)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// A task's way is what the managers saw and then what its node did; while the node is
-// away the first part is told all the same.
+// A trace has the managers' steps, followed by the node's. If the node is unreachable, the managers' are still
+// returned.
 func TestTrace(t *testing.T) {
 	ran := cluster.Step{At: time.Unix(9, 0).UTC(), Took: time.Second, What: "running", Node: true}
 	f := &fakeSwarm{
