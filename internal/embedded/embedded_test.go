@@ -19,8 +19,8 @@ import (
 // machines are the ELF machines of the architectures that have a directory.
 var machines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64}
 
-// TestProgramsAreForTheirArchitecture reads the ELF headers of all programs that lie in an
-// architecture's directory, also inside of images, whichever was built last.
+// TestProgramsAreForTheirArchitecture checks the ELF headers of all programs in each architecture's directory,
+// including those in images, whichever architecture was built last.
 func TestProgramsAreForTheirArchitecture(t *testing.T) {
 	for arch, machine := range machines {
 		t.Run(arch, func(t *testing.T) {
@@ -71,8 +71,8 @@ func unzip(t *testing.T, files fs.FS, name string) []byte {
 	return data
 }
 
-// check looks at a program, at those in a tar, and at what an image's configuration says. It
-// reports whether there was a program.
+// check checks the architecture of a program, of the programs in a tar, or of an image's configuration. It
+// reports whether it found a program.
 func check(t *testing.T, name string, data []byte, arch string, machine elf.Machine) (found bool) {
 	t.Helper()
 	switch {

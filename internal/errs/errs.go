@@ -39,8 +39,8 @@ func Deniedf(format string, args ...any) error {
 	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// ErrNotLeader is returned by a write that reached a manager which does not
-// lead (any more). The caller finds the leader and tries again.
+// ErrNotLeader is returned by a write that reached a manager which is not the leader. The caller finds the
+// leader and retries.
 var ErrNotLeader = errors.New("this manager is not the leader")
 
 // ErrStale is returned by a write whose object has changed since it was read.

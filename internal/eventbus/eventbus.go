@@ -33,7 +33,7 @@ const Task events.Type = "task"
 // Audit is the type of the events of the audit log. They are delivered like those of tasks.
 const Audit events.Type = "audit"
 
-// separate are the types that only listeners receive which filter by them. Each has its own ring.
+// separate are the types that are only delivered to listeners that filter by them. Each has its own ring.
 var separate = []events.Type{Task, Audit}
 
 // Bus delivers events to listeners. Each reads the rings at its own pace. A listener that falls more than a

@@ -32,7 +32,7 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-func TestAnEventSaysWhoseItIs(t *testing.T) {
+func TestEventsHaveAScope(t *testing.T) {
 	b := New()
 	b.Publish(events.NetworkEventType, events.ActionCreate, events.Actor{ID: "bridge"})
 	b.PublishSwarm(events.NetworkEventType, events.ActionCreate, events.Actor{ID: "overlay"})
@@ -53,9 +53,9 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestASlowListenerIsTold: one that reads too slowly hears how many events it has
-// missed, whatever it asked for, and then goes on with those that are kept.
-func TestASlowListenerIsTold(t *testing.T) {
+// TestSlowListenerGetsMissedEvent: a slow listener receives the number of missed events, regardless of its
+// filters, and continues with those in the ring.
+func TestSlowListenerGetsMissedEvent(t *testing.T) {
 	b := New()
 	publish := func(n int) {
 		for range n {
@@ -79,7 +79,7 @@ func TestASlowListenerIsTold(t *testing.T) {
 	}
 }
 
-// TestUntil: with an end and no beginning, all that is remembered is told.
+// TestUntil: with until and without since, all events in the ring are delivered.
 func TestUntil(t *testing.T) {
 	b := New()
 	b.Publish(events.ConfigEventType, events.ActionCreate, events.Actor{ID: "c"})
@@ -95,8 +95,8 @@ func TestUntil(t *testing.T) {
 	}
 }
 
-// TestTasksAreToldToWhoAsks: nobody else hears of tasks, or misses anything for them.
-func TestTasksAreToldToWhoAsks(t *testing.T) {
+// TestTaskEventsNeedATypeFilter: other listeners neither receive task events nor miss events because of them.
+func TestTaskEventsNeedATypeFilter(t *testing.T) {
 	b := New()
 	b.Publish(events.ConfigEventType, events.ActionCreate, events.Actor{ID: "c"})
 	for range ringSize + 1 {

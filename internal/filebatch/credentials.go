@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Credentials lets the daemon have what registries are shown. BuildKit's own provider
-// fetches tokens itself where it can, but it does not know the daemon's CAs: the
-// certificates of certs.d and of the swarm's registries. This one leaves it to the daemon.
+// Credentials provides registry credentials to the daemon. BuildKit's provider fetches tokens in the client if
+// it can, but it does not know the daemon's CAs: the certificates of certs.d and of the swarm's registries.
+// This provider makes the daemon fetch them.
 func Credentials(of authprovider.AuthConfigProvider) session.Attachable {
 	own := authprovider.NewDockerAuthProvider(authprovider.DockerAuthProviderConfig{AuthConfigProvider: of})
 	return credentials{own.(auth.AuthServer), of}
@@ -26,13 +26,14 @@ type credentials struct {
 
 func (c credentials) Register(s *grpc.Server) { auth.RegisterAuthServer(s, c) }
 
-// GetTokenAuthority is asked before tokens are fetched at the client.
+// GetTokenAuthority is called before the client is asked to fetch tokens. An error makes the daemon fetch
+// them.
 func (c credentials) GetTokenAuthority(ctx context.Context, req *auth.GetTokenAuthorityRequest) (*auth.GetTokenAuthorityResponse, error) {
 	known, err := c.of(ctx, req.Host, nil, nil)
 	if err != nil {
 		return nil, err
 	}
-	if known.RegistryToken != "" { // it has one, and fetches none
+	if known.RegistryToken != "" { // the client has a token and need not fetch one
 		return c.AuthServer.GetTokenAuthority(ctx, req)
 	}
 	return nil, status.Error(codes.Unimplemented, "the daemon fetches tokens")

@@ -21,13 +21,12 @@ import (
 )
 
 const (
-	full     = 64 << 10               // bytes that go at once
-	patience = 200 * time.Microsecond // how long a message waits for others
+	batchSize = 64 << 10               // bytes at which a batch is sent at once
+	maxDelay  = 200 * time.Microsecond // how long a packet waits for others
 )
 
-// The services that a client offers in its session: BuildKit's DiffCopy, whose packets come
-// in parcels. In version 2, Devmajor and Devminor of a regular file are what Identify has set.
-// Earlier daemons know version 1 alone.
+// The services that a client offers in its session: BuildKit's DiffCopy, with packets sent in batches. In
+// version 2, Identify sets Devmajor and Devminor of regular files. Earlier daemons only know version 1.
 var (
 	filesV1 = service("skep.build.v1.Files")
 	filesV2 = service("skep.build.v2.Files")
@@ -40,14 +39,14 @@ func service(name string) *grpc.ServiceDesc {
 	}
 }
 
-// identifier is a file system whose changes are seen even where a file's length and
-// modification time stay the same. Identify sets Devmajor and Devminor of a regular file, which
-// only devices have otherwise, to what tells it from the file that had its name before.
+// identifier is a file system whose changes can be detected even if a file's size and modification time are
+// the same. Identify stores a regular file's identity in Devmajor and Devminor, which only devices use
+// otherwise.
 type identifier interface {
 	Identify(path string, s *types.Stat)
 }
 
-// Directory is one that outlives the build. It identifies a file by change time and inode.
+// Directory is a directory that outlives the build. It identifies a file by change time and inode.
 type Directory struct {
 	fsutil.FS
 	Root string
@@ -61,8 +60,8 @@ func (d Directory) Identify(path string, s *types.Stat) {
 	}
 }
 
-// Offer lets the daemon have directories in parcels. Their files belong to root there, as
-// those that BuildKit's client sends.
+// Offer returns a session attachable that serves directories in batches. Their files are owned by root, as
+// with BuildKit's client.
 func Offer(all map[string]fsutil.FS) (session.Attachable, error) {
 	plain, identified := filesync.StaticDirSource{}, filesync.StaticDirSource{}
 	for name, dir := range all {
@@ -98,20 +97,20 @@ func (o offer) Register(s *grpc.Server) {
 func serve(files any, s grpc.ServerStream) error {
 	whole := &grpc.GenericServerStream[types.Packet, types.Packet]{ServerStream: s}
 	p := New(whole)
-	return errors.Join(files.(filesync.FileSyncServer).DiffCopy(served{whole, p}), p.Flush())
+	return errors.Join(files.(filesync.FileSyncServer).DiffCopy(batchedCall{whole, p}), p.Flush())
 }
 
-// served is a call whose packets go in parcels.
-type served struct {
+// batchedCall is a DiffCopy call whose packets are sent in batches.
+type batchedCall struct {
 	filesync.FileSync_DiffCopyServer
-	parcels *Stream
+	batches *Stream
 }
 
-func (s served) SendMsg(m any) error { return s.parcels.SendMsg(m) }
-func (s served) RecvMsg(m any) error { return s.parcels.RecvMsg(m) }
+func (s batchedCall) SendMsg(m any) error { return s.batches.SendMsg(m) }
+func (s batchedCall) RecvMsg(m any) error { return s.batches.RecvMsg(m) }
 
-// Ask begins the call at a client, which may offer parcels or have only BuildKit's way.
-// The caller flushes what it has sent last.
+// Ask starts a DiffCopy call to a client, in batches if the client supports them, or else with BuildKit's
+// protocol. The caller must call Flush after its last send.
 func Ask(ctx context.Context, c session.Caller) (_ *Stream, end func() error, err error) {
 	for _, service := range []*grpc.ServiceDesc{filesV2, filesV1} {
 		method := session.MethodURL(service.ServiceName, service.Streams[0].StreamName)
@@ -128,19 +127,19 @@ func Ask(ctx context.Context, c session.Caller) (_ *Stream, end func() error, er
 	if err != nil {
 		return nil, nil, err
 	}
-	return &Stream{under: s, single: true}, s.CloseSend, nil
+	return &Stream{grpcStream: s, single: true}, s.CloseSend, nil
 }
 
-// codec reads packets by the code that was generated for them, which is faster than
-// gRPC's way and takes names that are no UTF-8: files may have such.
+// codec uses the packets' generated code. It is faster than gRPC's codec, and accepts file names that are not
+// valid UTF-8.
 type codec struct{}
 
 func (codec) Marshal(m any) ([]byte, error)     { return m.(*types.Packet).MarshalVT() }
 func (codec) Unmarshal(raw []byte, m any) error { return m.(*types.Packet).UnmarshalVT(raw) }
 func (codec) Name() string                      { return "proto" }
 
-// under is one end of a gRPC stream.
-type under interface {
+// grpcStream is one end of a gRPC stream.
+type grpcStream interface {
 	Context() context.Context
 	SendMsg(any) error
 	RecvMsg(any) error
@@ -149,24 +148,24 @@ type under interface {
 // Stream is an end of a stream of *types.Packet, as fsutil uses it: one goroutine
 // receives, others send.
 type Stream struct {
-	under
-	single bool // the other end knows no parcels
+	grpcStream
+	single bool // the other end does not support batches
 
 	mu      sync.Mutex
 	waiting []byte
-	last    *time.Timer // sends what waits
-	err     error       // of sending
+	last    *time.Timer // flushes the pending batch
+	err     error       // the first send error
 
-	rest []byte // of what came, yet to be read
+	rest []byte // the unread part of the last batch
 }
 
-// New packs what is sent on a stream whose other end unpacks it.
-func New(s under) *Stream { return &Stream{under: s} }
+// New returns a Stream that sends and receives batches on s.
+func New(s grpcStream) *Stream { return &Stream{grpcStream: s} }
 
-// SendMsg sends a packet, soon.
+// SendMsg adds a packet to the batch, which is sent when it is full or after maxDelay.
 func (s *Stream) SendMsg(m any) error {
 	if s.single {
-		return s.under.SendMsg(m)
+		return s.grpcStream.SendMsg(m)
 	}
 	p := m.(*types.Packet)
 	s.mu.Lock()
@@ -182,17 +181,17 @@ func (s *Stream) SendMsg(m any) error {
 		return err
 	}
 	switch {
-	case len(s.waiting) >= full:
+	case len(s.waiting) >= batchSize:
 		return s.flush()
 	case s.last == nil:
-		s.last = time.AfterFunc(patience, func() { _ = s.Flush() }) // the next to send is told
+		s.last = time.AfterFunc(maxDelay, func() { _ = s.Flush() }) // the next SendMsg returns the error
 	case first:
-		s.last.Reset(patience)
+		s.last.Reset(maxDelay)
 	}
 	return nil
 }
 
-// Flush sends what waits.
+// Flush sends the pending batch.
 func (s *Stream) Flush() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,29 +200,29 @@ func (s *Stream) Flush() error {
 
 func (s *Stream) flush() error {
 	if s.err == nil && len(s.waiting) > 0 {
-		s.err = s.under.SendMsg(&types.Packet{Data: s.waiting})
+		s.err = s.grpcStream.SendMsg(&types.Packet{Data: s.waiting})
 		s.waiting = s.waiting[:0]
 	}
 	return s.err
 }
 
-var errTorn = errors.New("a parcel of the build context is torn")
+var errTruncated = errors.New("a batch of the build context is truncated")
 
 // RecvMsg receives a packet.
 func (s *Stream) RecvMsg(m any) error {
 	if s.single {
-		return s.under.RecvMsg(m)
+		return s.grpcStream.RecvMsg(m)
 	}
 	for len(s.rest) == 0 {
 		var whole types.Packet
-		if err := s.under.RecvMsg(&whole); err != nil {
+		if err := s.grpcStream.RecvMsg(&whole); err != nil {
 			return err
 		}
 		s.rest = whole.Data
 	}
 	size, n := binary.Uvarint(s.rest)
 	if n <= 0 || size > uint64(len(s.rest)-n) {
-		return errTorn
+		return errTruncated
 	}
 	next := s.rest[n:][:size]
 	s.rest = s.rest[n:][size:]

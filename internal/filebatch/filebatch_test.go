@@ -13,7 +13,7 @@ import (
 	"github.com/tonistiigi/fsutil/types"
 )
 
-// pipe is a stream that keeps what is sent for whoever receives.
+// pipe is a stream that buffers sent messages for its receiver.
 type pipe struct {
 	mu   sync.Mutex
 	sent [][]byte
@@ -46,8 +46,8 @@ func (p *pipe) RecvMsg(m any) error {
 	return m.(*types.Packet).UnmarshalVT(next)
 }
 
-// TestParcels: what is sent at one time goes together, soon, and comes out one by one.
-func TestParcels(t *testing.T) {
+// TestBatching: packets that are sent at once are batched, flushed after a delay, and received one by one.
+func TestBatching(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipe{}
 		s := New(p)
@@ -58,7 +58,7 @@ func TestParcels(t *testing.T) {
 				m = &types.Packet{Type: types.PACKET_DATA, ID: uint32(i), Data: make([]byte, i*10)}
 			}
 			if i == 199 {
-				m = &types.Packet{} // a list's end, which has no bytes
+				m = &types.Packet{} // the end of a list, which encodes to no bytes
 			}
 			if err := s.SendMsg(m); err != nil {
 				t.Fatal(err)
@@ -66,7 +66,7 @@ func TestParcels(t *testing.T) {
 			sent = append(sent, m.String())
 		}
 		atOnce := p.waiting()
-		time.Sleep(patience)
+		time.Sleep(maxDelay)
 		synctest.Wait()
 		if atOnce != 1 || p.waiting() != 2 { // 66 kB: a full one, and the rest
 			t.Errorf("%d messages at once, %d soon", atOnce, p.waiting())
@@ -83,7 +83,7 @@ func TestParcels(t *testing.T) {
 	})
 }
 
-// TestNamesOfAnyBytes: a file's name need not be text.
+// TestNamesOfAnyBytes: a file's name need not be valid UTF-8.
 func TestNamesOfAnyBytes(t *testing.T) {
 	var got types.Packet
 	raw, err := codec{}.Marshal(&types.Packet{Stat: &types.Stat{Path: "a\xff"}})
@@ -95,19 +95,19 @@ func TestNamesOfAnyBytes(t *testing.T) {
 	}
 }
 
-func TestTorn(t *testing.T) {
+func TestTruncatedBatch(t *testing.T) {
 	for _, raw := range []string{"\x05abc", "\xff", "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01a"} {
 		p := &pipe{}
 		if err := p.SendMsg(&types.Packet{Data: []byte(raw)}); err != nil {
 			t.Fatal(err)
 		}
-		if err := New(p).RecvMsg(&types.Packet{}); !errors.Is(err, errTorn) {
+		if err := New(p).RecvMsg(&types.Packet{}); !errors.Is(err, errTruncated) {
 			t.Errorf("%q: %v", raw, err)
 		}
 	}
 }
 
-// FuzzRecv: whatever a client sends is a packet or an error, and comes to an end.
+// FuzzRecv: any input results in packets or an error, and terminates.
 func FuzzRecv(f *testing.F) {
 	f.Add([]byte("\x00\x02\x08\x01"))
 	f.Fuzz(func(t *testing.T, raw []byte) {

@@ -1,7 +1,6 @@
-// Package filters is what --filter asks for, as the Engine API carries it: which
-// keys a list knows, what a time among their values means, and whether an object
-// passes. It knows no noun and parses no request; the meaning of a key that is not here is its room's own. control,
-// httpapi, engine, image and volume call it.
+// Package filters implements the Engine API's filters (--filter): which keys each list accepts, how times are
+// parsed, and generic matching. It does not parse requests, and the meaning of other keys is up to the package
+// that lists the objects. control, httpapi, engine, image and volume call it.
 package filters
 
 import (
@@ -11,8 +10,7 @@ import (
 	"time"
 )
 
-// Filters are a key's values, by key. A key that is not there is passed by
-// everything.
+// Filters maps each key to its set of values. An absent key matches everything.
 type Filters = map[string]map[string]bool
 
 // Any reports whether one of a key's values matches.
@@ -38,7 +36,7 @@ func Prefixed(f Filters, key string, names ...string) bool {
 	})
 }
 
-// Labels reports whether labels have what each of a key's values wants.
+// Labels reports whether labels match all of a key's values.
 func Labels(f Filters, key string, labels map[string]string) bool { return HasLabels(labels, f[key]) }
 
 // HasLabels reports whether labels have everything wanted, LABEL or LABEL=VALUE.
@@ -52,7 +50,7 @@ func HasLabels(labels map[string]string, wanted map[string]bool) bool {
 	return true
 }
 
-// HasName reports whether a value is name, or the beginning of id.
+// HasName reports whether one of the values is name or a prefix of id.
 func HasName(wanted map[string]bool, id, name string) bool {
 	for v := range wanted {
 		if v == name || strings.TrimPrefix(v, "/") == name || v != "" && strings.HasPrefix(id, v) {
@@ -62,14 +60,14 @@ func HasName(wanted map[string]bool, id, name string) bool {
 	return false
 }
 
-// Pruned reports whether a prune with the filters label and label! is for an
-// object with these labels: it has all of label, and not all of label!.
+// Pruned reports whether a prune selects an object with these labels: it must match all values of the filter
+// label, and not all of label!.
 func Pruned(f Filters, labels map[string]string) bool {
 	return Labels(f, "label", labels) && (len(f["label!"]) == 0 || !Labels(f, "label!", labels))
 }
 
-// Moment reads a time as filters and queries write it: seconds since 1970 with an
-// optional fraction, RFC 3339 or its beginning, or how long before now.
+// Moment parses a time in a filter or query: seconds since 1970 with an optional fraction, RFC 3339 or a
+// prefix of it, or a duration before now.
 func Moment(raw string, now time.Time) (t time.Time, ok bool) {
 	whole, frac, _ := strings.Cut(raw, ".")
 	secs, err := strconv.ParseInt(whole, 10, 64)

@@ -29,7 +29,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestPasses(t *testing.T) {
+func TestMatching(t *testing.T) {
 	labels := map[string]string{"zone": "a", "ssd": ""}
 	for _, c := range []struct {
 		what string
@@ -60,7 +60,7 @@ func TestPasses(t *testing.T) {
 	}
 }
 
-func TestMoments(t *testing.T) {
+func TestTimesAreParsed(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for raw, want := range map[string]time.Time{
 		"1000":                      time.Unix(1000, 0),

@@ -7,12 +7,12 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Keys are the filters that one list of the Engine API knows.
+// Keys are the filters that one list of the Engine API accepts.
 type Keys []string
 
-// The lists and what Docker documents that each can be filtered by. Every key here
-// is honoured by the list's own room; any other is refused. A prune knows "label!"
-// besides what its documentation's table says, as its text does.
+// The filters that Docker documents for each list. The package that serves the list implements all of them;
+// other keys are refused. Prunes accept "label!", which Docker's documentation has in its text but not in its
+// table.
 var (
 	Containers      = Keys{"ancestor", "annotation", "before", "exited", "expose", "health", "id", "is-task", "isolation", "label", "name", "network", "publish", "since", "status", "volume"}
 	ContainersPrune = Keys{"label", "label!", "until"}
@@ -32,7 +32,7 @@ var (
 	Payloads        = Keys{"id", "label", "name", "names"} // secrets and configs
 )
 
-// Check refuses a key that a list does not know, in Docker's words.
+// Check returns Docker's error if f has an unknown key.
 func Check(f Filters, known Keys) error {
 	for _, key := range slices.Sorted(maps.Keys(f)) {
 		if !slices.Contains(known, key) {

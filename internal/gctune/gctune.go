@@ -14,30 +14,29 @@ import (
 	"time"
 )
 
-// While much is allocated the heap may grow further before it is collected: a
-// manager that many write to would otherwise spend a tenth of its time on that.
-// An idle daemon stays as small as it can.
+// At a high allocation rate, the heap may grow further before it is collected. A manager under many writes
+// would otherwise spend a tenth of its time on garbage collection. An idle daemon stays as small as possible.
 const (
 	idlePercent = 100
 	busyPercent = 400
-	busyExtra   = 32 << 20 // bytes that a busy heap has beyond twice what lives, at the most
-	busyRate    = 8 << 20  // bytes allocated a second
+	busyExtra   = 32 << 20 // maximum size of a busy heap beyond twice the live heap
+	busyRate    = 8 << 20  // bytes allocated per second
 	calmAfter   = 5        // seconds below that rate
-	quietRate   = 1 << 20  // below it memory can be given back
-	worthIt     = 16 << 20 // bytes allocated since that was last done, and no less than lives
+	quietRate   = 1 << 20  // below this rate, memory may be returned to the OS
+	minRelease  = 16 << 20 // bytes allocated between releases; the live heap, if that is larger
 )
 
-// heap decides how the garbage collector is set, from what is seen once a second.
+// heap chooses the garbage collector's percentage from one sample per second.
 type heap struct {
 	allocated uint64 // bytes since the start
-	released  uint64 // of them, when memory was last given back
-	calm      int    // seconds in a row
-	quiet     int    // likewise
+	released  uint64 // allocated, at the last release
+	calm      int    // consecutive seconds below busyRate
+	quiet     int    // consecutive seconds below quietRate
 	percent   int
 }
 
-// next returns the percentage for the next second and whether memory is to be given
-// back now: what a start, a join or a hundred tasks have used is not needed at rest.
+// next returns the percentage for the next second, and whether to return memory to the OS now. An idle daemon
+// does not need the memory that a start, a join or a hundred tasks have used.
 func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	rate := allocated - h.allocated
 	h.allocated = allocated
@@ -55,18 +54,18 @@ func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	case h.calm >= calmAfter:
 		h.percent = idlePercent
 	}
-	if h.quiet < calmAfter || allocated-h.released < max(worthIt, live) {
+	if h.quiet < calmAfter || allocated-h.released < max(minRelease, live) {
 		return h.percent, false
 	}
 	h.released = allocated
 	return h.percent, true
 }
 
-// Tune sets the garbage collector until ctx ends.
+// Tune adjusts the garbage collector until ctx ends.
 func Tune(ctx context.Context) error {
 	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(samples)
-	h := heap{percent: idlePercent} // the start has allocated too
+	h := heap{percent: idlePercent} // counts the allocations of the start too
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -87,18 +86,18 @@ func Tune(ctx context.Context) error {
 	}
 }
 
-// briefPercent makes the first collection come at 32 MB; ordinarily it is at 4.
+// briefPercent delays the first collection until 32 MB, instead of 4 MB.
 const briefPercent = 8 * idlePercent
 
-// Brief lets a command that soon ends do so before its heap is collected once. One
-// that goes on is collected as any other program from then on.
+// Brief delays the first garbage collection, so that a short command exits before it. After that collection,
+// the previous percentage is restored.
 func Brief() {
 	was := debug.SetGCPercent(briefPercent)
 	if os.Getenv(variable) == strconv.Itoa(briefPercent) { // by BriefEnviron
 		was = idlePercent
 		os.Unsetenv(variable)
 	}
-	first := new([64]byte) // the first collection finds that nobody needs it
+	first := new([64]byte) // unreachable, so the first collection runs the cleanup
 	runtime.AddCleanup(first, func(percent int) { debug.SetGCPercent(percent) }, was)
 }
 

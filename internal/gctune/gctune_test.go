@@ -40,14 +40,14 @@ func TestTheHeapGrowsWhileMuchIsAllocated(t *testing.T) {
 		{0, 8 * mb, 100, false},
 		{0, 8 * mb, 100, false},
 		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false}, // 14 MB are not worth it
+		{0, 8 * mb, 100, false}, // 14 MB are below minRelease
 		{mb / 2, 8 * mb, 100, false},
 		{mb/2 + mb - 1, 8 * mb, 100, false},
 		{mb / 2, 8 * mb, 100, false},
 		{mb / 2, 8 * mb, 100, false},
 		{0, 8 * mb, 100, false},
 		{0, 8 * mb, 100, false},
-		{0, 32 * mb, 100, false}, // nor 17 where 32 live
+		{0, 32 * mb, 100, false}, // 17 MB are less than the live heap
 		{0, 8 * mb, 100, true},
 	} {
 		total += c.rate
@@ -57,15 +57,14 @@ func TestTheHeapGrowsWhileMuchIsAllocated(t *testing.T) {
 	}
 }
 
-// A command that goes on is collected as any other program after the first time.
-// percent returns how much the heap may grow before it is collected.
+// percent returns the garbage collector's current percentage.
 func percent() uint64 {
 	now := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	metrics.Read(now)
 	return now[0].Value.Uint64()
 }
 
-// collect collects the heap and waits for the percentage that is set because of that.
+// collect runs a garbage collection and waits until its cleanup has set the percentage.
 func collect(t *testing.T, want uint64) {
 	t.Helper()
 	runtime.GC()
@@ -92,7 +91,7 @@ func TestBriefEndsWhatBriefEnvironBegan(t *testing.T) {
 	}
 	_, value, _ := strings.Cut(BriefEnviron([]string{"A=b"})[1], "=")
 	t.Setenv("GOGC", value)
-	defer debug.SetGCPercent(debug.SetGCPercent(briefPercent)) // what Go does with it
+	defer debug.SetGCPercent(debug.SetGCPercent(briefPercent)) // as the Go runtime does at the start
 	Brief()
 	if got, set := os.LookupEnv("GOGC"); set {
 		t.Errorf("child processes get GOGC=%s", got)

@@ -11,8 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// The build's list is complete: every module that the program says it is linked from
-// has its licence in what the program prints.
+// The program prints a licence for every module in its build information.
 func TestEveryLinkedModuleHasItsLicence(t *testing.T) {
 	info, err := buildinfo.ReadFile("../../bin/skepd")
 	if errors.Is(err, fs.ErrNotExist) {

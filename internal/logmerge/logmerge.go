@@ -1,5 +1,5 @@
-// Package logmerge merges streams of log lines into one, in the order of time. It never
-// reads a log itself: servicelogs gives it those of tasks, stack those of services.
+// Package logmerge merges streams of log lines into one, ordered by time. It reads no logs itself: servicelogs
+// passes it those of tasks, and stack those of services.
 package logmerge
 
 import (
@@ -9,27 +9,26 @@ import (
 	"time"
 )
 
-// MaxKept bounds what is kept until the last lines are known, in bytes.
+// MaxKept limits the bytes that are buffered for a tail.
 const MaxKept = 64 << 20
 
 // Line is a line of a log, or a part of one.
 type Line[T any] struct {
 	Time  time.Time
-	More  bool // the line goes on in the next Line of its source
+	More  bool // the line continues in the next Line of its source
 	Size  int  // bytes
 	Value T
 }
 
-// Source is a stream of lines, the oldest first. Key orders lines of the same moment.
+// Source is a stream of lines, the oldest first. Key orders lines with the same time.
 type Source[T any] struct {
 	Key   string
 	Lines <-chan Line[T] // closed at the end
 }
 
-// Merge yields the lines of all sources by time, and the parts of a line together. If last
-// is not negative, it yields so many lines from the end; cut reports whether these had more
-// than MaxKept bytes, so that the first of them are missing. It returns when all sources
-// have ended, or yield returns an error.
+// Merge yields the lines of all sources by time, and keeps the parts of a line together. If last is not
+// negative, it yields only that many lines from the end; cut then reports whether the first of them were
+// dropped because they exceeded MaxKept. It returns when all sources have ended, or yield returns an error.
 func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool, err error) {
 	var heads queue[T]
 	for _, s := range sources {
@@ -99,7 +98,7 @@ func (q *queue[T]) Pop() any {
 type tail[T any] struct {
 	last  int
 	lines []Line[T]
-	whole int // lines that have ended
+	whole int // number of complete lines
 	size  int
 	cut   bool
 }
@@ -116,12 +115,12 @@ func (t *tail[T]) add(l Line[T]) {
 	}
 }
 
-// drop forgets the first part of the first line.
+// drop removes the first part of the first line.
 func (t *tail[T]) drop() {
 	first := t.lines[0]
 	t.size -= first.Size
 	if !first.More {
 		t.whole--
 	}
-	t.lines = t.lines[1:] // append moves the rest once there is no room behind it
+	t.lines = t.lines[1:] // append copies the rest when the capacity is used up
 }

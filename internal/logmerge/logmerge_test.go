@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// source sends lines as "SECOND TEXT"; a text that ends in + goes on in the next.
+// source sends lines given as "SECOND TEXT". A text that ends in + continues in the next.
 func source(key string, lines ...string) Source[string] {
 	to := make(chan Line[string], len(lines))
 	for _, l := range lines {
@@ -47,8 +47,8 @@ func TestLinesComeInTheOrderOfTime(t *testing.T) {
 	}
 }
 
-// The last lines of a merge are the end of the whole one, however the lines lie.
-func TestTheLastLinesAreThoseOfTheWhole(t *testing.T) {
+// A tail equals the end of the full merge, however the lines are distributed.
+func TestTailAppliesToTheMergedLog(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		var logs [][]string
@@ -79,7 +79,7 @@ func TestTheLastLinesAreThoseOfTheWhole(t *testing.T) {
 	}
 }
 
-func TestWhatIsKeptIsBounded(t *testing.T) {
+func TestTailBufferIsBounded(t *testing.T) {
 	to := make(chan Line[int], 4)
 	for i := range 4 {
 		to <- Line[int]{Size: MaxKept / 2, Value: i}

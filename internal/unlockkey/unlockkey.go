@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// ErrLocked says that what is on disk needs a key, or another one.
+// ErrLocked means that the data on disk needs a key, or a different key.
 var ErrLocked = errors.New("locked")
 
 // Size is the length of a key in bytes.
@@ -22,7 +22,7 @@ const Size = chacha20poly1305.KeySize
 
 const prefix = "SWMKEY-1-"
 
-// Key is an unlock key. nil is none: nothing is locked with it.
+// Key is an unlock key. A nil Key means that nothing is locked.
 type Key []byte
 
 // New returns a new key.
@@ -32,8 +32,7 @@ func New() Key {
 	return k
 }
 
-// Parse reads a key as users write it. Its one error is errdefs.ErrInvalidArgument
-// in Docker's words.
+// Parse parses the text form of a key. Its only error is errdefs.ErrInvalidArgument, with Docker's text.
 func Parse(s string) (Key, error) {
 	b, err := base64.RawStdEncoding.DecodeString(strings.TrimPrefix(s, prefix))
 	if err != nil || !strings.HasPrefix(s, prefix) || len(b) != Size {
@@ -42,7 +41,7 @@ func Parse(s string) (Key, error) {
 	return b, nil
 }
 
-// String returns the key as users write it, "" for none.
+// String returns the text form of the key, or "" for nil.
 func (k Key) String() string {
 	if len(k) == 0 {
 		return ""
@@ -50,7 +49,7 @@ func (k Key) String() string {
 	return prefix + base64.RawStdEncoding.EncodeToString(k)
 }
 
-// Seal returns a nonce and the sealed text, which opens for the same purpose only.
+// Seal returns a nonce followed by the ciphertext, which can only be opened with the same purpose.
 func (k Key) Seal(plain, purpose []byte) ([]byte, error) {
 	a, err := k.aead()
 	if err != nil {
@@ -61,7 +60,7 @@ func (k Key) Seal(plain, purpose []byte) ([]byte, error) {
 	return a.Seal(nonce, nonce, plain, purpose), nil
 }
 
-// Open returns what was sealed, or ErrLocked.
+// Open decrypts the result of Seal, or returns ErrLocked.
 func (k Key) Open(sealed, purpose []byte) ([]byte, error) {
 	a, err := k.aead()
 	if err != nil || len(sealed) < a.NonceSize() {

@@ -8,7 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-func TestKeyAsUsersWriteIt(t *testing.T) {
+func TestTextForm(t *testing.T) {
 	k := New()
 	if got, err := Parse(k.String()); err != nil || !bytes.Equal(got, k) {
 		t.Errorf("%v, %v", got, err)

@@ -1,6 +1,5 @@
-// Package version says which build this is: by what the linker was told (make build), or else
-// by what Go recorded in the program (go install, go build). cmd/skep and daemon show it. It
-// never asks git.
+// Package version identifies this build, from linker flags (make build) or else from Go's build information
+// (go install, go build). cmd/skep and daemon show it. It never runs git.
 package version
 
 import (
@@ -15,7 +14,7 @@ import (
 	"github.com/skep-dev/skep"
 )
 
-// These are set at link time alone; see Makefile.
+// These are only set at link time; see Makefile.
 var number, commit, built string
 
 const unknown = "unknown"
@@ -24,7 +23,7 @@ const unknown = "unknown"
 type Build struct {
 	Version string // three numbers: clients of the Engine API parse it
 	Commit  string // abbreviated, or the tag that names it
-	Time    string // when the commit was made (RFC 3339): the same source gives the same binary; "": unknown
+	Time    string // commit time (RFC 3339), for reproducible builds; "" if unknown
 }
 
 // Read returns this program's build.
@@ -39,8 +38,8 @@ func Read() Build {
 	return recorded(info, strings.TrimSpace(skep.Version))
 }
 
-// recorded reads what Go knows of a build. If that is no release's tag, the number is the
-// source's own.
+// recorded reads Go's build information. If its version is not a release tag, the number in the source is
+// used.
 func recorded(info *debug.BuildInfo, number string) Build {
 	b := Build{Version: number, Commit: unknown}
 	main := info.Main.Version
@@ -54,7 +53,7 @@ func recorded(info *debug.BuildInfo, number string) Build {
 	} else if tag := semver.Canonical(main); tag != "" {
 		b.Version, b.Commit = strings.TrimPrefix(tag, "v"), tag
 	}
-	for _, s := range info.Settings { // of a build in a clone
+	for _, s := range info.Settings { // set by a build in a git clone
 		switch s.Key {
 		case "vcs.revision":
 			b.Commit = abbreviated(s.Value)

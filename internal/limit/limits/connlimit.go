@@ -16,26 +16,25 @@ type ConnLimit struct {
 	mu sync.Mutex
 	n  int
 	at uint64
-	by map[string][]*place // by client, the oldest first
+	by map[string][]*connSlot // by client, the oldest first
 }
 
-type place struct {
-	who   string
-	known bool
-	at    uint64
-	out   func()
+type connSlot struct {
+	client string
+	known  bool
+	at     uint64
+	evict  func()
 }
 
-// Acquire adds a connection of the client who, until leave is called. out is called if another
-// connection replaces it. Known clients take precedence over unknown ones. ok is false if no
-// connection can be replaced.
-func (p *ConnLimit) Acquire(who string, known bool, out func()) (leave func(), ok bool) {
+// Acquire adds a connection of a client, until release is called. evict is called if another connection
+// replaces it. Known clients take precedence over unknown ones. ok is false if no connection can be replaced.
+func (p *ConnLimit) Acquire(client string, known bool, evict func()) (release func(), ok bool) {
 	p.mu.Lock()
-	var gone *place
-	if p.Share > 0 && len(p.by[who]) >= p.Share {
-		gone = p.by[who][0]
+	var gone *connSlot
+	if p.Share > 0 && len(p.by[client]) >= p.Share {
+		gone = p.by[client][0]
 	} else if p.Most > 0 && p.n >= p.Most {
-		if gone = p.first(who, known); gone == nil {
+		if gone = p.victim(client, known); gone == nil {
 			p.mu.Unlock()
 			return nil, false
 		}
@@ -44,15 +43,15 @@ func (p *ConnLimit) Acquire(who string, known bool, out func()) (leave func(), o
 		p.drop(gone)
 	}
 	p.at++
-	mine := &place{who: who, known: known, at: p.at, out: out}
+	mine := &connSlot{client: client, known: known, at: p.at, evict: evict}
 	if p.by == nil {
-		p.by = map[string][]*place{}
+		p.by = map[string][]*connSlot{}
 	}
-	p.by[who] = append(p.by[who], mine)
+	p.by[client] = append(p.by[client], mine)
 	p.n++
 	p.mu.Unlock()
 	if gone != nil {
-		gone.out()
+		gone.evict()
 	}
 	return func() {
 		p.mu.Lock()
@@ -61,11 +60,11 @@ func (p *ConnLimit) Acquire(who string, known bool, out func()) (leave func(), o
 	}, true
 }
 
-// first returns the connection to replace: the oldest one of the client with most connections, and
-// unknown clients first. A known client keeps its connections if the new client would then have as
-// many, since many clients that reconnect at once would only replace each other.
-func (p *ConnLimit) first(who string, known bool) *place {
-	var gone *place
+// victim returns the connection to replace: the oldest one of the client with most connections, and unknown
+// clients first. A known client keeps its connections if the new client would then have as many, since many
+// clients that reconnect at once would only replace each other.
+func (p *ConnLimit) victim(client string, known bool) *connSlot {
+	var gone *connSlot
 	held := 0
 	for _, all := range p.by {
 		old := all[0]
@@ -78,24 +77,24 @@ func (p *ConnLimit) first(who string, known bool) *place {
 			gone, held = old, len(all)
 		}
 	}
-	if gone != nil && gone.known && gone.who != who && held <= len(p.by[who])+1 {
+	if gone != nil && gone.known && gone.client != client && held <= len(p.by[client])+1 {
 		return nil
 	}
 	return gone
 }
 
-// drop removes a connection, unless that was done.
-func (p *ConnLimit) drop(old *place) {
-	all := p.by[old.who]
+// drop removes a connection. It is idempotent.
+func (p *ConnLimit) drop(old *connSlot) {
+	all := p.by[old.client]
 	for i := range all {
 		if all[i] != old {
 			continue
 		}
 		p.n--
 		if len(all) == 1 {
-			delete(p.by, old.who)
+			delete(p.by, old.client)
 		} else {
-			p.by[old.who] = append(all[:i:i], all[i+1:]...)
+			p.by[old.client] = append(all[:i:i], all[i+1:]...)
 		}
 		return
 	}

@@ -11,21 +11,21 @@ import (
 // length limits strings and byte slices, count limits other slices and maps. It checks all exported
 // fields, including nested ones, and its error names the field.
 func Fields(message any, length, count int) error {
-	long := fields(reflect.ValueOf(message), length, count)
-	if long == nil {
+	tooLong := fields(reflect.ValueOf(message), length, count)
+	if tooLong == nil {
 		return nil
 	}
-	return errs.Invalidf("%s: %d %s are more than %d", strings.Join(long.path, "."), long.n, long.unit, long.most)
+	return errs.Invalidf("%s: %d %s are more than %d", strings.Join(tooLong.path, "."), tooLong.n, tooLong.unit, tooLong.most)
 }
 
-// long describes a field that is too long.
-type long struct {
+// tooLong describes a field that exceeds its limit.
+type tooLong struct {
 	path    []string
 	n, most int
 	unit    string
 }
 
-func fields(v reflect.Value, length, count int) *long {
+func fields(v reflect.Value, length, count int) *tooLong {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		if !v.IsNil() {
@@ -63,7 +63,7 @@ func fields(v reflect.Value, length, count int) *long {
 	return nil
 }
 
-func fieldsOf(v reflect.Value, length, count int) *long {
+func fieldsOf(v reflect.Value, length, count int) *tooLong {
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
 		if !f.IsExported() {
@@ -77,9 +77,9 @@ func fieldsOf(v reflect.Value, length, count int) *long {
 	return nil
 }
 
-func atMost(n, most int, unit string) *long {
+func atMost(n, most int, unit string) *tooLong {
 	if n <= most {
 		return nil
 	}
-	return &long{n: n, most: most, unit: unit}
+	return &tooLong{n: n, most: most, unit: unit}
 }

@@ -11,71 +11,72 @@ import (
 	"time"
 )
 
-// room is a place and who has been sent out of it.
-type room struct {
+// recorder is a ConnLimit that records which clients were evicted.
+type recorder struct {
 	ConnLimit
 	out []string
 }
 
-func (r *room) come(who string, known bool) bool {
+func (r *recorder) connect(client string, known bool) bool {
 	n := len(r.out)
 	r.out = append(r.out, "")
-	_, ok := r.Acquire(who, known, func() { r.out[n] = who })
+	_, ok := r.Acquire(client, known, func() { r.out[n] = client })
 	return ok
 }
 
-func (r *room) gone() string {
+func (r *recorder) evicted() string {
 	return strings.Join(slices.DeleteFunc(slices.Clone(r.out), func(s string) bool { return s == "" }), " ")
 }
 
-func TestNobodyUsesUpThePlaces(t *testing.T) {
-	r := &room{ConnLimit: ConnLimit{Most: 8}}
-	r.come("joiner", false)
+func TestOneClientCannotUseAllConnections(t *testing.T) {
+	r := &recorder{ConnLimit: ConnLimit{Most: 8}}
+	r.connect("joiner", false)
 	for range 100 {
-		r.come("flood", false)
+		r.connect("flood", false)
 	}
 	for i := range 4 {
-		if !r.come(fmt.Sprint("node", i), true) {
+		if !r.connect(fmt.Sprint("node", i), true) {
 			t.Errorf("node %d was not let in", i)
 		}
 	}
-	if r.Count() != 8 || strings.Contains(r.gone(), "joiner") || strings.Contains(r.gone(), "node") {
-		t.Errorf("%d are in, %s had to go", r.Count(), r.gone())
+	if r.Count() != 8 || strings.Contains(r.evicted(), "joiner") || strings.Contains(r.evicted(), "node") {
+		t.Errorf("%d are in, %s had to go", r.Count(), r.evicted())
 	}
-	// Strangers go first, then the known that hold most; nobody goes for a stranger.
+	// Unknown clients are evicted first, then the known ones with most connections. A known client is never
+	// evicted for an unknown one.
 	for i := range 8 {
-		r.come(fmt.Sprint("node", i), true)
+		r.connect(fmt.Sprint("node", i), true)
 	}
-	if !strings.Contains(r.gone(), "joiner") || r.come("flood", false) {
-		t.Errorf("%s had to go", r.gone())
+	if !strings.Contains(r.evicted(), "joiner") || r.connect("flood", false) {
+		t.Errorf("%s had to go", r.evicted())
 	}
-	before := r.gone()
+	before := r.evicted()
 	for i := range 100 {
-		if r.come(fmt.Sprint("more", i), true) {
-			break // it took the second place of one that had two
+		if r.connect(fmt.Sprint("more", i), true) {
+			break // it replaced a connection of a client that had two
 		}
 	}
-	r.come("last", true)
-	if after := strings.TrimPrefix(r.gone(), before); strings.Count(after, "node") > 4 {
+	r.connect("last", true)
+	if after := strings.TrimPrefix(r.evicted(), before); strings.Count(after, "node") > 4 {
 		t.Errorf("a crowd pushed itself out: %s", after)
 	}
 }
 
-func TestAShareForEach(t *testing.T) {
-	r := &room{ConnLimit: ConnLimit{Share: 2}}
-	var leave []func()
+func TestConnLimitPerClient(t *testing.T) {
+	r := &recorder{ConnLimit: ConnLimit{Share: 2}}
+	var release []func()
 	for range 2 {
 		l, _ := r.Acquire("a", true, func() { r.out = append(r.out, "a") })
-		leave = append(leave, l)
+		release = append(release, l)
 	}
-	r.come("b", true)
-	leave[0]()
-	leave[0]() // twice is once
-	if r.come("a", true); r.gone() != "" || r.Count() != 3 {
-		t.Errorf("%q had to go, %d are in", r.gone(), r.Count())
+	r.connect("b", true)
+	release[0]()
+	release[0]() // idempotent
+	if r.connect("a", true); r.evicted() != "" || r.Count() != 3 {
+		t.Errorf("%q had to go, %d are in", r.evicted(), r.Count())
 	}
-	if r.come("a", true); r.gone() != "a" || r.Count() != 3 {
-		t.Errorf("%q had to go, %d are in", r.gone(), r.Count())
+	if r.connect("a", true); r.evicted() != "a" || r.Count() != 3 {
+		t.Errorf("%q had to go, %d are in", r.evicted(), r.Count())
 	}
 }
 
@@ -113,7 +114,7 @@ func TestEveryFieldIsBounded(t *testing.T) {
 	}
 }
 
-func TestAPaceIsKeptByWaiting(t *testing.T) {
+func TestRateLimitDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p Paces
 		start := time.Now()
@@ -125,7 +126,7 @@ func TestAPaceIsKeptByWaiting(t *testing.T) {
 		if d := time.Since(start); d != 2*time.Second {
 			t.Errorf("30 times took %v", d)
 		}
-		for i := range 1000 { // others do not wait for it, and are forgotten
+		for i := range 1000 { // other clients do not wait for it, and are removed when idle
 			p.Wait(t.Context(), fmt.Sprint(i), Pace{Each: 10, Burst: 10}, 1)
 			time.Sleep(time.Second)
 		}
@@ -135,35 +136,35 @@ func TestAPaceIsKeptByWaiting(t *testing.T) {
 	})
 }
 
-func TestWhoIsWaitedForLongestGoes(t *testing.T) {
+func TestOldestSlowClientIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, out := Patience{Most: 8, Grace: time.Second}, ""
-		take := func(who string, n int64) func() {
-			leave, err := p.Take(t.Context(), n, func() { out += who })
+		take := func(client string, n int64) func() {
+			release, err := p.Take(t.Context(), n, func() { out += client })
 			if err != nil {
 				t.Fatal(err)
 			}
-			return leave
+			return release
 		}
 		start := time.Now()
 		take("a", 2)
 		time.Sleep(time.Second / 2)
-		leave := take("b", 2)
+		release := take("b", 2)
 		take("c", 2)
 		take("d", 1000) // a quarter
 		if out != "" || time.Since(start) != time.Second/2 {
 			t.Errorf("%q had to go after %v though there was room", out, time.Since(start))
 		}
-		take("e", 1) // when a has had its second
+		take("e", 1) // waits until a's grace period is over
 		if out != "a" || time.Since(start) != time.Second {
 			t.Errorf("%q had to go after %v", out, time.Since(start))
 		}
 		go func() {
 			time.Sleep(time.Second / 4)
-			leave()
-			leave() // twice is once
+			release()
+			release() // idempotent
 		}()
-		take("f", 2) // when b leaves by itself
+		take("f", 2) // waits until b releases its share
 		if out != "a" || time.Since(start) != 5*time.Second/4 {
 			t.Errorf("%q had to go after %v", out, time.Since(start))
 		}

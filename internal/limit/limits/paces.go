@@ -20,19 +20,19 @@ type Paces struct {
 	sweep int // size at which idle clients are removed from the map
 }
 
-// Wait waits until the client who may send n more messages, or until ctx ends. It delays instead of
-// refusing, because a node may have much to send at once.
-func (p *Paces) Wait(ctx context.Context, who string, at Pace, n int) error {
+// Wait waits until client may send n more messages, or until ctx ends. It delays instead of refusing, because
+// a node may have much to send at once.
+func (p *Paces) Wait(ctx context.Context, client string, at Pace, n int) error {
 	if at.Each <= 0 {
 		return nil
 	}
-	return p.limiter(who, at).WaitN(ctx, min(max(n, 1), at.Burst))
+	return p.limiter(client, at).WaitN(ctx, min(max(n, 1), at.Burst))
 }
 
-func (p *Paces) limiter(who string, at Pace) *rate.Limiter {
+func (p *Paces) limiter(client string, at Pace) *rate.Limiter {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := p.of[who]
+	l := p.of[client]
 	if l != nil {
 		return l
 	}
@@ -48,6 +48,6 @@ func (p *Paces) limiter(who string, at Pace) *rate.Limiter {
 		p.of = map[string]*rate.Limiter{}
 	}
 	l = rate.NewLimiter(rate.Limit(at.Each), at.Burst)
-	p.of[who] = l
+	p.of[client] = l
 	return l
 }

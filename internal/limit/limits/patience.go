@@ -15,26 +15,26 @@ type Patience struct {
 	Most  int64 // in total, in the caller's unit
 	Grace time.Duration
 
-	mu    sync.Mutex
-	held  int64
-	stays list.List     // sorted by age, the oldest first
-	left  chan struct{} // closed when resources are released; nil if no caller waits
+	mu           sync.Mutex
+	held         int64
+	reservations list.List     // sorted by age, the oldest first
+	left         chan struct{} // closed when resources are released; nil if no caller waits
 }
 
-type stay struct {
+type reservation struct {
 	n     int64
 	since time.Time
-	out   func()
+	evict func()
 	at    *list.Element // nil after the release
 }
 
-// Take reserves n until leave is called. If necessary, it waits for free resources until ctx ends.
-// out is called if another client gets the resources. A single client counts for a quarter of the
-// limit at most, so that a large request need not wait until all others are done.
-func (p *Patience) Take(ctx context.Context, n int64, out func()) (leave func(), err error) {
-	mine := &stay{n: min(n, max(p.Most/4, 1)), out: out}
+// Take reserves n until release is called. If necessary, it waits for free resources until ctx ends. evict is
+// called if another client gets the resources. A single client counts for a quarter of the limit at most, so
+// that a large request need not wait until all others are done.
+func (p *Patience) Take(ctx context.Context, n int64, evict func()) (release func(), err error) {
+	mine := &reservation{n: min(n, max(p.Most/4, 1)), evict: evict}
 	for {
-		wait, left := p.enter(mine)
+		wait, left := p.reserve(mine)
 		if left == nil {
 			return func() {
 				p.mu.Lock()
@@ -51,20 +51,19 @@ func (p *Patience) Take(ctx context.Context, n int64, out func()) (leave func(),
 	}
 }
 
-// enter releases the resources of old clients until there is enough for mine. If that is not
-// possible yet, it returns how long to wait, and a channel that is closed when resources are
-// released.
-func (p *Patience) enter(mine *stay) (wait time.Duration, left <-chan struct{}) {
-	var gone []*stay
+// reserve releases the resources of old clients until there is enough for mine. If that is not possible yet,
+// it returns how long to wait, and a channel that is closed when resources are released.
+func (p *Patience) reserve(mine *reservation) (wait time.Duration, left <-chan struct{}) {
+	var gone []*reservation
 	defer func() {
 		for _, s := range gone {
-			s.out()
+			s.evict()
 		}
 	}()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.held+mine.n > p.Most && p.stays.Len() > 0 {
-		oldest := p.stays.Front().Value.(*stay)
+	for p.held+mine.n > p.Most && p.reservations.Len() > 0 {
+		oldest := p.reservations.Front().Value.(*reservation)
 		if wait = p.Grace - time.Since(oldest.since); wait > 0 {
 			if p.left == nil {
 				p.left = make(chan struct{})
@@ -75,17 +74,17 @@ func (p *Patience) enter(mine *stay) (wait time.Duration, left <-chan struct{}) 
 		gone = append(gone, oldest)
 	}
 	mine.since = time.Now()
-	mine.at = p.stays.PushBack(mine)
+	mine.at = p.reservations.PushBack(mine)
 	p.held += mine.n
 	return 0, nil
 }
 
-// drop releases resources, unless that was done.
-func (p *Patience) drop(s *stay) {
+// drop releases a reservation. It is idempotent.
+func (p *Patience) drop(s *reservation) {
 	if s.at == nil {
 		return
 	}
-	p.stays.Remove(s.at)
+	p.reservations.Remove(s.at)
 	s.at = nil
 	p.held -= s.n
 	if p.left != nil {

@@ -20,7 +20,7 @@ func NewBatcher[T any](do func([]T) error) *Batcher[T] {
 
 type batch[T any] struct {
 	items []T
-	done  bool // guarded by Batcher.lock
+	done  bool // guarded by Batcher.ioLock
 	err   error
 }
 
