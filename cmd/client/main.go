@@ -14,7 +14,7 @@ import (
 )
 
 func main() {
-	gctune.Brief()
+	gctune.DelayFirstGC()
 	build := version.Read()
 	os.Exit(cli.Run(context.Background(), cli.Invocation{
 		Name: cli.NameOf(os.Args[0]), Args: os.Args[1:],

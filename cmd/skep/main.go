@@ -27,7 +27,7 @@ func main() {
 	if slices.Contains(os.Args, "daemon") { // the daemon is long-lived, and tunes its heap itself
 		runtime.LockOSThread() // other threads may change namespaces; /proc/self refers to this one
 	} else {
-		gctune.Brief()
+		gctune.DelayFirstGC()
 	}
 	build := version.Read()
 	inv := commands.All(cli.NameOf(os.Args[0]))

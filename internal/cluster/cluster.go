@@ -82,23 +82,26 @@ type RootCA struct {
 	Key          []byte
 	WorkerToken  string // complete tokens: SWMTKN-1-…
 	ManagerToken string
-	// Bridge is Cert signed by the previous root, followed by that root signed by the one before.
+	// CrossSigned is Cert signed by the previous root, followed by that root signed by the one before.
 	// Nodes that still trust an old root need it. It is nil for the first root.
-	Bridge []byte `json:",omitempty"`
+	CrossSigned []byte `json:"Bridge,omitempty"`
 	// Next is the new root during a rotation. It replaces this one when every node has a
 	// certificate from it.
 	Next *NextRoot `json:",omitempty"`
 }
 
 // NextRoot is the new root during a rotation. Key is nil for an external CA.
-type NextRoot struct{ Cert, Key, Bridge []byte }
+type NextRoot struct {
+	Cert, Key   []byte
+	CrossSigned []byte `json:"Bridge"`
+}
 
 // Signing returns the root that issues new certificates. key is nil for an external CA.
-func (r *RootCA) Signing() (cert, key, bridge []byte) {
+func (r *RootCA) Signing() (cert, key, crossSigned []byte) {
 	if r.Next != nil {
-		return r.Next.Cert, r.Next.Key, r.Next.Bridge
+		return r.Next.Cert, r.Next.Key, r.Next.CrossSigned
 	}
-	return r.Cert, r.Key, r.Bridge
+	return r.Cert, r.Key, r.CrossSigned
 }
 
 // Node is a host in the swarm. Users write Spec. The leader writes the other fields.
@@ -117,8 +120,8 @@ type Node struct {
 	Rival string `json:",omitempty"`
 	// CertificateEnds is the latest expiry of the certificates that the node has used.
 	CertificateEnds time.Time `json:",omitzero"`
-	// Reads is the newest format of the replicated state that the node supports.
-	Reads uint32 `json:",omitempty"`
+	// SupportedFormat is the newest format of the replicated state that the node supports.
+	SupportedFormat uint32 `json:"Reads,omitempty"`
 	// Manager is set for members of the Raft group.
 	Manager *Manager
 	Status  NodeStatus

@@ -24,8 +24,8 @@ type Leased struct {
 	Err string `json:",omitempty"`
 }
 
-// Begun reports whether the plugin has assigned subnets to the network.
-func (l *Leased) Begun() bool { return l != nil && len(l.Pools) > 0 }
+// HasSubnets reports whether the plugin has assigned subnets to the network.
+func (l *Leased) HasSubnets() bool { return l != nil && len(l.Pools) > 0 }
 
 // Clone returns a copy. For nil it returns an empty Leased.
 func (l *Leased) Clone() *Leased {

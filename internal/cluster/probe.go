@@ -26,14 +26,14 @@ const (
 
 // Probed is the result of a node.
 type Probed struct {
-	Sent, Heard []ProbeWay
-	// Deaf has the nodes that did not accept TCP connections at their DataAddr, and the errors.
-	Deaf     map[string]string
-	Services []ServiceProbe
+	Sent, Heard []ProbePath
+	// Unreachable has the nodes that did not accept TCP connections at their DataAddr, and the errors.
+	Unreachable map[string]string `json:"Deaf"`
+	Services    []ServiceProbe
 }
 
-// ProbeWay has the packets that were exchanged with a node in one network.
-type ProbeWay struct {
+// ProbePath has the packets that were exchanged with a node in one network.
+type ProbePath struct {
 	Node, Network string
 	Encrypted     bool
 	Sizes         []int // of packets with a correct checksum

@@ -60,9 +60,9 @@ func (s Subnets) Fits() bool {
 	return !six.Prefix.IsValid() || room >= 64 || all <= 1<<room
 }
 
-// Sixth returns the IPv6 address that belongs to an IPv4 address. If the network has no IPv6, it
+// IPv6For returns the IPv6 address that belongs to an IPv4 address. If the network has no IPv6, it
 // returns the zero Addr.
-func (s Subnets) Sixth(a netip.Addr) netip.Addr {
+func (s Subnets) IPv6For(a netip.Addr) netip.Addr {
 	six := s.IPv6()
 	if !six.Prefix.IsValid() || !a.Is4() {
 		return netip.Addr{}
@@ -83,8 +83,8 @@ func (s Subnets) Sixth(a netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// Fourth returns the IPv4 address that belongs to an IPv6 address, or the zero Addr.
-func (s Subnets) Fourth(a netip.Addr) netip.Addr {
+// IPv4For returns the IPv4 address that belongs to an IPv6 address, or the zero Addr.
+func (s Subnets) IPv4For(a netip.Addr) netip.Addr {
 	six := s.IPv6()
 	if !six.Prefix.IsValid() || !six.Prefix.Contains(a) {
 		return netip.Addr{}

@@ -28,20 +28,20 @@ func TestIPv4AndIPv6AddressesArePaired(t *testing.T) {
 		{subnetsOf("10.0.1.0/24"), "10.0.1.2", ""},
 		{subnetsOf("10.0.1.0/24", "fd00::/64"), "10.0.2.2", ""},
 	} {
-		six := c.in.Sixth(netip.MustParseAddr(c.four))
+		six := c.in.IPv6For(netip.MustParseAddr(c.four))
 		if c.six == "" {
 			if six.IsValid() {
 				t.Errorf("%v: %s has %s", c.in, c.four, six)
 			}
 			continue
 		}
-		if six.String() != c.six || c.in.Fourth(six).String() != c.four {
-			t.Errorf("%v: %s has %s, which is %s's", c.in, c.four, six, c.in.Fourth(six))
+		if six.String() != c.six || c.in.IPv4For(six).String() != c.four {
+			t.Errorf("%v: %s has %s, which is %s's", c.in, c.four, six, c.in.IPv4For(six))
 		}
 	}
 	in := subnetsOf("10.0.1.0/24", "fd00::/64")
 	for _, none := range []string{"fd00::100", "fd00::1:0:0:5", "fd01::5", "10.0.1.5"} {
-		if a := in.Fourth(netip.MustParseAddr(none)); a.IsValid() {
+		if a := in.IPv4For(netip.MustParseAddr(none)); a.IsValid() {
 			t.Errorf("%s is %s's", none, a)
 		}
 	}

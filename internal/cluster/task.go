@@ -17,10 +17,10 @@ type Task struct {
 	Version   uint64
 	CreatedAt time.Time
 	UpdatedAt time.Time
-	// Wants is the number of the log entry in which a control loop last wrote the task. A loop's
-	// write names the Wants that it has read and fails if that is outdated. Writes of Status do
+	// DesiredVersion is the number of the log entry in which a control loop last wrote the task. A loop's
+	// write names the DesiredVersion that it has read and fails if that is outdated. Writes of Status do
 	// not change it.
-	Wants uint64
+	DesiredVersion uint64 `json:"Wants"`
 
 	ServiceID   string // empty for the attachment of a container outside of services
 	SpecVersion uint64
@@ -81,9 +81,9 @@ type Status struct {
 	// Serving means that the task is running and, if it has a health check, healthy. Load
 	// balancers only use serving tasks.
 	Serving bool
-	// Instead means that no node has room for the task, but the node of an older task in its place
+	// FitsIfReplaced means that no node has room for the task, but the node of an older task in its place
 	// would have if that task ended.
-	Instead bool
+	FitsIfReplaced bool `json:"Instead"`
 	// Ended is the terminal state of a task whose cluster volumes are still mounted on its node.
 	// Until they are unmounted, State does not change. Ended is not logged. The node reports it
 	// again to the next leader.

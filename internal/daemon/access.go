@@ -72,7 +72,7 @@ func (s *clients) serve(ctx context.Context, group *errgroup.Group, now *atomic.
 	c := now.Load()
 	api.Sockets, api.Authenticate, api.Audit = s.sockets, s.remote.Authenticate, s.audit.Record
 	api.Page = newPage(s, api.Log)
-	api.Plugins = &authz.Plugins{Names: func() []string { return now.Load().AuthZ }, Call: api.Host.Plugins.Ask}
+	api.Plugins = &authz.Plugins{Names: func() []string { return now.Load().AuthZ }, Call: api.Host.Plugins.Call}
 	api.TaskFiles = []string{filepath.Join(c.ExecRoot, "agent"), filepath.Join(c.DataRoot, "agent"), filepath.Join(c.DataRoot, "csi")}
 	group.Go(func() error { return s.remote.Run(ctx) })
 	group.Go(func() error { return s.audit.Run(ctx) })

@@ -53,7 +53,7 @@ type components struct {
 func (r *components) warnings() []string {
 	r.networks.LookAtFirewall()
 	_, bad := r.host.Devices()
-	r.health.Only(health.BadDevice, bad)
+	r.health.Replace(health.BadDevice, bad)
 	return r.health.Warnings()
 }
 

@@ -127,7 +127,7 @@ func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 	}
 	defer func() { err = errors.Join(err, parts.close()) }()
 	c.logNotices(log, parts.health)
-	parts.health.Only(health.Exposed, exposed)
+	parts.health.Replace(health.Exposed, exposed)
 	host.Warnings = parts.warnings
 	host.Underlay = parts.networks.Underlay
 	host.Snapshotter = parts.engine.Layers().Snapshotter

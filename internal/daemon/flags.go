@@ -191,7 +191,7 @@ func (c *Config) logNotices(log *slog.Logger, board *health.Board) {
 	if err := checkLabels(c.labels()); err != nil { // do not refuse to start, since earlier versions accepted them
 		log.Warn("a label of the daemon has no effect", "err", err)
 	}
-	board.Only(health.Setting, unmet)
+	board.Replace(health.Setting, unmet)
 	for _, addr := range c.open {
 		missing := "TLS"
 		if c.TLS {

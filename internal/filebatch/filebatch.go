@@ -60,9 +60,9 @@ func (d Directory) Identify(path string, s *types.Stat) {
 	}
 }
 
-// Offer returns a session attachable that serves directories in batches. Their files are owned by root, as
+// NewProvider returns a session attachable that serves directories in batches. Their files are owned by root, as
 // with BuildKit's client.
-func Offer(all map[string]fsutil.FS) (session.Attachable, error) {
+func NewProvider(all map[string]fsutil.FS) (session.Attachable, error) {
 	plain, identified := filesync.StaticDirSource{}, filesync.StaticDirSource{}
 	for name, dir := range all {
 		owned := func(identify func(string, *types.Stat)) (fsutil.FS, error) {
@@ -109,9 +109,9 @@ type batchedCall struct {
 func (s batchedCall) SendMsg(m any) error { return s.batches.SendMsg(m) }
 func (s batchedCall) RecvMsg(m any) error { return s.batches.RecvMsg(m) }
 
-// Ask starts a DiffCopy call to a client, in batches if the client supports them, or else with BuildKit's
+// Open starts a DiffCopy call to a client, in batches if the client supports them, or else with BuildKit's
 // protocol. The caller must call Flush after its last send.
-func Ask(ctx context.Context, c session.Caller) (_ *Stream, end func() error, err error) {
+func Open(ctx context.Context, c session.Caller) (_ *Stream, end func() error, err error) {
 	for _, service := range []*grpc.ServiceDesc{filesV2, filesV1} {
 		method := session.MethodURL(service.ServiceName, service.Streams[0].StreamName)
 		if !c.Supports(method) {

@@ -60,15 +60,15 @@ func HasName(wanted map[string]bool, id, name string) bool {
 	return false
 }
 
-// Pruned reports whether a prune selects an object with these labels: it must match all values of the filter
+// MatchesPrune reports whether a prune selects an object with these labels: it must match all values of the filter
 // label, and not all of label!.
-func Pruned(f Filters, labels map[string]string) bool {
+func MatchesPrune(f Filters, labels map[string]string) bool {
 	return Labels(f, "label", labels) && (len(f["label!"]) == 0 || !Labels(f, "label!", labels))
 }
 
-// Moment parses a time in a filter or query: seconds since 1970 with an optional fraction, RFC 3339 or a
+// ParseTime parses a time in a filter or query: seconds since 1970 with an optional fraction, RFC 3339 or a
 // prefix of it, or a duration before now.
-func Moment(raw string, now time.Time) (t time.Time, ok bool) {
+func ParseTime(raw string, now time.Time) (t time.Time, ok bool) {
 	whole, frac, _ := strings.Cut(raw, ".")
 	secs, err := strconv.ParseInt(whole, 10, 64)
 	ns, fracErr := strconv.ParseUint((frac + "000000000")[:9], 10, 64)

@@ -49,10 +49,10 @@ func TestMatching(t *testing.T) {
 		{"one label of two", Labels(of("label", "zone=b", "label", "ssd"), "label", labels), false},
 		{"a label's empty value", Labels(of("label", "ssd="), "label", labels), true},
 		{"a label that is not there", Labels(of("label", "gpu"), "label", labels), false},
-		{"pruned, not asked for", Pruned(nil, labels), true},
-		{"pruned but with", Pruned(of("label!", "ssd"), labels), false},
-		{"pruned but with both", Pruned(of("label!", "ssd", "label!", "gpu"), labels), true},
-		{"pruned with and without", Pruned(of("label", "zone", "label!", "gpu"), labels), true},
+		{"pruned, not asked for", MatchesPrune(nil, labels), true},
+		{"pruned but with", MatchesPrune(of("label!", "ssd"), labels), false},
+		{"pruned but with both", MatchesPrune(of("label!", "ssd", "label!", "gpu"), labels), true},
+		{"pruned with and without", MatchesPrune(of("label", "zone", "label!", "gpu"), labels), true},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: %v", c.what, c.got)
@@ -74,12 +74,12 @@ func TestTimesAreParsed(t *testing.T) {
 		"10m":                       now.Add(-10 * time.Minute),
 		"1.5h":                      now.Add(-90 * time.Minute),
 	} {
-		if got, ok := Moment(raw, now); !ok || !got.Equal(want) {
+		if got, ok := ParseTime(raw, now); !ok || !got.Equal(want) {
 			t.Errorf("%s: %v %v, want %v", raw, got, ok, want)
 		}
 	}
 	for _, raw := range []string{"", "never", "1.x", "1e9", "NaN", "99999999999999999999"} {
-		if got, ok := Moment(raw, now); ok {
+		if got, ok := ParseTime(raw, now); ok {
 			t.Errorf("%q: %v", raw, got)
 		}
 	}

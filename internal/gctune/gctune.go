@@ -89,11 +89,11 @@ func Tune(ctx context.Context) error {
 // briefPercent delays the first collection until 32 MB, instead of 4 MB.
 const briefPercent = 8 * idlePercent
 
-// Brief delays the first garbage collection, so that a short command exits before it. After that collection,
+// DelayFirstGC delays the first garbage collection, so that a short command exits before it. After that collection,
 // the previous percentage is restored.
-func Brief() {
+func DelayFirstGC() {
 	was := debug.SetGCPercent(briefPercent)
-	if os.Getenv(variable) == strconv.Itoa(briefPercent) { // by BriefEnviron
+	if os.Getenv(variable) == strconv.Itoa(briefPercent) { // by DelayedGCEnviron
 		was = idlePercent
 		os.Unsetenv(variable)
 	}
@@ -104,9 +104,9 @@ func Brief() {
 // variable is the environment variable from which Go reads the percentage when a program starts.
 const variable = "GOGC"
 
-// BriefEnviron returns the environment for executing a program that calls Brief. With it the heap is not
+// DelayedGCEnviron returns the environment for executing a program that calls DelayFirstGC. With it the heap is not
 // collected while the packages of the program are initialised, either. A percentage of the user is kept.
-func BriefEnviron(environ []string) []string {
+func DelayedGCEnviron(environ []string) []string {
 	if slices.ContainsFunc(environ, func(v string) bool { return strings.HasPrefix(v, variable+"=") }) {
 		return environ
 	}

@@ -78,21 +78,21 @@ func collect(t *testing.T, want uint64) {
 
 func TestBriefLastsUntilTheFirstCollection(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(123))
-	Brief()
+	DelayFirstGC()
 	if got := percent(); got != briefPercent {
 		t.Errorf("at first %d %%", got)
 	}
 	collect(t, 123)
 }
 
-func TestBriefEndsWhatBriefEnvironBegan(t *testing.T) {
-	if got := BriefEnviron([]string{"A=b", "GOGC=50"}); !slices.Equal(got, []string{"A=b", "GOGC=50"}) {
+func TestBriefEndsWhatDelayedGCEnvironBegan(t *testing.T) {
+	if got := DelayedGCEnviron([]string{"A=b", "GOGC=50"}); !slices.Equal(got, []string{"A=b", "GOGC=50"}) {
 		t.Errorf("with a percentage of the user: %q", got)
 	}
-	_, value, _ := strings.Cut(BriefEnviron([]string{"A=b"})[1], "=")
+	_, value, _ := strings.Cut(DelayedGCEnviron([]string{"A=b"})[1], "=")
 	t.Setenv("GOGC", value)
 	defer debug.SetGCPercent(debug.SetGCPercent(briefPercent)) // as the Go runtime does at the start
-	Brief()
+	DelayFirstGC()
 	if got, set := os.LookupEnv("GOGC"); set {
 		t.Errorf("child processes get GOGC=%s", got)
 	}

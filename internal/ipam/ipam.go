@@ -49,12 +49,12 @@ type Lease struct {
 
 // Subnet is a request for a subnet, and also its result.
 type Subnet struct {
-	Six       bool
+	IPv6      bool
 	Prefix    netip.Prefix // if zero, the plugin chooses
 	Range     netip.Prefix // the range to allocate addresses from; if zero, the whole subnet
 	Gateway   netip.Addr   // if zero, the plugin chooses
 	NoGateway bool
-	Kept      []netip.Addr // reserved (auxiliary) addresses
+	Reserved  []netip.Addr // reserved (auxiliary) addresses
 	Options   map[string]string
 	Pool      string // the plugin's id of the pool
 }
@@ -66,14 +66,14 @@ func (d Driver) call(ctx context.Context, method string, in, out any) error {
 	return d.Plugins.Ask(ctx, d.Name, Kind, Kind+"."+method, callTimeout, in, out)
 }
 
-// Needs has the capabilities that a plugin advertises.
-type Needs struct {
+// Capabilities has the capabilities that a plugin advertises.
+type Capabilities struct {
 	RequiresMACAddress    bool // address requests must have the endpoint's MAC address
 	RequiresRequestReplay bool // allocations must be requested again after the daemon restarts
 }
 
-// Needs returns the plugin's capabilities. A plugin that does not implement the call has none.
-func (d Driver) Needs(ctx context.Context) (n Needs, err error) {
+// Capabilities returns the plugin's capabilities. A plugin that does not implement the call has none.
+func (d Driver) Capabilities(ctx context.Context) (n Capabilities, err error) {
 	err = d.call(ctx, "GetCapabilities", nil, &n)
 	if errdefs.IsInvalidArgument(err) {
 		err = nil
@@ -81,16 +81,16 @@ func (d Driver) Needs(ctx context.Context) (n Needs, err error) {
 	return n, err
 }
 
-// Spaces returns the plugin's default address spaces for local and for multi-host networks.
-func (d Driver) Spaces(ctx context.Context) (local, global string, err error) {
+// AddressSpaces returns the plugin's default address spaces for local and for multi-host networks.
+func (d Driver) AddressSpaces(ctx context.Context) (local, global string, err error) {
 	var resp struct{ LocalDefaultAddressSpace, GlobalDefaultAddressSpace string }
 	err = d.call(ctx, "GetDefaultAddressSpaces", nil, &resp)
 	return resp.LocalDefaultAddressSpace, resp.GlobalDefaultAddressSpace, err
 }
 
-// Take allocates a subnet with its gateway and reserved addresses. It returns the leases of all that was
+// Allocate allocates a subnet with its gateway and reserved addresses. It returns the leases of all that was
 // allocated, even with an error.
-func (d Driver) Take(ctx context.Context, space string, s Subnet) (Subnet, []Lease, error) {
+func (d Driver) Allocate(ctx context.Context, space string, s Subnet) (Subnet, []Lease, error) {
 	var resp struct {
 		PoolID, Pool string
 		Data         map[string]string
@@ -99,13 +99,13 @@ func (d Driver) Take(ctx context.Context, space string, s Subnet) (Subnet, []Lea
 		AddressSpace, Pool, SubPool string
 		Options                     map[string]string
 		V6                          bool
-	}{space, stringOrEmpty(s.Prefix), stringOrEmpty(s.Range), s.Options, s.Six}, &resp)
+	}{space, stringOrEmpty(s.Prefix), stringOrEmpty(s.Range), s.Options, s.IPv6}, &resp)
 	if err != nil {
 		return s, nil, err
 	}
 	leases := []Lease{{Pool: resp.PoolID}}
 	given, err := netip.ParsePrefix(resp.Pool)
-	if err != nil || given != given.Masked() || given.Bits() == 0 || given.Addr().Is6() != s.Six || s.Prefix.IsValid() && given != s.Prefix {
+	if err != nil || given != given.Masked() || given.Bits() == 0 || given.Addr().Is6() != s.IPv6 || s.Prefix.IsValid() && given != s.Prefix {
 		return s, leases, errs.Invalidf("plugin %q gives %q for a subnet", d.Name, clip(resp.Pool))
 	}
 	s.Prefix, s.Pool = given, resp.PoolID
@@ -118,7 +118,7 @@ func (d Driver) Take(ctx context.Context, space string, s Subnet) (Subnet, []Lea
 		}
 		s.Gateway, leases = a, append(leases, Lease{s.Pool, a})
 	}
-	for _, a := range s.Kept {
+	for _, a := range s.Reserved {
 		if _, err := d.address(ctx, s, a, nil); err != nil {
 			return s, leases, fmt.Errorf("failed to allocate secondary ip address (%s): %w", a, err)
 		}
@@ -135,7 +135,7 @@ const maxOverlaps = 16
 // release.
 func (d Driver) Choose(ctx context.Context, space string, want Subnet, inUse func(netip.Prefix) bool) (s Subnet, leases, overlapping []Lease, err error) {
 	for range maxOverlaps {
-		s, leases, err = d.Take(ctx, space, want)
+		s, leases, err = d.Allocate(ctx, space, want)
 		if err != nil || !inUse(s.Prefix) {
 			return s, leases, overlapping, err
 		}

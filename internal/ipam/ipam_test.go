@@ -59,7 +59,7 @@ func TestInvalidAllocationsAreRejected(t *testing.T) {
 		{"a refusal", "!", addr, Subnet{}, "refused", 0},
 	} {
 		s := &script{answers: map[string]string{"RequestPool": c.pool, "RequestAddress": c.addr, "ReleaseAddress": "{}"}}
-		_, leases, err := Driver{Plugins: s, Name: "phone"}.Take(t.Context(), "here", c.want)
+		_, leases, err := Driver{Plugins: s, Name: "phone"}.Allocate(t.Context(), "here", c.want)
 		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) || len(leases) != c.leases {
 			t.Errorf("%s: %v, %v", c.name, leases, err)
 		}

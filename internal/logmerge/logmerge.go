@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// MaxKept limits the bytes that are buffered for a tail.
-const MaxKept = 64 << 20
+// MaxTailBytes limits the bytes that are buffered for a tail.
+const MaxTailBytes = 64 << 20
 
 // Line is a line of a log, or a part of one.
 type Line[T any] struct {
@@ -28,7 +28,7 @@ type Source[T any] struct {
 
 // Merge yields the lines of all sources by time, and keeps the parts of a line together. If last is not
 // negative, it yields only that many lines from the end; cut then reports whether the first of them were
-// dropped because they exceeded MaxKept. It returns when all sources have ended, or yield returns an error.
+// dropped because they exceeded MaxTailBytes. It returns when all sources have ended, or yield returns an error.
 func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool, err error) {
 	var heads queue[T]
 	for _, s := range sources {
@@ -109,7 +109,7 @@ func (t *tail[T]) add(l Line[T]) {
 	if !l.More {
 		t.whole++
 	}
-	for t.whole > t.last || t.size > MaxKept {
+	for t.whole > t.last || t.size > MaxTailBytes {
 		t.cut = t.cut || t.whole <= t.last
 		t.drop()
 	}

@@ -82,7 +82,7 @@ func TestTailAppliesToTheMergedLog(t *testing.T) {
 func TestTailBufferIsBounded(t *testing.T) {
 	to := make(chan Line[int], 4)
 	for i := range 4 {
-		to <- Line[int]{Size: MaxKept / 2, Value: i}
+		to <- Line[int]{Size: MaxTailBytes / 2, Value: i}
 	}
 	close(to)
 	var got []int

@@ -68,9 +68,9 @@ func parseChecked(t *template.Template, text string) (*Template, error) {
 	return &Template{t}, c.list(t.Root, false)
 }
 
-// Fill expands the template with data. The types in data should have no methods, because the template could
+// Expand expands the template with data. The types in data should have no methods, because the template could
 // call them.
-func (t *Template) Fill(data any) (string, error) {
+func (t *Template) Expand(data any) (string, error) {
 	var out limitedBuilder
 	err := t.t.Execute(&out, data)
 	return out.String(), err

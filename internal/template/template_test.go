@@ -16,7 +16,7 @@ func expand(s string, f *Task) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return t.Fill(f)
+	return t.Expand(f)
 }
 
 // TestHostileTemplates checks that short templates are rejected if they would run forever or exhaust the
@@ -80,7 +80,7 @@ func TestTag(t *testing.T) {
 		if err != nil {
 			t.Fatal(s, err)
 		}
-		if got, err := tag.Fill(data); err != nil || got != want {
+		if got, err := tag.Expand(data); err != nil || got != want {
 			t.Errorf("%s: %q, %v, want %q", s, got, err, want)
 		}
 	}
@@ -94,7 +94,7 @@ func TestTag(t *testing.T) {
 		if err != nil {
 			t.Fatal(s, err)
 		}
-		if got, err := tag.Fill(data); err == nil || !strings.Contains(err.Error(), want) {
+		if got, err := tag.Expand(data); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80s: %.80q, %v, want %q", s, got, err, want)
 		}
 	}
@@ -111,7 +111,7 @@ func TestPayload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := tmpl.Fill(facts()); err != nil || got != "secret/a config/b env/c web" {
+	if got, err := tmpl.Expand(facts()); err != nil || got != "secret/a config/b env/c web" {
 		t.Errorf("%q, %v", got, err)
 	}
 	if _, err := ForPayload(`{{secret "a"}}`, Sources{}); err != nil { // only parsed, as on managers
@@ -128,7 +128,7 @@ func FuzzFill(f *testing.F) {
 			return
 		}
 		_ = tmpl.Check()
-		if out, err := tmpl.Fill(facts()); err == nil && len(out) > maxResult {
+		if out, err := tmpl.Expand(facts()); err == nil && len(out) > maxResult {
 			t.Errorf("%d bytes from %q", len(out), s)
 		}
 	})

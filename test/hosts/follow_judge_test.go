@@ -203,7 +203,7 @@ func (h *timeline) calm(a answered) bool {
 	return true
 }
 
-// TestStaleAnswerDetection tests TestFollow's verdicts on synthetic timelines.
+// TestStaleAnswerDetection tests TestNoStaleEndpoints's verdicts on synthetic timelines.
 func TestStaleAnswerDetection(t *testing.T) {
 	start := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }

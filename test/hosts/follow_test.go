@@ -25,7 +25,7 @@ const (
 	followShare = 40 // the default; a full run makes 200 changes
 )
 
-// TestFollow checks that DNS names, virtual IPs and the routing mesh follow the replicated state.
+// TestNoStaleEndpoints checks that DNS names, virtual IPs and the routing mesh follow the replicated state.
 // At random it scales a service, kills its containers, drains nodes, cuts their power and kills the
 // leader. Meanwhile every node resolves the service's names and is used to connect through the
 // virtual IP and the mesh. No answer may point at a task that has been gone for more than a second.
@@ -35,7 +35,7 @@ const (
 // after a reboot, gets no updates; its second starts when it reconnects (timeline.disconnected).
 //
 // SKEP_SEED replays a run. SKEP_CHANGES sets the number of changes (200 for a full run).
-func TestFollow(t *testing.T) {
+func TestNoStaleEndpoints(t *testing.T) {
 	seed, changes := uint64(time.Now().UnixNano()), followShare
 	for env, to := range map[string]func(string) error{
 		"SKEP_SEED":    func(s string) (err error) { seed, err = strconv.ParseUint(s, 10, 64); return err },

@@ -185,7 +185,7 @@ func TestOverlay(t *testing.T) {
 // network, and one on a worker those of a local network.
 func checkIPAMPlugin(f *fleet) {
 	t := f.t
-	phone := plugintest.GiveAddresses(t, filepath.Join(f.root, "plugin"), "phone", "10.70.0.0/24", "10.71.0.0/24") // machines have a /run of their own
+	phone := plugintest.NewIPAM(t, filepath.Join(f.root, "plugin"), "phone", "10.70.0.0/24", "10.71.0.0/24") // machines have a /run of their own
 	for _, m := range []string{"manager1", "worker1"} {
 		if r := f.exec(nil, skepBin(), "machine", "ssh", m, "mkdir -p /etc/docker/plugins && echo unix://"+phone.Socket+" > /etc/docker/plugins/phone.spec"); r.exit != 0 {
 			t.Fatal(r.err)

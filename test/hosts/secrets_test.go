@@ -35,7 +35,7 @@ func TestSecrets(t *testing.T) {
 		}
 		return ""
 	})
-	vault := plugintest.KeepSecrets(t, filepath.Join(f.root, "plugin"), "vault") // machines have a /run of their own
+	vault := plugintest.NewSecrets(t, filepath.Join(f.root, "plugin"), "vault") // machines have a /run of their own
 	vault.Set("kept", "vault-one-xyzzy", false)
 	if r := f.exec(nil, skepBin(), "machine", "ssh", "m1", "mkdir -p /etc/docker/plugins && echo unix://"+vault.Socket+" > /etc/docker/plugins/vault.spec"); r.exit != 0 {
 		t.Fatal(r.err)

@@ -66,7 +66,7 @@ func TestIntactDatabasePasses(t *testing.T) {
 	for _, noFreelist := range []bool{false, true} {
 		path := database(t, noFreelist)
 		s, err := Check(path)
-		if err != nil || s.Half {
+		if err != nil || s.MetaDamaged {
 			t.Fatalf("%+v, %v", s, err)
 		}
 		use(t, path)
@@ -76,11 +76,11 @@ func TestIntactDatabasePasses(t *testing.T) {
 	}
 }
 
-// TestDamageIsRepaired checks that after any damage, Mend leaves a usable database with the same content.
+// TestDamageIsRepaired checks that after any damage, Repair leaves a usable database with the same content.
 func TestDamageIsRepaired(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	path := database(t, true)
-	if err := Keep(path); err != nil {
+	if err := Backup(path); err != nil {
 		t.Fatal(err)
 	}
 	whole, err := os.ReadFile(path)
@@ -110,7 +110,7 @@ func TestDamageIsRepaired(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := Mend(path); err != nil {
+		if _, err := Repair(path); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := Check(path); err != nil || got.Sum != want.Sum {
@@ -121,7 +121,7 @@ func TestDamageIsRepaired(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := Mend(path); err != nil || m == nil || m.Lost {
+	if m, err := Repair(path); err != nil || m == nil || m.Lost {
 		t.Errorf("a file that is missing: %+v, %v", m, err)
 	}
 }
@@ -150,20 +150,20 @@ func TestPageOfUnknownTypeIsDamage(t *testing.T) {
 
 func TestDamageWithoutACopyIsPutAside(t *testing.T) {
 	path := database(t, false)
-	if m, err := Mend(path); m != nil || err != nil {
+	if m, err := Repair(path); m != nil || err != nil {
 		t.Fatalf("a database in order: %+v, %v", m, err)
 	}
 	if err := os.Truncate(path, 9000); err != nil {
 		t.Fatal(err)
 	}
-	m, err := Mend(path)
+	m, err := Repair(path)
 	if err != nil || m == nil || !m.Lost {
 		t.Fatalf("%+v, %v", m, err)
 	}
 	if st, err := os.Stat(m.Torn); err != nil || st.Size() != 9000 {
 		t.Errorf("%v, %v", st, err)
 	}
-	if m, err := Mend(filepath.Join(t.TempDir(), "none")); m != nil || err != nil {
+	if m, err := Repair(filepath.Join(t.TempDir(), "none")); m != nil || err != nil {
 		t.Errorf("a first start: %+v, %v", m, err)
 	}
 }

@@ -1,6 +1,6 @@
 // Package boltfile checks, copies and repairs bbolt databases that are not open. bbolt trusts its
 // file: on a damaged one it panics in goroutines of its own, or returns wrong data. So the owners of a
-// database call Check before they open it. Keep makes a copy, and Mend restores it.
+// database call Check before they open it. Backup makes a copy, and Repair restores it.
 package boltfile
 
 import (
@@ -37,9 +37,9 @@ var order = binary.NativeEndian
 // State identifies the content of an intact database.
 type State struct {
 	Tx uint64 // its last transaction
-	// Half is true if one of the two meta pages is damaged, so that the last transaction may be missing.
-	Half bool
-	Sum  uint32 // checksum of all reachable pages
+	// MetaDamaged is true if one of the two meta pages is damaged, so that the last transaction may be missing.
+	MetaDamaged bool
+	Sum         uint32 // checksum of all reachable pages
 }
 
 // Check validates the database at path, which must not be written to meanwhile. If it returns an error, the
@@ -66,7 +66,7 @@ func check(r io.ReaderAt, size int64) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
-	s := State{Tx: m.tx, Half: half}
+	s := State{Tx: m.tx, MetaDamaged: half}
 	if m.pages > uint64(size/m.pageSize) {
 		return s, fmt.Errorf("it has %d bytes, its pages need %d", size, m.pages*uint64(m.pageSize))
 	}

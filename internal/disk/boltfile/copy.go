@@ -15,12 +15,12 @@ const (
 	tornSuffix = ".torn"
 )
 
-// Keep copies the database at path, which may be in use. If it changes meanwhile, the copy is discarded and
-// the caller tries again later. Keep does not sync: a power cut can only spoil the copy, which then is not
+// Backup copies the database at path, which may be in use. If it changes meanwhile, the copy is discarded and
+// the caller tries again later. Backup does not sync: a power cut can only spoil the copy, which then is not
 // used.
-func Keep(path string) error {
+func Backup(path string) error {
 	before, err := Check(path)
-	if err != nil || before.Half {
+	if err != nil || before.MetaDamaged {
 		return err // may be caused by a transaction in progress
 	}
 	if last, err := Check(path + copySuffix); err == nil && last == before {
@@ -44,11 +44,11 @@ func Keep(path string) error {
 	return errors.Join(os.RemoveAll(path+copySuffix), os.Rename(tmp, path+copySuffix))
 }
 
-// ErrBusy is returned by Keep if the database changed while it was copied.
+// ErrBusy is returned by Backup if the database changed while it was copied.
 var ErrBusy = errors.New("the database changed while it was copied")
 
-// Mended describes the repair of a damaged database.
-type Mended struct {
+// Repaired describes the repair of a damaged database.
+type Repaired struct {
 	Why  error  // the damage
 	Torn string // where the damaged file was moved
 	// Lost is true if there was no usable copy, so that the database starts empty. Exact is true if the copy
@@ -56,9 +56,9 @@ type Mended struct {
 	Lost, Exact bool
 }
 
-// Mend ensures that the database at path, which must not be open, can be opened. If it is damaged, or missing
-// while there is a copy, Mend replaces it by the copy. It returns nil if there was nothing to do.
-func Mend(path string) (*Mended, error) {
+// Repair ensures that the database at path, which must not be open, can be opened. If it is damaged, or missing
+// while there is a copy, Repair replaces it by the copy. It returns nil if there was nothing to do.
+func Repair(path string) (*Repaired, error) {
 	if isLocked(path) {
 		return nil, nil // another daemon has it open; opening it will report that
 	}
@@ -68,12 +68,12 @@ func Mend(path string) (*Mended, error) {
 	switch {
 	case missing && errors.Is(copyErr, fs.ErrNotExist):
 		return nil, nil // the first start
-	case why == nil && (copyErr != nil || now.Sum == old.Sum || now.Tx != old.Tx) && !(now.Half && copyErr == nil && old.Tx > now.Tx):
+	case why == nil && (copyErr != nil || now.Sum == old.Sum || now.Tx != old.Tx) && !(now.MetaDamaged && copyErr == nil && old.Tx > now.Tx):
 		return nil, nil // no damage was detected
 	case why == nil:
 		why = fmt.Errorf("%s: the content does not match its copy", path)
 	}
-	m := &Mended{Why: why, Torn: path + tornSuffix, Lost: copyErr != nil, Exact: copyErr == nil && !now.Half && now.Tx == old.Tx}
+	m := &Repaired{Why: why, Torn: path + tornSuffix, Lost: copyErr != nil, Exact: copyErr == nil && !now.MetaDamaged && now.Tx == old.Tx}
 	if missing {
 		m.Torn = ""
 	} else if err := errors.Join(os.RemoveAll(m.Torn), os.Rename(path, m.Torn)); err != nil { // either may be a directory

@@ -141,7 +141,7 @@ func execFull(command string, args []string) error {
 	} else {
 		environ := os.Environ()
 		if !slices.Contains(args, "daemon") { // the daemon runs for long and starts other processes
-			environ = gctune.BriefEnviron(environ)
+			environ = gctune.DelayedGCEnviron(environ)
 		}
 		err = syscall.Exec(full, append([]string{os.Args[0]}, args...), environ)
 	}

@@ -68,7 +68,7 @@ func (d *Doctor) kernel() (found []Finding) {
 			found = append(found, Finding{Level: Error, Text: "the daemon has no " + c, Do: "start it as root, in a privileged container if in any"})
 		}
 	}
-	if !d.Host.ReadonlyTrees {
+	if !d.Host.RecursiveReadOnly {
 		found = append(found, Finding{Level: Warning, Text: "the kernel " + d.Host.Kernel + " cannot make what is mounted below a read-only bind read-only, as Linux does from 5.12 on",
 			Do: "use a newer kernel, or bind directories that have no mounts below them"})
 	}

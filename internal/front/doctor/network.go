@@ -77,7 +77,7 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.Health.Only(health.Path, conditions(found))
+	d.Health.Replace(health.Path, conditions(found))
 	broken := slices.ContainsFunc(found, func(f Finding) bool { return f.Level == Error })
 	more := append(judgeServices(answers, services, nodeNames(nodes)), mesh...)
 	for i := range more {
@@ -102,7 +102,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		wait = lookEvery
 		api, err := d.Member.Control()
 		if err != nil || !api.Raft.IsLeader() {
-			d.Health.Only(health.Path, nil) // the leader reports them
+			d.Health.Replace(health.Path, nil) // the leader reports them
 			before = nil
 			continue
 		}
@@ -117,7 +117,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		now := conditions(found)
 		lasting := maps.Clone(now)
 		maps.DeleteFunc(lasting, func(of, _ string) bool { return before[of] == "" })
-		d.Health.Only(health.Path, lasting)
+		d.Health.Replace(health.Path, lasting)
 		if len(lasting) < len(now) {
 			wait = lookAgain
 		}

@@ -35,7 +35,7 @@ const smallest = 200
 
 // take adds the results of the nodes' simultaneous tests.
 func (ps paths) take(by map[string]*cluster.Probed) {
-	came := map[way]cluster.ProbeWay{}
+	came := map[way]cluster.ProbePath{}
 	for node, p := range by {
 		for _, h := range p.Heard {
 			came[way{h.Node, node, h.Network}] = h
@@ -50,12 +50,12 @@ func (ps paths) take(by map[string]*cluster.Probed) {
 			if ps[w] == nil {
 				ps[w] = &path{encrypted: sent.Encrypted, offload: sent.Encrypted}
 			}
-			ps[w].add(sent, came[w], p.Deaf[w.to])
+			ps[w].add(sent, came[w], p.Unreachable[w.to])
 		}
 	}
 }
 
-func (p *path) add(sent, came cluster.ProbeWay, deaf string) {
+func (p *path) add(sent, came cluster.ProbePath, deaf string) {
 	p.tries++
 	p.tcpError = deaf
 	p.offload = p.offload || came.Offload

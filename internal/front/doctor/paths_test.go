@@ -25,18 +25,18 @@ func (c *cable) Ask(_ context.Context, node, _ string, req any) ([]byte, error) 
 	if node == c.old {
 		return nil, fmt.Errorf("this node cannot answer")
 	}
-	out := cluster.Probed{Deaf: map[string]string{}}
+	out := cluster.Probed{Unreachable: map[string]string{}}
 	for _, to := range p.To {
 		if c.deaf != nil && c.deaf(node, to.Node) {
-			out.Deaf[to.Node] = "timeout"
+			out.Unreachable[to.Node] = "timeout"
 		}
 		for _, encrypted := range []bool{false, true} {
-			out.Sent = append(out.Sent, cluster.ProbeWay{Node: to.Node, Network: fmt.Sprint(encrypted), Encrypted: encrypted, Sizes: c.sizes(to.Sizes), Offload: !encrypted})
+			out.Sent = append(out.Sent, cluster.ProbePath{Node: to.Node, Network: fmt.Sprint(encrypted), Encrypted: encrypted, Sizes: c.sizes(to.Sizes), Offload: !encrypted})
 		}
 	}
 	for _, from := range []string{"a", "b", "c", "d"} {
 		for _, encrypted := range []bool{false, true} {
-			h := cluster.ProbeWay{Node: from, Network: fmt.Sprint(encrypted), Encrypted: encrypted}
+			h := cluster.ProbePath{Node: from, Network: fmt.Sprint(encrypted), Encrypted: encrypted}
 			for size := 1; size <= c.mtu && from != node; size++ {
 				if c.passes(from, node, size, encrypted) {
 					h.Sizes, h.Offload = append(h.Sizes, size), true

@@ -81,7 +81,7 @@ func (h Host) info() system.Info {
 			Network: h.Drivers(hostinfo.Network),
 			Log:     h.Drivers(hostinfo.Log),
 		},
-		MemoryLimit: true, SwapLimit: h.CountsSwap(), CPUCfsPeriod: true, CPUCfsQuota: true,
+		MemoryLimit: true, SwapLimit: h.HasSwapLimit(), CPUCfsPeriod: true, CPUCfsQuota: true,
 		CPUShares: true, CPUSet: true, PidsLimit: true,
 		IPv4Forwarding:     sysctlOn("net/ipv4/ip_forward"),
 		Debug:              h.Debug,
@@ -144,7 +144,7 @@ func securityOptions(h Host) []string {
 	if h.SELinux {
 		opts = append(opts, "name=selinux")
 	}
-	if h.Users.Own() {
+	if h.Users.Remapped() {
 		opts = append(opts, "name=userns")
 	}
 	if h.Unified { // containers have their own cgroup namespace

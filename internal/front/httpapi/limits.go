@@ -50,10 +50,10 @@ func transferTime(bytes int64) time.Duration {
 // limiter counts what the clients of all listeners use together.
 type limiter struct {
 	open    [classes]atomic.Int32
-	idle    limits.Patience     // connections without a request
-	remote  limits.Patience     // the same of clients on the network
-	sending limits.Patience     // bytes of JSON bodies that are not complete
-	unread  limits.Patience     // bytes of answers that clients have not read
+	idle    limits.Budget       // connections without a request
+	remote  limits.Budget       // the same of clients on the network
+	sending limits.Budget       // bytes of JSON bodies that are not complete
+	unread  limits.Budget       // bytes of answers that clients have not read
 	work    *semaphore.Weighted // bytes of decoded requests that are processed
 
 	mu      sync.Mutex
@@ -62,10 +62,10 @@ type limiter struct {
 
 func newLimiter() *limiter {
 	return &limiter{
-		idle:    limits.Patience{Most: maxIdle, Grace: grace},
-		remote:  limits.Patience{Most: maxIdle, Grace: grace},
-		sending: limits.Patience{Most: 32 << 20, Grace: grace},
-		unread:  limits.Patience{Most: 32 << 20, Grace: grace},
+		idle:    limits.Budget{Max: maxIdle, Grace: grace},
+		remote:  limits.Budget{Max: maxIdle, Grace: grace},
+		sending: limits.Budget{Max: 32 << 20, Grace: grace},
+		unread:  limits.Budget{Max: 32 << 20, Grace: grace},
 		work:    semaphore.NewWeighted(128 << 20),
 		release: map[net.Conn]func(){},
 	}

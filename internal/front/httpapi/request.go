@@ -151,7 +151,7 @@ func parseTime(name, raw string) (time.Time, error) {
 	if raw == "" || raw == "0" {
 		return time.Time{}, nil
 	}
-	if t, ok := filters.Moment(raw, time.Now()); ok {
+	if t, ok := filters.ParseTime(raw, time.Now()); ok {
 		return t, nil
 	}
 	return time.Time{}, errs.Invalidf("invalid value for %q: %q", name, raw)

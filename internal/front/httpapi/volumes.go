@@ -202,6 +202,6 @@ func pruneFilter(f filters.Filters) (func(labels map[string]string, created int6
 		until = t
 	}
 	return func(labels map[string]string, created int64) bool {
-		return (until.IsZero() || time.Unix(created, 0).Before(until)) && filters.Pruned(f, labels)
+		return (until.IsZero() || time.Unix(created, 0).Before(until)) && filters.MatchesPrune(f, labels)
 	}, nil
 }

@@ -77,7 +77,7 @@ func manager(t *testing.T) *Server {
 	board, measured := health.New(slog.New(slog.DiscardHandler)), &counters.Set{}
 	board.Set(health.DiskFull, "/var/lib/skep", "1 MB left")
 	for w := counters.Containers; w <= counters.Scheduling; w++ {
-		measured.Took(w, "start", time.Now())
+		measured.Observe(w, "start", time.Now())
 	}
 	f := fakes{control.New(st, raft{}, nil, slog.New(slog.DiscardHandler))}
 	return &Server{Measured: measured, Health: board, Containers: f, Events: f, Member: f, Log: slog.New(slog.DiscardHandler)}

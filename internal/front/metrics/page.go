@@ -81,7 +81,7 @@ func (p *page) times(m *metric, all []counters.Times) {
 	for _, t := range all {
 		values := []string{t.Action}[:len(m.labels)]
 		sum := uint64(0)
-		for i, n := range t.Classes {
+		for i, n := range t.Buckets {
 			sum += n
 			p.line(m.name+"_bucket", append(m.labels[:len(m.labels):len(m.labels)], "le"), append(values[:len(values):len(values)], number(counters.Bounds[i])), float64(sum))
 		}

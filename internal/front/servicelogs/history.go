@@ -58,7 +58,7 @@ func (r *reading) history(ctx context.Context, sel map[string]map[string]bool, y
 	case r.opts.Follow:
 		return nil
 	case cut:
-		return errs.Unavailablef("warning: incomplete log stream: the lines that were asked for have more than %d MiB, and the first of them are missing", logmerge.MaxKept>>20)
+		return errs.Unavailablef("warning: incomplete log stream: the lines that were asked for have more than %d MiB, and the first of them are missing", logmerge.MaxTailBytes>>20)
 	}
 	return incomplete(missing)
 }

@@ -126,7 +126,7 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last
 	}
 	missing = all.Wait()
 	if missing == nil && cut {
-		missing = errs.Invalidf("the last %d lines have more than %d MiB: the first of them are missing", last, logmerge.MaxKept>>20)
+		missing = errs.Invalidf("the last %d lines have more than %d MiB: the first of them are missing", last, logmerge.MaxTailBytes>>20)
 	}
 	return missing, err
 }

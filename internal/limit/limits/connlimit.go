@@ -10,8 +10,8 @@ import (
 // cannot use up all of them. If the limit is reached, a new connection replaces an old one of a
 // client with many connections. The zero value has no limits.
 type ConnLimit struct {
-	Most  int // in total; 0: no limit
-	Share int // for each client; 0: no limit
+	Max       int // in total; 0: no limit
+	PerClient int // for each client; 0: no limit
 
 	mu sync.Mutex
 	n  int
@@ -31,9 +31,9 @@ type connSlot struct {
 func (p *ConnLimit) Acquire(client string, known bool, evict func()) (release func(), ok bool) {
 	p.mu.Lock()
 	var gone *connSlot
-	if p.Share > 0 && len(p.by[client]) >= p.Share {
+	if p.PerClient > 0 && len(p.by[client]) >= p.PerClient {
 		gone = p.by[client][0]
-	} else if p.Most > 0 && p.n >= p.Most {
+	} else if p.Max > 0 && p.n >= p.Max {
 		if gone = p.victim(client, known); gone == nil {
 			p.mu.Unlock()
 			return nil, false

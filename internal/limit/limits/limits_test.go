@@ -29,7 +29,7 @@ func (r *recorder) evicted() string {
 }
 
 func TestOneClientCannotUseAllConnections(t *testing.T) {
-	r := &recorder{ConnLimit: ConnLimit{Most: 8}}
+	r := &recorder{ConnLimit: ConnLimit{Max: 8}}
 	r.connect("joiner", false)
 	for range 100 {
 		r.connect("flood", false)
@@ -63,7 +63,7 @@ func TestOneClientCannotUseAllConnections(t *testing.T) {
 }
 
 func TestConnLimitPerClient(t *testing.T) {
-	r := &recorder{ConnLimit: ConnLimit{Share: 2}}
+	r := &recorder{ConnLimit: ConnLimit{PerClient: 2}}
 	var release []func()
 	for range 2 {
 		l, _ := r.Acquire("a", true, func() { r.out = append(r.out, "a") })
@@ -116,10 +116,10 @@ func TestEveryFieldIsBounded(t *testing.T) {
 
 func TestRateLimitDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p Paces
+		var p RateLimiter
 		start := time.Now()
 		for range 30 {
-			if err := p.Wait(t.Context(), "busy", Pace{Each: 10, Burst: 10}, 1); err != nil {
+			if err := p.Wait(t.Context(), "busy", Rate{PerSecond: 10, Burst: 10}, 1); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -127,7 +127,7 @@ func TestRateLimitDelays(t *testing.T) {
 			t.Errorf("30 times took %v", d)
 		}
 		for i := range 1000 { // other clients do not wait for it, and are removed when idle
-			p.Wait(t.Context(), fmt.Sprint(i), Pace{Each: 10, Burst: 10}, 1)
+			p.Wait(t.Context(), fmt.Sprint(i), Rate{PerSecond: 10, Burst: 10}, 1)
 			time.Sleep(time.Second)
 		}
 		if len(p.of) > 300 {
@@ -138,7 +138,7 @@ func TestRateLimitDelays(t *testing.T) {
 
 func TestOldestSlowClientIsEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, out := Patience{Most: 8, Grace: time.Second}, ""
+		p, out := Budget{Max: 8, Grace: time.Second}, ""
 		take := func(client string, n int64) func() {
 			release, err := p.Take(t.Context(), n, func() { out += client })
 			if err != nil {

@@ -70,7 +70,7 @@ func (p *planner) networks() {
 		if n.Encrypted() && (c == nil || len(c.DataKeys) == 0) {
 			continue // wait for package carotation to create the keys
 		}
-		if n.Plugin() != "" && !n.Leased.Begun() {
+		if n.Plugin() != "" && !n.Leased.HasSubnets() {
 			if n.Leased != nil && n.Leased.Err != n.AllocErr && !n.PendingDelete {
 				c := *n
 				c.AllocErr = n.Leased.Err

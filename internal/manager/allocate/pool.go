@@ -88,7 +88,7 @@ func (p *pool) offer(l *cluster.Leased) {
 // none.
 func (p *pool) four(a netip.Addr) netip.Addr {
 	if a.Is6() {
-		return p.subnets.Fourth(a)
+		return p.subnets.IPv4For(a)
 	}
 	return a
 }

@@ -27,7 +27,7 @@ func Plan(v store.View, issuer func(cert []byte) []byte, token func(cert []byte)
 	}
 	done := *c
 	done.RootCA = cluster.RootCA{
-		Cert: next.Cert, Key: next.Key, Bridge: next.Bridge,
+		Cert: next.Cert, Key: next.Key, CrossSigned: next.CrossSigned,
 		WorkerToken: token(next.Cert), ManagerToken: token(next.Cert),
 	}
 	done.Gossip.Stale = true

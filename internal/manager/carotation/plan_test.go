@@ -38,7 +38,7 @@ func TestPlan(t *testing.T) {
 		t.Errorf("without a rotation: %+v", got)
 	}
 	c := *st.View().Cluster()
-	c.RootCA.Next = &cluster.NextRoot{Cert: []byte("next"), Key: []byte("k"), Bridge: []byte("b")}
+	c.RootCA.Next = &cluster.NextRoot{Cert: []byte("next"), Key: []byte("k"), CrossSigned: []byte("b")}
 	apply(store.PutCluster(&c))
 	if got := plan(); got != nil {
 		t.Errorf("a node is left behind: %+v", got.RootCA)
@@ -47,7 +47,7 @@ func TestPlan(t *testing.T) {
 	b.Description = node("b", "next").Description
 	apply(store.Nodes.Update(&b))
 	got := plan()
-	if got == nil || string(got.RootCA.Cert) != "next" || got.RootCA.WorkerToken != "token of next" || string(got.RootCA.Bridge) != "b" || got.RootCA.Next != nil {
+	if got == nil || string(got.RootCA.Cert) != "next" || got.RootCA.WorkerToken != "token of next" || string(got.RootCA.CrossSigned) != "b" || got.RootCA.Next != nil {
 		t.Fatalf("%+v", got)
 	}
 	apply(store.PutCluster(got))

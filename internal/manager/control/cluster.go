@@ -291,13 +291,13 @@ func Bootstrap(f Founding) ([]store.Change, error) {
 		return nil, err
 	}
 	node := &cluster.Node{
-		ID:          f.NodeID,
-		Spec:        &swarm.NodeSpec{Annotations: swarm.Annotations{Labels: map[string]string{}}, Role: swarm.NodeRoleManager, Availability: avail},
-		Role:        swarm.NodeRoleManager,
-		Description: f.Description,
-		Reads:       store.Format, // also set by its session, but a rotation of the root may come first
-		Manager:     &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
-		Status:      cluster.NodeStatus{State: swarm.NodeStateUnknown},
+		ID:              f.NodeID,
+		Spec:            &swarm.NodeSpec{Annotations: swarm.Annotations{Labels: map[string]string{}}, Role: swarm.NodeRoleManager, Availability: avail},
+		Role:            swarm.NodeRoleManager,
+		Description:     f.Description,
+		SupportedFormat: store.Format, // also set by its session, but a rotation of the root may come first
+		Manager:         &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
+		Status:          cluster.NodeStatus{State: swarm.NodeStateUnknown},
 	}
 	ingress := swarmNetwork("ingress", "overlay", true)
 	if f.Ingress.IsValid() {

@@ -19,7 +19,7 @@ func (a *API) Remarks() (all []Remark) {
 				Do:   "'skep swarm leave --force' on that host, then join it anew",
 			})
 		}
-		if n.Manager != nil && n.Description != nil && max(n.Reads, store.FormatFirst) < store.Format {
+		if n.Manager != nil && n.Description != nil && max(n.SupportedFormat, store.FormatFirst) < store.Format {
 			all = append(all, Remark{
 				Text: fmt.Sprintf("manager %s runs an older skep than this one, and the swarm does without what that does not know", name),
 				Do:   "install this version there: 'skep install'",

@@ -51,31 +51,31 @@ func (a swarmObject) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluste
 	case bytes.Equal(pki.PublicKey(cert), pki.PublicKey(ca.Cert)):
 		return nil, invalid("Cannot update to a cert with an identical key")
 	case ca.Next != nil && bytes.Equal(cert, ca.Next.Cert):
-		ca.Next = &cluster.NextRoot{Cert: cert, Key: key, Bridge: ca.Next.Bridge}
+		ca.Next = &cluster.NextRoot{Cert: cert, Key: key, CrossSigned: ca.Next.CrossSigned}
 		return &ca, nil
 	}
-	bridge, err := a.bridge(ctx, want, &ca, root)
+	crossSigned, err := a.crossSign(ctx, want, &ca, root)
 	if err != nil {
 		return nil, err
 	}
-	ca.Next = &cluster.NextRoot{Cert: cert, Key: key, Bridge: pki.Bridges(bridge, ca.Bridge)}
+	ca.Next = &cluster.NextRoot{Cert: cert, Key: key, CrossSigned: pki.AddCrossSigned(crossSigned, ca.CrossSigned)}
 	return &ca, nil
 }
 
-// bridge returns the next root signed by the current one.
-func (a swarmObject) bridge(ctx context.Context, want swarm.CAConfig, ca *cluster.RootCA, next *pki.Root) ([]byte, error) {
+// crossSign returns the next root signed by the current one.
+func (a swarmObject) crossSign(ctx context.Context, want swarm.CAConfig, ca *cluster.RootCA, next *pki.Root) ([]byte, error) {
 	old, err := pki.ParseRoot(ca.Cert, ca.Key)
 	if err != nil {
 		return nil, err
 	}
 	if len(ca.Key) > 0 {
-		return old.Vouch(next)
+		return old.CrossSign(next)
 	}
-	bridge, err := pki.First(pki.Externals(want.ExternalCAs, old, a.Identity), func(e *pki.External) ([]byte, error) { return e.Vouch(ctx, next) })
+	crossSigned, err := pki.First(pki.Externals(want.ExternalCAs, old, a.Identity), func(e *pki.External) ([]byte, error) { return e.CrossSign(ctx, next) })
 	if err != nil {
 		return nil, invalid("unable to generate a cross-signed certificate for root rotation: %v", err)
 	}
-	return bridge, nil
+	return crossSigned, nil
 }
 
 // mayRotate returns an error if some nodes do not support a rotation.
@@ -84,7 +84,7 @@ func mayRotate(v store.View) error {
 		return errs.Unavailablef("rotating the root CA needs a newer skep on every manager")
 	}
 	for _, n := range v.Nodes() {
-		if n.Description != nil && n.Reads < store.FormatSecond {
+		if n.Description != nil && n.SupportedFormat < store.FormatSecond {
 			return errs.Unavailablef("node %s (%s) runs a skep that trusts the present root CA only: install this version there, or remove the node", n.ID, n.Description.Hostname)
 		}
 	}

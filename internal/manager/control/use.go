@@ -51,7 +51,7 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 func usedAddresses(v store.View, n *cluster.Network) map[netip.Addr]bool {
 	held, subnets := map[netip.Addr]bool{}, n.Subnets()
 	add := func(a netip.Addr) {
-		for _, a := range []netip.Addr{a, subnets.Sixth(a)} {
+		for _, a := range []netip.Addr{a, subnets.IPv6For(a)} {
 			if a.IsValid() {
 				held[a] = true
 			}

@@ -211,7 +211,7 @@ func (p *planner) network(n *cluster.Network) {
 			return
 		}
 	}
-	if n.Leased.Begun() { // wait until the plugin has released the addresses, or until LeasedFor
+	if n.Leased.HasSubnets() { // wait until the plugin has released the addresses, or until LeasedFor
 		if at := reconcile.After(n.UpdatedAt, LeasedFor, p.now); at.After(p.now) {
 			p.again = reconcile.Sooner(p.again, at)
 			return

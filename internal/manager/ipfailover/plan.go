@@ -56,7 +56,7 @@ func next(nodes []*cluster.Node, f netip.Prefix, silent map[string]bool, held ma
 	near := func(n *cluster.Node) bool { return f.Contains(n.DataAddr.Unmap()) }
 	var can []*cluster.Node
 	for _, n := range nodes {
-		if n.Ready() && !silent[n.ID] && n.Reads >= store.FormatSecond && (near(n) || !slices.ContainsFunc(nodes, near)) {
+		if n.Ready() && !silent[n.ID] && n.SupportedFormat >= store.FormatSecond && (near(n) || !slices.ContainsFunc(nodes, near)) {
 			can = append(can, n)
 		}
 	}

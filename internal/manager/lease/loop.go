@@ -156,7 +156,7 @@ func (l *Loop) ask(ctx context.Context, d ipam.Driver, v store.View, n *cluster.
 // other network has. The IPv6 subnet is assigned by the swarm, because its addresses are derived
 // from IPv4 addresses.
 func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network, next *cluster.Leased) error {
-	_, space, err := d.Spaces(ctx)
+	_, space, err := d.AddressSpaces(ctx)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 		var s ipam.Subnet
 		var got, rest []ipam.Lease
 		if wishes[i].Prefix.IsValid() {
-			s, got, err = d.Take(ctx, space, wishes[i])
+			s, got, err = d.Allocate(ctx, space, wishes[i])
 		} else {
 			s, got, rest, err = d.Choose(ctx, space, wishes[i], taken)
 		}
@@ -208,10 +208,10 @@ func wanted(n *cluster.Network) (all []ipam.Subnet) {
 		s := ipam.Subnet{Prefix: c.Subnet, Range: c.Range, Gateway: c.Gateway, Options: o.Driver.Options}
 		for _, a := range n.Reserved {
 			if c.Subnet.Contains(a) {
-				s.Kept = append(s.Kept, a)
+				s.Reserved = append(s.Reserved, a)
 			}
 		}
-		slices.SortFunc(s.Kept, netip.Addr.Compare)
+		slices.SortFunc(s.Reserved, netip.Addr.Compare)
 		all = append(all, s)
 	}
 	if len(all) == 0 {

@@ -38,7 +38,7 @@ type swarmOf struct {
 
 func newSwarm(t *testing.T, free ...string) *swarmOf {
 	g := &swarmOf{t: t, s: store.New(), dir: t.TempDir()}
-	g.phone = plugintest.GiveAddresses(t, g.dir, "phone", free...)
+	g.phone = plugintest.NewIPAM(t, g.dir, "phone", free...)
 	g.apply(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
 	g.lead()
 	t.Cleanup(func() { g.stop() })

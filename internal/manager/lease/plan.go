@@ -43,8 +43,8 @@ func Plan(v store.View, n *cluster.Network, rested bool) (o order) {
 	holders := usedAddresses(v, n)
 	switch {
 	case n.PendingDelete:
-		return order{end: l.Begun() && !inUse(v, n)}
-	case !l.Begun():
+		return order{end: l.HasSubnets() && !inUse(v, n)}
+	case !l.HasSubnets():
 		return order{begin: true}
 	case !n.Subnet.IsValid(): // package allocate reports why
 		return o
@@ -109,7 +109,7 @@ func inUse(v store.View, n *cluster.Network) bool {
 func requestedAddresses(v store.View, n *cluster.Network) (all []netip.Addr) {
 	add := func(a netip.Addr) {
 		if a.Is6() {
-			a = n.Subnets().Fourth(a)
+			a = n.Subnets().IPv4For(a)
 		}
 		if a.IsValid() && n.Subnets().Contains(a) && !slices.Contains(all, a) {
 			all = append(all, a)

@@ -85,7 +85,7 @@ func checkMeta(walDir string, force bool) error {
 		return nil
 	}
 	st, err := boltfile.Check(path)
-	if err == nil && st.Half && !force {
+	if err == nil && st.MetaDamaged && !force {
 		return fmt.Errorf("%s: one of its meta pages is damaged", path)
 	}
 	return err

@@ -144,7 +144,7 @@ type frozen struct {
 
 // Persist implements raft.FSMSnapshot.
 func (f frozen) Persist(sink raft.SnapshotSink) error {
-	defer f.measured.Took(counters.Snapshots, "", time.Now())
+	defer f.measured.Observe(counters.Snapshots, "", time.Now())
 	if err := f.Write(sink); err != nil {
 		sink.Cancel()
 		return err

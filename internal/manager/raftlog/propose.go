@@ -117,7 +117,7 @@ func (l *Log) Propose(ctx context.Context, changes ...store.Change) error {
 	if !l.IsLeader() {
 		return errs.ErrNotLeader
 	}
-	defer l.cfg.Measured.Took(counters.Writes, "", time.Now())
+	defer l.cfg.Measured.Observe(counters.Writes, "", time.Now())
 	entry, err := l.cfg.Store.Encode(store.Entry{At: time.Now(), Changes: changes})
 	if err != nil {
 		return err

@@ -169,7 +169,7 @@ func (r *rollout) restarts(last *cluster.Task) bool {
 // stuck reports whether a new task has waited for RoomTimeout and only fits on the node of the
 // task that it replaces.
 func (r *rollout) stuck(t *cluster.Task) bool {
-	if t.Status.State != cluster.StatePending || !t.Status.Instead {
+	if t.Status.State != cluster.StatePending || !t.Status.FitsIfReplaced {
 		return false
 	}
 	at := reconcile.After(t.CreatedAt, slot.RoomTimeout, r.now)

@@ -144,7 +144,7 @@ func (n *requirements) classObstacle(c *class) obstacle {
 		return platform
 	case cluster.MissingPermission(node.Description, n.gates) != "":
 		return forbidden
-	case node.Reads < n.reads:
+	case node.SupportedFormat < n.reads:
 		return older
 	}
 	return none

@@ -202,8 +202,8 @@ func (p *planner) place(g *group) {
 // explain writes the reason why a task waits.
 func (p *planner) explain(t *cluster.Task, why string, n *requirements) {
 	instead := p.fitsInstead(t, n)
-	if t.Status.Err != why || t.Status.Instead != instead {
-		p.todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: why, Instead: instead}))
+	if t.Status.Err != why || t.Status.FitsIfReplaced != instead {
+		p.todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: why, FitsIfReplaced: instead}))
 	}
 }
 

@@ -209,7 +209,7 @@ func (x *tx) task(c *Change) error {
 	if c.Op == OpCreate {
 		return x.createTask(old, c)
 	}
-	if err := current(c, old != nil, func() uint64 { return old.Wants }, "task"); err != nil {
+	if err := current(c, old != nil, func() uint64 { return old.DesiredVersion }, "task"); err != nil {
 		return err
 	}
 	if c.Op == OpDelete {
@@ -225,7 +225,7 @@ func (x *tx) task(c *Change) error {
 	}
 	n := *c.Task
 	n.Status, n.CreatedAt, n.Passed = old.Status, old.CreatedAt, old.Passed
-	n.Version, n.Wants, n.UpdatedAt = x.index, x.index, x.now
+	n.Version, n.DesiredVersion, n.UpdatedAt = x.index, x.index, x.now
 	if n.ServiceID != old.ServiceID || n.SpecVersion != old.SpecVersion {
 		if n.ServiceID != "" && !x.hasSpec(n.ServiceID, n.SpecVersion) {
 			return fmt.Errorf("task %s: %w", c.ID, errs.ErrStale)
@@ -251,7 +251,7 @@ func (x *tx) createTask(old *cluster.Task, c *Change) error {
 		// The service has changed or was deleted since the task was planned.
 		return fmt.Errorf("task %s: %w", c.ID, errs.ErrStale)
 	}
-	n.Version, n.Wants, n.CreatedAt, n.UpdatedAt = x.index, x.index, x.now, x.now
+	n.Version, n.DesiredVersion, n.CreatedAt, n.UpdatedAt = x.index, x.index, x.now, x.now
 	if n.Status.At.IsZero() {
 		n.Status.At = x.now
 	}

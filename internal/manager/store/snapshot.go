@@ -133,7 +133,7 @@ func (s *snapshotWriter) tasks(t *tables) {
 		if h, observed := t.loggedTaskStatuses.bt.Get(loggedStatus[cluster.Status]{id: o.ID}); observed {
 			w.Status = wireStatusOf(&h.logged)
 		}
-		w.Version, w.Wants, w.Created, w.Updated = o.Version, o.Wants, nanos(o.CreatedAt), nanos(o.UpdatedAt)
+		w.Version, w.DesiredVersion, w.Created, w.Updated = o.Version, o.DesiredVersion, nanos(o.CreatedAt), nanos(o.UpdatedAt)
 		s.put(record{Kind: KindTask, ID: packedID(o.ID), Task: w})
 		return s.err == nil
 	})

@@ -42,7 +42,7 @@ const (
 )
 
 // Change is one write. Expect is the version of the object that the writer has read, for tasks the
-// one in Wants. If the object has changed since, the whole entry fails with errs.ErrStale. Zero
+// one in DesiredVersion. If the object has changed since, the whole entry fails with errs.ErrStale. Zero
 // accepts any version.
 type Change struct {
 	Op     Op
@@ -79,7 +79,7 @@ func CreateTask(t *cluster.Task) Change {
 
 // UpdateTask writes all fields of a task except Status.
 func UpdateTask(t *cluster.Task) Change {
-	return Change{Op: OpUpdate, Kind: KindTask, ID: t.ID, Expect: t.Wants, Task: t}
+	return Change{Op: OpUpdate, Kind: KindTask, ID: t.ID, Expect: t.DesiredVersion, Task: t}
 }
 
 // SetStatus writes the status of a task. Statuses that go back and those of deleted tasks are
@@ -90,7 +90,7 @@ func SetStatus(taskID string, st cluster.Status) Change {
 
 // DeleteTask deletes a task.
 func DeleteTask(t *cluster.Task) Change {
-	return Change{Op: OpDelete, Kind: KindTask, ID: t.ID, Expect: t.Wants}
+	return Change{Op: OpDelete, Kind: KindTask, ID: t.ID, Expect: t.DesiredVersion}
 }
 
 // PutCluster writes the cluster object. The first call creates it.

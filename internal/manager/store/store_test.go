@@ -106,7 +106,7 @@ func TestStaleWritesAreRefused(t *testing.T) {
 	l.do(Services.Update(&n))
 	for what, c := range map[string]Change{
 		"update": Services.Update(old), "delete": Services.Delete(old),
-		"update of a task that is gone":  UpdateTask(&cluster.Task{ID: "gone", Wants: 3}),
+		"update of a task that is gone":  UpdateTask(&cluster.Task{ID: "gone", DesiredVersion: 3}),
 		"task of a service that is gone": CreateTask(task("t1", "nosuch", 1, 1)),
 	} {
 		if err := l.try(c); !errors.Is(err, errs.ErrStale) {
@@ -178,8 +178,8 @@ func TestStatusNeverGoesBack(t *testing.T) {
 	if l.View().Task("t1") != before {
 		t.Error("a status that says nothing new changed the task")
 	}
-	if before.Wants != 2 || before.Version != 3 {
-		t.Errorf("wants %d, version %d; want 2, 3", before.Wants, before.Version)
+	if before.DesiredVersion != 2 || before.Version != 3 {
+		t.Errorf("wants %d, version %d; want 2, 3", before.DesiredVersion, before.Version)
 	}
 	set(cluster.StateFailed)
 	set(cluster.StateOrphaned)

@@ -19,23 +19,23 @@ import (
 // wireTask is the encoded form of a task. Its id is in the change that contains it. The fields 12
 // to 15 are only in snapshots.
 type wireTask struct {
-	Service   packedID      `cbor:"1,keyasint"`
-	Spec      uint64        `cbor:"2,keyasint,omitempty"`
-	Slot      int           `cbor:"3,keyasint,omitempty"`
-	Node      *packedID     `cbor:"4,keyasint,omitempty"`
-	Desired   uint16        `cbor:"5,keyasint,omitempty"`
-	NotBefore int64         `cbor:"6,keyasint,omitempty"`
-	Networks  []wireNet     `cbor:"7,keyasint,omitempty"`
-	Iteration uint64        `cbor:"8,keyasint,omitempty"`
-	Attach    *wireAttach   `cbor:"9,keyasint,omitempty"`
-	Status    *wireStatus   `cbor:"10,keyasint,omitempty"`
-	Rejected  string        `cbor:"11,keyasint,omitempty"`
-	Version   uint64        `cbor:"12,keyasint,omitempty"`
-	Wants     uint64        `cbor:"13,keyasint,omitempty"`
-	Created   int64         `cbor:"14,keyasint,omitempty"`
-	Updated   int64         `cbor:"15,keyasint,omitempty"`
-	Generic   []wireGeneric `cbor:"16,keyasint,omitempty"` // since FormatSecond, like the volumes
-	Volumes   []packedID    `cbor:"17,keyasint,omitempty"`
+	Service        packedID      `cbor:"1,keyasint"`
+	Spec           uint64        `cbor:"2,keyasint,omitempty"`
+	Slot           int           `cbor:"3,keyasint,omitempty"`
+	Node           *packedID     `cbor:"4,keyasint,omitempty"`
+	Desired        uint16        `cbor:"5,keyasint,omitempty"`
+	NotBefore      int64         `cbor:"6,keyasint,omitempty"`
+	Networks       []wireNet     `cbor:"7,keyasint,omitempty"`
+	Iteration      uint64        `cbor:"8,keyasint,omitempty"`
+	Attach         *wireAttach   `cbor:"9,keyasint,omitempty"`
+	Status         *wireStatus   `cbor:"10,keyasint,omitempty"`
+	Rejected       string        `cbor:"11,keyasint,omitempty"`
+	Version        uint64        `cbor:"12,keyasint,omitempty"`
+	DesiredVersion uint64        `cbor:"13,keyasint,omitempty"`
+	Created        int64         `cbor:"14,keyasint,omitempty"`
+	Updated        int64         `cbor:"15,keyasint,omitempty"`
+	Generic        []wireGeneric `cbor:"16,keyasint,omitempty"` // since FormatSecond, like the volumes
+	Volumes        []packedID    `cbor:"17,keyasint,omitempty"`
 }
 
 // wireGeneric is a generic resource: named, or discrete with a count.
@@ -62,16 +62,16 @@ type wireAttach struct {
 }
 
 type wireStatus struct {
-	State     uint16     `cbor:"1,keyasint,omitempty"`
-	At        int64      `cbor:"2,keyasint,omitempty"`
-	Message   string     `cbor:"3,keyasint,omitempty"`
-	Err       string     `cbor:"4,keyasint,omitempty"`
-	Container *packedHex `cbor:"5,keyasint,omitempty"`
-	PID       int        `cbor:"6,keyasint,omitempty"`
-	ExitCode  int        `cbor:"7,keyasint,omitempty"`
-	Ports     []wirePort `cbor:"8,keyasint,omitempty"`
-	Serving   bool       `cbor:"9,keyasint,omitempty"`
-	Instead   bool       `cbor:"10,keyasint,omitempty"`
+	State          uint16     `cbor:"1,keyasint,omitempty"`
+	At             int64      `cbor:"2,keyasint,omitempty"`
+	Message        string     `cbor:"3,keyasint,omitempty"`
+	Err            string     `cbor:"4,keyasint,omitempty"`
+	Container      *packedHex `cbor:"5,keyasint,omitempty"`
+	PID            int        `cbor:"6,keyasint,omitempty"`
+	ExitCode       int        `cbor:"7,keyasint,omitempty"`
+	Ports          []wirePort `cbor:"8,keyasint,omitempty"`
+	Serving        bool       `cbor:"9,keyasint,omitempty"`
+	FitsIfReplaced bool       `cbor:"10,keyasint,omitempty"`
 }
 
 type wirePort struct {
@@ -115,7 +115,7 @@ func (w *wireTask) task(id string) (*cluster.Task, error) {
 	t := &cluster.Task{
 		ID: id, ServiceID: string(w.Service), SpecVersion: w.Spec, Slot: w.Slot, Desired: cluster.State(w.Desired),
 		NotBefore: instant(w.NotBefore), Iteration: w.Iteration, Rejected: w.Rejected,
-		Version: w.Version, Wants: w.Wants, CreatedAt: instant(w.Created), UpdatedAt: instant(w.Updated),
+		Version: w.Version, DesiredVersion: w.DesiredVersion, CreatedAt: instant(w.Created), UpdatedAt: instant(w.Updated),
 	}
 	if w.Slot < 0 {
 		return nil, errs.Invalidf("invalid slot %d in a task of the Raft log", w.Slot)
@@ -156,7 +156,7 @@ func (w *wireTask) task(id string) (*cluster.Task, error) {
 func wireStatusOf(s *cluster.Status) *wireStatus {
 	w := &wireStatus{
 		State: uint16(s.State), At: nanos(s.At), Message: s.Message, Err: s.Err,
-		PID: s.PID, ExitCode: s.ExitCode, Serving: s.Serving, Instead: s.Instead,
+		PID: s.PID, ExitCode: s.ExitCode, Serving: s.Serving, FitsIfReplaced: s.FitsIfReplaced,
 	}
 	if s.ContainerID != "" {
 		id := packedHex(s.ContainerID)
@@ -174,7 +174,7 @@ func wireStatusOf(s *cluster.Status) *wireStatus {
 func (w *wireStatus) status() cluster.Status {
 	s := cluster.Status{
 		State: cluster.State(w.State), At: instant(w.At), Message: w.Message, Err: w.Err,
-		PID: w.PID, ExitCode: w.ExitCode, Serving: w.Serving, Instead: w.Instead,
+		PID: w.PID, ExitCode: w.ExitCode, Serving: w.Serving, FitsIfReplaced: w.FitsIfReplaced,
 	}
 	if w.Container != nil {
 		s.ContainerID = string(*w.Container)

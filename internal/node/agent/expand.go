@@ -37,7 +37,7 @@ func (f *templateData) expand(s string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return t.Fill((*template.Task)(f))
+	return t.Expand((*template.Task)(f))
 }
 
 // env expands the values of variables.

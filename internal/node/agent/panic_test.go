@@ -15,7 +15,7 @@ func TestNullInSpec(t *testing.T) {
 	a.log = slog.New(slog.DiscardHandler)
 	r.task.Spec.ContainerSpec.Ulimits = []*container.Ulimit{nil}
 	out := r.doWithRecover(t.Context(), prepare) // an agent without an engine panics
-	if out.err == nil || !strings.Contains(out.err.Error(), "met a defect of the node's daemon") || temporary(out.err) {
+	if out.err == nil || !strings.Contains(out.err.Error(), "caused an internal error in the daemon of the node") || temporary(out.err) {
 		t.Errorf("%+v", out)
 	}
 }

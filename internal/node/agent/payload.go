@@ -241,7 +241,7 @@ func (a *Agent) expandPayload(t *cluster.WantedTask, provided map[string][]byte,
 	if err != nil {
 		return nil, err
 	}
-	out, err := text.Fill((*template.Task)(f))
+	out, err := text.Expand((*template.Task)(f))
 	return []byte(out), err
 }
 

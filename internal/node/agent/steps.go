@@ -515,7 +515,7 @@ func (r *stepRun) doWithRecover(ctx context.Context, s step) (out outcome) {
 	defer func() {
 		if p := recover(); p != nil {
 			r.a.log.Error("a step panicked", "task", r.task.ID, "err", p, "stack", string(debug.Stack()))
-			out = outcome{err: errs.Invalidf("the task met a defect of the node's daemon, which its log tells of: %v", p)}
+			out = outcome{err: errs.Invalidf("the task caused an internal error in the daemon of the node, which its log tells of: %v", p)}
 		}
 	}()
 	return r.do(ctx, s)

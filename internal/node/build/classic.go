@@ -70,7 +70,7 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 		}
 		files := contextFiles{plain, dir}
 		opt.LocalMounts = map[string]fsutil.FS{"context": files, "dockerfile": dockerfileIn{files, r.Dockerfile, told.forBuildKit(text)}}
-		inParcels, err := filebatch.Offer(opt.LocalMounts)
+		inParcels, err := filebatch.NewProvider(opt.LocalMounts)
 		if err != nil {
 			return err
 		}

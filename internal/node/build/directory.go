@@ -97,7 +97,7 @@ func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.Immutab
 	}
 	called, cancel := context.WithCancel(metadata.NewOutgoingContext(c.Context(ctx), d.requestMetadata()))
 	defer cancel()
-	stream, end, err := filebatch.Ask(called, c)
+	stream, end, err := filebatch.Open(called, c)
 	if err != nil {
 		return nil, err
 	}

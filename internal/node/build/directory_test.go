@@ -48,7 +48,7 @@ func TestDirectoriesAreKept(t *testing.T) {
 				Exports: []client.ExportEntry{{Type: client.ExporterLocal, OutputDir: to}},
 			}
 			if way == "filebatch" {
-				files, err := filebatch.Offer(opt.LocalMounts)
+				files, err := filebatch.NewProvider(opt.LocalMounts)
 				if err != nil {
 					return err
 				}

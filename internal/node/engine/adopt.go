@@ -67,7 +67,7 @@ func (e *Engine) adopt(ctx context.Context) error {
 	for _, rec := range recs {
 		needed[rec.ID] = rec.Snapshot
 	}
-	if err := d.storage.Layers.Settle(ctx, needed); err != nil {
+	if err := d.storage.Layers.ResumeGC(ctx, needed); err != nil {
 		d.log.Error("layers of containers may be missing", "err", err)
 	}
 	for _, then := range after {
@@ -277,7 +277,7 @@ func (r *run) setState(st *taskapi.StateResponse) {
 		status = container.StatePaused
 	}
 	rec := c.View()
-	paused := status == container.StatePaused && rec.State.Borrowed
+	paused := status == container.StatePaused && rec.State.PausedForCommit
 	if rec.State.Pid != int(st.Pid) || rec.State.Status != status {
 		c.updateState(func(rec *record.Record) {
 			if c.run != r || !rec.State.Running() {

@@ -349,7 +349,7 @@ func TestSweep(t *testing.T) {
 	ctx := r.deps.namespaced(t.Context())
 	ours, theirs := strings.Repeat("a", 64), strings.Repeat("b", 64)
 	for key, owner := range map[string]string{ours: r.cfg.DataRoot, theirs: "/elsewhere"} {
-		r.must(r.Layers().Make(ctx, owner, key, parent))
+		r.must(r.Layers().CreateLayer(ctx, owner, key, parent))
 	}
 	r.must(os.MkdirAll(r.deps.bundles.Dir(ours)+"/rootfs", 0o755))
 	r.reopen(nil)

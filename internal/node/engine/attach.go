@@ -190,7 +190,7 @@ var ErrSlow = backlog.ErrSlow
 func newAttachment(ctx context.Context, c *Container, process process, exits uint64) (*attachment, error) {
 	a := &attachment{c: c, process: process, exits: exits}
 	conn, err := stdio.Attach(ctx, c.deps.bundles.Output(c.View()).Socket)
-	if stdio.Over(err) {
+	if stdio.IsClosed(err) {
 		a.output = io.NopCloser(strings.NewReader(""))
 		return a, nil
 	}
@@ -200,7 +200,7 @@ func newAttachment(ctx context.Context, c *Container, process process, exits uin
 	// The output is read from now on, though the client may be busy with the log for long.
 	b := backlog.New(backlog.Config{
 		Memory: maxInMemory, Disk: maxOnDisk, Dir: c.deps.records.Dir(c.ID), StallTimeout: maxStall,
-		Over: func() <-chan struct{} { return c.processExit(exits) },
+		SourceExited: func() <-chan struct{} { return c.processExit(exits) },
 	})
 	context.AfterFunc(ctx, func() { _ = conn.Close(); _ = b.Close() })
 	go func() {

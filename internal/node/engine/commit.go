@@ -31,7 +31,7 @@ type CommitOptions struct {
 
 // Changes returns what a container has changed of its image's files.
 func (e *Engine) Changes(ctx context.Context, ref string) (list []container.FilesystemChange, err error) {
-	defer e.deps.measured.Took(counters.Containers, "changes", time.Now())
+	defer e.deps.measured.Observe(counters.Containers, "changes", time.Now())
 	c, err := e.find(ref)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (e *Engine) Changes(ctx context.Context, ref string) (list []container.File
 
 // Commit creates an image from a container and returns its id.
 func (e *Engine) Commit(ctx context.Context, ref string, opts CommitOptions) (id string, err error) {
-	defer e.deps.measured.Took(counters.Containers, "commit", time.Now())
+	defer e.deps.measured.Observe(counters.Containers, "commit", time.Now())
 	c, err := e.find(ref)
 	if err != nil {
 		return "", err
@@ -123,12 +123,12 @@ func (c *Container) pauseForCommit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = c.Update(func(r *record.Record) { r.State.Borrowed = true })
+	err = c.Update(func(r *record.Record) { r.State.PausedForCommit = true })
 	if err == nil {
 		err = p.pause(ctx)
 	}
 	if err != nil {
-		c.updateState(func(r *record.Record) { r.State.Borrowed = false })
+		c.updateState(func(r *record.Record) { r.State.PausedForCommit = false })
 		return err
 	}
 	err = c.Update(func(r *record.Record) {

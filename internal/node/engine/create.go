@@ -29,7 +29,7 @@ import (
 // Create creates a container and does not start it.
 func (e *Engine) Create(ctx context.Context, req CreateRequest) (container.CreateResponse, error) {
 	d := e.deps
-	defer d.measured.Took(counters.Containers, "create", time.Now())
+	defer d.measured.Observe(counters.Containers, "create", time.Now())
 	resp := container.CreateResponse{Warnings: []string{}}
 	if req.Request.Config == nil {
 		return resp, errs.Invalidf("config cannot be empty in order to create a container")

@@ -157,9 +157,9 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 // a probe each second on a hundred containers would keep it busy.
 func (h healthCheck) handle(res container.HealthcheckResult) {
 	c, d := h.run.c, h.run.c.deps
-	d.measured.Happened(counters.HealthChecks)
+	d.measured.Inc(counters.HealthChecks)
 	if res.ExitCode != 0 {
-		d.measured.Happened(counters.HealthChecksFailed)
+		d.measured.Inc(counters.HealthChecksFailed)
 	}
 	was, is := h.record(res)
 	if was != is {

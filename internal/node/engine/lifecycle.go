@@ -250,7 +250,7 @@ func (c *Container) resume(ctx context.Context) error {
 		return err
 	}
 	c.updateState(func(r *record.Record) {
-		r.State.Borrowed = false
+		r.State.PausedForCommit = false
 		if r.State.Status == container.StatePaused {
 			r.State.Status = container.StateRunning
 		}

@@ -21,7 +21,7 @@ func (e *Engine) unpackPrograms() (err error) {
 		return err
 	}
 	p := e.programs
-	if e.cfg.Host.Users.Own() && !p.MapsUsers() {
+	if e.cfg.Host.Users.Remapped() && !p.MapsUsers() {
 		return errs.Invalidf("--userns-remap: %s has version %s, which cannot map the owners of files; a newer runc can, or a released skep, which has one inside", p.Runc, p.RuncVersion)
 	}
 	if len(p.Missing) > 0 {

@@ -46,8 +46,8 @@ type Host struct {
 	Capabilities map[string]bool
 	OOMScore     int  // the daemon's oom_score_adj; a lower one needs CAP_SYS_RESOURCE
 	Journal      bool // journald is available
-	// ReadonlyTrees is true if the kernel supports recursive read-only mounts.
-	ReadonlyTrees bool
+	// RecursiveReadOnly is true if the kernel supports recursive read-only mounts.
+	RecursiveReadOnly bool
 
 	// Users is the id mapping of containers, except those that ask for the host's user namespace.
 	Users Users
@@ -87,7 +87,7 @@ func Read(log *slog.Logger) Host {
 		h.Capabilities[c] = true
 	}
 	h.OnlineCPUs, h.MemoryNodes = online("cpu"), online("node")
-	h.ReadonlyTrees = !errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS)
+	h.RecursiveReadOnly = !errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS)
 	if data, err := os.ReadFile("/proc/self/oom_score_adj"); err == nil {
 		h.OOMScore, _ = strconv.Atoi(strings.TrimSpace(string(data)))
 	}
@@ -102,14 +102,14 @@ func online(kind string) string {
 // RaisesLimits reports whether the daemon may give containers higher resource limits than its own.
 func (h Host) RaisesLimits() bool { return h.Capabilities["CAP_SYS_RESOURCE"] }
 
-// CountsSwap reports whether this kernel can limit swap by cgroup.
-func (h Host) CountsSwap() bool {
+// HasSwapLimit reports whether this kernel can limit swap by cgroup.
+func (h Host) HasSwapLimit() bool {
 	return h.Unified || unix.Access(h.Cgroups+"/memory/memory.memsw.limit_in_bytes", unix.F_OK) == nil
 }
 
-// WeighsIO reports whether cgroups support block I/O weights. It looks at child cgroups, because the root
+// HasIOWeight reports whether cgroups support block I/O weights. It looks at child cgroups, because the root
 // cgroup has no weight.
-func (h Host) WeighsIO() bool {
+func (h Host) HasIOWeight() bool {
 	pattern := "blkio/*/blkio*.weight"
 	if h.Unified {
 		pattern = "*/io*.weight"

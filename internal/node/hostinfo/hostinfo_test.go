@@ -15,7 +15,7 @@ func TestRead(t *testing.T) {
 	if h.CPUs < 1 || h.Memory < 1<<20 || h.Hostname == "" || h.Kernel == "" || h.Machine == "" || h.OS == "" {
 		t.Errorf("%+v", h)
 	}
-	if (Host{Cgroups: "/none"}).CountsSwap() || !(Host{Unified: true}).CountsSwap() {
+	if (Host{Cgroups: "/none"}).HasSwapLimit() || !(Host{Unified: true}).HasSwapLimit() {
 		t.Error("swap is counted with cgroups v2, and where v1 says so")
 	}
 }

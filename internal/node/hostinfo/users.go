@@ -113,8 +113,8 @@ func ensureRemapUser() error {
 	return nil
 }
 
-// Own reports whether the ids of containers are remapped.
-func (u Users) Own() bool { return !u.Empty() }
+// Remapped reports whether the ids of containers are remapped.
+func (u Users) Remapped() bool { return !u.Empty() }
 
 // Start starts a process in a new user namespace with this mapping, which owns the other new namespaces in
 // flags. The process stops before its first instruction and only exists so that its namespaces can be opened.

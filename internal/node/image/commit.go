@@ -74,7 +74,7 @@ func (s *Store) Commit(ctx context.Context, req CommitRequest) (id string, err e
 	if err := s.setParent(ctx, m.id, parent.id.String()); err != nil {
 		return "", err
 	}
-	s.Made(m.id.String())
+	s.PublishCreated(m.id.String())
 	if name != "" {
 		s.event(events.ActionTag, m.id.String(), familiar, nil)
 	}

@@ -114,7 +114,7 @@ func (s *Store) Usage(ctx context.Context) (*image.DiskUsage, error) {
 
 // filter converts the API's filters to a function that selects images and the names to show.
 func (s *Store) filter(ctx context.Context, f filters.Filters) (func(*entry) (tags, digests []string, ok bool), error) {
-	tests := []func(*entry) bool{func(e *entry) bool { return filters.Pruned(f, e.config.Config.Labels) }}
+	tests := []func(*entry) bool{func(e *entry) bool { return filters.MatchesPrune(f, e.config.Config.Labels) }}
 	var patterns []string
 	for key, values := range f {
 		for v := range values {
@@ -174,7 +174,7 @@ func (s *Store) test(ctx context.Context, key, v string) (func(*entry) bool, err
 		}
 		return func(e *entry) bool { return e.created().After(f.created()) }, nil
 	case "until":
-		t, ok := filters.Moment(v, time.Now())
+		t, ok := filters.ParseTime(v, time.Now())
 		if !ok {
 			return nil, errs.Invalidf("invalid filter 'until=[%s]'", v)
 		}

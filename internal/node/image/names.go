@@ -19,7 +19,7 @@ import (
 
 // Tag adds a name to an image.
 func (s *Store) Tag(ctx context.Context, ref, target string) error {
-	defer s.measured.Took(counters.Images, "tag", time.Now())
+	defer s.measured.Observe(counters.Images, "tag", time.Now())
 	ctx = s.space(ctx)
 	named, err := parseTarget(target)
 	if err != nil {

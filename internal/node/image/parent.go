@@ -21,12 +21,12 @@ func (s *Store) setParent(ctx context.Context, id digest.Digest, parent string) 
 	return err
 }
 
-// Made publishes the event of a new image that was built.
-func (s *Store) Made(id string) { s.event(events.ActionCreate, id, id, nil) }
+// PublishCreated publishes the event of a new image that was built.
+func (s *Store) PublishCreated(id string) { s.event(events.ActionCreate, id, id, nil) }
 
-// Inherit sets the parent of a built image: the image with the longest history that is the
+// SetParent sets the parent of a built image: the image with the longest history that is the
 // beginning of the built image's history.
-func (s *Store) Inherit(ctx context.Context, id string) error {
+func (s *Store) SetParent(ctx context.Context, id string) error {
 	ctx = s.space(ctx)
 	all, err := s.index.entries(ctx)
 	if err != nil {

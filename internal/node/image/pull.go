@@ -40,7 +40,7 @@ func checkNotShipped(ctx context.Context, s *Store, named reference.Named) error
 // Pull fetches an image from its registry. A nil platform stands for this host's. Errors have
 // Docker's messages.
 func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {
-	defer s.measured.Took(counters.Images, "pull", time.Now())
+	defer s.measured.Observe(counters.Images, "pull", time.Now())
 	ctx = s.space(ctx)
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 // the error is a conflict with Docker's message. With force, the image of a stopped container loses
 // its names.
 func (s *Store) Remove(ctx context.Context, ref string, force, prune bool) ([]image.DeleteResponse, error) {
-	defer s.measured.Took(counters.Images, "delete", time.Now())
+	defer s.measured.Observe(counters.Images, "delete", time.Now())
 	ctx = s.space(ctx)
 	if err := s.nameLock.LockContext(ctx); err != nil {
 		return nil, err

@@ -71,7 +71,7 @@ func attachBridge(l *link.Host, r *hostnet.Network, ep *endpoint, ns netns.NsHan
 	}
 	index := bridge.Attrs().Index
 	port, err := l.Plug(link.Pair{Name: ep.HostLink, Inside: ep.IfName, Bridge: index, MTU: r.MTU, MAC: mac,
-		Addrs: ep.allAddrs(), Apart: !r.ICC}, ns)
+		Addrs: ep.allAddrs(), Isolated: !r.ICC}, ns)
 	if err == nil {
 		err = routeVia(ns, ep, gateways)
 	}
@@ -134,7 +134,7 @@ func (k *kernel) detachOverlay(ctx context.Context, s *sandbox, ep *endpoint) er
 // macs returns the MAC address of an endpoint in a network of the swarm, and the one that others use. chosen
 // reports that they differ, because a user has chosen the address.
 func (ep *endpoint) macs() (m firewall.MACs, chosen bool) {
-	m.Shown = link.Hardware(ep.Addr.Addr())
+	m.Shown = link.MACFor(ep.Addr.Addr())
 	m.Own, _ = net.ParseMAC(ep.MAC)
 	return m, ep.Kind == hostnet.DriverOverlay && m.Own != nil && ep.MAC != m.Shown.String()
 }

@@ -276,8 +276,8 @@ func TestNoRules(t *testing.T) {
 func loopback(t *testing.T, h *testHost, sb *Sandbox) {
 	t.Helper()
 	got, own, host := receivedUDP(t, h.ns), sb.Endpoints[0].Addr.Addr(), sb.Endpoints[0].Gateway
-	frame(t, sb.NetNS, own, netip.MustParseAddr("127.0.0.1"), link.Hardware(host), "to 127.0.0.1")
-	frame(t, sb.NetNS, own, host, link.Hardware(host), "to the bridge")
+	frame(t, sb.NetNS, own, netip.MustParseAddr("127.0.0.1"), link.MACFor(host), "to 127.0.0.1")
+	frame(t, sb.NetNS, own, host, link.MACFor(host), "to the bridge")
 	select {
 	case text := <-got:
 		if text != "to the bridge" {

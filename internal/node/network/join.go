@@ -25,7 +25,7 @@ import (
 // Join creates the sandbox of a container that is about to start. It is idempotent: an existing sandbox
 // is returned unchanged.
 func (m *Manager) Join(ctx context.Context, req SandboxRequest) (*Sandbox, error) {
-	defer m.cfg.Measured.Took(counters.Networks, "allocate", time.Now())
+	defer m.cfg.Measured.Observe(counters.Networks, "allocate", time.Now())
 	unlock, err := m.locks.Lock(ctx, req.ContainerID)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (m *Manager) Join(ctx context.Context, req SandboxRequest) (*Sandbox, error
 // Leave deletes a container's sandbox and releases its addresses and ports. It is idempotent. What
 // could not be deleted stays on record, and the next Leave or the next daemon tries it again.
 func (m *Manager) Leave(ctx context.Context, containerID string) error {
-	defer m.cfg.Measured.Took(counters.Networks, "release", time.Now())
+	defer m.cfg.Measured.Observe(counters.Networks, "release", time.Now())
 	unlock, err := m.locks.Lock(ctx, containerID)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (m *Manager) Leave(ctx context.Context, containerID string) error {
 
 // Connect connects a running container to another network.
 func (m *Manager) Connect(ctx context.Context, containerID string, er EndpointRequest) (*Endpoint, error) {
-	defer m.cfg.Measured.Took(counters.Networks, "connect", time.Now())
+	defer m.cfg.Measured.Observe(counters.Networks, "connect", time.Now())
 	unlock, err := m.locks.Lock(ctx, containerID)
 	if err != nil {
 		return nil, err

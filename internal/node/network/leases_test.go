@@ -21,7 +21,7 @@ import (
 func newLeasingHost(t *testing.T, free ...string) (*testHost, *plugintest.Addresses) {
 	t.Helper()
 	world, dir := newOutside(t), t.TempDir()
-	phone := plugintest.GiveAddresses(t, dir, "phone", free...)
+	phone := plugintest.NewIPAM(t, dir, "phone", free...)
 	h := newHostIn(t, world, hostAddr)
 	h.stop()
 	h.tune = func(c *Config) { c.Plugins = plugins.New(plugins.Dirs{Sockets: dir}) }

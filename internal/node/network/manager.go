@@ -94,7 +94,7 @@ func (m *Manager) connect() (err error) {
 	m.firewall = firewall.New(m.id.firewallConfig(m.host, *cfg))
 	m.underlay = underlay.New(underlay.Config{NS: m.host, Links: m.links, Suffix: m.id.suffix, Log: log})
 	published := &ports{cfg: cfg, log: log, store: m.store, firewall: m.firewall, sockets: hostport.New(m.host, cfg.NoRules, m.firewall.Target),
-		flows: keylock.NewBatcher(endMatching(conntrack.On(m.host))), ipv6: hostport.Six(m.host), next: firstEphemeral}
+		flows: keylock.NewBatcher(endMatching(conntrack.On(m.host))), ipv6: hostport.HasIPv6(m.host), next: firstEphemeral}
 	m.overlay, err = overlay.New(overlay.Config{Log: log, Health: cfg.Health, Dir: filepath.Join(cfg.ExecDir, "overlay"), DataAddr: m.dataAddr, NodeID: cfg.NodeID,
 		LocalBridges: localBridges(cfg.Bridge), Suffix: m.id.suffix, NoRules: cfg.NoRules, NoEgressHook: cfg.NoEgressHook, Ports: published.sockets,
 		Links: m.links, Tunnelled: func() bool { _, open := m.underlay.InKernel(); return open }})
@@ -197,7 +197,7 @@ func (m *Manager) LookAtFirewall() {
 	if r := m.store.network(network.NetworkBridge); r != nil {
 		bridge = r.Link
 	}
-	m.cfg.Health.Only(health.FirewallDrops, m.firewall.Drops(bridge))
+	m.cfg.Health.Replace(health.FirewallDrops, m.firewall.Drops(bridge))
 }
 
 // firewallInterval is how often the rules of other programs are read.

@@ -196,7 +196,7 @@ func newSwarmEndpoint(s *sandbox, n *overlay.Network, er EndpointRequest) (*endp
 	if !er.Addr.Is4() || !n.Subnets().Contains(er.Addr) {
 		return nil, errs.Invalidf("network %s: %s is not an address that the swarm assigned", n.Name, er.Addr)
 	}
-	addr6 := n.Subnets().Sixth(er.Addr)
+	addr6 := n.Subnets().IPv6For(er.Addr)
 	if er.Addr6.IsValid() && er.Addr6 != addr6 {
 		return nil, errs.Invalidf("network %s: the IPv6 address that belongs to %s is %s, not %s", n.Name, er.Addr, addr6, er.Addr6)
 	}
@@ -204,7 +204,7 @@ func newSwarmEndpoint(s *sandbox, n *overlay.Network, er EndpointRequest) (*endp
 	if err != nil {
 		return nil, err
 	}
-	mac := link.Hardware(er.Addr)
+	mac := link.MACFor(er.Addr)
 	if !derivedMAC(er.MAC, n.Subnets()) {
 		if mac, err = parseMAC(er.MAC); err != nil {
 			return nil, err

@@ -13,7 +13,7 @@ import (
 // filter converts the API's filters to a predicate. The values of one key are alternatives, except those of
 // label and label!, which are evaluated together.
 func (s *Store) filter(f filters.Filters, known ...string) (func(record) bool, error) {
-	tests := []func(record) bool{func(r record) bool { return filters.Pruned(f, r.Labels) }}
+	tests := []func(record) bool{func(r record) bool { return filters.MatchesPrune(f, r.Labels) }}
 	for key, values := range f {
 		if !slices.Contains(known, key) {
 			return nil, errs.Invalidf("invalid filter '%s'", key)

@@ -108,7 +108,7 @@ func (w *monitor) see(v store.View) {
 func digest(v store.View) uint64 {
 	h := fnv.New64a()
 	for _, t := range v.Tasks() {
-		fmt.Fprintln(h, t.ID, t.Wants, t.NodeID, t.Desired)
+		fmt.Fprintln(h, t.ID, t.DesiredVersion, t.NodeID, t.Desired)
 	}
 	for _, s := range v.Services() {
 		fmt.Fprintln(h, s.ID, s.Version)

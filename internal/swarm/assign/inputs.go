@@ -26,7 +26,7 @@ type hostInputs cluster.Host
 
 // endpointInputs are the inputs of a task in a network.
 type endpointInputs struct {
-	wants    uint64 // cluster.Task.Wants
+	desired  uint64 // cluster.Task.DesiredVersion
 	service  uint64 // version of the service's spec
 	dataAddr netip.Addr
 	offset   uint16 // cluster.Node.PortOffset
@@ -45,7 +45,7 @@ type networkInputs struct {
 
 // taskInputs are the inputs of a task on its node.
 type taskInputs struct {
-	wants   uint64 // cluster.Task.Wants
+	desired uint64 // cluster.Task.DesiredVersion
 	service uint64 // version of the service's spec
 	cluster uint64 // version of the swarm
 	auth    string // credentials for the registry

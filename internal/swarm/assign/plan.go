@@ -210,7 +210,7 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 		version = svc.SpecVersion
 	}
 	serving := serves(t, node)
-	put(set, key{cluster.ItemEndpoint, n.ID + "/" + t.ID}, endpointInputs{t.Wants, version, node.DataAddr, node.PortOffset, serving}, w.body(func() any {
+	put(set, key{cluster.ItemEndpoint, n.ID + "/" + t.ID}, endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, serving}, w.body(func() any {
 		e := &cluster.Endpoint{
 			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: at.Addr,
 			ServiceID: t.ServiceID, Serving: serving, PortOffset: node.PortOffset,
@@ -403,7 +403,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		w.held[t.NodeID] = true
 	}
 	svc, c := w.v.Service(t.ServiceID), w.v.Cluster()
-	in := taskInputs{wants: t.Wants, held: held}
+	in := taskInputs{desired: t.DesiredVersion, held: held}
 	if svc != nil {
 		in.service, in.auth = svc.SpecVersion, svc.AuthOf(t.SpecVersion)
 	}

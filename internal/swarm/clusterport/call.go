@@ -28,7 +28,7 @@ type Call struct {
 	Message int           // bytes of the largest message
 	Field   int           // bytes of the longest string in a message
 	Count   int           // elements of the longest list in a message
-	Pace    limits.Pace   // rate limit for each node or address; see weight
+	Pace    limits.Rate   // rate limit for each node or address; see weight
 	Within  time.Duration // timeout of the call, or of the first message of a stream
 	Writes  bool          // writes to the log
 	Do      Handler

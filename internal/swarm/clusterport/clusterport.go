@@ -70,8 +70,8 @@ type Guard struct {
 func New(lis net.Listener, id *pki.Identity, guard Guard, log *slog.Logger) *Port {
 	p := &Port{
 		lis: lis, cfg: id.ServerTLS(), guard: guard, id: id, closed: make(chan struct{}), log: log,
-		handshakes: limits.ConnLimit{Most: maxHandshakes}, unauthenticated: limits.ConnLimit{Most: maxUnauthenticated},
-		nodes: limits.ConnLimit{Share: maxNodeConns}, rafts: limits.ConnLimit{Share: maxRaftConns}, raftConns: map[*admitted]bool{},
+		handshakes: limits.ConnLimit{Max: maxHandshakes}, unauthenticated: limits.ConnLimit{Max: maxUnauthenticated},
+		nodes: limits.ConnLimit{PerClient: maxNodeConns}, rafts: limits.ConnLimit{PerClient: maxRaftConns}, raftConns: map[*admitted]bool{},
 	}
 	for who := range p.calls {
 		p.calls[who] = newSubListener(p)

@@ -31,7 +31,7 @@ type Service struct {
 	id    *pki.Identity
 	role  RoleOf
 	log   *slog.Logger
-	paces limits.Paces
+	paces limits.RateLimiter
 
 	mu   sync.Mutex
 	open map[string]int // open calls of each node

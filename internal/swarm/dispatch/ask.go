@@ -39,7 +39,7 @@ func (c *Client) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 
 // JoinRaft asks the leader to add this node to the Raft group with the address addr.
 func (c *Client) JoinRaft(ctx context.Context, addr string) error {
-	return c.Call(ctx, "Join", &JoinRequest{Addr: addr, Reads: store.Format, Run: c.ClientConfig.Run}, new(empty))
+	return c.Call(ctx, "Join", &JoinRequest{Addr: addr, SupportedFormat: store.Format, Run: c.ClientConfig.Run}, new(empty))
 }
 
 // Leave announces that this node leaves the swarm.

@@ -108,7 +108,7 @@ func (s *Server) sign(ctx context.Context, csr []byte, nodeID string, role swarm
 	if c == nil {
 		return nil, ErrNoLeader
 	}
-	signing, key, bridge := c.RootCA.Signing()
+	signing, key, crossSigned := c.RootCA.Signing()
 	root, err := pki.ParseRoot(signing, key)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func (s *Server) sign(ctx context.Context, csr []byte, nodeID string, role swarm
 	if err != nil {
 		return nil, err
 	}
-	return &IssueReply{NodeID: nodeID, ClusterID: c.ID, Cert: append(cert, bridge...), Role: role}, nil
+	return &IssueReply{NodeID: nodeID, ClusterID: c.ID, Cert: append(cert, crossSigned...), Role: role}, nil
 }
 
 // join adds a node with a manager's certificate to the Raft group, after it has answered at the
@@ -140,7 +140,7 @@ func (s *Server) join(ctx context.Context, caller clusterport.Caller, in *JoinRe
 	if n == nil || n.Spec.Role != swarm.NodeRoleManager {
 		return nil, errs.Deniedf("node %s is not to be a manager", caller.NodeID)
 	}
-	if err := cmp.Or(checkAddr(in.Addr), readsState(s.Store.View(), in.Reads)); err != nil {
+	if err := cmp.Or(checkAddr(in.Addr), readsState(s.Store.View(), in.SupportedFormat)); err != nil {
 		return nil, err
 	}
 	if err := s.checkReachable(ctx, caller.NodeID, in.Addr); err != nil {

@@ -44,14 +44,14 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 	run := l.nodes[n.ID].recorded(time.Now())
 	same := func(n *cluster.Node) bool {
-		return n.Reads == sess.reads && n.Run == run && n.PortOffset == uint16(sess.offset.Load())
+		return n.SupportedFormat == sess.reads && n.Run == run && n.PortOffset == uint16(sess.offset.Load())
 	}
 	if same(n) || l.srv.Store.View().Format() < store.FormatSecond {
 		return
 	}
 	l.writer.node(n.ID, func(n *cluster.Node) bool {
 		changed := noteCertificate(n, sess) || !same(n)
-		n.Reads, n.Run, n.PortOffset = sess.reads, run, uint16(sess.offset.Load())
+		n.SupportedFormat, n.Run, n.PortOffset = sess.reads, run, uint16(sess.offset.Load())
 		return changed
 	})
 }

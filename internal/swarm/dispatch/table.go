@@ -13,7 +13,7 @@ import (
 // all nodes are written.
 func (s *Server) table() []*clusterport.Call {
 	const kb = 1 << 10
-	often, seldom := limits.Pace{Each: 100, Burst: 2000}, limits.Pace{Each: 20, Burst: 200}
+	often, seldom := limits.Rate{PerSecond: 100, Burst: 2000}, limits.Rate{PerSecond: 20, Burst: 200}
 	return []*clusterport.Call{
 		{Name: "Issue", Access: clusterport.AnyHost, Message: 8 * kb, Field: 4 * kb, Pace: seldom, Within: 15 * time.Second, Writes: true, Do: clusterport.Unary(s.issue)},
 		{Name: "Session", Access: clusterport.Nodes, Message: 128 * kb, Field: maxText, Count: 4096, Pace: often, Within: helloTimeout, Writes: true, Do: clusterport.Stream(s.serveSession)},

@@ -32,9 +32,9 @@ type Hello struct {
 	// the remote address of the connection is used.
 	Addr     netip.Addr
 	DataAddr netip.Addr
-	// Reads is the newest format of the replicated state that the node reads as a manager. Zero
+	// SupportedFormat is the newest format of the replicated state that the node reads as a manager. Zero
 	// means the first format.
-	Reads uint32
+	SupportedFormat uint32 `json:"Reads"`
 	// ESP is described in cluster.Node.
 	ESP []byte `cbor:",omitempty"`
 	// PortOffset is described in cluster.Node.
@@ -155,9 +155,9 @@ type IssueReply struct {
 // JoinRequest asks the leader to add the caller to the Raft group. The caller has a manager's
 // certificate.
 type JoinRequest struct {
-	Addr  string
-	Reads uint32 // see Hello
-	Run   string `cbor:",omitempty"` // see Hello
+	Addr            string
+	SupportedFormat uint32 `json:"Reads"`      // see Hello
+	Run             string `cbor:",omitempty"` // see Hello
 }
 
 // leaveRequest announces that the caller leaves the swarm, or that its host shuts down.

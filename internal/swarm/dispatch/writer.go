@@ -132,7 +132,7 @@ func (w *writer) flushStatuses(ctx context.Context, statuses map[string]cluster.
 			return err
 		}
 		for _, created := range started {
-			w.measured.Took(counters.Scheduling, "", created)
+			w.measured.Observe(counters.Scheduling, "", created)
 		}
 		for _, c := range changes[:n] {
 			delete(statuses, c.ID)

@@ -53,7 +53,7 @@ func newTransport(addr string, port int, log *log.Logger) (*transport, error) {
 	if err := udp.SetReadBuffer(receiveBuffer); err != nil {
 		log.Printf("packets may be lost under load: %v", err)
 	}
-	t := &transport{tcp: tcp, udp: udp, log: log, places: limits.ConnLimit{Most: maxStreams},
+	t := &transport{tcp: tcp, udp: udp, log: log, places: limits.ConnLimit{Max: maxStreams},
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{})}
 	t.work.Go(t.receive)
 	t.work.Go(t.accept)

@@ -83,7 +83,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	var err error
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: n.cfg.Streams, Accept: n.cfg.Accept, Managers: st.Managers,
-		OnSession: m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.Compare, Usage: n.cfg.Usage, Dial: m.dial, Log: n.cfg.Log,
+		OnSession: m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage, Dial: m.dial, Log: n.cfg.Log,
 	})
 	return m, err
 }
@@ -175,7 +175,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 		m.cfg.Health.Set(health.DataPath, ownTunnel, err.Error())
 	}
 	run, before := st.run()
-	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), Reads: store.Format, Tunnel: tunnel}
+	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP = m.cfg.DataPath()
 	if st.Interface != "" { // otherwise the address is forwarded to this host
 		h.From = from

@@ -42,9 +42,9 @@ func NewClient(name string, now, until time.Time) (cert, key, der []byte, err er
 	return certPEM(der), key, der, err
 }
 
-// ServerCertificate returns a certificate for the API on the network, with the cross-signed roots in bridges, so
+// ServerCertificate returns a certificate for the API on the network, with the cross-signed roots in crossSigned, so
 // that clients which trust an earlier root accept it. names are host names and addresses.
-func (r *Root) ServerCertificate(names []string, bridges []byte, now time.Time) (*tls.Certificate, error) {
+func (r *Root) ServerCertificate(names []string, crossSigned []byte, now time.Time) (*tls.Certificate, error) {
 	if r.key == nil {
 		return nil, errors.New("this manager does not have the swarm's root key")
 	}
@@ -74,7 +74,7 @@ func (r *Root) ServerCertificate(names []string, bridges []byte, now time.Time) 
 		return nil, fmt.Errorf("server certificate: %w", err)
 	}
 	out := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: k}
-	for b, rest := pem.Decode(bridges); b != nil; b, rest = pem.Decode(rest) {
+	for b, rest := pem.Decode(crossSigned); b != nil; b, rest = pem.Decode(rest) {
 		out.Certificate = append(out.Certificate, b.Bytes)
 	}
 	out.Leaf, err = x509.ParseCertificate(der)

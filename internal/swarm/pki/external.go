@@ -115,8 +115,8 @@ func (e *External) Issue(ctx context.Context, csrPEM []byte, sub Subject) ([]byt
 	return certPEM(cert[0].Raw), nil
 }
 
-// Vouch requests a cross-signed certificate for next, which must have its key. See Root.Vouch.
-func (e *External) Vouch(ctx context.Context, next *Root) ([]byte, error) {
+// CrossSign requests a cross-signed certificate for next, which must have its key. See Root.CrossSign.
+func (e *External) CrossSign(ctx context.Context, next *Root) ([]byte, error) {
 	if next.key == nil {
 		return nil, errors.New("rotating from one external CA to a different external CA is not supported")
 	}

@@ -117,9 +117,9 @@ func (r *Root) Digest() [32]byte { return sha256.Sum256(r.cert.Raw) }
 // Certificate returns the parsed certificate. It must not be changed.
 func (r *Root) Certificate() *x509.Certificate { return r.cert }
 
-// Vouch returns next's certificate signed by this root, in PEM. With this cross-signed
+// CrossSign returns next's certificate signed by this root, in PEM. With this cross-signed
 // certificate, nodes that only trust this root also accept certificates from next.
-func (r *Root) Vouch(next *Root) ([]byte, error) {
+func (r *Root) CrossSign(next *Root) ([]byte, error) {
 	if r.key == nil {
 		return nil, errors.New("this manager does not have the swarm's root key")
 	}
@@ -134,14 +134,14 @@ func (r *Root) Vouch(next *Root) ([]byte, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, r.cert, next.cert.PublicKey, r.key)
 	if err != nil {
-		return nil, fmt.Errorf("bridge to the new root: %w", err)
+		return nil, fmt.Errorf("cross-signing the new root: %w", err)
 	}
 	return certPEM(der), nil
 }
 
-// Bridges adds a cross-signed certificate to those of earlier rotations, and limits them to what a
+// AddCrossSigned adds a cross-signed certificate to those of earlier rotations, and limits them to what a
 // peer may show. A node that missed the last rotation still trusts an earlier root.
-func Bridges(newest, older []byte) []byte {
+func AddCrossSigned(newest, older []byte) []byte {
 	for range maxChain - 3 { // the others are the peer's own certificate, the newest and the root
 		var b *pem.Block
 		if b, older = pem.Decode(older); b == nil {

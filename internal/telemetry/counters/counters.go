@@ -39,7 +39,7 @@ var Bounds = [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 // Times is the histogram of the durations of one kind of work and action.
 type Times struct {
 	Action  string
-	Classes [len(Bounds)]uint64 // the buckets; not cumulative
+	Buckets [len(Bounds)]uint64 // the buckets; not cumulative
 	Count   uint64
 	Sum     float64 // seconds
 }
@@ -51,9 +51,9 @@ type Set struct {
 	events [events]uint64
 }
 
-// Took records the duration of work that started at began. It is meant to be deferred with time.Now() as the
+// Observe records the duration of work that started at began. It is meant to be deferred with time.Now() as the
 // argument.
-func (s *Set) Took(w Work, action string, began time.Time) {
+func (s *Set) Observe(w Work, action string, began time.Time) {
 	if s == nil {
 		return
 	}
@@ -69,12 +69,12 @@ func (s *Set) Took(w Work, action string, began time.Time) {
 	t.Count++
 	t.Sum += took
 	if c, _ := slices.BinarySearch(Bounds[:], took); c < len(Bounds) {
-		t.Classes[c]++
+		t.Buckets[c]++
 	}
 }
 
-// Happened counts an event.
-func (s *Set) Happened(e Event) {
+// Inc counts an event.
+func (s *Set) Inc(e Event) {
 	if s == nil {
 		return
 	}

@@ -101,8 +101,8 @@ func (b *Board) Clear(kind Kind, about string) {
 	b.change(func() []transition { return b.clear(key{kind, about}) })
 }
 
-// Only replaces all conditions of a kind. details maps each subject to its detail.
-func (b *Board) Only(kind Kind, details map[string]string) {
+// Replace replaces all conditions of a kind. details maps each subject to its detail.
+func (b *Board) Replace(kind Kind, details map[string]string) {
 	b.change(func() (all []transition) {
 		for k := range b.all {
 			if _, stays := details[k.about]; k.kind == kind && !stays {

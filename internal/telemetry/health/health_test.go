@@ -18,7 +18,7 @@ func TestBoard(t *testing.T) {
 	b := New(slog.New(slog.NewTextHandler(&log, nil)))
 	for range 3 {
 		b.Set(Damaged, "the record of volume a", "its data is there")
-		b.Only(PortTaken, map[string]string{"80/tcp": "nginx", "22/tcp": "sshd"})
+		b.Replace(PortTaken, map[string]string{"80/tcp": "nginx", "22/tcp": "sshd"})
 	}
 	b.Set(DataPath, "this node", errors.New("two\nlines").Error())
 	want := []string{
@@ -33,8 +33,8 @@ func TestBoard(t *testing.T) {
 	if d := cmp.Diff(map[string]string{"80/tcp": "nginx", "22/tcp": "sshd"}, b.Details(PortTaken)); d != "" {
 		t.Error(d)
 	}
-	b.Only(PortTaken, map[string]string{"80/tcp": "apache"})
-	b.Only(PortTaken, nil)
+	b.Replace(PortTaken, map[string]string{"80/tcp": "apache"})
+	b.Replace(PortTaken, nil)
 	b.Clear(Damaged, "the record of volume a")
 	b.Clear(Damaged, "the record of volume a")
 	b.Clear(DataPath, "this node")
@@ -58,8 +58,8 @@ func TestNilBoardDiscardsEverything(t *testing.T) {
 	var b *Board
 	b.Set(DataPath, "a", "b")
 	b.Clear(DataPath, "a")
-	b.Only(DataPath, map[string]string{"a": "b"})
-	b.Compare(time.Hour)
+	b.Replace(DataPath, map[string]string{"a": "b"})
+	b.SetClockSkew(time.Hour)
 	if len(b.Warnings()) > 0 {
 		t.Error("a nil Board has warnings")
 	}
@@ -104,11 +104,11 @@ func TestClockJumpsAndSkew(t *testing.T) {
 		}
 	}
 	b := New(slog.New(slog.DiscardHandler))
-	b.Compare(-5 * time.Minute)
+	b.SetClockSkew(-5 * time.Minute)
 	if w := b.Warnings(); len(w) != 1 || !strings.Contains(w[0], "this host's clock is 5m0s ahead of the leader's") {
 		t.Errorf("%q", w)
 	}
-	b.Compare(time.Second)
+	b.SetClockSkew(time.Second)
 	if w := b.Warnings(); len(w) > 0 {
 		t.Errorf("put right: %q", w)
 	}

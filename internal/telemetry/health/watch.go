@@ -110,8 +110,8 @@ func formatShift(by time.Duration, more, less string) string {
 // maxClockSkew is how far the clocks of two hosts may differ. Managers tolerate the same.
 const maxClockSkew = time.Minute
 
-// Compare sets or clears ClockDiffers, given how far the leader's clock is ahead of this host's.
-func (b *Board) Compare(leader time.Duration) {
+// SetClockSkew sets or clears ClockDiffers, given how far the leader's clock is ahead of this host's.
+func (b *Board) SetClockSkew(leader time.Duration) {
 	if leader.Abs() <= maxClockSkew {
 		b.Clear(ClockDiffers, hostClock)
 		return

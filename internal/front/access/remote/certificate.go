@@ -28,7 +28,7 @@ const relook = time.Minute
 // used for half of its validity.
 func (c *certificate) renew(now *cluster.Cluster, names func() []string) error {
 	at := time.Now()
-	root, key, bridges := now.RootCA.Signing()
+	root, key, crossSigned := now.RootCA.Signing()
 	settings := fmt.Sprint(now.Remote, string(root))
 	if strings.HasPrefix(c.of, settings) && at.Sub(c.looked) < relook {
 		return nil
@@ -48,7 +48,7 @@ func (c *certificate) renew(now *cluster.Cluster, names func() []string) error {
 		if len(key) == 0 {
 			return errNoCertificate
 		}
-		cert, err := r.ServerCertificate(all, bridges, at)
+		cert, err := r.ServerCertificate(all, crossSigned, at)
 		if err != nil {
 			return err
 		}

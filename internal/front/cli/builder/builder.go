@@ -236,7 +236,7 @@ func (o *buildOptions) solveOpt(docker command.Cli, from string) (opt client.Sol
 	if done, err = o.addContext(&opt, docker.In(), from); err != nil {
 		return opt, done, err
 	}
-	files, err := filebatch.Offer(opt.LocalMounts)
+	files, err := filebatch.NewProvider(opt.LocalMounts)
 	opt.Session = append(opt.Session, files)
 	return opt, done, err
 }

@@ -21,10 +21,10 @@ type Config struct {
 	Disk         int64         // bytes kept on disk once Memory is full
 	Dir          string        // the directory of the files, which are unlinked
 	StallTimeout time.Duration // how long a full backlog waits for a reader that reads nothing; if zero, for ever
-	// Over returns a channel that is closed when the source of the output has exited. The rest of
+	// SourceExited returns a channel that is closed when the source of the output has exited. The rest of
 	// its output is then accepted beyond the limits, so that the source can be released. It may
 	// be nil.
-	Over func() <-chan struct{}
+	SourceExited func() <-chan struct{}
 }
 
 // Backlog is a buffered pipe for one writer and one reader.
@@ -165,8 +165,8 @@ func (b *Backlog) wait() error {
 		expired = t.C
 	}
 	var over <-chan struct{}
-	if b.cfg.Over != nil && !b.over() {
-		over = b.cfg.Over()
+	if b.cfg.SourceExited != nil && !b.over() {
+		over = b.cfg.SourceExited()
 	}
 	select {
 	case <-b.room:
@@ -182,11 +182,11 @@ func (b *Backlog) wait() error {
 }
 
 func (b *Backlog) over() bool {
-	if b.cfg.Over == nil {
+	if b.cfg.SourceExited == nil {
 		return false
 	}
 	select {
-	case <-b.cfg.Over():
+	case <-b.cfg.SourceExited():
 		return true
 	default:
 		return false

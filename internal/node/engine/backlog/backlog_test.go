@@ -82,7 +82,7 @@ func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 func TestFinalOutputDoesNotBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		over := make(chan struct{})
-		b := New(Config{Memory: 1 << 10, Over: func() <-chan struct{} { return over }})
+		b := New(Config{Memory: 1 << 10, SourceExited: func() <-chan struct{} { return over }})
 		wrote := make(chan error)
 		go func() {
 			_, err := b.Write(make([]byte, 64<<10))

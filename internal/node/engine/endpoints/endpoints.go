@@ -57,7 +57,7 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	if c.Networks == nil && mode != apinetwork.NetworkNone && mode != apinetwork.NetworkHost {
 		return errs.Unavailablef("network %s: this engine has no networks", mode)
 	}
-	return c.Records.SettleLinks(hc)
+	return c.Records.ResolveLinks(hc)
 }
 
 // checkEndpoint validates the settings of an endpoint in the network of that name.

@@ -40,7 +40,7 @@ func (d databases) paths() []string {
 // copy may be older than the lost database.
 func (d databases) mend() error {
 	for _, path := range d.paths() {
-		m, err := boltfile.Mend(path)
+		m, err := boltfile.Repair(path)
 		switch {
 		case err != nil:
 			return err
@@ -69,15 +69,15 @@ func (d databases) unsure() bool {
 // keep copies the databases that have changed.
 func (d databases) keep() {
 	for _, path := range d.paths() {
-		if err := boltfile.Keep(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := boltfile.Backup(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			d.log.Debug("a database will be copied later", "err", err)
 		}
 	}
 }
 
-// Settle allows garbage collection again after a database was replaced by an older copy, if all snapshots
+// ResumeGC allows garbage collection again after a database was replaced by an older copy, if all snapshots
 // that containers need exist.
-func (s *Store) Settle(ctx context.Context, needed map[string]string) error {
+func (s *Store) ResumeGC(ctx context.Context, needed map[string]string) error {
 	if s.db == nil || !s.files.unsure() {
 		return nil
 	}

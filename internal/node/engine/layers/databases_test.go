@@ -48,7 +48,7 @@ func TestDamagedDatabases(t *testing.T) {
 		if !has(s) {
 			t.Errorf("after %s was cut off the snapshot is lost", damage)
 		}
-		if err := s.Settle(ctx, needed); err != nil || s.files.unsure() {
+		if err := s.ResumeGC(ctx, needed); err != nil || s.files.unsure() {
 			t.Errorf("all is there, and it is not believed: %v", err)
 		}
 		if err := s.Close(); err != nil {
@@ -64,7 +64,7 @@ func TestDamagedDatabases(t *testing.T) {
 	if err := s.Collect(ctx); err != nil {
 		t.Error(err)
 	}
-	if err := s.Settle(ctx, needed); err == nil || !s.files.unsure() {
+	if err := s.ResumeGC(ctx, needed); err == nil || !s.files.unsure() {
 		t.Errorf("a container has lost its file system, and that is not reported: %v", err)
 	}
 	left, err := filepath.Glob(filepath.Join(cfg.Root, s.Snapshotter, "snapshots", "*", "fs"))

@@ -16,8 +16,8 @@ import (
 // external containerd.
 const ownerLabel = "dev.skep.data-root"
 
-// Make creates a container's layer on top of another one.
-func (s *Store) Make(ctx context.Context, owner, id, below string) error {
+// CreateLayer creates a container's layer on top of another one.
+func (s *Store) CreateLayer(ctx context.Context, owner, id, below string) error {
 	_, err := s.Client.SnapshotService(s.Snapshotter).Prepare(ctx, id, below, owned(owner))
 	return err
 }

@@ -178,7 +178,7 @@ func Prunable(f filters.Filters) (func(Record) bool, error) {
 			if rec.State.Status == container.StateCreated && time.Since(rec.Created) < startTime {
 				return false
 			}
-			return (until.IsZero() || !rec.Created.After(until)) && filters.Pruned(f, rec.Config.Labels)
+			return (until.IsZero() || !rec.Created.After(until)) && filters.MatchesPrune(f, rec.Config.Labels)
 		}
 		return false
 	}, err
@@ -191,7 +191,7 @@ func pruneUntil(f filters.Filters) (time.Time, error) {
 		case "label", "label!":
 		case "until":
 			for v := range values {
-				if t, ok := filters.Moment(v, time.Now()); ok {
+				if t, ok := filters.ParseTime(v, time.Now()); ok {
 					return t, nil
 				}
 				return time.Time{}, errs.Invalidf("invalid filter 'until=%s'", v)

@@ -24,8 +24,8 @@ func cutLink(link string) (ref, alias string) {
 	return ref, alias[strings.LastIndexByte(alias, '/')+1:]
 }
 
-// SettleLinks replaces the references in a new container's links by ids.
-func (s *Store) SettleLinks(hc *container.HostConfig) error {
+// ResolveLinks replaces the references in a new container's links by ids.
+func (s *Store) ResolveLinks(hc *container.HostConfig) error {
 	if len(hc.Links) > 0 && hc.NetworkMode.IsHost() {
 		return errs.Invalidf("conflicting options: host type networking can't be used with links. This would result in undefined behavior")
 	}

@@ -14,12 +14,12 @@ func TestLinks(t *testing.T) {
 	keep(t, s, db)
 	web := Record{ID: strings.Repeat("e", 64), Name: "web", Config: &container.Config{},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: []string{"db:store"}}}
-	if err := s.SettleLinks(web.HostConfig); err != nil {
+	if err := s.ResolveLinks(web.HostConfig); err != nil {
 		t.Fatal(err)
 	}
 	beside := Record{ID: strings.Repeat("b", 64), Name: "beside", HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode("container:" + db.ID)}, Config: &container.Config{}}
 	keep(t, s, beside)
-	if hc := (container.HostConfig{Links: []string{"beside"}}); s.SettleLinks(&hc) != nil || !slices.Equal(hc.Links, []string{db.ID + ":beside"}) {
+	if hc := (container.HostConfig{Links: []string{"beside"}}); s.ResolveLinks(&hc) != nil || !slices.Equal(hc.Links, []string{db.ID + ":beside"}) {
 		t.Errorf("to one in another's network: %q", hc.Links)
 	}
 	if got := s.ShownLinks(web); !slices.Equal(got, []string{"/db:/web/store"}) {
@@ -41,7 +41,7 @@ func TestLinks(t *testing.T) {
 		t.Errorf("a link that is not there: %v", err)
 	}
 	loop := Record{ID: strings.Repeat("a", 64), Name: "loop", Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: "front", Links: []string{"loop/x:x"}}}
-	if err := s.SettleLinks(loop.HostConfig); err != nil {
+	if err := s.ResolveLinks(loop.HostConfig); err != nil {
 		t.Fatal(err)
 	}
 	keep(t, s, loop)
@@ -49,7 +49,7 @@ func TestLinks(t *testing.T) {
 		t.Error("a link to itself leads somewhere")
 	}
 	later := container.HostConfig{NetworkMode: "front", Links: []string{"later:l", "a-name-that-is-long:x"}}
-	if err := s.SettleLinks(&later); err != nil || !slices.Equal((Record{HostConfig: &later}).ShortLinks(), []string{"later:l", "a-name-that-is-long:x"}) {
+	if err := s.ResolveLinks(&later); err != nil || !slices.Equal((Record{HostConfig: &later}).ShortLinks(), []string{"later:l", "a-name-that-is-long:x"}) {
 		t.Errorf("in a user-defined network, to one that does not exist yet: %q, %v", later.Links, err)
 	}
 	web.Endpoints = []Endpoint{{Network: "bridge"}}
@@ -60,7 +60,7 @@ func TestLinks(t *testing.T) {
 		"could not get container for nobody: No such container: nobody":                                               {NetworkMode: "bridge", Links: []string{"nobody:x"}},
 		"conflicting options: host type networking can't be used with links. This would result in undefined behavior": {NetworkMode: "host", Links: []string{"db"}},
 	} {
-		if err := s.SettleLinks(&hc); err == nil || err.Error() != want {
+		if err := s.ResolveLinks(&hc); err == nil || err.Error() != want {
 			t.Errorf("got  %v\nwant %s", err, want)
 		}
 	}

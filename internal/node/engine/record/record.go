@@ -80,18 +80,18 @@ type Mount struct {
 
 // State is the state of a container, with the exit of its last run.
 type State struct {
-	Status     container.ContainerState
-	Pid        int
-	ExitCode   int
-	Error      string
-	OOM        bool
-	Started    time.Time
-	Finished   time.Time
-	Borrowed   bool `json:",omitempty"` // paused only for a commit; after a crash, the next daemon resumes it
-	UserStop   bool // stopped by a user: unless-stopped does not start it at boot
-	Health     *container.Health
-	WasRunning bool // it was started at least once
-	Purge      bool // its removal has begun, and removes its anonymous volumes too
+	Status          container.ContainerState
+	Pid             int
+	ExitCode        int
+	Error           string
+	OOM             bool
+	Started         time.Time
+	Finished        time.Time
+	PausedForCommit bool `json:"Borrowed,omitempty"` // paused only for a commit; after a crash, the next daemon resumes it
+	UserStop        bool // stopped by a user: unless-stopped does not start it at boot
+	Health          *container.Health
+	WasRunning      bool // it was started at least once
+	Purge           bool // its removal has begun, and removes its anonymous volumes too
 }
 
 // Running reports whether the container has a process, paused or not.

@@ -312,7 +312,7 @@ func renderTag(text string, rec record.Record) (string, error) {
 		return "", errs.Invalidf("%s", err)
 	}
 	host, _ := os.Hostname() // "" if it has none
-	tag, err := t.Fill(tagged{
+	tag, err := t.Expand(tagged{
 		ID: rec.ID[:min(12, len(rec.ID))], FullID: rec.ID, ContainerID: rec.ID,
 		Name: rec.Name, ContainerName: "/" + rec.Name,
 		ImageID: rec.ImageID[:min(12, len(rec.ImageID))], ImageFullID: rec.ImageID, ContainerImageID: rec.ImageID,

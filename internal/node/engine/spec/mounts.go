@@ -252,7 +252,7 @@ func (d Daemon) access(m record.Mount) (string, error) {
 		return "rw", nil
 	case o != nil && o.ReadOnlyNonRecursive:
 		return "ro", nil
-	case d.Host.ReadonlyTrees:
+	case d.Host.RecursiveReadOnly:
 		return "rro", nil
 	case o != nil && o.ReadOnlyForceRecursive:
 		return "", errs.NotImplementedf("mount %s: this kernel cannot make a tree of mounts read-only (Linux has it from 5.12 on)", m.Destination)

@@ -68,12 +68,12 @@ func (d Daemon) memoryLimits(r container.Resources) *specs.LinuxMemory {
 	if r.Memory > 0 {
 		m.Limit = &r.Memory
 		if r.MemorySwap == 0 {
-			if swap := 2 * r.Memory; d.Host.CountsSwap() {
+			if swap := 2 * r.Memory; d.Host.HasSwapLimit() {
 				m.Swap = &swap // as much swap again, as Docker does
 			}
 		}
 	}
-	if r.MemorySwap != 0 && d.Host.CountsSwap() {
+	if r.MemorySwap != 0 && d.Host.HasSwapLimit() {
 		m.Swap = &r.MemorySwap
 	}
 	if r.MemoryReservation > 0 {

@@ -19,7 +19,7 @@ import (
 
 // roomy returns a host whose limits exceed the defaults of containers.
 func roomy() hostinfo.Host {
-	h := hostinfo.Host{Unified: true, ReadonlyTrees: true, CPUs: 4, Capabilities: map[string]bool{
+	h := hostinfo.Host{Unified: true, RecursiveReadOnly: true, CPUs: 4, Capabilities: map[string]bool{
 		"CAP_SYS_ADMIN": true, "CAP_NET_ADMIN": true, "CAP_SYS_RESOURCE": true,
 	}}
 	for _, c := range defaultCaps {

@@ -174,7 +174,7 @@ func (d Daemon) validateModes(hc *container.HostConfig) error {
 
 // HasUserNamespace reports whether a container has its own user namespace.
 func (d Daemon) HasUserNamespace(hc *container.HostConfig) bool {
-	return d.Host.Users.Own() && !hc.UsernsMode.IsHost()
+	return d.Host.Users.Remapped() && !hc.UsernsMode.IsHost()
 }
 
 // validateUsers returns an error for options that need the host's user namespace.

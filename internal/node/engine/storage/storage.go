@@ -60,7 +60,7 @@ type Store struct {
 // Create creates the layer of a new container and decides its mounts, which it adds to the
 // record. After an error, Delete removes what was created.
 func (s *Store) Create(ctx context.Context, rec *record.Record) error {
-	if err := s.Layers.Make(ctx, s.DataRoot, rec.ID, rec.ChainID); err != nil {
+	if err := s.Layers.CreateLayer(ctx, s.DataRoot, rec.ID, rec.ChainID); err != nil {
 		return fmt.Errorf("snapshot of image %s: %w", rec.ImageName, err)
 	}
 	return s.createMounts(ctx, rec)

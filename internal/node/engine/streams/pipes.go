@@ -92,7 +92,7 @@ func (p *Pipes) copyOutput(f *os.File, w io.Writer) {
 	if f == nil {
 		return
 	}
-	b := backlog.New(backlog.Config{Memory: maxUnread, Over: func() <-chan struct{} { return p.exited }})
+	b := backlog.New(backlog.Config{Memory: maxUnread, SourceExited: func() <-chan struct{} { return p.exited }})
 	p.read.Go(func() {
 		_, _ = io.Copy(b, f)
 		b.End(io.EOF)

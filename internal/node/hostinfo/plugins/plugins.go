@@ -169,10 +169,10 @@ func (r *Registry) Get(ctx context.Context, name, kind string) (*Plugin, error) 
 	return p, nil
 }
 
-// Ask calls a method of a plugin and converts errors for callers outside of this package: an error
+// Call calls a method of a plugin and converts errors for callers outside of this package: an error
 // message of the plugin is errdefs.ErrInvalidArgument, and a missing or unresponsive plugin is
 // errdefs.ErrUnavailable.
-func (r *Registry) Ask(ctx context.Context, name, kind, method string, within time.Duration, in, out any) error {
+func (r *Registry) Call(ctx context.Context, name, kind, method string, within time.Duration, in, out any) error {
 	p, err := r.Get(ctx, name, kind)
 	if err == nil {
 		err = p.Call(ctx, method, within, in, out)

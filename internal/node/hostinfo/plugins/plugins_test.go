@@ -177,13 +177,13 @@ func TestNoRedirects(t *testing.T) {
 func TestAskClassifiesErrors(t *testing.T) {
 	dir := t.TempDir()
 	r := plugins.New(plugins.Dirs{Sockets: dir})
-	vault := plugintest.KeepSecrets(t, dir, "vault")
+	vault := plugintest.NewSecrets(t, dir, "vault")
 	vault.Set("db", "hush", true)
 	ask := func(plugin, secret string) (resp struct {
 		Value      []byte
 		DoNotReuse bool
 	}, err error) {
-		return resp, r.Ask(t.Context(), plugin, "secretprovider", "SecretProvider.GetSecret", time.Minute, map[string]string{"SecretName": secret, "ServiceName": "web"}, &resp)
+		return resp, r.Call(t.Context(), plugin, "secretprovider", "SecretProvider.GetSecret", time.Minute, map[string]string{"SecretName": secret, "ServiceName": "web"}, &resp)
 	}
 	if resp, err := ask("vault", "db"); err != nil || string(resp.Value) != "hush" || !resp.DoNotReuse {
 		t.Errorf("%+v, %v", resp, err)

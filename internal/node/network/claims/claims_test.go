@@ -138,7 +138,7 @@ func TestReplayIsRepeatedAfterAFailure(t *testing.T) {
 // it does not answer requests for one address.
 func unreliablePlugin(t *testing.T, socket, addr string) (plugin *plugintest.Addresses, fails *atomic.Bool) {
 	t.Helper()
-	plugin, fails = plugintest.GiveAddresses(t, t.TempDir(), "ipam"), new(atomic.Bool)
+	plugin, fails = plugintest.NewIPAM(t, t.TempDir(), "ipam"), new(atomic.Bool)
 	plugin.Need("RequiresRequestReplay")
 	l, err := net.Listen("unix", socket)
 	if err != nil {

@@ -42,15 +42,15 @@ func (n *Network) subnet(s pool.Subnet) ipam.Subnet {
 	out := n.anySubnet(s.Prefix.Addr().Is6())
 	out.Prefix, out.Range, out.Gateway, out.Pool = s.Prefix, s.Range, s.Gateway, s.Lease
 	for _, a := range s.Aux {
-		out.Kept = append(out.Kept, a)
+		out.Reserved = append(out.Reserved, a)
 	}
-	slices.SortFunc(out.Kept, netip.Addr.Compare)
+	slices.SortFunc(out.Reserved, netip.Addr.Compare)
 	return out
 }
 
 // anySubnet returns a request for a subnet that the plugin chooses.
 func (n *Network) anySubnet(ipv6 bool) ipam.Subnet {
-	out := ipam.Subnet{Six: ipv6, NoGateway: n.NoGateway4, Options: n.Options}
+	out := ipam.Subnet{IPv6: ipv6, NoGateway: n.NoGateway4, Options: n.Options}
 	if ipv6 {
 		out.NoGateway = n.NoGateway6
 	}
@@ -82,7 +82,7 @@ func (s *Store) Subnets(ctx context.Context, n *Network, missing []bool, inUse [
 	ctx, cancel := context.WithTimeout(ctx, pluginTimeout)
 	defer cancel()
 	d := s.driver(n.Plugin)
-	space, _, err := d.Spaces(ctx)
+	space, _, err := d.AddressSpaces(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (s *Store) Subnets(ctx context.Context, n *Network, missing []bool, inUse [
 	}
 	for i := range n.Subnets[:named] {
 		sub := &n.Subnets[i]
-		got, leases, err := d.Take(ctx, space, n.subnet(*sub))
+		got, leases, err := d.Allocate(ctx, space, n.subnet(*sub))
 		if err = errors.Join(s.addLeases(&claim, leases), err); err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ func (s *Store) address(ctx context.Context, d ipam.Driver, n *Network, wanted n
 
 // replay tells a plugin what it has assigned to a network, if it needs that: some forget it when
 // they end. As in Docker, it happens once in the daemon's life and before the plugin assigns more.
-func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ipam.Needs, err error) {
+func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ipam.Capabilities, err error) {
 	unlock, err := s.replaying.Lock(ctx, n.ID)
 	if err != nil {
 		return needs, err
@@ -203,7 +203,7 @@ func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ip
 	if err := s.releasePending(ctx, n.ID); err != nil {
 		return needs, err
 	}
-	if needs, err = d.Needs(ctx); err != nil {
+	if needs, err = d.Capabilities(ctx); err != nil {
 		return needs, err
 	}
 	s.mu.Lock()
@@ -229,16 +229,16 @@ func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ip
 // replayAll fails if the plugin does not answer, and can be repeated. What the plugin refuses is only
 // logged: it may know it already.
 func (s *Store) replayAll(ctx context.Context, n *Network, d ipam.Driver, leases []ipam.Lease) error {
-	space, _, err := d.Spaces(ctx)
+	space, _, err := d.AddressSpaces(ctx)
 	if err != nil {
 		return err
 	}
 	for _, sub := range n.Subnets {
 		want := n.subnet(sub)
 		var addrs []netip.Addr
-		if _, _, err := d.Take(ctx, space, want); errdefs.IsInvalidArgument(err) {
+		if _, _, err := d.Allocate(ctx, space, want); errdefs.IsInvalidArgument(err) {
 			s.cfg.Log.Warn("IPAM plugin refuses a subnet that it assigned earlier", "network", n.Name, "subnet", sub.Prefix, "err", err)
-			addrs = slices.Clone(want.Kept) // Take may have ended before them and the gateway
+			addrs = slices.Clone(want.Reserved) // Take may have ended before them and the gateway
 			if want.Gateway.IsValid() {
 				addrs = append(addrs, want.Gateway)
 			}

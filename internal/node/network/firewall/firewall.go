@@ -64,7 +64,7 @@ type Bridge struct {
 	Link     string
 	Subnets  []Subnet // of either family
 	Internal bool     // without traffic to or from outside
-	Apart    bool     // without traffic between its containers
+	NoICC    bool     // without traffic between its containers
 	Swarm    bool     // the gateway network, whose host also has bridges of the swarm
 	Trusted  []string // interfaces from which published ports are reached under the containers' addresses
 }

@@ -126,7 +126,7 @@ func (b *builder) filter() {
 	b.rule(fwd, nft.Established(), nft.Accept())
 	b.onlyClients(fwd)
 	for _, n := range b.nets {
-		if !n.Apart { // matters only if bridged frames pass the IP hooks
+		if !n.NoICC { // matters only if bridged frames pass the IP hooks
 			b.rule(fwd, nft.Iif(n.Link), nft.Oif(n.Link), nft.Accept())
 		}
 	}

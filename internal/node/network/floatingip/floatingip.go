@@ -26,9 +26,9 @@ const (
 	// down.
 	lease      = 10 * time.Second
 	renewAfter = 2 * time.Second
-	// MaxAlone is how long this node keeps its addresses when no manager answers. They may have assigned them
+	// MaxDisconnected is how long this node keeps its addresses when no manager answers. They may have assigned them
 	// to another node meanwhile.
-	MaxAlone = time.Minute
+	MaxDisconnected = time.Minute
 )
 
 // Host manages the floating addresses of a host. It is not safe for concurrent use.
@@ -55,13 +55,13 @@ func (h *Host) Reset() {
 // Reconcile assigns exactly the wanted floating addresses to the host. It must be called every few seconds to
 // renew their lifetimes. Addresses in none of the host's subnets are added to the interface of self, the
 // host's own address. alone is how long no manager has answered. As the addresses may have been assigned to
-// other nodes since, Reconcile then removes those that another host uses and, after MaxAlone, all.
+// other nodes since, Reconcile then removes those that another host uses and, after MaxDisconnected, all.
 func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, alone time.Duration) error {
 	// An address that was assigned to another node meanwhile may be used again when it returns.
 	maps.DeleteFunc(h.yielded, func(a netip.Addr, _ bool) bool {
 		return !slices.ContainsFunc(want, func(f netip.Prefix) bool { return f.Addr() == a })
 	})
-	if alone > MaxAlone {
+	if alone > MaxDisconnected {
 		want = nil
 	}
 	same := slices.Equal(want, h.wanted) && !h.checked.IsZero()

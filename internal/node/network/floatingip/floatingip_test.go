@@ -148,7 +148,7 @@ func TestAddressIsKeptWithoutManagers(t *testing.T) {
 		if !a.has(t, f) {
 			t.Errorf("%s, which others had meanwhile, is not taken when it is this host's again", f)
 		}
-		if check(t, a.Reconcile(floats, netip.Addr{}, 2*MaxAlone)); a.has(t, f) {
+		if check(t, a.Reconcile(floats, netip.Addr{}, 2*MaxDisconnected)); a.has(t, f) {
 			t.Errorf("%s is held for ever without a manager", f)
 		}
 		check(t, b.Reconcile(nil, netip.Addr{}, 0))

@@ -137,14 +137,14 @@ func (r *Network) Bridge() link.Bridge {
 		}
 	}
 	if len(b.Addrs) > 0 {
-		b.MAC = link.Hardware(b.Addrs[0].Addr())
+		b.MAC = link.MACFor(b.Addrs[0].Addr())
 	}
 	return b
 }
 
 // Rules returns r as the firewall knows it.
 func (r *Network) Rules() firewall.Bridge {
-	b := firewall.Bridge{Link: r.Link, Internal: r.Internal, Apart: !r.ICC, Swarm: r.Name == GatewayName, Trusted: r.Trusted}
+	b := firewall.Bridge{Link: r.Link, Internal: r.Internal, NoICC: !r.ICC, Swarm: r.Name == GatewayName, Trusted: r.Trusted}
 	for _, s := range r.Subnets {
 		mode, from := r.Mode(s.Prefix.Addr().Is6()), r.From4
 		if s.Prefix.Addr().Is6() {

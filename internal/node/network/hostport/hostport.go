@@ -50,7 +50,7 @@ func protocolName(proto uint8) string {
 // connections that rules cannot redirect: those from ::1, and all of them if the rules are disabled.
 type Table struct {
 	ns      netns.NsHandle
-	leads   Leads
+	leads   TargetFunc
 	noRules bool
 
 	mu    sync.Mutex
@@ -58,16 +58,16 @@ type Table struct {
 	held  map[Key]io.Closer
 }
 
-// Leads returns the target of a port for a client, or false if the client is refused.
-type Leads func(at Key, client netip.Addr) (netip.AddrPort, bool)
+// TargetFunc returns the target of a port for a client, or false if the client is refused.
+type TargetFunc func(at Key, client netip.Addr) (netip.AddrPort, bool)
 
 // New returns the table of the host's network namespace ns. Relays connect to the targets that leads returns.
-func New(ns netns.NsHandle, noRules bool, leads Leads) *Table {
+func New(ns netns.NsHandle, noRules bool, leads TargetFunc) *Table {
 	return &Table{ns: ns, noRules: noRules, leads: leads, owner: map[Key]string{}, held: map[Key]io.Closer{}}
 }
 
-// Six reports whether a namespace has IPv6.
-func Six(ns netns.NsHandle) bool {
+// HasIPv6 reports whether a namespace has IPv6.
+func HasIPv6(ns netns.NsHandle) bool {
 	return namespace.Do(ns, func() error {
 		sock, err := Key{Addr: netip.IPv6Loopback(), Proto: unix.IPPROTO_TCP}.listen()
 		if err != nil {
@@ -91,7 +91,7 @@ func (t *Table) Hold(owner string, key Key) error {
 }
 
 // HoldFor is Hold with a relay to the targets that to returns. If to is nil, there is no relay.
-func (t *Table) HoldFor(owner string, key Key, to Leads) error {
+func (t *Table) HoldFor(owner string, key Key, to TargetFunc) error {
 	if to == nil {
 		return t.hold(owner, key, nil)
 	}

@@ -37,10 +37,10 @@ type Onward struct {
 	Hello []byte     // is sent first
 }
 
-// Elsewhere forwards IPv6 connections to a container's port that only listens on IPv4 to its IPv4 address.
+// ListenIPv4Relay forwards IPv6 connections to a container's port that only listens on IPv4 to its IPv4 address.
 // It returns the port to which firewall rules have to redirect them. The container sees itself as its
 // client.
-func Elsewhere(ns netns.NsHandle, four netip.Addr) (l *net.TCPListener, at uint16, err error) {
+func ListenIPv4Relay(ns netns.NsHandle, four netip.Addr) (l *net.TCPListener, at uint16, err error) {
 	var sock io.Closer
 	err = namespace.Do(ns, func() error {
 		sock, err = Key{Addr: netip.IPv6Unspecified(), Proto: unix.IPPROTO_TCP}.listen()

@@ -121,14 +121,14 @@ func (l *Host) RaiseBare(link netlink.Link, six bool) error {
 
 // Pair describes a veth pair: the container's interface, and the host's end, which is a port of a bridge.
 type Pair struct {
-	Name   string // of the host's end
-	Inside string // name of the container's interface
-	Bridge int    // index
-	MTU    int
-	MAC    net.HardwareAddr // of the container's interface
-	Shown  net.HardwareAddr // the address that other containers use, if it differs
-	Addrs  []netip.Prefix   // of either family
-	Apart  bool             // isolated from other such ports
+	Name     string // of the host's end
+	Inside   string // name of the container's interface
+	Bridge   int    // index
+	MTU      int
+	MAC      net.HardwareAddr // of the container's interface
+	Shown    net.HardwareAddr // the address that other containers use, if it differs
+	Addrs    []netip.Prefix   // of either family
+	Isolated bool             // isolated from other such ports
 	// Pinned adds a fixed bridge entry for the MAC address, so that no other port can take it over.
 	Pinned bool
 }
@@ -143,7 +143,7 @@ func (l *Host) Plug(p Pair, ns netns.NsHandle) (int, error) {
 		return 0, fmt.Errorf("interface %s: %w", p.Name, err)
 	}
 	index := veth.Attrs().Index
-	if p.Apart {
+	if p.Isolated {
 		// Bridged frames do not pass the IP hooks, so the bridge has to isolate the ports.
 		if err := l.LinkSetIsolated(veth, true); err != nil {
 			return index, fmt.Errorf("interface %s: %w", p.Name, err)

@@ -277,8 +277,8 @@ func ToPrefix(n *net.IPNet) netip.Prefix {
 	return netip.PrefixFrom(a.Unmap(), ones)
 }
 
-// Hardware returns the MAC address of the interface that has an IP address in one of skep's networks.
-func Hardware(a netip.Addr) net.HardwareAddr {
+// MACFor returns the MAC address of the interface that has an IP address in one of skep's networks.
+func MACFor(a netip.Addr) net.HardwareAddr {
 	mac := cluster.MAC(a)
 	return mac[:]
 }

@@ -123,7 +123,7 @@ func makeIn(dir string, users hostinfo.Users) (string, error) {
 	}
 	f.Close()
 	bind := bindNew
-	if users.Own() {
+	if users.Remapped() {
 		bind = func(path string) error { return bindNewOf(users, path) }
 	}
 	if err := bind(path); err != nil {

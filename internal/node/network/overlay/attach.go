@@ -37,7 +37,7 @@ func (r *AttachRequest) mac() net.HardwareAddr {
 	if r.MAC != nil {
 		return r.MAC
 	}
-	return link.Hardware(r.Addr)
+	return link.MACFor(r.Addr)
 }
 
 // GatewayInfo is a container's interface on its host's gateway bridge.
@@ -149,7 +149,7 @@ func (o *Overlay) plug(v *view, ns netns.NsHandle, req AttachRequest) error {
 	mtu := d.mtu
 	o.mu.Unlock()
 	name := LinkName(req.NetworkID, req.ID)
-	pair := link.Pair{Name: name, Inside: req.IfName, Bridge: d.bridge, MTU: mtu, MAC: req.mac(), Shown: link.Hardware(req.Addr),
+	pair := link.Pair{Name: name, Inside: req.IfName, Bridge: d.bridge, MTU: mtu, MAC: req.mac(), Shown: link.MACFor(req.Addr),
 		Addrs: append(v.places(req.Addr), req.LinkLocal...), Pinned: true}
 	_, err := o.links.Plug(pair, ns)
 	if errors.Is(err, unix.EEXIST) { // left by an earlier container with this id
@@ -213,7 +213,7 @@ func routeAnswers(inside *link.Handle, index int, sub cluster.Subnet) error {
 		gw = sub.Prefix.Masked().Addr().Next()
 	}
 	if err := inside.NeighSet(&netlink.Neigh{
-		LinkIndex: index, Family: familyOf(gw), State: netlink.NUD_PERMANENT, IP: gw.AsSlice(), HardwareAddr: link.Hardware(gw),
+		LinkIndex: index, Family: familyOf(gw), State: netlink.NUD_PERMANENT, IP: gw.AsSlice(), HardwareAddr: link.MACFor(gw),
 	}); err != nil {
 		return err
 	}
@@ -378,7 +378,7 @@ func (o *Overlay) replug(networkID string, br netlink.Link, mtu int) error {
 		if l.Attrs().MasterIndex != br.Attrs().Index {
 			err := o.links.LinkSetMaster(l, br)
 			if err == nil {
-				err = o.links.Pin(l.Attrs().Index, link.Hardware(a.addr))
+				err = o.links.Pin(l.Attrs().Index, link.MACFor(a.addr))
 			}
 			if err != nil {
 				return err

@@ -174,7 +174,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 // deviceMAC returns the hardware address of the network's device on the node that receives VXLAN
 // there. It differs from those of all tasks.
 func (v *view) deviceMAC(node netip.AddrPort) net.HardwareAddr {
-	mac := link.Hardware(node.Addr())
+	mac := link.MACFor(node.Addr())
 	mac[1] += 1 + byte((node.Port()-dataPort(&v.net))/cluster.PortStep)
 	return mac
 }

@@ -57,9 +57,9 @@ func (d *device) connect(v *view, br netlink.Link) error {
 func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 	name := d.names.bridge
 	// Without a fixed MAC a bridge has that of its lowest port, which changes.
-	mac := link.Hardware(v.net.Subnet.Masked().Addr())
+	mac := link.MACFor(v.net.Subnet.Masked().Addr())
 	if v.net.NodeAddr.IsValid() {
-		mac = link.Hardware(v.net.NodeAddr)
+		mac = link.MACFor(v.net.NodeAddr)
 	}
 	if l, err := d.links.LinkByName(name); err == nil {
 		if err := d.mayChange(l); err != nil {
@@ -212,7 +212,7 @@ func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
 // is the smallest path MTU to any node.
 func (d *device) encrypt(v *view, least int) error {
 	n := udptunnel.Network{
-		VNI: v.net.VNI, Keys: v.net.Keys, MTU: min(d.mtu, least-v.overhead()), Fourth: v.subnets.Fourth,
+		VNI: v.net.VNI, Keys: v.net.Keys, MTU: min(d.mtu, least-v.overhead()), IPv4For: v.subnets.IPv4For,
 		Nodes: map[netip.Addr]netip.AddrPort{}, Devices: map[[6]byte]netip.AddrPort{},
 	}
 	for a, node := range v.remote {

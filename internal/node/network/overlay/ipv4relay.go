@@ -20,7 +20,7 @@ func (sb *sandbox) startIPv4Relay(in ingressRules) error {
 	if !in.six.IsValid() || sb.ipv4Relay != nil {
 		return nil
 	}
-	l, at, err := hostport.Elsewhere(sb.wire.ns, in.addr)
+	l, at, err := hostport.ListenIPv4Relay(sb.wire.ns, in.addr)
 	if err != nil {
 		return err
 	}

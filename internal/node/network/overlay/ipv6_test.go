@@ -32,9 +32,9 @@ func dualStackPlan(overIPv6 bool) *plan {
 // dualStackTasks are the tasks' addresses in both families.
 var dualStackTasks = [][2]string{{"10.0.1.11", "fd00:1::b"}, {"10.0.1.12", "fd00:1::c"}, {"10.0.7.13", "fd00:1::10d"}}
 
-// TestSixth: tasks reach each other and services in IPv4 and IPv6, across subnets, over an underlay of either
+// TestDualStack: tasks reach each other and services in IPv4 and IPv6, across subnets, over an underlay of either
 // family.
-func TestSixth(t *testing.T) {
+func TestDualStack(t *testing.T) {
 	for _, overIPv6 := range []bool{false, true} {
 		t.Run(map[bool]string{false: "over IPv4", true: "over IPv6"}[overIPv6], func(t *testing.T) {
 			l := newLab(t)

@@ -38,7 +38,7 @@ type mesh struct {
 func newMesh(ns netns.NsHandle, cfg Config, wire *wire) *mesh {
 	return &mesh{
 		cfg: cfg, ns: ns, wire: wire, table: firewall.MeshTable + cfg.Suffix,
-		ports:  &meshPorts{table: cfg.Ports, six: hostport.Six(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, asked: map[hostport.Key]time.Time{}},
+		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, asked: map[hostport.Key]time.Time{}},
 		floats: floatingip.New(cfg.Links, ns, cfg.Log),
 	}
 }
@@ -209,7 +209,7 @@ func (m *mesh) noteTaken() {
 			taken[name] = owner
 		}
 	}
-	m.cfg.Health.Only(health.PortTaken, taken)
+	m.cfg.Health.Replace(health.PortTaken, taken)
 }
 
 func (m *meshState) same(w *meshState) bool {

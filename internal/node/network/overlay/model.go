@@ -209,20 +209,20 @@ func (v *view) ipv6Target(t *target, old *view) *target {
 		return old.ipv6Targets[t.svc.ServiceID]
 	}
 	svc := *t.svc
-	svc.VIP = v.subnets.Sixth(svc.VIP)
+	svc.VIP = v.subnets.IPv6For(svc.VIP)
 	six := &target{svc: &svc}
 	for _, a := range t.backends {
-		six.backends = append(six.backends, v.subnets.Sixth(a))
+		six.backends = append(six.backends, v.subnets.IPv6For(a))
 	}
 	for _, a := range t.slots {
-		six.slots = append(six.slots, v.subnets.Sixth(a))
+		six.slots = append(six.slots, v.subnets.IPv6For(a))
 	}
 	return six
 }
 
 // inBoth returns an address and the IPv6 address that belongs to it, if the network has IPv6.
 func (v *view) inBoth(a netip.Addr) []netip.Addr {
-	if six := v.subnets.Sixth(a); six.IsValid() {
+	if six := v.subnets.IPv6For(a); six.IsValid() {
 		return []netip.Addr{a, six}
 	}
 	return []netip.Addr{a}

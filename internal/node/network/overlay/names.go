@@ -133,7 +133,7 @@ func (o *Overlay) LookupAddr(networkID string, a netip.Addr) (string, bool) {
 		return "", false
 	}
 	if a.Is6() {
-		a = v.subnets.Fourth(a)
+		a = v.subnets.IPv4For(a)
 	}
 	n, ok := v.pointers[a]
 	return n, ok

@@ -109,7 +109,7 @@ func (h *meshPorts) hold(p hostport.Key, to publication) error {
 // ipv4Target returns the target for IPv6 connections that no rule redirects: the same port over IPv4, which the
 // rules redirect. The task then sees the node as its client. The rules do too, so this function checks whether
 // the client may connect.
-func (h *meshPorts) ipv4Target(p hostport.Key) hostport.Leads {
+func (h *meshPorts) ipv4Target(p hostport.Key) hostport.TargetFunc {
 	if p.Addr != netip.IPv6Unspecified() {
 		return nil
 	}

@@ -68,13 +68,13 @@ func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 	}
 	var out cluster.Probed
 	var work errgroup.Group
-	heard := &received{run: req.Run, own: req.Node, ways: map[[2]string]*cluster.ProbeWay{}}
+	heard := &received{run: req.Run, own: req.Node, ways: map[[2]string]*cluster.ProbePath{}}
 	until := time.Now().Add(probeListens)
 	for _, r := range roads {
-		work.Go(func() error { return r.Hear(until, func(p probe.Packet) { heard.add(r, p) }) })
+		work.Go(func() error { return r.Receive(until, func(p probe.Packet) { heard.add(r, p) }) })
 	}
 	work.Go(func() error { out.Sent = send(ctx, roads, req); return nil })
-	work.Go(func() error { out.Deaf = unreachable(o.ns, roads, req.To); return nil })
+	work.Go(func() error { out.Unreachable = unreachable(o.ns, roads, req.To); return nil })
 	if req.Services {
 		work.Go(func() error { out.Services = probeServices(ctx, o.serviceProbes()); return nil })
 	}
@@ -123,11 +123,11 @@ func (v *view) host(node netip.AddrPort, inNetwork netip.Addr) net.HardwareAddr 
 	if v.net.Encrypted {
 		return v.deviceMAC(node)
 	}
-	return link.Hardware(inNetwork)
+	return link.MACFor(inNetwork)
 }
 
 // send sends each of the requested packets several times, and returns those that were sent.
-func send(ctx context.Context, roads []*testNetwork, req cluster.Probe) (sent []cluster.ProbeWay) {
+func send(ctx context.Context, roads []*testNetwork, req cluster.Probe) (sent []cluster.ProbePath) {
 	for round := range probeRounds {
 		for _, r := range roads {
 			for _, to := range req.To {
@@ -150,8 +150,8 @@ func send(ctx context.Context, roads []*testNetwork, req cluster.Probe) (sent []
 	return sent
 }
 
-func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p probe.Packet) cluster.ProbeWay {
-	way := cluster.ProbeWay{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
+func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p probe.Packet) cluster.ProbePath {
+	way := cluster.ProbePath{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
 	for _, size := range to.Sizes {
 		if size == 0 {
 			size = r.mtu
@@ -171,7 +171,7 @@ func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p pr
 type received struct {
 	run, own string
 	mu       sync.Mutex
-	ways     map[[2]string]*cluster.ProbeWay // by node and network
+	ways     map[[2]string]*cluster.ProbePath // by node and network
 }
 
 func (h *received) add(r *testNetwork, p probe.Packet) {
@@ -183,7 +183,7 @@ func (h *received) add(r *testNetwork, p probe.Packet) {
 		return
 	}
 	if way == nil {
-		way = &cluster.ProbeWay{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
+		way = &cluster.ProbePath{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
 		h.ways[key] = way
 	}
 	if p.Offload {
@@ -193,7 +193,7 @@ func (h *received) add(r *testNetwork, p probe.Packet) {
 	}
 }
 
-func (h *received) all() (all []cluster.ProbeWay) {
+func (h *received) all() (all []cluster.ProbePath) {
 	for _, w := range h.ways {
 		all = append(all, *w)
 	}

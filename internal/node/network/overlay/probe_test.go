@@ -70,8 +70,8 @@ func TestProbe(t *testing.T) {
 		"1-2 app [200 1404] false", "1-3 app [200] false", "1-3 ingress [200] true",
 		"2-1 app [200 1404] false", "2-1 ingress [200 1450] true", "2-3 app [200] false", "2-3 ingress [200] true",
 		"3-1 app [200] false", "3-1 ingress [200] true", "3-2 app [200] false", "3-2 ingress [200] true")
-	if found := l.probeAll(200); found[3].Deaf["n2"] == "" || len(found[1].Deaf) > 0 {
-		t.Errorf("no answer by TCP: %v from 3, %v from 1", found[3].Deaf, found[1].Deaf)
+	if found := l.probeAll(200); found[3].Unreachable["n2"] == "" || len(found[1].Unreachable) > 0 {
+		t.Errorf("no answer by TCP: %v from 3, %v from 1", found[3].Unreachable, found[1].Unreachable)
 	}
 	if _, err := l.hosts[1].Probe(t.Context(), cluster.Probe{To: make([]cluster.ProbeTarget, cluster.MaxProbed+1)}); err == nil {
 		t.Error("a node sends to whomever it is told")

@@ -96,20 +96,20 @@ func (d *device) setForward(a netip.Addr, node netip.AddrPort) error {
 	if d.tap != 0 { // an encrypted network
 		node = espPort(node)
 	}
-	return d.links.SetForward(d.vxlan, link.Forward{MAC: link.Hardware(a), To: node})
+	return d.links.SetForward(d.vxlan, link.Forward{MAC: link.MACFor(a), To: node})
 }
 
 func (d *device) removeForward(a netip.Addr) error {
 	if d.vxlan == 0 {
 		return nil
 	}
-	return ignoreMissing(d.links.RemoveForward(d.vxlan, link.Hardware(a)))
+	return ignoreMissing(d.links.RemoveForward(d.vxlan, link.MACFor(a)))
 }
 
 // eachNeighbour calls do for the kernel's other entries of an address: what VXLAN answers to ARP
 // and to IPv6's neighbour discovery, and on the ingress network the host's own neighbour.
 func (d *device) eachNeighbour(v *view, a netip.Addr, do func(*netlink.Neigh) error) error {
-	mac := link.Hardware(a)
+	mac := link.MACFor(a)
 	for _, a := range v.inBoth(a) {
 		for _, link := range d.neighbourLinks(v) {
 			if err := do(&netlink.Neigh{
@@ -178,7 +178,7 @@ func (d *device) readNeighbours(v *view, link int, have map[netip.Addr]netip.Add
 	}
 	for a := range there {
 		if a.Is6() {
-			a = v.subnets.Fourth(a)
+			a = v.subnets.IPv4For(a)
 		}
 		if _, known := have[a]; !known && a.IsValid() {
 			have[a] = netip.AddrPort{}
@@ -222,5 +222,5 @@ func (d *device) removePort(a netip.Addr) error {
 
 // fdbEntry returns the bridge FDB entry that forwards an address's MAC to the port with the given index.
 func fdbEntry(index int, a netip.Addr) *netlink.Neigh {
-	return &netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_MASTER, State: netlink.NUD_NOARP, HardwareAddr: link.Hardware(a)}
+	return &netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_MASTER, State: netlink.NUD_NOARP, HardwareAddr: link.MACFor(a)}
 }

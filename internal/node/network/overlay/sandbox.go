@@ -103,7 +103,7 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 			}
 		}
 		if v.net.Ingress {
-			w.ingress = ingressRules{ifName: a.ifName, addr: a.addr, six: v.subnets.IPv6().Prefix, own6: v.subnets.Sixth(a.addr)}
+			w.ingress = ingressRules{ifName: a.ifName, addr: a.addr, six: v.subnets.IPv6().Prefix, own6: v.subnets.IPv6For(a.addr)}
 			w.fresh = !sb.lost && !a.adopted
 			if a.gateway != nil {
 				w.ingress.gateway = *a.gateway

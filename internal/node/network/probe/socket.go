@@ -68,8 +68,8 @@ func (s *Socket) Send(p Packet, to, from net.HardwareAddr) error {
 	return err
 }
 
-// Hear calls heard for each test packet that arrives until a time.
-func (s *Socket) Hear(until time.Time, heard func(Packet)) error {
+// Receive calls heard for each test packet that arrives until a time.
+func (s *Socket) Receive(until time.Time, heard func(Packet)) error {
 	if err := s.file.SetReadDeadline(until); err != nil {
 		return err
 	}

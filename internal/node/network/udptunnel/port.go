@@ -47,8 +47,8 @@ type Network struct {
 	Nodes map[netip.Addr]netip.AddrPort
 	// Devices are the same for test packets (package probe), by the MAC address of the other node's device.
 	Devices map[[6]byte]netip.AddrPort
-	// Fourth returns the IPv4 address that belongs to an IPv6 address of the network.
-	Fourth func(netip.Addr) netip.Addr
+	// IPv4For returns the IPv4 address that belongs to an IPv6 address of the network.
+	IPv4For func(netip.Addr) netip.Addr
 }
 
 // Port is the UDP port of a host. Its methods may be called from several goroutines.

@@ -87,7 +87,7 @@ func (n *Network) receiver(frame []byte) (netip.AddrPort, bool) {
 	case kind == unix.ETH_P_ARP && len(eth) >= 42:
 		to = netip.AddrFrom4([4]byte(eth[38:42]))
 	case kind == unix.ETH_P_IPV6 && len(eth) >= 78 && eth[20] == unix.IPPROTO_ICMPV6 && eth[54] == 135: // a solicitation
-		to = n.Fourth(netip.AddrFrom16([16]byte(eth[62:78])))
+		to = n.IPv4For(netip.AddrFrom16([16]byte(eth[62:78])))
 	}
 	node, ok := n.Nodes[to]
 	return node, ok

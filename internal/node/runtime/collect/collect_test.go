@@ -27,7 +27,7 @@ func logger(t *testing.T) stdio.OpenFeed {
 		t.Fatal(err)
 	}
 	go func() { _ = Serve(c.(*net.UnixConn)) }()
-	return func(target string, anew bool) (*stdio.Feed, error) { return stdio.Offer(ours, target, anew) }
+	return func(target string, anew bool) (*stdio.Feed, error) { return stdio.DialFeed(ours, target, anew) }
 }
 
 // box is a container's output in the shim.

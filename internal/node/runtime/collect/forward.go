@@ -114,7 +114,7 @@ func (c *forwarder) enqueue(ctx context.Context, l line, over func()) {
 		case <-ctx.Done():
 		case <-c.queue.room:
 		case <-time.After(time.Second):
-			if c.feed.Over() {
+			if c.feed.PeerClosed() {
 				over()
 			}
 		}

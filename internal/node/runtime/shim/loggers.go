@@ -26,8 +26,8 @@ func (l *loggers) open(target string, anew bool) (*stdio.Feed, error) {
 		if err != nil {
 			return nil, err
 		}
-		feed, err := stdio.Offer(control, target, anew)
-		if err == nil || !again || !stdio.Over(err) {
+		feed, err := stdio.DialFeed(control, target, anew)
+		if err == nil || !again || !stdio.IsClosed(err) {
 			return feed, err
 		}
 		l.forget(control) // the logger died but has not been reaped yet

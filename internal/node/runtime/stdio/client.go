@@ -79,8 +79,8 @@ func Split(r io.Reader, stdout, stderr io.Writer) error {
 	}
 }
 
-// Over reports whether an error of Attach or Watch means that the output has ended and its socket is closed.
-func Over(err error) bool {
+// IsClosed reports whether an error of Attach or Watch means that the output has ended and its socket is closed.
+func IsClosed(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF)
 }

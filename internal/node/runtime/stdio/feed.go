@@ -28,10 +28,10 @@ type Feed struct {
 	buf   []byte // the last packet read
 }
 
-// Offer opens a feed to the logger that reads control. target is the destination, in the logger's format. anew
+// DialFeed opens a feed to the logger that reads control. target is the destination, in the logger's format. anew
 // is set when the container starts, and not on a reconnect. In blocking mode, the collector must then be
-// reachable, or Offer returns the logger's error.
-func Offer(control *net.UnixConn, target string, anew bool) (*Feed, error) {
+// reachable, or DialFeed returns the logger's error.
+func DialFeed(control *net.UnixConn, target string, anew bool) (*Feed, error) {
 	ours, theirs, err := Pair()
 	if err != nil {
 		return nil, err
@@ -178,8 +178,8 @@ func (f *Feed) Next() (at time.Time, s Stream, text string, err error) {
 	return time.Unix(0, int64(binary.BigEndian.Uint64(f.buf[1:]))), Stream(f.buf[0]), string(f.buf[feedHeaderLen:n]), nil
 }
 
-// Over reports whether the container's end of the feed is closed, even if there are unread packets.
-func (f *Feed) Over() bool {
+// PeerClosed reports whether the container's end of the feed is closed, even if there are unread packets.
+func (f *Feed) PeerClosed() bool {
 	over := false
 	raw, err := f.c.SyscallConn()
 	if err != nil {

@@ -44,7 +44,7 @@ func OpenOutput(s Spec, open OpenFeed) (*Output, error) {
 	if s.Target != "" {
 		out, err := openForwarder(open, s.Target)
 		if err != nil {
-			return nil, fmt.Errorf("%s%w", NoLogger, err)
+			return nil, fmt.Errorf("%s%w", LoggerErrorPrefix, err)
 		}
 		o.forwarder = out
 	}
@@ -55,8 +55,8 @@ func OpenOutput(s Spec, open OpenFeed) (*Output, error) {
 	return o, nil
 }
 
-// NoLogger is Docker's prefix for the error of a log driver that did not start.
-const NoLogger = "failed to initialize logging driver: "
+// LoggerErrorPrefix is Docker's prefix for the error of a log driver that did not start.
+const LoggerErrorPrefix = "failed to initialize logging driver: "
 
 func (o *Output) openFiles(s Spec) error {
 	if s.Log != "" {

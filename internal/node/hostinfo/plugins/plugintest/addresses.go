@@ -31,9 +31,9 @@ type Addresses struct {
 	opts        map[string]string
 }
 
-// GiveAddresses starts an Addresses plugin with its socket in dir and the subnets to choose from. It stops
+// NewIPAM starts an Addresses plugin with its socket in dir and the subnets to choose from. It stops
 // when the test ends.
-func GiveAddresses(t testing.TB, dir, name string, free ...string) *Addresses {
+func NewIPAM(t testing.TB, dir, name string, free ...string) *Addresses {
 	t.Helper()
 	a := &Addresses{Socket: filepath.Join(dir, name+".sock"), needs: map[string]bool{}}
 	for _, p := range free {

@@ -22,8 +22,8 @@ type Secrets struct {
 	asked  []map[string]any
 }
 
-// KeepSecrets starts a Secrets plugin with its socket in dir. It stops when the test ends.
-func KeepSecrets(t testing.TB, dir, name string) *Secrets {
+// NewSecrets starts a Secrets plugin with its socket in dir. It stops when the test ends.
+func NewSecrets(t testing.TB, dir, name string) *Secrets {
 	t.Helper()
 	s := &Secrets{Socket: filepath.Join(dir, name+".sock"), values: map[string]string{}}
 	serve(t, s.Socket, s)

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Patience limits the resources that slow clients hold: idle connections, incomplete requests and
+// Budget limits the resources that slow clients hold: idle connections, incomplete requests and
 // unread answers. If the limit is reached, the client that has held its resources longest is
 // disconnected, but not before Grace. Clients that are only slow because their host is busy are
 // done by then.
-type Patience struct {
-	Most  int64 // in total, in the caller's unit
+type Budget struct {
+	Max   int64 // in total, in the caller's unit
 	Grace time.Duration
 
 	mu           sync.Mutex
@@ -31,8 +31,8 @@ type reservation struct {
 // Take reserves n until release is called. If necessary, it waits for free resources until ctx ends. evict is
 // called if another client gets the resources. A single client counts for a quarter of the limit at most, so
 // that a large request need not wait until all others are done.
-func (p *Patience) Take(ctx context.Context, n int64, evict func()) (release func(), err error) {
-	mine := &reservation{n: min(n, max(p.Most/4, 1)), evict: evict}
+func (p *Budget) Take(ctx context.Context, n int64, evict func()) (release func(), err error) {
+	mine := &reservation{n: min(n, max(p.Max/4, 1)), evict: evict}
 	for {
 		wait, left := p.reserve(mine)
 		if left == nil {
@@ -53,7 +53,7 @@ func (p *Patience) Take(ctx context.Context, n int64, evict func()) (release fun
 
 // reserve releases the resources of old clients until there is enough for mine. If that is not possible yet,
 // it returns how long to wait, and a channel that is closed when resources are released.
-func (p *Patience) reserve(mine *reservation) (wait time.Duration, left <-chan struct{}) {
+func (p *Budget) reserve(mine *reservation) (wait time.Duration, left <-chan struct{}) {
 	var gone []*reservation
 	defer func() {
 		for _, s := range gone {
@@ -62,7 +62,7 @@ func (p *Patience) reserve(mine *reservation) (wait time.Duration, left <-chan s
 	}()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.held+mine.n > p.Most && p.reservations.Len() > 0 {
+	for p.held+mine.n > p.Max && p.reservations.Len() > 0 {
 		oldest := p.reservations.Front().Value.(*reservation)
 		if wait = p.Grace - time.Since(oldest.since); wait > 0 {
 			if p.left == nil {
@@ -80,7 +80,7 @@ func (p *Patience) reserve(mine *reservation) (wait time.Duration, left <-chan s
 }
 
 // drop releases a reservation. It is idempotent.
-func (p *Patience) drop(s *reservation) {
+func (p *Budget) drop(s *reservation) {
 	if s.at == nil {
 		return
 	}

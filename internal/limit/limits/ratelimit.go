@@ -7,14 +7,14 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Pace is a rate limit: Each per second after a burst of Burst. The zero value has no limit.
-type Pace struct {
-	Each  float64
-	Burst int
+// Rate is a rate limit: Each per second after a burst of Burst. The zero value has no limit.
+type Rate struct {
+	PerSecond float64
+	Burst     int
 }
 
-// Paces applies rate limits by client. The zero value is ready to use.
-type Paces struct {
+// RateLimiter applies rate limits by client. The zero value is ready to use.
+type RateLimiter struct {
 	mu    sync.Mutex
 	of    map[string]*rate.Limiter
 	sweep int // size at which idle clients are removed from the map
@@ -22,14 +22,14 @@ type Paces struct {
 
 // Wait waits until client may send n more messages, or until ctx ends. It delays instead of refusing, because
 // a node may have much to send at once.
-func (p *Paces) Wait(ctx context.Context, client string, at Pace, n int) error {
-	if at.Each <= 0 {
+func (p *RateLimiter) Wait(ctx context.Context, client string, at Rate, n int) error {
+	if at.PerSecond <= 0 {
 		return nil
 	}
 	return p.limiter(client, at).WaitN(ctx, min(max(n, 1), at.Burst))
 }
 
-func (p *Paces) limiter(client string, at Pace) *rate.Limiter {
+func (p *RateLimiter) limiter(client string, at Rate) *rate.Limiter {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.of[client]
@@ -47,7 +47,7 @@ func (p *Paces) limiter(client string, at Pace) *rate.Limiter {
 	if p.of == nil {
 		p.of = map[string]*rate.Limiter{}
 	}
-	l = rate.NewLimiter(rate.Limit(at.Each), at.Burst)
+	l = rate.NewLimiter(rate.Limit(at.PerSecond), at.Burst)
 	p.of[client] = l
 	return l
 }

@@ -20,10 +20,10 @@ import (
 	"time"
 )
 
-// TestTogether sends each mutating API call from two, then ten, concurrent clients to the same
+// TestConcurrentWrites sends each mutating API call from two, then ten, concurrent clients to the same
 // object, and looks for lost or duplicated results. It reads the routes from docs/reference/api.md,
 // so a new route fails here until it has a case. SKEP_SEED replays a run.
-func TestTogether(t *testing.T) {
+func TestConcurrentWrites(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1")
 	f.load("busybox", "m1")
