@@ -32,7 +32,7 @@ const (
 // Plugins calls plugins. If a plugin rejects a request, the error is errdefs.ErrInvalidArgument. If it is
 // missing or does not respond in time, the error is errdefs.ErrUnavailable.
 type Plugins interface {
-	Ask(ctx context.Context, plugin, kind, method string, timeout time.Duration, in, out any) error
+	Call(ctx context.Context, plugin, kind, method string, timeout time.Duration, in, out any) error
 }
 
 // Driver is a client for one IPAM plugin.
@@ -63,7 +63,7 @@ func (d Driver) call(ctx context.Context, method string, in, out any) error {
 	if d.Plugins == nil {
 		return errs.Unavailablef("plugin %q: there are no plugins here", d.Name)
 	}
-	return d.Plugins.Ask(ctx, d.Name, Kind, Kind+"."+method, callTimeout, in, out)
+	return d.Plugins.Call(ctx, d.Name, Kind, Kind+"."+method, callTimeout, in, out)
 }
 
 // Capabilities has the capabilities that a plugin advertises.

@@ -19,7 +19,7 @@ type script struct {
 	asked   []string
 }
 
-func (s *script) Ask(_ context.Context, _, kind, method string, _ time.Duration, in, out any) error {
+func (s *script) Call(_ context.Context, _, kind, method string, _ time.Duration, in, out any) error {
 	method = strings.TrimPrefix(method, kind+".")
 	body, err := json.Marshal(in)
 	if err != nil {

@@ -30,10 +30,10 @@ type Images interface {
 	ShortID(ctx context.Context, ref string) string
 	// Triggers returns the number of ONBUILD instructions of a local image.
 	Triggers(ctx context.Context, ref string) int
-	// Made publishes the creation of an image.
-	Made(id string)
-	// Inherit records the parent of an image.
-	Inherit(ctx context.Context, id string) error
+	// PublishCreated publishes the creation of an image.
+	PublishCreated(id string)
+	// SetParent records the parent of an image.
+	SetParent(ctx context.Context, id string) error
 }
 
 // Networks is the part of the network manager that builds need. Leave is idempotent.

@@ -95,7 +95,7 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 	if told != nil {
 		told.tellUnused(r.Args)
 	}
-	if err := b.cfg.Images.Inherit(ctx, builtImageID(res.ExporterResponse)); err != nil {
+	if err := b.cfg.Images.SetParent(ctx, builtImageID(res.ExporterResponse)); err != nil {
 		return err
 	}
 	return conclude(&r, res.ExporterResponse, conclusion)

@@ -92,7 +92,7 @@ type imageExport struct {
 func (e imageExport) Export(ctx context.Context, from *exporter.Source, info exporter.ExportBuildInfo) (map[string]string, exporter.FinalizeFunc, exporter.DescriptorReference, error) {
 	res, finish, desc, err := e.ExporterInstance.Export(context.WithValue(ctx, exportSourceKey{}, from), from, info)
 	if id := builtImageID(res); err == nil && id != "" {
-		e.images.Made(id)
+		e.images.PublishCreated(id)
 	}
 	return res, finish, desc, err
 }

@@ -22,7 +22,7 @@ import (
 // errdefs.ErrInvalidArgument if the plugin refuses the request, and errdefs.ErrUnavailable if
 // there is no such plugin or it does not answer in time.
 type Plugins interface {
-	Ask(ctx context.Context, plugin, kind, method string, within time.Duration, in, out any) error
+	Call(ctx context.Context, plugin, kind, method string, within time.Duration, in, out any) error
 }
 
 // Names in Docker's plugin protocol, and the timeout of a call.
@@ -134,7 +134,7 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 		return none, errs.Unavailablef("secret %s: this manager has no plugins", sec.Spec.Name)
 	}
 	var said secretAnswer
-	if err := s.Plugins.Ask(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, ask, &said); err != nil {
+	if err := s.Plugins.Call(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, ask, &said); err != nil {
 		return none, err
 	}
 	if len(said.Value) == 0 || len(said.Value) >= maxProvided {

@@ -110,7 +110,7 @@ type keeper struct {
 	asked []byte // last request
 }
 
-func (k *keeper) Ask(_ context.Context, plugin, kind, method string, _ time.Duration, in, out any) (err error) {
+func (k *keeper) Call(_ context.Context, plugin, kind, method string, _ time.Duration, in, out any) (err error) {
 	if plugin != "vault" || kind != "secretprovider" || method != "SecretProvider.GetSecret" {
 		return errs.Invalidf("%s %s %s", plugin, kind, method)
 	}
