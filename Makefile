@@ -37,6 +37,10 @@ build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which ha
 packages: ## Build .deb, .rpm, .tar.gz and the image skep/skep into dist/: ARCHS="amd64 arm64"
 	@DIST=$(DIST) OUT=$(OUT) VERSION=$(VERSION) scripts/packages.sh $(ARCHS)
 
+.PHONY: release
+release: vuln ## The packages of a release: fails if the program can reach a known vulnerability
+	@$(MAKE) --no-print-directory packages
+
 .PHONY: deps
 deps: ## Install the packages a build needs, if they are missing
 	@scripts/deps.sh

@@ -20,6 +20,6 @@ for arch; do
 	packing+=($!)
 done
 for pid in "${packing[@]}"; do wait "$pid"; done
+scripts/checksums.sh "$dist" "$VERSION"
 cd "$dist"
-sha256sum "skep_${VERSION}_"* >SHA256SUMS
 ls -lh "skep_${VERSION}_"* | awk '{print $5 "\t" $9}'

@@ -25,6 +25,11 @@ for fleet in /var/lib/skep-test-*; do
 done
 before=$(inventory | sort)
 
+# For the test that a build for another architecture embeds the programs of that one.
+other=arm64
+[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
+make --no-print-directory runtime GOARCH=$other
+
 scripts/check.sh
 make --no-print-directory images
 go test -p 1 -count=1 -timeout 20m ./cmd/... ./internal/{node/{build,engine,runtime,image,network,volume},front/{httpapi,cli},machine,daemon,whoami}/...

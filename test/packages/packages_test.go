@@ -81,6 +81,18 @@ func build(t *testing.T, version string) string {
 	return name
 }
 
+// TestChecksums checks a downloaded package with the command of the README.
+func TestChecksums(t *testing.T) {
+	name, dir := build(t, "1.0.0"), t.TempDir()
+	run(t, filepath.Join(repository, "scripts/checksums.sh"), filepath.Dir(name), "1.0.0")
+	run(t, "cp", name+".deb", filepath.Join(filepath.Dir(name), "SHA256SUMS"), dir)
+	const check = "sha256sum -c --ignore-missing SHA256SUMS"
+	run(t, "sh", "-c", "cd "+dir+" && "+check)
+	if out, err := try("sh", "-c", "cd "+dir+" && echo >>"+filepath.Base(name)+".deb && "+check); err == nil {
+		t.Errorf("a changed package passes: %s", out)
+	}
+}
+
 // has lists the files that a package must contain, with mode and owner.
 var has = []string{
 	"-rwxr-xr-x root/root /usr/bin/skep",
