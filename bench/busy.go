@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"time"
 
@@ -129,7 +130,7 @@ func (b *bench) largeImage() (path string, err error) {
 		return "", err
 	}
 	path = filepath.Join(b.work, "large.tar")
-	cmd := exec.Command("scripts/pack-image.sh", root, path, "2026-01-01T00:00:00Z", "amd64", `{"Cmd":["/data"]}`, "127.0.0.1:1/large:1")
+	cmd := exec.Command("scripts/pack-image.sh", root, path, "2026-01-01T00:00:00Z", runtime.GOARCH, `{"Cmd":["/data"]}`, "127.0.0.1:1/large:1")
 	_, err = output(cmd, cmd.Run)
 	return path, err
 }

@@ -276,7 +276,7 @@ func bigImage(dir string) error {
 		var plain, small bytes.Buffer
 		w := tar.NewWriter(&plain)
 		for i := range files {
-			content := bytes.Repeat(noise(512), 1) // repeated below, so that it compresses well
+			content := noise(512) // repeated below, so that it compresses well
 			content = append(noise(256<<10), bytes.Repeat(content, 512)...)
 			if err := w.WriteHeader(&tar.Header{Name: fmt.Sprintf("l%d/f%d", l, i), Mode: 0o644, Size: int64(len(content))}); err != nil {
 				return err

@@ -43,6 +43,7 @@ func measurements() []measurement {
 		{"writes", "writes a second: three managers on one disk, eight clients", 3, writes},
 		{"etcd", "writes a second of 1, 8, 64 and 256 clients, beside etcd's", 3, etcd},
 		{"large-lists", "GET /tasks with 10,000 tasks, service ls with 1,000 services", 5, largeLists},
+		{"dashboard", "the web page: memory of a manager, the list of 1,000 services in Chromium, CPU for each open page", 5, dashboard},
 		{"sessions", "a manager with 1,000 nodes and 10,000 tasks: memory, CPU at rest, 10,000 replicas to running", 1, sessions},
 		{"sessions-lost", "the leader's power cut under 1,000 nodes until all have their sessions with the next", 1, sessionsLost},
 		{"busy", "nodes seen Down, leaders changed and tasks replaced in a minute of load 40 and large images", 1, busy},

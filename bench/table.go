@@ -65,6 +65,11 @@ var lines = []line{
 	{text: "CPU time until 100,000 tasks run on 1,000 simulated nodes", name: "scale", figures: []string{"scale-1000-run-cpu"}},
 	{text: "CPU time until 1,000,000 tasks run on 10,000 simulated nodes", name: "scale", figures: []string{"scale-10000-run-cpu"}},
 
+	{text: "Dashboard"},
+	{text: "List of 1,000 services with 10,000 tasks loaded in Chromium", name: "dashboard", figures: []string{"dashboard-list"}},
+	{text: "CPU time of the manager for each browser with this list", name: "dashboard", figures: []string{"dashboard-cpu-a-browser"}},
+	{text: "Memory that an idle manager keeps after a visit", name: "dashboard", figures: []string{"dashboard-memory"}},
+
 	{text: "Memory"},
 	{text: "Idle daemon without a swarm", name: "memory", figures: []string{"memory-idle-daemon"}},
 	{text: "Idle manager", name: "memory", figures: []string{"memory-idle-manager"}},
@@ -82,7 +87,7 @@ var lines = []line{
 // runsInTable are the runs of each measurement for the table. All together take less than 40 minutes.
 var runsInTable = map[string]int{
 	"container-start": 5, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 3,
-	"serving": 5, "name": 5, "large-lists": 5, "writes": 2, "etcd": 2, "throughput": 2, // and one of the others
+	"serving": 5, "name": 5, "large-lists": 5, "writes": 2, "etcd": 2, "throughput": 2, "dashboard": 3, // and one of the others
 }
 
 // table runs all measurements of lines and prints them. One that fails is left out of the table.
