@@ -26,6 +26,10 @@ func TestTasksOnOtherNodes(t *testing.T) {
 			g.commandsFor(m)
 		}
 	})
+	task := f.do("m1", "service ps -q web")
+	if name, line := f.do("m2", "exec "+task[:12]+" hostname"), f.do("m2", "logs --tail 1 "+task); name != "box" || line != "tick" {
+		t.Errorf("by the id of the task: exec prints %q, logs %q", name, line)
+	}
 	f.portForward()
 	f.dies()
 }
@@ -43,7 +47,6 @@ func (f *fleet) shell(machine, line string) result {
 func (f *fleet) commandsFor(machine string) {
 	for _, c := range []struct{ line, want string }{
 		{`$CLI exec web.1 hostname`, "box\n"},
-		{`$CLI exec $($CLI service ps -q web) hostname`, "box\n"},
 		{`$CLI exec web.1 sh -c 'exit 3'; echo $?`, "3\n"},
 		{`seq 200000 | $CLI exec -i web.1 tail -n 1`, "200000\n"},
 		{`script -qec "$CLI exec -it web.1 sh -c 'test -t 0 && hostname'" /dev/null </dev/null | tr -d '\r^@'` /* script may echo the end of its input */, "box\n"},
