@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -57,14 +59,21 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 }
 
 // exposure returns why other users than root can change the content of a directory: because of the
-// owner or mode of the directory or of one above it. It returns "" if they cannot.
+// owner or mode of the directory, of one above it, or of one with a symbolic link that leads to it.
+// It returns "" if they cannot. The directory need not exist yet.
 func exposure(dir string) string {
-	real, err := filepath.EvalSymlinks(dir)
-	if err != nil {
-		return "" // it does not exist yet
+	if real, err := filepath.EvalSymlinks(dir); err == nil && real != dir {
+		return cmp.Or(pathExposure(real), pathExposure(dir))
 	}
-	for at := real; ; at = filepath.Dir(at) {
+	return pathExposure(dir)
+}
+
+func pathExposure(dir string) string {
+	for at := dir; ; at = filepath.Dir(at) {
 		fi, err := os.Stat(at)
+		if errors.Is(err, os.ErrNotExist) && at != filepath.Dir(at) {
+			continue
+		}
 		if err != nil {
 			return err.Error()
 		}
@@ -73,7 +82,7 @@ func exposure(dir string) string {
 		case !ok:
 		case st.Uid != 0:
 			return fmt.Sprintf("%s belonged to user %d when the daemon started", at, st.Uid)
-		case fi.Mode()&0o022 != 0 && (at == real || fi.Mode()&os.ModeSticky == 0):
+		case fi.Mode()&0o022 != 0 && (at == dir || fi.Mode()&os.ModeSticky == 0):
 			return fmt.Sprintf("%s had the mode %04o when the daemon started", at, fi.Mode().Perm())
 		}
 		if at == filepath.Dir(at) {

@@ -24,7 +24,7 @@ func TestDirectoriesArePrivate(t *testing.T) {
 		"new":            {},
 		"made before":    {mode: 0o711},
 		"open to all":    {mode: 0o777, why: "had the mode 0777"},
-		"somebody's own": {mode: 0o755, owner: 1000, why: "belonged to user 1000"},
+		"another user's": {mode: 0o755, owner: 1000, why: "belonged to user 1000"},
 	} {
 		conf := Config{DataRoot: filepath.Join(t.TempDir(), "disk", "data"), ExecRoot: filepath.Join(t.TempDir(), "run")}
 		if c.mode != 0 {
@@ -64,6 +64,25 @@ func TestDirectoriesArePrivate(t *testing.T) {
 		}
 		if fi, err := os.Stat(made); err != nil || fi.Mode().Perm() != 0o755 {
 			t.Errorf("%s: a directory that is made later: %v %v", name, fi.Mode(), err)
+		}
+	}
+}
+
+// Another user who can replace a directory above the data, or a link to it, can replace the data.
+func TestExposureByThePath(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("SKIPPED: the directories are root's")
+	}
+	safe, open := t.TempDir(), t.TempDir()
+	if err := os.Chmod(open, 0o777); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(safe, filepath.Join(open, "link")); err != nil {
+		t.Fatal(err)
+	}
+	for dir, want := range map[string]bool{safe: false, safe + "/new/data": false, open + "/new/data": true, open + "/link": true} {
+		if why := exposure(dir); strings.HasPrefix(why, open+" had the mode 0777") != want || !want && why != "" {
+			t.Errorf("%s: %q", dir, why)
 		}
 	}
 }
