@@ -49,7 +49,7 @@ func (f *Fleet) Down(ids ...string) {
 		f.Change(id, func(n *cluster.Node) {
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateDown, Message: "heartbeat failure", Since: time.Now()}
 		})
-		f.s.Store.ObserveNode(id, cluster.NodeStatus{})
+		f.s.Store.ObserveNode(id, cluster.NodeStatus{}) // removes the state Unknown that the change of leader has set
 	}
 }
 

@@ -34,8 +34,8 @@ const maxGroup = 1024
 // tokenPrefix begins each token, so that scanners for leaked secrets find it.
 const tokenPrefix = "skep_"
 
-// SplitToken returns the id of the grant that a token belongs to, or "".
-func SplitToken(token string) (id string) {
+// GrantIDOfToken returns the id of the grant that a token belongs to, or "".
+func GrantIDOfToken(token string) (id string) {
 	rest, found := strings.CutPrefix(token, tokenPrefix)
 	id, _, cut := strings.Cut(rest, "_")
 	if !found || !cut || len(id) != ident.Len {

@@ -41,7 +41,7 @@ func TestGrants(t *testing.T) {
 	if secret := first.Token[strings.LastIndexByte(first.Token, '_')+1:]; bytes.Contains(snapshot.Bytes(), []byte(secret)) {
 		t.Error("the state has the token")
 	}
-	id := SplitToken(first.Token)
+	id := GrantIDOfToken(first.Token)
 	was := *store.Grants.Get(s.store.View(), id)
 	second, err := a.RotateGrant(ctx, "ci")
 	if err != nil {

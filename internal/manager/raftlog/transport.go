@@ -254,8 +254,8 @@ type advertised string
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// hclogTo writes log lines of libraries to log. Warnings and errors keep their level, others are
-// for debugging.
+// hclogTo writes log lines of libraries to log. Their errors are warnings, since Raft retries, and all
+// other lines are for debugging.
 func hclogTo(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{
 		Level: hclog.Info, Output: lines{log}, DisableTime: true, JSONFormat: false,

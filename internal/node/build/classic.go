@@ -183,7 +183,8 @@ func (k *kit) solve(ctx context.Context, opt client.SolveOpt, show func(context.
 		}()
 		return show(context.WithoutCancel(ctx), news)
 	})
-	return res, group.Wait()
+	err = group.Wait()
+	return res, err
 }
 
 func (c *console) show(_ context.Context, news chan *client.SolveStatus) error {

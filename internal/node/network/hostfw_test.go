@@ -128,7 +128,7 @@ func TestOtherFirewalls(t *testing.T) {
 	h.in("ufw --force disable")
 	both("$t-legacy -P FORWARD DROP")
 	must(t, h.firewall.Others.Accept(context.Background(), nil)) // the daemon itself would only check after an interval
-	h.firewall.OpenOthers(context.Background())
+	h.firewall.AcceptInOtherFirewalls(context.Background())
 	works("iptables-legacy")
 
 	for _, family := range []string{"inet", "ip6"} {

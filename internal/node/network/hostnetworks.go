@@ -117,6 +117,9 @@ func (n *hostNetworks) addLocked(r *hostnet.Network) error {
 		return err
 	}
 	existed, err := n.ensureInterface(r)
+	if other := n.store.sameParent(r); other != nil && !other.Foreign {
+		existed = false // skep has created it, so the last of these networks deletes it
+	}
 	if r.Foreign = existed; existed && err == nil {
 		err = n.store.networkFiles.Put(r.ID, r)
 	}
@@ -135,7 +138,7 @@ func (n *hostNetworks) ensureInterface(r *hostnet.Network) (existed bool, err er
 	switch {
 	case r.Driver == hostnet.DriverBridge:
 		return n.links.Bridge(r.Bridge())
-	case r.Shared():
+	case r.HasParent():
 		created, err := n.links.Parent(r.Link, r.Link == r.DummyLink())
 		return !created, err
 	}
@@ -214,7 +217,7 @@ func (n *hostNetworks) delete(r *hostnet.Network) error {
 	if r.Driver == hostnet.DriverBridge {
 		err = n.firewall.Remove(r.Link)
 	}
-	if !r.Foreign && r.Link != "" && !n.store.usesParent(r) {
+	if !r.Foreign && r.Link != "" && n.store.sameParent(r) == nil {
 		err = errors.Join(err, n.links.Remove(r.Link))
 	}
 	return errors.Join(err, n.store.networkFiles.Remove(r.ID))
@@ -245,7 +248,7 @@ func (n *hostNetworks) leaseSubnets(ctx context.Context, r *hostnet.Network) err
 		return err
 	}
 	var routed []netip.Prefix
-	if !r.Shared() { // a shared interface usually has the network's subnet
+	if !r.HasParent() { // a shared interface usually has the network's subnet
 		var err error
 		if routed, err = n.links.Routed(); err != nil {
 			return err

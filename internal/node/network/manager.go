@@ -131,7 +131,7 @@ func (m *Manager) restore() error {
 		return err
 	}
 	for _, r := range m.store.networks {
-		if _, err := m.networks.ensureInterface(r); err != nil && r.Shared() {
+		if _, err := m.networks.ensureInterface(r); err != nil && r.HasParent() {
 			m.log.Warn("parent interface of a network missing", "network", r.Name, "err", err) // it may appear later
 		} else if err != nil {
 			return fmt.Errorf("network %s: %w", r.Name, err)
@@ -145,7 +145,7 @@ func (m *Manager) restore() error {
 	for _, s := range m.store.all() {
 		m.kernel.announce(s)
 	}
-	defer m.firewall.OpenOthers(context.Background()) // it has a timeout of its own
+	defer m.firewall.AcceptInOtherFirewalls(context.Background()) // its calls have their own timeouts
 	return errors.Join(m.firewall.Restore(), m.sweep())
 }
 

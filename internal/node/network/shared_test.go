@@ -104,6 +104,21 @@ func TestMacvlanWithoutParent(t *testing.T) {
 	}
 }
 
+// A parent that skep has created stays until the last network with it is removed.
+func TestTheLastNetworkDeletesACreatedParent(t *testing.T) {
+	h := newTestHost(t)
+	const dummies = "ip -br link | grep -o '^dm-[0-9a-f]*' || true"
+	h.network(network.CreateRequest{Name: "first", Driver: hostnet.DriverMacvlan})
+	parent := strings.TrimSpace(h.in(dummies))
+	h.network(onLan("second", hostnet.DriverMacvlan, hostnet.OptParent+"="+parent))
+	for _, step := range [][2]string{{"first", parent}, {"second", ""}} {
+		must(t, h.Remove(t.Context(), step[0]))
+		if got := strings.TrimSpace(h.in(dummies)); got != step[1] {
+			t.Errorf("after removing %s: the parent is %q, want %q", step[0], got, step[1])
+		}
+	}
+}
+
 // ipvlan works if the kernel has it. Otherwise the error names the module.
 func TestIPvlan(t *testing.T) {
 	h := newTestHost(t)

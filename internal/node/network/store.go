@@ -250,16 +250,16 @@ func (st *store) inUseLocked(networkID string) bool {
 	return false
 }
 
-// usesParent reports whether another network than r has r's parent interface.
-func (st *store) usesParent(r *hostnet.Network) bool {
+// sameParent returns another macvlan or ipvlan network that has r's parent interface, or nil.
+func (st *store) sameParent(r *hostnet.Network) *hostnet.Network {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	for _, other := range st.networks {
-		if other.ID != r.ID && r.Shared() && other.Shared() && other.Link == r.Link {
-			return true
+		if other.ID != r.ID && r.HasParent() && other.HasParent() && other.Link == r.Link {
+			return other
 		}
 	}
-	return false
+	return nil
 }
 
 // overlaps reports whether a network has addresses of a subnet.

@@ -31,7 +31,7 @@ func (p *Planner) Next(node string, c *Cursor) (items []*Item, complete bool) {
 	}
 	c.started, c.own, c.nets = true, own.gen, map[string]uint64{}
 	items = own.all()
-	for _, id := range p.part[node] {
+	for _, id := range p.networksByNode[node] {
 		if set := p.nets[id]; set != nil {
 			c.nets[id] = set.gen
 			items = append(items, set.all()...)
@@ -42,11 +42,11 @@ func (p *Planner) Next(node string, c *Cursor) (items []*Item, complete bool) {
 
 // still reports whether nothing has changed for a node.
 func (p *Planner) still(node string, own *itemSet, c *Cursor) bool {
-	part := p.part[node]
-	if own.gen != c.own || len(part) != len(c.nets) {
+	networks := p.networksByNode[node]
+	if own.gen != c.own || len(networks) != len(c.nets) {
 		return false
 	}
-	for _, id := range part {
+	for _, id := range networks {
 		gen, known := c.nets[id]
 		if set := p.nets[id]; !known || set == nil || set.gen != gen {
 			return false
@@ -72,7 +72,7 @@ func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) 
 		if !ok {
 			return nil, false
 		}
-		if slices.Contains(p.part[node], id) {
+		if slices.Contains(p.networksByNode[node], id) {
 			items = append(items, more...)
 			continue
 		}
@@ -83,8 +83,8 @@ func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) 
 			items = append(items, &Item{Kind: k.kind, ID: k.id})
 		}
 	}
-	nets := make(map[string]uint64, len(p.part[node]))
-	for _, id := range p.part[node] {
+	nets := make(map[string]uint64, len(p.networksByNode[node]))
+	for _, id := range p.networksByNode[node] {
 		set := p.nets[id]
 		if set == nil {
 			continue

@@ -38,14 +38,14 @@ func (it *Item) forgotten() bool { return len(it.Body) == 0 || string(it.Body) =
 // in common (peers, endpoints and services) are kept once. A pass only looks at what has changed
 // since the last one. Planner reads no clock and does no I/O.
 type Planner struct {
-	encode func(any) ([]byte, error)
-	pass   uint64
-	last   store.View                 // of the last pass
-	nets   map[string]*itemSet        // by network: items for all of its nodes
-	nodes  map[string]*itemSet        // by node: items for this node only
-	member map[string]map[string]bool // nodes of each network
-	part   map[string][]string        // sorted networks of each node
-	held   map[string]bool            // nodes with a task whose stop is delayed
+	encode         func(any) ([]byte, error)
+	pass           uint64
+	last           store.View          // of the last pass
+	nets           map[string]*itemSet // by network: items for all of its nodes
+	nodes          map[string]*itemSet // by node: items for this node only
+	nodesByNetwork map[string]map[string]bool
+	networksByNode map[string][]string // sorted
+	held           map[string]bool     // nodes with a task whose stop is delayed
 }
 
 // New returns a planner without state. encode encodes the content of an item.
@@ -53,7 +53,7 @@ func New(encode func(any) ([]byte, error)) *Planner {
 	return &Planner{
 		encode: encode,
 		nets:   map[string]*itemSet{}, nodes: map[string]*itemSet{},
-		member: map[string]map[string]bool{}, part: map[string][]string{},
+		nodesByNetwork: map[string]map[string]bool{}, networksByNode: map[string][]string{},
 	}
 }
 
@@ -91,7 +91,7 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 func (p *Planner) Pass() uint64 { return p.pass }
 
 // Networks returns the networks of a node, sorted.
-func (p *Planner) Networks(node string) []string { return p.part[node] }
+func (p *Planner) Networks(node string) []string { return p.networksByNode[node] }
 
 // planning is one pass of the planner.
 type planning struct {
@@ -121,7 +121,7 @@ func (w *planning) members(id string) {
 			}
 		}
 	}
-	was := w.member[id]
+	was := w.nodesByNetwork[id]
 	for node := range was {
 		if !in[node] {
 			w.todo.nodes[node] = true
@@ -132,8 +132,8 @@ func (w *planning) members(id string) {
 			w.todo.nodes[node] = true
 		}
 	}
-	if w.member[id] = in; len(in) == 0 {
-		delete(w.member, id)
+	if w.nodesByNetwork[id] = in; len(in) == 0 {
+		delete(w.nodesByNetwork, id)
 	}
 }
 
@@ -148,7 +148,7 @@ func usable(n *cluster.Network) bool { return n.Subnet.IsValid() || !n.Overlay()
 
 // network computes the items for all nodes of a network.
 func (w *planning) network(id string) {
-	n, nodes := w.v.Network(id), w.member[id]
+	n, nodes := w.v.Network(id), w.nodesByNetwork[id]
 	if n == nil || len(nodes) == 0 || !n.Overlay() {
 		delete(w.nets, id)
 		return
@@ -278,16 +278,16 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 	node := w.v.Node(id)
 	if node == nil {
 		delete(w.nodes, id)
-		delete(w.part, id)
+		delete(w.networksByNode, id)
 		return
 	}
 	set := w.set(w.nodes, node.ID)
-	var part []string
+	var networks []string
 	for _, n := range w.v.Networks() {
-		if !w.member[n.ID][node.ID] {
+		if !w.nodesByNetwork[n.ID][node.ID] {
 			continue
 		}
-		part = append(part, n.ID)
+		networks = append(networks, n.ID)
 		addr, port := node.Addrs[n.ID], w.dataPort()
 		in := networkInputs{version: n.Version, port: port, addr: addr, esp: string(espIn(n, node))}
 		if floats := floatsIn(n, node); len(floats) > 0 {
@@ -305,10 +305,10 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 		}))
 	}
 	if w.nets[allHosts] != nil {
-		part = append(part, allHosts)
+		networks = append(networks, allHosts)
 	}
-	sort.Strings(part)
-	w.part[node.ID] = part
+	sort.Strings(networks)
+	w.networksByNode[node.ID] = networks
 	for _, t := range w.v.TasksOn(node.ID) {
 		if t.Status.State < cluster.StateAssigned || t.Attach != nil {
 			continue // not decided yet, or not a task of the agent

@@ -18,7 +18,7 @@ func (p *Planner) since(v store.View) changed {
 	tasks, known := v.TasksSince(p.last)
 	services, also := v.ServicesSince(p.last)
 	if !known || !also || v.Cluster() != p.last.Cluster() || p.othersSince(v) {
-		c.everything(p, v)
+		c.markAll(p, v)
 		return c
 	}
 	for _, m := range tasks {
@@ -29,7 +29,7 @@ func (p *Planner) since(v store.View) changed {
 	c.hosts = len(nodes)+len(gone) > 0
 	for _, n := range append(nodes, gone...) {
 		c.nodes[n.ID] = true
-		for _, id := range p.part[n.ID] {
+		for _, id := range p.networksByNode[n.ID] {
 			c.nets[id] = true
 		}
 		for id := range n.Addrs {
@@ -79,7 +79,9 @@ func (p *Planner) othersSince(v store.View) bool {
 	return len(less)+len(fewer) > 0
 }
 
-func (c *changed) everything(p *Planner, v store.View) {
+// markAll marks all networks and nodes as changed: those in v, and those that only the planner still has, so that
+// their items are removed.
+func (c *changed) markAll(p *Planner, v store.View) {
 	c.hosts = true
 	for _, n := range v.Networks() {
 		c.nets[n.ID] = true
@@ -87,7 +89,7 @@ func (c *changed) everything(p *Planner, v store.View) {
 	for id := range p.nets {
 		c.nets[id] = true
 	}
-	for id := range p.member {
+	for id := range p.nodesByNetwork {
 		c.nets[id] = true
 	}
 	for _, n := range v.Nodes() {

@@ -221,7 +221,7 @@ func (n *Node) takeOver(run context.Context, cur *member, addrs addresses) (stri
 	if err != nil {
 		return "", err
 	}
-	m.force = true
+	m.forceNewCluster = true
 	m.boot = &boot{founded: make(chan struct{})}
 	n.begin(run, m)
 	if err := n.awaitFirstEntry(run, m); err != nil {

@@ -77,7 +77,7 @@ type manager struct {
 func (m *member) runManager(ctx context.Context) error {
 	if st, _, _ := m.snapshot(); m.id.Peer().Role != api.NodeRoleManager && st.Joined != "" {
 		m.demoted() // in case the daemon stopped during a demotion
-	} else if !m.force {
+	} else if !m.forceNewCluster {
 		m.checkDuplicateHost(ctx)
 	}
 	for ctx.Err() == nil {
@@ -146,7 +146,8 @@ func (m *member) manage(ctx context.Context) error {
 	}
 	m.manager.Store(mgr)
 	defer m.manager.Store(nil)
-	if mgr.founding && !m.force {
+	if mgr.founding && !m.forceNewCluster {
+		// Wake the watcher of swarm events now, so that the first objects of a new swarm cause events.
 		select {
 		case m.cfg.Founded <- struct{}{}:
 		default: // nothing waits, or it is signalled already
@@ -198,7 +199,7 @@ func (mgr *manager) openLog(st state) error {
 		return err
 	}
 	mgr.keys = keys
-	if key, _ := keys.Lock(); m.force { // the numbers of versions may repeat after the log was truncated
+	if key, _ := keys.Lock(); m.forceNewCluster { // the numbers of versions may repeat after the log was truncated
 		if err := keys.Relock(key, 0); err != nil {
 			return err
 		}
@@ -213,7 +214,7 @@ func (mgr *manager) openLog(st state) error {
 			a, err := netip.ParseAddrPort(addr)
 			return err != nil || m.answers(ctx, a)
 		},
-		Tick: m.cfg.Tick, Health: m.cfg.Health, Measured: m.cfg.Measured, Log: m.cfg.Log, ForceNewCluster: m.force && mgr.founding,
+		Tick: m.cfg.Tick, Health: m.cfg.Health, Measured: m.cfg.Measured, Log: m.cfg.Log, ForceNewCluster: m.forceNewCluster && mgr.founding,
 		WasMember: st.Joined != "", Begin: mgr.begins(),
 	})
 	if err != nil {
@@ -391,14 +392,14 @@ func (mgr *manager) writeFirstEntry(ctx context.Context) error {
 	if !m.boot.done.Load() { // done in an earlier term
 		entry := m.boot.entry
 		switch v := mgr.store.View(); {
-		case m.force && v.Cluster() == nil:
+		case m.forceNewCluster && v.Cluster() == nil:
 			select {
 			case mgr.nothing <- &raftlog.DamagedError{Dir: filepath.Join(m.cfg.Dir, dirRaft), Err: errors.New("the swarm's first entry is not in it")}:
 			case <-ctx.Done():
 			}
 			<-ctx.Done()
 			return nil
-		case m.force:
+		case m.forceNewCluster:
 			st, _, _ := m.snapshot()
 			entry = control.ForceNewCluster(v, st.NodeID, st.Advertise.String())
 		case v.Cluster() != nil:

@@ -36,13 +36,13 @@ const (
 // member is the membership of this host in a swarm, from a join or a restart until the host leaves
 // or the daemon stops.
 type member struct {
-	cfg    *Config
-	id     *pki.Identity
-	agent  Agent
-	client *dispatch.Client
-	gossip *gossip.Gossip
-	boot   *boot // for the first manager of a new swarm, or one that becomes the only manager
-	force  bool  // this manager becomes the only one and ignores the others in the log
+	cfg             *Config
+	id              *pki.Identity
+	agent           Agent
+	client          *dispatch.Client
+	gossip          *gossip.Gossip
+	boot            *boot // for the first manager of a new swarm, or one that becomes the only manager
+	forceNewCluster bool  // this manager becomes the only one and ignores the others in the log
 
 	wanted chan pki.Wanted // requested certificate; capacity 1
 	keys   chan [][]byte   // keys for gossip, the current one first; capacity 1

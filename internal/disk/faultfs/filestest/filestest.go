@@ -1,5 +1,5 @@
-// Package filestest makes each file operation fail once, for tests of packages that store data on disk. Only
-// tests use it.
+// Package filestest makes each operation that changes a file fail once, for tests of packages that store data
+// on disk.
 package filestest
 
 import (
@@ -12,9 +12,9 @@ import (
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
 
-// EachOnce calls try repeatedly. In the nth run, the nth operation on files below dir inside of faulty fails,
-// until a run has no operation left to fail. try must set up its own state, run the code under test inside of
-// faulty, and check the result.
+// EachOnce calls try repeatedly. In the nth run, the nth operation inside of faulty that changes a file below
+// dir fails, until a run has no operation left to fail. Reads never fail. try must set up its own state, run the
+// code under test inside of faulty, and check the result.
 func EachOnce(t *testing.T, dir string, try func(t *testing.T, faulty func(func()))) {
 	t.Helper()
 	for at := int64(1); ; at++ {

@@ -125,7 +125,7 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 }
 
 func byToken(v store.View, token string) *cluster.Grant {
-	g := store.Grants.Get(v, control.SplitToken(token))
+	g := store.Grants.Get(v, control.GrantIDOfToken(token))
 	if g == nil || !hmac.Equal(control.HashSecret([]byte(token)), g.TokenHash) {
 		return nil
 	}

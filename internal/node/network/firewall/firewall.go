@@ -131,7 +131,7 @@ func (r *Rules) LoadContainer(ports Ports, clients []netip.Prefix, sources Sourc
 
 // Add adds a network.
 func (r *Rules) Add(b Bridge) error {
-	defer r.OpenOthers(context.Background()) // it has a bound of its own
+	defer r.AcceptInOtherFirewalls(context.Background()) // its calls have their own timeouts
 	r.lock()
 	defer r.unlock()
 	r.nets[b.Link] = b
@@ -140,7 +140,7 @@ func (r *Rules) Add(b Bridge) error {
 
 // Remove removes the network of an interface. It is idempotent.
 func (r *Rules) Remove(name string) error {
-	defer r.OpenOthers(context.Background()) // it has a bound of its own
+	defer r.AcceptInOtherFirewalls(context.Background()) // its calls have their own timeouts
 	r.lock()
 	defer r.unlock()
 	if _, ok := r.nets[name]; !ok {
@@ -249,7 +249,7 @@ func (r *Rules) Run(ctx context.Context) error {
 			} else {
 				r.cfg.Health.Clear(health.RulesGone, r.table())
 			}
-			r.OpenOthers(ctx)
+			r.AcceptInOtherFirewalls(ctx)
 			select { // a program that changes rules all the time must not keep the daemon busy
 			case <-ctx.Done():
 			case <-time.After(checkInterval / 10):

@@ -20,9 +20,9 @@ func OtherFirewalls(cfg Config) *hostfw.Host {
 	return hostfw.New(hostfw.Config{NS: cfg.NS, Chain: "SKEP-FORWARD" + cfg.Suffix, Bus: cfg.Bus, Log: cfg.Log})
 }
 
-// OpenOthers adds rules to other firewalls that accept the packets of skep's bridges. These still pass the
+// AcceptInOtherFirewalls adds rules to other firewalls that accept the packets of skep's bridges. These still pass the
 // rules of this package. A failure is a condition in health, and Run tries again.
-func (r *Rules) OpenOthers(ctx context.Context) {
+func (r *Rules) AcceptInOtherFirewalls(ctx context.Context) {
 	if r.cfg.Off {
 		return
 	}

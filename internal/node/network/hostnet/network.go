@@ -166,7 +166,7 @@ func (r *Network) Mode(ipv6 bool) string {
 
 // NeedsNoGateway reports whether no container in r needs a gateway of a family.
 func (r *Network) NeedsNoGateway(ipv6 bool) bool {
-	return r.Mode(ipv6) == ModeIsolated || r.Internal && (r.Shared() || !ipv6 && r.Inhibit)
+	return r.Mode(ipv6) == ModeIsolated || r.Internal && (r.HasParent() || !ipv6 && r.Inhibit)
 }
 
 // Gateway returns the gateway of r's containers in a subnet. The unspecified address stands for a
@@ -202,7 +202,7 @@ func (r *Network) HasNames() bool {
 }
 
 // HasAddrs reports whether containers have addresses in r that this host assigns.
-func (r *Network) HasAddrs() bool { return r.Driver == DriverBridge || r.Shared() }
+func (r *Network) HasAddrs() bool { return r.Driver == DriverBridge || r.HasParent() }
 
 // GatewayName is the name of the bridge network by which containers in overlay networks reach the outside.
 // They cannot reach each other in it.

@@ -62,19 +62,19 @@ func New(req network.CreateRequest, mtu int) (*Network, error) {
 	if r.Labels == nil {
 		r.Labels = map[string]string{}
 	}
-	if r.Shared() {
+	if r.HasParent() {
 		r.MTU = 0 // the parent's
 	}
 	if err := r.readOptions(); err != nil {
 		return nil, err
 	}
-	if r.Shared() {
+	if r.HasParent() {
 		if err := r.readShared(); err != nil {
 			return nil, err
 		}
 	}
 	r.readFamilies(req)
-	if r.NoIPv4 && !r.IPv6 && !r.Shared() { // with macvlan and ipvlan, a container may use DHCP
+	if r.NoIPv4 && !r.IPv6 && !r.HasParent() { // with macvlan and ipvlan, a container may use DHCP
 		return nil, errs.Invalidf("IPv4 or IPv6 must be enabled")
 	}
 	if !r.Internal && (r.Mode4 == ModeIsolated || r.Mode6 == ModeIsolated) {

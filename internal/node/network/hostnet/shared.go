@@ -20,8 +20,8 @@ const (
 	passthru = "passthru"
 )
 
-// Shared reports whether r's containers share an interface of the host.
-func (r *Network) Shared() bool { return r.Driver == DriverMacvlan || r.Driver == DriverIPvlan }
+// HasParent reports whether r's containers share a parent interface of the host, which Link names.
+func (r *Network) HasParent() bool { return r.Driver == DriverMacvlan || r.Driver == DriverIPvlan }
 
 // ParentMAC reports whether r's containers have the MAC address of the parent.
 func (r *Network) ParentMAC() bool { return r.Driver == DriverIPvlan || r.ShareMode == passthru }
@@ -56,7 +56,7 @@ func (r *Network) readShared() error {
 // CheckParent returns an error if r and other cannot share their parent.
 func (r *Network) CheckParent(other *Network) error {
 	switch {
-	case !r.Shared() || !other.Shared() || r.Link != other.Link:
+	case !r.HasParent() || !other.HasParent() || r.Link != other.Link:
 		return nil
 	case r.Driver == DriverIPvlan && other.Driver == DriverIPvlan:
 		return errs.Deniedf("network %s is already using parent interface %s", other.Name, r.Link)

@@ -116,7 +116,7 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 		return fmt.Errorf("routing mesh: %w", err)
 	}
 	m.noteTaken()
-	proxy(want.ports, hold)
+	redirectInnerPorts(want.ports, hold)
 	for p := range want.ports {
 		if m.ports.taken[p] != "" {
 			delete(want.ports, p)

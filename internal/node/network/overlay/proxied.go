@@ -24,12 +24,13 @@ func (t *target) inner() netip.Addr {
 	return netip.AddrFrom4([4]byte{127, b[1] | 128, b[2], b[3]})
 }
 
-// proxy replaces the ports with the PROXY protocol by their inner ones, for the rules.
-func proxy(led, held map[hostport.Key]publication) {
-	for p, to := range held {
+// redirectInnerPorts changes redirected, the ports that get rules. Each listening port with the PROXY protocol is
+// replaced by its inner address, so that the client's connection reaches the relay.
+func redirectInnerPorts(redirected, listening map[hostport.Key]publication) {
+	for p, to := range listening {
 		if to.proxy != 0 {
-			delete(led, p)
-			led[hostport.Key{Addr: to.inner(), Proto: p.Proto, Port: p.Port}] = publication{target: to.target, port: to.port, own: true}
+			delete(redirected, p)
+			redirected[hostport.Key{Addr: to.inner(), Proto: p.Proto, Port: p.Port}] = publication{target: to.target, port: to.port, own: true}
 		}
 	}
 }
@@ -40,7 +41,7 @@ func (h *meshPorts) onward(p hostport.Key) func(*net.TCPConn) (hostport.Onward, 
 	return func(c *net.TCPConn) (on hostport.Onward, ok bool) {
 		client, here := addrOf(c.RemoteAddr()), addrOf(c.LocalAddr())
 		to, ok := h.at(p)
-		if !ok || to.proxy == 0 || !to.admits(client) || here == to.inner() { // the last: the rules that lead on are not there
+		if !ok || to.proxy == 0 || !to.admits(client) || here == to.inner() { // at the inner address only if its rules are missing
 			return on, false
 		}
 		on.To = netip.AddrPortFrom(to.inner(), p.Port)

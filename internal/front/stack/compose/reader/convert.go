@@ -34,7 +34,7 @@ func (p *Project) ownName(kind, key, name string) string {
 // Stack converts the project to a stack with the given name.
 func (p *Project) Stack(name string) (*compose.Stack, error) {
 	c := converter{Project: p, stack: name}
-	if err := c.refuse(); err != nil {
+	if err := c.checkSupported(); err != nil {
 		return nil, err
 	}
 	out := &compose.Stack{Name: name}
@@ -63,8 +63,9 @@ type converter struct {
 	stack string
 }
 
-// refuse returns an error for content without which the stack would be a different one.
-func (c converter) refuse() error {
+// checkSupported returns an error for unsupported content that cannot just be ignored, such as jobs and
+// models, and for services without a valid image.
+func (c converter) checkSupported() error {
 	for _, field := range []string{"jobs", "models"} {
 		if slices.Contains(c.Ignored, field) {
 			return errs.NotImplementedf("%s of a Compose file are not built yet", field)
