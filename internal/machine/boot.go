@@ -38,13 +38,14 @@ func (f *Fleet) boot(m *Machine) error {
 	if err := unix.Sethostname([]byte(m.Name)); err != nil {
 		return err
 	}
-	if err := f.interfaces(m); err != nil {
+	if err := f.configureNetwork(m); err != nil {
 		return err
 	}
 	return f.supervise(m)
 }
 
-func (f *Fleet) interfaces(m *Machine) error {
+// configureNetwork brings up lo and eth0, gives eth0 the machine's address, and adds the default route.
+func (f *Fleet) configureNetwork(m *Machine) error {
 	for name, n := range map[string]*net.IPNet{
 		"lo":   nil,
 		"eth0": {IP: m.Addr.AsSlice(), Mask: net.CIDRMask(f.Subnet.Bits(), 32)},
@@ -62,6 +63,7 @@ func (f *Fleet) interfaces(m *Machine) error {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
+	// Keep bridged frames out of the IP hooks of netfilter.
 	for _, key := range []string{"iptables", "ip6tables", "arptables"} {
 		// Without the bridge filter module, these files do not exist.
 		os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+key, []byte("0"), 0o644)

@@ -22,7 +22,7 @@ type Networks interface {
 	Find(ctx context.Context, ref, scope string) (network.Inspect, error)
 	Create(ctx context.Context, req network.CreateRequest) (network.CreateResponse, error)
 	Remove(ctx context.Context, ref string) error
-	Prune(ctx context.Context, goes func(network.Inspect) bool) (removed []string, err error)
+	Prune(ctx context.Context, match func(network.Inspect) bool) (removed []string, err error)
 }
 
 // Endpoints is the part of the engine that connects containers to networks.
@@ -187,11 +187,11 @@ func (h *networkHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	keep, err := pruneFilter(filters)
+	matches, err := pruneFilter(filters)
 	if err != nil {
 		return err
 	}
-	removed, err := h.networks.Prune(r.Context(), func(n network.Inspect) bool { return keep(n.Labels, n.Created.Unix()) })
+	removed, err := h.networks.Prune(r.Context(), func(n network.Inspect) bool { return matches(n.Labels, n.Created.Unix()) })
 	if err != nil {
 		return err
 	}

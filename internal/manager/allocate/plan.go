@@ -36,7 +36,7 @@ const (
 func (l *ledger) Plan(v store.View) (todo reconcile.Todo, ready []store.Observation) {
 	l.follow(v)
 	l.refused = l.refused[:0]
-	p := &planner{ledger: l, v: v, settled: map[string]bool{}, full: map[string]string{}}
+	p := &planner{ledger: l, v: v, settled: map[string]bool{}, waitReason: map[string]string{}}
 	for _, n := range v.Networks() {
 		if n.Spec.Ingress && !n.PendingDelete { // while the last tasks leave an old ingress network, there may be a second one
 			p.ingress = n
@@ -55,12 +55,12 @@ type refusal struct{ kind, name, reason string }
 
 type planner struct {
 	*ledger
-	v       store.View
-	ingress *cluster.Network
-	settled map[string]bool   // networks that get a subnet in this pass
-	full    map[string]string // networks without a free address, and the reason
-	todo    reconcile.Todo
-	ready   []store.Observation
+	v          store.View
+	ingress    *cluster.Network
+	settled    map[string]bool   // networks that get a subnet in this pass
+	waitReason map[string]string // by network: why something waits for an address in it; becomes AllocErr
+	todo       reconcile.Todo
+	ready      []store.Observation
 }
 
 func (p *planner) networks() {
@@ -127,9 +127,9 @@ func (p *planner) updateNetwork(n *cluster.Network) {
 // fullNetworks writes to each network whether services wait for an address in it.
 func (p *planner) fullNetworks() {
 	for _, n := range p.v.Networks() {
-		if n.Subnet.IsValid() && n.AllocErr != p.full[n.ID] {
+		if n.Subnet.IsValid() && n.AllocErr != p.waitReason[n.ID] {
 			c := *n
-			c.AllocErr = p.full[n.ID]
+			c.AllocErr = p.waitReason[n.ID]
 			p.updateNetwork(&c)
 		}
 	}
@@ -245,13 +245,13 @@ func (p *planner) ask(n *cluster.Network, a netip.Addr) (netip.Addr, error) {
 	if err := p.mayHave(n, &a); err != nil {
 		return a, err
 	}
-	if n.Plugin() != "" && !p.pools[n.ID].open(number(a)) {
+	if n.Plugin() != "" && !p.pools[n.ID].inAutoRange(number(a)) {
 		switch why, known := n.Leased.Chosen[a]; {
 		case why != "":
 			return a, errors.New(why)
-		case !known:
-			p.full[n.ID] = fmt.Sprintf("network %s: the plugin %s is asked for %s", n.Spec.Name, n.Plugin(), a)
-			return a, errors.New(p.full[n.ID])
+		case !known: // package lease finds the address in the service or task and asks the plugin; the new AllocErr wakes it
+			p.waitReason[n.ID] = fmt.Sprintf("network %s: the plugin %s is asked for %s", n.Spec.Name, n.Plugin(), a)
+			return a, errors.New(p.waitReason[n.ID])
 		}
 	}
 	if !p.claim(n.ID, a) {
@@ -321,14 +321,14 @@ func exhausted(n *cluster.Network) error {
 
 // soon reports whether err only means that the plugin has not answered yet.
 func (p *planner) soon(n *cluster.Network, err error) bool {
-	return n.Plugin() != "" && n.Leased.Err == "" && err.Error() == p.full[n.ID]
+	return n.Plugin() != "" && n.Leased.Err == "" && err.Error() == p.waitReason[n.ID]
 }
 
 // exhausted returns the error for a service or task that waits for a free address, and records it
 // for the network.
 func (p *planner) exhausted(networkID string) error {
 	err := exhausted(p.v.Network(networkID))
-	p.full[networkID] = err.Error()
+	p.waitReason[networkID] = err.Error()
 	return err
 }
 

@@ -51,7 +51,7 @@ func newPool(n *cluster.Network) *pool {
 		p.offer(n.Leased)
 	}
 	for _, a := range n.Reserved {
-		if a = p.four(a); a.IsValid() && p.open(number(a)) {
+		if a = p.four(a); a.IsValid() && p.inAutoRange(number(a)) {
 			p.kept[number(a)] = true
 			p.room--
 		}
@@ -78,7 +78,7 @@ func (p *pool) offer(l *cluster.Leased) {
 		p.room++
 	}
 	for n := range p.held {
-		if p.open(n) {
+		if p.inAutoRange(n) {
 			p.inRange++
 		}
 	}
@@ -110,8 +110,8 @@ func address(n uint32) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// open reports whether an address can be assigned automatically.
-func (p *pool) open(n uint32) bool {
+// inAutoRange reports whether an address can be assigned automatically.
+func (p *pool) inAutoRange(n uint32) bool {
 	i, _ := slices.BinarySearchFunc(p.spans, n, func(s span, n uint32) int { return cmp.Compare(s.hi, n) })
 	return i < len(p.spans) && p.spans[i].lo <= n && !p.kept[n]
 }
@@ -121,7 +121,7 @@ func (p *pool) take(a netip.Addr) {
 		return
 	}
 	n := number(a)
-	if p.held[n]++; p.held[n] == 1 && p.open(n) {
+	if p.held[n]++; p.held[n] == 1 && p.inAutoRange(n) {
 		p.inRange++
 	}
 }
@@ -132,7 +132,7 @@ func (p *pool) continueAfter(a netip.Addr, created int64) {
 		return
 	}
 	n := number(a)
-	if !p.open(n) || created == p.lastUsed && n < p.next {
+	if !p.inAutoRange(n) || created == p.lastUsed && n < p.next {
 		return
 	}
 	p.lastUsed, p.next = created, n+1
@@ -148,7 +148,7 @@ func (p *pool) free(a netip.Addr) {
 		return
 	case 1:
 		delete(p.held, n)
-		if p.open(n) {
+		if p.inAutoRange(n) {
 			p.inRange--
 		}
 	default:

@@ -19,7 +19,7 @@ import (
 // time. Each of them succeeds or fails on its own.
 const (
 	frameFormat = 1
-	maxFrame    = 256 << 10 // bytes, unless one entry alone is larger
+	maxFrame    = 256 << 10 // bytes after which a frame takes no further entry
 	maxInFrame  = 512       // entries
 )
 

@@ -21,14 +21,14 @@ type ledger struct {
 	order   []*host // by id
 	classes map[string]*class
 	spread  map[string]*spread // by service
-	tasks   map[string]*usage
+	tasks   map[string]*taskUsage
 	waiting map[string]*cluster.Task // tasks without a node
 	changes reconcile.Changes
 	needs   map[version]*requirements
 	// failing contains the times at which tasks of a version failed on a node, oldest first.
 	failing   map[version]map[string][]time.Time
 	round     uint64
-	tentative []usage
+	tentative []taskUsage
 	grants    []grant // of tentative tasks
 	volumes   *volumeUsage
 	balanced  time.Time
@@ -65,8 +65,8 @@ type class struct {
 	stale bool
 }
 
-// usage is what a task uses on its host.
-type usage struct {
+// taskUsage is what a task uses on its host.
+type taskUsage struct {
 	task   *cluster.Task
 	host   *host
 	need   *requirements
@@ -124,7 +124,7 @@ func (l *ledger) running(service string, h *host) int {
 func newLedger() *ledger {
 	return &ledger{
 		hosts: map[string]*host{}, classes: map[string]*class{}, spread: map[string]*spread{},
-		volumes: &volumeUsage{uses: map[string]*use{}}, tasks: map[string]*usage{}, waiting: map[string]*cluster.Task{}, needs: map[version]*requirements{}, failing: map[version]map[string][]time.Time{},
+		volumes: &volumeUsage{uses: map[string]*volumeUsers{}}, tasks: map[string]*taskUsage{}, waiting: map[string]*cluster.Task{}, needs: map[version]*requirements{}, failing: map[version]map[string][]time.Time{},
 	}
 }
 
@@ -177,7 +177,7 @@ func (l *ledger) followTask(t *cluster.Task, v store.View) {
 	}
 	k := l.tasks[t.ID]
 	if k == nil {
-		k = &usage{}
+		k = &taskUsage{}
 		l.tasks[t.ID] = k
 	}
 	l.updateUsage(k, t, l.hosts[t.NodeID], v)
@@ -318,7 +318,7 @@ func writeLabels(b *strings.Builder, labels map[string]string) {
 }
 
 // updateUsage updates what a task uses.
-func (l *ledger) updateUsage(k *usage, t *cluster.Task, h *host, v store.View) {
+func (l *ledger) updateUsage(k *taskUsage, t *cluster.Task, h *host, v store.View) {
 	l.drop(k)
 	if k.need != nil {
 		if k.need.refs--; k.need.refs == 0 {
@@ -359,7 +359,7 @@ func (l *ledger) need(of version, v store.View) *requirements {
 }
 
 // add counts what k uses.
-func (l *ledger) add(k *usage) {
+func (l *ledger) add(k *taskUsage) {
 	if k.active {
 		k.host.total++
 		k.host.class.stale = true
@@ -383,7 +383,7 @@ func (l *ledger) add(k *usage) {
 }
 
 // drop subtracts what k uses.
-func (l *ledger) drop(k *usage) {
+func (l *ledger) drop(k *taskUsage) {
 	if k.active {
 		k.host.total--
 		k.host.class.stale = true

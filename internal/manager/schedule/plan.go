@@ -172,7 +172,7 @@ func (l *ledger) assume(h *host, of version, n *requirements) {
 	if vols != nil {
 		h.promises = append(h.promises, vols)
 	}
-	l.tentative = append(l.tentative, usage{host: h, need: n, of: of, active: true, holds: true, volumes: vols})
+	l.tentative = append(l.tentative, taskUsage{host: h, need: n, of: of, active: true, holds: true, volumes: vols})
 	l.add(&l.tentative[len(l.tentative)-1])
 }
 

@@ -14,11 +14,11 @@ import (
 // group of volumes. For a group, the scheduler selects one.
 type volumeUsage struct {
 	all  []*cluster.Volume
-	uses map[string]*use // by volume
+	uses map[string]*volumeUsers // by volume
 }
 
-// use counts the tasks that use a volume.
-type use struct {
+// volumeUsers counts the tasks that use a volume.
+type volumeUsers struct {
 	tasks, writers int
 	hosts          map[*host]int
 	left           map[*host]left
@@ -29,7 +29,7 @@ type use struct {
 type left struct{ tasks, writers int }
 
 // elsewhere reports whether a host other than h may still write to the volume.
-func (u *use) elsewhere(h *host) bool {
+func (u *volumeUsers) elsewhere(h *host) bool {
 	for at, l := range u.left {
 		if at != h && l.writers > 0 {
 			return true
@@ -101,11 +101,11 @@ func (s *volumeUsage) free(v *cluster.Volume, h *host, readOnly bool) bool {
 	})
 }
 
-func (s *volumeUsage) of(id string) *use {
+func (s *volumeUsage) of(id string) *volumeUsers {
 	if u := s.uses[id]; u != nil {
 		return u
 	}
-	return &use{}
+	return &volumeUsers{}
 }
 
 // has returns the number of volumes of a driver on a host.
@@ -119,27 +119,28 @@ func (s *volumeUsage) has(h *host, driver string) (n int64) {
 }
 
 // take adds n to the users of a task's volumes.
-func (s *volumeUsage) take(k *usage, n int) {
-	s.count(k, n, func(u *use, writers int) {
+func (s *volumeUsage) take(k *taskUsage, n int) {
+	s.count(k, n, func(u *volumeUsers, writers int) {
 		u.tasks += n
 		u.writers += writers
 	})
 }
 
 // leave does the same for an ended task whose volumes are still mounted.
-func (s *volumeUsage) leave(k *usage, n int) {
-	s.count(k, n, func(u *use, writers int) {
+func (s *volumeUsage) leave(k *taskUsage, n int) {
+	s.count(k, n, func(u *volumeUsers, writers int) {
 		l := u.left[k.host]
 		u.left[k.host] = left{l.tasks + n, l.writers + writers}
 	})
 }
 
-// count adds n to the hosts of a task's volumes, and calls add for each volume.
-func (s *volumeUsage) count(k *usage, n int, add func(u *use, writers int)) {
+// count adds n (1 or -1) to the task's host in each of its volumes. It calls add for each volume, with writers = n
+// if the task mounts it writable, and otherwise 0.
+func (s *volumeUsage) count(k *taskUsage, n int, add func(u *volumeUsers, writers int)) {
 	for i, id := range k.volumes {
 		u := s.uses[id]
 		if u == nil {
-			u = &use{hosts: map[*host]int{}, left: map[*host]left{}}
+			u = &volumeUsers{hosts: map[*host]int{}, left: map[*host]left{}}
 			s.uses[id] = u
 		}
 		writers := 0

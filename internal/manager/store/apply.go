@@ -53,8 +53,8 @@ func (x *tx) change(c *Change) error {
 		return x.putCluster(c)
 	case c.Kind == KindTask:
 		return x.task(c)
-	case c.Kind < kinds && x.rows[c.Kind] != nil:
-		return x.rows[c.Kind].write(x, c)
+	case c.Kind < kindLimit && x.byKind[c.Kind] != nil:
+		return x.byKind[c.Kind].write(x, c)
 	}
 	return errs.Invalidf("a log entry names the unknown table %d", c.Kind)
 }

@@ -161,8 +161,8 @@ func (t *tables) blank(k Kind) any {
 	switch {
 	case k == KindCluster:
 		return &cluster.Cluster{}
-	case k < kinds && t.rows[k] != nil:
-		return t.rows[k].blank()
+	case k < kindLimit && t.byKind[k] != nil:
+		return t.byKind[k].blank()
 	}
 	return nil
 }
@@ -170,8 +170,8 @@ func (t *tables) blank(k Kind) any {
 // marshal returns the encoded form of an object in the log and in snapshots.
 func (t *tables) marshal(k Kind, id string, obj any) ([]byte, error) {
 	of, was := obj, any(t.cluster)
-	if k < kinds && t.rows[k] != nil {
-		was = t.rows[k].object(id)
+	if k < kindLimit && t.byKind[k] != nil {
+		was = t.byKind[k].object(id)
 	}
 	if s, is := obj.(*cluster.Service); is && t.Service(id) != nil {
 		var err error

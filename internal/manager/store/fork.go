@@ -21,9 +21,9 @@ func (s *Store) Fork() *Store {
 	t.byNet.own(x.gen)
 	t.loggedTaskStatuses.own(x.gen)
 	t.loggedNodeStatuses.own(x.gen)
-	for kind, row := range t.rows {
+	for kind, row := range t.byKind {
 		if row != nil {
-			t.rows[kind] = row.fork(x.gen)
+			t.byKind[kind] = row.fork(x.gen)
 		}
 	}
 	t.taskChanges = changeCursor[cluster.Task]{last: &changeList[cluster.Task]{}}

@@ -181,7 +181,7 @@ func (n *Noun[T]) Named(v View, name string) *T { return n.in(v.tables).named(na
 // List returns all objects, sorted by id.
 func (n *Noun[T]) List(v View) []*T { return n.in(v.tables).list() }
 
-func (n *Noun[T]) in(t *tables) *objects[T] { return t.rows[n.Kind].(*objects[T]) }
+func (n *Noun[T]) in(t *tables) *objects[T] { return t.byKind[n.Kind].(*objects[T]) }
 
 // Row is a Noun of any type.
 type Row interface {

@@ -85,7 +85,7 @@ func (o *objects[T]) put(x *tx, old, obj *T) {
 	if o.gen != x.gen { // published tables never change
 		own := *o
 		own.gen = x.gen
-		o, x.rows[o.noun.Kind] = &own, &own
+		o, x.byKind[o.noun.Kind] = &own, &own
 	}
 	o.all = &listing[T]{}
 	x.touch(o.noun.Kind)

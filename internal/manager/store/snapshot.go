@@ -63,7 +63,7 @@ func (f Frozen) Write(w io.Writer) error {
 	if t.cluster != nil {
 		sw.object(t, KindCluster, t.cluster.ID, t.cluster)
 	}
-	for kind, row := range t.rows {
+	for kind, row := range t.byKind {
 		if row != nil {
 			row.save(t, func(id string, obj any) { sw.object(t, Kind(kind), id, obj) })
 		}
@@ -249,8 +249,8 @@ func (x *tx) load(rec *record) error {
 		x.putTask(0, x.Task(id), t)
 		return nil
 	}
-	if rec.Kind < kinds && x.rows[rec.Kind] != nil {
-		return x.rows[rec.Kind].load(x, id, rec.Object)
+	if rec.Kind < kindLimit && x.byKind[rec.Kind] != nil {
+		return x.byKind[rec.Kind].load(x, id, rec.Object)
 	}
 	return fmt.Errorf("a record of the unknown kind %d", rec.Kind)
 }

@@ -33,7 +33,7 @@ type kindSet uint16
 
 func (k kindSet) with(kind Kind) kindSet { return k | 1<<kind }
 
-const everyKind kindSet = 1<<kinds - 1
+const everyKind kindSet = 1<<kindLimit - 1
 
 // New returns an empty store with the standard nouns and others.
 func New(others ...Row) *Store {

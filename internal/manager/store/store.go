@@ -27,7 +27,7 @@ const (
 	KindGrant   Kind = 9  // since FormatThird
 	KindAudit   Kind = 10 // since FormatThird
 
-	kinds = 16 // upper limit
+	kindLimit = 16 // all kinds are below it
 )
 
 // Op is the operation of a Change.

@@ -58,7 +58,7 @@ type loggedStatus[T any] struct {
 type tables struct {
 	index   uint64
 	cluster *cluster.Cluster
-	rows    [kinds]table // by kind
+	byKind  [kindLimit]table
 	specs   index[*spec]
 	unread  index[unread]
 
@@ -93,7 +93,7 @@ func newTables(rows []Row) *tables {
 		loggedNodeStatuses: newLoggedStatuses[cluster.NodeStatus](),
 	}
 	for _, r := range rows {
-		t.rows[r.kind()] = r.empty()
+		t.byKind[r.kind()] = r.empty()
 	}
 	return t
 }

@@ -74,12 +74,12 @@ type Agent struct {
 
 	link chan bool // whether a manager is connected; capacity 1
 
-	workers     map[string]*worker // owned by Run
-	fence       fence              // owned by Run
-	items       map[itemKey]cluster.Item
-	wg          sync.WaitGroup
-	pullBackoff pullBackoff // has its own lock
-	trail       trail       // has its own lock
+	workers      map[string]*worker // owned by Run
+	fence        fence              // owned by Run
+	networkItems map[itemKey]cluster.Item
+	wg           sync.WaitGroup
+	pullBackoff  pullBackoff // has its own lock
+	trail        trail       // has its own lock
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status         // guarded by mu
@@ -118,7 +118,7 @@ func New(cfg Config) *Agent {
 		cfg: cfg, log: cfg.Log,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
-		workers: map[string]*worker{}, items: map[itemKey]cluster.Item{},
+		workers: map[string]*worker{}, networkItems: map[itemKey]cluster.Item{},
 		statuses: map[string]cluster.Status{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
@@ -227,7 +227,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if as.complete {
-		clear(a.items)
+		clear(a.networkItems)
 		clear(a.networks)
 		clear(a.secrets)
 		clear(a.configs)
@@ -263,6 +263,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 			}
 			continue
 		case cluster.ItemPeer, cluster.ItemEndpoint, cluster.ItemService, cluster.ItemHost, cluster.ItemGuarded, cluster.ItemProxied:
+			// Stored below. Guarded and proxied items are services, in it.Service.
 		default:
 			continue
 		}
@@ -271,10 +272,10 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 		}
 		forNetwork = append(forNetwork, it)
 		key := itemKey{it.Kind, it.ID}
-		if it.Network == nil && it.Peer == nil && it.Endpoint == nil && it.Service == nil && it.Host == nil {
-			delete(a.items, key)
+		if it.Network == nil && it.Peer == nil && it.Endpoint == nil && it.Service == nil && it.Host == nil { // a removal
+			delete(a.networkItems, key)
 		} else {
-			a.items[key] = it
+			a.networkItems[key] = it
 		}
 	}
 	maps.DeleteFunc(a.provided, func(p providedKey, _ []byte) bool { return a.secrets[p.secret] == nil })
@@ -303,7 +304,7 @@ const overlay = "overlay"
 func (a *Agent) networkItems() []cluster.Item {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	keys := slices.SortedFunc(maps.Keys(a.items), func(x, y itemKey) int {
+	keys := slices.SortedFunc(maps.Keys(a.networkItems), func(x, y itemKey) int {
 		if x.kind != y.kind {
 			return int(x.kind) - int(y.kind)
 		}
@@ -314,7 +315,7 @@ func (a *Agent) networkItems() []cluster.Item {
 	})
 	all := make([]cluster.Item, 0, len(keys))
 	for _, k := range keys {
-		all = append(all, a.items[k])
+		all = append(all, a.networkItems[k])
 	}
 	return all
 }

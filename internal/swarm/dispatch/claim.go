@@ -70,10 +70,10 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 	return nil
 }
 
-// recorded returns the Run to write to the node's record. Shortly after a restart it is the
+// runToRecord returns the Run to write to the node's record. Shortly after a restart it is the
 // earlier one. If the leader is lost before the first host asks again, the next leader can still
 // recognise a copy.
-func (li *liveness) recorded(now time.Time) string {
+func (li *liveness) runToRecord(now time.Time) string {
 	if li.former != "" && now.Sub(li.restarted) < restartOld {
 		return li.former
 	}

@@ -42,16 +42,16 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 // Managers that read only the first format would remove these fields, so they are recorded when the
 // format rises.
 func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
-	run := l.nodes[n.ID].recorded(time.Now())
+	run := l.nodes[n.ID].runToRecord(time.Now())
 	same := func(n *cluster.Node) bool {
-		return n.SupportedFormat == sess.reads && n.Run == run && n.PortOffset == uint16(sess.offset.Load())
+		return n.SupportedFormat == sess.supportedFormat && n.Run == run && n.PortOffset == uint16(sess.offset.Load())
 	}
 	if same(n) || l.srv.Store.View().Format() < store.FormatSecond {
 		return
 	}
 	l.writer.node(n.ID, func(n *cluster.Node) bool {
 		changed := noteCertificate(n, sess) || !same(n)
-		n.SupportedFormat, n.Run, n.PortOffset = sess.reads, run, uint16(sess.offset.Load())
+		n.SupportedFormat, n.Run, n.PortOffset = sess.supportedFormat, run, uint16(sess.offset.Load())
 		return changed
 	})
 }
@@ -77,7 +77,7 @@ func (l *lead) raise(ctx context.Context, g *errgroup.Group) {
 		if sess == nil {
 			return
 		}
-		to = min(to, max(sess.reads, store.FormatFirst))
+		to = min(to, max(sess.supportedFormat, store.FormatFirst))
 	}
 	if to <= v.Format() {
 		return

@@ -442,7 +442,7 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	if li.unknown {
 		l.lastReturn = now
 	}
-	l.sessions[sess.node], sess.reads = sess, hello.SupportedFormat
+	l.sessions[sess.node], sess.supportedFormat = sess, hello.SupportedFormat
 	l.alive(sess.node)
 	l.srv.Store.ObserveNode(sess.node, cluster.NodeStatus{})
 	l.writer.node(sess.node, l.registration(sess, hello, now))

@@ -34,8 +34,8 @@ type session struct {
 	peer pki.Peer
 	addr string // remote address of the connection
 
-	reads  uint32        // see Hello
-	offset atomic.Uint32 // Hello.PortOffset, the last valid one
+	supportedFormat uint32        // see Hello
+	offset          atomic.Uint32 // Hello.PortOffset, the last valid one
 
 	// The next fields belong to the goroutine of lead.run.
 	cur      assign.Cursor

@@ -13,6 +13,7 @@ import (
 
 	api "github.com/moby/moby/api/types/swarm"
 
+	"github.com/containerd/errdefs"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -125,7 +126,9 @@ func (n *Node) requestIdentity(ctx context.Context, managers []string, req dispa
 			defer mu.Unlock()
 			return got, from, nil
 		}
-		last = dialError(err, addr)
+		if last == nil || errdefs.IsUnavailable(last) { // a refusal says more than a manager that is down
+			last = dialError(err, addr)
+		}
 	}
 	return nil, from, last
 }

@@ -280,7 +280,8 @@ func (o *Overlay) checkHidden(views map[string]*view) error {
 	return nil
 }
 
-// forgetDevice makes the next Apply or Repair make the network's device again.
+// forgetDevice removes a network's device from o.devices, closes its encrypted tunnel and returns it, or nil. The
+// interfaces stay. If the network is still wanted, the next Apply or Repair makes the device again.
 func (o *Overlay) forgetDevice(networkID string) *device {
 	o.mu.Lock()
 	defer o.mu.Unlock()
