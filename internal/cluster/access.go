@@ -114,6 +114,8 @@ type RemoteAPI struct {
 
 // OIDC is the OpenID Connect provider through which users sign in to the dashboard.
 type OIDC struct {
+	// ID is new each time the settings are stored, so that earlier sessions end.
+	ID           string `json:",omitempty"`
 	Issuer       string // URL
 	ClientID     string
 	ClientSecret string   `json:",omitempty"` // empty for a public client

@@ -31,11 +31,12 @@ type pages struct {
 
 type pageClient struct {
 	client.APIClient
-	close func() error
+	close    func() error
+	requests int // that use it now; guarded by pages.mu
 }
 
-// maxPageClients limits the clients that are kept.
-const maxPageClients = 256
+// maxPageClients is the number of clients above which those without requests are closed.
+const maxPageClients = 64
 
 // newPage returns the handler of the web page on the network.
 func newPage(s *clients, log *slog.Logger) http.Handler {
@@ -49,37 +50,56 @@ func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
 		return dashboard.Session{}, err
 	}
 	from, _, _ := net.SplitHostPort(r.RemoteAddr)
-	api, err := p.client(access.Peer{Identity: id, From: from})
+	api, err := p.client(r.Context(), access.Peer{Identity: id, From: from})
 	return dashboard.Session{User: id.Name, API: api}, err
 }
 
 // client returns an API client that is connected to this daemon within the process. Its requests have the rights of
-// the peer, and the audit log has the peer's address for them.
-func (p *pages) client(peer access.Peer) (client.APIClient, error) {
+// the peer, and the audit log has the peer's address for them. It stays open until ctx ends.
+func (p *pages) client(ctx context.Context, peer access.Peer) (client.APIClient, error) {
 	key, err := json.Marshal(peer)
 	if err != nil {
 		return nil, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if c, known := p.clients[string(key)]; known {
-		return c, nil
-	}
-	if len(p.clients) >= maxPageClients {
-		for _, c := range p.clients {
-			_ = c.close() // streams end, and browsers open them again
+	c := p.clients[string(key)]
+	if c == nil {
+		if len(p.clients) >= maxPageClients {
+			p.closeUnused()
 		}
-		clear(p.clients)
+		if c, err = p.connect(peer); err != nil {
+			return nil, err
+		}
+		p.clients[string(key)] = c
 	}
+	c.requests++
+	context.AfterFunc(ctx, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		c.requests--
+	})
+	return c, nil
+}
+
+// closeUnused closes the clients that no request uses. The caller holds the lock.
+func (p *pages) closeUnused() {
+	for key, c := range p.clients {
+		if c.requests == 0 {
+			_ = c.close() // nothing is in progress
+			delete(p.clients, key)
+		}
+	}
+}
+
+func (p *pages) connect(peer access.Peer) (*pageClient, error) {
 	l := &pairListener{conns: make(chan net.Conn), done: make(chan struct{})}
 	api, err := client.New(client.WithHost("unix://dashboard"), client.WithDialContext(l.dial))
 	if err != nil {
 		return nil, err
 	}
 	member := p.group.Add(l, peer, nil)
-	c := &pageClient{api, func() error { return errors.Join(api.Close(), member.Close()) }}
-	p.clients[string(key)] = c
-	return c, nil
+	return &pageClient{APIClient: api, close: func() error { return errors.Join(api.Close(), member.Close()) }}, nil
 }
 
 // pairListener accepts connections from this process. They are pairs of sockets, because a stream of the API

@@ -73,7 +73,7 @@ func TestDashboardSignIn(t *testing.T) {
 	f.eventually("the audit log has the users and their address", func() string {
 		log := f.do("m1", "access log")
 		for _, want := range []string{
-			`m1 HOST:\d+ POST /ui/sign-in: 401 the name or the password is wrong`, `m1 oncall from HOST:\d+ POST /ui/sign-in: 303`,
+			`m1 HOST:\d+ POST /ui/sign-in \(oncall\): 401 the name or the password is wrong`, `m1 oncall from HOST:\d+ POST /ui/sign-in \(oncall\): 303`,
 			`m2 developer \(shop-team\) from HOST POST /services/\w+/update.*: 200`, `403 visitor is in no group`,
 		} {
 			if !regexp.MustCompile(strings.ReplaceAll(want, "HOST", host)).MatchString(log) {

@@ -228,13 +228,22 @@ func accessRemoveCommand(docker command.Cli) *cobra.Command {
 	}
 }
 
+// remoteAPI has the settings of the API on the network. Port is 0 while it is off.
+type remoteAPI struct {
+	Port              uint16
+	Names             []string
+	CertFile, KeyFile string
+}
+
+func currentRemote(ctx context.Context, docker command.Cli) (remoteAPI, error) {
+	var l struct{ Remote remoteAPI }
+	err := callJSON(ctx, docker, "GET", "/skep/access", nil, &l)
+	return l.Remote, err
+}
+
 func accessEnableCommand(docker command.Cli) *cobra.Command {
 	var change struct {
-		API struct {
-			Port              uint16
-			Names             []string
-			CertFile, KeyFile string
-		}
+		API      remoteAPI
 		AuditFor *time.Duration
 	}
 	var keep time.Duration
@@ -245,26 +254,19 @@ certificate or a token from "skep access create". The certificates of the manage
 come from the swarm's CA unless --tls-cert and --tls-key name files on each manager.`,
 		Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var l struct {
-				Remote *struct {
-					Port              uint16
-					Names             []string
-					CertFile, KeyFile string
-				}
-			}
-			if err := callJSON(cmd.Context(), docker, "GET", "/skep/access", nil, &l); err != nil {
+			now, err := currentRemote(cmd.Context(), docker)
+			if err != nil {
 				return err
 			}
-			if now, set := l.Remote, cmd.Flags().Changed; now != nil && now.Port != 0 { // what is not given stays
-				if !set("port") {
-					change.API.Port = now.Port
-				}
-				if !set("name") {
-					change.API.Names = now.Names
-				}
-				if !set("tls-cert") && !set("tls-key") {
-					change.API.CertFile, change.API.KeyFile = now.CertFile, now.KeyFile
-				}
+			set := cmd.Flags().Changed // what is not given stays
+			if !set("port") && now.Port != 0 {
+				change.API.Port = now.Port
+			}
+			if !set("name") {
+				change.API.Names = now.Names
+			}
+			if !set("tls-cert") && !set("tls-key") {
+				change.API.CertFile, change.API.KeyFile = now.CertFile, now.KeyFile
 			}
 			if cmd.Flags().Changed("keep-log") {
 				change.AuditFor = &keep
@@ -312,7 +314,12 @@ func accessDisableCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "disable", Short: "Stop serving the API on the network", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return callJSON(cmd.Context(), docker, "POST", "/skep/access/remote", map[string]any{"API": struct{}{}}, nil)
+			now, err := currentRemote(cmd.Context(), docker)
+			if err != nil {
+				return err
+			}
+			now.Port = 0 // the names and the certificate stay for the next "enable"
+			return callJSON(cmd.Context(), docker, "POST", "/skep/access/remote", map[string]any{"API": now}, nil)
 		},
 	}
 }

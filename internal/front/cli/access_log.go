@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"strings"
 	"time"
 
 	dockercli "github.com/docker/cli/cli"
@@ -37,15 +38,12 @@ func printAudit(w io.Writer, body io.Reader) error {
 		if a.Client != "" {
 			client = a.Client + " from " + a.From
 		}
-		fmt.Fprintf(w, "%s %s %s %s %s", a.Time.Local().Format(time.DateTime), a.Node, client, a.Method, a.Path)
+		line := fmt.Sprintf("%s %s %s %s %s", a.Time.Local().Format(time.DateTime), a.Node, client, a.Method, a.Path)
 		if a.Object != "" {
-			fmt.Fprintf(w, " (%s)", a.Object)
+			line += " (" + a.Object + ")"
 		}
-		fmt.Fprintf(w, ": %d", a.Status)
-		if a.Error != "" {
-			fmt.Fprintf(w, " %s", a.Error)
-		}
-		fmt.Fprintln(w)
+		line = strings.TrimSpace(fmt.Sprintf("%s: %d %s", line, a.Status, a.Error))
+		fmt.Fprintln(w, plain(strings.ReplaceAll(line, "\n", " "))) // any client chooses the path
 	}
 }
 

@@ -116,7 +116,7 @@ Users get the role of their groups: see "skep access create --group".`,
 	f.StringVar(&p.ClientID, "client-id", "", "ID that the dashboard has at the provider")
 	f.BoolVar(&secretStdin, "client-secret-stdin", false, "Take the client secret from stdin (a public client has none)")
 	f.StringSliceVar(&p.Scopes, "scope", []string{"profile", "email"}, `Scopes to request besides "openid"; some providers need "groups"`)
-	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user (e.g., "realm_access.roles")`)
+	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user (dots select members of objects)`)
 	f.StringVar(&caFile, "ca", "", "File with the CA certificate of the provider (default: the CAs of each manager)")
 	f.BoolVar(&remove, "remove", false, "Remove the provider and sign its users out")
 	cmd.MarkFlagsOneRequired("issuer", "remove")

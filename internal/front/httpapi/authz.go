@@ -22,7 +22,7 @@ func (s *Server) withPlugins(serve handler) handler {
 			x.User, x.UserAuthNMethod = r.TLS.PeerCertificates[0].Subject.CommonName, "TLS"
 		}
 		e := exchangeOf(r)
-		if authz.SendsBody(r.URL.Path, r.Header) && r.ContentLength != 0 {
+		if authz.SendsRequestBody(r.URL.Path, r.Header) && r.ContentLength != 0 {
 			raw, err := e.readBody(r, max(e.maxJSON, spec))
 			if err != nil {
 				return err
@@ -45,7 +45,7 @@ func (s *Server) withPlugins(serve handler) handler {
 			return err
 		}
 		var body []byte
-		if authz.SendsBody(r.URL.Path, w.Header()) {
+		if authz.SendsResponseBody(r.URL.Path, w.Header()) {
 			body = held.body.Bytes()
 		}
 		if err := s.Plugins.Response(r.Context(), x, held.code, w.Header(), body); err != nil {

@@ -160,18 +160,20 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 		if err == nil {
 			err = checkOrigin(origins, r)
 		}
-		if remote := access.PeerOf(r.Context()).Remote; remote && err == nil {
-			if r.ContentLength != 0 && s.Authenticate != nil {
-				if _, unknown := s.Authenticate(r); unknown != nil { // the body is read before the answer is sent
-					http.NewResponseController(w).SetReadDeadline(time.Now().Add(unknownTime))
-				}
+		if access.PeerOf(r.Context()).Remote {
+			known, unknown := s.authenticate(r)
+			if unknown != nil {
+				limitAnonymous(w, r)
 			}
-			if s.Page != nil && strings.HasPrefix(r.URL.Path, "/ui/") {
+			switch {
+			case err != nil:
+			case s.Page != nil && strings.HasPrefix(r.URL.Path, "/ui/"):
 				s.Page.ServeHTTP(w, r)
 				return
-			}
-			if r, err = s.authenticate(r); err != nil && s.Audit != nil {
-				s.Audit(record(r, "", status(err), err))
+			default:
+				if r, err = known, unknown; err != nil && s.Audit != nil {
+					s.Audit(record(r, "", status(err), err))
+				}
 			}
 		}
 		if err == nil {
@@ -193,8 +195,15 @@ func (s *Server) router(routes []route, l *limiter) http.Handler {
 	})
 }
 
-// unknownTime is how long a client on the network that has not authenticated itself may take to send a body.
-const unknownTime = 10 * time.Second
+// limitAnonymous limits the time that a client on the network without credentials can hold a request. The server
+// also reads the body of a refused request before it answers.
+func limitAnonymous(w http.ResponseWriter, r *http.Request) {
+	ctl := http.NewResponseController(w)
+	if r.ContentLength != 0 {
+		ctl.SetReadDeadline(time.Now().Add(10 * time.Second))
+	}
+	ctl.SetWriteDeadline(time.Now().Add(2 * time.Minute)) // a sign-in may wait for an OpenID provider
+}
 
 var errNoPage = errs.NotFoundf("page not found")
 

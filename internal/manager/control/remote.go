@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -102,8 +103,12 @@ func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 	})
 }
 
-// SetOIDC sets the OpenID provider of the dashboard, or removes it if o is nil.
+// SetOIDC sets the OpenID provider of the dashboard, or removes it if o is nil. The sessions of its users end.
 func (a grants) SetOIDC(ctx context.Context, o *cluster.OIDC) error {
+	if o != nil {
+		stored := *o
+		stored.ID, o = ident.New(), &stored
+	}
 	_, err := ask(ctx, a.manager, "oidc.set", oidcReq{o}, a.setOIDC)
 	return err
 }

@@ -24,7 +24,8 @@ const (
 	endTime    = time.Second // to write the last records when the daemon stops
 	maxPending = 2000        // records that wait for a leader; then the oldest are left out
 	maxBatch   = 500
-	// A client that is refused again and again, such as a monitoring program, is recorded once in this time.
+	// A client that signs in or is refused again and again, such as a monitoring program, is recorded once in this
+	// time.
 	repeatTime = 10 * time.Minute
 	maxRefused = 1000
 )
@@ -40,7 +41,7 @@ type Log struct {
 	mu      sync.Mutex
 	pending []cluster.Audited
 	lost    int
-	refused map[string]time.Time // when a request was refused last
+	refused map[string]time.Time // when a sign-in or a refusal was recorded last
 }
 
 // New returns a log of a host. replicate writes records to the state of the swarm. On a node that is not a manager
@@ -51,10 +52,8 @@ func New(node string, publish func(events.Type, events.Action, events.Actor), re
 
 // Record adds a request.
 func (l *Log) Record(r cluster.Audited) {
-	if r.Status == 401 || r.Status == 403 {
-		if l.repeated(r) {
-			return
-		}
+	if (r.Status == 401 || r.Status == 403 || signIn(r)) && l.repeated(r) {
+		return
 	}
 	r.Node, r.From = l.node, access.UserName(r.From)
 	attrs := []any{"client", r.Client, "from", r.From, "method", r.Method, "path", r.Path, "status", r.Status}
@@ -80,14 +79,20 @@ func (l *Log) Record(r cluster.Audited) {
 	}
 }
 
-// repeated reports whether the same request of a client was refused a short time ago.
+// signIn reports whether a record is of an attempt to sign in to the dashboard.
+func signIn(r cluster.Audited) bool { return strings.HasPrefix(r.Path, "/ui/") }
+
+// repeated reports whether a client has sent the same request a short time ago. Otherwise any client could push all
+// other records out of the log.
 func (l *Log) repeated(r cluster.Audited) bool {
 	from, _, err := net.SplitHostPort(r.From)
 	if err != nil {
 		from = r.From
 	}
 	key := r.Client + "\n" + from
-	if r.Status == 403 {
+	if signIn(r) {
+		key += "\n" + strconv.Itoa(r.Status) + " " + r.Object
+	} else if r.Status == 403 {
 		kind, _, _ := strings.Cut(strings.TrimPrefix(r.Path, "/"), "/")
 		key += "\n" + r.Method + " " + kind
 	}

@@ -69,3 +69,17 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		}
 	})
 }
+
+func TestSignInsAreRecordedOnceEach(t *testing.T) {
+	published := 0
+	l := New("m1", func(events.Type, events.Action, events.Actor) { published++ }, nil, slog.New(slog.DiscardHandler))
+	for range 100 {
+		l.Record(cluster.Audited{From: "192.0.2.1:1", Method: "GET", Path: "/_ping", Status: 401})
+		l.Record(cluster.Audited{From: "192.0.2.1:2", Method: "POST", Path: "/ui/sign-in", Object: "oncall", Status: 401})
+		l.Record(cluster.Audited{From: "192.0.2.1:3", Method: "POST", Path: "/ui/sign-in", Object: "admin", Status: 401})
+		l.Record(cluster.Audited{From: "192.0.2.1:4", Method: "POST", Path: "/ui/sign-in", Client: "watch", Status: 303})
+	}
+	if published != 4 {
+		t.Errorf("%d records of four different requests", published)
+	}
+}

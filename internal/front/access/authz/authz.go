@@ -73,10 +73,23 @@ func headers(h http.Header) map[string]string {
 	return out
 }
 
-// SendsBody reports whether plugins get the body of a message: JSON, but not the credentials of a login.
-func SendsBody(path string, h http.Header) bool {
+// SendsRequestBody reports whether plugins get the body of a request: JSON, unless it has a password or the secret
+// of an OpenID client.
+func SendsRequestBody(path string, h http.Header) bool {
+	password := strings.HasPrefix(path, accessPath) && strings.HasSuffix(path, "/password")
+	return isJSON(h) && path != "/auth" && path != accessPath+"oidc" && !password
+}
+
+// SendsResponseBody reports whether plugins get the body of a response: JSON, unless it may have a token.
+func SendsResponseBody(path string, h http.Header) bool {
+	return isJSON(h) && path != "/auth" && !strings.HasPrefix(path, accessPath)
+}
+
+const accessPath = "/skep/access/"
+
+func isJSON(h http.Header) bool {
 	t, _, err := mime.ParseMediaType(h.Get("Content-Type"))
-	return err == nil && t == "application/json" && path != "/auth"
+	return err == nil && t == "application/json"
 }
 
 // Request asks all plugins whether a request is allowed.

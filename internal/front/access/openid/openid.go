@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
@@ -28,9 +29,10 @@ const (
 
 // Provider is a provider whose endpoints are known.
 type Provider struct {
-	settings  *cluster.OIDC
-	client    *http.Client
-	endpoints *oidc.Provider
+	settings   *cluster.OIDC
+	client     *http.Client
+	endpoints  *oidc.Provider
+	discovered time.Time
 }
 
 // Discover validates the settings of a provider and asks it for its endpoints.
@@ -52,7 +54,23 @@ func Discover(ctx context.Context, settings *cluster.OIDC) (*Provider, error) {
 	if err != nil {
 		return nil, errs.Unavailablef("OpenID provider %s: %.500s", settings.Issuer, err)
 	}
-	return &Provider{settings, client, endpoints}, nil
+	return &Provider{settings, client, endpoints, time.Now()}, nil
+}
+
+// Cache remembers the last provider for a minute, so that clients that are not signed in cannot flood it with
+// requests. The zero value is ready to use.
+type Cache struct{ last atomic.Pointer[Provider] }
+
+// Get returns the provider with these settings.
+func (c *Cache) Get(ctx context.Context, settings *cluster.OIDC) (*Provider, error) {
+	if p := c.last.Load(); p != nil && p.settings.ID == settings.ID && time.Since(p.discovered) < time.Minute {
+		return p, nil
+	}
+	p, err := Discover(ctx, settings)
+	if err == nil {
+		c.last.Store(p)
+	}
+	return p, err
 }
 
 // limited is a transport that limits the size of responses.
@@ -86,8 +104,9 @@ func (p *Provider) URL(a Attempt, redirect string) string {
 
 // User is what a provider says about a user.
 type User struct {
-	Name   string
-	Groups []string
+	Subject string // its permanent id
+	Name    string
+	Groups  []string
 }
 
 // User returns the user for the query with which the provider has sent a browser to redirect.
@@ -125,7 +144,8 @@ func (p *Provider) User(ctx context.Context, a Attempt, redirect string, query u
 			return User{}, errs.Unavailablef("the userinfo of the OpenID provider: %.300s", err)
 		}
 	}
-	return User{cmp.Or(c.text("preferred_username"), c.text("email"), id.Subject), c.list(p.settings.GroupsClaim)}, nil
+	groups, err := c.groups(p.settings.GroupsClaim)
+	return User{id.Subject, cmp.Or(c.text("preferred_username"), c.text("email"), id.Subject), groups}, err
 }
 
 type claims map[string]any
@@ -133,6 +153,18 @@ type claims map[string]any
 func (c claims) text(name string) string {
 	s, _ := c[name].(string)
 	return s
+}
+
+// groups returns the groups in a claim.
+func (c claims) groups(name string) ([]string, error) {
+	if name == "email" && c["email_verified"] != true {
+		return nil, errs.Deniedf("the OpenID provider has not verified the address %.100s", c.text("email"))
+	}
+	groups := c.list(name)
+	if groups == nil && c.list("_claim_names."+name) != nil { // as Entra does above 200 groups
+		return nil, errs.Deniedf("the OpenID provider has left out the groups, probably because they are too many: let it send only those of this application")
+	}
+	return groups, nil
 }
 
 // list returns a claim that is a string or a list of strings. If no claim has the name, its dots select members of

@@ -89,3 +89,14 @@ func TestOnlyTokensOfThisSignInAreAccepted(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupsThatCannotBeTrustedAreAnError(t *testing.T) {
+	if got, err := (claims{"email": "a@example.com", "email_verified": true}).groups("email"); err != nil || len(got) != 1 {
+		t.Errorf("a verified address: %q, %v", got, err)
+	}
+	for name, c := range map[string]claims{"email": {"email": "a@example.com"}, "groups": {"_claim_names": map[string]any{"groups": "src1"}}} {
+		if got, err := c.groups(name); err == nil {
+			t.Errorf("%v: %q", c, got)
+		}
+	}
+}

@@ -32,12 +32,11 @@ type client struct {
 	key []byte // what currentKey returned when it was authenticated
 }
 
-// currentKey returns a hash of the secrets on which the client's access depends, or nil if the access has ended.
-// It also signs session cookies.
+// currentKey returns a hash of all on which the client's access depends, or nil if the access has ended. It also
+// signs session cookies.
 func (c *client) currentKey(v store.View, now time.Time) []byte {
-	// The owner of a token knows its hash, and can sign cookies for it. These must not combine it with other grants,
-	// or have the name of a user.
-	if len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 || !c.Until.IsZero() && !now.Before(c.Until) {
+	swarm := v.Cluster()
+	if swarm == nil || len(c.Grants) == 0 || c.User == "" && len(c.Grants) > 1 {
 		return nil
 	}
 	h := sha256.New()
@@ -46,14 +45,21 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 		if g == nil || g.Expired(now) || (g.Group != "") != (c.User != "") {
 			return nil
 		}
-		fmt.Fprintf(h, "%x %x\n", g.TokenHash, g.PasswordHash)
+		fmt.Fprintf(h, "%d %x\n", g.Version, g.TokenHash)
 	}
 	if c.User != "" {
-		provider := providerOf(v)
-		if provider == nil {
+		if swarm.OIDC == nil {
 			return nil
 		}
-		fmt.Fprintf(h, "%q %q\n", provider.Issuer, provider.ClientID)
+		fmt.Fprintln(h, swarm.OIDC.ID)
+	}
+	if !c.Until.IsZero() {
+		if !now.Before(c.Until) {
+			return nil
+		}
+		// Only managers know these secrets, and they are replaced after a manager was lost. So neither the owner of
+		// a token nor that of an old copy of the state can sign a cookie.
+		fmt.Fprintf(h, "%x %s\n", swarm.RootCA.Key, swarm.RootCA.ManagerToken)
 	}
 	return h.Sum(nil)
 }
@@ -94,7 +100,7 @@ func union(a, b []string) []string {
 
 var errUnauthorized = errdefs.ErrUnauthenticated.WithMessage("the API needs a client certificate or a token: 'skep access create' makes them")
 
-// Authenticate returns the client of a request by its token, its certificate or its session.
+// Authenticate returns the client of a request by its token, its certificate or, for the dashboard, its session.
 func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 	st, err := s.State()
 	if err != nil {
@@ -112,7 +118,7 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 	if g != nil {
 		c = &client{Grants: []string{g.ID}}
 		c.key = c.currentKey(v, now)
-	} else {
+	} else if strings.HasPrefix(r.URL.Path, pagePath) {
 		c = readSession(v, r, now)
 	}
 	if c == nil || c.key == nil {

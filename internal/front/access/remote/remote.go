@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
+	"github.com/skep-dev/skep/internal/front/access/openid"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -29,7 +30,8 @@ type Server struct {
 	Audit func(cluster.Audited)
 	Log   *slog.Logger
 
-	attempts attempts
+	attempts  attempts
+	providers openid.Cache
 
 	certificate certificate
 	port        uint16

@@ -86,7 +86,7 @@ func TestClientsOnTheNetwork(t *testing.T) {
 			return
 		}
 		fmt.Fprint(w, id.Name, " ", id.Role)
-		if r.URL.Path == "/stream" {
+		if r.URL.Path == "/ui/stream" {
 			http.NewResponseController(w).Flush()
 			<-r.Context().Done()
 		}
@@ -111,7 +111,7 @@ func TestClientsOnTheNetwork(t *testing.T) {
 			t.Helper()
 			var resp *http.Response
 			for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) { // until the port is open
-				r, err := http.NewRequestWithContext(ctx, "GET", fmt.Sprintf("https://127.0.0.1:%d%s", port, path), nil)
+				r, err := http.NewRequestWithContext(ctx, "GET", fmt.Sprintf("https://127.0.0.1:%d/ui%s", port, path), nil)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -16,13 +16,14 @@ import (
 const (
 	sessionCookie = "skep-session"
 	sessionTime   = 12 * time.Hour
+	pagePath      = "/ui/"
 )
 
 // setCookie sets a cookie of the dashboard. A negative age removes it. Browsers would not send a strict cookie when
 // they return from an OpenID provider.
 func setCookie(w http.ResponseWriter, name, value string, age time.Duration) {
 	http.SetCookie(w, &http.Cookie{
-		Name: name, Value: value, Path: "/ui/", MaxAge: int(age.Seconds()), Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode,
+		Name: name, Value: value, Path: pagePath, MaxAge: int(age.Seconds()), Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode,
 	})
 }
 
@@ -47,7 +48,7 @@ func readSession(v store.View, r *http.Request, now time.Time) *client {
 	}
 	text, signature, _ := strings.Cut(cookie.Value, ".")
 	var c client
-	if raw, err := base64.RawURLEncoding.DecodeString(text); err != nil || json.Unmarshal(raw, &c) != nil || len(c.Grants) > maxGroups {
+	if raw, err := base64.RawURLEncoding.DecodeString(text); err != nil || json.Unmarshal(raw, &c) != nil || len(c.Grants) > maxGroups || c.Until.IsZero() {
 		return nil
 	}
 	if c.key = c.currentKey(v, now); c.key == nil || !hmac.Equal([]byte(signature), []byte(sign(c.key, text))) {

@@ -26,16 +26,16 @@ var (
 	errNoProvider    = errs.NotFoundf("this swarm has no OpenID provider")
 )
 
-// signIn starts the session of the client that find returns, and records the attempt in the audit log. find returns
-// an error or a client.
-func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, find func(store.View) (*client, error)) error {
+// signIn starts the session of the client that find returns, and records the attempt in the audit log. find may add
+// to the record. refused is the error for a client whose access has ended.
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, find func(store.View, *cluster.Audited) (*client, error)) error {
 	st, err := s.State()
 	if err != nil {
 		return err
 	}
 	v := st.View()
 	record := cluster.Audited{From: r.RemoteAddr, Method: r.Method, Path: r.URL.Path, Status: http.StatusSeeOther}
-	c, err := find(v)
+	c, err := find(v, &record)
 	if err == nil && !startSession(w, v, c, time.Now()) {
 		err = refused
 	}
@@ -54,7 +54,7 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, f
 
 // SignInByToken starts the session of a browser.
 func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token string) error {
-	return s.signIn(w, r, errWrongToken, func(v store.View) (*client, error) {
+	return s.signIn(w, r, errWrongToken, func(v store.View, _ *cluster.Audited) (*client, error) {
 		if g := byToken(v, token); g != nil {
 			return &client{Grants: []string{g.ID}}, nil
 		}
@@ -65,7 +65,7 @@ func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token str
 // SignInByPassword starts the session of a browser. An unknown name takes as long as a wrong password and has the
 // same error.
 func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error {
-	return s.signIn(w, r, errWrongPassword, func(v store.View) (*client, error) {
+	return s.signIn(w, r, errWrongPassword, func(v store.View, record *cluster.Audited) (*client, error) {
 		end, err := s.attempts.begin(r, passwordCheck)
 		if err != nil {
 			return nil, err
@@ -73,7 +73,7 @@ func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, 
 		g := store.Grants.Named(v, name)
 		known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", control.PasswordCost, 0)
 		if known {
-			hash = g.PasswordHash
+			hash, record.Object = g.PasswordHash, name // an unknown name may be a password in the wrong field
 		}
 		right := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known
 		end(right)
@@ -121,7 +121,7 @@ func (s *Server) withProvider(r *http.Request, v store.View, f func(*openid.Prov
 	if err != nil {
 		return err
 	}
-	p, err := openid.Discover(r.Context(), settings)
+	p, err := s.providers.Get(r.Context(), settings)
 	if err == nil {
 		err = f(p)
 	}
@@ -154,7 +154,7 @@ func (s *Server) SignInByProvider(w http.ResponseWriter, r *http.Request, redire
 		}
 	}
 	setCookie(w, attemptCookie, "", -time.Second)
-	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View) (*client, error) {
+	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View, record *cluster.Audited) (*client, error) {
 		var u openid.User
 		err := s.withProvider(r, v, func(p *openid.Provider) (err error) {
 			u, err = p.User(r.Context(), a, redirect, r.URL.Query())
@@ -163,6 +163,7 @@ func (s *Server) SignInByProvider(w http.ResponseWriter, r *http.Request, redire
 		if err != nil {
 			return nil, err
 		}
+		record.Object = fmt.Sprintf("%.255s", u.Subject) // users can often change their name
 		c := &client{User: fmt.Sprintf("%.100s", strings.Join(strings.Fields(u.Name), " ")), Grants: grantsOf(v, u.Groups, time.Now())}
 		if len(c.Grants) == 0 {
 			return nil, errs.Deniedf("%s is in no group that has access to this swarm (groups: %.1000s)", c.User, cmp.Or(strings.Join(u.Groups, ", "), "none"))

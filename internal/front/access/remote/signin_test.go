@@ -3,6 +3,7 @@ package remote
 import (
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -175,26 +176,54 @@ func TestGroupsGiveTheirHighestRole(t *testing.T) {
 	}
 }
 
-// The owner of tokens knows their hashes, and therefore the keys of their sessions.
-func TestTokensCannotSignOtherSessions(t *testing.T) {
+func TestEndedSessionsStayEnded(t *testing.T) {
 	s := newSite(t)
-	s.must(s.api.SetOIDC(t.Context(), &cluster.OIDC{Issuer: "https://id.example", ClientID: "skep", GroupsClaim: "groups"}))
-	all, shop := s.grant("all", "", cluster.RoleRead), s.grant("shop", "", cluster.RoleOperate, "shop")
-	v, now := s.api.Store.View(), time.Now()
-	for what, c := range map[string]client{
-		"the role of one grant with the scope of another": {Grants: []string{all.ID, shop.ID}},
-		"the name of a user":                              {Grants: []string{shop.ID}, User: "user"},
-		"no grant":                                        {},
-	} {
-		if c.currentKey(v, now) != nil {
-			t.Errorf("%s has a key", what)
+	provider := &cluster.OIDC{Issuer: "https://id.example", ClientID: "skep", GroupsClaim: "groups"}
+	s.must(s.api.SetOIDC(t.Context(), provider))
+	own, group := s.grant("oncall", "", cluster.RoleRead), s.grant("staff", "staff", cluster.RoleRead)
+	start := func(c client) *httptest.ResponseRecorder {
+		w := httptest.NewRecorder()
+		if !startSession(w, s.api.Store.View(), &c, time.Now()) || !s.accepts(w) {
+			t.Fatalf("no session for %+v", c)
 		}
+		return w
 	}
-	raw, err := json.Marshal(client{Grants: []string{shop.ID}})
-	s.must(err)
-	text, w := base64.RawURLEncoding.EncodeToString(raw), httptest.NewRecorder()
-	setCookie(w, sessionCookie, text+"."+sign((&client{Grants: []string{all.ID}}).currentKey(v, now), text), time.Hour)
-	if s.accepts(w) {
-		t.Error("a session is accepted with the signature of another grant")
+	session := start(client{Grants: []string{own.ID}})
+	api := from("192.0.2.1", session)
+	api.URL.Path = "/services"
+	if _, err := s.Authenticate(api); err == nil {
+		t.Error("a session is accepted outside of the dashboard")
+	}
+	s.must(errors.Join(s.api.SetPassword(t.Context(), "oncall", "a long password"), s.api.SetPassword(t.Context(), "oncall", "")))
+	if s.accepts(session) {
+		t.Error("a session is back after its password was set and removed")
+	}
+	session = start(client{Grants: []string{group.ID}, User: "user"})
+	s.must(errors.Join(s.api.SetOIDC(t.Context(), nil), s.api.SetOIDC(t.Context(), provider)))
+	if s.accepts(session) {
+		t.Error("a session is back after its provider was removed and set")
+	}
+	session = start(client{Grants: []string{own.ID}})
+	c := *s.api.Store.View().Cluster()
+	c.RootCA.ManagerToken += "0"
+	s.must(alone{s.api.Store}.Propose(t.Context(), store.PutCluster(&c)))
+	if s.accepts(session) {
+		t.Error("a session is accepted after the secrets of the managers were replaced")
+	}
+}
+
+// The owner of a token can compute the key of its connections, which must not sign a session.
+func TestATokenCannotSignASession(t *testing.T) {
+	s := newSite(t)
+	c := client{Grants: []string{s.grant("ci", "", cluster.RoleRead).ID}}
+	key := c.currentKey(s.api.Store.View(), time.Now())
+	for _, c.Until = range []time.Time{{}, time.Now().Add(time.Hour)} {
+		raw, err := json.Marshal(c)
+		s.must(err)
+		text, w := base64.RawURLEncoding.EncodeToString(raw), httptest.NewRecorder()
+		setCookie(w, sessionCookie, text+"."+sign(key, text), time.Hour)
+		if s.accepts(w) {
+			t.Errorf("a session until %v is accepted", c.Until)
+		}
 	}
 }
