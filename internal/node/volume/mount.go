@@ -212,7 +212,7 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 			text += fmt.Sprintf(", flags: 0x%x", flags)
 		}
 		if joined != "" {
-			text += ", data: " + password.ReplaceAllString(joined, "$1********")
+			text += ", data: " + maskPasswords(joined)
 		}
 		return fmt.Errorf("%s: %w", text, err)
 	}
@@ -234,6 +234,9 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 }
 
 var password = regexp.MustCompile(`\b(pass(?:word)?=)[^,]*`)
+
+// maskPasswords hides the passwords in comma-separated mount options.
+func maskPasswords(options string) string { return password.ReplaceAllString(options, "$1********") }
 
 // resolveServer replaces the file server's host name by its IP address, because the kernel does not resolve
 // names. The name is in the addr= option or, without it, in the device of a CIFS share.

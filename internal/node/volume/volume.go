@@ -178,14 +178,14 @@ func (r record) checkMatches(req volume.CreateRequest) error {
 	return nil
 }
 
-// formatOptions formats options as on the command line.
+// formatOptions formats options as on the command line, with passwords masked.
 func formatOptions(opts map[string]string) string {
 	if len(opts) == 0 {
 		return "none"
 	}
 	var words []string
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		words = append(words, k+"="+opts[k])
+		words = append(words, maskPasswords(k+"="+opts[k]))
 	}
 	return strings.Join(words, ",")
 }

@@ -352,3 +352,19 @@ func TestUsage(t *testing.T) {
 		t.Errorf("%+v %v", u, err)
 	}
 }
+
+func TestConflictingOptionsHidePasswords(t *testing.T) {
+	s := newStore(t, t.TempDir(), nil)
+	create := func(o string) error {
+		_, err := s.Create(t.Context(), volume.CreateRequest{Name: "share", DriverOpts: map[string]string{"type": "cifs", "device": "//h/s", "o": o}})
+		return err
+	}
+	if err := create("password=first,user=a"); err != nil {
+		t.Fatal(err)
+	}
+	const want = "create share: the volume exists with the options device=//h/s,o=password=********,user=a,type=cifs, " +
+		"not with device=//h/s,o=user=b,pass=********,type=cifs"
+	if err := create("user=b,pass=second"); err == nil || err.Error() != want {
+		t.Errorf("%v, want %s", err, want)
+	}
+}
