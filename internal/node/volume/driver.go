@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 
@@ -62,7 +63,8 @@ func validMountpoint(path string) bool {
 	return filepath.IsAbs(path) && filepath.Clean(path) != "/" && !strings.ContainsRune(path, 0)
 }
 
-// get returns a volume, or nil if the plugin has none of that name.
+// get returns a volume, or nil if the plugin answers with an error. The protocol does not distinguish a
+// missing volume from other errors.
 func (d driver) get(ctx context.Context, name string) (*pluginVolume, error) {
 	var answer struct{ Volume *pluginVolume }
 	err := d.Call(ctx, "VolumeDriver.Get", queryTimeout, driverRequest{Name: name}, &answer)
@@ -79,6 +81,20 @@ func (d driver) get(ctx context.Context, name string) (*pluginVolume, error) {
 		}
 	}
 	return answer.Volume, nil
+}
+
+// has reports whether the plugin has a volume. Get also fails while the plugin's storage does, so List must
+// confirm that the volume is missing.
+func (d driver) has(ctx context.Context, name string) (bool, error) {
+	if v, err := d.get(ctx, name); err != nil || v != nil {
+		return v != nil, err
+	}
+	all, err := d.list(ctx)
+	if err != nil { // not wrapped: this is no refusal to remove the volume, so force applies
+		return false, errs.Unavailablef("plugin %q cannot tell whether it has the volume: %v", d.Name, err)
+	}
+	_, listed := all[name]
+	return listed, nil
 }
 
 // list returns the plugin's volumes by name.

@@ -175,7 +175,7 @@ func (s *Store) removePluginVolume(ctx context.Context, r record) error {
 	if err != nil {
 		return err
 	}
-	if now, err := d.get(ctx, r.Name); err != nil || now == nil {
+	if exists, err := d.has(ctx, r.Name); err != nil || !exists {
 		return err
 	}
 	s.unmountUnused(ctx, r)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -204,6 +205,36 @@ func TestVolumeLostByPlugin(t *testing.T) {
 	}
 	if err := h.Remove(t.Context(), "more", false); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestRemoveWhileThePluginFails checks that an error of Get is not taken for a missing volume.
+func TestRemoveWhileThePluginFails(t *testing.T) {
+	h := newPluginFixture(t)
+	p := plugintest.New(t, h.socks, "comb")
+	fail := func(methods ...string) {
+		p.Answer(func(method string) (string, bool) {
+			return `{"Err": "storage is offline"}`, slices.Contains(methods, strings.TrimPrefix(method, "VolumeDriver."))
+		})
+	}
+	for _, name := range []string{"data", "more"} {
+		h.create(name, "comb", map[string]string{"size": "1g"})
+	}
+	for _, methods := range [][]string{{"Get", "Remove"}, {"Get", "List", "Remove"}} {
+		fail(methods...)
+		if err := h.Remove(t.Context(), "data", false); err == nil || !strings.Contains(err.Error(), "storage is offline") {
+			t.Errorf("%v fail: %v", methods, err)
+		}
+	}
+	if err := h.Remove(t.Context(), "more", true); err != nil {
+		t.Errorf("with force: %v", err)
+	}
+	fail("Get")
+	if err := h.Remove(t.Context(), "data", false); err != nil || p.Options("data") != nil {
+		t.Errorf("only Get fails: %v, and the plugin has the options %v", err, p.Options("data"))
+	}
+	if left, err := os.ReadDir(h.root); err != nil || len(left) > 0 {
+		t.Errorf("records left: %v %v", left, err)
 	}
 }
 

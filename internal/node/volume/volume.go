@@ -266,7 +266,7 @@ func (s *Store) users(name string) []string {
 }
 
 // Remove removes a volume that no container holds. With force, an unknown volume is not an error, and the
-// record is removed even if the volume's plugin does not respond.
+// record is removed even if the volume's plugin does not respond or cannot tell whether it has the volume.
 func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
