@@ -26,7 +26,9 @@ const subIDCount = 65536 // subordinate ids in a new range
 
 // ParseUsers parses --userns-remap: USER, USER:GROUP (names or numbers) or default. Containers use the ranges
 // of that user and group in /etc/subuid and /etc/subgid.
-func ParseUsers(value string) (Users, error) {
+func ParseUsers(value string) (Users, error) { return parseUsers(value, "/etc/subuid", "/etc/subgid") }
+
+func parseUsers(value, subuid, subgid string) (Users, error) {
 	if value == "" {
 		return Users{}, nil
 	}
@@ -41,19 +43,24 @@ func ParseUsers(value string) (Users, error) {
 	if err != nil {
 		return Users{}, errs.Invalidf("--userns-remap=%s: no user %q", value, name)
 	}
-	owner := u.Name
+	owner, gid := u.Name, u.Gid
 	if both {
 		g, err := lookup(group, user.LookupGroup, user.LookupGid)
 		if err != nil {
 			return Users{}, errs.Invalidf("--userns-remap=%s: no group %q", value, group)
 		}
-		owner = g.Name
+		owner, gid = g.Name, g.Gid
 	}
 	var m Users
-	if m.UIDMaps, err = subRanges("/etc/subuid", u.Name, strconv.Itoa(u.Uid)); err != nil {
+	if m.UIDMaps, err = subRanges(subuid, u.Name, strconv.Itoa(u.Uid)); err != nil {
 		return m, err
 	}
-	m.GIDMaps, err = subRanges("/etc/subgid", owner, strconv.Itoa(u.Gid))
+	// Released versions match the user's gid even if a group is given. Those ranges take precedence, so that
+	// an upgrade does not change the mapping.
+	m.GIDMaps, err = subRanges(subgid, owner, strconv.Itoa(u.Gid))
+	if err != nil && gid != u.Gid {
+		m.GIDMaps, err = subRanges(subgid, owner, strconv.Itoa(gid))
+	}
 	return m, err
 }
 
