@@ -3,6 +3,8 @@ package agent
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
@@ -121,11 +123,11 @@ func ownerID(s string) (int, error) {
 	return int(n), nil
 }
 
-// providedKey is the cache key of a plugin's secret. The tasks of a service share the value until a forced
-// update.
+// providedKey is the cache key of a plugin's secret. The tasks of a service share the value until an update
+// changes their spec, as a forced update does too.
 type providedKey struct {
 	secret, service string
-	forced          uint64
+	spec            [sha256.Size]byte
 }
 
 // fetchProvided returns the values of the task's secrets that plugins provide, by secret ID. A value is not
@@ -133,13 +135,20 @@ type providedKey struct {
 func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[string][]byte, error) {
 	provided := map[string][]byte{}
 	for _, ref := range t.Spec.ContainerSpec.Secrets {
-		of := providedKey{ref.SecretID, t.ServiceID, t.Spec.ForceUpdate}
 		a.mu.Lock()
-		s, known := a.secrets[ref.SecretID], a.provided[of]
+		s := a.secrets[ref.SecretID]
 		a.mu.Unlock()
 		if s == nil || s.Spec.Driver == nil {
 			continue
 		}
+		spec, err := json.Marshal(t.Spec)
+		if err != nil {
+			return nil, fmt.Errorf("secret %s: %w", ref.SecretName, err)
+		}
+		of := providedKey{ref.SecretID, t.ServiceID, sha256.Sum256(spec)}
+		a.mu.Lock()
+		known := a.provided[of]
+		a.mu.Unlock()
 		if known == nil {
 			if a.cfg.Provided == nil {
 				return nil, errs.Unavailablef("secret %s: no manager is available to provide it", ref.SecretName)

@@ -99,6 +99,11 @@ func TestProvidedSecrets(t *testing.T) {
 		n.assign(true, task("t1", cluster.StateRunning, with(0))) // no task needs it any more
 		n.assign(false, secret, task("t5", cluster.StateRunning, with(0)))
 		holds("t5", "s1 8")
+		updated := func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A=b"} } // not forced
+		for _, id := range []string{"t6", "t7"} {
+			n.assign(false, task(id, cluster.StateRunning, with(0), updated))
+			holds(id, "s1 9")
+		}
 	})
 }
 
