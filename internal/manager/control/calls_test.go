@@ -2,6 +2,8 @@ package control
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -47,6 +49,48 @@ func TestIncompleteStateIsNotRead(t *testing.T) {
 					t.Errorf("%s, leader %q, whole: %v: %d, %v", name, leader, s.part == nil, n, err)
 				}
 			}
+		}
+	}
+}
+
+// recorder is a Forwarder that records the names of the calls.
+type recorder struct {
+	Forwarder
+	names []string
+}
+
+func (r *recorder) Forward(ctx context.Context, name string, writes bool, body []byte) ([]byte, error) {
+	r.names = append(r.names, name)
+	return r.Forwarder.Forward(ctx, name, writes, body)
+}
+
+// TestFollowersAnswerListsThemselves checks that a follower asks the leader only for its index when it
+// lists replicated objects.
+func TestFollowersAnswerListsThemselves(t *testing.T) {
+	s := newSwarm(t)
+	if _, err := s.apis["m1"].CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "c"}, Data: []byte("x")}); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"configs", "networks"} {
+		sent := &recorder{Forwarder: s}
+		follower := New(s.store, seat{s.group, "m2"}, sent, s.apis["m2"].Log)
+		if n, err := readsOf(follower)[name](t.Context()); err != nil || n == 0 || !slices.Equal(sent.names, []string{"swarm.index"}) {
+			t.Errorf("%s: %d entries, %v; forwarded %q", name, n, err, sent.names)
+		}
+	}
+}
+
+// TestBackupWithoutALeader checks that the state on disk is used if, and only if, there is no leader.
+func TestBackupWithoutALeader(t *testing.T) {
+	s := newSwarm(t)
+	unreadable := errors.New("the log is unreadable")
+	for _, c := range []struct {
+		leader     string
+		disk, want error
+	}{{"", nil, nil}, {"", unreadable, unreadable}, {"m1", unreadable, nil}} {
+		s.leader, s.part = c.leader, c.disk
+		if state, err := s.apis["m2"].Backup(t.Context()); !errors.Is(err, c.want) || err == nil && !state.HasSwarm() {
+			t.Errorf("leader %q, disk error %v: %v, want %v; has the swarm: %t", c.leader, c.disk, err, c.want, state.HasSwarm())
 		}
 	}
 }

@@ -67,6 +67,53 @@ func TestNodes(t *testing.T) {
 	}
 }
 
+// TestRemovedNodeLosesAccess checks that a node is refused until its own certificate ends, even if new ones
+// are shorter, and that the gossip key is replaced if all managers can do that.
+func TestRemovedNodeLosesAccess(t *testing.T) {
+	for format, stale := range map[uint32]bool{store.FormatFirst: false, store.Format: true} {
+		s := swarmIn(t, format)
+		ends := time.Now().Add(10 * s.store.View().Cluster().Spec.CAConfig.NodeCertExpiry)
+		s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker"}, CertificateEnds: ends}))
+		if err := s.apis["m1"].RemoveNode(t.Context(), "w1", true); err != nil {
+			t.Fatal(err)
+		}
+		c := s.store.View().Cluster()
+		if c.Gossip.Stale != stale {
+			t.Errorf("format %d: the gossip key is stale: %t", format, c.Gossip.Stale)
+		}
+		if until := c.RemovedNodes["w1"]; format == store.Format && !until.Equal(ends) {
+			t.Errorf("the node is refused until %v, and its certificate ends at %v", until, ends)
+		}
+	}
+}
+
+func TestOlderManagersAreNamed(t *testing.T) {
+	s := newSwarm(t)
+	for name, manager := range map[string]*cluster.Manager{"manager2": {}, "worker1": nil} {
+		s.propose(t, store.Nodes.Create(&cluster.Node{
+			ID: "id-" + name, Spec: &swarm.NodeSpec{}, Manager: manager,
+			Description: &swarm.NodeDescription{Hostname: name}, SupportedFormat: store.Format - 1,
+		}))
+	}
+	if got := s.apis["m1"].Remarks(); len(got) != 1 || !strings.HasPrefix(got[0].Text, "manager manager2 runs an older skep") {
+		t.Errorf("remarks: %q", got)
+	}
+}
+
+// TestRootRotationRightAfterInit checks that a rotation can start before the first manager has a session.
+func TestRootRotationRightAfterInit(t *testing.T) {
+	s := newSwarm(t)
+	a := s.apis["m1"]
+	sw, err := a.Swarm(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	sw.Spec.CAConfig.ForceRotate++
+	if err := a.UpdateSwarm(t.Context(), sw.Version.Index, sw.Spec, UpdateFlags{}); err != nil || s.store.View().Cluster().RootCA.Next == nil {
+		t.Errorf("no rotation has started: %v", err)
+	}
+}
+
 // TestRemoveAfterDemote: the removal of a manager that was demoted a moment ago waits until it has
 // left the Raft group.
 func TestRemoveAfterDemote(t *testing.T) {
