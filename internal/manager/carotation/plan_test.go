@@ -50,6 +50,9 @@ func TestPlan(t *testing.T) {
 	if got == nil || string(got.RootCA.Cert) != "next" || got.RootCA.WorkerToken != "token of next" || string(got.RootCA.CrossSigned) != "b" || got.RootCA.Next != nil {
 		t.Fatalf("%+v", got)
 	}
+	if !got.Gossip.Stale {
+		t.Error("the gossip key is not replaced with the root")
+	}
 	apply(store.PutCluster(got))
 	if again := plan(); again != nil {
 		t.Errorf("planned again: %+v", again.RootCA)

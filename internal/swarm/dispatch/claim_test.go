@@ -20,6 +20,27 @@ func (w *world) rise() {
 	w.write(store.PutCluster(&c))
 }
 
+// TestUpgradeReplacesTheGossipKey checks that the key becomes stale when the format rises, if a node was
+// removed while the managers could not replace it.
+func TestUpgradeReplacesTheGossipKey(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		bubble(t, func(t *testing.T, w *world) {
+			w.format = store.Format
+			if c := *w.store.View().Cluster(); removed {
+				c.RemovedNodes = map[string]time.Time{"w1": time.Now().Add(time.Hour)}
+				w.write(store.PutCluster(&c))
+			}
+			w.addNode("m1", manager)
+			w.lead(w.manager("m1"))
+			w.node("m1", manager, "m1:2377")
+			settle(time.Minute)
+			if c := w.store.View().Cluster(); c.Format != store.Format || c.Gossip.Stale != removed {
+				t.Errorf("a node was removed: %t; format %d, stale key: %t", removed, c.Format, c.Gossip.Stale)
+			}
+		})
+	}
+}
+
 // TestNewFieldsAreNotWrittenInTheFirstFormat: fields that some managers would remove are not written. A
 // copy of a host is refused anyway, and the record is complete after the upgrade.
 func TestNewFieldsAreNotWrittenInTheFirstFormat(t *testing.T) {

@@ -30,6 +30,8 @@ import (
 // world has managers and nodes in one process, on an in-memory network. They share one store, since the
 // sessions are under test and not Raft.
 type world struct {
+	format uint32 // Hello.SupportedFormat of all nodes; set before they start
+
 	t     testing.TB
 	root  *pki.Root
 	store *store.Store
@@ -435,7 +437,7 @@ func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs .
 			n.mu.Unlock()
 			time.Sleep(held)
 			return Hello{Description: &swarm.NodeDescription{Hostname: id}, Addr: netip.MustParseAddr("10.9.0.1"), DataAddr: netip.MustParseAddr("10.9.0.2"), ESP: espOf(id), PortOffset: offset,
-				Run: run, Before: before, Refused: slices.ContainsFunc(n.losses(), func(err error) bool { return errors.As(err, new(*RefusedError)) })}
+				SupportedFormat: w.format, Run: run, Before: before, Refused: slices.ContainsFunc(n.losses(), func(err error) bool { return errors.As(err, new(*RefusedError)) })}
 		},
 		OnSession: func(s Session) {
 			n.mu.Lock()
