@@ -206,3 +206,26 @@ func TestPluginsThatFail(t *testing.T) {
 		}
 	})
 }
+
+// TestFailedUnpublishIsRetried checks that a single-node volume is not published to the next node until the
+// plugin has unpublished it from the previous one.
+func TestFailedUnpublishIsRetried(t *testing.T) {
+	play(t, func(g *stage) {
+		g.volume("v", "shelf", volume.ScopeSingleNode)
+		g.task("t1", "a", "v")
+		g.heard("create v", "publish v at-a")
+		g.err["unpublish v"] = errors.New("node not found")
+		g.end("t1")
+		g.task("t2", "b", "v")
+		time.Sleep(2 * minBackoff)
+		synctest.Wait()
+		g.heard("unpublish v at-a", "unpublish v at-a")
+		g.mu.Lock()
+		delete(g.err, "unpublish v")
+		g.mu.Unlock()
+		time.Sleep(maxBackoff)
+		synctest.Wait()
+		g.heard("unpublish v at-a", "publish v at-b")
+		g.at("v", "b published")
+	})
+}
