@@ -31,15 +31,17 @@ var (
 	readonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 )
 
-// thermalThrottlePaths returns the paths that count how often each processor was too hot. They are masked
-// because they reveal the load of other containers (GHSA-6fw5-f8r9-fgfm).
-func thermalThrottlePaths(sys string) []string {
-	found, _ := filepath.Glob(filepath.Join(sys, "devices/system/cpu/cpu*/thermal_throttle"))
-	return found
+// maskedWithSysfs returns a function that lists maskedPaths and the thermal_throttle counters in the sysfs at
+// sys. The counters reveal the load of other containers (GHSA-6fw5-f8r9-fgfm).
+func maskedWithSysfs(sys string) func() []string {
+	return sync.OnceValue(func() []string {
+		counters, _ := filepath.Glob(filepath.Join(sys, "devices/system/cpu/cpu*/thermal_throttle"))
+		return slices.Concat(maskedPaths, counters)
+	})
 }
 
 // defaultMasked returns the default of MaskedPaths.
-var defaultMasked = sync.OnceValue(func() []string { return slices.Concat(maskedPaths, thermalThrottlePaths("/sys")) })
+var defaultMasked = maskedWithSysfs("/sys")
 
 // Process returns the configuration of a container's first process. The notices are as New's.
 func (d Daemon) Process(rec record.Record, user specs.User, home string) (_ *specs.Process, notices []string, err error) {

@@ -5,6 +5,10 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
 func TestThermalThrottleCountersAreMasked(t *testing.T) {
@@ -18,7 +22,14 @@ func TestThermalThrottleCountersAreMasked(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := thermalThrottlePaths(sys); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+	original := defaultMasked
+	t.Cleanup(func() { defaultMasked = original })
+	defaultMasked = maskedWithSysfs(sys) // virtual machines have no such counters
+	s, _, err := Daemon{Host: roomy()}.New(record.Record{Config: &container.Config{}, HostConfig: &container.HostConfig{}}, Start{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want = slices.Concat(maskedPaths, want); !slices.Equal(s.Linux.MaskedPaths, want) {
+		t.Errorf("%q, want %q", s.Linux.MaskedPaths, want)
 	}
 }

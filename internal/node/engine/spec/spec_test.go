@@ -91,6 +91,13 @@ func TestSmallHost(t *testing.T) {
 	}
 }
 
+func TestCgroupParentMayBeRelative(t *testing.T) {
+	rec := record.Record{ID: "c1", HostConfig: &container.HostConfig{Resources: container.Resources{CgroupParent: "test"}}}
+	if got := (Daemon{CgroupParent: "/skep"}).Cgroup(rec); got != "/test/c1" {
+		t.Errorf("cgroup %q", got)
+	}
+}
+
 func TestStopTimeout(t *testing.T) {
 	three, five := 3, 5
 	for _, c := range []struct {
