@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
@@ -35,6 +36,7 @@ func TestDaemonDefaults(t *testing.T) {
 	r.cfg.Defaults = spec.Defaults{
 		ShmSize: 3 << 20, IPC: container.IPCModeShareable, Cgroupns: container.CgroupnsModeHost,
 		Seccomp: noMkdir, NoNewPrivileges: true, Network: "none",
+		Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 500, Hard: 600}},
 	}
 	r.reopen(nil)
 
@@ -76,6 +78,9 @@ func TestDaemonDefaults(t *testing.T) {
 	}
 	if hc.IpcMode != "shareable" || hc.CgroupnsMode != "host" || hc.ShmSize != 3<<20 || hc.MemorySwap != 32<<20 || hc.Runtime != "runc" {
 		t.Errorf("shown: ipc %s, cgroup %s, shm %d, swap %d, runtime %s", hc.IpcMode, hc.CgroupnsMode, hc.ShmSize, hc.MemorySwap, hc.Runtime)
+	}
+	if d := cmp.Diff(r.cfg.Defaults.Ulimits, hc.Ulimits); d != "" {
+		t.Errorf("shown ulimits: %s", d)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	apinetwork "github.com/moby/moby/api/types/network"
 	"golang.org/x/sys/unix"
@@ -165,5 +166,22 @@ func TestNetworksChangeOnAFullDisk(t *testing.T) {
 	}
 	if rec := found.View(); !rec.On("front") || !rec.On("more") || rec.On("back") {
 		t.Errorf("on record it is in %+v", rec.Endpoints)
+	}
+}
+
+// TestRemoveLink checks that rm --link removes one link and neither container.
+func TestRemoveLink(t *testing.T) {
+	r := newRig(t)
+	db := r.create([]string{"true"}, func(q *CreateRequest) { q.Name = "db" })
+	web := r.create([]string{"true"}, func(q *CreateRequest) {
+		q.Name, q.Request.HostConfig.Links = "web", []string{"db:first", "db:second"}
+	})
+	r.must(r.Remove(t.Context(), "/web/first", RemoveOptions{Link: true}))
+	if err := r.Remove(t.Context(), "/web/first", RemoveOptions{Link: true}); !errdefs.IsNotFound(err) {
+		t.Errorf("a removed link: %v", err)
+	}
+	r.inspect(db)
+	if links := r.inspect(web).HostConfig.Links; !slices.Equal(links, []string{"/db:/web/second"}) {
+		t.Errorf("links %q", links)
 	}
 }

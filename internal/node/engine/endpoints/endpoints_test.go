@@ -100,6 +100,10 @@ func TestInvalidEndpointSettings(t *testing.T) {
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %+v: %v, want %q", tt.network, tt.s, err, tt.want)
 		}
+		_, err = c.New(record.Record{HostConfig: &container.HostConfig{NetworkMode: "back"}}, tt.network, tt.s)
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("connect to %s: %+v: %v, want %q", tt.network, tt.s, err, tt.want)
+		}
 	}
 	for port, fine := range map[string]bool{"": true, "0": true, "8080": true, "8080-8090": true, "aa80": false, "70000": false} {
 		err := CheckPorts(apinetwork.PortMap{apinetwork.MustParsePort("80/tcp"): {{HostPort: port}}})
