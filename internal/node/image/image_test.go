@@ -521,8 +521,8 @@ func TestImageThatCannotBeUnpacked(t *testing.T) {
 	}
 }
 
-// TestEventsOfCommit checks that the new image is published first, and then its name.
-func TestEventsOfCommit(t *testing.T) {
+// TestEventsAndParentOfCommit checks that the new image is published first, and then its name.
+func TestEventsAndParentOfCommit(t *testing.T) {
 	var told []string
 	s := newStore(t, func(c *Config) {
 		c.Publish = func(typ events.Type, action events.Action, actor events.Actor) {
@@ -541,6 +541,9 @@ func TestEventsOfCommit(t *testing.T) {
 	}
 	if d := cmp.Diff([]string{"image create " + id + " " + id, "image tag " + id + " new:latest"}, told); d != "" {
 		t.Error(d)
+	}
+	if in, err := s.Inspect(t.Context(), id, InspectOptions{}); err != nil || in.Parent != parent {
+		t.Errorf("parent %q, want %q: %v", in.Parent, parent, err)
 	}
 }
 
