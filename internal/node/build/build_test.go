@@ -21,8 +21,11 @@ import (
 
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/config/configfile"
+	clitypes "github.com/docker/cli/cli/config/types"
 	"github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/session"
+	"github.com/moby/buildkit/session/auth/authprovider"
 	"github.com/moby/buildkit/session/secrets/secretsprovider"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/jsonstream"
@@ -31,6 +34,7 @@ import (
 	"github.com/tonistiigi/fsutil"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skep-dev/skep/internal/filebatch"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
@@ -564,6 +568,39 @@ func TestTokensAreFetchedByTheDaemon(t *testing.T) {
 	})
 	if err == nil || !strings.Contains(err.Error(), "not found") || shown != "me:mine" {
 		t.Errorf("%v, shown was %q\n%s", err, shown, out)
+	}
+
+	// The session of skep build has the same effect.
+	from := t.TempDir()
+	if err := os.WriteFile(filepath.Join(from, "Dockerfile"), []byte("FROM "+host+"/other"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	dir, err := fsutil.NewFS(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	logins := &configfile.ConfigFile{AuthConfigs: map[string]clitypes.AuthConfig{host: {Username: "you", Password: "yours"}}}
+	_, err = r.kitClient().Solve(t.Context(), nil, client.SolveOpt{
+		Frontend: "dockerfile.v0", LocalMounts: map[string]fsutil.FS{"context": dir, "dockerfile": dir},
+		Session: []session.Attachable{filebatch.Credentials(authprovider.LoadAuthConfig(logins))},
+	}, nil)
+	if err == nil || !strings.Contains(err.Error(), "not found") || shown != "you:yours" {
+		t.Errorf("with BuildKit's client: %v, shown was %q", err, shown)
+	}
+}
+
+func TestCompressedContexts(t *testing.T) {
+	for _, name := range []string{"../image/testdata/image.tar.xz", "../image/testdata/image.tar.bz2"} {
+		packed, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir := t.TempDir()
+		if err := unpack(t.Context(), dir, bytes.NewReader(packed)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		} else if data, err := os.ReadFile(filepath.Join(dir, "manifest.json")); !bytes.Contains(data, []byte("packed:1")) {
+			t.Errorf("%s: manifest.json is %q, %v", name, data, err)
+		}
 	}
 }
 
