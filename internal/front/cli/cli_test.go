@@ -156,6 +156,10 @@ func TestHelp(t *testing.T) {
 			}
 		}
 	}
+	help := strings.TrimSpace(got.out)
+	if last := help[strings.LastIndexByte(help, '\n')+1:]; strings.Count(help, last) != 1 {
+		t.Errorf("help repeats its last line:\n%s", help)
+	}
 	got = typed(t, "skep", nil, "image", "ls", "--help")
 	if !strings.Contains(got.out, "skep image ls, skep image list, skep images") {
 		t.Errorf("aliases:\n%s", got.out)
