@@ -2,6 +2,7 @@ package reader
 
 import (
 	"encoding/json"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -94,6 +95,22 @@ func TestTmpfsOptions(t *testing.T) {
 	})
 	if !strings.Contains(notes, "no option uid=5 for /run") {
 		t.Errorf("nothing is said of uid: %s", notes)
+	}
+}
+
+// TestLongCommand checks that a long string is split with little memory. A parser that copies the word for
+// each character allocates gigabytes, and takes seconds.
+func TestLongCommand(t *testing.T) {
+	script := strings.Repeat("echo a; ", 12<<10)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	s, _ := noted(t, map[string]string{"c.yml": `services: {a: {image: b, command: 'sh -c "` + script + `"'}}`}, nil)
+	runtime.ReadMemStats(&after)
+	if args := service(t, s, "a").Spec.TaskTemplate.ContainerSpec.Args; !slices.Equal(args, []string{"sh", "-c", script}) {
+		t.Errorf("arguments %.40q", args)
+	}
+	if mib := (after.TotalAlloc - before.TotalAlloc) >> 20; mib > 500 {
+		t.Errorf("%d MiB were allocated", mib)
 	}
 }
 
