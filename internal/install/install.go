@@ -82,10 +82,8 @@ func (p Place) Install() error {
 	if err != nil {
 		return err
 	}
-	if p.Root == "/" && group != "docker" { // skep.socket does not start without it
-		if err := p.run("groupadd", "--system", "--force", group); err != nil {
-			return err
-		}
+	if err := p.createGroup(group); err != nil {
+		return err
 	}
 	previous, err := p.readManifest()
 	if err != nil {
@@ -168,6 +166,15 @@ func (p Place) run(name string, args ...string) error {
 		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, bytes.TrimSpace(out))
 	}
 	return nil
+}
+
+// createGroup creates the group on this host, also with NoStart, because skep.socket does not start
+// without it.
+func (p Place) createGroup(group string) error {
+	if p.Root != "/" || group == "docker" {
+		return nil
+	}
+	return p.run("groupadd", "--system", "--force", group)
 }
 
 // group returns the group whose members may use the daemon: docker if it exists, otherwise skep.

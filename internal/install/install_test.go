@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -280,5 +281,50 @@ func TestUninstallAsksADaemon(t *testing.T) {
 	err := idle(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none.sock"))
 	if err == nil || err.Error() != "the daemon does not run, and cannot say whether containers do: start it, or use --force" {
 		t.Errorf("without a daemon: %v", err)
+	}
+}
+
+// TestGroupIsCreatedOnThisHostOnly uses a groupadd that only records its arguments.
+func TestGroupIsCreatedOnThisHostOnly(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	if err := os.WriteFile(filepath.Join(dir, "groupadd"), []byte("#!/bin/sh\necho \"$@\" >>\"$0.log\"\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(Place{Root: "/", NoStart: true}.createGroup("skep"), Place{Root: dir}.createGroup("other")); err != nil {
+		t.Fatal(err)
+	}
+	if calls, err := os.ReadFile(filepath.Join(dir, "groupadd.log")); string(calls) != "--system --force skep\n" {
+		t.Errorf("groupadd was called with %q, %v", calls, err)
+	}
+}
+
+func TestOnlyRootChangesThisHost(t *testing.T) {
+	image := Place{Root: t.TempDir()}
+	if os.Geteuid() == 0 {
+		if err := syscall.Seteuid(65534); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := syscall.Seteuid(0); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if err := (Place{Root: "/"}).mayChange(); err == nil || !strings.Contains(err.Error(), "only root") {
+		t.Errorf("this host: %v", err)
+	}
+	if err := image.mayChange(); err != nil {
+		t.Errorf("with --root: %v", err)
+	}
+}
+
+// TestServiceUnit checks that systemd can reload the daemon, and that containers inherit the usual soft limit
+// of open files.
+func TestServiceUnit(t *testing.T) {
+	for _, want := range []string{"\nExecReload=/bin/kill -HUP $MAINPID\n", "\nLimitNOFILE=1024:"} {
+		if !bytes.Contains(serviceUnit, []byte(want)) {
+			t.Errorf("the unit lacks %q", want)
+		}
 	}
 }
