@@ -191,6 +191,26 @@ func TestNamedConfigFileMustExist(t *testing.T) {
 	}
 }
 
+// TestRelativePathsAreResolved checks that a runtime is looked up in PATH, and that a cgroup parent is
+// relative to the root cgroup.
+func TestRelativePathsAreResolved(t *testing.T) {
+	runc := filepath.Join(t.TempDir(), "runc")
+	if err := os.WriteFile(runc, nil, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", filepath.Dir(runc))
+	c, err := configured(t, []string{"--cgroup-parent=test", "--add-runtime=x=runc", "--data-root", t.TempDir()}, nil, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.CgroupParent != "/test" {
+		t.Errorf("cgroup parent %q", c.CgroupParent)
+	}
+	if all, err := c.programs(); err != nil || all["x"] != runc {
+		t.Errorf("runtimes %v, %v", all, err)
+	}
+}
+
 func TestDefaultsFollowTheExecRoot(t *testing.T) {
 	c, err := configured(t, []string{"--exec-root", "/x"}, nil, "")
 	if err != nil {

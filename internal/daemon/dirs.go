@@ -24,7 +24,17 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	exposed = map[string]string{}
+	exposed, err = makeRoots(c, users)
+	if err == nil && format != dataFormat {
+		_ = noteFormat(c.DataRoot) // the disk may be full: the next start tries again
+	}
+	return exposed, err
+}
+
+// makeRoots creates the data root and the exec root, and sets their owners and modes. Its result is
+// that of makeDirs.
+func makeRoots(c *Config, users hostinfo.Users) (map[string]string, error) {
+	exposed := map[string]string{}
 	if why := exposure(c.DataRoot); why != "" {
 		exposed[c.DataRoot] = why
 	}
@@ -49,9 +59,6 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 		if err != nil && exposed[dir.path] == "" {
 			exposed[dir.path] = err.Error()
 		}
-	}
-	if format != dataFormat {
-		_ = noteFormat(c.DataRoot) // the disk may be full: the next start tries again
 	}
 	return exposed, nil
 }

@@ -6,6 +6,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/moby/sys/user"
+
+	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
 // TestDirectoriesArePrivate checks that other users cannot access the data root, even if an earlier daemon
@@ -65,5 +69,22 @@ func TestDirectoriesArePrivate(t *testing.T) {
 		if fi, err := os.Stat(made); err != nil || fi.Mode().Perm() != 0o755 {
 			t.Errorf("%s: a directory that is made later: %v %v", name, fi.Mode(), err)
 		}
+	}
+}
+
+func TestDataRootHasTheGroupOfTheRemappedRoot(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("SKIPPED: the directories are root's")
+	}
+	var users hostinfo.Users
+	users.UIDMaps = []user.IDMap{{ParentID: 20000, Count: 1000}}
+	users.GIDMaps = []user.IDMap{{ParentID: 30000, Count: 1000}}
+	conf := Config{DataRoot: filepath.Join(t.TempDir(), "data"), ExecRoot: filepath.Join(t.TempDir(), "run")}
+	if _, err := makeRoots(&conf, users); err != nil {
+		t.Fatal(err)
+	}
+	var st syscall.Stat_t
+	if err := syscall.Stat(conf.DataRoot, &st); err != nil || st.Uid != 0 || st.Gid != 30000 || st.Mode&0o777 != 0o710 {
+		t.Errorf("owner %d:%d, mode %o, %v", st.Uid, st.Gid, st.Mode, err)
 	}
 }

@@ -16,12 +16,14 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // certificate writes a certificate and its key. If parent is nil, it is a CA.
@@ -114,6 +116,28 @@ func TestTLSVerifiesClients(t *testing.T) {
 	for _, name := range []string{"", "stranger"} {
 		if got, err := get(name); err == nil {
 			t.Errorf("client %q was let in: %q", name, got)
+		}
+	}
+}
+
+func TestUnverifiedClientsCauseAWarning(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	certificate(t, dir, "server", nil, nil)
+	cert := filepath.Join(dir, "server.pem")
+	for flag, warns := range map[string]bool{"--tlsverify=false": true, "--tlsverify": false} {
+		c, err := configured(t, []string{"--tls", flag, "--tlscacert", cert, "--tlscert", cert, "--tlskey", filepath.Join(dir, "server-key.pem")}, nil, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		l, err := listenTCP("127.0.0.1:0", &c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.Close()
+		board := health.New(log)
+		c.logNotices(log, board)
+		if shown := strings.Join(board.Warnings(), "\n"); strings.Contains(shown, l.Addr().String()+" without --tlsverify") != warns {
+			t.Errorf("%s: info shows %q", flag, shown)
 		}
 	}
 }
