@@ -178,14 +178,14 @@ func (r record) checkMatches(req volume.CreateRequest) error {
 	return nil
 }
 
-// formatOptions formats options as on the command line.
+// formatOptions formats options as on the command line, with passwords masked.
 func formatOptions(opts map[string]string) string {
 	if len(opts) == 0 {
 		return "none"
 	}
 	var words []string
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		words = append(words, k+"="+opts[k])
+		words = append(words, maskPasswords(k+"="+opts[k]))
 	}
 	return strings.Join(words, ",")
 }
@@ -266,7 +266,7 @@ func (s *Store) users(name string) []string {
 }
 
 // Remove removes a volume that no container holds. With force, an unknown volume is not an error, and the
-// record is removed even if the volume's plugin does not respond.
+// record is removed even if the volume's plugin does not respond or cannot tell whether it has the volume.
 func (s *Store) Remove(ctx context.Context, name string, force bool) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
