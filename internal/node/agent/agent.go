@@ -74,12 +74,12 @@ type Agent struct {
 
 	link chan bool // whether a manager is connected; capacity 1
 
-	workers      map[string]*worker // owned by Run
-	fence        fence              // owned by Run
-	networkItems map[itemKey]cluster.Item
-	wg           sync.WaitGroup
-	pullBackoff  pullBackoff // has its own lock
-	trail        trail       // has its own lock
+	workers       map[string]*worker // owned by Run
+	fence         fence              // owned by Run
+	dataPathItems map[itemKey]cluster.Item
+	wg            sync.WaitGroup
+	pullBackoff   pullBackoff // has its own lock
+	trail         trail       // has its own lock
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status         // guarded by mu
@@ -118,7 +118,7 @@ func New(cfg Config) *Agent {
 		cfg: cfg, log: cfg.Log,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
-		workers: map[string]*worker{}, networkItems: map[itemKey]cluster.Item{},
+		workers: map[string]*worker{}, dataPathItems: map[itemKey]cluster.Item{},
 		statuses: map[string]cluster.Status{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
@@ -227,7 +227,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if as.complete {
-		clear(a.networkItems)
+		clear(a.dataPathItems)
 		clear(a.networks)
 		clear(a.secrets)
 		clear(a.configs)
@@ -273,9 +273,9 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 		forNetwork = append(forNetwork, it)
 		key := itemKey{it.Kind, it.ID}
 		if it.Network == nil && it.Peer == nil && it.Endpoint == nil && it.Service == nil && it.Host == nil { // a removal
-			delete(a.networkItems, key)
+			delete(a.dataPathItems, key)
 		} else {
-			a.networkItems[key] = it
+			a.dataPathItems[key] = it
 		}
 	}
 	maps.DeleteFunc(a.provided, func(p providedKey, _ []byte) bool { return a.secrets[p.secret] == nil })
@@ -304,7 +304,7 @@ const overlay = "overlay"
 func (a *Agent) networkItems() []cluster.Item {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	keys := slices.SortedFunc(maps.Keys(a.networkItems), func(x, y itemKey) int {
+	keys := slices.SortedFunc(maps.Keys(a.dataPathItems), func(x, y itemKey) int {
 		if x.kind != y.kind {
 			return int(x.kind) - int(y.kind)
 		}
@@ -315,7 +315,7 @@ func (a *Agent) networkItems() []cluster.Item {
 	})
 	all := make([]cluster.Item, 0, len(keys))
 	for _, k := range keys {
-		all = append(all, a.networkItems[k])
+		all = append(all, a.dataPathItems[k])
 	}
 	return all
 }

@@ -19,7 +19,8 @@ export function changes() {
 	document.addEventListener("submit", (e) => {
 		const form = /** @type {HTMLFormElement} */ (e.target);
 		const button = /** @type {HTMLButtonElement | null} */ (e.submitter);
-		if (form.method !== "post" || button?.formMethod === "dialog") return; // which closes it
+		// The method "dialog" closes the dialog, and signing out leaves the page.
+		if (form.method !== "post" || button?.formMethod === "dialog" || form.id === "sign-out") return;
 		e.preventDefault();
 		send(form, button);
 	});

@@ -19,7 +19,9 @@ export function keys() {
 			target.blur();
 			return;
 		}
-		if (!on.checked || e.ctrlKey || e.metaKey || e.altKey || target.closest("input, textarea, select, dialog, [data-terminal]")) return;
+		// A dialog that was just closed keeps the focus until the browser draws the page again.
+		const typing = target.closest("input, textarea, select, dialog, [data-terminal]") && !target.closest("dialog:not([open])");
+		if (!on.checked || e.ctrlKey || e.metaKey || e.altKey || typing) return;
 		const section = before === "g" ? sections.get(e.key) : undefined;
 		before = e.key;
 		if (section) {

@@ -51,11 +51,13 @@ const steps = {
     await page.keyboard.press('Enter');
     await page.keyboard.press('Enter');
     await page.getByRole('heading', { name: 'talk' }).waitFor();
+    await page.waitForLoadState(); // of the script that handles keys
     await page.keyboard.press('?');
     await page.getByRole('dialog', { name: 'Keyboard' }).waitFor();
     await page.keyboard.press('Escape');
     await page.keyboard.press('u');
     await page.getByRole('heading', { name: 'Services', exact: true }).waitFor();
+    await page.waitForLoadState();
     await page.keyboard.press('g');
     await page.keyboard.press('n');
     await page.getByRole('heading', { name: 'Nodes' }).waitFor();

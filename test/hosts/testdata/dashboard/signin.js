@@ -98,7 +98,9 @@ run((page) => {
       await alert(/needs the role operate/);
       await page.keyboard.press('Escape');
       await page.getByRole('button', { name: 'Sign out' }).click();
-      await signedOut(second);
+      await page.waitForURL('**/ui/sign-in');
+      await page.goto(`${second}/ui/`);
+      assert(page.url().endsWith('/ui/sign-in'));
     },
 
     async 'groups of the provider have roles'() {
