@@ -36,7 +36,18 @@ func TestDashboard(t *testing.T) {
 	writeFile(t, motto, "busy as a bee")
 	f.do("m1", "secret create motto "+motto)
 	f.do("m1", "config create motto "+motto)
-	f.browse("dashboard.js", "PAGE="+f.dashboard("m1"))
+	socket := "unix://" + filepath.Join(f.root, "m1", "skep.sock")
+	f.browse("dashboard.js", "PAGE="+f.dashboard("DOCKER_HOST="+socket))
+
+	// Through ssh://. The script does what ssh would have the other host do.
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "ssh"), []byte("#!/bin/sh\nexec "+skepBin()+" -H "+socket+" system dial-stdio\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	link := f.dashboard("DOCKER_HOST=ssh://m1", "PATH="+dir+":"+os.Getenv("PATH"))
+	if r := f.exec(nil, "curl", "-sSL", "--cookie", "", link); !strings.Contains(r.out, "everywhere") {
+		t.Errorf("through ssh: %s%s", r.out, r.err)
+	}
 }
 
 // TestDashboardSignIn signs in to the page that managers serve: by password, by token and through an OpenID provider.
@@ -102,10 +113,10 @@ func (f *fleet) browse(script string, env ...string) {
 }
 
 // dashboard runs `skep dashboard` until the test ends, and returns its link.
-func (f *fleet) dashboard(machine string) string {
+func (f *fleet) dashboard(env ...string) string {
 	f.t.Helper()
 	cmd := exec.Command(skepBin(), "dashboard", "--no-browser")
-	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+filepath.Join(f.root, machine, "skep.sock"))
+	cmd.Env = append(os.Environ(), env...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

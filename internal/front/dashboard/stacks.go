@@ -219,7 +219,7 @@ func ofPlan(d *stack.Deployment, c *change) *change {
 	}
 	c.Notes = append(c.Notes, d.Notes...)
 	if kept > 0 {
-		c.Notes = append(c.Notes, fmt.Sprintf("%d parts stay as they are.", kept))
+		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", kept))
 	}
 	if d.Changes() {
 		c.apply = d.Run

@@ -103,7 +103,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 
 func judge(all, up int, trouble string) []Finding {
 	need := all/2 + 1
-	const add = "add managers with 'skep node promote', to be an odd number; three bear the loss of one"
+	const add = "add managers with 'skep node promote' (an odd number: three tolerate the loss of one)"
 	switch {
 	case trouble != "" && up == 0:
 		return []Finding{{Level: Error, Text: fmt.Sprintf("there are %d managers, of which %d must answer, and none leads: %s", all, need, trouble),
