@@ -50,7 +50,7 @@ func dashboard(ctx context.Context, b *bench) error {
 		return err
 	}
 	for range b.m.runs {
-		if err := b.quiet(ctx); err != nil {
+		if err := b.waitIdle(ctx); err != nil {
 			return err
 		}
 		if err := b.dashboardList(ctx, h, fmt.Sprintf("service%04d", services-1)); err != nil {

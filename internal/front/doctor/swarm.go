@@ -116,7 +116,7 @@ func judge(all, up int, trouble string) []Finding {
 	case all == 1:
 		return []Finding{{Level: Warning, Text: "there is one manager: while it is away nothing can be changed, and its disk has the only state", Do: add + "; and keep backups with 'skep swarm backup'"}}
 	case all%2 == 0:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which bear no more losses than %d", all, all-1), Do: add}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more losses than %d", all, all-1), Do: add}}
 	}
 	return nil
 }
