@@ -71,7 +71,7 @@ settle() {
 		mount -t securityfs security /sys/kernel/security
 		k=\$(sed 's/.*systemd.hostname=vm\([0-9]\).*/\1/' /proc/cmdline)
 		echo vm\$k >/proc/sys/kernel/hostname
-		for module in virtio_rng virtio_net; do modprobe \$module; done
+		for module in virtio_rng virtio_net tun; do modprobe \$module; done
 		ip link set lo up
 		ip addr add $net.\$k/24 dev eth0
 		ip link set eth0 up

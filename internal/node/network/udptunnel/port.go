@@ -129,7 +129,7 @@ func (p *Port) Sweep(wanted map[uint32]bool) error {
 func openTAP(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("open /dev/net/tun, which needs the kernel module tun: %w", err)
 	}
 	req, err := unix.NewIfreq(name)
 	if err == nil {
