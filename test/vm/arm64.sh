@@ -96,7 +96,7 @@ tests() {
 		name=${pkg//\//-}
 		CGO_ENABLED=0 GOARCH=arm64 go test -c -trimpath -ldflags '-s -w' -o "$run/$name.test" "./internal/$pkg" || exit 1
 		on 1 "mkdir -p tests/$pkg"
-		[ ! -d "internal/$pkg/testdata" ] || tar -C "internal/$pkg" -c testdata | on 1 "tar -C tests/$pkg -x"
+		(cd "internal/$pkg" && git ls-files testdata ':(glob)*_test.go' | tar -c -T -) | on 1 "tar -C tests/$pkg -x"
 		give "$run/$name.test" "/root/tests/$pkg/test"
 		rm "$run/$name.test"
 		read -r code passed skipped < <(on 1 "cd tests/$pkg && ./test -test.v -test.timeout 0 ${RUN:+-test.run '$RUN'} >out 2>&1

@@ -118,7 +118,9 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 		return nil, err
 	}
 	if valid { // the schema is valid; these are the other checks of the skipped validation
-		delete(loaded, "version")
+		if delete(loaded, "version"); len(loaded) == 0 {
+			return nil, errors.New("empty compose file")
+		}
 		if err := validation.Validate(loaded); err != nil {
 			return nil, err
 		}
