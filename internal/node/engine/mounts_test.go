@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -187,8 +188,8 @@ func TestImageMounts(t *testing.T) {
 // only one.
 func TestPlatform(t *testing.T) {
 	r := newRig(t)
-	arm, amd := &ocispec.Platform{OS: "linux", Architecture: "arm64"}, &ocispec.Platform{OS: "linux", Architecture: "amd64"}
-	_, err := r.cfg.Images.(*image.Store).Import(t.Context(), busyboxRoot(t), "far:1", "", []string{`CMD ["sh"]`}, arm)
+	foreign, own := &ocispec.Platform{OS: "linux", Architecture: "s390x"}, &ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}
+	_, err := r.cfg.Images.(*image.Store).Import(t.Context(), busyboxRoot(t), "far:1", "", []string{`CMD ["sh"]`}, foreign)
 	r.must(err)
 	req := CreateRequest{Request: container.CreateRequest{Config: &container.Config{Image: "far:1"}, HostConfig: &container.HostConfig{NetworkMode: "none"}}}
 	for _, c := range []struct {
@@ -196,9 +197,9 @@ func TestPlatform(t *testing.T) {
 		warnings int
 		err      string
 	}{
-		{arm, 0, ""},
+		{foreign, 0, ""},
 		{nil, 1, ""},
-		{amd, 0, "image with reference far:1 was found but does not provide the specified platform (linux/amd64)"},
+		{own, 0, "image with reference far:1 was found but does not provide the specified platform (linux/" + runtime.GOARCH + ")"},
 	} {
 		req.Platform = c.platform
 		resp, err := r.Create(t.Context(), req)
@@ -207,7 +208,7 @@ func TestPlatform(t *testing.T) {
 			if !errdefs.IsNotFound(err) || err.Error() != c.err {
 				t.Errorf("%v", err)
 			}
-		case err != nil || len(resp.Warnings) != c.warnings || c.warnings > 0 && !strings.HasPrefix(resp.Warnings[0], "The requested image's platform (linux/arm64) does not match the detected host platform (linux/"):
+		case err != nil || len(resp.Warnings) != c.warnings || c.warnings > 0 && !strings.HasPrefix(resp.Warnings[0], "The requested image's platform (linux/s390x) does not match the detected host platform (linux/"):
 			t.Errorf("%+v: %+v %v", c.platform, resp, err)
 		}
 	}
