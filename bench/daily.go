@@ -236,13 +236,14 @@ func pulls(ctx context.Context, b *bench) error {
 	}
 	dir := filepath.Join(b.work, "registry")
 	defer os.RemoveAll(dir)
-	if err := bigImage(dir); err != nil {
-		return err
-	}
 	for _, s := range b.sides() {
 		go s.hosts[0].inside(filepath.Join(b.work, "inside"), "registry", dir) // ends with the host
 	}
 	return b.each(ctx, func(_ int, s *side) error {
+		if err := bigImage(dir); err != nil { // a new one: an engine may still have the layers of the last run
+			return err
+		}
+		unix.Sync()
 		h := s.hosts[0]
 		err := await(ctx, "the registry", 20*time.Millisecond, func() (bool, error) {
 			_, err := h.inside(filepath.Join(b.work, "inside"), "check", "5000")

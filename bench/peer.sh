@@ -28,7 +28,7 @@ loader=$(echo "$lib"/ld-linux-*.so.*)
 mkdir "$dir/bin"
 for p in "$dir"/root/usr/{bin/{docker,containerd,ctr,containerd-shim-runc-v2,etcd},sbin/{dockerd,docker-proxy,runc,haproxy},lib*/docker/cli-plugins/docker-buildx}; do
 	[ -f "$p" ] || continue
-	! ldd "$p" 2>&1 | grep -q 'not found' || "$loader" --library-path "$lib" "$dir/root/usr/bin/patchelf" \
+	[[ $(ldd "$p" 2>&1) != *'not found'* ]] || "$loader" --library-path "$lib" "$dir/root/usr/bin/patchelf" \
 		--set-interpreter "$loader" --force-rpath --set-rpath "$lib" "$p"
 	ln -s "$p" "$dir/bin/"
 done

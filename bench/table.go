@@ -86,8 +86,8 @@ var lines = []line{
 
 // runsInTable are the runs of each measurement for the table. All together take less than 40 minutes.
 var runsInTable = map[string]int{
-	"container-start": 5, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 3,
-	"serving": 5, "name": 5, "large-lists": 5, "writes": 2, "etcd": 2, "throughput": 2, "dashboard": 3, // and one of the others
+	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
+	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, // and one of the others
 }
 
 // table runs all measurements of lines and prints them. One that fails is left out of the table.
@@ -109,6 +109,7 @@ func table(ctx context.Context, out io.Writer) error {
 		b, err := measure(ctx, m, os.Stderr)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", m.name, err))
+			fmt.Fprintf(os.Stderr, "%s has failed; its error follows the table\n", m.name)
 		}
 		if ctx.Err() != nil {
 			break
