@@ -234,9 +234,7 @@ func TestUnknownUsageStaysUnknown(t *testing.T) {
 	}
 }
 
-// BenchmarkThousandServices opens the list of services in a swarm with 1,000 of them and 10,000
-// tasks, without anything that is cached.
-func BenchmarkThousandServices(b *testing.B) {
+func TestALongListIsShownInPart(t *testing.T) {
 	d := swarmOfTwo()
 	var all []string
 	for i := range 1000 {
@@ -244,11 +242,11 @@ func BenchmarkThousandServices(b *testing.B) {
 		all = append(all, one.Replace(strings.Replace(web, `"RunningTasks":1,"DesiredTasks":2`, `"RunningTasks":10,"DesiredTasks":10`, 1)))
 	}
 	d.set("/services", "["+strings.Join(all, ",")+"]")
-	page := open(b, d)
-	for b.Loop() {
-		if code, text := page.get("/ui/services"); code != http.StatusOK || !strings.Contains(text, "web999") {
-			b.Fatalf("status %d", code)
+	page := open(t, d)
+	for path, last := range map[string]bool{"/ui/services": false, "/ui/services?all=1": true, "/ui/services?q=web99": true} {
+		_, text := page.get(path)
+		if strings.Contains(text, "web999") != last || strings.Contains(text, "800 more") == last {
+			t.Errorf("%s: want the last service: %v", path, last)
 		}
-		page.renew()
 	}
 }

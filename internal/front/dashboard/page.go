@@ -194,7 +194,7 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 			err = s.beat()
 		}
 		took := time.Since(began)
-		if err != nil || !wait(v.Context(), woken, max(soonest, costs*took), max(look, 4*costs*took)) {
+		if err != nil || !wait(v.Context(), woken, max(soonest, costs*took), idleInterval(look, took)) {
 			return
 		}
 	}

@@ -185,11 +185,16 @@ func (s *source) rows(ctx context.Context, services []swarm.Service) ([]serviceR
 	return out, nil
 }
 
+// firstServices is the number of services without problems that are listed at first. A browser takes most of a second
+// for a thousand rows.
+const firstServices = 200
+
 // serviceList is the page of all services.
 type serviceList struct {
 	Problems  []problem
 	Attention []serviceRow
 	Rows      []serviceRow
+	More      int // rows that are left out
 	Total     int
 	Running   uint64
 	Query     string
@@ -218,6 +223,8 @@ func showServices(ctx context.Context, v *visit) (*view, error) {
 		case !matches(query, r.FullName(), r.Image, r.Why, r.Word):
 		case r.Mark == bad:
 			list.Attention = append(list.Attention, r)
+		case len(list.Rows) == firstServices && v.FormValue("all") == "":
+			list.More++
 		default:
 			list.Rows = append(list.Rows, r)
 		}

@@ -20,6 +20,12 @@ const (
 	tryAgain = 2 * time.Second  // to subscribe to events
 )
 
+// idleInterval returns the time until work is repeated although no event has asked for it. It is least for cheap
+// work, and otherwise keeps it below 0.25 % of a core, but is not longer than a minute.
+func idleInterval(least, took time.Duration) time.Duration {
+	return max(least, min(400*took, time.Minute))
+}
+
 // source reads the swarm through one client. It keeps a list until something changes, so that
 // several browsers and the parts of a page share it.
 type source struct {
@@ -111,9 +117,14 @@ func (s *source) renew() {
 	s.wake()
 }
 
-// wake tells the listeners that something has changed. The caller holds the lock.
+// wake marks the lists as changed and notifies the listeners. The caller holds the lock.
 func (s *source) wake() {
 	s.changes++
+	s.notify()
+}
+
+// notify makes the listeners render their pages again. The caller holds the lock.
+func (s *source) notify() {
 	for c := range s.listeners {
 		select {
 		case c <- struct{}{}:
@@ -215,20 +226,21 @@ func later[T any](s *source, key string, every time.Duration, load func(context.
 	l := s.checks[key]
 	s.mu.Unlock()
 	last, _ := l.value.(T)
-	if time.Since(l.read) < every {
+	if time.Since(l.read) < idleInterval(every, l.took) {
 		return last
 	}
 	s.flight.DoChan(key, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), apiTime)
 		defer cancel()
+		began := time.Now()
 		v, err := load(ctx)
 		if err != nil {
 			v = last
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.checks[key] = list{value: v, read: time.Now()}
-		s.wake()
+		s.checks[key] = list{value: v, read: time.Now(), took: time.Since(began)}
+		s.notify()
 		return v, nil
 	})
 	return last

@@ -3,6 +3,8 @@
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const state = /** @type {HTMLElement} */ (document.getElementById("state"));
 
+const exact = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+
 /** @type {EventSource | undefined} */
 let source;
 let seen = main.dataset.seen;
@@ -126,6 +128,6 @@ export function localTimes(within) {
 		const rounded = unit === "s" ? Math.floor(ago / 10) * 10 : Math.floor(ago / size);
 		const text = unit === "s" && rounded === 0 ? "just now" : `${rounded} ${unit} ago`;
 		if (t.textContent !== text) t.textContent = text;
-		if (!t.hasAttribute("title")) t.setAttribute("title", at.toLocaleString());
+		if (!t.hasAttribute("title")) t.setAttribute("title", exact.format(at));
 	}
 }
