@@ -82,7 +82,7 @@ func BenchmarkPropose(b *testing.B) {
 	}
 	leaderOf(b, ms[0])
 	for _, m := range ms[1:] {
-		if err := ms[0].AddVoter(b.Context(), m.id, m.cfg.Addr); err != nil {
+		if err := ms[0].AddVoter(b.Context(), m.id, m.cfg.Addr, nil); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -31,7 +31,7 @@ func TestStateIsReadableOnlyWhenComplete(t *testing.T) {
 			t.Errorf("a backup of it: %v", err)
 		}
 		joined := make(chan error, 1)
-		go func() { joined <- ms[0].AddVoter(t.Context(), "m4", "m4") }()
+		go func() { joined <- ms[0].AddVoter(t.Context(), "m4", "m4", nil) }()
 		until(t, "the new manager is complete", func() bool {
 			if late.Complete() != nil {
 				return false

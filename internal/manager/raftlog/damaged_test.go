@@ -185,7 +185,7 @@ func threeIn(t *testing.T, n *network) []*manager {
 	must(t, ms[0].Bootstrap())
 	leaderOf(t, ms[0])
 	for _, m := range ms[1:] {
-		must(t, ms[0].AddVoter(t.Context(), m.id, m.id))
+		must(t, ms[0].AddVoter(t.Context(), m.id, m.id, nil))
 	}
 	return ms
 }

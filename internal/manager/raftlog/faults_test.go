@@ -170,7 +170,7 @@ func TestLateSnapshotLosesNoEntries(t *testing.T) {
 		must(t, m1.Propose(t.Context(), named("first")))
 		must(t, m1.Snapshot())
 		m2 := n.manager(t, "m2", t.TempDir(), nil) // its log begins after the snapshot
-		must(t, m1.AddVoter(t.Context(), "m2", "m2"))
+		must(t, m1.AddVoter(t.Context(), "m2", "m2", nil))
 		must(t, m1.Propose(t.Context(), named("second")))
 		until(t, "m2 has all", func() bool { return m2.has("second") })
 

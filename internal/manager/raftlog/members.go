@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -60,7 +61,10 @@ func (l *Log) voters() (n int) {
 // that is unreachable or far behind never affects the quorum. AddVoter is idempotent and also
 // changes the address of a member. It returns errs.ErrNotLeader, or errdefs.ErrUnavailable if the
 // manager does not answer.
-func (l *Log) AddVoter(ctx context.Context, id, addr string) error {
+//
+// admit, if it is not nil, is called when a new manager has caught up. If it returns an error, or if
+// RemoveServer has removed the manager meanwhile, the manager gets no vote.
+func (l *Log) AddVoter(ctx context.Context, id, addr string, admit func() error) error {
 	if !l.IsLeader() {
 		return errs.ErrNotLeader
 	}
@@ -78,10 +82,22 @@ func (l *Log) AddVoter(ctx context.Context, id, addr string) error {
 		if err := l.wait(l.raft.AddNonvoter(sid, saddr, 0, enqueueWait)); err != nil {
 			return err
 		}
-		if err := l.catchUp(ctx, sid); err != nil {
+		err := l.catchUp(ctx, sid)
+		if err == nil && admit != nil {
+			err = admit()
+		}
+		if err != nil {
 			// Restore the previous state. If this fails too, the next call continues here.
 			return errors.Join(err, l.wait(l.raft.RemoveServer(sid, 0, enqueueWait)))
 		}
+	}
+	unlock, err := l.changing.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if !slices.ContainsFunc(l.Members(), func(m Member) bool { return m.ID == id }) {
+		return errs.Conflictf("manager %s was removed while it joined", id)
 	}
 	return l.wait(l.raft.AddVoter(sid, saddr, 0, enqueueWait))
 }
@@ -164,6 +180,11 @@ func (l *Log) RemoveServer(ctx context.Context, id string) error {
 	if !l.IsLeader() {
 		return errs.ErrNotLeader
 	}
+	unlock, err := l.changing.Lock(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	found := false
 	for _, m := range l.Members() {
 		found = found || m.ID == id

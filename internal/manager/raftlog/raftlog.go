@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -96,6 +97,7 @@ type Log struct {
 	lookout   *leaderWatch
 	fresh     bool
 	reloading sync.Mutex
+	changing  keylock.Keyed // by manager; held while it gets its vote or is removed
 
 	leadership chan bool
 	since      atomic.Pointer[time.Time] // start of the current term as leader, or nil

@@ -230,7 +230,7 @@ func group(t testing.TB, n *network, size int, change func(*Config)) []*manager 
 	}
 	leaderOf(t, ms[0])
 	for _, m := range ms[1:] {
-		if err := ms[0].AddVoter(t.Context(), m.id, m.id); err != nil {
+		if err := ms[0].AddVoter(t.Context(), m.id, m.id, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -370,11 +370,33 @@ func TestNewLeaderHearsTheOthersFirst(t *testing.T) {
 	})
 }
 
+// A manager that is demoted while it joins stops at once. With a vote, it would cost a group of two its quorum.
+func TestAManagerThatIsDemotedWhileItJoinsGetsNoVote(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &network{hosts: map[string]*host{}}
+			leader, late := group(t, n, 1, nil)[0], n.manager(t, "m2", t.TempDir(), nil)
+			defer leader.end()
+			defer late.end()
+			err := leader.AddVoter(t.Context(), "m2", "m2", func() error {
+				late.host.unplug(true)
+				if removed {
+					return leader.RemoveServer(t.Context(), "m2")
+				}
+				return errs.Deniedf("demoted")
+			})
+			if err == nil || len(leader.Members()) != 1 || !leader.IsLeader() {
+				t.Errorf("removed %v: %v; members %+v", removed, err, leader.Members())
+			}
+		})
+	}
+}
+
 func TestMembersKeepTheQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		ms := three(t, n)
-		if err := ms[0].AddVoter(t.Context(), "ghost", "ghost"); !errdefs.IsUnavailable(err) {
+		if err := ms[0].AddVoter(t.Context(), "ghost", "ghost", nil); !errdefs.IsUnavailable(err) {
 			t.Errorf("a manager that does not answer: %v", err)
 		}
 		if got := len(ms[0].Members()); got != 3 {
@@ -459,7 +481,7 @@ func TestStateIsPersistedAndEncrypted(t *testing.T) {
 	}
 	// A manager that joins late gets the snapshot and what followed.
 	late := n.manager(t, "m2", t.TempDir(), quick)
-	if err := m.AddVoter(t.Context(), "m2", "m2"); err != nil {
+	if err := m.AddVoter(t.Context(), "m2", "m2", nil); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the late one has all", func() bool { return len(late.store.View().Services()) == 601 })

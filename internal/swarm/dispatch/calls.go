@@ -147,16 +147,30 @@ func (s *Server) join(ctx context.Context, caller clusterport.Caller, in *JoinRe
 		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 			"could not connect to prospective new cluster member using its advertised address: %v", err))
 	}
-	if err := s.Members.AddVoter(ctx, caller.NodeID, in.Addr); err != nil {
+	// The node is recorded as a manager before it gets a vote. Otherwise a demotion at this moment
+	// would end its Raft at once, and a group of two would lose its quorum for good.
+	record := func() error { return s.recordManager(ctx, caller.NodeID, in.Addr) }
+	if err := s.Members.AddVoter(ctx, caller.NodeID, in.Addr, record); err != nil {
 		return nil, err
 	}
-	return &empty{}, s.editNode(ctx, caller.NodeID, func(n *cluster.Node) bool {
-		if n.Manager != nil && n.Manager.Addr == in.Addr {
+	return &empty{}, record() // a member may have a new address
+}
+
+// recordManager records the address of a node in the Raft group, unless the node has been demoted.
+func (s *Server) recordManager(ctx context.Context, nodeID, addr string) error {
+	var demoted error
+	err := s.editNode(ctx, nodeID, func(n *cluster.Node) bool {
+		if n.Spec.Role != swarm.NodeRoleManager {
+			demoted = errs.Deniedf("node %s is not to be a manager", nodeID)
 			return false
 		}
-		n.Manager = &cluster.Manager{RaftID: n.ID, Addr: in.Addr}
+		if n.Manager != nil && n.Manager.Addr == addr {
+			return false
+		}
+		n.Manager = &cluster.Manager{RaftID: n.ID, Addr: addr}
 		return true
 	})
+	return cmp.Or(err, demoted)
 }
 
 // checkAddr refuses addresses that managers cannot have.

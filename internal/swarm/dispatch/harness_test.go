@@ -102,7 +102,10 @@ func (w *world) write(changes ...store.Change) {
 	}
 }
 
-func (w *world) AddVoter(_ context.Context, id, addr string) error {
+func (w *world) AddVoter(_ context.Context, id, addr string, admit func() error) error {
+	if err := admit(); err != nil {
+		return err
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.voters[id] = addr

@@ -23,7 +23,8 @@ var ErrNoLeader = errs.Unavailablef("rpc error: code = Unknown desc = The swarm 
 // Members changes the Raft group. Its methods are called on the leader only.
 type Members interface {
 	// AddVoter makes a node a voter with the address addr, or changes its address. Idempotent.
-	AddVoter(ctx context.Context, nodeID, addr string) error
+	// A new member gets its vote only after admit has returned nil.
+	AddVoter(ctx context.Context, nodeID, addr string, admit func() error) error
 	// RemoveServer removes a node. It returns errdefs.ErrFailedPrecondition if the group would
 	// lose its quorum. Idempotent.
 	RemoveServer(ctx context.Context, nodeID string) error

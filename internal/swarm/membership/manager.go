@@ -424,9 +424,10 @@ func (mgr *manager) joinGroup(ctx context.Context) error {
 	if mgr.founding {
 		m.update(func(s *state) { s.Joined = s.Advertise.String() })
 	}
-	for {
+	for failed := false; ; {
 		var again <-chan time.Time
-		if err := mgr.join(ctx); err != nil && ctx.Err() == nil {
+		err := mgr.join(ctx, failed)
+		if failed = err != nil; failed && ctx.Err() == nil {
 			m.setErr(err)
 			m.cfg.Log.Warn("cannot join the Raft group, will retry", "err", err)
 			again = time.After(managerRetry)
@@ -442,14 +443,15 @@ func (mgr *manager) joinGroup(ctx context.Context) error {
 
 // join asks the leader to add this manager to the Raft group, unless it is a member with this
 // address. The leader's information counts, not the local one: the manager may have been demoted
-// and promoted again, or a copy of it at another address may have been the manager.
-func (mgr *manager) join(ctx context.Context) error {
+// and promoted again, or a copy of it at another address may have been the manager. After
+// a failed attempt it asks in any case, because the leader lists a manager before it has a vote.
+func (mgr *manager) join(ctx context.Context, failed bool) error {
 	m := mgr.m
 	st, leader, _ := m.snapshot()
 	addr := st.Advertise.String()
 	counted := leader.Role != api.NodeRoleManager || // or it has not been heard yet
 		slices.Contains(leader.Managers, dispatch.Manager{NodeID: st.NodeID, Addr: addr})
-	if st.Joined == addr && counted {
+	if st.Joined == addr && counted && !failed {
 		return nil
 	}
 	if err := m.client.JoinRaft(ctx, addr); err != nil {
