@@ -631,8 +631,12 @@ func TestDamagedCache(t *testing.T) {
 	}
 	r.Builder = New(r.cfg)
 	build()
+	// BuildKit releases the temporary leases of a build after it has answered.
+	for end := time.Now().Add(time.Minute); leases() > before && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
+	}
 	if after := leases(); before == 0 || after > before {
-		t.Errorf("the cache held %d things of containerd's, and holds %d", before, after)
+		t.Errorf("the cache had %d leases before it was damaged, and has %d", before, after)
 	}
 }
 
