@@ -84,7 +84,7 @@ var lines = []line{
 	{text: "Encrypted overlay without IPsec in the kernel", name: "throughput", figures: []string{"throughput-encrypted-1"}, beside: "WireGuard in Go", other: "throughput-wireguard-1"},
 }
 
-// runsInTable are the runs of each measurement for the table. All together take less than 40 minutes.
+// runsInTable are the runs of each measurement for the table. All together take about 40 minutes.
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, // and one of the others
