@@ -428,7 +428,7 @@ func TestFilesAndFunctionsAreShort(t *testing.T) {
 }
 
 // sleepers are the files outside of tests that may sleep: they wait for the
-// kernel, which tells nobody when it is done.
+// kernel, which does not report when it is done.
 var sleepers = []string{"internal/machine/boot.go", "internal/node/network/link/bridge.go", "bench/inside/main.go"}
 
 // walkers are the files of engine and volume that may walk a directory by path: they look at

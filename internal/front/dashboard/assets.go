@@ -45,8 +45,8 @@ var types = map[string]string{
 	".js": "text/javascript; charset=utf-8", ".mjs": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
 }
 
-// serveStatic serves a style, a script or an image. It needs no session, since everybody can have
-// the program.
+// serveStatic serves a style, a script or an image. It needs no session, since these files are
+// public.
 func serveStatic(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("file")
 	data, err := fs.ReadFile(files, "static/"+name)

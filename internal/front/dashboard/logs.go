@@ -82,7 +82,7 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 			}
 			last = max(last, l.Stamp)
 			if text := plain(l.Text); strings.Contains(strings.ToLower(text), query) {
-				out = append(out, logLine{At: l.Stamp, Who: log.who(ctx, l.Task), Errors: l.Errors, Text: text})
+				out = append(out, logLine{At: l.Stamp, Who: log.taskName(ctx, l.Task), Errors: l.Errors, Text: text})
 			}
 			if len(out) >= batch {
 				err = send()
@@ -157,8 +157,8 @@ func (v *visit) openLog(ctx context.Context, after string) (*openedLog, error) {
 	return log, err
 }
 
-// who returns the name of a task, without that of its service's stack.
-func (l *openedLog) who(ctx context.Context, task string) string {
+// taskName returns the name of a task, without that of its service's stack.
+func (l *openedLog) taskName(ctx context.Context, task string) string {
 	if task == "" {
 		return ""
 	}

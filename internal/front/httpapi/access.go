@@ -274,7 +274,7 @@ func auditedOf(m events.Message) cluster.Audited {
 	}
 }
 
-// authenticate returns the request with its client. On the network each request must say who sends it.
+// authenticate returns the request with its client. On the network each request needs credentials.
 func (s *Server) authenticate(r *http.Request) (*http.Request, error) {
 	if s.Authenticate == nil {
 		return r, errs.Unavailablef("the API is not served on the network")

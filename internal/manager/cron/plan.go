@@ -1,7 +1,7 @@
 // Package cron starts services at the times of their schedules. The leader runs it.
 //
 // A run is one log entry that starts the service and records the time of the schedule. It names the
-// version of the service that was read, so that a time has one run, whoever leads. After an outage
+// version of the service that was read, so that a time has one run, whichever manager leads. After an outage
 // only the last missed time has one.
 package cron
 
