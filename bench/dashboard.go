@@ -106,7 +106,7 @@ func (b *bench) dashboardList(ctx context.Context, h *host, firstService string)
 	defer stop()
 	link := ""
 	for lines := bufio.NewScanner(out); link == "" && lines.Scan(); {
-		link = regexp.MustCompile(`http://\S+`).FindString(lines.Text())
+		link = regexp.MustCompile(`http://127\.0\.0\.1:\S+`).FindString(lines.Text())
 	}
 	if _, err := loadInChromium(ctx, "about:blank", "<html>"); err != nil { // reads its files into the page cache
 		return err

@@ -129,7 +129,7 @@ func (f *fleet) dashboard(env ...string) string {
 		_ = cmd.Wait() // the signal is its exit code
 	})
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if link := regexp.MustCompile(`http://\S+`).FindString(lines.Text()); link != "" {
+		if link := regexp.MustCompile(`http://127\.0\.0\.1:\S+`).FindString(lines.Text()); link != "" {
 			return link
 		}
 	}

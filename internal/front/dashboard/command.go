@@ -60,7 +60,7 @@ func serveLocal(ctx context.Context, docker command.Cli, read stack.Reader, port
 	log := slog.New(slog.NewTextHandler(docker.Err(), nil))
 	u.page = New(Config{Authenticate: u.authenticate, Compose: read, Registries: docker.ConfigFile(), Log: log})
 	srv := &http.Server{Handler: u, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
-	fmt.Fprintf(docker.Out(), "The dashboard of %s is open until you press Ctrl-C:\n\n    %s\n\n", api.DaemonHost(), u.link())
+	fmt.Fprintf(docker.Out(), "The dashboard of %s is open until you press Ctrl-C:\n\n    %s\n\n", docker.DockerEndpoint().Host, u.link())
 	if os.Getenv("SSH_CONNECTION") != "" {
 		fmt.Fprintf(docker.Out(), "From another computer, forward the port first: ssh -L %[1]d:127.0.0.1:%[1]d HOST\n", u.port)
 	} else if browse && (os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != "") {
