@@ -24,7 +24,7 @@ const module = "github.com/skep-dev/skep/"
 var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded"}
+var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "follow", "autoscale"}
 
@@ -51,6 +51,8 @@ var packages = []importRule{
 	{"eventbus", []string{"filters"}, "it delivers events that other packages make"},
 	{"cronspec", nil, "it computes times, whatever happens at them"},
 	{"labels", nil, "it has the names of labels, not the objects that have them"},
+	{"route", nil, "it parses the labels of one service; the gateway serves the routes"},
+	{"gateway", []string{"limits", "version"}, "it is a program of its own, which uses the socket of its node only"},
 	{"embedded", nil, "it holds the files that a build embeds"},
 	{"logmerge", nil, "it merges lines by time; other packages read the logs"},
 	{"options", nil, "it only lists fields of the API"},
@@ -154,6 +156,8 @@ var libraries = []struct {
 	{[]string{"github.com/compose-spec/"}, []string{"internal/front/stack/compose/"},
 		"only compose translates Compose files to services"},
 	{[]string{"github.com/coreos/go-oidc/", "golang.org/x/oauth2"}, []string{"internal/front/access/openid/"}, "only openid calls OpenID providers"},
+	{[]string{"github.com/caddyserver/certmagic", "github.com/mholt/acmez"}, []string{"internal/gateway/certs/"}, "only certs calls certificate authorities"},
+	{[]string{"github.com/quic-go/"}, []string{"internal/gateway/proxy/"}, "the daemon and the command line stay without it"},
 	{[]string{"github.com/container-storage-interface/"}, []string{"internal/node/csi/"}, "only csi calls CSI plugins"},
 	{[]string{"github.com/hashicorp/raft"}, []string{"internal/manager/raftlog/"}, "other packages propose changes without knowing the log"},
 }

@@ -22,6 +22,18 @@ type Options struct {
 	Follow           time.Duration // time between two checks
 	FollowAge        time.Duration
 	FollowWindow     Window
+	GatewayCert      bool
+	HookPost         []string // command and arguments
+	HookPre          []string
+	HookTimeout      time.Duration
+	HTTPHost         []HostPath
+	HTTPMaxBody      int64 // bytes
+	HTTPPort         int
+	HTTPRate         int    // requests per second of one client
+	HTTPScheme       string // SchemeHTTP, SchemeHTTPS, SchemeH2C
+	HTTPSources      []netip.Prefix
+	HTTPSticky       bool
+	HTTPTLS          string // TLSACME, TLSLocal, TLSOff
 	IP               []netip.Addr
 	IPC              bool
 	LabelTemplates   bool
@@ -38,7 +50,9 @@ type Options struct {
 	RestartUnhealthy bool
 	Scale            Range   // of replicas
 	ScaleCPU         float64 // share of the reservation that tasks use on average
+	ScaleIdle        time.Duration
 	ScaleMemory      float64
+	ScaleRequests    int    // per second and task
 	Schedule         string // valid for package cronspec
 	ScheduleLate     time.Duration
 	ScheduleOverlap  string // OverlapForbid, OverlapReplace, OverlapAllow

@@ -1,7 +1,6 @@
 package labels
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/shlex"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
@@ -68,11 +68,23 @@ const (
 	OverlapAllow   = "allow"
 )
 
-func overlap(s string) (string, error) {
-	if !slices.Contains([]string{OverlapForbid, OverlapReplace, OverlapAllow}, s) {
-		return "", badValue(s)
+// oneOf returns a parser for a label whose value is one of some words.
+func oneOf(valid ...string) func(string) (string, error) {
+	return func(s string) (string, error) {
+		if !slices.Contains(valid, s) {
+			return "", badValue(s)
+		}
+		return s, nil
 	}
-	return s, nil
+}
+
+// command splits a command line into words as a shell does, without expanding anything.
+func command(s string) ([]string, error) {
+	words, err := shlex.Split(s)
+	if err != nil || len(words) == 0 {
+		return nil, badValue(s)
+	}
+	return words, nil
 }
 
 func schedule(s string) (string, error) {
@@ -94,11 +106,8 @@ func replicaRange(s string) (r Range, err error) {
 	low, high, found := strings.Cut(s, "..")
 	lowest, err1 := strconv.ParseUint(low, 10, 64)
 	highest, err2 := strconv.ParseUint(high, 10, 64)
-	switch {
-	case !found || err1 != nil || err2 != nil || lowest > highest || highest > 10_000 || highest == 0:
+	if !found || err1 != nil || err2 != nil || lowest > highest || highest > 10_000 || highest == 0 {
 		return r, badValue(s)
-	case lowest == 0:
-		return r, errors.New("scaling to 0 replicas is not built: the lowest number is 1")
 	}
 	return Range{lowest, highest}, nil
 }

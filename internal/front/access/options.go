@@ -43,7 +43,10 @@ var (
 // allowedLabels are the labels of skep's own that need no role above operate. All others are for admin.
 var allowedLabels = []string{
 	labels.Affinity, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow, labels.IP, labels.LabelTemplates, labels.PublishAddress, labels.PublishProxy, labels.PublishSources,
-	labels.Rebalance, labels.RestartBackoff, labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleMemory, labels.Schedule,
+	labels.Rebalance, labels.RestartBackoff, labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
+	labels.HookPost, labels.HookPre, labels.HookTimeout, labels.HTTPHost, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPScheme,
+	labels.HTTPSources, labels.HTTPSticky, labels.HTTPTLS,
+	labels.Schedule,
 	labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone, labels.SecretEnv, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.Weight,
 }
 

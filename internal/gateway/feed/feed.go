@@ -1,0 +1,102 @@
+// Package feed defines what the gateway and the daemon of its node exchange: the services to route, the
+// requests that they got, and the files of certificates. The daemon serves it below /skep/gateway.
+package feed
+
+import (
+	"context"
+	"net/netip"
+	"time"
+)
+
+// Update is a change of what the gateway serves.
+type Update struct {
+	// Version identifies the update in Source.Applied.
+	Version uint64
+	// Complete means that the update replaces everything before it. The first one of a stream is complete.
+	Complete bool      `json:",omitempty"`
+	Services []Service `json:",omitempty"` // new and changed ones
+	Removed  []string  `json:",omitempty"` // ids of services
+	// Certificates has all certificates from secrets. If it is nil, they have not changed.
+	Certificates *[]Certificate `json:",omitempty"`
+	// StorageVersion is the highest File.Version in the Storage.
+	StorageVersion uint64 `json:",omitempty"`
+}
+
+// Service is a service that has routes.
+type Service struct {
+	ID, Name string
+	// Created decides between services that claim the same requests: the older one gets them.
+	Created time.Time
+	// Labels are the labels of the service that package route reads.
+	Labels map[string]string
+	// Port is the port of the tasks if the labels name none.
+	Port uint16
+	// Backends are the tasks that serve.
+	Backends []Backend `json:",omitempty"`
+	// Counted means that the number of replicas depends on the requests, so Source.Report is called for them.
+	Counted bool `json:",omitempty"`
+}
+
+// Backend is a task of a service.
+type Backend struct {
+	Task string
+	Addr netip.Addr
+}
+
+// Certificate is a secret with a certificate chain and its key.
+type Certificate struct {
+	Secret string // its name
+	PEM    []byte
+}
+
+// Load is the use of a service on this node.
+type Load struct {
+	Service  string // id
+	Requests uint64 // that began since the last report
+	Open     int    // requests that have not ended, including those that wait for a task
+}
+
+// Source is the daemon of the node.
+type Source interface {
+	// Watch calls apply for each update, one at a time, until the stream breaks or ctx ends.
+	Watch(ctx context.Context, apply func(Update)) error
+	// Applied says that no request is open at the backends that the updates up to version removed. Their tasks
+	// are stopped after that, or after ten seconds.
+	Applied(ctx context.Context, version uint64) error
+	// Report passes on the load of counted services. It is called once a second while they have any, and at once
+	// when a request finds no backend.
+	Report(ctx context.Context, load []Load) error
+}
+
+// File is an entry of the Storage.
+type File struct {
+	Key      string // a path with slashes
+	Data     []byte `json:",omitempty"`
+	Modified time.Time
+	// Version is higher after each write than that of any file before it.
+	Version uint64
+}
+
+// Storage holds the files that all gateways share, in the state of the swarm. Reads see all writes that have
+// returned. Errors are those of containerd/errdefs: not found, conflict, and unavailable while there is no leader.
+type Storage interface {
+	Get(ctx context.Context, key string) (File, error)
+	// List returns the files whose key begins with prefix and whose version is higher than after, without
+	// their data, sorted by key.
+	List(ctx context.Context, prefix string, after uint64) ([]File, error)
+	// Put writes a file of at most MaxFile bytes.
+	Put(ctx context.Context, key string, data []byte) error
+	// Delete removes a file if it exists.
+	Delete(ctx context.Context, key string) error
+	// Lock acquires or renews a lock for LockTime. It returns a conflict at once if another holder has it. Locks
+	// survive a change of the leader.
+	Lock(ctx context.Context, name, holder string) error
+	// Unlock releases a lock if holder has it.
+	Unlock(ctx context.Context, name, holder string) error
+}
+
+// Limits of the Storage.
+const (
+	MaxFile  = 64 << 10
+	LockTime = 30 * time.Second
+)

@@ -1,0 +1,54 @@
+package labels
+
+import (
+	"path"
+	"regexp"
+	"strings"
+
+	"github.com/docker/go-units"
+)
+
+// Protocols between the gateway and tasks.
+const (
+	SchemeHTTP  = "http"
+	SchemeHTTPS = "https"
+	SchemeH2C   = "h2c"
+)
+
+// Sources of certificates for host names.
+const (
+	TLSACME  = "acme"
+	TLSLocal = "local"
+	TLSOff   = "off"
+)
+
+// HostPath is a host name in lower case, and a path without a trailing slash. An empty Path means all paths.
+type HostPath struct{ Host, Path string }
+
+func (h HostPath) String() string { return h.Host + h.Path }
+
+var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
+
+// ValidHost reports whether a name in lower case is a host name of RFC 1123.
+func ValidHost(name string) bool {
+	for label := range strings.SplitSeq(name, ".") {
+		if len(label) > 63 || !dnsLabel.MatchString(label) {
+			return false
+		}
+	}
+	return len(name) <= 253
+}
+
+func hostPath(s string) (HostPath, bool) {
+	host, below, _ := strings.Cut(s, "/")
+	h := HostPath{Host: strings.ToLower(strings.TrimSuffix(host, ".")), Path: strings.TrimSuffix("/"+below, "/")}
+	return h, ValidHost(h.Host) && (h.Path == "" || h.Path == path.Clean(h.Path) && !strings.ContainsAny(h.Path, " ?#%"))
+}
+
+func size(s string) (int64, error) {
+	n, err := units.RAMInBytes(s)
+	if err != nil || n <= 0 {
+		return 0, badValue(s)
+	}
+	return n, nil
+}
