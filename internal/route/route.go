@@ -1,0 +1,299 @@
+// Package route converts the labels of a service to the routes that the gateway serves. It reads the labels
+// skep.http.… and those of Traefik 2 and 3, and lists the ones that it does not understand.
+package route
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// Limits on the labels of one service.
+const (
+	maxLabels  = 2000
+	maxRouters = 100
+	maxValue   = 64 << 10
+)
+
+const (
+	ownPrefix        = "skep.http."
+	traefikPrefix    = "traefik."
+	routerPrefix     = "traefik.http.routers."
+	servicePrefix    = "traefik.http.services."
+	middlewarePrefix = "traefik.http.middlewares."
+)
+
+// Config is what the labels of a service ask for.
+type Config struct {
+	Routers []Router
+	// Limits run before the middlewares of each router.
+	Limits []Middleware
+	// Middlewares are those that the service defines, by name. Other services may use them.
+	Middlewares map[string][]Middleware
+	// Problems are sorted by label.
+	Problems []Problem
+}
+
+// Router sends the requests that match a rule to the tasks of its service.
+type Router struct {
+	Name string
+	Rule *Rule
+	// Priority orders the routers that match a request: the highest gets it.
+	Priority int64
+	// Claim is the entry of skep.http.host that the router serves. It is zero for Traefik's routers.
+	Claim labels.HostPath
+	// HTTP and HTTPS are the ports on which the router is served. A Claim with both redirects HTTP to HTTPS.
+	HTTP, HTTPS bool
+	// Issuer is labels.TLSACME or labels.TLSLocal. If it is empty, no certificates are issued for Domains.
+	Issuer  string
+	Domains []string
+	// Middlewares are names, in the order in which they run. See Resolve.
+	Middlewares []string
+	// Upstream is nil for a router that only runs its middlewares. Routers may share one.
+	Upstream *Upstream
+	// Refuse means that the requests get status 503 because of one of the Problems.
+	Refuse bool
+}
+
+// Upstream says how requests reach the tasks.
+type Upstream struct {
+	// If Port is zero, the default port of the service is used.
+	Port   uint16
+	Scheme string // labels.SchemeHTTP, SchemeHTTPS or SchemeH2C
+	// RewriteHost replaces the Host header with the address of the task.
+	RewriteHost bool
+	Sticky      Cookie
+	Health      HealthCheck
+}
+
+// Cookie binds a client to a task. If Name is empty, there is none.
+type Cookie struct {
+	Name, Path, Domain string
+	SameSite           string // "none", "lax", "strict" or ""
+	Secure, HTTPOnly   bool
+	MaxAge             int // seconds
+}
+
+// HealthCheck is a request that a task must answer with a status from 200 to 399. If Path is empty, there is none.
+type HealthCheck struct {
+	Path, Host        string
+	Interval, Timeout time.Duration
+}
+
+// Problem is a label that is not understood or not valid.
+type Problem struct {
+	Label  string
+	Reason string
+	Effect string // what the gateway does because of it
+}
+
+func (p Problem) String() string { return "label " + p.Label + ": " + p.Reason + "; " + p.Effect }
+
+// Effects of problems.
+const (
+	ignored       = "it is ignored"
+	notServed     = "the router is not served"
+	routerRefuses = "the router answers with status 503"
+	usersRefuse   = "routers that use it answer with status 503"
+	allRefuse     = "all routers of the service answer with status 503"
+)
+
+// Wanted reports whether a service asks for routes. As in Traefik, one with traefik.enable=true and no router is
+// served under its own name.
+func Wanted(all map[string]string) bool {
+	if _, has := all[labels.HTTPHost]; has {
+		return true
+	}
+	enabled, set := traefikEnabled(all)
+	return enabled && (hasPrefix(all, routerPrefix) || set && wantsDefaultRouter(all))
+}
+
+// Relevant reports whether the gateway needs a service: it asks for routes or defines middlewares.
+func Relevant(all map[string]string) bool {
+	enabled, _ := traefikEnabled(all)
+	return enabled && hasPrefix(all, middlewarePrefix) || Wanted(all)
+}
+
+// Labels returns the labels that the gateway needs.
+func Labels(all map[string]string) map[string]string {
+	subset := map[string]string{}
+	for name, value := range all {
+		if strings.HasPrefix(name, ownPrefix) || hasPrefixFold(name, traefikPrefix) {
+			subset[name] = value
+		}
+	}
+	return subset
+}
+
+// traefikEnabled reports whether Traefik's labels count, and whether traefik.enable says so. An invalid value
+// disables them.
+func traefikEnabled(all map[string]string) (enabled, set bool) {
+	enabled = true
+	for name, value := range all {
+		if strings.EqualFold(name, "traefik.enable") {
+			on, _ := strconv.ParseBool(value)
+			enabled, set = enabled && on, true
+		}
+	}
+	return enabled, set
+}
+
+// wantsDefaultRouter reports whether no label defines a router of any kind. Those of Traefik 1 count as routers,
+// because they may ask for a password.
+func wantsDefaultRouter(all map[string]string) bool {
+	return !slices.ContainsFunc([]string{labels.HTTPHost, routerPrefix, "traefik.tcp.", "traefik.udp.", "traefik.frontend."},
+		func(prefix string) bool { return hasPrefix(all, prefix) })
+}
+
+func hasPrefix(all map[string]string, prefix string) bool {
+	for name := range all {
+		if hasPrefixFold(name, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+func hasPrefixFold(s, prefix string) bool {
+	return len(s) >= len(prefix) && strings.EqualFold(s[:len(prefix)], prefix)
+}
+
+// Parse converts the labels of a service. What it cannot convert is in Problems.
+func Parse(service string, all map[string]string) *Config {
+	p := &parser{service: service, options: labels.Parse(all)}
+	p.parseOwn(all)
+	p.parseTraefik(all)
+	for name := range all {
+		if rest, is := strings.CutPrefix(name, "caddy"); is && (rest == "" || rest[0] == '.' || rest[0] == '_') {
+			p.problem(name, "the gateway does not read Caddy's labels (use "+labels.HTTPHost+")", ignored)
+		}
+	}
+	for i := range p.Routers {
+		p.Routers[i].Refuse = p.Routers[i].Refuse || p.refuseAll
+	}
+	slices.SortStableFunc(p.Problems, func(a, b Problem) int { return strings.Compare(a.Label, b.Label) })
+	return &p.Config
+}
+
+type parser struct {
+	Config
+	service   string
+	options   *labels.Options
+	refuseAll bool
+}
+
+func (p *parser) problem(label, reason, effect string) {
+	p.Problems = append(p.Problems, Problem{label, reason, effect})
+	p.refuseAll = p.refuseAll || effect == allRefuse
+}
+
+// claimPriority is above the priorities of Traefik's routers.
+const claimPriority = math.MaxInt64 - maxValue
+
+// parseOwn converts the labels skep.http.….
+func (p *parser) parseOwn(all map[string]string) {
+	o := p.options
+	for name := range all {
+		if err := o.Err(name); err != nil && strings.HasPrefix(name, ownPrefix) {
+			effect := ignored
+			if name == labels.HTTPSources {
+				effect = allRefuse
+			}
+			p.problem(name, err.Error(), effect)
+		}
+	}
+	if len(o.HTTPSources) > 0 {
+		p.Limits = append(p.Limits, &AllowList{Sources: o.HTTPSources})
+	}
+	if o.HTTPRate > 0 {
+		p.Limits = append(p.Limits, &RateLimit{PerSecond: float64(o.HTTPRate), Burst: o.HTTPRate})
+	}
+	if o.HTTPMaxBody > 0 {
+		p.Limits = append(p.Limits, &MaxBody{Bytes: o.HTTPMaxBody})
+	}
+	upstream := p.defaultUpstream()
+	for _, claim := range o.HTTPHost {
+		r := Router{
+			Name: claim.String(), Rule: claimRule(claim), Priority: claimPriority + int64(min(len(claim.Path), maxValue)),
+			Claim: claim, HTTP: true, Upstream: upstream,
+		}
+		if o.HTTPTLS != labels.TLSOff {
+			r.HTTPS, r.Issuer, r.Domains = true, cmp.Or(o.HTTPTLS, labels.TLSACME), []string{claim.Host}
+		}
+		p.Routers = append(p.Routers, r)
+	}
+}
+
+// defaultUpstream returns what the labels skep.http.… say about the tasks.
+func (p *parser) defaultUpstream() *Upstream {
+	u := &Upstream{Port: uint16(p.options.HTTPPort), Scheme: cmp.Or(p.options.HTTPScheme, labels.SchemeHTTP)}
+	if p.options.HTTPSticky {
+		u.Sticky = Cookie{Name: "skep-" + hostName(p.service), Path: "/", HTTPOnly: true, SameSite: "lax"}
+	}
+	return u
+}
+
+// hostName joins the letters and digits of a name with hyphens, as Traefik does for its default rule.
+func hostName(name string) string {
+	return strings.Join(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9')
+	}), "-")
+}
+
+// Claims returns the host names and paths that no other service may claim.
+func (c *Config) Claims() (claims []labels.HostPath) {
+	for _, r := range c.Routers {
+		if r.Claim.Host != "" && !slices.Contains(claims, r.Claim) {
+			claims = append(claims, r.Claim)
+		}
+	}
+	return claims
+}
+
+// URLs returns the addresses of the service for display, sorted. It prefers HTTPS where a certificate is issued,
+// and leaves out rules that name no host.
+func (c *Config) URLs() (urls []string) {
+	secure := map[string]bool{}
+	for _, r := range c.Routers {
+		for _, place := range r.Rule.places() {
+			if s := place.String(); place.Host != "" && !r.Refuse {
+				secure[s] = secure[s] || r.HTTPS && (r.Issuer != "" || !r.HTTP)
+			}
+		}
+	}
+	for _, place := range slices.Sorted(maps.Keys(secure)) {
+		if secure[place] {
+			urls = append(urls, "https://"+place)
+		} else {
+			urls = append(urls, "http://"+place)
+		}
+	}
+	return urls
+}
+
+// Undefined returns the sorted names of the middlewares that the service uses and does not define. Routers that
+// use one answer with status 503 unless another service defines it.
+func (c *Config) Undefined() (names []string) {
+	for _, r := range c.Routers {
+		names = append(names, r.Middlewares...)
+	}
+	for _, definition := range c.Middlewares {
+		for _, m := range definition {
+			if chain, is := m.(*Chain); is {
+				names = append(names, chain.Names...)
+			}
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool {
+		_, defined := c.Middlewares[name]
+		return defined || strings.Contains(name, "@") // other providers are in Problems
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
+}

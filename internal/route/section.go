@@ -1,0 +1,195 @@
+package route
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// section is the labels below a prefix. Its methods remove the labels that they read, so that close can report
+// the others.
+type section struct {
+	p      *parser
+	labels map[string]label // by the rest of the name, in lower case
+	first  string           // the name of one label, for problems of the whole section
+	effect string           // of a label that is not valid or not understood
+	failed bool
+}
+
+type label struct{ name, value string }
+
+// split removes the labels PREFIX.NAME… and yields one section for each NAME, sorted.
+func (s *section) split(prefix, effect string) func(yield func(string, *section) bool) {
+	parts := map[string]*section{}
+	for _, key := range slices.Sorted(maps.Keys(s.labels)) {
+		rest, is := strings.CutPrefix(key, prefix)
+		if !is {
+			continue
+		}
+		name, rest, _ := strings.Cut(rest, ".")
+		if parts[name] == nil {
+			parts[name] = &section{p: s.p, labels: map[string]label{}, first: s.labels[key].name, effect: effect}
+		}
+		parts[name].labels[rest] = s.labels[key]
+		delete(s.labels, key)
+	}
+	return func(yield func(string, *section) bool) {
+		for _, name := range slices.Sorted(maps.Keys(parts)) {
+			if !yield(name, parts[name]) {
+				return
+			}
+		}
+	}
+}
+
+func (s *section) take(key string) (label, bool) {
+	l, has := s.labels[key]
+	delete(s.labels, key)
+	return l, has
+}
+
+func (s *section) fail(label, reason string) {
+	s.p.problem(label, reason, s.effect)
+	s.failed = true
+}
+
+// ignore reports the labels that begin with one of the prefixes as ignored.
+func (s *section) ignore(reason string, prefixes ...string) {
+	for key, l := range s.labels {
+		if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+			s.p.problem(l.name, reason, ignored)
+			delete(s.labels, key)
+		}
+	}
+}
+
+const unsupported = "not supported"
+
+// close reports the labels that have not been read.
+func (s *section) close() {
+	for _, l := range s.labels {
+		s.fail(l.name, unsupported)
+	}
+	clear(s.labels)
+}
+
+// read parses a label. It returns otherwise if the label is not set or not valid.
+func read[T any](s *section, key string, otherwise T, parse func(string) (T, error)) T {
+	l, has := s.take(key)
+	if !has {
+		return otherwise
+	}
+	v, err := parse(l.value)
+	if err != nil {
+		s.fail(l.name, err.Error())
+		return otherwise
+	}
+	return v
+}
+
+// require reports a missing label.
+func (s *section) require(key string) {
+	if _, has := s.labels[key]; !has {
+		s.fail(s.first, "the option "+key+" is missing")
+	}
+}
+
+// text reads a value that may appear in a header.
+func (s *section) text(key, otherwise string) string {
+	return read(s, key, otherwise, func(v string) (string, error) {
+		if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+			return "", fmt.Errorf("%q has a control character", v)
+		}
+		return v, nil
+	})
+}
+
+func (s *section) boolean(key string, otherwise bool) bool {
+	return read(s, key, otherwise, func(v string) (bool, error) {
+		b, err := strconv.ParseBool(v)
+		if err != nil {
+			return false, fmt.Errorf("%q is neither true nor false", v)
+		}
+		return b, nil
+	})
+}
+
+func (s *section) number(key string, otherwise, lowest, highest int64) int64 {
+	return read(s, key, otherwise, func(v string) (int64, error) {
+		n, err := strconv.ParseInt(v, 10, 64)
+		if err != nil || n < lowest || n > highest {
+			return 0, fmt.Errorf("%q is not a number from %d to %d", v, lowest, highest)
+		}
+		return n, nil
+	})
+}
+
+// duration reads a duration, or a number of seconds.
+func (s *section) duration(key string, otherwise time.Duration) time.Duration {
+	return read(s, key, otherwise, func(v string) (time.Duration, error) {
+		d, err := time.ParseDuration(v)
+		if err != nil {
+			d, err = time.ParseDuration(v + "s")
+		}
+		if err != nil || d < 10*time.Millisecond {
+			return 0, fmt.Errorf("%q is not a duration of 10ms or more", v)
+		}
+		return d, nil
+	})
+}
+
+// word reads one of some words, in any case.
+func (s *section) word(key, otherwise string, words ...string) string {
+	return read(s, key, otherwise, func(v string) (string, error) {
+		if !slices.Contains(words, strings.ToLower(v)) {
+			return "", fmt.Errorf("%q is none of %s", v, strings.Join(words, ", "))
+		}
+		return strings.ToLower(v), nil
+	})
+}
+
+func (s *section) path(key string) string {
+	return read(s, key, "", func(v string) (string, error) {
+		if !strings.HasPrefix(v, "/") || strings.ContainsFunc(v, func(r rune) bool { return r <= ' ' }) {
+			return "", fmt.Errorf("%q is not a path", v)
+		}
+		return v, nil
+	})
+}
+
+func (s *section) regexp(key string) *regexp.Regexp {
+	s.require(key)
+	return read(s, key, nil, compile)
+}
+
+func (s *section) list(key string) []string { return splitList(s.text(key, "")) }
+
+// names reads a list of middlewares. The names keep the suffix of a provider other than Docker's, so that they
+// are never found.
+func (s *section) names(key, effect string) []string {
+	l, _ := s.take(key)
+	names := splitList(l.value)
+	for i, name := range names {
+		if names[i] = localName(name); strings.Contains(names[i], "@") {
+			s.p.problem(l.name, fmt.Sprintf("the middleware %q is not defined by labels", name), effect)
+		}
+	}
+	return names
+}
+
+func localName(name string) string {
+	return strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(name), "@docker"), "@swarm")
+}
+
+func splitList(s string) (items []string) {
+	for item := range strings.SplitSeq(s, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
