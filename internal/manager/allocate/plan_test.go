@@ -56,7 +56,7 @@ func (g *stage) settle() {
 			g.apply(group...)
 		}
 	}
-	g.t.Fatal("it never settles")
+	g.t.Fatal("the plan does not converge")
 }
 
 // unique checks that no address has two users.
@@ -235,7 +235,7 @@ func TestNetworksThatCannotBeAllocated(t *testing.T) {
 	g.apply(store.Networks.Delete(g.s.View().Network("a")))
 	g.settle()
 	if n := g.s.View().Network("full"); n.Subnet.String() != "10.5.0.0/26" || n.AllocErr != "" {
-		t.Errorf("after one is gone: %s %q", n.Subnet, n.AllocErr)
+		t.Errorf("after a subnet was freed: %s %q, want 10.5.0.0/26", n.Subnet, n.AllocErr)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestPublishedPortsAreStableAndNeverShared(t *testing.T) {
 	g.l = newLedger() // another leader
 	g.settle()
 	if got := ports("b"); !slices.Equal(got, []uint32{30002, 30001}) && !slices.Equal(got, []uint32{30003, 30001}) {
-		t.Errorf("b publishes %v; want what it had for 80, and a new one for 82", got)
+		t.Errorf("b publishes %v; want its old port for 80 and a new one for 82", got)
 	}
 	if got := g.s.View().Service("b").VIPs[0].Addr; got != vip {
 		t.Errorf("its VIP went from %s to %s", vip, got)
@@ -327,7 +327,7 @@ func TestPublishedPortsAreStableAndNeverShared(t *testing.T) {
 	g.apply(store.Services.Delete(g.s.View().Service("a")))
 	g.settle()
 	if got := ports("c"); !slices.Equal(got, []uint32{30000}) {
-		t.Errorf("when a is gone c publishes %v", got)
+		t.Errorf("after a is removed c publishes %v, want 30000", got)
 	}
 }
 
@@ -354,10 +354,10 @@ func TestReadyNodesHaveAnIngressAddress(t *testing.T) {
 	g.settle()
 	v := g.s.View()
 	if a, b := v.Node("n1").Addrs["in"], v.Node("n2").Addrs["in"]; a.String() != "10.0.0.2" || b.String() != "10.0.0.3" {
-		t.Errorf("nodes have %s and %s", a, b)
+		t.Errorf("ingress addresses = %s and %s, want 10.0.0.2 and 10.0.0.3", a, b)
 	}
 	if a := v.Node("n3").Addrs; len(a) != 0 {
-		t.Errorf("the node that is down has %v", a)
+		t.Errorf("the down node has addresses %v, want none", a)
 	}
 	g.apply(store.Networks.Delete(v.Network("in")))
 	g.settle()
@@ -404,7 +404,7 @@ func TestAFullSubnetIsExplained(t *testing.T) {
 	g.end("t0")
 	g.settle()
 	if st := g.s.View().Task("t4").Status; st.State != cluster.StatePending || st.Err != "" {
-		t.Errorf("when one is free: %s %q", st.State, st.Err)
+		t.Errorf("after an address was freed: task is %s %q, want pending without an error", st.State, st.Err)
 	}
 }
 
@@ -430,7 +430,7 @@ func TestWaitingObjectsShowTheReason(t *testing.T) {
 		g.apply(store.Networks.Delete(g.s.View().Network("first")))
 		g.settle()
 		if got := reasons(g, "back"); !slices.Equal(got, []string{"", "", ""}) || g.s.View().Task("t").Status.State != cluster.StatePending {
-			t.Errorf("after the other is gone: %q", got)
+			t.Errorf("after the overlapping network was removed: reasons = %q, want none and a pending task", got)
 		}
 	})
 	t.Run("full", func(t *testing.T) {
@@ -454,7 +454,7 @@ func TestWaitingObjectsShowTheReason(t *testing.T) {
 		g.end("f1")
 		g.settle()
 		if got := reasons(g, "back"); !slices.Equal(got, []string{"", "", ""}) || len(g.addrs("t")) != 1 {
-			t.Errorf("when two are free: %q", got)
+			t.Errorf("after two addresses were freed: reasons = %q, want none and an allocated task", got)
 		}
 	})
 	t.Run("a port", func(t *testing.T) {
@@ -468,7 +468,7 @@ func TestWaitingObjectsShowTheReason(t *testing.T) {
 		g.settle()
 		const why = "port '80' is already in use by service 'first' (first) as an ingress port"
 		if got := reasons(g, "in"); !slices.Equal(got, []string{"", why, why}) || len(g.addrs("t")) != 0 {
-			t.Errorf("%q, and the task has %v", got, g.addrs("t"))
+			t.Errorf("reasons = %q, task addresses = %v; want the port conflict and no address", got, g.addrs("t"))
 		}
 	})
 }
@@ -487,7 +487,7 @@ func TestANewIngressNetworkIsUsed(t *testing.T) {
 		g.service("web", publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 80}))
 		g.settle()
 		if vips := g.s.View().Service("web").VIPs; len(vips) != 1 || vips[0].NetworkID != next {
-			t.Errorf("%s is removed, %s is new: %v", old, next, vips)
+			t.Errorf("ingress %s was replaced by %s: VIPs = %v, want one in the new network", old, next, vips)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func TestSeveralSubnets(t *testing.T) {
 			Attach: &cluster.Attach{NetworkID: "back", ContainerID: id, Wanted: netip.MustParseAddr(wanted)}}))
 		g.settle()
 		if a := g.addrs(id); len(a) != 1 || a[0] != has {
-			t.Errorf("who asks for %s has %v: %s", wanted, a, g.s.View().Task(id).Status.Err)
+			t.Errorf("the task that requests %s got %v: %s", wanted, a, g.s.View().Task(id).Status.Err)
 		}
 	}
 }

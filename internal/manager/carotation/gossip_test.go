@@ -33,7 +33,7 @@ func TestGossipKeyRotation(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	apply(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}})
 	if c, again := Gossip(now, s.View(), present, fresh); c != nil || !again.IsZero() {
-		t.Fatal("a key that nobody has to forget is changed")
+		t.Fatal("the gossip key is rotated although it is not stale")
 	}
 	stale := *s.View().Cluster()
 	stale.Gossip.Stale = true
@@ -55,17 +55,17 @@ func TestGossipKeyRotation(t *testing.T) {
 		apply(c)
 		if key := present(c)[0]; key != used[len(used)-1] {
 			if !slices.Contains(accepted, key) {
-				t.Errorf("key %d is used before all accept it", key)
+				t.Errorf("key %d is used before all nodes accept it", key)
 			}
 			used = append(used, key)
 			if c.Gossip.Last == nil || c.Gossip.Last[0] != used[len(used)-2] {
-				t.Errorf("key %d is not accepted any more by those who were faster", used[len(used)-2])
+				t.Errorf("the previous key %d is no longer accepted by nodes that switched first", used[len(used)-2])
 			}
 		}
 		accepted = append([]byte{}, present(c)...)
 		accepted = append(append(accepted, c.Gossip.Next...), c.Gossip.Last...)
 	}
 	if !slices.Equal(used, []byte{0, 1, 2}) || len(accepted) != 1 {
-		t.Errorf("used were %v, and %v are accepted at the end", used, accepted)
+		t.Errorf("keys used = %v, accepted at the end = %v; want 0, 1, 2 and one accepted key", used, accepted)
 	}
 }

@@ -54,7 +54,7 @@ func TestRotate(t *testing.T) {
 		}
 	}
 	if int(made) != 6 {
-		t.Errorf("%d keys were made", made)
+		t.Errorf("%d keys were generated, want 6", made)
 	}
 }
 
@@ -66,9 +66,9 @@ func TestRotateAfterPause(t *testing.T) {
 		created time.Duration // after the last key
 		keeps   bool
 	}{
-		"there all the time":       {-time.Hour, true},
-		"created while it is good": {keyLife, true},
-		"created after a pause":    {keyLife + time.Second, false},
+		"network existed throughout":               {-time.Hour, true},
+		"network created while the keys are valid": {keyLife, true},
+		"created after a pause":                    {keyLife + time.Second, false},
 	} {
 		s, last := store.New(), time.Unix(1e9, 0)
 		keys := []cluster.DataKey{{ID: 1, At: last.Add(-2 * keyLife), Key: []byte{known}}, {ID: 2, At: last.Add(-keyLife), Key: []byte{known}}, {ID: 3, At: last, Key: []byte{known}}}
@@ -87,7 +87,7 @@ func TestRotateAfterPause(t *testing.T) {
 			t.Fatalf("%s: %+v", name, next)
 		}
 		if keeps := next.DataKeys[0].Key[0] == known; keeps != c.keeps {
-			t.Errorf("%s: old keys are kept: %v", name, keeps)
+			t.Errorf("%s: old keys kept = %v, want the opposite", name, keeps)
 		}
 		if newest := next.DataKeys[generations-1]; newest.ID != 4 && newest.ID != 6 {
 			t.Errorf("%s: the newest key has number %d", name, newest.ID)

@@ -41,7 +41,7 @@ func TestPlan(t *testing.T) {
 	c.RootCA.Next = &cluster.NextRoot{Cert: []byte("next"), Key: []byte("k"), CrossSigned: []byte("b")}
 	apply(store.PutCluster(&c))
 	if got := plan(); got != nil {
-		t.Errorf("a node is left behind: %+v", got.RootCA)
+		t.Errorf("the rotation advanced before all nodes were ready: %+v", got.RootCA)
 	}
 	b := *st.View().Node("b")
 	b.Description = node("b", "next").Description

@@ -103,11 +103,11 @@ func TestCallsSayWhetherTheyWrite(t *testing.T) {
 	for name, c := range s.apis["m1"].calls {
 		_, err := s.apis["m1"].Handle(t.Context(), name, []byte(`{}`))
 		if refused := err == errs.ErrNotLeader; refused == c.Writes {
-			t.Errorf("%s, which writes: %v, is answered with %v", name, c.Writes, err)
+			t.Errorf("%s (writes = %v) on a follower: unexpected result %v", name, c.Writes, err)
 		}
 	}
 	if !s.apis["m1"].calls["task.steps"].StaleOK || s.apis["m1"].calls["task.steps"].Writes {
-		t.Error("the steps of a task are read")
+		t.Error("task.steps should be a read that allows stale data")
 	}
 }
 
@@ -124,7 +124,7 @@ func TestCallsKeepTheirNames(t *testing.T) {
 	calls := newSwarm(t).apis["m1"].calls
 	for _, name := range released {
 		if _, known := calls[name]; !known {
-			t.Errorf("%s is not known any more", name)
+			t.Errorf("call %s no longer exists", name)
 		}
 	}
 }

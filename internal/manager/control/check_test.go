@@ -43,7 +43,7 @@ func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 		{"config", cluster.Proposal{Removed: []string{taken.ID}, Networks: []network.CreateRequest{front}, Services: []cluster.ProposedService{{Spec: web}}}, "service web: rpc error: code = InvalidArgument desc = malformed config reference"},
 		{"name", cluster.Proposal{Services: []cluster.ProposedService{{Spec: renamed}}}, "service web.1: rpc error: code = InvalidArgument desc = name must be valid"},
 		{"update", cluster.Proposal{Services: []cluster.ProposedService{{ID: taken.ID, Spec: webSpec("taken")}}}, ""},
-		{"two of a name", cluster.Proposal{Networks: []network.CreateRequest{front, front}}, "network front: network with name front already exists"},
+		{"duplicate name", cluster.Proposal{Networks: []network.CreateRequest{front, front}}, "network front: network with name front already exists"},
 	} {
 		for id, api := range s.apis {
 			was := s.store.View().Index()
@@ -71,7 +71,7 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 	spec = webSpec("web")
 	spec.TaskTemplate.ContainerSpec.Labels = map[string]string{"skep.labels.templates": "maybe"}
 	if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), `"maybe" is not valid. Valid values: true, false`) {
-		t.Errorf("a truth: %v", err)
+		t.Errorf("invalid boolean label: got %v, want the valid values listed", err)
 	}
 	if _, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
 		t.Errorf("a secret: %v", err)

@@ -283,7 +283,7 @@ func TestServiceLifecycle(t *testing.T) {
 		}
 		now := s.store.View().Service(created.ID)
 		if now.Previous == nil || now.Previous.TaskTemplate.ContainerSpec.Image != "busybox:1" || now.PrevVersion != svc.Version.Index || now.RegistryAuth != "second" {
-			t.Errorf("after the update: %+v", now)
+			t.Errorf("service after the update = %+v, want the previous spec kept and the new credentials", now)
 		}
 		if err := update(now.Version, "busybox:2", ServiceOptions{AuthFrom: "previous-spec"}); err != nil {
 			t.Fatal(err)
@@ -327,16 +327,16 @@ func TestLoopsDoNotMakeUsersStale(t *testing.T) {
 	spec := webSpec("web")
 	spec.TaskTemplate.ContainerSpec.Image = "busybox:2"
 	if _, err := a.UpdateService(t.Context(), "web", read.Version, spec, ServiceOptions{}); err != nil {
-		t.Errorf("a loop's write came between: %v", err)
+		t.Errorf("update after a control loop's write: %v, want success", err)
 	}
 	if got := s.store.View().Service(created.ID); len(got.Ports) != 1 {
 		t.Error("the loop's write is lost")
 	}
 	if _, err := a.UpdateService(t.Context(), "web", read.Version, webSpec("web"), ServiceOptions{}); err == nil {
-		t.Error("another user's write came between, and nobody noticed")
+		t.Error("an update based on a version older than another user's write was accepted")
 	}
 	if _, err := a.UpdateService(t.Context(), "web", 1<<40, webSpec("web"), ServiceOptions{}); err == nil {
-		t.Error("a version of the future is taken")
+		t.Error("an update with a future version was accepted")
 	}
 }
 
@@ -348,13 +348,13 @@ func TestWithoutLeader(t *testing.T) {
 	}
 	s.leader = ""
 	if _, err := a.CreateService(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {
-		t.Errorf("a write: %v", err)
+		t.Errorf("write without a leader: %v, want unavailable", err)
 	}
 	if list, err := a.Services(t.Context(), nil, true); err != nil || len(list) != 1 {
-		t.Errorf("a read: %d, %v", len(list), err)
+		t.Errorf("read without a leader: %d services, %v; want 1", len(list), err)
 	}
 	if _, err := a.Handle(t.Context(), "services", []byte("{}")); !errors.Is(err, errs.ErrNotLeader) {
-		t.Errorf("a forwarded call: %v", err)
+		t.Errorf("forwarded call without a leader: %v, want ErrNotLeader", err)
 	}
 	s.leader, s.lose = "m1", raftlog.ErrLost
 	if _, err := s.apis["m1"].CreateService(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {

@@ -72,7 +72,7 @@ func TestEveryFilterMatches(t *testing.T) {
 		for _, key := range c.known {
 			values, known := c.values[key]
 			if !known {
-				t.Errorf("%s: the filter %s is not tried", c.noun, key)
+				t.Errorf("%s: the filter %s has no test case", c.noun, key)
 			}
 			for i, value := range values {
 				if value == "" {
@@ -84,7 +84,7 @@ func TestEveryFilterMatches(t *testing.T) {
 			}
 		}
 		if _, err := c.list(Filters{"bogus": {"x": true}}); err == nil {
-			t.Errorf("%s --filter bogus=x is taken", c.noun)
+			t.Errorf("%s --filter bogus=x is accepted", c.noun)
 		}
 	}
 }

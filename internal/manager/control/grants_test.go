@@ -39,7 +39,7 @@ func TestGrants(t *testing.T) {
 		t.Fatal(err)
 	}
 	if secret := first.Token[strings.LastIndexByte(first.Token, '_')+1:]; bytes.Contains(snapshot.Bytes(), []byte(secret)) {
-		t.Error("the state has the token")
+		t.Error("the snapshot contains the token in plain text")
 	}
 	id := GrantIDOfToken(first.Token)
 	was := *store.Grants.Get(s.store.View(), id)
@@ -101,7 +101,7 @@ func TestTheAuditLogIsBounded(t *testing.T) {
 		}
 		time.Sleep(defaultAuditFor + time.Minute)
 		if add(); count() != 500 {
-			t.Errorf("%d records, of which 500 are new enough", count())
+			t.Errorf("%d records are kept, want the newest 500", count())
 		}
 	})
 }

@@ -119,7 +119,7 @@ func mutateAll(t *testing.T, s *swarmOf, method, whole string, frame func(body [
 			kind := errdefs.IsInvalidArgument(err) || errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsAlreadyExists(err) ||
 				errdefs.IsConflict(err) || errdefs.IsFailedPrecondition(err) || strings.HasPrefix(err.Error(), "rpc error: code = Unknown desc = ")
 			if !kind || err.Error() == "" {
-				t.Errorf("%s%s = %.40q: an error of no kind: %.300v", method, where, fmt.Sprint(x), err)
+				t.Errorf("%s%s = %.40q: the error has no errdefs kind or no text: %.300v", method, where, fmt.Sprint(x), err)
 			}
 		})
 	}
@@ -155,7 +155,7 @@ func TestMutatedRequests(t *testing.T) {
 		}
 	}
 	if _, err := a.Handle(t.Context(), "service.create", fmt.Appendf(nil, `{"Spec":%s}`, service)); err != nil {
-		t.Fatal("the whole spec is refused:", err)
+		t.Fatal("the unmodified spec is refused:", err)
 	}
 	whole := func(body []byte) string { return fmt.Sprintf(`{"Spec":%s}`, body) }
 	// An accepted request must not conflict with the next one.
@@ -236,7 +236,7 @@ func TestOversizedValuesAreRefused(t *testing.T) {
 		{"swappiness", func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{MemorySwappiness: new(int64(101))}
 		}, "Invalid value: 101, valid memory swappiness range is 0-100"},
-		{"a health check of nothing", func(s *swarm.ServiceSpec) {
+		{"empty health check", func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Test: []string{"CMD"}}
 		}, `Test in Healthcheck has no command after "CMD"`},
 		{"health check", func(s *swarm.ServiceSpec) {
@@ -271,7 +271,7 @@ func TestOversizedValuesAreRefused(t *testing.T) {
 		}
 	}
 	if d := cmp.Diff(before, s.state(t)); d != "" {
-		t.Errorf("refused requests have changed (-before +after):\n%s", d)
+		t.Errorf("refused requests changed the state (-before +after):\n%s", d)
 	}
 }
 
@@ -308,7 +308,7 @@ func FuzzService(f *testing.F) {
 			}
 			for _, pref := range p.Preferences {
 				if pref.Spread == nil {
-					t.Error("a preference without a spread was taken")
+					t.Error("a preference without a spread was accepted")
 				}
 			}
 		}

@@ -79,7 +79,7 @@ func TestAddressesOfANetwork(t *testing.T) {
 	// A manager of an earlier release would assign a subnet 0.0.0.0/22 of the spec as it is.
 	sized := s.store.View().NetworkByName("n11")
 	if c := sized.Spec.IPAMOptions.Configs; len(c) != 1 || c[0].Subnet.String() != "10.3.0.0/24" || fmt.Sprint(sized.Sizes) != "[0.0.0.0/22 0.0.0.0/22 ::/80]" {
-		t.Errorf("the spec has %+v, beside it are %v", c, sized.Sizes)
+		t.Errorf("unexpected IPAM configs %+v or requested sizes %v", c, sized.Sizes)
 	}
 }
 

@@ -52,21 +52,21 @@ func TestJobs(t *testing.T) {
 		}
 		for _, task := range tasks {
 			if task.JobIteration == nil || task.DesiredState != swarm.TaskStateComplete {
-				t.Errorf("task %d: wanted %s, of run %v", task.Slot, task.DesiredState, task.JobIteration)
+				t.Errorf("task %d: desired state %s, job iteration %v; want complete and an iteration", task.Slot, task.DesiredState, task.JobIteration)
 			}
 			slots = append(slots, task.Slot)
 		}
 		return slots
 	}
 	for name, f := range map[string]Filters{
-		"all": {}, "by what is wanted": {"desired-state": {"complete": true}}, "of this run": {"_up-to-date": {"true": true}},
+		"all": {}, "by desired state": {"desired-state": {"complete": true}}, "of this run": {"_up-to-date": {"true": true}},
 	} {
 		if d := cmp.Diff([]int{0, 1}, find(f)); d != "" {
 			t.Errorf("%s: %s", name, d)
 		}
 	}
 	if got := find(Filters{"desired-state": {"running": true}}); got != nil {
-		t.Errorf("none of a job's tasks is to run on: %v", got)
+		t.Errorf("job tasks with desired state running = %v, want none", got)
 	}
 	svc = get()
 	if _, err := a.UpdateService(t.Context(), "job", svc.Version.Index, svc.Spec, ServiceOptions{}); err != nil {
@@ -74,13 +74,13 @@ func TestJobs(t *testing.T) {
 	}
 	again := get()
 	if again.JobStatus.JobIteration.Index != 1 || !again.JobStatus.LastExecution.After(svc.JobStatus.LastExecution) || again.UpdateStatus != nil {
-		t.Errorf("an update runs a job again, also with the same spec: %+v", again.JobStatus)
+		t.Errorf("job status after an update with the same spec = %+v, want a new run", again.JobStatus)
 	}
 	if d := cmp.Diff(&swarm.ServiceStatus{DesiredTasks: 2}, again.ServiceStatus); d != "" {
 		t.Errorf("status of the next run: %s", d)
 	}
 	if got := find(Filters{"_up-to-date": {"true": true}}); got != nil {
-		t.Errorf("the tasks of the run before are none of this one: %v", got)
+		t.Errorf("up-to-date tasks = %v, want none from the previous run", got)
 	}
 	// The next run fails. Clients see that when no task is left to run.
 	for i := range 3 {

@@ -53,17 +53,17 @@ func TestNodes(t *testing.T) {
 	check("role", update("worker1", swarm.NodeSpec{Role: "bogus"}), `invalid Role: "bogus"`)
 	check("the last manager", update("manager1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm")
 	check("promote", update("worker1", swarm.NodeSpec{Role: "manager"}), "")
-	check("one that has not joined yet", update("worker1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = NotFound desc = can't find manager in raft memberlist")
+	check("a manager that has not joined yet", update("worker1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = NotFound desc = can't find manager in raft memberlist")
 	s.members = append(s.members, raftlog.Member{ID: "w1"})
 	check("the quorum", update("manager1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = FailedPrecondition desc = can't remove member from the raft: this would result in a loss of quorum")
 	check("rm of a manager", a.RemoveNode(t.Context(), "w1", true), "rpc error: code = FailedPrecondition desc = node w1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
 	check("demote", update("worker1", swarm.NodeSpec{Role: "worker"}), "")
 	s.members = s.members[:1]
-	check("rm of one that is up", a.RemoveNode(t.Context(), "worker1", false), "rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
+	check("rm of a node that is up", a.RemoveNode(t.Context(), "worker1", false), "rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
 	check("rm --force", a.RemoveNode(t.Context(), "worker1", true), "")
 	check("gone", a.RemoveNode(t.Context(), "worker1", true), "node worker1 not found")
 	if s.store.View().Cluster().RemovedNodes["w1"].Before(time.Now().Add(24 * time.Hour)) {
-		t.Error("its certificate is not refused")
+		t.Error("the removed node's certificate is not revoked")
 	}
 }
 
@@ -124,7 +124,7 @@ func TestRemoveAfterDemote(t *testing.T) {
 		go func() { removed <- s.apis["m2"].RemoveNode(t.Context(), "m3", true) }()
 		synctest.Wait()
 		if len(removed) > 0 {
-			t.Fatalf("it did not wait: %v", <-removed)
+			t.Fatalf("RemoveNode returned before the demotion finished: %v", <-removed)
 		}
 		n := *s.store.View().Node("m3")
 		n.Manager = nil
@@ -254,10 +254,10 @@ func TestNetworks(t *testing.T) {
 		t.Errorf("a removed network: %v", err)
 	}
 	if _, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "att"}); err != nil {
-		t.Errorf("its name is not free: %v", err)
+		t.Errorf("the name of the removed network cannot be reused: %v", err)
 	}
 	if err := a.RemoveNetwork(t.Context(), "host"); !errdefs.IsPermissionDenied(err) {
-		t.Errorf("the host's: %v", err)
+		t.Errorf("removing the host network: %v, want permission denied", err)
 	}
 }
 
@@ -284,7 +284,7 @@ func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 			Networks: []cluster.Attachment{{NetworkID: id}}, Status: cluster.Status{State: cluster.StateRunning},
 		}))
 		if err := a.RemoveNetwork(t.Context(), "back"); err == nil {
-			t.Fatal("the network of a living service was removed")
+			t.Fatal("a network in use by a service was removed")
 		}
 		if err := a.RemoveService(t.Context(), "web"); err != nil {
 			t.Fatal(err)
@@ -293,13 +293,13 @@ func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := s.store.View().Network(id); n == nil || !n.PendingDelete {
-			t.Errorf("%+v; want that it waits for its last task", n)
+			t.Errorf("network = %+v; want deletion pending until its last task ends", n)
 		}
 		if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); !errdefs.IsNotFound(err) {
 			t.Errorf("a service in a removed network: %v", err)
 		}
 		if id, err = a.CreateNetwork(t.Context(), overlay); err != nil {
-			t.Fatal("its name is not free:", err)
+			t.Fatal("the name of the removed network cannot be reused:", err)
 		}
 	}
 }
@@ -410,7 +410,7 @@ func TestSecretsWithADriver(t *testing.T) {
 	}
 	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
 	if _, err := old.CreateSecret(t.Context(), spec(func(*swarm.SecretSpec) {})); !errdefs.IsUnavailable(err) {
-		t.Errorf("while a manager would take it for empty: %v", err)
+		t.Errorf("secret with a driver while an older manager is present: %v, want unavailable", err)
 	}
 	id, err := a.CreateSecret(t.Context(), spec(func(*swarm.SecretSpec) {}))
 	if err != nil {
@@ -424,7 +424,7 @@ func TestSecretsWithADriver(t *testing.T) {
 		t.Error(err)
 	}
 	if kept := store.Secrets.Get(s.store.View(), id).Spec; kept.Driver == nil || kept.Labels["path"] != "x" {
-		t.Errorf("an update of the labels made it %+v", kept)
+		t.Errorf("spec after a label update = %+v, want the driver kept and the new label", kept)
 	}
 }
 
@@ -436,7 +436,7 @@ func TestNamelessServicesGetNames(t *testing.T) {
 			t.Fatal(err)
 		}
 		if name := s.store.View().Service(created.ID).Spec.Name; checkName(name) != nil {
-			t.Errorf("the name %q", name)
+			t.Errorf("the generated name %q is invalid", name)
 		}
 	}
 }
@@ -453,10 +453,10 @@ func TestNewNetworkFeaturesNeedUpgradedManagers(t *testing.T) {
 	} {
 		req.Name, req.Driver = name, "overlay"
 		if _, err := old.CreateNetwork(t.Context(), req); !errdefs.IsUnavailable(err) {
-			t.Errorf("network %s before all managers know it: %v", name, err)
+			t.Errorf("network %s before all managers are upgraded: %v, want unavailable", name, err)
 		}
 	}
 	if _, err := old.CreateNetwork(t.Context(), network.CreateRequest{Name: "plain", Driver: "overlay"}); err != nil {
-		t.Errorf("a network as it always was: %v", err)
+		t.Errorf("a network without new features: %v, want success", err)
 	}
 }

@@ -75,7 +75,7 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 			t.Errorf("%v: %v", x.Labels, err)
 		}
 		if _, err := old.CreateService(t.Context(), x, ServiceOptions{}); len(x.TaskTemplate.Networks) == 0 && !errdefs.IsUnavailable(err) {
-			t.Errorf("%v, while a manager does not know of it: %v", x.Labels, err)
+			t.Errorf("%v before all managers are upgraded: %v, want unavailable", x.Labels, err)
 		}
 	}
 	clash := spec("skep.publish.address 192.0.2.2", swarm.PortConfig{TargetPort: 80, PublishedPort: 80, Protocol: network.TCP})

@@ -52,7 +52,7 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 			_, err = a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
 		}
 		if err != nil {
-			t.Errorf("%v took %s on a %s: %v", releases, label, noun, err)
+			t.Errorf("releases %v accepted %s on a %s, but it is now refused: %v", releases, label, noun, err)
 		}
 	}
 }

@@ -362,10 +362,10 @@ func TestRulesForServices(t *testing.T) {
 	var order []string
 	for _, c := range ruleCases() {
 		if got := broken(t, v, c.rule, nil, c.broken); !slices.Equal(got, []string{c.want}) {
-			t.Errorf("%s is broken\ngot  %q\nwant %q", c.rule, got, c.want)
+			t.Errorf("rule %s, violating spec:\ngot  %q\nwant %q", c.rule, got, c.want)
 		}
 		if got := broken(t, v, c.rule, nil, c.met); got != nil {
-			t.Errorf("%s is met: %q", c.rule, got)
+			t.Errorf("rule %s, valid spec: got %q, want no violation", c.rule, got)
 		}
 		order = append(order, c.rule)
 	}
@@ -414,10 +414,10 @@ func TestRulesThatDependOnTheSwarm(t *testing.T) {
 		{"same mode", now, self, global, "rpc error: code = Unimplemented desc = service mode change is not allowed", now, self, renamed},
 	} {
 		if got := broken(t, c.in.store.View(), c.rule, c.self, c.broken); !slices.Equal(got, []string{c.want}) {
-			t.Errorf("%s is broken\ngot  %q\nwant %q", c.rule, got, c.want)
+			t.Errorf("rule %s, violating spec:\ngot  %q\nwant %q", c.rule, got, c.want)
 		}
 		if got := broken(t, c.metIn.store.View(), c.rule, c.metSelf, c.metAfter); got != nil {
-			t.Errorf("%s is met: %q", c.rule, got)
+			t.Errorf("rule %s, valid spec: got %q, want no violation", c.rule, got)
 		}
 	}
 }

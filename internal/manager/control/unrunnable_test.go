@@ -74,29 +74,29 @@ func TestUnrunnableSpecsAreRefused(t *testing.T) {
 			"invalid memory reservation: 256MiB are more than the limit of 128MiB"},
 		"CPU above its limit": {resources(swarm.Limit{NanoCPUs: 5e8}, swarm.Resources{NanoCPUs: 1e9}),
 			"invalid cpu reservation: 1 are more than the limit of 0.5"},
-		"as much as the limit":        {resources(swarm.Limit{MemoryBytes: 128 << 20, NanoCPUs: 5e8}, swarm.Resources{MemoryBytes: 128 << 20, NanoCPUs: 5e8}), ""},
-		"reserved without a limit":    {resources(swarm.Limit{NanoCPUs: 5e8}, swarm.Resources{MemoryBytes: 128 << 20}), ""},
-		"a hostname too long":         {hostname(long), "its 65 characters are more than the 64 a host's name can have"},
-		"the longest hostname":        {hostname(long[1:]), ""},
-		"a long template":             {hostname("{{.Service.Name}}-{{.Task.Slot}}-{{.Node.Platform.Architecture}}-{{.Node.Platform.OS}}"), ""},
-		"pauses that grow":            {backoff("5m"), ""},
-		"pauses that mean nothing":    {backoff("soon"), `the label skep.restart.backoff: "soon" is not valid`},
-		"ingress from the host":       {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 8220}), `port 8220:80 cannot be published from the network "host"`},
-		"the host's own, elsewhere":   {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 8220, PublishMode: "host"}), "no task would answer"},
-		"an OOM score that cannot be": {func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.OomScoreAdj = 1001 }, "range for oom score adj is [-1000, 1000]"},
-		"a secret as a variable":      {variable("DB=db", as), ""},
-		"a variable that cannot be":   {variable("1=db", as), "Valid values: List of VARIABLE=TARGET"},
-		"a secret it does not have":   {variable("DB=other", as), "no secret of the service is to be other (--secret source=NAME,target=other)"},
+		"as much as the limit":                   {resources(swarm.Limit{MemoryBytes: 128 << 20, NanoCPUs: 5e8}, swarm.Resources{MemoryBytes: 128 << 20, NanoCPUs: 5e8}), ""},
+		"reserved without a limit":               {resources(swarm.Limit{NanoCPUs: 5e8}, swarm.Resources{MemoryBytes: 128 << 20}), ""},
+		"a hostname too long":                    {hostname(long), "its 65 characters are more than the 64 a host's name can have"},
+		"the longest hostname":                   {hostname(long[1:]), ""},
+		"a long template":                        {hostname("{{.Service.Name}}-{{.Task.Slot}}-{{.Node.Platform.Architecture}}-{{.Node.Platform.OS}}"), ""},
+		"valid restart backoff":                  {backoff("5m"), ""},
+		"invalid restart backoff":                {backoff("soon"), `the label skep.restart.backoff: "soon" is not valid`},
+		"ingress from the host":                  {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 8220}), `port 8220:80 cannot be published from the network "host"`},
+		"host network, different published port": {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 8220, PublishMode: "host"}), "no task would answer"},
+		"OOM score out of range":                 {func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.OomScoreAdj = 1001 }, "range for oom score adj is [-1000, 1000]"},
+		"a secret as a variable":                 {variable("DB=db", as), ""},
+		"invalid variable name":                  {variable("1=db", as), "Valid values: List of VARIABLE=TARGET"},
+		"variable from an unknown secret":        {variable("DB=other", as), "no secret of the service is to be other (--secret source=NAME,target=other)"},
 		"the container's label": {variable("DB=db", func(c *swarm.ContainerSpec) { c.Labels = map[string]string{labels.SecretEnv: "DB=db"} }),
 			"skep.secret.env is a label of the service (--label)"},
 		"an interface's name":          {in("att", map[string]string{"com.docker.network.endpoint.ifname": "bee0"}), ""},
-		"one that cannot be":           {in("att", map[string]string{"com.docker.network.endpoint.ifname": "a/b"}), "invalid com.docker.network.endpoint.ifname"},
+		"invalid interface name":       {in("att", map[string]string{"com.docker.network.endpoint.ifname": "a/b"}), "invalid com.docker.network.endpoint.ifname"},
 		"an option of another driver":  {in("att", map[string]string{"a": "b"}), ""},
 		"an option without interface":  {in("host", map[string]string{"com.docker.network.endpoint.ifname": "bee0"}), "have no interface of their own"},
-		"a label of another program's": {templated("{{.Bogus}}", false), ""},
+		"template in a foreign label":  {templated("{{.Bogus}}", false), ""},
 		"a label's template":           {templated("{{.Task.Slot}}", true), ""},
-		"a template that cannot be":    {templated("{{.Bogus}}", true), "can't evaluate field Bogus"},
-		"the host's own":               {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 80, PublishMode: "host"}), ""},
+		"invalid label template":       {templated("{{.Bogus}}", true), "can't evaluate field Bogus"},
+		"host network, host-mode port": {onHost(swarm.PortConfig{TargetPort: 80, PublishedPort: 80, PublishMode: "host"}), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := s.state(t)
@@ -115,7 +115,7 @@ func TestUnrunnableSpecsAreRefused(t *testing.T) {
 				return
 			}
 			if d := cmp.Diff(before, s.state(t)); d != "" {
-				t.Errorf("what was refused has changed something:\n%s", d)
+				t.Errorf("refused requests changed the state:\n%s", d)
 			}
 			stored := webSpec("stored")
 			c.make(&stored)

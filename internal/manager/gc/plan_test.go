@@ -52,7 +52,7 @@ func (g *stage) pass() (left []string) {
 			g.apply(group...)
 		}
 	}
-	g.t.Fatal("it never settles")
+	g.t.Fatal("the plan does not converge")
 	return nil
 }
 
@@ -82,7 +82,7 @@ func TestUnfinishedTasksAreKept(t *testing.T) {
 		g.task(fmt.Sprint("t", i), cluster.StateShutdown, cluster.StateFailed)
 	}
 	if left := g.pass(); !slices.Equal(left, []string{"t0", "t4", "t5", "t6", "t7"}) {
-		t.Errorf("%v are left", left)
+		t.Errorf("remaining tasks = %v, want t0 and t4 to t7", left)
 	}
 }
 
@@ -96,12 +96,12 @@ func TestTasksWithVolumesAreKept(t *testing.T) {
 		g.task(fmt.Sprint("t", i), cluster.StateShutdown, cluster.StateFailed)
 	}
 	if left := g.pass(); !slices.Equal(left, []string{"t0", "t4", "t5", "t6", "t7"}) {
-		t.Errorf("%v are left", left)
+		t.Errorf("remaining tasks = %v, want t0 and t4 to t7", left)
 	}
 	g.apply(store.SetStatus("t0", cluster.Status{State: cluster.StateFailed}))
 	g.task("t8", cluster.StateShutdown, cluster.StateFailed)
 	if left := g.pass(); slices.Contains(left, "t0") {
-		t.Errorf("%v are left", left)
+		t.Errorf("remaining tasks = %v, want t0 deleted", left)
 	}
 }
 
@@ -136,11 +136,11 @@ func TestRemovedTasksGoWhenTheyHaveEnded(t *testing.T) {
 	g.task("ended", cluster.StateRemove, cluster.StateShutdown)
 	g.task("nowhere", cluster.StateRemove, cluster.StatePending)
 	if left := g.pass(); !slices.Equal(left, []string{"runs"}) {
-		t.Errorf("%v are left", left)
+		t.Errorf("remaining tasks = %v, want only the running one", left)
 	}
 	g.apply(store.Nodes.Delete(g.s.View().Node("a")))
 	if left := g.pass(); len(left) != 0 {
-		t.Errorf("%v are left when the node is gone", left)
+		t.Errorf("remaining tasks after the node is removed = %v, want none", left)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestTasksOfAServiceThatIsGoneAreRemoved(t *testing.T) {
 	g.task("ended", cluster.StateShutdown, cluster.StateFailed)
 	g.apply(store.Services.Delete(g.s.View().Service("web")))
 	if left := g.pass(); !slices.Equal(left, []string{"runs"}) || g.s.View().Task("runs").Desired != cluster.StateRemove {
-		t.Errorf("%v are left", left)
+		t.Errorf("remaining tasks = %v, want only the running one, marked for removal", left)
 	}
 }
 
@@ -167,12 +167,12 @@ func TestOrphans(t *testing.T) {
 	}
 	g.pass()
 	if st := g.s.View().Task("t").Status.State; st != cluster.StateRunning {
-		t.Errorf("before its time it is %s", st)
+		t.Errorf("task state before the orphan timeout = %s, want running", st)
 	}
 	g.now = since.Add(OrphanAfter)
 	g.pass()
 	if st := g.s.View().Task("t").Status.State; st != cluster.StateOrphaned {
-		t.Errorf("it is %s", st)
+		t.Errorf("task state = %s, want orphaned", st)
 	}
 }
 
@@ -182,10 +182,10 @@ func TestPlainContainersLeaveNoHistory(t *testing.T) {
 	g.apply(store.CreateTask(&cluster.Task{ID: "t", NodeID: "a", Desired: cluster.StateRunning, Attach: &cluster.Attach{NetworkID: "n"},
 		Status: cluster.Status{State: cluster.StateRunning}}))
 	if left := g.pass(); len(left) != 1 || g.s.View().Network("n") == nil {
-		t.Error("a network went while a container was in it")
+		t.Error("a network was deleted while a container was attached")
 	}
 	g.apply(store.SetStatus("t", cluster.Status{State: cluster.StateShutdown}))
 	if left := g.pass(); len(left) != 0 || g.s.View().Network("n") != nil {
-		t.Errorf("%v are left, and network %v", left, g.s.View().Network("n"))
+		t.Errorf("remaining tasks = %v, network = %v; want both deleted", left, g.s.View().Network("n"))
 	}
 }

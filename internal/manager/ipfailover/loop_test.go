@@ -53,11 +53,11 @@ func TestAddressMovesFromLostNode(t *testing.T) {
 		}
 		time.Sleep(time.Until(lost) - time.Nanosecond)
 		if got := holder(); got != "a" {
-			t.Errorf("at first %q holds it", got)
+			t.Errorf("initial holder = %q, want a", got)
 		}
 		time.Sleep(time.Second)
 		if got := holder(); got != "b" {
-			t.Errorf("a second after its holder was lost %q holds it", got)
+			t.Errorf("holder one second after a was lost = %q, want b", got)
 		}
 		stop()
 		if err := <-done; err != nil {

@@ -26,12 +26,12 @@ func TestPlan(t *testing.T) {
 		change       func()
 		want         string
 	}{
-		{"it begins with the fewest", "10.0.0.50 10.0.0.51", nil, "a:[10.0.0.50/32] b:[10.0.0.51/32] c:[]"},
+		{"initial assignment to the least loaded nodes", "10.0.0.50 10.0.0.51", nil, "a:[10.0.0.50/32] b:[10.0.0.51/32] c:[]"},
 		{"one more", "10.0.0.50 10.0.0.51 10.0.0.52", nil, "a:[10.0.0.50/32] b:[10.0.0.51/32] c:[10.0.0.52/32]"},
 		{"a host is silent", "10.0.0.50 10.0.0.51 10.0.0.52", func() { silent["a"] = true }, "a:[] b:[10.0.0.50/32 10.0.0.51/32] c:[10.0.0.52/32]"},
 		{"and back", "10.0.0.50 10.0.0.51", func() { delete(silent, "a") }, "a:[] b:[10.0.0.50/32 10.0.0.51/32] c:[]"},
 		{"a node is drained", "10.0.0.50 10.0.0.51", func() { nodes[1].Spec = &swarm.NodeSpec{Availability: "drain"} }, "a:[10.0.0.50/32] b:[] c:[10.0.0.51/32]"},
-		{"a leader that nobody has found yet moves nothing", "10.0.0.50 10.0.0.51", func() {
+		{"a new leader that no node has reached yet moves nothing", "10.0.0.50 10.0.0.51", func() {
 			for _, n := range nodes {
 				n.Status.State = swarm.NodeStateUnknown
 			}
@@ -41,8 +41,8 @@ func TestPlan(t *testing.T) {
 				n.Status.State = swarm.NodeStateDown
 			}
 		}, "a:[10.0.0.50/32] b:[] c:[10.0.0.51/32]"},
-		{"one is back, of an older skep", "10.0.0.50", func() { nodes[2].Status.State, nodes[2].SupportedFormat = swarm.NodeStateReady, store.FormatSecond-1 }, "a:[10.0.0.50/32] b:[] c:[]"},
-		{"nobody wants any", "", nil, "a:[] b:[] c:[]"},
+		{"a node with an older version returns", "10.0.0.50", func() { nodes[2].Status.State, nodes[2].SupportedFormat = swarm.NodeStateReady, store.FormatSecond-1 }, "a:[10.0.0.50/32] b:[] c:[]"},
+		{"no addresses are configured", "", nil, "a:[] b:[] c:[]"},
 		{"an address with a subnet is for its nodes", "10.0.9.50/24", func() {
 			for _, n := range nodes {
 				n.Status.State, n.SupportedFormat = swarm.NodeStateReady, store.FormatSecond
@@ -72,7 +72,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: %s, want %s", step.what, got, step.want)
 		}
 		if again := Plan(nodes, wanted, silent); len(again) > 0 {
-			t.Errorf("%s: the plan is never done: %v", step.what, again)
+			t.Errorf("%s: a second plan still has changes: %v", step.what, again)
 		}
 	}
 }

@@ -85,7 +85,7 @@ func TestLoopsFollowLeadership(t *testing.T) {
 		b.leads <- true
 		b.canLeave.Store(false)
 		b.die <- errors.New("panic")
-		expect("a loop panicked and nobody else can lead", 0, 6, 4)
+		expect("a loop panicked and no other manager can lead", 0, 6, 4)
 		time.Sleep(pause)
 		expect("a moment later", 1, 7, 4)
 		cancel()

@@ -154,11 +154,11 @@ func TestPluginAssignsAddresses(t *testing.T) {
 	all := append(addrs(v, "web"), v.Service("web").VIPs[0].Addr.String())
 	slices.Sort(all)
 	if len(slices.Compact(all)) != 41 {
-		t.Errorf("an address has two holders: %v", all)
+		t.Errorf("an address is assigned twice: %v", all)
 	}
 	for _, a := range all {
 		if !slices.Contains(given, a) {
-			t.Errorf("the plugin did not give %s", a)
+			t.Errorf("%s was not assigned by the plugin", a)
 		}
 	}
 
@@ -196,13 +196,13 @@ func TestChosenAddresses(t *testing.T) {
 			Attach: &cluster.Attach{NetworkID: "far", ContainerID: id, Wanted: netip.MustParseAddr(addr)}}))
 	}
 	attach("plain", "10.71.0.10")
-	g.until("it has its address", func(v store.View) bool { return addrs(v, "plain")[0] == "10.71.0.10" })
-	g.until("the service has its own", func(v store.View) bool {
+	g.until("the task has its requested address", func(v store.View) bool { return addrs(v, "plain")[0] == "10.71.0.10" })
+	g.until("the service has its requested address", func(v store.View) bool {
 		s := v.Service("web")
 		return len(s.VIPs) == 1 && s.VIPs[0].Addr.String() == "10.71.0.9"
 	})
 	attach("late", "10.71.0.7")
-	g.until("who asks for another's is told", func(v store.View) bool {
+	g.until("a task that requests a used address gets an error", func(v store.View) bool {
 		return strings.Contains(v.Task("late").Status.Err, "10.71.0.7 is somebody's")
 	})
 	far := g.s.View().Network("far")
@@ -221,10 +221,10 @@ func TestPluginIsDown(t *testing.T) {
 	g.apply(store.Networks.Create(&cluster.Network{ID: "own", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "own"}}}))
 	g.service("db", "own", 1, nil)
 	g.until("others have addresses", func(v store.View) bool { return addrs(v, "db")[0] != "" })
-	g.until("who has no plugin is told", func(v store.View) bool {
+	g.until("a network with a missing plugin reports an error", func(v store.View) bool {
 		return strings.Contains(v.Network("nowhere").AllocErr, `plugin "smoke" not found`)
 	})
-	g.until("and who has a silent one", func(v store.View) bool {
+	g.until("a network with an unresponsive plugin reports an error", func(v store.View) bool {
 		return strings.Contains(v.Task("web0").Status.Err, `network far: plugin "phone": Plugin.Activate: no answer within 3s`)
 	})
 	g.phone.Hang(false)

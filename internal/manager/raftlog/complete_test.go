@@ -25,10 +25,10 @@ func TestStateIsReadableOnlyWhenComplete(t *testing.T) {
 		last := fmt.Sprint("s", writes-1)
 		late := n.manager(t, "m4", t.TempDir(), nil)
 		if err := late.Complete(); !errdefs.IsUnavailable(err) {
-			t.Errorf("one that has joined nobody: %v", err)
+			t.Errorf("Complete before joining: %v, want unavailable", err)
 		}
 		if _, err := late.OnDisk(); !errdefs.IsUnavailable(err) {
-			t.Errorf("a backup of it: %v", err)
+			t.Errorf("OnDisk before joining: %v, want unavailable", err)
 		}
 		joined := make(chan error, 1)
 		go func() { joined <- ms[0].AddVoter(t.Context(), "m4", "m4", nil) }()
@@ -49,7 +49,7 @@ func TestStateIsReadableOnlyWhenComplete(t *testing.T) {
 		alone := n.manager(t, "m2", ms[1].dir, func(c *Config) { c.WasMember = true })
 		time.Sleep(time.Minute)
 		if err := alone.Complete(); !errdefs.IsUnavailable(err) || alone.has(last) {
-			t.Errorf("started without the others: %v, it has the last write: %v", err, alone.has(last))
+			t.Errorf("Complete without the other managers: %v, has the last write = %v; want unavailable and false", err, alone.has(last))
 		}
 		state, err := alone.OnDisk()
 		must(t, err)

@@ -127,7 +127,7 @@ func TestLogWithoutAMark(t *testing.T) {
 	l, err := New(cfg)
 	must(t, err)
 	if got := l.mark.get(); l.MissingEntries() != nil || got.Term < want.Term || got.Term == 0 || got.VoteTerm == 0 || string(got.Candidate) != "m1" || got.Last < want.Last {
-		t.Errorf("%v: %+v; it was %+v", l.MissingEntries(), got, want)
+		t.Errorf("MissingEntries = %v, mark = %+v; want it rebuilt to match %+v", l.MissingEntries(), got, want)
 	}
 	must(t, end(l))
 }
@@ -138,7 +138,7 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 	for i := range 40 {
 		must(t, ms[0].Propose(t.Context(), named(fmt.Sprintf("s%d", i))))
 	}
-	until(t, "all have it", func() bool { return ms[1].has("s39") && ms[2].has("s39") })
+	until(t, "all managers have the last write", func() bool { return ms[1].has("s39") && ms[2].has("s39") })
 	ms[2].host.unplug(true)
 	must(t, ms[0].Propose(t.Context(), named("acknowledged")))
 	ms[1].end()
@@ -147,7 +147,7 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 	ms[1] = n.manager(t, "m2", ms[1].dir, func(c *Config) { c.Dir, c.WasMember = filepath.Join(ms[1].dir, "raft"), true })
 	ms[2].host.unplug(false)
 	if ms[1].MissingEntries() == nil {
-		t.Error("the manager does not know what it lost")
+		t.Error("MissingEntries = nil, want the lost entries reported")
 	}
 	time.Sleep(time.Minute) // on the fake clock: time for many elections
 	if ms[1].IsLeader() || ms[2].IsLeader() {
@@ -155,11 +155,11 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 	}
 
 	ms[0].host.unplug(false)
-	until(t, "the log is whole again", func() bool { return ms[1].MissingEntries() == nil })
+	until(t, "the log has no missing entries", func() bool { return ms[1].MissingEntries() == nil })
 	if !ms[1].has("acknowledged") {
-		t.Error("it has its vote back without the write")
+		t.Error("the manager may vote again although it lacks the acknowledged write")
 	}
-	until(t, "all have it", func() bool { return ms[2].has("acknowledged") })
+	until(t, "all managers have the acknowledged write", func() bool { return ms[2].has("acknowledged") })
 	lost := leaderOf(t, ms...)
 	lost.host.unplug(true)
 	left := slices.DeleteFunc(slices.Clone(ms), func(m *manager) bool { return m == lost })
@@ -167,7 +167,7 @@ func lostOnDisk(t *testing.T, damage func(*testing.T, string)) {
 		t.Error("the next leader lacks the write")
 	}
 	if _, err := os.Stat(filepath.Join(ms[1].dir, "raft"+tornSuffix)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the damaged log is kept for ever: %v", err)
+		t.Errorf("the damaged log was not removed: %v", err)
 	}
 	for _, m := range ms {
 		m.end()
@@ -215,10 +215,10 @@ func TestDamagedLogOfOnlyManager(t *testing.T) {
 			}
 			if err == nil {
 				if l.MissingEntries() == nil {
-					t.Error("nothing is missing?")
+					t.Error("MissingEntries = nil, want the damage reported")
 				}
 				if l.raft.State() != raft.Follower {
-					t.Error("it stands for election")
+					t.Error("a manager with a damaged log started an election")
 				}
 				must(t, end(l))
 			}
@@ -257,7 +257,7 @@ func TestOnlyCompactedEntriesAreReadable(t *testing.T) {
 
 	m = n.manager(t, "m1", dir, func(c *Config) { quick(c); c.WasMember = true })
 	if m.MissingEntries() == nil {
-		t.Error("it does not say that something is missing")
+		t.Error("MissingEntries = nil, want the lost entries reported")
 	}
 	m.end()
 	for _, force := range []bool{true, false} {

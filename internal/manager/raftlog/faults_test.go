@@ -37,7 +37,7 @@ func TestWritesAreAtomicUnderDiskFaults(t *testing.T) {
 		}
 		var made error
 		faulty(func() { made = m.Propose(t.Context(), named("during")) })
-		until(t, "writes are taken again", func() bool { return m.Propose(t.Context(), named("after")) == nil || m.has("after") })
+		until(t, "writes are accepted again", func() bool { return m.Propose(t.Context(), named("after")) == nil || m.has("after") })
 		m.end()
 		m = n.manager(t, "m1", m.dir, nil)
 		leaderOf(t, m)
@@ -80,7 +80,7 @@ func TestLogSpansSegments(t *testing.T) {
 		had := next
 		store(3)
 		if next != had+1 {
-			t.Fatal("nothing is stored any more")
+			t.Fatal("no entry was stored after the fault")
 		}
 		if err := s.Close(); err != nil {
 			t.Error(err)
@@ -151,7 +151,7 @@ func TestATermWaitsForTheDisk(t *testing.T) {
 		go func() {
 			defer close(ended)
 			_ = s.SetUint64(keyTerm, 8)
-			t.Error("a term that is not kept was taken for kept")
+			t.Error("SetUint64 returned although the term was not saved")
 		}()
 		time.Sleep(10 * time.Second)
 		close(closing)
@@ -172,7 +172,7 @@ func TestLateSnapshotLosesNoEntries(t *testing.T) {
 		m2 := n.manager(t, "m2", t.TempDir(), nil) // its log begins after the snapshot
 		must(t, m1.AddVoter(t.Context(), "m2", "m2", nil))
 		must(t, m1.Propose(t.Context(), named("second")))
-		until(t, "m2 has all", func() bool { return m2.has("second") })
+		until(t, "m2 has all writes", func() bool { return m2.has("second") })
 
 		kept, err := m1.snaps.List()
 		must(t, err)
@@ -185,7 +185,7 @@ func TestLateSnapshotLosesNoEntries(t *testing.T) {
 			Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex, Size: meta.Size,
 		}, &resp, r))
 		if !resp.Success || !m2.has("second") {
-			t.Errorf("answered %+v; what came after the snapshot is there: %v", resp, m2.has("second"))
+			t.Errorf("response = %+v, write after the snapshot present = %v; want success and true", resp, m2.has("second"))
 		}
 		must(t, m1.Propose(t.Context(), named("third")))
 		until(t, "m2 goes on", func() bool { return m2.has("third") })

@@ -32,7 +32,7 @@ func TestGroupsOfEachSize(t *testing.T) {
 				}
 				first, err := leader.wal.FirstIndex()
 				if err != nil || first < 30 {
-					t.Fatalf("the log begins with entry %d, %v: nobody would need a snapshot", first, err)
+					t.Fatalf("the log begins with entry %d, %v; want it compacted so that a snapshot is needed", first, err)
 				}
 				for _, m := range lost {
 					m.host.unplug(false)
@@ -76,7 +76,7 @@ func TestIsolatedLeaderCatchesUp(t *testing.T) {
 			t.Fatalf("the leader's log begins with entry %d, %v; the other's ends with %d", first, err, before)
 		}
 		old.host.unplug(false)
-		until(t, "it has what it missed", func() bool { return old.has("s0") && old.has("after") })
+		until(t, "the old leader has the writes it missed", func() bool { return old.has("s0") && old.has("after") })
 		for _, m := range ms {
 			m.end()
 		}

@@ -81,7 +81,7 @@ func TestCommitIsSentAtOnce(t *testing.T) {
 		synctest.Wait()
 		for _, m := range ms {
 			if !m.has("web") {
-				t.Errorf("%s has not heard of it", m.cfg.ID)
+				t.Errorf("%s has not applied the write", m.cfg.ID)
 			}
 			m.end()
 		}
@@ -149,7 +149,7 @@ func TestFullPipelineDoesNotBlock(t *testing.T) {
 		go p.commit(5)
 		synctest.Wait()
 		if _, err := p.AppendEntries(&raft.AppendEntriesRequest{PrevLogEntry: 6}, nil); err == nil {
-			t.Error("it was sent")
+			t.Error("AppendEntries on a full pipeline succeeded, want an error")
 		}
 	})
 }

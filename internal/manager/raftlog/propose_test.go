@@ -20,11 +20,11 @@ func TestAFrameWaitsForTheWritersItExpects(t *testing.T) {
 		later    int // arrive after 100 µs, in addition to the queued one
 		took     time.Duration
 	}{
-		{"one that writes alone", 1, time.Millisecond, 0, 0},
-		{"the others come", 4, time.Millisecond, 3, 100 * time.Microsecond},
-		{"more than the others come", 4, time.Millisecond, 9, 100 * time.Microsecond},
-		{"not all of the others come", 4, time.Millisecond, 2, time.Millisecond},
-		{"nobody is to be waited for", 4, 0, 0, 0},
+		{"single writer", 1, time.Millisecond, 0, 0},
+		{"all expected writers arrive", 4, time.Millisecond, 3, 100 * time.Microsecond},
+		{"more writers than expected arrive", 4, time.Millisecond, 9, 100 * time.Microsecond},
+		{"some expected writers do not arrive", 4, time.Millisecond, 2, time.Millisecond},
+		{"no time to wait", 4, 0, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -41,11 +41,11 @@ func TestAFrameWaitsForTheWritersItExpects(t *testing.T) {
 					t.Fatal("gather gave up")
 				}
 				if took := time.Since(start); took != c.took {
-					t.Errorf("it took %v, not %v", took, c.took)
+					t.Errorf("waited %v, want %v", took, c.took)
 				}
 				synctest.Wait()
 				if got := len(l.proposals.nextFrame()); got != 1+c.later {
-					t.Errorf("a frame of %d, not %d", got, 1+c.later)
+					t.Errorf("frame has %d proposals, want %d", got, 1+c.later)
 				}
 			})
 		})
@@ -56,12 +56,12 @@ func TestClosedQueueRefusesProposals(t *testing.T) {
 	q := newQueue()
 	queued(q, maxInFrame+2)
 	if n := len(q.nextFrame()); n != maxInFrame {
-		t.Errorf("a frame of %d", n)
+		t.Errorf("frame has %d proposals, want maxInFrame", n)
 	}
 	if n := len(q.close()); n != 2 {
-		t.Errorf("%d are to be answered, not 2", n)
+		t.Errorf("close returned %d pending proposals, want 2", n)
 	}
 	if q.add(&proposal{}) {
-		t.Error("a closed queue took a proposal")
+		t.Error("a closed queue accepted a proposal")
 	}
 }

@@ -193,7 +193,7 @@ func until(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("in vain: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestLostLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 				t.Fatal(err)
 			}
 			if d := time.Since(lost); d > 2*time.Second {
-				t.Errorf("writes are taken %v after the leader was lost", d)
+				t.Errorf("writes resumed %v after the leader was lost, want at most 2s", d)
 			}
 			if !next.has("before") {
 				t.Error("a confirmed write is lost")
@@ -273,7 +273,7 @@ func TestLostLeaderIsReplacedWithinTwoSeconds(t *testing.T) {
 			ms[0].host.unplug(false)
 			until(t, "the old leader catches up", func() bool { return ms[0].has("after") })
 			if !next.IsLeader() {
-				t.Error("its return cost the new leader its leadership")
+				t.Error("the new leader lost its leadership when the old one returned")
 			}
 			for _, m := range ms {
 				m.end()
@@ -287,17 +287,17 @@ func TestLeadershipIsAnnounced(t *testing.T) {
 		n := &network{hosts: map[string]*host{}}
 		ms := three(t, n)
 		if !<-ms[0].Leadership() {
-			t.Fatal("the first leader was not told")
+			t.Fatal("the first leader was not notified of its leadership")
 		}
 		if err := ms[0].StepDown(); err != nil {
 			t.Fatal(err)
 		}
 		if <-ms[0].Leadership() {
-			t.Fatal("the old leader was not told")
+			t.Fatal("the old leader was not notified that it lost leadership")
 		}
 		leader := leaderOf(t, ms...)
 		if leader == ms[0] || !<-leader.Leadership() {
-			t.Fatal("the new leader was not told")
+			t.Fatal("the new leader was not notified of its leadership")
 		}
 		began := time.Now()
 		leader.end() // a clean stop transfers the leadership at once
@@ -362,7 +362,7 @@ func TestNewLeaderHearsTheOthersFirst(t *testing.T) {
 			lead.transport.forget(raft.ServerID(m.cfg.ID)) // no answer yet
 		}
 		if err := lead.CheckRemove(t.Context(), "m1"); err != nil {
-			t.Errorf("the last leader leaves as soon as there is a new one: %v", err)
+			t.Errorf("CheckRemove of the old leader right after an election: %v, want success", err)
 		}
 		for _, m := range ms {
 			m.end()
@@ -405,7 +405,7 @@ func TestMembersKeepTheQuorum(t *testing.T) {
 		ms[2].host.unplug(true)
 		until(t, "m3 is seen unreachable", func() bool { return !ms[0].reachable("m3") })
 		if err := ms[0].RemoveServer(t.Context(), "m2"); !errdefs.IsFailedPrecondition(err) {
-			t.Errorf("removing the second of two left: %v", err)
+			t.Errorf("removing one of the two reachable managers: %v, want a failed precondition", err)
 		}
 		if err := ms[0].RemoveServer(t.Context(), "m3"); err != nil {
 			t.Errorf("removing the lost one: %v", err)
@@ -484,7 +484,7 @@ func TestStateIsPersistedAndEncrypted(t *testing.T) {
 	if err := m.AddVoter(t.Context(), "m2", "m2", nil); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the late one has all", func() bool { return len(late.store.View().Services()) == 601 })
+	until(t, "the late joiner has all services", func() bool { return len(late.store.View().Services()) == 601 })
 	late.end()
 	m.end()
 
@@ -585,7 +585,7 @@ func TestKeysAreWrapped(t *testing.T) {
 		t.Fatal(alone, err)
 	}
 	if _, err := k.open(old, []byte("place")); err == nil {
-		t.Error("a forgotten key still opens")
+		t.Error("a discarded key still decrypts")
 	}
 }
 

@@ -24,7 +24,7 @@ func TestManagerStopsAtUnreadableEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := m.Propose(t.Context(), store.Change{Op: 99, Kind: store.KindTask}); err == nil {
-			t.Error("what nobody can read is proposed")
+			t.Error("an entry with an unknown operation was accepted")
 		}
 		good, err := m.store.Encode(store.Entry{At: time.Now(), Changes: []store.Change{named("beside")}})
 		if err != nil {
@@ -35,10 +35,10 @@ func TestManagerStopsAtUnreadableEntry(t *testing.T) {
 		check := func(when string) {
 			t.Helper()
 			if err := <-m.done; !errors.As(err, new(*UnreadError)) {
-				t.Errorf("%s it ends with: %v", when, err)
+				t.Errorf("%s: the manager stopped with %v, want an UnreadError", when, err)
 			}
 			if m.has("beside") || m.store.View().Index() != index {
-				t.Errorf("%s something was done after entry %d", when, index)
+				t.Errorf("%s: changes were applied after entry %d", when, index)
 			}
 		}
 		check("the first time")

@@ -141,14 +141,14 @@ func TestLoop(t *testing.T) {
 			Failed:  func() { failed++ },
 		}.Run(t.Context())
 		if !errors.Is(err, errs.ErrNotLeader) {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("the loop returned %v, want ErrNotLeader", err)
 		}
 		want := "[0s 3s 3.01s 1m3.01s 1m3.02s 1m4.02s]"
 		if got := fmt.Sprint(passes); got != want {
 			t.Errorf("passes at %s; want %s", got, want)
 		}
 		if failed != 3 {
-			t.Errorf("it was told of %d failures; want 3", failed)
+			t.Errorf("%d failures were reported; want 3", failed)
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestLoopWakes(t *testing.T) {
 		}
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("the loop returned %v, want nil", err)
 		}
 	})
 }
@@ -243,7 +243,7 @@ func TestChanges(t *testing.T) {
 	do(store.DeleteTask(s.View().Task("e")))
 	look("dc", "a")
 	if err := s.Apply(index+1, store.Entry{Changes: []store.Change{create("x"), create("b")}}); err == nil {
-		t.Fatal("b was made twice")
+		t.Fatal("creating b twice succeeded, want an error")
 	}
 	look("", "")
 	index++

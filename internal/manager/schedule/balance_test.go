@@ -170,7 +170,7 @@ func TestRebalancingConverges(t *testing.T) {
 		moved := 0
 		for n := len(g.balance()); n > 0; n = len(g.balance()) {
 			if moved += n; moved > 4*tasks {
-				t.Fatalf("seed %d: %d moves of %d tasks and no end", seed, moved, tasks)
+				t.Fatalf("seed %d: %d moves of %d tasks without converging", seed, moved, tasks)
 			}
 		}
 		for id := range even {

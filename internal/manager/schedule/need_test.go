@@ -25,7 +25,7 @@ func TestReservationsAreKeptAndFreedOnDeath(t *testing.T) {
 	c.Desired = cluster.StateShutdown
 	g.apply(store.UpdateTask(&c))
 	if g.schedule(); g.placed("web")["a"] != 3 {
-		t.Error("its resources were given away while it stops")
+		t.Error("the resources of a stopping task were reassigned")
 	}
 	g.end(ids[0], cluster.StateShutdown)
 	g.schedule()
@@ -89,7 +89,7 @@ func TestNamedResourcesHaveOneOwner(t *testing.T) {
 				continue
 			}
 			if len(task.Generic) != 2 || task.Generic[1].DiscreteResourceSpec == nil || task.Generic[1].DiscreteResourceSpec.Value != 1 {
-				t.Fatalf("a task has %+v", task.Generic)
+				t.Fatalf("generic resources of a task = %+v, want one named and one discrete", task.Generic)
 			}
 			got = append(got, task.Generic[0].NamedResourceSpec.Value)
 		}
@@ -235,6 +235,6 @@ func TestPrivilegedTasksNeedNodePermission(t *testing.T) {
 	ids := g.pending("agent", 1)
 	g.schedule()
 	if got := g.s.View().Task(ids[0]).Status.Err; got != "no suitable node (3 nodes do not allow it (skep.allow))" {
-		t.Errorf("it waits for %q", got)
+		t.Errorf("pending reason = %q, want it to name skep.allow", got)
 	}
 }

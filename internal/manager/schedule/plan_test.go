@@ -71,13 +71,13 @@ func TestWaitingIsExplainedAndEndsWhenANodeComes(t *testing.T) {
 	g.node("down", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 	g.schedule()
 	if got := g.errOf(id); got != "no suitable node (1 node not available for new tasks)" {
-		t.Errorf("with one that is down: %q", got)
+		t.Errorf("pending reason with a down node = %q, want node not available", got)
 	}
 	g.node("good")
 	g.schedule()
 	g.want("web", map[string]int{"good": 1})
 	if st := g.s.View().Task(id).Status; st.Err != "" || st.Message != "scheduler assigned task to node" {
-		t.Errorf("its status is %+v", st)
+		t.Errorf("status = %+v, want assigned without an error", st)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestANodeWhereAVersionFailedOftenIsAvoided(t *testing.T) {
 			id := g.pending("web", 1)[0]
 			g.schedule()
 			if g.s.View().Task(id).NodeID != "a" {
-				t.Fatalf("a task went to %s", g.s.View().Task(id).NodeID)
+				t.Fatalf("a task was placed on %s, want a", g.s.View().Task(id).NodeID)
 			}
 			g.end(id, cluster.StateFailed)
 		}
@@ -229,7 +229,7 @@ func (g *stage) within(seed int64) {
 	room := false
 	for id, n := range free {
 		if n < 0 {
-			g.t.Fatalf("seed %d: node %s has promised too much", seed, id)
+			g.t.Fatalf("seed %d: node %s is overcommitted", seed, id)
 		}
 		room = room || n > 0
 	}

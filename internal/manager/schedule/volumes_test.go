@@ -112,7 +112,7 @@ func TestVolumeGroupsTopologyAndLimits(t *testing.T) {
 		}
 	}
 	if on != 1 {
-		t.Errorf("%d volumes on a node that can have one", on)
+		t.Errorf("%d volumes on a node whose limit is 1", on)
 	}
 	if got := g.s.View().Task(waits[0]).Status.Err; got != "no suitable node (cannot fulfill requested CSI volume mounts on 2 nodes)" {
 		t.Error(got)
@@ -132,7 +132,7 @@ func TestVolumeGroupsTopologyAndLimits(t *testing.T) {
 		}
 		g.schedule()
 		if placed := g.has()["id-v2"]; (placed == 2) != (end == "id-v2") {
-			t.Errorf("after the end of who had %s, %d had v2", end, placed)
+			t.Errorf("after the task that used %s ended, %d tasks have v2", end, placed)
 		}
 	}
 }

@@ -33,24 +33,24 @@ func TestSpecWithoutNewNeedsIsAllocatedAtOnce(t *testing.T) {
 	image := func(name string) func(*swarm.ServiceSpec) {
 		return func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: name} }
 	}
-	want("a new one that needs nothing", true)
+	want("a new service that needs no allocation", true)
 	update(image("a:2"))
 	want("an update that needs nothing", true)
 	update(ports)
 	want("an update that publishes a port", false)
 	update(image("a:3"))
-	want("an update before the port is given", false)
+	want("an update before the port is allocated", false)
 
 	n := *get()
 	n.Allocated, n.Ports = n.SpecVersion, []swarm.PortConfig{{TargetPort: 80, PublishedPort: 30000}}
 	n.VIPs = []cluster.VIP{{NetworkID: "in", Addr: netip.MustParseAddr("10.0.0.2")}}
 	l.do(Services.Update(&n))
 	update(image("a:4"))
-	want("an update that needs what the service has", true)
+	want("an update that needs only existing allocations", true)
 	update(func(s *swarm.ServiceSpec) { s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}} })
 	want("an update that joins a network", false)
 	update(func(s *swarm.ServiceSpec) { s.TaskTemplate.Networks, s.EndpointSpec = nil, nil })
-	want("an update that gives back what the service has", false)
+	want("an update that releases an allocation", false)
 
 	n = *get()
 	n.Allocated, n.Ports, n.VIPs = n.SpecVersion, nil, nil
@@ -61,6 +61,6 @@ func TestSpecWithoutNewNeedsIsAllocatedAtOnce(t *testing.T) {
 	l.do(Services.Update(&n))
 	want("an update that needs nothing any more", true)
 	if e := get().AllocErr; e != "" {
-		t.Errorf("and yet it complains: %s", e)
+		t.Errorf("AllocErr = %s, want it cleared", e)
 	}
 }

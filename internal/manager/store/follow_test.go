@@ -31,7 +31,7 @@ func TestFollow(t *testing.T) {
 	})
 	l.do(Services.Create(service("s1", "web", "a:1")))
 	if l.try(Services.Create(service("s2", "other", "b:1")), Services.Create(service("s3", "web", "c:1"))) == nil {
-		t.Fatal("two services of one name")
+		t.Fatal("a second service with the same name was accepted")
 	}
 	s := *l.View().Service("s1")
 	s.Spec = serviceSpec("web", "a:2")

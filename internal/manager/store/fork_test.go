@@ -35,7 +35,7 @@ func TestForkIsIndependent(t *testing.T) {
 			t.Errorf("store %d has %d secrets", i, n)
 		}
 		if Secrets.Named(f.View(), fmt.Sprint("own", i, "-7")) == nil || Secrets.Named(f.View(), fmt.Sprint("own", (i+1)%3, "-7")) != nil {
-			t.Errorf("store %d does not have its own secrets alone", i)
+			t.Errorf("store %d lacks its own secret or sees another fork's", i)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func TestUnknownFieldsArePreserved(t *testing.T) {
 		n.Spec = &changed
 		l.do(Services.Update(&n))
 		if s := l.View().Service("s1"); s.SpecVersion == before.SpecVersion {
-			t.Errorf("%s: another spec is no new version", name)
+			t.Errorf("%s: a changed spec did not get a new version", name)
 		}
 		for _, want := range []string{`"RegistryAutj":"new"`, `"Hostnamf":"one"`, `"a":"b"`} {
 			if got := l.again().text("s1"); !strings.Contains(got, want) {
@@ -140,7 +140,7 @@ func TestUnpreservableDataIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := l.Decode(b); err == nil {
-			t.Errorf("%s that is not known is read", what)
+			t.Errorf("an unknown %s was decoded, want an error", what)
 		}
 	}
 	type newerTask struct {
@@ -163,7 +163,7 @@ func TestUnpreservableDataIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := l.Decode(append([]byte{entryFormat}, b...)); err == nil {
-		t.Error("a field of a task that is not known is passed over")
+		t.Error("an unknown task field was ignored, want an error")
 	}
 }
 

@@ -55,7 +55,7 @@ func TestNewNounNeedsOnlyARow(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(woken) != 1 || len(told) != 2 || told[1] != "volume old" {
-		t.Errorf("woken %d, told %q", len(woken), told)
+		t.Errorf("%d wake-ups and events %q, want 1 wake-up and 2 events", len(woken), told)
 	}
 	var snapshot bytes.Buffer
 	if err := s.Snapshot(&snapshot); err != nil {

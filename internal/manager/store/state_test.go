@@ -36,14 +36,14 @@ func TestApplyAllEqualsApplyingInTurn(t *testing.T) {
 			}
 			for i := range want {
 				if (got[i] == nil) != (want[i] == nil) || got[i] != nil && got[i].Error() != want[i].Error() {
-					t.Errorf("entry %d: %v, in turn %v", i, got[i], want[i])
+					t.Errorf("entry %d: batched %v, one by one %v", i, got[i], want[i])
 				}
 			}
 			if d := cmp.Diff(inTurn.View().Services(), together.View().Services()); d != "" {
 				t.Error(d)
 			}
 			if a, b := inTurn.View().Index(), together.View().Index(); a != b {
-				t.Errorf("index %d, in turn %d", b, a)
+				t.Errorf("index: batched %d, one by one %d", b, a)
 			}
 			if len(before.Services()) != 0 {
 				t.Error("an older view changed")
@@ -61,10 +61,10 @@ func TestListIsCachedUntilItsTableChanges(t *testing.T) {
 	first := l.View().Services()
 	l.do(Nodes.Create(&cluster.Node{ID: "n1"}))
 	if second := l.View().Services(); &first[0] != &second[0] {
-		t.Error("a write to another table made the list anew")
+		t.Error("a write to another table invalidated the cached list")
 	}
 	if extended := append(first, nil); &extended[0] == &first[0] {
-		t.Error("a reader that appends to the list would write into it")
+		t.Error("appending to the list would modify the cached one")
 	}
 	l.do(Services.Create(service("s2", "api", "a:1")))
 	if n := len(l.View().Services()); n != 2 || len(first) != 1 {

@@ -90,7 +90,7 @@ func TestEntryIsAtomic(t *testing.T) {
 		t.Error("a refused entry left something behind")
 	}
 	if l.View().Index() != before.Index()+1 {
-		t.Error("a refused entry has no number")
+		t.Error("a refused entry did not advance the index")
 	}
 	if got := before.Service("s1"); got.Version != 1 || !got.CreatedAt.Equal(t0.Add(time.Second)) {
 		t.Errorf("stamps: %+v", got.Meta)
@@ -114,7 +114,7 @@ func TestStaleWritesAreRefused(t *testing.T) {
 		}
 	}
 	if err := l.try(Change{Op: OpDelete, Kind: KindNode, ID: "nosuch"}); !errdefs.IsNotFound(err) {
-		t.Errorf("delete of what never was: %v", err)
+		t.Errorf("delete of an unknown node: %v, want not found", err)
 	}
 	l.do(Services.Delete(l.View().Service("s1")))
 	if l.View().ServiceByName("web") != nil {
@@ -221,7 +221,7 @@ func TestObservedStatusesAreShownAndForgotten(t *testing.T) {
 	}
 	l.do(SetStatus("t1", cluster.Status{State: cluster.StateAccepted, At: t0}))
 	if state() != cluster.StatePreparing {
-		t.Errorf("an earlier logged status hides the soft one: %v", state())
+		t.Errorf("an earlier logged status hides the observed one: %v", state())
 	}
 	var snap bytes.Buffer
 	if err := l.Snapshot(&snap); err != nil {
@@ -232,7 +232,7 @@ func TestObservedStatusesAreShownAndForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := other.View().Task("t1").Status.State; got != cluster.StateAccepted {
-		t.Errorf("a snapshot holds the soft %v", got)
+		t.Errorf("a snapshot contains the observed state %v, want only the logged one", got)
 	}
 	l.ForgetObserved()
 	if state() != cluster.StateAccepted {
@@ -245,7 +245,7 @@ func TestObservedStatusesAreShownAndForgotten(t *testing.T) {
 	n.Spec = &swarm.NodeSpec{Availability: swarm.NodeAvailabilityDrain}
 	l.do(Nodes.Update(&n))
 	if node() != swarm.NodeStateUnknown {
-		t.Errorf("a write of the spec ends the soft state: %v", node())
+		t.Errorf("a spec update discarded the observed state: %v", node())
 	}
 	l.ObserveNode("n1", cluster.NodeStatus{})
 	if node() != swarm.NodeStateReady {
@@ -372,7 +372,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	}
 	for n := range whole {
 		if err := New().Restore(bytes.NewReader(whole[:n])); err == nil {
-			t.Fatalf("a snapshot cut to %d of %d bytes is taken", n, len(whole))
+			t.Fatalf("a snapshot truncated to %d of %d bytes was accepted", n, len(whole))
 		}
 	}
 	// Both stores continue identically.

@@ -179,7 +179,7 @@ func TestReplayedLogCausesNoEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 		if told != 0 {
-			t.Errorf("%d events of an hour ago", told)
+			t.Errorf("replaying an hour-old log published %d events, want none", told)
 		}
 	})
 }

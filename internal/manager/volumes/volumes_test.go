@@ -170,7 +170,7 @@ func TestAVolumeFollowsItsTasks(t *testing.T) {
 		g.do(store.Volumes.Update(&o))
 		g.heard("delete v")
 		if store.Volumes.Get(g.s.View(), "v") != nil {
-			t.Error("the volume is there still")
+			t.Error("the volume was not removed")
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestPluginsThatFail(t *testing.T) {
 		g.task("t1", "a", "v")
 		g.heard("publish v at-a")
 		if got := store.Volumes.Get(g.s.View(), "v").Err; got != "no room" {
-			t.Errorf("the volume says %q", got)
+			t.Errorf("volume error = %q, want the plugin's error", got)
 		}
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
@@ -202,7 +202,7 @@ func TestPluginsThatFail(t *testing.T) {
 		g.heard("publish v at-a")
 		g.at("v", "a published, b published")
 		if got := store.Volumes.Get(g.s.View(), "v").Err; got != "" {
-			t.Errorf("the volume says %q", got)
+			t.Errorf("volume error = %q, want none", got)
 		}
 	})
 }
