@@ -140,7 +140,7 @@ func TestLifeOfATask(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 		if _, _, ok := n.rt.Container("web.1.t1"); !ok {
-			t.Error("the container went before the manager forgot the task")
+			t.Error("the container was removed before the manager deleted the task")
 		}
 		n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t1"})
 		if _, _, ok := n.rt.Container("web.1.t1"); ok {
@@ -492,11 +492,11 @@ func TestStopWaitsForPendingConnections(t *testing.T) {
 			n.assign(false, task("t1", desired, in))
 			n.after(500 * time.Millisecond)
 			if len(n.rt.Running()) != 1 {
-				t.Errorf("%v: it was told to end while a connection waits", desired)
+				t.Errorf("%v: the task was stopped while a connection was pending", desired)
 			}
 			n.after(time.Second)
 			if len(n.rt.Running()) != 0 {
-				t.Errorf("%v: it runs on", desired)
+				t.Errorf("%v: the task is still running", desired)
 			}
 		})
 	}
@@ -566,7 +566,7 @@ func TestBrokenRecordsAreLeftAlone(t *testing.T) {
 		n.is("t1", cluster.StateRunning, true, "")
 		n.assign(false, task("../evil", cluster.StateRunning))
 		if _, ok := n.a.Statuses()["../evil"]; ok {
-			t.Error("an id that is a path was taken")
+			t.Error("a task ID that is a path was accepted")
 		}
 	})
 }
@@ -609,7 +609,7 @@ func TestAHundredTasks(t *testing.T) {
 		select {
 		case <-n.a.Changed():
 		default:
-			t.Error("nobody was told")
+			t.Error("no status change was signalled")
 		}
 		if diff := cmp.Diff(100, len(n.a.Statuses())); diff != "" {
 			t.Error(diff)

@@ -29,7 +29,7 @@ func TestPullBackoffAfterFullDisk(t *testing.T) {
 		t.Errorf("another image: %v", err)
 	}
 	if err := r.check("big", now); !errors.Is(err, full) {
-		t.Errorf("the reason is %v", err)
+		t.Errorf("check = %v, want the disk-full error", err)
 	}
 	r.record("big", nil, now)
 	r.record("gone", errors.New("manifest unknown"), now)

@@ -88,7 +88,7 @@ func TestRequest(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	if task.Spec.ContainerSpec.Mounts[0].Source != "data-{{.Task.Slot}}" || task.Spec.ContainerSpec.Mounts[0].VolumeOptions.Labels["of"] != "{{.Task.ID}}" {
-		t.Error("the spec was changed, which others share")
+		t.Error("the shared spec was modified")
 	}
 }
 

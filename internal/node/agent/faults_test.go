@@ -38,7 +38,7 @@ func TestSaveIsAtomic(t *testing.T) {
 		var saved error
 		faulty(func() { saved = a.save(at(cluster.StateRunning)) })
 		if got := has(); got != cluster.StateRunning && (saved == nil || got != cluster.StateReady) {
-			t.Errorf("%v after a write that ended with %v", got, saved)
+			t.Errorf("state on disk = %v after a save that returned %v, want the old or the new state", got, saved)
 		}
 		if err := a.save(at(cluster.StateShutdown)); err != nil || has() != cluster.StateShutdown {
 			t.Errorf("%v, %v", has(), err)

@@ -189,7 +189,7 @@ func TestAgentOnAHost(t *testing.T) {
 	h.open()
 	boot()
 	if after := await("plain", "running", running); after.PID != before.PID {
-		t.Errorf("the restart was noticed: %+v, before %+v", after, before)
+		t.Errorf("the task's PID changed across the restart: %+v, before %+v", after, before)
 	}
 
 	// A user restarts a task's container: the task keeps running in it.

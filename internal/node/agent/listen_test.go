@@ -18,7 +18,7 @@ func TestListeningReportsOpenPorts(t *testing.T) {
 		if n, is := open[port]; err == nil && is {
 			return n
 		}
-		t.Fatalf("port %d is listened on, but: %v, %v", port, open, err)
+		t.Fatalf("port %d is open, but listening = %v, %v", port, open, err)
 		return 0
 	}
 	if n := waiting(); n != 0 {
@@ -32,21 +32,21 @@ func TestListeningReportsOpenPorts(t *testing.T) {
 	}
 	defer c.Close()
 	if n := waiting(); n != 1 {
-		t.Errorf("%d connections wait, one came", n)
+		t.Errorf("%d pending connections, want 1", n)
 	}
 	if c, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	if n := waiting(); n != 0 {
-		t.Errorf("%d connections wait, the one was accepted", n)
+		t.Errorf("%d pending connections after Accept, want 0", n)
 	}
 	l.Close()
 	open, err := listening(os.Getpid())
 	if _, is := open[port]; is || err != nil {
-		t.Errorf("port %d is closed, but: %v, %v", port, open, err)
+		t.Errorf("port %d is closed, but listening = %v, %v", port, open, err)
 	}
 	if _, err := listening(1 << 30); err == nil {
-		t.Error("a process that is not there has ports")
+		t.Error("listening succeeded for a process that does not exist")
 	}
 }

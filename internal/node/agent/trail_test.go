@@ -19,7 +19,7 @@ func TestTrailIsBounded(t *testing.T) {
 	}
 	tr.end("a")
 	if tr.of("a") == nil {
-		t.Error("it is forgotten at once")
+		t.Error("the trail of an ended task was dropped at once")
 	}
 	for i := range maxEnded {
 		id := fmt.Sprint("b", i)
@@ -27,6 +27,6 @@ func TestTrailIsBounded(t *testing.T) {
 		tr.end(id)
 	}
 	if tr.of("a") != nil || len(tr.steps) != maxEnded {
-		t.Errorf("%d tasks are remembered", len(tr.steps))
+		t.Errorf("%d trails are kept, want maxEnded without the oldest", len(tr.steps))
 	}
 }

@@ -34,7 +34,7 @@ func TestUnready(t *testing.T) {
 		n.rt.Health("web.1.t1", container.Unhealthy)
 		n.after(29 * time.Second)
 		if st := n.a.Statuses()["t1"]; st.State != cluster.StateRunning || st.Serving {
-			t.Errorf("within its grace it is %+v", st)
+			t.Errorf("status during the grace period = %+v, want running but not serving", st)
 		}
 		n.after(time.Second)
 		n.is("t1", cluster.StateFailed, false, "task: non-zero exit (143): unhealthy container")
@@ -51,7 +51,7 @@ func TestUnready(t *testing.T) {
 		n.boot()
 		n.after(time.Second)
 		if st := n.a.Statuses()["t1"]; st.Serving {
-			t.Errorf("back in the balancers before it is well: %+v", st)
+			t.Errorf("the task is serving before it is healthy: %+v", st)
 		}
 		n.rt.Health("web.1.t1", container.Healthy)
 		synctest.Wait()

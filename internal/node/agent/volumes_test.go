@@ -116,7 +116,7 @@ func TestVolumesOfATask(t *testing.T) {
 		n.after(2 * time.Second)
 		n.is("t1", cluster.StateFailed, false, "task: non-zero exit (3)")
 		if got := n.a.Statuses()["t1"].At; !got.Equal(at) {
-			t.Errorf("it ended at %v, and later at %v", at, got)
+			t.Errorf("the task's end time changed from %v to %v", at, got)
 		}
 		n.volumes.has(t, map[string]string{})
 	})
@@ -146,7 +146,7 @@ func TestVolumesThatFail(t *testing.T) {
 		n.volumes.fail(nil)
 		n.after(2 * time.Second)
 		if st, is := n.a.Statuses()["t3"]; is {
-			t.Errorf("t3 is known still: %+v", st)
+			t.Errorf("t3 still has a status: %+v", st)
 		}
 	})
 }

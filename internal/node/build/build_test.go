@@ -226,7 +226,7 @@ func TestClassic(t *testing.T) {
 	} {
 		i := strings.Index(out[at:], want)
 		if i < 0 {
-			t.Fatalf("%q is not told, or not in its place:\n%s", want, out)
+			t.Fatalf("%q is missing from the output, or out of order:\n%s", want, out)
 		}
 		at += i
 	}
@@ -241,7 +241,7 @@ func TestClassic(t *testing.T) {
 		t.Errorf("the image's configuration is %+v", c)
 	}
 	if !strings.Contains(out, "Successfully built "+strings.TrimPrefix(img.ID, "sha256:")[:12]) {
-		t.Errorf("the image is %s, told was\n%s", img.ID, out)
+		t.Errorf("the output does not name the image %s:\n%s", img.ID, out)
 	}
 
 	req.Body = pack(t, files(t))
@@ -281,7 +281,7 @@ func TestClassic(t *testing.T) {
 		t.Errorf("pruned: %+v, %v", gone, err)
 	}
 	if _, err := r.images.Resolve(t.Context(), "hive"); err != nil {
-		t.Errorf("the image went with the cache: %v", err)
+		t.Errorf("pruning the cache removed the image: %v", err)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestCachedStepsOutliveTheDaemon(t *testing.T) {
 		steps.load(file)
 		for _, step := range []string{"LABEL a=b", "USER me"} {
 			if got := steps.before(digest.FromString(step)); got != want {
-				t.Errorf("daemon %d has told of %s before: %t", daemon, step, got)
+				t.Errorf("daemon %d: step %s seen before = %t, want the opposite", daemon, step, got)
 			}
 		}
 		if err := steps.save(file); err != nil {
@@ -374,9 +374,9 @@ func TestClassicErrors(t *testing.T) {
 		case err == nil || !strings.Contains(err.Error(), c.want):
 			t.Errorf("%s: got %v, want %q\n%s", name, err, c.want, out)
 		case c.code == 0 && !errdefs.IsInvalidArgument(err) && !errdefs.IsNotImplemented(err):
-			t.Errorf("%s: %v is not the client's fault", name, err)
+			t.Errorf("%s: got %v, want invalid argument or not implemented", name, err)
 		case c.code != 0 && (!errors.As(err, &failed) || failed.Code != max(0, c.code)):
-			t.Errorf("%s: %#v has not the code %d", name, err, c.code)
+			t.Errorf("%s: got %#v, want exit code %d", name, err, c.code)
 		}
 	}
 	if _, err := r.classic(Request{Body: io.NopCloser(strings.NewReader("no tar at all, but longer than a block" + strings.Repeat(".", 600)))}); !errdefs.IsInvalidArgument(err) {
@@ -396,7 +396,7 @@ func TestHostileContext(t *testing.T) {
 	}, tar.Header{Name: "away", Typeflag: tar.TypeSymlink, Linkname: r.root})})
 	_, err := r.classic(Request{Dockerfile: "link", Body: pack(t, nil, tar.Header{Name: "link", Typeflag: tar.TypeSymlink, Linkname: outside})})
 	if !errdefs.IsInvalidArgument(err) {
-		t.Errorf("a Dockerfile that leads out: %v", err)
+		t.Errorf("a Dockerfile that links outside the context: %v, want invalid argument", err)
 	}
 	_, err = r.classic(Request{Dockerfile: "pipe", Body: pack(t, nil, tar.Header{Name: "pipe", Typeflag: tar.TypeFifo, Mode: 0o644})})
 	if !errdefs.IsInvalidArgument(err) {
@@ -404,7 +404,7 @@ func TestHostileContext(t *testing.T) {
 	}
 	_, err = r.classic(Request{Body: pack(t, nil, tar.Header{Name: "link", Typeflag: tar.TypeLink, Linkname: "../../nothing"})})
 	if !errdefs.IsInvalidArgument(err) || strings.Contains(err.Error(), r.root) {
-		t.Errorf("a link to nothing: %v", err)
+		t.Errorf("a dangling symlink: %v, want invalid argument without host paths", err)
 	}
 	// Only the header is sent, which announces the size.
 	var bomb bytes.Buffer
@@ -412,10 +412,10 @@ func TestHostileContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err = r.classic(Request{Body: io.NopCloser(&bomb)}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "nine tenths") {
-		t.Errorf("more than the disk holds: %v", err)
+		t.Errorf("a context larger than the disk: %v, want a refusal", err)
 	}
 	if text, err := os.ReadFile(outside); err != nil || string(text) != "theirs" {
-		t.Errorf("a file outside says %q, %v", text, err)
+		t.Errorf("a file outside the context contains %q, %v; want it unchanged", text, err)
 	}
 }
 
@@ -437,7 +437,7 @@ func TestCancel(t *testing.T) {
 		})
 		cancel()
 		if err == nil {
-			t.Errorf("%s: the build went on", name)
+			t.Errorf("%s: the build succeeded, want it cancelled", name)
 		}
 		r.awaitCleanup()
 	}
@@ -455,7 +455,7 @@ func TestStalledSessionEndsBuild(t *testing.T) {
 	body := pack(t, map[string]string{"Dockerfile": "FROM busybox\nRUN sleep 1000"})
 	err := r.Build(t.Context(), "2", "b1", Request{Body: body, Session: "s1"}, func(jsonstream.Message) error { return nil })
 	if err == nil || !strings.Contains(err.Error(), "session has ended") {
-		t.Errorf("it ends with %v", err)
+		t.Errorf("got %v, want session has ended", err)
 	}
 	r.awaitCleanup()
 }
@@ -476,7 +476,7 @@ func TestQuietBuildPrintsOnlyImageID(t *testing.T) {
 		}
 		img, err := r.images.Resolve(t.Context(), "quiet")
 		if err != nil || out.String() != img.ID+"\n" {
-			t.Errorf("version %s says %q, %v", version, out.String(), err)
+			t.Errorf("version %s: output %q, %v; want only the image ID", version, out.String(), err)
 		}
 		if _, told := r.made.LoadAndDelete(img.ID); !told {
 			t.Errorf("version %s has no event of the new image", version)
@@ -520,7 +520,7 @@ func TestConcurrentBuildsOfOneName(t *testing.T) {
 		}
 		named, err := r.images.Resolve(t.Context(), "same")
 		if err != nil || !slices.Contains(ids[:], named.ID) {
-			t.Errorf("the name leads to %+v, %v", named, err)
+			t.Errorf("the name resolves to %+v, %v; want one of the built images", named, err)
 		}
 		for _, id := range ids {
 			_, gone := pruned.Load(id)
@@ -567,7 +567,7 @@ func TestTokensAreFetchedByTheDaemon(t *testing.T) {
 		Body: pack(t, map[string]string{"Dockerfile": "FROM " + host + "/base"}),
 	})
 	if err == nil || !strings.Contains(err.Error(), "not found") || shown != "me:mine" {
-		t.Errorf("%v, shown was %q\n%s", err, shown, out)
+		t.Errorf("got %v with credentials %q, want not found with me:mine\n%s", err, shown, out)
 	}
 
 	// The session of skep build has the same effect.
@@ -585,7 +585,7 @@ func TestTokensAreFetchedByTheDaemon(t *testing.T) {
 		Session: []session.Attachable{filebatch.Credentials(authprovider.LoadAuthConfig(logins))},
 	}, nil)
 	if err == nil || !strings.Contains(err.Error(), "not found") || shown != "you:yours" {
-		t.Errorf("with BuildKit's client: %v, shown was %q", err, shown)
+		t.Errorf("with BuildKit's client: got %v with credentials %q, want not found with you:yours", err, shown)
 	}
 }
 
@@ -687,7 +687,7 @@ COPY --from=run /out /out
 	if err != nil || len(workers) != 1 || workers[0].Labels["org.mobyproject.buildkit.worker.moby.host-gateway-ip"] != "10.9.8.7" {
 		t.Errorf("workers: %+v, %v", workers, err)
 	} else if workers[0].Labels["org.mobyproject.buildkit.worker.snapshotter"] == "" {
-		t.Error("buildx is not told that images lie in containerd")
+		t.Error("the worker has no snapshotter label, which buildx needs")
 	}
 	if _, err := c.Solve(t.Context(), nil, opt, nil); err != nil {
 		t.Fatal(err)

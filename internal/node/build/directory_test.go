@@ -159,7 +159,7 @@ func TestContextsOfClassicBuilds(t *testing.T) {
 		build(of, 4)
 	}
 	if n := copies(); n != most {
-		t.Errorf("there are %d copies, of %d at the most", n, most)
+		t.Errorf("%d copies, want the maximum of %d", n, most)
 	}
 	if _, err := r.Prune(t.Context(), PruneOptions{All: true}); err != nil || copies() > 0 {
 		t.Errorf("%d copies are left, %v", copies(), err)
@@ -222,12 +222,12 @@ func TestListingChecksumCoversAllMetadata(t *testing.T) {
 			if first == "" {
 				first = sum
 				if other, taken := sums[sum]; taken {
-					t.Errorf("%v and %v are the same", s, other)
+					t.Errorf("%v and %v have the same checksum", s, other)
 				}
 				sums[sum] = s
 			}
 			if sum != first {
-				t.Fatalf("%v has two sums", s)
+				t.Fatalf("the checksum of %v is not stable", s)
 			}
 		}
 	}

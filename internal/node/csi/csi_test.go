@@ -95,7 +95,7 @@ func TestVolumeLifecycleIsIdempotent(t *testing.T) {
 	ok(m.Unmount(ctx, "t1"))
 	ok(m.Unmount(ctx, "t1"))
 	if _, err := os.Stat(filepath.Join(path, mark)); err != nil {
-		t.Errorf("the other task has lost it: %v", err)
+		t.Errorf("the other task lost its mount: %v", err)
 	}
 	p.Before = func(method string) error {
 		if method == "NodeUnstageVolume" {
@@ -175,7 +175,7 @@ func TestFailedUnmountKeepsData(t *testing.T) {
 	p.Unbind = func(string) error { return nil }
 	for range 2 {
 		if err := m.Unmount(ctx, "t1"); err == nil {
-			t.Error("it counts as unmounted")
+			t.Error("Unmount succeeded, want the plugin's error")
 		}
 	}
 	if _, err := os.Stat(filepath.Join(path, mark)); err != nil {

@@ -42,7 +42,7 @@ func TestNextTaskInheritsMount(t *testing.T) {
 	waits := func(task string) {
 		t.Helper()
 		if path, err := m.Mount(ctx, v, task, false); !errdefs.IsUnavailable(err) {
-			t.Errorf("%s has the volume at %q: %v", task, path, err)
+			t.Errorf("%s mounted the volume at %q: %v; want unavailable", task, path, err)
 		}
 	}
 	first := mount("t1")
@@ -71,16 +71,16 @@ func TestNextTaskInheritsMount(t *testing.T) {
 	readOnly = false
 	for range 2 {
 		if got := mount("t2"); got != first {
-			t.Errorf("t2 has it at %s, t1 had it at %s", got, first)
+			t.Errorf("t2's mount is at %s, want t1's path %s", got, first)
 		}
 		m = daemon() // the daemon restarts
 	}
 	waits("t3") // t2 has the mount
 	if err := m.Unmount(ctx, "t1"); err != nil {
-		t.Errorf("t1 has nothing to unmount: %v", err)
+		t.Errorf("Unmount of t1 after the handover: %v, want nil", err)
 	}
 	if is, err := os.Stat(filepath.Join(first, mark)); err != nil {
-		t.Errorf("t2 has lost it: %v, %v", is, err)
+		t.Errorf("t2 lost its mount: %v, %v", is, err)
 	}
 
 	stop, err := p.Serve(filepath.Join(sockets, "shelf", "csi.sock"))

@@ -49,7 +49,7 @@ func TestAdopt(t *testing.T) {
 	pid := r.inspect(talker).State.Pid
 	alwaysPid, removerPid, endedPid := r.inspect(always).State.Pid, r.inspect(remover).State.Pid, r.inspect(ended).State.Pid
 	if endedPid == 0 {
-		t.Fatal("it ended too soon for this test")
+		t.Fatal("the container exited too soon for this test")
 	}
 	r.reopen(func() {
 		kill9(t, alwaysPid)
@@ -60,7 +60,7 @@ func TestAdopt(t *testing.T) {
 		t.Errorf("talker: %+v, pid was %d", st, pid)
 	}
 	if code := r.end(ended); code != 42 {
-		t.Errorf("exit code of one that ended meanwhile: %d", code)
+		t.Errorf("exit code of the container that exited while the daemon was down = %d, want 42", code)
 	}
 	if got := r.logs(ended); got != "bye\n" {
 		t.Errorf("its log: %q", got)
@@ -154,7 +154,7 @@ func TestUnrecordedStart(t *testing.T) {
 		r.reopen(nil)
 		if begun {
 			if st := r.inspect(id).State; !st.Running || st.Pid != pid || st.StartedAt == "" {
-				t.Errorf("taken over: %+v, pid was %d", st, pid)
+				t.Errorf("state after adoption = %+v, want running with PID %d", st, pid)
 			}
 			r.must(r.Kill(t.Context(), id, ""))
 			continue
@@ -187,14 +187,14 @@ func TestUnrecordedStartInAFrozenShim(t *testing.T) {
 	defer func() { _ = syscall.Kill(shim, syscall.SIGCONT) }()
 	r.reopen(func() { r.must(syscall.Kill(shim, syscall.SIGSTOP)) })
 	if !mustFind(t, r, id).run.shim.Unresponsive() {
-		t.Fatal("the shim answers")
+		t.Fatal("the frozen shim is not marked unresponsive")
 	}
 	r.must(syscall.Kill(shim, syscall.SIGCONT))
 	if out, code := r.exec(id, "echo", "alive"); code != 0 || out != "alive\n" {
 		t.Errorf("once the shim answers: %q %d", out, code)
 	}
 	if st := r.inspect(id).State; !st.Running || st.Pid != pid || !runs(pid) {
-		t.Errorf("taken over: %+v, pid was %d", st, pid)
+		t.Errorf("state after adoption = %+v, want running with PID %d", st, pid)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestFrozenShim(t *testing.T) {
 			}
 		}
 		if !mustFind(t, r, lives).run.shim.Unresponsive() {
-			t.Fatal("the shim answers")
+			t.Fatal("the frozen shim is not marked unresponsive")
 		}
 		if out, code := r.exec(other, "echo", "served"); code != 0 || out != "served\n" {
 			t.Errorf("a container of another shim: %q %d", out, code)
@@ -241,10 +241,10 @@ func TestFrozenShim(t *testing.T) {
 	r.must(syscall.Kill(shim, syscall.SIGCONT))
 	eventually(t, "the shim's answer", func() bool { return !mustFind(t, r, lives).run.shim.Unresponsive() })
 	if out, code := r.exec(lives, "echo", "alive"); code != 0 || out != "alive\n" {
-		t.Errorf("after it: %q %d", out, code)
+		t.Errorf("exec after the shim resumed: %q %d, want alive and 0", out, code)
 	}
 	if st := r.inspect(lives).State; !st.Running || st.Pid != pid || !runs(pid) {
-		t.Errorf("after it: %+v, pid was %d", st, pid)
+		t.Errorf("state after the shim resumed = %+v, want running with PID %d", st, pid)
 	}
 	if st := r.inspect(paused).State; st.Status != container.StatePaused {
 		t.Errorf("paused: %+v", st)
@@ -278,10 +278,10 @@ func TestStartUnanswered(t *testing.T) {
 	gone := r.Remove(ctx, id, RemoveOptions{Force: true})
 	r.must(syscall.Kill(pid, syscall.SIGCONT))
 	if !errdefs.IsUnavailable(err) || !errdefs.IsUnavailable(again) || !errdefs.IsUnavailable(gone) {
-		t.Fatalf("started in a shim that is stopped: %v, and again: %v, and removed: %v", err, again, gone)
+		t.Fatalf("with a frozen shim: start %v, second start %v, remove %v; want all unavailable", err, again, gone)
 	}
 	c := mustFind(t, r, id)
-	eventually(t, "what was begun is cleared away", func() bool { return isClosed(c.run.released) })
+	eventually(t, "the failed start is cleaned up", func() bool { return isClosed(c.run.released) })
 	r.cfg.ShimTimeout = 0
 	r.reopen(nil)
 	r.must(r.Start(t.Context(), id))
@@ -290,7 +290,7 @@ func TestStartUnanswered(t *testing.T) {
 		t.Errorf("pid %d, processes %v", st.Pid, procs)
 	}
 	if !r.inspect(first).State.Running {
-		t.Error("another of the same shim has ended")
+		t.Error("another container of the same shim has stopped")
 	}
 }
 

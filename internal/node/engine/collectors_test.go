@@ -107,7 +107,7 @@ func TestCollectorWithoutDaemon(t *testing.T) {
 		t.Errorf("the log has %d lines, the collector had %d", strings.Count(text, "\n"), last)
 	}
 	if p := r.inspect(id).LogPath; p != "" {
-		t.Errorf("the log's path is told: %s", p)
+		t.Errorf("LogPath = %s, want none", p)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestStalledCollector(t *testing.T) {
 	defer ln.Close()
 	id := r.run([]string{"sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; done"}, logsTo(hostinfo.LogSyslog, "syslog-address", "unix://"+path))
 	size, still := 0, 0
-	eventually(t, "that it is held up", func() bool {
+	eventually(t, "the container's output is blocked", func() bool {
 		before := size
 		if size = len(r.logs(id)); size > before {
 			still = 0
@@ -182,6 +182,6 @@ func TestStalledCollector(t *testing.T) {
 	}
 	text := r.logs(id)
 	if lines := strings.Split(text, "\n"); len(text) < size || lines[len(lines)-2] != "tick "+strconv.Itoa(len(lines)-1) {
-		t.Errorf("of %d bytes that were there when it was held up, the log has %d", size, len(text))
+		t.Errorf("the container had written %d bytes when it was blocked, the log has %d; want no loss", size, len(text))
 	}
 }

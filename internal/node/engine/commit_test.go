@@ -42,7 +42,7 @@ func TestDiff(t *testing.T) {
 		t.Error(diff)
 	}
 	if got := r.diff(r.run(forever, nil)); len(got) > 0 {
-		t.Errorf("one that has done nothing: %q", got)
+		t.Errorf("diff of an unmodified container = %q, want none", got)
 	}
 }
 
@@ -62,11 +62,11 @@ func TestCommit(t *testing.T) {
 	})
 	r.must(err)
 	if st := r.inspect(id).State; st.Paused || !st.Running {
-		t.Errorf("the container stands still: %+v", st)
+		t.Errorf("state after the commit = %+v, want running and not paused", st)
 	}
 	twice, err := r.Commit(t.Context(), id, CommitOptions{Ref: "made:2"})
 	if err != nil || twice == img {
-		t.Errorf("a second one: %s %v", twice, err)
+		t.Errorf("second commit = %s, %v; want a new image", twice, err)
 	}
 	next := r.create(nil, func(q *CreateRequest) { q.Request.Config.Image = "made:1" })
 	in := r.inspect(next)
@@ -78,7 +78,7 @@ func TestCommit(t *testing.T) {
 	}
 	r.must(r.Start(t.Context(), next))
 	if code := r.end(next); code != 0 || r.logs(next) != "new\nseed\n13\n" {
-		t.Errorf("it ends with %d and says %q", code, r.logs(next))
+		t.Errorf("exit code %d and output %q, want 0 and the committed files", code, r.logs(next))
 	}
 	for ref, want := range map[string]string{"Bad": "invalid reference format", "x:-": "invalid reference format"} {
 		if _, err := r.Commit(t.Context(), id, CommitOptions{Ref: ref}); err == nil || !strings.Contains(err.Error(), want) {
@@ -106,11 +106,11 @@ func TestCrashDuringCommit(t *testing.T) {
 	if c, err = r.find(borrowed); err == nil {
 		st, err := c.lastRun().shim.Tasks.State(r.deps.namespaced(t.Context()), &taskapi.StateRequest{ID: borrowed})
 		if err != nil || st.Status.String() != "RUNNING" {
-			t.Errorf("its shim says %v %v", st, err)
+			t.Errorf("shim status = %v, %v; want RUNNING", st, err)
 		}
 	}
 	if !r.inspect(paused).State.Paused {
-		t.Error("the user's pause has ended")
+		t.Error("a container paused by the user was resumed")
 	}
 	r.must(r.Unpause(t.Context(), paused))
 }

@@ -127,6 +127,6 @@ func TestPruneDuringCreate(t *testing.T) {
 	}
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Volumes: true}))
 	if report, err := vols.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}); err != nil || !slices.Equal(report.VolumesDeleted, []string{"named"}) {
-		t.Errorf("left without it: %v %v", report.VolumesDeleted, err)
+		t.Errorf("prune after the container was removed: %v, %v; want the named volume deleted", report.VolumesDeleted, err)
 	}
 }

@@ -83,7 +83,7 @@ func TestInterruptedRemovalIsFinished(t *testing.T) {
 		eventually(t, "the removal", func() bool { _, err := r.find(id); return err != nil })
 		_, err := r.cfg.Volumes.(*storedvolume.Store).Inspect(t.Context(), name)
 		if (err == nil) == purge {
-			t.Errorf("removed with its volumes %t: its volume: %v", purge, err)
+			t.Errorf("purge = %t, but looking up the volume gives %v", purge, err)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestRemovalIsRecordedFirst(t *testing.T) {
 	vols := &failingVolumes{Volumes: r.cfg.Volumes}
 	r.deps.storage.Volumes = vols
 	if err := r.Remove(t.Context(), id, RemoveOptions{Volumes: true}); err == nil {
-		t.Fatal("it was removed")
+		t.Fatal("Remove succeeded, want the injected error")
 	}
 	if vols.seen.State.Status != container.StateRemoving || !vols.seen.State.Purge {
 		t.Errorf("on disk while it was removed: %+v", vols.seen.State)
@@ -183,10 +183,10 @@ func TestInterruptedStart(t *testing.T) {
 	vols := &unmountableVolumes{Volumes: r.cfg.Volumes, rundir: rec.RunDir}
 	r.deps.storage.Volumes = vols
 	if err := r.Start(t.Context(), id); err == nil || !vols.begun {
-		t.Fatalf("the first thing it holds it holds on record: %t, %v", vols.begun, err)
+		t.Fatalf("start recorded before resources were acquired = %t, error %v; want true and an error", vols.begun, err)
 	}
 	if _, err := os.Stat(rec.RunDir); err == nil {
-		t.Error("a start that failed is on record as one that was cut off")
+		t.Error("a failed start is still recorded as interrupted")
 	}
 	r.deps.storage.Volumes = r.cfg.Volumes
 	r.must(os.MkdirAll(filepath.Join(rec.RunDir, "rootfs"), 0o711))
@@ -342,7 +342,7 @@ func killChurn(t *testing.T, root string, after time.Duration) {
 	}
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
-		t.Errorf("the child said %q: %v", line, err)
+		t.Errorf("child output = %q: %v", line, err)
 	}
 	<-time.After(after)
 	if err := cmd.Process.Kill(); err != nil {

@@ -54,7 +54,7 @@ func TestDaemonDefaults(t *testing.T) {
 	})
 	for _, want := range []string{"made\n", "NoNewPrivs:\t0", "size=5120k"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("as the container says: %q is not in %q", want, got)
+			t.Errorf("with the container's own settings: %q is not in %q", want, got)
 		}
 	}
 	if called, err := os.ReadFile(filepath.Join(dir, "called")); err != nil || !strings.Contains(string(called), "create") {
@@ -108,7 +108,7 @@ func TestIPC(t *testing.T) {
 	// Join a container that has itself joined another, after a restart of the daemon.
 	r.reopen(nil)
 	if got := r.scriptOutput("cat /dev/shm/f", ipc("container:"+friend)); got != "shared\n" {
-		t.Errorf("a friend's friend sees %q", got)
+		t.Errorf("a container that joins an IPC namespace through another one reads %q, want shared", got)
 	}
 	alone := r.run([]string{"sleep", "1000"}, ipc("private"))
 	stopped := r.create([]string{"true"}, ipc("shareable"))
@@ -158,7 +158,7 @@ func TestHealthChecksThatCannotRun(t *testing.T) {
 		if _, err := r.tryCreate([]string{"true"}, func(q *CreateRequest) {
 			q.Request.Config.Healthcheck = &container.HealthConfig{Test: test}
 		}); err == nil {
-			t.Errorf("%q was taken", test)
+			t.Errorf("health check %q was accepted, want an error", test)
 		}
 	}
 	id := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) {

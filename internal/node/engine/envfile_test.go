@@ -31,12 +31,12 @@ func TestEnvFile(t *testing.T) {
 	if out, code := r.exec(id, "sh", "-c", `echo "$HUSH|$A|$B"`); out != "top-s3cret\nline|over|b\n" || code != 0 {
 		t.Errorf("exec: %q %d", out, code)
 	}
-	eventually(t, "the container's own process has them", func() bool { return r.logs(id) == "top-s3cret\nline|over|b\n" })
+	eventually(t, "the main process has the variables", func() bool { return r.logs(id) == "top-s3cret\nline|over|b\n" })
 	in, err := r.Inspect(t.Context(), id, true)
 	r.must(err)
 	shown, err := json.Marshal(in)
 	if r.must(err); bytes.Contains(shown, []byte("s3cret")) || strings.Contains(strings.Join(in.Config.Env, " "), "HUSH") {
-		t.Errorf("inspect shows it: %s", shown)
+		t.Errorf("inspect shows the secret variable: %s", shown)
 	}
 	r.must(filepath.WalkDir(r.cfg.DataRoot, func(path string, d fs.DirEntry, err error) error {
 		if path == r.programsDir() {
@@ -46,7 +46,7 @@ func TestEnvFile(t *testing.T) {
 			return nil // the log has what the container itself has printed
 		}
 		if raw, err := os.ReadFile(path); err == nil && bytes.Contains(raw, []byte("s3cret")) {
-			t.Errorf("%s holds it", path)
+			t.Errorf("%s contains the secret value", path)
 		}
 		return nil
 	}))

@@ -203,7 +203,7 @@ func TestEveryField(t *testing.T) {
 				listed++
 			}
 			if name := part.title + "." + f.name; options.Covers(options.Container(), name) != limited {
-				t.Errorf("%s: whether it is among options.Container is wrong", name)
+				t.Errorf("%s: options.Container covers it wrongly or not at all", name)
 			}
 		}
 		if diff := cmp.Diff(fieldsOf(part.typ), rows); diff != "" {
@@ -288,7 +288,7 @@ func TestNetworkDisabled(t *testing.T) {
 		q.Request.Config.NetworkDisabled, q.Request.HostConfig.NetworkMode = true, "host"
 	})
 	if mode := r.inspect(id).HostConfig.NetworkMode; !mode.IsNone() {
-		t.Errorf("its network is %s", mode)
+		t.Errorf("network mode = %s, want none", mode)
 	}
 }
 

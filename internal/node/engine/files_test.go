@@ -200,7 +200,7 @@ func TestCopyOptions(t *testing.T) {
 	var buf bytes.Buffer
 	r.must(r.CopyFrom(t.Context(), id, "/tmp/f", &buf, func(container.PathStat) {}))
 	if hdr, err := tar.NewReader(&buf).Next(); err != nil || hdr.Uid != 1000 || hdr.Gid != 1000 {
-		t.Errorf("it is %+v's, %v", hdr, err)
+		t.Errorf("header = %+v, %v; want owner 1000:1000", hdr, err)
 	}
 }
 
@@ -210,17 +210,17 @@ func TestHostileArchives(t *testing.T) {
 	id, host := r.run(forever, nil), t.TempDir()
 	up := strings.Repeat("../", 20)
 	for name, stream := range map[string]*bytes.Buffer{
-		"a name that leads out": archiveOf(t, tar.Header{Name: up + host + "/f"}),
-		"a hard link out":       archiveOf(t, tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "etc/passwd"}),
-		"a hole of terabytes":   holeOf(t, 1<<50),
-		"a hard link to none":   archiveOf(t, tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "none"}),
-		"no tar":                bytes.NewBufferString(strings.Repeat("nonsense", 200)),
-		"half a tar":            bytes.NewBuffer(archiveOf(t, tar.Header{Name: "half"}).Bytes()[:514]),
+		"a name outside the target":  archiveOf(t, tar.Header{Name: up + host + "/f"}),
+		"a hard link to a host file": archiveOf(t, tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "etc/passwd"}),
+		"a huge sparse file":         holeOf(t, 1<<50),
+		"a dangling hard link":       archiveOf(t, tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "none"}),
+		"no tar":                     bytes.NewBufferString(strings.Repeat("nonsense", 200)),
+		"a truncated tar":            bytes.NewBuffer(archiveOf(t, tar.Header{Name: "half"}).Bytes()[:514]),
 	} {
 		if err := r.CopyTo(t.Context(), id, "/tmp", stream, CopyOptions{}); err == nil {
 			t.Errorf("%s: taken", name)
 		} else if errdefs.IsNotFound(err) {
-			t.Errorf("%s: %v, which says that the container has no /tmp", name, err)
+			t.Errorf("%s: got %v, want an error other than not found", name, err)
 		}
 	}
 	for _, link := range []string{host, up + host} { // the target does not exist in the container
@@ -309,6 +309,6 @@ func TestCopyBeforeTheStart(t *testing.T) {
 	r.must(r.CopyTo(t.Context(), id, "/src/app", &buf, CopyOptions{}))
 	r.must(r.Start(t.Context(), id))
 	if code := r.end(id); code != 0 || r.logs(id) != "hi" {
-		t.Errorf("it ends with %d and says %q", code, r.logs(id))
+		t.Errorf("exit code %d and output %q, want 0 and hi", code, r.logs(id))
 	}
 }

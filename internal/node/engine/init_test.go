@@ -71,7 +71,7 @@ func TestInitByDefault(t *testing.T) {
 	}{
 		"nothing said": {nil, true},
 		"no init":      {withInit(false), false},
-		"the host's processes": {func(req *CreateRequest) {
+		"host PID namespace": {func(req *CreateRequest) {
 			withInit(true)(req)
 			req.Request.HostConfig.PidMode = container.PidMode("host")
 		}, false},

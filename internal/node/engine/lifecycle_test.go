@@ -58,7 +58,7 @@ func TestGone(t *testing.T) {
 	}
 	select {
 	case <-gone:
-		t.Fatal("it runs")
+		t.Fatal("Gone is closed while the container runs")
 	default:
 	}
 	r.must(r.Kill(t.Context(), id, ""))
@@ -66,7 +66,7 @@ func TestGone(t *testing.T) {
 	select {
 	case <-gone:
 	default:
-		t.Error("its end is dealt with, but its process is not gone")
+		t.Error("Gone is not closed after the exit was handled")
 	}
 	fresh := r.create([]string{"true"}, nil)
 	if gone, err = r.Gone(fresh); err != nil {
@@ -325,7 +325,7 @@ func TestStopOnAFullDisk(t *testing.T) {
 	t.Cleanup(mend)
 	r.must(r.Stop(t.Context(), id, StopOptions{Signal: "KILL"}))
 	mend()
-	eventually(t, "its record says so", func() bool {
+	eventually(t, "the record shows the container as stopped", func() bool {
 		kept, err := record.Open(r.cfg.DataRoot, nil, r.cfg.Log)
 		r.must(err)
 		c, err := kept.Find(id)

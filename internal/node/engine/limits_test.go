@@ -99,7 +99,7 @@ func TestOutOfMemory(t *testing.T) {
 		q.Request.HostConfig.Memory, q.Request.HostConfig.MemorySwap, q.Request.HostConfig.OomKillDisable = 8<<20, 8<<20, &off
 	})
 	if m := seen("oom"); m.Actor.ID != id {
-		t.Errorf("of one that waits for memory: %+v", m)
+		t.Errorf("OOM event of a container that waits for memory = %+v, want its ID", m)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestMounts(t *testing.T) {
 		q.Request.HostConfig.Mounts = []mount.Mount{{Type: mount.TypeBind, Source: none, Target: "/x"}}
 	})
 	if err == nil || err.Error() != `invalid mount config for type "bind": bind source path does not exist: `+none {
-		t.Errorf("bind of nothing: %v", err)
+		t.Errorf("bind of a missing source: got %v, want bind source path does not exist", err)
 	}
 }
 
@@ -239,7 +239,7 @@ func TestHealth(t *testing.T) {
 	}
 	n := len(r.inspect(id).State.Health.Log)
 	last := r.inspect(id).State.Health.Log[n-1].End
-	eventually(t, "checks that go on", func() bool { l := r.inspect(id).State.Health.Log; return l[len(l)-1].End.After(last) })
+	eventually(t, "further health checks", func() bool { l := r.inspect(id).State.Health.Log; return l[len(l)-1].End.After(last) })
 	// A check that hangs is cut off.
 	slow := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) {
 		q.Request.Config.Healthcheck = &container.HealthConfig{

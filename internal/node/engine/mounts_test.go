@@ -54,11 +54,11 @@ func TestPluginVolumes(t *testing.T) {
 		}
 	}
 	if mounts != 4 { // three volumes, and one more mount to fill one from the image
-		t.Errorf("the plugin mounted %d times", mounts)
+		t.Errorf("the plugin mounted %d times, want 4", mounts)
 	}
 	eventually(t, "its file", func() bool { _, err := os.Stat(filepath.Join(p.Path("host/path"), "f")); return err == nil })
 	if seed, err := os.ReadFile(filepath.Join(p.Path("host/path"), "seed")); err != nil || string(seed) != "seed\n" {
-		t.Errorf("what the image has there is not in the volume: %q %v", seed, err)
+		t.Errorf("the image's files were not copied into the volume: %q %v", seed, err)
 	}
 	for range 2 {
 		r.reopen(r.reopenVolumes)
@@ -71,15 +71,15 @@ func TestPluginVolumes(t *testing.T) {
 		t.Error(diff)
 	}
 	r.must(r.Kill(t.Context(), id, ""))
-	eventually(t, "the plugin is told", func() bool { return len(p.Mounted("host/path"))+len(p.Mounted("asked")) == 0 })
+	eventually(t, "the plugin has unmounted the volumes", func() bool { return len(p.Mounted("host/path"))+len(p.Mounted("asked")) == 0 })
 	p.Stop()
 	if err := r.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), "error looking up volume plugin comb") {
-		t.Errorf("it starts without its volume: %v", err)
+		t.Errorf("start without the volume plugin: %v, want a lookup error", err)
 	}
 	p.Start(t)
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Volumes: true}))
 	if left, err := os.ReadDir(p.Path("")); err != nil || len(left) != 2 { // "asked" and "host"
-		t.Errorf("of the plugin's volumes there are %v %v", left, err)
+		t.Errorf("the plugin's volumes = %v, %v; want asked and host", left, err)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestSlowPluginHoldsNoStartSlot(t *testing.T) {
 	runs := func(id string) func() bool {
 		return func() bool { return r.inspect(id).State.Status == container.StateRunning }
 	}
-	eventually(t, "the one beside it runs", runs(ids[1]))
+	eventually(t, "the other container runs", runs(ids[1]))
 	close(hold)
 	eventually(t, "it runs", runs(ids[0]))
 }
@@ -137,7 +137,7 @@ func TestImageMounts(t *testing.T) {
 	))
 	eventually(t, "its output", func() bool { return strings.Count(r.logs(id), "Read-only file system") == 3 })
 	if got := r.logs(id); !strings.HasPrefix(got, "seed\nmade\nseed\nseed\n") {
-		t.Errorf("it has seen %s", got)
+		t.Errorf("container output = %s, want the files of the mounted images", got)
 	}
 	if left := r.pinned(); len(left) > 0 {
 		t.Errorf("mounted while it runs: %q", left)
@@ -168,7 +168,7 @@ func TestImageMounts(t *testing.T) {
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Force: true}))
 	err = r.store.Client.SnapshotService(r.store.Snapshotter).Walk(r.deps.namespaced(t.Context()), func(_ context.Context, info snapshots.Info) error {
 		if strings.HasPrefix(info.Name, id) {
-			t.Errorf("%s is left of it", info.Name)
+			t.Errorf("%s was not removed with the container", info.Name)
 		}
 		return nil
 	})
@@ -250,7 +250,7 @@ func TestPropagation(t *testing.T) {
 		for _, mode := range modes {
 			comes, goes := strings.Contains(mode, "slave") || strings.Contains(mode, "shared"), strings.Contains(mode, "shared")
 			if _, code := r.exec(id, "cat", "/"+mode+"/"+in+"/f"); (code == 0) != comes {
-				t.Errorf("%s beside %s: what the host mounts comes in: %t", mode, modes, code == 0)
+				t.Errorf("%s among %s: host mount visible in the container = %t, want the opposite", mode, modes, code == 0)
 			}
 			out := filepath.Join(root, "out-"+mode)
 			r.must(os.MkdirAll(out, 0o755))
@@ -258,7 +258,7 @@ func TestPropagation(t *testing.T) {
 				t.Errorf("%s: %s", mode, said)
 			}
 			if gone := mounted(t, out); gone != goes {
-				t.Errorf("%s beside %s: what the container mounts goes out: %t", mode, modes, gone)
+				t.Errorf("%s among %s: container mount visible on the host = %t, want the opposite", mode, modes, gone)
 			} else if gone {
 				r.must(unix.Unmount(out, 0))
 			}

@@ -165,7 +165,7 @@ func TestNetworksChangeOnAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rec := found.View(); !rec.On("front") || !rec.On("more") || rec.On("back") {
-		t.Errorf("on record it is in %+v", rec.Endpoints)
+		t.Errorf("recorded endpoints = %+v, want front and more but not back", rec.Endpoints)
 	}
 }
 

@@ -89,7 +89,7 @@ func TestSubpath(t *testing.T) {
 	if got := r.inspect(id).Mounts[0].Source; got != root {
 		t.Errorf("inspect has %s, want %s", got, root)
 	}
-	eventually(t, "what it wrote", func() bool {
+	eventually(t, "the file that the container wrote", func() bool {
 		got, err := os.ReadFile(filepath.Join(root, "a/b/g"))
 		return err == nil && string(got) == "x\nx\nx\n"
 	})
@@ -98,7 +98,7 @@ func TestSubpath(t *testing.T) {
 		t.Errorf("mounted after it was removed: %q", left)
 	}
 	if _, err := os.Stat(filepath.Join(root, "a/b/f")); err != nil {
-		t.Errorf("the volume lost what it had: %v", err)
+		t.Errorf("the volume lost its content: %v", err)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestSubpathEscapes(t *testing.T) {
 		}
 	}
 	if got := r.logs(id) + r.logs(file); got != "" {
-		t.Errorf("a container that was refused has seen %q", got)
+		t.Errorf("a refused container produced output %q", got)
 	}
 	for want, m := range map[string]mount.Mount{
 		`invalid mount config for type "volume": subpath must be a relative path within the volume`: withSubpath("vol", "a/../../x", "/d"),
@@ -158,7 +158,7 @@ func TestSubpathSwapped(t *testing.T) {
 	r.must(r.Start(t.Context(), id))
 	r.end(id)
 	if got := r.logs(id); got != "volume\n" {
-		t.Errorf("it has seen %q", got)
+		t.Errorf("the container read %q, want the volume's file", got)
 	}
 	if got, err := os.ReadFile(filepath.Join(root, "a/b/f")); err != nil || string(got) != "host\n" {
 		t.Errorf("the path did not lead to the host: %q, %v", got, err)
@@ -199,6 +199,6 @@ func TestSubpathIsUnmountedAfterACrash(t *testing.T) {
 		t.Errorf("still mounted: %q", left)
 	}
 	if _, err := os.Stat(filepath.Join(root, "a/b/f")); err != nil {
-		t.Errorf("the volume lost what it had: %v", err)
+		t.Errorf("the volume lost its content: %v", err)
 	}
 }

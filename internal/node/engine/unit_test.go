@@ -76,7 +76,7 @@ func TestBackOff(t *testing.T) {
 	for range 12 {
 		d, again := c.restarts.next(1, time.Second)
 		if !again {
-			t.Fatal("always is not again")
+			t.Fatal("policy always does not restart")
 		}
 		got = append(got, d)
 	}
@@ -88,11 +88,11 @@ func TestBackOff(t *testing.T) {
 	}
 	c.Rec.State.UserStop = true
 	if _, again := c.restarts.next(0, 0); again {
-		t.Error("again after a user's stop")
+		t.Error("the container restarts after a user stopped it")
 	}
 	c.Rec.State.UserStop, c.Rec.Swarm = false, true
 	if _, again := c.restarts.next(0, 0); again {
-		t.Error("a task's restart is the agent's business")
+		t.Error("the engine restarts a task's container, which only the agent may do")
 	}
 	c.Rec.Swarm = false
 	c.Rec.HostConfig.RestartPolicy = container.RestartPolicy{Name: container.RestartPolicyOnFailure, MaximumRetryCount: 2}
@@ -169,6 +169,6 @@ func TestTop(t *testing.T) {
 		t.Errorf("%+v %v", got, err)
 	}
 	if _, err := topOf("A B\n", nil); err == nil {
-		t.Error("no PID column is no error")
+		t.Error("ps output without a PID column is accepted")
 	}
 }

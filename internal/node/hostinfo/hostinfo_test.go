@@ -16,7 +16,7 @@ func TestRead(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	if (Host{Cgroups: "/none"}).HasSwapLimit() || !(Host{Unified: true}).HasSwapLimit() {
-		t.Error("swap is counted with cgroups v2, and where v1 says so")
+		t.Error("HasSwapLimit should be true with cgroups v2 and false without cgroup files")
 	}
 }
 

@@ -71,7 +71,7 @@ func TestDecompressionBombs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := take(); err == nil || !strings.Contains(err.Error(), "nine tenths") {
-				t.Errorf("it ends with %v", err)
+				t.Errorf("got %v, want the disk space error", err)
 			}
 			if err := l.Collect(t.Context()); err != nil {
 				t.Error(err)

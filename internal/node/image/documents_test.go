@@ -70,10 +70,10 @@ func TestLoadRefusesLargeDocuments(t *testing.T) {
 		}
 	}
 	if err := s.Load(t.Context(), bytes.NewReader(layout(t, "none")), nil); err != nil && strings.Contains(err.Error(), "such a document may") {
-		t.Errorf("one of the usual size: %v", err)
+		t.Errorf("a document of normal size was refused: %v", err)
 	}
 	if got := tags(t, s, nil); len(got) > 1 {
-		t.Errorf("what was refused left images: %v", got)
+		t.Errorf("refused loads left images: %v", got)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestRegistryThatNeverEnds(t *testing.T) {
 	for name, reg := range map[string]string{"token": token, "manifest": manifest} {
 		_, err := s.Digest(t.Context(), reg+"/web:1", nil)
 		if err == nil {
-			t.Errorf("%s: it was taken", name)
+			t.Errorf("%s: accepted, want an error", name)
 		}
 		if name == "token" && !strings.Contains(err.Error(), "longer than") {
 			t.Errorf("%s: %v", name, err)
@@ -172,7 +172,7 @@ func TestUntrustedConfigDescriptors(t *testing.T) {
 			t.Errorf("digest, %s: %v", name, err)
 		}
 		if err := s.Pull(t.Context(), reg+"/web:1", nil, nil, nil); err == nil {
-			t.Errorf("pull, %s: it was taken", name)
+			t.Errorf("pull, %s: accepted, want an error", name)
 		}
 	}
 }

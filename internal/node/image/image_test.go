@@ -135,7 +135,7 @@ func TestLoadResolveInspect(t *testing.T) {
 	z.Close()
 	said := load(t, s, zipped.Bytes())
 	if want := "Loaded image: web:1\nLoaded image: example.com/team/web:1\n"; said != want {
-		t.Errorf("said %q, want %q", said, want)
+		t.Errorf("load output = %q, want %q", said, want)
 	}
 	for _, ref := range []string{"web:1", "docker.io/library/web:1", "example.com/team/web:1", id, strings.TrimPrefix(id, "sha256:"), id[7:15]} {
 		img, err := s.Resolve(t.Context(), ref)
@@ -205,7 +205,7 @@ func TestMovedNameLeavesDanglingImage(t *testing.T) {
 	second, _ := dockerArchive(t, "two", "web:latest")
 	load(t, s, first)
 	if said := load(t, s, second); !strings.Contains(said, "renaming the old one with ID "+firstID) {
-		t.Errorf("said %q", said)
+		t.Errorf("load output = %q, want it to report the renamed image", said)
 	}
 	dangling, err := s.List(t.Context(), ListOptions{Filters: map[string]map[string]bool{"dangling": {"true": true}}})
 	if err != nil {
@@ -409,7 +409,7 @@ func TestCompressedArchives(t *testing.T) {
 			t.Fatal(err)
 		}
 		if said := load(t, s, packed); said != "Loaded image: packed:1\n" {
-			t.Errorf("%s: said %q", name, said)
+			t.Errorf("%s: load output = %q, want packed:1 loaded", name, said)
 		}
 		id, err := s.Import(t.Context(), bytes.NewReader(packed), "", "", nil, nil)
 		if err != nil {

@@ -61,7 +61,7 @@ func TestRetryAfterIsRespected(t *testing.T) {
 					return resp.Status + " " + string(body)
 				}
 				if said := ask("me"); !strings.Contains(said, "slow down") {
-					t.Errorf("the answer is %s", said)
+					t.Errorf("response = %s, want slow down", said)
 				}
 				if ask("other"); asked[1] != 0 {
 					t.Errorf("another user waited for %v", asked[1])
@@ -71,7 +71,7 @@ func TestRetryAfterIsRespected(t *testing.T) {
 				case c.wait > 0 && (len(asked) != 3 || asked[2] != c.wait):
 					t.Errorf("asked after %v, want %v", asked, c.wait)
 				case c.wait == 0 && (len(asked) != 2 || !strings.Contains(said, "429") || !strings.Contains(said, "slow down (the registry is not asked before 2000-01-01 22:13:20 UTC)")):
-					t.Errorf("asked after %v, and told %s", asked, said)
+					t.Errorf("unexpected result of a request after %v: %s", asked, said)
 				}
 			})
 		})

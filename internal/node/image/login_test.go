@@ -82,14 +82,14 @@ func TestLogin(t *testing.T) {
 		{"basic, an address", registry.AuthConfig{Username: "me", Password: "right", ServerAddress: "http://" + plain + "/v1/"}, "", nil, ""},
 		{"basic, wrong", registry.AuthConfig{Username: "me", Password: "wrong", ServerAddress: plain}, "", errdefs.IsUnauthorized, "login attempt to https://" + plain + "/v2/ failed with status: 401 Unauthorized"},
 		{"basic, with a reason", registry.AuthConfig{Username: "me", Password: "short", ServerAddress: plain}, "", errdefs.IsUnauthorized, "/v2/ failed with status: 401 Unauthorized: a password has 24 characters"},
-		{"basic, nobody", registry.AuthConfig{ServerAddress: plain}, "", errdefs.IsUnauthorized, `Get "https://` + plain + `/v2/": no basic auth credentials`},
+		{"basic, no credentials", registry.AuthConfig{ServerAddress: plain}, "", errdefs.IsUnauthorized, `Get "https://` + plain + `/v2/": no basic auth credentials`},
 		{"token", registry.AuthConfig{Username: "me", Password: "right", ServerAddress: token}, "forever", nil, ""},
 		{"token, known before", registry.AuthConfig{IdentityToken: "forever", ServerAddress: token}, "forever", nil, ""},
 		{"token, wrong", registry.AuthConfig{Username: "me", Password: "wrong", ServerAddress: token}, "", errdefs.IsUnauthorized, `Get "https://` + token + `/v2/": unauthorized: no such bee`},
 		{"a teapot", registry.AuthConfig{ServerAddress: broken}, "", nil, "login attempt to https://" + broken + "/v2/ failed with status: 418 I'm a teapot"},
 		{"an endless token", registry.AuthConfig{ServerAddress: endless}, "", nil, "is longer than 8388608 bytes"},
 		{"no address", registry.AuthConfig{ServerAddress: "http://[::1"}, "", errdefs.IsInvalidArgument, "unable to parse server address"},
-		{"nobody there", registry.AuthConfig{ServerAddress: "registry.invalid"}, "", errdefs.IsUnavailable, "no such host"},
+		{"unreachable registry", registry.AuthConfig{ServerAddress: "registry.invalid"}, "", errdefs.IsUnavailable, "no such host"},
 	} {
 		resp, err := s.Login(t.Context(), c.auth)
 		switch {
@@ -176,12 +176,12 @@ func TestTrust(t *testing.T) {
 		t.Error("a registry that the swarm knows: ", err)
 	}
 	if err := get(plain.URL); err == nil {
-		t.Error("one that is known was spoken to in plain text")
+		t.Error("a known registry was contacted over plain HTTP")
 	}
 	theirs := strings.Replace(string(ca), "CERTIFICATE", "NONSENSE", 2)
 	s.Trust(map[string][]byte{at(srv.URL): []byte(theirs)})
 	if err := get(srv.URL); err != nil { // loopback needs no certificate
-		t.Error("what cannot be read counts as nothing: ", err)
+		t.Error("unreadable trust settings should be ignored: ", err)
 	}
 	s.Trust(nil)
 	if err := get(plain.URL); err != nil {
@@ -297,7 +297,7 @@ func TestImportFromAnAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "Downloading from http://" + at + "/rootfs.tar"; said[0] != want || !slices.Contains(said, "Importing") {
-		t.Errorf("said %q", said)
+		t.Errorf("import output = %q, want the download and import steps", said)
 	}
 	if _, err := s.Resolve(t.Context(), "fetched:1"); err != nil {
 		t.Error(err)

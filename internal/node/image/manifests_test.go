@@ -136,7 +136,7 @@ func TestPlatforms(t *testing.T) {
 		}
 		check("saved for one", other, reg+"/bee:2", "arm64")
 		if err := other.Load(t.Context(), &tar, nil, amd); err == nil {
-			t.Error("a platform was loaded that is not there")
+			t.Error("a platform missing from the archive was loaded")
 		}
 	}
 
@@ -165,7 +165,7 @@ func TestPlatforms(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(status, "Not pushed, because it is not here: attestation of ") {
-		t.Errorf("told %s", status)
+		t.Errorf("push output = %s, want the skipped attestation reported", status)
 	}
 	if d, err := s.Digest(t.Context(), reg+"/both:1", nil); err != nil || d.Descriptor.MediaType != ocispec.MediaTypeImageIndex || len(d.Platforms) != 2 {
 		t.Errorf("pushed: %+v %v", d, err)
@@ -189,7 +189,7 @@ func TestPlatforms(t *testing.T) {
 		}
 	})
 	if err != nil || !strings.Contains(told, `"manifestPushedInsteadOfIndex":true`) {
-		t.Errorf("the rest: told %s, %v", told, err)
+		t.Errorf("push of the remaining platform: output %s, %v; want manifestPushedInsteadOfIndex", told, err)
 	}
 	if d, err := s.Digest(t.Context(), reg+"/rest:1", nil); err != nil || d.Descriptor.MediaType != ocispec.MediaTypeImageManifest {
 		t.Errorf("pushed: %+v %v", d, err)
@@ -211,14 +211,14 @@ func TestUsage(t *testing.T) {
 	users[ownID] = []string{"c1"}
 	u, err := s.Usage(t.Context())
 	if err != nil || u.TotalSize == 0 || u.Reclaimable != 0 || u.ActiveCount != 1 {
-		t.Errorf("it is used: %+v %v", u, err)
+		t.Errorf("usage of an image in use = %+v, %v; want it active and not reclaimable", u, err)
 	}
 	one := u.TotalSize
 	if _, err := s.Import(t.Context(), bytes.NewReader(tarOf(t, file{"etc/content", "own"})), "twin:1", "", nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if u, err = s.Usage(t.Context()); err != nil || u.TotalSize >= 2*one || u.Items[0].SharedSize == 0 {
-		t.Errorf("two of one layer: %d, one %d: %+v %v", u.TotalSize, one, u, err)
+		t.Errorf("two images that share a layer use %d, one uses %d; want the layer counted once: %+v %v", u.TotalSize, one, u, err)
 	}
 }
 
@@ -274,16 +274,16 @@ func TestResolveFor(t *testing.T) {
 	}
 	for _, m := range in.Manifests {
 		if m.ImageData != nil && (len(m.ImageData.Containers) == 1) != (m.ID == used) {
-			t.Errorf("%s is of %v", m.ImageData.Platform.Architecture, m.ImageData.Containers)
+			t.Errorf("platform %s has the wrong containers: %v", m.ImageData.Platform.Architecture, m.ImageData.Containers)
 		}
 	}
 	if _, err := s.RemovePlatforms(t.Context(), "bee:1", []ocispec.Platform{arm}, false); !errdefs.IsConflict(err) {
-		t.Errorf("one in use was removed: %v", err)
+		t.Errorf("removing a platform in use: %v, want a conflict", err)
 	}
 	if _, err := s.RemovePlatforms(t.Context(), "bee:1", []ocispec.Platform{amd}, false); err != nil {
 		t.Error(err)
 	}
 	if _, err := s.ResolveFor(t.Context(), "bee:1", &amd); !errdefs.IsNotFound(err) {
-		t.Errorf("one that is not here any more: %v", err)
+		t.Errorf("resolving a removed platform: %v, want not found", err)
 	}
 }

@@ -82,7 +82,7 @@ func TestPushPullDigest(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(mounted, "Mounted from team/web\n") {
-		t.Errorf("the second push said %s", mounted)
+		t.Errorf("output of the second push = %s, want Mounted from team/web", mounted)
 	}
 	d, err := to.Digest(t.Context(), reg+"/team/web:1", nil)
 	if err != nil {
@@ -101,11 +101,11 @@ func TestPushPullDigest(t *testing.T) {
 	first := pull(reg + "/team/web:1")
 	for _, want := range []string{"1|Pulling from team/web\n", "|Pulling fs layer\n", "|Pull complete\n", "|Digest: " + d.Descriptor.Digest.String(), "|Status: Downloaded newer image for " + reg + "/team/web:1\n"} {
 		if !strings.Contains(first, want) {
-			t.Errorf("pull said %q, not %q", first, want)
+			t.Errorf("pull output = %q, want it to contain %q", first, want)
 		}
 	}
 	if again := pull(reg + "/team/web:1"); !strings.Contains(again, "Status: Image is up to date for") || strings.Contains(again, "fs layer") {
-		t.Errorf("second pull said %q", again)
+		t.Errorf("output of the second pull = %q, want up to date and no layers", again)
 	}
 	img, err := to.Resolve(t.Context(), reg+"/team/web:1@"+d.Descriptor.Digest.String())
 	if err != nil || img.ID != id || img.RepoDigest != reg+"/team/web@"+d.Descriptor.Digest.String() {
@@ -156,7 +156,7 @@ func TestMirrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	if img, err := to.Resolve(t.Context(), "hive:1"); err != nil || img.ID != id || shown != "" {
-		t.Errorf("%+v %v, and a mirror was shown %q", img, err, shown)
+		t.Errorf("image = %+v, %v; the mirror received credentials %q, want none", img, err, shown)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestRegistryErrorsInDockersWords(t *testing.T) {
 		{"wrong password", host(locked.URL) + "/x", me("wrong"), "pull access denied for " + host(locked.URL) + "/x, repository does not exist or may require 'docker login': denied: requested access to the resource is denied"},
 		{"right password, no such image", host(locked.URL) + "/x", me("right"), "manifest for " + host(locked.URL) + "/x:latest not found: manifest unknown: manifest unknown"},
 		{"token without the scope", host(tokens.URL) + "/x:2", nil, "pull access denied for " + host(tokens.URL) + "/x, repository does not exist or may require 'docker login': denied: requested access to the resource is denied"},
-		{"nobody listens", closed.Addr().String() + "/x", nil, fmt.Sprintf("Get \"https://%s/v2/\": dial tcp %s: connect: connection refused", closed.Addr(), closed.Addr())},
+		{"connection refused", closed.Addr().String() + "/x", nil, fmt.Sprintf("Get \"https://%s/v2/\": dial tcp %s: connect: connection refused", closed.Addr(), closed.Addr())},
 		{"no such host", "registry.invalid/x", nil, "no such host"},
 		{"bad name", "a b", nil, "invalid reference format"},
 	} {

@@ -106,20 +106,20 @@ func TestTamperedLayersAreRejected(t *testing.T) {
 			b.layer.Store(&layer)
 			b.tamper.Store(&tamper)
 			if err := to.Pull(t.Context(), ref, nil, nil, nil); err == nil {
-				t.Fatal("it was taken")
+				t.Fatal("the tampered image was pulled")
 			}
 			if _, err := to.Resolve(t.Context(), ref); err == nil {
-				t.Error("something of it can be run")
+				t.Error("the tampered image can be resolved")
 			}
 			b.tamper.Store(nil)
 			if err := to.Pull(t.Context(), ref, nil, nil, nil); err != nil {
-				t.Fatal("then the truth: ", err)
+				t.Fatal("pull of the intact image: ", err)
 			}
 			if img, err := to.Resolve(t.Context(), ref); err != nil || img.ID != id {
 				t.Errorf("%+v %v", img, err)
 			}
 			if asked := *b.begun.Load(); name == "cut" && (asked == "" || strings.HasPrefix(asked, "bytes=0-")) {
-				t.Errorf("after a cut the layer was asked for from its beginning: %q", asked)
+				t.Errorf("the interrupted layer was requested from its start: %q", asked)
 			}
 		})
 	}

@@ -118,7 +118,7 @@ func TestAttachable(t *testing.T) {
 	reaches(t, "outside by the gateway network", both.NetNS, "tcp", outsideAddr+":80", hostAddr)
 	must(t, h.Disconnect(ctx, containerID("both"), "net1", false))
 	if gateway() != 2 || fake.holds() != 2 {
-		t.Errorf("%d containers in the gateway network, places held: %v", gateway(), fake.held)
+		t.Errorf("%d containers in the gateway network, attachments: %v; want 2 of each", gateway(), fake.held)
 	}
 	// A failed Join releases the attachment.
 	if _, err := h.Join(ctx, h.request("fails", map[string]string{"80/tcp": "bogus"}, "net1")); err == nil || !strings.Contains(err.Error(), "bogus") {
@@ -135,7 +135,7 @@ func TestAttachable(t *testing.T) {
 	h.cfg.Disconnect = func(ctx context.Context, id, network string) error { return h.Disconnect(ctx, id, network, true) }
 	must(t, h.LeaveSwarm(ctx))
 	if s := h.store.sandbox(containerID("plain")); len(s.Endpoints) > 0 || fake.holds() != 0 {
-		t.Errorf("after leaving the swarm a container is in %+v, places held: %v", s.Endpoints, fake.held)
+		t.Errorf("after leaving the swarm: endpoints %+v, attachments %v; want none", s.Endpoints, fake.held)
 	}
 	must(t, h.Leave(ctx, containerID("plain")))
 	fake.give("10.0.1.78")
@@ -146,8 +146,8 @@ func TestAttachable(t *testing.T) {
 	h.stop()
 	fake.away = false
 	h.start()
-	eventually(t, "the place is given back", func() bool { return fake.holds() == 0 })
-	eventually(t, "nothing is on record", func() bool {
+	eventually(t, "the attachment is released", func() bool { return fake.holds() == 0 })
+	eventually(t, "the record is empty", func() bool {
 		files, err := os.ReadDir(h.dir + "/state/places")
 		return err == nil && len(files) == 0
 	})

@@ -158,14 +158,14 @@ func TestPublishedToSomeClients(t *testing.T) {
 		join("ours", "8080", outsideAddr+"/32", "255.0.0.0/8")
 		join("theirs", "8081", "192.0.2.0/24")
 		join("sixth", "8082", "fd00::/8")
-		reaches(t, "a client that may", h.outside, proto, hostAddr+":8080", outsideAddr)
+		reaches(t, "an allowed client", h.outside, proto, hostAddr+":8080", outsideAddr)
 		reaches(t, "the host itself", h.ns, proto, "127.0.0.1:8081", "172.17.0.1")
-		blocked(t, "a client that may not", h.outside, proto, hostAddr+":8081")
-		blocked(t, "where none of IPv4 may", h.outside, proto, hostAddr+":8082")
-		blocked(t, "a neighbour that may not", neighbour.NetNS, proto, hostAddr+":8080")
+		blocked(t, "a client that is not allowed", h.outside, proto, hostAddr+":8081")
+		blocked(t, "a port that allows no IPv4 client", h.outside, proto, hostAddr+":8082")
+		blocked(t, "a neighbour that is not allowed", neighbour.NetNS, proto, hostAddr+":8080")
 		must(t, h.Leave(t.Context(), containerID("theirs"+proto)))
 		join("all", "8081")
-		reaches(t, "a port that is for all again", h.outside, proto, hostAddr+":8081", outsideAddr)
+		reaches(t, "a port that is open to all again", h.outside, proto, hostAddr+":8081", outsideAddr)
 	}
 }
 
@@ -196,6 +196,6 @@ func keepOpen(t *testing.T, ns, proto, to string) func() {
 				return
 			}
 		}
-		t.Errorf("%s %s: %v, want to be told that nobody listens", proto, to, err)
+		t.Errorf("%s %s: %v, want connection refused", proto, to, err)
 	}
 }

@@ -95,7 +95,7 @@ func TestDefaultBridgeChanges(t *testing.T) {
 	}
 	const routes = "cat /proc/sys/net/ipv4/conf/mine/route_localnet"
 	if got := h.in(routes); got != "1\n" {
-		t.Errorf("127.0.0.1 is routed to containers: %s", got)
+		t.Errorf("route_localnet = %s, want 1", got)
 	}
 	if got := strings.Join(h.linkNames(), " "); strings.Contains(got, "docker0") {
 		t.Errorf("interfaces: %s", got)
@@ -103,7 +103,7 @@ func TestDefaultBridgeChanges(t *testing.T) {
 	must(t, h.Leave(context.Background(), containerID("web")))
 	h.stop()
 	if got := h.in(routes); got != "0\n" {
-		t.Errorf("without the rule that keeps others out, an operator's bridge routes 127.0.0.1: %s", got)
+		t.Errorf("route_localnet of an operator's bridge without the protective rule = %s, want 0", got)
 	}
 	h.bridge = "none"
 	h.start()
@@ -132,7 +132,7 @@ func TestNamesOfBridges(t *testing.T) {
 	must(t, os.RemoveAll(h.dir+"/state"))
 	h.start()
 	if got := link(); got != "docker0" {
-		t.Errorf("after another daemon of ours: %s", got)
+		t.Errorf("bridge after another skep daemon ran = %s, want docker0", got)
 	}
 	h.stop()
 	must(t, os.RemoveAll(h.dir+"/state"))
@@ -281,9 +281,9 @@ func loopback(t *testing.T, h *testHost, sb *Sandbox) {
 	select {
 	case text := <-got:
 		if text != "to the bridge" {
-			t.Errorf("the host hears what a container sends %s", text)
+			t.Errorf("the host received a container's packet sent %s", text)
 		}
 	case <-time.After(longTimeout):
-		t.Error("the host hears nothing of a container")
+		t.Error("the host received no packet from the container")
 	}
 }

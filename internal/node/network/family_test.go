@@ -68,7 +68,7 @@ func TestBothFamilies(t *testing.T) {
 		t.Errorf("inspect: %+v", n)
 	}
 	if got := n.IPAM.Config[1].Subnet; !netip.MustParsePrefix("fd00::/8").Overlaps(got) || got.Bits() != 64 {
-		t.Errorf("a subnet of IPv6 that nobody named: %s", got)
+		t.Errorf("generated IPv6 subnet = %s, want a /64 in fd00::/8", got)
 	}
 	if got := strings.Join(addrsOf(t, a.NetNS, "b", dns.TypeA, dns.TypeAAAA), " "); got != fmt.Sprint(b.Endpoints[0].Addr.Addr(), " ", b.Endpoints[0].Addr6.Addr()) {
 		t.Errorf("b is found at %s", got)
@@ -144,8 +144,8 @@ func TestPublishedInBothFamilies(t *testing.T) {
 	few, err := h.Join(context.Background(), req)
 	must(t, err)
 	echo(t, few.NetNS, "tcp", 80)
-	reaches(t, "a client that may", h.outside, "tcp", "["+hostAddr6+"]:8080", outsideAddr6)
-	blocked(t, "a client whose link-local address may not", h.outside, "tcp", "["+h.linkLocal()+"%world]:8080")
+	reaches(t, "an allowed client", h.outside, "tcp", "["+hostAddr6+"]:8080", outsideAddr6)
+	blocked(t, "a client whose link-local address is not allowed", h.outside, "tcp", "["+h.linkLocal()+"%world]:8080")
 	must(t, h.Leave(context.Background(), req.ContainerID))
 	for _, name := range []string{"dual", "six"} {
 		must(t, h.Remove(context.Background(), name))
@@ -203,7 +203,7 @@ func TestPortsFollowNetworks(t *testing.T) {
 			t.Errorf("%+v: published at %s", step, got)
 		}
 	}
-	blocked(t, "without a way out again", h.outside, "tcp", hostAddr+":"+port)
+	blocked(t, "after losing external connectivity again", h.outside, "tcp", hostAddr+":"+port)
 }
 
 // A host keeps its routes from router advertisements when the daemon enables IPv6 forwarding.

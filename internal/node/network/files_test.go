@@ -26,10 +26,10 @@ func TestFilesWithoutASandbox(t *testing.T) {
 		hosts, err := os.ReadFile(req.Dir + "/hosts")
 		must(t, err)
 		if !strings.HasSuffix(string(hosts), "\n172.17.0.1\tgw\nfd00::1\tsix\n") {
-			t.Errorf("on the host %v: %s", onHost, hosts)
+			t.Errorf("host network %v: the extra hosts are missing from: %s", onHost, hosts)
 		}
 		if own := strings.HasPrefix(string(hosts), hostsHead); own == onHost {
-			t.Errorf("on the host %v: %s", onHost, hosts)
+			t.Errorf("host network %v: the hosts file has the wrong header: %s", onHost, hosts)
 		}
 		if resolv, err := os.ReadFile(req.Dir + "/resolv.conf"); err != nil || !strings.HasPrefix(string(resolv), "nameserver 10.1.1.1\n") {
 			t.Errorf("resolv.conf: %q, %v", resolv, err)
@@ -59,7 +59,7 @@ func TestHostsOnAFullDisk(t *testing.T) {
 		t.Errorf("written: %v", err)
 	}
 	if b, err := os.ReadFile(path); string(b) != text {
-		t.Errorf("it has %q left, %v", b, err)
+		t.Errorf("hosts file after the failed write = %q, %v; want it unchanged", b, err)
 	}
 }
 

@@ -98,7 +98,7 @@ func TestOtherFirewalls(t *testing.T) {
 	}
 	works("alone")
 	if got := both("$t -S FORWARD"); strings.Contains(got, "SKEP") {
-		t.Errorf("rules where nobody has any:\n%s", got)
+		t.Errorf("skep added rules although there is no other firewall:\n%s", got)
 	}
 
 	both(`$t -P FORWARD DROP; $t -A FORWARD -j REJECT`)
@@ -109,7 +109,7 @@ func TestOtherFirewalls(t *testing.T) {
 	works("after a flush")
 	both("$t -N DOCKER-USER; $t -A DOCKER-USER -p tcp --dport 80 -j DROP; $t -F FORWARD")
 	for i, host := range []string{hostAddr, hostAddr6} {
-		eventually(t, "an operator's rules for containers hold", func() bool {
+		eventually(t, "an operator's rules for containers take effect", func() bool {
 			return !answers(host) && strings.Contains(h.in([]string{"iptables", "ip6tables"}[i]+" -S SKEP-FORWARD || true"), "DOCKER-USER")
 		})
 	}
@@ -135,7 +135,7 @@ func TestOtherFirewalls(t *testing.T) {
 		h.in(`nft add table ` + family + ` own; nft add chain ` + family + ` own forward '{ type filter hook forward priority 0; policy drop; }'`)
 		w := h.warnings()
 		if len(w) != 1 || !strings.Contains(w[0], "policy drop of chain forward in table "+family+" own") {
-			t.Errorf("an operator's own table of %s drops: %q", family, w)
+			t.Errorf("warnings about an operator's %s table with policy drop = %q, want one", family, w)
 		}
 		h.in(`nft add rule ` + family + ` own forward ct state vmap { established : accept, related : accept, invalid : drop }
 			nft add rule ` + family + ` own forward iifname { "eth7", "dual0", "docker0" } accept

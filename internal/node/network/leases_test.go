@@ -33,13 +33,13 @@ func (h *testHost) wantAssigned(phone *plugintest.Addresses, want ...string) {
 	h.t.Helper()
 	slices.Sort(want)
 	if diff := cmp.Diff(want, phone.Given()); diff != "" {
-		h.t.Errorf("the plugin has given (-want +got):\n%s", diff)
+		h.t.Errorf("addresses assigned by the plugin (-want +got):\n%s", diff)
 	}
 }
 
 func (h *testHost) settled() {
 	h.t.Helper()
-	eventually(h.t, "all is given back", func() bool { return h.Manager.claims.Pending() == 0 })
+	eventually(h.t, "all claims are released", func() bool { return h.Manager.claims.Pending() == 0 })
 }
 
 // TestPluginsAddresses: a plugin assigns subnets, gateways and addresses of both families, and each is
@@ -123,7 +123,7 @@ func TestPluginGetsRequestedAddresses(t *testing.T) {
 	reaches(t, "the link", wished.NetNS, "tcp", "10.60.0.1:80", "10.60.0.9")
 	h.wantAssigned(phone, all...)
 	if mac := phone.For("10.60.0.9"); mac == "" || mac != wished.Endpoints[0].MAC {
-		t.Errorf("the plugin was told of %q, it is %q", mac, wished.Endpoints[0].MAC)
+		t.Errorf("the plugin received MAC %q, want %q", mac, wished.Endpoints[0].MAC)
 	}
 	for addr, want := range map[string]string{"10.60.0.7": `plugin "phone": 10.60.0.7 is somebody's`, "10.61.0.7": "no configured subnet contains IP address 10.61.0.7"} {
 		other := h.request("other", nil, "lan")
@@ -171,15 +171,15 @@ func TestPluginHangs(t *testing.T) {
 	cancel()
 	for range 2 {
 		if err := <-waits; err == nil {
-			t.Error("a plugin that says nothing has given something")
+			t.Error("a call to a hung plugin succeeded")
 		}
 	}
-	eventually(t, "the plugin hears that nobody waits any more", func() bool { return phone.Waiting() == 0 })
+	eventually(t, "the plugin's pending calls are cancelled", func() bool { return phone.Waiting() == 0 })
 	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")
 	phone.Hang(false)
 	again := h.join("a", nil, "far") // releases its old address first
 	if got := again.Endpoints[0].Addr.String(); got != "10.70.0.199/24" {
-		t.Errorf("it has %s now", got)
+		t.Errorf("address = %s, want 10.70.0.199/24", got)
 	}
 	h.settled()
 	h.wantAssigned(phone, "10.70.0.0/24", "10.70.0.200", "10.70.0.199")

@@ -148,7 +148,7 @@ func TestBridgeOptions(t *testing.T) {
 				t.Errorf("isolated: the host has %s", got)
 			}
 			if sb.Endpoints[0].Addr.Addr() != pool.First(sb.Endpoints[0].Addr) {
-				t.Errorf("isolated: nobody has the first address: %+v", sb.Endpoints[0])
+				t.Errorf("isolated: endpoint %+v, want the first address of the subnet", sb.Endpoints[0])
 			}
 		}},
 		{"inhibited", network.CreateRequest{Options: map[string]string{hostnet.OptInhibit: "true"}, IPAM: subnet("10.50.0.0/31")}, func(sb *Sandbox, link string) {
@@ -160,7 +160,7 @@ func TestBridgeOptions(t *testing.T) {
 			}
 		}},
 		{"from", network.CreateRequest{Options: map[string]string{hostnet.OptFrom4: "10.99.0.77"}}, func(sb *Sandbox, link string) {
-			reaches(t, "the address to go out under", sb.NetNS, "tcp", outsideAddr+":80", "10.99.0.77")
+			reaches(t, "outside with the configured SNAT address", sb.NetNS, "tcp", outsideAddr+":80", "10.99.0.77")
 		}},
 		{"named", network.CreateRequest{Options: map[string]string{hostnet.OptIfPrefix: "lan", hostnet.OptMTU: "1280"}}, func(sb *Sandbox, link string) {
 			if got := h.inAt(sb.NetNS, "ip link show lan0"); !strings.Contains(got, "mtu 1280") {
@@ -307,13 +307,13 @@ func TestTheDaemonsOwnSettings(t *testing.T) {
 
 	start(func(c *Config) {})
 	if n, err := h.Inspect(context.Background(), "bridge"); err != nil || n.EnableIPv6 || len(n.IPAM.Config) != 1 {
-		t.Errorf("IPv6 is to be gone: %+v, %v", n, err)
+		t.Errorf("default bridge = %+v, %v; want IPv6 disabled", n, err)
 	}
 	for want, tune := range map[string]func(*Config){
-		"invalid firewall mark": func(c *Config) { c.AcceptMark = "x" },
-		"an IPv6 address with":  func(c *Config) { c.IPv6, c.BIP6 = true, prefix("10.0.0.1/24") },
-		"an IPv6 range within":  func(c *Config) { c.IPv6, c.BIP6, c.FixedCIDR6 = true, prefix("fd54::9/64"), prefix("fd56::/64") },
-		"invalid address pool":  func(c *Config) { c.AddressPools = []pool.Pool{{Base: prefix("fd55::/48"), Size: 127}} },
+		"invalid firewall mark":   func(c *Config) { c.AcceptMark = "x" },
+		"IPv4 address as BIP6":    func(c *Config) { c.IPv6, c.BIP6 = true, prefix("10.0.0.1/24") },
+		"IPv6 range outside BIP6": func(c *Config) { c.IPv6, c.BIP6, c.FixedCIDR6 = true, prefix("fd54::9/64"), prefix("fd56::/64") },
+		"invalid address pool":    func(c *Config) { c.AddressPools = []pool.Pool{{Base: prefix("fd55::/48"), Size: 127}} },
 	} {
 		c := Config{Dir: t.TempDir(), ExecDir: t.TempDir()}
 		tune(&c)

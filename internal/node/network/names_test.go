@@ -201,7 +201,7 @@ func TestConnect(t *testing.T) {
 	must(t, os.Rename(req.Dir+"/hosts", req.Dir+"/kept"))
 	must(t, os.Mkdir(req.Dir+"/hosts", 0o755))
 	if err := h.Disconnect(ctx, req.ContainerID, "bridge", false); err == nil {
-		t.Error("disconnected without a file of hosts")
+		t.Error("Disconnect succeeded although the hosts file cannot be written")
 	}
 	must(t, os.Remove(req.Dir+"/hosts"))
 	must(t, os.Rename(req.Dir+"/kept", req.Dir+"/hosts"))

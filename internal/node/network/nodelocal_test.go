@@ -27,7 +27,7 @@ func TestNodeLocalNetworkFollowsItsTasks(t *testing.T) {
 	tell(&cluster.WantedNetwork{ID: "wide0123456789abcdefghijk", Name: "wide", Driver: hostnet.DriverMacvlan, ConfigFrom: "mine"})
 	req := h.request("a", nil, "wide")
 	if _, err := h.Join(ctx, req); err == nil || !strings.Contains(err.Error(), `configuration network "mine" does not exist`) {
-		t.Errorf("without what it is made of: %v", err)
+		t.Errorf("without its config-only network: got %v, want does not exist", err)
 	}
 	config := onLan("mine", "")
 	config.ConfigOnly = true
@@ -46,11 +46,11 @@ func TestNodeLocalNetworkFollowsItsTasks(t *testing.T) {
 	}
 	tell(nil)
 	if _, err := h.Inspect(ctx, "wide"); err != nil {
-		t.Errorf("it has a container: %v", err)
+		t.Errorf("Inspect while a container is attached: %v", err)
 	}
 	must(t, h.Leave(ctx, req.ContainerID))
 	if _, err := h.Inspect(ctx, "wide"); !errdefs.IsNotFound(err) {
-		t.Errorf("it is left: %v", err)
+		t.Errorf("Inspect after the last container left: %v, want not found", err)
 	}
 }
 
@@ -98,17 +98,17 @@ func TestPlainContainersInNodeLocalNetworks(t *testing.T) {
 			must(t, err)
 			own := sb.Endpoints[0]
 			if own.NetworkID != f.net.ID || own.Addr6.IsValid() != (from != "mine") || (own.Addr.Addr().As4()[1] == 70) != (from == "mine") {
-				t.Errorf("made of %s: %+v", from, own)
+				t.Errorf("config from %s: unexpected endpoint %+v", from, own)
 			}
-			reaches(t, "its gateway's other side", sb.NetNS, "tcp", outsideAddr+":80", hostAddr)
+			reaches(t, "outside through the gateway", sb.NetNS, "tcp", outsideAddr+":80", hostAddr)
 		}
 		must(t, h.Leave(ctx, containerID("a")))
 		if _, err := h.Inspect(ctx, "wide"); err != nil {
-			t.Errorf("it has a container: %v", err)
+			t.Errorf("Inspect while a container is attached: %v", err)
 		}
 		must(t, h.Leave(ctx, containerID("b")))
 		if _, err := h.Inspect(ctx, "wide"); !errdefs.IsNotFound(err) || len(f.held) > 0 {
-			t.Errorf("it is left: %v, %v", err, f.held)
+			t.Errorf("after the last container left: Inspect %v, attachments %v; want not found and none", err, f.held)
 		}
 	}
 	h.wantAssigned(phone)

@@ -27,7 +27,7 @@ func TestParsePorts(t *testing.T) {
 	}
 	for _, bad := range []string{"x", "70000", "10-", "9-8", "-1", "0-5"} {
 		if _, err := parsePorts(portsOf(t, map[string]string{"80/tcp": bad}), hostAddrs{}); err == nil {
-			t.Errorf("%q is taken for a port", bad)
+			t.Errorf("invalid port %q was accepted", bad)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestRestart(t *testing.T) {
 	}))
 
 	h.start()
-	reaches(t, "before the daemon knows what runs", h.outside, "tcp", hostAddr+":8080", outsideAddr)
+	reaches(t, "before the daemon has adopted its containers", h.outside, "tcp", hostAddr+":8080", outsideAddr)
 	must(t, h.Adopt(ctx, []string{containerID("kept")}))
 	after, err := h.Inspect(ctx, "front")
 	must(t, err)
@@ -102,12 +102,12 @@ func TestRestart(t *testing.T) {
 	for _, proto := range []string{"tcp", "udp"} {
 		reaches(t, "after the restart", h.outside, proto, hostAddr+":8080", outsideAddr)
 	}
-	blocked(t, "port of one that ended", h.outside, "tcp", hostAddr+":8081")
+	blocked(t, "port of a stopped container", h.outside, "tcp", hostAddr+":8081")
 	wantResolves(t, kept.NetNS, "kept", kept.Endpoints[0].Addr.Addr().String())
 	again, err := h.Join(ctx, h.request("kept", nil, "front"))
 	must(t, err)
 	if diff := cmp.Diff(kept.NetNS, again.NetNS); diff != "" {
-		t.Errorf("joined anew: %s", diff)
+		t.Errorf("the network namespace changed on a second Join: %s", diff)
 	}
 	taken := h.request("taker", map[string]string{"80/tcp": "8080"}, "front")
 	if _, err := h.Join(ctx, taken); err == nil || !strings.Contains(err.Error(), "port is already allocated") {
@@ -170,7 +170,7 @@ func TestClear(t *testing.T) {
 		return names
 	}
 	if all := tables(); !slices.Contains(all, firewall.Table) || !slices.Contains(h.linkNames(), dockerBridge) {
-		t.Errorf("a container went on with %v and %v", all, h.linkNames())
+		t.Errorf("rules or bridge missing while a container runs: tables %v, links %v", all, h.linkNames())
 	}
 	h.start()
 	must(t, h.Leave(ctx, containerID("goes-on")))

@@ -231,6 +231,6 @@ func TestSeveralSubnets(t *testing.T) {
 	wish := h.request("c2", nil, "many")
 	wish.Endpoints[0].Addr = netip.MustParseAddr("10.61.1.2")
 	if _, err := h.Join(context.Background(), wish); err == nil || !strings.Contains(err.Error(), "Address already in use") {
-		t.Errorf("an address that somebody has: %v", err)
+		t.Errorf("an address in use: got %v, want Address already in use", err)
 	}
 }

@@ -130,15 +130,15 @@ func TestSpoofedSources(t *testing.T) {
 			select {
 			case got := <-c.at:
 				if got != "as itself" {
-					t.Errorf("%s heard a container %s (%s)", c.what, got, hostnet.FamilyName(six))
+					t.Errorf("%s received a container's packet sent %s (%s)", c.what, got, hostnet.FamilyName(six))
 				}
 			case <-time.After(longTimeout):
-				t.Errorf("%s heard nothing of a container (%s)", c.what, hostnet.FamilyName(six))
+				t.Errorf("%s received no packet from the container (%s)", c.what, hostnet.FamilyName(six))
 			}
 		}
 		frame(t, free.NetNS, stranger, victim.Endpoints[0].addr(six).Addr(), mac, "trusted")
 		if got := <-near; got != "trusted" {
-			t.Errorf("a neighbour heard %q", got)
+			t.Errorf("a neighbour received %q", got)
 		}
 	}
 	h.arpClaim(bad, free, victim, near)
@@ -151,7 +151,7 @@ func TestSpoofedSources(t *testing.T) {
 	frame(t, bad.NetNS, netip.MustParseAddr("198.51.100.7"), victim.Endpoints[0].Addr.Addr(), mac, "as a stranger")
 	frame(t, bad.NetNS, bad.Endpoints[0].Addr.Addr(), victim.Endpoints[0].Addr.Addr(), mac, "as itself")
 	if got := <-near; got != "as itself" {
-		t.Errorf("after a restart of the daemon a neighbour heard a container %s", got)
+		t.Errorf("after a daemon restart a neighbour received a container's packet sent %s", got)
 	}
 }
 
@@ -197,9 +197,9 @@ func (h *testHost) arpClaim(bad, whose, victim *Sandbox, near <-chan string) {
 	}))
 	frame(t, bad.NetNS, bad.Endpoints[0].Addr.Addr(), asked, mac, "behind it")
 	if got := <-near; got != "behind it" {
-		t.Errorf("a neighbour heard %q", got)
+		t.Errorf("a neighbour received %q", got)
 	}
 	if got := h.inAt(victim.NetNS, fmt.Sprint("ip neigh show ", owner)); got != "" {
-		t.Errorf("a neighbour believes %s", got)
+		t.Errorf("a neighbour accepted the spoofed ARP entry %s", got)
 	}
 }

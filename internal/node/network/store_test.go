@@ -43,7 +43,7 @@ func TestRecordsOfEarlierReleases(t *testing.T) {
 		t.Errorf("port %+v, endpoint %+v", s.Ports[0], ep)
 	}
 	if got := st.lookup("n1", "WEB"); len(got) != 1 || got[0] != netip.MustParseAddr("10.70.0.9") {
-		t.Errorf("its name leads to %v", got)
+		t.Errorf("lookup of its name = %v, want 10.70.0.9", got)
 	}
 	if r := st.network("far"); r == nil || !r.Leased() || r.Subnet(false).Lease != "p1" || !r.ICC {
 		t.Errorf("network: %+v", r)

@@ -207,13 +207,13 @@ func TestChosenMAC(t *testing.T) {
 		for name, other := range map[string]*Sandbox{"on its host": near, "elsewhere": far} {
 			for _, six := range hostnet.Families {
 				to, from := chosen.Endpoints[0].addr(six), other.Endpoints[0].addr(six)
-				reaches(t, what+": it reaches who is "+name, chosen.NetNS, "tcp", within(from, 80), to.Addr().String())
+				reaches(t, what+": it reaches the container "+name, chosen.NetNS, "tcp", within(from, 80), to.Addr().String())
 				reaches(t, what+": it is reached from "+name, other.NetNS, "tcp", within(to, 80), from.Addr().String())
 			}
 		}
 	}
 	check("at first")
-	reaches(t, "by its address of the link", near.NetNS, "tcp", "169.254.9.10:80", "169.254.9.19")
+	reaches(t, "by its link-local address", near.NetNS, "tcp", "169.254.9.10:80", "169.254.9.19")
 	hosts[0].in("nft delete table netdev $(nft list tables | grep -o 'skep-face.*')")
 	_, err := hosts[0].firewall.Check()
 	must(t, err)

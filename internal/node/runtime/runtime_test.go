@@ -44,7 +44,7 @@ func TestHostRunc(t *testing.T) {
 		p, err := unpackFrom(fstest.MapFS{}, t.TempDir())
 		if !c.good {
 			if err == nil {
-				t.Errorf("runc %q is taken", version)
+				t.Errorf("runc %q is accepted", version)
 			}
 			continue
 		}
@@ -71,7 +71,7 @@ func TestMissingProgramsAreCopiesOfSelf(t *testing.T) {
 		t.Errorf("missing: %q, want %q", p.Missing, want)
 	}
 	if (p.Init != "") != (Self() != "") {
-		t.Errorf("the init is %q, and what could be it %q", p.Init, Self())
+		t.Errorf("Init = %q, Self = %q; want both set or both empty", p.Init, Self())
 	}
 	program, err := os.ReadFile(self)
 	if err != nil {
@@ -83,7 +83,7 @@ func TestMissingProgramsAreCopiesOfSelf(t *testing.T) {
 	}
 	logger := filepath.Join(filepath.Dir(p.Shim), LoggerFile)
 	if st, err := os.Stat(logger); err != nil || !os.SameFile(st, shim) {
-		t.Errorf("the logger is another copy: %v", err)
+		t.Errorf("the logger is not the same file as the shim: %v", err)
 	}
 	if got, err := os.ReadFile(p.Shim); err != nil || !bytes.Equal(got, program) {
 		t.Errorf("the shim has %d bytes of %d, %v", len(got), len(program), err)
@@ -92,7 +92,7 @@ func TestMissingProgramsAreCopiesOfSelf(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(p.Shim); err != nil || !os.SameFile(st, shim) {
-		t.Errorf("a whole program was replaced: %v", err)
+		t.Errorf("an intact program was replaced: %v", err)
 	}
 	if err := os.Truncate(p.Shim, 1000); err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestUnpackReplacesPartialFiles(t *testing.T) {
 	}
 	for path, version := range map[string]string{p.Runc: p.RuncVersion, p.Init: p.InitVersion} {
 		if got, err := versionOf(path); err != nil || got != version {
-			t.Errorf("%s says that it is %q (%v), and it is said to be %q", path, got, err, version)
+			t.Errorf("%s reports version %q (%v), want %q", path, got, err, version)
 		}
 	}
 	whole, err := os.ReadFile(p.Runc)
@@ -141,7 +141,7 @@ func TestUnpackReplacesPartialFiles(t *testing.T) {
 		t.Errorf("%d bytes of %d, %v", len(again), len(whole), err)
 	}
 	if st, err := os.Stat(p.Shim); err != nil || !os.SameFile(st, shim) {
-		t.Errorf("a whole program was replaced: %v", err)
+		t.Errorf("an intact program was replaced: %v", err)
 	}
 }
 

@@ -119,7 +119,7 @@ func TestMountsAreBalanced(t *testing.T) {
 			t.Fatal(err)
 		}
 		if again := h.mount("data", "c1"); again != path {
-			t.Errorf("it is at %s, and was at %s", again, path)
+			t.Errorf("second mount at %s, want %s", again, path)
 		}
 		if diff := cmp.Diff(want, p.Mounted("data")); diff != "" {
 			t.Error(diff)
@@ -310,7 +310,7 @@ func TestPluginHangs(t *testing.T) {
 		}
 	}
 	if len(lists) != 1 {
-		t.Errorf("it was asked %d times", len(lists))
+		t.Errorf("the plugin was called %d times, want 1", len(lists))
 	}
 }
 
@@ -331,7 +331,7 @@ func TestInvalidPluginResponses(t *testing.T) {
 	p.Calls()
 	h.unmount("data", "c1")
 	if calls := p.Calls(); calls != nil {
-		t.Errorf("what was never mounted is unmounted: %v", calls)
+		t.Errorf("plugin calls = %v, want no unmount of a volume that was never mounted", calls)
 	}
 	p.Answer(func(method string) (string, bool) {
 		return `{"Volumes": [null, {"Name": ""}, {"Name": "a\nb"}, {"Name": "` + strings.Repeat("x", 300) + `"}, {"Name": "ok", "CreatedAt": "yesterday"}]}`, method == "VolumeDriver.List"

@@ -155,13 +155,13 @@ func TestMisspeltLabelsAreRefusedOnNewVolumes(t *testing.T) {
 	s := newStore(t, t.TempDir(), nil)
 	req := volume.CreateRequest{Name: "vol", Labels: map[string]string{"skep.fence": "1m"}}
 	if _, err := s.Create(t.Context(), req); err == nil || !strings.Contains(err.Error(), "not of a volume") {
-		t.Errorf("a new one: %v", err)
+		t.Errorf("creating a new volume: got %v, want the label refused", err)
 	}
 	if _, err := s.Hold(t.Context(), req, ""); err != nil { // skips the check, as an earlier version did
 		t.Fatal(err)
 	}
 	if _, err := s.Create(t.Context(), req); err != nil {
-		t.Errorf("one that is there: %v", err)
+		t.Errorf("creating an existing volume: %v, want success", err)
 	}
 }
 
@@ -258,7 +258,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	if is, err := mountinfo.Mounted(paths[0]); err != nil || is {
-		t.Errorf("it stays mounted: %t %v", is, err)
+		t.Errorf("still mounted = %t, %v; want false", is, err)
 	}
 }
 

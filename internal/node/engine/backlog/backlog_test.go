@@ -37,7 +37,7 @@ func TestAllOutputArrivesInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got.Bytes(), want) {
-			t.Fatalf("seed %d: %d bytes of %d, or in another order", seed, got.Len(), len(want))
+			t.Fatalf("seed %d: got %d of %d bytes, or in the wrong order", seed, got.Len(), len(want))
 		}
 		if err := b.Close(); err != nil {
 			t.Error(err)
@@ -56,7 +56,7 @@ func TestAClientThatDoesNotReadIsDropped(t *testing.T) {
 		defer b.Close()
 		began := time.Now()
 		if _, err := b.Write(make([]byte, 1<<20)); err != nil || time.Since(began) > 0 {
-			t.Fatalf("what there is room for took %v: %v", time.Since(began), err)
+			t.Fatalf("a write that fits took %v: %v; want no wait", time.Since(began), err)
 		}
 		go func() { // a slow reader is not dropped
 			for range 5 {
@@ -94,7 +94,7 @@ func TestFinalOutputDoesNotBlock(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-wrote:
-			t.Fatalf("a full backlog took more: %v", err)
+			t.Fatalf("a write to a full backlog returned %v, want it to block", err)
 		default:
 		}
 		close(over)
@@ -104,7 +104,7 @@ func TestFinalOutputDoesNotBlock(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-wrote:
-			t.Fatalf("no bound after the end: %v", err)
+			t.Fatalf("a write over the final limit returned %v, want it to block", err)
 		default:
 		}
 		b.Close()

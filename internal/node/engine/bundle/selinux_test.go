@@ -15,6 +15,6 @@ func TestALabelIsForAllFilesOfAMount(t *testing.T) {
 	got := withLabel(disk, "system_u:object_r:container_file_t:s0:c1,c2")
 	want := []string{"lowerdir=/a", `context="system_u:object_r:container_file_t:s0:c1,c2"`}
 	if !reflect.DeepEqual(got[0].Options, want) || len(disk[0].Options) != 1 {
-		t.Errorf("%v, and the snapshotter's %v", got, disk)
+		t.Errorf("labelled mounts = %v, original = %v; want the label added to the copy only", got, disk)
 	}
 }

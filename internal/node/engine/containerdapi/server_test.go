@@ -64,7 +64,7 @@ func TestContainerdsClientFindsContainers(t *testing.T) {
 		t.Error("a container was deleted")
 	}
 	if _, err := client.Server(docker); err == nil {
-		t.Error("buildkitd would take this for a containerd to build with")
+		t.Error("Server succeeded, so buildkitd would mistake the socket for a full containerd")
 	}
 	stop()
 	if err := <-served; err != nil && !errors.Is(err, context.Canceled) {

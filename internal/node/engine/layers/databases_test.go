@@ -46,10 +46,10 @@ func TestDamagedDatabases(t *testing.T) {
 	for _, damage := range []string{metaFile, db} {
 		s = reopen(damage)
 		if !has(s) {
-			t.Errorf("after %s was cut off the snapshot is lost", damage)
+			t.Errorf("after %s was truncated the snapshot is lost", damage)
 		}
 		if err := s.ResumeGC(ctx, needed); err != nil || s.files.unsure() {
-			t.Errorf("all is there, and it is not believed: %v", err)
+			t.Errorf("ResumeGC with all snapshots present: %v; want success and trusted metadata", err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -69,6 +69,6 @@ func TestDamagedDatabases(t *testing.T) {
 	}
 	left, err := filepath.Glob(filepath.Join(cfg.Root, s.Snapshotter, "snapshots", "*", "fs"))
 	if err != nil || len(left) == 0 {
-		t.Errorf("what the snapshot held was removed: %v", err)
+		t.Errorf("the snapshot's files were removed: %v", err)
 	}
 }

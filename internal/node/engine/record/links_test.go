@@ -20,7 +20,7 @@ func TestLinks(t *testing.T) {
 	beside := Record{ID: strings.Repeat("b", 64), Name: "beside", HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode("container:" + db.ID)}, Config: &container.Config{}}
 	keep(t, s, beside)
 	if hc := (container.HostConfig{Links: []string{"beside"}}); s.ResolveLinks(&hc) != nil || !slices.Equal(hc.Links, []string{db.ID + ":beside"}) {
-		t.Errorf("to one in another's network: %q", hc.Links)
+		t.Errorf("link to a container that shares another's network: %q", hc.Links)
 	}
 	if got := s.ShownLinks(web); !slices.Equal(got, []string{"/db:/web/store"}) {
 		t.Errorf("shown as %q", got)
@@ -46,7 +46,7 @@ func TestLinks(t *testing.T) {
 	}
 	keep(t, s, loop)
 	if _, err := s.Find("loop/x"); err == nil {
-		t.Error("a link to itself leads somewhere")
+		t.Error("a link to itself was resolved, want an error")
 	}
 	later := container.HostConfig{NetworkMode: "front", Links: []string{"later:l", "a-name-that-is-long:x"}}
 	if err := s.ResolveLinks(&later); err != nil || !slices.Equal((Record{HostConfig: &later}).ShortLinks(), []string{"later:l", "a-name-that-is-long:x"}) {
@@ -54,7 +54,7 @@ func TestLinks(t *testing.T) {
 	}
 	web.Endpoints = []Endpoint{{Network: "bridge"}}
 	if err := s.CheckLinks(web); err == nil || err.Error() != "Cannot link to a non running container: /db AS /web/store" {
-		t.Errorf("to a stopped one: %v", err)
+		t.Errorf("link to a stopped container: %v, want a refusal", err)
 	}
 	for want, hc := range map[string]container.HostConfig{
 		"could not get container for nobody: No such container: nobody":                                               {NetworkMode: "bridge", Links: []string{"nobody:x"}},

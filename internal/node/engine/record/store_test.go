@@ -117,13 +117,13 @@ func TestCollectorsFindTheName(t *testing.T) {
 		t.Errorf("after a start its name is %q", got)
 	}
 	if OfDocker(dir) {
-		t.Error("it is taken for Docker's")
+		t.Error("skep's container directory is mistaken for Docker's")
 	}
 	if err := os.WriteFile(filepath.Join(dir, "config.v2.json"), []byte(`{"ID":"a","Driver":"overlay2"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if !OfDocker(dir) {
-		t.Error("Docker's is taken for ours")
+		t.Error("Docker's container directory is mistaken for skep's")
 	}
 }
 
@@ -170,7 +170,7 @@ func TestConcurrentUpdatesSaveTheNewest(t *testing.T) {
 	wg.Wait()
 	again, err := open(t, root).Find("a")
 	if err != nil || again.View().Restarts != 200 {
-		t.Errorf("on disk is the %d. of 200 changes, %v", again.View().Restarts, err)
+		t.Errorf("the record on disk has change %d, want 200: %v", again.View().Restarts, err)
 	}
 }
 
@@ -238,6 +238,6 @@ func TestFind(t *testing.T) {
 	s.Free("web", b.ID) // b does not own the name
 	s.Drop(a.ID)
 	if err := s.Reserve("web", b.ID); err != nil {
-		t.Errorf("the name of one that is gone: %v", err)
+		t.Errorf("reserving the name of a removed container: %v", err)
 	}
 }

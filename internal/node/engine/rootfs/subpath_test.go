@@ -37,7 +37,7 @@ func TestSubpathsStayInTheirVolume(t *testing.T) {
 				t.Errorf("%s: %s leads elsewhere: %v", kind, subpath, err)
 			}
 			if flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC == 0 {
-				t.Errorf("%s: %s: containers would inherit it", kind, subpath)
+				t.Errorf("%s: %s: the descriptor lacks FD_CLOEXEC, so containers would inherit it", kind, subpath)
 			}
 			if err := f.Close(); err != nil {
 				t.Error(err)

@@ -194,7 +194,7 @@ func TestFill(t *testing.T) {
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(volume, &st); err != nil || st.Uid != 70 || st.Gid != 71 || st.Mode&0o777 != 0o750 {
-		t.Errorf("the volume is %d:%d's with %o: %v", st.Uid, st.Gid, st.Mode, err)
+		t.Errorf("volume owner = %d:%d, mode %o, %v; want 70:71 and 750", st.Uid, st.Gid, st.Mode, err)
 	}
 	if got, err := os.ReadFile(volume + "/sub/g"); err != nil || string(got) != "data/sub/g" {
 		t.Errorf("%q %v", got, err)
@@ -212,10 +212,10 @@ func TestFill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := fill(small, "/big"); !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("too much for the volume: %v", err)
+		t.Errorf("fill of a volume that is too small: %v, want ENOSPC", err)
 	}
 	if left, err := os.ReadDir(small); err != nil || len(left) > 0 {
-		t.Errorf("it is left with %v %v", left, err)
+		t.Errorf("after the failed fill the volume has %v, %v; want it empty", left, err)
 	}
 }
 
@@ -305,6 +305,6 @@ func TestRelabel(t *testing.T) {
 		}
 	}
 	if n, err := unix.Lgetxattr(host+"/f", "security.selinux", nil); err == nil {
-		t.Errorf("a link on the way has led to the host: a label of %d bytes", n)
+		t.Errorf("Relabel followed a symlink to the host: a label of %d bytes", n)
 	}
 }

@@ -54,7 +54,7 @@ func open(t *testing.T, dir string, patience time.Duration) (*Pool, *Shim) {
 	t.Cleanup(p.Disconnect)
 	s, ok := p.Adopt("one")
 	if !ok {
-		t.Fatal("a shim that does not answer is taken for gone")
+		t.Fatal("an unresponsive shim is treated as gone")
 	}
 	return p, s
 }
@@ -83,14 +83,14 @@ func TestUnresponsiveShim(t *testing.T) {
 		}
 	}
 	if p.fullest() != s {
-		t.Error("it answers and is given nothing")
+		t.Error("the shim responds again, but is not chosen for new containers")
 	}
 	if err := server.Close(); err != nil {
 		t.Fatal(err)
 	}
 	<-s.Gone
 	if _, err := s.Tasks.Wait(t.Context(), &taskapi.WaitRequest{ID: "x"}); !errdefs.IsNotFound(err) || Unanswered(err) {
-		t.Errorf("asked once it is gone: %v", err)
+		t.Errorf("Wait after the shim has gone: %v, want not found", err)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestCancelledOpenRemovesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Open(ctx, Config{Dir: dir, Log: slog.New(slog.DiscardHandler)}); err == nil {
-		t.Error("it opened")
+		t.Error("Open with a cancelled context succeeded")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "one", "s")); err != nil {
 		t.Errorf("the shim's socket: %v", err)
@@ -158,7 +158,7 @@ func TestOldProgram(t *testing.T) {
 		}
 		s, ok := p.Adopt("one")
 		if !ok {
-			t.Fatal("it is not found")
+			t.Fatal("the running shim was not found")
 		}
 		s.unresponsive.Store(false) // as if it had answered
 		if got := p.fullest(); (got == nil) != old {

@@ -60,7 +60,7 @@ func TestBounds(t *testing.T) {
 	}
 	many := &container.HostConfig{ExtraHosts: strings.Split(strings.Repeat("h:1.2.3.4 ", maxAnswerHosts+1), " ")}
 	if err := validateBounds(&container.Config{}, many); err == nil {
-		t.Error("any number of hosts is taken")
+		t.Error("an unbounded number of extra hosts is accepted")
 	}
 }
 

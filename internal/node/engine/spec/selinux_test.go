@@ -20,17 +20,17 @@ func TestLabelOptions(t *testing.T) {
 		hc        container.HostConfig
 		want, err string
 	}{
-		"plain":            {},
-		"as it says":       {hc: container.HostConfig{SecurityOpt: []string{"label=type:web_t", "label:level:s0:c5"}}, want: "type:web_t level:s0:c5"},
-		"not":              {hc: container.HostConfig{SecurityOpt: []string{"label=disable"}}, want: "disable"},
-		"privileged":       {hc: container.HostConfig{Privileged: true}, want: "disable"},
-		"but as it says":   {hc: container.HostConfig{Privileged: true, SecurityOpt: []string{"label=type:spc_t"}}, want: "type:spc_t"},
-		"host's processes": {hc: container.HostConfig{PidMode: "host"}, want: "disable"},
-		"host's memory":    {hc: container.HostConfig{IpcMode: "host"}, want: "disable"},
-		"another's memory": {hc: container.HostConfig{IpcMode: "container:a"}, want: likeA},
-		"another's both":   {hc: container.HostConfig{IpcMode: "container:a", PidMode: "container:a"}, want: likeA},
-		"one without":      {hc: container.HostConfig{PidMode: "container:off"}},
-		"two others'":      {hc: container.HostConfig{IpcMode: "container:a", PidMode: "container:b"}, err: "--ipc and --pid containers SELinux labels aren't the same"},
+		"plain":                                  {},
+		"explicit label options":                 {hc: container.HostConfig{SecurityOpt: []string{"label=type:web_t", "label:level:s0:c5"}}, want: "type:web_t level:s0:c5"},
+		"not":                                    {hc: container.HostConfig{SecurityOpt: []string{"label=disable"}}, want: "disable"},
+		"privileged":                             {hc: container.HostConfig{Privileged: true}, want: "disable"},
+		"privileged with explicit label options": {hc: container.HostConfig{Privileged: true, SecurityOpt: []string{"label=type:spc_t"}}, want: "type:spc_t"},
+		"host's processes":                       {hc: container.HostConfig{PidMode: "host"}, want: "disable"},
+		"host's memory":                          {hc: container.HostConfig{IpcMode: "host"}, want: "disable"},
+		"another's memory":                       {hc: container.HostConfig{IpcMode: "container:a"}, want: likeA},
+		"another's both":                         {hc: container.HostConfig{IpcMode: "container:a", PidMode: "container:a"}, want: likeA},
+		"one without":                            {hc: container.HostConfig{PidMode: "container:off"}},
+		"two others'":                            {hc: container.HostConfig{IpcMode: "container:a", PidMode: "container:b"}, err: "--ipc and --pid containers SELinux labels aren't the same"},
 	} {
 		got, err := Daemon{}.LabelOptions(&c.hc, joined)
 		if strings.Join(got, " ") != c.want || (err == nil) != (c.err == "") || err != nil && err.Error() != c.err {

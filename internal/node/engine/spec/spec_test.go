@@ -84,7 +84,7 @@ func TestSmallHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	if *p.OOMScoreAdj != 5 || len(p.Capabilities.Bounding) > 0 || p.Rlimits[0].Hard >= 1<<41 || p.Rlimits[0].Soft > p.Rlimits[0].Hard {
-		t.Errorf("it gets %+v", p)
+		t.Errorf("process spec = %+v, want it clamped to the host's limits", p)
 	}
 	if len(notices) != 3 {
 		t.Errorf("notices: %q", notices)

@@ -116,7 +116,7 @@ func TestResponsesAreValidated(t *testing.T) {
 			t.Errorf("%.50s: %v", c.answer, err)
 		}
 		if known := len(r.Names(plugins.Volume)) == 1; known != c.responded {
-			t.Errorf("%.50s: it counts as a plugin: %t", c.answer, known)
+			t.Errorf("%.50s: listed as a plugin = %t, want the opposite", c.answer, known)
 		}
 	}
 }
@@ -143,14 +143,14 @@ func TestUnresponsivePluginIsAwaitedOnce(t *testing.T) {
 		r.Names(plugins.Volume)
 	}
 	if len(asked) != 1 {
-		t.Errorf("it was asked %d times", len(asked))
+		t.Errorf("the plugin was called %d times, want 1", len(asked))
 	}
 	close(hold)
 	if _, err := r.Get(t.Context(), "p", plugins.Volume); err != nil {
 		t.Error(err)
 	}
 	if got := r.Names(plugins.Volume); len(got) != 1 {
-		t.Errorf("it answers: %v", got)
+		t.Errorf("plugins after it responds = %v, want one", got)
 	}
 }
 

@@ -39,7 +39,7 @@ func FuzzResolvConf(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		host := parseResolvConf(data)
 		if again := parseResolvConf(host.Text()); !reflect.DeepEqual(again, host) {
-			t.Errorf("a container would be told %+v of %+v", again, host)
+			t.Errorf("resolv.conf after a round trip = %+v, want %+v", again, host)
 		}
 	})
 }

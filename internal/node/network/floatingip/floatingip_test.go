@@ -83,7 +83,7 @@ func TestFollow(t *testing.T) {
 	check(t, a.Reconcile(floats, netip.Addr{}, 0))
 	for _, f := range floats {
 		if !a.has(t, f) {
-			t.Errorf("the host has not got %s", f)
+			t.Errorf("the host does not have %s", f)
 		}
 		for end := time.Now().Add(20 * time.Second); ; runtime.Gosched() {
 			check(t, a.Reconcile(floats, netip.Addr{}, 0)) // each lease renewal announces it again
@@ -99,7 +99,7 @@ func TestFollow(t *testing.T) {
 				break
 			}
 			if time.Now().After(end) {
-				t.Fatalf("the neighbour sends to %s by %s", f, mac)
+				t.Fatalf("the neighbour still resolves %s to %s", f, mac)
 			}
 		}
 	}
@@ -108,11 +108,11 @@ func TestFollow(t *testing.T) {
 	next := New(a.links, a.ns, a.log) // a restarted daemon
 	check(t, next.Reconcile([]netip.Prefix{floats[1], own}, netip.Addr{}, 0))
 	if a.has(t, floats[0]) || !a.has(t, floats[1]) {
-		t.Error("a daemon that starts anew does not go on from what there is")
+		t.Error("a restarted daemon does not reconcile the existing addresses")
 	}
 	check(t, next.Reconcile(nil, netip.Addr{}, 0))
 	if a.has(t, floats[1]) || !a.has(t, own) {
-		t.Error("what is not to be held stays, or the host's own goes")
+		t.Error("an unassigned floating IP was kept, or the host's own address was removed")
 	}
 }
 
@@ -127,7 +127,7 @@ func TestAddressIsKeptWithoutManagers(t *testing.T) {
 		due()
 		check(t, a.Reconcile(floats, netip.Addr{}, time.Second))
 		if !a.has(t, f) {
-			t.Fatalf("%s is gone though nobody else has it", f)
+			t.Fatalf("%s was released although no other host has it", f)
 		}
 		check(t, b.Reconcile(floats, netip.Addr{}, 0))
 		due()
@@ -140,16 +140,16 @@ func TestAddressIsKeptWithoutManagers(t *testing.T) {
 		a.Reset()
 		check(t, a.Reconcile(floats, netip.Addr{}, 0))
 		if !a.has(t, f) {
-			t.Errorf("%s is not taken again when a manager says so", f)
+			t.Errorf("%s is not acquired again when a manager assigns it", f)
 		}
 		a.yielded[f.Addr()] = true
 		check(t, a.Reconcile(nil, netip.Addr{}, 0))
 		check(t, a.Reconcile(floats, netip.Addr{}, 0))
 		if !a.has(t, f) {
-			t.Errorf("%s, which others had meanwhile, is not taken when it is this host's again", f)
+			t.Errorf("%s is not acquired again after another host held it", f)
 		}
 		if check(t, a.Reconcile(floats, netip.Addr{}, 2*MaxDisconnected)); a.has(t, f) {
-			t.Errorf("%s is held for ever without a manager", f)
+			t.Errorf("%s is still held after MaxDisconnected without a manager", f)
 		}
 		check(t, b.Reconcile(nil, netip.Addr{}, 0))
 	}

@@ -58,11 +58,11 @@ func TestPlan(t *testing.T) {
 				}
 				said++
 				if s.dst == b.Addr && heard[s] != by {
-					t.Errorf("with generations %v, %v: %v is not heard", ids(keys[0]), ids(keys[1]), s)
+					t.Errorf("with key generations %v, %v: the receiver has no matching state for %v", ids(keys[0]), ids(keys[1]), s)
 				}
 				for _, other := range others {
 					if s.dst == b.Addr && other == by {
-						t.Errorf("%v is another's as well", s)
+						t.Errorf("%v shares its key with another host", s)
 					}
 				}
 			}
@@ -90,11 +90,11 @@ func TestKeysAreNeverReused(t *testing.T) {
 	for _, h := range []host{a, booted, moved} {
 		for s, by := range h.plan(t, generations(1, 2, 3), b) {
 			if was, again := seen[by]; again {
-				t.Errorf("%v and %v have one key", was, s)
+				t.Errorf("%v and %v share a key", was, s)
 			}
 			seen[by] = s
 			if s.spi < 256 {
-				t.Errorf("%v has a reserved number", s)
+				t.Errorf("%v has a reserved SPI", s)
 			}
 		}
 	}

@@ -80,6 +80,6 @@ func TestInterfacesComeAndGo(t *testing.T) {
 		t.Error(err)
 	}
 	if !interrupted {
-		t.Error("no list was interrupted: the test shows nothing")
+		t.Error("no dump was interrupted, so the test checked nothing")
 	}
 }

@@ -43,7 +43,7 @@ func TestDo(t *testing.T) {
 		}
 	}()
 	if !Exists(path) || Exists(filepath.Dir(path)) || Exists(path+"x") {
-		t.Errorf("a namespace: %v, its folder: %v, nothing: %v", Exists(path), Exists(filepath.Dir(path)), Exists(path+"x"))
+		t.Errorf("Exists: namespace %v, its directory %v, missing path %v; want true, false, false", Exists(path), Exists(filepath.Dir(path)), Exists(path+"x"))
 	}
 	home, inner := currentNS(t), ""
 	wrong := errors.New("what f returns")
@@ -57,10 +57,10 @@ func TestDo(t *testing.T) {
 	// A function that calls runtime.Goexit, as t.Fatal does, and a path that is not a namespace.
 	_ = DoAt(path, func(netns.NsHandle) error { runtime.Goexit(); return nil })
 	if err := DoAt(os.DevNull, func(netns.NsHandle) error { t.Error("called"); return nil }); err == nil {
-		t.Error("entered a device")
+		t.Error("DoAt accepted a device file as a namespace")
 	}
 	if currentNS(t) != home {
-		t.Errorf("%s is not home", currentNS(t))
+		t.Errorf("the thread is in namespace %s, want the original one", currentNS(t))
 	}
 }
 
@@ -78,7 +78,7 @@ func TestSet(t *testing.T) {
 			t.Errorf("changed: %v", got)
 		}
 		if b, err := os.ReadFile("/proc/sys/" + key); string(b) != "33\n" {
-			t.Errorf("it is %q, %v", b, err)
+			t.Errorf("sysctl = %q, %v; want 33", b, err)
 		}
 		if _, err := Set(key, "many"); !errors.Is(err, unix.EINVAL) {
 			t.Errorf("not a number: %v", err)
@@ -89,7 +89,7 @@ func TestSet(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, _ := os.ReadFile("/proc/sys/" + key); string(b) == "33\n" {
-		t.Error("our own was changed")
+		t.Error("the sysctl changed in the test's own namespace")
 	}
 }
 
@@ -103,7 +103,7 @@ func TestPool(t *testing.T) {
 	full := func() {
 		for end := time.Now().Add(10 * time.Second); p.short(); runtime.Gosched() {
 			if time.Now().After(end) {
-				t.Fatal("the pool stays short")
+				t.Fatal("the pool was not refilled")
 			}
 		}
 	}
@@ -125,17 +125,17 @@ func TestPool(t *testing.T) {
 		return len(files)
 	}
 	if n := left(); n != 1 {
-		t.Errorf("%d left by the pool; want the one that is ours", n)
+		t.Errorf("%d namespaces left by the pool; want only the one in use", n)
 	}
 	// Leftovers of an earlier process are removed, but namespaces in use are kept.
 	if _, err := Make(dir); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.Sweep(nil); err != nil || left() != 2 {
-		t.Errorf("%d left (%v): a pool sweeps its own away", left(), err)
+		t.Errorf("%d namespaces left (%v); want 2: Sweep must keep the pool's own", left(), err)
 	}
 	if err := NewPool(dir, 2, hostinfo.Users{}).Sweep(map[string]bool{mine: true}); err != nil || left() != 1 || !Exists(mine) {
-		t.Errorf("%d left by the sweep (%v); want the one that is ours", left(), err)
+		t.Errorf("%d namespaces left by the sweep (%v); want only the one in use", left(), err)
 	}
 	if err := Remove(mine); err != nil {
 		t.Error(err)

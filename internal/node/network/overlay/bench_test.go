@@ -216,7 +216,7 @@ func BenchmarkServices(b *testing.B) {
 		if err := l.hosts[i+1].Apply(context.Background(), true, items); err != nil {
 			b.Fatal(err)
 		}
-		b.Logf("%d services: told in %v", services, time.Since(start))
+		b.Logf("%d services: applied in %v", services, time.Since(start))
 	}
 	for net, addr := range map[string]string{"crowd": "10.32.10.1", "ingress": "10.0.10.1"} {
 		ns, gw := l.hosts[2].container(net)

@@ -77,7 +77,7 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 		l.serve(ns, fmt.Sprint("t", i+1), ":80")
 	}
 	if weak := l.hosts[1].cfg.Health.Details(health.WeakEncryption)["encrypted networks"]; (esp < 3) != strings.Contains(weak, p.data(3).String()) {
-		t.Errorf("%d hosts have IPsec, and info warns of the ways to %q", esp, weak)
+		t.Errorf("%d hosts have IPsec, but info warns about the paths to %q", esp, weak)
 	}
 	t.Run("between tasks", func(t *testing.T) { testIPv6Reach(t, l) })
 	t.Run("virtual address", func(t *testing.T) { testIPv6VIP(t, l) })
@@ -95,13 +95,13 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 			much(t)
 		}
 	})
-	t.Run("a daemon starts anew", func(t *testing.T) {
+	t.Run("daemon restart", func(t *testing.T) {
 		h := l.hosts[1]
 		h.restart()
 		if esp == 0 {
 			h.withoutESP()
 		} else if !bytes.Equal(h.ESP(), p.esp[1]) {
-			t.Error("it has another key, with the kernel's states as they were")
+			t.Error("the ESP key changed although the kernel's states were kept")
 		}
 		l.assign(p)
 		much(t)
@@ -122,7 +122,7 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 		t.Fatal(err)
 	}
 	if wire().clear == 0 { // a reply may quote it, so the count can exceed 1
-		t.Error("a packet that can be read was not seen")
+		t.Error("the capture missed a plaintext packet")
 	}
 	t.Run("in clear", func(t *testing.T) { testPlaintextIsDropped(t, l, p.six) })
 }

@@ -53,7 +53,7 @@ func TestDualStack(t *testing.T) {
 			t.Run("between tasks", func(t *testing.T) { testIPv6Reach(t, l) })
 			t.Run("virtual address", func(t *testing.T) { testIPv6VIP(t, l) })
 			t.Run("names", func(t *testing.T) { testIPv6Names(t, l) })
-			t.Run("a daemon starts anew", func(t *testing.T) {
+			t.Run("daemon restart", func(t *testing.T) {
 				before := l.ip("skov-h1", "-6 neigh show dev skx-001001")
 				l.hosts[1].restart()
 				l.assign(p)
@@ -227,7 +227,7 @@ func testIPv6Mesh(t *testing.T, encrypted bool) {
 			t.Errorf("from a source of the service: %q, %v", got, err)
 		}
 		if got, _ := l.ask("skov-cl1", "tcp", "["+at+"%eth0]:8080"); got != "" {
-			t.Errorf("past the sources of the service: %q", got)
+			t.Errorf("a client outside the allowed sources got %q", got)
 		}
 		l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	})
@@ -236,14 +236,14 @@ func testIPv6Mesh(t *testing.T, encrypted bool) {
 			t.Errorf("%q, %v", got, err)
 		}
 	})
-	t.Run("a program that knows IPv4 alone", func(t *testing.T) {
+	t.Run("IPv4-only server", func(t *testing.T) {
 		for _, via := range []string{"[fd99::1]:8082", "[fd99::3]:8082"} {
 			if got, err := l.ask("skov-cl2", "tcp", via); got != "o1 10.0.9.11" || err != nil {
 				t.Errorf("%s: %q, %v", via, got, err)
 			}
 		}
 		if got, err := l.ask("skov-cl2", "tcp", "[fd99::3]:8083"); !errors.Is(err, unix.ECONNRESET) {
-			t.Errorf("where nobody listens: %q, %v", got, err)
+			t.Errorf("a port without a listener: %q, %v; want a connection reset", got, err)
 		}
 	})
 	t.Run("no way out", func(t *testing.T) { // only replies may leave
@@ -251,7 +251,7 @@ func testIPv6Mesh(t *testing.T, encrypted bool) {
 			t.Errorf("%q, %v", got, err)
 		}
 	})
-	t.Run("a daemon starts anew", func(t *testing.T) {
+	t.Run("daemon restart", func(t *testing.T) {
 		c := l.connect("skov-cl2", "[fd99::1]:8080")
 		defer c.Close()
 		for _, h := range l.hosts[1:] {

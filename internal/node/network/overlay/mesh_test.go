@@ -87,7 +87,7 @@ func TestMesh(t *testing.T) {
 	t.Run("strict reverse path filter", func(t *testing.T) { testStrictRPFilter(t, l) })
 	t.Run("large without ICMP", func(t *testing.T) { testLargeWithoutICMP(t, l) })
 	t.Run("narrow path to the client", func(t *testing.T) { testClientPathMTU(t, l) })
-	t.Run("nobody listens", func(t *testing.T) { testNotListening(t, l) })
+	t.Run("no listener", func(t *testing.T) { testNotListening(t, l) })
 	t.Run("from another bridge", func(t *testing.T) { testLocalBridge(t, l) })
 	t.Run("unpublished", func(t *testing.T) { testUnpublished(t, l) })
 	t.Run("no back end", func(t *testing.T) { testMeshRefused(t, l) })
@@ -197,7 +197,7 @@ func testClientPathMTU(t *testing.T, l *lab) {
 	testBulk(t, l)
 	l.ip("skov-u", "route del 192.0.2.10/32 dev uc2")
 	if out := l.ip("skov-c2", "route get 192.0.2.10"); !strings.Contains(out, "mtu 1300") {
-		t.Errorf("the task did not need to learn of it: %s", out)
+		t.Errorf("the task did not learn the path MTU of 1300: %s", out)
 	}
 	l.ip("skov-c2", "route flush cache")
 }
@@ -357,7 +357,7 @@ func testUnderLoad(t *testing.T, l *lab, p *plan) {
 	load.Wait()
 	for i, n := range asked {
 		if n == 0 {
-			t.Errorf("%s: nothing was asked", kinds[i])
+			t.Errorf("%s: no requests were sent", kinds[i])
 		}
 	}
 	l.assign(p)

@@ -59,7 +59,7 @@ func TestIncrements(t *testing.T) {
 		for _, e := range view.endpoints {
 			for _, g := range view.gone {
 				if e.Addr == g {
-					t.Fatalf("seed %d: %s is here and counts as gone", seed, g)
+					t.Fatalf("seed %d: %s is both present and listed as gone", seed, g)
 				}
 			}
 		}

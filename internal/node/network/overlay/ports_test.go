@@ -31,11 +31,11 @@ func TestRelayKeepsToSources(t *testing.T) {
 		}
 		h.published.Store(&map[hostport.Key]publication{p: {target: &target{svc: s}}})
 		if _, ok := leads(p, netip.MustParseAddr(c.client)); ok != c.want {
-			t.Errorf("sources %q: %s is led on: %t", c.sources, c.client, ok)
+			t.Errorf("sources %q: %s forwarded = %t, want the opposite", c.sources, c.client, ok)
 		}
 	}
 	h.published.Store(&map[hostport.Key]publication{})
 	if _, ok := leads(p, netip.IPv6Loopback()); ok {
-		t.Error("a port that is published no more leads on")
+		t.Error("an unpublished port is still forwarded")
 	}
 }

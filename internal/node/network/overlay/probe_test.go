@@ -60,13 +60,13 @@ func TestProbe(t *testing.T) {
 			t.Errorf("%s:\n%s\nwant\n%s", what, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
-	same("all is well",
+	same("healthy network",
 		"1-2 app [200 1404] false", "1-2 ingress [200 1450] true", "1-3 app [200 1404] false", "1-3 ingress [200 1450] true",
 		"2-1 app [200 1404] false", "2-1 ingress [200 1450] true", "2-3 app [200 1404] false", "2-3 ingress [200 1450] true",
 		"3-1 app [200 1404] false", "3-1 ingress [200 1450] true", "3-2 app [200 1404] false", "3-2 ingress [200 1450] true")
 	l.nft("skov-h2", "table ip cut {\n chain in {\n type filter hook input priority 0\n ip saddr 10.99.0.1 udp dport 4789 drop\n ip saddr 10.99.0.3 tcp dport 7946 drop\n }\n}\n")
 	l.ip("skov-u", "link set u3 mtu 1400")
-	same("one way cut, and a narrow one",
+	same("one path blocked, one with a small MTU",
 		"1-2 app [200 1404] false", "1-3 app [200] false", "1-3 ingress [200] true",
 		"2-1 app [200 1404] false", "2-1 ingress [200 1450] true", "2-3 app [200] false", "2-3 ingress [200] true",
 		"3-1 app [200] false", "3-1 ingress [200] true", "3-2 app [200] false", "3-2 ingress [200] true")
@@ -74,7 +74,7 @@ func TestProbe(t *testing.T) {
 		t.Errorf("no answer by TCP: %v from 3, %v from 1", found[3].Unreachable, found[1].Unreachable)
 	}
 	if _, err := l.hosts[1].Probe(t.Context(), cluster.Probe{To: make([]cluster.ProbeTarget, cluster.MaxProbed+1)}); err == nil {
-		t.Error("a node sends to whomever it is told")
+		t.Error("Probe accepted more than MaxProbed targets")
 	}
 }
 
@@ -84,7 +84,7 @@ func TestAskServices(t *testing.T) {
 	startApp(l)
 	asked := func() string { return fmt.Sprintf("%+v", probeServices(t.Context(), l.hosts[2].serviceProbes())) }
 	if got := asked(); !strings.Contains(got, "Service:web") || !strings.Contains(got, "127.0.0.11:53") || !strings.HasSuffix(got, "Address:}]") {
-		t.Errorf("nobody answers names here, and the address answers; found %s", got)
+		t.Errorf("findings = %s, want a DNS failure and a reachable address", got)
 	}
 	for i := 1; i <= 3; i++ {
 		l.write(fmt.Sprint("skov-c", i), "/proc/sys/net/ipv4/icmp_echo_ignore_all", "1")

@@ -57,7 +57,7 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 	answers("cl2", "10.99.0.2:8080", "")
 	answers("h1", "127.0.0.1:8080", "")
 	if _, err := l.ask("skov-cl1", "tcp", "[fd99::2]:8080"); !errors.Is(err, unix.ECONNREFUSED) {
-		t.Errorf("by IPv6, past the sources: %v", err) // a relay would hide the client's address
+		t.Errorf("IPv6 client outside the allowed sources: %v, want connection refused", err) // a relay would hide the client's address
 	}
 	l.change(cluster.Item{Kind: cluster.ItemGuarded, ID: "ingress/web"}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web", Service: &p.services[0]})
 	answers("cl2", "10.99.0.2:8080", "192.0.2.10")
@@ -114,7 +114,7 @@ func testShared(t *testing.T, l *lab, p *plan) {
 	}
 	for _, kind := range []string{"tcp", "udp"} {
 		if by := seen("skov-c1", kind, 200); by["t3"] < 10 || by["t3"] > 80 || by["t1"] < 40 || by["t2"] < 40 { // expected: 40 and 80, within five standard deviations
-			t.Errorf("%s: of 200 went %v; 20 in 100 are t3's", kind, by)
+			t.Errorf("%s: 200 requests were distributed as %v, want about a fifth on t3", kind, by)
 		}
 	}
 	web.BySource = true

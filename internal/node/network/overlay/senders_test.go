@@ -102,7 +102,7 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 		l.inject(l.hosts[3].ns, host(3), p, 2, "host 3")
 	})...)
 	if len(got) > 0 {
-		t.Errorf("the network takes packets from %q", got)
+		t.Errorf("the network accepts packets from %q", got)
 	}
 
 	if rules := l.nft(l.hosts[1].ns, "list table ip skep-vxlan"); !strings.Contains(rules, host(2)) { // operators read them
@@ -115,7 +115,7 @@ func testSenders(t *testing.T, l *lab, p *plan) {
 		l.inject(l.hosts[2].ns, host(2), p, 1, "host 2")
 	})
 	if len(got) > 0 {
-		t.Errorf("the network takes packets from %q", got)
+		t.Errorf("the network accepts packets from %q", got)
 	}
 	l.assign(p)
 	if got := l.received(1, "host 3", func() { l.inject(l.hosts[3].ns, host(3), p, 1, "host 3") }); len(got) > 0 {

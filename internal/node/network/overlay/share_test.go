@@ -195,8 +195,8 @@ func TestSharedNamespace(t *testing.T) {
 			if taken := other.cfg.Health.Details(health.PortTaken); len(taken) != 1 || taken["8080/tcp"] == "" {
 				t.Errorf("ports that the second swarm's node does not serve: %v", taken)
 			}
-			t.Run("VXLAN packets of strangers", func(t *testing.T) { testForeignSenders(t, one, guest) })
-			t.Run("the daemons start anew", func(t *testing.T) {
+			t.Run("VXLAN packets from non-members", func(t *testing.T) { testForeignSenders(t, one, guest) })
+			t.Run("daemon restart", func(t *testing.T) {
 				before := l.links("skov-h1")
 				for _, h := range []*host{other, guest, l.hosts[1]} {
 					h.restart()
@@ -264,7 +264,7 @@ func testForeignSenders(t *testing.T, s *testSwarm, node *host) {
 		inject("skov-h2", "host 2")
 	})
 	if len(got) > 0 {
-		t.Errorf("the network takes packets from %q", got)
+		t.Errorf("the network accepts packets from %q", got)
 	}
 }
 
@@ -276,7 +276,7 @@ func testSameSubnet(t *testing.T, l *lab) {
 	three.start()
 	three.reach(t)
 	if got := late.cfg.Health.Details(health.DataPath)["published ports of services"]; !strings.Contains(got, "10.0.9.0/24") {
-		t.Errorf("the node says %q", got)
+		t.Errorf("health details = %q, want the conflicting subnet", got)
 	}
 	if got, err := l.ask("skov-cl1", "tcp", "10.99.0.1:8080"); err != nil || !strings.HasPrefix(got, "one") {
 		t.Errorf("the first swarm's port: %q, %v", got, err)

@@ -27,7 +27,7 @@ func TestSpread(t *testing.T) {
 		new += by[a]
 	}
 	if part := float64(new) / float64(len(slots)); part < 0.09 || part > 0.11 || len(by) != 12 {
-		t.Errorf("the canary has %.3f of %v", part, by)
+		t.Errorf("the canary's share is %.3f, want about 0.1: %v", part, by)
 	}
 	for _, n := range []int{2, 20, 300} {
 		all := tasks(1, n)
@@ -39,7 +39,7 @@ func TestSpread(t *testing.T) {
 			}
 		}
 		if most := len(before) / 4; moved > most {
-			t.Errorf("of %d tasks one goes, and %d of %d slots of others change hands", n, moved, len(before))
+			t.Errorf("removing one of %d tasks moved %d of %d other slots, want at most a quarter", n, moved, len(before))
 		}
 	}
 	if by := count(spread([]part{{100, tasks(1, 5000)}})); len(by) != 5000 {

@@ -16,11 +16,11 @@ func TestFrame(t *testing.T) {
 			}
 			if b[0] = 0; p.Offload {
 				if _, ok := read(b); ok {
-					t.Error("a packet passes whose checksum nobody made")
+					t.Error("a packet without a valid checksum is accepted")
 				}
 			}
 			if _, ok := read(b[:len(b)-1]); ok {
-				t.Errorf("%+v passes without its end", p)
+				t.Errorf("truncated packet %+v is accepted", p)
 			}
 			if b[offloads+ethernet+ip+udp]++; !encrypted {
 				if _, ok := read(b); ok {
@@ -30,7 +30,7 @@ func TestFrame(t *testing.T) {
 		}
 	}
 	if Fits("a b") || Fits(string(make([]byte, MinSize))) || !Fits("m5x1qk0u9y2vq1z3q6c7w8e9r", "m5x1qk0u9y2vq1z3q6c7w8e9r") {
-		t.Error("what fits is not what fits")
+		t.Error("Fits accepts an invalid name or rejects valid ones")
 	}
 }
 

@@ -23,7 +23,7 @@ func TestSocketsAreRedirected(t *testing.T) {
 	}
 	b, err := New(root)
 	if err != nil {
-		t.Skip("NOT TESTED: this kernel does not let sockets be led:", err)
+		t.Skip("NOT TESTED: this kernel cannot redirect sockets:", err)
 	}
 	defer b.Close()
 	cookie, err := Cookie(ns)
@@ -60,7 +60,7 @@ func TestSocketsAreRedirected(t *testing.T) {
 					return "none"
 				}
 				if peer != netip.AddrPortFrom(vip, 80).String() {
-					t.Errorf("the socket says that it is connected to %s", peer)
+					t.Errorf("peer address = %s, want the VIP", peer)
 				}
 				return got
 			}
@@ -68,7 +68,7 @@ func TestSocketsAreRedirected(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := ask(); got != "none" {
-				t.Errorf("a namespace that is not in the network is led to %s", got)
+				t.Errorf("a namespace outside the network is redirected to %s", got)
 			}
 			if err := errors.Join(b.Join(cookie, 8), b.Join(cookie, 7)); err != nil {
 				t.Fatal(err)
@@ -78,21 +78,21 @@ func TestSocketsAreRedirected(t *testing.T) {
 				seen[ask()] = true
 			}
 			if len(seen) != len(to) || seen["none"] {
-				t.Errorf("led to %v, want %v", seen, to)
+				t.Errorf("redirected to %v, want %v", seen, to)
 			}
 			if err := b.Lead(7, vip, to[:1]); err != nil {
 				t.Fatal(err)
 			}
 			for range 20 {
 				if got := ask(); got != to[0].String() {
-					t.Fatalf("led to %s after it left", got)
+					t.Fatalf("redirected to %s after that back end left", got)
 				}
 			}
 			if err := errors.Join(b.Lead(7, vip, nil), b.Lead(7, vip, nil)); err != nil || ask() != "none" {
-				t.Errorf("%v; led though nobody serves", err)
+				t.Errorf("%v; want no error and no redirection without back ends", err)
 			}
 			if err := errors.Join(b.Lead(7, vip, to), b.Leave(cookie, 7), b.Leave(cookie, 7)); err != nil || ask() != "none" {
-				t.Errorf("%v; led though it left the network", err)
+				t.Errorf("%v; want no error and no redirection after leaving the network", err)
 			}
 		})
 	}

@@ -62,7 +62,7 @@ func TestFramesArriveOnce(t *testing.T) {
 	of := packets(a, frame, 1400)
 	for i, p := range of {
 		if bytes.Contains(p, []byte("0123456789")) {
-			t.Fatal("the wire shows it")
+			t.Fatal("the packet contains plaintext")
 		}
 		take(packets(b, []byte("another sender's, in between"), 1400)[0])
 		if got := take(p); i < len(of)-1 && got != nil || i == len(of)-1 && !bytes.Equal(got, frame) {
@@ -71,13 +71,13 @@ func TestFramesArriveOnce(t *testing.T) {
 	}
 	for _, p := range of {
 		if _, err := o.open(p); !errors.Is(err, errReplay) {
-			t.Errorf("a packet that comes again: %v", err)
+			t.Errorf("a replayed packet: %v, want errReplay", err)
 		}
 	}
 	lost := packets(a, frame, 1400)
 	for i, p := range lost {
 		if i != 1 && take(p) != nil {
-			t.Error("a frame without its second piece")
+			t.Error("a frame was delivered without its second fragment")
 		}
 	}
 	if got := take(packets(a, []byte("the next"), 1400)[0]); string(got) != "the next" {
@@ -105,7 +105,7 @@ func TestReplayIsRejectedAfterARestart(t *testing.T) {
 		o = openerWithMarks(t, file, keys(1, 2, 3)...) // the state in memory is lost
 		for _, p := range was[max(0, i-70):] {
 			if _, err := o.open(bytes.Clone(p)); !errors.Is(err, errReplay) {
-				t.Fatalf("after %d: a packet from before is %v", i, err)
+				t.Fatalf("after %d: replay of an earlier packet gives %v, want errReplay", i, err)
 			}
 		}
 	}
@@ -116,7 +116,7 @@ func TestReplayIsRejectedAfterARestart(t *testing.T) {
 	}
 	o = openerWithMarks(t, file, keys(3, 4, 5)...)
 	if len(o.marks.old) != 0 || len(o.marks.free) != maxSessions {
-		t.Errorf("of keys that are gone there are %d sessions, and %d places are free", len(o.marks.old), len(o.marks.free))
+		t.Errorf("%d sessions of retired keys and %d free slots, want none and maxSessions", len(o.marks.old), len(o.marks.free))
 	}
 }
 
@@ -160,21 +160,21 @@ func TestInvalidPacketsAreRejected(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[i] ^= 1
 		if got, err := o.open(bad); err == nil {
-			t.Errorf("with byte %d changed it is %q", i, got)
+			t.Errorf("a packet with byte %d changed was opened as %q", i, got)
 		}
 		if _, err := o.open(bytes.Clone(good[:i])); err == nil {
-			t.Errorf("its first %d bytes open", i)
+			t.Errorf("a packet truncated to %d bytes was opened", i)
 		}
 	}
 	if len(o.sessions) != 0 {
-		t.Errorf("%d sessions are remembered of nobody", len(o.sessions))
+		t.Errorf("invalid packets created %d sessions", len(o.sessions))
 	}
 	if got, err := o.open(good); string(got) != "frame" {
 		t.Errorf("%q, %v", got, err)
 	}
 	o.set(keys(3, 4, 5))
 	if _, err := o.open(packets(s, []byte("late"), 1400)[0]); !errors.Is(err, errClosed) || len(o.sessions) != 0 {
-		t.Errorf("by a key that is gone: %v", err)
+		t.Errorf("a packet with a retired key: %v, want errClosed", err)
 	}
 }
 

@@ -49,7 +49,7 @@ func TestAllHostsReachEachOther(t *testing.T) {
 				}
 			}
 			if len(found) > 1 {
-				t.Fatalf("seed %d: %s has %d ways to %s", seed, from, len(found), to)
+				t.Fatalf("seed %d: %s has %d routes to %s, want at most one", seed, from, len(found), to)
 			}
 			return append(found, netip.Addr{})[0], len(found) == 1
 		}
@@ -71,7 +71,7 @@ func TestAllHostsReachEachOther(t *testing.T) {
 				}
 				if hidden {
 					if last, _ := next(via, b.Addr); last != b.Addr || !all.relays(via) {
-						t.Fatalf("seed %d: the relay %s hands what is for %s to %s", seed, via, b.Addr, last)
+						t.Fatalf("seed %d: the relay %s forwards packets for %s to %s", seed, via, b.Addr, last)
 					}
 				}
 			}
@@ -108,7 +108,7 @@ func TestPeerDiffConverges(t *testing.T) {
 		for k, p := range want {
 			for _, addr := range p.addrs {
 				if n++; holder[addr.String()] != k {
-					t.Fatalf("seed %d: %s is with %s, not %s", seed, addr, holder[addr.String()], k)
+					t.Fatalf("seed %d: %s belongs to peer %s, want %s", seed, addr, holder[addr.String()], k)
 				}
 			}
 		}
@@ -116,7 +116,7 @@ func TestPeerDiffConverges(t *testing.T) {
 			t.Fatalf("seed %d: the device knows %d addresses, it should know %d", seed, len(holder), n)
 		}
 		if more := diffPeers(want, want); len(more) > 0 {
-			t.Fatalf("seed %d: a device that knows all is told %v", seed, more)
+			t.Fatalf("seed %d: diff of identical peers = %v, want none", seed, more)
 		}
 	}
 }

@@ -204,7 +204,7 @@ func TestHungCollector(t *testing.T) {
 	for last := int64(-1); ; { // until the writer is blocked
 		select {
 		case <-written:
-			t.Fatal("nobody was held up")
+			t.Fatal("the writer was not blocked by the hung collector")
 		case <-time.After(200 * time.Millisecond):
 		}
 		st, err := os.Stat(b.log)

@@ -127,13 +127,13 @@ func TestSyslog(t *testing.T) {
 		if got := next(t, c.from); !regexp.MustCompile("^" + c.want + "\n$").MatchString(got) {
 			t.Errorf("%v: %q\nwant %s", c.opts, got, c.want)
 		} else if n, msg, ok := strings.Cut(got, " <"); ok && n != fmt.Sprint(1+len(msg)) {
-			t.Errorf("a message of %d bytes says %s", 1+len(msg), n)
+			t.Errorf("a message of %d bytes has the length prefix %s", 1+len(msg), n)
 		}
 		if _, err := io.WriteString(b.stderr, "two\n"); err != nil {
 			t.Fatal(err)
 		}
 		if got := next(t, c.from); !strings.Contains(got, "two") || strings.Contains(got, "<30>") {
-			t.Errorf("%v: an error is %q", c.opts, got)
+			t.Errorf("%v: stderr message = %q, want its text with error priority", c.opts, got)
 		}
 		b.end(patient)
 	}

@@ -72,7 +72,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	lines.Scan()
 	_ = cmd.Wait()
 	if lines.Text() != "told" || cmd.ProcessState.ExitCode() != 3 {
-		t.Errorf("it said %q and ended with %d", lines.Text(), cmd.ProcessState.ExitCode())
+		t.Errorf("output %q and exit code %d, want told and 3", lines.Text(), cmd.ProcessState.ExitCode())
 	}
 }
 

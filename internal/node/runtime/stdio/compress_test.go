@@ -63,10 +63,10 @@ func TestCompressed(t *testing.T) {
 		}
 	}
 	if packed, _ := filepath.Glob(path + ".*.gz"); len(packed) < 10 {
-		t.Fatalf("compressed are %v", packed)
+		t.Fatalf("compressed files = %v, want at least 10", packed)
 	}
 	if plain, _ := filepath.Glob(path + ".[0-9]"); len(plain) > 0 {
-		t.Errorf("not compressed are %v", plain)
+		t.Errorf("uncompressed rotated files = %v, want none", plain)
 	}
 	for tail := range all + 5 {
 		r, err := OpenReader(path, tail)

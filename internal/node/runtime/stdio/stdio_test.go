@@ -28,11 +28,11 @@ func TestURI(t *testing.T) {
 	}
 	for _, other := range []string{"", "/run/fifo", "file:///x"} {
 		if _, ok, err := ParseURI(other); ok || err != nil {
-			t.Errorf("%q is taken for ours: %v", other, err)
+			t.Errorf("foreign URI %q was recognized: %v", other, err)
 		}
 	}
 	if _, _, err := ParseURI("skep:?max-size=x"); err == nil {
-		t.Error("nonsense is no error")
+		t.Error("an invalid max-size is accepted")
 	}
 }
 
@@ -322,7 +322,7 @@ func TestAttachGivesUp(t *testing.T) {
 		}
 	}()
 	if _, err := Attach(ctx, ln.Addr().String()); err == nil {
-		t.Error("it is attached")
+		t.Error("Attach succeeded, want it to give up")
 	}
 }
 
