@@ -53,7 +53,7 @@ func TestTasksMoveBackToANodeThatIsBack(t *testing.T) {
 				s.Fleet.Kill(nodes[0])
 				s.Until(6*time.Second, "6 of 6 on two", func(v store.View) bool { return Settled(v, web, 6) && spread(v, web, 2, 3) })
 				s.Fleet.Heal(nodes[0])
-				s.Stays(20*time.Second, "it has to stay first", func(v store.View) bool { return spread(v, web, 2, 3) })
+				s.Stays(20*time.Second, "no task moves until the node has been stable", func(v store.View) bool { return spread(v, web, 2, 3) })
 				s.Until(time.Minute, "two on each", func(v store.View) bool {
 					if n := serving(v, web); n < least {
 						t.Fatalf("%d of 6 serve\n%s", n, s.Dump())
@@ -155,7 +155,7 @@ func TestMovesAmongFaults(t *testing.T) {
 			}
 			time.Sleep(10 * time.Minute)
 			if now := s.View().Index(); now != v.Index() {
-				t.Errorf("seed %d: %d entries were written in peace", seed, now-v.Index())
+				t.Errorf("seed %d: %d entries were written while idle", seed, now-v.Index())
 			}
 		})
 	}

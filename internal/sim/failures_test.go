@@ -62,7 +62,7 @@ func TestAContainerLostIsReplacedAfterTheDelay(t *testing.T) {
 		s.Until(2*time.Second, "3 of 3 again", func(v store.View) bool { return Settled(v, web, 3) })
 		old := s.View().Task(victim.ID)
 		if old.Desired != cluster.StateShutdown || old.Status.State != cluster.StateFailed || old.Status.Err != "task: non-zero exit (137)" {
-			t.Errorf("the lost one is shown as %s", s.line(old))
+			t.Errorf("the lost task is %s, want failed with exit code 137", s.line(old))
 		}
 	})
 }

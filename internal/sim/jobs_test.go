@@ -32,7 +32,7 @@ func TestAJobRunsSoManyTasksAtATimeUntilAllHaveCompleted(t *testing.T) {
 		if most != 2 {
 			t.Errorf("%d tasks at a time; want 2", most)
 		}
-		s.Stays(10*time.Minute, "done is done", func(v store.View) bool { return taskCount(v, job) == 7 && activeTasks(v, job) == 0 })
+		s.Stays(10*time.Minute, "a completed job starts no more tasks", func(v store.View) bool { return taskCount(v, job) == 7 && activeTasks(v, job) == 0 })
 	})
 }
 
@@ -82,18 +82,18 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 		s.Update(job, image("once 1h"))
 		s.Until(10*time.Second, "it runs again", func(v store.View) bool { return Running(v, job) == 3 })
 		s.Update(job, image("once 2s"))
-		s.Until(20*time.Second, "what was not done is gone, and the next run done", func(v store.View) bool {
+		s.Until(20*time.Second, "unfinished tasks are removed and the next run completes", func(v store.View) bool {
 			return Completed(v, job) == 3 && taskCount(v, job) == 6
 		})
 		for range 5 {
 			s.Update(job, image("once 1s"))
 			s.Until(10*time.Second, "done", func(v store.View) bool { return Completed(v, job) == 3 })
 		}
-		s.Until(time.Second, "five are kept of each place", func(v store.View) bool { return taskCount(v, job) == 15 })
+		s.Until(time.Second, "five tasks are kept for each slot", func(v store.View) bool { return taskCount(v, job) == 15 })
 		s.Update(job, func(spec *swarm.ServiceSpec) { *spec.Mode.ReplicatedJob.TotalCompletions = 1 })
-		s.Until(10*time.Second, "places that are no more have no history", func(v store.View) bool { return taskCount(v, job) == 5 })
+		s.Until(10*time.Second, "removed slots have no history", func(v store.View) bool { return taskCount(v, job) == 5 })
 		s.Rollback(job)
-		s.Until(10*time.Second, "and the one before again", func(v store.View) bool { return Completed(v, job) == 3 })
+		s.Until(10*time.Second, "the rolled-back spec runs again", func(v store.View) bool { return Completed(v, job) == 3 })
 	})
 }
 
@@ -109,7 +109,7 @@ func TestAJobOutlivesItsHostsAndLeaders(t *testing.T) {
 		s.Fleet.Heal(nodes[0])
 		s.Fleet.Availability(nodes[1], swarm.NodeAvailabilityActive)
 		s.Fleet.Leave(nodes[2])
-		s.Stays(5*time.Minute, "done is done, also where its node is gone", func(v store.View) bool { return activeTasks(v, job) == 0 && Completed(v, job) == 3 })
+		s.Stays(5*time.Minute, "a completed job stays complete after its node is gone", func(v store.View) bool { return activeTasks(v, job) == 0 && Completed(v, job) == 3 })
 	})
 }
 
@@ -123,7 +123,7 @@ func TestAJobCompletesDuringAPartition(t *testing.T) {
 		s.Until(30*time.Second, "it runs elsewhere, too", func(v store.View) bool { return Running(v, job) == 1 && taskCount(v, job) == 2 })
 		time.Sleep(time.Until(first.Status.At.Add(time.Minute + time.Second)))
 		s.Fleet.Heal(first.NodeID)
-		s.Until(5*time.Second, "the first was done before the second, which ends", func(v store.View) bool {
+		s.Until(5*time.Second, "the first task's completion counts and the second task stops", func(v store.View) bool {
 			return v.Task(first.ID).Status.State == cluster.StateComplete && activeTasks(v, job) == 0
 		})
 		s.Stays(time.Minute, "nothing more", func(v store.View) bool { return taskCount(v, job) == 2 })
@@ -136,13 +136,13 @@ func TestAGlobalJobRunsOnceOnEachNodeThatWasThere(t *testing.T) {
 		job := s.Create(GlobalJob("clean", "once 5s"))
 		s.Until(20*time.Second, "done on two", func(v store.View) bool { return Completed(v, job) == 2 && taskCount(v, job) == 2 })
 		s.Fleet.Availability(nodes[2], swarm.NodeAvailabilityActive)
-		s.Until(20*time.Second, "and on the third", func(v store.View) bool { return Completed(v, job) == 3 })
+		s.Until(20*time.Second, "the task on the third node completes", func(v store.View) bool { return Completed(v, job) == 3 })
 		s.Fleet.Add("late")
 		s.Fleet.Kill(nodes[0])
-		s.Stays(time.Minute, "a node that comes later has no part in it", func(v store.View) bool { return taskCount(v, job) == 3 })
+		s.Stays(time.Minute, "a node that joins later gets no task", func(v store.View) bool { return taskCount(v, job) == 3 })
 		s.Update(job, image("once 1s"))
-		s.Until(30*time.Second, "but in the next run", func(v store.View) bool { return Completed(v, job) == 3 })
+		s.Until(30*time.Second, "the new node takes part in the next run", func(v store.View) bool { return Completed(v, job) == 3 })
 		s.Fleet.Heal(nodes[0])
-		s.Until(20*time.Second, "and one that was away", func(v store.View) bool { return Completed(v, job) == 4 })
+		s.Until(20*time.Second, "a node that was down runs its task", func(v store.View) bool { return Completed(v, job) == 4 })
 	})
 }

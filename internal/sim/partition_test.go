@@ -18,7 +18,7 @@ func TestPartitionedNodesKeepTasksUntilTheyReconnect(t *testing.T) {
 		web := s.Create(spec)
 		s.Until(2*time.Second, "10 of 10", func(v store.View) bool { return Settled(v, web, 10) })
 		s.Fleet.Partition(nodes[0], nodes[1])
-		s.Stays(detection, "nobody has noticed", func(v store.View) bool { return Settled(v, web, 10) && len(v.TasksOf(web)) == 10 })
+		s.Stays(detection, "the partition is not detected yet", func(v store.View) bool { return Settled(v, web, 10) && len(v.TasksOf(web)) == 10 })
 		s.Fleet.Down(nodes[0], nodes[1])
 		elsewhere := func(v store.View) bool {
 			by := ByNode(v, web)
@@ -37,7 +37,7 @@ func TestPartitionedNodesKeepTasksUntilTheyReconnect(t *testing.T) {
 		}
 		for _, task := range s.View().TasksOn(nodes[0]) {
 			if task.Status.State != cluster.StateShutdown {
-				t.Errorf("one that was replaced: %s", s.line(task))
+				t.Errorf("a replaced task is %s, want shutdown", s.line(task))
 			}
 		}
 	})
@@ -93,7 +93,7 @@ func TestLateReportsOfTasksThatWereReplaced(t *testing.T) {
 				s.Fleet.Heal(old.NodeID)
 				s.Until(3*time.Second, "its end is known", func(v store.View) bool { return v.Task(old.ID).Status.State == want })
 				if part == "slow 2s" && !slices.Contains(said, cluster.StateRunning) {
-					t.Errorf("it was heard to be %v; want running in between", said)
+					t.Errorf("reported states = %v; want running among them", said)
 				}
 				if ts := s.View().TasksOf(web); len(ts) != before {
 					t.Errorf("%d tasks became %d\n%s", before, len(ts), s.Dump())
@@ -109,7 +109,7 @@ func TestAServiceRemovedWhileItsNodeIsCutOff(t *testing.T) {
 		s.Until(2*time.Second, "4 of 4", func(v store.View) bool { return Settled(v, web, 4) })
 		s.Fleet.PartitionUntilDown(nodes[0])
 		s.Remove(web)
-		s.Stays(10*time.Second, "what may be alive is remembered", func(v store.View) bool { return len(v.TasksOn(nodes[0])) == 2 })
+		s.Stays(10*time.Second, "tasks that may still run are kept", func(v store.View) bool { return len(v.TasksOn(nodes[0])) == 2 })
 		s.Fleet.Heal(nodes[0])
 		s.Until(3*time.Second, "stopped and forgotten", func(v store.View) bool {
 			return len(v.TasksOf(web)) == 0 && s.Fleet.Alive(web) == 0
@@ -129,11 +129,11 @@ func TestALeaderCutOffFromAllNodes(t *testing.T) {
 				before := ids(s.View(), web)
 				s.Fleet.Partition(nodes...)
 				s.LoseLeader()
-				s.Stays(10*time.Second, "left alone while nothing is known", settled)
+				s.Stays(10*time.Second, "tasks are unchanged while node states are unknown", settled)
 				if down {
 					s.Fleet.Down(nodes...)
 					s.Until(time.Second, "wanted elsewhere", func(v store.View) bool { return Running(v, web) == 0 })
-					s.Stays(10*time.Second, "there is nowhere", func(v store.View) bool { return Running(v, web) == 0 })
+					s.Stays(10*time.Second, "no node is available for the tasks", func(v store.View) bool { return Running(v, web) == 0 })
 					if n := s.Fleet.Alive(web) + s.Fleet.Alive(each); n != 9 {
 						t.Errorf("%d containers run on; want 9", n)
 					}

@@ -36,11 +36,11 @@ func TestASchedule(t *testing.T) {
 		s.Update(job, func(spec *swarm.ServiceSpec) { spec.Labels[labels.SchedulePaused] = "true" })
 		s.Stays(150*time.Minute, "it is paused", func(v store.View) bool { return taskCount(v, job) == 6 })
 		s.Update(job, func(spec *swarm.ServiceSpec) { delete(spec.Labels, labels.SchedulePaused) })
-		s.Stays(untilNext(time.Hour)-time.Second, "what was left out is not made up for", func(v store.View) bool { return taskCount(v, job) == 6 })
-		s.Until(time.Minute, "it goes on", func(v store.View) bool { return taskCount(v, job) == 8 })
+		s.Stays(untilNext(time.Hour)-time.Second, "runs skipped during the pause are not repeated", func(v store.View) bool { return taskCount(v, job) == 6 })
+		s.Until(time.Minute, "the schedule resumes", func(v store.View) bool { return taskCount(v, job) == 8 })
 		s.Update(job, func(spec *swarm.ServiceSpec) { spec.Labels[labels.Schedule] = "30 * * * *" })
 		s.Stays(untilNext(time.Hour)-31*time.Minute, "another schedule", func(v store.View) bool { return taskCount(v, job) == 8 })
-		s.Until(2*time.Minute, "has its own times", func(v store.View) bool { return taskCount(v, job) == 10 })
+		s.Until(2*time.Minute, "the job follows its own schedule", func(v store.View) bool { return taskCount(v, job) == 10 })
 	})
 }
 
@@ -136,6 +136,6 @@ func TestScheduleOfCronjob(t *testing.T) {
 		}())
 		s.Stays(5*time.Minute, "it is left to swarm-cronjob while that runs", func(v store.View) bool { return taskCount(v, job) == 6 })
 		s.Remove(other)
-		s.Until(3*time.Minute, "and goes on without it", func(v store.View) bool { return taskCount(v, job) == 8 })
+		s.Until(3*time.Minute, "the schedule runs without swarm-cronjob", func(v store.View) bool { return taskCount(v, job) == 8 })
 	})
 }

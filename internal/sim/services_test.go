@@ -82,7 +82,7 @@ func TestDelaysResumeAfterALeaderChange(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s.LoseLeader()
 		s.Stays(12*time.Second, "the delay goes on", func(v store.View) bool { return Running(v, id) == 0 })
-		s.Until(4*time.Second, "it is not begun anew", func(v store.View) bool { return Running(v, id) == 1 })
+		s.Until(4*time.Second, "the delay is not restarted", func(v store.View) bool { return Running(v, id) == 1 })
 	})
 }
 
@@ -145,7 +145,7 @@ func TestAttemptsAgeOutOfTheWindow(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		running := Running(s.View(), id)
 		if wanted := Settled(s.View(), id, 0); running == 0 && wanted {
-			t.Errorf("it was given up, though only one attempt fell into each window\n%s", s.Dump())
+			t.Errorf("restarts stopped although only one attempt fell into each window\n%s", s.Dump())
 		}
 		if n := taskCount(s.View(), id); n > 3 {
 			t.Errorf("%d tasks are kept; want at most one more than the attempts", n)
@@ -240,17 +240,17 @@ func TestGlobalServicesFollowTheNodes(t *testing.T) {
 		third := s.Fleet.Add("node3")
 		s.Until(5*time.Second, "a new node gets its task", func(v store.View) bool { return Settled(v, agent, 3) })
 		s.Fleet.Availability(third, swarm.NodeAvailabilityDrain)
-		s.Until(5*time.Second, "a drained one loses it", func(v store.View) bool { return Settled(v, agent, 2) })
+		s.Until(5*time.Second, "a drained node loses its task", func(v store.View) bool { return Settled(v, agent, 2) })
 		s.Fleet.Availability(third, swarm.NodeAvailabilityActive)
-		s.Until(5*time.Second, "and gets it again", func(v store.View) bool { return Settled(v, agent, 3) })
+		s.Until(5*time.Second, "the reactivated node gets a task again", func(v store.View) bool { return Settled(v, agent, 3) })
 		s.Fleet.Kill(nodes[0])
-		s.Until(5*time.Second, "a lost one loses it", func(v store.View) bool { return Settled(v, agent, 2) })
+		s.Until(5*time.Second, "a lost node loses its task", func(v store.View) bool { return Settled(v, agent, 2) })
 		s.Fleet.Heal(nodes[0])
-		s.Until(5*time.Second, "and gets it again", func(v store.View) bool { return Settled(v, agent, 3) })
+		s.Until(5*time.Second, "the recovered node gets a task again", func(v store.View) bool { return Settled(v, agent, 3) })
 		s.Fleet.Change(nodes[1], func(n *cluster.Node) { n.Spec.Labels = map[string]string{"no": "agents"} })
-		s.Until(5*time.Second, "one that no longer matches loses it", func(v store.View) bool { return Settled(v, agent, 2) })
+		s.Until(5*time.Second, "a node that no longer matches loses its task", func(v store.View) bool { return Settled(v, agent, 2) })
 		s.Fleet.Leave(third)
-		s.Until(5*time.Second, "one that left is forgotten", func(v store.View) bool {
+		s.Until(5*time.Second, "the tasks of a node that left are deleted", func(v store.View) bool {
 			return Settled(v, agent, 1) && len(v.TasksOn(third)) == 0
 		})
 		s.Until(2*time.Second, "one container runs", func(store.View) bool { return s.Fleet.Alive(agent) == 1 })
@@ -312,7 +312,7 @@ func TestScaleDownDeletesTheHistoryOfRemovedSlots(t *testing.T) {
 		spec := Replicated("web", "crash 2s", 3)
 		spec.TaskTemplate.RestartPolicy.Delay = ptr(time.Second)
 		web := s.Create(spec)
-		s.Until(30*time.Second, "each place has a history", func(v store.View) bool {
+		s.Until(30*time.Second, "each slot has a history", func(v store.View) bool {
 			for _, pl := range slot.Places(v.TasksOf(web)) {
 				if len(pl.Tasks) < 3 {
 					return false
@@ -323,7 +323,7 @@ func TestScaleDownDeletesTheHistoryOfRemovedSlots(t *testing.T) {
 		s.Fleet.PartitionUntilDown(nodes[0]) // tasks that may still run there are kept
 		s.Scale(web, 1)
 		places := func(v store.View) int { return len(slot.Places(v.TasksOf(web))) }
-		s.Until(5*time.Second, "only what may be alive is left of the others", func(v store.View) bool {
+		s.Until(5*time.Second, "only tasks that may still run are left of the removed slots", func(v store.View) bool {
 			for _, task := range v.TasksOf(web) {
 				if task.Desired == cluster.StateRemove && (task.NodeID != nodes[0] || task.Status.State.Terminal()) {
 					return false
@@ -332,7 +332,7 @@ func TestScaleDownDeletesTheHistoryOfRemovedSlots(t *testing.T) {
 			return true
 		})
 		s.Fleet.Heal(nodes[0])
-		s.Until(5*time.Second, "one place is left", func(v store.View) bool { return places(v) == 1 })
+		s.Until(5*time.Second, "one slot is left", func(v store.View) bool { return places(v) == 1 })
 		s.Stays(10*time.Second, "and stays", func(v store.View) bool { return places(v) == 1 && taskCount(v, web) > 1 })
 	})
 }
@@ -383,7 +383,7 @@ func TestANetworkPendingDeleteGoesWithItsLastTask(t *testing.T) {
 		s.Must(store.Networks.Update(&n))
 		s.Stays(5*time.Second, "it waits", func(v store.View) bool { return v.Network(back) != nil })
 		s.Remove(web)
-		s.Until(5*time.Second, "it is gone", func(v store.View) bool { return v.Network(back) == nil })
+		s.Until(5*time.Second, "the network is deleted", func(v store.View) bool { return v.Network(back) == nil })
 	})
 }
 
@@ -411,7 +411,7 @@ func TestNoTaskJoinsARemovedNetwork(t *testing.T) {
 			return v.Network(back) == nil
 		})
 		if why := s.View().Service(late).AllocErr; !strings.Contains(why, "not found") {
-			t.Errorf("the late service says %q", why)
+			t.Errorf("AllocErr of the late service = %q, want not found", why)
 		}
 	})
 }
@@ -425,7 +425,7 @@ func TestHostPortsMakeReplicasWaitAndMove(t *testing.T) {
 		web := s.Create(spec)
 		s.Until(5*time.Second, "3", func(v store.View) bool { return Settled(v, web, 3) })
 		s.Update(web, image("ok v2"))
-		s.Until(time.Minute, "a stop-first update frees the ports in turn", func(v store.View) bool {
+		s.Until(time.Minute, "a stop-first update frees the ports one by one", func(v store.View) bool {
 			return updateState(v, web) == swarm.UpdateStateCompleted && Settled(v, web, 3)
 		})
 		s.Scale(web, 4)

@@ -372,7 +372,7 @@ func TestAGlobalServiceIsUpdated(t *testing.T) {
 		for _, task := range s.View().TasksOf(agent) {
 			old := task.SpecVersion != s.View().Service(agent).SpecVersion
 			if task.Desired == cluster.StateRunning && old != (task.NodeID == nodes[3]) {
-				t.Errorf("%s: pause freezes its node alone", s.line(task))
+				t.Errorf("%s: only the paused node should keep its old task", s.line(task))
 			}
 		}
 	})

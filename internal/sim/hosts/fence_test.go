@@ -48,7 +48,7 @@ func TestAWorkerIsCutOff(t *testing.T) {
 				w := s.Hosts[4]
 				s.LAN.move(part, w.ip)
 				Until(t, 30*time.Second, "the others take over", func() bool { return s.countContainers("web") == 12 })
-				Until(t, 20*time.Second, "what is fenced has ended", func() bool { return s.countContainers("once") == 10 })
+				Until(t, 20*time.Second, "the fenced tasks have ended", func() bool { return s.countContainers("once") == 10 })
 				time.Sleep(time.Minute)
 				if web, once := s.countContainers("web"), s.countContainers("once"); web != 12 || once != 10 {
 					t.Errorf("%d and %d run while it is cut off", web, once)

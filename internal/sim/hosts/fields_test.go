@@ -286,7 +286,7 @@ func TestEveryFieldOfAService(t *testing.T) {
 				}
 			case f.in != "":
 				if got := s.container(t, f); !strings.Contains(got, f.in) || strings.Contains(plain, f.in) {
-					t.Errorf("%s: %s is not its doing:\n%s", f.path, f.in, got)
+					t.Errorf("%s: %s is missing, or also present without the field:\n%s", f.path, f.in, got)
 				}
 			}
 		}

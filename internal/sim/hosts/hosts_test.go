@@ -86,7 +86,7 @@ func TestNetworkPartition(t *testing.T) {
 			had += len(h.Containers.Running())
 		}
 		s.LAN.move(1, few[0].ip, few[1].ip)
-		Until(t, 30*time.Second, "the majority replaces what it does not hear of", func() bool { return len(s.running()) == 10+had })
+		Until(t, 30*time.Second, "the majority replaces the unreachable tasks", func() bool { return len(s.running()) == 10+had })
 		s.LAN.move(0, few[0].ip, few[1].ip)
 		s.settled(time.Minute, 10)
 	})
@@ -197,7 +197,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 			}
 			s.LAN.move(1, old.ip)
 			name := fmt.Sprint("c", i)
-			Until(t, 10*time.Second, "a write without it", func() bool {
+			Until(t, 10*time.Second, "a write succeeds without the partitioned leader", func() bool {
 				for _, h := range s.Hosts {
 					other, err := h.Control()
 					if h == old || err != nil || !other.Raft.IsLeader() {
@@ -209,7 +209,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 				return false
 			})
 			if _, err := c.Forward.Forward(t.Context(), "config", false, []byte(`{"Ref":"`+name+`"}`)); errdefs.IsNotFound(err) {
-				t.Errorf("%s, which led before, does not know %s", old.name, name)
+				t.Errorf("the former leader %s returned a stale not found for %s", old.name, name)
 			}
 			s.LAN.move(0, old.ip)
 			time.Sleep(20 * time.Second)
@@ -250,7 +250,7 @@ func TestAWorkerRejoinsAfterMissingARootRotation(t *testing.T) {
 		rotate()
 		time.Sleep(time.Minute)
 		misses.Start()
-		Until(t, time.Minute, "the next one does, too", ended)
+		Until(t, time.Minute, "the second new root takes over", ended)
 	})
 }
 
@@ -291,7 +291,7 @@ func TestAManagerRejoinsTheRaftGroup(t *testing.T) {
 		s.LAN.move(1, away.ip)
 		time.Sleep(10 * time.Second)
 		become(api.NodeRoleWorker)
-		Until(t, time.Minute, "it is no manager", func() bool { return look().ManagerStatus == nil })
+		Until(t, time.Minute, "the node is no longer a manager", func() bool { return look().ManagerStatus == nil })
 		become(api.NodeRoleManager)
 		s.LAN.move(0, away.ip)
 		Until(t, time.Minute, "it is back in the group", counted)

@@ -72,10 +72,10 @@ func TestNextLeaderSendsOnlyDifferences(t *testing.T) {
 				follow(has, items, false)
 				held.Take(false, items)
 				if d := cmp.Diff(want, has); d != "" {
-					t.Fatalf("seed %d: node %s has otherwise (-want +got):\n%s", seed, n.ID, d)
+					t.Fatalf("seed %d: items held by node %s (-want +got):\n%s", seed, n.ID, d)
 				}
 				if which, _ := Differing(is, held.Digest()); len(which) > 0 {
-					t.Errorf("seed %d: node %s has all, and says otherwise", seed, n.ID)
+					t.Errorf("seed %d: node %s has all items, but its digest differs", seed, n.ID)
 				}
 			}
 		}

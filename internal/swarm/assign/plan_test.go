@@ -65,7 +65,7 @@ func TestAPassFindsAllThatHasChanged(t *testing.T) {
 				items, complete := old.Next(n.ID, cursors[n.ID])
 				follow(told[n.ID], items, complete)
 				if d := cmp.Diff(want, told[n.ID]); d != "" {
-					t.Fatalf("seed %d, step %d, after %s: node %s is told otherwise (-want +got):\n%s", seed, step, w.did, n.ID, d)
+					t.Fatalf("seed %d, step %d, after %s: items sent to node %s (-want +got):\n%s", seed, step, w.did, n.ID, d)
 				}
 				if !slices.Equal(old.Networks(n.ID), fresh.Networks(n.ID)) {
 					t.Fatalf("seed %d, step %d, after %s: node %s is in %v, want %v", seed, step, w.did, n.ID, old.Networks(n.ID), fresh.Networks(n.ID))

@@ -133,10 +133,10 @@ func TestNodeTextsArePrintable(t *testing.T) {
 		}
 		got := w.store.View().Node("w2").Description
 		if got.Hostname != plain || got.Engine.EngineVersion != plain || got.Engine.Labels[plain] != plain || got.Engine.Plugins[0].Name != plain {
-			t.Errorf("a node says of itself %+v", *got)
+			t.Errorf("node description = %+v, want control characters replaced", *got)
 		}
 		if got := w.store.View().Task("t1").Status.Err; got != "a?[2J\nb" {
-			t.Errorf("a node says of its task %q", got)
+			t.Errorf("task error = %q, want control characters replaced", got)
 		}
 	})
 }
@@ -159,7 +159,7 @@ func TestABusyNodeKeepsItsSession(t *testing.T) {
 			t.Errorf("sessions were lost: %v", l)
 		}
 		if got := w.store.View().Task("t99").Status.Message; got != "layer 11999" {
-			t.Errorf("the last that was heard is %q", got)
+			t.Errorf("last status message = %q, want layer 11999", got)
 		}
 	})
 }
@@ -214,11 +214,11 @@ func TestUnauthenticatedClientsAreLimited(t *testing.T) {
 		}
 		settle(time.Second)
 		if len(began) != 1 {
-			t.Errorf("a stranger has %d requests open", len(began))
+			t.Errorf("an unauthenticated client has %d requests open, want 1", len(began))
 		}
 		time.Sleep(clusterport.UnauthenticatedTimeout)
 		if len(began) < 2 {
-			t.Error("an unfinished request is held as long as the stranger likes")
+			t.Error("an unfinished request of an unauthenticated client does not time out")
 		}
 		cancel()
 		all.Wait()

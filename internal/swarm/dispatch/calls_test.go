@@ -103,7 +103,7 @@ func TestRenewal(t *testing.T) {
 		w.write(store.Nodes.Update(&node))
 		settle(time.Second)
 		if n.told().Role != manager {
-			t.Errorf("the node was told to be a %v", n.told().Role)
+			t.Errorf("the role sent to the node is %v, want manager", n.told().Role)
 		}
 		csr, key, err := pki.NewRequest()
 		if err != nil {
@@ -128,7 +128,7 @@ func TestRenewal(t *testing.T) {
 		late := w.nodeAs(ended, "m1:2377")
 		settle(time.Second)
 		if _, err := late.client.Attach(t.Context(), AttachRequest{Network: "x"}); !errors.Is(err, errdefs.ErrPermissionDenied) {
-			t.Errorf("an expired certificate was taken: %v", err)
+			t.Errorf("an expired certificate: got %v, want permission denied", err)
 		}
 		if _, err := late.client.Renew(t.Context(), csr); err != nil {
 			t.Errorf("late renewal: %v", err)
@@ -147,7 +147,7 @@ func TestRaftMembership(t *testing.T) {
 		plain := w.node("w1", worker, "m1:2377")
 		settle(time.Second)
 		if err := joiner.client.JoinRaft(t.Context(), "127.0.0.9:2377"); !errors.Is(err, errdefs.ErrFailedPrecondition) {
-			t.Errorf("an address nobody answers at: %v", err)
+			t.Errorf("an unreachable address: got %v, want a failed precondition", err)
 		}
 		if err := joiner.client.JoinRaft(t.Context(), "0.0.0.0:2377"); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("no address: %v", err)
@@ -340,7 +340,7 @@ func TestAttach(t *testing.T) {
 		before := time.Now()
 		_, err := n1.client.Attach(t.Context(), AttachRequest{Network: "net", ContainerID: "c1", Addr: netip.MustParseAddr("10.0.1.77")})
 		if !errdefs.IsConflict(err) || err.Error() != "Address already in use" || time.Since(before) > time.Second || len(w.store.View().Tasks()) != 0 {
-			t.Errorf("a taken address: %v after %v; left: %v", err, time.Since(before), w.store.View().Tasks())
+			t.Errorf("an address in use: %v after %v, remaining tasks %v; want a prompt conflict and none", err, time.Since(before), w.store.View().Tasks())
 		}
 		if _, err := n1.client.Attach(t.Context(), AttachRequest{Network: "net", ContainerID: "c1", Names: []string{"lost"}}); err != nil {
 			t.Fatal(err)
@@ -353,7 +353,7 @@ func TestAttach(t *testing.T) {
 		settle(time.Second)
 		e := n1.item(cluster.ItemEndpoint, "net/"+rep.TaskID)
 		if e == nil || !e.Endpoint.Serving || !slices.Equal(e.Endpoint.Names, []string{"box"}) || n1.item(cluster.ItemNetwork, "net") == nil {
-			t.Errorf("the node was told %v", n1.keys())
+			t.Errorf("items sent to the node = %v, want the endpoint and its network", n1.keys())
 		}
 		if n1.item(cluster.ItemTask, rep.TaskID) != nil {
 			t.Error("the agent was given a plain container")

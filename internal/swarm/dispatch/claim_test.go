@@ -103,7 +103,7 @@ func TestACopyOfANodeIsRefused(t *testing.T) {
 					t.Fatalf("refused: the first %d times, the copy %d times", first.refusals(), second.refusals())
 				}
 				if n := w.store.View().Node("w1"); n.Run != "b" || n.Rival == "" || n.Status.State != swarm.NodeStateReady {
-					t.Errorf("the session is of %q, the rival %q, the state %s", n.Run, n.Rival, n.Status.State)
+					t.Errorf("run %q, rival %q, state %s; want run b, a rival and ready", n.Run, n.Rival, n.Status.State)
 				}
 				served := first.toldIn()
 				settle(10 * time.Minute)
@@ -113,7 +113,7 @@ func TestACopyOfANodeIsRefused(t *testing.T) {
 				first.stop()
 				settle(5 * time.Minute)
 				if n := w.store.View().Node("w1"); n.Run != "b" || n.Status.State != swarm.NodeStateDown {
-					t.Errorf("a refused copy took over when the other was off: run %q, %s", n.Run, n.Status.State)
+					t.Errorf("a refused copy took over while the original was off: run %q, %s", n.Run, n.Status.State)
 				}
 				second.stop()
 				settle(5 * time.Minute)
@@ -158,12 +158,12 @@ func TestACopyMayReplaceAHostThatIsOff(t *testing.T) {
 		second := start("c", "a") // from a backup, before the original was marked down
 		settle(time.Minute)
 		if second.refusals() != 0 || w.store.View().Node("w1").Run != "c" || w.state("w1") != swarm.NodeStateReady {
-			t.Fatalf("refused %d times, the session is of %q", second.refusals(), w.store.View().Node("w1").Run)
+			t.Fatalf("refused %d times, run %q; want 0 and c", second.refusals(), w.store.View().Node("w1").Run)
 		}
 		back := start("d", "a", "b")
 		settle(time.Minute)
 		if back.refusals() == 0 || second.refusals() != 0 {
-			t.Errorf("refused: the one that is back %d times, its replacement %d times", back.refusals(), second.refusals())
+			t.Errorf("refused: the returning host %d times, its replacement %d times; want only the former", back.refusals(), second.refusals())
 		}
 	})
 }
@@ -193,7 +193,7 @@ func TestRestartIsNotTakenForACopy(t *testing.T) {
 		back := w.daemon(id, "d", []string{"a", "b", "c"}, "m1:2377")
 		settle(time.Second)
 		if back.toldIn() != 1 || len(back.losses()) != 0 {
-			t.Errorf("it has had %d sessions; %v", back.toldIn(), back.losses())
+			t.Errorf("%d sessions, losses %v; want 1 and none", back.toldIn(), back.losses())
 		}
 		settle(time.Minute)
 		if n := w.store.View().Node("w1"); n.Run != "d" {

@@ -53,7 +53,7 @@ func TestClocksAreCompared(t *testing.T) {
 		n1.mu.Lock()
 		defer n1.mu.Unlock()
 		if len(n1.clocks) < 5 || slices.ContainsFunc(n1.clocks, func(d time.Duration) bool { return d.Abs() > time.Second }) {
-			t.Errorf("with one clock for all: %v", n1.clocks)
+			t.Errorf("clock offsets with a shared clock = %v, want at least 5, all within a second", n1.clocks)
 		}
 	})
 }
@@ -84,7 +84,7 @@ func TestPortOffset(t *testing.T) {
 			settle(time.Minute) // with its next heartbeat
 			peer, end := n1.item(cluster.ItemPeer, "net/w2").Peer, n1.item(cluster.ItemEndpoint, "net/b").Endpoint
 			if peer.PortOffset != says.told || end.PortOffset != says.told {
-				t.Errorf("w2 says %d, and w1 is told %d and %d", says.offset, peer.PortOffset, end.PortOffset)
+				t.Errorf("w2 reports offset %d, but w1 received %d and %d", says.offset, peer.PortOffset, end.PortOffset)
 			}
 		}
 	})
@@ -140,7 +140,7 @@ func TestEncryptedNetwork(t *testing.T) {
 			t.Errorf("w2's key is %q", got)
 		}
 		if got := n1.item(cluster.ItemPeer, "clear/w2").Peer.ESP; got != nil {
-			t.Errorf("in a network in clear w2's key is %q", got)
+			t.Errorf("w2's key in an unencrypted network = %q, want none", got)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestNodeGetsAssignmentsAndReports(t *testing.T) {
 			t.Fatalf("registered as %+v", n)
 		}
 		if n1.completes() != 1 || len(n1.keys()) != 0 {
-			t.Errorf("an idle node was told %v", n1.keys())
+			t.Errorf("an idle node received %v, want one empty set", n1.keys())
 		}
 		w.network("net", false)
 		w.service("web", "net")
@@ -163,7 +163,7 @@ func TestNodeGetsAssignmentsAndReports(t *testing.T) {
 		settle(10 * time.Millisecond)
 		want := []string{"1 t1", "2 net", "3 net/w2", "4 net/t1", "4 net/t2", "5 net/web"}
 		if d := cmp.Diff(want, n1.keys()); d != "" {
-			t.Errorf("w1 was told (-want +got):\n%s", d)
+			t.Errorf("items sent to w1 (-want +got):\n%s", d)
 		}
 		if n1.completes() != 1 {
 			t.Errorf("%d complete sets, want increments", n1.completes())
@@ -269,10 +269,10 @@ func TestAliasesAreTheServices(t *testing.T) {
 		w.write(store.UpdateTask(&task))
 		settle(time.Second)
 		if e := n1.item(cluster.ItemEndpoint, "net/t1"); e == nil || !slices.Equal(e.Endpoint.Names, []string{"web.11.t1"}) {
-			t.Errorf("the task is told as %+v", e)
+			t.Errorf("endpoint item = %+v, want only the task's name", e)
 		}
 		if s := n1.item(cluster.ItemService, "net/web"); s == nil || !slices.Equal(s.Service.Aliases, []string{"www"}) {
-			t.Errorf("the service is told as %+v", s)
+			t.Errorf("service item = %+v, want the alias www", s)
 		}
 	})
 }
@@ -309,11 +309,11 @@ func TestStopWaitsForTheBalancers(t *testing.T) {
 		}
 		settle(8 * time.Second) // w2 may be busy, and its connections would be refused
 		if d := n1.item(cluster.ItemTask, "t1").Task.Desired; d != running {
-			t.Errorf("after 9 s the task is wanted %v", d)
+			t.Errorf("desired state after 9 s = %v, want running", d)
 		}
 		settle(1500 * time.Millisecond)
 		if d := n1.item(cluster.ItemTask, "t1").Task.Desired; d != cluster.StateShutdown {
-			t.Errorf("after 10 s the task is wanted %v", d)
+			t.Errorf("desired state after 10 s = %v, want shutdown", d)
 		}
 		w.task("t3", "web", "w1", "net", 13)
 		n1.observe("t3", cluster.Status{State: running, Serving: true})
@@ -321,12 +321,12 @@ func TestStopWaitsForTheBalancers(t *testing.T) {
 		w.desire("t3", cluster.StateShutdown)
 		settle(time.Second)
 		if d := n1.item(cluster.ItemTask, "t3").Task.Desired; d != running {
-			t.Errorf("w2 is not waited for: the task is wanted %v", d)
+			t.Errorf("desired state = %v, want running until w2 has confirmed", d)
 		}
 		w.suspect(true, "w2")
 		settle(time.Second)
 		if d := n1.item(cluster.ItemTask, "t3").Task.Desired; d != cluster.StateShutdown {
-			t.Errorf("with w2 given up by its peers the task is wanted %v", d)
+			t.Errorf("desired state after w2's peers report it lost = %v, want shutdown", d)
 		}
 	})
 }
@@ -341,7 +341,7 @@ func TestLeavingWaitsForTheBalancers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(start); took < 2*time.Second || took > 4*time.Second {
-			t.Errorf("w2 was answered after %v, while w1 may send it connections", took)
+			t.Errorf("w2's call returned after %v, want 2s to 4s while w1 may still send it connections", took)
 		}
 		if s := w.state("w2"); s != swarm.NodeStateDown {
 			t.Errorf("w2 has left and is %v", s)
@@ -350,7 +350,7 @@ func TestLeavingWaitsForTheBalancers(t *testing.T) {
 		settle(time.Second)
 		start = time.Now()
 		if err := n1.client.Halt(t.Context()); err != nil || time.Since(start) > time.Second {
-			t.Errorf("w1, the last, was answered after %v: %v", time.Since(start), err)
+			t.Errorf("Halt of the last node returned after %v: %v; want no wait", time.Since(start), err)
 		}
 		if s := w.store.View().Node("w1").Status; s.State != swarm.NodeStateDown || s.Message != "the host shuts down" {
 			t.Errorf("w1 is %v: %s", s.State, s.Message)
@@ -398,7 +398,7 @@ func TestNodeDownAndBack(t *testing.T) {
 		n1.observe("t1", cluster.Status{State: running, Serving: true})
 		settle(time.Minute)
 		if w.state("w1") != swarm.NodeStateReady {
-			t.Fatal("a live node was taken for down")
+			t.Fatal("a live node was marked down")
 		}
 		entries := w.entries()
 		settle(time.Minute)
@@ -435,7 +435,7 @@ func TestShorterPeriod(t *testing.T) {
 		for range 100 {
 			settle(100 * time.Millisecond)
 			if w.state("w1") != swarm.NodeStateReady {
-				t.Fatal("a live node was taken for down")
+				t.Fatal("a live node was marked down")
 			}
 		}
 		w.addNode("w8", worker) // a node that only knows the short period
@@ -454,7 +454,7 @@ func TestGossipAndProbe(t *testing.T) {
 		w.suspect(true, "w1") // the host answers: only the daemon is gone
 		settle(5 * time.Second)
 		if w.state("w1") != swarm.NodeStateReady {
-			t.Error("a restarting daemon was taken for a lost host")
+			t.Error("a node whose daemon restarts was marked down")
 		}
 		w.suspect(false, "w1")
 		settle(2 * time.Second)
@@ -504,7 +504,7 @@ func TestChangeOfLeader(t *testing.T) {
 			t.Errorf("the soft status was not reported again: %v", st)
 		}
 		if n1.told().Leader != "m2" || len(n1.told().Managers) != 2 || len(n1.told().GossipKey) != 32 {
-			t.Errorf("w1 was told %+v", n1.session)
+			t.Errorf("session sent to w1 = %+v, want leader m2, two managers and a gossip key", n1.session)
 		}
 		settle(20 * time.Second)
 		if w.state("w2") != swarm.NodeStateUnknown {
@@ -525,11 +525,11 @@ func TestNewNodeGetsAssignmentsOnceItHasAName(t *testing.T) {
 		n := w.node("w9", worker, "m1:2377")
 		settle(900 * time.Millisecond)
 		if n.told().Leader != "" {
-			t.Error("it has joined, and nobody can name it")
+			t.Error("the node got its session before its description was stored")
 		}
 		settle(time.Second)
 		if n.told().Leader == "" || w.store.View().Node("w9").Description == nil {
-			t.Errorf("it is named, and was told %+v", n.told())
+			t.Errorf("session after the description was stored = %+v, want a leader", n.told())
 		}
 	})
 }
@@ -547,11 +547,11 @@ func TestRegistrationsAreLimited(t *testing.T) {
 		n := w.node("w9", worker, "m1:2377")
 		settle(time.Second)
 		if len(n.losses()) == 0 || !strings.Contains(n.losses()[0].Error(), "rate limit") {
-			t.Errorf("was not refused: %v", n.losses())
+			t.Errorf("the node was not rate limited: %v", n.losses())
 		}
 		settle(15 * time.Second)
 		if n.completes() == 0 {
-			t.Error("was never let in again")
+			t.Error("the node was never admitted again")
 		}
 	})
 }
@@ -575,7 +575,7 @@ func TestStatusOfAnotherNodesTask(t *testing.T) {
 func TestHostileStatus(t *testing.T) {
 	for _, st := range []cluster.State{0, 1, cluster.StateRemove, cluster.StateOrphaned, 9999} {
 		if err := checkStatus(&cluster.Status{State: st}); err == nil {
-			t.Errorf("state %d was taken", st)
+			t.Errorf("invalid state %d was accepted", st)
 		}
 	}
 	st := cluster.Status{State: cluster.StateFailed, Err: strings.Repeat("x", 1<<20), Serving: true}

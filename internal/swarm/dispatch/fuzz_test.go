@@ -40,7 +40,7 @@ func FuzzMessages(f *testing.F) {
 		if c.Unmarshal(data, u) == nil {
 			for _, ts := range u.Statuses {
 				if st := ts.Status; checkStatus(&st) == nil && (st.State.API() == "" || len(st.Err) > maxText) {
-					t.Errorf("a bad status was taken: %+v", st)
+					t.Errorf("an invalid status was accepted: %+v", st)
 				}
 			}
 		}

@@ -129,7 +129,7 @@ func begin(t *testing.T) *attack {
 	}
 	for i, token := range []string{a.tokens.Worker, a.tokens.Manager} {
 		var got *dispatch.Issued
-		eventually(t, "an intruder with a token is let in", func() (err error) {
+		eventually(t, "an intruder with a token is admitted", func() (err error) {
 			got, err = dispatch.JoinSwarm(t.Context(), from("127.61.0.66"), first.addr, dispatch.IssueRequest{Token: token, Availability: api.NodeAvailabilityDrain})
 			return err
 		})

@@ -182,11 +182,11 @@ func TestMessagesTooLarge(t *testing.T) {
 			t.Errorf("oversize in a session: %v", err)
 		}
 		for name, bomb := range map[string][]byte{
-			"nested":             bytes.Repeat([]byte{0x81}, 1<<20),
-			"a list of billions": {0xa1, 0x68, 'S', 't', 'a', 't', 'u', 's', 'e', 's', 0x9b, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff},
-			"text of billions":   {0xa1, 0x67, 'N', 'e', 't', 'w', 'o', 'r', 'k', 0x7b, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff},
-			"without an end":     {0xbf},
-			"nothing":            {},
+			"nested":                 bytes.Repeat([]byte{0x81}, 1<<20),
+			"a huge declared list":   {0xa1, 0x68, 'S', 't', 'a', 't', 'u', 's', 'e', 's', 0x9b, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff},
+			"a huge declared string": {0xa1, 0x67, 'N', 'e', 't', 'w', 'o', 'r', 'k', 0x7b, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff},
+			"an unterminated map":    {0xbf},
+			"nothing":                {},
 		} {
 			err := cc.Invoke(t.Context(), clusterport.Method("Attach"), cbor.RawMessage(bomb), new(AttachReply))
 			if err == nil || status.Code(err) == codes.Unknown {

@@ -46,7 +46,7 @@ func TestRoleComesFromTheState(t *testing.T) {
 			t.Errorf("a demoted manager with a younger certificate: %v", err)
 		}
 		if _, err := m2.Forward(t.Context(), "x", false, nil); !errdefs.IsUnavailable(err) || err.Error() != errDemoted.Error() {
-			t.Errorf("its users hear: %v", err)
+			t.Errorf("Forward on the demoted manager: %v, want errDemoted", err)
 		}
 		if err := forwardAs(t, w, stranger); !errdefs.IsPermissionDenied(err) {
 			t.Errorf("a node that the state does not know: %v", err)
@@ -71,7 +71,7 @@ func TestCertificatesAreRemembered(t *testing.T) {
 		first := w.nodeAs(w.identity("w1", worker, time.Hour), "m1:2377")
 		settle(time.Second)
 		if !w.store.View().Node("w1").CertificateEnds.IsZero() {
-			t.Error("it is noted where a manager may not keep it")
+			t.Error("CertificateEnds is written in a format that does not support it")
 		}
 		first.stop()
 		w.rise()

@@ -44,13 +44,13 @@ func TestSecretsFollowTasks(t *testing.T) {
 			settle(time.Second)
 			sec, cfg := n.item(cluster.ItemSecret, "sec"), n.item(cluster.ItemConfig, "cfg")
 			if (sec != nil) != want || (cfg != nil) != want {
-				t.Errorf("%s: secret %v, config %v; want them told: %t", when, sec, cfg, want)
+				t.Errorf("%s: secret %v, config %v; want them sent: %t", when, sec, cfg, want)
 			}
 			if want && (string(sec.Secret.Spec.Data) != "one" || string(cfg.Config.Spec.Data) != "one") {
 				t.Errorf("%s: %+v, %+v", when, sec.Secret, cfg.Config)
 			}
 			if n.item(cluster.ItemSecret, "other") != nil {
-				t.Errorf("%s: a secret that no task refers to was told", when)
+				t.Errorf("%s: a secret that no task refers to was sent", when)
 			}
 		}
 		w.task("p", "plain", "w1", "", 1)
@@ -60,17 +60,17 @@ func TestSecretsFollowTasks(t *testing.T) {
 		has("two tasks", n1, true)
 		has("none here", n2, false)
 		w.desire("t1", cluster.StateShutdown)
-		has("one is left", n1, true)
+		has("one task still needs it", n1, true)
 		n1.observe("t2", cluster.Status{State: cluster.StateRunning, Serving: true})
 		has("it runs", n1, true)
 		n1.stop()
 		n1 = w.node("w1", worker, "m1:2377")
-		has("told anew after a registration", n1, true)
+		has("sent again after a registration", n1, true)
 		n1.observe("t2", cluster.Status{State: cluster.StateFailed})
-		has("the last has ended", n1, false)
+		has("the last task has ended", n1, false)
 		w.task("t3", "web", "w2", "", 3)
-		has("its replacement is elsewhere", n2, true)
-		has("not where it was", n1, false)
+		has("the replacement task's node", n2, true)
+		has("the old task's node", n1, false)
 		w.desire("t3", cluster.StateRemove)
 		has("told to go", n2, false)
 	})
@@ -85,14 +85,14 @@ func TestRegistrySecretsReachAllNodes(t *testing.T) {
 			Annotations: swarm.Annotations{Labels: map[string]string{labels.Registry: "hub:5000,,10.0.0.1:5000"}}, Data: []byte("key"),
 		}}
 		if got := hub.Registries(); len(got) != 2 {
-			t.Errorf("it is for %q", got)
+			t.Errorf("registries = %q, want 2", got)
 		}
 		has := func(when string, want bool) {
 			t.Helper()
 			settle(time.Second)
 			for _, n := range []*fakeNode{n1, n2} {
 				if got := n.item(cluster.ItemSecret, "hub"); (got != nil) != want {
-					t.Errorf("%s: told %v, want %t", when, got, want)
+					t.Errorf("%s: item %v, want it sent: %t", when, got, want)
 				}
 			}
 		}
@@ -139,7 +139,7 @@ func TestSecretsOfPlugins(t *testing.T) {
 		w.task("t1", "web", "w1", "", 1)
 		settle(time.Second)
 		if n1.item(cluster.ItemSecret, "sec") != nil || n1.item(cluster.ItemProvided, "sec") == nil {
-			t.Error("a node that knows no such secrets would take it for empty")
+			t.Error("a plugin's secret must be sent as ItemProvided only: an older node would treat ItemSecret as empty")
 		}
 		_, err := n1.client.Provided(t.Context(), "t1", "sec")
 		if !errdefs.IsUnavailable(err) {
@@ -154,7 +154,7 @@ func TestSecretsOfPlugins(t *testing.T) {
 		want := `{"SecretName":"db","SecretLabels":{"path":"x"},"ServiceName":"web","ServiceID":"web","ServiceEndpointSpec":{"Mode":1,"Ports":[{"Protocol":1,"TargetPort":53,"PublishMode":1}]},` +
 			`"TaskID":"t1","TaskName":"web.1.t1","TaskImage":"busybox:1","NodeID":"w1"}`
 		if string(k.asked) != want {
-			t.Errorf("the plugin was told\n%s\nwant\n%s", k.asked, want)
+			t.Errorf("the plugin received\n%s\nwant\n%s", k.asked, want)
 		}
 		k.asked = nil
 		for what, ask := range map[string]func() (cluster.Provided, error){
@@ -175,11 +175,11 @@ func TestSecretsOfPlugins(t *testing.T) {
 		}
 		k.err = errs.Unavailablef("sealed")
 		if _, err := n1.client.Provided(t.Context(), "t1", "sec"); !errdefs.IsUnavailable(err) || err.Error() != "sealed" {
-			t.Errorf("its own error: %v", err)
+			t.Errorf("the plugin's error: got %v, want sealed", err)
 		}
 		w.desire("t1", cluster.StateShutdown)
 		if _, err := n1.client.Provided(t.Context(), "t1", "sec"); !errdefs.IsPermissionDenied(err) {
-			t.Errorf("a task that is to end: %v", err)
+			t.Errorf("a task that is being stopped: got %v, want permission denied", err)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func TestHostThatPeersReachIsNotLost(t *testing.T) {
 		w.suspect(false)
 		settle(2 * time.Second)
 		if w.state("w1") != swarm.NodeStateReady {
-			t.Error("a host that its peers hear of was taken for lost")
+			t.Error("a host that its peers can reach was marked down")
 		}
 		w.suspect(false, "w1")
 		settle(1100 * time.Millisecond)

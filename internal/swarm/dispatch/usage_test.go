@@ -64,7 +64,7 @@ func TestTheNextLeaderKnowsTheLastHour(t *testing.T) {
 		n1.observe("t1", cluster.Status{State: cluster.StateFailed})
 		settle(time.Second)
 		if u, _ := m2.Usage(q); u.Tasks[0].Restarts != 1 {
-			t.Errorf("%d restarts after one", u.Tasks[0].Restarts)
+			t.Errorf("%d restarts, want 1", u.Tasks[0].Restarts)
 		}
 	})
 }

@@ -102,7 +102,7 @@ func TestTheKeyChanges(t *testing.T) {
 	gd, _ := node(t, "d", netip.MustParseAddr("127.46.1.4"), next, a)
 	eventually(t, "a newcomer with the key is heard", func() bool { return len(gd.Alive()) == 2 })
 	if len(gc.Alive()) != 1 {
-		t.Errorf("who has the old key hears of %v", gc.Alive())
+		t.Errorf("a node with the old key sees the members %v", gc.Alive())
 	}
 }
 
@@ -110,12 +110,12 @@ func TestHostAnswers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if !HostAnswers(ctx, netip.MustParseAddr("127.46.0.9"), 1) {
-		t.Error("a host that refuses is there")
+		t.Error("HostAnswers = false for a host that refuses the connection, want true")
 	}
 	gone, cancel2 := context.WithCancel(t.Context())
 	cancel2()
 	if addr, port := silentHost(t); !HostAnswers(gone, addr, port) {
-		t.Error("who could not ask to the end knows nothing against a host")
+		t.Error("HostAnswers = false after its context was cancelled, want true")
 	}
 }
 
@@ -153,11 +153,11 @@ func TestHostThatIsSilent(t *testing.T) {
 				continue // the connection stays in the queue
 			}
 			if took := time.Since(began); took != looks*lookEvery {
-				t.Errorf("it was waited for %v", took)
+				t.Errorf("HostAnswers took %v, want looks*lookEvery", took)
 			}
 			return
 		}
-		t.Fatal("a queue without end")
+		t.Fatal("the listen queue never fills")
 	})
 }
 
@@ -180,7 +180,7 @@ func TestHostsWithoutTheKeyCannotJoin(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = md.Shutdown() })
 	if _, err := md.Join([]string{netip.AddrPortFrom(a, 17946).String()}); err == nil {
-		t.Error("who speaks in clear was let in")
+		t.Error("a host without encryption joined")
 	}
 	node(t, "secret-b", b, key, a)
 	eventually(t, "a hears of b", func() bool { return slices.Equal(ga.Alive(), []string{"secret-a", "secret-b"}) })
@@ -191,7 +191,7 @@ func TestHostsWithoutTheKeyCannotJoin(t *testing.T) {
 		}
 	}
 	if md.NumMembers() != 1 {
-		t.Errorf("who speaks in clear has heard of %d members", md.NumMembers())
+		t.Errorf("a host without encryption sees %d members, want only itself", md.NumMembers())
 	}
 	if wire.holds("secret-") {
 		t.Error("names are on the wire in clear")

@@ -115,7 +115,7 @@ func FuzzAddresses(f *testing.F) {
 
 func TestThisHost(t *testing.T) {
 	if !(thisHost{}).IsLocal(netip.MustParseAddr("127.0.0.1")) || (thisHost{}).IsLocal(netip.MustParseAddr("192.0.2.1")) {
-		t.Error("this host does not know its own addresses")
+		t.Error("IsLocal should be true for 127.0.0.1 and false for 192.0.2.1")
 	}
 	all, err := thisHost{}.Interfaces()
 	if err != nil || len(all) == 0 {
@@ -133,11 +133,11 @@ func TestAddressFollowsInterface(t *testing.T) {
 		name, eth0 string
 		was, want  addresses
 	}{
-		{"as it was", "10.0.0.1", at("10.0.0.1", "eth0"), at("10.0.0.1", "eth0")},
+		{"unchanged", "10.0.0.1", at("10.0.0.1", "eth0"), at("10.0.0.1", "eth0")},
 		{"another", "10.0.0.9", at("10.0.0.1", "eth0"), at("10.0.0.9", "eth0")},
 		{"none yet", "169.254.3.4", at("10.0.0.1", "eth0"), at("10.0.0.1", "eth0")},
 		{"a forwarded port", "10.0.0.9", at("192.0.2.1", ""), at("192.0.2.1", "")},
-		{"of an older skep", "10.0.0.1", at("10.0.0.1", ""), at("10.0.0.1", "eth0")},
+		{"state from an older version", "10.0.0.1", at("10.0.0.1", ""), at("10.0.0.1", "eth0")},
 		{"an interface that is gone", "10.0.0.9", at("10.0.0.1", "eth7"), at("10.0.0.1", "eth7")},
 	} {
 		h := &host{ip: c.eth0}

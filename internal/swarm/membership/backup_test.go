@@ -38,7 +38,7 @@ func TestRestoredElsewhere(t *testing.T) {
 	write(t, both, func(store.View) store.Change { return store.Services.Create(svc) })
 	eventually(t, "the worker's task", func() (bool, any) { return w.running() == 1, nil })
 	before := w.taskIDs()
-	eventually(t, "the leader has heard of it", func() (bool, any) {
+	eventually(t, "the leader knows that the task runs", func() (bool, any) {
 		task := leaderOf(t, both...).view().Task(before[0])
 		return task != nil && task.Status.State == cluster.StateRunning, task
 	})
@@ -72,10 +72,10 @@ func TestRestoredElsewhere(t *testing.T) {
 		expectNodes(t, n, map[string]string{"new": "manager ready reachable", "host1": "worker down", "host3": "worker ready"})
 		v := n.view()
 		if got := v.Node(n.NodeID()).Spec.Labels["disk"]; got != "fast" {
-			t.Errorf("%s: the place of the manager that made the backup has the label %q", when, got)
+			t.Errorf("%s: the restored manager has the label %q, want fast", when, got)
 		}
 		if _, refused := v.Cluster().RemovedNodes[lost]; !refused {
-			t.Errorf("%s: the manager whose place was taken could come back", when)
+			t.Errorf("%s: the replaced manager is not among the removed nodes", when)
 		}
 		if s := store.Secrets.Get(v, secret.ID); s == nil || string(s.Spec.Data) != "x" {
 			t.Errorf("%s: the secret: %v", when, s)
@@ -166,7 +166,7 @@ func TestRestoredBesideALostMajority(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectNodes(t, n, map[string]string{"new": "manager ready reachable", "host2": "worker ready"})
-	eventually(t, "the old manager knows that it is none", func() (bool, any) {
+	eventually(t, "the old manager knows that it is no longer one", func() (bool, any) {
 		_, err := m2.Control()
 		return err == errWorker, err
 	})

@@ -81,7 +81,7 @@ func TestDamagedManagerRecovers(t *testing.T) {
 		})
 		h.spoil(damage...)
 		h.start()
-		eventually(t, "it has all again", func() (bool, any) {
+		eventually(t, "the manager has the full state again", func() (bool, any) {
 			mgr, err := h.manager()
 			if err != nil {
 				return false, err
@@ -118,12 +118,12 @@ func TestDamagedLogsWaitForALeader(t *testing.T) {
 		h.start()
 	}
 	for _, h := range hosts[1:] {
-		eventually(t, "it says so", func() (bool, any) {
+		eventually(t, "the manager reports the damage", func() (bool, any) {
 			info := h.Info(t.Context())
 			return strings.Contains(info.Error, "docker swarm leave --force"), info
 		})
 		if _, err := os.Stat(filepath.Join(h.dir, dirRaft+".torn")); err == nil {
-			t.Error("a log is put aside that nobody can fill")
+			t.Error("the damaged log was moved aside although no leader can replace it")
 		}
 	}
 
@@ -150,7 +150,7 @@ func TestOnlyManagerReportsDamage(t *testing.T) {
 			h.stop()
 			h.spoil(damage...)
 			h.start()
-			eventually(t, "it says so", func() (bool, any) {
+			eventually(t, "the manager reports the damage", func() (bool, any) {
 				info := h.Info(t.Context())
 				return info.LocalNodeState == api.LocalNodeStateError && strings.Contains(info.Error, "docker swarm leave --force"), info
 			})
@@ -158,7 +158,7 @@ func TestOnlyManagerReportsDamage(t *testing.T) {
 				t.Errorf("a swarm command: %v", err)
 			}
 			if err := h.Leave(t.Context(), false); err == nil {
-				t.Error("it is left without --force")
+				t.Error("Leave without --force succeeded")
 			}
 			if err := h.Leave(t.Context(), true); err != nil {
 				t.Fatal(err)
@@ -191,7 +191,7 @@ func TestNewClusterFromTruncatedLog(t *testing.T) {
 		t.Fatalf("%s, %v; want %s", got, err, id)
 	}
 	if h.token(worker) != token {
-		t.Error("it is another swarm")
+		t.Error("the join token changed, want the same swarm")
 	}
 	expectNodes(t, h, all)
 }
@@ -236,7 +236,7 @@ func (h *host) cutLog(cut func(end int) int) {
 // takeOver makes a manager whose log has lost its end the only manager.
 func (h *host) takeOver() (string, error) {
 	h.t.Helper()
-	eventually(h.t, "it says so", func() (bool, any) {
+	eventually(h.t, "the manager reports the problem", func() (bool, any) {
 		info := h.Info(h.t.Context())
 		return strings.Contains(info.Error, "--force-new-cluster"), info
 	})

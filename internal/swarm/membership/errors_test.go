@@ -169,7 +169,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Fatalf("%s, %v; want node %s", got, err, id)
 	}
 	if m1.token(worker) != token {
-		t.Error("it is another swarm")
+		t.Error("the join token changed, want the same swarm")
 	}
 	expectNodes(t, m1, map[string]string{"host1": "manager ready reachable", "host2": "worker down", "host3": "worker ready"})
 	// The new cluster survives a restart and accepts new managers.
@@ -229,14 +229,14 @@ func TestAllCertificatesHaveExpired(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !id.Expired(time.Now()) {
-			t.Fatal("the certificate has not ended")
+			t.Fatal("the certificate has not expired")
 		}
 	}
 	for _, h := range hosts {
 		h.start()
 	}
 	lead := leaderOf(t, hosts[:3]...)
-	eventually(t, "everybody is back", func() (bool, any) {
+	eventually(t, "all nodes are back", func() (bool, any) {
 		got := lead.nodes()
 		ready := 0
 		for _, s := range got {

@@ -114,7 +114,7 @@ func TestLockedManager(t *testing.T) {
 		t.Errorf("control: %v", err)
 	}
 	if h.NodeID() != id {
-		t.Error("a locked node has forgotten who it is")
+		t.Error("a locked node lost its node ID")
 	}
 	if err := h.Leave(t.Context(), false); err != errLeaveLocked {
 		t.Errorf("leave: %v", err)
@@ -174,14 +174,14 @@ func TestUnlockKeyRotatedWhileAway(t *testing.T) {
 	hosts[2].kill()
 	key := hosts[0].autolock(true, true)
 	if key == old {
-		t.Fatal("the key is as it was")
+		t.Fatal("the unlock key did not change")
 	}
 	hosts[0].locks(key)
 	hosts[1].locks(key)
 	hosts[2].start()
 	eventually(t, "it is locked", func() (bool, any) { return hosts[2].state() == api.LocalNodeStateLocked, hosts[2].state() })
 	if err := hosts[2].Unlock(t.Context(), key); err != errWrongKey {
-		t.Errorf("with a key that it has never heard of: %v", err)
+		t.Errorf("Unlock with a key rotated in while the node was away: %v, want errWrongKey", err)
 	}
 	if err := hosts[2].Unlock(t.Context(), old); err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestUnlockKeyRotatedWhileAway(t *testing.T) {
 	expectNodes(t, hosts[2], all)
 	hosts[2].restartLocked()
 	if err := hosts[2].Unlock(t.Context(), old); err != errWrongKey {
-		t.Errorf("with the key of old: %v", err)
+		t.Errorf("Unlock with the old key: %v, want errWrongKey", err)
 	}
 	if err := hosts[2].Unlock(t.Context(), key); err != nil {
 		t.Fatal(err)
@@ -238,5 +238,5 @@ func TestLockFollowsRoles(t *testing.T) {
 	})
 	hosts[1].stop()
 	hosts[1].start()
-	eventually(t, "it is no locked worker", func() (bool, any) { return hosts[1].state() == api.LocalNodeStateActive, hosts[1].state() })
+	eventually(t, "the worker is not locked", func() (bool, any) { return hosts[1].state() == api.LocalNodeStateActive, hosts[1].state() })
 }

@@ -145,7 +145,7 @@ func TestUserProvidedRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if sw, err := c.Swarm(t.Context()); err != nil || sw.Spec.CAConfig.SigningCACert+sw.Spec.CAConfig.SigningCAKey != "" {
-		t.Errorf("the spec shows what it was given: %+v, %v", sw.Spec.CAConfig, err)
+		t.Errorf("the spec exposes the signing certificate or key: %+v, %v", sw.Spec.CAConfig, err)
 	}
 }
 
@@ -165,11 +165,11 @@ func TestRemovedNodeIsRefusedAtOnce(t *testing.T) {
 	if err := c.RemoveNode(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is told so", func() (bool, any) {
+	eventually(t, "the removed node reports its removal", func() (bool, any) {
 		_, _, err := hosts[1].cur.Load().snapshot()
 		return err != nil && strings.Contains(err.Error(), "was removed from the swarm"), err
 	})
 	if _, err := hosts[1].cur.Load().client.Renew(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "was removed from the swarm") {
-		t.Errorf("it asks for a new certificate: %v", err)
+		t.Errorf("certificate renewal by a removed node: %v, want a refusal", err)
 	}
 }

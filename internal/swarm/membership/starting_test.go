@@ -21,11 +21,11 @@ func TestAManagerThatIsStartingSaysSo(t *testing.T) {
 		}
 	}
 	mgr := h.cur.Load().manager.Swap(nil)
-	starting(h.Node, "before the manager part is there")
+	starting(h.Node, "before the manager has started")
 	h.cur.Load().manager.Store(mgr)
 	h.stop()
 	n := New(h.cfg)
-	starting(n, "before the membership is taken up")
+	starting(n, "before the membership is loaded")
 	if st := n.Info(t.Context()).LocalNodeState; st != api.LocalNodeStatePending {
 		t.Errorf("info says %s", st)
 	}

@@ -135,7 +135,7 @@ func (f *five) made() {
 		start = time.Now()
 		x.join(m2, worker) // through a follower
 		if n := leaderOf(f.t, f.managers...).view().Node(x.NodeID()); n == nil || n.Description == nil {
-			f.t.Errorf("%s has joined, and nobody can name it: %v", x.name, n)
+			f.t.Errorf("%s has joined, but the leader has no description of it: %v", x.name, n)
 		}
 		f.t.Logf("a worker's join took %v", time.Since(start))
 	}
@@ -237,7 +237,7 @@ func (f *five) rolesChange() {
 	setRole(f.t, f.managers, id, worker)
 	f.sees(victim.name, "worker ready")
 	eventually(f.t, "its connection is cut", func() (bool, any) { return len(ended) == 1, nil })
-	eventually(f.t, "it is no manager", func() (bool, any) {
+	eventually(f.t, "the node is no longer a manager", func() (bool, any) {
 		_, err := victim.Control()
 		return err == errWorker, err
 	})
@@ -261,7 +261,7 @@ func TestTheFounderIsDemotedAndComesBack(t *testing.T) {
 	expectNodes(t, h[1], all)
 	id := h[0].NodeID()
 	setRole(t, h, id, worker)
-	eventually(t, "the founder is no manager", func() (bool, any) {
+	eventually(t, "the founder is no longer a manager", func() (bool, any) {
 		_, err := h[0].Control()
 		return err == errWorker, err
 	})

@@ -40,7 +40,7 @@ func TestExternalAnswers(t *testing.T) {
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var in signRequest
 		if err := json.NewDecoder(r.Body).Decode(&in); err != nil || len(r.TLS.PeerCertificates) == 0 {
-			t.Errorf("the CA is asked by %v: %v", r.TLS.PeerCertificates, err)
+			t.Errorf("request to the CA: client certificates %v, error %v", r.TLS.PeerCertificates, err)
 		}
 		_, _ = io.WriteString(w, answer(in.Request))
 	}))
@@ -90,6 +90,6 @@ func TestExternalAnswers(t *testing.T) {
 	}
 	e.Root = other // the CA's own certificate is not from that root
 	if err := e.Check(t.Context()); err == nil {
-		t.Error("a CA of another root was taken")
+		t.Error("a CA with another root was accepted")
 	}
 }

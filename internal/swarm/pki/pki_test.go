@@ -102,7 +102,7 @@ func FuzzParseToken(f *testing.F) {
 			return
 		}
 		if !strings.HasPrefix(s, "SWMTKN-1-") || !strings.HasSuffix(s, "-"+tok.Secret) {
-			t.Errorf("%q was taken apart as %+v", s, tok)
+			t.Errorf("%q was parsed as %+v", s, tok)
 		}
 	})
 }
@@ -155,7 +155,7 @@ func TestFiles(t *testing.T) {
 	select {
 	case <-changed:
 	default:
-		t.Error("the change was not told")
+		t.Error("the change was not signalled")
 	}
 	got, _, err := Load(dir, nil)
 	if err != nil {
@@ -182,7 +182,7 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	if err := id.Replace(issueT(t, r, Subject{NodeID: "n2", Role: swarm.NodeRoleWorker, ClusterID: "c1"}, DefaultValidity)); err == nil {
-		t.Error("another node's certificate was taken")
+		t.Error("another node's certificate was accepted")
 	}
 }
 
@@ -236,7 +236,7 @@ func TestHandshakes(t *testing.T) {
 		{"a worker to a manager", worker.ClientTLS(ProtoRPC, ""), manager.ServerTLS(), ""},
 		{"a manager to a named manager", manager.ClientTLS(ProtoRaft, "m"), manager.ServerTLS(), ""},
 		{"to the wrong manager", manager.ClientTLS(ProtoRaft, "m2"), manager.ServerTLS(), "the peer is manager m, not m2"},
-		{"a worker plays manager", worker.ClientTLS(ProtoRPC, ""), worker.ServerTLS(), `the peer "w" is not a manager`},
+		{"a worker poses as a manager", worker.ClientTLS(ProtoRPC, ""), worker.ServerTLS(), `the peer "w" is not a manager`},
 		{"the server is of another root", worker.ClientTLS(ProtoRPC, ""), stranger.ServerTLS(), "unknown authority"},
 		{"the client is of another root", stranger.ClientTLS(ProtoRPC, ""), manager.ServerTLS(), ""},
 		{"join", join, manager.ServerTLS(), ""},
@@ -246,7 +246,7 @@ func TestHandshakes(t *testing.T) {
 			cs, cerr, serr := handshake(t, c.client, c.server)
 			if c.name == "the client is of another root" {
 				if cerr == nil || serr == nil {
-					t.Errorf("both ends are content: %v, %v", cerr, serr)
+					t.Errorf("handshake errors: client %v, server %v; want both to fail", cerr, serr)
 				}
 				return
 			}
@@ -331,7 +331,7 @@ func TestRenewer(t *testing.T) {
 		wants <- Wanted{Role: swarm.NodeRoleWorker} // unchanged: nothing to do
 		synctest.Wait()
 		if asked.Load() != 0 {
-			t.Errorf("asked %d times for the role it has", asked.Load())
+			t.Errorf("%d renewals for an unchanged role, want 0", asked.Load())
 		}
 		wanted.Store(swarm.NodeRoleManager)
 		wants <- Wanted{Role: swarm.NodeRoleManager}
@@ -353,7 +353,7 @@ func TestRenewer(t *testing.T) {
 		fails.Store(0) // the cause of the failure is gone
 		time.Sleep(2 * time.Minute)
 		if synctest.Wait(); id.Peer().Role != swarm.NodeRoleWorker {
-			t.Error("it does not come to it soon after an hour of failures")
+			t.Error("the certificate is not renewed soon after an hour of failures")
 		}
 		cancel()
 		if err := <-done; err != nil {
