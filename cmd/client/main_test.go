@@ -150,7 +150,7 @@ func TestClientStaysSmall(t *testing.T) {
 			"github.com/skep-dev/skep/internal/node/", "github.com/skep-dev/skep/internal/manager/",
 		} {
 			if strings.HasPrefix(name, heavy) {
-				t.Errorf("it links %s", name)
+				t.Errorf("the client links %s, want it left out", name)
 			}
 		}
 	}

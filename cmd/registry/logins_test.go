@@ -37,7 +37,7 @@ func TestNodesRegisterPasswords(t *testing.T) {
 		w := httptest.NewRecorder()
 		registry.ServeHTTP(w, r)
 		if w.Code == http.StatusUnauthorized && !strings.HasPrefix(w.Header().Get("WWW-Authenticate"), "Basic ") {
-			t.Errorf("%s: clients are not told to log in", path)
+			t.Errorf("%s: the 401 has no Basic challenge", path)
 		}
 		return fmt.Sprint(w.Code, " ", w.Body)
 	}
@@ -74,7 +74,7 @@ func TestNodesRegisterPasswords(t *testing.T) {
 		t.Error(got)
 	}
 	if old, last := ask(false, "/v2/", long), ask(false, "/v2/", long+"new"); !strings.HasPrefix(old, "401") || last != "200 " {
-		t.Errorf("the oldest of too many: %s; the newest: %s", old, last)
+		t.Errorf("over the limit: the oldest password gets %s, want 401; the newest %s, want 200", old, last)
 	}
 	boot("second")
 	if got := ask(false, "/v2/", long+"new"); !strings.HasPrefix(got, "401") {

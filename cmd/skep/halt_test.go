@@ -24,7 +24,7 @@ func TestHostShutdown(t *testing.T) {
 		t.Errorf("still running: %v", left)
 	}
 	if left, err := os.ReadDir(filepath.Join(h.dir, "run", "shims")); err != nil || len(left) > 0 {
-		t.Errorf("shims that stay: %v %v", left, err)
+		t.Errorf("shims left after shutdown: %v %v, want none", left, err)
 	}
 	h.start(t)
 	for name, want := range map[string]string{"polite": "exited 7", "deaf": "exited 137"} {
@@ -33,9 +33,9 @@ func TestHostShutdown(t *testing.T) {
 		}
 	}
 	if got := h.out(t, "logs", "polite"); got != "up\nbye" {
-		t.Errorf("its last words: %q", got)
+		t.Errorf("container log = %q, want up and bye", got)
 	}
-	until(t, "its policy starts it again", h.log, func() bool {
+	until(t, "the restart policy restarts the container", h.log, func() bool {
 		got := h.out(t, "inspect", "-f", "{{.State.Status}} {{.State.Pid}}", "again")
 		return got != "running "+was && got[:7] == "running"
 	})

@@ -81,7 +81,7 @@ func TestStoppedAtAnyMoment(t *testing.T) {
 	h.start(t)
 	for _, name := range []string{"terminal", "reaped", "deaf", "frozen", "entered", "sick"} {
 		if pid := h.out(t, "inspect", "-f", "{{.State.Pid}}", name); was[pid] == (process{}) {
-			t.Errorf("%s has become process %s", name, pid)
+			t.Errorf("%s has the new PID %s, want its old process", name, pid)
 		}
 		if name != "frozen" {
 			h.out(t, "exec", name, "true")
@@ -119,6 +119,6 @@ func (h *host) stopAfter(t *testing.T, after time.Duration, sig syscall.Signal) 
 	case <-time.After(2 * time.Minute):
 		_ = cmd.Process.Kill()
 		<-ended
-		t.Errorf("a daemon that was told to stop after %v does not end", after)
+		t.Errorf("the daemon does not exit after a signal sent at %v", after)
 	}
 }

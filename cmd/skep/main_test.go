@@ -173,7 +173,7 @@ func until(t *testing.T, what string, log func() string, ok func() bool) {
 	deadline := time.Now().Add(time.Minute)
 	for !ok() {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain: %s\n%s", what, log())
+			t.Fatalf("timed out waiting for: %s\n%s", what, log())
 		}
 		time.Sleep(50 * time.Millisecond)
 	}

@@ -43,7 +43,7 @@ func TestDaemonRestart(t *testing.T) {
 	if got := h.out(t, "inspect", "-f", "{{.State.Pid}} {{.State.Running}}", "stays"); got != pid+" true" {
 		t.Errorf("after the restart: %s, before: %s", got, pid)
 	}
-	until(t, "its log goes on", h.log, func() bool { return len(strings.Split(h.out(t, "logs", "stays"), "\n")) > lines })
+	until(t, "the container's log grows", h.log, func() bool { return len(strings.Split(h.out(t, "logs", "stays"), "\n")) > lines })
 	if got := h.out(t, "exec", "stays", "echo", "still here"); got != "still here" {
 		t.Errorf("exec: %q", got)
 	}

@@ -31,23 +31,23 @@ func TestIPv4AndIPv6AddressesArePaired(t *testing.T) {
 		six := c.in.IPv6For(netip.MustParseAddr(c.four))
 		if c.six == "" {
 			if six.IsValid() {
-				t.Errorf("%v: %s has %s", c.in, c.four, six)
+				t.Errorf("%v: IPv6For(%s) = %s, want none", c.in, c.four, six)
 			}
 			continue
 		}
 		if six.String() != c.six || c.in.IPv4For(six).String() != c.four {
-			t.Errorf("%v: %s has %s, which is %s's", c.in, c.four, six, c.in.IPv4For(six))
+			t.Errorf("%v: IPv6For(%s) = %s, which maps back to %s; want the expected pair", c.in, c.four, six, c.in.IPv4For(six))
 		}
 	}
 	in := subnetsOf("10.0.1.0/24", "fd00::/64")
 	for _, none := range []string{"fd00::100", "fd00::1:0:0:5", "fd01::5", "10.0.1.5"} {
 		if a := in.IPv4For(netip.MustParseAddr(none)); a.IsValid() {
-			t.Errorf("%s is %s's", none, a)
+			t.Errorf("IPv4For(%s) = %s, want none", none, a)
 		}
 	}
 	if subnetsOf("10.0.1.0/24", "fd00::/121").Fits() || !subnetsOf("10.0.1.0/24", "fd00::/120").Fits() ||
 		subnetsOf("10.0.1.0/24", "10.0.2.0/24", "fd00::/120").Fits() {
-		t.Error("a subnet of IPv6 fits that has no address for everybody, or the other way round")
+		t.Error("Fits accepts an IPv6 subnet that is too small, or rejects one that is large enough")
 	}
 }
 

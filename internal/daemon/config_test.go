@@ -187,7 +187,7 @@ func TestClientVerification(t *testing.T) {
 func TestNamedConfigFileMustExist(t *testing.T) {
 	_, err := configured(t, nil, map[string]string{"SKEP_DAEMON_CONFIG_FILE": "/nosuch/daemon.json"}, "")
 	if err == nil || !strings.Contains(err.Error(), "no such file") {
-		t.Errorf("a file that is not there: %v", err)
+		t.Errorf("missing config file: got %v, want no such file", err)
 	}
 }
 
@@ -248,7 +248,7 @@ func TestStaleSocketIsReplacedAndALiveOneIsNot(t *testing.T) {
 	}
 	again.Close()
 	if _, err := os.Stat(path); err != nil {
-		t.Errorf("somebody else's socket was removed: %v", err)
+		t.Errorf("another process's socket was removed: %v", err)
 	}
 	if _, err := listenUnix(path, "no-such-group", log); err == nil {
 		t.Error("a group that does not exist was accepted")
@@ -316,7 +316,7 @@ func TestWatchdog(t *testing.T) {
 	}
 	l.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
 	if n, err := l.Read(buf); err == nil {
-		t.Errorf("a daemon that hangs said %q", buf[:n])
+		t.Errorf("a hung daemon sent %q to the watchdog, want nothing", buf[:n])
 	}
 	cancel()
 	if err := <-done; err != nil {

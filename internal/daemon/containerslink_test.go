@@ -62,7 +62,7 @@ func TestDockerFindsNoLink(t *testing.T) {
 	for range 2 {
 		beforeDocker(t, run, at)
 		if _, err := os.Lstat(at); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("the link: %v", err)
+			t.Errorf("Lstat of the link: %v, want it removed", err)
 		}
 	}
 }

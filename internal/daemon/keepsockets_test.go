@@ -59,7 +59,7 @@ func TestSocketsAreStored(t *testing.T) {
 	}
 	got := sortSockets([]*os.File{os.NewFile(uintptr(fds[0]), name), os.NewFile(f.Fd(), "skep.socket")})
 	if len(got.own) != 1 || got.stored[name] == nil {
-		t.Fatalf("%d of the unit, stored %v", len(got.own), got.stored)
+		t.Fatalf("got %d sockets from the unit and stored sockets %v, want 1 and the stored one", len(got.own), got.stored)
 	}
 	if again, err := storedName(path); again != name {
 		t.Errorf("the file is now %s, not %s: %v", again, name, err)

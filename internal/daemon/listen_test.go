@@ -27,14 +27,14 @@ func TestDockersSocketIsALinkToSystemds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := linkSocket(docker, held); !errdefs.IsConflict(err) {
-		t.Errorf("in place of a socket that is served: %v", err)
+		t.Errorf("link over a live socket: got %v, want a conflict", err)
 	}
 	other.(*net.UnixListener).SetUnlinkOnClose(false)
 	other.Close()
 
 	have := []net.Listener{nil, systemd}
 	if served(have, docker) {
-		t.Error("another's socket is taken for the daemon's")
+		t.Error("another daemon's socket is reported as served by this one")
 	}
 	if got := heldSocket(have); got != held {
 		t.Errorf("systemd holds %q", got)
@@ -43,10 +43,10 @@ func TestDockersSocketIsALinkToSystemds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if to, err := os.Readlink(docker); err != nil || to != "skep/skep.sock" {
-		t.Errorf("a link to %q, %v", to, err)
+		t.Errorf("link target = %q, %v; want skep/skep.sock", to, err)
 	}
 	if !served(have, docker) {
-		t.Error("the daemon does not know its own link")
+		t.Error("the daemon's own link is not reported as served")
 	}
 
 	if err := unlinkSocket(docker, filepath.Join(dir, "other")); err != nil {

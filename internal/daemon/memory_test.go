@@ -33,7 +33,7 @@ func TestExecRootIsInMemory(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "kept")); err != nil {
-		t.Errorf("the second daemon has covered what the first one left: %v", err)
+		t.Errorf("the second daemon mounted over the first one's files: %v", err)
 	}
 	used := t.TempDir()
 	if err := os.WriteFile(filepath.Join(used, "x"), nil, 0o600); err != nil {
@@ -41,6 +41,6 @@ func TestExecRootIsInMemory(t *testing.T) {
 	}
 	keepInMemory(used, slog.New(slog.NewTextHandler(&log, nil)))
 	if is, _ := inMemory(used); is || !strings.Contains(log.String(), "written to a disk") {
-		t.Errorf("in use by an earlier daemon: %v %s", is, &log)
+		t.Errorf("exec root in use by an earlier daemon: in memory = %v, want false and a warning: %s", is, &log)
 	}
 }

@@ -34,7 +34,7 @@ func TestReload(t *testing.T) {
 	}
 	l.now.Store(&c)
 	if _, late, err := l.next(); err != nil || len(late) > 0 {
-		t.Errorf("nothing has changed: %v, %v", late, err)
+		t.Errorf("reload without changes: settings that need a restart = %v, %v; want none", late, err)
 	}
 
 	write(`{"labels": ["a=2"], "mtu": 1300, "debug": true, "log-opts": {"max-file": "2", "max-size": "1m"}, "shutdown-timeout": 200,
@@ -50,13 +50,13 @@ func TestReload(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 	if diff := cmp.Diff([]string{"mtu"}, late); diff != "" {
-		t.Errorf("take a restart: %s", diff)
+		t.Errorf("settings that need a restart (-want +got): %s", diff)
 	}
 
 	for _, bad := range []string{`{`, `{"labels": ["a"]}`, `{"registry-mirrors": ["m"]}`, `{"runtimes": {}}`} {
 		write(bad)
 		if _, _, err := l.next(); err == nil {
-			t.Errorf("%s was taken", bad)
+			t.Errorf("%s was accepted, want an error", bad)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func TestEverySettingIsHonouredOrRefused(t *testing.T) {
 			sent(t, s, "--"+s.flag, []string{"--" + s.flag + "=" + v.flag}, "")
 			for _, fine := range s.fine {
 				if c, err := configured(t, []string{"--" + s.flag + "=" + fine}, nil, ""); err != nil || len(c.notices) > 0 {
-					t.Errorf("--%s=%s asks for what is so: %v %v", s.flag, fine, err, c.notices)
+					t.Errorf("--%s=%s matches the daemon's behaviour: got %v %v, want no error or notice", s.flag, fine, err, c.notices)
 				}
 			}
 		}
@@ -171,7 +171,7 @@ func TestSettingsAreTheFlags(t *testing.T) {
 	for _, s := range settings {
 		known[s.flag] = true
 		if s.flag != "" && fs.Lookup(s.flag) == nil {
-			t.Errorf("--%s works by the table, and is no flag", s.flag)
+			t.Errorf("--%s is in the table of settings, but is not a flag", s.flag)
 		}
 	}
 	fs.VisitAll(func(f *pflag.Flag) {
@@ -199,7 +199,7 @@ func TestEmptySettingsHaveNoEffect(t *testing.T) {
 			}
 			plain.ConfigFile = c.ConfigFile
 			if err != nil || !reflect.DeepEqual(plain, c) {
-				t.Errorf("%s: %s: %v, says something: %+v", s.name(), empty, err, c)
+				t.Errorf("%s: %s: %v, want the default config, got %+v", s.name(), empty, err, c)
 			}
 		}
 	}

@@ -115,7 +115,7 @@ func TestTLSVerifiesClients(t *testing.T) {
 	}
 	for _, name := range []string{"", "stranger"} {
 		if got, err := get(name); err == nil {
-			t.Errorf("client %q was let in: %q", name, got)
+			t.Errorf("client %q was accepted, want a refusal: %q", name, got)
 		}
 	}
 }

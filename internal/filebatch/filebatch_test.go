@@ -78,7 +78,7 @@ func TestBatching(t *testing.T) {
 			}
 		}
 		if err := s.RecvMsg(&types.Packet{}); !errors.Is(err, io.EOF) {
-			t.Errorf("at the end: %v", err)
+			t.Errorf("RecvMsg after the last packet: %v, want EOF", err)
 		}
 	})
 }
@@ -118,7 +118,7 @@ func FuzzRecv(f *testing.F) {
 		s := New(p)
 		for n := 0; s.RecvMsg(&types.Packet{}) == nil; n++ {
 			if n > len(raw) {
-				t.Fatalf("%d packets of %d bytes", n, len(raw))
+				t.Fatalf("decoded %d packets from only %d bytes", n, len(raw))
 			}
 		}
 	})

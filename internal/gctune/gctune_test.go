@@ -87,7 +87,7 @@ func TestBriefLastsUntilTheFirstCollection(t *testing.T) {
 
 func TestBriefEndsWhatDelayedGCEnvironBegan(t *testing.T) {
 	if got := DelayedGCEnviron([]string{"A=b", "GOGC=50"}); !slices.Equal(got, []string{"A=b", "GOGC=50"}) {
-		t.Errorf("with a percentage of the user: %q", got)
+		t.Errorf("with GOGC set by the user: %q, want the environment unchanged", got)
 	}
 	_, value, _ := strings.Cut(DelayedGCEnviron([]string{"A=b"})[1], "=")
 	t.Setenv("GOGC", value)

@@ -90,7 +90,7 @@ func TestTheCommandLineIsInstalledToo(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(filepath.Join(p.Root, skep)); err != nil || !bytes.Equal(got, self) {
-		t.Errorf("%s is another program, %v", skep, err)
+		t.Errorf("%s differs from the running program, %v", skep, err)
 	}
 }
 
@@ -129,10 +129,10 @@ func TestModifiedFilesAreKept(t *testing.T) {
 		t.Errorf("left: %v", left)
 	}
 	if got, _ := os.ReadFile(filepath.Join(p.Root, settings)); !bytes.Equal(got, mine) {
-		t.Errorf("settings are %q now", got)
+		t.Errorf("modified settings were overwritten with %q", got)
 	}
 	if !strings.Contains(out.String(), settings+" was modified and is kept.") {
-		t.Errorf("said: %s", out.String())
+		t.Errorf("the output does not report the kept settings: %s", out.String())
 	}
 }
 
@@ -155,7 +155,7 @@ func TestAProgramThatWouldNotStartReplacesNothing(t *testing.T) {
 	args := []string{"daemon", "--unknown"}
 	p.Running = func() (*Started, error) { return &Started{Args: args, Env: []string{"FROM=unit"}}, nil }
 	if err := p.Install(); err == nil || !strings.Contains(err.Error(), "nothing was changed") || !strings.Contains(err.Error(), "unknown flag: --unknown") {
-		t.Errorf("installed with settings that it refuses: %v", err)
+		t.Errorf("Install with settings that the new program rejects: %v, want a refusal", err)
 	}
 	if have := files(t, p.Root); len(have) > 0 {
 		t.Errorf("put in place: %v", have)
@@ -165,7 +165,7 @@ func TestAProgramThatWouldNotStartReplacesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.HasPrefix(out.String(), "warning: the setting x has no effect: y\n") {
-		t.Errorf("said: %s", out.String())
+		t.Errorf("the output does not begin with the warning: %s", out.String())
 	}
 }
 
@@ -188,7 +188,7 @@ func TestAnOperatorsUnitStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := os.ReadFile(at); err != nil || string(got) != mine || !strings.Contains(out.String(), service+" was modified and is kept") {
-			t.Errorf("%s: the unit is %q now, %v; said: %s", when, got, err, out.String())
+			t.Errorf("%s: unit = %q, %v; want it kept and reported; output: %s", when, got, err, out.String())
 		}
 		out.Reset()
 		if err := os.Remove(at); err != nil {
@@ -208,7 +208,7 @@ func TestAnOperatorsUnitStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(at); err != nil || !bytes.Equal(got, serviceUnit) {
-		t.Errorf("an earlier version's unit is %q now, %v", got, err)
+		t.Errorf("an earlier version's unit = %q, %v; want it replaced", got, err)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestAnOperatorsSocketStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(at); err != nil || string(got) != mine || !strings.Contains(out.String(), socket+" was modified and is kept") {
-		t.Errorf("the socket's unit is %q now, %v; said: %s", got, err, out.String())
+		t.Errorf("socket unit = %q, %v; want it kept and reported; output: %s", got, err, out.String())
 	}
 	if got, err := os.ReadFile(filepath.Join(p.Root, service)); err != nil || !bytes.Equal(got, serviceUnit) {
 		t.Errorf("the service's unit is %q, %v", got, err)

@@ -34,7 +34,7 @@ func TestPackageHasTheFilesOfInstall(t *testing.T) {
 	}
 	unit, err := os.ReadFile(filepath.Join(p.Root, inPackage(service)))
 	if err != nil || !bytes.Contains(unit, []byte("\nExecStart=/usr/bin/skep")) {
-		t.Errorf("its unit is %s, %v", unit, err)
+		t.Errorf("the package's unit = %s, %v; want ExecStart=/usr/bin/skep", unit, err)
 	}
 	if err := p.Install(); err == nil || !strings.Contains(err.Error(), "installed as a package") {
 		t.Errorf("install beside the package: %v", err)
@@ -50,7 +50,7 @@ func TestThePackageReplacesInstall(t *testing.T) {
 	var out bytes.Buffer
 	p := place(t, &out)
 	if err := p.Replace(); err != nil || out.Len() > 0 {
-		t.Errorf("without an installation: %v, said: %s", err, out.String())
+		t.Errorf("Replace without an installation: %v, want no error or output; output: %s", err, out.String())
 	}
 	if err := errors.Join(p.Install(), p.WritePackage()); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestThePackageReplacesInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	if have := slices.Sorted(slices.Values(files(t, p.Root))); !slices.Equal(have, want) {
-		t.Errorf("left are\n%s\nwant\n%s", strings.Join(have, "\n"), strings.Join(want, "\n"))
+		t.Errorf("remaining files:\n%s\nwant\n%s", strings.Join(have, "\n"), strings.Join(want, "\n"))
 	}
 
 	changed := place(t, &out)
@@ -80,7 +80,7 @@ func TestThePackageReplacesInstall(t *testing.T) {
 		t.Errorf("the operator's unit is %q, %v", got, err)
 	}
 	if to, err := os.Readlink(filepath.Join(changed.Root, skep)); err != nil || to != "/usr/bin/skep" {
-		t.Errorf("the program that it names is a link to %q, %v", to, err)
+		t.Errorf("the unit's program links to %q, %v; want /usr/bin/skep", to, err)
 	}
 }
 

@@ -47,12 +47,12 @@ func TestInvalidAllocationsAreRejected(t *testing.T) {
 		wantErr    string
 		leases     int
 	}{
-		{"all is well", pool, addr, Subnet{}, "", 2},
+		{"valid allocation", pool, addr, Subnet{}, "", 2},
 		{"a gateway with the subnet", `{"PoolID": "p", "Pool": "10.1.0.0/24", "Data": {"com.docker.network.gateway": "10.1.0.5/24"}}`, "", Subnet{}, "", 1},
 		{"none needed", pool, "", Subnet{NoGateway: true}, "", 1},
 		{"everything", `{"PoolID": "p", "Pool": "0.0.0.0/0"}`, addr, Subnet{}, `gives "0.0.0.0/0" for a subnet`, 1},
 		{"the other family", `{"PoolID": "p", "Pool": "fd00::/64"}`, addr, Subnet{}, "for a subnet", 1},
-		{"another than was asked for", pool, addr, Subnet{Prefix: netip.MustParsePrefix("10.2.0.0/24")}, "for a subnet", 1},
+		{"not the requested subnet", pool, addr, Subnet{Prefix: netip.MustParsePrefix("10.2.0.0/24")}, "for a subnet", 1},
 		{"nothing", `{}`, addr, Subnet{}, `gives "nothing" for a subnet`, 1},
 		{"address outside the subnet", pool, `{"Address": "10.9.0.9/24"}`, Subnet{}, `gives "10.9.0.9/24" for an address of 10.1.0.0/24`, 1},
 		{"another address", pool, addr, Subnet{Gateway: netip.MustParseAddr("10.1.0.1")}, `gives "10.1.0.9/24" for an address`, 1},

@@ -206,7 +206,7 @@ func TestMachinesAreHostsOfTheirOwn(t *testing.T) {
 	}
 	for _, bad := range []string{"", "../x", "a b", "-x", strings.Repeat("x", 64)} {
 		if _, err := f.Create(context.Background(), bad, CreateOptions{}); err == nil {
-			t.Errorf("name %q was taken", bad)
+			t.Errorf("invalid name %q was accepted", bad)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func (m *Machine) hasMountsLikeSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(out.String(), mark) || strings.Contains(string(outside), mark) {
-		t.Errorf("a mount at %s is to be inside alone; inside:\n%s\noutside:\n%s", mark, out.String(), outside)
+		t.Errorf("the mount at %s should be visible only inside the machine; inside:\n%s\noutside:\n%s", mark, out.String(), outside)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestPowerAndPartition(t *testing.T) {
 		t.Error("alpha reaches beta through a partition")
 	}
 	if got, err := get(t, a, c); err != nil || got != "gamma" {
-		t.Errorf("alpha and gamma are on one side, but: %q, %v", got, err)
+		t.Errorf("alpha does not reach gamma on the same side of the partition: %q, %v", got, err)
 	}
 	if got, err := get(t, nil, a); err != nil || got != "alpha" {
 		t.Errorf("the host does not reach a partitioned machine: %q, %v", got, err)
@@ -259,7 +259,7 @@ func TestPowerAndPartition(t *testing.T) {
 		}
 	}
 	if got, err := get(t, b, d); err != nil || got != "delta" {
-		t.Errorf("beta and delta are on one side, but: %q, %v", got, err)
+		t.Errorf("beta does not reach delta on the same side of the partition: %q, %v", got, err)
 	}
 	if err := f.Heal([]*Machine{a, c}); err != nil {
 		t.Fatal(err)
@@ -279,7 +279,7 @@ func TestPowerAndPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a.State() != Stopped {
-			t.Fatalf("alpha is %s", a.State())
+			t.Fatalf("alpha is %s, want stopped", a.State())
 		}
 		if _, err := get(t, nil, a); err == nil {
 			t.Error("a machine that is down answers")
@@ -313,7 +313,7 @@ func TestPowerAndPartition(t *testing.T) {
 		t.Fatal(e)
 	}
 	if err == nil || !strings.Contains(err.Error(), "alpha") || strings.Contains(err.Error(), "beta") {
-		t.Errorf("removed with one that is stuck: %v", err)
+		t.Errorf("removal with alpha stuck: %v, want an error that names only alpha", err)
 	}
 	if left, err := f.List(); err != nil || len(left) != 1 || left[0].State() != Stopped {
 		t.Errorf("left: %+v, %v", left, err)
@@ -372,7 +372,7 @@ func TestTablesKeepAPartition(t *testing.T) {
 				return found && bytes.Contains(rest, ifname("skm0-"+to))
 			})
 			if parted != (side != other) {
-				t.Errorf("%s on side %q and %s on side %q are parted: %v", from, side, to, other, parted)
+				t.Errorf("%s on side %q and %s on side %q: partitioned = %v, want the opposite", from, side, to, other, parted)
 			}
 		}
 	}

@@ -52,7 +52,7 @@ func TestEnsure(t *testing.T) {
 	if d, err := s.Digest(t.Context(), "skep/whoami", nil); err != nil || d.Descriptor.Digest == "" {
 		t.Errorf("its digest is not known without a registry: %+v, %v", d, err)
 	} else if len(d.Platforms) != 0 {
-		t.Errorf("services of it would run on nodes of these platforms only: %+v", d.Platforms)
+		t.Errorf("platforms = %+v, want none, so that services run on any node", d.Platforms)
 	}
 	// A newer skep replaces the image.
 	tar, err := fs.ReadFile(embedded.Whoami(), "whoami.tar.gz")
@@ -94,7 +94,7 @@ func TestSweep(t *testing.T) {
 		return len(all)
 	}
 	if n := count(); n != 1 {
-		t.Fatalf("%d images with the name of today's", n)
+		t.Fatalf("%d images with the current name, want 1", n)
 	}
 	// A newer version takes the name. It differs in its configuration.
 	z, err := gzip.NewReader(bytes.NewReader(tar))

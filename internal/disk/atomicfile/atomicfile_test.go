@@ -23,7 +23,7 @@ func TestWriteFileReplacesContent(t *testing.T) {
 	}
 	left, err := os.ReadDir(filepath.Dir(path))
 	if err != nil || len(left) != 1 {
-		t.Errorf("beside the file: %v, %v", left, err)
+		t.Errorf("directory contents = %v, %v; want only the file", left, err)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestFailedWriteFileKeepsOldContent(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(path + ".new"); !os.IsNotExist(err) {
-		t.Errorf("a half-made file is left: %v", err)
+		t.Errorf("the temporary file was not removed: %v", err)
 	}
 	if err := WriteFile(filepath.Join(dir, "nowhere", "state"), nil); !os.IsNotExist(err) {
 		t.Errorf("without a directory: %v; want %v", err, fs.ErrNotExist)

@@ -38,7 +38,7 @@ func TestPEMRecordIsStrictPEM(t *testing.T) {
 	}
 	raw, err := os.ReadFile(path)
 	if p, rest := pem.Decode(raw); err != nil || p == nil || len(rest) > 0 {
-		t.Errorf("after the block stands %q, %v", rest, err)
+		t.Errorf("data after the PEM block: %q, %v; want none", rest, err)
 	}
 	old := fmt.Appendf(bytes.Clone(text), "%s%08x\n", sumMark, crc32.Checksum(text, sumTable()))
 	for _, was := range [][]byte{old, text} {
@@ -105,7 +105,7 @@ func checkRecovery(t *testing.T, old, text string, valid func([]byte) error) {
 		t.Fatal(err)
 	}
 	if b, damage, err := Load(path, valid); err != nil || string(b) != text || damage == nil {
-		t.Errorf("where it cannot be mended: %q, %v, %v", b, damage, err)
+		t.Errorf("Load when the repair cannot be written: %q, %v, %v; want the content and a damage report", b, damage, err)
 	}
 	if err := os.RemoveAll(path + ".new"); err != nil {
 		t.Fatal(err)
@@ -122,6 +122,6 @@ func checkRecovery(t *testing.T, old, text string, valid func([]byte) error) {
 		t.Fatal(err)
 	}
 	if b, damage, err := Load(path, valid); err != nil || damage != nil || string(b) != text {
-		t.Errorf("without a sum: %q, %v, %v", b, damage, err)
+		t.Errorf("Load without a checksum: %q, %v, %v; want the content", b, damage, err)
 	}
 }

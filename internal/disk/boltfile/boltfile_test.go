@@ -151,7 +151,7 @@ func TestPageOfUnknownTypeIsDamage(t *testing.T) {
 func TestDamageWithoutACopyIsPutAside(t *testing.T) {
 	path := database(t, false)
 	if m, err := Repair(path); m != nil || err != nil {
-		t.Fatalf("a database in order: %+v, %v", m, err)
+		t.Fatalf("Repair of an intact database: %+v, %v; want nothing done", m, err)
 	}
 	if err := os.Truncate(path, 9000); err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func TestDamageWithoutACopyIsPutAside(t *testing.T) {
 		t.Errorf("%v, %v", st, err)
 	}
 	if m, err := Repair(filepath.Join(t.TempDir(), "none")); m != nil || err != nil {
-		t.Errorf("a first start: %+v, %v", m, err)
+		t.Errorf("Repair without a database: %+v, %v; want nothing done", m, err)
 	}
 }
 

@@ -44,6 +44,6 @@ func TestTreeSize(t *testing.T) {
 		t.Errorf("%d bytes, want %d", got, want)
 	}
 	if got := TreeSize(filepath.Join(dir, "none")); got != 0 {
-		t.Errorf("a directory that is not there has %d bytes", got)
+		t.Errorf("TreeSize of a missing directory = %d, want 0", got)
 	}
 }

@@ -38,6 +38,6 @@ func TestUpdateMaxConcurrent(t *testing.T) {
 	}
 	got = typed(t, "skep", host, "service", "update", "-d", "--max-concurrent", "3", "web")
 	if got.code != 1 || !strings.Contains(got.err, "max-concurrent can only be used with replicated-job mode") {
-		t.Errorf("a service that is no job: %+v", got)
+		t.Errorf("--max-concurrent on a service that is not a job: %+v, want a refusal", got)
 	}
 }

@@ -42,6 +42,6 @@ func TestHintToStartADaemon(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	if got := typed(t, "skep", map[string]string{"DOCKER_HOST": "unix:///none.sock"}, "ps"); got.code != 1 || strings.Contains(got.err, "skep machine env") {
-		t.Errorf("another host was asked for: %+v", got)
+		t.Errorf("with an explicit host: %+v, want exit code 1 and no hint", got)
 	}
 }

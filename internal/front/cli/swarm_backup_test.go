@@ -65,7 +65,7 @@ func TestBackupFile(t *testing.T) {
 	}
 	after, err := os.ReadFile(file)
 	if left, _ := filepath.Glob(filepath.Join(dir, ".*")); err != nil || !bytes.Equal(first, after) || len(left) > 0 {
-		t.Errorf("a backup that broke off took the one before, or left %v: %v", left, err)
+		t.Errorf("an interrupted backup replaced the previous one, or left %v: %v", left, err)
 	}
 
 	for says, args := range map[string][]string{
@@ -83,7 +83,7 @@ func TestBackupFile(t *testing.T) {
 		}
 	}
 	if got := typed(t, "docker", env, "swarm", "backup", file); !strings.Contains(got.err, "unknown command") {
-		t.Errorf("docker has the command too: %+v", got)
+		t.Errorf("invoked as docker: %+v, want unknown command", got)
 	}
 }
 

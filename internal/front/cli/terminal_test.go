@@ -59,7 +59,7 @@ func TestControlCharactersAreReplaced(t *testing.T) {
 	t.Setenv("DOCKER_HOST", host)
 	for _, args := range [][]string{{"node", "ls"}, {"node", "inspect", "--format", "{{.Description.Hostname}}", "n0"}} {
 		if text := shown(t, Invocation{Args: args}); strings.ContainsAny(text, "\x1b\x07\u009b") || !strings.Contains(text, "?]0;owned?evil?2J") {
-			t.Errorf("%q shows the terminal %q", args, text)
+			t.Errorf("%q prints %q, want control characters replaced", args, text)
 		}
 	}
 }
@@ -75,6 +75,6 @@ func TestADiffOfAStackKeepsItsColours(t *testing.T) {
 		}})
 	}})
 	if !strings.Contains(text, line) {
-		t.Errorf("it shows the terminal %q", text)
+		t.Errorf("output = %q, want the coloured lines", text)
 	}
 }

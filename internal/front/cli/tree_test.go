@@ -63,7 +63,7 @@ func TestAllCommandsAreCreated(t *testing.T) {
 	all := len(treeFor(t).Commands())
 	for _, args := range [][]string{{"help"}, {"nosuch"}, {"manifest"}, {"completion", "bash"}, {cobra.ShellCompRequestCmd, ""}, {"daemon"}, {"install"}} {
 		if got := len(treeFor(t, args...).Commands()); got != all {
-			t.Errorf("%v: %d commands of %d", args, got, all)
+			t.Errorf("%v: %d commands were created, want %d", args, got, all)
 		}
 	}
 	if got := len(treeFor(t, "version").Commands()); got > 5 {

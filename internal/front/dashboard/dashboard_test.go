@@ -57,7 +57,7 @@ func TestEveryPageOpens(t *testing.T) {
 			t.Errorf("%s: status %d\n%s", path, code, page)
 		}
 		if strings.Contains(page, "hunter2") || strings.Contains(page, "aHVudGVyMg") || strings.Contains(page, "SWMTKN") {
-			t.Errorf("%s shows what is secret", path)
+			t.Errorf("%s shows a secret value", path)
 		}
 	}
 	if code, _ := b.get("/ui/nosuch"); code != http.StatusNotFound {
@@ -76,7 +76,7 @@ func TestAChangeIsShownBeforeItIsMade(t *testing.T) {
 	_, plan := b.send("/ui/services/s1/scale", form)
 	contains(t, plan, "Scale shop_web", "skep service scale shop_web=5", "<del>2</del>", "<ins>5</ins>")
 	if got := d.changed(); len(got) > 0 {
-		t.Fatalf("it was made before it was agreed to: %q", got)
+		t.Fatalf("the change was applied before confirmation: %q", got)
 	}
 	found := stamp.FindStringSubmatch(plan)
 	if found == nil {
@@ -87,14 +87,14 @@ func TestAChangeIsShownBeforeItIsMade(t *testing.T) {
 	_, again := b.send("/ui/services/s1/scale", form)
 	contains(t, again, "This has changed in the meantime", "<del>3</del>")
 	if got := d.changed(); len(got) > 0 {
-		t.Fatalf("another change was made than the one that was agreed to: %q", got)
+		t.Fatalf("a change other than the confirmed one was applied: %q", got)
 	}
 	form.Set("apply", stamp.FindStringSubmatch(again)[1])
 	if code, said := b.send("/ui/services/s1/scale", form); code != http.StatusOK || !strings.Contains(said, "scaled to 5") {
 		t.Errorf("status %d: %s", code, said)
 	}
 	if got := d.changed(); len(got) != 1 || spec(t, got[0]).Mode.Replicated.Replicas != 5 {
-		t.Errorf("the swarm got %q", got)
+		t.Errorf("updates sent = %q, want one with 5 replicas", got)
 	}
 }
 
@@ -111,10 +111,10 @@ func TestHiddenValuesStay(t *testing.T) {
 	b.send("/ui/services/s1/update", form)
 	got := d.changed()
 	if len(got) != 1 {
-		t.Fatalf("the swarm got %q", got)
+		t.Fatalf("updates sent = %q, want one", got)
 	}
 	if c := spec(t, got[0]).TaskTemplate.ContainerSpec; c.Image != "nginx:2" || !slices.Equal(c.Env, []string{"COLOUR=blue", "DB_PASSWORD=hunter2"}) {
-		t.Errorf("the swarm got %+v", c)
+		t.Errorf("container spec sent = %+v, want the new image and the hidden values unchanged", c)
 	}
 }
 

@@ -66,11 +66,11 @@ func TestExamine(t *testing.T) {
 		}
 	}
 	if !slices.ContainsFunc(in(found, "kernel"), func(f Finding) bool { return strings.Contains(f.Text, "read-only bind") }) {
-		t.Errorf("nothing is said of what an old kernel lacks: %+v", in(found, "kernel"))
+		t.Errorf("no finding about read-only binds on an old kernel: %+v", in(found, "kernel"))
 	}
 	for _, f := range in(found, "kernel") {
 		if strings.Contains(f.Text, "module overlay,") {
-			t.Errorf("the kernel has it: %+v", f)
+			t.Errorf("the overlay module is reported although the kernel has it: %+v", f)
 		}
 	}
 }

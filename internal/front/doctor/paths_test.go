@@ -71,7 +71,7 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 			[]string{"vxlan: packets of the swarm's networks do not pass from a, b, d to c,"}},
 		"encryption alone": {cable{passes: func(from, to string, _ int, encrypted bool) bool { return !encrypted || from+to != "ab" }},
 			[]string{"encryption: packets of encrypted networks do not pass from a to b,"}},
-		"a narrow way": {cable{passes: func(from, to string, size int, _ bool) bool { return from != "d" && to != "d" || size <= 1234 }},
+		"small path MTU": {cable{passes: func(from, to string, size int, _ bool) bool { return from != "d" && to != "d" || size <= 1234 }},
 			[]string{"mtu: packets of more than 1234 bytes do not pass between d and a, b, c, and containers send 1450"}},
 		"no way at all": {cable{passes: func(from, to string, _ int, _ bool) bool { return from+to != "ab" }, deaf: func(from, to string) bool { return from+to == "ab" || from+to == "ba" }},
 			[]string{"underlay: nothing passes from a to b: timeout"}},
@@ -122,7 +122,7 @@ func TestRing(t *testing.T) {
 		}
 	}
 	if len(heard) != len(nodes) {
-		t.Errorf("%d of %d nodes are sent to", len(heard), len(nodes))
+		t.Errorf("%d of %d nodes receive probes, want all", len(heard), len(nodes))
 	}
 	if one := ring([]string{"a"}); len(one) != 1 || len(one["a"]) != 0 {
 		t.Errorf("alone: %v", one)

@@ -69,7 +69,7 @@ func TestBuildOptions(t *testing.T) {
 	told, err := io.ReadAll(res.Body)
 	want := `{"stream":"Step 1/1 : RUN false\n"}` + "\n" + `{"errorDetail":{"code":3,"message":"no <good>"},"error":"no <good>"}` + "\n"
 	if err != nil || string(told) != want {
-		t.Errorf("told %s, %v", told, err)
+		t.Errorf("unexpected response %s, %v", told, err)
 	}
 	if diff := cmp.Diff(build.Request{
 		Tags: opts.Tags, Dockerfile: "D", Target: "t", NoCache: true, Pull: true, Quiet: true, Network: "host", ExtraHosts: opts.ExtraHosts, ShmSize: 9,
@@ -84,7 +84,7 @@ func TestBuildOptions(t *testing.T) {
 		srv, _ := serveBuilds(t, b)
 		call(t, srv, "POST", "/build"+query, "")
 		if got := [2]bool{b.asked.KeepContainers, b.asked.ForceRemove}; got != want {
-			t.Errorf("%s: the containers of steps are kept, always removed: %v", query, got)
+			t.Errorf("%s: KeepContainers, ForceRemove = %v, which is not what the query asks for", query, got)
 		}
 	}
 	for query, want := range map[string]int{"?buildargs=x": 400, "?labels=[1]": 400, "?shmsize=x": 400, "?squash=1": 501, "?securityopt=a": 501} {
@@ -125,7 +125,7 @@ func TestContextAfterProgress(t *testing.T) {
 	defer res.Body.Close()
 	told, err := io.ReadAll(res.Body)
 	if err != nil || b.got != size || strings.Contains(string(told), "error") {
-		t.Errorf("%d bytes of %d came, %v; told %s", b.got, size, err, told)
+		t.Errorf("the builder read %d of %d bytes, %v; response: %s", b.got, size, err, told)
 	}
 }
 
@@ -192,11 +192,11 @@ func TestUpgradeToHTTP2(t *testing.T) {
 	k := &kitServer{&fakeBuilds{}, make(chan string, 1)}
 	srv, _ := serveAll(t, &fakeEngine{}, &fakeImages{}, k)
 	for name, c := range map[string]struct{ asks, then string }{
-		"upgrade":             {upgrade + "\r\n", first},
-		"body with it":        {upgrade + chunked + "0\r\n\r\n", first},
-		"body after it":       {upgrade + chunked, "0\r\n\r\n" + first},
-		"without an upgrade":  {first, ""},
-		"with all in its way": {upgrade + chunked + "0\r\n\r\n" + first, ""},
+		"upgrade":                             {upgrade + "\r\n", first},
+		"body with the request":               {upgrade + chunked + "0\r\n\r\n", first},
+		"body after the request":              {upgrade + chunked, "0\r\n\r\n" + first},
+		"without an upgrade":                  {first, ""},
+		"request, body and data in one write": {upgrade + chunked + "0\r\n\r\n" + first, ""},
 	} {
 		conn, err := net.Dial("tcp", srv.Listener.Addr().String())
 		if err != nil {
@@ -212,7 +212,7 @@ func TestUpgradeToHTTP2(t *testing.T) {
 		}
 		io.WriteString(conn, c.then)
 		if heard := <-k.heard; heard != first {
-			t.Errorf("%s: heard %q", name, heard)
+			t.Errorf("%s: the builder received %q", name, heard)
 		}
 	}
 }

@@ -278,7 +278,7 @@ func TestReadsAreCompleteOrRefused(t *testing.T) {
 			}
 		}
 		if answered == 0 || refused == 0 {
-			t.Errorf("%d reads were answered, %d refused", answered, refused)
+			t.Errorf("%d reads were answered and %d refused, want some of each", answered, refused)
 		}
 	})
 }

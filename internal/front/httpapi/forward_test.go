@@ -222,7 +222,7 @@ func TestFilesOfATaskOnAnotherNode(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if _, err := io.ReadAll(resp.Body); err == nil {
-		t.Error("an archive that ends early is taken for complete")
+		t.Error("a truncated archive is read without an error")
 	}
 }
 
@@ -295,10 +295,10 @@ func TestALostNodeIsAnErrorForTheClient(t *testing.T) {
 	<-running
 	node.lose()
 	if _, err := stdcopy.StdCopy(io.Discard, io.Discard, x.Reader); err == nil || !strings.Contains(err.Error(), "connection") {
-		t.Errorf("the output ends with %v", err)
+		t.Errorf("output ends with %v, want a connection error", err)
 	}
 	if _, err := c.ExecInspect(t.Context(), "e1", client.ExecInspectOptions{}); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "may still be running") {
-		t.Errorf("the exit code right after that: %v", err)
+		t.Errorf("exec inspect after the node was lost: %v, want unavailable", err)
 	}
 	if _, err := c.ExecInspect(t.Context(), "e1", client.ExecInspectOptions{}); err != nil {
 		t.Errorf("later: %v", err)

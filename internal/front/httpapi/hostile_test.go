@@ -179,12 +179,12 @@ func (a *attack) reachLimits() {
 	for _, rt := range a.rows {
 		for refusal, req := range stretched(rt, 0) {
 			if _, msg := a.ask(req...); strings.Contains(msg, "than") {
-				a.t.Errorf("%s, as long as it may be: %s; not: %s", rt.pattern, msg, refusal)
+				a.t.Errorf("%s at the limit: got %s, want no refusal such as %s", rt.pattern, msg, refusal)
 			}
 		}
 		for refusal, req := range stretched(rt, 1) {
 			if code, msg := a.ask(req...); code != http.StatusBadRequest || !strings.Contains(msg, refusal) {
-				a.t.Errorf("%s, one too long: %d %.200q, want %q", rt.pattern, code, msg, refusal)
+				a.t.Errorf("%s one over the limit: %d %.200q, want %q", rt.pattern, code, msg, refusal)
 			}
 		}
 	}
@@ -267,14 +267,14 @@ func TestHostileClients(t *testing.T) {
 	for range 100 {
 		a.send(head("GET", "/containers/json?all=1", 0, ""))
 	}
-	held("answers that nobody reads")
+	held("responses that are never read")
 
 	wait := head("POST", "/containers/box/wait", 0, "")
 	for range maxOpen[streaming] {
 		a.send(wait).Read(make([]byte, 1)) // the server has counted the request once it answers
 	}
 	if code, msg := a.ask(wait); code != http.StatusServiceUnavailable || !strings.Contains(msg, fmt.Sprint(maxOpen[streaming])) {
-		t.Errorf("one stream more than may be open: %d %s", code, msg)
+		t.Errorf("one stream over the limit: %d %s, want 503 naming the limit", code, msg)
 	}
 	held("streams")
 }

@@ -57,6 +57,6 @@ func TestPlugins(t *testing.T) {
 	host.Plugins.All(t.Context())
 	var info system.Info = host.info()
 	if got := info.Plugins.Volume; len(got) != 2 || got[1] != "comb" {
-		t.Errorf("info has %v", got)
+		t.Errorf("volume plugins in info = %v, want two, the second being comb", got)
 	}
 }

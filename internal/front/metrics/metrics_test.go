@@ -123,7 +123,7 @@ func describedMetrics(t *testing.T, text string) map[string]string {
 		line = strings.TrimSuffix(line, "\n")
 		if m := comment.FindStringSubmatch(line); m != nil {
 			if _, twice := rows[m[2]]; twice {
-				t.Errorf("%s is there in two places", m[2])
+				t.Errorf("metric %s is listed twice", m[2])
 			}
 			if m[1] == "HELP" {
 				help = m[3]
@@ -134,7 +134,7 @@ func describedMetrics(t *testing.T, text string) map[string]string {
 			continue
 		}
 		if m := sample.FindStringSubmatch(line); m == nil || !strings.HasPrefix(m[1], now) {
-			t.Errorf("below %s: no line of Prometheus' format: %s", now, line)
+			t.Errorf("after %s: not a Prometheus sample of that metric: %s", now, line)
 		}
 	}
 	return rows
@@ -174,6 +174,6 @@ func TestValues(t *testing.T) {
 	s.Member, s.Measured = fakes{}, nil
 	alone := describedMetrics(t, scrape(t, s))
 	if _, is := alone["swarm_manager_leader"]; is || alone["swarm_node_manager"] == "" {
-		t.Errorf("a host in no swarm says %v", slices.Sorted(maps.Keys(alone)))
+		t.Errorf("metrics of a host outside a swarm = %v, want swarm_node_manager and no swarm_manager_leader", slices.Sorted(maps.Keys(alone)))
 	}
 }

@@ -33,6 +33,6 @@ func TestTrace(t *testing.T) {
 		}
 	}
 	if _, _, err := r.Trace(t.Context(), "none"); err == nil {
-		t.Error("a task that is not there has a way")
+		t.Error("Trace of an unknown task succeeded, want an error")
 	}
 }

@@ -104,11 +104,11 @@ func TestDeploySurvivesLeaderLoss(t *testing.T) {
 		return f.plan(ctx)
 	})
 	if err != nil || !slices.Equal(f.networks, []string{"a", "b", "c"}) {
-		t.Errorf("made %v, %v, told\n%s", f.networks, err, f.out.String())
+		t.Errorf("networks created = %v, %v; want a, b, c; output:\n%s", f.networks, err, f.out.String())
 	}
 
 	if !strings.Contains(f.out.String(), "network c waits: its subnet overlaps") {
-		t.Errorf("nothing is said of a network that waits:\n%s", f.out.String())
+		t.Errorf("the output does not mention the waiting network:\n%s", f.out.String())
 	}
 
 	// A later refusal removes everything that the deployment has created.
@@ -137,15 +137,15 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 		}
 		if !sends {
 			if len(f.updates) > 0 {
-				t.Errorf("without --with-registry-auth it writes %+v", f.updates)
+				t.Errorf("updates without --with-registry-auth = %+v, want none", f.updates)
 			}
 			continue
 		}
 		if len(f.updates) != 1 || f.updates[0].Spec.Name != "as it is" || f.updates[0].Version.Index != 7 {
-			t.Fatalf("it writes %+v", f.updates)
+			t.Fatalf("updates = %+v, want one with the unchanged spec at version 7", f.updates)
 		}
 		if auth, err := authconfig.Decode(f.updates[0].EncodedRegistryAuth); err != nil || auth.Password != "new" {
-			t.Errorf("it sends %+v, %v", auth, err)
+			t.Errorf("credentials sent = %+v, %v; want the new password", auth, err)
 		}
 	}
 }
@@ -160,7 +160,7 @@ func TestPlanTooLargeToCheckIsReported(t *testing.T) {
 			return io.NopCloser(strings.NewReader("")), nil
 		}, &State{})
 		if err != nil || asked != checked || strings.Contains(f.out.String(), "too large to validate in advance") == checked {
-			t.Errorf("%d bytes: asked %t, %v, told %q", size, asked, err, f.out.String())
+			t.Errorf("%d bytes: validated = %t, error %v, unexpected output %q", size, asked, err, f.out.String())
 		}
 	}
 }
@@ -195,10 +195,10 @@ func TestConfigEndsWithItsContext(t *testing.T) {
 		select {
 		case err := <-ended:
 			if !errors.Is(err, signal) {
-				t.Errorf("it ends with %v", err)
+				t.Errorf("got %v, want the context's cause", err)
 			}
 		default:
-			t.Error("it goes on")
+			t.Error("still running after its context ended")
 		}
 		typed.Close()
 	})

@@ -87,12 +87,12 @@ func comparesWithDocker(t *testing.T, dir string, env []string, files ...string)
 	src := compose.Source{Files: files, Environ: env}
 	p, err := reader.Load(t.Context(), "app", src)
 	if err != nil {
-		t.Errorf("docker deploys it, and it is refused: %v", err)
+		t.Errorf("docker accepts the stack, but skep refuses it: %v", err)
 		return 0
 	}
 	ours, err := p.Stack("app")
 	if err != nil {
-		t.Errorf("docker deploys it, and it is refused: %v", err)
+		t.Errorf("docker accepts the stack, but skep refuses it: %v", err)
 		return 0
 	}
 	for _, s := range ours.Services {
@@ -159,12 +159,12 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 	}
 	again, err := reader.Load(t.Context(), "app", compose.Source{Files: []string{"-"}, Stdin: strings.NewReader(string(text))})
 	if err != nil {
-		t.Errorf("what config prints is refused: %v\n%s", err, text)
+		t.Errorf("the output of config does not load: %v\n%s", err, text)
 		return
 	}
 	got, err := again.Stack("app")
 	if err != nil {
-		t.Errorf("what config prints is refused: %v\n%s", err, text)
+		t.Errorf("the output of config does not load: %v\n%s", err, text)
 		return
 	}
 	for i, s := range got.Services {
@@ -175,7 +175,7 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 	x, _ := json.Marshal(want)
 	y, _ := json.Marshal(got)
 	if string(x) != string(y) && !t.Failed() {
-		t.Errorf("what config prints is another stack:\n%s\n%s", x, y)
+		t.Errorf("the output of config describes a different stack:\n%s\n%s", x, y)
 	}
 }
 

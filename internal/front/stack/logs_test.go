@@ -91,6 +91,6 @@ func TestStackLogsAreFollowedWithoutAGap(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	if len(l.followed) != 1 || l.followed[0].Since != "45.000000000" || l.followed[0].Tail != "all" {
-		t.Errorf("it follows with %+v", l.followed)
+		t.Errorf("follow requests = %+v, want one with Since 45 and Tail all", l.followed)
 	}
 }

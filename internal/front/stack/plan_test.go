@@ -157,7 +157,7 @@ func (s *swarmed) filled(t testing.TB, spec swarm.ServiceSpec) swarm.ServiceSpec
 	for _, ref := range c.Secrets {
 		i := slices.IndexFunc(s.Secrets, func(p Payload) bool { return p.Name == ref.SecretName })
 		if i < 0 {
-			t.Fatalf("%s refers to the secret %s, which is not there", spec.Name, ref.SecretName)
+			t.Fatalf("%s refers to the secret %s, which does not exist", spec.Name, ref.SecretName)
 		}
 		ref.SecretID = s.Secrets[i].ID
 	}
@@ -205,7 +205,7 @@ Stack app: 7 to create.
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	if got := told(s.deploy(t, shop, false, "KEY=1")); !strings.HasSuffix(got, "\nNothing to change in stack app.\n") {
-		t.Errorf("the same again:\n%s", got)
+		t.Errorf("a second deploy should change nothing, got:\n%s", got)
 	}
 	changed := strings.Replace(shop, `  old: {image: busybox, command: "sleep 5"}`, "", 1)
 	changed = strings.Replace(changed, "internal: true", "internal: false", 1)
@@ -276,7 +276,7 @@ func TestPlanHasNoControlCharacters(t *testing.T) {
 	var b strings.Builder
 	p.Print(&b, true)
 	if text := b.String(); !strings.Contains(text, "?[2Jy") || strings.Contains(text, "\x1b[2J") || !strings.Contains(text, "\x1b["+yellow+"m") {
-		t.Errorf("it prints %q", text)
+		t.Errorf("output = %q, want colours but no control characters from the input", text)
 	}
 }
 
@@ -288,7 +288,7 @@ func TestRestartWithWhatItDependsOn(t *testing.T) {
 		t.Errorf("got\n%s", told(p))
 	}
 	if f := serviceNamed(&s.State, "app_web").Spec.TaskTemplate.ForceUpdate; f != 1 {
-		t.Errorf("web is to restart, and has been forced %d times", f)
+		t.Errorf("ForceUpdate of web = %d, want 1", f)
 	}
 	if p := s.deploy(t, shop, false, "KEY=1", "MODE=y"); p.Changes() {
 		t.Errorf("again:\n%s", told(p))
@@ -315,7 +315,7 @@ func TestAppliedPlanLeavesNothingToDo(t *testing.T) {
 			back := s.Revisions[r.IntN(len(s.Revisions))]
 			p := NewPlan(back.Stack, &s.State, true)
 			if slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig) }) {
-				t.Fatalf("seed %d: revision %d needs what is gone:\n%s", seed, back.Number, told(p))
+				t.Fatalf("seed %d: revision %d needs a removed secret or config:\n%s", seed, back.Number, told(p))
 			}
 			if r.IntN(4) == 0 {
 				s.do(t, p)
@@ -372,7 +372,7 @@ func TestStackDeployedByDockerIsUnchanged(t *testing.T) {
 		}
 	}
 	if kept != 2 {
-		t.Errorf("%d services of 2 are the same", kept)
+		t.Errorf("%d services are unchanged, want 2", kept)
 	}
 }
 

@@ -39,15 +39,15 @@ func TestReasonsForMissingTasks(t *testing.T) {
 		{name: "serves after failures", spec: plain, failures: 5, serving: 2,
 			tasks: []swarm.Task{ok, task(2, 1, run, run, ""), task(2, 9, down, swarm.TaskStateFailed, "x")}},
 		{name: "comes", spec: plain, tasks: []swarm.Task{ok, task(2, 1, run, swarm.TaskStatePreparing, "")}, serving: 1},
-		{name: "is not there yet", spec: plain, tasks: []swarm.Task{ok}, serving: 1},
+		{name: "task not created yet", spec: plain, tasks: []swarm.Task{ok}, serving: 1},
 		{name: "failed once", spec: plain, failures: 1, serving: 1, why: "has ended: exit 3",
 			tasks: []swarm.Task{ok, task(2, 1, run, swarm.TaskStateReady, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3")}},
 		{name: "goes on failing", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: exit 3", patience: immediately,
 			tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateFailed, "exit 3"), task(2, 1, run, swarm.TaskStateReady, "")}},
 		{name: "does not come again", spec: once, failures: 1, serving: 1, why: "has ended: exit 3", patience: restartTimeout,
 			tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateFailed, "exit 3")}},
-		{name: "has done its work", spec: once, tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateComplete, "")}, serving: 2},
-		{name: "ends where it is to go on", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: its program ends by itself", patience: immediately,
+		{name: "task completed", spec: once, tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateComplete, "")}, serving: 2},
+		{name: "long-running task keeps exiting", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: its program ends by itself", patience: immediately,
 			tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateComplete, ""), task(2, 1, run, swarm.TaskStateReady, "")}},
 		{name: "finds no node", spec: plain, serving: 1, why: "waits: no suitable node", patience: pendingTimeout,
 			tasks: []swarm.Task{ok, task(2, 9, run, swarm.TaskStatePending, "no suitable node")}},
@@ -61,15 +61,15 @@ func TestReasonsForMissingTasks(t *testing.T) {
 		{name: "works", spec: job, tasks: []swarm.Task{task(0, 9, end, end, ""), task(2, 9, end, run, "")}, serving: 1},
 		{name: "has failed", spec: job, tasks: []swarm.Task{task(0, 9, end, end, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3")}, serving: 1,
 			why: "has ended: exit 3", patience: restartTimeout, gaveUp: true},
-		{name: "is tried again", spec: job, tasks: []swarm.Task{task(0, 9, end, end, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3"), task(2, 8, end, run, "")}, serving: 1},
+		{name: "job is retried", spec: job, tasks: []swarm.Task{task(0, 9, end, end, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3"), task(2, 8, end, run, "")}, serving: 1},
 		{name: "global", spec: swarm.ServiceSpec{Mode: swarm.ServiceMode{Global: &swarm.GlobalService{}}}, tasks: []swarm.Task{ok, task(2, 9, run, run, "")}, serving: 2},
 	} {
 		got := statusOf(swarm.Service{Spec: c.spec, UpdateStatus: c.update}, c.tasks, map[place]int{{slot: 2}: c.failures})
 		if got.Wanted != 2 || got.Serving != c.serving || got.Why != c.why || got.GiveUpAfter != c.patience {
-			t.Errorf("%s: %d of %d, %q, %v", c.name, got.Serving, got.Wanted, got.Why, got.GiveUpAfter)
+			t.Errorf("%s: unexpected status: %d of %d serving, reason %q, give up after %v", c.name, got.Serving, got.Wanted, got.Why, got.GiveUpAfter)
 		}
 		if got := jobFailed(swarm.Service{Spec: c.spec}, c.tasks); got != c.gaveUp {
-			t.Errorf("%s: a job that gave up: %t", c.name, got)
+			t.Errorf("%s: jobFailed = %t, want the opposite", c.name, got)
 		}
 		if serves := c.serving == 2 && c.why == ""; got.serves() != serves {
 			t.Errorf("%s: serves: %t", c.name, got.serves())

@@ -141,7 +141,7 @@ func TestNavigation(t *testing.T) {
 	}
 	p.keys("esc", "o", "o", "o")
 	if r := p.view().table.rows[0]; r.name != "web009" {
-		t.Errorf("%s uses the most CPU", r.name)
+		t.Errorf("first row by CPU = %s, want web009", r.name)
 	}
 	p.Update(happened{{Type: events.ServiceEventType, Action: "update", Actor: events.Actor{Attributes: map[string]string{"name": "web\x07"}}}})
 	p.keys("5")
@@ -155,7 +155,7 @@ func TestChangesAreCommands(t *testing.T) {
 	run := func(cmd tea.Cmd) {
 		t.Helper()
 		if cmd == nil {
-			t.Fatal("nothing is run")
+			t.Fatal("no command was run")
 		}
 		p.Update(cmd())
 	}

@@ -24,7 +24,7 @@ func TestKeyed(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		if err := <-waited; err == nil {
-			t.Error("two hold the turn of one key")
+			t.Error("two callers hold the lock of one key")
 		}
 		give()
 		if give, err = k.Lock(t.Context(), "a"); err != nil {
@@ -32,7 +32,7 @@ func TestKeyed(t *testing.T) {
 		}
 		give()
 		if len(k.byKey) > 0 {
-			t.Errorf("%d keys that nobody holds are kept", len(k.byKey))
+			t.Errorf("%d unlocked keys are kept, want none", len(k.byKey))
 		}
 	})
 }

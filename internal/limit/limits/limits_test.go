@@ -36,11 +36,11 @@ func TestOneClientCannotUseAllConnections(t *testing.T) {
 	}
 	for i := range 4 {
 		if !r.connect(fmt.Sprint("node", i), true) {
-			t.Errorf("node %d was not let in", i)
+			t.Errorf("node %d was not admitted", i)
 		}
 	}
 	if r.Count() != 8 || strings.Contains(r.evicted(), "joiner") || strings.Contains(r.evicted(), "node") {
-		t.Errorf("%d are in, %s had to go", r.Count(), r.evicted())
+		t.Errorf("%d connections, evicted %s; want 8, with no node or joiner evicted", r.Count(), r.evicted())
 	}
 	// Unknown clients are evicted first, then the known ones with most connections. A known client is never
 	// evicted for an unknown one.
@@ -58,7 +58,7 @@ func TestOneClientCannotUseAllConnections(t *testing.T) {
 	}
 	r.connect("last", true)
 	if after := strings.TrimPrefix(r.evicted(), before); strings.Count(after, "node") > 4 {
-		t.Errorf("a crowd pushed itself out: %s", after)
+		t.Errorf("more than 4 node connections were evicted: %s", after)
 	}
 }
 
@@ -73,10 +73,10 @@ func TestConnLimitPerClient(t *testing.T) {
 	release[0]()
 	release[0]() // idempotent
 	if r.connect("a", true); r.evicted() != "" || r.Count() != 3 {
-		t.Errorf("%q had to go, %d are in", r.evicted(), r.Count())
+		t.Errorf("evicted %q with %d connections, want none and 3", r.evicted(), r.Count())
 	}
 	if r.connect("a", true); r.evicted() != "a" || r.Count() != 3 {
-		t.Errorf("%q had to go, %d are in", r.evicted(), r.Count())
+		t.Errorf("evicted %q with %d connections, want a and 3", r.evicted(), r.Count())
 	}
 }
 
@@ -131,7 +131,7 @@ func TestRateLimitDelays(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if len(p.of) > 300 {
-			t.Errorf("%d are remembered", len(p.of))
+			t.Errorf("%d clients are tracked, want at most 300", len(p.of))
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestOldestSlowClientIsEvicted(t *testing.T) {
 		take("c", 2)
 		take("d", 1000) // a quarter
 		if out != "" || time.Since(start) != time.Second/2 {
-			t.Errorf("%q had to go after %v though there was room", out, time.Since(start))
+			t.Errorf("evicted %q after %v, want no eviction and a wait of 500ms", out, time.Since(start))
 		}
 		take("e", 1) // waits until a's grace period is over
 		if out != "a" || time.Since(start) != time.Second {
@@ -171,7 +171,7 @@ func TestOldestSlowClientIsEvicted(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/8)
 		defer cancel()
 		if _, err := p.Take(ctx, 2, nil); err == nil {
-			t.Error("a newcomer that gave up was let in")
+			t.Error("Take succeeded after its context ended")
 		}
 	})
 }

@@ -43,7 +43,7 @@ func TestBoard(t *testing.T) {
 	}
 	// Four conditions were set, one changed and four were cleared.
 	if told := strings.Count(log.String(), "condition="); told != 9 || strings.Count(log.String(), "over: ") != 4 {
-		t.Errorf("told %d times:\n%s", told, &log)
+		t.Errorf("%d conditions were logged, want 9 with 4 cleared:\n%s", told, &log)
 	}
 	for i := range 2 * maxWarnings {
 		b.Set(Damaged, strings.Repeat("x", i), "")

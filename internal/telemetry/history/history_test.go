@@ -23,7 +23,7 @@ func TestNumbersAreExactToHalfAPerMille(t *testing.T) {
 			t.Fatalf("%d became %d", v, got)
 		}
 		if n < last {
-			t.Fatalf("%d is less than a smaller value", v)
+			t.Fatalf("encoding is not monotonic at %d", v)
 		}
 		last = n
 	}
@@ -234,7 +234,7 @@ func TestHostWithoutASwarm(t *testing.T) {
 		}
 		for _, q := range []cluster.UsageQuery{{Containers: []string{"c-"}}, {Containers: []string{"x"}}, {Nodes: []string{"other"}}} {
 			if _, err := r.Usage("h", q); err == nil {
-				t.Errorf("%+v has an answer", q)
+				t.Errorf("query %+v succeeded, want an error", q)
 			}
 		}
 	})

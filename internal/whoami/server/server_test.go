@@ -45,7 +45,7 @@ func TestRespondsOverHTTPAndUDP(t *testing.T) {
 	}
 	for _, want := range []string{"Service: web\n", "Slot: 3\n", "Node: -\n", "Task: -\n", "Hostname: ", "Client: 127.0.0.1:"} {
 		if !strings.Contains(string(body), want) {
-			t.Errorf("HTTP said %q, not %q", body, want)
+			t.Errorf("HTTP response = %q, want it to contain %q", body, want)
 		}
 	}
 	conn, err := net.Dial("udp", addr)
@@ -61,7 +61,7 @@ func TestRespondsOverHTTPAndUDP(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := string(buf[:n]); !strings.Contains(got, "Service: web\n") || !strings.Contains(got, "Client: "+conn.LocalAddr().String()+"\n") {
-		t.Errorf("UDP said %q", got)
+		t.Errorf("UDP response = %q, want the service and the client address", got)
 	}
 	for path, want := range map[string]int{"/healthz": 200, "/slow?d=1ms": 200, "/slow?d=forever": 400, "/slow?d=9h": 400} {
 		resp, err := http.Get("http://" + addr + path)
@@ -117,7 +117,7 @@ func TestDrainLosesNoRequest(t *testing.T) {
 	}
 	ask(kept, "/")
 	if resp := read(keptIn); !resp.Close {
-		t.Error("a connection is kept alive by a server that ends")
+		t.Error("a draining server keeps a connection alive")
 	}
 	if resp := read(slowIn); resp.StatusCode != 200 {
 		t.Errorf("slow request: %d", resp.StatusCode)

@@ -49,7 +49,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		time.Sleep(2 * retryTime)
 		mu.Lock()
 		if len(batches) != 2 || batches[1] != 1 {
-			t.Errorf("after a time without a leader: %v", batches)
+			t.Errorf("batches after a period without a leader = %v, want two, the second of 1 record", batches)
 		}
 		mu.Unlock()
 		published = 0
@@ -57,7 +57,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 			l.Record(cluster.Audited{Client: "portainer", Method: "POST", Path: "/images/create", Status: 403})
 		}
 		if published != 1 {
-			t.Errorf("%d records of a request that was refused 100 times", published)
+			t.Errorf("%d records published for a request refused 100 times, want 1", published)
 		}
 		cancel()
 		synctest.Wait()
@@ -65,7 +65,7 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(batches) != 3 || batches[2] != 1 {
-			t.Errorf("when the daemon stops: %v", batches)
+			t.Errorf("batches after the daemon stops = %v, want three, the last of 1 record", batches)
 		}
 	})
 }
@@ -80,6 +80,6 @@ func TestSignInsAreRecordedOnceEach(t *testing.T) {
 		l.Record(cluster.Audited{From: "192.0.2.1:4", Method: "POST", Path: "/ui/sign-in", Client: "watch", Status: 303})
 	}
 	if published != 4 {
-		t.Errorf("%d records of four different requests", published)
+		t.Errorf("%d records published for four different requests, want 4", published)
 	}
 }

@@ -166,7 +166,7 @@ func TestClientsOnTheNetwork(t *testing.T) {
 	}
 	for how, get := range clients {
 		if _, err := io.ReadAll(streams[how]); err == nil {
-			t.Errorf("by %s: the stream has ended in order and not with its connection", how)
+			t.Errorf("by %s: the stream ended cleanly, want a broken connection", how)
 		}
 		if code, _, _ := get("/"); code != http.StatusUnauthorized {
 			t.Errorf("by %s after the removal: %d", how, code)

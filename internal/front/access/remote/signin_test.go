@@ -99,7 +99,7 @@ func TestASessionEndsWithItsPasswordOrItsTime(t *testing.T) {
 		}
 		time.Sleep(sessionTime)
 		if s.accepts(second) {
-			t.Error("a session is accepted after its end")
+			t.Error("an expired session is accepted")
 		}
 	})
 }
@@ -168,7 +168,7 @@ func TestGroupsGiveTheirHighestRole(t *testing.T) {
 	shop, staff := signIn("shop", "bank"), signIn("staff")
 	s.must(s.api.RemoveGrant(t.Context(), "bank-team"))
 	if s.accepts(shop) || !s.accepts(staff) {
-		t.Errorf("after the removal of a grant: its session %v, another one %v", s.accepts(shop), s.accepts(staff))
+		t.Errorf("after a grant is removed: its session accepted = %v, want false; another session = %v, want true", s.accepts(shop), s.accepts(staff))
 	}
 	s.must(s.api.SetOIDC(t.Context(), &cluster.OIDC{Issuer: "https://other.example", ClientID: "skep", GroupsClaim: "groups"}))
 	if s.accepts(staff) {
@@ -196,12 +196,12 @@ func TestEndedSessionsStayEnded(t *testing.T) {
 	}
 	s.must(errors.Join(s.api.SetPassword(t.Context(), "oncall", "a long password"), s.api.SetPassword(t.Context(), "oncall", "")))
 	if s.accepts(session) {
-		t.Error("a session is back after its password was set and removed")
+		t.Error("an ended session is valid again after its password was set and removed")
 	}
 	session = start(client{Grants: []string{group.ID}, User: "user"})
 	s.must(errors.Join(s.api.SetOIDC(t.Context(), nil), s.api.SetOIDC(t.Context(), provider)))
 	if s.accepts(session) {
-		t.Error("a session is back after its provider was removed and set")
+		t.Error("an ended session is valid again after its provider was removed and set")
 	}
 	session = start(client{Grants: []string{own.ID}})
 	c := *s.api.Store.View().Cluster()
@@ -223,7 +223,7 @@ func TestATokenCannotSignASession(t *testing.T) {
 		text, w := base64.RawURLEncoding.EncodeToString(raw), httptest.NewRecorder()
 		setCookie(w, sessionCookie, text+"."+sign(key, text), time.Hour)
 		if s.accepts(w) {
-			t.Errorf("a session until %v is accepted", c.Until)
+			t.Errorf("a forged session that expires at %v is accepted", c.Until)
 		}
 	}
 }

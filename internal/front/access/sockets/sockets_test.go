@@ -97,7 +97,7 @@ func TestSocketsOutliveTheDaemon(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Create(Socket{Path: other, ClientRights: readOnly}); !errdefs.IsConflict(err) {
-		t.Errorf("in place of another file: %v", err)
+		t.Errorf("Create over an existing file: %v, want a conflict", err)
 	}
 	if b, _ := os.ReadFile(other); string(b) != "x" {
 		t.Error("the other file is gone")

@@ -31,7 +31,7 @@ func TestAttestations(t *testing.T) {
 		}
 	}
 	if err := (&buildOptions{attests: []string{"mode=max"}}).addAttests(nil); err == nil {
-		t.Error("an attestation of no type is taken")
+		t.Error("an attestation without a type is accepted")
 	}
 }
 
@@ -43,7 +43,7 @@ func TestAnnotations(t *testing.T) {
 	}
 	for _, s := range []string{"a", "=b", "index:=b"} {
 		if _, _, ok := annotate(s); ok {
-			t.Errorf("%s is taken", s)
+			t.Errorf("invalid annotation %s is accepted", s)
 		}
 	}
 }

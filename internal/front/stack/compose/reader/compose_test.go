@@ -274,7 +274,7 @@ secrets: {k: {environment: KEY}}
 	refused(t, "services: {a: {image: b, secrets: [k]}}", "undefined secret k")
 	refused(t, "services: {a: {image: b, configs: [k]}}\nconfigs: {k: {file: /dev/zero}}", "larger than")
 	if text, _ := json.Marshal(s); strings.Contains(string(text), "from shell") {
-		t.Errorf("a revision would tell a secret: %s", text)
+		t.Errorf("the stored revision contains a secret value: %s", text)
 	}
 }
 
@@ -334,11 +334,11 @@ services:
 		equal(t, name, service(t, s, name).Spec.Mode, want)
 	}
 	equal(t, "after", service(t, s, "app").After, []compose.After{{Service: "clean", Completed: true, Optional: true}, {Service: "migrate", Completed: true}})
-	equal(t, "it is tried once", service(t, s, "migrate").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionNone)
-	equal(t, "if the file does not say otherwise", service(t, s, "clean").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionOnFailure)
-	equal(t, "as one that is not to be restarted is", service(t, s, "each").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionNone)
-	equal(t, "a job is not rolled", service(t, s, "migrate").Spec.UpdateConfig, (*swarm.UpdateConfig)(nil))
-	equal(t, "which is said", p.Ignored, []string{"services.migrate.deploy.update_config"})
+	equal(t, "default restart policy of a job", service(t, s, "migrate").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionNone)
+	equal(t, "explicit restart policy of a job", service(t, s, "clean").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionOnFailure)
+	equal(t, "restart policy of a job with restarts disabled", service(t, s, "each").Spec.TaskTemplate.RestartPolicy.Condition, swarm.RestartPolicyConditionNone)
+	equal(t, "update config of a job", service(t, s, "migrate").Spec.UpdateConfig, (*swarm.UpdateConfig)(nil))
+	equal(t, "ignored fields", p.Ignored, []string{"services.migrate.deploy.update_config"})
 	refused(t, "services: {a: {image: b, deploy: {mode: global-job, replicas: 2}}}", "replicas can only be used with replicated or replicated-job mode")
 }
 
@@ -426,11 +426,11 @@ func TestHostileFiles(t *testing.T) {
 		}
 		if strings.Contains(text, "include") {
 			if _, _, err := load(t, all, func(s *compose.Source) { s.Literal = true }); err == nil && !strings.Contains(text, "$") {
-				t.Errorf("%s: is taken without interpolation", name)
+				t.Errorf("%s: accepted without interpolation, want an error", name)
 			}
 		}
 		if s, _, err := load(t, all, nil); err == nil {
-			t.Errorf("%s: is taken for %+v", name, s)
+			t.Errorf("%s: loaded as %+v, want an error", name, s)
 		} else if strings.Contains(err.Error(), "c.yml:") {
 			t.Errorf("%s: %v", name, err)
 		} else {

@@ -56,7 +56,7 @@ networks: {outside: {external: true, name: host}}`}, nil)
 			}
 		}
 		if strings.Contains(notes, "network_mode is") || strings.Contains(notes, "a.network_mode") {
-			t.Errorf("it is honoured, and called ignored:\n%s", notes)
+			t.Errorf("network_mode is supported but reported as ignored:\n%s", notes)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestAPortAtTheLoopbackOfIPv6StaysOnItsHost(t *testing.T) {
 	s, notes := noted(t, map[string]string{"c.yml": `services: {a: {image: b, ports: ["[::1]:8080:80", "127.0.0.1:8080:80"]}}`}, nil)
 	equal(t, "address", service(t, s, "a").Spec.Labels["skep.publish.address"], "127.0.0.1:8080/tcp")
 	if !strings.Contains(notes, "published at 127.0.0.1") {
-		t.Errorf("nothing is said of it: %s", notes)
+		t.Errorf("no note about publishing at 127.0.0.1: %s", notes)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestTmpfsOptions(t *testing.T) {
 		{Type: mount.TypeTmpfs, Target: "/x"},
 	})
 	if !strings.Contains(notes, "no option uid=5 for /run") {
-		t.Errorf("nothing is said of uid: %s", notes)
+		t.Errorf("no note about the uid option: %s", notes)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestUnsetVariablesInEnvFilesAreNamed(t *testing.T) {
 	}, nil)
 	equal(t, "variables", service(t, s, "a").Spec.TaskTemplate.ContainerSpec.Env, []string{"B=x", "DEFAULT=d", "PASSWORD=pa", "QUOTED=pa$word2", "SET=shell"})
 	if _, _, err := load(t, map[string]string{"c.yml": "services: {a: {image: b, env_file: e.env}}", "e.env": "A=1\rB=2\r"}, nil); err == nil || !strings.Contains(err.Error(), "e.env: its lines end with a carriage return alone") {
-		t.Errorf("a file of one line: %v", err)
+		t.Errorf("env file with CR line endings: got %v, want an error that names them", err)
 	}
 	lines := strings.Split(notes, "\n")
 	if len(lines) != 2 || !strings.Contains(notes, `e.env: line 3: the variable "word" is not set`) || !strings.Contains(notes, `.env: line 1: the variable "unset" is not set`) {

@@ -32,7 +32,7 @@ func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 		}
 	}
 	if _, _, err := load(t, nil, alone("services: {a: {image: b}}")); err != nil {
-		t.Errorf("a file that refers to none: %v", err)
+		t.Errorf("a file without references to other files: %v", err)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestPortableFileIsSelfContained(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.Contains(string(text), "hunter2") {
-		t.Errorf("it has the content of a secret:\n%s", text)
+		t.Errorf("the portable file contains a secret value:\n%s", text)
 	}
 	now, _, err := load(t, nil, alone(string(text)))
 	if err != nil {
@@ -63,5 +63,5 @@ func TestPortableFileIsSelfContained(t *testing.T) {
 	equal(t, "environment", b.Env, a.Env)
 	equal(t, "config", string(now.Configs[0].Data), "content of $c")
 	equal(t, "secret", b.Secrets[0].SecretName, "app_s-2")
-	equal(t, "secrets of its own", len(now.Secrets), 0)
+	equal(t, "number of embedded secrets", len(now.Secrets), 0)
 }
