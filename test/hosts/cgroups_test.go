@@ -20,15 +20,15 @@ func TestUnifiedCgroups(t *testing.T) {
 	}
 	f.do("solo", "pause box")
 	if got := f.do("solo", "ps --format {{.Status}}"); !strings.Contains(got, "(Paused)") {
-		t.Errorf("paused, it is %s", got)
+		t.Errorf("status after pause = %s, want Paused", got)
 	}
 	f.inside("solo", "kill -9 $(cat /run/skep.pid)")
 	f.eventually("the daemon is back", func() string { return f.try("solo", "unpause box").err })
 	if got := f.do("solo", "top box -o pid,comm"); !strings.Contains(got, "sleep") {
-		t.Errorf("it runs %s", got)
+		t.Errorf("top = %s, want sleep", got)
 	}
 	f.do("solo", "stop -t 0 box")
 	if got := f.do("solo", "inspect --format {{.State.ExitCode}} box"); got != "137" {
-		t.Errorf("it ended with %s", got)
+		t.Errorf("exit code = %s, want 137", got)
 	}
 }

@@ -183,7 +183,7 @@ func (n *nemesis) leader() (name string) {
 				return ""
 			}
 		}
-		return "there is none"
+		return "no leader yet"
 	})
 	return name
 }
