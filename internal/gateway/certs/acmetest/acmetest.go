@@ -1,0 +1,165 @@
+// Package acmetest runs Pebble, an ACME certificate authority for tests, in the process of a test.
+package acmetest
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/letsencrypt/pebble/v2/ca"
+	"github.com/letsencrypt/pebble/v2/db"
+	"github.com/letsencrypt/pebble/v2/va"
+	"github.com/letsencrypt/pebble/v2/wfe"
+	"github.com/miekg/dns"
+)
+
+// Config configures a Server.
+type Config struct {
+	// Listener accepts the ACME requests. Its address must be a specific IP address, because clients get it in
+	// the URL of the directory. The server closes it.
+	Listener net.Listener
+	// HTTPPort is the port at which HTTP-01 challenges are validated. The connections come from the network
+	// namespace of the process.
+	HTTPPort int
+	// Validity is the lifetime of certificates in whole seconds. If it is zero, Pebble's default is used.
+	Validity time.Duration
+	// Resolve returns the IPv4 address of a host name, or the zero Addr if it has none. It is called concurrently,
+	// once for each of the three requests of a validation. No other resolver is used.
+	Resolve func(name string) netip.Addr
+	// Log receives Pebble's log. If it is nil, the log is discarded.
+	Log io.Writer
+}
+
+// Server is a running certificate authority.
+type Server struct {
+	// Directory is the URL of the ACME directory.
+	Directory string
+	// Roots and RootsPEM verify the TLS certificate of Directory.
+	Roots    *x509.CertPool
+	RootsPEM []byte
+	// Issued and IssuedPEM verify the certificates that the server issues.
+	Issued    *x509.CertPool
+	IssuedPEM []byte
+
+	store            *db.MemoryStore
+	orders, accounts atomic.Int64
+}
+
+// Start starts a server that stops at the end of the test. It sets environment variables of the process, which
+// are the only way to turn off Pebble's random delays and errors.
+func Start(t testing.TB, cfg Config) *Server {
+	t.Helper()
+	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"} {
+		if err := os.Setenv(name, value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if cfg.Log == nil {
+		cfg.Log = io.Discard
+	}
+	logger := log.New(cfg.Log, "pebble: ", log.Lmicroseconds)
+	s := &Server{Directory: "https://" + cfg.Listener.Addr().String() + wfe.DirectoryPath, store: db.NewMemoryStore()}
+	profiles := map[string]ca.Profile{"default": {ValidityPeriod: uint64(cfg.Validity / time.Second)}}
+	authority := ca.New(logger, s.store, "", "ecdsa", 0, 1, profiles)
+	validator := va.New(logger, cfg.HTTPPort, 0, false, startDNS(t, cfg.Resolve), s.store)
+	front := wfe.New(logger, s.store, validator, authority, []string{"acme.test"}, false, false, 0, 0)
+
+	cert := selfSigned(t, cfg.Listener.Addr().(*net.TCPAddr).IP)
+	s.Roots, s.RootsPEM = trust(cert.Certificate[0])
+	s.Issued, s.IssuedPEM = trust(authority.GetRootCert(0).DER)
+	server := &http.Server{
+		Handler:           s.count(front.Handler()),
+		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{cert}},
+		ErrorLog:          logger,
+		ReadHeaderTimeout: time.Minute,
+	}
+	go func() { _ = server.ServeTLS(cfg.Listener, "", "") }()
+	t.Cleanup(func() { server.Close() })
+	return s
+}
+
+// Orders returns the number of requests for a new order.
+func (s *Server) Orders() int { return int(s.orders.Load()) }
+
+// Accounts returns the number of requests for a new account.
+func (s *Server) Accounts() int { return int(s.accounts.Load()) }
+
+// RequestRenewal makes the renewal information of a certificate (RFC 9773) ask for its immediate renewal.
+func (s *Server) RequestRenewal(cert *x509.Certificate) error {
+	ago := func(d time.Duration) string { return time.Now().Add(-d).Format(time.RFC3339) }
+	response := fmt.Sprintf(`{"suggestedWindow":{"start":%q,"end":%q}}`, ago(time.Hour), ago(time.Minute))
+	return s.store.SetARIResponse(cert.SerialNumber, response)
+}
+
+func (s *Server) count(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/order-plz":
+			s.orders.Add(1)
+		case "/sign-me-up":
+			s.accounts.Add(1)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// startDNS serves resolve over TCP on loopback and returns the address.
+func startDNS(t testing.TB, resolve func(string) netip.Addr) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &dns.Server{Listener: listener, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
+		reply := new(dns.Msg).SetReply(query)
+		for _, q := range query.Question {
+			if q.Qtype != dns.TypeA {
+				continue
+			}
+			if addr := resolve(strings.TrimSuffix(q.Name, ".")); addr.Is4() {
+				header := dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
+				reply.Answer = append(reply.Answer, &dns.A{Hdr: header, A: addr.AsSlice()})
+			}
+		}
+		_ = w.WriteMsg(reply)
+	})}
+	go func() { _ = server.ActivateAndServe() }()
+	t.Cleanup(func() { listener.Close() })
+	return listener.Addr().String()
+}
+
+func selfSigned(t testing.TB, ip net.IP) tls.Certificate {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{
+		IPAddresses: []net.IP{ip},
+		NotBefore:   time.Now().Add(-time.Hour),
+		NotAfter:    time.Now().Add(24 * time.Hour),
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+}
+
+func trust(der []byte) (*x509.CertPool, []byte) {
+	pool, data := x509.NewCertPool(), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	pool.AppendCertsFromPEM(data)
+	return pool, data
+}

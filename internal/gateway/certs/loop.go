@@ -1,0 +1,260 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/ecdsa"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+)
+
+const (
+	// batchTime is how long a queue works before it plans again, so that a new name overtakes many renewals.
+	batchTime = 2 * time.Second
+	// maxPause bounds the pause of a queue after interrupted orders.
+	maxPause = 5 * time.Minute
+)
+
+// queue obtains the certificates of a part of the names, one at a time. It belongs to one goroutine.
+type queue struct {
+	m     *Manager
+	index int
+
+	reported         map[string]report // the statuses that this node wrote within disagreementPause
+	pause            time.Duration     // after the last interrupted order
+	unreachableSince time.Time         // zero unless names are due that this node cannot order
+}
+
+type report struct {
+	status status.Status
+	at     time.Time
+}
+
+// step is a name with the action that is due.
+type step struct {
+	host
+	action action
+}
+
+func newQueue(m *Manager, index int) *queue {
+	return &queue{m: m, index: index, reported: map[string]report{}}
+}
+
+func (q *queue) lockName() string { return fmt.Sprintf("queue-%d", q.index) }
+
+func (q *queue) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := q.m.changed.next()
+		steps, next := q.due(time.Now())
+		if len(steps) > 0 {
+			// Changes do not end this pause, or each write would make all nodes compete for the lock.
+			sleep(ctx, q.work(ctx, steps))
+			continue
+		}
+		q.pause, q.unreachableSince = 0, time.Time{}
+		select {
+		case <-changed:
+			sleep(ctx, q.m.timing.list) // merges a burst of changes
+		case <-time.After(time.Until(next)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// due returns the steps that are due, the most urgent first, and when to plan again. That is within a minute,
+// because timers do not follow a clock that is set.
+func (q *queue) due(now time.Time) (steps []step, next time.Time) {
+	maps.DeleteFunc(q.reported, func(_ string, r report) bool { return now.Sub(r.at) >= disagreementPause })
+	q.m.mu.RLock()
+	names := q.m.queued[q.index]
+	q.m.mu.RUnlock()
+	next = now.Add(time.Minute)
+	for _, name := range names {
+		s, at := q.plan(name, now)
+		if s.action != actionNone {
+			steps = append(steps, s)
+		} else if !at.IsZero() && at.Before(next) {
+			next = at
+		}
+	}
+	slices.SortFunc(steps, func(a, b step) int {
+		return cmp.Or(cmp.Compare(a.action, b.action), cmp.Compare(a.failures(), b.failures()),
+			a.renewAt.Compare(b.renewAt), cmp.Compare(a.name, b.name))
+	})
+	return steps, next
+}
+
+func (q *queue) plan(name string, now time.Time) (step, time.Time) {
+	h, managed := q.m.host(name, now)
+	if !managed || h.source != status.SourceSecret && queueOf(name, h.source) != q.index {
+		return step{}, time.Time{}
+	}
+	act, at := h.plan(now)
+	if r, ok := q.reported[name]; ok && act == actionReport && r.status.Equal(h.describe(now)) {
+		return step{}, now.Add(q.m.timing.retry)
+	}
+	return step{h, act}, at
+}
+
+// work takes the lock and does the steps that are still due then. It returns how long to pause.
+func (q *queue) work(ctx context.Context, steps []step) time.Duration {
+	var unreachable error
+	if q.index != localQueue && slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue }) {
+		unreachable = q.m.acme.probe(ctx)
+	}
+	if unreachable != nil {
+		q.noteUnreachable(ctx, unreachable)
+		if !slices.ContainsFunc(steps, func(s step) bool { return s.action == actionReport || q.overdue(s.host) }) {
+			return q.unreachablePause()
+		}
+	}
+	l, err := q.m.storage.tryLock(ctx, q.lockName())
+	if err != nil {
+		return q.m.timing.retry
+	}
+	defer l.release(ctx)
+	for q.m.mirror.refresh(ctx) == nil && l.renew(ctx) == nil && !l.lost.Load() {
+		if steps, _ = q.due(time.Now()); len(steps) == 0 {
+			return 0
+		}
+		if unreachable != nil {
+			q.reportAll(ctx, steps, unreachable)
+			return q.unreachablePause()
+		}
+		if err := q.batch(ctx, l, steps); err != nil {
+			q.pause = min(max(2*q.pause, q.m.timing.retry), maxPause)
+			if ctx.Err() == nil {
+				q.m.log.Warn("work on certificates is postponed", "pause", q.pause, "err", err)
+			}
+			return q.pause
+		}
+	}
+	return q.m.timing.retry
+}
+
+// batch does steps for batchTime.
+func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
+	start := time.Now()
+	for _, s := range steps {
+		if time.Since(start) > batchTime || l.lost.Load() || ctx.Err() != nil {
+			break
+		}
+		var err error
+		switch s, _ = q.plan(s.name, time.Now()); s.action {
+		case actionReport:
+			err = q.write(ctx, s.describe(time.Now()))
+		case actionIssue:
+			err = q.issue(ctx, l, s.host)
+		}
+		if err != nil {
+			return fmt.Errorf("host %q: %w", s.name, err)
+		}
+	}
+	return nil
+}
+
+// issue obtains and stores a certificate, or records the failure. It returns an error if it did neither.
+func (q *queue) issue(ctx context.Context, l *lock, h host) error {
+	outages := q.m.storage.outages.Load()
+	cert, file, err := q.obtain(ctx, h)
+	if h.source == status.SourceACME && isNetworkError(err) && q.m.storage.outages.Load() == outages {
+		q.noteUnreachable(ctx, err)
+		q.reportAll(ctx, []step{{h, actionIssue}}, err)
+		return err
+	}
+	q.unreachableSince = time.Time{}
+	if err == nil {
+		q.m.mirror.add(h.name, cert)
+		key := certificateKey(h.authority, h.name)
+		err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, key, file) })
+	}
+	if err == nil {
+		q.pause = 0
+		q.m.log.Info("certificate issued", "host", h.name, "issuer", cert.issuer, "expires", cert.Leaf.NotAfter)
+		h.cert, h.renewAt = cert, cert.renewAt
+		return q.write(ctx, h.describe(time.Now()))
+	}
+	// During an outage the other nodes cannot read the challenge, so the failure says nothing about the name.
+	if ctx.Err() != nil || l.renew(ctx) != nil || l.lost.Load() || q.m.storage.outages.Load() != outages {
+		return fmt.Errorf("order was interrupted: %w", err)
+	}
+	s := h.failed(err, time.Now(), q.m.timing.backoff)
+	q.m.log.Error("certificate order failed", "host", h.name, "failures", s.Failures, "next", s.NextAttempt, "err", err)
+	return q.write(ctx, s)
+}
+
+// obtain returns a new certificate with a new key, and its file.
+func (q *queue) obtain(ctx context.Context, h host) (*certificate, []byte, error) {
+	key, err := newKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	chain, err := q.sign(ctx, h.name, key)
+	if err != nil {
+		return nil, nil, err
+	}
+	return newCertificate(h, key, chain, time.Now())
+}
+
+func (q *queue) sign(ctx context.Context, name string, key *ecdsa.PrivateKey) ([]byte, error) {
+	if q.index != localQueue {
+		return q.m.acme.order(ctx, name, key)
+	}
+	root, err := localRoot(ctx, q.m.storage)
+	if err != nil {
+		return nil, fmt.Errorf("local certificate authority: %w", err)
+	}
+	return signLocal(root, name, key)
+}
+
+func (q *queue) write(ctx context.Context, s status.Status) error {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, status.Key(s.Name), data) })
+	if err == nil {
+		q.reported[s.Name] = report{s, time.Now()}
+	}
+	return err
+}
+
+func (q *queue) noteUnreachable(ctx context.Context, err error) {
+	if q.unreachableSince.IsZero() && ctx.Err() == nil {
+		q.unreachableSince = time.Now()
+		q.m.log.Warn("certificate authority is unreachable from this node; orders are left to other nodes", "err", err)
+	}
+}
+
+// unreachablePause grows with the time for which the authority has been unreachable.
+func (q *queue) unreachablePause() time.Duration {
+	return min(max(time.Since(q.unreachableSince)/4, q.m.timing.retry), time.Minute)
+}
+
+// overdue reports whether the status of a name should say that the authority is unreachable and does not yet.
+// A node that can reach it would have taken the lock by now.
+func (q *queue) overdue(h host) bool {
+	return !q.unreachableSince.IsZero() && time.Since(q.unreachableSince) >= q.m.timing.unreachable &&
+		!(h.statusApplies() && h.status.Unreachable)
+}
+
+// reportAll writes statuses in place of steps while the authority is unreachable. A step whose write fails
+// stays due.
+func (q *queue) reportAll(ctx context.Context, steps []step, unreachable error) {
+	for _, s := range steps {
+		switch {
+		case ctx.Err() != nil:
+			return
+		case s.action == actionReport:
+			_ = q.write(ctx, s.describe(time.Now()))
+		case q.overdue(s.host):
+			_ = q.write(ctx, s.unreachable(unreachable, q.m.storage.node, time.Now()))
+		}
+	}
+	q.m.mirror.trigger()
+}

@@ -1,0 +1,251 @@
+// Package certs obtains, renews and serves the TLS certificates of the gateway.
+//
+// Every node runs a Manager, and all of them share a feed.Storage, of which each keeps a copy in memory. Host
+// names are divided among a few queues. A node works on a queue only while it holds the queue's lock, so a name
+// is ordered by one node at a time, and the number of queues bounds the parallel orders of the swarm.
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// All nodes must agree on the queue of a name, so these numbers are part of the format of the storage.
+const (
+	acmeQueues = 8
+	localQueue = acmeQueues // the index of the queue of the local authority
+)
+
+// Config configures a Manager.
+type Config struct {
+	Storage feed.Storage
+	// Node names this process in locks and logs. It must be unique in the swarm.
+	Node string
+	// Directory is the URL of the ACME directory. If it is empty, no certificates are ordered.
+	Directory string
+	// Email is the contact address of the ACME account. It may be empty.
+	Email string
+	// Roots verify the TLS certificate of Directory. If Roots is nil, those of the system are used.
+	Roots *x509.CertPool
+	// If Log is nil, nothing is logged.
+	Log *slog.Logger
+}
+
+// timing holds the intervals of a Manager, which tests shorten.
+type timing struct {
+	retry       time.Duration // after a lock conflict or an error of the storage
+	list        time.Duration // at least, between two listings of the storage
+	renewLock   time.Duration // shorter than challenge, so that an outage that fails a challenge is noticed
+	challenge   time.Duration // that a challenge request waits for the storage
+	handshake   time.Duration // that a handshake waits for the first certificate of its name
+	backoff     time.Duration // after the first failed order
+	recheck     time.Duration // between checks for deleted statuses of failed orders
+	unreachable time.Duration // that other nodes get to order before the authority is reported as unreachable
+	sweep       time.Duration // between two sweeps in the swarm
+}
+
+func defaultTiming() timing {
+	return timing{
+		retry:       2 * time.Second,
+		list:        50 * time.Millisecond,
+		renewLock:   5 * time.Second,
+		challenge:   8 * time.Second,
+		handshake:   8 * time.Second,
+		backoff:     15 * time.Minute,
+		recheck:     5 * time.Second,
+		unreachable: 30 * time.Second,
+		sweep:       6 * time.Hour,
+	}
+}
+
+// Manager provides the certificates of one node. Its methods may be called concurrently, also before Run.
+type Manager struct {
+	log       *slog.Logger
+	timing    timing
+	directory string
+	storage   *storage
+	mirror    *mirror
+	acme      *acmeAuthority // nil without a directory
+	changed   *signal        // after a change of the fields below or of the mirror
+
+	mu     sync.RWMutex      // the maps are replaced, never modified
+	names  map[string]string // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
+	queued [acmeQueues + 1][]string
+	own    ownCertificates
+}
+
+// New returns a Manager. It does no I/O.
+func New(cfg Config) (*Manager, error) { return newManager(cfg, defaultTiming()) }
+
+func newManager(cfg Config, t timing) (*Manager, error) {
+	if cfg.Storage == nil || cfg.Node == "" {
+		return nil, errs.Invalidf("certificates need a storage and the name of the node")
+	}
+	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("component", "certs", "node", cfg.Node)
+	m := &Manager{log: log, timing: t, directory: cfg.Directory, changed: &signal{}}
+	m.storage = &storage{shared: cfg.Storage, node: cfg.Node, timing: t}
+	m.mirror = newMirror(m.storage, log, m.changed)
+	if cfg.Directory != "" {
+		var err error
+		if m.acme, err = newACMEAuthority(cfg, m.storage); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
+}
+
+// Run loads the certificates from the storage, and obtains and renews them until ctx ends. It returns nil then.
+func (m *Manager) Run(ctx context.Context) error {
+	if m.acme != nil {
+		stop, err := m.acme.start(ctx)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { m.mirror.run(ctx) })
+	if m.mirror.refresh(ctx) == nil {
+		for i := range localQueue + 1 {
+			wg.Go(func() { newQueue(m, i).run(ctx) })
+		}
+		wg.Go(func() { m.runSweeps(ctx) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// Manage replaces the host names that need certificates; the values are labels.TLSACME or labels.TLSLocal.
+// If an update also changes the certificates from secrets, call SetOwn first, or their names may be ordered.
+func (m *Manager) Manage(names map[string]string) {
+	m.mu.RLock()
+	same := m.names != nil && maps.Equal(m.names, names)
+	m.mu.RUnlock()
+	if same {
+		return
+	}
+	valid := make(map[string]string, len(names))
+	var queued [acmeQueues + 1][]string
+	for name, source := range names {
+		if !labels.ValidHost(name) || source != labels.TLSACME && source != labels.TLSLocal {
+			continue
+		}
+		valid[name] = source
+		i := queueOf(name, source)
+		queued[i] = append(queued[i], name)
+	}
+	m.mu.Lock()
+	m.names, m.queued = valid, queued
+	m.mu.Unlock()
+	m.changed.notify()
+}
+
+func queueOf(name, source string) int {
+	if source == labels.TLSLocal {
+		return localQueue
+	}
+	return int(crc32.ChecksumIEEE([]byte(name)) % acmeQueues)
+}
+
+// SetOwn replaces the certificates from secrets. They take precedence, and the names they cover are not ordered.
+func (m *Manager) SetOwn(secrets []feed.Certificate) {
+	own := parseOwn(secrets, m.log)
+	m.mu.Lock()
+	m.own = own
+	m.mu.Unlock()
+	m.changed.notify()
+}
+
+// StorageChanged announces the highest version in the storage. It never blocks.
+func (m *Manager) StorageChanged(version uint64) { m.mirror.announce(version) }
+
+// GetCertificate implements tls.Config.GetCertificate from memory. If the first order for the name is under way,
+// it waits some seconds. An unknown name fails the handshake, because a default certificate would only teach
+// users to accept warnings.
+func (m *Manager) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	name := strings.ToLower(strings.TrimSuffix(hello.ServerName, "."))
+	cert, err := m.certificate(name, hello)
+	if !errors.Is(err, errPending) {
+		return cert, err
+	}
+	ctx, cancel := context.WithTimeout(cmp.Or(hello.Context(), context.Background()), m.timing.handshake)
+	defer cancel()
+	for {
+		changed := m.changed.next()
+		if cert, err = m.certificate(name, hello); !errors.Is(err, errPending) {
+			return cert, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+var errPending = errors.New("the certificate has not been issued yet")
+
+func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	m.mu.RLock()
+	own, source := m.own, m.names[name]
+	m.mu.RUnlock()
+	now := time.Now()
+	if c := own.find(name, hello, now); c != nil {
+		return &c.Certificate, nil
+	}
+	if source == "" {
+		return nil, errs.NotFoundf("host %q: no service has this name with TLS", name)
+	}
+	if c := m.mirror.best(name, m.authorityID(source), now); c != nil {
+		return &c.Certificate, nil
+	}
+	h, _ := m.host(name, now)
+	if reason := h.obstacle(); reason != "" {
+		return nil, fmt.Errorf("host %q: %s", name, reason)
+	}
+	if h.statusApplies() && h.status.Error != "" {
+		return nil, fmt.Errorf("host %q: %s", name, h.status.Error)
+	}
+	return nil, fmt.Errorf("host %q: %w", name, errPending)
+}
+
+// authorityID returns the folder of the certificates from a source. Each ACME directory has its own, so that
+// nodes with different directories do not replace each other's certificates during an update of the gateway.
+func (m *Manager) authorityID(source string) string {
+	if source == labels.TLSLocal || m.acme == nil {
+		return source
+	}
+	return m.acme.id
+}
+
+// host returns what is known about a name, and whether the name is managed.
+func (m *Manager) host(name string, now time.Time) (host, bool) {
+	m.mu.RLock()
+	own, source := m.own, m.names[name]
+	m.mu.RUnlock()
+	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
+	if source == labels.TLSACME {
+		h.source, h.directory = status.SourceACME, m.directory
+		h.publicOnly = m.acme != nil && m.acme.public
+	}
+	m.mirror.fill(&h)
+	if c := own.find(name, nil, now); c != nil {
+		h.source, h.directory, h.cert, h.renewAt = status.SourceSecret, "", c, time.Time{}
+	}
+	return h, source != ""
+}

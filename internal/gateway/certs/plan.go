@@ -1,0 +1,153 @@
+package certs
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+const (
+	maxBackoff = 24 * time.Hour
+	// disagreementPause spaces the writes of nodes that disagree about a name, as they do while the gateway is
+	// updated to another directory.
+	disagreementPause = time.Minute
+)
+
+// host is what a node knows about a managed name.
+type host struct {
+	name       string
+	source     string // one of package status
+	authority  string
+	directory  string
+	publicOnly bool // the directory certifies public names only
+
+	cert           *certificate // nil if there is none from source
+	renewAt        time.Time
+	status         status.Status
+	statusModified time.Time
+}
+
+type action int
+
+const (
+	actionNone   action = iota
+	actionReport        // write the status
+	actionIssue         // obtain a certificate
+)
+
+// plan returns what is to be done for the name now. With actionNone it also returns when that changes, or zero.
+func (h host) plan(now time.Time) (action, time.Time) {
+	next := h.renewAt
+	switch {
+	case h.source == status.SourceSecret:
+		next = h.cert.Leaf.NotAfter
+	case h.obstacle() != "":
+	case h.cert == nil || !now.Before(h.renewAt):
+		if at := h.nextAttempt(); now.Before(at) {
+			return actionNone, at
+		}
+		return actionIssue, time.Time{}
+	}
+	if !h.describe(now).Equal(h.status) {
+		return actionReport, time.Time{}
+	}
+	if next.Before(now) {
+		return actionNone, time.Time{}
+	}
+	return actionNone, next
+}
+
+// statusApplies reports whether the stored status is about the present source of the name.
+func (h host) statusApplies() bool {
+	return h.status.Source == h.source && h.status.Directory == h.directory
+}
+
+func (h host) failures() int {
+	if !h.statusApplies() {
+		return 0
+	}
+	return h.status.Failures
+}
+
+func (h host) nextAttempt() time.Time {
+	switch {
+	case h.statusApplies():
+		return h.status.NextAttempt
+	case h.status.Source == h.source && h.status.Failures > 0:
+		return h.statusModified.Add(disagreementPause)
+	}
+	return time.Time{}
+}
+
+const localHint = "set the label " + labels.HTTPTLS + "=" + labels.TLSLocal + " or add a certificate as a secret"
+
+// obstacle returns why no certificate can be ordered for the name, or "".
+func (h host) obstacle() string {
+	switch {
+	case h.source != status.SourceACME:
+		return ""
+	case h.directory == "":
+		return "the gateway has no ACME directory: configure one, " + localHint
+	case h.publicOnly && !publicName(h.name):
+		return "a public certificate authority cannot certify this name: " + localHint
+	}
+	return ""
+}
+
+// describe returns the status of the name if no order has failed.
+func (h host) describe(now time.Time) status.Status {
+	s := status.Status{Name: h.name, Source: h.source, Directory: h.directory, Error: h.obstacle()}
+	if h.cert != nil {
+		s.Secret, s.Issuer, s.Expires, s.Renews = h.cert.secret, h.cert.issuer, h.cert.Leaf.NotAfter, h.renewAt
+	}
+	if h.source == status.SourceSecret && h.cert.expired(now) {
+		s.Error = "the certificate has expired: replace the secret"
+	}
+	return s
+}
+
+// failed returns the status after a failed order. The wait begins at first and doubles with each failure.
+func (h host) failed(err error, now time.Time, first time.Duration) status.Status {
+	s := h.describe(now)
+	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
+	if h.source == status.SourceACME && !publicName(h.name) {
+		s.Error += "; for a private name, " + localHint
+	}
+	s.NextAttempt = now.Add(min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)).UTC()
+	return s
+}
+
+// unreachable returns the status of a name that no node could order.
+func (h host) unreachable(err error, node string, now time.Time) status.Status {
+	s := h.describe(now)
+	s.Error = shorten("no node can reach the certificate authority; " + node + ": " + err.Error())
+	s.Unreachable, s.Failures = true, h.failures()
+	return s
+}
+
+// shorten bounds a message, which may quote a response of any size.
+func shorten(message string) string {
+	const limit = 1000
+	if len(message) > limit {
+		message = message[:limit] + "…"
+	}
+	return strings.ToValidUTF8(message, "")
+}
+
+// publicName reports whether a name is below a top-level domain that can exist in the public DNS.
+func publicName(name string) bool {
+	i := strings.LastIndexByte(name, '.')
+	tld := name[i+1:]
+	private := []string{"localhost", "local", "internal", "test", "example", "invalid", "arpa", "lan", "home", "corp"}
+	return i >= 0 && !slices.Contains(private, tld) && strings.Trim(tld, "0123456789") != ""
+}
+
+// publicAuthority reports whether the host of a directory belongs to a well-known public authority. Any other
+// may be private, so it gets orders for all names.
+func publicAuthority(hostname string) bool {
+	domains := []string{"letsencrypt.org", "zerossl.com", "pki.goog", "buypass.com", "buypass.no", "ssl.com", "actalis.com"}
+	return slices.ContainsFunc(domains, func(d string) bool { return strings.HasSuffix("."+hostname, "."+d) })
+}
