@@ -1,0 +1,232 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+const (
+	dialTimeout = 2 * time.Second // allows for one lost SYN
+	// A task that refuses connections may listen in a moment. A host that does not answer costs dialTimeout each time.
+	avoidRefused     = time.Second
+	avoidUnreachable = 10 * time.Second
+
+	maxIdle           = 256 // connections to one backend
+	backendIdle       = 30 * time.Second
+	maxResponseHeader = 256 << 10
+)
+
+// backend is a port of a task.
+type backend struct {
+	task     feed.Backend
+	upstream *route.Upstream
+	address  string
+	cookie   string // the same on all nodes
+	log      *slog.Logger
+
+	direct    connPool
+	transport *http.Transport // HTTP/1.1, or what TLS negotiates
+	h2c       *http.Transport
+
+	open       atomic.Int64
+	avoidUntil atomic.Int64 // in Unix nanoseconds; 0 after a success
+	unhealthy  atomic.Bool
+	retired    atomic.Bool
+	stopChecks context.CancelFunc
+	finish     func()        // closes the connections and drained, once
+	drained    chan struct{} // closed when the backend is retired and has no requests
+}
+
+func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *backend {
+	sum := sha256.Sum256([]byte(task.Task))
+	b := &backend{
+		task: task, upstream: upstream, address: netip.AddrPortFrom(task.Addr, upstream.Port).String(),
+		cookie: hex.EncodeToString(sum[:8]), log: log, drained: make(chan struct{}), stopChecks: func() {},
+	}
+	b.direct.address = b.address
+	b.transport, b.h2c = b.newTransport(), b.newTransport()
+	b.transport.Protocols.SetHTTP1(true)
+	b.transport.Protocols.SetHTTP2(true)
+	b.h2c.Protocols.SetUnencryptedHTTP2(true)
+	b.finish = sync.OnceFunc(func() {
+		b.closeIdle()
+		close(b.drained)
+	})
+	if upstream.Health.Path != "" {
+		var ctx context.Context
+		ctx, b.stopChecks = context.WithCancel(context.Background())
+		go b.checkHealth(ctx)
+	}
+	return b
+}
+
+func (b *backend) newTransport() *http.Transport {
+	return &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return dial(ctx, b.address, time.Minute) // a task may be slow to read a body
+		},
+		Protocols:              new(http.Protocols),
+		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // no certificate names the address of a task
+		TLSHandshakeTimeout:    10 * time.Second,
+		DisableCompression:     true,
+		MaxIdleConnsPerHost:    maxIdle,
+		IdleConnTimeout:        backendIdle,
+		MaxResponseHeaderBytes: maxResponseHeader,
+	}
+}
+
+// dialError means that a connection was not established, so nothing was sent on it.
+type dialError struct{ error }
+
+func (e dialError) Unwrap() error { return e.error }
+
+// dial connects to a task. The connection fails if the task's host acknowledges nothing for the given time.
+func dial(ctx context.Context, address string, silence time.Duration) (net.Conn, error) {
+	d := net.Dialer{
+		Timeout:         dialTimeout,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second},
+		Control: func(_, _ string, raw syscall.RawConn) error {
+			return control(raw, func(fd int) error {
+				return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
+			})
+		},
+	}
+	conn, err := d.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return conn, nil
+}
+
+// control calls f with the descriptor of a socket.
+func control(raw syscall.RawConn, f func(fd int) error) (err error) {
+	controlErr := raw.Control(func(fd uintptr) { err = f(int(fd)) })
+	return cmp.Or(controlErr, err)
+}
+
+// acquire counts a request until release is called. It fails if the backend is retired.
+func (b *backend) acquire() bool {
+	if b.open.Add(1); b.retired.Load() {
+		b.release()
+		return false
+	}
+	return true
+}
+
+func (b *backend) release() {
+	if b.open.Add(-1) == 0 && b.retired.Load() {
+		b.finish()
+	}
+}
+
+// retire lets the open requests end and accepts no more.
+func (b *backend) retire() {
+	b.stopChecks()
+	if b.retired.Store(true); b.open.Load() == 0 {
+		b.finish()
+	}
+}
+
+func (b *backend) closeIdle() {
+	b.direct.closeIdle(0)
+	b.transport.CloseIdleConnections()
+	b.h2c.CloseIdleConnections()
+}
+
+func (b *backend) avoided() bool {
+	until := b.avoidUntil.Load()
+	return until != 0 && time.Now().UnixNano() < until
+}
+
+// observe notes the result of a request. A backend that cannot be reached is avoided for a while.
+func (b *backend) observe(err error) {
+	if err == nil {
+		if b.avoidUntil.Load() != 0 && b.avoidUntil.Swap(0) != 0 {
+			b.log.Info("task is reachable", "task", b.task.Task)
+		}
+		return
+	}
+	duration := avoidUnreachable
+	switch _, dialing := errors.AsType[dialError](err); {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		duration = avoidRefused
+	case dialing || errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH):
+		b.closeIdle()
+	default:
+		return
+	}
+	if b.avoidUntil.Swap(time.Now().Add(duration).UnixNano()) == 0 {
+		b.log.Warn("task is not reachable", "task", b.task.Task, "err", err)
+	}
+}
+
+// send sends a request through net/http, which handles bodies, upgrades, TLS and HTTP/2.
+func (b *backend) send(req *http.Request, h2c bool) (*http.Response, error) {
+	req.URL.Scheme, req.URL.Host = "http", b.address
+	if b.upstream.Scheme == labels.SchemeHTTPS {
+		req.URL.Scheme = "https"
+	} else if h2c {
+		return b.h2c.RoundTrip(req)
+	}
+	return b.transport.RoundTrip(req)
+}
+
+func (b *backend) checkHealth(ctx context.Context) {
+	for alive := true; alive; alive = pause(ctx, b.healthInterval()) {
+		err := b.probe(ctx)
+		if ctx.Err() != nil || b.unhealthy.Swap(err != nil) == (err != nil) {
+			continue
+		}
+		if err != nil {
+			b.log.Warn("task is unhealthy", "task", b.task.Task, "err", err)
+		} else {
+			b.log.Info("task is healthy", "task", b.task.Task)
+		}
+	}
+}
+
+// healthInterval is short for an unhealthy task, because requests may be waiting for it.
+func (b *backend) healthInterval() time.Duration {
+	if b.unhealthy.Load() {
+		return min(b.upstream.Health.Interval, time.Second)
+	}
+	return b.upstream.Health.Interval
+}
+
+func (b *backend) probe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, b.upstream.Health.Timeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.address+b.upstream.Health.Path, nil)
+	if err != nil {
+		return err
+	}
+	req.Host, req.Close = b.upstream.Health.Host, true
+	resp, err := b.send(req, b.upstream.Scheme == labels.SchemeH2C)
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+	if resp.StatusCode >= 400 {
+		return fmt.Errorf("status %d", resp.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,212 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// connPool sends idempotent requests without a body over kept HTTP/1.1 connections, in the goroutine of the
+// caller. http.Transport passes each request through two more goroutines.
+type connPool struct {
+	address string
+
+	mu    sync.Mutex
+	idle  []*conn     // the most recently used one is last
+	sweep *time.Timer // nil if none is pending
+}
+
+// conn is a connection of a connPool, and the body of its current response.
+type conn struct {
+	pool      *connPool
+	socket    net.Conn
+	raw       syscall.RawConn
+	limit     io.LimitedReader // bounds the header of a response
+	reader    *bufio.Reader
+	writer    *bufio.Writer
+	idleSince time.Time
+	abort     func()
+
+	body     io.Reader
+	ended    bool // body has returned io.EOF
+	reusable bool
+	detach   func() bool // from the context of the request
+}
+
+var (
+	// errStale means that a kept connection was closed or had unsolicited data. Nothing was sent on it.
+	errStale = errors.New("stale connection")
+	// errNoResponse means that a kept connection failed before the first byte of a response.
+	errNoResponse = errors.New("no response on a kept connection")
+)
+
+// roundTrip sends a request. The caller must close the body of the response, once.
+func (p *connPool) roundTrip(req *http.Request, host string) (*http.Response, error) {
+	for {
+		c := p.takeIdle()
+		reused := c != nil
+		if !reused {
+			var err error
+			if c, err = p.dial(req.Context()); err != nil {
+				return nil, err
+			}
+		}
+		c.detach = context.AfterFunc(req.Context(), c.abort)
+		resp, err := c.roundTrip(req, host, reused)
+		if err == nil {
+			return resp, nil
+		}
+		c.detach()
+		c.socket.Close()
+		if err != errStale || !reused {
+			return nil, err
+		}
+	}
+}
+
+func (p *connPool) dial(ctx context.Context) (*conn, error) {
+	socket, err := dial(ctx, p.address, 8*time.Second)
+	if err != nil {
+		return nil, err
+	}
+	c := &conn{pool: p, socket: socket, writer: bufio.NewWriter(socket), abort: func() { socket.Close() }}
+	c.limit.R = socket
+	c.reader = bufio.NewReader(&c.limit)
+	if c.raw, err = socket.(*net.TCPConn).SyscallConn(); err != nil {
+		socket.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (p *connPool) takeIdle() *conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last := len(p.idle) - 1
+	if last < 0 {
+		return nil
+	}
+	c := p.idle[last]
+	p.idle[last], p.idle = nil, p.idle[:last]
+	return c
+}
+
+// putIdle keeps a connection, and reports whether there was room for it.
+func (p *connPool) putIdle(c *conn) bool {
+	c.idleSince = time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == maxIdle {
+		return false
+	}
+	p.idle = append(p.idle, c)
+	p.scheduleSweep()
+	return true
+}
+
+// scheduleSweep needs p.mu.
+func (p *connPool) scheduleSweep() {
+	if p.sweep == nil && len(p.idle) > 0 {
+		p.sweep = time.AfterFunc(backendIdle/2, func() { p.closeIdle(backendIdle) })
+	}
+}
+
+// closeIdle closes the connections that have been idle for at least the given time.
+func (p *connPool) closeIdle(age time.Duration) {
+	p.mu.Lock()
+	n := 0
+	for n < len(p.idle) && time.Since(p.idle[n].idleSince) >= age {
+		n++
+	}
+	old := slices.Clone(p.idle[:n])
+	p.idle = slices.Delete(p.idle, 0, n)
+	if p.sweep != nil {
+		p.sweep.Stop()
+		p.sweep = nil
+	}
+	p.scheduleSweep()
+	p.mu.Unlock()
+	for _, c := range old {
+		c.socket.Close()
+	}
+}
+
+func (c *conn) roundTrip(req *http.Request, host string, reused bool) (*http.Response, error) {
+	c.limit.N = maxResponseHeader
+	err := c.send(req, host)
+	if err == nil {
+		_, err = c.reader.Peek(1)
+	}
+	if err != nil && err != errStale && reused {
+		err = fmt.Errorf("%w: %w", errNoResponse, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for {
+		resp, err := http.ReadResponse(c.reader, req)
+		if err != nil {
+			return nil, err
+		}
+		if resp.StatusCode < http.StatusOK && resp.StatusCode != http.StatusSwitchingProtocols {
+			continue // informational responses count towards the limit
+		}
+		c.limit.N = math.MaxInt64
+		c.body, c.ended, c.reusable = resp.Body, resp.Body == http.NoBody, !resp.Close && resp.StatusCode >= http.StatusOK
+		resp.Body = c
+		return resp, nil
+	}
+}
+
+// send writes a request and waits until the socket is readable. Data that is there before the request would be
+// taken for its response, so send checks for it. The check replaces the read that would fail with EAGAIN.
+func (c *conn) send(req *http.Request, host string) (err error) {
+	written := false
+	waitErr := c.raw.Read(func(fd uintptr) (done bool) {
+		if written {
+			return true
+		}
+		var one [1]byte
+		if _, readErr := unix.Read(int(fd), one[:]); readErr != unix.EAGAIN {
+			err = errStale
+			return true
+		}
+		for _, s := range [...]string{req.Method, " ", req.URL.RequestURI(), " HTTP/1.1\r\nHost: ", host, "\r\n"} {
+			c.writer.WriteString(s)
+		}
+		req.Header.Write(c.writer) // the writer keeps its first error
+		c.writer.WriteString("\r\n")
+		written, err = true, c.writer.Flush()
+		return err != nil
+	})
+	if err != nil {
+		return err
+	}
+	return waitErr
+}
+
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := c.body.Read(p)
+	c.ended = err == io.EOF
+	return n, err
+}
+
+// Close keeps the connection if exactly one whole response was read from it.
+func (c *conn) Close() error {
+	c.body = nil
+	if c.detach() && c.ended && c.reusable && c.reader.Buffered() == 0 && c.pool.putIdle(c) {
+		return nil
+	}
+	return c.socket.Close()
+}

@@ -1,0 +1,173 @@
+package proxy
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// statusClientGone is nginx's status for a request whose client has left. It appears in logs and metrics only.
+const statusClientGone = 499
+
+// exchange is a request and its response.
+type exchange struct {
+	route.Request
+	g      *Gateway
+	w      http.ResponseWriter
+	began  time.Time
+	router *router
+
+	secure  bool   // the client uses HTTPS, to the gateway or to a trusted proxy
+	upgrade string // the protocol that the client asks for
+	body    *requestBody
+
+	// Middlewares set these.
+	user     string
+	headers  []*route.Headers
+	compress *route.Compress
+
+	status int
+	sent   int64 // bytes of the body
+}
+
+func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
+	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now()}
+	defer x.finish()
+	if status := x.normalize(); status != 0 {
+		x.fail(status)
+		return
+	}
+	if r.TLS == nil && strings.HasPrefix(x.Path, "/.well-known/acme-challenge/") && g.config.Certificates.HandleChallenge(w, r) {
+		x.status = http.StatusOK
+		return
+	}
+	t := g.table.Load()
+	x.router = t.find(&x.Request, r.TLS != nil)
+	needsHTTPS := x.router != nil && x.router.Claim.Host != "" && x.router.HTTPS
+	if x.router == nil && r.TLS == nil {
+		x.router, needsHTTPS = t.find(&x.Request, true), true
+	}
+	switch {
+	case x.router == nil:
+		x.fail(http.StatusNotFound)
+	case needsHTTPS && !x.secure:
+		x.redirect(x.url("https", g.ports.https), true)
+	case x.router.Refuse || x.router.unresolved:
+		x.fail(http.StatusServiceUnavailable)
+	default:
+		x.serve()
+	}
+}
+
+// serve runs the middlewares and forwards the request unless one of them has answered.
+func (x *exchange) serve() {
+	for _, step := range x.router.steps {
+		if step(x); x.status != 0 {
+			return
+		}
+	}
+	if x.router.pool == nil {
+		x.fail(http.StatusNotFound)
+		return
+	}
+	s := x.router.service
+	s.began.Add(1)
+	s.open.Add(1)
+	defer s.open.Add(-1)
+	x.forward()
+}
+
+func (x *exchange) finish() {
+	if x.body != nil {
+		x.body.closed.Store(true)
+	}
+	took, stats := time.Since(x.began), &x.g.unrouted
+	if x.router != nil {
+		stats = &x.router.service.stats
+	}
+	stats.observe(x.status, took)
+	if x.g.accessLog != nil {
+		x.g.accessLog.add(x, took)
+	}
+}
+
+// writeHeader adds the headers of the gateway and of the middlewares, and begins the response.
+func (x *exchange) writeHeader(status int) {
+	h := x.w.Header()
+	if alt := x.g.altSvc.Load(); alt != nil && x.TLS != nil && x.ProtoMajor < 3 {
+		h["Alt-Svc"] = *alt
+	}
+	x.applyResponseHeaders(h)
+	if x.ProtoMajor == 1 && x.body != nil && !x.body.ended.Load() {
+		// net/http would discard the rest of the body, which the task may still want or the client may never send.
+		http.NewResponseController(x.w).EnableFullDuplex()
+		h.Set("Connection", "close")
+	}
+	if x.ProtoMajor < 3 && x.g.draining.Load() {
+		h.Set("Connection", "close") // GOAWAY in HTTP/2
+	}
+	x.status = status
+	x.w.WriteHeader(status)
+}
+
+func (x *exchange) applyResponseHeaders(h http.Header) {
+	for _, m := range slices.Backward(x.headers) {
+		setHeaders(h, m.Response)
+		if m.HSTS != "" && x.secure {
+			h.Set("Strict-Transport-Security", m.HSTS)
+		}
+	}
+}
+
+// Write writes to the body of the response.
+func (x *exchange) Write(p []byte) (int, error) {
+	n, err := x.w.Write(p)
+	x.sent += int64(n)
+	return n, err
+}
+
+// fail answers with a status and its text.
+func (x *exchange) fail(status int) {
+	x.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	x.writeHeader(status)
+	io.WriteString(x, cmp.Or(http.StatusText(status), "Client Closed Request")+"\n")
+}
+
+// redirect answers with a status that keeps the method.
+func (x *exchange) redirect(location string, permanent bool) {
+	x.w.Header().Set("Location", location)
+	switch get := x.Method == http.MethodGet || x.Method == http.MethodHead; {
+	case get && permanent:
+		x.fail(http.StatusMovedPermanently)
+	case get:
+		x.fail(http.StatusFound)
+	case permanent:
+		x.fail(http.StatusPermanentRedirect)
+	default:
+		x.fail(http.StatusTemporaryRedirect)
+	}
+}
+
+func (x *exchange) scheme() string {
+	if x.secure {
+		return "https"
+	}
+	return "http"
+}
+
+// url returns the URL that the client asked for, with another scheme and port.
+func (x *exchange) url(scheme, port string) string {
+	host := x.Hostname
+	if scheme == "https" && port != "443" || scheme == "http" && port != "80" {
+		host += ":" + port
+	}
+	if strings.HasPrefix(x.RequestURI, "/") {
+		return scheme + "://" + host + x.RequestURI
+	}
+	return scheme + "://" + host + x.URL.RequestURI()
+}

@@ -1,0 +1,204 @@
+package proxy
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// maxRepeats bounds how often an idempotent request is sent again, because it may be what makes tasks fail.
+const maxRepeats = 2
+
+// forward sends the request to a task and its response to the client. While no task accepts it, it waits.
+func (x *exchange) forward() {
+	p := x.router.pool
+	w := waiter{x: x}
+	defer w.leave()
+	for repeats := 0; ; {
+		m := p.members.Load()
+		if m.closed {
+			if p = m.successors[x.router.Name]; p == nil {
+				x.fail(http.StatusServiceUnavailable)
+				return
+			}
+			continue
+		}
+		cookie := x.stickyValue(&p.upstream.Sticky)
+		b := p.pick(m, cookie)
+		if b == nil || b.avoided() {
+			if !w.wait(m) {
+				return
+			}
+			if b == nil {
+				continue
+			}
+		}
+		if !b.acquire() {
+			continue
+		}
+		err := x.try(b, cookie, &w)
+		if err == nil {
+			return
+		}
+		_, unsent := errors.AsType[dialError](err)
+		switch {
+		case x.Context().Err() != nil:
+			x.fail(statusClientGone)
+		case time.Since(x.began) < x.g.bounds.wait && unsent && (x.body == nil || !x.body.touched.Load()):
+			continue
+		case repeats < maxRepeats && errors.Is(err, errNoResponse):
+			repeats++
+			continue
+		default:
+			x.g.log.Debug("request failed", "service", x.router.serviceName, "task", b.task.Task, "err", err)
+			x.fail(x.statusOf(unsent))
+		}
+		return
+	}
+}
+
+// statusOf returns the status for a request that got no response.
+func (x *exchange) statusOf(unsent bool) int {
+	if x.body != nil && x.body.failure.Load() != nil {
+		if _, large := errors.AsType[*http.MaxBytesError](*x.body.failure.Load()); large {
+			return http.StatusRequestEntityTooLarge
+		}
+		return http.StatusBadRequest
+	}
+	if unsent {
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusBadGateway
+}
+
+// try sends the request to an acquired backend. If it returns an error, the client has got nothing.
+func (x *exchange) try(b *backend, cookie string, w *waiter) error {
+	defer b.release()
+	resp, err := x.roundTrip(b)
+	if x.Context().Err() == nil {
+		b.observe(err)
+	}
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	w.leave()
+	if sticky := &b.upstream.Sticky; sticky.Name != "" && cookie != b.cookie {
+		resp.Header.Add("Set-Cookie", x.stickyCookie(sticky, b.cookie))
+	}
+	if resp.StatusCode < http.StatusOK {
+		return x.tunnel(resp)
+	}
+	x.respond(resp)
+	return nil
+}
+
+func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
+	host := x.Host
+	if b.upstream.RewriteHost || host == "" {
+		host = b.address
+	}
+	if b.upstream.Scheme == labels.SchemeHTTP && x.body == nil && x.upgrade == "" && isSafe(x.Method) {
+		return b.direct.roundTrip(x.Request.Request, host)
+	}
+	req := (&http.Request{
+		Method: x.Method, Host: host, Header: x.Header.Clone(), Trailer: x.Trailer,
+		URL: &url.URL{Path: x.URL.Path, RawPath: x.URL.RawPath, RawQuery: x.URL.RawQuery, ForceQuery: x.URL.ForceQuery},
+	}).WithContext(x.Context())
+	if x.body != nil {
+		req.Body, req.ContentLength = x.body, x.ContentLength
+	}
+	if req.Header["User-Agent"] == nil {
+		req.Header["User-Agent"] = []string{""} // or net/http sends its own
+	}
+	if x.upgrade != "" {
+		req.Header["Connection"], req.Header["Upgrade"] = []string{"Upgrade"}, []string{x.upgrade}
+		return b.send(req, false)
+	}
+	return b.send(req, b.upstream.Scheme == labels.SchemeH2C || isGRPC(x.Header))
+}
+
+// isGRPC is false for gRPC-Web, which works over HTTP/1.1.
+func isGRPC(h http.Header) bool {
+	rest, is := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
+	return is && !strings.HasPrefix(rest, "-")
+}
+
+func (x *exchange) stickyValue(sticky *route.Cookie) string {
+	if sticky.Name != "" {
+		if c, err := x.Cookie(sticky.Name); err == nil {
+			return c.Value
+		}
+	}
+	return ""
+}
+
+func (x *exchange) stickyCookie(sticky *route.Cookie, value string) string {
+	c := http.Cookie{
+		Name: sticky.Name, Value: value, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge,
+		Secure: sticky.Secure, HttpOnly: sticky.HTTPOnly,
+		SameSite: map[string]http.SameSite{"none": http.SameSiteNoneMode, "lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode}[sticky.SameSite],
+	}
+	return c.String()
+}
+
+// waiter is the state of a request that waits for a task.
+type waiter struct {
+	x       *exchange
+	counted bool
+	step    time.Duration
+}
+
+// Steps between the attempts of a waiting request.
+const (
+	firstStep   = 5 * time.Millisecond
+	longestStep = 100 * time.Millisecond
+)
+
+// wait returns when the members have changed or it is time for another attempt. If the request cannot wait any
+// longer, it answers it and returns false.
+func (w *waiter) wait(m *members) bool {
+	x, g := w.x, w.x.g
+	left := g.bounds.wait - time.Since(x.began)
+	if !w.counted && !w.enter() || left <= 0 {
+		x.w.Header().Set("Retry-After", "5")
+		x.fail(http.StatusServiceUnavailable)
+		return false
+	}
+	if len(m.backends) > 0 {
+		w.step = min(max(firstStep, w.step*3/2), longestStep)
+		left = min(left, w.step)
+	}
+	select {
+	case <-m.replaced:
+	case <-time.After(left):
+	case <-x.Context().Done():
+		x.fail(statusClientGone)
+		return false
+	}
+	return true
+}
+
+// enter counts the request as waiting, and reports whether there is room for it.
+func (w *waiter) enter() bool {
+	g := w.x.g
+	w.counted = true
+	all, own := g.waiting.Add(1), w.x.router.service.waiting.Add(1)
+	if own == 1 {
+		signal(g.reportNow)
+	}
+	return all <= g.bounds.allWaiting && own <= g.bounds.waiting
+}
+
+func (w *waiter) leave() {
+	if w.counted {
+		w.counted = false
+		w.x.g.waiting.Add(-1)
+		w.x.router.service.waiting.Add(-1)
+	}
+}

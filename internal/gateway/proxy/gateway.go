@@ -1,0 +1,184 @@
+// Package proxy is the reverse proxy of the gateway. It serves the routes of the services that a feed.Source
+// describes over HTTP/1.1, HTTP/2 and HTTP/3, and sends the requests directly to their tasks.
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/feed"
+)
+
+// DrainTime is how long Run lets open requests continue after its context has ended.
+const DrainTime = 30 * time.Second
+
+// Certificates provides the certificates for HTTPS.
+type Certificates interface {
+	// Manage replaces the host names that need a certificate. The values are labels.TLSACME or labels.TLSLocal.
+	Manage(names map[string]string)
+	// SetOwn replaces the certificates from secrets.
+	SetOwn([]feed.Certificate)
+	// StorageChanged passes on feed.Update.StorageVersion.
+	StorageChanged(version uint64)
+	GetCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	// HandleChallenge answers an HTTP challenge of ACME, and reports whether the request was one.
+	HandleChallenge(http.ResponseWriter, *http.Request) bool
+}
+
+// Config is the configuration of a Gateway.
+type Config struct {
+	Source       feed.Source
+	Certificates Certificates
+	// HTTP and HTTPS are the addresses to listen on. HTTP/3 uses the UDP port of HTTPS.
+	HTTP, HTTPS string
+	// Metrics is the address for Prometheus. If it is empty, metrics are not served.
+	Metrics string
+	// TrustedProxies are the clients whose headers X-Forwarded-… and Forwarded are kept.
+	TrustedProxies []netip.Prefix
+	// AccessLog gets a line for each request, unless it is nil.
+	AccessLog io.Writer
+	Log       *slog.Logger
+}
+
+// bounds are limits that tests change.
+type bounds struct {
+	wait       time.Duration // of a request for a task
+	waiting    int64         // requests of one service that wait
+	allWaiting int64
+	header     time.Duration // for the TLS handshake and for the header of a request
+	idle       time.Duration // of a client's connection
+	handshakes time.Duration // for TCP handshakes to complete before a listener closes
+	lastCall   time.Duration // for the last request of a kept connection in a drain
+	drain      time.Duration
+}
+
+// Gateway is a reverse proxy.
+type Gateway struct {
+	config    Config
+	log       *slog.Logger
+	bounds    bounds
+	table     atomic.Pointer[table]
+	accessLog *accessLog // nil if there is none
+	listening chan struct{}
+	ports     struct{ http, https, metrics string } // set before listening is closed
+	altSvc    atomic.Pointer[[]string]              // nil unless HTTP/3 is served
+	draining  atomic.Bool
+
+	connections atomic.Int64 // TCP connections of clients, without tunnels
+	tunnels     atomic.Int64
+	waiting     atomic.Int64
+	reportNow   chan struct{}
+	unrouted    stats
+}
+
+// New returns a Gateway.
+func New(config Config) *Gateway {
+	g := &Gateway{
+		config: config, log: cmp.Or(config.Log, slog.New(slog.DiscardHandler)),
+		listening: make(chan struct{}), reportNow: make(chan struct{}, 1),
+		bounds: bounds{
+			wait: 30 * time.Second, waiting: 4096, allWaiting: 16384, header: 10 * time.Second, idle: 3 * time.Minute,
+			handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
+		},
+	}
+	g.table.Store(&table{})
+	if config.AccessLog != nil {
+		g.accessLog = &accessLog{out: config.AccessLog, log: g.log, full: make(chan struct{}, 1)}
+	}
+	return g
+}
+
+// Listening returns a channel that is closed when the gateway accepts connections.
+func (g *Gateway) Listening() <-chan struct{} { return g.listening }
+
+// Run serves from the first complete update until ctx ends, and then drains the connections for up to DrainTime.
+func (g *Gateway) Run(ctx context.Context) error {
+	// With a live heap of about a megabyte, the garbage collector would run after each thousand requests. The
+	// ballast is never written, so it takes no memory itself.
+	ballast := make([]byte, 8<<20)
+	defer runtime.KeepAlive(ballast)
+
+	// Requests still need updates, reports and the log during the drain.
+	background, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var group sync.WaitGroup
+	defer group.Wait()
+	defer stop()
+	u := newUpdater(g)
+	group.Go(func() { u.watch(background) })
+	group.Go(func() { u.acknowledge(background) })
+	group.Go(func() { g.report(background) })
+	if g.accessLog != nil {
+		group.Go(func() { g.accessLog.run(background) })
+	}
+	select {
+	case <-u.complete:
+		return g.serve(ctx)
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// report passes the load to the daemon each second, and at once when a service has no task for a request.
+func (g *Gateway) report(ctx context.Context) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-g.reportNow:
+		case <-ctx.Done():
+			return
+		}
+		var loads []feed.Load
+		var services []*service
+		for _, s := range g.table.Load().services {
+			load := feed.Load{Service: s.id, Requests: s.began.Load() - s.reported, Open: int(s.open.Load())}
+			if !s.counted.Load() && s.waiting.Load() == 0 {
+				s.reported += load.Requests
+			} else if load.Requests > 0 || load.Open > 0 {
+				loads, services = append(loads, load), append(services, s)
+			}
+		}
+		if len(loads) == 0 {
+			continue
+		}
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		if err := g.config.Source.Report(call, loads); err != nil {
+			g.log.Debug("load not reported", "err", err)
+		}
+		cancel()
+		for i, s := range services { // also after an error: a backlog would look like a peak
+			s.reported += loads[i].Requests
+		}
+	}
+}
+
+// callTimeout bounds a call to the daemon.
+const callTimeout = 5 * time.Second
+
+// pause waits for d, and reports whether ctx is still alive.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// signal wakes the receiver of a channel with capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

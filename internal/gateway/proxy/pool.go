@@ -1,0 +1,92 @@
+package proxy
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// pool balances the requests for an upstream over the tasks of its service.
+type pool struct {
+	upstream route.Upstream
+	log      *slog.Logger
+	members  atomic.Pointer[members]
+	next     atomic.Uint32
+}
+
+// members are the backends of a pool at one time.
+type members struct {
+	backends []*backend
+	replaced chan struct{} // closed when the pool has other members
+	closed   bool
+	// successors are the pools that take over the requests of a closed one, by the name of their router.
+	successors map[string]*pool
+}
+
+func newPool(upstream route.Upstream, log *slog.Logger) *pool {
+	p := &pool{upstream: upstream, log: log}
+	p.members.Store(&members{replaced: make(chan struct{})})
+	return p
+}
+
+// setBackends replaces the backends and returns those that it has retired.
+func (p *pool) setBackends(tasks []feed.Backend) []*backend {
+	old := map[feed.Backend]*backend{}
+	for _, b := range p.members.Load().backends {
+		old[b.task] = b
+	}
+	next := &members{}
+	for _, task := range tasks {
+		b := old[task]
+		if b == nil {
+			b = newBackend(task, &p.upstream, p.log)
+		}
+		delete(old, task)
+		next.backends = append(next.backends, b)
+	}
+	return p.replace(next, slices.Collect(maps.Values(old)))
+}
+
+// close retires all backends and returns them.
+func (p *pool) close(successors map[string]*pool) []*backend {
+	return p.replace(&members{closed: true, successors: successors}, p.members.Load().backends)
+}
+
+func (p *pool) replace(next *members, retired []*backend) []*backend {
+	next.replaced = make(chan struct{})
+	close(p.members.Swap(next).replaced)
+	for _, b := range retired {
+		b.retire()
+	}
+	return retired
+}
+
+// pick returns the backend with the given cookie, or else the next one in turn. It returns one that has failed
+// recently only if there is no other, and nil if none is healthy.
+func (p *pool) pick(m *members, cookie string) *backend {
+	if cookie != "" {
+		for _, b := range m.backends {
+			if b.cookie == cookie && !b.unhealthy.Load() && !b.avoided() {
+				return b
+			}
+		}
+	}
+	var fallback *backend
+	n := uint32(len(m.backends))
+	start := p.next.Add(1)
+	for i := range n {
+		switch b := m.backends[(start+i)%n]; {
+		case b.unhealthy.Load():
+		case !b.avoided():
+			p.next.Add(i) // or the backend after a skipped one would get its share too
+			return b
+		case fallback == nil || b.avoidUntil.Load() < fallback.avoidUntil.Load():
+			fallback = b
+		}
+	}
+	return fallback
+}

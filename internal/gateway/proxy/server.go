@@ -1,0 +1,168 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+)
+
+const maxRequestHeader = 64 << 10
+
+// serverContext is the key of a context that ends with the drain. That of a request also ends when its client
+// closes one direction of a tunnel.
+type serverContext struct{}
+
+// serve listens until ctx ends, and then drains.
+func (g *Gateway) serve(ctx context.Context) error {
+	addresses := []string{g.config.HTTP, g.config.HTTPS}
+	if g.config.Metrics != "" {
+		addresses = append(addresses, g.config.Metrics)
+	}
+	var listeners []*net.TCPListener
+	for _, address := range addresses {
+		l, err := listen(ctx, address)
+		if err != nil {
+			return err
+		}
+		defer l.Close()
+		listeners = append(listeners, l)
+	}
+	g.ports.http, g.ports.https = portOf(listeners[0]), portOf(listeners[1])
+
+	var group sync.WaitGroup
+	defer group.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	alive, abort := context.WithCancel(context.Background())
+	defer abort()
+	server := g.newServer(context.WithValue(context.Background(), serverContext{}, alive))
+	defer server.Close()
+	var failure atomic.Pointer[error]
+	start := func(server *http.Server, l net.Listener) {
+		group.Go(func() {
+			if err := server.Serve(l); ctx.Err() == nil {
+				failure.Store(&err)
+				stop()
+			}
+		})
+	}
+	tlsConfig := server.TLSConfig.Clone()
+	start(server, listeners[0])
+	start(server, tls.NewListener(listeners[1], tlsConfig))
+	if g.config.Metrics != "" {
+		mux := http.NewServeMux()
+		mux.HandleFunc("GET /metrics", g.serveMetrics)
+		metrics := &http.Server{Handler: mux, ReadTimeout: g.bounds.header, WriteTimeout: time.Minute, IdleTimeout: g.bounds.idle}
+		defer metrics.Close()
+		g.ports.metrics = portOf(listeners[2])
+		start(metrics, listeners[2])
+	}
+	group.Go(func() { g.serveHTTP3(ctx, listeners[1].Addr().String()) })
+	g.log.Info("listening", "http", listeners[0].Addr().String(), "https", listeners[1].Addr().String())
+	close(g.listening)
+
+	<-ctx.Done()
+	g.drain(server, listeners)
+	if err := failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+func (g *Gateway) newServer(base context.Context) *http.Server {
+	server := &http.Server{
+		Handler:           http.HandlerFunc(g.serveHTTP),
+		TLSConfig:         &tls.Config{GetCertificate: g.config.Certificates.GetCertificate, NextProtos: []string{"h2", "http/1.1"}},
+		Protocols:         new(http.Protocols),
+		ReadHeaderTimeout: g.bounds.header,
+		IdleTimeout:       g.bounds.idle,
+		MaxHeaderBytes:    maxRequestHeader,
+		ErrorLog:          slog.NewLogLogger(g.log.Handler(), slog.LevelDebug), // mostly failed handshakes of scanners
+		BaseContext:       func(net.Listener) context.Context { return base },
+		ConnState: func(_ net.Conn, state http.ConnState) {
+			switch state {
+			case http.StateNew:
+				g.connections.Add(1)
+			case http.StateHijacked, http.StateClosed:
+				g.connections.Add(-1)
+			}
+		},
+	}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetHTTP2(true)
+	server.Protocols.SetUnencryptedHTTP2(true) // for gRPC without TLS
+	return server
+}
+
+// drain moves the clients to the next gateway. Server.Shutdown closes idle connections at once, when a request
+// may be on its way, so connections that are in use first get the chance to end with "Connection: close".
+func (g *Gateway) drain(server *http.Server, listeners []*net.TCPListener) {
+	g.log.Info("draining", "connections", g.connections.Load())
+	ctx, cancel := context.WithTimeout(context.Background(), g.bounds.drain)
+	defer cancel()
+	for _, l := range listeners {
+		if err := stopHandshakes(l); err != nil {
+			g.log.Warn("new connections may be reset", "err", err)
+		}
+	}
+	g.draining.Store(true)
+	pause(ctx, g.bounds.handshakes)
+	for _, l := range listeners {
+		l.Close()
+	}
+	lastCall, cancel := context.WithTimeout(ctx, g.bounds.lastCall)
+	defer cancel()
+	awaitZero(lastCall, &g.connections)
+	server.Shutdown(ctx)
+	if awaitZero(ctx, &g.tunnels); ctx.Err() != nil {
+		g.log.Warn("closing connections that are still in use", "connections", g.connections.Load()+g.tunnels.Load())
+	}
+}
+
+func awaitZero(ctx context.Context, n *atomic.Int64) {
+	for n.Load() > 0 && pause(ctx, 10*time.Millisecond) {
+	}
+}
+
+// serveHTTP3 serves until ctx ends, and then drains. Gateways do not share the UDP port, because the kernel would
+// send the packets of open connections to the wrong one: the next gateway waits for it, and clients use TCP meanwhile.
+func (g *Gateway) serveHTTP3(ctx context.Context, address string) {
+	socket, err := net.ListenPacket("udp", address)
+	if err != nil {
+		g.log.Info("HTTP/3 waits for its port", "err", err)
+	}
+	for ; err != nil; socket, err = net.ListenPacket("udp", address) {
+		if !pause(ctx, 250*time.Millisecond) {
+			return
+		}
+	}
+	defer socket.Close()
+	server := &http3.Server{
+		Handler:           http.HandlerFunc(g.serveHTTP),
+		TLSConfig:         &tls.Config{GetCertificate: g.config.Certificates.GetCertificate},
+		QUICConfig:        &quic.Config{}, // without 0-RTT, whose requests can be replayed
+		MaxHeaderBytes:    maxRequestHeader,
+		ReadHeaderTimeout: g.bounds.header,
+		IdleTimeout:       g.bounds.idle,
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- server.Serve(socket) }()
+	g.altSvc.Store(&[]string{`h3=":` + g.ports.https + `"; ma=86400`})
+	select {
+	case err := <-ended:
+		g.log.Error("HTTP/3 has stopped", "err", err)
+	case <-ctx.Done():
+	}
+	g.altSvc.Store(nil)
+	drain, cancel := context.WithTimeout(context.Background(), g.bounds.drain)
+	defer cancel()
+	server.Shutdown(drain)
+}
