@@ -37,6 +37,7 @@ type acmeAuthority struct {
 	id      string
 	public  bool
 	issuer  *certmagic.ACMEIssuer
+	storage *issuerStorage
 	client  *http.Client
 	reached atomic.Pointer[time.Time] // the last successful probe
 }
@@ -47,11 +48,12 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 		return nil, errs.Invalidf("ACME directory %q: must be an https:// URL", cfg.Directory)
 	}
 	sum := sha256.Sum256([]byte(cfg.Directory))
-	log := zap.NewNop()
+	log, files := zap.NewNop(), newIssuerStorage(s)
 	return &acmeAuthority{
-		id:     hex.EncodeToString(sum[:6]),
-		public: publicAuthority(u.Hostname()),
-		issuer: certmagic.NewACMEIssuer(&certmagic.Config{Storage: newIssuerStorage(s), Logger: log}, certmagic.ACMEIssuer{
+		storage: files,
+		id:      hex.EncodeToString(sum[:6]),
+		public:  publicAuthority(u.Hostname()),
+		issuer: certmagic.NewACMEIssuer(&certmagic.Config{Storage: files, Logger: log}, certmagic.ACMEIssuer{
 			CA:                      cfg.Directory,
 			TestCA:                  cfg.Directory, // or certmagic would fill in a staging directory
 			Email:                   cfg.Email,
@@ -73,6 +75,7 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 // start prepares the issuer. Certmagic opens its own listener for challenges unless its port accepts connections,
 // so it is given a loopback port that does; the gateway answers with HandleChallenge.
 func (a *acmeAuthority) start(ctx context.Context) (stop func(), err error) {
+	a.storage.running = ctx
 	if a.issuer.Email != "" {
 		// PreCheck selects the account of the address.
 		if err := a.issuer.PreCheck(ctx, nil, false); err != nil {

@@ -15,6 +15,8 @@ import (
 // challenges. Its calls wait for the end of an outage.
 type issuerStorage struct {
 	storage *storage
+	// running is the context of Manager.Run. Certmagic deletes challenges with a context that never ends.
+	running context.Context
 	// locked excludes the other queues of this node, which have the same holder name. It guards held.
 	locked chan struct{}
 	held   *lock
@@ -48,12 +50,12 @@ func (s *issuerStorage) Load(ctx context.Context, key string) (data []byte, err 
 	return data, err
 }
 
-func (s *issuerStorage) Delete(ctx context.Context, key string) error {
+func (s *issuerStorage) Delete(_ context.Context, key string) error {
 	if key = issuerKey(key); !strings.HasPrefix(key, challengePrefix) {
 		// Certmagic replaces an account that the authority has lost, and fails the order. The next one can succeed.
 		s.storage.outages.Add(1)
 	}
-	return s.storage.retry(ctx, func(ctx context.Context) error { return s.storage.delete(ctx, key) })
+	return s.storage.retry(s.running, func(ctx context.Context) error { return s.storage.delete(ctx, key) })
 }
 
 func (s *issuerStorage) Exists(ctx context.Context, key string) bool {

@@ -27,6 +27,7 @@ type queue struct {
 
 	reported         map[string]report // the statuses that this node wrote within disagreementPause
 	pause            time.Duration     // after the last interrupted order
+	lockPause        time.Duration     // after the last attempt to take the lock that failed
 	unreachableSince time.Time         // zero unless names are due that this node cannot order
 }
 
@@ -56,7 +57,7 @@ func (q *queue) run(ctx context.Context) {
 			sleep(ctx, q.work(ctx, steps))
 			continue
 		}
-		q.pause, q.unreachableSince = 0, time.Time{}
+		q.pause, q.lockPause, q.unreachableSince = 0, 0, time.Time{}
 		select {
 		case <-changed:
 			sleep(ctx, q.m.timing.list) // merges a burst of changes
@@ -115,8 +116,10 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	}
 	l, err := q.m.storage.tryLock(ctx, q.lockName())
 	if err != nil {
-		return q.m.timing.retry
+		q.lockPause = min(max(2*q.lockPause, q.m.timing.retry), 8*q.m.timing.retry)
+		return q.lockPause
 	}
+	q.lockPause = 0
 	defer l.release(ctx)
 	for q.m.mirror.refresh(ctx) == nil && l.renew(ctx) == nil && !l.lost.Load() {
 		if steps, _ = q.due(time.Now()); len(steps) == 0 {

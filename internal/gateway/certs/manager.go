@@ -8,11 +8,11 @@ package certs
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"log/slog"
 	"maps"
 	"strings"
@@ -159,7 +159,7 @@ func queueOf(name, source string) int {
 	if source == labels.TLSLocal {
 		return localQueue
 	}
-	return int(crc32.ChecksumIEEE([]byte(name)) % acmeQueues)
+	return int(sha256.Sum256([]byte(name))[0] % acmeQueues)
 }
 
 // SetOwn replaces the certificates from secrets. They take precedence, and the names they cover are not ordered.

@@ -1,0 +1,220 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// secret returns a self-signed certificate that expires after lifetime.
+func secret(t *testing.T, name string, lifetime time.Duration, hosts ...string) feed.Certificate {
+	key, err := newKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{DNSNames: hosts, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(lifetime)}
+	template.Subject.CommonName = name
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, err := withKey(key, encodeCertificate(der))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return feed.Certificate{Secret: name, PEM: data}
+}
+
+func TestOwnCertificatesWinAndAreNotOrdered(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	n := s.start()
+	n.SetOwn([]feed.Certificate{
+		secret(t, "wildcard", time.Hour, "*.example.com"),
+		secret(t, "shop-old", time.Hour, shop),
+		secret(t, "shop-new", 2*time.Hour, shop),
+		secret(t, "blog", -time.Hour, "blog.example.com"),
+		secret(t, "expired", -time.Hour, "example.org"),
+	})
+	want := map[string]string{shop: "shop-new", "blog.example.com": "wildcard", "example.org": "expired"}
+	manage(labels.TLSACME, []string{shop, "blog.example.com", "example.org", "a.b.example.com"}, n)
+	for name, from := range want {
+		c, err := n.GetCertificate(&tls.ClientHelloInfo{ServerName: strings.ToUpper(name)})
+		if err != nil || c.Leaf.Subject.CommonName != from {
+			t.Errorf("%s is not served from secret %s: %v", name, from, err)
+		}
+		eventually(t, "the status names the secret", func() bool { return s.status(name).Secret == from })
+	}
+	if st := s.status("example.org"); !strings.Contains(st.Error, "expired") {
+		t.Errorf("status is %+v", st)
+	}
+	s.waitIssued("a.b.example.com")
+	s.wantOrders(1)
+
+	manageShop(n)
+	n.SetOwn(nil)
+	if err := n.handshake(t, shop, s.ca.Issued); err != nil {
+		t.Errorf("a handshake after the secret was removed: %v", err)
+	}
+}
+
+func TestBadSecretsAreLoggedByName(t *testing.T) {
+	var log bytes.Buffer
+	secrets := []feed.Certificate{{Secret: "garbage", PEM: []byte("password")}, secret(t, "nameless", time.Hour), secret(t, "good", time.Hour, shop)}
+	own := parseOwn(secrets, slog.New(slog.NewTextHandler(&log, nil)))
+	text := log.String()
+	if len(own) != 1 || !strings.Contains(text, "secret=garbage") || !strings.Contains(text, "secret=nameless") || strings.Contains(text, "password") {
+		t.Errorf("%d names are usable, and the log is:\n%s", len(own), text)
+	}
+}
+
+func TestLocalAuthorityHasOneRoot(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	s.storage.failFrom = func(op, key string) bool { return op == "put" && key == status.RootKey }
+	nodes := []*node{s.start(), s.start(), s.start()}
+	names := []string{"db.internal", "app.localhost", "wiki"}
+	manage(labels.TLSLocal, names, nodes...)
+	eventually(t, "the storage has failed", func() bool { return s.storage.refusals() > 2 })
+	s.storage.setDown(false)
+	s.storage.expireLocks()
+	for _, name := range names {
+		agree(t, name, nil, nodes...)
+		s.waitIssued(name)
+	}
+	roots, public := x509.NewCertPool(), s.storage.file(status.RootKey).Data
+	if !roots.AppendCertsFromPEM(public) || bytes.Contains(public, []byte("PRIVATE")) {
+		t.Fatalf("the published root is %q", public)
+	}
+	for i, name := range names {
+		if err := nodes[i].handshake(t, name, roots); err != nil {
+			t.Error(err)
+		}
+	}
+
+	first, key := nodes[0].leaf("wiki"), certificateKey(labels.TLSLocal, "wiki")
+	var file certificateFile
+	if err := json.Unmarshal(s.storage.file(key).Data, &file); err != nil {
+		t.Fatal(err)
+	}
+	file.RenewAt = time.Now()
+	put(t, s.storage, key, file)
+	agree(t, "wiki", first, nodes...)
+	if err := nodes[1].handshake(t, "wiki", roots); err != nil {
+		t.Errorf("after the renewal: %v", err)
+	}
+	s.wantOrders(0)
+}
+
+func put(t *testing.T, s *memory, key string, value any) {
+	t.Helper()
+	data, err := json.Marshal(value)
+	if err == nil {
+		err = s.Put(t.Context(), key, data)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCertificateIsServedUntilItsNewSourceHasIssuedOne(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	s.noDNS.Store(true)
+	n := s.start()
+	manage(labels.TLSLocal, []string{shop}, n)
+	local := agree(t, shop, nil, n)
+	manageShop(n)
+	eventually(t, "the order has failed", func() bool { return s.status(shop).Failures == 1 })
+	if !local.Equal(n.leaf(shop)) {
+		t.Error("the local certificate is no longer served")
+	}
+}
+
+func TestInvalidCertificateFileIsReplaced(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	put(t, s.storage, certificateKey(labels.TLSLocal, shop), "garbage")
+	n := s.start()
+	manage(labels.TLSLocal, []string{shop}, n)
+	s.waitIssued(shop)
+}
+
+func TestStatusSaysThatThereIsNoDirectory(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	n := s.start(func(c *Config) { c.Directory = "" })
+	manageShop(n)
+	eventually(t, "the status has a hint", func() bool { return strings.Contains(s.status(shop).Error, "skep.http.tls=local") })
+	if _, err := n.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); err == nil || errors.Is(err, errPending) {
+		t.Errorf("the handshake ends with %v", err)
+	}
+}
+
+func TestHandshakeWaitsABoundedTime(t *testing.T) {
+	times := defaultTiming()
+	times.handshake = 10 * time.Millisecond
+	m, err := newManager(Config{Storage: newMemory(), Node: "node"}, times)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Manage(map[string]string{shop: labels.TLSLocal})
+	if _, err := m.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); !errors.Is(err, errPending) {
+		t.Errorf("the handshake ends with %v", err)
+	}
+}
+
+func TestInvalidConfigurationsAreRefused(t *testing.T) {
+	for _, cfg := range []Config{
+		{Node: "node"},
+		{Storage: newMemory()},
+		{Storage: newMemory(), Node: "node", Directory: "http://127.0.0.1/dir"},
+		{Storage: newMemory(), Node: "node", Directory: "letsencrypt"},
+	} {
+		if _, err := New(cfg); err == nil {
+			t.Errorf("%+v was accepted", cfg)
+		}
+	}
+}
+
+func TestUnusedFilesAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	n := s.start()
+	manage(labels.TLSLocal, []string{"kept", "removed"}, n)
+	s.waitIssued("kept")
+	s.waitIssued("removed")
+	manage(labels.TLSLocal, []string{"kept"}, n)
+	put(t, s.storage, challengePrefix+"abandoned", challenge{})
+	put(t, s.storage, status.Key("failed"), status.Status{Failures: 9, NextAttempt: time.Now().Add(maxBackoff)})
+
+	needed := []string{"certificates/local/kept", status.RootKey, localRootKey, "status/kept"}
+	for _, tc := range []struct {
+		after time.Duration
+		also  []string
+	}{
+		{0, []string{"certificates/local/removed", "status/failed", "status/removed", "challenges/abandoned"}},
+		{2 * keepUnused, []string{"certificates/local/removed", "status/failed"}},
+		{localLeafLifetime + time.Hour, nil},
+	} {
+		if err := n.collectGarbage(t.Context(), time.Now().Add(tc.after)); err != nil {
+			t.Fatal(err)
+		}
+		want := slices.Sorted(slices.Values(slices.Concat(needed, tc.also)))
+		if got := s.storage.keys(""); !slices.Equal(got, want) {
+			t.Errorf("after %s the files are %v, want %v", tc.after, got, want)
+		}
+	}
+}

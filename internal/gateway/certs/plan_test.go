@@ -1,0 +1,61 @@
+package certs
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+)
+
+func acmeHost(name string) host {
+	return host{name: name, source: status.SourceACME, directory: "https://acme.test/dir"}
+}
+
+func TestWaitsDoubleUpToADay(t *testing.T) {
+	h, now := acmeHost(shop), time.Now()
+	minutes := []time.Duration{15, 30, 60, 120, 240, 480, 960, 1440}
+	for i := range 100 {
+		h.status = h.failed(errors.New("refused"), now, defaultTiming().backoff)
+		want := minutes[min(i, len(minutes)-1)] * time.Minute
+		act, at := h.plan(now)
+		if act != actionNone || at.Sub(now) != want {
+			t.Fatalf("after failure %d: action %d, wait %s, want %s", i+1, act, at.Sub(now), want)
+		}
+		if act, _ = h.plan(at); act != actionIssue {
+			t.Fatalf("after wait %d: action %d", i+1, act)
+		}
+		now = at
+	}
+}
+
+func TestAnotherDirectoryEndsTheWaitAfterAPause(t *testing.T) {
+	h, now := acmeHost(shop), time.Now()
+	h.status, h.statusModified = h.failed(errors.New("refused"), now, time.Hour), now
+	h.directory = "https://other.test/dir"
+	if act, at := h.plan(now); act != actionNone || at.Sub(now) != disagreementPause {
+		t.Errorf("action %d, wait %s", act, at.Sub(now))
+	}
+}
+
+func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
+	now := time.Now()
+	for _, name := range []string{"app.localhost", "db.internal", "nas.local", "wiki", "10.0.0.1"} {
+		h := acmeHost(name)
+		if act, _ := h.plan(now); act != actionIssue {
+			t.Errorf("%s at a private authority: action %d", name, act)
+		}
+		h.publicOnly = true
+		if act, _ := h.plan(now); act != actionReport || !strings.Contains(h.describe(now).Error, "skep.http.tls=local") {
+			t.Errorf("%s at a public authority: action %d, status %+v", name, act, h.describe(now))
+		}
+		h.status = h.describe(now)
+		if act, _ := h.plan(now); act != actionNone {
+			t.Errorf("%s after the report: action %d", name, act)
+		}
+	}
+	if !publicName(shop) || !publicAuthority("acme-v02.api.letsencrypt.org") || publicAuthority("myssl.com") {
+		t.Error("public names or authorities are not recognised")
+	}
+}
