@@ -251,6 +251,42 @@ func TestNodeWithoutAWayToTheAuthorityLeavesTheOrderToAnother(t *testing.T) {
 	s.wantOrders(1)
 }
 
+func TestAuthorityThatGoesAwayAfterTheProbeCostsNoBackoff(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	s.timing.unreachable = 0
+	s.storage.failFrom = func(op, key string) bool {
+		if op == "put" && strings.HasPrefix(key, challengePrefix) {
+			s.ca.Close()
+		}
+		return false
+	}
+	manageShop(s.start())
+	eventually(t, "the status has an error", func() bool { return s.status(shop).Error != "" })
+	if st := s.status(shop); !st.Unreachable || st.Failures != 0 {
+		t.Errorf("status is %+v", st)
+	}
+}
+
+func TestAccountThatTheAuthorityHasLostIsReplaced(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(t, 0)
+	n := s.start()
+	manageShop(n)
+	s.waitIssued(shop)
+	for _, key := range s.storage.keys("acme/") {
+		data := strings.ReplaceAll(string(s.storage.file(key).Data), "/my-account/", "/my-account/lost")
+		if err := s.storage.Put(t.Context(), key, []byte(data)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	manage(labels.TLSACME, []string{"blog.example.com"}, n)
+	s.waitIssued("blog.example.com")
+	if s.ca.Accounts() < 2 {
+		t.Error("no new account was registered")
+	}
+}
+
 // dying is the storage of a node that dies after it has stored a challenge.
 type dying struct {
 	feed.Storage

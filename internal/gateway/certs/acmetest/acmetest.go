@@ -55,6 +55,7 @@ type Server struct {
 	Issued    *x509.CertPool
 	IssuedPEM []byte
 
+	server           *http.Server
 	store            *db.MemoryStore
 	orders, accounts atomic.Int64
 }
@@ -81,16 +82,19 @@ func Start(t testing.TB, cfg Config) *Server {
 	cert := selfSigned(t, cfg.Listener.Addr().(*net.TCPAddr).IP)
 	s.Roots, s.RootsPEM = trust(cert.Certificate[0])
 	s.Issued, s.IssuedPEM = trust(authority.GetRootCert(0).DER)
-	server := &http.Server{
+	s.server = &http.Server{
 		Handler:           s.count(front.Handler()),
 		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{cert}},
 		ErrorLog:          logger,
 		ReadHeaderTimeout: time.Minute,
 	}
-	go func() { _ = server.ServeTLS(cfg.Listener, "", "") }()
-	t.Cleanup(func() { server.Close() })
+	go func() { _ = s.server.ServeTLS(cfg.Listener, "", "") }()
+	t.Cleanup(s.Close)
 	return s
 }
+
+// Close closes the listener and its connections.
+func (s *Server) Close() { s.server.Close() }
 
 // Orders returns the number of requests for a new order.
 func (s *Server) Orders() int { return int(s.orders.Load()) }
