@@ -22,8 +22,9 @@ func (p *parser) parseTraefik(all map[string]string) {
 		return
 	}
 	top.effect = ignored
-	// The gateway reaches the tasks directly, whichever networks they are in.
-	for _, key := range []string{"docker.network", "swarm.network", "docker.lbswarm", "swarm.lbswarm"} {
+	// The gateway reaches the tasks directly, whichever networks they are in. Many stack files choose one of
+	// several Traefiks by constraint-label.
+	for _, key := range []string{"docker.network", "swarm.network", "docker.lbswarm", "swarm.lbswarm", "constraint-label"} {
 		top.take(traefikPrefix + key)
 	}
 	top.ignore("the gateway routes HTTP only (publish the port instead)", "traefik.tcp.", "traefik.udp.")

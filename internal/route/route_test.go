@@ -1,0 +1,208 @@
+package route
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// parseLines converts lines NAME=VALUE. The prefixes r., m. and s. stand for those of Traefik's routers,
+// middlewares and services.
+func parseLines(text string) map[string]string {
+	all := map[string]string{}
+	for line := range strings.Lines(strings.TrimSpace(text)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		if prefix, short := map[string]string{"r.": routerPrefix, "m.": middlewarePrefix, "s.": servicePrefix}[name[:2]]; short {
+			name = prefix + name[2:]
+		}
+		all[name] = strings.ReplaceAll(value, "'", "`")
+	}
+	return all
+}
+
+func resolve(c *Config, r Router) ([]Middleware, error) {
+	return Resolve(r.Middlewares, func(name string) ([]Middleware, bool) {
+		m, found := c.Middlewares[name]
+		return m, found
+	})
+}
+
+// summary describes the routers as NAME:PORTS:ISSUER:TASK-PORT, or NAME:refuses.
+func summary(c *Config) string {
+	var all []string
+	for _, r := range c.Routers {
+		if _, err := resolve(c, r); r.Refuse || err != nil {
+			all = append(all, r.Name+":refuses")
+			continue
+		}
+		ports, port := map[[2]bool]string{{true, false}: "80", {false, true}: "443", {true, true}: "both"}[[2]bool{r.HTTP, r.HTTPS}], "none"
+		if r.Upstream != nil {
+			port = fmt.Sprint(r.Upstream.Port)
+		}
+		all = append(all, strings.Join([]string{r.Name, ports, r.Issuer, port}, ":"))
+	}
+	return strings.Join(all, " ")
+}
+
+func TestWantedAndRelevant(t *testing.T) {
+	for text, want := range map[string][2]bool{
+		"skep.http.host=a.test":                                    {true, true},
+		"skep.http.port=80":                                        {false, false},
+		"Traefik.HTTP.Routers.a.Rule=Host('a')":                    {true, true},
+		"r.a.rule=Host('a')\ntraefik.enable=false":                 {false, false},
+		"traefik.enable=true\ns.a.loadbalancer.server.port=80":     {true, true},
+		"s.a.loadbalancer.server.port=80":                          {false, false},
+		"m.a.compress=true":                                        {false, true},
+		"traefik.enable=true\ntraefik.tcp.routers.a.rule=HostSNI":  {false, false},
+		"traefik.enable=true\ntraefik.frontend.auth.basic.users=a": {false, false},
+	} {
+		all := parseLines(text + "\nother=1")
+		if got := [2]bool{Wanted(all), Relevant(all)}; got != want {
+			t.Errorf("%q: %v, want %v", text, got, want)
+		}
+		if subset := Labels(all); len(subset) != len(all)-1 {
+			t.Errorf("%q: the gateway gets %v", text, subset)
+		}
+		if got := len(Parse("web", all).Routers) > 0; got != want[0] {
+			t.Errorf("%q: has routers: %v", text, got)
+		}
+	}
+}
+
+func TestCommonFormsHaveNoProblems(t *testing.T) {
+	for _, c := range []struct{ name, labels, routers, urls string }{
+		{"own labels", "skep.http.host=a.test,b.test/api\nskep.http.port=81", "a.test:both:acme:81 b.test/api:both:acme:81", "https://a.test https://b.test/api"},
+		{"own labels without TLS", "skep.http.host=a.test\nskep.http.tls=off", "a.test:80::0", "http://a.test"},
+		{"a router for each port", `traefik.enable=true
+			traefik.docker.network=edge
+			traefik.constraint-label=edge
+			m.up.redirectScheme.scheme=https
+			r.plain.rule=Host('a.test')
+			r.plain.entrypoints=http
+			r.plain.middlewares=up@swarm
+			r.safe.rule=Host('a.test')
+			r.safe.entryPoints=https
+			r.safe.tls=true
+			r.safe.tls.certResolver=le
+			s.shop.loadbalancer.server.port=3000`, "plain:80::3000 safe:443:acme:3000", "https://a.test"},
+		{"TLS at the entry point", "r.a.rule=(Host('a.test') || Host('b.test')) && PathPrefix('/api/')\nr.a.entrypoints=websecure",
+			"a:443:acme:0", "https://a.test/api https://b.test/api"},
+		{"TLS without a resolver", "r.a.rule=Host('a.test')\nr.a.tls=true", "a:443:local:0", "https://a.test"},
+		{"no entry point", "r.a.rule=Host('a.test','b.test')", "a:both::0", "http://a.test http://b.test"},
+		{"redirect of all hosts", `r.all.rule=hostregexp('{any:.+}')
+			r.all.entrypoints=web
+			r.all.service=noop@internal
+			r.all.middlewares=up
+			m.up.redirectscheme.scheme=https`, "all:80::none", ""},
+		{"two ports", `r.a.rule=Host('a.test')
+			r.a.service=ui
+			r.b.rule=Host('b.test')
+			r.b.service=API@docker
+			s.ui.loadbalancer.server.port=1
+			s.api.loadbalancer.server.port=2`, "a:both::1 b:both::2", "http://a.test http://b.test"},
+		{"only a port", "traefik.enable=true\ns.x.loadbalancer.server.port=81", "shop-web:both::81", "http://shop-web"},
+	} {
+		config := Parse("shop_web", parseLines(c.labels))
+		if got, urls := summary(config), strings.Join(config.URLs(), " "); got != c.routers || urls != c.urls || config.Problems != nil {
+			t.Errorf("%s: routers %q, URLs %q, problems %v", c.name, got, urls, config.Problems)
+		}
+	}
+}
+
+func TestProblemsAreNamedAndProtectionsFailClosed(t *testing.T) {
+	const base = "r.a.rule=Host('a.test')\nr.a.middlewares=m\nm.m.compress=true\n"
+	const served, refuses = "a:both::0", "a:refuses"
+	for _, c := range []struct{ label, routers string }{
+		{"m.m.forwardauth.address=http://auth", refuses},
+		{"m.m.plugin.guard.on=true", refuses},
+		{"m.m.basicauth.users=me:$$apr1$$salt$$hash", refuses},
+		{"m.m.basicauth.usersfile=/users", refuses},
+		{"m.m.ipallowlist.sourcerange=10.0.0.0/33", refuses},
+		{"m.m.headers.allowedhosts=a.test", refuses},
+		{"m.m.headers.customrequestheaders.Content-Length=1", refuses},
+		{"m.m.chain.middlewares=auth@file", refuses},
+		{"r.a.middlewares=auth@file", refuses},
+		{"r.a.tls.options=mutual@file", refuses},
+		{"r.a.middleware=auth", refuses},
+		{"r.a.rule=Host('a.test') && Query('a','b')", refuses},
+		{"r.a.service=other", refuses},
+		{"r.b.rule=Host('a.test') &&\nr.b.middlewares=m", refuses},
+		{"s.s.loadbalancer.server.port=http", refuses},
+		{"skep.http.sources=inside", refuses},
+		{"TRAEFIK.http.routers.a.rule=Host('b.test')", refuses},
+		{"r.b.rule=Host('')", served},
+		{"r.b.rule=Query('a','b')", served},
+		{"r.a.entrypoints=intranet", ""},
+		{"r.a.service=api@internal", ""},
+		{"traefik.enable=perhaps", ""},
+		{"m.m.retry.attempts=3", served},
+		{"r.a.tls.domains[0].main=*.a.test", "a:443:local:0"},
+		{"traefik.tcp.routers.db.rule=HostSNI('*')", served},
+		{"traefik.port=80", served},
+		{"caddy_0.reverse_proxy={{upstreams 80}}", served},
+	} {
+		config := Parse("web", parseLines(base+c.label))
+		first, _, _ := strings.Cut(c.label, "\n")
+		for name := range parseLines(first) {
+			if !slices.ContainsFunc(config.Problems, func(p Problem) bool { return strings.EqualFold(p.Label, name) }) {
+				t.Errorf("%s: not among the problems %v", c.label, config.Problems)
+			}
+		}
+		if got := summary(config); got != c.routers {
+			t.Errorf("%s: routers %q, want %q", c.label, got, c.routers)
+		}
+	}
+}
+
+func TestUpstreamOptions(t *testing.T) {
+	c := Parse("web", parseLines(`r.a.rule=Host('a.test')
+		s.s.loadbalancer.server.port=81
+		s.s.loadbalancer.server.scheme=h2c
+		s.s.loadbalancer.passHostHeader=false
+		s.s.loadbalancer.sticky.cookie=true
+		s.s.loadbalancer.sticky.cookie.name=Task
+		s.s.loadbalancer.sticky.cookie.sameSite=Strict
+		s.s.loadbalancer.healthcheck.path=/up
+		s.s.loadbalancer.healthcheck.interval=10`))
+	want := Upstream{
+		Port: 81, Scheme: "h2c", RewriteHost: true, Sticky: Cookie{Name: "Task", Path: "/", SameSite: "strict"},
+		Health: HealthCheck{Path: "/up", Interval: 10 * time.Second, Timeout: 5 * time.Second},
+	}
+	if got := *c.Routers[0].Upstream; got != want || c.Problems != nil {
+		t.Errorf("%+v, problems %v", got, c.Problems)
+	}
+}
+
+func TestClaimsAndUndefinedMiddlewares(t *testing.T) {
+	c := Parse("web", parseLines(`skep.http.host=a.test/x
+		r.a.rule=Host('b.test')
+		r.a.middlewares=own,Shared@docker,x@file
+		m.own.chain.middlewares=other`))
+	if got := c.Claims(); !reflect.DeepEqual(got, []labels.HostPath{{Host: "a.test", Path: "/x"}}) {
+		t.Errorf("claims %v", got)
+	}
+	if got := c.Undefined(); !slices.Equal(got, []string{"other", "shared"}) {
+		t.Errorf("undefined %v", got)
+	}
+}
+
+func TestLimitsRefuse(t *testing.T) {
+	var routers strings.Builder
+	for i := range maxRouters + 1 {
+		fmt.Fprintf(&routers, "r.r%d.rule=Host('a')\n", i)
+	}
+	for name, text := range map[string]string{
+		"cycle":      "r.a.middlewares=m\nm.m.chain.middlewares=m,m",
+		"long value": "r.a.rule=Host('a')\nm.m.addprefix.prefix=/" + strings.Repeat("a", maxValue),
+		"routers":    routers.String(),
+	} {
+		if got := summary(Parse("web", parseLines(text))); !strings.HasSuffix(got, ":refuses") || strings.Contains(got, "both") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

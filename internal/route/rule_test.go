@@ -1,0 +1,88 @@
+package route
+
+import (
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func request(host, path string) *Request {
+	r := httptest.NewRequest("GET", "/", nil)
+	r.Header.Set("X-Stage", "beta")
+	return &Request{Request: r, Hostname: host, Path: path, Client: netip.MustParseAddr("10.1.2.3")}
+}
+
+// ruleCases say whether a rule matches GET www.a.test/api/12.
+var ruleCases = map[string]bool{
+	"Host(`WWW.a.test.`)":                             true,
+	"Host(`a.test`)":                                  false,
+	"host(\"b.test\", `www.a.test`)":                  true,
+	"HostRegexp(`^.+\\.a\\.test$`)":                   true,
+	"HostRegexp(`^\\p{L}{3}\\.a`)":                    true,
+	"HostRegexp(`{sub:[a-z]{3}}.a.test`)":             true,
+	"HostRegexp(`{sub}.test`)":                        false,
+	"HostRegexp(`a.test`)":                            false,
+	"Path(`/api`)":                                    false,
+	"Path(`/api/{id:[0-9]+}`)":                        true,
+	"PathPrefix(`/ap`)":                               true,
+	"PathRegexp(`\\d$`)":                              true,
+	"Method(`POST`, `get`)":                           true,
+	"Header(`x-stage`, `bet`)":                        false,
+	"Headers(`x-stage`, `beta`)":                      true,
+	"HeaderRegexp(`X-Stage`, `^b`)":                   true,
+	"ClientIP(`10.0.0.0/8`) && !ClientIP(`::1`)":      true,
+	"Method(`GET`) || Path(`/`) && Path(`/x`)":        true,
+	"( Method(`GET`) || Path(`/`) ) && Path(`/x`)":    false,
+	"!(Host(`b.test`) || Path(`/x`))&&!!Path(`/{a}`)": false,
+}
+
+func TestRulesMatch(t *testing.T) {
+	for text, want := range ruleCases {
+		rule, err := ParseRule(text)
+		if err != nil || rule.Match(request("www.a.test", "/api/12")) != want {
+			t.Errorf("%s: want %v, error %v", text, want, err)
+		}
+	}
+}
+
+func TestUnknownMatchersMatchAllThatCouldBeMeant(t *testing.T) {
+	for _, text := range []string{"Host(`a`) && Query(`x`)", "Host(`a`) && !Query(`x`)", "Host(`a`) && PathRegexp(`(`)"} {
+		rule, err := ParseRule(text)
+		if err == nil || !rule.Match(request("a", "/")) || rule.Match(request("b", "/")) {
+			t.Errorf("%s: error %v", text, err)
+		}
+	}
+}
+
+func TestInvalidRules(t *testing.T) {
+	for _, text := range []string{
+		"", "Host", "Host()", "Host('a')", "Host(`a`", "Host(`a`) Host(`b`)", "Host(`a`) & Path(`/`)", "(Host(`a`)", "Host(`a b`)",
+		strings.Repeat("!", maxDepth+1) + "Host(`a`)", strings.Repeat("Host(`a`)||", maxRule/10) + "Host(`a`)",
+		"HostRegexp(`(abcdefgh){1000}`)",
+	} {
+		if rule, err := ParseRule(text); rule != nil || err == nil {
+			t.Errorf("%.40s: accepted", text)
+		}
+	}
+}
+
+// FuzzParseRule also checks what the gateway's index relies on: a rule matches no host but those of Hosts.
+func FuzzParseRule(f *testing.F) {
+	for text := range ruleCases {
+		f.Add(text, "www.a.test", "/api/12")
+	}
+	f.Fuzz(func(t *testing.T, text, host, path string) {
+		rule, err := ParseRule(text)
+		if rule == nil {
+			if err == nil {
+				t.Fatal("neither a rule nor an error")
+			}
+			return
+		}
+		if hosts, only := rule.Hosts(); rule.Match(request(host, path)) && only && !slices.Contains(hosts, host) {
+			t.Errorf("matches %q, which is not in %q", host, hosts)
+		}
+	})
+}
