@@ -40,6 +40,7 @@ func measurements() []measurement {
 		{"scheduler", "the scheduler alone: 100k tasks on 1k nodes, 1M on 10k", 3, scheduler},
 		{"log-per-task", "bytes of Raft log a task, from creation to running", 1, logPerTask},
 		{"throughput", "TCP between containers on two hosts: overlay, through a virtual address, encrypted, beside plain VXLAN", 5, throughput},
+		{"gateway", "the gateway beside Traefik, HAProxy and nginx: requests a second, CPU and latency, with and without TLS", 3, gateway},
 		{"writes", "writes a second: three managers on one disk, eight clients", 3, writes},
 		{"etcd", "writes a second of 1, 8, 64 and 256 clients, beside etcd's", 3, etcd},
 		{"large-lists", "GET /tasks with 10,000 tasks, service ls with 1,000 services", 5, largeLists},
@@ -82,6 +83,9 @@ func list() {
 
 // run runs the measurement that args name, or those of the table.
 func run(args []string) error {
+	if len(args) == 1 && args[0] == serveGatewayCommand {
+		return serveGateway()
+	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	unlock, err := onlyOne()

@@ -2,11 +2,15 @@
 # peer.sh DIR: unpacks the programs that skep is measured beside, and all that they need, from the
 # packages of Debian 13 into DIR. Nothing is installed, so nothing is started. DIR/dockerd, DIR/docker,
 # DIR/ctr, DIR/etcd and DIR/haproxy start them with their own parts, whatever else the system has.
+# `peer.sh DIR proxies` does the same for DIR/haproxy, DIR/nginx and DIR/wrk.
 set -euo pipefail
 dir=$1 suite=trixie
 [ "$(cat "$dir/suite" 2>/dev/null)" != "$suite" ] || exit 0
 
-echo "Fetching Docker, etcd and HAProxy from Debian's packages" >&2
+packages=(docker.io docker-cli docker-buildx etcd-server haproxy) programs=(ctr docker dockerd etcd haproxy)
+[ "${2:-}" != proxies ] || packages=(haproxy nginx wrk) programs=(haproxy nginx wrk)
+
+echo "Fetching ${packages[*]} from Debian's packages" >&2
 rm -rf "$dir"
 mkdir -p "$dir"/apt/{state/lists,cache/archives}/partial "$dir/root"
 : >"$dir/apt/installed"
@@ -18,7 +22,7 @@ get() {
 		-o Dir::State::status="$dir/apt/installed" -o Dir::Cache="$dir/apt/cache" -o APT::Sandbox::User=root "$@" >&2
 }
 get update
-get -y --no-install-recommends --download-only install docker.io docker-cli docker-buildx etcd-server haproxy patchelf
+get -y --no-install-recommends --download-only install "${packages[@]}" patchelf
 for p in "$dir"/apt/cache/archives/*.deb; do dpkg-deb -x "$p" "$dir/root"; done
 rm -rf "$dir/apt"
 
@@ -26,13 +30,13 @@ rm -rf "$dir/apt"
 lib=$(echo "$dir"/root/usr/lib/*-linux-gnu)
 loader=$(echo "$lib"/ld-linux-*.so.*)
 mkdir "$dir/bin"
-for p in "$dir"/root/usr/{bin/{docker,containerd,ctr,containerd-shim-runc-v2,etcd},sbin/{dockerd,docker-proxy,runc,haproxy},lib*/docker/cli-plugins/docker-buildx}; do
+for p in "$dir"/root/usr/{bin/{docker,containerd,ctr,containerd-shim-runc-v2,etcd,wrk},sbin/{dockerd,docker-proxy,runc,haproxy,nginx},lib*/docker/cli-plugins/docker-buildx}; do
 	[ -f "$p" ] || continue
 	[[ $(ldd "$p" 2>&1) != *'not found'* ]] || "$loader" --library-path "$lib" "$dir/root/usr/bin/patchelf" \
 		--set-interpreter "$loader" --force-rpath --set-rpath "$lib" "$p"
 	ln -s "$p" "$dir/bin/"
 done
-for program in ctr docker dockerd etcd haproxy; do
+for program in "${programs[@]}"; do
 	printf '#!/bin/sh\nexport PATH=%s:$PATH\nexec %s "$@"\n' "$dir/bin" "$program" >"$dir/$program"
 	chmod 755 "$dir/$program"
 done

@@ -2,9 +2,9 @@
 # run.sh [NAME]: runs one measurement, or all that the table in docs/benchmarks.md needs and prints
 # that table; `list` lists them. Called by `make bench`.
 #
-# The peers are Docker, etcd and HAProxy from the packages of Debian 13, unpacked below .cache/bench
-# and never installed or started on this system: they run only inside the bench's own hosts. These are
-# read from the environment:
+# The peers are Docker, etcd, HAProxy and nginx from the packages of Debian 13 and Traefik from conda-forge,
+# unpacked below .cache/bench and never installed or started on this system: they run only inside the
+# bench's own hosts and network namespaces. These are read from the environment:
 #   SKEP=FILE    measure this binary instead of a fresh build
 #   PEER=no      measure skep alone
 #   PEER=FILE    measure beside another build of skep instead of Docker
@@ -50,7 +50,14 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 [ -z "${PREPARE:-}" ] || exit 0
 
 [ -n "$name" ] && [ "$name" != throughput ] || CGO_ENABLED=0 go build -o "$work/tunnel" ./bench/tunnel
-if [ -z "${PEER:-}${DOCKER:-}" ] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
+if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
+fi
+if [ -z "$name" ] || [ "$name" = gateway ]; then
+	bench/peer.sh "$work/proxies" proxies
+	# Debian has no Traefik.
+	if [ ! -x "$work/traefik/bin/traefik" ] && command -v micromamba >/dev/null; then
+		micromamba create -q -y -p "$work/traefik" -c conda-forge traefik=3.7.1 >&2
+	fi
 fi
 SKEP=$SKEP "$work/bench" $name

@@ -82,12 +82,22 @@ var lines = []line{
 	{text: "Published port, task on the same node", name: "throughput", figures: []string{"throughput-published-1"}},
 	{text: "Published port, task on another node", name: "throughput", figures: []string{"throughput-published-elsewhere-1"}, beside: "HAProxy", other: "throughput-haproxy-1"},
 	{text: "Encrypted overlay without IPsec in the kernel", name: "throughput", figures: []string{"throughput-encrypted-1"}, beside: "WireGuard in Go", other: "throughput-wireguard-1"},
+
+	{text: "Gateway, on one core"},
+	{text: "Requests per second, kept connections", name: "gateway", figures: []string{"gateway-kept-requests"}, beside: "Traefik", other: "gateway-kept-requests-traefik"},
+	{text: "CPU time of a request, kept connections", name: "gateway", figures: []string{"gateway-kept-cpu"}, beside: "Traefik", other: "gateway-kept-cpu-traefik"},
+	{text: "The same", name: "gateway", figures: []string{"gateway-kept-cpu"}, beside: "HAProxy", other: "gateway-kept-cpu-haproxy"},
+	{text: "The same", name: "gateway", figures: []string{"gateway-kept-cpu"}, beside: "nginx", other: "gateway-kept-cpu-nginx"},
+	{text: "CPU time of a request, kept connections with TLS", name: "gateway", figures: []string{"gateway-tls-kept-cpu"}, beside: "Traefik", other: "gateway-tls-kept-cpu-traefik"},
+	{text: "The same", name: "gateway", figures: []string{"gateway-tls-kept-cpu"}, beside: "HAProxy", other: "gateway-tls-kept-cpu-haproxy"},
+	{text: "CPU time of a request with its own TLS connection", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "Traefik", other: "gateway-tls-short-cpu-traefik"},
+	{text: "The same", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "HAProxy", other: "gateway-tls-short-cpu-haproxy"},
 }
 
 // runsInTable are the runs of each measurement for the table. All together take about 40 minutes.
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
-	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, // and one of the others
+	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, // and one of the others
 }
 
 // table runs all measurements of lines and prints them. One that fails is left out of the table.
@@ -142,6 +152,8 @@ func (b *bench) cells(l line) (ours, peer string) {
 	}
 	if v := b.seen[l.other][b.ours]; len(v) > 0 {
 		right = append(right, amount(b.value(l.other, v), b.units[l.other]))
+	} else if l.other != "" {
+		right = append(right, "not measured")
 	}
 	if len(right) > 0 {
 		peer = name + " " + strings.Join(right, ", ")

@@ -1,0 +1,172 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// httpProxy is a proxy that serves HTTP on port, and HTTPS on the next one.
+type httpProxy struct {
+	suffix  string // of its figures
+	port    int
+	command []string
+	pid     int
+}
+
+// gateway measures the gateway's proxy beside Traefik, HAProxy and nginx, on the loopback of a network namespace.
+// Each proxy has the first core; wrk and the backend, an nginx that answers with 1 kB, share the second. No proxy
+// writes an access log, and all add X-Forwarded-For and keep their connections to the backend.
+func gateway(ctx context.Context, b *bench) error {
+	done := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread() // the thread ends with the goroutine, and the namespace and the processes with it
+		if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
+			done <- err
+			return
+		}
+		done <- b.measureProxies(ctx)
+	}()
+	return <-done
+}
+
+func (b *bench) measureProxies(ctx context.Context) error {
+	dir, err := os.MkdirTemp("", "skep-bench-gateway")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	up := exec.CommandContext(ctx, "ip", "link", "set", "lo", "up")
+	if _, err := output(up, up.Run); err != nil {
+		return err
+	}
+	if err := writeProxyFiles(dir); err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	tools, traefik := filepath.Join(b.work, "proxies"), filepath.Join(b.work, "traefik", "bin", "traefik")
+	nginx := []string{filepath.Join(tools, "nginx"), "-p", dir, "-e", "stderr", "-c"}
+	backend := &httpProxy{port: backendPort, command: append(slices.Clone(nginx), "backend.conf")}
+	proxies := []*httpProxy{
+		{port: gatewayPort, command: []string{self, serveGatewayCommand}},
+		{suffix: "-haproxy", port: 8020, command: []string{filepath.Join(tools, "haproxy"), "-db", "-f", "haproxy.cfg"}},
+		{suffix: "-nginx", port: 8030, command: append(slices.Clone(nginx), "nginx.conf")},
+	}
+	if _, err := os.Stat(traefik); err == nil {
+		proxies = append(proxies, &httpProxy{suffix: "-traefik", port: 8040, command: []string{traefik, "--configfile=traefik.yml"}})
+	} else {
+		fmt.Fprintln(os.Stderr, "Traefik is not measured: it is installed with micromamba, which is missing")
+	}
+	for _, p := range append(proxies, backend) {
+		core := "0"
+		if p == backend {
+			core = "1"
+		}
+		stop, err := p.start(ctx, dir, core)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	for range b.m.runs {
+		for _, load := range []string{"kept", "short", "tls-kept", "tls-short"} {
+			for _, p := range proxies {
+				if err := b.loadProxy(ctx, p, load, dir); err != nil {
+					return fmt.Errorf("%s%s: %w", load, p.suffix, err)
+				}
+			}
+		}
+		slices.Reverse(proxies)
+	}
+	return nil
+}
+
+// start starts the process on one core and waits until it listens.
+func (p *httpProxy) start(ctx context.Context, dir, core string) (stop func(), err error) {
+	cmd := exec.Command("taskset", append([]string{"-c", core}, p.command...)...)
+	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = dir, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	p.pid = cmd.Process.Pid
+	stop = func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	err = await(ctx, p.command[0], 50*time.Millisecond, func() (bool, error) {
+		conn, err := net.Dial("tcp", "127.0.0.1:"+strconv.Itoa(p.port)) // in this thread's namespace
+		if err == nil {
+			conn.Close()
+		}
+		return err == nil, nil
+	})
+	if err != nil {
+		stop()
+	}
+	return stop, err
+}
+
+// cpu returns the CPU seconds that the process has used.
+func (p *httpProxy) cpu() (seconds float64, err error) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.pid))
+	for _, file := range threads {
+		var nanos float64
+		text, err := os.ReadFile(file)
+		if err == nil {
+			_, err = fmt.Sscan(string(text), &nanos)
+		}
+		if err != nil {
+			return 0, err
+		}
+		seconds += nanos / 1e9
+	}
+	return seconds, nil
+}
+
+// loadProxy sends requests on 32 connections for a second.
+func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) error {
+	url := fmt.Sprintf("http://localhost:%d/", p.port)
+	if strings.HasPrefix(load, "tls") {
+		url = fmt.Sprintf("https://localhost:%d/", p.port+1)
+	}
+	args := []string{"-c", "1", filepath.Join(b.work, "proxies", "wrk"), "-t1", "-c32", "-d1s", "-s", filepath.Join(dir, "report.lua"), url}
+	if strings.HasSuffix(load, "short") {
+		args = append(args, "-H", "Connection: close")
+	}
+	before, err := p.cpu()
+	if err != nil {
+		return err
+	}
+	wrk := exec.CommandContext(ctx, "taskset", args...)
+	out, err := output(wrk, wrk.Run)
+	after, cpuErr := p.cpu()
+	if err := errors.Join(err, cpuErr); err != nil {
+		return err
+	}
+	var requests, micros, failed, median, slowest float64
+	_, report, _ := strings.Cut(out, "report:")
+	if _, err := fmt.Sscan(report, &requests, &micros, &failed, &median, &slowest); err != nil || failed > 0 || requests == 0 {
+		return fmt.Errorf("requests have failed:\n%s", out)
+	}
+	name := "gateway-" + load
+	b.record(b.ours, name+"-requests"+p.suffix, "1/s", requests/micros*1e6)
+	b.record(b.ours, name+"-cpu"+p.suffix, "CPU µs", (after-before)*1e6/requests)
+	b.record(b.ours, name+"-median"+p.suffix, "ms", median/1000)
+	b.record(b.ours, name+"-p99"+p.suffix, "ms", slowest/1000)
+	return nil
+}
