@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -17,7 +18,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// connPool sends idempotent requests without a body over kept HTTP/1.1 connections, in the goroutine of the
+// maxPayload is the longest body that a connPool sends. It fits into the socket's buffers, so that writing it
+// never waits for a task that answers before it reads.
+const maxPayload = 4 << 10
+
+// outgoing is a normalized request, with the host and the whole body for the task.
+type outgoing struct {
+	*http.Request
+	host    string
+	payload []byte
+}
+
+// connPool sends requests with a short body or none over kept HTTP/1.1 connections, in the goroutine of the
 // caller. http.Transport passes each request through two more goroutines.
 type connPool struct {
 	address string
@@ -52,7 +64,7 @@ var (
 )
 
 // roundTrip sends a request. The caller must close the body of the response, once.
-func (p *connPool) roundTrip(req *http.Request, host string) (*http.Response, error) {
+func (p *connPool) roundTrip(req outgoing) (*http.Response, error) {
 	for {
 		c := p.takeIdle()
 		reused := c != nil
@@ -63,7 +75,7 @@ func (p *connPool) roundTrip(req *http.Request, host string) (*http.Response, er
 			}
 		}
 		c.detach = context.AfterFunc(req.Context(), c.abort)
-		resp, err := c.roundTrip(req, host, reused)
+		resp, err := c.roundTrip(req, reused)
 		if err == nil {
 			return resp, nil
 		}
@@ -142,9 +154,9 @@ func (p *connPool) closeIdle(age time.Duration) {
 	}
 }
 
-func (c *conn) roundTrip(req *http.Request, host string, reused bool) (*http.Response, error) {
+func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 	c.limit.N = maxResponseHeader
-	err := c.send(req, host)
+	err := c.send(req)
 	if err == nil {
 		_, err = c.reader.Peek(1)
 	}
@@ -155,7 +167,7 @@ func (c *conn) roundTrip(req *http.Request, host string, reused bool) (*http.Res
 		return nil, err
 	}
 	for {
-		resp, err := http.ReadResponse(c.reader, req)
+		resp, err := http.ReadResponse(c.reader, req.Request)
 		if err != nil {
 			return nil, err
 		}
@@ -171,7 +183,7 @@ func (c *conn) roundTrip(req *http.Request, host string, reused bool) (*http.Res
 
 // send writes a request and waits until the socket is readable. Data that is there before the request would be
 // taken for its response, so send checks for it. The check replaces the read that would fail with EAGAIN.
-func (c *conn) send(req *http.Request, host string) (err error) {
+func (c *conn) send(req outgoing) (err error) {
 	written := false
 	waitErr := c.raw.Read(func(fd uintptr) (done bool) {
 		if written {
@@ -182,18 +194,27 @@ func (c *conn) send(req *http.Request, host string) (err error) {
 			err = errStale
 			return true
 		}
-		for _, s := range [...]string{req.Method, " ", req.URL.RequestURI(), " HTTP/1.1\r\nHost: ", host, "\r\n"} {
-			c.writer.WriteString(s)
-		}
-		req.Header.Write(c.writer) // the writer keeps its first error
-		c.writer.WriteString("\r\n")
-		written, err = true, c.writer.Flush()
+		written, err = true, req.write(c.writer)
 		return err != nil
 	})
 	if err != nil {
 		return err
 	}
 	return waitErr
+}
+
+// write writes the request and flushes w, which keeps its first error.
+func (req outgoing) write(w *bufio.Writer) error {
+	for _, s := range [...]string{req.Method, " ", req.URL.RequestURI(), " HTTP/1.1\r\nHost: ", req.host, "\r\n"} {
+		w.WriteString(s)
+	}
+	if req.payload != nil || !isSafe(req.Method) {
+		w.WriteString("Content-Length: " + strconv.Itoa(len(req.payload)) + "\r\n")
+	}
+	req.Header.Write(w)
+	w.WriteString("\r\n")
+	w.Write(req.payload)
+	return w.Flush()
 }
 
 func (c *conn) Read(p []byte) (int, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/route"
 )
 
-// statusClientGone is nginx's status for a request whose client has left. It appears in logs and metrics only.
+// statusClientGone is nginx's status for a request whose client has left.
 const statusClientGone = 499
 
 // exchange is a request and its response.
@@ -22,9 +22,10 @@ type exchange struct {
 	began  time.Time
 	router *router
 
-	secure  bool   // the client uses HTTPS, to the gateway or to a trusted proxy
-	upgrade string // the protocol that the client asks for
-	body    *requestBody
+	secure  bool         // the client uses HTTPS, to the gateway or to a trusted proxy
+	upgrade string       // the protocol that the client asks for
+	body    *requestBody // nil if there is none, or if it is in payload
+	payload []byte       // a short body
 
 	// Middlewares set these.
 	user     string
@@ -48,9 +49,9 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	t := g.table.Load()
 	x.router = t.find(&x.Request, r.TLS != nil)
-	needsHTTPS := x.router != nil && x.router.Claim.Host != "" && x.router.HTTPS
-	if x.router == nil && r.TLS == nil {
-		x.router, needsHTTPS = t.find(&x.Request, true), true
+	needsHTTPS := r.TLS == nil && (x.router == nil || x.router.Claim.Host != "" && x.router.HTTPS)
+	if needsHTTPS {
+		x.router = t.find(&x.Request, true)
 	}
 	switch {
 	case x.router == nil:
@@ -74,6 +75,14 @@ func (x *exchange) serve() {
 	if x.router.pool == nil {
 		x.fail(http.StatusNotFound)
 		return
+	}
+	if x.ContentLength > 0 && x.ContentLength <= maxPayload {
+		x.payload = make([]byte, x.ContentLength)
+		if _, err := io.ReadFull(x.body, x.payload); err != nil {
+			x.fail(http.StatusBadRequest)
+			return
+		}
+		x.body = nil
 	}
 	s := x.router.service
 	s.began.Add(1)

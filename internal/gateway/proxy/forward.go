@@ -1,7 +1,9 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -51,7 +53,7 @@ func (x *exchange) forward() {
 			x.fail(statusClientGone)
 		case time.Since(x.began) < x.g.bounds.wait && unsent && (x.body == nil || !x.body.touched.Load()):
 			continue
-		case repeats < maxRepeats && errors.Is(err, errNoResponse):
+		case repeats < maxRepeats && errors.Is(err, errNoResponse) && isSafe(x.Method) && x.payload == nil:
 			repeats++
 			continue
 		default:
@@ -103,8 +105,8 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 	if b.upstream.RewriteHost || host == "" {
 		host = b.address
 	}
-	if b.upstream.Scheme == labels.SchemeHTTP && x.body == nil && x.upgrade == "" && isSafe(x.Method) {
-		return b.direct.roundTrip(x.Request.Request, host)
+	if b.upstream.Scheme == labels.SchemeHTTP && x.body == nil && x.upgrade == "" && !isGRPC(x.Header) {
+		return b.direct.roundTrip(outgoing{x.Request.Request, host, x.payload})
 	}
 	req := (&http.Request{
 		Method: x.Method, Host: host, Header: x.Header.Clone(), Trailer: x.Trailer,
@@ -112,6 +114,8 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 	}).WithContext(x.Context())
 	if x.body != nil {
 		req.Body, req.ContentLength = x.body, x.ContentLength
+	} else if x.payload != nil {
+		req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(x.payload)), x.ContentLength
 	}
 	if req.Header["User-Agent"] == nil {
 		req.Header["User-Agent"] = []string{""} // or net/http sends its own

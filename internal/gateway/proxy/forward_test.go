@@ -22,7 +22,7 @@ func TestRequestWakesAServiceAndWaitsUntilItListens(t *testing.T) {
 	f := newFixture(t)
 	f.set(f.service("web", plainSite))
 	done := make(chan answer)
-	go func() { done <- f.do("POST", "http://a.test/", strings.NewReader("body")) }()
+	go func() { done <- f.do("POST", "http://a.test/", io.MultiReader(strings.NewReader("body"))) }()
 	if load := <-f.reports; load.Service != "web" || load.Open != 1 {
 		t.Errorf("reported %+v", load)
 	}
@@ -130,10 +130,13 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 	f.check(c.send("GET /crash HTTP/1.1\r\nHost: a.test\r\n\r\n"), 502, "")
 	f.check(c.send(rawGet), 200, "ok")
 	f.check(c.send(rawGet), 200, "ok")
-	f.check(c.send(post), 200, "ok")
 	f.check(c.send(post), 502, "")
-	if dropped.Load() != 3 {
-		t.Errorf("%d requests were dropped, want 3", dropped.Load())
+	f.check(c.send(post), 200, "ok")
+	const chunked = "POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"
+	f.check(c.send(chunked), 200, "ok")
+	f.check(c.send(chunked), 502, "")
+	if dropped.Load() != 4 {
+		t.Errorf("%d requests were dropped, want 4", dropped.Load())
 	}
 }
 
@@ -197,7 +200,7 @@ func TestUnhealthyTasksGetNoRequests(t *testing.T) {
 
 func TestSchemesOfTasks(t *testing.T) {
 	f := start(t, plainSite+"skep.http.scheme=h2c", echo)
-	f.check(f.get("http://a.test/"), 200, "/", "Got-Proto: HTTP/2.0")
+	f.check(f.do("PUT", "http://a.test/", strings.NewReader("x")), 200, "/x", "Got-Proto: HTTP/2.0")
 	task := f.silentTask()
 	f.serveOn(tls.NewListener(f.listenAs(task), &tls.Config{GetCertificate: f.GetCertificate}), &http.Server{Handler: http.HandlerFunc(echo)})
 	f.set(f.service("web", "r.a.rule=Host('a.test')\ns.s.loadbalancer.server.scheme=https\ns.s.loadbalancer.passhostheader=false", task))
@@ -217,7 +220,7 @@ func TestAppliedWaitsForRequestsAtRemovedTasks(t *testing.T) {
 	slow := f.getLater("http://a.test/slow")
 	<-gate.arrived
 	f.check(f.get("http://a.test/"), 200, "old")
-	f.check(f.do("POST", "http://a.test/", nil), 200, "old")
+	f.check(f.do("POST", "http://a.test/", strings.NewReader(strings.Repeat("x", maxPayload+1))), 200, "old")
 	f.set(f.service("web", plainSite, f.task(says("new"))))
 	f.set(f.service("other", "skep.http.host=b.test"))
 	f.check(f.get("http://a.test/"), 200, "new")

@@ -36,6 +36,7 @@ func TestHTTP2AndHTTP3(t *testing.T) {
 			t.Errorf("%s, want version %d", a.Proto, major)
 		}
 		f.check(f.do("POST", "https://a.test/", io.MultiReader(strings.NewReader(large))), 200, "/"+large)
+		f.check(f.do("POST", "https://a.test/", strings.NewReader("short")), 200, "/short")
 		f.check(f.get("https://a.test/?a HTTP/1.1"), 400, "")
 	}
 	exercise(2, `h3=":`+f.g.ports.https+`"; ma=86400`)
@@ -113,6 +114,10 @@ func TestRequestsCannotBeSmuggled(t *testing.T) {
 	f.check(f.connect().send("POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n"), 400, "")
 	f.check(f.connect().send("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"), 200, "/", "Got-Upgrade: ")
 	f.check(f.connect().send("CONNECT a.test:80 HTTP/1.1\r\nHost: a.test\r\n\r\n"), 405, "")
+	cut := f.connect()
+	io.WriteString(cut, "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 2\r\n\r\nx")
+	cut.CloseWrite()
+	f.check(cut.send(""), 400, "")
 	c := f.connect()
 	f.check(c.send("POST / HTTP/1.1\r\nHost: a.test\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n"), 100, "")
 	f.check(c.send("x"), 200, "/x")

@@ -26,7 +26,8 @@ func (x *exchange) normalize() int {
 		return http.StatusMethodNotAllowed
 	}
 	// HTTP/2 and HTTP/3 allow characters that would end a field of HTTP/1.1.
-	if !httpguts.ValidHostHeader(x.Host) || strings.Contains(x.URL.RawQuery, " ") || x.URL.Opaque != "" {
+	if !httpguts.ValidHeaderFieldName(x.Method) || !httpguts.ValidHostHeader(x.Host) ||
+		strings.Contains(x.URL.RawQuery, " ") || x.URL.Opaque != "" {
 		return http.StatusBadRequest
 	}
 	var ok bool

@@ -78,21 +78,22 @@ func TestPathsCannotPassAMiddleware(t *testing.T) {
 
 func TestForwardedHeadersOfClientsAreDropped(t *testing.T) {
 	f := start(t, plainSite, echo)
-	for _, method := range []string{"GET", "POST"} {
-		a := f.do(method, "http://a.test/", nil, "X-Forwarded-For: 10.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-User: root",
+	for _, body := range []string{"", strings.Repeat("x", maxPayload+1)} {
+		a := f.do("POST", "http://a.test/", strings.NewReader(body), "X-Forwarded-For: 10.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-User: root",
 			"X_forwarded_for: 10.0.0.1", "Forwarded: for=x", "X-Real-Ip: 10.0.0.1", "Connection: X-Real-Ip, Private", "Private: 1", "User-Agent: ")
-		f.check(a, 200, "/", "Got-X-Forwarded-For: 127.0.0.1", "Got-X-Real-Ip: 127.0.0.1", "Got-X-Forwarded-Proto: http", "Got-X-Forwarded-Host: a.test",
+		f.check(a, 200, "/"+body, "Got-X-Forwarded-For: 127.0.0.1", "Got-X-Real-Ip: 127.0.0.1", "Got-X-Forwarded-Proto: http", "Got-X-Forwarded-Host: a.test",
 			`Got-Forwarded: for=127.0.0.1;host="a.test";proto=http`, "Got-X-Forwarded-User: ", "Got-X_forwarded_for: ", "Got-Private: ",
 			"Got-Host: a.test", "Got-User-Agent: ", "Got-Accept-Encoding: ")
 	}
 }
 
 func TestTrustedProxiesNameTheClientAndTheScheme(t *testing.T) {
-	f := start(t, secureSite+"skep.http.sources=10.0.0.2", echo, func(g *Gateway) {
+	f := start(t, secureSite+"skep.http.sources=10.0.0.2\nr.r.rule=Path('/own')\nr.r.tls=true\nr.r.middlewares=missing", echo, func(g *Gateway) {
 		g.config.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	})
 	f.check(f.get("http://a.test/", "X-Forwarded-For: 10.0.0.1, 10.0.0.2, 127.0.0.9", "X-Forwarded-Proto: https"), 200, "/",
 		"Got-X-Real-Ip: 10.0.0.2", "Got-X-Forwarded-For: 10.0.0.1, 10.0.0.2, 127.0.0.9, 127.0.0.1", "Got-X-Forwarded-Proto: https")
+	f.check(f.get("http://a.test/own", "X-Forwarded-For: 10.0.0.2", "X-Forwarded-Proto: https"), 503, "")
 	f.check(f.get("https://a.test/", "X-Forwarded-For: 10.0.0.2, 10.0.0.1"), 403, "")
 }
 
@@ -206,6 +207,28 @@ func TestLookupTriesOnlyTheRoutersOfTheHost(t *testing.T) {
 	f.check(f.get("http://h1999.test/"), 200, "found")
 	if table := f.g.table.Load(); len(table.byHost["h1999.test"])+len(table.anyHost) != 1 {
 		t.Errorf("%d routers for any host", len(table.anyHost))
+	}
+}
+
+func BenchmarkUpdateOfOneAmong2000Services(b *testing.B) {
+	site := func(i int, host string) feed.Service {
+		return feed.Service{ID: fmt.Sprint(i), Labels: map[string]string{"skep.http.host": fmt.Sprint(host, i)}}
+	}
+	for name, hosts := range map[string][2]string{"tasks": {"a", "a"}, "labels": {"a", "b"}} {
+		b.Run(name, func(b *testing.B) {
+			u := newUpdater(New(Config{Certificates: &fixture{}}))
+			var all feed.Update
+			for i := range 2000 {
+				all.Services = append(all.Services, site(i, "a"))
+			}
+			u.apply(all)
+			for i := 0; b.Loop(); i++ {
+				s := site(0, hosts[i%2])
+				s.Backends = []feed.Backend{{Task: fmt.Sprint(i), Addr: netip.IPv6Loopback()}}
+				u.apply(feed.Update{Services: []feed.Service{s}})
+				u.pending = nil
+			}
+		})
 	}
 }
 

@@ -31,10 +31,10 @@ func TestListensAfterACompleteUpdateAndOutlastsTheDaemon(t *testing.T) {
 
 func TestDrainAnswersOpenRequestsAndTheLastOneOfAKeptConnection(t *testing.T) {
 	gate := newGate()
-	f := start(t, plainSite, gate.serve, func(g *Gateway) { g.bounds.lastCall = DrainTime })
+	f := start(t, bothPorts, gate.serve, func(g *Gateway) { g.bounds.lastCall = DrainTime })
 	kept := f.connect()
 	f.check(kept.send(rawGet), 200, "old")
-	slow := f.getLater("http://a.test/slow")
+	slow := f.getLater("https://a.test/slow")
 	<-gate.arrived
 	f.stop()
 	f.await("a closed port", func() bool {
@@ -50,6 +50,7 @@ func TestDrainAnswersOpenRequestsAndTheLastOneOfAKeptConnection(t *testing.T) {
 	}
 	gate.open()
 	f.check(<-slow, 200, "old")
+	f.await("the end of the HTTP/2 connection", func() bool { return f.g.connections.Load() == 0 })
 }
 
 func TestDrainEndsTunnelsAfterItsTime(t *testing.T) {

@@ -82,9 +82,9 @@ func (s *service) replacePools(log *slog.Logger) {
 		}
 		byRouter[r.Name] = s.pools[key]
 	}
-	for _, r := range s.routers {
-		if r != nil && r.pool != nil && s.pools[r.pool.upstream] == nil {
-			s.retired = append(s.retired, r.pool.close(byRouter)...)
+	for key, p := range old {
+		if s.pools[key] == nil {
+			s.retired = append(s.retired, p.close(byRouter)...)
 		}
 	}
 }
