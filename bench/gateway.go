@@ -153,6 +153,7 @@ func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) e
 		return err
 	}
 	wrk := exec.CommandContext(ctx, "taskset", args...)
+	wrk.Env = append(os.Environ(), "OPENSSL_CONF="+filepath.Join(dir, "openssl.cnf"))
 	out, err := output(wrk, wrk.Run)
 	after, cpuErr := p.cpu()
 	if err := errors.Join(err, cpuErr); err != nil {

@@ -80,6 +80,8 @@ providers: {file: {filename: routes.yml}}
   services: {back: {loadBalancer: {servers: [{url: "http://127.0.0.1:8000"}]}}}
 tls: {certificates: [{certFile: site.pem, keyFile: site.pem}]}
 `,
+		// wrk offers one key exchange, so that all proxies compute the same.
+		"openssl.cnf": "openssl_conf = main\n[main]\nssl_conf = ssl\n[ssl]\nsystem_default = client\n[client]\nGroups = X25519\n",
 		"report.lua": `function done(s, latency)
 	local e = s.errors
 	print("report:", s.requests, s.duration, e.connect + e.status + e.timeout, latency:percentile(50), latency:percentile(99))

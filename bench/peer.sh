@@ -26,13 +26,14 @@ get -y --no-install-recommends --download-only install "${packages[@]}" patchelf
 for p in "$dir"/apt/cache/archives/*.deb; do dpkg-deb -x "$p" "$dir/root"; done
 rm -rf "$dir/apt"
 
-# A program for which this system is too old, or has too little, gets the libraries beside it.
+# A program for which this system is too old, or has too little, gets the libraries beside it. The proxies
+# always do, so that they have the same OpenSSL.
 lib=$(echo "$dir"/root/usr/lib/*-linux-gnu)
 loader=$(echo "$lib"/ld-linux-*.so.*)
 mkdir "$dir/bin"
 for p in "$dir"/root/usr/{bin/{docker,containerd,ctr,containerd-shim-runc-v2,etcd,wrk},sbin/{dockerd,docker-proxy,runc,haproxy,nginx},lib*/docker/cli-plugins/docker-buildx}; do
 	[ -f "$p" ] || continue
-	[[ $(ldd "$p" 2>&1) != *'not found'* ]] || "$loader" --library-path "$lib" "$dir/root/usr/bin/patchelf" \
+	[[ $(ldd "$p" 2>&1) != *'not found'* && ${2:-} != proxies ]] || "$loader" --library-path "$lib" "$dir/root/usr/bin/patchelf" \
 		--set-interpreter "$loader" --force-rpath --set-rpath "$lib" "$p"
 	ln -s "$p" "$dir/bin/"
 done
