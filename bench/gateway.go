@@ -81,6 +81,11 @@ func (b *bench) measureProxies(ctx context.Context) error {
 		}
 		defer stop()
 	}
+	for _, p := range proxies { // to warm up
+		if _, err := b.wrk(ctx, p, "kept", dir); err != nil {
+			return err
+		}
+	}
 	for range b.m.runs {
 		for _, load := range []string{"kept", "short", "tls-kept", "tls-short"} {
 			for _, p := range proxies {
@@ -138,8 +143,8 @@ func (p *httpProxy) cpu() (seconds float64, err error) {
 	return seconds, nil
 }
 
-// loadProxy sends requests on 32 connections for a second.
-func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) error {
+// wrk sends requests on 32 connections for a second, and returns its output.
+func (b *bench) wrk(ctx context.Context, p *httpProxy, load, dir string) (string, error) {
 	url := fmt.Sprintf("http://localhost:%d/", p.port)
 	if strings.HasPrefix(load, "tls") {
 		url = fmt.Sprintf("https://localhost:%d/", p.port+1)
@@ -148,13 +153,18 @@ func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) e
 	if strings.HasSuffix(load, "short") {
 		args = append(args, "-H", "Connection: close")
 	}
+	wrk := exec.CommandContext(ctx, "taskset", args...)
+	wrk.Env = append(os.Environ(), "OPENSSL_CONF="+filepath.Join(dir, "openssl.cnf"))
+	return output(wrk, wrk.Run)
+}
+
+// loadProxy records the figures of one proxy under one kind of load.
+func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) error {
 	before, err := p.cpu()
 	if err != nil {
 		return err
 	}
-	wrk := exec.CommandContext(ctx, "taskset", args...)
-	wrk.Env = append(os.Environ(), "OPENSSL_CONF="+filepath.Join(dir, "openssl.cnf"))
-	out, err := output(wrk, wrk.Run)
+	out, err := b.wrk(ctx, p, load, dir)
 	after, cpuErr := p.cpu()
 	if err := errors.Join(err, cpuErr); err != nil {
 		return err
