@@ -26,7 +26,7 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 // basic lists the packages that every other one may import.
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route"}
 
-var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "follow", "autoscale"}
+var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "hooks", "follow", "autoscale"}
 
 type importRule struct {
 	name string
@@ -75,6 +75,7 @@ var packages = []importRule{
 	{"lease", []string{"cluster", "ipam", "store", "reconcile"}, "a control loop is a plan over the store; this one also calls address plugins"},
 	{"schedule", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
 	{"cron", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
+	{"hooks", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one reads logs by a function"},
 	{"autoscale", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one also gets what tasks use"},
 	{"follow", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one asks registries by an interface"},
 	{"gc", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},

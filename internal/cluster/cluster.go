@@ -192,6 +192,10 @@ type Service struct {
 	Scheduled *Scheduled `json:",omitempty"`
 	// Followed is the image to which the tag of the service leads. Package follow writes it.
 	Followed *Followed `json:",omitempty"`
+	// Hook is the command that the current update still needs. It may be nil.
+	Hook *Hook `json:",omitempty"`
+	// HookOf is set if the service is a job that runs the Hook of another one.
+	HookOf *HookJob `json:",omitempty"`
 	// Scaled is the last change of the number of replicas with the load. Package autoscale writes it.
 	Scaled string `json:",omitempty"`
 	// ImagePushed is when a client last said that the image has changed in the registry.

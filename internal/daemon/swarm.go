@@ -9,8 +9,10 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
@@ -72,6 +74,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Plugins:          r.host.Plugins,
 		Volumes:          kept,
 		Registry:         remoteDigest(r.images),
+		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
 		DefaultAdvertise: c.DefaultAdvertiseAddr,
 		Health:           r.health,
 		Measured:         r.measured,
@@ -238,6 +241,25 @@ func (t taskLogs) Logs(ctx context.Context, service, task string, opts engine.Lo
 	}
 	r := servicelogs.Reader{Control: c, Nodes: opener(t)}
 	return r.Logs(ctx, service, task, opts, head, yield)
+}
+
+// tail implements hooks.Tail. Each line begins with "  | ".
+func (t taskLogs) tail(ctx context.Context, task string) string {
+	var lines []string
+	opts := engine.LogsOptions{Stdout: true, Stderr: true, Tail: 10}
+	_ = t.Logs(ctx, "", task, opts, func(bool) {}, func(e servicelogs.Entry) error { // the lines that have arrived are better than none
+		line := strings.Map(func(r rune) rune {
+			if unicode.IsControl(r) {
+				return ' '
+			}
+			return r
+		}, string(e.Line[:min(len(e.Line), 300)]))
+		if len(lines) < opts.Tail {
+			lines = append(lines, "  | "+strings.TrimRight(line, " "))
+		}
+		return nil
+	})
+	return strings.Join(lines, "\n")
 }
 
 func (t taskLogs) Trace(ctx context.Context, task string) ([]cluster.Step, error, error) {

@@ -23,7 +23,7 @@ const (
 	busyRate    = 8 << 20  // bytes allocated per second
 	calmAfter   = 5        // seconds below that rate
 	quietRate   = 1 << 20  // below this rate, memory may be returned to the OS
-	minRelease  = 16 << 20 // bytes allocated between releases; the live heap, if that is larger
+	minRelease  = 4 << 20  // bytes allocated between releases; the live heap, if that is larger
 )
 
 // heap chooses the garbage collector's percentage from one sample per second.
@@ -36,7 +36,7 @@ type heap struct {
 }
 
 // next returns the percentage for the next second, and whether to return memory to the OS now. An idle daemon
-// does not need the memory that a start, a join or a hundred tasks have used.
+// does not need the memory that its start, a join or a hundred tasks have used.
 func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	rate := allocated - h.allocated
 	h.allocated = allocated
@@ -54,7 +54,7 @@ func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	case h.calm >= calmAfter:
 		h.percent = idlePercent
 	}
-	if h.quiet < calmAfter || allocated-h.released < max(minRelease, live) {
+	if h.quiet < calmAfter || h.released > 0 && allocated-h.released < max(minRelease, live) {
 		return h.percent, false
 	}
 	h.released = allocated

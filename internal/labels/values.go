@@ -120,10 +120,13 @@ func percent(s string) (float64, error) {
 	return float64(n) / 100, nil
 }
 
+// DefaultFollow is the time between two checks of an image, unless a label has another one.
+const DefaultFollow = 5 * time.Minute
+
 // interval parses the time between two checks of an image.
 func interval(s string) (time.Duration, error) {
 	if on, err := boolean(s); err == nil && on {
-		return 5 * time.Minute, nil
+		return DefaultFollow, nil
 	}
 	return late(s)
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -50,7 +51,7 @@ type container struct {
 	exit    int
 }
 
-// Part is the behaviour of a container. The image of a spec selects it, with a duration D for some:
+// Part is the behaviour of a container. The arguments or the image of a spec select it, with a duration D for some:
 // "ok", "crash D" (fails after D), "once D" (completes after D), "reject", "never" (stays in the
 // state preparing), "slow D" (takes D to prepare), "mute" (runs without serving) and "stubborn"
 // (does not stop).
@@ -215,7 +216,7 @@ func (f *Fleet) receiveAssignments(m *machine, v store.View, now time.Time) {
 func (f *Fleet) container(v store.View, t *cluster.Task, now time.Time) *container {
 	spec := v.SpecOf(t.ServiceID, t.SpecVersion).Spec
 	c := &container{
-		task: t.ID, part: partOf(spec.TaskTemplate.ContainerSpec.Image),
+		task: t.ID, part: partOf(cmp.Or(strings.Join(spec.TaskTemplate.ContainerSpec.Args, " "), spec.TaskTemplate.ContainerSpec.Image)),
 		desired: t.Desired, state: cluster.StateAssigned, due: now,
 	}
 	for _, a := range t.Networks {

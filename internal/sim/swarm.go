@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/cron"
 	"github.com/skep-dev/skep/internal/manager/gc"
+	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/rollout"
 	"github.com/skep-dev/skep/internal/manager/schedule"
 	"github.com/skep-dev/skep/internal/manager/services"
@@ -230,6 +231,7 @@ func (s *Swarm) StartLeader() {
 		(&schedule.Loop{Store: s.Store, Propose: propose("schedule"), NewID: newRandom("schedule").NewID, Log: log}).Run,
 		(&rollout.Loop{Store: s.Store, Propose: propose("rollout"), NewID: newRandom("rollout").NewID, Log: log}).Run,
 		(&cron.Loop{Store: s.Store, Propose: propose("cron"), Log: log}).Run,
+		(&hooks.Loop{Store: s.Store, Propose: propose("hooks"), NewID: newRandom("hooks").NewID, Log: log}).Run,
 		(&gc.Loop{Store: s.Store, Propose: propose("reap"), Log: log}).Run,
 	} {
 		s.loops.Go(func() {

@@ -63,9 +63,10 @@ func (s *Swarm) Create(spec swarm.ServiceSpec) string {
 func (s *Swarm) Update(id string, change func(*swarm.ServiceSpec)) {
 	s.T.Helper()
 	s.change(id, func(svc *cluster.Service) {
-		spec := clone(*svc.Spec)
+		written, auth := svc.Written()
+		spec := clone(*written)
 		change(&spec)
-		svc.Previous, svc.Spec, svc.Update = svc.Spec, &spec, nil
+		slot.Update(svc, &spec, auth, time.Now())
 	})
 }
 

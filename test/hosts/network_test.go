@@ -208,7 +208,7 @@ func checkIPAMPlugin(f *fleet) {
 			t.Errorf("a task has %s; the plugin gave %v", at, given)
 		}
 	}
-	f.refused(125, "10.72.0.200 is somebody's", "worker1", "run --rm --network far --ip 10.72.0.200 busybox true") // the gateway
+	f.refused(125, "10.72.0.200 is in use", "worker1", "run --rm --network far --ip 10.72.0.200 busybox true") // the gateway
 	f.do("worker1", "network create --ipam-driver phone near")
 	if out := f.do("worker1", "run --rm --network near busybox ip -4 addr"); !strings.Contains(out, "10.70.0.199/24") {
 		t.Errorf("a container of the worker's own network has no address of the plugin's:\n%s", out)

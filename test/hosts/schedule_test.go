@@ -4,18 +4,24 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 )
 
 // TestSchedules runs a scheduled job while managers are killed, and expects one run for each scheduled time.
-// It then tests the job commands. Meanwhile a service scales up because of its load.
+// It then tests the job commands. Meanwhile a service scales up because of its load. With SKEP_LONG=1 the
+// schedule has ten times, a minute apart.
 func TestSchedules(t *testing.T) {
+	schedule, every, count := "@every 20s", 20*time.Second, uint64(5)
+	if os.Getenv("SKEP_LONG") != "" {
+		schedule, every, count = "* * * * *", time.Minute, 11
+	}
 	f := newFleet(t, "m1", "m2", "m3")
 	f.load("busybox", "m1", "m2", "m3")
 	f.swarm([]string{"m1", "m2", "m3"}, nil)
-	f.do("m1", "service create --no-resolve-image --name tick", "--schedule", "@every 20s", "busybox", "echo", "done it")
+	f.do("m1", "service create --no-resolve-image --name tick", "--schedule", schedule, "busybox", "echo", "done it")
 	f.do("m1", "service create -d --no-resolve-image --name busy --reserve-cpu 0.002 --scale 1..3 --scale-cpu 50% busybox sh -c", "while :; do sleep 0.02; done")
 	type scheduled struct {
 		Schedule string
@@ -35,7 +41,7 @@ func TestSchedules(t *testing.T) {
 		})
 		return j
 	}
-	if j := look("m2"); j.Schedule != "@every 20s" || j.Next.IsZero() {
+	if j := look("m2"); j.Schedule != schedule || j.Next.IsZero() {
 		t.Errorf("%+v", j)
 	}
 	ran := func(n uint64) {
@@ -50,20 +56,20 @@ func TestSchedules(t *testing.T) {
 	}
 	ran(1)
 	first := look("m2")
-	for n := uint64(2); n <= 5; n++ {
-		host := []string{"m1", "m3"}[n%2]
+	for n := uint64(2); n <= count; n++ {
+		host := f.leader("m2")
 		f.skep("machine", "kill", host)
 		f.skep("machine", "start", host)
 		ran(n)
 	}
 	last := look("m2")
-	runs, times := last.Runs[0].Number-first.Runs[0].Number, uint64(last.Due.Sub(first.Due)/(20*time.Second))
+	runs, times := last.Runs[0].Number-first.Runs[0].Number, uint64(last.Due.Sub(first.Due)/every)
 	if runs > times || runs+2 < times { // a busy machine may have no leader for a whole interval
 		t.Errorf("%d runs in %d times of the schedule", runs, times)
 	}
 
 	f.do("m1", "job pause tick")
-	if got := f.do("m1", "job ls"); !strings.Contains(got, "@every 20s") || !strings.Contains(got, "complete") || !strings.Contains(got, "paused") {
+	if got := f.do("m1", "job ls"); !strings.Contains(got, schedule) || !strings.Contains(got, "complete") || !strings.Contains(got, "paused") {
 		t.Error(got)
 	}
 	before := look("m1").Runs[0].Number

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // permit checks the decoded body of a request against the rights of its client, and adds the label by which a new
@@ -277,7 +278,8 @@ func (s *scope) changeService(ctx context.Context, id string, rollback bool, v *
 	if v.Labels, err = s.id.Claim(v.Labels); err != nil {
 		return err
 	}
-	same := id != "" && equalJSON(old.TaskTemplate.ContainerSpec, v.TaskTemplate.ContainerSpec)
+	same := id != "" && equalJSON(old.TaskTemplate.ContainerSpec, v.TaskTemplate.ContainerSpec) &&
+		old.Labels[labels.HookPre] == v.Labels[labels.HookPre] && old.Labels[labels.HookPost] == v.Labels[labels.HookPost] // they run in such a container
 	found := access.Service(v)
 	if same {
 		found = without(found, access.Service(&old))
@@ -288,12 +290,12 @@ func (s *scope) changeService(ctx context.Context, id string, rollback bool, v *
 		return err
 	}
 	if cs := v.TaskTemplate.ContainerSpec; cs != nil && !same {
-		labels, err := s.id.Claim(cs.Labels)
+		claimed, err := s.id.Claim(cs.Labels)
 		if err != nil {
 			return err
 		}
 		if id == "" { // a new label would replace the tasks of a service
-			cs.Labels = labels
+			cs.Labels = claimed
 			if err := s.claimVolumes(cs.Mounts); s.id.Scoped() && err != nil {
 				return err
 			}

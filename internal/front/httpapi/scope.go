@@ -435,6 +435,11 @@ func (s *scope) showService(svc swarm.Service) swarm.Service {
 		old.TaskTemplate = s.showTasks(old.TaskTemplate)
 		svc.PreviousSpec = &old
 	}
+	if svc.UpdateStatus != nil && !s.id.Role.Includes(cluster.RoleLogs) {
+		status := *svc.UpdateStatus
+		status.Message, _, _ = strings.Cut(status.Message, "\n") // see cluster.Hook
+		svc.UpdateStatus = &status
+	}
 	return svc
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -206,6 +207,8 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 		} else if have.FailedJobs[h.ID] && len(s.Changes) == 0 {
 			force++
 			s.Verb, s.Why = Update, "runs again: it has failed"
+		} else if u := h.UpdateStatus; u != nil && u.State == swarm.UpdateStatePaused && cluster.HookFailed(u.Message) && len(s.Changes) == 0 {
+			s.Verb, s.Why = Update, "the command of its update runs again: it has failed"
 		}
 		if len(s.Changes) > 0 || s.Verb == Update {
 			s.Verb, changed[want.Name] = Update, true

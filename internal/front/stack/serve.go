@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -75,12 +76,16 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 	if u := s.UpdateStatus; u != nil && !st.Job {
 		switch u.State {
 		case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:
-			if st.Serving < st.Wanted {
+			if st.Serving < st.Wanted || cluster.HookFailed(u.Message) {
 				why := u.Message
 				if st.FailedTask != nil {
 					why += ": " + reason(*st.FailedTask)
 				}
 				st.Why, st.GiveUpAfter = why, immediately
+			}
+		case swarm.UpdateStateUpdating:
+			if cluster.HookWaits(u.Message) {
+				st.Why = "is " + u.Message
 			}
 		case swarm.UpdateStateRollbackStarted:
 			st.Why = "rolls back: " + u.Message
@@ -177,7 +182,7 @@ func broke(s swarm.Service, t swarm.Task) bool {
 
 func reason(t swarm.Task) string {
 	if t.Status.State == swarm.TaskStateComplete {
-		return "its program ends by itself"
+		return "its program exits"
 	}
 	return strings.Join(strings.Fields(cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))), " ")
 }

@@ -47,7 +47,7 @@ func TestReasonsForMissingTasks(t *testing.T) {
 		{name: "does not come again", spec: once, failures: 1, serving: 1, why: "has ended: exit 3", patience: restartTimeout,
 			tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateFailed, "exit 3")}},
 		{name: "task completed", spec: once, tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateComplete, "")}, serving: 2},
-		{name: "long-running task keeps exiting", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: its program ends by itself", patience: immediately,
+		{name: "long-running task keeps exiting", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: its program exits", patience: immediately,
 			tasks: []swarm.Task{ok, task(2, 9, down, swarm.TaskStateComplete, ""), task(2, 1, run, swarm.TaskStateReady, "")}},
 		{name: "finds no node", spec: plain, serving: 1, why: "waits: no suitable node", patience: pendingTimeout,
 			tasks: []swarm.Task{ok, task(2, 9, run, swarm.TaskStatePending, "no suitable node")}},

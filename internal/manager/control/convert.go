@@ -73,6 +73,9 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	out := swarm.Service{
 		ID: s.ID, Meta: s.API(), Spec: *s.Spec, PreviousSpec: s.Previous, UpdateStatus: s.Update,
 	}
+	if s.Hook != nil {
+		showHook(&out, s)
+	}
 	if defaults {
 		out.Spec = withDefaults(out.Spec) // PreviousSpec stays as it was written
 	}

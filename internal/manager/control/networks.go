@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -217,7 +218,8 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 		if n.Spec.Ingress && cluster.IngressPorts(s.Spec) {
 			return nil, precondition("ingress network cannot be removed because service %s depends on it", s.ID)
 		}
-		for _, at := range s.Spec.TaskTemplate.Networks {
+		written, _ := s.Written()
+		for _, at := range slices.Concat(s.Spec.TaskTemplate.Networks, written.TaskTemplate.Networks) {
 			if at.Target == n.ID {
 				return nil, precondition("network %s is in use by service %s", n.ID, s.ID)
 			}

@@ -191,7 +191,11 @@ func checkUnused[T any](v store.View, n *store.Noun[T], o *T) error {
 	is := n.Head(o)
 	var users []string
 	for _, s := range v.Services() {
-		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && n.Used(c, is.ID) {
+		uses := func(spec *swarm.ServiceSpec) bool {
+			c := spec.TaskTemplate.ContainerSpec
+			return c != nil && n.Used(c, is.ID)
+		}
+		if uses(s.Spec) || s.Hook.Before() && uses(s.Hook.Next) {
 			users = append(users, s.Spec.Name)
 		}
 	}

@@ -300,6 +300,7 @@ var serviceRules = []rule{
 		}
 	}},
 	{"schedule", (*draft).checkSchedule},
+	{"commands around updates", (*draft).checkHooks},
 	{"followed image", (*draft).checkFollow},
 	{"scaling", (*draft).checkScale},
 	{"generic resources in old swarms", func(d *draft) {

@@ -150,7 +150,7 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 		return swarm.ServiceCreateResponse{}, err
 	}
 	a.Log.Info("service created", "service", s.ID, "name", spec.Name)
-	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: a.unserved(ctx, portsOf(&spec))}, nil
+	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(foreignWarnings(v, &spec), a.unserved(ctx, portsOf(&spec))...)}, nil
 }
 
 // UpdateService changes the spec of a service, or restores the previous one. An unchanged spec
@@ -165,6 +165,9 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		if err != nil {
 			return nil, err
 		}
+		if old.Hook.Before() && r.Version != old.Version { // the version of the spec does not cover the one that waits
+			return nil, outOfSequence()
+		}
 		n := *old
 		if r.Opts.Rollback == "previous" {
 			err = rollBack(&n, r)
@@ -177,7 +180,8 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		if slot.ScheduleOf(n.Spec) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback == "" {
 			n.Run(time.Now())
 		}
-		resp.Warnings = takenOn(v).warnings(portsOf(n.Spec))
+		written, _ := n.Written()
+		resp.Warnings = append(foreignWarnings(v, written), takenOn(v).warnings(portsOf(written))...)
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback == "" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
@@ -198,10 +202,17 @@ func rollBack(n *cluster.Service, r updateService) error {
 	if stale(r.Version, n.SpecVersion, n.Version) {
 		return outOfSequence()
 	}
+	now, waited := time.Now(), n.Hook.Before()
+	n.Hook = nil
+	if waited { // no task has been replaced
+		if !n.Updating() {
+			n.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &now, CompletedAt: &now, Message: "rollback completed"}
+		}
+		return nil
+	}
 	if n.Previous == nil {
 		return precondition("service %s does not have a previous spec", n.ID)
 	}
-	now := time.Now()
 	n.Spec, n.Previous = n.Previous, n.Spec
 	n.RegistryAuth, n.PreviousAuth = n.PreviousAuth, n.RegistryAuth
 	spec := *n.Spec
@@ -230,7 +241,7 @@ func update(v store.View, n *cluster.Service, r updateService) error {
 	}
 	auth := r.Opts.RegistryAuth
 	if auth == "" {
-		auth = n.RegistryAuth
+		_, auth = n.Written()
 		if r.Opts.AuthFrom == string(swarm.RegistryAuthFromPreviousSpec) {
 			auth = n.PreviousAuth
 		}
@@ -238,11 +249,14 @@ func update(v store.View, n *cluster.Service, r updateService) error {
 	scaledReplicas(&spec, n.Spec)
 	if equalJSON(&spec, n.Spec) {
 		n.RegistryAuth = auth
+		if n.Hook.Before() {
+			n.Hook = nil
+		} else if n.Hook != nil && n.Hook.Failure != "" {
+			n.Hook = &cluster.Hook{Since: time.Now()} // the command is tried again
+		}
 		return nil
 	}
-	n.Previous, n.PreviousAuth = n.Spec, n.RegistryAuth
-	n.Spec, n.RegistryAuth = &spec, auth
-	n.Update = nil
+	slot.Update(n, &spec, auth, time.Now())
 	return nil
 }
 
@@ -287,7 +301,10 @@ func (a services) remove(ctx context.Context, r refReq) (none, error) {
 		if s, err = findService(v, r.Ref); err != nil {
 			return nil, err
 		}
-		return []store.Change{store.Services.Delete(s)}, nil
+		for _, job := range slot.HookJobs(v.Services(), s) { // they use its networks and secrets
+			changes = append(changes, store.Services.Delete(job))
+		}
+		return append(changes, store.Services.Delete(s)), nil
 	})
 	if err != nil {
 		return none{}, err

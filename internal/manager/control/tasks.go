@@ -131,7 +131,7 @@ func passes(v store.View, f Filters, t *cluster.Task) bool {
 			continue
 		}
 		s := v.Service(t.ServiceID)
-		current := s != nil && t.Iteration == s.JobIteration && !slot.NewOutdated(s, v).Has(t)
+		current := s != nil && t.Iteration == s.JobIteration && !slot.NewOutdated(s, v).Has(t) && !waitsForHook(v, s, t)
 		if !f[key][fmt.Sprint(current)] && !f[key][map[bool]string{true: "1", false: "0"}[current]] {
 			return false
 		}

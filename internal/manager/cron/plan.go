@@ -7,10 +7,7 @@ package cron
 
 import (
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/distribution/reference"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cronspec"
@@ -45,7 +42,7 @@ type planner struct {
 // service plans one service and returns the time of its next run.
 func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time {
 	s := slot.ScheduleOf(svc.Spec)
-	if s == nil || s.Paused || s.Cronjob && Cronjob(p.v) != nil {
+	if s == nil || s.Paused || s.Cronjob && slot.Running(p.v.Services(), slot.CronjobProgram) != nil {
 		if svc.Scheduled != nil {
 			c := *svc
 			c.Scheduled = nil
@@ -124,22 +121,4 @@ func start(c *cluster.Service, s *slot.Schedule, now time.Time) {
 		spec.Mode.Replicated = &copied
 	}
 	c.Spec, c.Update = &spec, nil
-}
-
-// Cronjob returns the service that runs the program swarm-cronjob, or nil. It then starts the services
-// with its labels.
-func Cronjob(v store.View) *cluster.Service {
-	for _, svc := range v.Services() {
-		c := svc.Spec.TaskTemplate.ContainerSpec
-		if c == nil || !strings.Contains(c.Image, "swarm-cronjob") {
-			continue
-		}
-		if r := svc.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
-			continue
-		}
-		if named, err := reference.ParseNormalizedNamed(c.Image); err == nil && strings.HasSuffix(reference.Path(named), "/swarm-cronjob") {
-			return svc
-		}
-	}
-	return nil
 }

@@ -1,10 +1,18 @@
 package cron
 
 import (
+	"errors"
+	"math/rand/v2"
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cronspec"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
 )
 
 func TestLastDueTime(t *testing.T) {
@@ -31,6 +39,48 @@ func TestLastDueTime(t *testing.T) {
 		}
 		if !due.Equal(want) || !next.Equal(now.Add(c.next)) {
 			t.Errorf("%s after %s: due %s, next %s", c.text, c.since, due, next)
+		}
+	}
+}
+
+// TestOneRunADayThroughAYear plans a daily job at a time that daylight saving skips once and doubles once. Two
+// leaders plan each step on the same state, and the clock jumps back and forth.
+func TestOneRunADayThroughAYear(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	random := rand.New(rand.NewPCG(1, 2))
+	st, index := store.New(), uint64(0)
+	truth := time.Date(2026, 1, 1, 0, 0, 0, 0, berlin)
+	write := func(changes ...store.Change) error {
+		index++
+		return st.Apply(index, store.Entry{At: truth, Changes: changes})
+	}
+	spec := &swarm.ServiceSpec{Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}}
+	spec.Name, spec.Labels = "backup", map[string]string{labels.Schedule: "30 2 * * *", labels.ScheduleZone: "Europe/Berlin", labels.ScheduleLate: "6h"}
+	if err := write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}), store.Services.Create(&cluster.Service{ID: "job", Spec: spec})); err != nil {
+		t.Fatal(err)
+	}
+	runs, skew := map[int]int{}, time.Duration(0)
+	for ; truth.Year() == 2026; truth = truth.Add(time.Duration(1+random.IntN(120)) * time.Minute) {
+		if random.IntN(10) == 0 {
+			skew = time.Duration(random.IntN(180)-90) * time.Minute
+		}
+		v := st.View()
+		for _, now := range []time.Time{truth.Add(skew), truth} {
+			todo, _ := Plan(now, v, nil)
+			for _, group := range todo {
+				if err := write(group...); err != nil && !errors.Is(err, errs.ErrStale) {
+					t.Fatal(err)
+				}
+			}
+		}
+		runs[truth.YearDay()] += int(st.View().Service("job").JobIteration - v.Service("job").JobIteration)
+	}
+	for day := 1; day <= 365; day++ {
+		if runs[day] != 1 {
+			t.Errorf("%d runs on day %d, want 1", runs[day], day)
 		}
 	}
 }

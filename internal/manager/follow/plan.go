@@ -11,10 +11,8 @@ import (
 	"time"
 
 	"github.com/distribution/reference"
-	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -41,7 +39,7 @@ func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile
 		return s.Followed != nil && s.Followed.Used && (s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
 	})
 	for _, s := range v.Services() {
-		o, img, follows := followed(s)
+		o, img, follows := followed(v, s)
 		if !follows {
 			if s.Followed != nil {
 				todo.Add(record(s, nil))
@@ -50,8 +48,8 @@ func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile
 		}
 		a, known := answers[img]
 		if !known || !now.Before(a.at.Add(a.every)) || a.at.Before(s.ImagePushed) && !s.ImagePushed.After(now) {
-			if every, has := ask[img]; !has || o.Follow < every {
-				ask[img] = o.Follow
+			if every, has := ask[img]; !has || o.Every < every {
+				ask[img] = o.Every
 			}
 		} else {
 			again = reconcile.Sooner(again, a.at.Add(a.every))
@@ -66,7 +64,7 @@ func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile
 		// The answer may be older than the last deploy: ask again before it is used.
 		outdated := current(s) != a.digest && a.at.Before(s.UpdatedAt) && !s.UpdatedAt.After(now)
 		if outdated && (f == nil || f.Digest != a.digest) {
-			ask[img] = min(o.Follow, cmp.Or(ask[img], o.Follow))
+			ask[img] = min(o.Every, cmp.Or(ask[img], o.Every))
 			continue
 		}
 		if f == nil || f.Digest != a.digest {
@@ -77,30 +75,33 @@ func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile
 		if f.Used || current(s) == a.digest || busy || updating(s) {
 			continue
 		}
-		if wait := max(o.FollowAge-now.Sub(f.Since), o.FollowWindow.Wait(now)); wait > 0 {
+		if wait := max(o.Age-now.Sub(f.Since), o.Window.Wait(now)); wait > 0 {
 			again = reconcile.Sooner(again, now.Add(wait))
 			continue
 		}
 		if outdated {
-			ask[img] = min(o.Follow, cmp.Or(ask[img], o.Follow))
+			ask[img] = min(o.Every, cmp.Or(ask[img], o.Every))
 			continue
 		}
-		todo.Add(update(s, img.ref+"@"+a.digest))
+		todo.Add(update(s, img.ref+"@"+a.digest, now))
 		busy = true
 	}
 	return todo, ask, again
 }
 
-// followed returns the settings and the image of a service, and whether it follows its image. A job without
-// a schedule does not, because an update would run it.
-func followed(s *cluster.Service) (o *labels.Options, img image, follows bool) {
-	c := s.Spec.TaskTemplate.ContainerSpec
-	if c == nil || s.Spec.Labels[labels.Follow] == "" || cluster.Job(s.Spec) && slot.ScheduleOf(s.Spec) == nil {
+// followed returns the settings and the image of a service, and whether skep follows its image. It does not for a job
+// without a schedule, because an update would run it, nor if the program of the service's labels runs.
+func followed(v store.View, s *cluster.Service) (o *slot.Follow, img image, follows bool) {
+	spec, auth := s.Written()
+	c := spec.TaskTemplate.ContainerSpec
+	if o = slot.FollowOf(spec); o == nil || c == nil || s.HookOf != nil || cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !o.Jobs {
 		return nil, img, false
 	}
-	o = labels.Parse(s.Spec.Labels)
+	if o.Program != "" && slot.Running(v.Services(), o.Program) != nil {
+		return nil, img, false
+	}
 	ref := Tag(c.Image)
-	return o, image{ref, s.RegistryAuth}, o.Follow > 0 && ref != ""
+	return o, image{ref, auth}, ref != ""
 }
 
 // Tag returns an image reference without its digest, or "" if it has no tag but a digest.
@@ -126,28 +127,21 @@ func Tag(ref string) string {
 	return reference.FamiliarString(only)
 }
 
-// current returns the digest in the spec of a service, or "".
+// current returns the digest in the spec of a service that was written last, or "".
 func current(s *cluster.Service) string {
-	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
-		if named, err := reference.ParseNormalizedNamed(c.Image); err == nil {
-			if d, has := named.(reference.Digested); has {
-				return d.Digest().String()
-			}
-		}
-	}
-	return ""
+	spec, _ := s.Written()
+	return slot.DigestOf(spec)
 }
 
+// updating reports whether an update or one of its commands is in progress.
 func updating(s *cluster.Service) bool {
-	return s.Update != nil && (s.Update.State == swarm.UpdateStateUpdating || s.Update.State == swarm.UpdateStateRollbackStarted)
+	h := s.Hook
+	return s.Updating() || h != nil && h.Failure == "" && (h.Before() || h.Job != "")
 }
 
-// settled reports whether no wanted task of a service has an earlier spec.
+// settled reports whether no wanted task of a service has an earlier spec, or the update has stopped before any was replaced.
 func settled(v store.View, s *cluster.Service) bool {
-	outdated := slot.NewOutdated(s, v)
-	return cluster.Job(s.Spec) || !slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool {
-		return t.Desired <= cluster.StateRunning && outdated.Has(t)
-	})
+	return cluster.Job(s.Spec) || slot.NewOutdated(s, v).UpToDate(v.TasksOf(s.ID))
 }
 
 // record writes the state of a followed image.
@@ -158,12 +152,14 @@ func record(s *cluster.Service, f *cluster.Followed) store.Change {
 }
 
 // update writes a spec with another image, as `service update --image` does.
-func update(s *cluster.Service, ref string) store.Change {
-	c := *s
-	spec, container, f := *s.Spec, *s.Spec.TaskTemplate.ContainerSpec, *s.Followed
+func update(s *cluster.Service, ref string, now time.Time) store.Change {
+	written, auth := s.Written()
+	c, spec, container, f := *s, *slot.WithScale(written, s.Spec), *written.TaskTemplate.ContainerSpec, *s.Followed
 	container.Image, f.Used = ref, true
-	spec.TaskTemplate.ContainerSpec = &container
-	c.Previous, c.PreviousAuth = s.Spec, s.RegistryAuth
-	c.Spec, c.Followed, c.Update = &spec, &f, nil
+	spec.TaskTemplate.ContainerSpec, c.Followed = &container, &f
+	slot.Update(&c, &spec, auth, now)
+	if slot.ScheduleOf(&spec) == nil {
+		c.Run(now)
+	}
 	return store.Services.Update(&c)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -137,5 +138,32 @@ func TestTag(t *testing.T) {
 		if got := Tag(ref); got != want {
 			t.Errorf("%s: got %q, want %q", ref, got, want)
 		}
+	}
+}
+
+func TestImagesAreLeftToTheProgramOfTheLabelsWhileItRuns(t *testing.T) {
+	w := newWorld(t)
+	w.create("web", "nginx:1@"+first, "skep.follow", "", "gantry.services.excluded", "false")
+	w.create("gantry", "shizunge/gantry:latest", "skep.follow", "")
+	w.digest = second
+	if n := w.run(time.Hour); n != 0 {
+		t.Errorf("the registry got %d requests while gantry runs", n)
+	}
+	w.write(store.Services.Delete(w.st.View().Service("gantry")))
+	w.run(10 * time.Minute)
+	w.has("web", "nginx:1@"+second)
+	if s := w.st.View().Service("web"); slot.FailureAction(s, s.Spec) != swarm.UpdateFailureActionRollback {
+		t.Error("a failed update would not be rolled back, as gantry does")
+	}
+}
+
+func TestANewImageWaitsForTheCommandBeforeUpdates(t *testing.T) {
+	w := newWorld(t)
+	w.create("web", "nginx:1@"+first, "skep.hook.pre-update", "migrate")
+	w.digest = second
+	w.run(2 * time.Hour)
+	w.has("web", "nginx:1@"+first)
+	if s := w.st.View().Service("web"); !s.Hook.Before() || current(s) != second {
+		t.Errorf("the new image does not wait for the command: %+v", s.Hook)
 	}
 }

@@ -203,7 +203,7 @@ func TestChosenAddresses(t *testing.T) {
 	})
 	attach("late", "10.71.0.7")
 	g.until("a task that requests a used address gets an error", func(v store.View) bool {
-		return strings.Contains(v.Task("late").Status.Err, "10.71.0.7 is somebody's")
+		return strings.Contains(v.Task("late").Status.Err, "10.71.0.7 is in use")
 	})
 	far := g.s.View().Network("far")
 	if far.Gateway.String() != "10.71.0.254" || !far.Subnets().IPv6().Is6() {

@@ -1,8 +1,11 @@
 package reconcile
 
 import (
+	"cmp"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"maps"
+	"slices"
 )
 
 // Changes finds the tasks that have changed between two passes, at a cost that depends only on
@@ -46,4 +49,29 @@ func split[T any](moved []store.ObjectChange[T], known bool, last, v store.View,
 		}
 	}
 	return changed, gone
+}
+
+// ServiceSet keeps track of the services that a loop is about, without looking at all of them in each pass.
+type ServiceSet struct {
+	Has func(*cluster.Service) bool
+
+	changes ServiceChanges
+	members map[string]*cluster.Service
+}
+
+// In returns the members in a view, sorted by id. Views must be passed in their order.
+func (s *ServiceSet) In(v store.View) []*cluster.Service {
+	if s.members == nil {
+		s.members = map[string]*cluster.Service{}
+	}
+	changed, gone := s.changes.Since(v)
+	for _, svc := range slices.Concat(changed, gone) {
+		delete(s.members, svc.ID)
+	}
+	for _, svc := range changed {
+		if s.Has(svc) {
+			s.members[svc.ID] = svc
+		}
+	}
+	return slices.SortedFunc(maps.Values(s.members), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) })
 }

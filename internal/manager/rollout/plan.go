@@ -21,7 +21,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -116,7 +115,9 @@ func configOf(s *cluster.Service) swarm.UpdateConfig {
 	if st := state(s); st == swarm.UpdateStateRollbackStarted || st == swarm.UpdateStateRollbackPaused {
 		return slot.UpdateOf(s.Spec.RollbackConfig)
 	}
-	return slot.UpdateOf(s.Spec.UpdateConfig)
+	c := slot.UpdateOf(s.Spec.UpdateConfig)
+	c.FailureAction = slot.FailureAction(s, s.Spec)
+	return c
 }
 
 // outdatedPlace is a place without a task of the current spec.
@@ -339,16 +340,7 @@ func (r *rollout) handleFailure(failed *cluster.Task) bool {
 // rollBack makes the previous spec the current one.
 func (r *rollout) rollBack(failed *cluster.Task) {
 	c := *r.svc
-	c.Spec, c.Previous = r.svc.Previous, nil
-	c.RegistryAuth, c.PreviousAuth = r.svc.PreviousAuth, ""
-	if now := r.svc.Spec; now.Labels[labels.Scale] != "" && c.Spec.Labels[labels.Scale] != "" && now.Mode.Replicated != nil {
-		spec := *c.Spec
-		spec.Mode = now.Mode // their number follows the load
-		c.Spec = &spec
-	}
-	c.Update = &swarm.UpdateStatus{
-		State: swarm.UpdateStateRollbackStarted, StartedAt: &r.now, Message: fmt.Sprintf(rollingBack, failed.ID),
-	}
+	slot.RollBack(&c, fmt.Sprintf(rollingBack, failed.ID), r.now)
 	r.todo.Add(store.Services.Update(&c))
 }
 

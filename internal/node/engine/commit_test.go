@@ -164,7 +164,7 @@ func TestStalledCopyDoesNotBlock(t *testing.T) {
 	r.must(r.Stop(t.Context(), id, StopOptions{}))
 	r.must(c.copies.awaitWriters(t.Context(), 1))
 	go out.Write(make([]byte, 512)) // data that arrives after the copy was aborted is not accepted
-	if err := <-ended; err == nil || !strings.Contains(err.Error(), "nothing had come") {
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "no data had arrived") {
 		t.Errorf("the copy ends with %v", err)
 	}
 	in, out = io.Pipe()

@@ -89,7 +89,7 @@ func (s *copySession) await(ctx context.Context, stall time.Duration) error {
 			return ctx.Err()
 		case <-time.After(stall):
 			if s.moved.Load() == before {
-				s.cancel(errs.Unavailablef("the container was started, and nothing had come for %v", stall))
+				s.cancel(errs.Unavailablef("the container was started, and no data had arrived for %v", stall))
 				return nil
 			}
 		}

@@ -125,7 +125,7 @@ func TestPluginGetsRequestedAddresses(t *testing.T) {
 	if mac := phone.For("10.60.0.9"); mac == "" || mac != wished.Endpoints[0].MAC {
 		t.Errorf("the plugin received MAC %q, want %q", mac, wished.Endpoints[0].MAC)
 	}
-	for addr, want := range map[string]string{"10.60.0.7": `plugin "phone": 10.60.0.7 is somebody's`, "10.61.0.7": "no configured subnet contains IP address 10.61.0.7"} {
+	for addr, want := range map[string]string{"10.60.0.7": `plugin "phone": 10.60.0.7 is in use`, "10.61.0.7": "no configured subnet contains IP address 10.61.0.7"} {
 		other := h.request("other", nil, "lan")
 		other.Endpoints[0].Addr = netip.MustParseAddr(addr)
 		if _, err := h.Join(ctx, other); err == nil || err.Error() != want {

@@ -34,7 +34,10 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
-var scaleNodes = flag.Int("nodes", 20, "how many nodes the scale test has, with 100 tasks on each")
+var (
+	scaleNodes   = flag.Int("nodes", 20, "how many nodes the scale test has, with 100 tasks on each")
+	scaleRunOnly = flag.Bool("run-only", false, "end the scale test when all tasks run")
+)
 
 // perNode and perService are how many tasks there are of each.
 const (
@@ -65,6 +68,9 @@ func TestScale(t *testing.T) {
 		}
 		s.until("all run", func() bool { return s.running() == tasks })
 	})
+	if *scaleRunOnly {
+		return
+	}
 	step("lose", func() {
 		s.lose(*scaleNodes / 10)
 		s.until("they run elsewhere", func() bool { return s.running() == tasks })

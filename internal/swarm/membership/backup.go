@@ -75,7 +75,7 @@ func readBackup(r io.Reader) (*store.Store, note, error) {
 	br := bufio.NewReader(in)
 	magic := make([]byte, len(backupMagic))
 	if _, err := io.ReadFull(br, magic); err != nil || string(magic) != backupMagic {
-		return bad(errors.New("it is no backup of a swarm, or of a newer skep"))
+		return bad(errors.New("it is not a backup of a swarm, or it is from a newer skep"))
 	}
 	size, err := binary.ReadUvarint(br)
 	if err != nil || size > maxNote {

@@ -95,8 +95,8 @@ func (h *host) badBackups(good []byte, req api.InitRequest) {
 		b    []byte
 		says string
 	}{
-		"nothing":      {nil, "it is no backup of a swarm"},
-		"another file": {[]byte(strings.Repeat("no backup ", 100)), "it is no backup of a swarm"},
+		"nothing":      {nil, "it is not a backup of a swarm"},
+		"another file": {[]byte(strings.Repeat("no backup ", 100)), "it is not a backup of a swarm"},
 		"cut off":      {good[:len(good)-1], "it is cut off"},
 		"half":         {good[:len(good)/2], "it is cut off"},
 		"no end":       {good[:len(backupMagic)+1], "it is cut off"},

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/cron"
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/gc"
+	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/ipfailover"
 	"github.com/skep-dev/skep/internal/manager/leader"
 	"github.com/skep-dev/skep/internal/manager/lease"
@@ -364,6 +365,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&autoscale.Loop{Store: st, Propose: propose, Usage: mgr.server.Usage, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
+		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, Log: log}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,

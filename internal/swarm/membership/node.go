@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/follow"
+	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -60,6 +61,8 @@ type Config struct {
 	Volumes volumes.Plugins
 	// Registry is asked for new versions of the images that services follow. Optional.
 	Registry follow.Registry
+	// Tail reads the logs of commands around updates that have failed. Optional.
+	Tail hooks.Tail
 	// Founded is signalled when this node has created a swarm and its state can be read, before
 	// Init returns. Its capacity must be 1. Optional.
 	Founded chan<- struct{}

@@ -1,5 +1,5 @@
 // Package udptunnel encrypts the frames of encrypted overlay networks and carries them over UDP between
-// hosts without IPsec. It needs nothing from the kernel except TUN. docs/design/encryption-protocol.md
+// hosts without IPsec. It needs nothing from the kernel except TUN. docs/design/encryption.md
 // specifies the protocol.
 package udptunnel
 

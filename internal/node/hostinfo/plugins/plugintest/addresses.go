@@ -204,7 +204,7 @@ func (a *Addresses) address(pool, wanted string) (string, error) {
 	has := func(addr string) bool { _, allocated := a.given[addr]; return allocated }
 	if wanted != "" {
 		if has(wanted) {
-			return "", fmt.Errorf("%s is somebody's", wanted)
+			return "", fmt.Errorf("%s is in use", wanted)
 		}
 		return fmt.Sprintf("%s/%d", wanted, in.Bits()), nil
 	}

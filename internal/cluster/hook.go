@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// Hook is the command before or after an update of a service, until it has succeeded. Package hooks runs it.
+type Hook struct {
+	// Next is the spec that the service gets when the command has succeeded, and NextAuth has its registry
+	// credentials. Until then all loops work with the old spec. Next is nil for a command after an update.
+	Next     *swarm.ServiceSpec `json:",omitempty"`
+	NextAuth string             `json:",omitempty"`
+	Since    time.Time
+	// Job is the id of the service that runs the command. It is empty before the command has started.
+	Job string `json:",omitempty"`
+	// Failure says why the command has failed. The last lines of its log follow the first line.
+	Failure string `json:",omitempty"`
+}
+
+// Before reports whether an update waits for the command. h may be nil.
+func (h *Hook) Before() bool { return h != nil && h.Next != nil }
+
+// Name returns "pre-update" or "post-update".
+func (h *Hook) Name() string {
+	if h.Before() {
+		return "pre-update"
+	}
+	return "post-update"
+}
+
+// Fail sets the Failure of the hook. lines may be empty.
+func (h *Hook) Fail(reason, lines string) {
+	h.Failure = strings.TrimSuffix("the "+h.Name()+hookFailed+reason+"\n"+lines, "\n")
+}
+
+const hookFailed = " command has failed: "
+
+// HookFailed reports whether the message of an update status is the Failure of a Hook.
+func HookFailed(message string) bool { return strings.Contains(message, hookFailed) }
+
+// Waiting returns the message of the update status while the command has not ended.
+func (h *Hook) Waiting() string { return hookWaits + h.Name() + " command" }
+
+const hookWaits = "waiting for the "
+
+// HookWaits reports whether the message of an update status is from Hook.Waiting.
+func HookWaits(message string) bool { return strings.HasPrefix(message, hookWaits) }
+
+// HookJob marks a service that runs the Hook of another one.
+type HookJob struct {
+	Service string // id
+	Timeout time.Duration
+}
+
+// Written returns the spec that was written last, and its registry credentials. It differs from Spec while an
+// update waits for its Hook.
+func (s *Service) Written() (spec *swarm.ServiceSpec, auth string) {
+	if s.Hook.Before() {
+		return s.Hook.Next, s.Hook.NextAuth
+	}
+	return s.Spec, s.RegistryAuth
+}
+
+// Updating reports whether tasks are being replaced in an update or a rollback.
+func (s *Service) Updating() bool {
+	return s.Update != nil && (s.Update.State == swarm.UpdateStateUpdating || s.Update.State == swarm.UpdateStateRollbackStarted)
+}

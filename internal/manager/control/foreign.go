@@ -1,0 +1,38 @@
+package control
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// foreignWarnings says what skep does with a service's labels for programs that run schedules or update images.
+func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
+	leftTo := func(program, what string) bool {
+		other := slot.Running(v.Services(), program)
+		if other != nil {
+			all = append(all, fmt.Sprintf("%s runs as the service %s, so skep leaves the %s of %s to it", program, other.Spec.Name, what, spec.Name))
+		}
+		return other != nil
+	}
+	if s := slot.ScheduleOf(spec); s != nil && s.Cronjob && !leftTo(slot.CronjobProgram, "schedule") {
+		if _, err := s.Parse(); err != nil {
+			all = append(all, fmt.Sprintf("%s is never started: the label swarm.cronjob.schedule: %v", spec.Name, err))
+		}
+	}
+	f := slot.FollowOf(spec)
+	switch {
+	case f == nil || f.Program == "" || leftTo(f.Program, "image updates"):
+	case cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !f.Jobs:
+	case len(f.Ignored) > 0:
+		all = append(all, fmt.Sprintf("skep follows the image of %s in place of %s; these labels have no effect: %s", spec.Name, f.Program, strings.Join(f.Ignored, ", ")))
+	default:
+		all = append(all, fmt.Sprintf("skep follows the image of %s in place of %s", spec.Name, f.Program))
+	}
+	return all
+}

@@ -1,0 +1,53 @@
+package control
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// checkHooks refuses commands around the updates of a service that has no updates.
+func (d *draft) checkHooks() {
+	o := d.options()
+	switch {
+	case o.HookPre == nil && o.HookPost == nil:
+		if o.HookTimeout > 0 {
+			d.add(invalid("the label %s has no effect without %s (--pre-update) or %s (--post-update)", labels.HookTimeout, labels.HookPre, labels.HookPost))
+		}
+	case d.v.Format() < store.FormatThird:
+		d.add(errs.Unavailablef("a command before or after updates needs a newer skep on every manager"))
+	case cluster.Job(d.spec) || slot.ScheduleOf(d.spec) != nil:
+		d.add(invalid("a job or a service with a schedule cannot have a command before or after updates (%s, %s)", labels.HookPre, labels.HookPost))
+	}
+}
+
+// showHook describes a service as if its update included the command before or after it.
+func showHook(out *swarm.Service, s *cluster.Service) {
+	h := s.Hook
+	if h.Before() {
+		out.Spec, out.PreviousSpec = *slot.WithScale(h.Next, s.Spec), s.Spec
+	}
+	switch {
+	case h.Failure != "":
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &h.Since, Message: h.Failure}
+	case h.Before() || s.Update == nil || s.Update.State == swarm.UpdateStateCompleted:
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting()}
+	}
+}
+
+// waitsForHook reports whether a task does not count as up to date yet. Clients consider an update complete when
+// all tasks are, so one task waits for the command after it.
+func waitsForHook(v store.View, s *cluster.Service, t *cluster.Task) bool {
+	if s.Hook == nil || s.Hook.Before() {
+		return s.Hook != nil
+	}
+	tasks := v.TasksOf(s.ID)
+	first := slices.IndexFunc(tasks, (*cluster.Task).Active)
+	return first >= 0 && tasks[first].Key() == t.Key() && t.Status.State == cluster.StateRunning
+}

@@ -1,0 +1,207 @@
+// Package hooks runs the commands before and after updates of services. The leader runs it.
+//
+// A command runs in a job of its own, with the service's task template. One log entry creates the job and
+// records it in the service, so a command runs once, whichever manager leads. The job of a command that has
+// failed stays until the next one starts, because it has the log.
+package hooks
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+const (
+	defaultTimeout = 10 * time.Minute
+	maxName        = 63 // of a service
+)
+
+// planner plans one pass.
+type planner struct {
+	now   time.Time
+	v     store.View
+	newID func() string
+	// tail returns the last lines of a task's log.
+	tail func(task string) string
+
+	todo  reconcile.Todo
+	again time.Time
+}
+
+// plan adds the writes for one service that has a hook or runs one.
+func (p *planner) plan(s *cluster.Service) {
+	switch h := s.Hook; {
+	case s.HookOf != nil:
+		p.retire(s)
+	case h == nil || h.Failure != "":
+	case h.Job != "":
+		p.watch(s)
+	case (h.Before() || p.updated(s)) && !p.busy(s):
+		p.start(s)
+	}
+}
+
+// updated reports whether all tasks of a service have its spec, and the update has not failed.
+func (p *planner) updated(s *cluster.Service) bool {
+	if s.Update != nil {
+		return s.Update.State == swarm.UpdateStateCompleted
+	}
+	return slot.NewOutdated(s, p.v).UpToDate(p.v.TasksOf(s.ID))
+}
+
+// busy reports whether the command of an earlier update still runs. It is not interrupted, since half a migration
+// is worse than a late one.
+func (p *planner) busy(s *cluster.Service) bool {
+	return slices.ContainsFunc(slot.HookJobs(p.v.Services(), s), func(job *cluster.Service) bool { return !p.result(job).ended })
+}
+
+// retire removes a job whose service is gone, and one that no update waits for, unless it has the log of a failure.
+func (p *planner) retire(job *cluster.Service) {
+	s := p.v.Service(job.HookOf.Service)
+	if s != nil && s.Hook != nil && s.Hook.Job == job.ID && s.Hook.Failure == "" {
+		return // see watch
+	}
+	if r := p.result(job); s == nil || r.ended && !r.keep {
+		p.todo.Add(store.Services.Delete(job))
+	}
+}
+
+// start creates the job for the hook of a service, and removes earlier ones.
+func (p *planner) start(s *cluster.Service) {
+	if earlier := slot.HookJobs(p.v.Services(), s); len(earlier) > 0 {
+		for _, job := range earlier {
+			p.todo.Add(store.Services.Delete(job)) // this write starts another pass
+		}
+		return
+	}
+	spec, auth := s.Written()
+	o := labels.Parse(spec.Labels)
+	command := o.HookPost
+	if s.Hook.Before() {
+		command = o.HookPre
+	}
+	job := &cluster.Service{
+		ID: p.newID(), Spec: jobSpec(spec, command), RegistryAuth: auth,
+		HookOf: &cluster.HookJob{Service: s.ID, Timeout: cmp.Or(o.HookTimeout, defaultTimeout)},
+	}
+	job.Spec.Name = s.Spec.Name + "-" + s.Hook.Name()
+	if len(job.Spec.Name) > maxName || p.v.ServiceByName(job.Spec.Name) != nil {
+		job.Spec.Name = s.Hook.Name() + "-" + job.ID
+	}
+	job.Run(p.now)
+	c, h := *s, *s.Hook
+	h.Job, c.Hook = job.ID, &h
+	p.todo.Add(store.Services.Create(job), store.Services.Update(&c))
+}
+
+// jobSpec returns the spec of a job that runs a command once, like a task of the service. It has no ports and no
+// aliases, so that it gets none of the service's connections.
+func jobSpec(of *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
+	one := uint64(1)
+	spec := &swarm.ServiceSpec{
+		TaskTemplate: of.TaskTemplate,
+		Mode:         swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &one, TotalCompletions: &one}},
+		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
+	}
+	if secrets := of.Labels[labels.SecretEnv]; secrets != "" {
+		spec.Labels = map[string]string{labels.SecretEnv: secrets}
+	}
+	t, c := &spec.TaskTemplate, *of.TaskTemplate.ContainerSpec
+	c.Args, c.Healthcheck = command, &container.HealthConfig{Test: []string{"NONE"}}
+	t.ContainerSpec, t.RestartPolicy = &c, &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+	t.Networks = slices.Clone(t.Networks)
+	for i := range t.Networks {
+		t.Networks[i].Aliases = nil
+	}
+	return spec
+}
+
+// result is the state of a job.
+type result struct {
+	ended   bool
+	failure string // "" if it has succeeded or not ended
+	task    string // id; "" if there is none
+	keep    bool   // the job has failed and no task of it runs
+}
+
+// result returns the state of a job, and notes when its time limit ends.
+func (p *planner) result(job *cluster.Service) result {
+	var r result
+	var last cluster.Status
+	if places := slot.Places(p.v.TasksOf(job.ID)); len(places) > 0 {
+		t := places[0].Tasks[len(places[0].Tasks)-1]
+		r.task, last = t.ID, t.Status
+		if t.EndedByItself() {
+			r.ended = true
+			if last.State != cluster.StateComplete {
+				r.failure, r.keep = cmp.Or(last.Err, last.Message), true
+			}
+			return r
+		}
+	}
+	if end := reconcile.After(job.JobStarted, job.HookOf.Timeout, p.now); end.After(p.now) {
+		p.again = reconcile.Sooner(p.again, end)
+		return r
+	}
+	r.ended, r.failure = true, fmt.Sprintf("it has not ended within %s", job.HookOf.Timeout)
+	if last.Err != "" {
+		r.failure += ": " + last.Err
+	}
+	return r
+}
+
+// watch continues or stops the update of a service when its command has ended.
+func (p *planner) watch(s *cluster.Service) {
+	var group []store.Change
+	r := result{ended: true, failure: "its job was removed"}
+	if job := p.v.Service(s.Hook.Job); job != nil {
+		if r = p.result(job); r.ended && !r.keep {
+			group = append(group, store.Services.Delete(job))
+		}
+	}
+	if !r.ended {
+		return
+	}
+	c := *s
+	switch h := s.Hook; {
+	case r.failure != "":
+		p.fail(&c, r)
+	case h.Before():
+		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)
+	default:
+		c.Hook = nil
+	}
+	p.todo.Add(append(group, store.Services.Update(&c))...)
+}
+
+// fail pauses or rolls back the update of a service. The failure action "continue" is about tasks, and pauses too.
+func (p *planner) fail(s *cluster.Service, r result) {
+	h := *s.Hook
+	lines := ""
+	if r.task != "" {
+		lines = p.tail(r.task)
+	}
+	h.Fail(r.failure, lines)
+	s.Hook = &h
+	if spec, _ := s.Written(); slot.FailureAction(s, spec) != swarm.UpdateFailureActionRollback {
+		return
+	}
+	switch {
+	case h.Before() && s.Updating(): // an earlier update needs the status
+	case h.Before():
+		s.Hook = nil
+		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &h.Since, CompletedAt: &p.now, Message: h.Failure}
+	case s.Previous != nil:
+		slot.RollBack(s, h.Failure, p.now)
+	}
+}

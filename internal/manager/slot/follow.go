@@ -1,0 +1,166 @@
+package slot
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// Labels of programs that update images, which existing stack files have.
+const (
+	gantryExcluded = "gantry.services.excluded"
+	gantryJobs     = "gantry.update.jobs"
+	gantryRollback = "gantry.rollback.on_failure"
+
+	shepherdEnable     = "shepherd.enable"
+	shepherdAutodeploy = "shepherd.autodeploy"
+
+	swarmpitRedeploy = "swarmpit.service.deployment.autoredeploy"
+
+	watchtower            = "com.centurylinklabs.watchtower."
+	watchtowerEnable      = watchtower + "enable"
+	watchtowerMonitorOnly = watchtower + "monitor-only"
+	watchtowerNoPull      = watchtower + "no-pull"
+	watchtowerCooldown    = watchtower + "cooldown-delay"
+)
+
+// followLabels are the labels of these programs that skep honours.
+var followLabels = []string{
+	gantryExcluded, gantryJobs, gantryRollback, shepherdEnable, shepherdAutodeploy, swarmpitRedeploy,
+	watchtowerEnable, watchtowerMonitorOnly, watchtowerNoPull, watchtowerCooldown,
+}
+
+// Follow says how a service follows its image.
+type Follow struct {
+	Every, Age time.Duration
+	Window     labels.Window
+	// Program is the program whose labels ask for it, or "" for skep.follow.
+	Program string
+	// Jobs allows updates of a job without a schedule, each of which runs it.
+	Jobs bool
+	// Rollback rolls a failed update back, whatever the service's failure action is.
+	Rollback bool
+	// Ignored has the labels of the program that have no effect, sorted.
+	Ignored []string
+}
+
+// FollowOf returns how a service follows its image, or nil if it does not. The other programs update all services
+// by default; skep only updates those that have one of their labels.
+func FollowOf(spec *swarm.ServiceSpec) *Follow {
+	if spec.Labels[labels.Follow] != "" {
+		o := labels.Parse(spec.Labels)
+		if o.Follow == 0 {
+			return nil // only a newer release understands it
+		}
+		return &Follow{Every: o.Follow, Age: o.FollowAge, Window: o.FollowWindow}
+	}
+	all := updaterLabels(spec)
+	if len(all) == 0 {
+		return nil
+	}
+	is := func(name string, want bool) bool {
+		value, err := strconv.ParseBool(all[name])
+		return err == nil && value == want
+	}
+	if is(gantryExcluded, true) || is(shepherdEnable, false) || is(shepherdAutodeploy, false) ||
+		is(watchtowerEnable, false) || is(watchtowerMonitorOnly, true) || is(watchtowerNoPull, true) {
+		return nil
+	}
+	f := &Follow{Every: labels.DefaultFollow, Jobs: is(gantryJobs, true)}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if program, _, _ := strings.Cut(name, "."); program == "gantry" || program == "shepherd" {
+			f.Program = program
+		}
+		if !slices.Contains(followLabels, name) {
+			f.Ignored = append(f.Ignored, name)
+		}
+	}
+	switch {
+	case f.Program != "":
+		f.Rollback = f.Program == "gantry" && !is(gantryRollback, false)
+	case is(swarmpitRedeploy, true):
+		f.Program = "swarmpit"
+	case is(watchtowerEnable, true):
+		f.Program = "watchtower"
+	default:
+		return nil
+	}
+	if text, set := all[watchtowerCooldown]; set {
+		var ok bool
+		if f.Age, ok = cooldown(text); !ok {
+			f.Ignored = append(f.Ignored, watchtowerCooldown)
+		}
+	}
+	return f
+}
+
+// updaterLabels returns the labels for programs that update images. Those of watchtower may be on the container.
+func updaterLabels(spec *swarm.ServiceSpec) (all map[string]string) {
+	add := func(from map[string]string, prefixes ...string) {
+		for name, value := range from {
+			if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) }) {
+				if all == nil {
+					all = map[string]string{}
+				}
+				all[name] = value
+			}
+		}
+	}
+	if c := spec.TaskTemplate.ContainerSpec; c != nil {
+		add(c.Labels, watchtower)
+	}
+	add(spec.Labels, watchtower, "gantry.", "shepherd.", swarmpitRedeploy)
+	return all
+}
+
+// cooldown parses a duration of Go, or a number of days or weeks such as "3d".
+func cooldown(text string) (time.Duration, bool) {
+	for suffix, unit := range map[string]time.Duration{"d": 24 * time.Hour, "w": 7 * 24 * time.Hour} {
+		if number, found := strings.CutSuffix(text, suffix); found {
+			n, err := strconv.ParseUint(number, 10, 8)
+			return time.Duration(n) * unit, err == nil
+		}
+	}
+	d, err := time.ParseDuration(text)
+	return d, err == nil
+}
+
+// DigestOf returns the digest of the image in a spec, or "".
+func DigestOf(spec *swarm.ServiceSpec) string {
+	if c := spec.TaskTemplate.ContainerSpec; c != nil {
+		_, digest, _ := strings.Cut(c.Image, "@")
+		return digest
+	}
+	return ""
+}
+
+// CronjobProgram is the name of the program whose labels ScheduleOf reads.
+const CronjobProgram = "swarm-cronjob"
+
+// Running returns the service that runs a program, by the last part of its image's name, or nil. skep leaves
+// services with that program's labels to it.
+func Running(services []*cluster.Service, program string) *cluster.Service {
+	for _, s := range services {
+		c := s.Spec.TaskTemplate.ContainerSpec
+		if c == nil || !strings.Contains(c.Image, program) {
+			continue
+		}
+		// Without replicas it is switched off, unless a schedule starts it.
+		if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 && ScheduleOf(s.Spec) == nil {
+			continue
+		}
+		if named, err := reference.ParseNormalizedNamed(c.Image); err == nil && path.Base(reference.Path(named)) == program {
+			return s
+		}
+	}
+	return nil
+}

@@ -1,0 +1,47 @@
+package slot
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func TestLabelsOfOtherUpdaters(t *testing.T) {
+	const every = 5 * time.Minute
+	parse := func(text string) map[string]string {
+		all := map[string]string{}
+		for pair := range strings.FieldsSeq(strings.ReplaceAll(text, "WT.", watchtower)) {
+			name, value, _ := strings.Cut(pair, "=")
+			all[name] = value
+		}
+		return all
+	}
+	for _, c := range []struct {
+		service, container string
+		want               *Follow
+	}{
+		{"app=shop", "", nil},
+		{"skep.follow=1h gantry.services.excluded=true", "", &Follow{Every: time.Hour}},
+		{"gantry.services.excluded=true gantry.auth.config=a", "", nil},
+		{"gantry.services.excluded=false", "", &Follow{Every: every, Program: "gantry", Rollback: true}},
+		{"gantry.rollback.on_failure=false gantry.update.jobs=true gantry.update.options=--force", "",
+			&Follow{Every: every, Program: "gantry", Jobs: true, Ignored: []string{"gantry.update.options"}}},
+		{"shepherd.auth.config=a", "", &Follow{Every: every, Program: "shepherd", Ignored: []string{"shepherd.auth.config"}}},
+		{"shepherd.enable=false", "", nil},
+		{"swarmpit.service.deployment.autoredeploy=true", "", &Follow{Every: every, Program: "swarmpit"}},
+		{"swarmpit.service.deployment.autoredeploy=false", "", nil},
+		{"", "WT.enable=true WT.cooldown-delay=3d", &Follow{Every: every, Program: "watchtower", Age: 72 * time.Hour}},
+		{"WT.enable=true WT.cooldown-delay=soon", "", &Follow{Every: every, Program: "watchtower", Ignored: []string{watchtowerCooldown}}},
+		{"WT.enable=true", "WT.monitor-only=true", nil},
+		{"", "WT.stop-signal=SIGHUP", nil},
+	} {
+		spec := &swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Labels: parse(c.container)}}}
+		spec.Labels = parse(c.service)
+		if got := FollowOf(spec); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%q, %q: got %+v, want %+v", c.service, c.container, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package slot
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// The functions below change a copy of a service, which the caller writes to the store.
+
+// Update gives a service a new spec. If the spec replaces the tasks and has a command to run before that, it waits in
+// the service's Hook, and only its number of replicas counts at once.
+func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.Time) {
+	if spec.Labels[labels.HookPre] == "" || !hooked(s, spec) {
+		Release(s, spec, auth, now)
+		return
+	}
+	next := cluster.Hook{Next: spec, NextAuth: auth, Since: now.UTC()}
+	if h := s.Hook; h.Before() && h.Failure == "" && compareSpecs(spec, h.Next) != specDifferent && spec.Labels[labels.HookPre] == h.Next.Labels[labels.HookPre] {
+		next.Since, next.Job = h.Since, h.Job // the command that runs is still the right one
+	}
+	scaled := *s.Spec
+	scaled.Mode = spec.Mode
+	s.Spec, s.Hook = &scaled, &next
+}
+
+// Release gives a service a new spec without running a command before.
+func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.Time) {
+	switch h := s.Hook; {
+	case spec.Labels[labels.HookPost] == "":
+		s.Hook = nil
+	case hooked(s, spec), h != nil && !h.Before() && h.Failure != "":
+		s.Hook = &cluster.Hook{Since: now.UTC()}
+	case h.Before():
+		s.Hook = nil
+	}
+	s.Previous, s.PreviousAuth = s.Spec, s.RegistryAuth
+	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
+}
+
+// hooked reports whether a new spec is an update around which commands run. Jobs and scheduled services get
+// new tasks with each run.
+func hooked(s *cluster.Service, spec *swarm.ServiceSpec) bool {
+	return !cluster.Job(spec) && ScheduleOf(spec) == nil && compareSpecs(spec, s.Spec) == specDifferent
+}
+
+// RollBack makes the previous spec the current one, after a failed update.
+func RollBack(s *cluster.Service, message string, now time.Time) {
+	s.Spec, s.Previous = WithScale(s.Previous, s.Spec), nil
+	s.RegistryAuth, s.PreviousAuth = s.PreviousAuth, ""
+	s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
+	if !s.Hook.Before() {
+		s.Hook = nil
+	}
+}
+
+// WithScale returns spec with the number of replicas of current, if it follows the load in both.
+func WithScale(spec, current *swarm.ServiceSpec) *swarm.ServiceSpec {
+	if spec.Labels[labels.Scale] == "" || current.Labels[labels.Scale] == "" || current.Mode.Replicated == nil {
+		return spec
+	}
+	c := *spec
+	c.Mode = current.Mode
+	return &c
+}
+
+// UpToDate reports whether none of the tasks that should run has an earlier spec.
+func (o Outdated) UpToDate(tasks []*cluster.Task) bool {
+	return !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return t.Desired <= cluster.StateRunning && o.Has(t) })
+}
+
+// FailureAction returns what happens if an update of a service to spec fails.
+func FailureAction(s *cluster.Service, spec *swarm.ServiceSpec) swarm.FailureAction {
+	if f := FollowOf(spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
+		return swarm.UpdateFailureActionRollback
+	}
+	return UpdateOf(spec.UpdateConfig).FailureAction
+}
+
+// HookJobs returns the jobs that run or ran commands of a service.
+func HookJobs(services []*cluster.Service, s *cluster.Service) (jobs []*cluster.Service) {
+	for _, job := range services {
+		if job.HookOf != nil && job.HookOf.Service == s.ID {
+			jobs = append(jobs, job)
+		}
+	}
+	return jobs
+}
