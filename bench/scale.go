@@ -29,7 +29,8 @@ type stepCost struct {
 
 // scale runs a whole control plane in one process, without disks and connections, for swarms of growing size.
 // All nodes join, a hundred tasks per node start, a tenth of the nodes is lost at once, a tenth of the tasks
-// is updated, and a snapshot is written and read. Unless $SIZES is set, it draws a chart of the growth.
+// is updated, and a snapshot is written and read. With $RUN_ONLY it ends when the tasks run. Unless $SIZES is set,
+// it draws a chart of the growth.
 func scale(ctx context.Context, b *bench) error {
 	b.peer = nil
 	var all []stepCost // never empty: a test that fails is an error
@@ -37,7 +38,7 @@ func scale(ctx context.Context, b *bench) error {
 		if _, err := strconv.Atoi(size); err != nil {
 			return fmt.Errorf("SIZES: %w", err)
 		}
-		out, err := gotest(ctx, "-v", "-timeout", "2h", "-run", "^TestScale$", "./internal/swarm/dispatch", "-nodes", size)
+		out, err := gotest(ctx, "-v", "-timeout", "2h", "-run", "^TestScale$", "./internal/swarm/dispatch", "-nodes", size, "-run-only="+cmp.Or(os.Getenv("RUN_ONLY"), "false"))
 		if err != nil {
 			return err
 		}

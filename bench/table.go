@@ -94,7 +94,7 @@ var lines = []line{
 	{text: "The same", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "HAProxy", other: "gateway-tls-short-cpu-haproxy"},
 }
 
-// runsInTable are the runs of each measurement for the table. All together take about 40 minutes.
+// runsInTable are the runs of each measurement for the table. All together take about 35 minutes.
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
 	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, // and one of the others
@@ -103,7 +103,7 @@ var runsInTable = map[string]int{
 // table runs all measurements of lines and prints them. One that fails is left out of the table.
 func table(ctx context.Context, out io.Writer) error {
 	if os.Getenv("SIZES") == "" { // of scale
-		if err := os.Setenv("SIZES", "1000,10000"); err != nil {
+		if err := errors.Join(os.Setenv("SIZES", "1000,10000"), os.Setenv("RUN_ONLY", "true")); err != nil {
 			return err
 		}
 	}

@@ -98,3 +98,16 @@ func TestBriefEndsWhatDelayedGCEnvironBegan(t *testing.T) {
 	}
 	collect(t, idlePercent)
 }
+
+func TestTheMemoryOfASmallStartIsReleased(t *testing.T) {
+	h := heap{percent: idlePercent}
+	var releases int
+	for range 3 * calmAfter {
+		if _, release := h.next(minRelease/2, 4<<20); release {
+			releases++
+		}
+	}
+	if releases != 1 {
+		t.Errorf("%d releases, want 1", releases)
+	}
+}

@@ -51,11 +51,10 @@ func TestHooks(t *testing.T) {
 				t.Errorf("want %q in:\n%s", part, out)
 			}
 		}
-		t.Log(out)
 	}
 	data := func(command string) string { return f.do("m1", "run --rm -v shop_data:/data busybox sh -c", command) }
 	versions := func() string {
-		return f.do("m1", "exec shop_app.1 printenv VERSION") + f.do("m1", "exec shop_app.2 printenv VERSION")
+		return f.do("m1", "exec shop_app.1 sh -c", "echo $VERSION") + f.do("m1", "exec shop_app.2 sh -c", "echo $VERSION")
 	}
 	deploy := "stack deploy --detach=false --resolve-image never -c " + file + " shop"
 

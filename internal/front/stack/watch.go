@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
@@ -34,6 +35,9 @@ type notReadyError struct {
 }
 
 func (e notReadyError) Error() string {
+	if cluster.HookFailed(e.Why) {
+		return fmt.Sprintf("the update of service %s has stopped: %s", e.service, e.Why)
+	}
 	var b strings.Builder
 	if e.Job {
 		fmt.Fprintf(&b, "job %s is not done: %d of %d tasks completed", e.service, e.Serving, e.Wanted)

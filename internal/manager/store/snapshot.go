@@ -128,7 +128,8 @@ func (s *snapshotWriter) tasks(t *tables) {
 		}
 		return s.err == nil
 	})
-	t.tasks.bt.Ascend(func(o *cluster.Task) bool {
+	t.tasks.bt.Ascend(func(e byID) bool {
+		o := e.task
 		w := wireTaskOf(o)
 		if h, observed := t.loggedTaskStatuses.bt.Get(loggedStatus[cluster.Status]{id: o.ID}); observed {
 			w.Status = wireStatusOf(&h.logged)

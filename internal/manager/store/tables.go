@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"encoding/binary"
 	"strings"
 	"sync"
 
@@ -42,6 +43,23 @@ type spec struct {
 	refs int
 }
 
+// byID is a task in the index of ids. head has the first bytes of the id, so that a search reads hardly any
+// of the tasks that it passes. In a large swarm each would be a miss in the processor's caches.
+type byID struct {
+	head uint64
+	task *cluster.Task
+}
+
+func idEntry(t *cluster.Task) byID {
+	var head [8]byte
+	copy(head[:], t.ID)
+	return byID{binary.BigEndian.Uint64(head[:]), t}
+}
+
+func lessByID(a, b byID) bool {
+	return a.head < b.head || a.head == b.head && a.task.ID < b.task.ID
+}
+
 // inNet is a task in the index of one of its networks.
 type inNet struct {
 	net  string
@@ -62,7 +80,7 @@ type tables struct {
 	specs   index[*spec]
 	unread  index[unread]
 
-	tasks     index[*cluster.Task] // by id
+	tasks     index[byID]
 	allTasks  *listing[cluster.Task]
 	byService index[*cluster.Task] // by service, slot, node, creation
 	byNode    index[*cluster.Task]
@@ -80,7 +98,7 @@ func newTables(rows []Row) *tables {
 	t := &tables{
 		specs:     newIndex(lessSpec),
 		unread:    newIndex(lessUnread),
-		tasks:     newIndex(func(a, b *cluster.Task) bool { return a.ID < b.ID }),
+		tasks:     newIndex(lessByID),
 		allTasks:  &listing[cluster.Task]{},
 		byService: newIndex(lessInService),
 		byNode:    newIndex(lessOnNode),
@@ -163,7 +181,7 @@ func (t *tables) putTask(gen uint64, old, n *cluster.Task) {
 			t.byNet.del(gen, inNet{id, old})
 		}
 	}
-	t.tasks.put(gen, n)
+	t.tasks.put(gen, idEntry(n))
 	t.byService.put(gen, n)
 	if n.NodeID != "" {
 		t.byNode.put(gen, n)
@@ -181,7 +199,7 @@ func (t *tables) dropTask(gen uint64, old *cluster.Task) {
 
 // unlist removes a task from every index.
 func (t *tables) unlist(gen uint64, old *cluster.Task) {
-	t.tasks.del(gen, old)
+	t.tasks.del(gen, idEntry(old))
 	t.byService.del(gen, old)
 	if old.NodeID != "" {
 		t.byNode.del(gen, old)
@@ -250,14 +268,14 @@ func (t *tables) Task(id string) *cluster.Task {
 	key := taskKeys.Get().(*cluster.Task)
 	defer taskKeys.Put(key)
 	key.ID = id
-	task, _ := t.tasks.bt.Get(key)
-	return task
+	found, _ := t.tasks.bt.Get(idEntry(key))
+	return found.task
 }
 
 // Tasks returns all tasks, sorted by id.
 func (t *tables) Tasks() []*cluster.Task {
 	return t.allTasks.of(t.tasks.bt.Len(), func(add func(*cluster.Task)) {
-		t.tasks.bt.Ascend(func(o *cluster.Task) bool { add(o); return true })
+		t.tasks.bt.Ascend(func(o byID) bool { add(o.task); return true })
 	})
 }
 
