@@ -48,8 +48,8 @@ type Bus struct {
 
 // ring contains the last events. Event n is at events[n%ringSize].
 type ring struct {
-	events [ringSize]events.Message
-	next   uint64 // number of the next event
+	events []events.Message // grows up to ringSize
+	next   uint64           // number of the next event
 }
 
 // cursor is the number of the next event to read in each ring.
@@ -73,6 +73,9 @@ func (b *Bus) publish(scope string, typ events.Type, action events.Action, actor
 	defer b.mu.Unlock()
 	now := time.Now().UTC()
 	r := &b.rings[1+slices.Index(separate, typ)]
+	if r.next < ringSize {
+		r.events = append(r.events, events.Message{})
+	}
 	r.events[r.next%ringSize] = events.Message{Type: typ, Action: action, Actor: actor, Scope: scope, Time: now.Unix(), TimeNano: now.UnixNano()}
 	r.next++
 	close(b.wake)

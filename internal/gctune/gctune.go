@@ -81,6 +81,7 @@ func Tune(ctx context.Context) error {
 			debug.SetGCPercent(percent)
 		}
 		if release {
+			runtime.GC() // a sync.Pool keeps its buffers through one collection
 			debug.FreeOSMemory()
 		}
 	}

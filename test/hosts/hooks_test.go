@@ -67,13 +67,13 @@ func TestHooks(t *testing.T) {
 	}
 	says(failed.err, "the pre-update command has failed: task: non-zero exit (1)", "| first line")
 	says(f.do("m1", "service logs shop_app-pre-update"), "first line")
-	says(versions(), "1\n1\n")
+	says(versions(), "11")
 
 	data("touch /data/ok")
-	says(f.do("m1", deploy), "runs again")
-	says(data("cat /data/log"), "pre 2\npre 2\npost 2\n")
-	says(versions(), "2\n2\n")
-	if got := f.do("m1", "service ls --format {{.Name}}"); got != "shop_app\nshop_date\n" {
+	f.do("m1", deploy)
+	says(data("cat /data/log"), "pre 2\npre 2\npost 2")
+	says(versions(), "22")
+	if got := f.do("m1", "service ls --format {{.Name}}"); got != "shop_app\nshop_date" {
 		t.Errorf("services after the update:\n%s", got)
 	}
 

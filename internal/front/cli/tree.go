@@ -48,6 +48,11 @@ func (inv Invocation) grow(root *cobra.Command, docker *command.DockerCli, args 
 			return
 		}
 	}
+	if !inv.stubs && (word == "daemon" || word == "machine") { // they would keep all other commands in memory
+		inv.addExtra(root, docker)
+		inv.tidy(root)
+		return
+	}
 	for _, build := range likelyFirst(dockerCommands(), word) {
 		c := build(docker)
 		root.AddCommand(c)

@@ -196,7 +196,8 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
 		is, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
-		if h.Spec.Labels[labels.Scale] != "" && want.Spec.Labels[labels.Scale] != "" { // the swarm keeps the number
+		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
+			has("swarm.cronjob.schedule") { // the swarm sets the number
 			delete(is, "replicas")
 			delete(file, "replicas")
 		}
