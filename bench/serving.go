@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
 )
 
 // serving measures the time from the creation of a service with a published port to its first
@@ -31,14 +33,19 @@ func serving(ctx context.Context, b *bench) error {
 		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==" + s.hosts[1].name}}
 		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		began := time.Now()
-		id, err := s.hosts[0].create(ctx, spec)
-		if err != nil {
+		// The answer to the request may come after the first page: it waits for nodes to report a port that is in use.
+		var id string
+		var took time.Duration
+		g, both := errgroup.WithContext(ctx)
+		g.Go(func() (err error) { id, err = s.hosts[0].create(both, spec); return err })
+		g.Go(func() error {
+			defer func() { took = time.Since(began) }()
+			return s.hosts[0].page(both, "first")
+		})
+		if err := g.Wait(); err != nil {
 			return err
 		}
-		if err := s.hosts[0].page(ctx, "first"); err != nil {
-			return err
-		}
-		b.record(s, "serving-first-page", "s", time.Since(began).Seconds())
+		b.record(s, "serving-first-page", "s", took.Seconds())
 		if err := pause(ctx, time.Second); err != nil {
 			return err
 		}
@@ -56,16 +63,23 @@ func serving(ctx context.Context, b *bench) error {
 
 // page requests the published port, each time by a new connection, until the page has the text.
 func (h *host) page(ctx context.Context, text string) error {
-	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	return await(ctx, fmt.Sprintf("the page %q", text), time.Millisecond, func() (bool, error) {
+	client := &http.Client{Timeout: 30 * time.Millisecond, Transport: &http.Transport{DisableKeepAlives: true}}
+	has := func() bool {
 		resp, err := client.Get("http://" + h.addr + ":8080/")
 		if err != nil {
-			return false, nil // nothing serves yet
+			return false // nothing serves yet
 		}
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
-		return err == nil && strings.TrimSpace(string(body)) == text, nil
-	})
+		return err == nil && strings.TrimSpace(string(body)) == text
+	}
+	// Not by await, which pauses longer after a slow request and so would add to the result.
+	for end := time.Now().Add(awaitTimeout); !has(); {
+		if err := pause(ctx, 4*time.Millisecond); err != nil || time.Now().After(end) {
+			return cmp.Or(err, fmt.Errorf("no page %q after %s", text, awaitTimeout))
+		}
+	}
+	return nil
 }
 
 // restart measures how long the API does not answer while the daemon of a manager with ten tasks

@@ -2,12 +2,14 @@ package overlay
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -174,11 +176,37 @@ func BenchmarkVirtualAddress(b *testing.B) {
 	one := appPlan()
 	one.endpoints[0].Serving, one.endpoints[2].Serving = false, false // the service is one task, on host 2
 	l.assign(one)
-	task, socket := l.pipe("skov-c1", "skov-c2", "10.0.1.12:90"), l.pipe("skov-c1", "skov-c2", "10.0.1.100:91")
+	pipes := func(addr string, firstPort int) (all []*pipe) {
+		for i := range *streams {
+			all = append(all, l.pipe("skov-c1", "skov-c2", fmt.Sprint(addr, ":", firstPort+i)))
+		}
+		return all
+	}
+	task, socket := pipes("10.0.1.12", 1000), pipes("10.0.1.100", 2000)
 	if err := l.hosts[1].sockets.close(); err != nil {
 		b.Fatal(err)
 	}
-	compareVariants(b, variant{"task", task.burst}, variant{"socket", socket.burst}, variant{"rules", l.pipe("skov-c1", "skov-c2", "10.0.1.100:92").burst})
+	compareVariants(b, variant{"task", together(task)}, variant{"socket", together(socket)}, variant{"rules", together(pipes("10.0.1.100", 3000))})
+}
+
+var streams = flag.Int("streams", 1, "number of parallel streams in BenchmarkVirtualAddress")
+
+// together returns a burst on several pipes at once.
+func together(pipes []*pipe) func() (speed, cost float64) {
+	return func() (speed, cost float64) {
+		start, spent, sent := time.Now(), cpuTime(), atomic.Int64{}
+		var wg sync.WaitGroup
+		for _, p := range pipes {
+			wg.Go(func() {
+				before := p.sent
+				p.burst()
+				sent.Add(p.sent - before)
+			})
+		}
+		wg.Wait()
+		n := float64(sent.Load())
+		return n / time.Since(start).Seconds(), (cpuTime() - spent).Seconds() / n
+	}
 }
 
 // BenchmarkServices compares the rate of new connections to a virtual IP and to a published port on a host
