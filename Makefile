@@ -23,6 +23,9 @@ export GOTOOLCHAIN := $(shell scripts/toolchain.sh)
 export GOFLAGS := $(filter-out $(flags),$(GOFLAGS)) $(flags)
 export CGO_ENABLED := 0
 
+# The compiler and the linker take a seventh less CPU time if they collect their garbage less often.
+build runtime packages: export GOGC ?= 400
+
 .PHONY: help
 help: ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)

@@ -8,15 +8,24 @@ dist=${DIST:-dist} own=$(go env GOHOSTARCH) programs=${OUT:-bin}
 export VERSION=${VERSION:-$(cat VERSION)} SKEP=$programs/skep
 
 scripts/deps.sh packages
-make --no-print-directory build GOARCH="$own" OUT="$programs"
-packing=()
+for arch; do [ "$arch" = "$own" ] || scripts/deps.sh "$arch"; done # one apt at a time
+
+# Everything runs as early as it can, so that no core waits for a linker or a compressor.
+make --no-print-directory build GOARCH="$own" OUT="$programs" &
+building=$! others=() packing=()
 for arch; do
-	from=$programs
-	if [ "$arch" != "$own" ]; then
-		from=$programs/$arch
-		make --no-print-directory build GOARCH="$arch" OUT="$from"
-	fi
-	scripts/package.sh "$arch" "$from" "$dist" & # while the next one is built
+	[ "$arch" != "$own" ] || continue
+	make --no-print-directory build GOARCH="$arch" OUT="$programs/$arch" &
+	others+=("$arch=$!")
+done
+wait "$building"
+if [[ " $* " = *" $own "* ]]; then
+	scripts/package.sh "$own" "$programs" "$dist" &
+	packing+=($!)
+fi
+for other in "${others[@]}"; do
+	wait "${other#*=}"
+	scripts/package.sh "${other%=*}" "$programs/${other%=*}" "$dist" &
 	packing+=($!)
 done
 for pid in "${packing[@]}"; do wait "$pid"; done

@@ -1,7 +1,9 @@
 package httpapi
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -355,6 +357,39 @@ func TestOwnObjects(t *testing.T) {
 			code, body := post(c.path, c.body)
 			if refused := code == http.StatusForbidden || code == http.StatusNotFound; refused != c.refused {
 				t.Errorf("%s %s: %d %s", c.path, c.body, code, body)
+			}
+		}
+	})
+}
+
+// TestAHookIsAChangeOfTheContainer: its command runs with the rights of the service's tasks.
+func TestAHookIsAChangeOfTheContainer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var entries [][]byte
+		m := newReader(nil, &entries)
+		m.leads = true
+		fill(t, m)
+		spec := swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a", CapabilityAdd: []string{"CAP_SYS_ADMIN"}}}}
+		made, err := m.api.CreateService(t.Context(), spec, control.ServiceOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		svc, err := m.api.Service(t.Context(), made.ID, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.full = errors.New("no writes")
+		for label, refused := range map[string]bool{"team": false, "skep.hook.pre-update": true, "skep.hook.post-update": true} {
+			svc.Spec.Labels = map[string]string{label: "sh"}
+			body, err := json.Marshal(svc.Spec)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := httptest.NewRequest("POST", "/services/"+made.ID+"/update?version=1", bytes.NewReader(body))
+			r.Header.Set("Content-Type", "application/json")
+			code, text := answer(t, m.server().Handler(), r, &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: operate}})
+			if (code == http.StatusForbidden) != refused {
+				t.Errorf("the label %s: %d %s", label, code, text)
 			}
 		}
 	})
