@@ -49,11 +49,11 @@ deps: ## Install the packages a build needs, if they are missing
 	@scripts/deps.sh
 
 .PHONY: runtime
-runtime: deps ## Build the runtime parts that are embedded: shim, runc, whoami, registry, licences
+runtime: deps ## Build the runtime parts that are embedded: shim, runc, whoami, registry, gateway, licences
 	@scripts/toolchain.sh check
 	@scripts/build-runtime.sh
 	@scripts/build-whoami.sh
-	@scripts/build-registry.sh
+	@scripts/build-servers.sh
 	@scripts/build-licenses.sh
 
 .PHONY: demo

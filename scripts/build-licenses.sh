@@ -19,7 +19,7 @@ fields='{{with .Module}}{{.Path}}	{{.Version}}	{{.Dir}}{{end}}	{{.Dir}}'
 # under its own licence, also those that replace others'.
 modules() {
 	GOARCH=$1 CGO_ENABLED=0 go list -deps -tags grpcnotrace -f "{{if .Module}}$fields{{end}}" \
-		./cmd/skep ./cmd/client ./cmd/registry ./cmd/whoami ./cmd/shim ./cmd/logger |
+		./cmd/skep ./cmd/client ./cmd/servers ./cmd/whoami ./cmd/shim ./cmd/logger |
 		grep -v "	$PWD/"
 	(cd third_party/runc && GOARCH=$1 CGO_ENABLED=1 go list -deps -tags 'seccomp urfave_cli_no_docs netgo osusergo' \
 		-f "{{if .Module}}$fields{{end}}" github.com/opencontainers/runc)

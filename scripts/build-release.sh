@@ -21,6 +21,7 @@ for part in shim logger; do
 	gzip -n -c "$part" >"$embed/$part.gz"
 done
 [ ! -x scripts/build-registry.sh ] || scripts/build-registry.sh
+[ ! -x scripts/build-servers.sh ] || scripts/build-servers.sh
 # Without the patches that the release had for its libraries, so that less is compiled.
 go build -tags grpcnotrace -trimpath -ldflags "-s -w -X github.com/skep-dev/skep/internal/version.Commit=${commit:0:7}" -o "$out.new" ./cmd/skep
 mv "$out.new" "$out"

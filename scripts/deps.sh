@@ -18,6 +18,7 @@ want gcc gcc
 want libc6-dev /usr/include/stdio.h
 want libseccomp-dev /usr/include/seccomp.h
 want pkg-config pkg-config
+want xz-utils xz
 want tini /usr/bin/tini-static
 want ca-certificates /etc/ssl/certs/ca-certificates.crt
 case ${1:-} in
@@ -33,7 +34,6 @@ esac
 if [ "${1:-}" = packages ]; then
 	want_static busybox-static busybox
 	want binutils ar
-	want xz-utils xz
 fi
 if [ "${1:-}" = test ]; then
 	want rpm rpm

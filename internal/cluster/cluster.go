@@ -198,6 +198,8 @@ type Service struct {
 	HookOf *HookJob `json:",omitempty"`
 	// Scaled is the last change of the number of replicas with the load. Package autoscale writes it.
 	Scaled string `json:",omitempty"`
+	// ScaleSteps are the last of these changes, the oldest first.
+	ScaleSteps []ScaleStep `json:",omitempty"`
 	// ImagePushed is when a client last said that the image has changed in the registry.
 	ImagePushed time.Time `json:",omitzero"`
 }

@@ -9,7 +9,7 @@ const ShippedImage = "skep/whoami"
 // have different builds of it. Other references are returned unchanged.
 func OwnBuild(ref string) string {
 	name, _, pinned := strings.Cut(ref, "@")
-	if pinned && (name == ShippedImage || strings.HasPrefix(name, ShippedImage+":")) {
+	if repository, _, _ := strings.Cut(name, ":"); pinned && (repository == ShippedImage || repository == GatewayImage) {
 		return name
 	}
 	return ref

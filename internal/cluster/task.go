@@ -185,3 +185,18 @@ type TaskContainer struct {
 	NodeID    string
 	Running   bool
 }
+
+// AddrIn returns the address of the task in a network, or the zero Addr.
+func (t *Task) AddrIn(networkID string) netip.Addr {
+	for _, at := range t.Networks {
+		if at.NetworkID == networkID {
+			return at.Addr
+		}
+	}
+	return netip.Addr{}
+}
+
+// Lacks reports whether the task has got its addresses, and none in a network.
+func (t *Task) Lacks(networkID string) bool {
+	return (t.Status.State > StateNew || len(t.Networks) > 0) && !t.AddrIn(networkID).IsValid()
+}

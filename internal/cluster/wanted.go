@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"net/netip"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -34,6 +35,10 @@ const (
 	// ItemProxied is a service whose tasks expect the PROXY protocol.
 	ItemProxied ItemKind = 11
 	ItemVolume  ItemKind = 12 // a cluster volume that is published to this node; id: volume
+	// The next kinds are for nodes with a task of the gateway.
+	ItemGateway     ItemKind = 13 // id: GatewayService
+	ItemRoute       ItemKind = 14 // id: service
+	ItemCertificate ItemKind = 15 // a secret with a certificate for the gateway; id: secret
 )
 
 // Item is an object for a node. If no field is set, the node deletes it.
@@ -49,6 +54,8 @@ type Item struct {
 	Config   *Config
 	Host     *Host
 	Volume   *WantedVolume
+	Gateway  *WantedGateway
+	Route    *Route
 }
 
 // WantedTask contains everything that a node needs to run a task.
@@ -64,7 +71,7 @@ type WantedTask struct {
 	Spec          *swarm.TaskSpec
 	HostPorts     []swarm.PortConfig // in host mode
 	Publishing    *Publishing        // addresses of HostPorts; nil means all
-	TCPPorts      []uint32           // target ports of all published TCP ports
+	TCPPorts      []uint32           // target ports of all published TCP ports, and those of routes
 	Networks      []Attachment
 	Generic       []swarm.GenericResource // assigned generic resources
 	Volumes       []string                // Task.Volumes
@@ -165,6 +172,8 @@ type VirtualService struct {
 	Share *labels.Share
 	// BySource sends all connections of a client to the same task.
 	BySource bool
+	// Idle is the IdleTime of the service. If it is set, connections to published TCP ports wait for a task.
+	Idle time.Duration `json:",omitempty"`
 }
 
 // MAC returns the MAC address for an address in an overlay network: 02:42 and the four bytes of

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
+	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
@@ -27,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 	"github.com/skep-dev/skep/internal/whoami"
 )
 
@@ -36,6 +38,8 @@ type components struct {
 	health   *health.Board
 	measured *counters.Set
 	usage    *history.Recorder
+	traffic  *traffic.Node
+	gateway  *feedserver.Server
 	events   *eventbus.Bus
 	engine   *engine.Engine
 	images   *image.Store
@@ -69,7 +73,7 @@ func (r *components) close() error {
 // open creates the components. The records of containers come first, because the image store and
 // the volume store need them to find out what is in use.
 func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *slog.Logger) (_ *components, err error) {
-	r := &components{host: host, health: health.New(log), measured: &counters.Set{}, events: eventbus.New(), link: &link{}, starts: engine.NewStarts(), founded: make(chan struct{}, 1)}
+	r := &components{host: host, health: health.New(log), measured: &counters.Set{}, traffic: traffic.NewNode(), events: eventbus.New(), link: &link{}, starts: engine.NewStarts(), founded: make(chan struct{}, 1)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.close())
@@ -97,7 +101,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	}
 	r.images = image.New(image.Config{
 		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
-		Insecure: c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image}, Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages, Measured: r.measured, Log: log.With("component", "image"),
+		Insecure: c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image}, Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages, Measured: r.measured, Log: log.With("component", "image"),
 	})
 	conf.Records.MigrateImages(func(config, name string) (string, ocispec.Descriptor, error) {
 		return r.images.OfConfig(ctx, config, name)
@@ -111,6 +115,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	nets := c.networks()
 	nets.HostID, nets.Users, nets.DataAddr, nets.NodeID, nets.Swarm = id, host.Users, r.link.DataAddr, r.link.NodeID, r.link
 	nets.Plugins, nets.Publish, nets.Health, nets.Measured, nets.Log = host.Plugins, r.events.Publish, r.health, r.measured, log.With("component", "network")
+	nets.InUse = func(service string) { r.traffic.Add(traffic.Load{Service: service}) }
 	nets.Disconnect = func(ctx context.Context, container, network string) error {
 		return r.engine.DisconnectNetwork(ctx, container, network, true)
 	}
@@ -122,6 +127,10 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		return r, err
 	}
 	r.closers = append(r.closers, r.engine.Close)
+	r.gateway = feedserver.New(feedserver.Config{
+		Dir: filepath.Join(c.ExecRoot, "gateway"), Images: r.images, Storage: r.link.Storage, Traffic: r.traffic, Log: log.With("component", "gateway"),
+	})
+	r.closers = append(r.closers, r.gateway.Close)
 	r.usage = history.NewRecorder(r.engine.Counters)
 	r.builds = build.New(build.Config{
 		Root: filepath.Join(c.DataRoot, "build"), Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,

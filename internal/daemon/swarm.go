@@ -53,7 +53,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			a := agent.New(agent.Config{
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images}, Network: r.networks,
-				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Health: r.health, Log: log.With("component", "agent"),
+				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			latest.Store(a)
 			return a
@@ -79,6 +79,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Health:           r.health,
 		Measured:         r.measured,
 		Usage:            r.usage,
+		Traffic:          r.traffic,
 		Log:              log.With("component", "swarm"),
 	})
 	r.link.node.Store(node)
@@ -163,6 +164,15 @@ func (l *link) Provided(ctx context.Context, task, secret string) (cluster.Provi
 		return cluster.Provided{}, errs.Unavailablef("the swarm is not open yet")
 	}
 	return n.Provided(ctx, task, secret)
+}
+
+// Storage reads or writes the files and locks of the gateway.
+func (l *link) Storage(ctx context.Context, req cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+	n := l.node.Load()
+	if n == nil {
+		return nil, errs.Unavailablef("the swarm is not open yet")
+	}
+	return n.Storage(ctx, req)
 }
 
 // Detach implements network.Swarm.

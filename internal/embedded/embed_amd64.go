@@ -7,6 +7,6 @@ var (
 	programs embed.FS
 	//go:embed all:amd64/whoami
 	whoami embed.FS
-	//go:embed all:amd64/registry
-	registry embed.FS
+	//go:embed all:amd64/servers
+	servers embed.FS
 )

@@ -7,6 +7,6 @@ var (
 	programs embed.FS
 	//go:embed all:arm64/whoami
 	whoami embed.FS
-	//go:embed all:arm64/registry
-	registry embed.FS
+	//go:embed all:arm64/servers
+	servers embed.FS
 )

@@ -23,6 +23,7 @@ const (
 	Follow           = "skep.follow"
 	FollowAge        = "skep.follow.age"
 	FollowWindow     = "skep.follow.window"
+	Gateway          = "skep.gateway"
 	GatewayCert      = "skep.gateway.certificate"
 	HookPost         = "skep.hook.post-update"
 	HookPre          = "skep.hook.pre-update"

@@ -22,6 +22,7 @@ type Options struct {
 	Follow           time.Duration // time between two checks
 	FollowAge        time.Duration
 	FollowWindow     Window
+	Gateway          bool
 	GatewayCert      bool
 	HookPost         []string // command and arguments
 	HookPre          []string

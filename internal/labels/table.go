@@ -67,6 +67,13 @@ var table = []Label{
 		Flag:    "follow-window", Usage: "Hours in which a followed image may be updated (e.g., \"02:00-05:00 Europe/Berlin\")",
 	},
 	{
+		Name: Gateway, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.Gateway, v, word("true")) },
+		Values:  "`true`",
+		Default: "",
+		Help:    "Set by `skep gateway enable`: marks the service `skep-gateway`.",
+	},
+	{
 		Name: GatewayCert, On: []Noun{Secret}, Example: "true",
 		parse:   func(o *Options, v string) error { return set(&o.GatewayCert, v, boolean) },
 		Values:  "`true`, `false`",

@@ -69,6 +69,8 @@ var elsewhere = map[string]string{
 	"PUT /volumes/{name}":                              "needs a CSI plugin: TestClusterVolumes",
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
 	"POST /skep/images/pushed":                         "it changes nothing but when images are looked up: TestRegistry",
+	"POST /skep/gateway/retry":                         "it only ends waits: TestGateway",
+	"DELETE /skep/gateway/certificates":                "it is idempotent: TestGateway",
 	"POST /skep/containers/{id}/connect":               "a stream of its client's own",
 	"POST /swarm/join":                                 "needs another host: TestNodes",
 	"POST /swarm/unlock":                               "needs a locked manager: TestTasksOutliveALock",

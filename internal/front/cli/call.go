@@ -21,7 +21,7 @@ func call(ctx context.Context, docker command.Cli, method, path string, query ur
 
 // ownCommands returns the commands that docker does not have.
 func ownCommands(docker *command.DockerCli) []*cobra.Command {
-	return []*cobra.Command{doctorCommand(docker), jobCommand(docker), taskCommand(docker), portForwardCommand(docker), accessCommand(docker)}
+	return []*cobra.Command{doctorCommand(docker), jobCommand(docker), gatewayCommand(docker), taskCommand(docker), portForwardCommand(docker), accessCommand(docker)}
 }
 
 // extendGroups adds skep's flags and commands to those of docker's groups that were created.
@@ -35,6 +35,8 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)
+		takeHostNames(docker, service)
+		showScaling(docker, child(service, "ps"))
 	}
 	for group, make := range map[string][]func(command.Cli) *cobra.Command{
 		"network": {networkDoctorCommand},

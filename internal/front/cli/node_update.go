@@ -71,7 +71,7 @@ func (d *drain) here(ctx context.Context) (up int, err error) {
 		return 0, err
 	}
 	for _, t := range tasks.Items {
-		if alive(t.Status.State) {
+		if c := t.Spec.ContainerSpec; alive(t.Status.State) && (c == nil || c.Image != gatewayImage) { // the gateway stays
 			up++
 			d.had[t.ServiceID] = true
 		}

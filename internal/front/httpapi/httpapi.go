@@ -109,6 +109,7 @@ type Control interface {
 	Nodes
 	Services
 	Jobs
+	Gateway
 	Tasks
 	Secrets
 	Configs

@@ -286,7 +286,13 @@ func (s *scope) changeService(ctx context.Context, id string, rollback bool, v *
 	} else {
 		found = append(found, access.Tasks(v.TaskTemplate.ContainerSpec, s.id.MayMount)...)
 	}
+	if cluster.IsGateway(&old) {
+		found = append(found, "the gateway")
+	}
 	if err := s.id.Refuse(found); err != nil {
+		return err
+	}
+	if err := s.checkRoutes(ctx, &old, v); err != nil {
 		return err
 	}
 	if cs := v.TaskTemplate.ContainerSpec; cs != nil && !same {

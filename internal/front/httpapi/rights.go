@@ -143,6 +143,12 @@ var rights = map[string]right{
 	"GET /skep/jobs":           {read, onList},
 	"GET /skep/jobs/{id}":      {read, onService},
 
+	"GET /skep/services/{id}/scaling":   {read, onService},
+	"GET /skep/gateway":                 {read, onList},
+	"GET /skep/gateway/ca":              {read, noObject},
+	"POST /skep/gateway/retry":          {operate, theWhole},
+	"DELETE /skep/gateway/certificates": {admin, theWhole},
+
 	"GET /secrets":              {read, onList},
 	"GET /secrets/{id}":         {read, onSecret},
 	"POST /secrets/create":      {operate, inBody},

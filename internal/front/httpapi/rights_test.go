@@ -139,6 +139,7 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		_, err = m.api.CreateVolume(ctx, volume.CreateRequest{Name: stack + "-volume", Driver: "csi", Labels: stackLabel(stack), ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
 		spec := swarm.ServiceSpec{Annotations: notes("service"), TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "busybox:1", Env: []string{"PASSWORD=hunter2"}}}}
+		spec.Labels["traefik.enable"] = "true" // so that the status of the gateway lists it
 		made, err := m.api.CreateService(ctx, spec, control.ServiceOptions{})
 		ok(err)
 		job := swarm.ServiceSpec{Annotations: notes("job"), TaskTemplate: spec.TaskTemplate, Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}}

@@ -385,6 +385,10 @@ func (s *scope) show(ctx context.Context, v any) any {
 		return v
 	case []control.Job:
 		return only(v, func(j *control.Job) bool { return s.id.Owns(s.services(ctx)[j.ID]) })
+	case cluster.GatewayStatus:
+		all := s.services(ctx)
+		v.Services = only(v.Services, func(r *cluster.RoutedService) bool { return s.id.Owns(all[r.ID]) })
+		return v
 	case []swarm.Secret:
 		return only(v, func(x *swarm.Secret) bool { return s.id.Owns(x.Spec.Labels) })
 	case []swarm.Config:

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/manager/control"
@@ -22,6 +23,7 @@ type Services interface {
 	CreateService(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error)
 	UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error)
 	RemoveService(ctx context.Context, ref string) error
+	ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error)
 	ImagePushed(ctx context.Context, image string) (services []string, err error)
 }
 
@@ -39,6 +41,7 @@ func (h *serviceHandlers) routes() []route {
 		{"POST /services/{id}/update", writes, slow, huge, h.update},
 		{"GET /services/{id}/logs", reads, streaming, 0, h.readLogs},
 		{"DELETE /services/{id}", writes, slow, 0, removeObject(h.control, Services.RemoveService, http.StatusOK)},
+		{"GET /skep/services/{id}/scaling", reads, quick, 0, h.scaling},
 		{"POST /skep/images/pushed", writes, quick, 0, h.imagePushed},
 	}
 }
@@ -124,6 +127,18 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 
 func (h *serviceHandlers) readLogs(w http.ResponseWriter, r *http.Request) error {
 	return streamTaskLogs(h.logs, w, r, r.PathValue("id"), "")
+}
+
+func (h *serviceHandlers) scaling(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	steps, err := c.ScaleSteps(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, orEmpty(steps))
 }
 
 // imagePushed is called by registries and pipelines after a push, so that services follow the image at once.

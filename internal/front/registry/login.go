@@ -18,7 +18,7 @@ const user = "skep"
 
 // login gives other programs of a user access to the swarm's registry, at the given names or, on a
 // manager, at all names of the registry. The node's daemon authenticates with its certificate and
-// registers a new password (cmd/registry), which is stored in the user's docker configuration. So
+// registers a new password (cmd/servers), which is stored in the user's docker configuration. So
 // every client with access to the daemon can log in.
 func (r *registry) login(ctx context.Context, config *configfile.ConfigFile, at []string) error {
 	switch {

@@ -1,12 +1,10 @@
 package registry
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -89,11 +87,11 @@ func (r *registry) removeOrphan(ctx context.Context) error {
 
 // load loads the embedded image into the daemon.
 func (r *registry) load(ctx context.Context) error {
-	tar, err := fs.ReadFile(embedded.Registry(), "registry.tar.gz")
+	archive, _, err := embedded.Image(embedded.Registry)
 	if err != nil {
-		return errs.NotImplementedf("this build of skep has no registry inside: use a released skep, or build it with `make build` in a clone")
+		return err
 	}
-	resp, err := r.api.ImageLoad(ctx, bytes.NewReader(tar))
+	resp, err := r.api.ImageLoad(ctx, archive)
 	if err != nil {
 		return fmt.Errorf("image %s: %w", image, err)
 	}

@@ -36,12 +36,7 @@ const (
 func (l *ledger) Plan(v store.View) (todo reconcile.Todo, ready []store.Observation) {
 	l.follow(v)
 	l.refused = l.refused[:0]
-	p := &planner{ledger: l, v: v, settled: map[string]bool{}, waitReason: map[string]string{}}
-	for _, n := range v.Networks() {
-		if n.Spec.Ingress && !n.PendingDelete { // while the last tasks leave an old ingress network, there may be a second one
-			p.ingress = n
-		}
-	}
+	p := &planner{ledger: l, v: v, ingress: v.Ingress(), settled: map[string]bool{}, waitReason: map[string]string{}}
 	p.networks()
 	p.services()
 	p.nodes()
@@ -182,7 +177,7 @@ func (p *planner) services() {
 
 // service sets Ports, Publishing and VIPs. ready is false while one of the networks has no subnet.
 func (p *planner) service(s *cluster.Service) (ready bool, err error) {
-	needs, ready, err := p.networksOf(s.Spec)
+	needs, ready, err := p.networksOf(s.Spec, false)
 	if err != nil || !ready {
 		return false, err
 	}
@@ -267,14 +262,15 @@ type need struct {
 	subnetless bool // created by the hosts; has no addresses from here
 }
 
-// networksOf returns the networks of a service's tasks, with the ingress network first.
-func (p *planner) networksOf(spec *swarm.ServiceSpec) (needs []need, ready bool, err error) {
+// networksOf returns the networks of a service's tasks, with the ingress network first. routed
+// means that the gateway sends requests to the tasks, for which the service needs no virtual IP.
+func (p *planner) networksOf(spec *swarm.ServiceSpec, routed bool) (needs []need, ready bool, err error) {
 	if cluster.IngressPorts(spec) {
 		if p.ingress == nil {
 			return nil, false, fmt.Errorf("service needs ingress network, but no ingress network is present")
 		}
 		needs = append(needs, need{id: p.ingress.ID})
-	} else if p.ingress != nil && cluster.Shares(spec) { // its tasks also get connections to the published ports of the other service
+	} else if p.ingress != nil && (routed || cluster.Shares(spec)) { // a share includes the published ports of the other service
 		needs = append(needs, need{id: p.ingress.ID})
 	}
 	for _, at := range spec.TaskTemplate.Networks {
@@ -468,13 +464,14 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 	if sv == nil {
 		return nil, false, nil
 	}
-	if s := p.v.Service(t.ServiceID); s != nil && t.SpecVersion == s.SpecVersion && s.Allocated != s.SpecVersion {
+	s := p.v.Service(t.ServiceID)
+	if s != nil && t.SpecVersion == s.SpecVersion && s.Allocated != s.SpecVersion {
 		if s.AllocErr != "" { // tasks show why their service waits
 			err = errors.New(s.AllocErr)
 		}
 		return nil, false, err
 	}
-	needs, ready, err := p.networksOf(sv.Spec)
+	needs, ready, err := p.networksOf(sv.Spec, s != nil && p.v.RoutedIn(s.Spec) != nil && !p.v.WithoutInterfaces(sv.Spec))
 	if err != nil || !ready {
 		return nil, false, err
 	}

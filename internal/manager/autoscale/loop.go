@@ -2,17 +2,44 @@ package autoscale
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"math"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
+
+// Load has the requests and connections that nodes report to the leader.
+type Load struct {
+	store *store.Store
+	meter traffic.Meter
+	wake  chan struct{} // signals that a service without replicas is in use; capacity 1
+}
+
+// NewLoad returns a Load without reports.
+func NewLoad(st *store.Store) *Load { return &Load{store: st, wake: make(chan struct{}, 1)} }
+
+// Add records the report of a node. It ignores services that are not scaled.
+func (l *Load) Add(node string, load []traffic.Load) {
+	v, now := l.store.View(), time.Now()
+	for _, of := range load {
+		s := v.Service(of.Service)
+		if s == nil || !scaled(s) {
+			continue
+		}
+		l.meter.Add(now, node, of)
+		if *s.Spec.Mode.Replicated.Replicas == 0 {
+			select {
+			case l.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
 
 // Loop scales services. The leader runs it.
 type Loop struct {
@@ -20,54 +47,54 @@ type Loop struct {
 	Propose reconcile.Propose
 	// Usage returns what the nodes report to the leader.
 	Usage func(cluster.UsageQuery) (cluster.Usage, error)
+	Load  *Load
 	Log   *slog.Logger
 }
 
 // Run scales services until ctx ends (nil) or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
-	p := planner{}
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
-		v := l.Store.View()
-		if !scales(v) {
-			continue
-		}
-		usage, err := l.Usage(cluster.UsageQuery{})
-		if err != nil {
-			return err
-		}
-		todo := p.plan(time.Now(), v, latest(usage))
-		err = reconcile.Apply(ctx, l.Propose, todo)
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, errs.ErrNotLeader):
-			return err
-		case err != nil && !errors.Is(err, errs.ErrStale):
-			l.Log.Warn("pass will be retried", "loop", "autoscale", "err", err)
-		}
-		for _, group := range todo {
-			if s, is := group[0].Object.(*cluster.Service); is && err == nil {
-				l.Log.Info("service scaled with the load", "service", s.ID, "name", s.Spec.Name, "change", s.Scaled)
+	p := newPlanner()
+	var used map[string]use
+	var measured time.Time
+	return reconcile.Loop{
+		Name: "autoscale", Store: l.Store, Kinds: []store.Kind{store.KindService}, Wake: l.Load.wake, Propose: l.propose, Log: l.Log,
+		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
+			v := l.Store.View()
+			for _, id := range p.follow(now, v) {
+				l.Load.meter.Forget(id)
 			}
-		}
-	}
+			if len(p.services) == 0 {
+				used = nil
+				return nil, time.Time{}
+			}
+			return p.plan(now, v, measurements{
+				requests: func(service string) traffic.Use { return l.Load.meter.Use(now, service) },
+				tasks: func() map[string]use {
+					if now.Sub(measured) >= interval {
+						usage, _ := l.Usage(cluster.UsageQuery{}) // without values nothing changes
+						used, measured = latest(usage), now
+					}
+					return used
+				},
+			}), now.Add(interval)
+		},
+	}.Run(ctx)
 }
 
-// scales reports whether a service is to be scaled.
-func scales(v store.View) bool {
-	for _, s := range v.Services() {
-		if s.Spec.Labels[labels.Scale] != "" {
-			return true
+// propose writes changes and logs them.
+func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
+	err := l.Propose(ctx, changes...)
+	for _, c := range changes {
+		if s, is := c.Object.(*cluster.Service); is && err == nil {
+			l.Log.Info("service scaled with the load", "service", s.ID, "name", s.Spec.Name, "change", s.Scaled)
 		}
 	}
-	return false
+	return err
+}
+
+// scaled reports whether the number of replicas of a service follows the load.
+func scaled(s *cluster.Service) bool {
+	return s.Spec.Labels[labels.Scale] != "" && s.Spec.Mode.Replicated != nil && s.Spec.Mode.Replicated.Replicas != nil
 }
 
 // latest returns the last value of each task.

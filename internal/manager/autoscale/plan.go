@@ -2,12 +2,15 @@
 // it.
 //
 // The rules are those of the Kubernetes horizontal pod autoscaler: more tasks at once, fewer only after the load
-// was low for five minutes, and no change for a difference of less than a tenth.
+// was low for five minutes, and no change for a difference of less than a tenth. A service whose lower limit is
+// zero has no replicas while it is not in use.
 package autoscale
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -16,64 +19,145 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 const (
-	interval  = 15 * time.Second // between two passes
+	interval  = 2 * time.Second // between two passes
 	tolerance = 0.1
 	calm      = 5 * time.Minute // for which the load must be low before tasks are removed
-	// In one pass the number grows to twice as many tasks, or by minStep if that is more.
-	minStep = 4
+	// Within stepTime the number grows to twice as many tasks, or by minStep if that is more.
+	stepTime = 15 * time.Second
+	minStep  = 4
+	// reportDelay is the time that the report of a node may take.
+	reportDelay = time.Second
+	maxSteps    = 10 // in cluster.Service.ScaleSteps
 )
 
 // use is what a task uses: CPU in cores, memory in bytes. NaN means unknown.
 type use struct{ cpu, memory float64 }
 
-// wish is a number of replicas that the load of a service asked for.
-type wish struct {
-	at time.Time
-	n  uint64
+// measurements are what the nodes have reported.
+type measurements struct {
+	tasks    func() map[string]use // the latest values, by task
+	requests func(service string) traffic.Use
 }
 
-// planner remembers the wishes of the last minutes, by service.
-type planner map[string][]wish
+// wish is a number of replicas that the load of a service asked for.
+type wish struct {
+	at     time.Time
+	n, had uint64
+}
 
-// plan returns the writes that change the number of replicas. used has the latest values of tasks.
-func (p planner) plan(now time.Time, v store.View, used map[string]use) (todo reconcile.Todo) {
-	seen := map[string]bool{}
-	for _, s := range v.Services() {
-		if s.Spec.Labels[labels.Scale] == "" || s.Spec.Mode.Replicated == nil || s.Spec.Mode.Replicated.Replicas == nil {
+// watched is what the planner remembers about a service.
+type watched struct {
+	options *labels.Options
+	wishes  []wish // of the last minutes
+	// blind is the last time at which the use of the service may have gone unnoticed. Its idle time starts then
+	// at the earliest.
+	blind time.Time
+}
+
+// planner has the services that are scaled, by id.
+type planner struct {
+	changes  reconcile.ServiceChanges
+	services map[string]*watched
+}
+
+func newPlanner() *planner { return &planner{services: map[string]*watched{}} }
+
+// follow updates the services from the store, and returns those that are not scaled any more.
+func (p *planner) follow(now time.Time, v store.View) (dropped []string) {
+	changed, gone := p.changes.Since(v)
+	for _, s := range changed {
+		if !scaled(s) || labels.Parse(s.Spec.Labels).Scale == (labels.Range{}) {
+			gone = append(gone, s)
 			continue
 		}
-		o := labels.Parse(s.Spec.Labels)
-		if o.Scale == (labels.Range{}) {
-			continue
+		if p.services[s.ID] == nil {
+			p.services[s.ID] = &watched{}
 		}
-		seen[s.ID] = true
+		w, o := p.services[s.ID], labels.Parse(s.Spec.Labels)
+		if w.options == nil || cluster.IdleTime(o) != cluster.IdleTime(w.options) { // nodes reported by other rules
+			w.blind = now
+		}
+		w.options = o
+	}
+	for _, s := range gone {
+		if p.services[s.ID] != nil {
+			delete(p.services, s.ID)
+			dropped = append(dropped, s.ID)
+		}
+	}
+	return dropped
+}
+
+// plan returns the writes that change the number of replicas. follow must have been called with v.
+func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconcile.Todo) {
+	// After a change of the leader, a node that has not connected yet may have requests.
+	waiting := slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool { return n.Status.State == swarm.NodeStateUnknown })
+	for _, id := range slices.Sorted(maps.Keys(p.services)) {
+		s, w := v.Service(id), p.services[id]
+		if waiting || s.Updating() {
+			w.blind = now
+		}
 		current := *s.Spec.Mode.Replicated.Replicas
-		wanted, why, known := demand(v, s, o, current, used)
-		if !known {
-			continue
-		}
-		n := p.steady(now, s.ID, current, min(max(wanted, o.Scale.Lowest), o.Scale.Highest))
-		if n == current || n < current && updating(s) {
+		n, why := w.replicas(now, v, s, m)
+		if n == current || n < current && s.Updating() {
 			continue
 		}
 		c, spec := *s, *s.Spec
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
 		c.Spec, c.Scaled = &spec, fmt.Sprintf("from %d to %d replicas: %s", current, n, why)
+		kept := s.ScaleSteps[max(0, len(s.ScaleSteps)-maxSteps+1):]
+		c.ScaleSteps = append(slices.Clip(kept), cluster.ScaleStep{At: now.UTC(), From: current, To: n, Reason: why})
 		todo.Add(store.Services.Update(&c))
-	}
-	for id := range p {
-		if !seen[id] {
-			delete(p, id)
-		}
 	}
 	return todo
 }
 
-func updating(s *cluster.Service) bool {
-	return s.Update != nil && (s.Update.State == swarm.UpdateStateUpdating || s.Update.State == swarm.UpdateStateRollbackStarted)
+// replicas returns the number of replicas that a service should have now, and the reason for a change.
+func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m measurements) (n uint64, why string) {
+	o, current, requests := w.options, *s.Spec.Mode.Replicated.Replicas, m.requests(s.ID)
+	if idle := cluster.IdleTime(o); idle > 0 {
+		wakes := cluster.WakesByPort(s.Spec) || v.RoutedIn(s.Spec) != nil
+		if !wakes {
+			w.blind = now
+		}
+		quiet := idle + cluster.ActivityInterval(idle) + reportDelay
+		inUse := now.Sub(requests.Last) < quiet
+		switch {
+		case current == 0 && !wakes:
+			return 1, "no gateway and no published TCP port could start it"
+		case current == 0 && inUse:
+			return 1, "a request or connection waits"
+		case current == 0 || !inUse && now.Sub(w.blind) >= quiet:
+			w.wishes = nil
+			return 0, fmt.Sprintf("no requests or connections for %v", idle)
+		}
+	}
+	wanted, why, known := uint64(0), "", true
+	if o.ScaleCPU > 0 || o.ScaleMemory > 0 {
+		wanted, why, known = demand(v, s, o, current, m.tasks())
+	}
+	if o.ScaleRequests > 0 {
+		if n, reason := demandOfRequests(requests.Rate, o.ScaleRequests, current); !known && n > current || known && (why == "" || n > wanted) {
+			wanted, why, known = n, reason, true
+		}
+	}
+	if !known {
+		return current, ""
+	}
+	return w.steady(now, current, min(max(wanted, o.Scale.Lowest, 1), o.Scale.Highest)), why
+}
+
+// demandOfRequests returns how many replicas a rate of requests asks for.
+func demandOfRequests(rate float64, target int, current uint64) (wanted uint64, why string) {
+	wanted, needed := current, min(rate/float64(target), math.MaxInt32)
+	if math.Abs(needed-float64(current)) > tolerance*float64(current) {
+		wanted = uint64(math.Ceil(needed))
+	}
+	return wanted, fmt.Sprintf("%.0f requests per second, the target is %d for each task", rate, target)
 }
 
 // demand returns how many replicas the load asks for, by the target that asks for most. Tasks without values, such as
@@ -136,21 +220,24 @@ func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64,
 
 // steady returns the number of replicas to have now: a higher wish at once, in steps, and a lower one only if it is the
 // highest of the last minutes.
-func (p planner) steady(now time.Time, service string, current, wanted uint64) uint64 {
-	all := append(p[service], wish{now, wanted})
+func (w *watched) steady(now time.Time, current, wanted uint64) uint64 {
+	all := append(w.wishes, wish{now, wanted, current})
 	for len(all) > 1 && !all[1].at.After(now.Add(-calm)) {
 		all = all[1:] // keeps one that is older, which shows that the service was watched for long enough
 	}
-	p[service] = all
-	if wanted >= current {
-		return min(wanted, max(2*current, current+minStep))
+	w.wishes = all
+	highest, base := uint64(0), current
+	for _, x := range all {
+		highest = max(highest, x.n)
+		if now.Sub(x.at) < stepTime {
+			base = min(base, x.had)
+		}
 	}
-	if all[0].at.After(now.Add(-calm)) {
+	switch {
+	case wanted >= current:
+		return max(current, min(wanted, max(2*base, base+minStep)))
+	case all[0].at.After(now.Add(-calm)):
 		return current
-	}
-	highest := uint64(0)
-	for _, w := range all {
-		highest = max(highest, w.n)
 	}
 	return min(highest, current)
 }

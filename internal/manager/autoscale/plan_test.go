@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // world is a service whose tasks share a load.
@@ -19,13 +20,14 @@ type world struct {
 	st     *store.Store
 	index  uint64
 	now    time.Time
-	p      planner
+	p      *planner
+	use    traffic.Use
 	load   float64 // CPU cores that all tasks use together; NaN: there are no values
 	silent int     // tasks without values
 }
 
 func newWorld(t *testing.T, replicas uint64, more ...string) *world {
-	w := &world{t: t, st: store.New(), now: time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC), p: planner{}}
+	w := &world{t: t, st: store.New(), now: time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC), p: newPlanner()}
 	spec := &swarm.ServiceSpec{Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &replicas}}}
 	spec.Name, spec.Labels = "web", map[string]string{"skep.scale": "2..20", "skep.scale.cpu": "50%"}
 	for i := 0; i < len(more); i += 2 {
@@ -53,7 +55,7 @@ func (w *world) settle() {
 	tasks := w.st.View().TasksOf("web")
 	for i := len(tasks); i < w.replicas(); i++ {
 		id := fmt.Sprintf("t%d-%d", w.index, i)
-		w.write(store.CreateTask(&cluster.Task{ID: id, ServiceID: "web", SpecVersion: 1, Slot: i + 1, Desired: cluster.StateRunning}),
+		w.write(store.CreateTask(&cluster.Task{ID: id, ServiceID: "web", SpecVersion: w.st.View().Service("web").SpecVersion, Slot: i + 1, Desired: cluster.StateRunning}),
 			store.SetStatus(id, cluster.Status{State: cluster.StateRunning}))
 	}
 	for _, t := range tasks[min(w.replicas(), len(tasks)):] {
@@ -72,7 +74,9 @@ func (w *world) run(d time.Duration) (steps []int) {
 				used[t.ID] = use{cpu: w.load / float64(len(tasks)), memory: math.NaN()}
 			}
 		}
-		for _, group := range w.p.plan(w.now, w.st.View(), used) {
+		w.p.follow(w.now, w.st.View())
+		m := measurements{func() map[string]use { return used }, func(string) traffic.Use { return w.use }}
+		for _, group := range w.p.plan(w.now, w.st.View(), m) {
 			w.write(group...)
 			steps = append(steps, w.replicas())
 		}

@@ -61,6 +61,7 @@ func (a *API) register() {
 	method(m, "service.remove", writes, a.services.remove)
 
 	method(m, "service.pushed", writes, a.services.pushed)
+	method(m, "service.scaling", reads, a.services.scaling)
 	method(m, "jobs", readsObserved, a.jobs.list)
 
 	method(m, "tasks", readsObserved, a.tasks.listJSON)
@@ -99,6 +100,13 @@ func (a *API) register() {
 	method(m, "oidc.set", writes, a.grants.setOIDC)
 	method(m, "remote", reads, a.grants.remote)
 	method(m, "remote.set", writes, a.grants.setRemote)
+
+	method(m, "gateway", readsObserved, a.gateway.status)
+	method(m, "gateway.ca", reads, a.gateway.authority)
+	method(m, "gateway.retry", writes, a.gateway.retry)
+	method(m, "gateway.purge", writes, a.gateway.purge)
+	method(m, "gateway.read", leaderOnly, a.gateway.read)
+	method(m, "gateway.write", writes, a.gateway.write)
 
 	method(m, "audit", reads, a.audit.list)
 	method(m, "audit.add", writes, a.audit.add)

@@ -69,6 +69,7 @@ type API struct {
 	configs
 	grants
 	audit
+	gateway
 }
 
 // manager is this manager's access to the state. All kinds of objects use it.
@@ -100,6 +101,7 @@ func New(st *store.Store, raft Raft, forward Forwarder, log *slog.Logger) *API {
 	a := &API{
 		manager: m, swarmObject: swarmObject{m}, nodes: nodes{m}, services: services{m}, jobs: jobs{m}, tasks: tasks{m},
 		networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m), grants: grants{m}, audit: audit{m},
+		gateway: gateway{m},
 	}
 	a.register()
 	return a

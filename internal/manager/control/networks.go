@@ -215,7 +215,7 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 		return nil, errs.Deniedf("rpc error: code = PermissionDenied desc = %s is a pre-defined network and cannot be removed", n.Spec.Name)
 	}
 	for _, s := range v.Services() {
-		if n.Spec.Ingress && cluster.IngressPorts(s.Spec) {
+		if n.Spec.Ingress && (cluster.IngressPorts(s.Spec) || cluster.IsGateway(s.Spec)) {
 			return nil, precondition("ingress network cannot be removed because service %s depends on it", s.ID)
 		}
 		written, _ := s.Written()

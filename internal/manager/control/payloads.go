@@ -71,6 +71,9 @@ func (p payload[T, Spec, Shown]) create(ctx context.Context, spec Spec) (string,
 	if secret.Driver != nil && p.Store.View().Format() < store.FormatSecond {
 		return "", errs.Unavailablef("secrets with a driver need a newer skep on every manager")
 	}
+	if err := checkCertificate(secret); err != nil {
+		return "", err
+	}
 	c := p.noun.Create(p.object(ident.New(), &spec))
 	return c.ID, p.propose(ctx, c)
 }
@@ -97,6 +100,9 @@ func (p payload[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]) 
 	}
 	spec := *p.spec(old)
 	p.notes(&spec).Labels = p.notes(&r.Spec).Labels
+	if err := checkCertificate(p.asSecret(&spec)); err != nil {
+		return none{}, err
+	}
 	now := p.object(was.ID, &spec)
 	*p.noun.Head(now).Meta = *was.Meta
 	return none{}, p.propose(ctx, p.noun.Update(now))

@@ -334,6 +334,8 @@ var serviceRules = []rule{
 	}},
 	{"free ports", (*draft).checkPortConflicts},
 	{"ingress network", (*draft).checkIngress},
+	{"host names", (*draft).checkRoutes},
+	{"gateway", (*draft).checkGateway},
 
 	// The next rules are for updates.
 	{"same name", func(d *draft) {

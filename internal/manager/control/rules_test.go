@@ -269,7 +269,7 @@ func labelCases() []ruleCase {
 			inv + "the image localhost:5000/web@sha256:" + strings.Repeat("a", 64) + " has no tag to follow",
 			both(labelled("skep.follow", "1h"), inContainer(func(c *swarm.ContainerSpec) { c.Image = "localhost:5000/web:1@sha256:" + strings.Repeat("a", 64) }))},
 		{"followed image", labelled("skep.follow.age", "24h"), inv + "the label skep.follow.age has no effect without skep.follow (--follow)", func(*swarm.ServiceSpec) {}},
-		{"scaling", labelled("skep.scale", "2..10"), inv + "the label skep.scale needs a target: skep.scale.cpu (--scale-cpu) or skep.scale.memory (--scale-memory)",
+		{"scaling", labelled("skep.scale", "2..10"), inv + "the label skep.scale needs a target: skep.scale.cpu (--scale-cpu), skep.scale.memory (--scale-memory) or skep.scale.requests (--scale-requests)",
 			both(labelled("skep.scale", "2..10", "skep.scale.cpu", "70%"), reserved)},
 		{"scaling", labelled("skep.scale", "2..10", "skep.scale.cpu", "70%"), inv + "the label skep.scale.cpu is a part of the reservation, and the service has none (--reserve-cpu)", func(*swarm.ServiceSpec) {}},
 		{"scaling", both(labelled("skep.scale.cpu", "70%"), reserved), inv + "the label skep.scale.cpu has no effect without skep.scale (--scale)", func(*swarm.ServiceSpec) {}},
@@ -369,7 +369,7 @@ func TestRulesForServices(t *testing.T) {
 		}
 		order = append(order, c.rule)
 	}
-	special := []string{"generic resources in old swarms", "ingress network", "same name", "same mode"} // see the tests below
+	special := []string{"generic resources in old swarms", "ingress network", "host names", "gateway", "same name", "same mode"} // see the tests below
 	var rules []string
 	for _, r := range serviceRules {
 		if slices.Contains(rules, r.name) {

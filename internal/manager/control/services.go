@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -150,7 +151,7 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 		return swarm.ServiceCreateResponse{}, err
 	}
 	a.Log.Info("service created", "service", s.ID, "name", spec.Name)
-	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(foreignWarnings(v, &spec), a.unserved(ctx, portsOf(&spec))...)}, nil
+	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), a.unserved(ctx, portsOf(&spec))...)}, nil
 }
 
 // UpdateService changes the spec of a service, or restores the previous one. An unchanged spec
@@ -170,7 +171,9 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		}
 		n := *old
 		if r.Opts.Rollback == "previous" {
-			err = rollBack(&n, r)
+			if err = rollBack(&n, r); err == nil {
+				err = checkRestored(v, n.Spec, old)
+			}
 		} else {
 			err = update(v, &n, r)
 		}
@@ -181,13 +184,18 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 			n.Run(time.Now())
 		}
 		written, _ := n.Written()
-		resp.Warnings = append(foreignWarnings(v, written), takenOn(v).warnings(portsOf(written))...)
+		resp.Warnings = append(labelWarnings(v, written), takenOn(v).warnings(portsOf(written))...)
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback == "" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
 		return []store.Change{store.Services.Update(&n)}, nil
 	})
 	return resp, err
+}
+
+// labelWarnings returns the labels of a service that will not have the effect that users may expect.
+func labelWarnings(v store.View, spec *swarm.ServiceSpec) []string {
+	return slices.Concat(foreignWarnings(v, spec), routeWarnings(v, spec), scaleWarnings(v, spec))
 }
 
 func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {

@@ -89,35 +89,6 @@ func (d *draft) checkFollow() {
 	}
 }
 
-// checkScale refuses targets without the reservation that they are a part of.
-func (d *draft) checkScale() {
-	o, r := d.options(), d.resources().Reservations
-	targets := []struct {
-		label, flag string
-		set, has    bool
-	}{
-		{labels.ScaleCPU, "--reserve-cpu", o.ScaleCPU > 0, r.NanoCPUs > 0},
-		{labels.ScaleMemory, "--reserve-memory", o.ScaleMemory > 0, r.MemoryBytes > 0},
-	}
-	for _, t := range targets {
-		switch {
-		case t.set && o.Scale == (labels.Range{}):
-			d.add(invalid("the label %s has no effect without %s (--scale)", t.label, labels.Scale))
-		case t.set && !t.has:
-			d.add(invalid("the label %s is a part of the reservation, and the service has none (%s)", t.label, t.flag))
-		}
-	}
-	if o.Scale == (labels.Range{}) {
-		return
-	}
-	if !targets[0].set && !targets[1].set {
-		d.add(invalid("the label %s needs a target: %s (--scale-cpu) or %s (--scale-memory)", labels.Scale, labels.ScaleCPU, labels.ScaleMemory))
-	}
-	if d.spec.Mode.Replicated == nil {
-		d.add(invalid("only a replicated service can change its number of replicas with the load (%s)", labels.Scale))
-	}
-}
-
 // checkRights refuses labels on the service that belong on the container.
 func (d *draft) checkRights() {
 	for _, l := range []string{labels.Privileged, labels.Devices, labels.PID, labels.IPC, labels.UTS} {

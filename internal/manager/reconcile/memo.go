@@ -16,6 +16,7 @@ import (
 // change in place. A nil Memo skips nothing.
 type Memo struct {
 	cluster  *cluster.Cluster
+	gateway  bool // it is enabled
 	nodes    map[string]*cluster.Node
 	changed  map[string]bool // nodes that have changed since the last pass
 	tasks    Changes
@@ -42,7 +43,8 @@ func NewMemo() *Memo {
 }
 
 // Begin starts a pass. After a change of a node it checks the services with tasks there and those
-// that depend on all nodes. After a change of the cluster object it checks all services.
+// that depend on all nodes. After a change of the cluster object, and when the gateway is enabled
+// or disabled, it checks all services.
 func (m *Memo) Begin(v store.View) {
 	if m == nil {
 		return
@@ -55,8 +57,9 @@ func (m *Memo) Begin(v store.View) {
 	m.touch(gone)
 	m.followNodes(v)
 	m.followVolumes(v)
-	m.every = v.Cluster() != m.cluster
-	m.cluster = v.Cluster()
+	gateway := v.Gateway() != nil
+	m.every = v.Cluster() != m.cluster || gateway != m.gateway
+	m.cluster, m.gateway = v.Cluster(), gateway
 }
 
 func (m *Memo) followServices(v store.View) {

@@ -195,7 +195,7 @@ func (r *rollout) frozen(t *cluster.Task) bool {
 	if n == nil {
 		return t.NodeID != "" // package services moves it
 	}
-	return n.Status.State != swarm.NodeStateReady || n.Draining() || t.Slot == 0 && n.Paused()
+	return n.Status.State != swarm.NodeStateReady || (n.Draining() || t.Slot == 0 && n.Paused()) && !cluster.IsGateway(r.svc.Spec)
 }
 
 func (r *rollout) stop(tasks []*cluster.Task) {

@@ -26,7 +26,7 @@ func (r *rollout) evaluate() progress {
 	var f progress
 	for _, pl := range r.places {
 		newTasks := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool {
-			return t.SpecVersion != r.svc.SpecVersion || t.Desired == cluster.StateRemove
+			return t.SpecVersion != r.svc.SpecVersion || t.Desired == cluster.StateRemove || r.outdated.Has(t)
 		})
 		if len(newTasks) == 0 {
 			if r.underway(pl) {

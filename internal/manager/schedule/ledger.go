@@ -295,7 +295,7 @@ func (c *class) leave(h *host) {
 // signature returns a string that is equal for nodes of the same class.
 func signature(n *cluster.Node) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%t %s %d", n.Ready(), n.Role, n.SupportedFormat)
+	fmt.Fprintf(&b, "%t %t %s %d", n.Ready(), n.Status.State == swarm.NodeStateReady, n.Role, n.SupportedFormat)
 	if n.Spec != nil {
 		writeLabels(&b, n.Spec.Labels)
 	}

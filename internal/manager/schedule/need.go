@@ -29,6 +29,7 @@ type requirements struct {
 	maxReplicas int
 	spread      []string // descriptors of the spread preferences
 	volumes     []mount.Mount
+	anyNode     bool // drained and paused nodes can run the tasks too
 	refs        int
 }
 
@@ -43,6 +44,7 @@ func needOf(spec *swarm.ServiceSpec) *requirements {
 		return n
 	}
 	n.place(spec)
+	n.anyNode = cluster.IsGateway(spec)
 	r := cluster.ReservationsOf(spec)
 	n.cpu, n.mem, n.generic = r.NanoCPUs, r.MemoryBytes, countGeneric(r.GenericResources)
 	if spec.EndpointSpec != nil {
@@ -134,7 +136,7 @@ const (
 func (n *requirements) classObstacle(c *class) obstacle {
 	node := c.like
 	switch {
-	case !node.Ready():
+	case !node.Ready() && !(n.anyNode && node.Status.State == swarm.NodeStateReady):
 		return unavailable
 	case !hasPlugins(node, n.plugins):
 		return plugin

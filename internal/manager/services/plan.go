@@ -209,16 +209,17 @@ func (s *servicePlan) global() {
 		}
 	}
 	constraints := s.parsed(s.svc.Spec)
+	gateway := cluster.IsGateway(s.svc.Spec) // like published ports, it also answers on drained and paused nodes
 	for _, n := range s.v.Nodes() {
 		key := cluster.SlotKey{NodeID: n.ID}
 		pl, found := at[n.ID]
 		switch {
 		case s.done(pl):
-		case n.Down() || n.Draining():
+		case n.Down() || n.Draining() && !gateway:
 			s.stop(pl)
-		case n.Status.State != swarm.NodeStateReady || n.Paused():
+		case n.Status.State != swarm.NodeStateReady || n.Paused() && !gateway:
 			s.start(pl) // only start what already waits there
-		case !constraints.match(n):
+		case !constraints.match(n) || gateway && n.SupportedFormat < store.FormatThird: // older nodes lack its image
 			s.remove(pl)
 		case found && (len(pl.Wanted()) > 0 || s.ofRun(pl).Finished(s.policy) != nil):
 			s.keep(pl)

@@ -50,22 +50,27 @@ type Outdated struct {
 	svc      *cluster.Service
 	v        view
 	compared map[uint64]specChange
+	routedIn *cluster.Network // nil unless the gateway sends requests to the tasks
 }
 
 // view is the part of store.View that Outdated needs.
 type view interface {
 	SpecOf(serviceID string, version uint64) *cluster.ServiceSpecVersion
 	Node(id string) *cluster.Node
+	RoutedIn(spec *swarm.ServiceSpec) *cluster.Network
 }
 
 // NewOutdated returns an Outdated for the tasks of a service.
 func NewOutdated(svc *cluster.Service, v view) Outdated {
-	return Outdated{svc, v, map[uint64]specChange{svc.SpecVersion: specSame}}
+	return Outdated{svc, v, map[uint64]specChange{svc.SpecVersion: specSame}, v.RoutedIn(svc.Spec)}
 }
 
 // Has reports whether a task must be replaced: its spec differs from the current one in more than
-// constraints that its node meets.
+// constraints that its node meets, or the gateway cannot reach it.
 func (o Outdated) Has(t *cluster.Task) bool {
+	if o.routedIn != nil && t.Lacks(o.routedIn.ID) {
+		return true
+	}
 	c, known := o.compared[t.SpecVersion]
 	if !known {
 		c = specDifferent // also if the version is not in the store any more

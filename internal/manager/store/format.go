@@ -19,7 +19,8 @@ const (
 	// published ports. No release used the numbers in between.
 	FormatSecond = 10
 	// FormatThird is the format since 1.0. Managers start services by their schedules. An earlier
-	// one would start a job at once. Grants and audit records are objects since then.
+	// one would start a job at once. Grants, audit records and the files and locks of the
+	// gateway are objects since then.
 	FormatThird = 11
 
 	// Format is the newest format that this version supports.

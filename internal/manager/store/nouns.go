@@ -52,7 +52,7 @@ type Summary struct {
 }
 
 // nouns has the rows that every store has. Objects come after those that they refer to.
-var nouns = []Row{Nodes, Networks, Secrets, Configs, Volumes, Services, Grants, Audits}
+var nouns = []Row{Nodes, Networks, Secrets, Configs, Volumes, Services, Grants, Audits, GatewayFiles, GatewayLocks}
 
 // Rows of the table of nouns.
 var (
@@ -117,6 +117,16 @@ var (
 		Kind: KindAudit, Name: "audit", Taken: "audit %s already exists",
 		Head:      func(o *cluster.AuditBatch) Head { return Head{ID: o.ID, Meta: &o.Meta} },
 		Summarize: func(_ *cluster.AuditBatch, t *Summary) { t.Gone = true }, // eventbus has the records
+	}
+	GatewayFiles = &Noun[cluster.GatewayFile]{
+		Kind: KindGatewayFile, Name: "file", Taken: "file %s already exists",
+		Head:      func(o *cluster.GatewayFile) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.GatewayFile, t *Summary) { t.Gone = true }, // no events
+	}
+	GatewayLocks = &Noun[cluster.GatewayLock]{
+		Kind: KindGatewayLock, Name: "lock", Taken: "lock %s already exists",
+		Head:      func(o *cluster.GatewayLock) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.GatewayLock, t *Summary) { t.Gone = true }, // no events
 	}
 )
 

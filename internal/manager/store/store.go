@@ -27,6 +27,9 @@ const (
 	KindGrant   Kind = 9  // since FormatThird
 	KindAudit   Kind = 10 // since FormatThird
 
+	KindGatewayFile Kind = 11 // since FormatThird
+	KindGatewayLock Kind = 12 // since FormatThird
+
 	kindLimit = 16 // all kinds are below it
 )
 

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
@@ -29,6 +30,13 @@ type Network interface {
 	LeaveSwarm(ctx context.Context) error
 	// Connected records whether this node is connected to a manager. It does not block.
 	Connected(yes bool)
+}
+
+// Gateway is the node's side of the gateway; see feedserver.Server.
+type Gateway interface {
+	Apply(complete bool, items []cluster.Item)
+	// Prepare provides the image, and returns the mounts that the container needs.
+	Prepare(ctx context.Context) ([]mount.Mount, error)
 }
 
 // Config configures an Agent. All fields but Log are required, unless they say what nil means.
@@ -53,6 +61,8 @@ type Config struct {
 	Provided func(ctx context.Context, task, secret string) (cluster.Provided, error)
 	// Volumes mounts cluster volumes. If it is nil, tasks cannot use them.
 	Volumes Volumes
+	// Gateway serves the tasks of the gateway. If it is nil, they fail.
+	Gateway Gateway
 	Health  *health.Board
 	Log     *slog.Logger
 }
@@ -195,6 +205,9 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 	a.updateRegistries()
 	err := a.cfg.Network.Apply(ctx, as.complete, forNetwork)
 	a.setNetworkErr(err)
+	if a.cfg.Gateway != nil {
+		a.cfg.Gateway.Apply(as.complete, as.items)
+	}
 	a.updateWorkers(ctx, as)
 	if err == nil {
 		return nil
@@ -262,7 +275,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 				a.volumes[it.ID] = it.Volume
 			}
 			continue
-		case cluster.ItemPeer, cluster.ItemEndpoint, cluster.ItemService, cluster.ItemHost, cluster.ItemGuarded, cluster.ItemProxied:
+		case cluster.ItemPeer, cluster.ItemEndpoint, cluster.ItemService, cluster.ItemHost, cluster.ItemGuarded, cluster.ItemProxied, cluster.ItemGateway:
 			// Stored below. Guarded and proxied items are services, in it.Service.
 		default:
 			continue
@@ -272,7 +285,7 @@ func (a *Agent) storeItems(as assignment) (forNetwork []cluster.Item) {
 		}
 		forNetwork = append(forNetwork, it)
 		key := itemKey{it.Kind, it.ID}
-		if it.Network == nil && it.Peer == nil && it.Endpoint == nil && it.Service == nil && it.Host == nil { // a removal
+		if it.Network == nil && it.Peer == nil && it.Endpoint == nil && it.Service == nil && it.Host == nil && it.Gateway == nil { // a removal
 			delete(a.dataPathItems, key)
 		} else {
 			a.dataPathItems[key] = it
@@ -443,6 +456,9 @@ func (a *Agent) Leave(ctx context.Context) error {
 	}
 	if a.cfg.Registries != nil {
 		a.cfg.Registries(nil)
+	}
+	if a.cfg.Gateway != nil {
+		a.cfg.Gateway.Apply(true, nil)
 	}
 	tasks := map[string]*cluster.WantedTask{}
 	for id, w := range a.workers { // their records may be missing if the disk was full

@@ -44,6 +44,9 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	}
 	mode, endpoints := attachments(t, nets)
 	host.NetworkMode = mode
+	if t.IsGateway() {
+		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
+	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
 	return req, nil
 }

@@ -61,45 +61,60 @@ func await(ctx context.Context, timeout time.Duration, done func() bool) {
 	}
 }
 
+// Columns and states in /proc/net/tcp; see proc(5).
+const (
+	colLocal, colState, colQueues, colRetransmits, colInode = 1, 3, 4, 6, 9
+
+	stateListen, stateSynReceived = "0A", "03"
+)
+
 // listening returns the listening TCP ports in a process's network namespace, each with the number of
-// connections that are not accepted yet. See /proc/net/tcp in proc(5).
+// connections that are not accepted yet.
 func listening(pid int) (map[uint32]int, error) {
 	open := map[uint32]int{}
+	err := eachSocket(pid, func(port uint32, cols []string) bool {
+		switch cols[colState] {
+		case stateListen:
+			_, hex, _ := strings.Cut(cols[colQueues], ":")
+			waiting, _ := strconv.ParseUint(hex, 16, 31)
+			open[port] += int(waiting)
+		case stateSynReceived: // after a retransmission, the client may never answer
+			if strings.Trim(cols[colRetransmits], "0") == "" {
+				open[port]++
+			}
+		}
+		return true
+	})
+	return open, err
+}
+
+// eachSocket calls visit with the local port and the columns of each TCP socket in a process's network namespace.
+// If visit returns false, the rest of that address family is skipped.
+func eachSocket(pid int, visit func(port uint32, cols []string) bool) error {
 	for _, table := range []string{"tcp", "tcp6"} {
 		f, err := os.Open(fmt.Sprintf("/proc/%d/net/%s", pid, table))
 		if os.IsNotExist(err) && table == "tcp6" {
 			continue // a kernel without IPv6
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 		sc := bufio.NewScanner(f)
 		for sc.Scan() {
-			const local, state, queues, retransmits = 1, 3, 4, 6
 			cols := strings.Fields(sc.Text())
-			if len(cols) <= retransmits {
+			if len(cols) <= colInode {
 				continue
 			}
-			_, hex, _ := strings.Cut(cols[local], ":")
+			_, hex, _ := strings.Cut(cols[colLocal], ":")
 			port, err := strconv.ParseUint(hex, 16, 16)
-			if err != nil {
-				continue // the header
-			}
-			switch cols[state] {
-			case "0A": // LISTEN
-				_, hex, _ = strings.Cut(cols[queues], ":")
-				waiting, _ := strconv.ParseUint(hex, 16, 31)
-				open[uint32(port)] += int(waiting)
-			case "03": // SYN_RECV; after a retransmission, the client may never answer
-				if strings.Trim(cols[retransmits], "0") == "" {
-					open[uint32(port)]++
-				}
+			if err == nil && !visit(uint32(port), cols) { // the header has no port
+				break
 			}
 		}
 		f.Close()
 		if err := sc.Err(); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return open, nil
+	return nil
 }

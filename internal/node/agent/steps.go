@@ -152,6 +152,10 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	if r.task.Spec.ContainerSpec == nil {
 		return outcome{err: errs.NotImplementedf("only tasks that are containers can be run")}
 	}
+	gatewayMounts, err := r.prepareGateway(ctx)
+	if err != nil {
+		return outcome{err: err}
+	}
 	img, err := r.image(ctx, r.task.Spec.ContainerSpec.Image)
 	if err != nil {
 		return outcome{err: err}
@@ -179,7 +183,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 		return outcome{err: err}
 	}
 	req.EnvFile = env
-	req.Request.HostConfig.Mounts = append(req.Request.HostConfig.Mounts, files...)
+	req.Request.HostConfig.Mounts = slices.Concat(req.Request.HostConfig.Mounts, files, gatewayMounts)
 	var id string
 	err = r.withStartSlot(ctx, func() error {
 		began := time.Now()
@@ -315,7 +319,13 @@ func (r *stepRun) start(ctx context.Context) outcome {
 		case !c.running():
 			return r.ended(c, "")
 		case c.serving():
-			if c.Health == "" {
+			if r.task.IsGateway() {
+				if c, err = r.awaitGateway(ctx, c); err != nil {
+					return outcome{err: err}
+				} else if !c.running() {
+					continue
+				}
+			} else if c.Health == "" {
 				awaitListener(ctx, c.PID, r.task.TCPPorts)
 			} else {
 				r.a.trail.add(r.task.ID, "healthy", time.Time{})

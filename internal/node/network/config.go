@@ -97,6 +97,8 @@ type Config struct {
 	// Disconnect disconnects a running container from a network, also in the engine's record. If it is nil,
 	// containers stay connected when the host leaves its swarm.
 	Disconnect func(ctx context.Context, container, network string) error
+	// InUse is described in overlay.Config. It may be nil.
+	InUse func(service string)
 	// Plugins are the IPAM plugins, if there are any.
 	Plugins *plugins.Registry
 	// Publish, if it is set, is called for each network that is created or removed.

@@ -49,8 +49,9 @@ type Manager struct {
 	kernel   *kernel
 	locks    keylock.Keyed // of sandboxes, by container
 
-	mu   sync.Mutex
-	self netip.Addr // this node's address for overlay traffic; see learnSelf
+	mu      sync.Mutex
+	self    netip.Addr             // this node's address for overlay traffic; see learnSelf
+	gateway *cluster.WantedGateway // nil unless this node runs a gateway
 }
 
 // New creates the stored networks in the network namespace of the calling thread. Stored sandboxes stay
@@ -97,7 +98,7 @@ func (m *Manager) connect() (err error) {
 		flows: keylock.NewBatcher(endMatching(conntrack.On(m.host))), ipv6: hostport.HasIPv6(m.host), next: firstEphemeral}
 	m.overlay, err = overlay.New(overlay.Config{Log: log, Health: cfg.Health, Dir: filepath.Join(cfg.ExecDir, "overlay"), DataAddr: m.dataAddr, NodeID: cfg.NodeID,
 		LocalBridges: localBridges(cfg.Bridge), Suffix: m.id.suffix, NoRules: cfg.NoRules, NoEgressHook: cfg.NoEgressHook, Ports: published.sockets,
-		Links: m.links, Tunnelled: func() bool { _, open := m.underlay.InKernel(); return open }})
+		InUse: cfg.InUse, Links: m.links, Tunnelled: func() bool { _, open := m.underlay.InKernel(); return open }})
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,10 +24,34 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 	m.networks.removeNodeLocal(ctx)
 	err := m.overlay.Apply(ctx, complete, items)
 	m.networks.noteApplied()
+	m.acceptInput(ctx, complete, items)
 	if len(m.overlay.Networks()) == 0 {
 		return err
 	}
 	return errors.Join(err, m.networks.ensureGateway(ctx))
+}
+
+// acceptInput opens those ports in other firewalls whose packets go to a socket of the host instead of being
+// forwarded: the ports of the gateway, and those at which connections wait for a task.
+func (m *Manager) acceptInput(ctx context.Context, complete bool, items []cluster.Item) {
+	ports := m.overlay.WakingPorts()
+	m.mu.Lock()
+	if complete {
+		m.gateway = nil
+	}
+	for _, it := range items {
+		if it.Kind == cluster.ItemGateway {
+			m.gateway = it.Gateway
+		}
+	}
+	if m.gateway != nil {
+		for _, p := range m.gateway.Ports {
+			ports = append(ports, cluster.PortName(p))
+		}
+	}
+	m.mu.Unlock()
+	slices.Sort(ports)
+	m.firewall.AcceptInput(ctx, slices.Compact(ports))
 }
 
 // dataAddr returns this node's address for overlay traffic: the configured one or else the one that
@@ -81,6 +106,7 @@ func (m *Manager) LeaveSwarm(ctx context.Context) error {
 	m.networks.setNodeLocal(true, nil)
 	m.networks.removeNodeLocal(ctx)
 	err := m.overlay.LeaveSwarm(ctx)
+	m.acceptInput(ctx, true, nil)
 	m.networks.noteApplied() // a container that attaches after the node has joined again must wait
 	return errors.Join(err, m.underlay.Remove(), m.networks.removeGateway(ctx))
 }

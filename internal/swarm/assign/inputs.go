@@ -51,3 +51,15 @@ type taskInputs struct {
 	auth    string // credentials for the registry
 	held    bool   // the node is not told to stop it yet
 }
+
+// gatewayInputs are the inputs of the gateway's own item.
+type gatewayInputs struct {
+	service uint64 // version of its spec
+	storage uint64 // cluster.WantedGateway.StorageVersion
+}
+
+// routeInputs are the inputs of a service for the gateway.
+type routeInputs struct {
+	service  uint64 // version of the service's spec
+	backends string // ids of the serving tasks, whose addresses never change
+}

@@ -34,7 +34,7 @@ func decode(it *cluster.Item, from []byte, body func([]byte, any) error) error {
 		v = fresh(&it.Endpoint)
 	case cluster.ItemService, cluster.ItemGuarded, cluster.ItemProxied:
 		v = fresh(&it.Service)
-	case cluster.ItemSecret, cluster.ItemProvided:
+	case cluster.ItemSecret, cluster.ItemProvided, cluster.ItemCertificate:
 		v = fresh(&it.Secret)
 	case cluster.ItemConfig:
 		v = fresh(&it.Config)
@@ -42,6 +42,10 @@ func decode(it *cluster.Item, from []byte, body func([]byte, any) error) error {
 		v = fresh(&it.Volume)
 	case cluster.ItemHost:
 		v = fresh(&it.Host)
+	case cluster.ItemGateway:
+		v = fresh(&it.Gateway)
+	case cluster.ItemRoute:
+		v = fresh(&it.Route)
 	default:
 		return nil // from another version
 	}

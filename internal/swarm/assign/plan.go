@@ -69,6 +69,7 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 		}
 	}
 	delete(w.todo.nets, allHosts)
+	delete(w.todo.nets, allGateways)
 	for id := range w.todo.nets {
 		w.members(id)
 	}
@@ -78,6 +79,7 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 	if w.todo.hosts && v.Cluster() != nil {
 		w.hosts()
 	}
+	w.gateway()
 	for _, id := range slices.Sorted(maps.Keys(w.todo.nodes)) {
 		w.node(id, hold)
 	}
@@ -256,7 +258,7 @@ func (w *planning) service(set *itemSet, n *cluster.Network, s *cluster.Service)
 		options := labels.Parse(s.Spec.Labels)
 		vs.Share, vs.BySource = options.Weight, options.Affinity
 		if n.Spec.Ingress {
-			vs.Publishing = s.Publishing
+			vs.Publishing, vs.Idle = s.Publishing, cluster.IdleTime(options)
 			for _, port := range s.Ports {
 				if !cluster.HostPort(port) {
 					vs.Ports = append(vs.Ports, port)
@@ -306,6 +308,9 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 	}
 	if w.nets[allHosts] != nil {
 		networks = append(networks, allHosts)
+	}
+	if w.runsGateway(node.ID) {
+		networks = append(networks, allGateways)
 	}
 	sort.Strings(networks)
 	w.networksByNode[node.ID] = networks
@@ -412,6 +417,9 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 	}
 	put(set, key{cluster.ItemTask, t.ID}, in, w.body(func() any {
 		wt := wantedTask(t, spec, svc, c)
+		if svc != nil && w.v.RoutedIn(svc.Spec) != nil {
+			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
+		}
 		if held {
 			wt.Desired = cluster.StateRunning
 		}

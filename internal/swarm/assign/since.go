@@ -9,6 +9,8 @@ import (
 type changed struct {
 	nets, nodes map[string]bool
 	hosts       bool // an attribute of any node
+	routes      bool // any service, or a secret for the gateway
+	files       bool // the files of the gateway
 }
 
 // since returns what must be computed again. With 100,000 tasks, most of the time of a complete
@@ -21,6 +23,9 @@ func (p *Planner) since(v store.View) changed {
 		c.markAll(p, v)
 		return c
 	}
+	c.routes = len(services) > 0
+	written, deleted := store.Diff(store.GatewayFiles.List(p.last), store.GatewayFiles.List(v), func(f *cluster.GatewayFile) string { return f.ID })
+	c.files = len(written)+len(deleted) > 0
 	for _, m := range tasks {
 		c.task(m.Old)
 		c.task(m.New)
@@ -66,7 +71,7 @@ func (p *Planner) othersSince(v store.View) bool {
 	}
 	secrets, less := store.Diff(store.Secrets.List(p.last), store.Secrets.List(v), func(s *cluster.Secret) string { return s.ID })
 	for _, s := range secrets {
-		if store.Secrets.Get(p.last, s.ID) != nil || len(s.Registries()) > 0 {
+		if store.Secrets.Get(p.last, s.ID) != nil || len(s.Registries()) > 0 || s.GatewayCertificate() {
 			return true
 		}
 	}
@@ -82,7 +87,7 @@ func (p *Planner) othersSince(v store.View) bool {
 // markAll marks all networks and nodes as changed: those in v, and those that only the planner still has, so that
 // their items are removed.
 func (c *changed) markAll(p *Planner, v store.View) {
-	c.hosts = true
+	c.hosts, c.routes, c.files = true, true, true
 	for _, n := range v.Networks() {
 		c.nets[n.ID] = true
 	}

@@ -246,7 +246,7 @@ func (s *Server) drainNode(ctx context.Context, l *lead, id, why string, edit fu
 	h := &hold{gone: make(chan struct{})}
 	for _, t := range s.Store.View().TasksOn(id) {
 		if t.Status.Serving {
-			h.networks = append(h.networks, balancedNetworks(t)...)
+			h.tasks, h.networks = append(h.tasks, t.ID), append(h.networks, balancedNetworks(t)...)
 		}
 	}
 	err := s.editNode(ctx, id, func(n *cluster.Node) bool {

@@ -13,17 +13,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
-
-	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/swarm/assign"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // Agent runs what managers assign to the node.
@@ -79,8 +79,10 @@ type ClientConfig struct {
 	OnClock func(time.Duration)
 	// Usage measures this node and its tasks. Optional.
 	Usage *history.Recorder
-	Dial  clusterport.Dialer
-	Log   *slog.Logger
+	// Traffic has the requests to services on this node. Optional.
+	Traffic *traffic.Node
+	Dial    clusterport.Dialer
+	Log     *slog.Logger
 }
 
 // Client is the node's side of a session. Run keeps a session with the leader.

@@ -22,8 +22,8 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/history"
 )
 
-// clientSession is one session of a Client. The fields sent, hello and usage belong to the
-// goroutine of send.
+// clientSession is one session of a Client. The fields sent, hello, usage and draining belong
+// to the goroutine of send.
 type clientSession struct {
 	c      *Client
 	addr   string // of the manager
@@ -37,8 +37,9 @@ type clientSession struct {
 	ack       chan uint64
 	newPeriod chan struct{} // signals a new heartbeat period; capacity 1
 
-	hello Hello // as last sent
-	usage history.Reported
+	hello    Hello // as last sent
+	usage    history.Reported
+	draining []string // as last sent
 
 	mu       sync.Mutex
 	answered uint64    // number of the last answered heartbeat
@@ -270,6 +271,7 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 			if observe = free.Allow(); !observe {
 				changed, gathered = nil, time.After(statusInterval)
 			}
+		case <-s.c.Traffic.Changed(): // post sends it
 		case <-gathered:
 			changed, gathered, observe = s.c.Agent.Changed(), nil, true
 		case <-s.newPeriod:
@@ -355,6 +357,12 @@ func (s *clientSession) post(ctx context.Context, u *fromNode) error {
 	}
 	for ; len(u.Usage) > partsPerMessage; u.Usage = u.Usage[partsPerMessage:] {
 		if err := s.transmit(ctx, &fromNode{Usage: u.Usage[:partsPerMessage]}); err != nil {
+			return err
+		}
+	}
+	if r := s.c.Traffic.Take(); len(r.Load) > 0 || !slices.Equal(r.Draining, s.draining) {
+		s.draining = r.Draining
+		if err := s.transmit(ctx, &fromNode{Traffic: &r}); err != nil {
 			return err
 		}
 	}

@@ -89,16 +89,6 @@ type liveness struct {
 	leaves     time.Time // the node announced that it leaves; it gets no session until then
 }
 
-// hold delays the stop of a task, or the end of a node that leaves, until no node sends
-// connections to its tasks.
-type hold struct {
-	pass     uint64
-	until    time.Time
-	networks []string
-	released bool
-	gone     chan struct{} // closed on release, for a node that leaves
-}
-
 type probeResult struct {
 	node  string
 	since time.Time
@@ -122,7 +112,7 @@ func (s *Server) Lead(ctx context.Context) error {
 func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 	// Configs are not watched: they exist before tasks refer to them, and their content never
 	// changes.
-	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret, store.KindVolume)
+	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret, store.KindVolume, store.KindGatewayFile)
 	defer stop()
 	suspects, stopSuspects := l.srv.watchSuspects()
 	defer stopSuspects()
@@ -312,73 +302,6 @@ func (l *lead) removeDeleted(v store.View) {
 			delete(l.holds, id)
 		}
 	}
-}
-
-// hold reports whether the node must not stop t yet.
-func (l *lead) hold(t *cluster.Task, now time.Time) bool {
-	h := l.holds[t.ID]
-	if h == nil {
-		h = &hold{pass: l.plan.Pass(), until: now.Add(holdTime), networks: balancedNetworks(t)}
-		h.released = len(h.networks) == 0
-		l.holds[t.ID] = h
-		l.holding = append(l.holding, h)
-		l.checkBy(h.until)
-	}
-	return !h.released
-}
-
-// balancedNetworks returns the networks in which load balancers can send connections to a task.
-func balancedNetworks(t *cluster.Task) (networks []string) {
-	for _, a := range t.Networks {
-		if a.Addr.IsValid() {
-			networks = append(networks, a.NetworkID)
-		}
-	}
-	return networks
-}
-
-// releaseHolds releases holds after all nodes have removed the task from their load balancers, or
-// after their timeout.
-func (l *lead) releaseHolds(now time.Time) {
-	if len(l.holding) == 0 {
-		return
-	}
-	behind := l.behind()
-	l.holding = slices.DeleteFunc(l.holding, func(h *hold) bool {
-		sends := func(network string) bool {
-			pass, late := behind[network]
-			return late && pass <= h.pass
-		}
-		if !h.released && (!now.Before(h.until) || !slices.ContainsFunc(h.networks, sends)) {
-			h.released, l.passDue = true, true
-			if h.gone != nil {
-				close(h.gone)
-			}
-		}
-		return h.released
-	})
-}
-
-// behind returns, for each network, the oldest pass that one of its nodes has not acknowledged.
-// Networks without such a node are left out, and so are nodes that gossip considers dead.
-func (l *lead) behind() map[string]uint64 {
-	out := map[string]uint64{}
-	var dead []string
-	if l.srv.Suspects != nil {
-		dead = l.srv.Suspects.Dead()
-	}
-	for id, sess := range l.sessions {
-		first, late := sess.behind()
-		if !late || slices.Contains(dead, id) {
-			continue
-		}
-		for _, n := range l.plan.Networks(id) {
-			if pass, known := out[n]; !known || first < pass {
-				out[n] = first
-			}
-		}
-	}
-	return out
 }
 
 // CertificateRole returns the role for the certificate of a node. A manager that was demoted keeps

@@ -42,6 +42,7 @@ type session struct {
 	sentInfo *Session // what was last queued, except role and availability
 	role     swarm.NodeRole
 	avail    swarm.NodeAvailability
+	draining []string // see traffic.Report
 
 	wake chan struct{}
 	end  chan error    // why the leader closes the session; capacity 1
@@ -335,12 +336,18 @@ func (l *lead) receive(ctx context.Context, sess *session, u *fromNode) error {
 	if len(u.Usage) > 0 {
 		l.measured(sess.node, u.Usage)
 	}
+	if u.Traffic != nil && len(u.Traffic.Load) > 0 && l.srv.Load != nil {
+		l.srv.Load(sess.node, u.Traffic.Load)
+	}
 	if u.Beat != 0 {
 		sess.put(func() { sess.beat = u.Beat })
 	}
 	return l.do(ctx, func() {
 		l.alive(sess.node)
-		if u.Ack != 0 {
+		if u.Traffic != nil {
+			sess.draining = u.Traffic.Draining
+		}
+		if u.Ack != 0 || u.Traffic != nil {
 			l.releaseHolds(time.Now())
 		}
 	})

@@ -14,6 +14,7 @@ import (
 func (s *Server) table() []*clusterport.Call {
 	const kb = 1 << 10
 	often, seldom := limits.Rate{PerSecond: 100, Burst: 2000}, limits.Rate{PerSecond: 20, Burst: 200}
+	bulk := limits.Rate{PerSecond: 500, Burst: 10_000} // a gateway that starts reads all certificates
 	return []*clusterport.Call{
 		{Name: "Issue", Access: clusterport.AnyHost, Message: 8 * kb, Field: 4 * kb, Pace: seldom, Within: 15 * time.Second, Writes: true, Do: clusterport.Unary(s.issue)},
 		{Name: "Session", Access: clusterport.Nodes, Message: 128 * kb, Field: maxText, Count: 4096, Pace: often, Within: helloTimeout, Writes: true, Do: clusterport.Stream(s.serveSession)},
@@ -21,6 +22,7 @@ func (s *Server) table() []*clusterport.Call {
 		{Name: "Attach", Access: clusterport.Nodes, Message: 8 * kb, Field: 253, Count: 256, Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.attach)},
 		{Name: "Detach", Access: clusterport.Nodes, Message: kb, Field: 253, Pace: often, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.detach)},
 		{Name: "Secret", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: often, Within: 30 * time.Second, Do: clusterport.Unary(s.secret)},
+		{Name: "Storage", Access: clusterport.Nodes, Message: 80 * kb, Field: 64 * kb, Pace: bulk, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.storage)},
 		{Name: "Leave", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.leave)},
 		{Name: "Halt", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.halt)},
 		{Name: "Join", Access: clusterport.Managers, Message: kb, Field: 253, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.join)},

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/assign"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // fromNode is a message from a node in its session. All fields are optional, except Hello in the first
@@ -23,6 +24,8 @@ type fromNode struct {
 	Statuses []TaskStatus `cbor:",omitempty"`
 	// Usage has what the node and its tasks have used. It is sent with a heartbeat.
 	Usage []history.Part `cbor:",omitempty"`
+	// Traffic is sent when it changes, at the latest before the next Ack.
+	Traffic *traffic.Report `cbor:",omitempty"`
 }
 
 // Hello describes a node to the leader.

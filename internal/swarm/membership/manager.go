@@ -70,6 +70,7 @@ type manager struct {
 	port     *clusterport.Port
 	server   *dispatch.Server
 	control  *control.API
+	load     *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
 }
@@ -165,6 +166,7 @@ func (m *member) newManager() (*manager, error) {
 		return nil, fmt.Errorf("cluster port: %w", err)
 	}
 	mgr := &manager{m: m, founding: m.boot != nil && !m.boot.done.Load(), store: store.New(), opened: make(chan struct{}), nothing: make(chan error)}
+	mgr.load = autoscale.NewLoad(mgr.store)
 	mgr.port = clusterport.New(lis, m.id, clusterport.Guard{Raft: mgr.allowRaft, Known: mgr.known()}, m.cfg.Log)
 	if err := mgr.openLog(st); err != nil {
 		return nil, errors.Join(err, lis.Close())
@@ -174,7 +176,7 @@ func (m *member) newManager() (*manager, error) {
 		Control: func(ctx context.Context, name string, body []byte) ([]byte, error) {
 			return mgr.control.Handle(ctx, name, body)
 		},
-		Suspects: m.gossip, Probe: m.probe, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
+		Suspects: m.gossip, Probe: m.probe, Load: mgr.load.Add, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, lis.Close())
@@ -362,7 +364,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&services.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
-		(&autoscale.Loop{Store: st, Propose: propose, Usage: mgr.server.Usage, Log: log}).Run,
+		(&autoscale.Loop{Store: st, Propose: propose, Usage: mgr.server.Usage, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
 		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, Log: log}).Run,

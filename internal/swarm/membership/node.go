@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // Agent runs the tasks of the node; see package agent. Run and Leave are never called at the same
@@ -83,7 +84,9 @@ type Config struct {
 	Measured *counters.Set
 	// Usage measures this host and its containers. Optional.
 	Usage *history.Recorder
-	Log   *slog.Logger
+	// Traffic has the requests to services on this host. Optional.
+	Traffic *traffic.Node
+	Log     *slog.Logger
 }
 
 // ErrStarting is returned while the manager part is starting.
@@ -307,6 +310,15 @@ func (n *Node) Provided(ctx context.Context, task, secret string) (cluster.Provi
 		return cluster.Provided{}, errNoSwarm
 	}
 	return m.client.Provided(ctx, task, secret)
+}
+
+// Storage reads or writes the files and locks of the gateway, if this node runs one.
+func (n *Node) Storage(ctx context.Context, req cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+	m := n.cur.Load()
+	if m == nil {
+		return nil, errNoSwarm
+	}
+	return m.client.Storage(ctx, req)
 }
 
 // Detach releases the address of such a container. Idempotent.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vishvananda/netns"
@@ -83,7 +84,8 @@ type Subnet struct {
 type Rules struct {
 	cfg    Config
 	nft    *nft.Conn
-	Others *hostfw.Host // firewalls of other programs
+	Others *hostfw.Host             // firewalls of other programs
+	input  atomic.Pointer[[]string] // see AcceptInput
 	ioLock keylock.Mutex
 
 	nets    map[string]Bridge // by interface

@@ -17,7 +17,7 @@ const overlayBridges = "sk-*"
 
 // OtherFirewalls returns the firewalls of other programs on the host, for the daemon with this suffix.
 func OtherFirewalls(cfg Config) *hostfw.Host {
-	return hostfw.New(hostfw.Config{NS: cfg.NS, Chain: "SKEP-FORWARD" + cfg.Suffix, Bus: cfg.Bus, Log: cfg.Log})
+	return hostfw.New(hostfw.Config{NS: cfg.NS, Chain: "SKEP-FORWARD" + cfg.Suffix, InputChain: "SKEP-INPUT" + cfg.Suffix, Bus: cfg.Bus, Log: cfg.Log})
 }
 
 // AcceptInOtherFirewalls adds rules to other firewalls that accept the packets of skep's bridges. These still pass the
@@ -27,10 +27,22 @@ func (r *Rules) AcceptInOtherFirewalls(ctx context.Context) {
 		return
 	}
 	const about = "another firewall of this host"
-	if err := r.Others.Accept(ctx, r.links()); err == nil {
+	err := r.Others.Accept(ctx, r.links())
+	if ports := r.input.Load(); ports != nil {
+		err = errors.Join(err, r.Others.AcceptPorts(ctx, *ports))
+	}
+	if err == nil {
 		r.cfg.Health.Clear(health.FirewallShut, about)
 	} else if ctx.Err() == nil {
 		r.cfg.Health.Set(health.FirewallShut, about, err.Error())
+	}
+}
+
+// AcceptInput has other firewalls accept packets to ports of the host itself, such as "80/tcp". Until the first
+// call, the rules of an earlier process stay.
+func (r *Rules) AcceptInput(ctx context.Context, ports []string) {
+	if old := r.input.Swap(&ports); old == nil && len(ports) > 0 || old != nil && !slices.Equal(*old, ports) {
+		r.AcceptInOtherFirewalls(ctx)
 	}
 }
 

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -32,10 +34,12 @@ type firewalld struct {
 	changed chan struct{} // capacity 1
 	stale   atomic.Bool   // firewalld has changed since the last call
 
-	conn    *dbus.Conn      // nil if it is not connected
-	asked   bool            // running is known
-	running bool            // firewalld runs
-	bound   map[string]bool // links that were added to the zone
+	conn    *dbus.Conn        // nil if it is not connected
+	asked   bool              // running is known
+	running bool              // firewalld runs
+	bound   map[string]bool   // links that were added to the zone
+	ports   map[zonePort]bool // ports that skep has opened
+	opened  []string          // the argument of the last acceptPorts that succeeded
 }
 
 func newFirewalld(addr string, log *slog.Logger) *firewalld {
@@ -45,24 +49,29 @@ func newFirewalld(addr string, log *slog.Logger) *firewalld {
 	return &firewalld{addr: addr, log: log, changed: make(chan struct{}, 1)}
 }
 
-func (f *firewalld) accept(ctx context.Context, links []string) error {
-	ctx, cancel := context.WithTimeout(ctx, fwPatience)
-	defer cancel()
+// isRunning reports whether firewalld runs. It forgets what was added before a reload.
+func (f *firewalld) isRunning(ctx context.Context) (bool, error) {
 	if err := f.connect(ctx); err != nil || f.conn == nil {
-		return err
+		return false, err
 	}
 	if f.stale.Swap(false) {
-		f.asked, f.bound = false, nil
+		f.asked, f.bound, f.opened = false, nil, nil
 	}
 	if !f.asked {
 		err := f.conn.BusObject().CallWithContext(ctx, "org.freedesktop.DBus.NameHasOwner", 0, fwName).Store(&f.running)
 		if err != nil {
-			return fmt.Errorf("firewalld: %w", err)
+			return false, fmt.Errorf("firewalld: %w", err)
 		}
 		f.asked = true
 	}
-	if !f.running {
-		return nil
+	return f.running, nil
+}
+
+func (f *firewalld) accept(ctx context.Context, links []string) error {
+	ctx, cancel := context.WithTimeout(ctx, fwPatience)
+	defer cancel()
+	if running, err := f.isRunning(ctx); !running {
+		return err
 	}
 	want, errs := map[string]bool{}, []error(nil)
 	for _, l := range links {
@@ -80,6 +89,55 @@ func (f *firewalld) accept(ctx context.Context, links []string) error {
 		f.bound = nil // all of it again next time
 	}
 	return err
+}
+
+// zonePort is a port such as 80/tcp in a zone. The zone "" is the default one.
+type zonePort struct{ zone, port string }
+
+// acceptPorts opens ports in the default zone and in the active ones. It closes only ports that it has opened.
+func (f *firewalld) acceptPorts(ctx context.Context, ports []string) error {
+	ctx, cancel := context.WithTimeout(ctx, fwPatience)
+	defer cancel()
+	if running, err := f.isRunning(ctx); !running || len(ports)+len(f.ports) == 0 || f.opened != nil && slices.Equal(ports, f.opened) {
+		return err
+	}
+	zones, daemon := map[string]map[string][]string{}, f.conn.Object(fwName, fwPath)
+	if err := daemon.CallWithContext(ctx, fwZone+".getActiveZones", 0).Store(&zones); err != nil {
+		return fmt.Errorf("firewalld: %w", err)
+	}
+	// These zones are for clients that the operator has locked out, or accept everything.
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(zones)), func(z string) bool { return z == "drop" || z == "block" || z == trustedZone })
+	if f.ports == nil {
+		f.ports = map[zonePort]bool{}
+	}
+	var errs []error
+	for _, zone := range append(names, "") {
+		for _, port := range ports {
+			number, proto, _ := strings.Cut(port, "/")
+			switch err := daemon.CallWithContext(ctx, fwZone+".addPort", 0, zone, number, proto, int32(0)).Err; {
+			case err == nil:
+				f.ports[zonePort{zone, port}] = true
+				f.log.Info("accepting a port in firewalld", "zone", zone, "port", port)
+			case !strings.Contains(err.Error(), "ALREADY_ENABLED"):
+				errs = append(errs, fmt.Errorf("firewalld: port %s: %w", port, err))
+			}
+		}
+	}
+	for p := range f.ports {
+		if slices.Contains(ports, p.port) {
+			continue
+		}
+		number, proto, _ := strings.Cut(p.port, "/")
+		if err := daemon.CallWithContext(ctx, fwZone+".removePort", 0, p.zone, number, proto).Err; err != nil && !strings.Contains(err.Error(), "NOT_ENABLED") {
+			errs = append(errs, fmt.Errorf("firewalld: port %s: %w", p.port, err))
+		} else {
+			delete(f.ports, p)
+		}
+	}
+	if f.opened = nil; len(errs) == 0 {
+		f.opened = slices.Clone(ports)
+	}
+	return errors.Join(errs...)
 }
 
 func (f *firewalld) close() {
@@ -126,7 +184,7 @@ func (f *firewalld) connect(ctx context.Context) error {
 	if f.conn != nil && f.conn.Connected() {
 		return nil
 	}
-	f.conn, f.asked, f.bound = nil, false, nil
+	f.conn, f.asked, f.bound, f.opened = nil, false, nil, nil
 	if path, ok := strings.CutPrefix(f.addr, "unix:path="); ok {
 		if _, err := os.Stat(path); err != nil {
 			return nil // a host without a bus has no firewalld

@@ -22,6 +22,8 @@ type Config struct {
 	NS netns.NsHandle // the host's network namespace
 	// Chain is the name of skep's chain in the tables of iptables.
 	Chain string
+	// InputChain is the name of the one for ports.
+	InputChain string
 	// Bus is the address of the D-Bus system bus, for firewalld. If it is empty, the default address is used.
 	Bus string
 	Log *slog.Logger
@@ -35,6 +37,8 @@ type Host struct {
 	rules  *nft.Conn     // detects changes while rules are read
 	fwd    *firewalld
 	old    []*legacy // one for each family
+	oldIn  []*legacy // the same for ports
+	closed bool      // it is known that no ports are accepted
 }
 
 // Links contains the interfaces whose packets are accepted, by family. A trailing * in a name is a wildcard.
@@ -48,6 +52,7 @@ func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, ioLock: keylock.NewMutex(), rules: nft.On(cfg.NS), fwd: newFirewalld(cfg.Bus, cfg.Log)}
 	for _, f := range families {
 		h.old = append(h.old, &legacy{ns: cfg.NS, f: f, chain: cfg.Chain, log: cfg.Log})
+		h.oldIn = append(h.oldIn, &legacy{ns: cfg.NS, f: f, chain: cfg.InputChain, input: true, log: cfg.Log})
 	}
 	return h
 }
@@ -73,10 +78,34 @@ func (h *Host) Accept(ctx context.Context, links Links) error {
 	return errors.Join(append(errs, h.fwd.accept(ctx, slices.Compact(all)))...)
 }
 
-// Close undoes Accept.
+// AcceptPorts accepts packets to ports of the host itself, such as "80/tcp", and no longer those of earlier calls.
+// It is idempotent.
+func (h *Host) AcceptPorts(ctx context.Context, ports []string) error {
+	if err := h.ioLock.LockContext(ctx); err != nil {
+		return err
+	}
+	defer h.ioLock.Unlock()
+	if h.closed && len(ports) == 0 || h.cfg.InputChain == "" {
+		return nil
+	}
+	c, err := h.conn()
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for i, f := range families {
+		t := iptables{c: c, rules: h.rules, f: f, chain: h.cfg.InputChain, input: true, log: h.cfg.Log}
+		errs = append(errs, t.accept(ports), h.oldIn[i].accept(ctx, ports))
+	}
+	err = errors.Join(append(errs, h.fwd.acceptPorts(ctx, ports))...)
+	h.closed = err == nil && len(ports) == 0
+	return err
+}
+
+// Close undoes Accept and AcceptPorts.
 func (h *Host) Close(ctx context.Context) error {
 	defer h.HangUp()
-	return h.Accept(ctx, nil)
+	return errors.Join(h.Accept(ctx, nil), h.AcceptPorts(ctx, nil))
 }
 
 // HangUp closes the connection to the bus. The rules stay.

@@ -3,12 +3,17 @@ package hostfw
 import (
 	"fmt"
 	"log/slog"
+	"math"
 	"reflect"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
+	"github.com/google/nftables/xt"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
@@ -26,6 +31,7 @@ type iptables struct {
 	rules *nft.Conn // of the same namespace
 	f     nft.Family
 	chain string
+	input bool // the chain accepts ports in INPUT, not links in FORWARD
 	log   *slog.Logger
 }
 
@@ -42,15 +48,23 @@ func command(f nft.Family) string {
 	return "iptables"
 }
 
-// accept maintains a chain that accepts the packets of the links, and a jump to it at the beginning of
-// FORWARD, if that chain has other rules or drops by default.
+// baseChain returns the chain of iptables that leads to skep's.
+func baseChain(input bool) string {
+	if input {
+		return "INPUT"
+	}
+	return "FORWARD"
+}
+
+// accept maintains a chain that accepts the packets of the links or ports, and a jump to it at the beginning of
+// the base chain, if that chain has other rules or drops by default.
 func (t *iptables) accept(links []string) error {
 	var now state
 	err := t.rules.Steady(func() (err error) { now, err = t.read(); return err })
 	if err != nil {
 		return fmt.Errorf("%s: %w", command(t.f), err)
 	}
-	if now.forward == nil {
+	if now.base == nil {
 		return nil // iptables is not used
 	}
 	want := t.accepts(links, now.user)
@@ -69,50 +83,50 @@ func (t *iptables) accept(links []string) error {
 		t.c.AddRule(marked(ours, exprs))
 	}
 	if len(now.jumps) == 0 {
-		t.c.InsertRule(marked(now.forward, counted(nft.Jump(t.chain))))
+		t.c.InsertRule(marked(now.base, counted(nft.Jump(t.chain))))
 	}
 	if err := t.c.Flush(); err != nil {
 		return fmt.Errorf("%s: %w", command(t.f), err)
 	}
-	t.log.Info("accepting container traffic in the FORWARD chain", "command", command(t.f), "chain", t.chain, "links", links)
+	t.log.Info("accepting container traffic in the "+baseChain(t.input)+" chain", "command", command(t.f), "chain", t.chain, "links", links)
 	return nil
 }
 
 // state is the content of the table.
 type state struct {
-	forward *nftables.Chain // nil if the table is not used
-	jumps   []*nftables.Rule
-	others  int // rules in FORWARD that are not ours
-	there   bool
-	ours    []*nftables.Rule
-	user    bool // there is a chain for operators' rules
+	base   *nftables.Chain // nil if the table is not used
+	jumps  []*nftables.Rule
+	others int // rules in base that are not ours
+	there  bool
+	ours   []*nftables.Rule
+	user   bool // there is a chain for operators' rules
 }
 
-// idle reports whether FORWARD accepts everything without skep's rules.
+// idle reports whether the base chain accepts everything without skep's rules.
 func (s *state) idle() bool {
-	return s.others == 0 && (s.forward.Policy == nil || *s.forward.Policy == nftables.ChainPolicyAccept)
+	return s.others == 0 && (s.base.Policy == nil || *s.base.Policy == nftables.ChainPolicyAccept)
 }
 
 func (t *iptables) ours() *nftables.Chain { return &nftables.Chain{Table: t.table(), Name: t.chain} }
 
 func (t *iptables) read() (s state, err error) {
-	forward, err := t.c.ListChain(t.table(), "FORWARD")
-	if err != nil || forward.Hooknum == nil {
+	base, err := t.c.ListChain(t.table(), baseChain(t.input))
+	if err != nil || base.Hooknum == nil {
 		return s, nil
 	}
-	s.forward, forward.Table = forward, t.table()
-	rules, err := t.c.GetRules(forward.Table, forward)
+	s.base, base.Table = base, t.table()
+	rules, err := t.c.GetRules(base.Table, base)
 	if err != nil {
 		return s, err
 	}
 	s.jumps = slices.DeleteFunc(slices.Clone(rules), func(r *nftables.Rule) bool { return !t.isJump(r) })
 	s.others = len(rules) - len(s.jumps)
 	if s.there = t.exists(t.ours()); s.there {
-		if s.ours, err = t.c.GetRules(forward.Table, t.ours()); err != nil {
+		if s.ours, err = t.c.GetRules(base.Table, t.ours()); err != nil {
 			return s, err
 		}
 	}
-	s.user = t.exists(&nftables.Chain{Table: forward.Table, Name: userChain})
+	s.user = t.exists(&nftables.Chain{Table: base.Table, Name: userChain})
 	return s, nil
 }
 
@@ -132,6 +146,12 @@ func (t *iptables) isJump(r *nftables.Rule) bool {
 // Docker.
 func (t *iptables) accepts(links []string, user bool) []nft.Exprs {
 	var out []nft.Exprs
+	if t.input {
+		for _, port := range links {
+			out = append(out, nft.Rule(matchPort(port), counted(nft.Accept())))
+		}
+		return out
+	}
 	if user {
 		out = append(out, counted(nft.Jump(userChain)))
 	}
@@ -177,4 +197,15 @@ func same(have []*nftables.Rule, want []nft.Exprs) bool {
 		}
 	}
 	return true
+}
+
+// matchPort matches a destination port such as 80/tcp, in the form that all versions of iptables can read.
+func matchPort(port string) nft.Exprs {
+	number, proto, _ := strings.Cut(port, "/")
+	n, _ := strconv.ParseUint(number, 10, 16)
+	from, to := [2]uint16{0, math.MaxUint16}, [2]uint16{uint16(n), uint16(n)}
+	if proto == "udp" {
+		return append(nft.Transport(unix.IPPROTO_UDP), &expr.Match{Name: proto, Info: &xt.Udp{SrcPorts: from, DstPorts: to}})
+	}
+	return append(nft.Transport(unix.IPPROTO_TCP), &expr.Match{Name: proto, Info: &xt.Tcp{SrcPorts: from, DstPorts: to}})
 }

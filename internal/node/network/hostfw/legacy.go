@@ -29,6 +29,7 @@ type legacy struct {
 	ns    netns.NsHandle
 	f     nft.Family
 	chain string
+	input bool // see iptables
 	log   *slog.Logger
 
 	links   []string
@@ -79,13 +80,14 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 		return err
 	}
 	have := strings.Split(strings.TrimSpace(out), "\n")
-	want, jump := l.rules(links, slices.Contains(have, "-N "+userChain)), "-A FORWARD -m comment --comment "+comment+" -j "+l.chain
+	base := baseChain(l.input)
+	want, jump := l.rules(links, slices.Contains(have, "-N "+userChain)), "-A "+base+" -m comment --comment "+comment+" -j "+l.chain
 	var ours, others []string
 	for _, rule := range have {
 		switch {
 		case strings.HasPrefix(rule, "-A "+l.chain+" "):
 			ours = append(ours, rule)
-		case rule != jump && (strings.HasPrefix(rule, "-A FORWARD ") || rule == "-P FORWARD DROP"):
+		case rule != jump && (strings.HasPrefix(rule, "-A "+base+" ") || rule == "-P "+base+" DROP"):
 			others = append(others, rule)
 		}
 	}
@@ -105,9 +107,9 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 	default:
 		script += ":" + l.chain + " - [0:0]\n" + strings.Join(want, "\n") + "\n" // empties the chain first
 		if !jumps {
-			script += strings.Replace(jump, "-A FORWARD", "-I FORWARD 1", 1) + "\n"
+			script += strings.Replace(jump, "-A "+base, "-I "+base+" 1", 1) + "\n"
 		}
-		l.log.Info("accepting container traffic in the FORWARD chain", "command", l.command(), "chain", l.chain, "links", links)
+		l.log.Info("accepting container traffic in the "+base+" chain", "command", l.command(), "chain", l.chain, "links", links)
 	}
 	_, err = l.run(ctx, script+"COMMIT\n", l.command()+"-restore", "-w", "5", "--noflush")
 	return err
@@ -117,6 +119,13 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 func (l *legacy) rules(links []string, user bool) []string {
 	var out []string
 	mark := " -m comment --comment " + comment
+	if l.input {
+		for _, port := range links {
+			number, proto, _ := strings.Cut(port, "/")
+			out = append(out, fmt.Sprintf("-A %s -p %s -m %[2]s --dport %s%s -j ACCEPT", l.chain, proto, number, mark))
+		}
+		return out
+	}
 	if user {
 		out = append(out, "-A "+l.chain+mark+" -j "+userChain)
 	}

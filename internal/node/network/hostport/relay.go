@@ -35,6 +35,7 @@ type Onward struct {
 	To    netip.AddrPort
 	From  netip.Addr // source address; zero is any of the host's
 	Hello []byte     // is sent first
+	Done  func()     // is called when the connection has ended or was refused; may be nil
 }
 
 // ListenIPv4Relay forwards IPv6 connections to a container's port that only listens on IPv4 to its IPv4 address.
@@ -138,6 +139,9 @@ func (r relay) connections(l *net.TCPListener) {
 			}
 			defer client.Close()
 			on, ok := r.onward(client)
+			if on.Done != nil {
+				defer on.Done()
+			}
 			server, err := r.dial("tcp", on, ok)
 			if err != nil {
 				_ = client.SetLinger(0) // the client gets a reset, as from a closed port

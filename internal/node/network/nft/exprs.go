@@ -206,6 +206,9 @@ func DupTo(index int) Exprs {
 // Jump jumps to another chain.
 func Jump(chain string) Exprs { return Exprs{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }
 
+// Count counts packets; see Conn.Packets.
+func Count() Exprs { return Exprs{&expr.Counter{}} }
+
 // NoTrack excludes a packet from connection tracking.
 func NoTrack() Exprs { return Exprs{&expr.Notrack{}} }
 

@@ -107,6 +107,22 @@ func (c *Conn) Rules(f Family, table, chain string) int {
 	return len(rules)
 }
 
+// Packets returns the sum of the counters in a chain, or 0 if it cannot be read.
+func (c *Conn) Packets(f Family, table, chain string) (n uint64) {
+	t := &nftables.Table{Family: nftables.TableFamily(f), Name: table}
+	rules, _ := read(c, func(s *nftables.Conn) ([]*nftables.Rule, error) {
+		return s.GetRules(t, &nftables.Chain{Table: t, Name: chain})
+	})
+	for _, r := range rules {
+		for _, e := range r.Exprs {
+			if counter, is := e.(*expr.Counter); is {
+				n += counter.Packets
+			}
+		}
+	}
+	return n
+}
+
 func (c *Conn) chains(f Family) ([]*nftables.Chain, error) {
 	return read(c, func(s *nftables.Conn) ([]*nftables.Chain, error) {
 		return s.ListChainsOfTableFamily(nftables.TableFamily(f))

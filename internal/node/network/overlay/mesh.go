@@ -38,7 +38,7 @@ type mesh struct {
 func newMesh(ns netns.NsHandle, cfg Config, wire *wire) *mesh {
 	return &mesh{
 		cfg: cfg, ns: ns, wire: wire, table: firewall.MeshTable + cfg.Suffix,
-		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, asked: map[hostport.Key]time.Time{}},
+		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, asked: map[hostport.Key]time.Time{}, activity: newActivity(cfg.InUse)},
 		floats: floatingip.New(cfg.Links, ns, cfg.Log),
 	}
 }
@@ -130,6 +130,7 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 	if err := link.RouteLoopback(m.ns, true, want.bridge); err != nil { // the rules are there
 		return fmt.Errorf("routing mesh: %w", err)
 	}
+	m.ports.activity.follow(hold)
 	return m.ports.release(hold)
 }
 
@@ -278,6 +279,7 @@ func (m *mesh) remove() error {
 		return fmt.Errorf("routing mesh: %w", err)
 	}
 	m.rules, m.absent = nil, true
+	m.ports.activity.follow(nil)
 	err := m.ports.release(nil)
 	m.noteTaken()
 	return err
@@ -343,46 +345,58 @@ func installMesh(b *nft.Batch, table string, addr netip.Addr, w *meshState, loca
 	changeGone(b, t, nil, w.gone)
 }
 
+// portChain returns the name of the chain of a published port.
+func portChain(p hostport.Key) string {
+	name := strings.Replace(p.String(), "/", "-", 1)
+	if !p.Addr.IsUnspecified() {
+		name += "-" + strings.ReplaceAll(p.Addr.String(), ":", "_")
+	}
+	return name
+}
+
 // changePorts updates the chains of published ports. Each port has one that selects the backend, so that a
 // change of its tasks affects no other port.
 func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publication) {
-	name := func(p hostport.Key) string {
-		n := strings.Replace(p.String(), "/", "-", 1)
-		if !p.Addr.IsUnspecified() {
-			n += "-" + strings.ReplaceAll(p.Addr.String(), ":", "_")
-		}
-		return n
-	}
 	key := func(p hostport.Key) []byte {
 		if p.Addr.IsUnspecified() {
 			return nft.PortKey(p.Proto, p.Port)
 		}
 		return append(p.Addr.AsSlice(), nft.PortKey(p.Proto, p.Port)...)
 	}
-	for p := range was {
+	for p, old := range was {
 		if _, stays := now[p]; stays || !t.Matches(p.Addr) {
 			continue
 		}
-		b.Del(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), name(p)))
-		b.Del(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})
-		b.DeleteChain(t, name(p))
+		b.Del(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), portChain(p)))
+		if !old.wakes {
+			b.Del(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})
+		}
+		b.DeleteChain(t, portChain(p))
 	}
 	for p, to := range now {
 		old, had := was[p]
 		if !t.Matches(p.Addr) || had && old.like(to) && old.sameBackends(to.target) {
 			continue
 		}
-		chain := b.EmptyChain(t, name(p))
+		chain := b.EmptyChain(t, portChain(p))
 		if from := to.from(); len(from) > 0 {
 			b.OnlyFrom(chain, from)
 		}
-		// With an empty chain, the packet reaches the input hook, which rejects it.
+		if to.wakes {
+			b.Rule(chain, nft.Count())
+		}
+		// Without backends the packet reaches the input hook, which rejects it if the port is in the heldSet.
 		if len(to.backends) > 0 {
 			b.Balance(chain, to.weightedBackends(), to.port, to.svc.BySource)
 		}
 		if !had {
-			b.Add(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), name(p)))
+			b.Add(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), portChain(p)))
+		}
+		switch rejected := had && !old.wakes; {
+		case !rejected && !to.wakes:
 			b.Add(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})
+		case rejected && to.wakes:
+			b.Del(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})
 		}
 	}
 }

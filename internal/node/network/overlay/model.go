@@ -229,7 +229,7 @@ func (v *view) inBoth(a netip.Addr) []netip.Addr {
 }
 
 func (t *target) equal(u *target) bool {
-	return t.svc.Name == u.svc.Name && t.svc.VIP == u.svc.VIP &&
+	return t.svc.Name == u.svc.Name && t.svc.VIP == u.svc.VIP && t.svc.Idle == u.svc.Idle &&
 		slices.Equal(t.svc.Aliases, u.svc.Aliases) &&
 		slices.Equal(t.svc.Ports, u.svc.Ports) &&
 		t.svc.Publishing.Equal(u.svc.Publishing) &&
@@ -267,6 +267,7 @@ type publication struct {
 	port  uint16 // of the backends
 	proxy uint8  // version of the PROXY protocol that tasks expect, or 0
 	own   bool   // only for connections of this host; see proxied.go
+	wakes bool   // connections wait if there is no backend; see wake.go
 }
 
 // from returns the networks that may connect. If it is empty, all may.
@@ -285,7 +286,7 @@ func (p publication) admits(client netip.Addr) bool {
 
 // like reports whether p and q have the same clients and the same port of the tasks.
 func (p publication) like(q publication) bool {
-	return p.port == q.port && slices.Equal(p.from(), q.from())
+	return p.port == q.port && p.wakes == q.wakes && slices.Equal(p.from(), q.from())
 }
 
 // everywhere are the addresses of a port that is published without an address.
@@ -321,7 +322,7 @@ func (v *view) published() map[hostport.Key]publication {
 				}
 				k := hostport.Key{Addr: a, Proto: proto, Port: uint16(p.PublishedPort)}
 				if _, taken := out[k]; !taken && to != nil {
-					out[k] = publication{target: to, port: uint16(p.TargetPort), proxy: proxy}
+					out[k] = publication{target: to, port: uint16(p.TargetPort), proxy: proxy, wakes: t.svc.Idle > 0 && proto == unix.IPPROTO_TCP}
 				}
 			}
 		}

@@ -69,6 +69,9 @@ type Config struct {
 	Suffix string
 	// Tunnelled reports whether the swarm has a WireGuard underlay. If it is nil, it has none.
 	Tunnelled func() bool
+	// InUse is called regularly for a service that scales to zero while it has connections through this host. It
+	// must not block, and may be nil.
+	InUse func(service string)
 	// NoRules leaves the host's packet filter alone: there is no routing mesh.
 	NoRules bool
 	// NoEgressHook makes the Overlay work as on Linux before 5.16, whose nftables has no egress
@@ -130,6 +133,9 @@ func New(cfg Config) (*Overlay, error) {
 	wire.zones += cfg.Suffix
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.InUse == nil {
+		cfg.InUse = func(string) {}
 	}
 	if cfg.NodeID == nil {
 		cfg.NodeID = func() string { return "" }
@@ -377,11 +383,19 @@ const inKernel = "what this node's kernel has of the swarm's networks"
 func (o *Overlay) Run(ctx context.Context) error {
 	tick := time.NewTicker(3 * time.Second)
 	defer tick.Stop()
-	for round := 1; ; round++ {
+	var watch <-chan time.Time // nil unless a service with published ports scales to zero
+	for round := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-o.mesh.ports.activity.wake:
+			watch = o.watchActivity(ctx)
+			continue
+		case <-watch:
+			watch = o.watchActivity(ctx)
+			continue
 		case <-tick.C:
+			round++
 		}
 		if err := o.Repair(ctx, round%10 == 0); err == nil {
 			o.cfg.Health.Clear(health.DataPath, inKernel)

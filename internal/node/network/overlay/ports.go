@@ -28,11 +28,12 @@ const (
 
 // meshPorts reserves the published ports on this host, except for those that other programs use.
 type meshPorts struct {
-	table *hostport.Table
-	six   bool                       // the host has IPv6
-	held  map[hostport.Key]bool      // reserved ports; true if a relay sends the PROXY protocol (proxied.go)
-	taken map[hostport.Key]string    // ports that others use, with the program if it is known
-	asked map[hostport.Key]time.Time // when the program was searched for
+	table    *hostport.Table
+	six      bool                       // the host has IPv6
+	held     map[hostport.Key]bool      // reserved ports; true if they are relayed
+	taken    map[hostport.Key]string    // ports that others use, with the program if it is known
+	asked    map[hostport.Key]time.Time // when the program was searched for
+	activity *activity
 	// published are the wanted ports, which the relays read.
 	published atomic.Pointer[map[hostport.Key]publication]
 }
@@ -50,9 +51,9 @@ func (h *meshPorts) at(p hostport.Key) (to publication, ok bool) {
 func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]hostport.Key, error)) error {
 	// Release ports whose addresses or relays have changed before reserving them again.
 	var moved []hostport.Key
-	for p, proxied := range h.held {
+	for p, relayed := range h.held {
 		to, stays := want[p]
-		if stays && proxied != (to.proxy != 0) || !stays && slices.ContainsFunc(slices.Collect(maps.Keys(want)), p.Meets) {
+		if stays && relayed != to.relayed() || !stays && slices.ContainsFunc(slices.Collect(maps.Keys(want)), p.Meets) {
 			moved = append(moved, p)
 			delete(h.held, p)
 		}
@@ -77,7 +78,7 @@ func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]
 		switch {
 		case err == nil:
 			h.forget(p)
-			h.held[p] = to.proxy != 0
+			h.held[p] = to.relayed()
 		case errors.As(err, &ours):
 			h.taken[p] = ours.Owner
 		case !errors.Is(err, unix.EADDRINUSE):
@@ -100,8 +101,8 @@ func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]
 }
 
 func (h *meshPorts) hold(p hostport.Key, to publication) error {
-	if to.proxy != 0 {
-		return h.table.HoldEach(meshOwner, p, h.onward(p))
+	if to.relayed() {
+		return h.table.HoldEach(meshOwner, p, h.afterWaking(p))
 	}
 	return h.table.HoldFor(meshOwner, p, h.ipv4Target(p))
 }

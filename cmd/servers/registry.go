@@ -1,7 +1,3 @@
-// Command registry is the program of the image skep/registry: an image registry that stores its data in
-// /var/lib/registry. `skep registry start` loads the image. If there is a certificate at
-// /run/secrets/registry.pem, the registry uses TLS, and serves only clients with a certificate from the same
-// CA or a password that a client with such a certificate has registered.
 package main
 
 import (
@@ -14,29 +10,25 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/olareg/olareg"
 	"github.com/olareg/olareg/config"
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
-	defer stop()
+// runRegistry runs an image registry that stores its data in /var/lib/registry. If there is a certificate at
+// /run/secrets/registry.pem, the registry uses TLS, and serves only clients with a certificate from the same
+// CA or a password that a client with such a certificate has registered.
+func runRegistry(ctx context.Context) error {
 	l, err := net.Listen("tcp", ":5000")
-	if err == nil {
-		err = run(ctx, l, "/var/lib/registry", "/run/secrets/registry.pem")
-	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "registry:", err)
-		os.Exit(1)
+		return err
 	}
+	return serveRegistry(ctx, l, "/var/lib/registry", "/run/secrets/registry.pem")
 }
 
-// run serves until ctx ends, then gives requests in flight up to 5 s to finish.
-func run(ctx context.Context, l net.Listener, data, certFile string) error {
+// serveRegistry serves until ctx ends, then gives requests in flight up to 5 s to finish.
+func serveRegistry(ctx context.Context, l net.Listener, data, certFile string) error {
 	enabled, log := true, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	registry := olareg.New(config.Config{
 		Storage: config.ConfigStorage{StoreType: config.StoreDir, RootDir: data},

@@ -1,0 +1,238 @@
+package cluster
+
+import (
+	"encoding/json"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+const (
+	// GatewayService is the name of the service that serves host names on every node.
+	GatewayService = "skep-gateway"
+	// GatewayImage is its image, which is part of skep.
+	GatewayImage = "skep/gateway"
+	// GatewayEnv is the environment variable of its tasks that has the GatewaySettings as JSON.
+	GatewayEnv = "SKEP_GATEWAY"
+	// GatewaySocket is the path of the daemon's socket in its containers.
+	GatewaySocket = "/run/skep-gateway/feed.sock"
+)
+
+// IsGateway reports whether a spec is that of the gateway. Only the role admin can set its label.
+func IsGateway(spec *swarm.ServiceSpec) bool {
+	return spec != nil && spec.Name == GatewayService && spec.Labels[labels.Gateway] != ""
+}
+
+// IsGateway reports whether the task is a gateway.
+func (t *WantedTask) IsGateway() bool {
+	return t.ServiceName == GatewayService && t.ServiceLabels[labels.Gateway] != ""
+}
+
+// GatewaySettings are the options of `skep gateway enable`.
+type GatewaySettings struct {
+	HTTPPort, HTTPSPort uint16
+	// Directory is the URL of the ACME authority. If it is empty, no certificates are ordered.
+	Directory string `json:",omitempty"`
+	Email     string `json:",omitempty"`
+	// DirectoryCA verifies the authority, in PEM. If it is empty, the CAs of the host do.
+	DirectoryCA    string         `json:",omitempty"`
+	TrustedProxies []netip.Prefix `json:",omitempty"`
+	Metrics        string         `json:",omitempty"` // [HOST]:PORT
+	AccessLog      bool           `json:",omitempty"`
+}
+
+// GatewaySettingsOf returns the settings in the environment of a gateway.
+func GatewaySettingsOf(env []string) (s GatewaySettings, err error) {
+	for _, variable := range env {
+		if value, found := strings.CutPrefix(variable, GatewayEnv+"="); found {
+			if err := json.Unmarshal([]byte(value), &s); err != nil {
+				return s, errs.Invalidf("the variable %s: %v", GatewayEnv, err)
+			}
+			return s, s.Validate()
+		}
+	}
+	return s, errs.Invalidf("the gateway needs the variable %s, which `skep gateway enable` sets", GatewayEnv)
+}
+
+// GatewaySettingsIn returns the settings in the spec of a gateway.
+func GatewaySettingsIn(spec *swarm.TaskSpec) (GatewaySettings, error) {
+	if spec.ContainerSpec == nil {
+		return GatewaySettingsOf(nil)
+	}
+	return GatewaySettingsOf(spec.ContainerSpec.Env)
+}
+
+// Validate returns an error if a gateway cannot run with the settings.
+func (s GatewaySettings) Validate() error {
+	if s.HTTPPort == 0 || s.HTTPSPort == 0 || s.HTTPPort == s.HTTPSPort {
+		return errs.Invalidf("the gateway needs two different ports, not %d and %d", s.HTTPPort, s.HTTPSPort)
+	}
+	if u, err := url.Parse(s.Directory); s.Directory != "" && (err != nil || u.Scheme != "https" || u.Host == "") {
+		return errs.Invalidf("the ACME directory must be a URL that begins with https://, not %.255q", s.Directory)
+	}
+	if s.Email != "" && (!strings.Contains(s.Email, "@") || strings.ContainsAny(s.Email, " \n")) {
+		return errs.Invalidf("%.255q is not an e-mail address", s.Email)
+	}
+	at := s.Metrics
+	if strings.HasPrefix(at, ":") {
+		at = "0.0.0.0" + at
+	}
+	if a, err := netip.ParseAddrPort(at); at != "" && (err != nil || a.Port() == 0 || a.Port() == s.HTTPPort || a.Port() == s.HTTPSPort) {
+		return errs.Invalidf("the address for metrics must be [IP]:PORT with a port of its own, not %.255q", s.Metrics)
+	}
+	return nil
+}
+
+// Ports returns the ports at which the gateway serves clients. The UDP port is for HTTP/3.
+func (s GatewaySettings) Ports() []swarm.PortConfig {
+	return []swarm.PortConfig{
+		{Protocol: network.TCP, PublishedPort: uint32(s.HTTPPort)},
+		{Protocol: network.TCP, PublishedPort: uint32(s.HTTPSPort)},
+		{Protocol: network.UDP, PublishedPort: uint32(s.HTTPSPort)},
+	}
+}
+
+// WantedGateway is what a node with a gateway task must know besides routes and certificates.
+type WantedGateway struct {
+	Ports []swarm.PortConfig
+	// StorageVersion is the highest version of a GatewayFile.
+	StorageVersion uint64
+}
+
+// Route is a service whose labels the gateway reads.
+type Route struct {
+	Name     string
+	Created  time.Time
+	Labels   map[string]string
+	Port     uint16 // see DefaultHTTPPort
+	Backends []Backend
+	// Counted means that the number of replicas depends on the requests.
+	Counted bool
+}
+
+// Backend is a serving task with its address in the ingress network.
+type Backend struct {
+	Task string
+	Addr netip.Addr
+}
+
+// DefaultHTTPPort returns the port to which the gateway sends requests if the labels of a service name none.
+func DefaultHTTPPort(spec *swarm.ServiceSpec) uint16 {
+	if spec.EndpointSpec != nil {
+		for _, p := range spec.EndpointSpec.Ports {
+			if p.Protocol == network.TCP && p.TargetPort != 0 {
+				return uint16(p.TargetPort)
+			}
+		}
+	}
+	return 80
+}
+
+// GatewayCertificate reports whether a secret has a certificate for the gateway.
+func (s *Secret) GatewayCertificate() bool {
+	return s.Spec != nil && s.Spec.Driver == nil && s.Spec.Labels[labels.GatewayCert] != "" && labels.Parse(s.Spec.Labels).GatewayCert
+}
+
+// GatewayFile is a file that all gateways share, such as a certificate. Its ID is a path.
+type GatewayFile struct {
+	ID string
+	Meta
+	Data []byte `json:",omitempty"`
+}
+
+// GatewayLock is a lock among gateways. Its ID is its name.
+type GatewayLock struct {
+	ID string
+	Meta
+	Holder  string
+	Expires time.Time
+}
+
+// StorageOp is an operation on the files or locks of the gateways; see feed.Storage.
+type StorageOp string
+
+// Operations of a StorageRequest.
+const (
+	StorageGet    StorageOp = "get"
+	StorageList   StorageOp = "list"
+	StoragePut    StorageOp = "put"
+	StorageDelete StorageOp = "delete"
+	StorageLock   StorageOp = "lock"
+	StorageUnlock StorageOp = "unlock"
+)
+
+// Reads reports whether the operation changes nothing.
+func (op StorageOp) Reads() bool { return op == StorageGet || op == StorageList }
+
+// StorageRequest is a call of a gateway to the leader. The answer is a list of files.
+type StorageRequest struct {
+	Op     StorageOp
+	Key    string // of a file; a prefix for a list; the name of a lock
+	Data   []byte `json:",omitempty"`
+	After  uint64 `json:",omitempty"` // a list has only files with a higher version
+	Holder string `json:",omitempty"`
+}
+
+// GatewayStatus is the answer of GET /skep/gateway.
+type GatewayStatus struct {
+	Enabled  bool
+	Settings GatewaySettings `json:",omitzero"`
+	Nodes    []GatewayNode   // sorted by name
+	Services []RoutedService // sorted by name; also without a gateway
+	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
+	Addresses, UsedAddresses int
+}
+
+// GatewayNode is the state of the gateway on a node.
+type GatewayNode struct {
+	ID, Name string
+	State    GatewayState
+	Message  string `json:",omitempty"` // why it is not running
+}
+
+// GatewayState says whether a node has a gateway.
+type GatewayState string
+
+// States of a GatewayNode.
+const (
+	GatewayRunning  GatewayState = "running"
+	GatewayStarting GatewayState = "starting" // also while an earlier version runs
+	GatewayFailed   GatewayState = "failed"
+	GatewayAbsent   GatewayState = "absent" // the node is down, too old or excluded by a constraint
+)
+
+// RoutedService is a service with labels for the gateway.
+type RoutedService struct {
+	ID, Name string
+	URLs     []RoutedURL
+	// Serving is the number of tasks that get requests.
+	Serving int
+	// Unattached is the number of tasks that must be replaced before the gateway can reach them.
+	Unattached int `json:",omitempty"`
+	// Idle means that the service has no replicas until the next request.
+	Idle bool `json:",omitempty"`
+	// Problems has the labels that are not understood.
+	Problems []string `json:",omitempty"`
+}
+
+// RoutedURL is an address of a service.
+type RoutedURL struct {
+	URL         string
+	Certificate *CertificateStatus `json:",omitempty"` // nil for plain HTTP
+}
+
+// CertificateStatus describes the certificate for a host name. If Expires is zero, there is none yet.
+type CertificateStatus struct {
+	Issuer      string    `json:",omitempty"`
+	Secret      string    `json:",omitempty"` // name of the secret that has it
+	Expires     time.Time `json:",omitzero"`
+	Error       string    `json:",omitempty"` // of the last order, if it failed
+	NextAttempt time.Time `json:",omitzero"`
+}

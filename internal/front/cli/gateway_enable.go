@@ -1,0 +1,227 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+const (
+	gatewayImage = cluster.GatewayImage + ":latest"
+	letsEncrypt  = "https://acme-v02.api.letsencrypt.org/directory"
+	// gatewayStall is how long enable waits while no further gateway starts.
+	gatewayStall = 2 * time.Minute
+	gatewayPoll  = 200 * time.Millisecond
+	maxCA        = 64 << 10
+)
+
+const gatewayEnableHelp = `Start the gateway on every node, and wait until it runs. If it is enabled already,
+change the given options, keep the others, and replace the gateways one by one with
+those of the installed version of skep. No request is lost.
+
+Certificates are ordered from Let's Encrypt, whose terms of service you thereby accept,
+unless --acme-directory or --no-acme says something else.`
+
+// gatewayOptions are the flags of `skep gateway enable`.
+type gatewayOptions struct {
+	cluster.GatewaySettings
+	caFile               string
+	noACME               bool
+	proxies, constraints []string
+}
+
+func gatewayEnableCommand(docker command.Cli) *cobra.Command {
+	var o gatewayOptions
+	cmd := &cobra.Command{
+		Use: "enable [OPTIONS]", Short: "Start the gateway on every node, or change its options", Long: gatewayEnableHelp, Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.enable(cmd.Context(), docker, cmd.Flags()) },
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.Email, "email", "", "Address at which the authority can reach you")
+	f.StringVar(&o.Directory, "acme-directory", letsEncrypt, "URL of the authority that issues certificates")
+	f.StringVar(&o.caFile, "acme-ca", "", "File with the CA that verifies the authority, if the hosts do not trust it")
+	f.BoolVar(&o.noACME, "no-acme", false, "Order no certificates; use only secrets and the local authority")
+	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
+	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
+	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Networks of load balancers whose X-Forwarded headers are believed")
+	f.StringVar(&o.Metrics, "metrics", "", "Address at which each gateway serves Prometheus metrics (e.g., 127.0.0.1:9180)")
+	f.BoolVar(&o.AccessLog, "access-log", false, "Log each request; see: skep service logs "+cluster.GatewayService)
+	f.StringArrayVar(&o.constraints, "constraint", nil, `Run the gateway only on nodes that meet this constraint; "" removes them`)
+	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-directory")
+	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-ca")
+	return cmd
+}
+
+func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *pflag.FlagSet) error {
+	before, err := gatewayStatus(ctx, docker)
+	if err != nil {
+		return err
+	}
+	settings := o.GatewaySettings
+	if before.Enabled {
+		settings = before.Settings
+	}
+	if err := o.apply(&settings, flags); err != nil {
+		return err
+	}
+	env, err := json.Marshal(settings)
+	if err != nil {
+		return err
+	}
+	configure := func(spec *swarm.ServiceSpec) {
+		c := spec.TaskTemplate.ContainerSpec
+		c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v, cluster.GatewayEnv+"=") })
+		c.Env = append(c.Env, cluster.GatewayEnv+"="+string(env))
+		if flags.Changed("constraint") {
+			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: slices.DeleteFunc(o.constraints, func(c string) bool { return c == "" })}
+		}
+		spec.TaskTemplate.ForceUpdate++
+	}
+	if before.Enabled {
+		_, err = updateService(ctx, docker, cluster.GatewayService, configure)
+	} else {
+		spec := gatewaySpec()
+		configure(&spec)
+		_, err = docker.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	}
+	if err != nil {
+		return err
+	}
+	for _, s := range before.Services {
+		if s.Unattached > 0 && !before.Enabled {
+			fmt.Fprintf(docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
+		}
+	}
+	after, err := awaitGateways(ctx, docker)
+	if err != nil {
+		return err
+	}
+	printGateway(docker.Out(), after, time.Now())
+	return nil
+}
+
+// apply changes the settings for which flags were given.
+func (o *gatewayOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
+	for name, set := range map[string]func(){
+		"email": func() { s.Email = o.Email }, "metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
+		"http-port": func() { s.HTTPPort = o.HTTPPort }, "https-port": func() { s.HTTPSPort = o.HTTPSPort },
+		"acme-directory": func() { s.Directory = o.Directory }, "acme-ca": func() { s.DirectoryCA = "" },
+		"trusted-proxies": func() { s.TrustedProxies = nil },
+	} {
+		if flags.Changed(name) {
+			set()
+		}
+	}
+	if o.noACME {
+		s.Directory, s.DirectoryCA = "", ""
+	} else if flags.Changed("no-acme") && s.Directory == "" {
+		s.Directory = letsEncrypt
+	}
+	if o.caFile != "" {
+		pem, err := os.ReadFile(o.caFile)
+		if err != nil {
+			return err
+		}
+		if len(pem) > maxCA || !x509.NewCertPool().AppendCertsFromPEM(pem) || bytes.Contains(pem, []byte("PRIVATE KEY")) {
+			return fmt.Errorf("--acme-ca: %s must have certificates in PEM, no key, and at most %d KB", o.caFile, maxCA>>10)
+		}
+		s.DirectoryCA = string(pem)
+	}
+	for _, text := range o.proxies {
+		network, err := netip.ParsePrefix(text)
+		if addr, notAddr := netip.ParseAddr(text); notAddr == nil {
+			network, err = netip.PrefixFrom(addr, addr.BitLen()), nil
+		}
+		if err != nil {
+			return fmt.Errorf("--trusted-proxies: %q is neither an address nor a network", text)
+		}
+		s.TrustedProxies = append(s.TrustedProxies, network.Masked())
+	}
+	return s.Validate()
+}
+
+// gatewaySpec returns the service of the gateway without its settings. Nodes add the mounts that it needs.
+func gatewaySpec() swarm.ServiceSpec {
+	grace, delay := 40*time.Second, time.Second
+	update := &swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst, Monitor: time.Second}
+	return swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Name: cluster.GatewayService, Labels: map[string]string{labels.Gateway: "true", labels.RestartBackoff: "30s"}},
+		Mode:        swarm.ServiceMode{Global: &swarm.GlobalService{}},
+		TaskTemplate: swarm.TaskSpec{
+			ContainerSpec: &swarm.ContainerSpec{
+				Image: gatewayImage, ReadOnly: true, StopGracePeriod: &grace, Env: []string{"SKEP_NODE={{.Node.Hostname}}"},
+				CapabilityDrop: []string{"ALL"}, CapabilityAdd: []string{"CAP_NET_BIND_SERVICE"}, Privileges: &swarm.Privileges{NoNewPrivileges: true},
+			},
+			Networks:      []swarm.NetworkAttachmentConfig{{Target: "host"}},
+			RestartPolicy: &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: &delay},
+		},
+		UpdateConfig: update, RollbackConfig: update,
+	}
+}
+
+// awaitGateways waits until the gateway runs on all nodes that can have one.
+func awaitGateways(ctx context.Context, docker command.Cli) (cluster.GatewayStatus, error) {
+	progress, most := time.Now(), 0
+	for {
+		status, err := gatewayStatus(ctx, docker)
+		if err != nil {
+			return status, err
+		}
+		running, starting := 0, ""
+		for _, n := range status.Nodes {
+			switch n.State {
+			case cluster.GatewayRunning:
+				running++
+			case cluster.GatewayStarting:
+				starting = strings.TrimSuffix(n.Name+": "+n.Message, ": ")
+			case cluster.GatewayFailed:
+				return status, fmt.Errorf("the gateway fails on node %s: %s", n.Name, gatewayFailure(ctx, docker.Client(), n))
+			}
+		}
+		switch {
+		case !status.Enabled:
+			return status, errNoGateway
+		case starting == "":
+			return status, nil
+		case running > most:
+			progress, most = time.Now(), running
+		case time.Since(progress) > gatewayStall:
+			return status, fmt.Errorf("the gateway does not run yet on node %s; see: skep service ps %s", starting, cluster.GatewayService)
+		}
+		select {
+		case <-time.After(gatewayPoll):
+		case <-ctx.Done():
+			return status, context.Cause(ctx)
+		}
+	}
+}
+
+// gatewayFailure returns the last line of the gateway that failed last on a node, or else its error.
+func gatewayFailure(ctx context.Context, api client.APIClient, n cluster.GatewayNode) string {
+	why, last := n.Message, time.Time{}
+	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("node", n.ID)})
+	for _, t := range tasks.Items {
+		if t.Status.State == swarm.TaskStateFailed && t.CreatedAt.After(last) {
+			why, last = cmp.Or(lastLine(ctx, api, t.ID), why), t.CreatedAt
+		}
+	}
+	return fmt.Sprintf("%s; see: skep service logs %s", why, cluster.GatewayService)
+}

@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+func gatewayStatusCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use: "status", Short: "Show the gateways, and the URLs of services with their certificates", Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			status, err := gatewayStatus(cmd.Context(), docker)
+			if err != nil {
+				return err
+			}
+			if !status.Enabled {
+				return errNoGateway
+			}
+			printGateway(docker.Out(), status, time.Now())
+			return nil
+		},
+	}
+}
+
+func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
+	s, running := status.Settings, 0
+	var notes []string
+	for _, n := range status.Nodes {
+		switch n.State {
+		case cluster.GatewayRunning:
+			running++
+		case cluster.GatewayFailed:
+			notes = append(notes, fmt.Sprintf("Node %s: failed: %s; see: skep service logs %s", n.Name, n.Message, cluster.GatewayService))
+		default:
+			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("Node %s: %s: %s", n.Name, n.State, n.Message), ": "))
+		}
+	}
+	fmt.Fprintf(out, "Gateway:      running on %d of %d nodes, ports %d and %d\n", running, len(status.Nodes), s.HTTPPort, s.HTTPSPort)
+	fmt.Fprintf(out, "Certificates: %s\n", cmp.Or(s.Directory, "from secrets and the local authority only"))
+	fmt.Fprintf(out, "Addresses:    %d of %d in the ingress network are in use; each task with routes takes one\n\n", status.UsedAddresses, status.Addresses)
+	if len(status.Services) == 0 {
+		fmt.Fprintln(out, "No service has a host name yet. Give one to a service with: skep service update --host-add shop.example.com SERVICE")
+	} else {
+		notes = append(notes, printURLs(out, status, now)...)
+	}
+	if len(notes) > 0 {
+		fmt.Fprintln(out)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(out, printable(note))
+	}
+}
+
+// printURLs prints the table of URLs, and returns the problems of services and certificates.
+func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (notes []string) {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	defer w.Flush()
+	fmt.Fprintln(w, "URL\tSERVICE\tTASKS\tCERTIFICATE\tEXPIRES")
+	for _, s := range status.Services {
+		tasks := strconv.Itoa(s.Serving)
+		if s.Idle {
+			tasks = "0 (idle)"
+		}
+		for _, u := range s.URLs {
+			issuer, expires := describeCertificate(u.Certificate)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", printable(withPort(u.URL, status.Settings)), s.Name, tasks, printable(issuer), expires)
+			if c := u.Certificate; c != nil && c.Error != "" {
+				note := fmt.Sprintf("%s: no new certificate: %s", u.URL, c.Error)
+				if c.NextAttempt.After(now) {
+					note += fmt.Sprintf("; next attempt in %s, or now with: skep gateway retry", short(c.NextAttempt.Sub(now).Truncate(time.Second)))
+				}
+				notes = append(notes, note)
+			}
+		}
+		if s.Unattached > 0 {
+			notes = append(notes, fmt.Sprintf("Service %s: %d tasks get no requests until its update has replaced them", s.Name, s.Unattached))
+		}
+		for _, p := range s.Problems {
+			notes = append(notes, fmt.Sprintf("Service %s: %s", s.Name, p))
+		}
+	}
+	return notes
+}
+
+func describeCertificate(c *cluster.CertificateStatus) (issuer, expires string) {
+	switch {
+	case c == nil:
+		return "", ""
+	case c.Expires.IsZero() && c.Error != "":
+		return "failed", ""
+	case c.Expires.IsZero():
+		return "none yet", ""
+	case c.Secret != "":
+		return "secret " + c.Secret, c.Expires.Local().Format(time.DateOnly)
+	}
+	return c.Issuer, c.Expires.Local().Format(time.DateOnly)
+}
+
+// withPort adds the port of the gateway to a URL, unless it is the default one.
+func withPort(url string, s cluster.GatewaySettings) string {
+	scheme, rest, _ := strings.Cut(url, "://")
+	port, usual := s.HTTPPort, uint16(80)
+	if scheme == "https" {
+		port, usual = s.HTTPSPort, 443
+	}
+	if port == usual {
+		return url
+	}
+	host, _, _ := strings.Cut(rest, "/")
+	return fmt.Sprintf("%s://%s:%d%s", scheme, host, port, rest[len(host):])
+}
+
+// printable replaces the control characters in a text from labels or from an authority.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, s)
+}

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// docker's flags --host, --host-add and --host-rm are for entries in /etc/hosts. With skep a value without an
+// address is a host name for the gateway, which is sent as the label skep.http.host.
+
+// hostFlag is such a flag while the command line is parsed.
+type hostFlag struct {
+	pflag.Value // docker's
+	names       []string
+	both        bool // docker's flag gets the names too
+}
+
+// Set implements pflag.Value.
+func (h *hostFlag) Set(value string) error {
+	if strings.Contains(value, "://") {
+		return fmt.Errorf("write the host name without a scheme")
+	}
+	if strings.ContainsAny(value, ":=") {
+		return h.Value.Set(value)
+	}
+	h.names = append(h.names, strings.Split(value, ",")...)
+	if h.both {
+		return h.Value.Set(value)
+	}
+	return nil
+}
+
+// takeHostNames makes the flags of `service create` and `service update` accept host names.
+func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
+	for name, flags := range map[string][]string{"create": {"host"}, "update": {"host-add", "host-rm"}} {
+		cmd := child(service, name)
+		for _, flag := range flags {
+			f := cmd.Flags().Lookup(flag)
+			f.Value = &hostFlag{Value: f.Value, both: flag == "host-rm"}
+			f.Usage += ", or a host name at which the gateway serves the service (shop.example.com)"
+		}
+		run := cmd.RunE
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			namer := &hostNamer{APIClient: docker.Client()}
+			for _, flag := range flags {
+				f := cmd.Flags().Lookup(flag)
+				h := f.Value.(*hostFlag)
+				f.Value = h.Value // docker's code expects its own type
+				if h.both {
+					namer.remove = h.names
+				} else {
+					namer.add = h.names
+				}
+			}
+			if len(namer.add)+len(namer.remove) > 0 {
+				if err := command.WithAPIClient(namer)(docker); err != nil {
+					return err
+				}
+			}
+			return run(cmd, args)
+		}
+	}
+}
+
+// hostNamer is a client that changes the host names of the services that it writes.
+type hostNamer struct {
+	client.APIClient
+	add, remove []string
+}
+
+// ServiceCreate implements client.APIClient.
+func (h *hostNamer) ServiceCreate(ctx context.Context, opts client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	h.label(&opts.Spec)
+	return h.APIClient.ServiceCreate(ctx, opts)
+}
+
+// ServiceUpdate implements client.APIClient.
+func (h *hostNamer) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	h.label(&opts.Spec)
+	return h.APIClient.ServiceUpdate(ctx, id, opts)
+}
+
+func (h *hostNamer) label(s *swarm.ServiceSpec) {
+	has := func(list []string, name string) bool {
+		return slices.ContainsFunc(list, func(other string) bool { return strings.EqualFold(other, name) })
+	}
+	var names []string
+	for name := range strings.SplitSeq(s.Labels[labels.HTTPHost], ",") {
+		if name = strings.TrimSpace(name); name != "" && !has(h.remove, name) {
+			names = append(names, name)
+		}
+	}
+	for _, name := range h.add {
+		if !has(names, name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		delete(s.Labels, labels.HTTPHost)
+		return
+	}
+	if s.Labels == nil {
+		s.Labels = map[string]string{}
+	}
+	s.Labels[labels.HTTPHost] = strings.Join(names, ",")
+}

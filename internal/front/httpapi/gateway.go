@@ -1,0 +1,76 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// Gateway contains the state of the swarm's gateway and its certificates.
+type Gateway interface {
+	GatewayStatus(ctx context.Context) (cluster.GatewayStatus, error)
+	GatewayCA(ctx context.Context) (pem string, err error)
+	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
+	RemoveCertificates(ctx context.Context) error
+}
+
+// gatewayHandlers serves the gateway. It is enabled and disabled through the routes of services.
+type gatewayHandlers struct{ control func() (Gateway, error) }
+
+func (h *gatewayHandlers) routes() []route {
+	return []route{
+		{"GET /skep/gateway", reads, slow, 0, h.status},
+		{"GET /skep/gateway/ca", reads, quick, 0, h.authority},
+		{"POST /skep/gateway/retry", writes, slow, 0, h.retry},
+		{"DELETE /skep/gateway/certificates", writes, slow, 0, h.removeCertificates},
+	}
+}
+
+func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	status, err := c.GatewayStatus(r.Context())
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, shown(r, status))
+}
+
+func (h *gatewayHandlers) authority(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	pem, err := c.GatewayCA(r.Context())
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, map[string]string{"Certificate": pem})
+}
+
+func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	names, err := c.RetryCertificates(r.Context(), r.URL.Query()["name"])
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, map[string][]string{"Names": names})
+}
+
+func (h *gatewayHandlers) removeCertificates(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	if err := c.RemoveCertificates(r.Context()); err != nil {
+		return err
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}

@@ -1,0 +1,151 @@
+package control
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// asGateway makes a spec that of the gateway.
+func asGateway(httpPort int) edit {
+	return func(s *swarm.ServiceSpec) {
+		s.Name, s.Labels, s.Mode = cluster.GatewayService, map[string]string{"skep.gateway": "true"}, swarm.ServiceMode{Global: &swarm.GlobalService{}}
+		s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
+		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "skep/gateway:latest", Env: []string{fmt.Sprintf(`SKEP_GATEWAY={"HTTPPort":%d,"HTTPSPort":443}`, httpPort)}}
+	}
+}
+
+func withLabels(pairs ...string) edit {
+	return func(s *swarm.ServiceSpec) {
+		s.Labels = map[string]string{}
+		for pair := range slices.Chunk(pairs, 2) {
+			s.Labels[pair[0]] = pair[1]
+		}
+	}
+}
+
+func editedSpec(edits ...edit) *swarm.ServiceSpec {
+	spec := webSpec("web")
+	for _, e := range edits {
+		e(&spec)
+	}
+	return &spec
+}
+
+func swarmWithGateway(t *testing.T) *swarmOf {
+	s := swarmWithObjects(t, store.Format)
+	shop := editedSpec(withLabels("skep.http.host", "shop.example.com,example.com/shop"), withPorts(swarm.PortConfig{Protocol: "tcp", TargetPort: 80, PublishedPort: 8000}))
+	shop.Name = "shop"
+	s.propose(t, store.Services.Create(&cluster.Service{ID: "gw", Spec: editedSpec(asGateway(80))}), store.Services.Create(&cluster.Service{ID: "shop", Spec: shop}))
+	return s
+}
+
+func TestRulesForHostNamesAndScaling(t *testing.T) {
+	now, old := swarmWithGateway(t).store.View(), swarmWithObjects(t, store.FormatSecond).store.View()
+	named := withLabels("skep.http.host", "a.example.com")
+	job := func(s *swarm.ServiceSpec) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }
+	tcp := withPorts(swarm.PortConfig{TargetPort: 80, PublishedPort: 9000})
+	for _, c := range []struct {
+		rule  string
+		v     store.View
+		edits []edit
+		want  string // "": it is accepted
+	}{
+		{"host names", now, []edit{named}, ""},
+		{"host names", old, []edit{named}, "newer skep"},
+		{"host names", now, []edit{withLabels("skep.http.host", "example.com")}, ""},
+		{"host names", now, []edit{withLabels("skep.http.host", "Example.com/shop/")}, "example.com/shop is already in use by service 'shop'"},
+		{"host names", now, []edit{withLabels("skep.http.port", "80")}, "skep.http.port has no effect without skep.http.host"},
+		{"host names", now, []edit{named, job}, "a job cannot have a host name"},
+		{"host names", now, []edit{named, inNetworks(swarm.NetworkAttachmentConfig{Target: "host"})}, "cannot reach tasks in the network host"},
+		{"host names", now, []edit{withPorts(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 443, PublishMode: "host"})}, "port 443/udp is already in use by the gateway"},
+		{"gateway", now, []edit{asGateway(81)}, ""},
+		{"gateway", old, []edit{asGateway(81)}, "newer skep"},
+		{"gateway", now, []edit{asGateway(443)}, "two different ports"},
+		{"gateway", now, []edit{asGateway(8000)}, "port 8000/tcp is published by service 'shop'"},
+		{"gateway", now, []edit{asGateway(81), withLabels()}, "are for the service that `skep gateway enable` creates"},
+		{"gateway", now, []edit{withLabels("skep.gateway", "true")}, "are for the service that `skep gateway enable` creates"},
+		{"scaling", now, []edit{withLabels("skep.scale", "0..1"), tcp}, ""},
+		{"scaling", old, []edit{withLabels("skep.scale", "0..1"), tcp}, "newer skep"},
+		{"scaling", now, []edit{withLabels("skep.scale", "0..1")}, "nothing could start the service"},
+		{"scaling", now, []edit{withLabels("skep.scale", "0..2"), tcp}, "needs a target"},
+		{"scaling", now, []edit{withLabels("skep.scale", "1..2", "skep.scale.requests", "5"), tcp}, "has no host name"},
+		{"scaling", now, []edit{withLabels("skep.scale.idle", "1m")}, "has no effect without skep.scale=0..N"},
+	} {
+		got := broken(t, c.v, c.rule, nil, func(s *swarm.ServiceSpec) { *s = *editedSpec(c.edits...) })
+		if (len(got) == 0) != (c.want == "") || len(got) > 0 && !strings.Contains(got[0], c.want) {
+			t.Errorf("%s, %v: got %q, want %q", c.rule, editedSpec(c.edits...).Labels, got, c.want)
+		}
+	}
+}
+
+func TestWarningsAboutRoutesAndScalers(t *testing.T) {
+	with, without := swarmWithGateway(t).store.View(), swarmWithObjects(t, store.Format).store.View()
+	router := withLabels("traefik.http.routers.a.rule", "Host(`a.example.com`)", "traefik.http.routers.a.middlewares", "auth")
+	for _, c := range []struct {
+		v    store.View
+		edit edit
+		want string
+	}{
+		{without, router, ""},
+		{with, router, "middleware auth answer with status 503"},
+		{without, withLabels("skep.http.host", "a.example.com"), "skep gateway enable"},
+		{with, withLabels("skep.http.host", "a.example.com"), ""},
+		{with, withLabels("sablier.enable", "true"), "sablier.enable: use skep.scale=0..1"},
+		{with, withLabels("swarm.autoscaler", "true"), "swarm.autoscaler: use skep.scale=MIN..MAX"},
+	} {
+		spec := editedSpec(c.edit)
+		if got := strings.Join(append(routeWarnings(c.v, spec), scaleWarnings(c.v, spec)...), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%v: got %q, want %q", spec.Labels, got, c.want)
+		}
+	}
+}
+
+func TestGatewayStorage(t *testing.T) {
+	s, start := swarmWithObjects(t, store.Format), time.Now()
+	accepted := func(err error) bool { return err == nil }
+	for i, c := range []struct {
+		after time.Duration
+		req   cluster.StorageRequest
+		want  func(error) bool
+	}{
+		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{20 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageUnlock, Key: "x", Holder: "b"}, accepted},
+		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, errdefs.IsConflict},
+		{time.Minute, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, accepted},
+		{-time.Hour, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "c"}, accepted}, // a leader with another clock
+		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "y", Holder: "c"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1", Data: []byte("1")}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/2", Data: make([]byte, feed.MaxFile)}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "b"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StorageDelete, Key: "missing"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "c", Data: make([]byte, feed.MaxFile+1)}, errdefs.IsInvalidArgument},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut}, errdefs.IsInvalidArgument},
+	} {
+		changes, err := storageChanges(s.store.View(), c.req, start.Add(c.after))
+		if !c.want(err) {
+			t.Fatalf("request %d, %s %s: %v", i, c.req.Op, c.req.Key, err)
+		}
+		if len(changes) > 0 {
+			s.propose(t, changes...)
+		}
+	}
+	v := s.store.View()
+	if locks := store.GatewayLocks.List(v); len(locks) != 1 {
+		t.Errorf("%d locks: the one that has expired was not deleted", len(locks))
+	}
+	if files := filesBelow(v, "a/"); len(files) != 2 || files[0].Version <= files[1].Version {
+		t.Errorf("%d files below a/, or the last write has not the highest version", len(files))
+	}
+}

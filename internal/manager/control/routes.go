@@ -1,0 +1,235 @@
+package control
+
+import (
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// checkRoutes checks the labels skep.http.…, and that the service leaves the ports of the gateway alone.
+func (d *draft) checkRoutes() {
+	d.checkGatewayPortsFree()
+	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
+		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
+			if strings.HasPrefix(name, "skep.http.") {
+				d.add(invalid("the label %s has no effect without %s (--host): set that one too, or remove this one", name, labels.HTTPHost))
+			}
+		}
+		return
+	}
+	switch {
+	case cluster.Job(d.spec):
+		d.add(invalid("a job cannot have a host name (%s): its tasks end", labels.HTTPHost))
+	case d.v.WithoutInterfaces(d.spec):
+		d.add(invalid("the gateway cannot reach tasks in the network host or none (%s)", labels.HTTPHost))
+	case d.v.Format() < store.FormatThird:
+		d.add(errs.Unavailablef("host names need a newer skep on every manager"))
+	}
+	d.checkClaims()
+}
+
+// checkClaims refuses host names that another service has.
+func (d *draft) checkClaims() {
+	mine := map[labels.HostPath]bool{}
+	for _, claim := range d.options().HTTPHost {
+		mine[claim] = true
+	}
+	if len(mine) == 0 {
+		return
+	}
+	for _, s := range d.v.Services() {
+		if d.self != nil && s.ID == d.self.ID {
+			continue
+		}
+		claims := claimsOf(s.Spec)
+		if s.Hook.Before() {
+			claims = append(claims, claimsOf(s.Hook.Next)...)
+		}
+		for _, claim := range claims {
+			if mine[claim] {
+				d.addConflict(invalid("the host name %s is already in use by service '%s' (%s)", claim, s.Spec.Name, s.ID))
+			}
+		}
+	}
+}
+
+func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {
+	if _, named := spec.Labels[labels.HTTPHost]; !named {
+		return nil
+	}
+	return route.Parse(spec.Name, spec.Labels).Claims()
+}
+
+// checkRestored refuses a rollback to a spec whose host names or ports have been taken since.
+func checkRestored(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) error {
+	d := &draft{v: v, spec: spec, self: self}
+	d.checkClaims()
+	d.checkGatewayPortsFree()
+	return d.first()
+}
+
+// checkGatewayPortsFree refuses to publish a port at which the gateway listens.
+func (d *draft) checkGatewayPortsFree() {
+	g := d.v.Gateway()
+	if g == nil {
+		return
+	}
+	settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
+	if p, shared := sharedPort(settings, portsOf(d.spec)); shared {
+		d.addConflict(invalid("port %s is already in use by the gateway: give the service a host name instead (--host), "+
+			"or run `skep gateway disable` to leave the port and the routes to this service", cluster.PortName(p)))
+	}
+}
+
+// sharedPort returns a published port that the gateway needs.
+func sharedPort(settings cluster.GatewaySettings, published []swarm.PortConfig) (swarm.PortConfig, bool) {
+	for _, p := range settings.Ports() {
+		if slices.ContainsFunc(published, func(q swarm.PortConfig) bool { return q.PublishedPort == p.PublishedPort && q.Protocol == p.Protocol }) {
+			return p, true
+		}
+	}
+	return swarm.PortConfig{}, false
+}
+
+// checkGateway checks the service of the gateway, and that no other has its name or label.
+func (d *draft) checkGateway() {
+	if _, marked := d.spec.Labels[labels.Gateway]; !marked && d.spec.Name != cluster.GatewayService {
+		return
+	}
+	image := strings.TrimSuffix(d.container().Image, ":latest")
+	if !cluster.IsGateway(d.spec) || d.spec.Mode.Global == nil || image != cluster.GatewayImage || !d.v.WithoutInterfaces(d.spec) {
+		d.add(invalid("the name %s and the label %s are for the service that `skep gateway enable` creates", cluster.GatewayService, labels.Gateway))
+		return
+	}
+	settings, err := cluster.GatewaySettingsIn(&d.spec.TaskTemplate)
+	d.add(err)
+	if d.v.Format() < store.FormatThird {
+		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
+	}
+	for _, s := range d.v.Services() {
+		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec))); shared {
+			d.addConflict(invalid("port %s is published by service '%s' (%s), so skep leaves the routes to it: "+
+				"remove that service or its port, or choose other ports (--http-port, --https-port)", cluster.PortName(p), s.Spec.Name, s.ID))
+		}
+	}
+	ingress := d.v.Ingress()
+	if ingress == nil {
+		d.addConflict(precondition("the gateway needs an ingress network (network create -d overlay --ingress ingress makes one)"))
+		return
+	}
+	needed := 0
+	for _, s := range d.v.Services() {
+		needed += unattached(d.v, s, ingress)
+	}
+	// An update that stops tasks first would otherwise leave services without any.
+	if all, used := addressesIn(d.v, ingress); d.self == nil && needed > all-used {
+		d.addConflict(precondition("the tasks of services with routes need %d addresses in the ingress network, which has %d left (%s): "+
+			"create it again with a larger --subnet", needed, all-used, ingress.Subnet))
+	}
+}
+
+// unattached returns the number of tasks of a service that must be replaced before a gateway can reach them.
+func unattached(v store.View, s *cluster.Service, ingress *cluster.Network) (n int) {
+	if ingress == nil || !v.Routable(s.Spec) {
+		return 0
+	}
+	for _, t := range v.TasksOf(s.ID) {
+		if t.Active() && t.Lacks(ingress.ID) {
+			n++
+		}
+	}
+	return n
+}
+
+// addressesIn returns the number of addresses that nodes, services and tasks can have in a network, and how many
+// they have.
+func addressesIn(v store.View, n *cluster.Network) (all, used int) {
+	for _, s := range n.Subnets() {
+		if !s.Is6() {
+			all += 1<<(32-s.Prefix.Bits()) - 3 // network, gateway and broadcast
+		}
+	}
+	for _, node := range v.Nodes() {
+		if node.Addrs[n.ID].IsValid() {
+			used++
+		}
+	}
+	for _, s := range v.Services() {
+		if slices.ContainsFunc(s.VIPs, func(vip cluster.VIP) bool { return vip.NetworkID == n.ID && vip.Addr.IsValid() }) {
+			used++
+		}
+	}
+	for _, t := range v.TasksIn(n.ID) {
+		if !t.Status.State.Terminal() {
+			used++
+		}
+	}
+	return all, used
+}
+
+// routeWarnings returns what keeps the gateway from serving a service as its labels ask.
+func routeWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
+	if v.Gateway() == nil {
+		if _, named := spec.Labels[labels.HTTPHost]; named {
+			return []string{fmt.Sprintf("service %s has a host name, but the swarm has no gateway: run `skep gateway enable`", spec.Name)}
+		}
+		return nil
+	}
+	for _, problem := range routeProblems(v, spec, route.Parse(spec.Name, spec.Labels)) {
+		warnings = append(warnings, fmt.Sprintf("service %s: %s", spec.Name, problem))
+	}
+	return warnings
+}
+
+// routeProblems returns the labels of a service that the gateway cannot honour.
+func routeProblems(v store.View, spec *swarm.ServiceSpec, c *route.Config) (problems []string) {
+	for _, p := range c.Problems {
+		problems = append(problems, p.String())
+	}
+	if route.Wanted(spec.Labels) && !v.Routable(spec) {
+		problems = append(problems, "the gateway does not reach jobs, nor tasks in the network host or none")
+	}
+	undefined := c.Undefined()
+	for _, s := range v.Services() {
+		if len(undefined) > 0 && s.Spec.Name != spec.Name && route.Relevant(s.Spec.Labels) {
+			defined := route.Parse(s.Spec.Name, s.Spec.Labels).Middlewares
+			undefined = slices.DeleteFunc(undefined, func(name string) bool { return defined[name] != nil })
+		}
+	}
+	for _, name := range undefined {
+		problems = append(problems, fmt.Sprintf("routers that use the middleware %s answer with status 503 until a service defines it", name))
+	}
+	return problems
+}
+
+// checkCertificate refuses a secret for the gateway that it could not use.
+func checkCertificate(s *swarm.SecretSpec) error {
+	o := labels.Parse(s.Labels)
+	if err := o.Err(labels.GatewayCert); err != nil || !o.GatewayCert {
+		return err
+	}
+	if s.Driver != nil || s.Templating != nil {
+		return invalid("a secret with the label %s can have no driver and no templates", labels.GatewayCert)
+	}
+	pair, err := tls.X509KeyPair(s.Data, s.Data)
+	switch {
+	case err != nil:
+		return invalid("a secret with the label %s must have a certificate chain and its key in PEM (cat fullchain.pem key.pem): %v", labels.GatewayCert, err)
+	case len(pair.Leaf.DNSNames) == 0:
+		return invalid("the certificate in secret %s has no DNS names (subjectAltName)", s.Name)
+	case time.Now().After(pair.Leaf.NotAfter):
+		return invalid("the certificate in secret %s expired on %s", s.Name, pair.Leaf.NotAfter.Format(time.DateOnly))
+	}
+	return nil
+}

@@ -1,0 +1,65 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// gatewayPoll is the time between two looks at the sockets of a gateway that starts.
+const gatewayPoll = 25 * time.Millisecond
+
+// prepareGateway returns the additional mounts of the task, if it is a gateway.
+func (r *stepRun) prepareGateway(ctx context.Context) ([]mount.Mount, error) {
+	switch {
+	case !r.task.IsGateway():
+		return nil, nil
+	case r.a.cfg.Gateway == nil:
+		return nil, errs.NotImplementedf("this node cannot run a gateway")
+	}
+	return r.a.cfg.Gateway.Prepare(ctx)
+}
+
+// awaitGateway waits until a gateway listens or has exited, and returns its container. During an update the old
+// gateway listens on the same ports, so only sockets of this process count.
+func (r *stepRun) awaitGateway(ctx context.Context, c Container) (Container, error) {
+	settings, err := cluster.GatewaySettingsIn(r.task.Spec)
+	for err == nil && c.running() && !listensItself(c.PID, settings.HTTPPort, settings.HTTPSPort) {
+		select {
+		case <-time.After(gatewayPoll):
+			c, err = r.a.cfg.Runtime.Inspect(ctx, r.ref())
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+	}
+	return c, err
+}
+
+// listensItself reports whether a process has a listening TCP socket for each of the ports.
+func listensItself(pid int, ports ...uint16) bool {
+	dir := fmt.Sprintf("/proc/%d/fd/", pid)
+	files, _ := os.ReadDir(dir) // a process that has exited has none
+	own := map[string]bool{}
+	for _, f := range files {
+		if to, err := os.Readlink(dir + f.Name()); err == nil && strings.HasPrefix(to, "socket:") {
+			own[strings.Trim(strings.TrimPrefix(to, "socket:"), "[]")] = true
+		}
+	}
+	if len(own) < len(ports) {
+		return false
+	}
+	open := map[uint32]bool{}
+	err := eachSocket(pid, func(port uint32, cols []string) bool {
+		open[port] = open[port] || cols[colState] == stateListen && own[cols[colInode]]
+		return cols[colState] == stateListen // these come first, and a host may have very many others
+	})
+	return err == nil && !slices.ContainsFunc(ports, func(p uint16) bool { return !open[uint32(p)] })
+}

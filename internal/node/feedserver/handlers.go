@@ -1,0 +1,131 @@
+package feedserver
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
+)
+
+// Limits of requests.
+const (
+	maxLoad     = 1 << 20
+	maxRequests = 1 << 32 // in one feed.Load
+	// transferTime is how long a gateway may take to send a body or to read an update.
+	transferTime = 30 * time.Second
+)
+
+// handlers serves the routes that feed.Client calls.
+type handlers struct {
+	cfg    Config
+	routes *routes
+}
+
+func (h *handlers) mux() http.Handler {
+	mux := http.NewServeMux()
+	for pattern, serve := range map[string]func(http.ResponseWriter, *http.Request) error{
+		"GET " + feed.PathUpdates:  h.updates,
+		"POST " + feed.PathApplied: h.applied,
+		"POST " + feed.PathLoad:    h.load,
+		"GET " + feed.PathFiles:    h.storage(cluster.StorageList),
+		"GET " + feed.PathFile:     h.storage(cluster.StorageGet),
+		"PUT " + feed.PathFile:     h.storage(cluster.StoragePut),
+		"DELETE " + feed.PathFile:  h.storage(cluster.StorageDelete),
+		"PUT " + feed.PathLock:     h.storage(cluster.StorageLock),
+		"DELETE " + feed.PathLock:  h.storage(cluster.StorageUnlock),
+	} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			if err := serve(w, r); err != nil {
+				http.Error(w, err.Error(), feed.StatusOf(err))
+			}
+		})
+	}
+	return mux
+}
+
+func (h *handlers) updates(w http.ResponseWriter, r *http.Request) error {
+	watcher, err := h.routes.watch(r.URL.Query().Get("watcher"))
+	if err != nil {
+		return err
+	}
+	defer h.routes.unwatch(watcher)
+	stream, out := http.NewResponseController(w), json.NewEncoder(w)
+	for {
+		if stream.SetWriteDeadline(time.Now().Add(transferTime)) != nil || out.Encode(h.routes.next(watcher)) != nil || stream.Flush() != nil {
+			return nil // the gateway connects again
+		}
+		select {
+		case <-watcher.wake:
+		case <-r.Context().Done():
+			return nil
+		}
+	}
+}
+
+func (h *handlers) applied(_ http.ResponseWriter, r *http.Request) error {
+	q := r.URL.Query()
+	version, err := strconv.ParseUint(q.Get("version"), 10, 64)
+	if err != nil {
+		return errs.Invalidf("version: %v", err)
+	}
+	h.routes.applied(q.Get("watcher"), version)
+	return nil
+}
+
+func (h *handlers) load(w http.ResponseWriter, r *http.Request) error {
+	body, err := readBody(w, r, maxLoad)
+	if err != nil {
+		return err
+	}
+	var load []feed.Load
+	if err := json.Unmarshal(body, &load); err != nil {
+		return errs.Invalidf("load: %v", err)
+	}
+	for _, l := range load {
+		if (l.Requests > 0 || l.Open > 0) && h.routes.counted(l.Service) {
+			h.cfg.Traffic.Add(traffic.Load{Service: l.Service, Requests: min(l.Requests, maxRequests)})
+		}
+	}
+	return nil
+}
+
+// storage returns the handler for an operation of feed.Storage.
+func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http.Request) error {
+	return func(w http.ResponseWriter, r *http.Request) (err error) {
+		q := r.URL.Query()
+		req := cluster.StorageRequest{Op: op, Key: q.Get("key"), Holder: q.Get("holder")}
+		req.After, _ = strconv.ParseUint(q.Get("after"), 10, 64) // without one, all files are listed
+		if req.Data, err = readBody(w, r, feed.MaxFile); err != nil {
+			return err
+		}
+		stored, err := h.cfg.Storage(r.Context(), req)
+		if err != nil || !op.Reads() {
+			return err
+		}
+		files := make([]feed.File, len(stored))
+		for i, f := range stored {
+			files[i] = feed.File{Key: f.ID, Data: f.Data, Modified: f.UpdatedAt, Version: f.Version}
+		}
+		if op == cluster.StorageGet && len(files) == 1 {
+			return json.NewEncoder(w).Encode(files[0])
+		}
+		return json.NewEncoder(w).Encode(files)
+	}
+}
+
+func readBody(w http.ResponseWriter, r *http.Request, limit int64) ([]byte, error) {
+	if err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTime)); err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	if err != nil {
+		return nil, errs.Invalidf("the body of the request: %v", err)
+	}
+	return body, nil
+}

@@ -1,0 +1,213 @@
+package feedserver
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
+)
+
+const (
+	maxWatchers = 16
+	// drainTime is how long a task is reported as draining at most. The leader waits less long.
+	drainTime = 15 * time.Second
+)
+
+// routes is what the gateways of a node serve, and how far each has followed.
+type routes struct {
+	traffic *traffic.Node
+
+	mu           sync.Mutex
+	version      uint64
+	services     map[string]*cluster.Route
+	certificates map[string]*cluster.Secret
+	storage      uint64
+	watchers     map[*watcher]struct{}
+	removed      []removal // backends at which a gateway may have open requests, the oldest first
+}
+
+// watcher is the stream of one gateway. routes.mu guards its fields.
+type watcher struct {
+	id      string
+	wake    chan struct{} // capacity 1
+	applied uint64
+
+	// The next fields say what it has not been sent yet.
+	complete, certificates bool
+	services               map[string]bool
+}
+
+type removal struct {
+	task    string
+	version uint64
+	at      time.Time
+}
+
+func newRoutes(t *traffic.Node) *routes {
+	return &routes{
+		traffic: t, services: map[string]*cluster.Route{}, certificates: map[string]*cluster.Secret{}, watchers: map[*watcher]struct{}{},
+		version: uint64(time.Now().UnixNano()), // higher than the versions that a gateway has from an earlier daemon
+	}
+}
+
+// apply updates the routes and wakes the watchers.
+func (r *routes) apply(complete bool, items []cluster.Item) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	changes := map[string]*cluster.Route{}
+	certificates, storage := complete, r.storage
+	if complete {
+		clear(r.certificates)
+		for id := range r.services {
+			changes[id] = nil
+		}
+	}
+	for _, it := range items {
+		switch {
+		case it.Kind == cluster.ItemRoute:
+			changes[it.ID] = it.Route
+		case it.Kind == cluster.ItemGateway && it.Gateway != nil:
+			r.storage = it.Gateway.StorageVersion
+		case it.Kind == cluster.ItemCertificate && it.Secret != nil:
+			r.certificates[it.ID], certificates = it.Secret, true
+		case it.Kind == cluster.ItemCertificate:
+			delete(r.certificates, it.ID)
+			certificates = true
+		}
+	}
+	if len(changes) == 0 && !certificates && storage == r.storage {
+		return
+	}
+	r.version++
+	for id, s := range changes {
+		r.replace(id, s)
+	}
+	for w := range r.watchers {
+		w.certificates = w.certificates || certificates
+		for id := range changes {
+			w.services[id] = true
+		}
+		select {
+		case w.wake <- struct{}{}:
+		default:
+		}
+	}
+	r.reportDraining()
+}
+
+// replace changes a service, or removes it if s is nil. r.mu must be held.
+func (r *routes) replace(id string, s *cluster.Route) {
+	old, stays := r.services[id], map[string]bool{}
+	if s == nil {
+		delete(r.services, id)
+	} else {
+		r.services[id] = s
+		for _, b := range s.Backends {
+			stays[b.Task] = true
+		}
+	}
+	if old == nil {
+		return
+	}
+	for _, b := range old.Backends {
+		if !stays[b.Task] {
+			r.removed = append(r.removed, removal{b.Task, r.version, time.Now()})
+		}
+	}
+}
+
+// reportDraining forgets the removals that all watchers have applied, and reports the others. r.mu must be held.
+func (r *routes) reportDraining() {
+	applied := r.version
+	for w := range r.watchers {
+		applied = min(applied, w.applied)
+	}
+	r.removed = slices.DeleteFunc(r.removed, func(x removal) bool { return x.version <= applied || time.Since(x.at) > drainTime })
+	var tasks []string
+	for _, x := range r.removed {
+		tasks = append(tasks, x.task)
+	}
+	r.traffic.SetDraining(tasks)
+}
+
+// watch adds a watcher, whose first update is complete.
+func (r *routes) watch(id string) (*watcher, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.watchers) == maxWatchers {
+		return nil, errs.Unavailablef("%d gateways are connected already", maxWatchers)
+	}
+	w := &watcher{id: id, wake: make(chan struct{}, 1), complete: true, certificates: true, services: map[string]bool{}}
+	for id := range r.services {
+		w.services[id] = true
+	}
+	r.watchers[w] = struct{}{}
+	return w, nil
+}
+
+func (r *routes) unwatch(w *watcher) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.watchers, w)
+	r.reportDraining()
+}
+
+// close stops waiting for the watchers.
+func (r *routes) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removed = nil
+	r.reportDraining()
+}
+
+// applied implements feed.Source.Applied for a watcher.
+func (r *routes) applied(id string, version uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for w := range r.watchers {
+		if w.id == id {
+			w.applied = max(w.applied, min(version, r.version))
+		}
+	}
+	r.reportDraining()
+}
+
+// next returns what a watcher has not been sent yet.
+func (r *routes) next(w *watcher) feed.Update {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	u := feed.Update{Version: r.version, Complete: w.complete, StorageVersion: r.storage}
+	for _, id := range slices.Sorted(maps.Keys(w.services)) {
+		s := r.services[id]
+		if s == nil {
+			u.Removed = append(u.Removed, id)
+			continue
+		}
+		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
+		for _, b := range s.Backends {
+			service.Backends = append(service.Backends, feed.Backend(b))
+		}
+		u.Services = append(u.Services, service)
+	}
+	if w.certificates {
+		all := []feed.Certificate{}
+		for _, id := range slices.Sorted(maps.Keys(r.certificates)) {
+			all = append(all, feed.Certificate{Secret: r.certificates[id].Spec.Name, PEM: r.certificates[id].Spec.Data})
+		}
+		u.Certificates = &all
+	}
+	w.complete, w.certificates, w.services = false, false, map[string]bool{}
+	return u
+}
+
+// counted reports whether the load of a service is reported.
+func (r *routes) counted(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.services[id] != nil && r.services[id].Counted
+}

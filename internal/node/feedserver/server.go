@@ -1,0 +1,144 @@
+// Package feedserver is the node's side of the gateway: it prepares its container, and serves the routes,
+// certificates and files that managers provide on a unix socket that only this container gets. On a node without a
+// gateway it does nothing.
+package feedserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
+)
+
+// Config configures a Server. All fields are required.
+type Config struct {
+	// Dir has the socket. Containers mount it read-only, so they find the new socket after a restart of the daemon.
+	Dir    string
+	Images *image.Store
+	// Storage calls the leader.
+	Storage func(context.Context, cluster.StorageRequest) ([]cluster.GatewayFile, error)
+	Traffic *traffic.Node
+	Log     *slog.Logger
+}
+
+// Server serves the gateways of a node. Its methods are safe for concurrent use.
+type Server struct {
+	cfg    Config
+	ioLock keylock.Mutex // held while the socket is opened or closed
+	http   *http.Server  // nil without a gateway; guarded by ioLock
+
+	mu     sync.Mutex
+	routes *routes // nil without a gateway
+}
+
+// New returns a Server. It does no I/O.
+func New(cfg Config) *Server { return &Server{cfg: cfg, ioLock: keylock.NewMutex()} }
+
+// Apply passes an assignment on to the gateways. When it returns, Config.Traffic has the tasks at which they may
+// have open requests. If the node has no gateway any more, one that still runs keeps its routes.
+func (s *Server) Apply(complete bool, items []cluster.Item) {
+	s.ioLock.Lock()
+	defer s.ioLock.Unlock()
+	r := s.current()
+	wanted := r != nil && !complete
+	for _, it := range items {
+		if it.Kind == cluster.ItemGateway {
+			wanted = it.Gateway != nil
+		}
+	}
+	if !wanted {
+		s.stop()
+		return
+	}
+	if r == nil {
+		r = newRoutes(s.cfg.Traffic)
+	}
+	r.apply(complete, items)
+	s.mu.Lock()
+	s.routes = r
+	s.mu.Unlock()
+	if err := s.listen(); err != nil {
+		s.cfg.Log.Error("cannot open the socket for the gateway", "err", err)
+	}
+}
+
+// Close closes the socket. Gateways keep serving.
+func (s *Server) Close() error {
+	s.Apply(true, nil)
+	return nil
+}
+
+func (s *Server) current() *routes {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.routes
+}
+
+// listen opens the socket if it is closed and the node has a gateway. ioLock must be held.
+func (s *Server) listen() error {
+	r := s.current()
+	if s.http != nil || r == nil {
+		return nil
+	}
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return err
+	}
+	// The path may be too long for the address of a socket.
+	dir, err := os.Open(s.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(cluster.GatewaySocket))
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
+	if err != nil {
+		return err
+	}
+	l.SetUnlinkOnClose(false)
+	server := &http.Server{
+		Handler: (&handlers{s.cfg, r}).mux(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
+		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
+	}
+	s.http = server
+	go func() {
+		if err := server.Serve(netutil.LimitListener(l, maxConns)); !errors.Is(err, http.ErrServerClosed) {
+			s.cfg.Log.Error("the socket for the gateway has failed", "err", err)
+		}
+	}()
+	return nil
+}
+
+// maxConns limits the connections of all gateways of a node.
+const maxConns = 256
+
+// stop closes the socket and drops the routes. ioLock must be held.
+func (s *Server) stop() {
+	if s.http != nil {
+		_ = s.http.Close()
+		s.http = nil
+	}
+	s.mu.Lock()
+	r := s.routes
+	s.routes = nil
+	s.mu.Unlock()
+	if r != nil {
+		r.close()
+	}
+}

@@ -1,0 +1,86 @@
+package feedserver
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
+)
+
+var gatewayItem = cluster.Item{Kind: cluster.ItemGateway, ID: cluster.GatewayService, Gateway: &cluster.WantedGateway{StorageVersion: 7}}
+
+func routeItem(tasks ...string) cluster.Item {
+	r := &cluster.Route{Name: "web"}
+	for _, id := range tasks {
+		r.Backends = append(r.Backends, cluster.Backend{Task: id})
+	}
+	return cluster.Item{Kind: cluster.ItemRoute, ID: "web", Route: r}
+}
+
+func newServer(t *testing.T) (*Server, *feed.Client) {
+	s := New(Config{Dir: t.TempDir(), Traffic: traffic.NewNode(), Log: slog.New(slog.DiscardHandler),
+		Storage: func(_ context.Context, r cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+			return nil, map[cluster.StorageOp]error{
+				cluster.StorageGet: errs.NotFoundf("no file"), cluster.StorageLock: errs.Conflictf("held"), cluster.StorageList: errs.Unavailablef("no leader"),
+			}[r.Op]
+		}})
+	t.Cleanup(func() { s.Close() })
+	s.Apply(true, []cluster.Item{gatewayItem, routeItem("a", "b", "c")})
+	return s, feed.NewClient(filepath.Join(s.cfg.Dir, filepath.Base(cluster.GatewaySocket)))
+}
+
+func TestTaskDrainsUntilTheGatewayHasAppliedItsRemoval(t *testing.T) {
+	s, c := newServer(t)
+	draining := func(when string, want ...string) {
+		t.Helper()
+		if got := s.cfg.Traffic.Take().Draining; !slices.Equal(got, want) {
+			t.Errorf("%s: %q are draining, want %q", when, got, want)
+		}
+	}
+	s.Apply(false, []cluster.Item{routeItem("a", "b")})
+	draining("without a gateway")
+
+	updates := make(chan feed.Update)
+	go func() {
+		defer close(updates)
+		_ = c.Watch(t.Context(), func(u feed.Update) { updates <- u })
+	}()
+	if u := <-updates; !u.Complete || len(u.Services) != 1 || len(u.Services[0].Backends) != 2 || u.Certificates == nil || u.StorageVersion != 7 {
+		t.Fatalf("the first update: %+v", u)
+	}
+	s.Apply(false, []cluster.Item{routeItem("a")})
+	first := <-updates
+	s.Apply(true, []cluster.Item{gatewayItem})
+	if u := <-updates; !slices.Equal(u.Removed, []string{"web"}) {
+		t.Errorf("a complete assignment without the service: %+v", u)
+	}
+	draining("before it has answered", "b", "a")
+	if err := c.Applied(t.Context(), first.Version); err != nil {
+		t.Fatal(err)
+	}
+	draining("after the first update", "a")
+
+	s.Apply(true, nil)
+	if u, more := <-updates; more {
+		t.Errorf("a gateway that is no longer wanted got %+v", u)
+	}
+	draining("after the gateway was disabled")
+}
+
+func TestErrorsOfTheStorageKeepTheirKind(t *testing.T) {
+	_, c := newServer(t)
+	_, missing := c.Get(t.Context(), "a")
+	_, unlisted := c.List(t.Context(), "", 0)
+	locked, large := c.Lock(t.Context(), "a", "b"), c.Put(t.Context(), "a", make([]byte, feed.MaxFile+1))
+	if !errdefs.IsNotFound(missing) || !errdefs.IsUnavailable(unlisted) || !errdefs.IsConflict(locked) || !errdefs.IsInvalidArgument(large) {
+		t.Errorf("get: %v; list: %v; lock: %v; put: %v", missing, unlisted, locked, large)
+	}
+}

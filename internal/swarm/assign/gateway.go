@@ -1,0 +1,95 @@
+package assign
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// allGateways is the key of the items for all nodes with a task of the gateway.
+const allGateways = "gateways"
+
+// RunsGateway reports whether a node has a task of the gateway that has not ended. Only such nodes get the keys
+// of certificates.
+func RunsGateway(v store.View, node string) bool {
+	g := v.Gateway()
+	return g != nil && slices.ContainsFunc(v.TasksOn(node), func(t *cluster.Task) bool { return t.ServiceID == g.ID && t.MayBeAlive() })
+}
+
+func (w *planning) runsGateway(node string) bool {
+	return w.nets[allGateways] != nil && RunsGateway(w.v, node)
+}
+
+// gateway computes the items for the nodes with a task of the gateway.
+func (w *planning) gateway() {
+	g := w.v.Gateway()
+	if g == nil {
+		delete(w.nets, allGateways)
+		return
+	}
+	ingress := w.v.Ingress()
+	routes := w.todo.routes || ingress != nil && w.todo.nets[ingress.ID]
+	if !routes && !w.todo.files {
+		return
+	}
+	set := w.set(w.nets, allGateways)
+	in := gatewayInputs{service: g.SpecVersion}
+	for _, f := range store.GatewayFiles.List(w.v) {
+		in.storage = max(in.storage, f.Version)
+	}
+	put(set, key{cluster.ItemGateway, cluster.GatewayService}, in, w.body(func() any {
+		settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
+		return &cluster.WantedGateway{Ports: settings.Ports(), StorageVersion: in.storage}
+	}))
+	if !routes {
+		return
+	}
+	for _, s := range w.v.Services() {
+		if route.Relevant(s.Spec.Labels) && !cluster.Job(s.Spec) {
+			w.route(set, s, ingress)
+		}
+	}
+	for _, s := range store.Secrets.List(w.v) {
+		if s.GatewayCertificate() {
+			put(set, key{cluster.ItemCertificate, s.ID}, objectInputs{s.Version}, w.body(func() any { return s }))
+		}
+	}
+	set.sweep()
+}
+
+// route adds a service with its serving tasks. ingress may be nil.
+func (w *planning) route(set *itemSet, s *cluster.Service, ingress *cluster.Network) {
+	var backends []cluster.Backend
+	var ids strings.Builder
+	for _, t := range w.v.TasksOf(s.ID) {
+		if node := w.v.Node(t.NodeID); ingress != nil && node != nil && serves(t, node) && t.AddrIn(ingress.ID).IsValid() {
+			backends = append(backends, cluster.Backend{Task: t.ID, Addr: t.AddrIn(ingress.ID)})
+			ids.WriteString(t.ID)
+		}
+	}
+	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String()}, w.body(func() any {
+		o := labels.Parse(s.Spec.Labels)
+		return &cluster.Route{
+			Name: s.Spec.Name, Created: s.CreatedAt, Labels: route.Labels(s.Spec.Labels), Port: cluster.DefaultHTTPPort(s.Spec),
+			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
+		}
+	}))
+}
+
+// routedPorts returns the ports to which the gateway sends the requests of a service.
+func routedPorts(spec *swarm.ServiceSpec) (ports []uint32) {
+	for _, r := range route.Parse(spec.Name, spec.Labels).Routers {
+		if r.Upstream != nil {
+			ports = append(ports, uint32(cmp.Or(r.Upstream.Port, cluster.DefaultHTTPPort(spec))))
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}

@@ -1,0 +1,97 @@
+package dispatch
+
+import (
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// hold delays the stop of a task, or the end of a node that leaves, until no node sends
+// connections to its tasks and no gateway has open requests at them.
+type hold struct {
+	pass     uint64
+	until    time.Time
+	tasks    []string
+	networks []string
+	released bool
+	gone     chan struct{} // closed on release, for a node that leaves
+}
+
+// hold reports whether the node must not stop t yet.
+func (l *lead) hold(t *cluster.Task, now time.Time) bool {
+	h := l.holds[t.ID]
+	if h == nil {
+		h = &hold{pass: l.plan.Pass(), until: now.Add(holdTime), tasks: []string{t.ID}, networks: balancedNetworks(t)}
+		h.released = len(h.networks) == 0
+		l.holds[t.ID] = h
+		l.holding = append(l.holding, h)
+		l.checkBy(h.until)
+	}
+	return !h.released
+}
+
+// balancedNetworks returns the networks in which load balancers can send connections to a task.
+func balancedNetworks(t *cluster.Task) (networks []string) {
+	for _, a := range t.Networks {
+		if a.Addr.IsValid() {
+			networks = append(networks, a.NetworkID)
+		}
+	}
+	return networks
+}
+
+// releaseHolds releases holds after all nodes have removed the task from their load balancers, or
+// after their timeout.
+func (l *lead) releaseHolds(now time.Time) {
+	if len(l.holding) == 0 {
+		return
+	}
+	behind, draining := l.behind(), l.draining()
+	l.holding = slices.DeleteFunc(l.holding, func(h *hold) bool {
+		sends := func(network string) bool {
+			pass, late := behind[network]
+			return late && pass <= h.pass
+		}
+		if !h.released && (!now.Before(h.until) || !slices.ContainsFunc(h.networks, sends) && !slices.ContainsFunc(h.tasks, draining)) {
+			h.released, l.passDue = true, true
+			if h.gone != nil {
+				close(h.gone)
+			}
+		}
+		return h.released
+	})
+}
+
+// behind returns, for each network, the oldest pass that one of its nodes has not acknowledged.
+// Networks without such a node are left out, and so are nodes that gossip considers dead.
+func (l *lead) behind() map[string]uint64 {
+	out := map[string]uint64{}
+	var dead []string
+	if l.srv.Suspects != nil {
+		dead = l.srv.Suspects.Dead()
+	}
+	for id, sess := range l.sessions {
+		first, late := sess.behind()
+		if !late || slices.Contains(dead, id) {
+			continue
+		}
+		for _, n := range l.plan.Networks(id) {
+			if pass, known := out[n]; !known || first < pass {
+				out[n] = first
+			}
+		}
+	}
+	return out
+}
+
+// draining returns a function that reports whether a gateway has open requests at a task.
+func (l *lead) draining() func(task string) bool {
+	open := map[string]bool{}
+	for _, sess := range l.sessions {
+		for _, id := range sess.draining {
+			open[id] = true
+		}
+	}
+	return func(task string) bool { return open[task] }
+}

@@ -1,0 +1,80 @@
+package dispatch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/swarm/assign"
+	"github.com/skep-dev/skep/internal/swarm/clusterport"
+)
+
+// storageTimeout limits a call of the gateway, including the search for the leader. storageAttempt is the limit
+// after which it starts again, because a leader whose host was lost never answers.
+const (
+	storageTimeout = 12 * time.Second
+	storageAttempt = 4 * time.Second
+)
+
+// storageReply contains the answer of package control. Errors are a value, so that the caller does not try other
+// managers.
+type storageReply struct {
+	Redirect string              `cbor:",omitempty"`
+	Err      *clusterport.Failed `cbor:",omitempty"`
+	Files    []byte              `cbor:",omitempty"` // JSON
+}
+
+func (r *storageReply) redirect() string { return r.Redirect }
+func (r *storageReply) reset()           { *r = storageReply{} }
+
+// Storage reads or writes the files and locks of the gateway. All operations can be repeated.
+func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
+	rep := new(storageReply)
+	for range storageTimeout / storageAttempt {
+		attempt, cancel := context.WithTimeout(ctx, storageAttempt)
+		err = c.Call(attempt, "Storage", &req, rep)
+		late := attempt.Err() != nil
+		cancel()
+		if err == nil || !late || ctx.Err() != nil {
+			break
+		}
+	}
+	switch {
+	case errdefs.IsInvalidArgument(err):
+		return nil, err
+	case err != nil:
+		return nil, errs.Unavailablef("no leader answers: %v", err)
+	case rep.Err != nil:
+		return nil, clusterport.FromWire(rep.Err)
+	}
+	return files, json.Unmarshal(rep.Files, &files)
+}
+
+// storage passes the call of a node with a gateway to package control.
+func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *cluster.StorageRequest) (*storageReply, error) {
+	_, leader, err := s.leadingSoon(ctx)
+	if err != nil || leader != "" {
+		return &storageReply{Redirect: leader}, err
+	}
+	if !assign.RunsGateway(s.Store.View(), caller.NodeID) {
+		return &storageReply{Err: clusterport.ToWire(errs.Deniedf("node %s runs no gateway", caller.NodeID))}, nil
+	}
+	body, err := json.Marshal(in)
+	if err != nil {
+		return nil, err
+	}
+	method := "gateway.write"
+	if in.Op.Reads() {
+		method = "gateway.read"
+	}
+	files, err := s.Control(ctx, method, body)
+	if errors.Is(err, errs.ErrNotLeader) || errdefs.IsUnavailable(err) {
+		return nil, ErrNoLeader // the caller tries the next one
+	}
+	return &storageReply{Files: files, Err: clusterport.ToWire(err)}, nil
+}

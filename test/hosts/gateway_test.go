@@ -1,0 +1,308 @@
+package hosts
+
+import (
+	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+var gatewayHosts = []string{"manager1", "manager2", "manager3"}
+
+// TestGateway serves services by host name on three managers, with certificates from all sources.
+func TestGateway(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, gatewayHosts...)
+	f.swarm(gatewayHosts, nil)
+	ca := f.newAuthority("manager3", 0)
+	for _, s := range []struct {
+		name string
+		run  func(*fleet, *authority)
+	}{
+		{"enable", enableGateway},
+		{"Traefik's labels", serveTraefikStack},
+		{"host name", serveHostName},
+		{"curl and Chromium", askWithRealClients},
+		{"own and local certificates", serveOwnCertificates},
+		{"failed order", retryFailedOrder},
+		{"firewall", serveBehindFirewall},
+		{"limited clients", limitGatewayClients},
+		{"disable", disableGateway},
+		{"leader lost during an order", loseLeaderDuringOrder},
+	} {
+		f.step(s.name, func(f *fleet) { s.run(f, ca) })
+	}
+}
+
+func enableGateway(f *fleet, ca *authority) {
+	f.do("manager1", "stack deploy -d -c testdata/traefik-stack.yml blog")
+	f.running("manager1", "blog_admin", 1)
+	if nets := f.do("manager1", "inspect "+f.running("manager1", "blog_web", 2)[0].id); strings.Contains(nets, "ingress") {
+		f.t.Errorf("without a gateway, a task with Traefik's labels is in the ingress network: %s", nets)
+	}
+	f.says("run `skep gateway enable`", "manager1", "service create -d --name shop --replicas 2 --update-monitor 100ms --host shop.example.com --host db:192.0.2.1 skep/whoami")
+	f.refused(1, "skep gateway enable", "manager1", "gateway status")
+
+	f.do("manager1", "service create -d --name traefik --replicas 0 -p 443:443 skep/whoami")
+	f.refused(1, "port 443/tcp is published by service 'traefik'", "manager1", "gateway enable "+ca.flags)
+	f.do("manager1", "service rm traefik")
+
+	f.says("Service blog_web gets a rolling update", "manager2", "gateway enable --email admin@example.com "+ca.flags)
+	f.prints("manager1", "gateway status", "running on 3 of 3 nodes")
+	f.refused(1, "port 80/tcp is already in use by the gateway", "manager1", "service create -d --name traefik -p 80:80 skep/whoami")
+}
+
+func serveTraefikStack(f *fleet, ca *authority) {
+	if to := f.served("manager1", "http://blog.example.com/a", nil, http.StatusMovedPermanently).Header.Get("Location"); to != "https://blog.example.com/a" {
+		f.t.Errorf("redirected to %q", to)
+	}
+	if a := f.served("manager2", "https://blog.example.com/", ca.Issued, http.StatusOK); answer(a.body)["Service"] != "blog_web" {
+		f.t.Errorf("/ is answered by:\n%s", a.body)
+	}
+	f.served("manager3", "https://blog.example.com/admin/healthz", ca.Issued, http.StatusUnauthorized)
+	if a := f.served("manager3", "https://test:test@blog.example.com/admin/healthz", ca.Issued, http.StatusOK); a.body != "ok\n" {
+		f.t.Errorf("the prefix was not stripped: %q", a.body)
+	}
+	f.says("service blog_web: label traefik.tcp.routers.db.rule", "manager1", "service update -d --label-add traefik.tcp.routers.db.rule=HostSNI(`*`) blog_web")
+	f.prints("manager1", "gateway status", "Service blog_web: label traefik.tcp.routers.db.rule", "https://blog.example.com/admin")
+}
+
+func serveHostName(f *fleet, ca *authority) {
+	var first *x509.Certificate
+	for _, m := range gatewayHosts {
+		cert := f.served(m, "https://shop.example.com/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0]
+		if first = cmp.Or(first, cert); !cert.Equal(first) {
+			f.t.Errorf("%s has another certificate", m)
+		}
+	}
+	if n := ca.Orders(); n != 2 {
+		f.t.Errorf("%d orders for two names", n)
+	}
+	if hosts := f.do("manager1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Hosts}} shop"); hosts != "[192.0.2.1 db]" {
+		f.t.Errorf("entries for /etc/hosts: %s", hosts)
+	}
+	f.refused(1, "shop.example.com is already in use by service 'shop'", "manager1", "service create -d --name other --host shop.example.com skep/whoami")
+
+	// The gateway allows the address of the test, and not that of its node.
+	f.do("manager1", "service update -d --http-sources "+f.ip("manager1")+" shop")
+	f.served("manager1", "https://shop.example.com/", ca.Issued, http.StatusForbidden)
+	f.do("manager1", "service update -d --http-sources "+f.ownAddr("manager1")+" --host-add www.example.com shop")
+	f.served("manager1", "https://www.example.com/", ca.Issued, http.StatusOK)
+	f.do("manager1", "service update -d --host-rm www.example.com --label-rm skep.http.sources shop")
+	f.served("manager1", "http://www.example.com/", nil, http.StatusNotFound)
+}
+
+func askWithRealClients(f *fleet, ca *authority) {
+	dir, addr := f.t.TempDir(), f.ip("manager2")
+	writeFile(f.t, filepath.Join(dir, "ca.pem"), string(ca.IssuedPEM))
+	for _, version := range []string{"1.1", "2"} {
+		r := f.exec(nil, "curl", "-sSL", "--noproxy", "*", "--http"+version, "--cacert", filepath.Join(dir, "ca.pem"), "-w", "HTTP/%{http_version}",
+			"--resolve", "shop.example.com:80:"+addr, "--resolve", "shop.example.com:443:"+addr, "http://shop.example.com/")
+		if answer(r.out)["Service"] != "shop" || !strings.HasSuffix(r.out, "HTTP/"+version) {
+			f.t.Errorf("curl --http%s: %+v", version, r)
+		}
+	}
+	if _, err := exec.LookPath("chromium"); err != nil {
+		f.t.Skip("SKIPPED: chromium is not installed")
+	}
+	key := sha256.Sum256(f.served("manager2", "https://shop.example.com/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0].RawSubjectPublicKeyInfo)
+	r := f.exec(nil, "chromium", "--headless", "--no-sandbox", "--no-proxy-server", "--disable-background-networking", "--user-data-dir="+dir,
+		"--host-resolver-rules=MAP shop.example.com "+addr+", MAP * ~NOTFOUND", "--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(key[:]),
+		"--dump-dom", "https://shop.example.com/")
+	if !strings.Contains(r.out, "Service: shop") {
+		f.t.Errorf("Chromium: %+v", r)
+	}
+}
+
+func serveOwnCertificates(f *fleet, ca *authority) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	template := &x509.Certificate{DNSNames: []string{"*.own.example.com"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
+	der, err1 := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	private, err2 := x509.MarshalPKCS8PrivateKey(key)
+	if err := cmp.Or(err1, err2); err != nil {
+		f.t.Fatal(err)
+	}
+	cert, file, roots, orders := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), filepath.Join(f.t.TempDir(), "own.pem"), x509.NewCertPool(), ca.Orders()
+	writeFile(f.t, file, string(cert))
+	f.refused(1, "must have a certificate chain and its key", "manager1", "secret create --label skep.gateway.certificate=true own "+file)
+	writeFile(f.t, file, string(cert)+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})))
+	f.do("manager1", "secret create --label skep.gateway.certificate=true own "+file)
+	f.do("manager1", "service update -d --host-add a.own.example.com shop")
+	roots.AppendCertsFromPEM(cert)
+	f.served("manager3", "https://a.own.example.com/", roots, http.StatusOK)
+	f.prints("manager1", "gateway status", "secret own")
+
+	f.refused(1, "--http-tls local", "manager1", "gateway ca")
+	f.do("manager1", "service create -d --name wiki --host wiki.internal --http-tls local skep/whoami")
+	f.prints("manager2", "gateway ca", "BEGIN CERTIFICATE")
+	roots.AppendCertsFromPEM([]byte(f.do("manager2", "gateway ca")))
+	f.served("manager1", "https://wiki.internal/", roots, http.StatusOK)
+	if ca.Orders() != orders {
+		f.t.Errorf("%d certificates were ordered", ca.Orders()-orders)
+	}
+}
+
+func retryFailedOrder(f *fleet, ca *authority) {
+	ca.names.Store("late.example.com", func() netip.Addr { return netip.Addr{} })
+	f.do("manager1", "service update -d --host-add late.example.com shop")
+	f.prints("manager1", "gateway status", "https://late.example.com: no new certificate", "next attempt in 14m")
+	ca.names.Delete("late.example.com")
+	f.says("late.example.com", "manager1", "gateway retry")
+	f.served("manager2", "https://late.example.com/", ca.Issued, http.StatusOK)
+}
+
+// serveBehindFirewall keeps two nodes from the authority, and closes the gateway's ports as ufw does.
+func serveBehindFirewall(f *fleet, ca *authority) {
+	for _, m := range []string{"manager1", "manager3"} {
+		f.inside(m, fmt.Sprintf("iptables -A OUTPUT -p tcp --dport %d -j REJECT --reject-with tcp-reset", ca.port))
+		defer f.inside(m, "iptables -F OUTPUT")
+	}
+	f.inside("manager3", "iptables -A INPUT -p tcp --dport 80:443 -j DROP")
+	f.eventually("the ports are open", func() string {
+		if rules := f.inside("manager3", "iptables -S"); !strings.Contains(rules, "-A SKEP-INPUT -p udp -m udp --dport 443") {
+			return rules
+		}
+		return ""
+	})
+	f.do("manager1", "service update -d --host-add far.example.com shop")
+	for _, m := range gatewayHosts {
+		f.served(m, "https://far.example.com/", ca.Issued, http.StatusOK)
+	}
+	log, err := os.ReadFile(filepath.Join(f.root, "manager3", "daemon.log"))
+	if n := strings.Count(string(log), "in the INPUT chain"); err != nil || n != 1 {
+		f.t.Errorf("the rules were written %d times: %v", n, err)
+	}
+}
+
+func limitGatewayClients(f *fleet, _ *authority) {
+	refused := func(socket, words, line string, more ...string) {
+		f.t.Helper()
+		r := f.exec([]string{"DOCKER_HOST=unix://" + socket}, skepBin(), append(strings.Fields(line), more...)...)
+		if r.exit == 0 || !strings.Contains(r.err, words) {
+			f.t.Errorf("%s %q: want %q, got %+v", line, more, words, r)
+		}
+	}
+	team, all := filepath.Join(f.root, "manager1", "team.sock"), filepath.Join(f.root, "manager1", "all.sock")
+	f.do("manager1", "access socket --role operate --stack team "+team)
+	f.do("manager1", "access socket --role operate "+all)
+	create := "service create -d --no-resolve-image --name team_web "
+	refused(team, "may not use the host name blog.example.com", create+"--host blog.example.com skep/whoami")
+	refused(team, "may not use the host name shop.example.com", create+"--label", "traefik.http.routers.x.rule=Host(`shop.example.com`) && Path(`/login`)", "skep/whoami")
+	refused(team, "rules that name their hosts", create+"--label traefik.http.routers.x.rule=PathPrefix(`/`) --label traefik.http.routers.x.priority=9999 skep/whoami")
+	refused(all, "the gateway", "service update -d --label-rm skep.gateway skep-gateway")
+	refused(all, "needs the role admin", "exec "+f.do("manager1", "ps -q --filter name=skep-gateway")+" /gateway")
+	refused(all, "the label skep.gateway", create+"--label skep.gateway=true skep/whoami")
+	if r := f.exec([]string{"DOCKER_HOST=unix://" + team}, skepBin(), "gateway", "status"); r.exit != 0 || strings.Contains(r.out, "https://shop") {
+		f.t.Errorf("the status for another stack: %+v", r)
+	}
+}
+
+func disableGateway(f *fleet, ca *authority) {
+	orders := ca.Orders()
+	f.do("manager1", "gateway disable")
+	f.eventually("the gateway has ended and its ports are closed", func() string {
+		if rules := f.inside("manager3", "iptables -S"); strings.Contains(rules, "SKEP-INPUT") {
+			return rules
+		}
+		return f.do("manager3", "ps -q --filter name=skep-gateway")
+	})
+	f.do("manager1", "gateway enable --email admin@example.com "+ca.flags)
+	f.served("manager3", "https://shop.example.com/", ca.Issued, http.StatusOK)
+	if ca.Orders() != orders {
+		f.t.Errorf("%d certificates were ordered again", ca.Orders()-orders)
+	}
+}
+
+func loseLeaderDuringOrder(f *fleet, ca *authority) {
+	leader := f.leader("manager1")
+	rest := slices.DeleteFunc(slices.Clone(gatewayHosts), func(m string) bool { return m == leader })
+	validating, killed, at := make(chan struct{}), make(chan struct{}), netip.MustParseAddr(f.ip(rest[0]))
+	begin := sync.OnceFunc(func() { close(validating) })
+	ca.names.Store("lost.example.com", func() netip.Addr { begin(); <-killed; return at })
+	f.do(leader, "service update -d --host-add lost.example.com shop")
+	select {
+	case <-validating:
+	case <-time.After(patience):
+		f.t.Fatal("no certificate was ordered")
+	}
+	f.skep("machine", "kill", leader)
+	close(killed)
+	began := time.Now()
+	for _, m := range rest {
+		f.served(m, "https://lost.example.com/", ca.Issued, http.StatusOK)
+	}
+	f.t.Logf("served %v after the leader was lost", time.Since(began).Round(time.Millisecond))
+	f.says("certificates are deleted", rest[0], "gateway disable --remove-certificates")
+	f.refused(1, "does not exist yet", rest[0], "gateway ca")
+}
+
+// TestGatewayWithManyNames orders SKEP_NAMES certificates, and reads them again in a new gateway.
+func TestGatewayWithManyNames(t *testing.T) {
+	n, _ := strconv.Atoi(os.Getenv("SKEP_NAMES"))
+	if n == 0 {
+		t.Skip("SKIPPED: set SKEP_NAMES=2000")
+	}
+	f := newFleet(t, gatewayHosts...)
+	f.swarm(gatewayHosts, nil)
+	ca := f.newAuthority("manager3", 0)
+	f.do("manager1", "gateway enable "+ca.flags)
+	var names []string
+	for i := range n {
+		names = append(names, fmt.Sprintf("n%d.example.com", i))
+	}
+	began := time.Now()
+	for part := range slices.Chunk(names, 500) {
+		if r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "manager1", "skep.sock")}, skepBin(), "service", "create", "-d", "--host", strings.Join(part, ","), "skep/whoami"); r.exit != 0 {
+			t.Fatal(r)
+		}
+	}
+	for issued := 0; issued < n; {
+		before := issued
+		f.eventually("more certificates", func() string {
+			time.Sleep(time.Second)
+			var status cluster.GatewayStatus
+			if err := f.call("manager1", "GET", "/skep/gateway", nil, &status); err != nil {
+				return err.Error()
+			}
+			issued = 0
+			for _, s := range status.Services {
+				issued += len(slices.DeleteFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate.Expires.IsZero() }))
+			}
+			if issued == before {
+				return fmt.Sprintf("%d of %d", issued, n)
+			}
+			return ""
+		})
+	}
+	t.Logf("%d certificates in %v, with %d orders", n, time.Since(began).Round(time.Second), ca.Orders())
+	began = time.Now()
+	f.do("manager1", "gateway enable")
+	c := webClient(f.ip("manager2"), ca.Issued, false, false)
+	for _, name := range names {
+		if err := fromTask(webRequest(c, http.MethodGet, "https://"+name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Logf("new gateways and one request for each name in %v, with %d orders in all", time.Since(began).Round(time.Second), ca.Orders())
+}
