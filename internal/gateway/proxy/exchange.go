@@ -93,7 +93,7 @@ func (x *exchange) serve() {
 
 func (x *exchange) finish() {
 	if x.body != nil {
-		x.body.closed.Store(true)
+		x.body.end()
 	}
 	took, stats := time.Since(x.began), &x.g.unrouted
 	if x.router != nil {

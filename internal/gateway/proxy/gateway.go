@@ -51,14 +51,16 @@ type Config struct {
 
 // bounds are limits that tests change.
 type bounds struct {
-	wait       time.Duration // of a request for a task
-	waiting    int64         // requests of one service that wait
-	allWaiting int64
-	header     time.Duration // for the TLS handshake and for the header of a request
-	idle       time.Duration // of a client's connection
-	handshakes time.Duration // for TCP handshakes to complete before a listener closes
-	lastCall   time.Duration // for the last request of a kept connection in a drain
-	drain      time.Duration
+	wait        time.Duration // of a request for a task
+	waiting     int64         // requests of one service that wait
+	allWaiting  int64
+	connections int64         // of clients, for TCP and for QUIC each
+	stall       time.Duration // in a body of known length
+	header      time.Duration // for the TLS handshake and for the header of a request
+	idle        time.Duration // of a client's connection
+	handshakes  time.Duration // for TCP handshakes to complete before a listener closes
+	lastCall    time.Duration // for the last request of a kept connection in a drain
+	drain       time.Duration
 }
 
 // Gateway is a reverse proxy.
@@ -87,7 +89,7 @@ func New(config Config) *Gateway {
 		listening: make(chan struct{}), reportNow: make(chan struct{}, 1),
 		bounds: bounds{
 			wait: 30 * time.Second, waiting: 4096, allWaiting: 16384, header: 10 * time.Second, idle: 3 * time.Minute,
-			handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
+			connections: 50_000, stall: time.Minute, handshakes: 300 * time.Millisecond, lastCall: 3 * time.Second, drain: DrainTime,
 		},
 	}
 	g.table.Store(&table{})

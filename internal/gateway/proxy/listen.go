@@ -18,6 +18,7 @@ func listen(ctx context.Context, address string) (*net.TCPListener, error) {
 				for _, o := range [][3]int{
 					{unix.SOL_SOCKET, unix.SO_REUSEPORT, 1}, {unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1},
 					{unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 30}, {unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 10},
+					{unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, 120_000}, // ms in which a client must accept some of a response
 				} {
 					if err := unix.SetsockoptInt(fd, o[0], o[1], o[2]); err != nil {
 						return err

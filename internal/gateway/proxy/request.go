@@ -8,7 +8,9 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/net/http/httpguts"
 )
@@ -21,6 +23,9 @@ func (x *exchange) normalize() int {
 	// HTTP/3 does not say whether a request without a length has a body.
 	if x.ContentLength > 0 || x.ContentLength < 0 && (x.ProtoMajor < 3 || !isSafe(x.Method)) {
 		x.body = &requestBody{reader: x.Body}
+		if x.ContentLength > 0 { // a stream may be silent for any time
+			x.body.control, x.body.stall = http.NewResponseController(x.w), x.g.bounds.stall
+		}
 	}
 	if x.Method == http.MethodConnect {
 		return http.StatusMethodNotAllowed
@@ -186,6 +191,26 @@ type requestBody struct {
 	reader                 io.ReadCloser
 	touched, ended, closed atomic.Bool
 	failure                atomic.Pointer[error]
+
+	stall   time.Duration // the time limit of a Read
+	mu      sync.Mutex
+	control *http.ResponseController // nil without a limit, and after the handler has returned
+}
+
+func (b *requestBody) setDeadline(t time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.control != nil {
+		b.control.SetReadDeadline(t) // if it fails, so does the Read
+	}
+}
+
+// end is called before the handler returns. http.Transport may still be reading then.
+func (b *requestBody) end() {
+	b.closed.Store(true)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.control = nil
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -193,7 +218,11 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	b.touched.Store(true)
+	b.setDeadline(time.Now().Add(b.stall))
 	n, err := b.reader.Read(p)
+	if err == nil || err == io.EOF { // after a timeout, net/http must not wait for the rest either
+		b.setDeadline(time.Time{})
+	}
 	if err == io.EOF {
 		b.ended.Store(true)
 	} else if err != nil {

@@ -87,10 +87,12 @@ func (g *Gateway) newServer(base context.Context) *http.Server {
 		MaxHeaderBytes:    maxRequestHeader,
 		ErrorLog:          slog.NewLogLogger(g.log.Handler(), slog.LevelDebug), // mostly failed handshakes of scanners
 		BaseContext:       func(net.Listener) context.Context { return base },
-		ConnState: func(_ net.Conn, state http.ConnState) {
+		ConnState: func(conn net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew:
-				g.connections.Add(1)
+				if g.connections.Add(1)+g.tunnels.Load() > g.bounds.connections {
+					conn.Close()
+				}
 			case http.StateHijacked, http.StateClosed:
 				g.connections.Add(-1)
 			}
@@ -145,7 +147,15 @@ func (g *Gateway) serveHTTP3(ctx context.Context, address string) {
 		}
 	}
 	defer socket.Close()
+	var connections atomic.Int64
 	server := &http3.Server{
+		ConnContext: func(ctx context.Context, conn *quic.Conn) context.Context {
+			context.AfterFunc(conn.Context(), func() { connections.Add(-1) })
+			if connections.Add(1) > g.bounds.connections {
+				conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "")
+			}
+			return ctx
+		},
 		Handler:           http.HandlerFunc(g.serveHTTP),
 		TLSConfig:         &tls.Config{GetCertificate: g.config.Certificates.GetCertificate},
 		QUICConfig:        &quic.Config{}, // without 0-RTT, whose requests can be replayed

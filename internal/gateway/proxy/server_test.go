@@ -3,6 +3,7 @@ package proxy
 import (
 	"io"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -106,4 +107,27 @@ func TestNoRequestIsLostWhileTasksAndTheGatewayAreReplaced(t *testing.T) {
 	progress()
 	done.Store(true)
 	f.await("HTTP/3 at the next gateway", func() bool { return next.g.altSvc.Load() != nil })
+}
+
+func TestConnectionsBeyondTheLimitAreClosed(t *testing.T) {
+	f := start(t, plainSite, says("ok"), func(g *Gateway) { g.bounds.connections = 1 })
+	first := f.connect()
+	f.check(first.send(rawGet), 200, "ok")
+	if _, err := f.connect().reader.ReadByte(); err != io.EOF {
+		t.Errorf("reading from the second connection: %v, want its end", err)
+	}
+	first.Close()
+	f.await("no connections", func() bool { return f.g.connections.Load() == 0 })
+	f.check(f.connect().send(rawGet), 200, "ok")
+}
+
+func TestABodyThatStallsIsRefused(t *testing.T) {
+	f := start(t, plainSite, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) },
+		func(g *Gateway) { g.bounds.stall = 50 * time.Millisecond })
+	for _, length := range []string{"10", "100000"} {
+		c := f.connect()
+		if a := c.send("POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: " + length + "\r\n\r\nx"); a.StatusCode < 400 {
+			t.Errorf("one of %s bytes: %+v, want an error status", length, a)
+		}
+	}
 }
