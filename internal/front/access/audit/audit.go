@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -42,6 +43,24 @@ type Log struct {
 	pending []cluster.Audited
 	lost    int
 	refused map[string]time.Time // when a sign-in or a refusal was recorded last
+
+	lastUser atomic.Pointer[user]
+}
+
+// user is a result of access.UserName.
+type user struct {
+	from, name string
+	at         time.Time
+}
+
+// userName is access.UserName, which reads /etc/passwd, without doing so for each of a client's many requests.
+func (l *Log) userName(from string) string {
+	u := l.lastUser.Load()
+	if u == nil || u.from != from || time.Since(u.at) > batchTime {
+		u = &user{from, access.UserName(from), time.Now()}
+		l.lastUser.Store(u)
+	}
+	return u.name
 }
 
 // New returns a log of a host. replicate writes records to the state of the swarm. On a node that is not a manager
@@ -55,7 +74,7 @@ func (l *Log) Record(r cluster.Audited) {
 	if (r.Status == 401 || r.Status == 403 || signIn(r)) && l.repeated(r) {
 		return
 	}
-	r.Node, r.From = l.node, access.UserName(r.From)
+	r.Node, r.From = l.node, l.userName(r.From)
 	attrs := []any{"client", r.Client, "from", r.From, "method", r.Method, "path", r.Path, "status", r.Status}
 	if r.Object != "" {
 		attrs = append(attrs, "object", r.Object)
