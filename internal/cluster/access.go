@@ -155,5 +155,8 @@ type Audited struct {
 type AuditBatch struct {
 	ID string
 	Meta
-	Records []Audited
+	Count int
+	Last  time.Time // of the newest record
+	// Records is a JSON array of Audited. Managers only decode it for a client that lists the records.
+	Records []byte
 }

@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -30,15 +31,24 @@ func (a audit) AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited
 
 func (a audit) list(_ context.Context, since time.Time) (out []cluster.Audited, err error) {
 	for _, b := range store.Audits.List(a.Store.View()) {
-		for _, r := range b.Records {
+		if b.Last.Before(since) {
+			continue
+		}
+		var records []cluster.Audited
+		if err := json.Unmarshal(b.Records, &records); err != nil {
+			return nil, fmt.Errorf("audit records %s: %w", b.ID, err)
+		}
+		for _, r := range records {
 			if !r.Time.Before(since) {
 				out = append(out, r)
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b cluster.Audited) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(out, byTime)
 	return out, nil
 }
+
+func byTime(a, b cluster.Audited) int { return a.Time.Compare(b.Time) }
 
 // WatchAudit returns a channel that is signalled when the audit log has new records, and a function that ends the
 // watch.
@@ -55,20 +65,24 @@ func (a audit) add(ctx context.Context, records []cluster.Audited) (none, error)
 	if v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
 		return none{}, nil // the journal of each host has them
 	}
-	now := time.Now()
-	b := &cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8]), Records: records}
+	text, err := json.Marshal(records)
+	if err != nil {
+		return none{}, err
+	}
+	now, last := time.Now(), slices.MaxFunc(records, byTime).Time
+	b := &cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8]), Count: len(records), Last: last, Records: text}
 	changes := []store.Change{store.Audits.Create(b)}
 	old := now.Add(-auditFor(v.Cluster()))
 	all := store.Audits.List(v) // the oldest first
 	total := len(records)
 	for _, b := range all {
-		total += len(b.Records)
+		total += b.Count
 	}
 	for _, b := range all {
 		if total <= maxAudited && !b.CreatedAt.Before(old) {
 			break
 		}
-		total -= len(b.Records)
+		total -= b.Count
 		c := store.Audits.Delete(b)
 		c.Expect = 0
 		changes = append(changes, c)
