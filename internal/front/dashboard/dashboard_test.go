@@ -250,3 +250,12 @@ func TestALongListIsShownInPart(t *testing.T) {
 		}
 	}
 }
+
+func TestAServiceShowsWhatTheSwarmDoesForIt(t *testing.T) {
+	d := swarmOfTwo()
+	labelled := strings.Replace(web, `"Labels":{`, `"Labels":{"skep.http.host":"shop.test","skep.scale":"0..4","skep.scale.cpu":"70%","skep.follow":"true","skep.hook.pre-update":"migrate <all>",`, 1)
+	d.answers["/services"], d.answers["/services/s1"] = "["+labelled+"]", labelled
+	d.answers["/skep/gateway"] = `{"Enabled":true,"Services":[{"ID":"s1","URLs":[{"URL":"https://shop.test","Certificate":{"Error":"no DNS record"}}],"Problems":["label a: unknown"]}]}`
+	_, page := open(t, d).get("/ui/services/s1")
+	contains(t, page, `href="https://shop.test"`, "no certificate yet: no DNS record", "label a: unknown", "0..4 tasks, at 70% CPU", "checked every 5 min", "migrate &lt;all&gt;")
+}

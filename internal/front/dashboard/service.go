@@ -12,16 +12,17 @@ import (
 // serviceView is the page of a service. Its tabs share it.
 type serviceView struct {
 	serviceRow
-	Tab      string
-	Update   *swarm.UpdateStatus
-	Current  []taskRow // tasks that are meant to run
-	Earlier  []taskRow
-	Settings []stack.Change
-	Edit     editable
-	Version  uint64
-	CanScale bool
-	Replicas uint64
-	Previous bool // a rollback has where to go
+	Tab       string
+	Update    *swarm.UpdateStatus
+	Current   []taskRow // tasks that are meant to run
+	Earlier   []taskRow
+	Automatic []automatic
+	Settings  []stack.Change
+	Edit      editable
+	Version   uint64
+	CanScale  bool
+	Replicas  uint64
+	Previous  bool // a rollback has where to go
 }
 
 func (s *source) service(ctx context.Context, id string) (swarm.Service, error) {
@@ -52,6 +53,7 @@ func serviceTab(ctx context.Context, v *visit, tab string) (*serviceView, *view,
 		return nil, nil, err
 	}
 	shown := &serviceView{serviceRow: rows[0], Tab: tab, Update: svc.UpdateStatus, Version: svc.Version.Index, Previous: svc.PreviousSpec != nil}
+	shown.Automatic = v.automation(ctx, svc)
 	switch m := svc.Spec.Mode; {
 	case m.Replicated != nil && m.Replicated.Replicas != nil:
 		shown.CanScale, shown.Replicas = true, *m.Replicated.Replicas

@@ -1,0 +1,90 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// automatic is a line about something that the swarm does for a service by itself.
+type automatic struct {
+	Name, Text string
+	URL        string // may be empty
+	Bad        bool
+}
+
+// automation returns a service's host names, schedule, followed image, scaling and hooks.
+func (s *source) automation(ctx context.Context, svc swarm.Service) (all []automatic) {
+	all = s.routes(ctx, svc)
+	set := svc.Spec.Labels
+	// add adds a line if the first label is set. The arguments are pairs of a label and a format for its value.
+	add := func(name string, pairs ...string) {
+		var parts []string
+		for i := 0; i < len(pairs) && set[pairs[0]] != ""; i += 2 {
+			if value := set[pairs[i]]; value != "" {
+				parts = append(parts, strings.Replace(pairs[i+1], "%s", value, 1))
+			}
+		}
+		if parts != nil {
+			all = append(all, automatic{Name: name, Text: strings.Join(parts, ", ")})
+		}
+	}
+	add("Schedule", labels.Schedule, "%s", labels.ScheduleZone, "%s", labels.SchedulePaused, "paused: %s")
+	add("Schedule", "swarm.cronjob.schedule", "%s")
+	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(set).Follow), labels.FollowAge, "used after %s", labels.FollowWindow, "%s")
+	add("Scale", labels.Scale, "%s tasks", labels.ScaleCPU, "at %s CPU", labels.ScaleMemory, "at %s memory",
+		labels.ScaleRequests, "at %s requests a second", labels.ScaleIdle, "none after %s without requests")
+	add("Before updates", labels.HookPre, "%s")
+	add("After updates", labels.HookPost, "%s")
+	return all
+}
+
+func shortDuration(d time.Duration) string {
+	if d%time.Hour == 0 {
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d min", d/time.Minute)
+}
+
+// routes returns the addresses at which the gateway serves a service, and the labels that it does not understand.
+func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic) {
+	if !route.Wanted(svc.Spec.Labels) {
+		return nil
+	}
+	gateway, err := cached(ctx, s, "gateway", func(ctx context.Context) (g cluster.GatewayStatus, err error) {
+		err = s.get(ctx, "/skep/gateway", nil, &g)
+		return g, err
+	})
+	if err != nil || !gateway.Enabled { // an earlier version has no such route
+		if host := svc.Spec.Labels[labels.HTTPHost]; host != "" {
+			all = append(all, automatic{Name: "Host name", Text: host + " is not served before: skep gateway enable", Bad: true})
+		}
+		return all
+	}
+	for _, routed := range gateway.Services {
+		if routed.ID != svc.ID {
+			continue
+		}
+		for _, u := range routed.URLs {
+			line := automatic{Name: "Address", URL: u.URL}
+			if c := u.Certificate; c != nil && c.Expires.IsZero() {
+				line.Text, line.Bad = "no certificate yet: "+cmp.Or(c.Error, "it is being ordered"), c.Error != ""
+			} else if c != nil {
+				line.Text, line.Bad = strings.TrimSuffix("certificate until "+c.Expires.Format(time.DateOnly)+"; "+c.Error, "; "), c.Error != ""
+			}
+			all = append(all, line)
+		}
+		for _, problem := range routed.Problems {
+			all = append(all, automatic{Name: "Not understood", Text: problem, Bad: true})
+		}
+	}
+	return all
+}
