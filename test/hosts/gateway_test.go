@@ -272,7 +272,7 @@ func TestGatewayWithManyNames(t *testing.T) {
 		names = append(names, fmt.Sprintf("n%d.example.com", i))
 	}
 	began := time.Now()
-	for part := range slices.Chunk(names, 500) {
+	for part := range slices.Chunk(names, 64) {
 		if r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "manager1", "skep.sock")}, skepBin(), "service", "create", "-d", "--host", strings.Join(part, ","), "skep/whoami"); r.exit != 0 {
 			t.Fatal(r)
 		}

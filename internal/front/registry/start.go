@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+	"github.com/xi2/xz"
 
 	"github.com/skep-dev/skep/internal/embedded"
 	"github.com/skep-dev/skep/internal/errs"
@@ -91,7 +92,11 @@ func (r *registry) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	resp, err := r.api.ImageLoad(ctx, archive)
+	tar, err := xz.NewReader(archive, 0) // earlier daemons may read only the first of its streams
+	if err != nil {
+		return fmt.Errorf("image %s: %w", image, err)
+	}
+	resp, err := r.api.ImageLoad(ctx, tar)
 	if err != nil {
 		return fmt.Errorf("image %s: %w", image, err)
 	}

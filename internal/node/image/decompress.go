@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"compress/bzip2"
+	"errors"
 	"io"
 
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
@@ -24,11 +25,22 @@ func Decompress(packed io.Reader) (io.ReadCloser, error) {
 	case bytes.HasPrefix(head, bzip2Magic):
 		return io.NopCloser(bzip2.NewReader(in)), nil
 	case bytes.HasPrefix(head, xzMagic):
-		r, err := xz.NewReader(in, xz.DefaultDictMax)
+		r, err := xz.NewReader(lateEOF{in}, xz.DefaultDictMax)
 		if err != nil {
 			return nil, err
 		}
 		return io.NopCloser(r), nil
 	}
 	return compression.DecompressStream(in)
+}
+
+// lateEOF never returns io.EOF together with data. The xz reader would leave out the streams that begin in that data.
+type lateEOF struct{ io.Reader }
+
+func (r lateEOF) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if n > 0 && errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return n, err
 }
