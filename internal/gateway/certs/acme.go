@@ -42,7 +42,12 @@ type acmeAuthority struct {
 	reached atomic.Pointer[time.Time] // the last successful probe
 }
 
+// removeRateLimit turns off certmagic's limit of one order a second, with which 2,000 names would take half an hour.
+// The queues bound the orders of the swarm, and an authority that refuses one causes a wait.
+var removeRateLimit = sync.OnceFunc(func() { certmagic.RateLimitEvents, certmagic.RateLimitEventsWindow = 0, 0 })
+
 func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
+	removeRateLimit()
 	u, err := url.Parse(cfg.Directory)
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 		return nil, errs.Invalidf("ACME directory %q: must be an https:// URL", cfg.Directory)

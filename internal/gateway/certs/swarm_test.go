@@ -18,8 +18,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/caddyserver/certmagic"
-
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
@@ -28,8 +26,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Certmagic's limit of ten orders in ten seconds is per process, which all nodes of a test share.
-	certmagic.RateLimitEvents, certmagic.RateLimitEventsWindow = 0, 0
 	// The tests mostly wait for polls of the authority. The command line can override this.
 	_ = flag.Set("test.parallel", "8")
 	os.Exit(m.Run())

@@ -61,6 +61,10 @@ func stopHandshakes(l *net.TCPListener) error {
 		if err := attach(unix.SO_ATTACH_REUSEPORT_CBPF, secondSocket); err != nil {
 			return err
 		}
-		return attach(unix.SO_ATTACH_FILTER, dropSYN)
+		// Recent kernels allow this only with CAP_NET_ADMIN. It matters only if there is no next gateway.
+		if err := attach(unix.SO_ATTACH_FILTER, dropSYN); err != unix.EPERM {
+			return err
+		}
+		return nil
 	})
 }
