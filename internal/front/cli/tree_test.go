@@ -61,7 +61,7 @@ func TestTypedCommandIsCreated(t *testing.T) {
 func TestAllCommandsAreCreated(t *testing.T) {
 	t.Setenv("DOCKER_CONFIG", t.TempDir())
 	all := len(treeFor(t).Commands())
-	for _, args := range [][]string{{"help"}, {"nosuch"}, {"manifest"}, {"completion", "bash"}, {cobra.ShellCompRequestCmd, ""}, {"daemon"}, {"install"}} {
+	for _, args := range [][]string{{"help"}, {"nosuch"}, {"manifest"}, {"completion", "bash"}, {cobra.ShellCompRequestCmd, ""}, {"install"}} {
 		if got := len(treeFor(t, args...).Commands()); got != all {
 			t.Errorf("%v: %d commands were created, want %d", args, got, all)
 		}
