@@ -310,10 +310,10 @@ func TestTheDaemonsOwnSettings(t *testing.T) {
 		t.Errorf("default bridge = %+v, %v; want IPv6 disabled", n, err)
 	}
 	for want, tune := range map[string]func(*Config){
-		"invalid firewall mark":   func(c *Config) { c.AcceptMark = "x" },
-		"IPv4 address as BIP6":    func(c *Config) { c.IPv6, c.BIP6 = true, prefix("10.0.0.1/24") },
-		"IPv6 range outside BIP6": func(c *Config) { c.IPv6, c.BIP6, c.FixedCIDR6 = true, prefix("fd54::9/64"), prefix("fd56::/64") },
-		"invalid address pool":    func(c *Config) { c.AddressPools = []pool.Pool{{Base: prefix("fd55::/48"), Size: 127}} },
+		"invalid firewall mark": func(c *Config) { c.AcceptMark = "x" },
+		"an IPv6 address with":  func(c *Config) { c.IPv6, c.BIP6 = true, prefix("10.0.0.1/24") },
+		"an IPv6 range within":  func(c *Config) { c.IPv6, c.BIP6, c.FixedCIDR6 = true, prefix("fd54::9/64"), prefix("fd56::/64") },
+		"invalid address pool":  func(c *Config) { c.AddressPools = []pool.Pool{{Base: prefix("fd55::/48"), Size: 127}} },
 	} {
 		c := Config{Dir: t.TempDir(), ExecDir: t.TempDir()}
 		tune(&c)
