@@ -121,7 +121,7 @@ func (f *fleet) dies() {
 			f.t.Errorf("a command on a lost node: exit %d, %q, %q", r.exit, r.out, r.err)
 		}
 	}
-	f.eventually("the error names the lost node", func() string {
+	f.eventually("the node is named", func() string {
 		if r := f.shell("m2", "$CLI exec web.1 true"); r.exit == 0 || !strings.Contains(r.err, "is not available") {
 			return r.err
 		}

@@ -40,10 +40,10 @@ func TestBackup(t *testing.T) {
 	f.do("m1", "swarm backup --passphrase-file "+word+" "+file)
 	b, err := os.ReadFile(file)
 	if err != nil || bytes.Contains(b, []byte("s3cr3t")) || bytes.Contains(b, []byte("PRIVATE KEY")) {
-		t.Fatalf("the backup contains plaintext secrets or is unreadable: %v", err)
+		t.Fatalf("the file shows what is in it: %v", err)
 	}
 	if st, err := os.Stat(file); err != nil || st.Mode().Perm() != 0o600 {
-		t.Errorf("backup file mode = %v, %v; want 0600", st.Mode(), err)
+		t.Errorf("who may read it: %v %v", st.Mode(), err)
 	}
 	f.refused(1, "already part of a swarm", "m1", "swarm restore --passphrase-file "+word+" "+file)
 
@@ -72,7 +72,7 @@ func TestBackup(t *testing.T) {
 		t.Errorf("the worker's task is %+v, before %+v", after, before)
 	}
 	if on := f.running("new", "on-fast", 1)[0]; on.node != "new" {
-		t.Errorf("the lost manager's task runs on %s, want new", on.node)
+		t.Errorf("what ran on the lost manager runs on %s", on.node)
 	}
 	f.do("new", "service create -d --name reads --secret key --config conf --network back --constraint node.hostname==new skep/whoami")
 	f.running("new", "reads", 1)

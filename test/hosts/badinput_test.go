@@ -232,7 +232,7 @@ func badRequests(f *fleet) {
 	a.refused(400, "unsupported Content-Type header (text/plain)", "POST", "/services/create", "{}", "Content-Type", "text/plain")
 	a.refused(400, "repository name must not be more than 255 characters", "GET", "/images/"+strings.Repeat("x/", 2000)+"/json", "")
 	if after := a.snapshot(); after != before {
-		f.t.Errorf("refused requests changed the state:\n%s\n--- before\n%s", after, before)
+		f.t.Errorf("what was refused has changed:\n%s\n--- before\n%s", after, before)
 	}
 }
 
@@ -319,7 +319,7 @@ func badNames(f *fleet) {
 		}
 	}
 	if after := a.snapshot(); after != before {
-		f.t.Errorf("refused requests changed the state:\n%s\n--- before\n%s", after, before)
+		f.t.Errorf("what was refused has changed:\n%s\n--- before\n%s", after, before)
 	}
 	for _, name := range []string{"../x", "a/b", "..", "", "a b", strings.Repeat("x", 300)} {
 		if r := f.exec(nil, skepBin(), "machine", "create", name); r.exit == 0 {
@@ -441,7 +441,7 @@ func badJoins(f *fleet) {
 	f.do("x1", "swarm join --advertise-addr eth0 --token "+token+" "+lead)
 	id := f.do("x1", "info --format {{.Swarm.NodeID}}")
 	f.do("m1", "node rm --force "+id)
-	f.eventually("a removed node reports its removal", func() string {
+	f.eventually("a removed node is told so", func() string {
 		_, raw := x.send("GET", "/info", nil)
 		var v struct {
 			Swarm struct{ LocalNodeState, Error string }
@@ -500,7 +500,7 @@ func badPeers(f *fleet) {
 	for _, c := range slow {
 		c.SetReadDeadline(time.Now().Add(time.Minute))
 		if _, err := io.ReadAll(c); err != nil && os.IsTimeout(err) {
-			f.t.Error("an unfinished handshake does not time out")
+			f.t.Error("a handshake without end is waited for")
 		}
 		c.Close()
 	}

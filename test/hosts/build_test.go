@@ -38,11 +38,11 @@ CMD ["sh", "-c", "cat /page /context/*"]
 `)
 		f.do("solo", "build -t app --label a=b --iidfile "+filepath.Join(dir, "..", "id")+" --build-arg WEB="+web, dir)
 		if out := f.do("solo", "run --rm app"); !strings.Contains(out, "nginx") || !strings.HasSuffix(out, "from the context") {
-			t.Errorf("container output = %q, want nginx and the context's file", out)
+			t.Errorf("the image says %q", out)
 		}
 		id, err := os.ReadFile(filepath.Join(dir, "..", "id"))
 		if got := f.do("solo", "inspect --format {{.Id}} app"); err != nil || string(id) != got {
-			t.Errorf("image ID = %s, but --iidfile has %s, %v", got, id, err)
+			t.Errorf("the id is %s, told was %s, %v", got, id, err)
 		}
 
 		// A daemon that is killed during a RUN instruction leaves nothing of it behind.
@@ -58,9 +58,9 @@ CMD ["sh", "-c", "cat /page /context/*"]
 		})
 		f.exec(nil, skepBin(), "machine", "ssh", "solo", "kill -9 $(cat /run/skep.pid)")
 		if r := <-built; r.exit == 0 {
-			t.Errorf("the build succeeded, want a failure: %+v", r)
+			t.Errorf("the build went well: %+v", r)
 		}
-		f.eventually("the build leaves nothing behind", func() string {
+		f.eventually("nothing is left of it", func() string {
 			if r := f.try("solo", "ps -q"); r.exit != 0 {
 				return r.err
 			}

@@ -20,15 +20,15 @@ func TestUnifiedCgroups(t *testing.T) {
 	}
 	f.do("solo", "pause box")
 	if got := f.do("solo", "ps --format {{.Status}}"); !strings.Contains(got, "(Paused)") {
-		t.Errorf("status after pause = %s, want Paused", got)
+		t.Errorf("paused, it is %s", got)
 	}
 	f.inside("solo", "kill -9 $(cat /run/skep.pid)")
 	f.eventually("the daemon is back", func() string { return f.try("solo", "unpause box").err })
 	if got := f.do("solo", "top box -o pid,comm"); !strings.Contains(got, "sleep") {
-		t.Errorf("top = %s, want sleep", got)
+		t.Errorf("it runs %s", got)
 	}
 	f.do("solo", "stop -t 0 box")
 	if got := f.do("solo", "inspect --format {{.State.ExitCode}} box"); got != "137" {
-		t.Errorf("exit code = %s, want 137", got)
+		t.Errorf("it ended with %s", got)
 	}
 }

@@ -57,7 +57,7 @@ func (f *fleet) managersAt(via string, want int, id, at string) {
 			}
 		}
 		if up != want || there != f.ip(at)+":2377" {
-			return fmt.Sprintf("%d are reachable, and that manager is at %q", up, there)
+			return fmt.Sprintf("%d are, and that one is at %q", up, there)
 		}
 		return ""
 	})
@@ -108,6 +108,6 @@ func TestClonedHosts(t *testing.T) {
 	f.skep("machine", "kill", "m2")
 	f.eventually("two of three managers take writes", func() string { return f.try("m1", "network create -d overlay later").err })
 	if r := f.try("m3", "doctor"); !strings.Contains(r.out+r.err, "2 of 3 managers answer") {
-		t.Errorf("doctor on m3 does not report 2 of 3 managers:\n%s%s", r.out, r.err)
+		t.Errorf("doctor on a manager that does not lead, or does, says:\n%s%s", r.out, r.err)
 	}
 }

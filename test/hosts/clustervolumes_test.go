@@ -44,7 +44,7 @@ func TestClusterVolumes(t *testing.T) {
 	f.swarm([]string{"m1"}, []string{"w1"})
 	f.refused(1, "a cluster volume needs a CSI plugin", "m1", "volume create --type mount bad")
 	f.do("m1", "volume create --driver shelf --type mount --scope single --sharing none --label a=b data")
-	f.eventually("the volume's status says why it is pending", func() string {
+	f.eventually("it says what it waits for", func() string {
 		if got := f.do("m1", "volume inspect --format {{.Status.Error}} data"); !strings.Contains(got, `CSI plugin "shelf": there is no socket of it`) {
 			return got
 		}
@@ -111,7 +111,7 @@ func TestClusterVolumes(t *testing.T) {
 		t.Errorf("the volume is published to %v", at)
 	}
 	f.csiPlugin(filepath.Dir(p.Root), second)
-	f.eventually("the volume is unpublished from all nodes", func() string { return strings.Join(p.Nodes("csi-data"), " ") })
+	f.eventually("nobody has it", func() string { return strings.Join(p.Nodes("csi-data"), " ") })
 	f.do("m1", "volume update --availability active data")
 	f.running("m1", "db", 1)
 	f.eventually("the next task has written", func() string { return differ(lines(), 3) })
@@ -120,7 +120,7 @@ func TestClusterVolumes(t *testing.T) {
 	f.eventually("it can be removed", func() string { return f.try("m1", "volume rm data").err })
 	f.eventually("it is gone", func() string { return f.do("m1", "volume ls --cluster -q") })
 	if _, err := os.Stat(filepath.Join(p.Root, "csi-data")); !os.IsNotExist(err) {
-		t.Errorf("the volume's data was not removed: %v", err)
+		t.Errorf("its data is there still: %v", err)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestCSIPluginOutage(t *testing.T) {
 		t.Error(got)
 	}
 	f.do("m1", "service update -d --constraint-rm node.hostname==w1 --constraint-add node.hostname==m1 db")
-	f.eventually("a single-node volume stays on its host", func() string {
+	f.eventually("what may be on one host stays there", func() string {
 		for _, task := range f.tasks("m1", "db") {
 			if strings.Contains(task.err, "cannot fulfill requested CSI volume mounts") {
 				return ""
@@ -208,7 +208,7 @@ func TestBlockVolumes(t *testing.T) {
 		"test -c /dev/raw && head -c 9 /dev/raw >/dev/null && exec sleep 1000")
 	f.running("m1", "db", 1)
 	f.do("m1", "service rm db")
-	f.eventually("the volume is unpublished", func() string { return strings.Join(p.Nodes("csi-raw"), " ") })
+	f.eventually("it is taken back", func() string { return strings.Join(p.Nodes("csi-raw"), " ") })
 }
 
 func differ(got, want int) string {

@@ -56,7 +56,7 @@ func TestDockerfiles(t *testing.T) {
 				t.Parallel()
 				got[i] = name + " " + digestOf(t, builder, a, base) + "\n"
 				if *buildkit == "" && !t.Failed() && !strings.Contains("\n"+string(want), "\n"+got[i]) {
-					t.Error("the image differs from BuildKit's; set SKEP_DESCRIBE=DIR to write a description of both")
+					t.Error("BuildKit's own daemon makes something else of it; SKEP_DESCRIBE=DIR has both described")
 				}
 			})
 		}

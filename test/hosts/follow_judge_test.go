@@ -75,8 +75,8 @@ func (h *timeline) around(a answered) string {
 	}
 	for node, spans := range h.disconnected {
 		for _, s := range spans {
-			add(s.from, "%s has no contact with a leader", node)
-			add(s.until, "%s has contact with a leader", node)
+			add(s.from, "%s hears no leader", node)
+			add(s.until, "%s hears a leader", node)
 		}
 	}
 	slices.SortFunc(all, func(a, b event) int { return a.at.Compare(b.at) })
@@ -228,14 +228,14 @@ func TestStaleAnswerDetection(t *testing.T) {
 		{"gone for half a second", "n1", "tasks", 1500, "10.0.0.4", false, false},
 		{"gone for longer", "n1", "tasks", 2100, "10.0.0.4", true, false},
 		{"an address with a new owner", "n1", "tasks", 9000, "10.0.0.5", false, false},
-		{"an address never assigned", "n1", "tasks", 1500, "10.0.0.9", false, true},
-		{"an unknown task", "n1", "vip", 1500, "stranger", false, true},
+		{"an address nobody had", "n1", "tasks", 1500, "10.0.0.9", false, true},
+		{"a task nobody had", "n1", "vip", 1500, "stranger", false, true},
 		{"a gone task answers", "n1", "mesh", 2100, "dead", true, false},
-		{"asked on a node without a leader", "n2", "tasks", 5500, "10.0.0.4", false, false},
-		{"asked on a node that has just reconnected", "n2", "tasks", 6500, "10.0.0.4", false, false},
-		{"asked on a reconnected node", "n2", "tasks", 7100, "10.0.0.4", true, false},
-		{"ended on a node without a leader", "n1", "tasks", 6900, "10.0.0.6", false, false},
-		{"ended on a node that has reconnected", "n1", "tasks", 7100, "10.0.0.6", true, false},
+		{"asked on a deaf node", "n2", "tasks", 5500, "10.0.0.4", false, false},
+		{"asked on a node that just hears again", "n2", "tasks", 6500, "10.0.0.4", false, false},
+		{"asked on a node that hears again", "n2", "tasks", 7100, "10.0.0.4", true, false},
+		{"ended on a deaf node", "n1", "tasks", 6900, "10.0.0.6", false, false},
+		{"ended on a node that was deaf", "n1", "tasks", 7100, "10.0.0.6", true, false},
 		{"on a lost host, just noticed", "n1", "tasks", 10400, "10.0.0.7", false, false},
 		{"on a lost host, noticed", "n1", "tasks", 10600, "10.0.0.7", true, false},
 		{"the service's address", "n1", "name", 1500, "10.0.0.2", false, false},
@@ -254,8 +254,8 @@ func TestStaleAnswerDetection(t *testing.T) {
 	}{
 		{"long before", "n1", 500, false}, // the request takes a second, in which the first tasks exit
 		{"all quiet", "n1", 2500, true},
-		{"on a node without a leader", "n2", 4500, false},
-		{"a task ends on a node without a leader", "n1", 5500, false},
+		{"on a deaf node", "n2", 4500, false},
+		{"something ends on a deaf node", "n1", 5500, false},
 		{"a host is down", "n1", 9200, false},
 		{"a host was down", "n1", 10600, true},
 	} {

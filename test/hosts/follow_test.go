@@ -71,7 +71,7 @@ func TestNoStaleEndpoints(t *testing.T) {
 		if c.w.allConnected() {
 			return ""
 		}
-		return "no leader seen yet"
+		return "it is not"
 	})
 	for range changes {
 		c.change()
@@ -110,7 +110,7 @@ func (f *fleet) checkers(nodes []string) string {
 	for _, n := range nodes {
 		f.eventually("the checker on "+n, func() string {
 			if st, err := os.Stat(filepath.Join(dir, n+".json")); err != nil || st.Size() == 0 {
-				return "no output yet: " + f.try(n, "logs checker").err
+				return "it says nothing: " + f.try(n, "logs checker").err
 			}
 			return ""
 		})
@@ -251,7 +251,7 @@ func (c *changer) record(kind int) {
 // via waits for a leader and returns a manager that is on.
 func (c *changer) via() string {
 	c.f.t.Helper()
-	c.f.eventually("every running node has contact with a leader", func() string {
+	c.f.eventually("every node that is on hears a leader", func() string {
 		c.w.mu.Lock()
 		defer c.w.mu.Unlock()
 		for _, m := range c.nodes {
@@ -401,12 +401,12 @@ func (c *changer) report(all []answered, h *timeline) {
 	if n := len(ages); n > 0 {
 		t.Logf("%d answers pointed at a task that was gone, for %v at most, %v in the middle", n, ages[n-1], ages[n/2])
 	}
-	t.Logf("engines reported an exit after %v", median(c.w.clearing))
+	t.Logf("engines told of an end after %v", median(c.w.clearing))
 	t.Logf("another leader took writes after %v; a lost host's tasks ran elsewhere after %v", median(c.elections), median(c.moves))
 	for _, n := range c.nodes {
 		for _, kind := range []string{"name", "tasks", "vip", "mesh", "name6", "tasks6", "vip6", "mesh6"} {
 			if asked[kind+" on "+n] == 0 {
-				t.Errorf("no queries were made: %s on %s", kind, n)
+				t.Errorf("nothing was asked: %s on %s", kind, n)
 			}
 		}
 	}

@@ -45,7 +45,7 @@ func TestAHostInAContainer(t *testing.T) {
 	// Stopping and starting the container acts as a shutdown and a boot of the host.
 	f.do("h1", "stop dind")
 	if code := f.do("h1", "inspect --format {{.State.ExitCode}} dind"); code != "0" {
-		t.Errorf("exit code = %s, want 0", code)
+		t.Errorf("it ended with %s", code)
 	}
 	f.do("h1", "start dind")
 	f.eventually("the daemon knows its container after a start", func() string {

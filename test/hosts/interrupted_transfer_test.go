@@ -111,9 +111,9 @@ func TestDaemonKilledMidTransfer(t *testing.T) {
 			if c.hub {
 				<-through
 			} else {
-				f.eventually("the transfer is in progress", func() string {
+				f.eventually("it is in the midst of it", func() string {
 					if f.used("m1") < before+half/4 {
-						return "no data transferred yet"
+						return "nothing has come yet"
 					}
 					return ""
 				})
@@ -121,7 +121,7 @@ func TestDaemonKilledMidTransfer(t *testing.T) {
 			f.exec(nil, skepBin(), "machine", "ssh", "m1", "kill -9 $(cat /run/skep.pid)")
 			in.Close()
 			if err := cmd.Wait(); err == nil {
-				t.Error("the command succeeded although the daemon was killed")
+				t.Error("it went well")
 			}
 			f.eventually("the daemon is back", func() string { return f.try("m1", "version").err })
 			if verb == "build" { // a partial context stays in the build cache, like everything fetched
@@ -177,7 +177,7 @@ func (f *fleet) used(machine string) (bytes int64) {
 func (f *fleet) waitDiskIdle() {
 	f.t.Helper()
 	last, since := int64(-1), time.Time{}
-	f.eventually("disk usage is stable", func() string {
+	f.eventually("the disk is at rest", func() string {
 		if now := f.used("m1"); now != last {
 			last, since = now, time.Now()
 		} else if time.Since(since) > 3*time.Second {

@@ -103,7 +103,7 @@ func TestIPv6OnlySwarm(t *testing.T) {
 	f.eventually("the first ingress network is gone", func() string { // the command asks for confirmation
 		r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "manager1", "skep.sock")}, "sh", "-c", "yes | "+skepBin()+" network rm ingress")
 		if r.exit == 0 && strings.Contains(f.do("manager1", "network ls"), " ingress ") {
-			return "still present: " + r.out
+			return "it is there: " + r.out
 		}
 		return r.err
 	})

@@ -167,7 +167,7 @@ func (l list) check(f *fleet, reference string) {
 	}
 	for _, key := range l.keys {
 		if !slices.Contains(tried, key) {
-			f.t.Errorf("%s: the filter %s has no test case", l.command, key)
+			f.t.Errorf("%s: nobody has tried the filter %s", l.command, key)
 		}
 	}
 }

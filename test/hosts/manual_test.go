@@ -68,7 +68,7 @@ func blocksOf(t *testing.T, page string) (all []block) {
 			case set:
 				b.text = regexp.MustCompile(`\b`+regexp.QuoteMeta(name)+`\b`).ReplaceAllLiteralString(b.text, value)
 			default:
-				t.Fatalf("%s: unknown directive %q", b.at, word)
+				t.Fatalf("%s: what does %q mean?", b.at, word)
 			}
 		}
 		if typed && (language == "sh" || b.file != "") {

@@ -27,15 +27,15 @@ type fault struct {
 var faults = []fault{
 	{"power cut of", (*nemesis).manager, powerOff, powerOn, time.Second, 8 * time.Second},
 	{"power cut of", (*nemesis).worker, powerOff, powerOn, time.Second, 8 * time.Second},
-	{"a killed daemon on", (*nemesis).any, signalDaemon("KILL"), noRepair, 0, time.Second},
+	{"the death of the daemon on", (*nemesis).any, signalDaemon("KILL"), noRepair, 0, time.Second},
 	{"a hanging daemon on", (*nemesis).any, signalDaemon("STOP"), signalDaemon("CONT"), 5 * time.Second, 20 * time.Second},
 	{"a partition from", (*nemesis).any, partitionCommand("partition"), partitionCommand("heal"), 3 * time.Second, 10 * time.Second},
 	{"demotion of", (*nemesis).manager, changeRole("demote"), changeRole("promote"), 0, 5 * time.Second},
 	{"removal of", (*nemesis).manager, demoteAndLeave, rejoinAs("manager"), 0, 5 * time.Second},
-	{"a swarm leave by", (*nemesis).worker, leaveSwarm, rejoinAs("worker"), 0, 5 * time.Second},
+	{"the leaving of", (*nemesis).worker, leaveSwarm, rejoinAs("worker"), 0, 5 * time.Second},
 	{"flipped bytes in the log of", (*nemesis).manager, corruptLog, noRepair, 0, time.Second},
 	{"a full disk on", (*nemesis).any, fillDisk, freeDisk, 5 * time.Second, 15 * time.Second},
-	{"a root rotation during a power cut of", (*nemesis).any, startRootRotation, finishRootRotation, time.Second, 8 * time.Second},
+	{"another root while the power is off at", (*nemesis).any, startRootRotation, finishRootRotation, time.Second, 8 * time.Second},
 	{"a lock and a power cut on", (*nemesis).manager, lockAndPowerOff, powerOnAndUnlock, time.Second, 8 * time.Second},
 	{"a clock that jumps on", (*nemesis).any, clockJumps, clockJumpsBack, 2 * time.Second, 10 * time.Second},
 }
@@ -111,7 +111,7 @@ func finishRootRotation(n *nemesis, host string) {
 	n.f.eventually("the next root takes over", func() string {
 		var s swarm.Swarm
 		if err := n.f.call(n.via(host), "GET", "/swarm", nil, &s); err != nil || s.RootRotationInProgress {
-			return fmt.Sprint("not yet, or error: ", err)
+			return fmt.Sprint("it has not yet, or ", err)
 		}
 		return ""
 	})
@@ -159,7 +159,7 @@ func demoteAndLeave(n *nemesis, host string) {
 	n.f.eventually(host+" is a worker", func() string {
 		var i system.Info
 		if err := n.f.call(host, "GET", "/info", nil, &i); err != nil || i.Swarm.ControlAvailable {
-			return fmt.Sprint("still a manager, or error: ", err)
+			return fmt.Sprint("it is a manager, or ", err)
 		}
 		return ""
 	})
@@ -314,7 +314,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		return ""
 	})
-	f.eventually("the manager reports the full disk", func() string {
+	f.eventually("it says why", func() string {
 		var i system.Info
 		if err := f.call("m1", "GET", "/info", nil, &i); err != nil || !strings.Contains(i.Swarm.Error, "no space left on device") {
 			return fmt.Sprintf("it says %+v, %v", i.Swarm, err)
@@ -323,7 +323,7 @@ func TestFullDisk(t *testing.T) {
 	})
 
 	freeDisk(&nemesis{f: f}, "m1")
-	f.eventually("the manager accepts writes again", func() string {
+	f.eventually("it takes writes again", func() string {
 		if err := create(); err != nil {
 			return err.Error()
 		}

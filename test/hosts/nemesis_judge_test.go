@@ -56,7 +56,7 @@ func (f *fleet) call(machine, method, path string, in, out any) error {
 // waitConverged waits until every host is active in its role and runs the tasks assigned to it.
 func (n *nemesis) waitConverged() {
 	n.f.t.Helper()
-	n.f.eventually("the swarm has converged", func() string {
+	n.f.eventually("the swarm is whole", func() string {
 		for _, m := range n.nodes {
 			var i system.Info
 			if err := n.f.call(m, "GET", "/info", nil, &i); err != nil {
@@ -250,7 +250,7 @@ func (n *nemesis) report(answers []answered) {
 		}
 		if i < 0 {
 			if without++; without <= 20 {
-				t.Errorf("%s did not answer a request at %s, with no fault active and other requests taking %v: %s%s", a.Node, a.at().Format(clock), a.nearbyLatency(answers), a.Err, n.web.around(a.at()))
+				t.Errorf("%s was asked at %s and did not answer, while nothing was broken and others took %v: %s%s", a.Node, a.at().Format(clock), a.nearbyLatency(answers), a.Err, n.web.around(a.at()))
 			}
 			continue
 		}
@@ -302,7 +302,7 @@ func (n *nemesis) checkWrites(names []string) {
 			n.f.eventually(m+" is alone", func() string {
 				var i system.Info
 				if err := n.f.call(m, "GET", "/info", nil, &i); err != nil || i.Swarm.Error == "" {
-					return fmt.Sprintf("still has a leader, or error: %v", err)
+					return fmt.Sprintf("it has a leader, or %v", err)
 				}
 				return ""
 			})
@@ -354,10 +354,10 @@ func TestFaultAttribution(t *testing.T) {
 	web.Spec.Name, api.Spec.Name = "web", "api"
 	web.Endpoint.Ports = []swarm.PortConfig{{Protocol: "tcp", PublishedPort: 80}, {Protocol: "udp", PublishedPort: 80}}
 	if got := doubleAllocations([]swarm.Service{web, api}, nil); len(got) != 0 {
-		t.Errorf("double allocations = %v, want none", got)
+		t.Errorf("nothing is held twice: %v", got)
 	}
 	api.Endpoint.Ports = web.Endpoint.Ports[:1]
 	if got := doubleAllocations([]swarm.Service{web, api}, nil); len(got) != 1 {
-		t.Errorf("double allocations = %v, want one port", got)
+		t.Errorf("one port is held twice: %v", got)
 	}
 }

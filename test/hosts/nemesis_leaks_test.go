@@ -35,7 +35,7 @@ func (f *fleet) resourceUsage(machine string) (h resourceUsage) {
 		h.memory, _ = strconv.Atoi(use[1])
 	}
 	if h.descriptors == 0 || h.memory == 0 {
-		f.t.Fatalf("cannot parse the resource usage of the daemon on %s: %q", machine, use)
+		f.t.Fatalf("what the daemon of %s uses: %q", machine, use)
 	}
 	return h
 }
@@ -52,7 +52,7 @@ func (h resourceUsage) leaked(before resourceUsage, writes int) string {
 	})
 	switch {
 	case len(h.things) > len(before.things):
-		return fmt.Sprintf("it had %d resources, and these are new: %v", len(before.things), new)
+		return fmt.Sprintf("it held %d things, and these are new: %v", len(before.things), new)
 	case h.descriptors > before.descriptors+moreDescriptors:
 		return fmt.Sprintf("its daemon had %d descriptors and has %d", before.descriptors, h.descriptors)
 	case h.memory > before.memory+moreMemory+writes*memoryPerWrite:

@@ -183,7 +183,7 @@ func (n *nemesis) leader() (name string) {
 				return ""
 			}
 		}
-		return "no leader yet"
+		return "there is none"
 	})
 	return name
 }

@@ -99,7 +99,7 @@ func TestMesh(t *testing.T) {
 	}
 	f.do("manager1", "service scale --detach web=1")
 	f.running("manager1", "web", 1)
-	f.eventually("the remaining task gets all requests", func() string { // worker2 learns of it a moment later
+	f.eventually("the one that is left has all", func() string { // worker2 learns of it a moment later
 		seen := map[string]bool{}
 		for range 20 {
 			a, err := askWithin(gaveUp, "tcp", f.ip("worker2"), 8080)
@@ -175,7 +175,7 @@ func TestOverlay(t *testing.T) {
 	f.refused(1, "", "manager1", "network rm net1")
 	out := f.do("worker1", "run --rm --network net1 --link-local-ip 169.254.7.7 --mac-address 02:ab:cd:ef:01:23 busybox sh -c", "ip addr; timeout 5 wget -q -O - http://web/")
 	if !strings.Contains(out, "169.254.7.7/16") || !strings.Contains(out, "02:ab:cd:ef:01:23") || answer(out)["Service"] != "web" {
-		t.Errorf("unexpected output of a container with a chosen link-local address and MAC:\n%s", out)
+		t.Errorf("a container with an address of the link and a MAC that it chose:\n%s", out)
 	}
 	checkIPAMPlugin(f)
 	checkSwarmScopedBridge(f)
@@ -215,8 +215,8 @@ func checkIPAMPlugin(f *fleet) {
 	}
 	f.do("worker1", "network rm near")
 	f.do("manager1", "service rm far")
-	f.eventually("the network can be removed", func() string { return f.try("manager1", "network rm far").err })
-	f.eventually("all addresses are returned to the plugin", func() string { return strings.Join(phone.Given(), " ") })
+	f.eventually("the network can go", func() string { return f.try("manager1", "network rm far").err })
+	f.eventually("the plugin has all back", func() string { return strings.Join(phone.Given(), " ") })
 }
 
 // checkSwarmScopedBridge checks that each node creates its own instance of a swarm-scoped bridge
@@ -234,8 +234,8 @@ func checkSwarmScopedBridge(f *fleet) {
 		t.Errorf("the option is not honoured:\n%s", out)
 	}
 	f.do("manager1", "service rm own")
-	f.eventually("the network can be removed", func() string { return f.try("manager1", "network rm own").err })
-	f.eventually("the network is gone from all nodes", func() string { return f.do("worker1", "network ls -q --filter name=own") })
+	f.eventually("the network can go", func() string { return f.try("manager1", "network rm own").err })
+	f.eventually("no node has it", func() string { return f.do("worker1", "network ls -q --filter name=own") })
 }
 
 // TestHostModePublishing checks that a host-mode port opens only on the task's node.

@@ -34,12 +34,12 @@ func (f *fleet) taskEvents(since int64, managers ...string) {
 	}
 	first := ask(managers[0], "type=task")
 	if strings.Count(first, "task create web.") != 4 || strings.Count(first, " running") != 4 {
-		f.t.Errorf("task events on %s, want 4 created and 4 running:\n%s", managers[0], first)
+		f.t.Errorf("%s tells of its tasks\n%s", managers[0], first)
 	}
 	for _, m := range managers[1:] {
-		f.eventually(m+" reports the same events", func() string { // it may lag a moment
+		f.eventually(m+" tells the same", func() string { // it may lag a moment
 			if other := ask(m, "type=task"); other != first {
-				return fmt.Sprintf("events on %s:\n%s\nevents on %s:\n%s", managers[0], first, m, other)
+				return fmt.Sprintf("%s tells\n%s\n%s tells\n%s", managers[0], first, m, other)
 			}
 			return ""
 		})
@@ -71,7 +71,7 @@ func TestNodes(t *testing.T) {
 		t.Errorf("inspect --pretty:\n%s", out)
 	}
 
-	f.eventually("each manager reports events", func() string { // within a second of its promotion
+	f.eventually("each manager tells what happens", func() string { // within a second of its promotion
 		now := time.Now()
 		f.do("m1", fmt.Sprintf("node update --label-add at=%d w1", now.UnixNano()))
 		for _, m := range []string{"m1", "m2", "m3"} {
@@ -129,7 +129,7 @@ func TestNodes(t *testing.T) {
 		}
 		return "it says " + ls.out + ls.err + nodes.out + nodes.err
 	})
-	f.eventually("the service has all its replicas", func() string {
+	f.eventually("the service is at its number", func() string {
 		if out := f.try("m1", "service ls --filter name=web --format {{.Replicas}}").out; strings.TrimSpace(out) != "4/4" {
 			return "it is " + out
 		}

@@ -80,7 +80,7 @@ func TestOperator(t *testing.T) {
 		}
 	}
 	if up != 4 {
-		t.Errorf("the drain finished with %d of 4 tasks running elsewhere", up)
+		t.Errorf("the drain is said to be done with %d of 4 tasks elsewhere", up)
 	}
 	client.stop()
 	if lost := client.failed.Load() - before; lost > 0 {
@@ -124,14 +124,14 @@ func (f *fleet) checkTrace() {
 	for _, step := range []string{"created", "allocated", "assigned", "accepted by the node", "container created", "ready", "container started", "running"} {
 		at := strings.Index(out, step)
 		if at <= last {
-			f.t.Errorf("step %s is missing or out of order in\n%s", step, out)
+			f.t.Errorf("%s is not where it should be in\n%s", step, out)
 		}
 		last = at
 	}
 	f.refused(1, "not found", "m1", "task trace none")
 	f.refused(1, "not a swarm manager", "w1", "task trace "+x.id)
 	f.do("m1", "service create -d --name bad --restart-condition none --constraint node.hostname==w2 skep/whoami --no-such-flag")
-	f.eventually("the failed task's trace", func() string {
+	f.eventually("the failed task's way", func() string {
 		for _, x := range f.tasks("m1", "bad") {
 			if r := f.try("m1", "task trace "+x.id); strings.Contains(r.out, "failed: task: non-zero exit") {
 				return ""
@@ -163,17 +163,17 @@ func (f *fleet) checkMetrics() {
 		`skep_managers{reachable="true"} 1`,
 	} {
 		if !strings.Contains(manager, "\n"+line+"\n") {
-			f.t.Errorf("the manager's metrics lack %s", line)
+			f.t.Errorf("the manager does not say %s", line)
 		}
 	}
 	for _, name := range []string{"swarm_dispatcher_scheduling_delay_seconds_count", "swarm_raft_transaction_latency_seconds_count"} {
 		if !strings.Contains(manager, name+" ") || strings.Contains(manager, name+" 0\n") {
-			f.t.Errorf("metric %s is missing or zero", name)
+			f.t.Errorf("nothing was counted as %s", name)
 		}
 	}
 	for _, line := range []string{"swarm_node_manager 0", `engine_daemon_container_actions_seconds_count{action="start"}`, `engine_daemon_network_actions_seconds_count{action="allocate"}`} {
 		if !strings.Contains(worker, "\n"+line) {
-			f.t.Errorf("the worker's metrics lack %s", line)
+			f.t.Errorf("the worker does not say %s", line)
 		}
 	}
 	if code, b := f.api("m1").send("GET", "/debug/pprof/goroutine?debug=1", nil); code != 200 || !strings.Contains(string(b), "goroutine profile") {
@@ -190,7 +190,7 @@ func (f *fleet) checkDoctor() {
 	f.do("m1", "service create -d --name once --label skep.fence=2s --constraint node.hostname==w2 skep/whoami")
 	f.running("m1", "once", 1)
 	f.skep("machine", "kill", "m1")
-	f.eventually("an isolated node stops its fenced tasks and keeps the others", func() string {
+	f.eventually("what must not run twice ends on a node that is cut off, and the rest goes on", func() string {
 		names := f.do("w2", "ps --format {{.Names}}")
 		if !strings.Contains(names, "once.") && strings.Count(names, "web.") == 4 {
 			return ""

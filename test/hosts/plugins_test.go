@@ -68,7 +68,7 @@ func composePlugin(f *fleet, host, from string) {
 	}
 	p.expect(0, "docker compose up -d --wait", "")
 	if again := p.expect(0, "docker compose ps -a -q", ""); again != up {
-		f.t.Errorf("an unchanged project recreated containers; before:\n%safter:\n%s", up, again)
+		f.t.Errorf("nothing has changed, but there were\n%sand now are\n%s", up, again)
 	}
 	p.checkWatch()
 	p.expect(0, "docker compose --profile tools up -d", "")

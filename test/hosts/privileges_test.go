@@ -25,14 +25,14 @@ func TestPrivilegesAndResources(t *testing.T) {
 	f.do("m1", agent)
 	at := f.running("m1", "agent", 1)[0]
 	if at.node != "w1" {
-		t.Errorf("the task runs on %s, want w1", at.node)
+		t.Errorf("it runs on %s", at.node)
 	}
 	if got := f.do("w1", "inspect --format", "{{.HostConfig.Privileged}} {{.HostConfig.PidMode}}", at.name+"."+at.id); got != "true host" {
 		t.Errorf("its container: %s", got)
 	}
 
 	f.do("m1", "service create -d -q --no-resolve-image --init --name train --replicas 3 --generic-resource gpu=1 busybox:1", "sh", "-c", "echo $DOCKER_RESOURCE_GPU; sleep 1000")
-	f.eventually("two tasks have one resource each, and the third says why it is pending", func() string {
+	f.eventually("two have a piece each, and one says what it waits for", func() string {
 		lines := strings.Fields(f.do("m1", "service logs --raw train"))
 		slices.Sort(lines)
 		errs := f.do("m1", "service ps --no-trunc --format {{.Error}} train")

@@ -73,7 +73,7 @@ func TestRegistry(t *testing.T) {
 	f.do("w2", "push "+addr+"/team/app:1")
 	var pushed struct{ Services []string }
 	if err := f.call("m1", "POST", "/skep/images/pushed?image="+addr+"/team/app", nil, &pushed); err != nil || !slices.Equal(pushed.Services, []string{"app"}) {
-		t.Errorf("services that follow the image = %v, %v; want app", pushed.Services, err)
+		t.Errorf("%v follow the image: %v", pushed.Services, err)
 	}
 	f.eventually("the service has the new image", func() string {
 		if now := image(); now == first || !strings.HasPrefix(now, addr+"/team/app:1@sha256:") {
@@ -86,7 +86,7 @@ func TestRegistry(t *testing.T) {
 	f.refused(1, "", "alien", "pull "+addr+"/team/app:1")
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	if r, err := client.Get("https://" + addr + "/v2/team/app/manifests/1"); err != nil || r.StatusCode != http.StatusUnauthorized {
-		t.Errorf("a client without a certificate got %+v, %v; want 401", r, err)
+		t.Errorf("one without a certificate is answered %+v, %v", r, err)
 	}
 
 	// A user with access to a node's daemon can log other programs in. These are the requests that
@@ -246,7 +246,7 @@ func (f *fleet) registry(middleware func(http.ResponseWriter, *http.Request, htt
 	route := f.exec(nil, skepBin(), "machine", "ssh", "m1", "ip", "route").out
 	gateway := regexp.MustCompile(`default via (\S+)`).FindStringSubmatch(route)
 	if gateway == nil {
-		f.t.Fatalf("m1 has no default gateway: %s", route)
+		f.t.Fatalf("no way out of m1: %s", route)
 	}
 	l, err := net.Listen("tcp", gateway[1]+":0")
 	if err != nil {

@@ -177,13 +177,13 @@ const longAnswers = "long answers"
 const gaveUp = 30 * time.Second
 
 var clients = map[string]func(testing.TB) (ask func(addr string) error, hangUp func()){
-	"one connection per request": func(testing.TB) (func(string) error, func()) {
+	"a connection a request": func(testing.TB) (func(string) error, func()) {
 		return func(addr string) error { _, err := askWithin(gaveUp, "tcp", addr, 8080); return err }, func() {}
 	},
-	"connections kept alive":  func(testing.TB) (func(string) error, func()) { return overHTTP("/", false) },
-	"HTTP/2, as used by gRPC": func(testing.TB) (func(string) error, func()) { return overHTTP("/", true) },
-	longAnswers:               func(testing.TB) (func(string) error, func()) { return overHTTP("/slow?d=700ms", false) },
-	"UDP from one port":       fromOnePort,
+	"connections kept alive": func(testing.TB) (func(string) error, func()) { return overHTTP("/", false) },
+	"HTTP/2, as gRPC has it": func(testing.TB) (func(string) error, func()) { return overHTTP("/", true) },
+	longAnswers:              func(testing.TB) (func(string) error, func()) { return overHTTP("/slow?d=700ms", false) },
+	"UDP from one port":      fromOnePort,
 }
 
 func overHTTP(path string, two bool) (func(string) error, func()) {

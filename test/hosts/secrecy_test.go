@@ -62,7 +62,7 @@ func secrecy(f *fleet) {
 		permissions(f, m, secret)
 	}
 	f.do("m1", "service rm sec")
-	f.eventually("the secret can be removed", func() string { return f.try("m1", "secret rm sec").err })
+	f.eventually("the secret is let go", func() string { return f.try("m1", "secret rm sec").err })
 }
 
 // permissions checks what other users of the host could read.

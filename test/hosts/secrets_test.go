@@ -78,7 +78,7 @@ func (f *fleet) checkNotExposed(word string) {
 	f.t.Helper()
 	for id := range strings.FieldsSeq(f.do("w1", "ps -aq")) {
 		if out := f.do("w1", "inspect "+id); strings.Contains(out, word) {
-			f.t.Errorf("inspect shows the secret:\n%s", out)
+			f.t.Errorf("inspect shows it:\n%s", out)
 		}
 	}
 	err := filepath.WalkDir(filepath.Join(f.root, "w1"), func(path string, d fs.DirEntry, err error) error {
@@ -86,7 +86,7 @@ func (f *fleet) checkNotExposed(word string) {
 			return nil // it was just removed
 		}
 		if raw, err := os.ReadFile(path); err == nil && bytes.Contains(raw, []byte(word)) {
-			f.t.Errorf("%s contains the secret", path)
+			f.t.Errorf("%s holds it", path)
 		}
 		return nil
 	})

@@ -103,7 +103,7 @@ func (f *fleet) global() {
 		if strings.Contains(f.do("m1", "node ls", "--format", "{{.Hostname}} {{.Status}}"), "w3 Down") {
 			return ""
 		}
-		return "not down yet"
+		return "it is not"
 	})
 	f.do("m1", "node rm w3")
 	f.do("m1", "network rm loose")
@@ -173,7 +173,7 @@ func (f *fleet) health() {
 
 func (f *fleet) restarts() {
 	f.do("m1", "service create --detach --name once --restart-condition none busybox true")
-	f.eventually("the task completes and is not restarted", func() string {
+	f.eventually("it is complete and stays so", func() string {
 		ts := f.tasks("m1", "once")
 		if len(ts) == 1 && strings.HasPrefix(ts[0].state, "Complete") {
 			return ""

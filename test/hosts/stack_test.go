@@ -108,7 +108,7 @@ volumes: {data: }
 	f.refused(1, "constraint expected one operator", "m1", "stack deploy -c "+
 		file("refused.yml", `services: {a: {image: "busybox:1"}, b: {image: "busybox:1", deploy: {placement: {constraints: [foo]}}}}`)+" refused")
 	if left := f.do("m1", "stack ls --format {{.Name}}") + f.do("m1", "network ls -q -f name=refused"); left != "bad\nshop" {
-		t.Errorf("after refused deploys: %s; want only the stacks bad and shop", left)
+		t.Errorf("left of stacks that were refused: %s", left)
 	}
 
 	for range 10 {
@@ -134,7 +134,7 @@ func (f *fleet) takesOverFromDocker(files string) {
 	}
 	f.do("m1", "stack diff --exit-code -c "+files+" taken")
 	if out := f.do("m1", "stack deploy -c "+files+" taken"); !strings.Contains(out, "; nothing had to change") {
-		f.t.Errorf("redeploying a stack created by docker changed it: %s", out)
+		f.t.Errorf("a stack of docker's is changed: %s", out)
 	}
 	f.do("m1", "stack diff --exit-code -c "+files+" taken")
 	f.do("m1", "stack rm taken")

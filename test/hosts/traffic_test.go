@@ -122,14 +122,14 @@ func (f *fleet) checkRestrictedPorts() {
 		}
 		return ""
 	}
-	f.eventually("each port answers only where it is published", check)
+	f.eventually("each answers where it should", check)
 	f.do("m1", "service update --detach --publish-add "+f.ip("m1")+":8081:80 --publish-sources "+f.ip("w1")+" one")
-	f.eventually("the updated source restrictions apply", func() string {
+	f.eventually("once more is said", func() string {
 		if a, err := f.curlFrom("w1", f.ip("m1")+":8081"); a["Service"] != "one" {
 			return err
 		}
 		if a, _ := f.curlFrom("m1", f.ip("w1")+":8081"); a["Service"] != "" {
-			return "a client outside the allowed sources still connects"
+			return "who is not among the sources still connects"
 		}
 		return ""
 	})
@@ -199,7 +199,7 @@ func (f *fleet) checkCanary() {
 		return ""
 	})
 	if by := count("Service"); by["new"] < 25 || by["new"] > 95 { // 60 expected, within five standard deviations
-		f.t.Errorf("300 requests were distributed as %v, want about a fifth on the new service", by)
+		f.t.Errorf("of 300 requests went %v; 20 in 100 are the new one's", by)
 	}
 	f.do("m1", "service update --detach --affinity source old")
 	f.eventually("one client has one task, through every node", func() string {
@@ -210,7 +210,7 @@ func (f *fleet) checkCanary() {
 	})
 	f.do("m1", "service update --detach --affinity= old")
 	f.do("m1", "service update --detach --weight old=100 new")
-	f.eventually("the new service gets all requests", func() string {
+	f.eventually("the new one has all", func() string {
 		if by := count("Service"); by["old"] != 0 {
 			return fmt.Sprint(by)
 		}
@@ -266,11 +266,11 @@ func (f *fleet) checkFloatingIP() {
 			break
 		}
 		if time.Since(lost) > patience {
-			f.t.Fatalf("no node took over the floating IP of the lost node: %v", err)
+			f.t.Fatalf("nobody answers in the place of a lost node: %v", err)
 		}
 	}
 	f.t.Logf("%s was held by another node %s after its own was lost", at, time.Since(lost).Round(time.Millisecond))
-	f.eventually("the floating IP answers on its new node", answers)
+	f.eventually("it answers there", answers)
 	second := holder(first)
 	f.skep("machine", "start", first)
 	f.eventually("the lost node is back", func() string {
@@ -280,19 +280,19 @@ func (f *fleet) checkFloatingIP() {
 		return ""
 	})
 	if now := holder(""); now != second {
-		f.t.Errorf("%s moved from %s to %s when %s came back", at, second, now, first)
+		f.t.Errorf("%s went on from %s to %s when %s was back", at, second, now, first)
 	}
 	f.do("m1", "service update --detach --constraint-rm node.hostname==m1 moving") // m1 may be drained next
 	f.do("m1", "node update --availability drain "+second)
-	f.eventually("the floating IP leaves a drained node", func() string {
+	f.eventually("it leaves a drained node", func() string {
 		if holder("") == second {
-			return "still on the drained node"
+			return "it is there"
 		}
 		return answers()
 	})
 	f.do("m1", "node update --availability active "+second)
 	f.do("m1", "service rm moving")
-	f.eventually("the floating IP is removed with its service", func() string {
+	f.eventually("it goes with its service", func() string {
 		return f.inside("m1", "ip -o address show to "+at) + f.inside(first, "ip -o address show to "+at)
 	})
 }
@@ -303,7 +303,7 @@ func (f *fleet) checkProxyProtocol() {
 	f.do("m1", "service create --detach --name told --publish-proxy v1 -p 8087:80 busybox nc -ll -p 80 -e cat") // echoes its input
 	f.running("m1", "told", 1)
 	for _, m := range []string{"m1", "w1", "w2"} {
-		f.eventually("the task sees client addresses through "+m, func() string {
+		f.eventually("it hears of clients through "+m, func() string {
 			c, err := net.DialTimeout("tcp", f.ip(m)+":8087", 2*time.Second)
 			if err != nil {
 				return err.Error()

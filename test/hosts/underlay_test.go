@@ -31,10 +31,10 @@ func TestUnderlay(t *testing.T) {
 	}
 	for _, m := range nodes {
 		if out := f.do(m, "info --format", "{{.Labels}}"); !strings.Contains(out, "skep.underlay=wireguard") {
-			t.Errorf("info on %s does not show the underlay: %s", m, out)
+			t.Errorf("info on %s does not tell of the underlay: %s", m, out)
 		}
 		if out := f.do("manager1", "node inspect --format", "{{.Description.Engine.Labels}}", m); !strings.Contains(out, "skep.underlay:wireguard") {
-			t.Errorf("node inspect of %s does not show the underlay: %s", m, out)
+			t.Errorf("the node %s does not tell of the underlay: %s", m, out)
 		}
 	}
 	f.load("busybox", nodes...)
@@ -162,7 +162,7 @@ func (f *fleet) reaches(machine, addr string) {
 	f.t.Helper()
 	f.eventually(machine+" reaches "+addr+" in the tunnel", func() string {
 		if !f.answersIn(machine, addr) {
-			return "not reachable"
+			return "it does not"
 		}
 		return ""
 	})

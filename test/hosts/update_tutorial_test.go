@@ -66,7 +66,7 @@ func (f *fleet) walkPing() {
 	}
 	f.do("manager1", "service scale --detach helloworld=5")
 	f.running("manager1", "helloworld", 5)
-	f.eventually("all five nodes reach worker1", func() string {
+	f.eventually("all five hear worker1", func() string {
 		out := f.do("manager1", "service logs helloworld")
 		for i := range 5 {
 			if !regexp.MustCompile(fmt.Sprintf(`(?m)^helloworld\.%d\..* bytes from `, i+1)).MatchString(out) {

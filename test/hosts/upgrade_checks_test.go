@@ -42,7 +42,7 @@ func (f *fleet) populate(bin, commit string) {
 // settle waits until no service is updating and every task has reached its desired state or ended.
 func (f *fleet) settle(machine string) {
 	f.t.Helper()
-	f.eventually("all tasks have settled", func() string {
+	f.eventually("all tasks have come to rest", func() string {
 		var tasks []swarm.Task
 		var services []swarm.Service
 		if err := errors.Join(f.call(machine, "GET", "/tasks", nil, &tasks), f.call(machine, "GET", "/services", nil, &services)); err != nil {
@@ -268,7 +268,7 @@ func (f *fleet) checkStillUsable() {
 	}
 	for _, image := range []string{"busybox", "imported:1", "tagged:1"} {
 		if strings.Contains(gone, "untagged: "+image) {
-			f.t.Errorf("prune removed %s, which is in use:\n%s", image, gone)
+			f.t.Errorf("prune took %s away, which is in use:\n%s", image, gone)
 		}
 	}
 	f.refused(1, "conflict: unable to remove repository reference", "m1", "rmi imported:1")

@@ -60,10 +60,10 @@ func upgrade(t *testing.T, commit string) {
 			}
 		}
 		if len(names) == 0 {
-			t.Error("no write was acknowledged")
+			t.Error("nobody could write")
 		}
 	}
-	f.eventually("the state is upgraded to the newest format", func() string {
+	f.eventually("the state rises to the newest format", func() string {
 		return wants(store.Format, int(f.identicalState(managers).Format()), "as its format")
 	})
 	f.running("m1", "web", 6)

@@ -36,7 +36,7 @@ func TestVolumesOfServices(t *testing.T) {
 		t.Fatal(r.err)
 	}
 	if node := f.running("m1", "far", 1)[0].node; node != "w1" {
-		t.Errorf("the task runs on %s, want w1", node)
+		t.Errorf("it runs on %s", node)
 	}
 	f.eventually("the plugin's volume has its file", func() string {
 		if _, err := os.Stat(filepath.Join(p.Path("data"), "file")); err != nil {
@@ -58,7 +58,7 @@ func TestVolumesOfServices(t *testing.T) {
 	}
 	f.refused(1, "have it put its socket into /run/docker/plugins", "w1", "plugin install --grant-all-permissions vieux/sshfs")
 	f.do("m1", "service rm far")
-	f.eventually("the plugin has unmounted the volume", func() string { return strings.Join(p.Mounted("data"), " ") })
+	f.eventually("the plugin is told that nobody has it", func() string { return strings.Join(p.Mounted("data"), " ") })
 
 	// The same file works with Compose on the plugin's host and as a stack.
 	from := t.TempDir()
@@ -79,7 +79,7 @@ volumes: {jar: {driver: comb, driver_opts: {a: b}}}
 			return ""
 		})
 		host.expect(0, line[1], "")
-		f.eventually(line[1]+": the plugin has unmounted the volume", func() string { return strings.Join(p.Mounted("hive_jar"), " ") })
+		f.eventually(line[1]+": the plugin is told that nobody has it", func() string { return strings.Join(p.Mounted("hive_jar"), " ") })
 		f.try("w1", "volume rm hive_jar")
 	}
 

@@ -118,7 +118,7 @@ func (f *fleet) checkAttach(log string) {
 	if err := attach.Start(); err != nil {
 		f.t.Fatal(err)
 	}
-	f.eventually("attach shows the request", func() string {
+	f.eventually("the visitor is seen", func() string {
 		_, err := browse("http://"+f.ip("worker1")+":8001/readme.html?visitor", nil)
 		if said, _ := os.ReadFile(log); !strings.Contains(string(said), "GET /readme.html?visitor") {
 			return fmt.Sprintf("%v %s", err, said)

@@ -232,7 +232,7 @@ func TestDeb(t *testing.T) {
 	// An upgrade to a version that would not start changes nothing.
 	out, err := in("dpkg", "-i", "/root/1.0.1-refusing.deb")
 	if err == nil || !strings.Contains(out, "unknown flag: --old") || !strings.Contains(out, "the installed version stays") {
-		t.Errorf("an upgrade that rejects the settings: %v, want a refusal\n%s", err, out)
+		t.Errorf("an upgrade that the settings forbid: %v\n%s", err, out)
 	}
 	if got, is := must("skep"), state(); got != "1.0.0\n" || is != "ii 1.0.0" {
 		t.Errorf("after a refused upgrade there is %q, and dpkg says %q", got, is)
@@ -267,7 +267,7 @@ func TestDeb(t *testing.T) {
 	}
 	must("dpkg", "-i", "/root/1.0.2.deb")
 	if out := must("dpkg", "-P", "skep"); !exists(file) || !strings.Contains(out, "are still in /var/lib/skep") {
-		t.Errorf("purge removed the data without confirmation, or did not say that it is kept: %s", out)
+		t.Errorf("purging takes the data although nobody said so: %s", out)
 	}
 	must("dpkg", "-i", "/root/1.0.2.deb")
 	must("sh", "-c", "echo skep skep/delete-data boolean true | debconf-set-selections")
@@ -298,7 +298,7 @@ func TestRPM(t *testing.T) {
 		t.Errorf("the docker command is %q, %v", to, err)
 	}
 	if out := must("-U", build(t, "1.0.1-refusing")+".rpm"); !strings.Contains(out, "unknown flag: --old") || !strings.Contains(out, "the earlier program stays") {
-		t.Errorf("output of an upgrade that rejects the settings, want a refusal: %s", out)
+		t.Errorf("an upgrade that the settings forbid says: %s", out)
 	}
 	if got := skep(); got != "1.0.0\n" {
 		t.Errorf("after a refused upgrade there is %q", got)

@@ -60,13 +60,13 @@ func TestWhatWasReleasedIsStillThere(t *testing.T) {
 				}
 			}
 			if !known {
-				t.Errorf("release %s had this, but this build does not: %s", name, line)
+				t.Errorf("%s had, and this build has not: %s", name, line)
 			}
 		}
 	}
 	for i, c := range corrected {
 		if !needed[i] {
-			t.Errorf("release %s: the correction %s matches nothing that is missing; remove it from the list", c.release, c.line)
+			t.Errorf("%s has nothing that is missing and matches %s: take that off the list of corrections", c.release, c.line)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestFlags(t *testing.T) {
 		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(todo)) {
-		t.Errorf("%s has no test case", name)
+		t.Errorf("nobody has tried %s", name)
 	}
 	checkRefused(t, refused)
 }
@@ -121,7 +121,7 @@ func (f *fleet) tryFlag(t *testing.T, g group, c flagCase, without block) block 
 	case !c.met(b):
 		t.Errorf("%s %s: exit %d, want %q\n%s$ %s", g.command, c.flag, b.exit, c.want, out, b.command)
 	case !own && !c.unseen && c.met(without):
-		t.Errorf("%s %s: %q also matches without the flag\n%s$ %s", g.command, c.flag, c.want, out, b.command)
+		t.Errorf("%s %s: %q is so without it too\n%s$ %s", g.command, c.flag, c.want, out, b.command)
 	}
 	return b
 }

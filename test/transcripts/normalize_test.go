@@ -224,7 +224,7 @@ func TestParseWritesWhatItReads(t *testing.T) {
 	}
 	for _, bad := range []string{"a $ x\n[stdout]\n", "nonsense\n", "a $ x\nfoo\n[exit 0]\n"} {
 		if _, err := parse(bad); err == nil {
-			t.Errorf("invalid transcript %q is accepted", bad)
+			t.Errorf("%q is taken for a transcript", bad)
 		}
 	}
 }
