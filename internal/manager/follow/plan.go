@@ -139,7 +139,7 @@ func updating(s *cluster.Service) bool {
 	return s.Updating() || h != nil && h.Failure == "" && (h.Before() || h.Job != "")
 }
 
-// settled reports whether no wanted task of a service has an earlier spec, or the update has stopped before any was replaced.
+// settled reports whether no wanted task of a service has an earlier spec.
 func settled(v store.View, s *cluster.Service) bool {
 	return cluster.Job(s.Spec) || slot.NewOutdated(s, v).UpToDate(v.TasksOf(s.ID))
 }
