@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/opts/swarmopts"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -86,43 +84,24 @@ func cutAddress(value string) (ip, rest string) {
 
 // applyPublishAddresses makes docker's command send the addresses of the flags, without those of removed ports.
 func applyPublishAddresses(cmd *cobra.Command, docker *command.DockerCli) error {
-	p := &publisher{}
+	var added []string
 	for _, name := range []string{"publish", "publish-add"} {
 		f := cmd.Flags().Lookup(name)
 		if f == nil {
 			continue
 		}
 		if a, ok := f.Value.(*addressed); ok {
-			f.Value, p.at = a.PortOpt, append(p.at, a.at...) // docker's code expects its own type
+			f.Value, added = a.PortOpt, append(added, a.at...) // docker's code expects its own type
 		}
 	}
-	if rm := cmd.Flags().Lookup("publish-rm"); len(p.at) == 0 && (rm == nil || !rm.Changed) {
+	if rm := cmd.Flags().Lookup("publish-rm"); len(added) == 0 && (rm == nil || !rm.Changed) {
 		return nil
 	}
-	p.APIClient = docker.Client()
-	return command.WithAPIClient(p)(docker)
+	return editSpecs(docker, func(s *swarm.ServiceSpec) { setPublishAddresses(s, added) })
 }
 
-// publisher is a client that adds addresses to the services that it writes.
-type publisher struct {
-	client.APIClient
-	at []string
-}
-
-// ServiceCreate implements client.APIClient.
-func (p *publisher) ServiceCreate(ctx context.Context, opts client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
-	p.label(&opts.Spec)
-	return p.APIClient.ServiceCreate(ctx, opts)
-}
-
-// ServiceUpdate implements client.APIClient.
-func (p *publisher) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	p.label(&opts.Spec)
-	return p.APIClient.ServiceUpdate(ctx, id, opts)
-}
-
-// label adds the addresses to the label of a service, and removes those of ports that it no longer publishes.
-func (p *publisher) label(s *swarm.ServiceSpec) {
+// setPublishAddresses adds addresses to the label of a service, and removes those of ports that it no longer publishes.
+func setPublishAddresses(s *swarm.ServiceSpec, added []string) {
 	if e := s.EndpointSpec; e != nil { // a port at two addresses is in the flags twice
 		var once []swarm.PortConfig
 		for _, c := range e.Ports {
@@ -145,7 +124,7 @@ func (p *publisher) label(s *swarm.ServiceSpec) {
 			all = append(all, at.String())
 		}
 	}
-	for _, at := range p.at {
+	for _, at := range added {
 		if !slices.Contains(all, at) {
 			all = append(all, at)
 		}

@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -51,19 +49,19 @@ func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
 		}
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			namer := &hostNamer{APIClient: docker.Client()}
+			var add, remove []string
 			for _, flag := range flags {
 				f := cmd.Flags().Lookup(flag)
 				h := f.Value.(*hostFlag)
 				f.Value = h.Value // docker's code expects its own type
 				if h.both {
-					namer.remove = h.names
+					remove = h.names
 				} else {
-					namer.add = h.names
+					add = h.names
 				}
 			}
-			if len(namer.add)+len(namer.remove) > 0 {
-				if err := command.WithAPIClient(namer)(docker); err != nil {
+			if len(add)+len(remove) > 0 {
+				if err := editSpecs(docker, func(s *swarm.ServiceSpec) { setHostNames(s, add, remove) }); err != nil {
 					return err
 				}
 			}
@@ -72,35 +70,18 @@ func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
 	}
 }
 
-// hostNamer is a client that changes the host names of the services that it writes.
-type hostNamer struct {
-	client.APIClient
-	add, remove []string
-}
-
-// ServiceCreate implements client.APIClient.
-func (h *hostNamer) ServiceCreate(ctx context.Context, opts client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
-	h.label(&opts.Spec)
-	return h.APIClient.ServiceCreate(ctx, opts)
-}
-
-// ServiceUpdate implements client.APIClient.
-func (h *hostNamer) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	h.label(&opts.Spec)
-	return h.APIClient.ServiceUpdate(ctx, id, opts)
-}
-
-func (h *hostNamer) label(s *swarm.ServiceSpec) {
+// setHostNames changes the host names in the label of a service.
+func setHostNames(s *swarm.ServiceSpec, add, remove []string) {
 	has := func(list []string, name string) bool {
 		return slices.ContainsFunc(list, func(other string) bool { return strings.EqualFold(other, name) })
 	}
 	var names []string
 	for name := range strings.SplitSeq(s.Labels[labels.HTTPHost], ",") {
-		if name = strings.TrimSpace(name); name != "" && !has(h.remove, name) {
+		if name = strings.TrimSpace(name); name != "" && !has(remove, name) {
 			names = append(names, name)
 		}
 	}
-	for _, name := range h.add {
+	for _, name := range add {
 		if !has(names, name) {
 			names = append(names, name)
 		}

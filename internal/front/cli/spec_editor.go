@@ -1,0 +1,31 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// editSpecs makes docker's commands pass the specs of services to edit before they write them.
+func editSpecs(docker *command.DockerCli, edit func(*swarm.ServiceSpec)) error {
+	return command.WithAPIClient(specEditor{docker.Client(), edit})(docker)
+}
+
+type specEditor struct {
+	client.APIClient
+	edit func(*swarm.ServiceSpec)
+}
+
+// ServiceCreate implements client.APIClient.
+func (e specEditor) ServiceCreate(ctx context.Context, opts client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	e.edit(&opts.Spec)
+	return e.APIClient.ServiceCreate(ctx, opts)
+}
+
+// ServiceUpdate implements client.APIClient.
+func (e specEditor) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	e.edit(&opts.Spec)
+	return e.APIClient.ServiceUpdate(ctx, id, opts)
+}
