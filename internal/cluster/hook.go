@@ -13,7 +13,9 @@ type Hook struct {
 	// credentials. Until then all loops work with the old spec. Next is nil for a command after an update.
 	Next     *swarm.ServiceSpec `json:",omitempty"`
 	NextAuth string             `json:",omitempty"`
-	Since    time.Time
+	// PostDue means that the command after the update before Next had not started yet.
+	PostDue bool `json:",omitempty"`
+	Since   time.Time
 	// Job is the id of the service that runs the command. It is empty before the command has started.
 	Job string `json:",omitempty"`
 	// Failure says why the command has failed. The last lines of its log follow the first line.
@@ -22,6 +24,14 @@ type Hook struct {
 
 // Before reports whether an update waits for the command. h may be nil.
 func (h *Hook) Before() bool { return h != nil && h.Next != nil }
+
+// Cancel returns the hook that is left if the update that waits for h is given up, or nil.
+func (h *Hook) Cancel() *Hook {
+	if !h.PostDue {
+		return nil
+	}
+	return &Hook{Since: h.Since}
+}
 
 // Name returns "pre-update" or "post-update".
 func (h *Hook) Name() string {

@@ -141,3 +141,15 @@ func TestALaterUpdateWaitsForTheRunningCommand(t *testing.T) {
 		})
 	})
 }
+
+func TestACommandStaysDueIfALaterUpdateIsGivenUp(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, _ []string) {
+		h := newHooked(s, swarm.UpdateFailureActionPause)
+		h.deploy("2", labels.HookPost, "once 5s")
+		h.deploy("3", labels.HookPre, "crash 5s")
+		s.Until(time.Minute, "the later update is stopped", h.failed("the pre-update command has failed"))
+		h.deploy("2", labels.HookPost, "once 5s")
+		s.Until(3*time.Minute, "the command runs", func(v store.View) bool { return v.ServiceByName("web-post-update") != nil })
+		s.Until(time.Minute, "the update is complete", h.done("2"))
+	})
+}

@@ -162,12 +162,20 @@ func (d *draft) checkPortConflicts() {
 		if d.self != nil && s.ID == d.self.ID {
 			continue
 		}
-		ports := append(slices.Clip(s.Ports), portsOf(s.Spec)...)
-		theirs, _ := cluster.PublishingOf(s.Spec.Labels) // it was read when they were written
-		for _, p := range portsOf(d.spec) {
-			apart := func(q swarm.PortConfig) bool { return !cluster.AtOneAddress(mine.Where(p), theirs.Where(q)) }
-			d.addConflict(portConflict(p, s, slices.DeleteFunc(slices.Clone(ports), apart)))
+		d.checkPortsOf(mine, s, s.Spec, s.Ports)
+		if s.Hook.Before() {
+			d.checkPortsOf(mine, s, s.Hook.Next, nil)
 		}
+	}
+}
+
+// checkPortsOf compares the ports with those in a spec of another service, and with those that it was given.
+func (d *draft) checkPortsOf(mine *cluster.Publishing, s *cluster.Service, spec *swarm.ServiceSpec, given []swarm.PortConfig) {
+	ports := append(slices.Clip(given), portsOf(spec)...)
+	theirs, _ := cluster.PublishingOf(spec.Labels) // it was read when they were written
+	for _, p := range portsOf(d.spec) {
+		apart := func(q swarm.PortConfig) bool { return !cluster.AtOneAddress(mine.Where(p), theirs.Where(q)) }
+		d.addConflict(portConflict(p, s, slices.DeleteFunc(slices.Clone(ports), apart)))
 	}
 }
 

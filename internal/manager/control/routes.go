@@ -118,7 +118,8 @@ func (d *draft) checkGateway() {
 		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
 	}
 	for _, s := range d.v.Services() {
-		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec))); shared {
+		written, _ := s.Written()
+		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(written))); shared {
 			d.addConflict(invalid("port %s is published by service '%s' (%s), so skep leaves the routes to it: "+
 				"remove that service or its port, or choose other ports (--http-port, --https-port)", cluster.PortName(p), s.Spec.Name, s.ID))
 		}

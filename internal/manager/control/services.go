@@ -210,10 +210,9 @@ func rollBack(n *cluster.Service, r updateService) error {
 	if stale(r.Version, n.SpecVersion, n.Version) {
 		return outOfSequence()
 	}
-	now, waited := time.Now(), n.Hook.Before()
-	n.Hook = nil
-	if waited { // no task has been replaced
-		if !n.Updating() {
+	now := time.Now()
+	if n.Hook.Before() { // no task has been replaced
+		if n.Hook = n.Hook.Cancel(); n.Hook == nil && !n.Updating() {
 			n.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &now, CompletedAt: &now, Message: "rollback completed"}
 		}
 		return nil
@@ -221,7 +220,7 @@ func rollBack(n *cluster.Service, r updateService) error {
 	if n.Previous == nil {
 		return precondition("service %s does not have a previous spec", n.ID)
 	}
-	n.Spec, n.Previous = n.Previous, n.Spec
+	n.Spec, n.Previous, n.Hook = n.Previous, n.Spec, nil
 	n.RegistryAuth, n.PreviousAuth = n.PreviousAuth, n.RegistryAuth
 	spec := *n.Spec
 	scaledReplicas(&spec, n.Previous)
@@ -258,7 +257,7 @@ func update(v store.View, n *cluster.Service, r updateService) error {
 	if equalJSON(&spec, n.Spec) {
 		n.RegistryAuth = auth
 		if n.Hook.Before() {
-			n.Hook = nil
+			n.Hook = n.Hook.Cancel()
 		} else if n.Hook != nil && n.Hook.Failure != "" {
 			n.Hook = &cluster.Hook{Since: time.Now()} // the command is tried again
 		}

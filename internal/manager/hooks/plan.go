@@ -197,7 +197,7 @@ func (p *planner) fail(s *cluster.Service, r result) {
 		return
 	}
 	switch {
-	case h.Before() && s.Updating(): // an earlier update needs the status
+	case h.Before() && (s.Updating() || h.PostDue): // an earlier update needs the status
 	case h.Before():
 		s.Hook = nil
 		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &h.Since, CompletedAt: &p.now, Message: h.Failure}

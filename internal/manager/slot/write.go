@@ -20,6 +20,9 @@ func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.T
 		return
 	}
 	next := cluster.Hook{Next: spec, NextAuth: auth, Since: now.UTC()}
+	if h := s.Hook; h != nil {
+		next.PostDue = h.PostDue || !h.Before() && h.Job == ""
+	}
 	if h := s.Hook; h.Before() && h.Failure == "" && compareSpecs(spec, h.Next) != specDifferent && spec.Labels[labels.HookPre] == h.Next.Labels[labels.HookPre] {
 		next.Since, next.Job = h.Since, h.Job // the command that runs is still the right one
 	}
@@ -36,7 +39,7 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	case hooked(s, spec), h != nil && !h.Before() && h.Failure != "":
 		s.Hook = &cluster.Hook{Since: now.UTC()}
 	case h.Before():
-		s.Hook = nil
+		s.Hook = h.Cancel()
 	}
 	s.Previous, s.PreviousAuth = s.Spec, s.RegistryAuth
 	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
@@ -55,7 +58,10 @@ func RollBack(s *cluster.Service, message string, now time.Time) {
 	s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: message}
 	if !s.Hook.Before() {
 		s.Hook = nil
+		return
 	}
+	waiting := *s.Hook
+	waiting.PostDue, s.Hook = false, &waiting
 }
 
 // WithScale returns spec with the number of replicas of current, if it follows the load in both.
