@@ -14,9 +14,10 @@ import (
 // It then tests the job commands. Meanwhile a service scales up because of its load. With SKEP_LONG=1 the
 // schedule has ten times, a minute apart.
 func TestSchedules(t *testing.T) {
-	schedule, every, count := "@every 20s", 20*time.Second, uint64(5)
+	// A busy machine may have no leader for the whole of a short interval.
+	schedule, every, count, mayMiss := "@every 20s", 20*time.Second, uint64(5), uint64(2)
 	if os.Getenv("SKEP_LONG") != "" {
-		schedule, every, count = "* * * * *", time.Minute, 11
+		schedule, every, count, mayMiss = "* * * * *", time.Minute, 11, 0
 	}
 	f := newFleet(t, "m1", "m2", "m3")
 	f.load("busybox", "m1", "m2", "m3")
@@ -64,7 +65,7 @@ func TestSchedules(t *testing.T) {
 	}
 	last := look("m2")
 	runs, times := last.Runs[0].Number-first.Runs[0].Number, uint64(last.Due.Sub(first.Due)/every)
-	if runs > times || runs+2 < times { // a busy machine may have no leader for a whole interval
+	if runs > times || runs+mayMiss < times {
 		t.Errorf("%d runs in %d times of the schedule", runs, times)
 	}
 

@@ -9,6 +9,12 @@ reachable() { # reachable WHEN: a published port answers, and a container gets o
 	check "$1: no warning of a firewall" 30 on 1 '! docker info 2>&1 | grep firewall'
 }
 
+gateway() { # gateway FIREWALL: the gateway, which listens on the host, answers from outside
+	check "$1: the gateway starts" 1 on 1 'skep swarm init && skep gateway enable --no-acme && skep service create --name shop --host shop.test --http-tls local skep/whoami'
+	check "$1: it answers with HTTPS from outside" 60 $vm in curl -fskL -m 20 --noproxy '*' --connect-to ::10.99.0.1: http://shop.test/
+	on 1 'skep swarm leave --force' >/dev/null
+}
+
 # The single-machine swarm of docs/getting-started.md, run verbatim.
 readme() {
 	install 1
@@ -63,9 +69,11 @@ firewalls() {
 	reachable 'no firewall'
 	on 1 'ufw allow 22/tcp && ufw --force enable' >/dev/null
 	reachable ufw
+	gateway ufw
 	on 1 'ufw --force disable' >/dev/null
 	on 1 'systemctl start firewalld'
 	reachable firewalld
+	gateway firewalld
 	on 1 'firewall-cmd --reload' >/dev/null
 	reachable 'firewalld, reloaded'
 	on 1 'systemctl stop firewalld; iptables -P FORWARD DROP'

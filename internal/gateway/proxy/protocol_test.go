@@ -41,15 +41,32 @@ func TestHTTP2AndHTTP3(t *testing.T) {
 	}
 	exercise(2, `h3=":`+f.g.ports.https+`"; ma=86400`)
 	f.client.CloseIdleConnections()
+	f.useHTTP3()
+	exercise(3, "")
+}
+
+// useHTTP3 makes the client open a new QUIC connection for its next requests.
+func (f *fixture) useHTTP3() {
 	transport := &http3.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 		Dial: func(ctx context.Context, _ string, config *tls.Config, options *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, "127.0.0.1:"+f.g.ports.https, config, options)
 		},
 	}
-	defer transport.Close()
+	f.Cleanup(func() { transport.Close() })
 	f.client.Transport = transport
-	exercise(3, "")
+}
+
+func TestQUICConnectionsBeyondTheLimitAreClosed(t *testing.T) {
+	f := start(t, secureSite, says("ok"), func(g *Gateway) { g.bounds.connections = 1 })
+	f.await("the UDP port", func() bool { return f.g.altSvc.Load() != nil })
+	f.useHTTP3()
+	f.check(f.get("https://a.test/"), 200, "ok")
+	f.useHTTP3()
+	if resp, err := f.client.Get("https://a.test/"); err == nil {
+		resp.Body.Close()
+		t.Errorf("the second connection got %s", resp.Status)
+	}
 }
 
 func TestResponsesAreStreamed(t *testing.T) {
