@@ -98,7 +98,7 @@ var packages = []importRule{
 	{"volume", []string{"atomicfile", "filters", "hostinfo"}, "it stores the volumes of one host"},
 	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},
 	{"csi", []string{"cluster", "atomicfile"}, "it calls plugins as it is told to"},
-	{"engine", []string{"eventbus", "cluster", "history", "atomicfile", "boltfile", "filters", "runtime", "image", "network", "hostinfo"}, "it runs containers and does not know the swarm"},
+	{"engine", []string{"eventbus", "cluster", "history", "traffic", "atomicfile", "boltfile", "filters", "runtime", "image", "network", "hostinfo"}, "it runs containers and does not know the swarm"},
 	{"agent", []string{"eventbus", "cluster", "engine", "image"}, "it gets tasks from a dispatch.Client and does not call managers itself"},
 	{"feedserver", []string{"cluster", "gateway", "image", "traffic"}, "it passes on what the agent gets, and calls the leader through a function"},
 	{"whoami", []string{"cluster", "image", "runtime"}, "it only contains an image"},

@@ -155,6 +155,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return watched(halted, parts.ping) })
 	group.Go(func() error { return parts.health.Watch(ctx, c.DataRoot) })
 	group.Go(func() error { return parts.usage.Run(ctx) })
+	group.Go(func() error { return parts.traffic.Sample(ctx, parts.engine.TaskCounters) })
 	group.Go(func() error { return l.follow(ctx, parts, &host, log) })
 	group.Go(func() error {
 		if err := whoami.Sweep(ctx, parts.images); err != nil && ctx.Err() == nil {

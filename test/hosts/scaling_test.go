@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -85,6 +86,26 @@ func TestScalingWithRequests(t *testing.T) {
 		f.prints("manager1", "service ps busy", "to 4 replicas", "requests per second, the target is 20")
 		f.prints("manager1", "events --since 0 --filter service=busy --until "+strconv.FormatInt(time.Now().Unix(), 10), "requests per second")
 	})
+}
+
+// TestScalingWithCPU doubles the CPU time that busy tasks get.
+func TestScalingWithCPU(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "manager1")
+	f.swarm([]string{"manager1"}, nil)
+	f.load("busybox", "manager1")
+	f.do("manager1", "service create -d --no-resolve-image --name busy --scale 2..4 --scale-cpu 110% --reserve-cpu 0.02 --limit-cpu 0.02 "+
+		"--stop-grace-period 0s busybox sh -c", "sleep 30; echo busy; while :; do :; done")
+	f.running("manager1", "busy", 2)
+	containers := strings.Fields(f.do("manager1", "ps -q"))
+	for _, id := range containers {
+		f.prints("manager1", "logs "+id, "busy")
+	}
+	f.do("manager1", "update --cpus 0.04", containers...)
+	began := time.Now()
+	f.running("manager1", "busy", 4)
+	t.Logf("4 tasks run %v after the load rose", time.Since(began).Round(100*time.Millisecond))
+	f.prints("manager1", "service ps busy", "to 4 replicas", "of their reserved CPU on average, the target is 110%")
 }
 
 // replicas returns the number of replicas in the spec of a service, or -1 if it cannot be read.

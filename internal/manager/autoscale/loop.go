@@ -3,7 +3,6 @@ package autoscale
 import (
 	"context"
 	"log/slog"
-	"math"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -13,20 +12,37 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
-// Load has the requests and connections that nodes report to the leader.
+// Load has what nodes report to the leader: requests, connections, and the use of tasks.
 type Load struct {
-	store *store.Store
-	meter traffic.Meter
-	wake  chan struct{} // signals that a service without replicas is in use; capacity 1
+	store   *store.Store
+	meter   traffic.Meter
+	sampled reconcile.ServiceSet
+	wake    chan struct{} // signals that a service without replicas is in use; capacity 1
 }
 
 // NewLoad returns a Load without reports.
-func NewLoad(st *store.Store) *Load { return &Load{store: st, wake: make(chan struct{}, 1)} }
+func NewLoad(st *store.Store) *Load {
+	byTasks := func(s *cluster.Service) bool {
+		return scaled(s) && (s.Spec.Labels[labels.ScaleCPU] != "" || s.Spec.Labels[labels.ScaleMemory] != "")
+	}
+	return &Load{store: st, sampled: reconcile.ServiceSet{Has: byTasks}, wake: make(chan struct{}, 1)}
+}
 
-// Add records the report of a node. It ignores services that are not scaled.
-func (l *Load) Add(node string, load []traffic.Load) {
+// Sampled returns the ids of the services whose tasks the nodes must measure. It is not safe for concurrent use.
+func (l *Load) Sampled(v store.View) (ids []string) {
+	for _, s := range l.sampled.In(v) {
+		ids = append(ids, s.ID)
+	}
+	return ids
+}
+
+// Add records the report of a node. It ignores requests to services that are not scaled.
+func (l *Load) Add(node string, r traffic.Report) {
 	v, now := l.store.View(), time.Now()
-	for _, of := range load {
+	if len(r.Tasks) > 0 {
+		l.meter.SetTasks(now, node, r.Tasks)
+	}
+	for _, of := range r.Load {
 		s := v.Service(of.Service)
 		if s == nil || !scaled(s) {
 			continue
@@ -45,17 +61,13 @@ func (l *Load) Add(node string, load []traffic.Load) {
 type Loop struct {
 	Store   *store.Store
 	Propose reconcile.Propose
-	// Usage returns what the nodes report to the leader.
-	Usage func(cluster.UsageQuery) (cluster.Usage, error)
-	Load  *Load
-	Log   *slog.Logger
+	Load    *Load
+	Log     *slog.Logger
 }
 
 // Run scales services until ctx ends (nil) or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
 	p := newPlanner()
-	var used map[string]use
-	var measured time.Time
 	return reconcile.Loop{
 		Name: "autoscale", Store: l.Store, Kinds: []store.Kind{store.KindService}, Wake: l.Load.wake, Propose: l.propose, Log: l.Log,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
@@ -63,19 +75,13 @@ func (l *Loop) Run(ctx context.Context) error {
 			for _, id := range p.follow(now, v) {
 				l.Load.meter.Forget(id)
 			}
+			l.Load.meter.Expire(now)
 			if len(p.services) == 0 {
-				used = nil
 				return nil, time.Time{}
 			}
 			return p.plan(now, v, measurements{
 				requests: func(service string) traffic.Use { return l.Load.meter.Use(now, service) },
-				tasks: func() map[string]use {
-					if now.Sub(measured) >= interval {
-						usage, _ := l.Usage(cluster.UsageQuery{}) // without values nothing changes
-						used, measured = latest(usage), now
-					}
-					return used
-				},
+				task:     l.Load.meter.Task,
 			}), now.Add(interval)
 		},
 	}.Run(ctx)
@@ -95,19 +101,4 @@ func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
 // scaled reports whether the number of replicas of a service follows the load.
 func scaled(s *cluster.Service) bool {
 	return s.Spec.Labels[labels.Scale] != "" && s.Spec.Mode.Replicated != nil && s.Spec.Mode.Replicated.Replicas != nil
-}
-
-// latest returns the last value of each task.
-func latest(u cluster.Usage) map[string]use {
-	last := func(s cluster.Series) float64 {
-		if len(s) == 0 {
-			return math.NaN()
-		}
-		return float64(s[len(s)-1])
-	}
-	out := make(map[string]use, len(u.Tasks))
-	for _, t := range u.Tasks {
-		out[t.ID] = use{last(t.CPU), last(t.Memory)}
-	}
-	return out
 }

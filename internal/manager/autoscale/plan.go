@@ -34,12 +34,9 @@ const (
 	maxSteps    = 10 // in cluster.Service.ScaleSteps
 )
 
-// use is what a task uses: CPU in cores, memory in bytes. NaN means unknown.
-type use struct{ cpu, memory float64 }
-
 // measurements are what the nodes have reported.
 type measurements struct {
-	tasks    func() map[string]use // the latest values, by task
+	task     func(node, id string) (traffic.TaskUse, bool)
 	requests func(service string) traffic.Use
 }
 
@@ -138,7 +135,7 @@ func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m me
 	}
 	wanted, why, known := uint64(0), "", true
 	if o.ScaleCPU > 0 || o.ScaleMemory > 0 {
-		wanted, why, known = demand(v, s, o, current, m.tasks())
+		wanted, why, known = demand(v, s, o, current, m)
 	}
 	if o.ScaleRequests > 0 {
 		if n, reason := demandOfRequests(requests.Rate, o.ScaleRequests, current); !known && n > current || known && (why == "" || n > wanted) {
@@ -162,60 +159,79 @@ func demandOfRequests(rate float64, target int, current uint64) (wanted uint64, 
 
 // demand returns how many replicas the load asks for, by the target that asks for most. Tasks without values, such as
 // new ones, count as idle if there should be more replicas, and as busy if there should be fewer.
-func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64, used map[string]use) (wanted uint64, why string, known bool) {
-	var running []use
+func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64, m measurements) (wanted uint64, why string, known bool) {
+	running := 0.0
+	var used []traffic.TaskUse
 	for _, t := range v.TasksOf(s.ID) {
 		if t.Desired != cluster.StateRunning || t.Status.State != cluster.StateRunning {
 			continue
 		}
-		u, has := used[t.ID]
-		if !has {
-			u = use{math.NaN(), math.NaN()}
+		running++
+		if u, has := m.task(t.NodeID, t.ID); has {
+			used = append(used, u)
 		}
-		running = append(running, u)
+	}
+	if len(used) == 0 {
+		return 0, "", false
 	}
 	r := cluster.ReservationsOf(s.Spec)
+	cores := float64(r.NanoCPUs) / 1e9
 	for _, t := range []struct {
-		name             string
-		target, reserved float64
-		of               func(use) float64
+		name                   string
+		target, reserved, used float64
 	}{
-		{"CPU", o.ScaleCPU, float64(r.NanoCPUs) / 1e9, func(u use) float64 { return u.cpu }},
-		{"memory", o.ScaleMemory, float64(r.MemoryBytes), func(u use) float64 { return u.memory }},
+		{"CPU", o.ScaleCPU, cores, totalCPU(used, o.ScaleCPU*cores)},
+		{"memory", o.ScaleMemory, float64(r.MemoryBytes), totalMemory(used)},
 	} {
 		if t.target == 0 || t.reserved == 0 {
 			continue
 		}
-		sum, n := 0.0, 0
-		for _, u := range running {
-			if x := t.of(u); !math.IsNaN(x) {
-				sum, n = sum+x/t.reserved, n+1
-			}
-		}
-		if n == 0 {
-			return 0, "", false // a target without values must not remove tasks that another one needs
-		}
-		missing := float64(len(running) - n)
-		ratio := sum / float64(n) / t.target
+		sum, n := t.used/t.reserved, float64(len(used))
+		ratio := sum / n / t.target
 		if ratio > 1 {
-			ratio = max(1, sum/float64(len(running))/t.target)
-		} else if missing > 0 {
-			ratio = min(1, (sum+missing*t.target)/float64(len(running))/t.target)
+			ratio = max(1, sum/running/t.target)
+		} else {
+			ratio = min(1, (sum+(running-n)*t.target)/running/t.target)
 		}
 		want := current
 		if math.Abs(ratio-1) > tolerance {
-			want = uint64(math.Ceil(float64(len(running))*ratio - 1e-9))
+			want = uint64(math.Ceil(running*ratio - 1e-9))
 			if ratio > 1 { // tasks that do not run yet are on their way
 				want = max(want, current)
 			}
 		}
 		if !known || want > wanted {
 			wanted = want
-			why = fmt.Sprintf("tasks use %.0f%% of their reserved %s on average, the target is %.0f%%", 100*sum/float64(n), t.name, 100*t.target)
+			why = fmt.Sprintf("tasks use %.0f%% of their reserved %s on average, the target is %.0f%%", 100*sum/n, t.name, 100*t.target)
 		}
 		known = true
 	}
 	return wanted, why, known
+}
+
+// totalCPU returns the cores that tasks use. A young task counts at most as much as the older ones on average, or
+// as the target, because otherwise the start of each task could ask for more tasks.
+func totalCPU(used []traffic.TaskUse, target float64) (total float64) {
+	older := 0.0
+	for _, u := range used {
+		if !u.Young {
+			total, older = total+u.CPU, older+1
+		}
+	}
+	limit := max(target, total/max(older, 1))
+	for _, u := range used {
+		if u.Young {
+			total += min(u.CPU, limit)
+		}
+	}
+	return total
+}
+
+func totalMemory(used []traffic.TaskUse) (total float64) {
+	for _, u := range used {
+		total += float64(u.Memory)
+	}
+	return total
 }
 
 // steady returns the number of replicas to have now: a higher wish at once, in steps, and a lower one only if it is the

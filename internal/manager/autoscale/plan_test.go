@@ -16,14 +16,15 @@ import (
 
 // world is a service whose tasks share a load.
 type world struct {
-	t      *testing.T
-	st     *store.Store
-	index  uint64
-	now    time.Time
-	p      *planner
-	use    traffic.Use
-	load   float64 // CPU cores that all tasks use together; NaN: there are no values
-	silent int     // tasks without values
+	t        *testing.T
+	st       *store.Store
+	index    uint64
+	now      time.Time
+	p        *planner
+	use      traffic.Use
+	load     float64 // CPU cores that all tasks use together; NaN: there are no values
+	silent   int     // tasks without values
+	starting int     // young tasks that use four cores
 }
 
 func newWorld(t *testing.T, replicas uint64, more ...string) *world {
@@ -67,15 +68,19 @@ func (w *world) settle() {
 func (w *world) run(d time.Duration) (steps []int) {
 	w.t.Helper()
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(interval) {
-		used := map[string]use{}
+		used := map[string]traffic.TaskUse{}
 		tasks := w.st.View().TasksOf("web")
 		for i, t := range tasks {
 			if i >= w.silent && !math.IsNaN(w.load) {
-				used[t.ID] = use{cpu: w.load / float64(len(tasks)), memory: math.NaN()}
+				used[t.ID] = traffic.TaskUse{CPU: w.load / float64(len(tasks))}
+			}
+			if i < w.starting {
+				used[t.ID] = traffic.TaskUse{CPU: 4, Young: true}
 			}
 		}
 		w.p.follow(w.now, w.st.View())
-		m := measurements{func() map[string]use { return used }, func(string) traffic.Use { return w.use }}
+		task := func(_, id string) (traffic.TaskUse, bool) { u, known := used[id]; return u, known }
+		m := measurements{task, func(string) traffic.Use { return w.use }}
 		for _, group := range w.p.plan(w.now, w.st.View(), m) {
 			w.write(group...)
 			steps = append(steps, w.replicas())
@@ -132,6 +137,16 @@ func TestMissingValues(t *testing.T) {
 	w.wants("tasks without values may be busy", w.run(20*time.Minute))
 	w.load, w.silent = 8, 3 // 2 cores in the one that is known
 	w.wants("or idle", w.run(15*time.Second))
+}
+
+func TestTheStartOfTasksAddsNoMore(t *testing.T) {
+	w := newWorld(t, 4)
+	w.load, w.starting = 2, 4
+	w.wants("all tasks start", w.run(time.Minute))
+	w.starting = 2
+	w.wants("the others are at the target", w.run(time.Minute))
+	w.load = 4
+	w.wants("the load doubles", w.run(interval), 8)
 }
 
 func TestNoTaskIsRemovedDuringAnUpdate(t *testing.T) {

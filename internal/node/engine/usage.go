@@ -1,9 +1,12 @@
 package engine
 
 import (
+	"slices"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine/cgroup"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // Counters returns what the kernel has counted for the host and for each running container.
@@ -25,6 +28,19 @@ func (e *Engine) Counters() []history.Counters {
 			one.Received, one.Sent = cgroup.Traffic(rec.State.Pid)
 		}
 		all = append(all, one)
+	}
+	return all
+}
+
+// TaskCounters returns what the kernel has counted for the running tasks of the services with the given ids.
+func (e *Engine) TaskCounters(services []string) (all []traffic.Counters) {
+	for _, c := range e.all() {
+		rec := c.View()
+		if rec.Swarm && rec.State.Running() && slices.Contains(services, rec.Config.Labels[cluster.LabelServiceID]) {
+			one := traffic.Counters{Task: rec.Config.Labels[cluster.LabelTaskID], Started: rec.State.Started}
+			one.CPU, one.Memory = e.deps.bundles.Cgroup(rec).Usage()
+			all = append(all, one)
+		}
 	}
 	return all
 }

@@ -150,6 +150,7 @@ func (s *clientSession) handleInfo(info *Session) {
 		s.c.managers = info.Managers
 		s.c.mu.Unlock()
 	}
+	s.c.Traffic.SetSampled(info.Sampled)
 	s.c.OnSession(*info)
 }
 
@@ -360,7 +361,7 @@ func (s *clientSession) post(ctx context.Context, u *fromNode) error {
 			return err
 		}
 	}
-	if r := s.c.Traffic.Take(); len(r.Load) > 0 || !slices.Equal(r.Draining, s.draining) {
+	if r := s.c.Traffic.Take(); len(r.Load)+len(r.Tasks) > 0 || !slices.Equal(r.Draining, s.draining) {
 		s.draining = r.Draining
 		if err := s.transmit(ctx, &fromNode{Traffic: &r}); err != nil {
 			return err

@@ -243,6 +243,9 @@ func (l *lead) shareInfo(v store.View, period time.Duration) {
 		}
 		all.Root, all.Issuer, all.Spread = c.RootCA.Cert, l.issuer, l.spread
 	}
+	if l.srv.Load != nil {
+		all.Sampled = l.srv.Load.Sampled(v)
+	}
 	if l.shared == nil || !reflect.DeepEqual(all, l.shared) {
 		l.shared = all
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
-	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // ErrNoLeader is returned while the swarm has no leader. The text is Docker's.
@@ -47,8 +46,8 @@ type Config struct {
 	// was suspended.
 	Suspects Suspects
 	Probe    func(ctx context.Context, n *cluster.Node) bool
-	// Load is called on the leader with the load that a node reports. It may be nil.
-	Load func(node string, load []traffic.Load)
+	// Load is used on the leader. It may be nil.
+	Load Load
 	// Plugins reads secrets from plugins. If it is nil, there are no plugins.
 	Plugins  Plugins
 	Dial     clusterport.Dialer

@@ -336,8 +336,8 @@ func (l *lead) receive(ctx context.Context, sess *session, u *fromNode) error {
 	if len(u.Usage) > 0 {
 		l.measured(sess.node, u.Usage)
 	}
-	if u.Traffic != nil && len(u.Traffic.Load) > 0 && l.srv.Load != nil {
-		l.srv.Load(sess.node, u.Traffic.Load)
+	if u.Traffic != nil && l.srv.Load != nil {
+		l.srv.Load.Add(sess.node, *u.Traffic)
 	}
 	if u.Beat != 0 {
 		sess.put(func() { sess.beat = u.Beat })

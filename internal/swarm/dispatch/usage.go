@@ -5,7 +5,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/telemetry/history"
+	"github.com/skep-dev/skep/internal/telemetry/traffic"
 )
 
 // Usage returns what the nodes have reported to this manager, which must be the leader.
@@ -44,4 +46,11 @@ func (l *lead) countEnded(now time.Time) {
 			l.usage.Ended(now, t.Status.At, t)
 		}
 	}
+}
+
+// Load collects the load of services that are scaled.
+type Load interface {
+	// Sampled returns Session.Sampled. Views are passed in their order.
+	Sampled(store.View) []string
+	Add(node string, r traffic.Report)
 }

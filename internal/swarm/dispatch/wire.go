@@ -88,6 +88,8 @@ type Session struct {
 	Root []byte `cbor:",omitempty"`
 	// Availability is the node's, for display.
 	Availability swarm.NodeAvailability
+	// Sampled has the ids of the services whose number of replicas depends on what their tasks use.
+	Sampled []string `cbor:",omitempty"`
 }
 
 // Manager is the address of a manager.

@@ -176,7 +176,7 @@ func (m *member) newManager() (*manager, error) {
 		Control: func(ctx context.Context, name string, body []byte) ([]byte, error) {
 			return mgr.control.Handle(ctx, name, body)
 		},
-		Suspects: m.gossip, Probe: m.probe, Load: mgr.load.Add, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
+		Suspects: m.gossip, Probe: m.probe, Load: mgr.load, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, lis.Close())
@@ -364,7 +364,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&services.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
-		(&autoscale.Loop{Store: st, Propose: propose, Usage: mgr.server.Usage, Load: mgr.load, Log: log}).Run,
+		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
 		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, Log: log}).Run,

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,8 @@ const (
 	shortest = 4 * time.Second
 	// merged is the time within which the reports of a node count as one, which limits their number.
 	merged = 200 * time.Millisecond
+	// maxCores is more than any task can use.
+	maxCores = 1 << 16
 )
 
 // Use is what all nodes have reported about a service.
@@ -25,6 +28,12 @@ type Use struct {
 type Meter struct {
 	mu       sync.Mutex
 	services map[string]*metered
+	tasks    map[string]sampledTasks // by node
+}
+
+type sampledTasks struct {
+	at   time.Time
+	byID map[string]TaskUse
 }
 
 type metered struct {
@@ -96,4 +105,35 @@ func (m *Meter) Forget(service string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.services, service)
+}
+
+// SetTasks records what the tasks of a node use.
+func (m *Meter) SetTasks(now time.Time, node string, tasks []TaskUse) {
+	byID := map[string]TaskUse{}
+	for _, t := range tasks[:min(len(tasks), maxReported)] {
+		if t.CPU >= 0 && t.CPU <= maxCores { // not NaN either
+			byID[t.Task] = t
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.tasks == nil {
+		m.tasks = map[string]sampledTasks{}
+	}
+	m.tasks[node] = sampledTasks{now, byID}
+}
+
+// Task returns what a node has reported about a task, unless that has expired.
+func (m *Meter) Task(node, id string) (u TaskUse, known bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	u, known = m.tasks[node].byID[id]
+	return u, known
+}
+
+// Expire removes the tasks of nodes that no longer report any.
+func (m *Meter) Expire(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.tasks, func(_ string, t sampledTasks) bool { return now.Sub(t.at) > window })
 }

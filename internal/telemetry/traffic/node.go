@@ -1,5 +1,5 @@
-// Package traffic carries the number of requests to services from the nodes to the memory of the leader, which
-// scales services by it.
+// Package traffic carries the load of services, their requests and what their tasks use, from the nodes to the
+// memory of the leader, which scales services by it.
 package traffic
 
 import (
@@ -21,6 +21,8 @@ type Report struct {
 	Load []Load `cbor:",omitempty"`
 	// Draining has all tasks that get no new requests, but at which the gateway of the node has open ones.
 	Draining []string `cbor:",omitempty"`
+	// Tasks has the latest values of Node.Sample, once.
+	Tasks []TaskUse `cbor:",omitempty"`
 }
 
 // Limits of a Node.
@@ -31,15 +33,19 @@ const (
 
 // Node collects what a node has to report. Its methods are safe for concurrent use.
 type Node struct {
-	changed chan struct{} // capacity 1
+	changed, sampledChanged chan struct{} // capacity 1
 
 	mu       sync.Mutex
 	requests map[string]uint64 // by service, since the last Take
 	draining []string
+	sampled  []string
+	tasks    []TaskUse
 }
 
 // NewNode returns a Node with nothing to report.
-func NewNode() *Node { return &Node{changed: make(chan struct{}, 1), requests: map[string]uint64{}} }
+func NewNode() *Node {
+	return &Node{changed: make(chan struct{}, 1), sampledChanged: make(chan struct{}, 1), requests: map[string]uint64{}}
+}
 
 // Add records that a service is in use.
 func (n *Node) Add(l Load) {
@@ -47,7 +53,7 @@ func (n *Node) Add(l Load) {
 	defer n.mu.Unlock()
 	if _, known := n.requests[l.Service]; known || len(n.requests) < maxPending {
 		n.requests[l.Service] += l.Requests
-		n.signal()
+		signal(n.changed)
 	}
 }
 
@@ -57,13 +63,13 @@ func (n *Node) SetDraining(tasks []string) {
 	defer n.mu.Unlock()
 	if tasks = tasks[:min(len(tasks), maxReported)]; !slices.Equal(tasks, n.draining) {
 		n.draining = tasks
-		n.signal()
+		signal(n.changed)
 	}
 }
 
-func (n *Node) signal() {
+func signal(c chan<- struct{}) {
 	select {
-	case n.changed <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -83,10 +89,10 @@ func (n *Node) Take() (r Report) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r.Draining = n.draining
+	r.Draining, r.Tasks, n.tasks = n.draining, n.tasks, nil
 	for _, id := range slices.Sorted(maps.Keys(n.requests)) {
 		if len(r.Load) == maxReported {
-			n.signal()
+			signal(n.changed)
 			break
 		}
 		r.Load = append(r.Load, Load{id, n.requests[id]})

@@ -1,9 +1,12 @@
 package traffic
 
 import (
+	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -35,5 +38,54 @@ func TestLargeReportIsSentInParts(t *testing.T) {
 		if got := len(n.Take().Load); got != want {
 			t.Errorf("%d services, want %d", got, want)
 		}
+	}
+}
+
+func TestOnlyTasksOfSampledServicesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, began, reads := NewNode(), time.Now(), 0
+		started := map[string]time.Time{"old": began.Add(-time.Hour)}
+		go n.Sample(t.Context(), func([]string) (all []Counters) {
+			reads++
+			for _, id := range slices.Sorted(maps.Keys(started)) {
+				all = append(all, Counters{id, started[id], time.Since(started[id]) / 2, 7})
+			}
+			return all
+		})
+		after := func(d time.Duration, want ...TaskUse) {
+			t.Helper()
+			time.Sleep(d)
+			synctest.Wait()
+			if got := n.Take().Tasks; !slices.Equal(got, want) {
+				t.Errorf("after %v: %v, want %v", time.Since(began), got, want)
+			}
+		}
+		if after(time.Minute); reads > 0 {
+			t.Errorf("%d readings without a service", reads)
+		}
+		n.SetSampled([]string{"web"})
+		old, young := TaskUse{"old", 0.5, 7, false}, TaskUse{"young", 0.5, 7, true}
+		after(averaged*sampleInterval, old)
+		after(0)
+		n.mu.Lock() // orders the write before the next reading
+		started["young"] = time.Now()
+		n.mu.Unlock()
+		after(averaged*sampleInterval, old)
+		after(sampleInterval, old, young)
+		n.SetSampled(nil)
+		after(time.Minute)
+	})
+}
+
+func TestValuesOfTasksExpire(t *testing.T) {
+	var m Meter
+	now := time.Unix(1000, 0)
+	m.SetTasks(now, "a", []TaskUse{{Task: "valid", CPU: 1}, {Task: "invalid", CPU: math.NaN()}})
+	known := func(node, task string) bool { _, is := m.Task(node, task); return is }
+	if m.Expire(now.Add(window)); !known("a", "valid") || known("a", "invalid") || known("b", "valid") {
+		t.Errorf("%+v, want only the valid task, on its node", m.tasks)
+	}
+	if m.Expire(now.Add(2 * window)); known("a", "valid") {
+		t.Error("the value of a silent node is kept")
 	}
 }
