@@ -32,6 +32,7 @@ help: ## Show the targets
 
 .PHONY: build
 build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which has the daemon; GOARCH=arm64: into bin/arm64
+	@echo "building skepd and skep, which takes some minutes the first time" >&2
 	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skepd ./cmd/skep
 	@go build -ldflags '$(LDFLAGS)' -o $(OUT)/skep ./cmd/client
 	@ls -lh $(OUT)/skep $(OUT)/skepd | awk '{print "built " $$9 ", " $$5}'
