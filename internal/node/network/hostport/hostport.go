@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
@@ -126,8 +127,23 @@ func (t *Table) hold(owner string, key Key, r *relay) error {
 	t.held[key] = sock
 	if r != nil {
 		go r.run(sock)
+	} else if l, is := sock.(*net.TCPListener); is {
+		go resetEarly(l)
 	}
 	return nil
+}
+
+// earlyTime is longer than it takes to write the rules of a port, and to complete the handshakes that began before.
+const earlyTime = 10 * time.Second
+
+// resetEarly resets the connections that reach a socket before the rules redirect its port. Otherwise they would wait
+// in its queue forever.
+func resetEarly(l *net.TCPListener) {
+	l.SetDeadline(time.Now().Add(earlyTime)) // if it fails, so does AcceptTCP
+	for c, err := l.AcceptTCP(); err == nil; c, err = l.AcceptTCP() {
+		c.SetLinger(0)
+		c.Close()
+	}
 }
 
 func (t *Table) claim(owner string, key Key) (other string, free bool) {
