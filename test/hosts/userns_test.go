@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"archive/tar"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -78,6 +79,9 @@ func TestUserNamespaces(t *testing.T) {
 		}
 		return ""
 	})
+
+	f.do("u1", "service create --detach --name page -p 8081:80 skep/whoami")
+	f.served("u1", "http://page.example.com:8081/", nil, http.StatusOK)
 
 	// A restarted daemon finds the container and can restart it.
 	f.exec(nil, skepBin(), "machine", "ssh", "u1", "kill -9 $(cat /run/skep.pid)")

@@ -1,6 +1,7 @@
 // Package egress changes the destination MAC address of frames that leave by a device, with an eBPF program
 // at the device's clsact qdisc. The packages overlay and firewall use it on kernels before 5.16, whose
-// nftables has no egress hook. It never drops frames, and does not change other filters.
+// nftables has no egress hook, and in user namespaces in which it may not change frames. It never drops frames,
+// and does not change other filters.
 package egress
 
 import (
@@ -88,7 +89,7 @@ func attach(ns netns.NsHandle, dev string, does asm.Instructions) error {
 		err = at(ns, dev, func(h *link.Handle, index int) error { return hook(h, index, prog.FD()) })
 	}
 	if err != nil {
-		return fmt.Errorf("egress of %s: nftables has no hook there in this kernel, and without it eBPF and the modules sch_ingress and cls_bpf are needed: %w", dev, err)
+		return fmt.Errorf("egress of %s: nftables cannot change frames there in this kernel, so eBPF and the modules sch_ingress and cls_bpf are needed: %w", dev, err)
 	}
 	return nil
 }

@@ -82,6 +82,17 @@ func Open(path string) (netns.NsHandle, ID, error) {
 	return h, ID{uint64(st.Dev), st.Ino}, nil
 }
 
+// Remapped reports whether ns belongs to another user namespace than this process.
+func Remapped(ns netns.NsHandle) bool {
+	owner, err := unix.IoctlRetInt(int(ns), unix.NS_GET_USERNS)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(owner)
+	var theirs, ours unix.Stat_t
+	return unix.Fstat(owner, &theirs) == nil && unix.Stat("/proc/self/ns/user", &ours) == nil && theirs.Ino != ours.Ino
+}
+
 // Close closes a namespace, if it is open.
 func Close(ns netns.NsHandle) {
 	if ns.IsOpen() {

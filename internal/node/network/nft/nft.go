@@ -319,11 +319,12 @@ var (
 	PostroutingNAT = Hook{kind: nftables.ChainTypeNAT, at: nftables.ChainHookPostrouting, prio: *nftables.ChainPriorityNATSource}
 )
 
-// HasEgress reports whether nftables has an egress hook, which it has since Linux 5.16. It tries to create
-// one in the given table, which it then deletes. Package egress replaces such chains on older kernels.
+// HasEgress reports whether nftables can change frames at an egress hook, by trying it in the given table, which it
+// then deletes. The hook exists since Linux 5.16, and recent kernels refuse the change in other user namespaces.
+// Package egress replaces such chains there.
 func (c *Conn) HasEgress(table string) bool {
 	b := c.Batch()
-	b.BaseChain(b.RecreateTable(Netdev, table), "try", Egress("lo"))
+	b.Rule(b.BaseChain(b.RecreateTable(Netdev, table), "try", Egress("lo")), ToNeighbour())
 	b.DeleteTable(Netdev, table)
 	return b.Commit() == nil
 }

@@ -27,15 +27,16 @@ const (
 
 // sandbox is a container's network namespace that is in at least one network.
 type sandbox struct {
-	log    *slog.Logger
-	path   string
-	id     namespace.ID
-	ioLock keylock.Mutex          // held while the namespace's rules change
-	att    map[string]*attachment // by network; guarded by Overlay.mu
-	hook   func() bool            // whether nftables has an egress hook; see Overlay.hook
+	log      *slog.Logger
+	path     string
+	id       namespace.ID
+	ioLock   keylock.Mutex          // held while the namespace's rules change
+	att      map[string]*attachment // by network; guarded by Overlay.mu
+	hostHook func() bool            // see Overlay.hook
 	// The following belong to the holder of ioLock.
 	have      *taskRules       // in the kernel; nil if they are not known
 	wire      *wire            // nil if it is not open
+	hook      bool             // whether nftables can change frames at the egress of this namespace; set with wire
 	lost      bool             // the rules were written more than once
 	ipv4Relay *net.TCPListener // see startIPv4Relay
 	cookie    uint64           // see socklb.Cookie; 0 if it is not known yet
@@ -165,9 +166,9 @@ func (sb *sandbox) change(want *taskRules) error {
 				b.DeleteTable(f, taskTable)
 			}
 		case was == nil || !was.hasFamily(f):
-			installTask(b, f, want, sb.hook())
+			installTask(b, f, want, sb.hook)
 		default:
-			changeTask(b, f, was, want, sb.hook())
+			changeTask(b, f, was, want, sb.hook)
 		}
 	}
 	if err := b.Commit(); err != nil {
@@ -197,10 +198,10 @@ func (sb *sandbox) change(want *taskRules) error {
 	return sb.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, func(netip.Addr) bool { return false })
 }
 
-// returnByMark does the work of the chain ingress-egress on kernels without nftables'
-// egress hook. The program is removed with its interface.
+// returnByMark does the work of the chain ingress-egress where nftables cannot.
+// The program is removed with its interface.
 func (sb *sandbox) returnByMark(was, want *taskRules) error {
-	if sb.hook() || want.ingress.ifName == "" || was != nil && was.ingress == want.ingress {
+	if sb.hook || want.ingress.ifName == "" || was != nil && was.ingress == want.ingress {
 		return nil
 	}
 	return egress.ToMarked(sb.wire.ns, want.ingress.ifName)
@@ -231,8 +232,11 @@ func (sb *sandbox) dial() (bool, error) {
 	if err != nil || id != sb.id {
 		return false, ignoreMissing(err)
 	}
-	sb.wire, err = dial(ns)
-	return err == nil, err
+	if sb.wire, err = dial(ns); err != nil {
+		return false, err
+	}
+	sb.hook = sb.hostHook() && (!namespace.Remapped(ns) || sb.wire.nft.HasEgress(taskTable+"-try"))
+	return true, nil
 }
 
 // disconnect closes the connection to the namespace. The next change writes all rules again.
@@ -459,7 +463,7 @@ func (sb *sandbox) dropTables() error {
 			b.DeleteTable(nft.IP6, table)
 		}
 	}
-	if sb.hook() {
+	if sb.hook {
 		b.DeleteTable(nft.Netdev, taskTable)
 	}
 	return b.Commit()
