@@ -258,4 +258,14 @@ func TestAServiceShowsWhatTheSwarmDoesForIt(t *testing.T) {
 	d.answers["/skep/gateway"] = `{"Enabled":true,"Services":[{"ID":"s1","URLs":[{"URL":"https://shop.test","Certificate":{"Error":"no DNS record"}}],"Problems":["label a: unknown"]}]}`
 	_, page := open(t, d).get("/ui/services/s1")
 	contains(t, page, `href="https://shop.test"`, "no certificate yet: no DNS record", "label a: unknown", "0..4 tasks, at 70% CPU", "checked every 5 min", "migrate &lt;all&gt;")
+	if strings.Contains(page, "/scale") {
+		t.Error("the page offers to scale a service whose number of replicas follows the load")
+	}
+}
+
+func TestAScheduledJobDoesNotRunBeforeItsFirstTime(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers["/services"] = `[{"ID":"j","Spec":{"Name":"backup","Mode":{"ReplicatedJob":{"TotalCompletions":1}}},"JobStatus":{},"ServiceStatus":{"DesiredTasks":1}}]`
+	_, page := open(t, d).get("/ui/services")
+	contains(t, page, "has not run yet")
 }

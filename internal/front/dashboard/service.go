@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // serviceView is the page of a service. Its tabs share it.
@@ -56,7 +57,7 @@ func serviceTab(ctx context.Context, v *visit, tab string) (*serviceView, *view,
 	shown.Automatic = v.automation(ctx, svc)
 	switch m := svc.Spec.Mode; {
 	case m.Replicated != nil && m.Replicated.Replicas != nil:
-		shown.CanScale, shown.Replicas = true, *m.Replicated.Replicas
+		shown.CanScale, shown.Replicas = svc.Spec.Labels[labels.Scale] == "", *m.Replicated.Replicas
 	case m.ReplicatedJob != nil && m.ReplicatedJob.TotalCompletions != nil:
 		shown.CanScale, shown.Replicas = true, *m.ReplicatedJob.TotalCompletions
 	}

@@ -143,6 +143,8 @@ func (r *serviceRow) job(svc swarm.Service, st *swarm.ServiceStatus, now string)
 	switch {
 	case r.Why != "":
 		r.Mark, r.Word = bad, "needs attention"
+	case svc.JobStatus != nil && svc.JobStatus.LastExecution.IsZero():
+		r.Mark, r.Word = off, "has not run yet"
 	case st.CompletedTasks >= total && st.RunningTasks == 0:
 		r.Mark, r.Word = good, "job done"
 	default:
