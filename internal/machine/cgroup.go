@@ -111,47 +111,35 @@ func thawGroup(group string) {
 
 // removeCgroups kills the processes in the machine's cgroups and removes the cgroups.
 func removeCgroups(path string) error {
-	all, err := groups(path)
-	if err != nil {
-		return err
-	}
-	if err := thaw(path); err != nil {
-		return err
-	}
-	var errs []error
-	end := time.Now().Add(busyTime)
-	for _, g := range all {
-		if err := removeGroup(g, end); err != nil {
-			errs = append(errs, err)
-		}
+	busy := removeGroups(path)
+	for end := time.Now().Add(busyTime); busy != nil && time.Now().Before(end); busy = removeGroups(path) {
+		pause()
 	}
 	dirs, err := cgroupMounts()
 	for _, d := range dirs {
 		os.Remove(filepath.Dir(filepath.Join(d, path))) // the fleet's cgroup, if it is empty
 	}
-	return errors.Join(append(errs, err)...)
+	return errors.Join(busy, err)
 }
 
 // busyTime is how long to wait for killed processes to end. On a busy host this takes a while.
 const busyTime = 30 * time.Second
 
-// removeGroup kills the processes of a cgroup and removes it. It tries at least once, and again
-// until end.
-func removeGroup(group string, end time.Time) error {
-	for {
-		for _, pid := range pids(group) {
+// removeGroups is one attempt of removeCgroups. It lists the groups again, because a process may create more until
+// it has ended.
+func removeGroups(path string) error {
+	all, err := groups(path)
+	errs := []error{err}
+	for _, g := range all {
+		for _, pid := range pids(g) {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
-		thawGroup(group)
-		err := os.Remove(group)
-		if err == nil || errors.Is(err, os.ErrNotExist) {
-			return nil
+		thawGroup(g)
+		if err := os.Remove(g); !errors.Is(err, os.ErrNotExist) {
+			errs = append(errs, err)
 		}
-		if time.Now().After(end) {
-			return err
-		}
-		pause()
 	}
+	return errors.Join(errs...)
 }
 
 func pids(group string) (all []int) {
