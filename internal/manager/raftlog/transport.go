@@ -20,6 +20,7 @@ type transport struct {
 	incoming chan raft.RPC // requests that passed the gate
 	repeat   time.Duration // see pipeline
 	timeout  time.Duration // timeout of a request
+	handling sync.RWMutex  // read-locked while a heartbeat is handled
 
 	mu        sync.Mutex // guards the fields below
 	seen      map[raft.ServerID]contact
@@ -48,6 +49,23 @@ func newTransport(cfg Config, logger hclog.Logger) *transport {
 
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.incoming }
+
+// SetHeartbeatHandler implements raft.Transport.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		t.handling.RLock()
+		defer t.handling.RUnlock()
+		handle(rpc)
+	})
+}
+
+// Close implements raft.WithClose. It waits for heartbeats that are being handled, because they may write the term
+// and Raft's shutdown does not wait for them.
+func (t *transport) Close() error {
+	t.handling.Lock()
+	defer t.handling.Unlock()
+	return t.NetworkTransport.Close()
+}
 
 // AppendEntries implements raft.Transport. Heartbeats use it.
 func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
