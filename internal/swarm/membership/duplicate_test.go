@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -13,12 +14,10 @@ func (h *host) copyOf(n int) *host {
 	h.t.Helper()
 	to := newHost(h.t, h.ip[len("127."):strings.LastIndex(h.ip, ".")], n)
 	to.stop()
-	if err := os.RemoveAll(to.dir); err != nil {
-		h.t.Fatal(err)
-	}
-	if err := os.CopyFS(to.dir, os.DirFS(h.dir)); err != nil {
-		h.t.Fatal(err)
-	}
+	eventually(h.t, "no file is renamed during the copy", func() (bool, any) { // h may be running
+		err := errors.Join(os.RemoveAll(to.dir), os.CopyFS(to.dir, os.DirFS(h.dir)))
+		return err == nil, err
+	})
 	return to
 }
 
