@@ -93,8 +93,10 @@ func serveHostName(f *fleet, ca *authority) {
 			f.t.Errorf("%s has another certificate", m)
 		}
 	}
-	if n := ca.Orders(); n != 2 {
-		f.t.Errorf("%d orders for two names", n)
+	// An order fails if the first gateway places it before the one that the authority asks listens.
+	log := f.try("manager1", "service logs skep-gateway")
+	if n, early := int(ca.Orders()), strings.Count(log.out+log.err, "certificate order failed"); n-early != 2 {
+		f.t.Errorf("%d orders for two names, of which %d failed", n, early)
 	}
 	if hosts := f.do("manager1", "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Hosts}} shop"); hosts != "[192.0.2.1 db]" {
 		f.t.Errorf("entries for /etc/hosts: %s", hosts)

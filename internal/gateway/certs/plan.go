@@ -11,6 +11,9 @@ import (
 
 const (
 	maxBackoff = 24 * time.Hour
+	// startPause is the first wait if a node did not accept the challenge. The gateway that starts first may order
+	// before the others listen.
+	startPause = 30 * time.Second
 	// disagreementPause spaces the writes of nodes that disagree about a name, as they do while the gateway is
 	// updated to another directory.
 	disagreementPause = time.Minute
@@ -116,8 +119,19 @@ func (h host) failed(err error, now time.Time, first time.Duration) status.Statu
 	if h.source == status.SourceACME && !publicName(h.name) {
 		s.Error += "; for a private name, " + localHint
 	}
-	s.NextAttempt = now.Add(min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)).UTC()
+	wait := min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)
+	if s.Failures == 1 && notListening(err) {
+		wait = min(wait, startPause)
+	}
+	s.NextAttempt = now.Add(wait).UTC()
 	return s
+}
+
+// notListening reports whether the authority's connection for the challenge was refused or timed out. Authorities
+// say so only in the text of the problem.
+func notListening(err error) bool {
+	text := strings.ToLower(err.Error())
+	return strings.Contains(text, "connection refused") || strings.Contains(text, "timeout")
 }
 
 // unreachable returns the status of a name that no node could order.

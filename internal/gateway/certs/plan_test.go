@@ -59,3 +59,13 @@ func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
 		t.Error("public names or authorities are not recognised")
 	}
 }
+
+func TestAnOrderIsRepeatedSoonIfANodeDidNotListenYet(t *testing.T) {
+	h, now := host{name: "a.example.com", source: status.SourceACME}, time.Now()
+	for _, want := range []time.Duration{startPause, 30 * time.Minute} {
+		h.status = h.failed(errors.New("dial tcp 192.0.2.1:80: connect: connection refused"), now, 15*time.Minute)
+		if got := h.status.NextAttempt.Sub(now); got != want {
+			t.Errorf("wait after failure %d: %v, want %v", h.status.Failures, got, want)
+		}
+	}
+}
