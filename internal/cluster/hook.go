@@ -13,7 +13,7 @@ type Hook struct {
 	// credentials. Until then all loops work with the old spec. Next is nil for a command after an update.
 	Next     *swarm.ServiceSpec `json:",omitempty"`
 	NextAuth string             `json:",omitempty"`
-	// PostDue means that the command after the update before Next had not started yet.
+	// PostDue means that the post-update command of the previous update has not started yet.
 	PostDue bool `json:",omitempty"`
 	Since   time.Time
 	// Job is the id of the service that runs the command. It is empty before the command has started.

@@ -93,7 +93,7 @@ func serveHostName(f *fleet, ca *authority) {
 			f.t.Errorf("%s has another certificate", m)
 		}
 	}
-	// An order fails if the first gateway places it before the one that the authority asks listens.
+	// The authority validates at manager3. An order fails if the gateway there does not listen yet.
 	log := f.try("manager1", "service logs skep-gateway")
 	if n, early := int(ca.Orders()), strings.Count(log.out+log.err, "certificate order failed"); n-early != 2 {
 		f.t.Errorf("%d orders for two names, of which %d failed", n, early)

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxBackoff = 24 * time.Hour
-	// startPause is the first wait if a node did not accept the challenge. The gateway that starts first may order
+	// startPause is the first wait if the authority could not connect to a node. The gateway that starts first may order
 	// before the others listen.
 	startPause = 30 * time.Second
 	// disagreementPause spaces the writes of nodes that disagree about a name, as they do while the gateway is
