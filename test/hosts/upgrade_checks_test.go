@@ -195,6 +195,7 @@ var differences = []struct{ what, why string }{
 	{`/images/skep/whoami:latest/json `, "each build has its own"},
 	{`/networks/\S+ Options com.docker.network.bridge.name: it was skep0 and is docker0`, "the default bridge has Docker's name once nothing is in it"},
 	{`/nodes/\S+ (Description Engine (EngineVersion|Plugins)|UpdatedAt|Version)`, "the node has another program"},
+	{`/nodes/\S+ ManagerStatus Leader: `, "a leader that stops hands over to any other manager"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},
 }
 
