@@ -95,6 +95,15 @@ func (s *Store) describe(ctx context.Context, r *record) (exists bool, err error
 	return now != nil, nil
 }
 
+// inPlugin reports whether the plugin of a volume still has it. It returns an error if the plugin cannot tell.
+func (s *Store) inPlugin(ctx context.Context, r record) (bool, error) {
+	d, err := s.driver(ctx, r.Driver)
+	if err != nil {
+		return false, err
+	}
+	return d.has(ctx, r.Name)
+}
+
 // listed contains the volumes of one plugin, or the error if it does not answer.
 type listed struct {
 	volumes map[string]pluginVolume

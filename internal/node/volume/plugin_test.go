@@ -238,6 +238,21 @@ func TestRemoveWhileThePluginFails(t *testing.T) {
 	}
 }
 
+// TestCreateWhileThePluginFails checks that no local volume replaces one that a plugin cannot describe.
+func TestCreateWhileThePluginFails(t *testing.T) {
+	h := newPluginFixture(t)
+	p := plugintest.New(t, h.socks, "comb")
+	h.create("data", "comb", nil)
+	p.Answer(func(string) (string, bool) { return `{"Err": "storage is offline"}`, true })
+	if v, err := h.Create(t.Context(), volume.CreateRequest{Name: "data"}); err == nil || !strings.Contains(err.Error(), "storage is offline") {
+		t.Errorf("Create = a volume of the driver %q, %v; want the plugin's error", v.Driver, err)
+	}
+	p.Answer(nil)
+	if v := h.create("data", "", nil); v.Driver != "comb" {
+		t.Errorf("driver after the failure = %q, want comb", v.Driver)
+	}
+}
+
 // TestVolumesOfMissingPlugin checks that they are listed with a warning and can be removed by force, and that
 // nothing else waits for the plugin.
 func TestVolumesOfMissingPlugin(t *testing.T) {

@@ -140,6 +140,9 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 	r, err := s.read(req.Name)
 	if err == nil {
 		exists, err := s.describe(ctx, &r)
+		if err == nil && !exists {
+			exists, err = s.inPlugin(ctx, r) // or an empty local volume would replace it while its storage fails
+		}
 		if err != nil {
 			return r, err
 		}
