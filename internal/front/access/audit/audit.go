@@ -23,7 +23,7 @@ const (
 	batchTime  = time.Second // records of this time become one entry of the Raft log
 	retryTime  = 5 * time.Second
 	endTime    = time.Second // to write the last records when the daemon stops
-	maxPending = 2000        // records that wait for a leader; then the oldest are left out
+	maxPending = 10_000      // records that wait, as many as the swarm keeps; then the oldest are left out
 	maxBatch   = 500
 	// A client that signs in or is refused again and again, such as a monitoring program, is recorded once in this
 	// time.
@@ -141,7 +141,7 @@ func (l *Log) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		wait(batchTime)
-		for batch := l.next(); len(batch) > 0; batch = l.next() {
+		for batch := l.take(); len(batch) > 0; {
 			write, cancel := context.WithCancel(ctx)
 			if ctx.Err() != nil {
 				write, cancel = context.WithTimeout(context.WithoutCancel(ctx), endTime)
@@ -149,7 +149,7 @@ func (l *Log) Run(ctx context.Context) error {
 			err := l.replicate(write, batch)
 			cancel()
 			if err == nil {
-				l.done(len(batch))
+				batch = l.take()
 				continue
 			}
 			if ctx.Err() != nil {
@@ -164,20 +164,17 @@ func (l *Log) Run(ctx context.Context) error {
 	}
 }
 
-// next returns the oldest records, without removing them.
-func (l *Log) next() []cluster.Audited {
+// take removes the oldest records and returns them.
+func (l *Log) take() []cluster.Audited {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lost > 0 {
 		l.log.Warn("the replicated audit log lacks records, which only this journal has", "records", l.lost)
 		l.lost = 0
 	}
-	return l.pending[:min(len(l.pending), maxBatch)]
-}
-
-// done removes records that are replicated.
-func (l *Log) done(n int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pending = append([]cluster.Audited(nil), l.pending[min(n, len(l.pending)):]...)
+	batch := l.pending[:min(len(l.pending), maxBatch)]
+	if l.pending = l.pending[len(batch):]; len(l.pending) == 0 {
+		l.pending = nil // frees the array
+	}
+	return batch
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -66,6 +67,30 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		defer mu.Unlock()
 		if len(batches) != 3 || batches[2] != 1 {
 			t.Errorf("batches after the daemon stops = %v, want three, the last of 1 record", batches)
+		}
+	})
+}
+
+func TestBurstOfRequestsIsReplicatedWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const burst = 5000 // about twice what three managers write in a second
+		var got []cluster.Audited
+		l := New("m1", func(events.Type, events.Action, events.Actor) {}, func(_ context.Context, batch []cluster.Audited) error {
+			got = append(got, batch...)
+			return nil
+		}, slog.New(slog.DiscardHandler))
+		for i := range burst {
+			l.Record(cluster.Audited{Method: "POST", Path: "/configs/create", Object: strconv.Itoa(i), Status: 201})
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := l.Run(ctx); err != nil || len(got) != burst {
+			t.Fatalf("Run = %v after %d records, want %d", err, len(got), burst)
+		}
+		for i, r := range got {
+			if r.Object != strconv.Itoa(i) {
+				t.Fatalf("record %d is of object %s", i, r.Object)
+			}
 		}
 	})
 }
