@@ -23,10 +23,11 @@ skep network create --driver overlay --ipv6 --attachable --subnet 10.22.0.0/24 -
 printf 'for {{.Service.Name}}' | skep secret create --template-driver golang template -
 printf 'for {{.Service.Name}}' | skep config create --template-driver golang template -
 skep service create --detach --name web2 --replicas 2 --network name=wide,alias=broad --network sealed --publish 8095:80 \
-	--secret template --config source=template,target=/template --label skep.publish.sources=0.0.0.0/0 --label skep.unready.grace=1m --label skep.rebalance=1 \
+	--secret template --config source=template,target=/template --label skep.publish.sources=0.0.0.0/0 --label skep.unready.grace=1m \
 	--label skep.restart.backoff=5m --label skep.ip=10.22.0.50 --label skep.affinity=source --container-label skep.labels.templates=true skep/whoami
 skep service create --detach --name fenced --label skep.fence=30s --label skep.secret.env=WORD=secret --secret secret "$hub/pulled:1" sleep 1000000
-skep service create --detach --name canary --network wide --label skep.weight=web2=10 skep/whoami
+# Rebalancing never stops the only task of a service, so this one stays where it is.
+skep service create --detach --name canary --network wide --label skep.weight=web2=10 --label skep.rebalance=1 skep/whoami
 skep service create --detach --name job --mode replicated-job --replicas 2 --max-concurrent 1 --restart-condition none "$hub/pulled:1" true
 skep service create --detach --name jobs --mode global-job --restart-condition none "$hub/pulled:1" true
 skep service create --detach --name given --generic-resource gpu=1 "$hub/pulled:1" sleep 1000000
