@@ -1,10 +1,12 @@
 package hosts
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +14,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -82,7 +86,7 @@ func (f *fleet) startTraffic(machines []string) (end func(when string)) {
 	loads := map[string]*load{}
 	for _, addr := range addrs {
 		for how, kept := range map[string]bool{"new connections": false, "kept connections": true} {
-			c := &http.Client{Timeout: gaveUp, Transport: &http.Transport{DisableKeepAlives: !kept}}
+			c := &http.Client{Timeout: gaveUp, Transport: &http.Transport{DisableKeepAlives: !kept, DialContext: dialFromNextPort}}
 			loads[how+" to "+addr] = ask8080([]string{addr}, func(addr string) error { return page(c, addr) })
 		}
 	}
@@ -93,6 +97,21 @@ func (f *fleet) startTraffic(machines []string) (end func(when string)) {
 			if l.end(); l.lost > 0 || l.asked == 0 {
 				f.t.Errorf("%s: %s: %d of %d requests were lost; the last: %v", when, what, l.lost, l.asked, l.last)
 			}
+		}
+	}
+}
+
+// lastSourcePort counts the connections of dialFromNextPort.
+var lastSourcePort atomic.Uint32
+
+// dialFromNextPort gives each connection its own source port. The kernel may use one port for
+// several nodes, and a task that 0adf334 has started confuses such connections.
+func dialFromNextPort(ctx context.Context, network, addr string) (net.Conn, error) {
+	const first, count = 10_000, 22_000 // below the kernel's range
+	for {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{Port: first + int(lastSourcePort.Add(1)%count)}}
+		if c, err := d.DialContext(ctx, network, addr); !errors.Is(err, syscall.EADDRINUSE) {
+			return c, err
 		}
 	}
 }
