@@ -1,11 +1,14 @@
 package raftlog
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
 
 	"github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 )
@@ -49,24 +52,48 @@ func writable(dir, name string, open func() (types.WritableFile, error)) (types.
 	if err != nil {
 		return nil, err
 	}
-	return segmentFile{f, path}, nil
+	return &segmentFile{WritableFile: f, path: path}, nil
 }
 
+// zeroAhead is the unit in which a segment is filled with zeros before entries are written there.
+const zeroAhead = 128 << 10
+
+// segmentFile is a file of the WAL that is open for writing. The first write to a preallocated block
+// changes the file's extents, so its sync must also write metadata, on most file systems through their
+// journal. segmentFile therefore writes zeros ahead of the entries, and most syncs write only data.
 type segmentFile struct {
 	types.WritableFile
-	path string
+	path   string
+	synced bool // the directory entry is on disk
 }
 
-func (f segmentFile) WriteAt(b []byte, at int64) (int, error) {
+// WriteAt appends b. The WAL only writes after its last commit, so the zeros replace no entry.
+func (f *segmentFile) WriteAt(b []byte, at int64) (int, error) {
 	if err := faultfs.Fault("write", f.path); err != nil {
 		return 0, err
 	}
-	return f.WritableFile.WriteAt(b, at)
+	n, err := f.WritableFile.WriteAt(b, at)
+	if end := at + int64(n); err == nil && (at == 0 || at/zeroAhead != end/zeroAhead) {
+		// The entries are valid without the zeros, for which a full disk may have no room.
+		_, _ = f.WritableFile.WriteAt(make([]byte, zeroAhead-end%zeroAhead), end)
+	}
+	return n, err
 }
 
-func (f segmentFile) Sync() error {
+// Sync writes the file's data to disk, without its times. The first call is left to the WAL's file,
+// which also syncs the directory of a new one.
+func (f *segmentFile) Sync() error {
 	if err := faultfs.Fault("sync", f.path); err != nil {
 		return err
 	}
-	return f.WritableFile.Sync()
+	if file, ok := f.WritableFile.(interface{ Fd() uintptr }); ok && f.synced {
+		for {
+			if err := unix.Fdatasync(int(file.Fd())); !errors.Is(err, unix.EINTR) {
+				return os.NewSyscallError("fdatasync "+f.path, err)
+			}
+		}
+	}
+	err := f.WritableFile.Sync()
+	f.synced = err == nil
+	return err
 }
