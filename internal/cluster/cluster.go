@@ -11,9 +11,9 @@ import (
 // Meta is the metadata of every object. Version is the number of the log entry that last changed
 // the object. The Engine API shows it as Version.Index.
 type Meta struct {
-	Version   uint64
-	CreatedAt time.Time
-	UpdatedAt time.Time
+	Version   uint64    `json:",omitzero"`
+	CreatedAt time.Time `json:",omitzero"`
+	UpdatedAt time.Time `json:",omitzero"`
 }
 
 // API returns m as a type of the Engine API.
@@ -165,29 +165,29 @@ type Service struct {
 	ID string
 	Meta
 	Spec        *swarm.ServiceSpec
-	SpecVersion uint64 // version in which Spec was written
-	Previous    *swarm.ServiceSpec
-	PrevVersion uint64
+	SpecVersion uint64             `json:",omitzero"` // version in which Spec was written
+	Previous    *swarm.ServiceSpec `json:",omitzero"`
+	PrevVersion uint64             `json:",omitzero"`
 	// RegistryAuth has the registry credentials for Spec's image, in the format of the API's
 	// header. PreviousAuth has those for Previous.
-	RegistryAuth string
-	PreviousAuth string
-	Ports        []swarm.PortConfig // ports of Spec with all published ports assigned
+	RegistryAuth string             `json:",omitzero"`
+	PreviousAuth string             `json:",omitzero"`
+	Ports        []swarm.PortConfig `json:",omitzero"` // ports of Spec with all published ports assigned
 	// Publishing limits the addresses at which Ports answer, and the clients. If it is nil, there
 	// are no limits.
 	Publishing *Publishing `json:",omitempty"`
-	VIPs       []VIP
+	VIPs       []VIP       `json:",omitzero"`
 	// Allocated is the SpecVersion for which Ports and VIPs were assigned. Tasks are only created
 	// when it equals SpecVersion. If a new spec needs no other ports and addresses, the store sets
 	// it at once.
-	Allocated uint64
+	Allocated uint64 `json:",omitzero"`
 	// AllocErr is the error if Ports and VIPs could not be assigned for SpecVersion.
-	AllocErr string
-	Update   *swarm.UpdateStatus
+	AllocErr string              `json:",omitzero"`
+	Update   *swarm.UpdateStatus `json:",omitzero"`
 	// JobIteration is the number of a job's current run, starting at 1, and JobStarted is its
 	// start. For other services they are zero.
-	JobIteration uint64
-	JobStarted   time.Time
+	JobIteration uint64    `json:",omitzero"`
+	JobStarted   time.Time `json:",omitzero"`
 	// Scheduled is the state of the service's schedule. Package cron writes it.
 	Scheduled *Scheduled `json:",omitempty"`
 	// Followed is the image to which the tag of the service leads. Package follow writes it.
