@@ -169,10 +169,7 @@ func (t *tables) blank(k Kind) any {
 
 // marshal returns the encoded form of an object in the log and in snapshots.
 func (t *tables) marshal(k Kind, id string, obj any) ([]byte, error) {
-	of, was := obj, any(t.cluster)
-	if k < kindLimit && t.byKind[k] != nil {
-		was = t.byKind[k].object(id)
-	}
+	of := obj
 	if s, is := obj.(*cluster.Service); is && t.Service(id) != nil {
 		var err error
 		if of, err = t.logged(s); err != nil {
@@ -183,7 +180,7 @@ func (t *tables) marshal(k Kind, id string, obj any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.complete(k, id, b, was)
+	return t.complete(k, id, b)
 }
 
 // nanos and instant convert times to and from Unix nanoseconds. The zero time is 0.

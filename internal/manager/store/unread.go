@@ -2,11 +2,11 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
-	"errors"
 	"slices"
-	"sync"
+
+	jsonv2 "github.com/go-json-experiment/json"
+	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
 // Objects may have fields that this version does not know, because a newer one has written them.
@@ -37,14 +37,18 @@ func (x *tx) keep(k Kind, id string, fields json.RawMessage) {
 	}
 }
 
-// complete returns the JSON of an object with its unknown fields. was is the object in the tables.
-func (t *tables) complete(k Kind, id string, b []byte, was any) ([]byte, error) {
+// complete returns the JSON of an object with its unknown fields.
+func (t *tables) complete(k Kind, id string, b []byte) ([]byte, error) {
 	if t.unread.bt.Len() == 0 {
 		return b, nil
 	}
 	u, found := t.unread.bt.Get(unread{kind: k, id: id})
 	if !found {
 		return b, nil
+	}
+	was := any(t.cluster)
+	if k != KindCluster {
+		was = t.byKind[k].object(id)
 	}
 	old, err := json.Marshal(was)
 	if err != nil {
@@ -53,39 +57,12 @@ func (t *tables) complete(k Kind, id string, b []byte, was any) ([]byte, error) 
 	return with(b, old, u.fields), nil
 }
 
-// strict decodes objects and refuses unknown fields. It can be used repeatedly.
-type strict struct {
-	in  bytes.Reader
-	dec *json.Decoder
-}
-
-var stricts = sync.Pool{New: func() any {
-	s := &strict{}
-	s.dec = json.NewDecoder(&s.in)
-	s.dec.DisallowUnknownFields()
-	return s
-}}
-
-// maxKept limits the size of objects whose decoder is reused, because it keeps its buffer.
-const maxKept = 16 << 10
-
-func (s *strict) decode(b []byte, obj any) error {
-	s.in.Reset(b)
-	end := s.dec.InputOffset() + int64(len(b))
-	if err := s.dec.Decode(obj); err != nil || s.dec.InputOffset() != end {
-		return cmp.Or(err, errRest) // the decoder must not be used again
-	}
-	if len(b) <= maxKept {
-		stricts.Put(s)
-	}
-	return nil
-}
-
-var errRest = errors.New("there is more than one object")
+// strict decodes like encoding/json and faster, but stops at the first error and refuses unknown fields.
+var strict = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(), jsonv1.ReportErrorsWithLegacySemantics(false), jsonv2.RejectUnknownMembers(true))
 
 // unmarshal decodes an object and returns its unknown fields.
 func unmarshal(b []byte, obj any) (json.RawMessage, error) {
-	if stricts.Get().(*strict).decode(b, obj) == nil {
+	if jsonv2.Unmarshal(b, obj, strict) == nil {
 		return nil, nil
 	}
 	if err := json.Unmarshal(b, obj); err != nil {
