@@ -40,9 +40,10 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 	wake, stop := l.Store.Watch(store.KindService)
 	defer stop()
-	answers := map[image]answer{}
+	answers, services := map[image]answer{}, reconcile.ServiceSet{Has: involved}
 	for {
-		todo, ask, again := Plan(time.Now(), l.Store.View(), answers)
+		v := l.Store.View()
+		todo, ask, again := Plan(time.Now(), v, services.In(v), answers)
 		err := reconcile.Apply(ctx, l.Propose, todo)
 		until := time.Now().Add(askTime)
 		for img, every := range ask {

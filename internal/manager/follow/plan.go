@@ -31,14 +31,21 @@ type answer struct {
 	every  time.Duration // until the next request; longer after failures
 }
 
+// involved reports whether a service follows its image, or has done so.
+func involved(s *cluster.Service) bool {
+	spec, _ := s.Written()
+	return s.Followed != nil || slot.FollowOf(spec) != nil
+}
+
 // Plan returns the writes that record new images and update services, the images about which a registry has
-// to be asked, and the time of the next check. It updates one service at a time.
-func Plan(now time.Time, v store.View, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, again time.Time) {
+// to be asked, and the time of the next check. It updates one service at a time. services are the involved
+// ones in v.
+func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, again time.Time) {
 	ask = map[image]time.Duration{}
-	busy := slices.ContainsFunc(v.Services(), func(s *cluster.Service) bool {
+	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
 		return s.Followed != nil && s.Followed.Used && (s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
 	})
-	for _, s := range v.Services() {
+	for _, s := range services {
 		o, img, follows := followed(v, s)
 		if !follows {
 			if s.Followed != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -19,16 +20,18 @@ const (
 
 // world is a store with services, and a registry in which all tags lead to one digest.
 type world struct {
-	t       *testing.T
-	st      *store.Store
-	index   uint64
-	now     time.Time
-	digest  string
-	answers map[image]answer
+	t        *testing.T
+	st       *store.Store
+	index    uint64
+	now      time.Time
+	digest   string
+	answers  map[image]answer
+	services reconcile.ServiceSet
 }
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, st: store.New(), now: time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC), digest: first, answers: map[image]answer{}}
+	w.services.Has = involved
 	w.write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
 	return w
 }
@@ -55,7 +58,8 @@ func (w *world) create(id, ref string, labels ...string) {
 func (w *world) run(d time.Duration) (requests int) {
 	w.t.Helper()
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(time.Minute) {
-		todo, ask, _ := Plan(w.now, w.st.View(), w.answers)
+		v := w.st.View()
+		todo, ask, _ := Plan(w.now, v, w.services.In(v), w.answers)
 		for img, every := range ask {
 			requests++
 			w.answers[img] = answer{w.digest, w.now, every}

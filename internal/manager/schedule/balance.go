@@ -40,7 +40,7 @@ func (l *ledger) Balance(now time.Time, v store.View) (todo reconcile.Todo, agai
 	l.balanced = now
 	b := &balancer{ledger: l, now: now, v: v, load: map[*host]int{}}
 	var all []*balance
-	for _, svc := range v.Services() {
+	for _, svc := range l.rebalanced.In(v) {
 		if budget := labels.Parse(svc.Spec.Labels).Rebalance; budget > 0 && movable(svc) {
 			all = append(all, b.standing(svc, budget))
 		}

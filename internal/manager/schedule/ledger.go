@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -26,12 +27,13 @@ type ledger struct {
 	changes reconcile.Changes
 	needs   map[version]*requirements
 	// failing contains the times at which tasks of a version failed on a node, oldest first.
-	failing   map[version]map[string][]time.Time
-	round     uint64
-	tentative []taskUsage
-	grants    []grant // of tentative tasks
-	volumes   *volumeUsage
-	balanced  time.Time
+	failing    map[version]map[string][]time.Time
+	round      uint64
+	tentative  []taskUsage
+	grants     []grant // of tentative tasks
+	volumes    *volumeUsage
+	balanced   time.Time
+	rebalanced reconcile.ServiceSet // services with the label skep.rebalance
 }
 
 // version identifies a version of a service's spec.
@@ -125,6 +127,7 @@ func newLedger() *ledger {
 	return &ledger{
 		hosts: map[string]*host{}, classes: map[string]*class{}, spread: map[string]*spread{},
 		volumes: &volumeUsage{uses: map[string]*volumeUsers{}}, tasks: map[string]*taskUsage{}, waiting: map[string]*cluster.Task{}, needs: map[version]*requirements{}, failing: map[version]map[string][]time.Time{},
+		rebalanced: reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Spec.Labels[labels.Rebalance] != "" }},
 	}
 }
 
