@@ -74,7 +74,14 @@ type Options struct {
 // Parse parses the labels of an object that begin with "skep.". It ignores unknown ones, which Check refuses when
 // the object is written. Managers store the labels, not the Options, so that all releases can read the state.
 func Parse(labels map[string]string) *Options {
-	o := &Options{}
+	if o := parseKnown(labels); o != nil {
+		return o
+	}
+	return &Options{} // on the stack of most callers, since Parse is inlined
+}
+
+// parseKnown returns nil if there is no known label, as for most objects.
+func parseKnown(labels map[string]string) (o *Options) {
 	for name, value := range labels {
 		if !strings.HasPrefix(name, prefix) {
 			continue
@@ -82,6 +89,9 @@ func Parse(labels map[string]string) *Options {
 		l, exists := find(name)
 		if !exists {
 			continue
+		}
+		if o == nil {
+			o = &Options{}
 		}
 		if err := l.parse(o, value); err != nil {
 			if o.invalid == nil {
