@@ -157,6 +157,7 @@ type AuditBatch struct {
 	Meta
 	Count int
 	Last  time.Time // of the newest record
-	// Records is a JSON array of Audited. Managers only decode it for a client that lists the records.
+	// Records is a JSON array of Audited, compressed with Snappy: otherwise it would be as large as the writes
+	// that it records. Managers only decode it for a client that lists the records.
 	Records []byte
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/klauspost/compress/snappy"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -34,8 +36,8 @@ func (a audit) list(_ context.Context, since time.Time) (out []cluster.Audited, 
 		if b.Last.Before(since) {
 			continue
 		}
-		var records []cluster.Audited
-		if err := json.Unmarshal(b.Records, &records); err != nil {
+		records, err := decodeRecords(b)
+		if err != nil {
 			return nil, fmt.Errorf("audit records %s: %w", b.ID, err)
 		}
 		for _, r := range records {
@@ -46,6 +48,15 @@ func (a audit) list(_ context.Context, since time.Time) (out []cluster.Audited, 
 	}
 	slices.SortStableFunc(out, byTime)
 	return out, nil
+}
+
+func decodeRecords(b *cluster.AuditBatch) (records []cluster.Audited, err error) {
+	text, err := snappy.Decode(nil, b.Records)
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(text, &records)
+	return records, err
 }
 
 func byTime(a, b cluster.Audited) int { return a.Time.Compare(b.Time) }
@@ -70,7 +81,7 @@ func (a audit) add(ctx context.Context, records []cluster.Audited) (none, error)
 		return none{}, err
 	}
 	now, last := time.Now(), slices.MaxFunc(records, byTime).Time
-	b := &cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8]), Count: len(records), Last: last, Records: text}
+	b := &cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8]), Count: len(records), Last: last, Records: snappy.Encode(nil, text)}
 	changes := []store.Change{store.Audits.Create(b)}
 	old := now.Add(-auditFor(v.Cluster()))
 	all := store.Audits.List(v) // the oldest first

@@ -75,14 +75,7 @@ func (l *Log) Record(r cluster.Audited) {
 		return
 	}
 	r.Node, r.From = l.node, l.userName(r.From)
-	attrs := []any{"client", r.Client, "from", r.From, "method", r.Method, "path", r.Path, "status", r.Status}
-	if r.Object != "" {
-		attrs = append(attrs, "object", r.Object)
-	}
-	if r.Error != "" {
-		attrs = append(attrs, "err", r.Error)
-	}
-	l.log.Info("API request", attrs...)
+	l.journal(r)
 	l.publish(eventbus.Audit, events.Action(r.Method), events.Actor{ID: r.Path, Attributes: map[string]string{
 		"client": r.Client, "from": r.From, "object": r.Object, "status": strconv.Itoa(r.Status), "error": r.Error, "node": r.Node,
 	}})
@@ -96,6 +89,23 @@ func (l *Log) Record(r cluster.Audited) {
 	case l.wake <- struct{}{}:
 	default:
 	}
+}
+
+// journal logs a record. It calls the handler itself, because Logger.Info also walks the stack.
+func (l *Log) journal(r cluster.Audited) {
+	ctx, h := context.Background(), l.log.Handler()
+	if !h.Enabled(ctx, slog.LevelInfo) {
+		return
+	}
+	line := slog.NewRecord(time.Now(), slog.LevelInfo, "API request", 0)
+	line.AddAttrs(slog.String("client", r.Client), slog.String("from", r.From), slog.String("method", r.Method), slog.String("path", r.Path), slog.Int("status", r.Status))
+	if r.Object != "" {
+		line.AddAttrs(slog.String("object", r.Object))
+	}
+	if r.Error != "" {
+		line.AddAttrs(slog.String("err", r.Error))
+	}
+	_ = h.Handle(ctx, line) // as Logger does
 }
 
 // signIn reports whether a record is of an attempt to sign in to the dashboard.
