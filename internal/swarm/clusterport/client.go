@@ -44,6 +44,7 @@ func Connect(cd *Codec, dial Dialer, addr string, creds credentials.TransportCre
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(cd), grpc.MaxCallRecvMsgSize(MaxDown)),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithNoProxy(),
+		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithIdleTimeout(5*time.Minute),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},

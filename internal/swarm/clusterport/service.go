@@ -24,6 +24,13 @@ import (
 // connBuffer is the size of a connection's read buffer.
 const connBuffer = 4 << 10
 
+// Flow-control windows for data that managers send. Without fixed ones, gRPC measures the connection with a
+// ping after nearly every message. Other nodes start with gRPC's small windows, which limit a manager's memory.
+const (
+	streamWindow = 1 << 20
+	connWindow   = 16 << 20
+)
+
 // Service handles the calls in a table and refuses all others.
 type Service struct {
 	rows  map[string]*Call
@@ -58,7 +65,7 @@ func (s *Service) Run(ctx context.Context, p *Port) error {
 
 // serve handles the connections of one access level.
 func (s *Service) serve(ctx context.Context, who Access, lis net.Listener) error {
-	g := grpc.NewServer(
+	options := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(s.codec),
 		grpc.Creds(completedTLS{credentials.NewTLS(s.id.ServerTLS())}),
 		grpc.InTapHandle(s.admitCall),
@@ -72,7 +79,11 @@ func (s *Service) serve(ctx context.Context, who Access, lis net.Listener) error
 		grpc.NumStreamWorkers(workers[who]),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
-	)
+	}
+	if who == Managers {
+		options = append(options, grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow))
+	}
+	g := grpc.NewServer(options...)
 	g.RegisterService(s.describe(), s)
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
