@@ -48,7 +48,7 @@ func etcd(ctx context.Context, b *bench) error {
 				}
 				defer lead.removeAll(ctx, "configs")
 				write = func() (int64, error) {
-					return lead.createMany(ctx, "configs", prefix, clients, func(name string) any {
+					return lead.createMany(ctx, "configs", prefix, clients, writeTime, func(name string) any {
 						return map[string]any{"Name": name, "Data": "eHh4"}
 					})
 				}
@@ -154,7 +154,7 @@ func dialer(socket string) func(context.Context, string, string) (net.Conn, erro
 	}
 }
 
-// putMany writes keys to the leader for writeSeconds and returns their number. Eight clients share a
+// putMany writes keys to the leader for writeTime and returns their number. Eight clients share a
 // connection, which costs both ends less than one connection each.
 func (all members) putMany(ctx context.Context, prefix string, clients int) (int64, error) {
 	const share = 8
@@ -172,7 +172,7 @@ func (all members) putMany(ctx context.Context, prefix string, clients int) (int
 		}
 		defer conns[i].Close()
 	}
-	return writeMany(ctx, prefix, clients, func(ctx context.Context, c int, next func() (string, bool)) error {
+	return writeMany(ctx, prefix, clients, writeTime, func(ctx context.Context, c int, next func() (string, bool)) error {
 		var answer []byte
 		for name, ok := next(); ok; name, ok = next() {
 			if err := conns[c/share].Invoke(ctx, "/etcdserverpb.KV/Put", putRequest(name, "xxx"), &answer); err != nil {

@@ -42,6 +42,7 @@ func measurements() []measurement {
 		{"throughput", "TCP between containers on two hosts: overlay, through a virtual address, encrypted, beside plain VXLAN", 5, throughput},
 		{"gateway", "the gateway beside Traefik, HAProxy and nginx: requests a second, CPU and latency, with and without TLS", 3, gateway},
 		{"writes", "writes a second: three managers on one disk, eight clients", 3, writes},
+		{"writes-in-turns", "the same in turns of 0.1 s, precise enough to compare two builds: PEER=FILE", 9, writesInTurns},
 		{"etcd", "writes a second of 1, 8, 64 and 256 clients, beside etcd's", 3, etcd},
 		{"large-lists", "GET /tasks with 10,000 tasks, service ls with 1,000 services", 5, largeLists},
 		{"dashboard", "the web page: memory of a manager, the list of 1,000 services in Chromium, CPU for each open page", 5, dashboard},

@@ -9,56 +9,106 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	writers      = 8
-	writeSeconds = 2
+	writers   = 8
+	writeTime = 2 * time.Second // of each side in a run
+	turnTime  = 100 * time.Millisecond
+	// auditTime is how long a manager may take to replicate the audit records of earlier writes.
+	auditTime = 1200 * time.Millisecond
 )
 
-// writes measures how fast eight clients create configs, and services without replicas, on three managers
-// that share a disk.
+// writeLoad is a load of clients that create configs, or services without replicas.
+type writeLoad struct {
+	name, noun string
+	clients    int
+	atFollower bool
+}
+
+var writeLoads = []writeLoad{
+	{"writes-configs", "configs", writers, false},
+	{"writes-services", "services", writers, false},
+	{"writes-configs-at-follower", "configs", writers, true},
+	{"writes-configs-one-client", "configs", 1, false},
+}
+
+// writeRun is a run of a load on one side.
+type writeRun struct {
+	writeLoad
+	side     *side
+	lead, at *host
+	meter    meter
+	n        int64
+	took     time.Duration
+}
+
+// start starts to count the side's CPU time.
+func (w writeLoad) start(ctx context.Context, s *side) (*writeRun, error) {
+	lead, others, err := s.leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &writeRun{writeLoad: w, side: s, lead: lead, at: lead}
+	if w.atFollower {
+		r.at = others[0]
+	}
+	r.meter, err = s.meter()
+	return r, err
+}
+
+// write runs the clients for d.
+func (r *writeRun) write(ctx context.Context, d time.Duration) error {
+	body := func(name string) any { return map[string]any{"Name": name, "Data": "eHh4"} }
+	if r.noun == "services" {
+		body = func(name string) any { return service(name, 0) }
+	}
+	start := time.Now()
+	n, err := r.at.createMany(ctx, r.noun, fmt.Sprint(r.name, r.n), r.clients, d, body)
+	if err != nil {
+		return fmt.Errorf("%s: %w", r.name, err)
+	}
+	r.n, r.took = r.n+n, r.took+time.Since(start)
+	return nil
+}
+
+// finish records the figures of runs, and then removes their objects.
+func finish(ctx context.Context, b *bench, runs ...*writeRun) error {
+	for _, r := range runs {
+		cpu, err := r.meter.used()
+		if err != nil {
+			return err
+		}
+		b.record(r.side, r.name, "1/s", float64(r.n)/r.took.Seconds())
+		b.record(r.side, r.name+"-cpu", "CPU ms each", 1000*cpu/float64(r.n))
+	}
+	for _, r := range runs {
+		if err := r.lead.removeAll(ctx, r.noun); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writes measures each of writeLoads on three managers that share a disk.
 func writes(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 3, 3); err != nil {
 		return err
 	}
-	config := func(name string) any { return map[string]any{"Name": name, "Data": "eHh4"} }
-	empty := func(name string) any { return service(name, 0) }
-	return b.each(ctx, func(run int, s *side) error {
-		lead, others, err := s.leader(ctx)
-		if err != nil {
-			return err
-		}
-		for _, w := range []struct {
-			name, noun string
-			at         *host
-			clients    int
-			make       func(string) any
-		}{
-			{"writes-configs", "configs", lead, writers, config},
-			{"writes-services", "services", lead, writers, empty},
-			{"writes-configs-at-follower", "configs", others[0], writers, config},
-			{"writes-configs-one-client", "configs", lead, 1, config},
-		} {
-			m, err := s.meter()
+	return b.each(ctx, func(_ int, s *side) error {
+		for _, w := range writeLoads {
+			r, err := w.start(ctx, s)
 			if err != nil {
 				return err
 			}
-			n, err := w.at.createMany(ctx, w.noun, fmt.Sprint(w.name, run), w.clients, w.make)
-			if err != nil {
-				return fmt.Errorf("%s: %w", w.name, err)
-			}
-			took := m.wall()
-			cpu, err := m.used()
-			if err != nil {
+			if err := r.write(ctx, writeTime); err != nil {
 				return err
 			}
-			b.record(s, w.name, "1/s", float64(n)/took)
-			b.record(s, w.name+"-cpu", "CPU ms each", 1000*cpu/float64(n))
-			if err := lead.removeAll(ctx, w.noun); err != nil {
+			if err := finish(ctx, b, r); err != nil {
 				return err
 			}
 		}
@@ -66,10 +116,54 @@ func writes(ctx context.Context, b *bench) error {
 	})
 }
 
-// createMany creates objects for writeSeconds and returns their number. The clients share the managers'
+// writesInTurns measures the same in short turns of the sides. It shows differences of a few percent between two
+// builds, although the speed of a shared machine changes by more than that within seconds.
+func writesInTurns(ctx context.Context, b *bench) error {
+	if err := b.swarms(ctx, 3, 3); err != nil {
+		return err
+	}
+	for range b.m.runs {
+		for _, w := range writeLoads {
+			if err := w.inTurns(ctx, b); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// inTurns makes one run on all sides. Its CPU time includes the work that its writes leave for later, and no such
+// work of an earlier run.
+func (w writeLoad) inTurns(ctx context.Context, b *bench) error {
+	if err := pause(ctx, auditTime); err != nil {
+		return err
+	}
+	var runs []*writeRun
+	for _, s := range b.sides() {
+		r, err := w.start(ctx, s)
+		if err != nil {
+			return err
+		}
+		runs = append(runs, r)
+	}
+	for range writeTime / turnTime {
+		for _, r := range runs {
+			if err := r.write(ctx, turnTime); err != nil {
+				return err
+			}
+		}
+		slices.Reverse(runs)
+	}
+	if err := pause(ctx, auditTime); err != nil {
+		return err
+	}
+	return finish(ctx, b, runs...)
+}
+
+// createMany creates objects for d and returns their number. The clients share the managers'
 // cores, so they are minimal: each writes requests and reads responses on one connection.
-func (h *host) createMany(ctx context.Context, noun, prefix string, clients int, body func(name string) any) (int64, error) {
-	return writeMany(ctx, prefix, clients, func(ctx context.Context, _ int, next func() (string, bool)) error {
+func (h *host) createMany(ctx context.Context, noun, prefix string, clients int, d time.Duration, body func(name string) any) (int64, error) {
+	return writeMany(ctx, prefix, clients, d, func(ctx context.Context, _ int, next func() (string, bool)) error {
 		return h.onConn(ctx, func(conn net.Conn) error {
 			answers := bufio.NewReader(conn)
 			for name, ok := next(); ok; name, ok = next() {
@@ -82,14 +176,14 @@ func (h *host) createMany(ctx context.Context, noun, prefix string, clients int,
 	})
 }
 
-// writeMany runs clients for writeSeconds and returns the number of their writes. next returns a new name for
+// writeMany runs clients for d and returns the number of their writes. next returns a new name for
 // each write, and false when the time is up.
-func writeMany(ctx context.Context, prefix string, clients int, client func(ctx context.Context, c int, next func() (name string, ok bool)) error) (int64, error) {
+func writeMany(ctx context.Context, prefix string, clients int, d time.Duration, client func(ctx context.Context, c int, next func() (name string, ok bool)) error) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var n atomic.Int64
 	errs := make(chan error, clients)
-	end := time.Now().Add(writeSeconds * time.Second)
+	end := time.Now().Add(d)
 	for c := range clients {
 		i := 0
 		go func() {
