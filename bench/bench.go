@@ -31,6 +31,7 @@ type bench struct {
 	units  map[string]string
 	seen   map[string]map[*side][]float64
 	worst  map[string]bool // figures whose worst run counts, not the median
+	paired bool            // the sides of a run are measured in the same seconds; see ratio
 }
 
 func newBench(m measurement) (*bench, error) {
@@ -175,6 +176,18 @@ func (b *bench) value(name string, v []float64) float64 {
 	return median(v)
 }
 
+// ratio returns the ratio of the reported values, or the median of the ratios of paired runs.
+func (b *bench) ratio(name string, ours, theirs []float64) float64 {
+	if !b.paired {
+		return b.value(name, ours) / b.value(name, theirs)
+	}
+	ratios := make([]float64, len(ours))
+	for run := range ratios {
+		ratios[run] = ours[run] / theirs[run]
+	}
+	return median(ratios)
+}
+
 // figure is one line of the result.
 type figure struct {
 	Name      string   `json:"name"`
@@ -214,7 +227,7 @@ func (b *bench) print(out io.Writer, took time.Duration) error {
 			f.Peer, f.PeerValue = &other.name, &v
 			peer = spread(theirs)
 			if v != 0 {
-				r := round(b.value(name, ours) / v)
+				r := round(b.ratio(name, ours, theirs))
 				f.Ratio = &r
 				ratio = fmt.Sprintf("%.3g", r)
 			}

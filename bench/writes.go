@@ -122,6 +122,7 @@ func writesInTurns(ctx context.Context, b *bench) error {
 	if err := b.swarms(ctx, 3, 3); err != nil {
 		return err
 	}
+	b.paired = true
 	for range b.m.runs {
 		for _, w := range writeLoads {
 			if err := w.inTurns(ctx, b); err != nil {
