@@ -5,7 +5,6 @@
 package whoami
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -50,11 +49,12 @@ func ensure(ctx context.Context, store *image.Store, files fs.FS, program string
 	if found, err := present(ctx, store, strings.TrimSpace(string(version))); found || err != nil {
 		return err
 	}
-	tar, err := fs.ReadFile(files, "whoami.tar.gz")
+	tar, err := files.Open("whoami.tar.gz")
 	if err != nil {
 		return err
 	}
-	return store.Load(ctx, bytes.NewReader(tar), nil)
+	defer tar.Close()
+	return store.Load(ctx, tar, nil)
 }
 
 // present reports whether the store has this version of the image, or a user's image of that name.

@@ -1,13 +1,11 @@
 package runtime
 
 import (
-	"bytes"
 	"compress/gzip"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,11 +49,18 @@ func (p program) open() (io.ReadCloser, error) {
 	if p.packed == nil {
 		return os.Open(p.source)
 	}
-	packed, err := fs.ReadFile(p.packed, p.source)
+	packed, err := p.packed.Open(p.source)
 	if err != nil {
 		return nil, err
 	}
-	return gzip.NewReader(bytes.NewReader(packed))
+	content, err := gzip.NewReader(packed)
+	if err != nil {
+		return nil, errors.Join(err, packed.Close())
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{content, packed}, nil
 }
 
 // written reports whether the program is intact on disk. For a copy, only the size is compared, because the
