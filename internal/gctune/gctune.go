@@ -23,7 +23,7 @@ const (
 	busyRate    = 8 << 20  // bytes allocated per second
 	calmAfter   = 5        // seconds below that rate
 	quietRate   = 1 << 20  // below this rate, memory may be returned to the OS
-	minRelease  = 16 << 20 // bytes allocated between releases; the live heap, if that is larger
+	minRelease  = 4 << 20  // bytes allocated between releases; the live heap, if that is larger
 )
 
 // heap chooses the garbage collector's percentage from one sample per second.

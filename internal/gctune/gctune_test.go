@@ -34,21 +34,21 @@ func TestTheHeapGrowsWhileMuchIsAllocated(t *testing.T) {
 		{0, 8 * mb, 100, false}, // calm, and quiet for four seconds
 		{0, 8 * mb, 100, true},
 		{0, 8 * mb, 100, false},
-		{7 * mb, 8 * mb, 100, false},
-		{7 * mb, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false}, // 14 MB are below minRelease
-		{mb / 2, 8 * mb, 100, false},
-		{mb/2 + mb - 1, 8 * mb, 100, false},
-		{mb / 2, 8 * mb, 100, false},
-		{mb / 2, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 8 * mb, 100, false},
-		{0, 32 * mb, 100, false}, // 17 MB are less than the live heap
-		{0, 8 * mb, 100, true},
+		{3 * mb / 2, 2 * mb, 100, false},
+		{3 * mb / 2, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false}, // 3 MB are below minRelease
+		{mb / 2, 2 * mb, 100, false},
+		{mb/2 + mb - 1, 2 * mb, 100, false},
+		{mb / 2, 2 * mb, 100, false},
+		{mb / 2, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false},
+		{0, 32 * mb, 100, false}, // 6 MB are less than the live heap
+		{0, 2 * mb, 100, true},
 	} {
 		total += c.rate
 		if p, release := h.next(total, c.live); p != c.percent || release != c.release {
