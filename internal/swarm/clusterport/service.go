@@ -75,7 +75,7 @@ func (s *Service) serve(ctx context.Context, who Access, lis net.Listener) error
 		grpc.MaxConcurrentStreams(maxOpen[who]),
 		// Most sessions are idle, and the default buffers of 32 KB would take a third of a
 		// manager's memory.
-		grpc.ReadBufferSize(connBuffer), grpc.WriteBufferSize(2*connBuffer),
+		grpc.ReadBufferSize(connBuffer), grpc.WriteBufferSize(2 * connBuffer),
 		grpc.NumStreamWorkers(workers[who]),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
