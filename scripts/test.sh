@@ -12,7 +12,8 @@ depth=2
 inventory() { # what tests could leave behind, one thing a line
 	ip -o link | awk -F': ' '{sub(/@.*/, "", $2); print "link " $2}'
 	ls /run/netns 2>/dev/null | sed 's/^/netns /'
-	awk '{print "mount " $2}' /proc/self/mounts
+	# The first `ip netns add` on a machine mounts /run/netns on itself, for all later users.
+	awk '$2 != "/run/netns" {print "mount " $2}' /proc/self/mounts
 	find /sys/fs/cgroup -mindepth $depth -maxdepth $depth -type d 2>/dev/null | sed 's/^/cgroup /'
 	pgrep -a -f 'skep|containerd-shim' | grep -v "test.sh\|make\|pgrep" | awk '{print "process " $2, $3, $4}' || true
 	ls -d /var/lib/skep-test-* /run/skep* 2>/dev/null | sed 's/^/folder /' || true
