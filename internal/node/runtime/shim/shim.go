@@ -48,8 +48,9 @@ func run(namespace string) error {
 	goruntime.GOMAXPROCS(2)
 	_ = log.SetLevel("warn")
 	signals := make(chan os.Signal, 32)
-	// The shim must outlive its containers, so no signal ends it while they run.
-	signal.Ignore(unix.SIGINT, unix.SIGHUP, unix.SIGPIPE)
+	// The shim must outlive its containers, so no signal ends it while they run. The signals are received and
+	// dropped, because the containers' processes would inherit ignored ones.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGINT, unix.SIGHUP, unix.SIGPIPE)
 	signal.Notify(signals, unix.SIGCHLD)
 	sigterm := make(chan os.Signal, 1)
 	signal.Notify(sigterm, unix.SIGTERM)
