@@ -49,6 +49,9 @@ func TestAccess(t *testing.T) {
 	is(docker("service rm bank_web"), 1, "service bank_web not found")
 	is(docker("node update --availability drain m1"), 1, "needs the role admin for the whole swarm")
 	is(docker("service create --no-resolve-image --name shop_x --mount type=bind,source=/etc,target=/x busybox:1"), 1, "the host path /etc needs the role admin")
+	is(docker("service create -d --no-resolve-image --name shop_x --mount",
+		"src=shop_h,dst=/h,volume-opt=type=tmpfs,volume-opt=o={{print `bind`}},volume-opt=device=/etc", "busybox:1"),
+		1, "a template in the volume option o needs the role admin")
 	is(docker("run --rm busybox:1 echo hello"), 0, "hello")
 	curl := func() string {
 		return f.exec(nil, "curl", "-s", "-k", "-H", "Authorization: Bearer "+token, "https://"+f.ip("m1")+":2376/services").out

@@ -164,7 +164,7 @@ func Tasks(cs *swarm.ContainerSpec, paths func(string) bool) (found []string) {
 	if cs == nil {
 		return nil
 	}
-	found = append(security(cs.CapabilityAdd, nil), mounts(cs.Mounts, paths)...)
+	found = slices.Concat(security(cs.CapabilityAdd, nil), mounts(cs.Mounts, paths), templates(cs.Mounts, paths))
 	if p := cs.Privileges; p != nil {
 		if s := p.Seccomp; s != nil && s.Mode != "" && s.Mode != swarm.SeccompModeDefault {
 			found = append(found, "another seccomp profile")
@@ -180,6 +180,26 @@ func Tasks(cs *swarm.ContainerSpec, paths func(string) bool) (found []string) {
 		found = append(found, "a negative OOM score")
 	}
 	return append(found, Labels(cs.Labels)...)
+}
+
+// templates returns the templates in a service's mounts that could expand to a path of the host. Nodes expand them
+// after all checks.
+func templates(all []mount.Mount, paths func(string) bool) (found []string) {
+	for _, m := range all {
+		// Cleaning can remove a template from a path, so the grant must have it as it is written.
+		if m.Type == mount.TypeBind && strings.Contains(m.Source, "{{") && paths(clean(m.Source)) && !paths(m.Source) {
+			found = append(found, "the host path "+m.Source)
+		}
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
+			for key, value := range o.DriverConfig.Options {
+				if strings.Contains(value, "{{") {
+					found = append(found, "a template in the volume option "+key)
+				}
+			}
+		}
+	}
+	slices.Sort(found)
+	return found
 }
 
 // Service returns what only admin may set in a service, apart from its container.

@@ -353,15 +353,21 @@ func (s *scope) taskVolume(ctx context.Context, name string) error {
 		}
 	}
 	for _, labels := range s.services(ctx) { // the volume a_b_data is of the stack a_b, not of a
-		if other := labels[cluster.LabelStack]; len(other) > len(owner) && strings.HasPrefix(name, other+"_") {
-			owner = ""
-			break
+		if other := labels[cluster.LabelStack]; owner != "" && len(other) > len(owner) && mayBeginWith(name, other+"_") {
+			return errs.Deniedf("%s may not use the volume %s in a service: the name can be that of another stack's volume", s.id.Name, name)
 		}
 	}
 	if owner == "" {
 		return errs.Deniedf("%s may not use the volume %s in a service: the name must begin with that of its stack and _", s.id.Name, name)
 	}
 	return nil
+}
+
+// mayBeginWith reports whether a name can have a prefix after a node has expanded its templates.
+func mayBeginWith(name, prefix string) bool {
+	fixed, _, templated := strings.Cut(name, "{{")
+	fixed = strings.TrimSpace(fixed) // as "{{-" does
+	return strings.HasPrefix(fixed, prefix) || templated && strings.HasPrefix(prefix, fixed)
 }
 
 // propose checks the objects of a proposal like new ones.
