@@ -24,7 +24,7 @@ const module = "github.com/skep-dev/skep/"
 var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route"}
+var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "hooks", "follow", "autoscale"}
 
@@ -120,6 +120,7 @@ var packages = []importRule{
 	{"machine", []string{"cluster"}, "it starts the daemon as a program"},
 	{"daemon", []string{"*"}, "it connects the parts of the daemon"},
 	{"commands", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"}, "it connects the parts of the command line"},
+	{"testenv", nil, "it only skips tests"},
 	{"sim", []string{"*"}, "it is for tests"},
 }
 

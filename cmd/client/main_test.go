@@ -14,20 +14,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-)
 
-// built returns a program that `make build` wrote.
-func built(t *testing.T, name string) string {
-	t.Helper()
-	path, err := filepath.Abs(filepath.Join("..", "..", "bin", name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); err != nil {
-		t.Skipf("SKIPPED: %v; run `make build` first", err)
-	}
-	return path
-}
+	"github.com/skep-dev/skep/internal/testenv"
+)
 
 // runAs runs a program under a name, and returns its output, its errors and its exit code.
 func runAs(t *testing.T, program, called, line string) string {
@@ -46,7 +35,7 @@ func runAs(t *testing.T, program, called, line string) string {
 
 // TestOutputMatchesFullProgram: both programs print the same help, completion and errors.
 func TestOutputMatchesFullProgram(t *testing.T) {
-	small, full := built(t, "skep"), built(t, "skepd")
+	small, full := testenv.Program(t, "skep"), testenv.Program(t, "skepd")
 	config := t.TempDir()
 	t.Setenv("DOCKER_CONFIG", config)
 	t.Setenv("DOCKER_HOST", "unix://"+filepath.Join(config, "none.sock"))
@@ -75,7 +64,7 @@ echo '{"SchemaVersion":"0.1.0","Vendor":"us","Version":"1","ShortDescription":"S
 
 // TestStacksAreListedAlike: the small program lists stacks itself, and the full one uses Docker's commands.
 func TestStacksAreListedAlike(t *testing.T) {
-	small, full := built(t, "skep"), built(t, "skepd")
+	small, full := testenv.Program(t, "skep"), testenv.Program(t, "skepd")
 	answers := map[string]string{
 		"/services": `[{"ID":"s10","Spec":{"Name":"app_web10","Labels":{"com.docker.stack.namespace":"app"},"TaskTemplate":{"ContainerSpec":{"Image":"web:1"}},"Mode":{"Replicated":{"Replicas":2}}},"ServiceStatus":{"RunningTasks":1,"DesiredTasks":2}},
 			{"ID":"s2","Spec":{"Name":"app_web2","Labels":{"com.docker.stack.namespace":"app"},"TaskTemplate":{"ContainerSpec":{"Image":"web:2"}},"Mode":{"Global":{}}},"ServiceStatus":{}},
@@ -114,7 +103,7 @@ func TestStacksAreListedAlike(t *testing.T) {
 // TestWithoutTheFullProgram: without skepd, the client runs the commands that it can, and otherwise names the
 // missing program.
 func TestWithoutTheFullProgram(t *testing.T) {
-	program, err := os.ReadFile(built(t, "skep"))
+	program, err := os.ReadFile(testenv.Program(t, "skep"))
 	if err != nil {
 		t.Fatal(err)
 	}

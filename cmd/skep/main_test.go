@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // The test binary also acts as skep and docker, so that the commands in the scripts run the code under test.
@@ -32,9 +34,7 @@ type host struct {
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: running containers needs root")
-	}
+	testenv.NeedRoot(t)
 	// The path must be short: sockets are below it.
 	dir, err := os.MkdirTemp("/tmp", "skep-cmd-")
 	if err != nil {

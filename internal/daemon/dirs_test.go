@@ -10,14 +10,13 @@ import (
 	"github.com/moby/sys/user"
 
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestDirectoriesArePrivate checks that other users cannot access the data root, even if an earlier daemon
 // or the operator has changed its mode, and that info warns if they could have changed its content.
 func TestDirectoriesArePrivate(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: the directories are root's")
-	}
+	testenv.NeedRoot(t)
 	before := syscall.Umask(0o077)
 	t.Cleanup(func() { syscall.Umask(before) })
 	for name, c := range map[string]struct {
@@ -74,9 +73,7 @@ func TestDirectoriesArePrivate(t *testing.T) {
 
 // Another user who can replace a directory above the data, or a link to it, can replace the data.
 func TestExposureByThePath(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: the directories are root's")
-	}
+	testenv.NeedRoot(t)
 	safe, open := t.TempDir(), t.TempDir()
 	if err := os.Chmod(open, 0o777); err != nil {
 		t.Fatal(err)
@@ -92,9 +89,7 @@ func TestExposureByThePath(t *testing.T) {
 }
 
 func TestDataRootHasTheGroupOfTheRemappedRoot(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: the directories are root's")
-	}
+	testenv.NeedRoot(t)
 	var users hostinfo.Users
 	users.UIDMaps = []user.IDMap{{ParentID: 20000, Count: 1000}}
 	users.GIDMaps = []user.IDMap{{ParentID: 30000, Count: 1000}}

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestDataOfANewerSkepIsLeftAlone checks that the daemon says what to do and changes nothing, not even the
 // mode of the directory. Data with a missing or damaged format number is accepted.
 func TestDataOfANewerSkepIsLeftAlone(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: the directories are root's")
-	}
+	testenv.NeedRoot(t)
 	before := syscall.Umask(0o022)
 	t.Cleanup(func() { syscall.Umask(before) })
 	for text, refused := range map[string]bool{"": false, "1\n": false, "x": false, "2\n": true} {

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestSocketsAreStored checks that systemd stores a socket with limited rights, and that the next daemon
 // tells it from the unit's sockets, which have all rights.
 func TestSocketsAreStored(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: sockets belong to root")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "notify"), Net: "unixgram"})
 	if err != nil {

@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestExecRootIsInMemory checks that a tmpfs is mounted on an empty directory on a disk, and that a later
 // daemon finds it mounted.
 func TestExecRootIsInMemory(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounting needs root")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	if is, err := inMemory(dir); is || err != nil {
 		t.Skipf("SKIPPED: the directory for temporary files is in memory itself (%v)", err)

@@ -2,21 +2,18 @@ package licenses
 
 import (
 	"debug/buildinfo"
-	"errors"
-	"io/fs"
 	"strings"
 	"testing"
 	"testing/fstest"
 
 	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // The program prints a licence for every module in its build information.
 func TestEveryLinkedModuleHasItsLicence(t *testing.T) {
-	info, err := buildinfo.ReadFile("../../bin/skepd")
-	if errors.Is(err, fs.ErrNotExist) {
-		t.Skip("SKIPPED: bin/skepd is not there; run `make build` first")
-	}
+	info, err := buildinfo.ReadFile(testenv.Program(t, "skepd"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,8 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // The test binary acts as the first process and the daemon of its machines.
@@ -83,9 +85,7 @@ func testFleet(t *testing.T) *Fleet { return testFleetAt(t, "") }
 
 func testFleetAt(t *testing.T, suffix string) *Fleet {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: machines need root")
-	}
+	testenv.NeedRoot(t)
 	f, err := OpenFleet(fmt.Sprintf("/var/lib/skep-test-machine-%d%s", os.Getpid(), suffix))
 	if err != nil {
 		t.Fatal(err)
@@ -139,9 +139,7 @@ func get(t *testing.T, from, m *Machine) (string, error) {
 
 // Fleets that are created concurrently, as by parallel tests, never share a subnet.
 func TestFleetsChooseTheirSubnetsOneAtATime(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: machines need root")
-	}
+	testenv.NeedRoot(t)
 	fleets := make([]*Fleet, 8)
 	errs := make([]error, len(fleets))
 	var wg sync.WaitGroup

@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"testing"
 	"testing/fstest"
 
@@ -17,13 +16,12 @@ import (
 	"github.com/skep-dev/skep/internal/embedded"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func newStore(t *testing.T) *image.Store {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: unpacking images mounts file systems and needs root")
-	}
+	testenv.NeedRoot(t)
 	l, err := layers.Open(t.Context(), layers.Config{Root: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

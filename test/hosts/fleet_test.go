@@ -19,6 +19,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 const (
@@ -67,9 +69,7 @@ type fleet struct {
 
 func newFleet(t *testing.T, names ...string) *fleet {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: machines need root; run as root to test on several hosts")
-	}
+	testenv.NeedRoot(t)
 	if _, err := os.Stat(skepBin()); err != nil {
 		t.Fatalf("%v: run `make build` first", err)
 	}

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 const repository = "../.."
@@ -55,13 +57,7 @@ func TestMain(m *testing.M) {
 // extension. A version that ends with "refusing" does not accept the settings of its host.
 func build(t *testing.T, version string) string {
 	t.Helper()
-	skep, err := filepath.Abs(filepath.Join(repository, "bin/skep"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(skep); errors.Is(err, fs.ErrNotExist) {
-		t.Skip("SKIPPED: bin/skep is not there; run `make build` first")
-	}
+	skep := testenv.Program(t, "skep")
 	dir := filepath.Join(work, version)
 	name := filepath.Join(dir, fmt.Sprintf("skep_%s_%s", version, runtime.GOARCH))
 	if exists(name + ".rpm") {
@@ -164,9 +160,7 @@ func TestContents(t *testing.T) {
 // debian unpacks Debian 12 for one test.
 func debian(t *testing.T) string {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: a package manager in a directory of its own needs root")
-	}
+	testenv.NeedRoot(t)
 	tar := filepath.Join(repository, ".cache/debian.tar")
 	if _, err := os.Stat(tar); errors.Is(err, fs.ErrNotExist) {
 		t.Skip("SKIPPED: .cache/debian.tar is not there; run `make images` first")

@@ -23,6 +23,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 var update = flag.Bool("update", false, "write what skep prints into the transcripts")
@@ -76,9 +78,7 @@ func skepBin(t *testing.T) string {
 // newFleet returns an empty fleet. Its machines are removed when the test ends.
 func newFleet(t *testing.T) *fleet {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: machines need root; run as root to test on several hosts")
-	}
+	testenv.NeedRoot(t)
 	for _, file := range []string{skepBin(t), busybox(t)} {
 		if _, err := os.Stat(file); err != nil {
 			t.Fatalf("%v: run `make build images` first", err)

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // host is a real engine with one image, sleeper, which runs until it is signaled. It exits with code 3 on
@@ -37,9 +38,7 @@ type host struct {
 
 func newHost(t testing.TB) *host {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: containers need root")
-	}
+	testenv.NeedRoot(t)
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
 		t.Skip("SKIPPED: a container needs Debian's busybox-static")

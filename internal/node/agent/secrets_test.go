@@ -13,12 +13,11 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestSecretsAndConfigs(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: secrets' files are given to their owners, which needs root")
-	}
+	testenv.NeedRoot(t)
 	bubble(t, func(t *testing.T, n *node) {
 		with := func(w *cluster.WantedTask) {
 			w.Spec.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: "s1", SecretName: "key", File: &swarm.SecretReferenceFileTarget{Name: "key", UID: "33", GID: "33", Mode: 0o440}}}
@@ -49,9 +48,7 @@ func TestSecretsAndConfigs(t *testing.T) {
 // TestProvidedSecrets: a plugin's secret is fetched once for the tasks of an update, or for each task if the
 // plugin forbids reuse.
 func TestProvidedSecrets(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: secrets' files are given to their owners, which needs root")
-	}
+	testenv.NeedRoot(t)
 	bubble(t, func(t *testing.T, n *node) {
 		var asked atomic.Int64
 		var once, sealed atomic.Bool
@@ -109,9 +106,7 @@ func TestProvidedSecrets(t *testing.T) {
 
 // TestSecretVariables: a secret that is also a variable is written to a file that only the engine reads.
 func TestSecretVariables(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: secrets' files are given to their owners, which needs root")
-	}
+	testenv.NeedRoot(t)
 	bubble(t, func(t *testing.T, n *node) {
 		with := func(target string) func(*cluster.WantedTask) {
 			return func(w *cluster.WantedTask) {

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // rig is a builder with its own root directories and the image busybox.
@@ -51,9 +52,7 @@ func (noNetworks) Join(context.Context, network.SandboxRequest) (*network.Sandbo
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: builds need root")
-	}
+	testenv.NeedRoot(t)
 	root, err := os.MkdirTemp("", "skep-build-")
 	if err != nil {
 		t.Fatal(err)

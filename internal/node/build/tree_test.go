@@ -14,14 +14,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 	fsutilcopy "github.com/tonistiigi/fsutil/copy"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestTreesAreCopiedAsBuildKitCopiesThem compares copyTree with BuildKit's copier for all kinds of directory
 // entries.
 func TestTreesAreCopiedAsBuildKitCopiesThem(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("owners and devices need root")
-	}
+	testenv.NeedRoot(t)
 	src, ours, theirs := t.TempDir(), t.TempDir(), t.TempDir()
 	must := func(err error) {
 		t.Helper()

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // rig is an engine with its own root directories and a busybox image.
@@ -36,9 +37,7 @@ type rig struct {
 // newRig needs root, and the programs that scripts/build-runtime.sh builds.
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: containers need root")
-	}
+	testenv.NeedRoot(t)
 	root, err := os.MkdirTemp("", "skep-engine-")
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // remapped is set for the process that TestRemapped starts.
@@ -25,9 +26,7 @@ var remappedTests = []string{
 // TestRemapped runs the engine's central tests as with --userns-remap, on a host whose
 // mounts are shared, as systemd makes them.
 func TestRemapped(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: containers need root")
-	}
+	testenv.NeedRoot(t)
 	if p := newRig(t).Programs(); !p.MapsUsers() {
 		t.Skipf("SKIPPED: the host's runc %s cannot map users; run scripts/build-runtime.sh for one that can", p.RuncVersion)
 	}

@@ -26,13 +26,12 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/node/engine/layers"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func needRoot(t *testing.T) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: unpacking images mounts file systems and needs root")
-	}
+	testenv.NeedRoot(t)
 }
 
 // newStore opens a new store. change adapts its configuration.

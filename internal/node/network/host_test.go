@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // testHost is a host, simulated by a network namespace. A second one simulates the network outside.
@@ -69,9 +70,7 @@ func bridgeAt(name string, addrs ...string) *hostnet.Network {
 // newOutside creates the network outside, with a bridge to which hosts are connected.
 func newOutside(t *testing.T) string {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("NEEDS ROOT: network namespaces cannot be made without it")
-	}
+	testenv.NeedRoot(t)
 	world := testNS(t, t.TempDir())
 	must(t, namespace.DoAt(world, func(ns netns.NsHandle) error {
 		l, err := link.On(ns, link.Mark{})

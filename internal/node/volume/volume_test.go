@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func newStore(t *testing.T, root string, holders func(string) []string) *Store {
@@ -91,9 +93,7 @@ func TestVolumeLifecycle(t *testing.T) {
 // TestForeignFilesAreNotRemoved checks that removing a volume spares host mounts inside it, and that a
 // restart removes no hidden directories except the daemon's own leftovers.
 func TestForeignFilesAreNotRemoved(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounts need root")
-	}
+	testenv.NeedRoot(t)
 	root, photos := t.TempDir(), t.TempDir()
 	s := newStore(t, root, nil)
 	v, err := s.Create(t.Context(), volume.CreateRequest{Name: "data"})
@@ -228,9 +228,7 @@ func TestCreateRace(t *testing.T) {
 
 // TestAdopt checks that the mounts of an earlier daemon stay only for running containers.
 func TestAdopt(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounting needs root")
-	}
+	testenv.NeedRoot(t)
 	root := t.TempDir()
 	s := newStore(t, root, nil)
 	var paths []string
@@ -263,9 +261,7 @@ func TestAdopt(t *testing.T) {
 }
 
 func TestMounts(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounting needs root")
-	}
+	testenv.NeedRoot(t)
 	root, source := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(source, "seen"), nil, 0o600); err != nil {
 		t.Fatal(err)

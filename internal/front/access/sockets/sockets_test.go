@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // serve serves the sockets of a file as a daemon does.
@@ -47,9 +48,7 @@ func get(path string) string {
 }
 
 func TestSocketsOutliveTheDaemon(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: sockets with limited rights belong into directories of root")
-	}
+	testenv.NeedRoot(t)
 	dir, err := os.MkdirTemp("/run", "skep-sockets-test-")
 	if err != nil {
 		t.Fatal(err)

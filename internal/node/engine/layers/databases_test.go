@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestDamagedDatabases checks that nothing is lost if there is a copy. Without one, no garbage is collected
 // while a container's file system is missing.
 func TestDamagedDatabases(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: overlayfs needs root")
-	}
+	testenv.NeedRoot(t)
 	cfg := Config{Root: t.TempDir()}
 	ctx := namespaces.WithNamespace(t.Context(), "skep")
 	needed := map[string]string{}

@@ -10,14 +10,14 @@ import (
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/moby/sys/mountinfo"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestInterruptedSnapshot checks that a snapshot can be created although a crashed daemon has left a
 // directory with its number.
 func TestInterruptedSnapshot(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: snapshots need root")
-	}
+	testenv.NeedRoot(t)
 	cfg := Config{Root: t.TempDir()}
 	ctx := namespaces.WithNamespace(t.Context(), "skep")
 	for i := range 3 {
@@ -41,9 +41,7 @@ func TestInterruptedSnapshot(t *testing.T) {
 // TestLeftoverMountsAreUnmounted checks that the next daemon on the same root unmounts the temporary mounts
 // of a crashed daemon, but not those of other daemons.
 func TestLeftoverMountsAreUnmounted(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounting needs root")
-	}
+	testenv.NeedRoot(t)
 	t.Setenv("XDG_RUNTIME_DIR", "")
 	roots := []string{t.TempDir(), t.TempDir()}
 	var points []string

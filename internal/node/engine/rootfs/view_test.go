@@ -13,6 +13,8 @@ import (
 
 	"github.com/containerd/containerd/v2/core/mount"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // makeTree creates files below root, each with its path as content. A path that ends in a slash is a
@@ -40,9 +42,7 @@ func makeTree(t *testing.T, root string, paths ...string) {
 
 func needRoot(t *testing.T) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: mounts need root")
-	}
+	testenv.NeedRoot(t)
 }
 
 func bindOf(dir string) []mount.Mount {

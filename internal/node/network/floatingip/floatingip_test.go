@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // testHost is one of two hosts on a link.
@@ -24,9 +24,7 @@ type testHost struct {
 
 // twoHosts creates hosts with the addresses 10.9.0.1 and 10.9.0.2 on a common link.
 func twoHosts(t *testing.T) (hosts [2]testHost) {
-	if os.Geteuid() != 0 {
-		t.Skip("namespaces need root")
-	}
+	testenv.NeedRoot(t)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	back, err := netns.Get()

@@ -13,12 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func needRoot(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("NOT TESTED: network namespaces need root")
-	}
+	testenv.NeedRoot(t)
 }
 
 // currentNS returns the calling thread's network namespace.

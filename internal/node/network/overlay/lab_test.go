@@ -24,6 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // A lab is three hosts (skov-h1 to 3, 10.99.0.1 to 3) on a bridge in skov-u,
@@ -51,9 +52,7 @@ type host struct {
 type logBuffer struct{ bytes.Buffer }
 
 func newLab(t testing.TB) *lab {
-	if os.Getuid() != 0 {
-		t.Skip("NOT TESTED: network namespaces need root")
-	}
+	testenv.NeedRoot(t)
 	l := &lab{t: t, log: &logBuffer{}}
 	clearLab(t)
 	t.Cleanup(func() { clearLab(t) })

@@ -3,7 +3,6 @@ package underlay
 import (
 	"log/slog"
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 
@@ -15,14 +14,13 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/nft"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestOneNodeOfASwarmOnAHost: a second node would cut off the first one, so it gets no tunnel, and
 // changes nothing. A node of another swarm is no obstacle.
 func TestOneNodeOfASwarmOnAHost(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("NEEDS ROOT: network namespaces cannot be made without it")
-	}
+	testenv.NeedRoot(t)
 	path, err := namespace.Make(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -9,15 +9,15 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // TestJournald fakes the journal in its own mount namespace, so that it does not write to the host's.
 func TestJournald(t *testing.T) {
 	const inside = "SKEP_TEST_JOURNAL"
 	if os.Getenv(inside) == "" {
-		if os.Getuid() != 0 {
-			t.Skip("SKIPPED: mounting needs root")
-		}
+		testenv.NeedRoot(t)
 		cmd := exec.Command("/proc/self/exe", "-test.run=^TestJournald$", "-test.v")
 		cmd.Env = append(os.Environ(), inside+"=1")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -79,9 +81,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 // TestOrphansAreReaped gives the init a PID namespace of its own, in which orphans become its
 // children.
 func TestOrphansAreReaped(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("SKIPPED: a PID namespace needs root")
-	}
+	testenv.NeedRoot(t)
 	// /proc is the host's, so it shows the orphan's PID outside the namespace.
 	cmd := command(`(sh -c 'read -r pid rest </proc/self/stat; echo $pid' &); read -r wait`)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}

@@ -2,20 +2,18 @@
 package namespacetest
 
 import (
-	"os"
 	"testing"
 
 	"github.com/vishvananda/netns"
 
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // New returns a namespace that is removed after the test.
 func New(t *testing.T) netns.NsHandle {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("NOT TESTED: network namespaces need root")
-	}
+	testenv.NeedRoot(t)
 	path, err := namespace.Make(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,37 @@
+// Package testenv skips the tests that need more than Go: root, or the programs that `make build` writes. They are
+// also skipped with -short, so that `make quick` does the same for every user. scripts/test.sh finds the packages
+// that have such tests by their import of this one.
+package testenv
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// NeedRoot skips a test that needs root, for example to run containers or to create mounts and namespaces.
+func NeedRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Getuid() != 0 {
+		t.Skip("SKIPPED: needs root, and no -short")
+	}
+}
+
+// Program returns the path of a program in bin, or skips the test if it is not built.
+func Program(t testing.TB, name string) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skipf("SKIPPED: needs bin/%s, and no -short", name)
+	}
+	mod, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		t.Fatalf("go env: %v", err)
+	}
+	path := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "bin", name)
+	if _, err := os.Stat(path); err != nil {
+		t.Skipf("SKIPPED: %v: run `make build` first", err)
+	}
+	return path
+}
