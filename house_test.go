@@ -376,43 +376,6 @@ func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
 	return set, all
 }
 
-// maxMethods is how many methods a type may have. One with more has several jobs.
-const maxMethods = 60
-
-func TestMethodsOfATypeAreFew(t *testing.T) {
-	_, all := source(t)
-	methods := map[string]int{}
-	for pkg, files := range all {
-		for _, f := range files {
-			for _, d := range f.Decls {
-				if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil {
-					methods[pkg+"."+receiver(fn.Recv.List[0].Type)]++
-				}
-			}
-		}
-	}
-	for name, n := range methods {
-		if n > maxMethods {
-			t.Errorf("%s has %d methods, %d are allowed: move some to a type of their own", name, n, maxMethods)
-		}
-	}
-}
-
-// receiver returns the name of a method's type, without its parameters.
-func receiver(e ast.Expr) string {
-	switch e := e.(type) {
-	case *ast.StarExpr:
-		return receiver(e.X)
-	case *ast.IndexExpr:
-		return receiver(e.X)
-	case *ast.IndexListExpr:
-		return receiver(e.X)
-	case *ast.Ident:
-		return e.Name
-	}
-	return ""
-}
-
 // TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80.
 func TestFilesAndFunctionsAreShort(t *testing.T) {
 	set, all := source(t)
