@@ -1,7 +1,5 @@
 #!/usr/bin/env bash
-# Builds skep as it was released: build-release.sh COMMIT FILE. All is of that time but
-# runc, which takes long to build, the init and the image skep/whoami. The tests of upgrades
-# call this.
+# Builds skep as it was released: build-release.sh COMMIT FILE. The tests of upgrades call this.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=$1 out=$2
@@ -9,6 +7,18 @@ mkdir -p "$(dirname "$out")"
 src=$(mktemp -d "$(dirname "$out")/src.XXXX")
 trap 'rm -rf "$src"' EXIT
 git archive "$commit" | tar x -C "$src"
+
+# Since 1.0.0 a release is built by its own Makefile, which keeps those of today's parts that have
+# the same sources.
+if [ -d "$src/internal/embedded" ]; then
+	arch=$(go env GOARCH)
+	cp -a --parents "bin/runtime/$arch" "internal/embedded/$arch"/*/* "$src"
+	make -C "$src" build COMMIT="${commit:0:7}" BUILT="$(git show -s --format=%cI "$commit")"
+	mv "$src/bin/skepd" "$out"
+	exit
+fi
+
+# Earlier ones get today's runc, which takes long to build, init and image skep/whoami.
 embed=$(cd "$src" && find internal -path '*/runtime' -type d)/bin
 parts=internal/embedded/$(go env GOARCH)
 cp "$parts"/runtime/* "$src/$embed/"

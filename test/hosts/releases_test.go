@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // releases returns the commits of the released builds, one for each storage format.
@@ -22,7 +24,8 @@ func releases(t *testing.T) []string {
 // release builds skep at a commit and caches the binary.
 func release(t *testing.T, commit string) (bin string) {
 	t.Helper()
-	bin = filepath.Join(repo(), ".cache", "earlier", "skep-"+commit)
+	testenv.NeedRoot(t)
+	bin = filepath.Join(repo(), ".cache", "releases", "skep-"+commit)
 	if _, err := os.Stat(bin); err == nil {
 		return bin
 	}

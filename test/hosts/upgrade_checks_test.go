@@ -20,16 +20,17 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// populate runs the scripts in testdata/stored for a release, with that release's command line.
-func (f *fleet) populate(bin, commit string) {
+// populate runs the scripts in testdata/stored for a release, with that release's command line. They write
+// their files to dir.
+func (f *fleet) populate(bin, commit, dir string, ca *authority) {
 	f.t.Helper()
-	dir := f.t.TempDir()
 	if err := os.Symlink(bin, filepath.Join(dir, "skep")); err != nil {
 		f.t.Fatal(err)
 	}
 	env := []string{
 		"PATH=" + dir + ":" + os.Getenv("PATH"), "DOCKER_HOST=unix://" + filepath.Join(f.root, "m1", "skep.sock"),
 		"dir=" + dir, "images=" + filepath.Join(repo(), ".cache", "images"), "DOCKER_CONFIG=" + dir,
+		"acme=" + ca.flags, "issuer=" + f.issuer(dir),
 		"hub=" + f.registry(func(w http.ResponseWriter, r *http.Request, next http.Handler) { next.ServeHTTP(w, r) }),
 	}
 	for _, script := range []string{"all.sh", commit[:7] + ".sh"} {

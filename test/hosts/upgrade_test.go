@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -21,9 +22,18 @@ import (
 // clients send requests and write to the swarm. The managers hold every kind of object that the
 // release could store. Nothing may be lost, stopped or displayed differently, and all managers must
 // derive byte-identical state from the log.
+//
+// The releases before the newest one are tested only with SKEP_LONG=1.
 func TestUpgrade(t *testing.T) {
-	for _, commit := range releases(t) {
-		t.Run(commit[:7], func(t *testing.T) { upgrade(t, commit) })
+	t.Parallel()
+	all := releases(t)
+	for i, commit := range all {
+		t.Run(commit[:7], func(t *testing.T) {
+			if i < len(all)-1 && os.Getenv("SKEP_LONG") == "" {
+				t.Skip("SKIPPED: an older release: make test-long")
+			}
+			upgrade(t, commit)
+		})
 	}
 }
 
@@ -35,8 +45,13 @@ func upgrade(t *testing.T, commit string) {
 	f.do("m1", "swarm update --snapshot-interval 10") // tests the old build's snapshots, not only its log
 	f.do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
 	f.running("m1", "web", 3)
-	f.populate(bin, commit)
+	dir, ca := t.TempDir(), f.newAuthority("m1", 0)
+	f.populate(bin, commit, dir, ca)
 	f.settle("m1")
+	var checks []func()
+	if _, err := os.Stat(filepath.Join(dir, "operator")); err == nil { // the release has grants, and all else of 1.0.0
+		checks = []func(){f.rememberAccess(dir), f.rememberCertificates(dir, ca), f.rememberJobs()}
+	}
 	before, pids := f.inspectAll(managers), f.sleepers(managers)
 	format := f.identicalState(managers).Format()
 	for i, m := range managers {
@@ -70,6 +85,9 @@ func upgrade(t *testing.T, commit string) {
 	f.checkUnchanged(before, f.inspectAll(managers))
 	if now := f.sleepers(managers); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
+	}
+	for _, check := range checks {
+		check()
 	}
 	f.checkStillUsable()
 	if commit[:7] == "0adf334" {

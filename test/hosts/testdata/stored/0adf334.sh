@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # What the release 0adf334 took and later ones refuse: each option of this service.
 set -euo pipefail
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2154 # the test sets the variables
 # What every released build could store, typed with its own command line at the manager m1:
 # containers, images, volumes, networks, and all that a swarm keeps. $images is the folder of
 # images, $hub a registry on this host.

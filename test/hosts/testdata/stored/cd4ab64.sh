@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2154 # the test sets the variables
 # What the release cd4ab64 could store beside that of all.sh.
 set -euo pipefail
 
