@@ -12,8 +12,9 @@ import (
 // TestAccess gives a client on the network and the clients of a socket a part of the API, and takes it away again
 // while they are connected.
 func TestAccess(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, "m1", "m2")
-	t.Setenv("DOCKER_CONFIG", t.TempDir()) // has the contexts
+	f.env = []string{"DOCKER_CONFIG=" + t.TempDir()} // has the contexts
 	f.swarm([]string{"m1", "m2"}, nil)
 	f.load("busybox", "m1", "m2")
 	for _, stack := range []string{"shop", "bank"} {
@@ -61,6 +62,7 @@ func TestAccess(t *testing.T) {
 	}
 
 	events := exec.Command("docker", "--context", "shop-operator", "events")
+	events.Env = append(os.Environ(), f.env...)
 	if err := events.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 // TestTasksOnOtherNodes types the commands for containers on managers, for a task that runs on a worker:
 // through the leader and through a follower.
 func TestTasksOnOtherNodes(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, "m1", "m2", "w1")
 	f.swarm([]string{"m1", "m2"}, []string{"w1"})
 	f.load("busybox", "w1")

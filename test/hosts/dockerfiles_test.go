@@ -33,6 +33,7 @@ const dockerfiles = "testdata/dockerfiles"
 // as buildkitd: the same files in the same layers, and the same configuration. Each case is a txtar
 // archive of the context, with the build options in its first line.
 func TestDockerfiles(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, "solo")
 	f.load("busybox", "solo")
 	builder := builds(f.skepBuilds)

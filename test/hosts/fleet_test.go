@@ -4,6 +4,7 @@ package hosts
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/machine"
 	"github.com/skep-dev/skep/internal/testenv"
 )
 
@@ -30,12 +32,11 @@ const (
 	fleetPrefix = "/var/lib/skep-test-"
 )
 
-// TestMain runs one parallel test more than there are cores: on average, a test keeps a core busy
-// for a third of its time.
+// TestMain runs three tests for each core: on average, a test keeps a core busy for a third of its time.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if f, cores := flag.Lookup("test.parallel"), runtime.GOMAXPROCS(0); f.Value.String() == strconv.Itoa(cores) {
-		_ = f.Value.Set(strconv.Itoa(cores + 1))
+		_ = f.Value.Set(strconv.Itoa(3 * cores))
 	}
 	os.Exit(m.Run())
 }
@@ -56,7 +57,8 @@ func repo() string {
 	return dir
 }
 
-func skepBin() string { return filepath.Join(repo(), "bin", "skep") }
+// skepBin returns the program under test, which runs the skepd beside it. SKEP_BIN overrides it.
+func skepBin() string { return cmp.Or(os.Getenv("SKEP_BIN"), filepath.Join(repo(), "bin", "skep")) }
 
 // fleet is the set of machines of one test. They are removed when the test ends, however it ends.
 // Leftovers of an earlier run are removed first.
@@ -214,10 +216,22 @@ func (f *fleet) eventually(what string, check func() string) {
 	}
 }
 
-// ip returns a machine's address.
-func (f *fleet) ip(machine string) string {
-	return strings.TrimSpace(f.skep("machine", "ip", machine))
+// record returns what `skep machine` has stored of a machine. Tests need it too often to start that command.
+func (f *fleet) record(name string) *machine.Machine {
+	f.t.Helper()
+	all, err := machine.OpenFleet(f.root)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	m, err := all.Get(name)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return m
 }
+
+// ip returns a machine's address.
+func (f *fleet) ip(machine string) string { return f.record(machine).Addr.String() }
 
 // swarm initializes a swarm on the first manager and joins the other machines to it.
 func (f *fleet) swarm(managers, workers []string) {

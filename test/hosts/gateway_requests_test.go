@@ -16,6 +16,7 @@ import (
 // TestGatewayLosesNoRequest sends requests to the gateways of all hosts during routine operations. With
 // SKEP_REQUESTS=100000 it repeats them until that many were sent.
 func TestGatewayLosesNoRequest(t *testing.T) {
+	t.Parallel()
 	machines := []string{"manager1", "worker1", "worker2"}
 	f := newFleet(t, machines...)
 	f.swarm(machines[:1], machines[1:])

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 const skepModule = "github.com/skep-dev/skep"
@@ -15,6 +17,7 @@ const skepModule = "github.com/skep-dev/skep"
 // release build replaces it.
 func TestGoInstall(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	if _, err := exec.LookPath("runc"); err != nil {
 		t.Fatalf("%v: run `scripts/deps.sh test` first", err)
 	}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // fault is one way to break a host and to repair it.
@@ -236,12 +238,11 @@ func (f *fleet) disk(machine string) string {
 // pid returns the PID of a machine's init process.
 func (f *fleet) pid(machine string) int {
 	f.t.Helper()
-	var m struct{ Pid int }
-	raw, err := os.ReadFile(filepath.Join(f.root, machine, "machine.json"))
-	if err = errors.Join(err, json.Unmarshal(raw, &m)); err != nil || m.Pid == 0 {
-		f.t.Fatalf("the first process of %s: %v in %s", machine, err, raw)
+	pid := f.record(machine).Pid
+	if pid == 0 {
+		f.t.Fatalf("%s has no first process", machine)
 	}
-	return m.Pid
+	return pid
 }
 
 // bridge returns the name of the fleet's bridge on the host, which is also the name of its cgroups.
@@ -259,14 +260,14 @@ func (f *fleet) bridge() string {
 // The machines run the skep binary program.
 func smallDisks(t *testing.T, program string) []string {
 	t.Helper()
-	t.Setenv("SKEP_TEST_DAEMON", program) // machines inherit it
-	return []string{"--daemon", filepath.Join(repo(), "test", "hosts", "testdata", "small-disk.sh")}
+	return []string{"--daemon", filepath.Join(repo(), "test", "hosts", "testdata", "small-disk.sh"), "--daemon-arg=--program=" + program}
 }
 
 // disksAndClocks is like smallDisks, and also gives each machine an adjustable clock. For that it
 // builds skep with the extra files in testdata/clock.
 func disksAndClocks(t *testing.T) []string {
 	t.Helper()
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	here := filepath.Join(repo(), "test", "hosts", "testdata")
 	replace := map[string]string{}
@@ -292,6 +293,7 @@ func disksAndClocks(t *testing.T) []string {
 // TestFullDisk fills the only manager's disk. The manager reports the error, recovers once there is
 // space, and keeps every acknowledged write.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, append(smallDisks(t, skepBin()), "m1")...)
 	f.swarm([]string{"m1"}, nil)
 	f.do("m1", "service create --detach --name web --replicas 2 skep/whoami")

@@ -22,6 +22,7 @@ import (
 // operations on the service and its hosts. With SKEP_REQUESTS=100000 it repeats until each kind of
 // client has sent that many, with a health check in every other round.
 func TestNoRequestIsLost(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, "manager1", "manager2", "manager3", "worker1", "worker2")
 	f.swarm([]string{"manager1", "manager2", "manager3"}, []string{"worker1", "worker2"})
 	f.do("manager1", "service create --detach --name web --replicas 5 --update-parallelism 2 --update-monitor 100ms --rollback-parallelism 2 --rollback-monitor 100ms --publish 8080:80 --publish 8080:80/udp skep/whoami")

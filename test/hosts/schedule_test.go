@@ -14,6 +14,7 @@ import (
 // It then tests the job commands. Meanwhile a service scales up because of its load. With SKEP_LONG=1 the
 // schedule has ten times, a minute apart.
 func TestSchedules(t *testing.T) {
+	t.Parallel()
 	// A busy machine may have no leader for the whole of a short interval.
 	schedule, every, count, mayMiss := "@every 20s", 20*time.Second, uint64(5), uint64(2)
 	if os.Getenv("SKEP_LONG") != "" {

@@ -1,8 +1,14 @@
 #!/bin/sh
 # The daemon of a machine whose data root is a small disk of its own, which can be
 # filled. The disk is mounted in the machine alone, and goes with its power.
+# --program=FILE names the skep to run; the other arguments are passed on to it.
 set -e
 for arg; do
+	shift
+	case $arg in
+	--program=*) program=${arg#*=} ;;
+	*) set -- "$@" "$arg" ;;
+	esac
 	[ "$last" != --data-root ] || data=$arg
 	last=$arg
 done
@@ -13,4 +19,4 @@ if [ ! -e "$disk" ]; then
 	mv "$disk.new" "$disk"
 fi
 mountpoint -q "$data" || mount -o loop "$disk" "$data"
-exec "$SKEP_TEST_DAEMON" daemon "$@"
+exec "$program" daemon "$@"
