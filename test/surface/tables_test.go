@@ -112,7 +112,7 @@ func TestLabelsOfReleases(t *testing.T) {
 func keys(t *testing.T, dir string) (lines []string) {
 	t.Helper()
 	each(t, dir, "settings", func(fields map[string]ast.Expr) {
-		if fate, ok := fields["fate"].(*ast.Ident); ok && fate.Name == "refused" {
+		if support, ok := fields["support"].(*ast.Ident); ok && support.Name == "refused" {
 			return
 		}
 		for _, field := range []string{"flag", "key", "old"} {
