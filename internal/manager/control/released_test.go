@@ -1,9 +1,14 @@
 package control
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -41,13 +46,14 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: db, SecretName: "db", File: &swarm.SecretReferenceFileTarget{Name: "db", UID: "0", GID: "0", Mode: 0o444}}}
 		switch noun {
 		case "service":
-			spec.Labels = labels
+			addWhatLabelNeeds(&spec, name)
+			spec.Labels[name] = value
 			_, err = a.CreateService(t.Context(), spec, ServiceOptions{})
 		case "task":
 			spec.TaskTemplate.ContainerSpec.Labels = labels
 			_, err = a.CreateService(t.Context(), spec, ServiceOptions{})
 		case "secret":
-			_, err = a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
+			_, err = a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: certificateWithKey(t)})
 		case "config":
 			_, err = a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
 		}
@@ -55,4 +61,41 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 			t.Errorf("releases %v accepted %s on a %s, but it is now refused: %v", releases, label, noun, err)
 		}
 	}
+}
+
+// addWhatLabelNeeds gives a service the other labels and fields without which the releases refused a label, too.
+func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
+	spec.Labels = map[string]string{}
+	switch strings.Split(label, ".")[1] {
+	case "follow":
+		spec.Labels["skep.follow"] = "true"
+	case "gateway":
+		*spec = *editedSpec(asGateway(80))
+	case "hook":
+		spec.Labels["skep.hook.pre-update"] = "true"
+	case "http":
+		spec.Labels["skep.http.host"] = "example.com"
+	case "scale":
+		withLabels("skep.scale", "0..10", "skep.scale.requests", "1", "skep.http.host", "example.com")(spec)
+		spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e8, MemoryBytes: 1 << 26}}
+	case "schedule":
+		spec.Labels["skep.schedule"] = "@daily"
+		spec.Mode, spec.EndpointSpec = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}, nil
+	}
+}
+
+// certificateWithKey returns data that suits a secret with any of the labels.
+func certificateWithKey(t *testing.T) []byte {
+	t.Helper()
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	template := &x509.Certificate{DNSNames: []string{"example.com"}, NotAfter: time.Now().Add(time.Hour)}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})...)
 }
