@@ -49,7 +49,7 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 
 [ -z "${PREPARE:-}" ] || exit 0
 
-[ -n "$name" ] && [ "$name" != throughput ] || CGO_ENABLED=0 go build -o "$work/tunnel" ./bench/tunnel
+[[ -n $name && $name != throughput ]] || CGO_ENABLED=0 go build -o "$work/tunnel" ./bench/tunnel
 if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
 fi
@@ -60,4 +60,4 @@ if [ -z "$name" ] || [ "$name" = gateway ]; then
 		micromamba create -q -y -p "$work/traefik" -c conda-forge traefik=3.7.1 >&2
 	fi
 fi
-SKEP=$SKEP "$work/bench" $name
+SKEP=$SKEP "$work/bench" ${name:+"$name"}

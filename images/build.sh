@@ -158,6 +158,7 @@ for image; do
 	skeleton
 	# shellcheck disable=SC1090
 	. "$script" # fills $dst, sets config and tags
+	# shellcheck disable=SC2154,SC2086 # the script has set both; tags is a list
 	"$here/../scripts/pack-image.sh" "$dst" "$out" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$(dpkg --print-architecture)" "$config" $tags
 	echo "$key" >"$out.key"
 	rm -rf "$work"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # shares variables with build.sh
 # busybox: the static build, every applet.
 fetch bookworm busybox-static
 put /bin/busybox

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # shares variables with build.sh
 # nginx: serves a page on port 80 in the foreground, logs to stdout and stderr.
 fetch bookworm nginx nginx-common busybox-static
 put /usr/sbin/nginx /etc/nginx/mime.types /usr/share/nginx/html

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # shares variables with build.sh
 # redis-7.0 and redis-8.0, each from the Debian release that has it.
 case $version in
 6.0) suite=bullseye ;;

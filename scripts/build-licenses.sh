@@ -42,7 +42,7 @@ modules() {
 		printf '%s (Debian)\t%s\n' "$package" /usr/share/common-licenses/LGPL-2.1
 	done
 } >"$list"
-GOARCH= go run ./internal/licenses/collect <"$list" >"$list.texts"
+GOARCH='' go run ./internal/licenses/collect <"$list" >"$list.texts"
 gzip -9 -n -c "$list.texts" >"$embed/$$" # a build for another architecture may be at it, too
 mv "$embed/$$" "$embed/licenses.gz"
 printf '%s' "$key" >"$embed/key"

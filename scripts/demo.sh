@@ -26,7 +26,7 @@ say "One swarm"
 on manager1 swarm init --advertise-addr eth0
 lead=$("$skep" machine ip manager1):2377
 for m in manager2 manager3; do on $m swarm join --advertise-addr eth0 --token "$(on manager1 swarm join-token -q manager)" "$lead"; done
-for m in "${workers[@]}"; do on $m swarm join --advertise-addr eth0 --token "$(on manager1 swarm join-token -q worker)" "$lead"; done
+for m in "${workers[@]}"; do on "$m" swarm join --advertise-addr eth0 --token "$(on manager1 swarm join-token -q worker)" "$lead"; done
 on manager1 node ls
 
 say "One service: five replicas, published on port 8080 of every host"
@@ -35,7 +35,7 @@ on manager1 service ps web
 
 say "It answers on all five machines, with the client's own address"
 for m in "${managers[@]}" "${workers[@]}"; do
-	url=http://$("$skep" machine ip $m):8080
+	url=http://$("$skep" machine ip "$m"):8080
 	for try in $(seq 50); do
 		answer=$(curl -sf --max-time 2 "$url") && break
 		[ "$try" != 50 ] || { echo "$url does not answer" >&2; exit 1; }

@@ -15,13 +15,13 @@ export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git show -s --format=%ct 2>/dev/
 name=$out/skep_${version}_$arch
 tools=$PWD/.cache/packaging
 
-key=$(cat "${programs[@]}" CHANGELOG.md scripts/package.sh scripts/pack-image.sh $(find packaging -type f | sort) | sha256sum)
+key=$(find packaging -type f | sort | xargs cat "${programs[@]}" CHANGELOG.md scripts/package.sh scripts/pack-image.sh | sha256sum)
 if [ "$(cat "$out/.$arch.key" 2>/dev/null)" = "$key" ] && [ -e "$name.deb" ] && [ -e "$name.rpm" ]; then
 	exit 0
 fi
 echo "packing for $arch" >&2
 mkdir -p "$out" "$tools"
-GOARCH= flock "$tools" go -C packaging build -trimpath -o "$tools/" github.com/goreleaser/nfpm/v2/cmd/nfpm ./sbom
+GOARCH='' flock "$tools" go -C packaging build -trimpath -o "$tools/" github.com/goreleaser/nfpm/v2/cmd/nfpm ./sbom
 work=$(mktemp -d -p "$PWD/.cache")
 trap 'rm -rf "$work"' EXIT
 root=$work/root

@@ -31,4 +31,4 @@ done
 for pid in "${packing[@]}"; do wait "$pid"; done
 scripts/checksums.sh "$dist" "$VERSION"
 cd "$dist"
-ls -lh "skep_${VERSION}_"* | awk '{print $5 "\t" $9}'
+du -h --apparent-size "skep_${VERSION}_"*

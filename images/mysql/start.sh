@@ -6,7 +6,6 @@ data=/var/lib/mysql
 quoted() { printf "'%s'" "$(printf %s "$1" | sed "s/[\\\\']/\\\\&/g")"; }
 
 first() { # what a new database begins with; the server wants a statement a line
-	local root all
 	root=$(quoted "$MYSQL_ROOT_PASSWORD")
 	echo "ALTER USER root@localhost IDENTIFIED BY $root;"
 	echo "CREATE USER root@'%' IDENTIFIED BY $root;"

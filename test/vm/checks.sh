@@ -1,7 +1,8 @@
+# shellcheck shell=bash
 # checks.sh has the helpers that the parts of `make test-vm` source. Each line of their output is a
 # check and its result.
 set -uo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 vm=test/vm/vm
 failed=0
 
@@ -33,7 +34,7 @@ check() {
 is() { # is WANT CMD…: the command prints WANT
 	local want=$1 got
 	shift
-	got=$("$@") && [ "$got" = "$want" ] || { echo "got: $got; want: $want"; return 1; }
+	{ got=$("$@") && [ "$got" = "$want" ]; } || { echo "got: $got; want: $want"; return 1; }
 }
 
 ready() { check "vm$1: $2" 600 on "$1" 'docker info >/dev/null'; }

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # shares variables with vm
 # guest-arm64.sh is sourced by vm for guests of another architecture than the host's. Emulation is
 # slow, so that these have Debian's kernel and programs, but not its boot: the packages are
 # unpacked without running their scripts, and init is a short script that starts sshd.
@@ -15,6 +16,7 @@ kernel() {
 	cp "$1/bin/busybox" "$small/bin"
 	cp "$1/lib/modules/$version"/modules.* "$small/lib/modules/$version"
 	for module in virtio_pci virtio_blk crc32c_generic ext4; do
+		# shellcheck disable=SC2013 # a line lists several files
 		for file in $(sed -n "s|^\([^:]*/$module\.ko[^:]*\):|\1|p" "$1/lib/modules/$version/modules.dep"); do
 			install -D "$1/lib/modules/$version/$file" "$small/lib/modules/$version/$file"
 		done
@@ -50,7 +52,7 @@ settle() {
 	ln -sf mawk "$1/usr/bin/awk"
 	ln -sf /bin/busybox "$1/sbin/modprobe" # kmod's modprobe needs indexes that only its depmod creates
 	ssh-keygen -q -A -f "$1"
-	mkdir -p -m 700 "$1/root/.ssh"
+	install -d -m 700 "$1/root/.ssh"
 	cp "$key.pub" "$1/root/.ssh/authorized_keys"
 	printf 'UseDNS no\nPermitRootLogin prohibit-password\n' >"$1/etc/ssh/sshd_config"
 	echo "nameserver $net.254" >"$1/etc/resolv.conf"

@@ -65,6 +65,7 @@ firewalls() {
 	mkdir -p .cache/vm/run/www
 	echo outside >.cache/vm/run/www/index.html
 	$vm in busybox httpd -f -p 10.99.0.254:8000 -h .cache/vm/run/www &
+	# shellcheck disable=SC2064 # the process of now
 	trap "kill $!" EXIT
 	reachable 'no firewall'
 	on 1 'ufw allow 22/tcp && ufw --force enable' >/dev/null

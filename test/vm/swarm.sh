@@ -115,7 +115,7 @@ powercut() {
 three() { # three K LOST: web has three running tasks, none on the guest that was lost
 	local at
 	at=$(running "$1" web)
-	[ "$(wc -w <<<"$at")" = 3 ] && [[ $at != *vm$2* ]] || { echo "running on: $at"; return 1; }
+	[[ $(wc -w <<<"$at") = 3 && $at != *vm$2* ]] || { echo "running on: $at"; return 1; }
 }
 
 $vm boot 3 || exit 1
