@@ -68,19 +68,29 @@ demo-down: ## Take the demo away again
 # These name missing packages and install none.
 check sim vuln reference: export INSTALL := no
 
+.PHONY: quick
+quick: ## Format, vet and all tests that need no root, from Go's cache; builds and installs nothing
+	@scripts/test.sh quick
+
 .PHONY: check
-check: runtime ## Formatting, vet, staticcheck, unit tests (-race); installs nothing
-	@scripts/check.sh
+check: ## All linters, and the tests that need no root with -race; installs no package
+	@scripts/test.sh check
 
 .PHONY: reference
 reference: runtime ## Write docs/reference from the tables in the code
 	@go run ./cmd/reference
 
 .PHONY: test
-test: build ## What CI runs: check, engine and network on real parts, several hosts
-	@scripts/deps.sh test
-	@scripts/build-clients.sh
-	@scripts/test.sh
+test: ## What CI runs, as root: check, then every feature on real containers and hosts
+	@scripts/test.sh all
+
+.PHONY: test-one
+test-one: ## One test as root, after building what is stale: T=TestStack, in PKG=./test/hosts
+	@scripts/test.sh one
+
+.PHONY: test-long
+test-long: ## Before a release, as root: daemons with -race, older releases, the other architecture, nemesis
+	@scripts/test.sh long
 
 .PHONY: sim
 sim: runtime ## The control plane on a fake clock, through faults: SEEDS=1000, or SEED=n again

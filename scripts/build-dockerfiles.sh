@@ -14,7 +14,7 @@ key() { cat "$0" "$here/images/$1"/* | sha256sum | cut -d' ' -f1; }
 # debian makes what they are FROM, debian:12: the packages that apt needs, set up to be
 # quick and without what nobody reads in a container.
 debian() {
-	local tar=$cache/debian.tar key
+	local tar=$cache/images/debian.tar key
 	key=$(declare -f debian | sha256sum)
 	if [ "$(cat "$tar.key" 2>/dev/null)" != "$key" ]; then
 		echo "making debian:12" >&2

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the Debian packages that a build needs; with "test" or "vm" also those of the tests,
+# Installs the Debian packages that a build needs; with "check", "test" or "vm" also those of these targets,
 # with "packages" those of `make packages`, with "amd64" or "arm64" the compiler for another
 # machine of that architecture. Does nothing, and needs no network, if they are there. With
 # INSTALL=no it only names them.
@@ -35,6 +35,12 @@ if [ "${1:-}" = packages ]; then
 	want_static busybox-static busybox
 	want binutils ar
 fi
+if [ "${1:-}" = check ] || [ "${1:-}" = test ]; then
+	want git git
+	want shellcheck shellcheck
+	want nodejs node
+	want npm npm
+fi
 if [ "${1:-}" = test ]; then
 	want rpm rpm
 	want_static busybox-static busybox
@@ -42,13 +48,11 @@ if [ "${1:-}" = test ]; then
 	want mmdebstrap mmdebstrap
 	want docker-compose /usr/bin/docker-compose
 	want python3-docker /usr/lib/python3/dist-packages/docker
-	want nodejs node
-	want npm npm
 	want chromium chromium
 	want binutils readelf
 	want docker-registry docker-registry
 	want curl curl
-	want git git
+	want openssl openssl
 	want runc runc
 	want nftables nft
 	want iptables iptables

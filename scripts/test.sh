@@ -1,44 +1,204 @@
 #!/usr/bin/env bash
-# What CI runs: the checks, the packages that need containers, several hosts. Whatever the
-# tests leave on the machine fails the run.
+# test.sh quick|check|all|one|long: runs the stages of a target of the Makefile, the cheapest first, until one fails.
+# It ends with the time of each stage and the slowest tests. docs/testing.md describes the targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The tests make cgroups of their own at the top of each hierarchy; what other
-# programs make below theirs meanwhile is not ours. With cgroup v2 there is one.
-depth=2
-[ ! -f /sys/fs/cgroup/cgroup.controllers ] || depth=1
+work=$(mktemp -d)
+trap finish EXIT
+export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
 
-inventory() { # what tests could leave behind, one thing a line
-	ip -o link | awk -F': ' '{sub(/@.*/, "", $2); print "link " $2}'
-	ls /run/netns 2>/dev/null | sed 's/^/netns /'
-	# The first `ip netns add` on a machine mounts /run/netns on itself, for all later users.
-	awk '$2 != "/run/netns" {print "mount " $2}' /proc/self/mounts
-	find /sys/fs/cgroup -mindepth $depth -maxdepth $depth -type d 2>/dev/null | sed 's/^/cgroup /'
-	pgrep -a -f 'skep|containerd-shim' | grep -v "test.sh\|make\|pgrep" | awk '{print "process " $2, $3, $4}' || true
-	ls -d /var/lib/skep-test-* /run/skep* 2>/dev/null | sed 's/^/folder /' || true
+# stage NAME COMMAND…: runs a command and records its time.
+stage() {
+	running=$1 began=$SECONDS
+	echo "== $1"
+	"${@:2}"
+	record "$((SECONDS - began))" "$running"
+	running=
 }
 
-# What an earlier run that was killed may have left. A fleet's name ends with the
-# process that it is for.
-for fleet in /var/lib/skep-test-*; do
-	[ -d "$fleet" ] && ! [ -d "/proc/${fleet##*-}" ] && SKEP_MACHINES=$fleet bin/skep machine rm -f --all
-done
-before=$(inventory | sort)
+record() { printf '%4d:%02d  %s\n' "$(($1 / 60))" "$(($1 % 60))" "$2" >>"$work/stages"; }
 
-# For the test that a build for another architecture embeds the programs of that one.
-other=arm64
-[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
-make --no-print-directory runtime GOARCH=$other
+finish() {
+	local code=$? left
+	set +e
+	[ -z "${running:-}" ] || record "$((SECONDS - began))" "$running: FAILED"
+	record $SECONDS total
+	slowest
+	printf '\nStages, in minutes:\n'
+	cat "$work/stages"
+	if [ -f "$work/inventory" ]; then
+		left=$(scripts/inventory.sh | comm -13 "$work/inventory" -)
+		if [ -n "$left" ]; then
+			printf '\nThe tests left this on the machine:\n%s\n' "$left" >&2
+			code=1
+		else
+			printf '\nNothing left on the machine.\n'
+		fi
+	fi
+	rm -rf "$work"
+	exit $code
+}
 
-scripts/check.sh
-make --no-print-directory images
-go test -p 1 -count=1 -timeout 20m ./cmd/... ./internal/{node/{build,engine,runtime,image,network,volume},front/{httpapi,cli},machine,daemon,whoami}/...
-go test -p 1 -count=1 -timeout 40m ./test/...
+# slowest prints the twenty slowest tests, without the subtests of one that it has printed.
+slowest() {
+	compgen -G "$work/*.json" >/dev/null || return 0
+	printf '\nThe slowest tests:\n'
+	cat "$work"/*.json | gotestsum tool slowest --threshold 1s | awk '{
+		sub("github.com/skep-dev/skep/", ""); split($2, name, "/")
+		if (!(($1 " " name[1]) in printed) && n++ < 20) printf "%10s  %s %s\n", $3, $1, $2
+		printed[$1 " " $2]
+	}'
+}
 
-left=$(comm -13 <(echo "$before") <(inventory | sort))
-if [ -n "$left" ]; then
-	printf 'The tests left this on the machine:\n%s\n' "$left" >&2
-	exit 1
-fi
-echo "Nothing left on the machine."
+gotestsum() { "$(go -C test/tools tool -n gotestsum)" "$@"; }
+
+# gotest ARGUMENT…: go test, which prints a line for each package and the output of failed tests.
+gotest() {
+	gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped \
+		--jsonfile-timing-events "$(mktemp "$work/XXXX.json")" -- "$@"
+}
+
+# submake TARGET…: make, without its messages about directories.
+submake() { make --no-print-directory "$@"; }
+
+vet() {
+	go vet ./...
+	go -C packaging vet ./...
+}
+
+lint() {
+	stage format scripts/lint.sh format
+	stage shellcheck scripts/lint.sh scripts
+	stage JavaScript scripts/lint.sh javascript
+	stage vet vet
+	stage staticcheck go tool staticcheck ./...
+}
+
+# unit runs the tests that need no root. The race detector itself crashes now and then on the thousands of timers of
+# a synctest bubble (golang/go#78156), so the simulations run without it, as do the tests that only read the source.
+unit() {
+	local packages
+	mapfile -t packages < <(go list ./... | grep -Ev 'skep-dev/skep$|/test/surface$|/internal/sim')
+	stage 'runtime parts' submake runtime
+	stage 'structure, simulations' gotest -short . ./test/surface ./internal/sim/...
+	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short -race "${packages[@]}"
+}
+
+# one_host ARGUMENT…: tests the packages that have tests with root or with the built programs, but for those on hosts.
+one_host() {
+	local packages
+	mapfile -t packages < <(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... |
+		awk '/internal\/testenv|\/namespacetest/ && $1 !~ /test\/(hosts|transcripts)$/ {print $1}')
+	gotest -count=1 -timeout 20m "$@" "${packages[@]}"
+}
+
+# prepare builds what the tests on real parts use, unless it is up to date.
+prepare() {
+	stage programs submake build
+	stage images submake images
+	stage clients scripts/build-clients.sh
+}
+
+# begin_as_root installs Debian's packages and removes the machines of runs that were killed. What takes minutes to
+# build and does not depend on the sources of skep is shared by all clones of the user.
+begin_as_root() {
+	local shared=${XDG_CACHE_HOME:-$HOME/.cache}/skep dir
+	if [ "$(id -u)" != 0 ]; then
+		echo "These tests run containers and need root. 'make quick' and 'make check' do not." >&2
+		exit 1
+	fi
+	stage packages scripts/deps.sh test
+	for dir in clients images releases; do
+		mkdir -p .cache "$shared/$dir"
+		[ -e .cache/$dir ] || ln -sfn "$shared/$dir" .cache/$dir
+	done
+}
+
+# watch_machine makes the run fail if the tests after it leave something on the machine.
+watch_machine() {
+	local fleet
+	for fleet in /var/lib/skep-test-*; do # of a run that was killed; the name ends with its process
+		[ ! -d "$fleet" ] || [ -d "/proc/${fleet##*-}" ] || SKEP_MACHINES=$fleet bin/skep machine rm -f --all
+	done
+	scripts/inventory.sh >"$work/inventory"
+}
+
+# racing_swarms runs tests on hosts whose daemons have the race detector. A daemon reports a race in a file and goes on.
+racing_swarms() {
+	local tests='Access|Build|ConcurrentWrites|Gateway|Hooks|NodeFailures|Services|Stack|TasksOnOtherNodes' code=0
+	mkdir -p .cache/race
+	cp bin/skep .cache/race
+	CGO_ENABLED=1 go build -race -o .cache/race/skepd ./cmd/skep
+	SKEP_BIN=$PWD/.cache/race/skep GORACE="$GORACE log_path=$PWD/.cache/race/report" \
+		gotest -count=1 -timeout 30m -parallel 2 -run "^Test($tests)\$" ./test/hosts || code=$?
+	if compgen -G '.cache/race/report.*' >/dev/null; then
+		cat .cache/race/report.*
+		rm .cache/race/report.*
+		return 1
+	fi
+	return $code
+}
+
+# beside_nemesis COMMAND…: runs a command while TestNemesis runs, which mostly waits. The nemesis judges delays, so the
+# command has a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
+beside_nemesis() {
+	gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts >&3 | {
+		renice -n 10 -p $BASHPID >/dev/null
+		"$@"
+	}
+} 3>&1
+
+# one_test NAME PACKAGE: runs a test, and fails also if it is skipped or does not exist.
+one_test() {
+	go test -v -count=1 -timeout 60m -run "^${1//\//\$/^}\$" "$2" | tee "$work/output"
+	if ! grep -qE -e "--- PASS: (${1// /_}) " "$work/output"; then
+		echo "No test $1 has run in $2. PKG=./DIRECTORY names another package." >&2
+		return 1
+	fi
+}
+
+other_builds() {
+	local other=arm64
+	[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
+	submake runtime GOARCH=$other
+	gotest -count=1 ./internal/embedded
+	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^TestUpgrade$' ./test/hosts
+}
+
+case $1 in
+quick)
+	stage format scripts/lint.sh format
+	stage vet vet
+	stage 'tests without root' gotest -short ./...
+	;;
+check)
+	scripts/deps.sh check
+	lint
+	unit
+	;;
+all)
+	begin_as_root
+	lint
+	unit
+	prepare
+	watch_machine
+	stage transcripts gotest -count=1 -timeout 20m ./test/transcripts
+	stage 'one host, nemesis' beside_nemesis one_host
+	stage 'several hosts' gotest -count=1 -timeout 40m -skip '^TestNemesis$' ./test/hosts
+	;;
+one)
+	: "${T:?name a test: make test-one T=TestStack}"
+	begin_as_root
+	prepare
+	stage "$T" one_test "$T" "${PKG:-./test/hosts}"
+	;;
+long)
+	begin_as_root
+	prepare
+	watch_machine
+	CGO_ENABLED=1 stage 'one host, -race' one_host -race
+	stage 'several hosts, -race' racing_swarms
+	SKEP_NEMESIS=${TIME:-10m} stage 'other architecture, older releases, nemesis' beside_nemesis other_builds
+	;;
+esac

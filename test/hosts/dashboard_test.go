@@ -16,6 +16,7 @@ import (
 // TestDashboard uses the web page in a browser: all screens and actions, by mouse and by keyboard,
 // as large as a desk and as small as a phone, and while a node dies. The script says what it does.
 func TestDashboard(t *testing.T) {
+	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
 	f.load("busybox", "m1", "w1", "w2")
@@ -135,16 +136,4 @@ func (f *fleet) dashboard(env ...string) string {
 	}
 	f.t.Fatal("skep dashboard printed no link")
 	return ""
-}
-
-// TestDashboardTypes checks the types in the comments of the page's scripts.
-func TestDashboardTypes(t *testing.T) {
-	tsc := built("node/node_modules/typescript/bin/tsc")
-	if _, err := os.Stat(tsc); err != nil {
-		t.Skipf("SKIPPED: %v: run scripts/build-clients.sh first", err)
-	}
-	out, err := exec.Command("node", tsc, "-p", filepath.Join("testdata", "dashboard")).CombinedOutput()
-	if err != nil {
-		t.Errorf("%v\n%s", err, strings.TrimSpace(string(out)))
-	}
 }

@@ -51,7 +51,8 @@ async function send(form, button) {
 		}
 		const text = await answer.text();
 		if (answer.ok) {
-			dialog.innerHTML = text; // the server escapes what users have written
+			// eslint-disable-next-line no-restricted-properties -- the server escapes what users have written
+			dialog.innerHTML = text;
 		} else {
 			const p = document.createElement("p");
 			p.className = "note bad";

@@ -62,7 +62,8 @@ function open() {
 		const got = JSON.parse(e.data);
 		seen = e.lastEventId;
 		const next = document.createElement("main");
-		next.innerHTML = got.main; // the server escapes what users have written
+		// eslint-disable-next-line no-restricted-properties -- the server escapes what users have written
+		next.innerHTML = got.main;
 		localTimes(next);
 		morph(main, next);
 		document.title = document.title.replace(/^.*? · /, () => `${got.title} · `);

@@ -12,7 +12,7 @@ function allowStyles() {
 		if (name === "style") {
 			const sheet = new CSSStyleSheet();
 			document.adoptedStyleSheets.push(sheet);
-			Object.defineProperty(element, "textContent", { set: (text) => sheet.replaceSync(text), get: () => "" });
+			Object.defineProperty(element, "textContent", { set: sheet.replaceSync.bind(sheet), get: () => "" });
 		} else if (name === "span") {
 			const set = element.setAttribute.bind(element);
 			element.setAttribute = (key, value) => (key === "style" ? (element.style.cssText = value) : set(key, value));

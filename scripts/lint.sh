@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# lint.sh format|scripts|javascript: checks the files of one language that git does not ignore, also new ones.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# files PATTERN… prints the files that match.
+files() {
+	local file
+	git ls-files --cached --others --exclude-standard "$@" | while read -r file; do
+		[ ! -f "$file" ] || echo "$file" # git still lists a deleted one
+	done
+}
+
+format() {
+	local unformatted
+	unformatted=$(files '*.go' | xargs -d '\n' "$(go env GOROOT)/bin/gofmt" -l)
+	if [ -n "$unformatted" ]; then
+		printf 'Run gofmt -w on:\n%s\n' "$unformatted" >&2
+		return 1
+	fi
+}
+
+scripts() {
+	{
+		files '*.sh'
+		files ':!*.sh' | xargs -d '\n' awk '/^#!.*sh$/ {print FILENAME} {nextfile}'
+	} | xargs -d '\n' shellcheck
+	shellcheck --shell sh packaging/rpm/* # rpm names their shell
+}
+
+javascript() {
+	local linters=$PWD/.cache/linters
+	if ! cmp -s test/tools/package-lock.json "$linters/key"; then
+		mkdir -p "$linters"
+		cp test/tools/package.json test/tools/package-lock.json "$linters"
+		npm ci --prefix "$linters" --ignore-scripts --no-audit --no-fund >&2
+		cp test/tools/package-lock.json "$linters/key"
+	fi
+	export NODE_PATH=$linters/node_modules
+	"$NODE_PATH/.bin/tsc" -p test/tools
+	files '*.js' '*.cjs' '*.mjs' ':!*/libraries/*' |
+		xargs -d '\n' "$NODE_PATH/.bin/eslint" --max-warnings 0 --config test/tools/eslint.config.cjs
+}
+
+"$1"
