@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // built returns the path of a client that `make test` builds instead of taking it from Debian.
@@ -13,6 +15,7 @@ func built(file string) string { return filepath.Join(repo(), ".cache", "clients
 // TestClients runs a typical session with each client.
 func TestClients(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	if _, err := os.Stat(built("key")); err != nil {
 		t.Fatalf("%v: run scripts/build-clients.sh first", err)
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // externalCA is a real cfssl server with its own root certificate.
@@ -86,6 +88,7 @@ func (o *externalCA) generate(name string, args ...string) {
 // TestExternalCA rotates a swarm's CA to a real cfssl server and back to an internal one.
 func TestExternalCA(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	if _, err := os.Stat(built("cfssl")); err != nil {
 		t.Fatalf("%v: run scripts/build-clients.sh first", err)
 	}
