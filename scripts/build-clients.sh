@@ -5,7 +5,7 @@
 # there for the same versions is left alone. `make test` calls this.
 set -eu
 cd "$(dirname "$0")/.."
-out=$PWD/.cache/clients
+out=$(realpath -m .cache/clients) # npm fails below a symbolic link
 key="$(go env GOVERSION) $(find test/clients test/cfssl -type f | sort | xargs cat scripts/build-clients.sh | sha256sum)"
 [ "$(cat "$out/key" 2>/dev/null)" != "$key" ] || exit 0
 rm -f "$out/key"
