@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 # files PATTERN… prints the files that match.
 files() {
 	local file
-	git ls-files --cached --others --exclude-standard "$@" | while read -r file; do
+	git ls-files -z --cached --others --exclude-standard "$@" | while read -r -d '' file; do
 		[ ! -f "$file" ] || echo "$file" # git still lists a deleted one
 	done
 }

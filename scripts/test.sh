@@ -1,11 +1,22 @@
 #!/usr/bin/env bash
 # test.sh quick|check|all|one|long: runs the stages of a target of the Makefile, the cheapest first, until one fails.
-# It ends with the time of each stage and the slowest tests. docs/testing.md describes the targets.
+# It ends with the slowest tests and the time of each stage. docs/testing.md describes the targets.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+refuse() {
+	echo "$1" >&2
+	exit 1
+}
+
+case $1 in
+all | one | long) [ "$(id -u)" = 0 ] || refuse "These tests run containers and need root. 'make quick' and 'make check' do not." ;;&
+one) [ -n "${T:-}" ] || refuse "Name a test: make test-one T=TestStack" ;;
+esac
+
 work=$(mktemp -d)
 trap finish EXIT
+trap 'exit 130' INT TERM
 export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
 
 # stage NAME COMMAND…: runs a command and records its time.
@@ -14,7 +25,6 @@ stage() {
 	echo "== $1"
 	"${@:2}"
 	record "$((SECONDS - began))" "$running"
-	running=
 }
 
 record() { printf '%4d:%02d  %s\n' "$(($1 / 60))" "$(($1 % 60))" "$2" >>"$work/stages"; }
@@ -22,9 +32,12 @@ record() { printf '%4d:%02d  %s\n' "$(($1 / 60))" "$(($1 % 60))" "$2" >>"$work/s
 finish() {
 	local code=$? left
 	set +e
-	[ -z "${running:-}" ] || record "$((SECONDS - began))" "$running: FAILED"
+	case $code in
+	0) slowest ;;
+	130) record "$((SECONDS - began))" "$running: interrupted" ;;
+	*) record "$((SECONDS - began))" "$running: FAILED" ;;
+	esac
 	record $SECONDS total
-	slowest
 	printf '\nStages, in minutes:\n'
 	cat "$work/stages"
 	if [ -f "$work/inventory" ]; then
@@ -100,14 +113,10 @@ prepare() {
 	stage clients scripts/build-clients.sh
 }
 
-# begin_as_root installs Debian's packages and removes the machines of runs that were killed. What takes minutes to
-# build and does not depend on the sources of skep is shared by all clones of the user.
-begin_as_root() {
+# set_up installs Debian's packages. It also links the parts of .cache that take minutes to build, and do not change
+# with the sources of skep, to a directory that all clones of the user share.
+set_up() {
 	local shared=${XDG_CACHE_HOME:-$HOME/.cache}/skep dir
-	if [ "$(id -u)" != 0 ]; then
-		echo "These tests run containers and need root. 'make quick' and 'make check' do not." >&2
-		exit 1
-	fi
 	stage packages scripts/deps.sh test
 	for dir in clients images releases; do
 		mkdir -p .cache "$shared/$dir"
@@ -144,7 +153,7 @@ racing_swarms() {
 # command has a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
 beside_nemesis() {
 	gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts >&3 | {
-		renice -n 10 -p $BASHPID >/dev/null
+		renice -n 5 -p $BASHPID >/dev/null
 		"$@"
 	}
 } 3>&1
@@ -173,12 +182,12 @@ quick)
 	stage 'tests without root' gotest -short ./...
 	;;
 check)
-	scripts/deps.sh check
+	stage packages scripts/deps.sh check
 	lint
 	unit
 	;;
 all)
-	begin_as_root
+	set_up
 	lint
 	unit
 	prepare
@@ -188,13 +197,12 @@ all)
 	stage 'several hosts' gotest -count=1 -timeout 40m -skip '^TestNemesis$' ./test/hosts
 	;;
 one)
-	: "${T:?name a test: make test-one T=TestStack}"
-	begin_as_root
+	set_up
 	prepare
 	stage "$T" one_test "$T" "${PKG:-./test/hosts}"
 	;;
 long)
-	begin_as_root
+	set_up
 	prepare
 	watch_machine
 	CGO_ENABLED=1 stage 'one host, -race' one_host -race

@@ -16,11 +16,14 @@ func TestUnpackingRunsAtLowPriority(t *testing.T) {
 		return 20 - n
 	}
 	before := niceness()
+	if before >= 10 {
+		t.Skipf("SKIPPED: the test itself runs with niceness %d", before)
+	}
 	var during int
 	if err := atLowPriority(func() error { during = niceness(); return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if during < 10 || during <= before && before < 19 {
+	if during < 10 {
 		t.Errorf("niceness %d while unpacking, %d before", during, before)
 	}
 	for range 100 {
