@@ -17,6 +17,10 @@ esac
 work=$(mktemp -d)
 trap finish EXIT
 trap 'exit 130' INT TERM
+
+# The flags for the race detector. It skips one package of BuildKit, in which several goroutines set the same field to
+# true (withResolveCache.ResolveImageConfig).
+race=(-race -gcflags=github.com/moby/buildkit/frontend/dockerfile/builder=-race=false)
 export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
 
 # stage NAME COMMAND…: runs a command and records its time.
@@ -95,7 +99,7 @@ unit() {
 	mapfile -t packages < <(go list ./... | grep -Ev 'skep-dev/skep$|/test/surface$|/internal/sim')
 	stage 'runtime parts' submake runtime
 	stage 'structure, simulations' gotest -short . ./test/surface ./internal/sim/...
-	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short -race "${packages[@]}"
+	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short "${race[@]}" "${packages[@]}"
 }
 
 # one_host ARGUMENT…: tests the packages that have tests with root or with the built programs, but for those on hosts.
@@ -138,7 +142,7 @@ racing_swarms() {
 	local tests='Access|Build|ConcurrentWrites|Gateway|Hooks|NodeFailures|Services|Stack|TasksOnOtherNodes' code=0
 	mkdir -p .cache/race
 	cp bin/skep .cache/race
-	CGO_ENABLED=1 go build -race -o .cache/race/skepd ./cmd/skep
+	CGO_ENABLED=1 go build "${race[@]}" -o .cache/race/skepd ./cmd/skep
 	SKEP_BIN=$PWD/.cache/race/skep GORACE="$GORACE log_path=$PWD/.cache/race/report" \
 		gotest -count=1 -timeout 30m -parallel 2 -run "^Test($tests)\$" ./test/hosts || code=$?
 	if compgen -G '.cache/race/report.*' >/dev/null; then
@@ -205,7 +209,7 @@ long)
 	set_up
 	prepare
 	watch_machine
-	CGO_ENABLED=1 stage 'one host, -race' one_host -race
+	CGO_ENABLED=1 stage 'one host, -race' one_host "${race[@]}"
 	stage 'several hosts, -race' racing_swarms
 	SKEP_NEMESIS=${TIME:-10m} stage 'other architecture, older releases, nemesis' beside_nemesis other_builds
 	;;

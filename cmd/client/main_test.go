@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -73,13 +74,14 @@ func TestStacksAreListedAlike(t *testing.T) {
 		"/nodes": `[]`, "/services/s10": `{"ID":"s10","Spec":{"Name":"app_web10"}}`, "/nodes/n1": `{"ID":"n1","Description":{"Hostname":"host"}}`,
 		"/info": `{"Swarm":{"ControlAvailable":true}}`,
 	}
-	asked := "" // the filters of the last list
+	var asked atomic.Value // the filters of the last list
+	asked.Store("")
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Api-Version", "1.52")
 		w.Header().Set("Content-Type", "application/json")
 		_, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v"), "/")
 		if r.URL.Query().Has("filters") {
-			asked = r.URL.RawQuery
+			asked.Store(r.URL.RawQuery)
 		}
 		io.WriteString(w, answers["/"+path])
 	}))
@@ -92,8 +94,8 @@ func TestStacksAreListedAlike(t *testing.T) {
 			"stack ps --no-resolve app", "stack ps", "stack ps ' '", "stack services app", "stack services -q app", "stack services --format {{.Name}}={{.Replicas}} -f mode=global app",
 			"stack services --nosuch app", "stack --orchestrator all ls", "stack ps --help", "help stack services",
 		} {
-			want := runAs(t, full, called, line) + asked
-			if diff := cmp.Diff(want, runAs(t, small, called, line)+asked); diff != "" {
+			want := runAs(t, full, called, line) + asked.Load().(string)
+			if diff := cmp.Diff(want, runAs(t, small, called, line)+asked.Load().(string)); diff != "" {
 				t.Errorf("%s %s (-full +small):\n%s", called, line, diff)
 			}
 		}
