@@ -17,10 +17,6 @@ esac
 work=$(mktemp -d)
 trap finish EXIT
 trap 'exit 130' INT TERM
-
-# The flags for the race detector. It skips one package of BuildKit, in which several goroutines set the same field to
-# true (withResolveCache.ResolveImageConfig).
-race=(-race -gcflags=github.com/moby/buildkit/frontend/dockerfile/builder=-race=false)
 export GORACE=atexit_sleep_ms=0 # or each program with the race detector waits a second at its end
 
 # stage NAME COMMAND…: runs a command and records its time.
@@ -99,15 +95,26 @@ unit() {
 	mapfile -t packages < <(go list ./... | grep -Ev 'skep-dev/skep$|/test/surface$|/internal/sim')
 	stage 'runtime parts' submake runtime
 	stage 'structure, simulations' gotest -short . ./test/surface ./internal/sim/...
-	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short "${race[@]}" "${packages[@]}"
+	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short -race "${packages[@]}"
 }
 
-# one_host ARGUMENT…: tests the packages that have tests with root or with the built programs, but for those on hosts.
+# root_packages prints the packages whose tests need root or the built programs, and one host only.
+root_packages() {
+	go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... |
+		awk '/internal\/testenv|\/namespacetest/ && $1 !~ /test\/(hosts|transcripts)$/ {print $1}'
+}
+
 one_host() {
 	local packages
-	mapfile -t packages < <(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... |
-		awk '/internal\/testenv|\/namespacetest/ && $1 !~ /test\/(hosts|transcripts)$/ {print $1}')
-	gotest -count=1 -timeout 20m "$@" "${packages[@]}"
+	mapfile -t packages < <(root_packages)
+	gotest -count=1 -timeout 20m "${packages[@]}"
+}
+
+# racing_host skips the package build, because a test cannot ignore BuildKit's own races. racing_swarms covers it.
+racing_host() {
+	local packages
+	mapfile -t packages < <(root_packages | grep -v /internal/node/build$)
+	CGO_ENABLED=1 gotest -race -count=1 -timeout 30m "${packages[@]}"
 }
 
 # prepare builds what the tests on real parts use, unless it is up to date.
@@ -140,16 +147,22 @@ watch_machine() {
 # racing_swarms runs tests on hosts whose daemons have the race detector. A daemon reports a race in a file and goes on.
 racing_swarms() {
 	local tests='Access|Build|ConcurrentWrites|Gateway|Hooks|NodeFailures|Services|Stack|TasksOnOtherNodes' code=0
-	mkdir -p .cache/race
-	cp bin/skep .cache/race
-	CGO_ENABLED=1 go build "${race[@]}" -o .cache/race/skepd ./cmd/skep
-	SKEP_BIN=$PWD/.cache/race/skep GORACE="$GORACE log_path=$PWD/.cache/race/report" \
-		gotest -count=1 -timeout 30m -parallel 2 -run "^Test($tests)\$" ./test/hosts || code=$?
-	if compgen -G '.cache/race/report.*' >/dev/null; then
-		cat .cache/race/report.*
-		rm .cache/race/report.*
-		return 1
-	fi
+	# BuildKit's own races: on a flag that is only ever set to true, and on the times that its progress shows.
+	local known='withResolveCache..ResolveImageConfig|Solver..connectProgressFromState'
+	local dir=$PWD/.cache/race
+	mkdir -p "$dir"
+	cp bin/skep "$dir"
+	CGO_ENABLED=1 go build -race -o "$dir/skepd" ./cmd/skep
+	SKEP_BIN=$dir/skep GORACE="$GORACE exitcode=0 log_path=$work/race" \
+		gotest -count=1 -timeout 30m -parallel 3 -run "^Test($tests)\$" ./test/hosts || code=$?
+	# A report begins with the two accesses, each with its stack, innermost function first.
+	find "$work" -name 'race.*' -exec cat {} + | awk -v known="$known" '
+		/^WARNING: DATA RACE/ {report = ""; ours = 1}
+		{report = report $0 "\n"; depth++}
+		/ at 0x.* by / {depth = 0}
+		depth <= 3 && $0 ~ known {ours = 0}
+		/^======/ && ours {printf "%s", report; found = 1; ours = 0}
+		END {exit found}'
 	return $code
 }
 
@@ -209,7 +222,7 @@ long)
 	set_up
 	prepare
 	watch_machine
-	CGO_ENABLED=1 stage 'one host, -race' one_host "${race[@]}"
+	stage 'one host, -race' racing_host
 	stage 'several hosts, -race' racing_swarms
 	SKEP_NEMESIS=${TIME:-10m} stage 'other architecture, older releases, nemesis' beside_nemesis other_builds
 	;;
