@@ -239,7 +239,13 @@ func TestMain(m *testing.M) {
 		}
 	}
 	if os.Getenv(churnRoot) == "" {
-		os.Exit(m.Run())
+		var err error
+		if unpackedPrograms, err = os.MkdirTemp("", "skep-programs-"); err != nil {
+			panic(err)
+		}
+		defer os.RemoveAll(unpackedPrograms)
+		m.Run()
+		return
 	}
 	if err := churn(context.Background(), os.Getenv(churnRoot)); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/testenv"
 )
@@ -61,6 +63,7 @@ func newRig(t testing.TB) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
+	copyPrograms(t, cfg.DataRoot)
 	imgs := image.New(image.Config{Client: store.Client, Namespace: store.Namespace, Snapshotter: store.Snapshotter, Log: log})
 	if _, err := imgs.Import(t.Context(), busyboxRoot(t), "busybox:1", "", []string{`CMD ["sh"]`}, nil); err != nil {
 		t.Fatal(err)
@@ -79,6 +82,20 @@ func newRig(t testing.TB) *rig {
 	}
 	t.Cleanup(func() { r.tearDown(t, root) })
 	return r
+}
+
+// unpackedPrograms is a directory with the programs that run containers. TestMain removes it.
+var unpackedPrograms string
+
+// copyPrograms gives a data root its programs. Decompressing them for each test would take longer than most tests.
+func copyPrograms(t testing.TB, dataRoot string) {
+	t.Helper()
+	if _, err := runtime.Unpack(filepath.Join(unpackedPrograms, "runtime")); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("cp", "-a", filepath.Join(unpackedPrograms, "runtime"), dataRoot).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 }
 
 // open opens the records and then the engine on them, as the daemon does.

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 )
@@ -15,7 +16,9 @@ func TestHealthResetsOnRestart(t *testing.T) {
 	eventually(t, "unhealthy", func() bool { return r.inspect(id).State.Health.Status == container.Unhealthy })
 	c := mustFind(t, r, id)
 	c.Mu.Lock()
-	c.Rec.Config.Healthcheck.Interval = 3600e9 // no probe before we look
+	config, check := *c.Rec.Config, *c.Rec.Config.Healthcheck // copies, because the probes read them without the lock
+	check.Interval = time.Hour                                // no probe before we look
+	config.Healthcheck, c.Rec.Config = &check, &config
 	c.Mu.Unlock()
 	r.must(r.Restart(t.Context(), id, StopOptions{Timeout: new(int)}))
 	if h := r.inspect(id).State.Health; h.Status != container.Starting || h.FailingStreak != 0 {

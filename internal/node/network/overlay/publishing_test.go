@@ -67,9 +67,9 @@ func testPublishing(t *testing.T, l *lab, p *plan) {
 // testProxied: on every path to the port, tasks see a node's address and get the client's in the PROXY
 // header. Clients that are not allowed are not proxied.
 func testProxied(t *testing.T, l *lab, p *plan) {
-	s := p.services[0]
-	s.VIP = netip.MustParseAddr("10.0.9.100")
 	for version, bySource := range map[uint8]bool{1: true, 2: false} {
+		s := p.services[0] // a copy for each change, because the nodes keep it
+		s.VIP = netip.MustParseAddr("10.0.9.100")
 		s.BySource, s.Publishing = bySource, &cluster.Publishing{Proxy: version, Sources: []netip.Prefix{netip.MustParsePrefix("10.99.0.0/24"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("fd99::/64")}}
 		l.change(cluster.Item{Kind: cluster.ItemProxied, ID: "ingress/web", Service: &s}, cluster.Item{Kind: cluster.ItemService, ID: "ingress/web"})
 		for _, c := range []struct{ from, to, want string }{
