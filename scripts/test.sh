@@ -166,12 +166,12 @@ racing_swarms() {
 	return $code
 }
 
-# beside_nemesis COMMAND…: runs a command while TestNemesis runs, which mostly waits. The nemesis judges delays, so the
-# command has a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
+# beside_nemesis FUNCTION…: calls functions in turn while TestNemesis runs, which mostly waits. The nemesis judges delays,
+# so they have a lower priority. The pipe carries nothing: unlike &, it lets Ctrl-C reach both.
 beside_nemesis() {
 	gotest -count=1 -timeout 0 -run '^TestNemesis$' ./test/hosts >&3 | {
 		renice -n 5 -p $BASHPID >/dev/null
-		"$@"
+		for step; do "$step"; done
 	}
 } 3>&1
 
@@ -184,6 +184,7 @@ one_test() {
 	fi
 }
 
+# other_builds tests the embedded programs of the other architecture, and the upgrades from all releases.
 other_builds() {
 	local other=arm64
 	[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
@@ -222,8 +223,7 @@ long)
 	set_up
 	prepare
 	watch_machine
-	stage 'one host, -race' racing_host
 	stage 'several hosts, -race' racing_swarms
-	SKEP_NEMESIS=${TIME:-10m} stage 'other architecture, older releases, nemesis' beside_nemesis other_builds
+	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
 	;;
 esac
