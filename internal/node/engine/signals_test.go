@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"strings"
+	"fmt"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -11,7 +11,13 @@ import (
 // runc resets the signals that it has inherited in about one start of ten.
 func TestProcessesStartWithoutIgnoredSignals(t *testing.T) {
 	r := newRig(t)
-	const none = "SigIgn:\t0000000000000000"
+	check := func(name, line string) {
+		var mask uint64
+		const standard = 1<<31 - 1 // glibc's posix_spawn, which make uses, leaves two higher ones ignored
+		if _, err := fmt.Sscanf(line, "SigIgn: %x", &mask); err != nil || mask&standard != 0 {
+			t.Errorf("%s starts with %q", name, line)
+		}
+	}
 	ignored := []string{"grep", "SigIgn", "/proc/self/status"}
 	running := r.run([]string{"sleep", "1000"}, nil)
 	for range 3 {
@@ -22,13 +28,10 @@ func TestProcessesStartWithoutIgnoredSignals(t *testing.T) {
 		} {
 			id := r.run(ignored, change)
 			r.end(id)
-			if got := strings.TrimSpace(r.logs(id)); got != none {
-				t.Errorf("%s starts with %q", name, got)
-			}
+			check(name, r.logs(id))
 		}
-		if got, _ := r.exec(running, ignored...); strings.TrimSpace(got) != none {
-			t.Errorf("an exec starts with %q", got)
-		}
+		line, _ := r.exec(running, ignored...)
+		check("an exec", line)
 	}
 }
 
