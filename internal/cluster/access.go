@@ -43,6 +43,9 @@ type ClientRights struct {
 	Labels []string `json:",omitempty"` // KEY=VALUE
 	// HostPaths are the paths of hosts that containers may mount although the role is not admin.
 	HostPaths []string `json:",omitempty"`
+	// HostNames are the names that routes may have; "*.example.com" stands for all names below example.com. If
+	// there are none, routes may have all names that no other client has.
+	HostNames []string `json:",omitempty"`
 }
 
 // maxSelectors is the number of stacks, labels and paths that rights may have.
