@@ -82,6 +82,7 @@ func (n *Node) PluginAt(name string) *swarm.NodeCSIInfo {
 type WantedVolume struct {
 	ID       string // id in the swarm
 	Name     string
+	Labels   map[string]string `json:",omitempty"`
 	Driver   string
 	PluginID string // id of the plugin
 	Access   volume.AccessMode

@@ -77,6 +77,7 @@ type WantedTask struct {
 	Volumes       []string                // Task.Volumes
 	LogDriver     *swarm.Driver           // default of the swarm if the spec has none
 	SecretEnv     []labels.SecretVar      // secrets that are also environment variables
+	Author        *Author                 `json:",omitempty"` // of Spec; nil if it had all rights
 	// RegistryAuth has the credentials for the image, in the format of the API's header. It may be
 	// empty.
 	RegistryAuth string

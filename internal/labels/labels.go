@@ -17,6 +17,8 @@ import (
 const (
 	Affinity         = "skep.affinity"
 	Allow            = "skep.allow"
+	Author           = "skep.author"
+	AuthorRevision   = "skep.author.revision"
 	Devices          = "skep.devices"
 	EnvTemplates     = "skep.env.templates"
 	Fence            = "skep.fence"
@@ -25,6 +27,7 @@ const (
 	FollowWindow     = "skep.follow.window"
 	Gateway          = "skep.gateway"
 	GatewayCert      = "skep.gateway.certificate"
+	HookOf           = "skep.hook.of"
 	HookPost         = "skep.hook.post-update"
 	HookPre          = "skep.hook.pre-update"
 	HookTimeout      = "skep.hook.timeout"
@@ -75,7 +78,7 @@ const prefix = "skep."
 // Noun is a kind of object that has labels, as error messages name it.
 type Noun string
 
-// The kinds of objects. skep reads no labels of networks, volumes and nodes.
+// The kinds of objects. skep reads no labels of nodes.
 const (
 	Service   Noun = "the service (--label)"
 	Task      Noun = "the container (--container-label)" // of a service

@@ -16,6 +16,8 @@ import (
 type Options struct {
 	Affinity         bool
 	Allow            []string // AllowPrivileged, AllowDevices, AllowHost
+	Author           string   // see cluster.AuthorOf
+	AuthorRevision   string   // id of a config
 	Devices          DeviceList
 	EnvTemplates     bool
 	Fence            time.Duration
@@ -24,6 +26,7 @@ type Options struct {
 	FollowWindow     Window
 	Gateway          bool
 	GatewayCert      bool
+	HookOf           string   // id of a service
 	HookPost         []string // command and arguments
 	HookPre          []string
 	HookTimeout      time.Duration

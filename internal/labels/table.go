@@ -22,6 +22,20 @@ var table = []Label{
 		Help:    "Lets tasks on this node use `skep.privileged`, `skep.devices`, and (`host`) `skep.pid`, `skep.ipc` and `skep.uts`. Such tasks are placed on nodes that allow it.",
 	},
 	{
+		Name: Author, On: []Noun{Service, Secret, Config, Network, Volume}, Example: "admin",
+		parse:   func(o *Options, v string) error { return set(&o.Author, v, text) },
+		Values:  "The name and the rights of a client in JSON, or `admin`",
+		Default: "A client with all rights wrote it, or skep 1.0.0 stored it",
+		Help:    "Set by managers for a limited client: nodes run a service with no more than these rights, and no other stack adopts the object. An admin who removes it, or sets `admin`, becomes the author.",
+	},
+	{
+		Name: AuthorRevision, On: []Noun{Service, Secret, Config, Network}, Example: "ID",
+		parse:   func(o *Options, v string) error { return set(&o.AuthorRevision, v, text) },
+		Values:  "Id of a config",
+		Default: "The request has the rights of its client",
+		Help:    "Sent by `skep stack rollback`, and not stored: limits a request to the rights of the client that wrote this revision.",
+	},
+	{
 		Name: Devices, On: []Noun{Task}, Example: "/dev/fuse",
 		parse:   func(o *Options, v string) error { return set(&o.Devices, v, devices) },
 		Values:  "List of devices as in `docker run --device`, or of CDI names (`VENDOR/CLASS=NAME`)",
@@ -79,6 +93,13 @@ var table = []Label{
 		Values:  "`true`, `false`",
 		Default: "An ordinary secret",
 		Help:    "Has the gateway use the certificate in the secret for its names: PEM blocks with the chain and the key.",
+	},
+	{
+		Name: HookOf, On: []Noun{Service}, Example: "ID",
+		parse:   func(o *Options, v string) error { return set(&o.HookOf, v, text) },
+		Values:  "Id of a service",
+		Default: "",
+		Help:    "Set by the leader on the job that runs the command before or after an update. The job belongs to the clients of that service.",
 	},
 	{
 		Name: HookPost, On: []Noun{Service}, Example: "./warm-cache",

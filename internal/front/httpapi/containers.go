@@ -23,7 +23,7 @@ type Containers interface {
 	Pause(ctx context.Context, ref string) error
 	Unpause(ctx context.Context, ref string) error
 	Remove(ctx context.Context, ref string, opts engine.RemoveOptions) error
-	Prune(ctx context.Context, filters map[string]map[string]bool) (container.PruneReport, error)
+	Prune(ctx context.Context, filters map[string]map[string]bool, keep []string) (container.PruneReport, error)
 	Rename(ctx context.Context, ref, name string) error
 	Resize(ctx context.Context, ref string, height, width uint32) error
 	Wait(ctx context.Context, ref string, cond container.WaitCondition) (<-chan engine.WaitResult, error)
@@ -251,7 +251,7 @@ func (h *containerHandlers) prune(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	report, err := h.engine.Prune(r.Context(), filters)
+	report, err := h.engine.Prune(r.Context(), filters, nil)
 	if err != nil {
 		return err
 	}

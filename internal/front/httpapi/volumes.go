@@ -23,7 +23,7 @@ type Volumes interface {
 	Inspect(ctx context.Context, name string) (volume.Volume, error)
 	List(ctx context.Context, filters map[string]map[string]bool) (volume.ListResponse, error)
 	Remove(ctx context.Context, name string, force bool) error
-	Prune(ctx context.Context, filters map[string]map[string]bool) (volume.PruneReport, error)
+	Prune(ctx context.Context, filters map[string]map[string]bool, keep []string) (volume.PruneReport, error)
 	Usage(ctx context.Context) (*volume.DiskUsage, error)
 }
 
@@ -182,7 +182,7 @@ func (h *volumeHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 		}
 		filters["all"] = map[string]bool{"true": true}
 	}
-	report, err := h.volumes.Prune(r.Context(), filters)
+	report, err := h.volumes.Prune(r.Context(), filters, nil)
 	if err != nil {
 		return err
 	}

@@ -326,6 +326,7 @@ var serviceRules = []rule{
 	{"secrets exist", func(d *draft) { d.addConflict(missing("secret", d.missingSecrets())) }},
 	{"configs exist", func(d *draft) { d.addConflict(missing("config", d.missingConfigs())) }},
 	{"cluster volumes", (*draft).checkVolumes},
+	{"objects of other clients", (*draft).checkAdoption},
 	// The store refuses a second service of a name too, but Docker reports the name before ports.
 	{"unique name", func(d *draft) {
 		if d.self == nil && d.v.ServiceByName(d.spec.Name) != nil {

@@ -91,7 +91,7 @@ func (p *planner) start(s *cluster.Service) {
 		command = o.HookPre
 	}
 	job := &cluster.Service{
-		ID: p.newID(), Spec: jobSpec(spec, command), RegistryAuth: auth,
+		ID: p.newID(), Spec: jobSpec(s.ID, spec, command), RegistryAuth: auth,
 		HookOf: &cluster.HookJob{Service: s.ID, Timeout: cmp.Or(o.HookTimeout, defaultTimeout)},
 	}
 	job.Spec.Name = s.Spec.Name + "-" + s.Hook.Name()
@@ -106,15 +106,18 @@ func (p *planner) start(s *cluster.Service) {
 
 // jobSpec returns the spec of a job that runs a command once, like a task of the service. It has no ports and no
 // aliases, so that it gets none of the service's connections.
-func jobSpec(of *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
+func jobSpec(id string, of *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
 	one := uint64(1)
 	spec := &swarm.ServiceSpec{
 		TaskTemplate: of.TaskTemplate,
 		Mode:         swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &one, TotalCompletions: &one}},
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
 	}
-	if secrets := of.Labels[labels.SecretEnv]; secrets != "" {
-		spec.Labels = map[string]string{labels.SecretEnv: secrets}
+	spec.Labels = map[string]string{labels.HookOf: id} // with the label of the stack, a deploy would remove it
+	for _, name := range []string{labels.SecretEnv, labels.Author} {
+		if value := of.Labels[name]; value != "" {
+			spec.Labels[name] = value
+		}
 	}
 	t, c := &spec.TaskTemplate, *of.TaskTemplate.ContainerSpec
 	c.Args, c.Healthcheck = command, &container.HealthConfig{Test: []string{"NONE"}}

@@ -8,7 +8,7 @@ import (
 // is set, it includes how the volume is published there.
 func (v View) WantedVolume(o *cluster.Volume, nodeID string) *cluster.WantedVolume {
 	spec := o.Spec.ClusterVolumeSpec
-	w := &cluster.WantedVolume{ID: o.ID, Name: o.Spec.Name, Driver: o.Spec.Driver, Access: *spec.AccessMode}
+	w := &cluster.WantedVolume{ID: o.ID, Name: o.Spec.Name, Labels: o.Spec.Labels, Driver: o.Spec.Driver, Access: *spec.AccessMode}
 	if o.Info != nil {
 		w.PluginID, w.Context = o.Info.VolumeID, o.Info.VolumeContext
 	}

@@ -48,7 +48,8 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
 	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
-	return req, nil
+	req.Origin, err = origin(t, &req.Request, templateDataOf(t, node))
+	return req, err
 }
 
 func refused(cs *swarm.ContainerSpec) error {

@@ -179,7 +179,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	if err != nil {
 		return outcome{err: err}
 	}
-	if err := r.volumes(ctx, req.Request.HostConfig); err != nil {
+	if err := r.volumes(ctx, req.Request.HostConfig, req.Origin); err != nil {
 		return outcome{err: err}
 	}
 	req.EnvFile = env

@@ -7,8 +7,10 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -23,7 +25,7 @@ type Volumes interface {
 
 // volumes mounts the task's cluster volumes and adds them to host. It returns a temporary error if one is not
 // available on this node yet.
-func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig) error {
+func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origin confine.Origin) error {
 	mounts := cluster.VolumeMounts(r.task.Spec.ContainerSpec)
 	if len(mounts) == 0 {
 		return nil
@@ -38,6 +40,10 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig) error
 		r.a.mu.Unlock()
 		if v == nil {
 			return errs.Unavailablef("the volume %s is not ready for this node yet", m.Source)
+		}
+		given := r.task.Author != nil && slices.Contains(r.task.Author.Volumes, m.Source) // it may be a group
+		if err := origin.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil {
+			return err
 		}
 		// A volume with several targets is mounted once, and writable if any target is.
 		writes := slices.ContainsFunc(mounts, func(o mount.Mount) bool { return o.Source == m.Source && !o.ReadOnly })

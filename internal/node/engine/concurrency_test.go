@@ -104,7 +104,7 @@ func TestStartOrderAtBoot(t *testing.T) {
 type pruningVolumes struct{ *storedvolume.Store }
 
 func (p pruningVolumes) Mount(ctx context.Context, name, holder string) (string, error) {
-	if _, err := p.Prune(ctx, map[string]map[string]bool{"all": {"true": true}}); err != nil {
+	if _, err := p.Prune(ctx, map[string]map[string]bool{"all": {"true": true}}, nil); err != nil {
 		return "", err
 	}
 	return p.Store.Mount(ctx, name, holder)
@@ -126,7 +126,7 @@ func TestPruneDuringCreate(t *testing.T) {
 		}
 	}
 	r.must(r.Remove(t.Context(), id, RemoveOptions{Volumes: true}))
-	if report, err := vols.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}); err != nil || !slices.Equal(report.VolumesDeleted, []string{"named"}) {
+	if report, err := vols.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}, nil); err != nil || !slices.Equal(report.VolumesDeleted, []string{"named"}) {
 		t.Errorf("prune after the container was removed: %v, %v; want the named volume deleted", report.VolumesDeleted, err)
 	}
 }

@@ -91,6 +91,7 @@ func newCreation(d *deps, req CreateRequest, img image.Image) *creation {
 	if req.Request.HostConfig != nil {
 		hostCfg = *req.Request.HostConfig
 	}
+	img.Config.Config.Labels = req.Origin.ImageLabels(img.Config.Config.Labels)
 	mergeImage(&cfg, img.Config)
 	mergeDocker(&cfg, img)
 	if cfg.Hostname == "" {
@@ -100,7 +101,7 @@ func newCreation(d *deps, req CreateRequest, img image.Image) *creation {
 		ID: id, Created: time.Now().UTC(), Swarm: req.Swarm, EnvFile: req.EnvFile, Config: &cfg, HostConfig: &hostCfg,
 		ImageID: img.ID, ImageName: cfg.Image, Manifest: &img.Manifest, ChainID: img.ChainID, Platform: img.Config.Platform,
 		Snapshot: d.storage.Layers.Snapshotter, RunDir: d.bundles.Dir(id),
-		State: record.State{Status: container.StateCreated},
+		State: record.State{Status: container.StateCreated}, RemoteLog: req.Origin.LimitsLog(hostCfg.LogConfig.Config),
 	}}
 }
 
@@ -231,7 +232,7 @@ func (n *creation) save(ctx context.Context) (entry *record.Entry, err error) {
 			err = errors.Join(err, d.erase(ctx, *rec, true))
 		}
 	}()
-	if err := d.storage.Create(ctx, rec); err != nil {
+	if err := d.storage.Create(ctx, rec, n.req.Origin); err != nil {
 		return nil, err
 	}
 	if n.req.Ran != nil {

@@ -385,7 +385,7 @@ func TestList(t *testing.T) {
 		never.Mu.Lock()
 		never.Rec.Created = time.Now().Add(-tt.age)
 		never.Mu.Unlock()
-		report, err := r.Prune(t.Context(), nil)
+		report, err := r.Prune(t.Context(), nil, nil)
 		if err != nil || !slices.Equal(report.ContainersDeleted, []string{tt.want}) {
 			t.Errorf("pruned %s after the last was created: %v, %v", tt.age, report.ContainersDeleted, err)
 		}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/confine"
 )
 
 // CreateRequest describes the container that Create creates.
@@ -19,6 +21,8 @@ type CreateRequest struct {
 	// EnvFile is a file of secret variables: NAME=VALUE, each followed by a zero byte. It is
 	// read whenever a process of the container starts, and its content is not stored.
 	EnvFile string
+	// Origin limits the volumes and networks that the container gets.
+	Origin confine.Origin
 	// Ran is set for a container whose process has already run. It is created in the state exited.
 	Ran *Ran
 }

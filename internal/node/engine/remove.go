@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -157,15 +158,15 @@ func (e *Engine) removeLink(ctx context.Context, name string) error {
 	})
 }
 
-// Prune removes the containers that do not run and pass the filters (label, label!, until).
-func (e *Engine) Prune(ctx context.Context, f filters.Filters) (container.PruneReport, error) {
+// Prune removes the containers that do not run and pass the filters (label, label!, until), except for the ids in keep.
+func (e *Engine) Prune(ctx context.Context, f filters.Filters, keep []string) (container.PruneReport, error) {
 	report := container.PruneReport{ContainersDeleted: []string{}}
 	matches, err := record.Prunable(f)
 	if err != nil {
 		return report, err
 	}
 	for _, rec := range e.deps.records.All() {
-		if !matches(rec) {
+		if !matches(rec) || slices.Contains(keep, rec.ID) {
 			continue
 		}
 		size := e.deps.storage.Written(e.deps.ctx, rec)

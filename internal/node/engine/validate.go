@@ -47,6 +47,9 @@ func (n *creation) validate() (warnings []string, err error) {
 	if err := d.endpoints.Set(rec, n.req.Request.NetworkingConfig); err != nil {
 		return nil, err
 	}
+	if err := d.endpoints.Pin(rec, n.req.Origin.Networks); err != nil {
+		return nil, err
+	}
 	d.spec.FillIn(hc)
 	hc.PidMode = container.PidMode(n.byID(string(hc.PidMode)))
 	hc.IpcMode = container.IpcMode(n.byID(string(hc.IpcMode)))

@@ -29,6 +29,9 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 	if err != nil {
 		return out, err
 	}
+	if err := checkWriter(ctx, r, host); err != nil {
+		return out, err
+	}
 	hosts, err := r.hosts(host, &auth)
 	if err != nil {
 		return out, err

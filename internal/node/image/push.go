@@ -40,6 +40,9 @@ func (s *Store) Push(ctx context.Context, ref string, platform *ocispec.Platform
 	if err != nil {
 		return errs.Invalidf("%v", err)
 	}
+	if err := checkWriter(ctx, s.Registries, reference.Domain(named)); err != nil {
+		return err
+	}
 	var tags []reference.Named
 	if reference.IsNameOnly(named) {
 		all, err := s.index.tagged(ctx, named)

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -57,4 +58,22 @@ func (r *Registries) trust(host string) (*tls.Config, error) {
 	default:
 		return nil, err
 	}
+}
+
+type refusalKey struct{}
+
+// WithoutNodeRights returns a context in which Login and Push return refusal for a registry that knows this node by the
+// swarm's certificate. Such a registry takes any push of a node, and stores any password that it logs in with.
+func WithoutNodeRights(ctx context.Context, refusal error) context.Context {
+	return context.WithValue(ctx, refusalKey{}, refusal)
+}
+
+// checkWriter returns the refusal of WithoutNodeRights if it applies to a registry.
+func checkWriter(ctx context.Context, r *Registries, host string) error {
+	trust, err := r.trust(host)
+	if err != nil || trust == nil || len(trust.Certificates) == 0 {
+		return err
+	}
+	refusal, _ := ctx.Value(refusalKey{}).(error)
+	return refusal
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/overlay"
+	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/network/underlay"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -186,6 +188,17 @@ func (m *Manager) Create(ctx context.Context, req network.CreateRequest) (networ
 	}
 	id, err := m.networks.create(ctx, req)
 	return network.CreateResponse{ID: id}, err
+}
+
+// Pooled reports whether a subnet lies in the address pools and overlaps no route of the host. A bridge with another subnet
+// takes addresses away from the host.
+func (m *Manager) Pooled(subnet netip.Prefix) (bool, error) {
+	routed, err := m.links.Routed()
+	if err != nil {
+		return false, err
+	}
+	inPool := func(p pool.Pool) bool { return p.Base.Bits() <= subnet.Bits() && p.Base.Overlaps(subnet) }
+	return slices.ContainsFunc(m.cfg.AddressPools, inPool) && !pool.Overlaps(subnet, routed), nil
 }
 
 // Remove removes a network that a user created and that has no containers.

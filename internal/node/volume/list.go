@@ -50,8 +50,8 @@ func (r record) onDisk() bool { return r.Driver == "" && len(r.Options) == 0 }
 
 // Prune removes the unused volumes that match the filters (label, label! and all): the anonymous ones, or all
 // with all=true. As in Docker, its purpose is to reclaim disk space, so it keeps volumes whose data is not on
-// this host's disk.
-func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool) (volume.PruneReport, error) {
+// this host's disk, and those in keep.
+func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, keep []string) (volume.PruneReport, error) {
 	pass, err := s.filter(filters, "label", "label!", "all")
 	if err != nil {
 		return volume.PruneReport{}, err
@@ -69,7 +69,7 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool) (
 	}
 	prunable := func(r record) bool {
 		_, anonymous := r.Labels[Anonymous]
-		return (anonymous || every) && r.onDisk() && pass(r) && len(s.users(r.Name)) == 0
+		return (anonymous || every) && r.onDisk() && pass(r) && len(s.users(r.Name)) == 0 && !slices.Contains(keep, r.Name)
 	}
 	report := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, r := range records {

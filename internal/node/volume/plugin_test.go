@@ -175,7 +175,7 @@ func TestVolumeNameHasOneDriver(t *testing.T) {
 	if err := h.Remove(t.Context(), "far", false); err != nil || q.Options("far") != nil {
 		t.Errorf("%v", err)
 	}
-	if r, err := h.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}); err != nil || cmp.Diff([]string{"data"}, r.VolumesDeleted) != "" {
+	if r, err := h.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}, nil); err != nil || cmp.Diff([]string{"data"}, r.VolumesDeleted) != "" {
 		t.Errorf("prune must remove only volumes on this host's disk: %+v %v", r, err)
 	}
 }

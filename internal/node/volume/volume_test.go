@@ -196,15 +196,15 @@ func TestFiltersAndPrune(t *testing.T) {
 	if _, err := s.List(t.Context(), map[string]map[string]bool{"colour": {"x": true}}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("unknown filter: %v", err)
 	}
-	report, err := s.Prune(t.Context(), nil)
+	report, err := s.Prune(t.Context(), nil, nil)
 	if err != nil || cmp.Diff([]string{anon}, report.VolumesDeleted) != "" {
 		t.Errorf("prune: %+v %v", report, err)
 	}
-	report, err = s.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}, "label!": {"keep": true}})
+	report, err = s.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}, "label!": {"keep": true}}, nil)
 	if err != nil || len(report.VolumesDeleted) != 0 {
 		t.Errorf("prune all but kept: %+v %v", report, err)
 	}
-	report, err = s.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}})
+	report, err = s.Prune(t.Context(), map[string]map[string]bool{"all": {"true": true}}, nil)
 	if err != nil || cmp.Diff([]string{"db-data"}, report.VolumesDeleted) != "" {
 		t.Errorf("prune all: %+v %v", report, err)
 	}

@@ -441,7 +441,7 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 		ServiceLabels: current.Labels, Slot: t.Number(), NodeID: t.NodeID, Desired: t.Desired,
 		Spec: &spec.Spec.TaskTemplate, Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,
 	}
-	wt.SecretEnv = labels.Parse(spec.Spec.Labels).SecretEnv
+	wt.SecretEnv, wt.Author = labels.Parse(spec.Spec.Labels).SecretEnv, cluster.AuthorOf(spec.Spec.Labels)
 	if e := spec.Spec.EndpointSpec; e != nil {
 		for _, p := range e.Ports {
 			if cluster.HostPort(p) {

@@ -4,6 +4,7 @@
 package endpoints
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -195,7 +196,7 @@ func driverOf(name string) string {
 func endpointRequest(ep record.Endpoint) network.EndpointRequest {
 	s := ep.Settings
 	r := network.EndpointRequest{
-		Network: ep.Network, Aliases: s.Aliases, Links: slices.Clone(s.Links), Opts: s.DriverOpts, GwPriority: s.GwPriority,
+		Network: cmp.Or(ep.Pinned, ep.Network), Aliases: s.Aliases, Links: slices.Clone(s.Links), Opts: s.DriverOpts, GwPriority: s.GwPriority,
 	}
 	if len(ep.MAC) > 0 {
 		r.MAC = ep.MAC.String()

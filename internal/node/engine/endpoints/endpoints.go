@@ -60,6 +60,20 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	return c.Records.ResolveLinks(hc)
 }
 
+// Pin binds the endpoints of a new container to the networks that were checked for its client, so that no other network
+// takes their place later. checked has their ids by name. If it is nil, the client may join all networks.
+func (c *Connector) Pin(rec *record.Record, checked map[string]string) error {
+	for i, ep := range rec.Endpoints {
+		if checked == nil || ep.Network == c.defaultNetwork() || ep.Network == apinetwork.NetworkBridge || ep.Network == apinetwork.NetworkNone {
+			continue
+		}
+		if rec.Endpoints[i].Pinned = checked[ep.Network]; checked[ep.Network] == "" {
+			return errs.NotFoundf("network %s not found", ep.Network)
+		}
+	}
+	return nil
+}
+
 // checkEndpoint validates the settings of an endpoint in the network of that name.
 func checkEndpoint(name string, s *apinetwork.EndpointSettings) error {
 	if _, err := cluster.ReadEndpointOptions(s.DriverOpts); err != nil {
@@ -160,7 +174,8 @@ func (c *Connector) Find(rec record.Record, ref string) (record.Endpoint, error)
 }
 
 // New returns the endpoint that a container gets in another network. If the container does not
-// run and has an endpoint there already, the result has the settings of both.
+// run and has an endpoint there already, the result has the settings of both. If the settings have
+// ref as their NetworkID, the endpoint is pinned to that network.
 func (c *Connector) New(rec record.Record, ref string, settings *apinetwork.EndpointSettings) (record.Endpoint, error) {
 	none := record.Endpoint{}
 	if mode := rec.HostConfig.NetworkMode; mode.IsHost() || mode.IsContainer() {
@@ -172,7 +187,10 @@ func (c *Connector) New(rec record.Record, ref string, settings *apinetwork.Endp
 	if settings == nil {
 		settings = &apinetwork.EndpointSettings{}
 	}
-	name := c.networkName(&rec, ref)
+	name, pinned := c.networkName(&rec, ref), ""
+	if settings.NetworkID == ref && container.NetworkMode(name).IsUserDefined() {
+		pinned = ref
+	}
 	if err := checkEndpoint(name, settings); err != nil {
 		return none, err
 	}
@@ -181,13 +199,13 @@ func (c *Connector) New(rec record.Record, ref string, settings *apinetwork.Endp
 			return none, errs.Deniedf("endpoint with name %s already exists in network %s", rec.Name, name)
 		}
 		merged := mergeEndpoint(rec.Endpoints[i].Settings, settings)
-		return record.Endpoint{Network: name, Settings: merged, MAC: merged.MacAddress}, nil
+		return record.Endpoint{Network: name, Settings: merged, MAC: merged.MacAddress, Pinned: pinned}, nil
 	}
 	alone := func(ep record.Endpoint) bool { return ep.Network == apinetwork.NetworkNone }
 	if slices.ContainsFunc(rec.Endpoints, alone) || name == apinetwork.NetworkNone && len(rec.Endpoints) > 0 {
 		return none, errs.Deniedf("container cannot be connected to multiple networks with one of the networks in private (none) mode")
 	}
-	return record.Endpoint{Network: name, Settings: settings.Copy(), MAC: settings.MacAddress}, nil
+	return record.Endpoint{Network: name, Settings: settings.Copy(), MAC: settings.MacAddress, Pinned: pinned}, nil
 }
 
 // Put returns a container's endpoints with one that New returned, in place of an earlier one in

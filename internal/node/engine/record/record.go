@@ -37,6 +37,7 @@ type Record struct {
 	Shim       string // the name of the shim of its last run
 	RunDir     string // its bundle, below the daemon's ExecRoot
 	EnvFile    string `json:",omitempty"` // a file of secret variables, which the record does not have
+	RemoteLog  bool   `json:",omitempty"` // see confine.Origin.LimitsLog
 	State      State
 	Restarts   int
 	Sandbox    Sandbox
@@ -50,6 +51,9 @@ type Endpoint struct {
 	Network  string
 	Settings *apinetwork.EndpointSettings
 	MAC      apinetwork.HardwareAddr // as requested
+	// Pinned is the id of the network that a limited client was allowed to join. If it is empty, the container joins the
+	// network that has the name at its start.
+	Pinned string `json:",omitempty"`
 }
 
 // Ended returns the endpoints of a container that has exited: only what was requested is left.

@@ -14,6 +14,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
@@ -223,9 +224,13 @@ func LogTarget(rec record.Record) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	var hostPorts []string
+	if rec.RemoteLog {
+		hostPorts = confine.CollectorPorts()
+	}
 	data, err := json.Marshal(collect.Target{
 		Driver: lc.Type, Options: lc.Config, Tag: tag, Attrs: attrs, ID: rec.ID, Name: rec.Name, Image: rec.ImageName, ImageID: rec.ImageID,
-		Command: command(rec), Created: rec.Created,
+		Command: command(rec), Created: rec.Created, HostPorts: hostPorts,
 	})
 	return string(data), err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
@@ -25,11 +26,12 @@ import (
 
 // createMounts decides a container's mounts from --volumes-from, -v, --mount, --tmpfs and
 // the image's volumes, in Docker's order of precedence, and creates missing volumes.
-func (s *Store) createMounts(ctx context.Context, rec *record.Record) error {
+func (s *Store) createMounts(ctx context.Context, rec *record.Record, origin confine.Origin) error {
 	at, err := s.volumesFrom(rec.HostConfig.VolumesFrom)
 	if err != nil {
 		return err
 	}
+	shared := maps.Clone(at)
 	asked, err := spec.Mounts(rec.HostConfig)
 	if err != nil {
 		return err
@@ -42,6 +44,7 @@ func (s *Store) createMounts(ctx context.Context, rec *record.Record) error {
 		}
 		seen[dst] = true
 		at[dst] = m
+		delete(shared, dst)
 	}
 	for dst := range rec.Config.Volumes {
 		dst = path.Clean(dst)
@@ -56,7 +59,8 @@ func (s *Store) createMounts(ctx context.Context, rec *record.Record) error {
 	}
 	for _, dst := range slices.Sorted(maps.Keys(at)) {
 		m := at[dst]
-		err := s.createMount(ctx, *rec, &m)
+		_, inherited := shared[dst]
+		err := s.createMount(ctx, *rec, &m, origin, inherited)
 		rec.Mounts = append(rec.Mounts, m) // after an error too, so that Delete finds it
 		if err != nil {
 			return err
@@ -100,8 +104,8 @@ func (s *Store) volumesFrom(others []string) (map[string]record.Mount, error) {
 }
 
 // createMount creates what a mount refers to: a volume, filled from the image, or the source
-// of a bind.
-func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mount) error {
+// of a bind. shared is set for a mount of another container.
+func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, shared bool) error {
 	switch m.Type {
 	case mount.TypeBind:
 		if err := s.setPropagation(m); err != nil {
@@ -111,13 +115,13 @@ func (s *Store) createMount(ctx context.Context, rec record.Record, m *record.Mo
 	case mount.TypeImage:
 		return s.keepImage(ctx, rec, m)
 	case mount.TypeVolume:
-		return s.createVolume(ctx, rec, m)
+		return s.createVolume(ctx, rec, m, origin, shared)
 	}
 	return nil
 }
 
 // createVolume creates a mount's volume if it does not exist, and fills it if it is empty.
-func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.Mount) error {
+func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.Mount, origin confine.Origin, shared bool) error {
 	if s.Volumes == nil {
 		return errs.Unavailablef("volume %s: this engine has no volumes", m.Name)
 	}
@@ -128,6 +132,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 			req.Driver, req.DriverOpts = cmp.Or(o.DriverConfig.Name, req.Driver), o.DriverConfig.Options
 		}
 	}
+	req.Labels = origin.VolumeLabels(req.Labels)
 	if m.Anonymous {
 		req.Labels = maps.Clone(req.Labels)
 		if req.Labels == nil {
@@ -140,6 +145,9 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return err
 	}
 	m.Name, m.Driver, m.Source = v.Name, v.Driver, v.Mountpoint
+	if err := origin.CheckVolume(&v, shared); err != nil { // the volume is held, so it stays the one that is checked
+		return err
+	}
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
 	}

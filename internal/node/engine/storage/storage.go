@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
@@ -59,11 +60,11 @@ type Store struct {
 
 // Create creates the layer of a new container and decides its mounts, which it adds to the
 // record. After an error, Delete removes what was created.
-func (s *Store) Create(ctx context.Context, rec *record.Record) error {
+func (s *Store) Create(ctx context.Context, rec *record.Record, origin confine.Origin) error {
 	if err := s.Layers.CreateLayer(ctx, s.DataRoot, rec.ID, rec.ChainID); err != nil {
 		return fmt.Errorf("snapshot of image %s: %w", rec.ImageName, err)
 	}
-	return s.createMounts(ctx, rec)
+	return s.createMounts(ctx, rec, origin)
 }
 
 // Delete removes a container's layer and unmounts its volumes. With volumes set, it also

@@ -35,6 +35,8 @@ type Target struct {
 	Options map[string]string
 	Tag     string
 	Attrs   map[string]string // selected by the options labels, env and their variants
+	// HostPorts are the only ports on the host's loopback that the collector may have. If it is nil, all addresses are allowed.
+	HostPorts []string `json:",omitempty"`
 
 	ID, Name, Image, ImageID, Command string
 	Created                           time.Time

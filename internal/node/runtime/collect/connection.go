@@ -4,8 +4,12 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"net/netip"
+	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,6 +23,7 @@ type connection struct {
 	network, address string
 	tls              *tls.Config   // nil: no TLS
 	answers          bool          // the driver reads the collector's answers
+	hostPorts        []string      // see Target.HostPorts
 	writeTimeout     time.Duration // 0: none
 
 	conn  net.Conn
@@ -49,10 +54,25 @@ func (w *connection) open(ctx context.Context) error {
 }
 
 func (w *connection) dial(ctx context.Context) (net.Conn, error) {
+	dialer := &net.Dialer{Control: w.checkAddress}
 	if w.tls != nil {
-		return (&tls.Dialer{Config: w.tls}).DialContext(ctx, w.network, w.address)
+		return (&tls.Dialer{NetDialer: dialer, Config: w.tls}).DialContext(ctx, w.network, w.address)
 	}
-	return (&net.Dialer{}).DialContext(ctx, w.network, w.address)
+	return dialer.DialContext(ctx, w.network, w.address)
+}
+
+// checkAddress returns an error if a name has resolved to an address that the container may not send its log to.
+func (w *connection) checkAddress(_, address string, _ syscall.RawConn) error {
+	host, port, err := net.SplitHostPort(address)
+	if w.hostPorts == nil || err != nil { // the socket of the host's syslog has no port
+		return nil
+	}
+	a, err := netip.ParseAddr(host)
+	a = a.Unmap()
+	if local := err != nil || a.IsLoopback() || a.IsUnspecified(); a.IsLinkLocalUnicast() || local && !slices.Contains(w.hostPorts, port) {
+		return fmt.Errorf("the log address %s leads to the host, which needs the role admin", w.address)
+	}
+	return nil
 }
 
 // write writes each packet with one call. After an error it closes the connection, which may have received a

@@ -36,6 +36,7 @@ type fluentd struct {
 
 func newFluentd(t Target, m *policy) (driver, error) {
 	f := &fluentd{tag: t.Tag, fields: map[string]string{"container_id": t.ID, "container_name": "/" + t.Name}}
+	f.hostPorts = t.HostPorts
 	maps.Copy(f.fields, t.Attrs)
 	if err := f.parseAddress(t.Options["fluentd-address"]); err != nil {
 		return nil, fmt.Errorf("invalid fluentd-address (%s): %w", t.Options["fluentd-address"], err)

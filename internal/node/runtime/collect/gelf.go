@@ -41,6 +41,7 @@ type gelf struct {
 
 func newGELF(t Target, m *policy) (driver, error) {
 	g := &gelf{compression: "gzip", level: flate.BestSpeed}
+	g.hostPorts = t.HostPorts
 	if err := g.parseAddress(t.Options["gelf-address"]); err != nil {
 		return nil, err
 	}

@@ -52,6 +52,7 @@ type syslog struct {
 
 func newSyslog(t Target, m *policy) (driver, error) {
 	s := &syslog{format: t.Options["syslog-format"], tag: oneLine(t.Tag)}
+	s.hostPorts = t.HostPorts
 	secure, err := s.parseAddress(t.Options["syslog-address"])
 	if err != nil {
 		return nil, err
@@ -78,7 +79,15 @@ func newSyslog(t Target, m *policy) (driver, error) {
 	return s, nil
 }
 
+// maxPEM limits a file of certificates, which is read as a whole.
+const maxPEM = 4 << 20
+
 func syslogTLS(opts map[string]string) (*tls.Config, error) {
+	for _, key := range []string{"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key"} {
+		if info, err := os.Stat(opts[key]); err == nil && (!info.Mode().IsRegular() || info.Size() > maxPEM) {
+			return nil, fmt.Errorf("%s: %s is not a file of at most %d MB", key, opts[key], maxPEM>>20)
+		}
+	}
 	_, unverified := opts["syslog-tls-skip-verify"]
 	return tlsconfig.Client(tlsconfig.Options{
 		CAFile: opts["syslog-tls-ca-cert"], CertFile: opts["syslog-tls-cert"], KeyFile: opts["syslog-tls-key"],

@@ -1,0 +1,102 @@
+package cluster
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// Scoped reports whether the rights are limited to a part of the swarm.
+func (r *ClientRights) Scoped() bool { return len(r.Stacks)+len(r.Labels) > 0 }
+
+// Owns reports whether an object with these labels is in the part of the swarm that the rights are for.
+func (r *ClientRights) Owns(of map[string]string) bool { return !r.Scoped() || len(r.Selected(of)) > 0 }
+
+// Selected returns the labels by which an object is in the part of the swarm that the rights are for.
+func (r *ClientRights) Selected(of map[string]string) (selected map[string]string) {
+	add := func(key, value string) {
+		if has, found := of[key]; found && has == value {
+			if selected == nil {
+				selected = map[string]string{}
+			}
+			selected[key] = value
+		}
+	}
+	for _, stack := range r.Stacks {
+		add(LabelStack, stack)
+	}
+	for _, l := range r.Labels {
+		key, value, _ := strings.Cut(l, "=")
+		add(key, value)
+	}
+	return selected
+}
+
+// StackOf returns the longest of the stacks that has a name in its space, or "".
+func StackOf(name string, stacks ...string) (longest string) {
+	for _, stack := range stacks {
+		if len(stack) > len(longest) && strings.HasPrefix(name, stack+"_") {
+			longest = stack
+		}
+	}
+	return longest
+}
+
+// Author is a limited client that has written an object, with the rights that it had then. Managers store it in the
+// label skep.author, so that it stays with a spec in updates, rollbacks and hooks.
+type Author struct {
+	Name string
+	ClientRights
+	// Volumes are the sources of the mounts that a client with more rights has given the service. They may belong to
+	// another part of the swarm.
+	Volumes []string `json:",omitempty"`
+	// Log means that a client with more rights has set the log options of the service.
+	Log bool `json:",omitempty"`
+}
+
+// AuthorAdmin is the value of skep.author by which an admin confirms an object as its own.
+const AuthorAdmin = "admin"
+
+// AuthorOf returns the author of an object, or nil if it had all rights. An author that cannot be read has none.
+func AuthorOf(of map[string]string) *Author {
+	text, found := of[labels.Author]
+	if !found || text == AuthorAdmin {
+		return nil
+	}
+	var a Author
+	if err := json.Unmarshal([]byte(text), &a); err != nil || a.Validate() != nil {
+		return &Author{Name: "an unknown author", ClientRights: ClientRights{Role: RoleRead, Labels: []string{labels.Author + "="}}}
+	}
+	return &a
+}
+
+// Label returns the author as the value of skep.author.
+func (a *Author) Label() string {
+	text, _ := json.Marshal(a) // it has only strings
+	return string(text)
+}
+
+// Scoped reports whether the author was limited to a part of the swarm. a may be nil.
+func (a *Author) Scoped() bool { return a != nil && a.ClientRights.Scoped() }
+
+// Limited reports whether the author had a role below admin. a may be nil.
+func (a *Author) Limited() bool { return a != nil && a.Role != RoleAdmin }
+
+// Squatter returns the author of an object if a service would adopt the object by referring to its name, or nil. That is
+// so if the author is a client of another part of the swarm, and the name does not say that.
+func Squatter(name string, object, service map[string]string) *Author {
+	a := AuthorOf(object)
+	if !a.Scoped() || a.Owns(service) {
+		return nil
+	}
+	theirs, mine := object[LabelStack], service[LabelStack]
+	if theirs != "" && theirs != mine && StackOf(name, theirs, mine) == theirs {
+		return nil
+	}
+	return a
+}
+
+// MayMount reports whether containers may mount a path of a host.
+func (r *ClientRights) MayMount(path string) bool { return slices.Contains(r.HostPaths, path) }

@@ -1,0 +1,174 @@
+package confine
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// capabilities that containers have by default.
+var capabilities = []string{
+	"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD",
+	"NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
+}
+
+// securityOptions that restrict a container or are the default.
+var securityOptions = []string{
+	"no-new-privileges", "no-new-privileges:true", "no-new-privileges=true",
+	"apparmor=docker-default", "apparmor:docker-default", "seccomp=builtin",
+}
+
+// masked and readOnly are paths that every container must have in MaskedPaths and ReadonlyPaths.
+var (
+	masked   = []string{"/proc/kcore", "/proc/keys", "/proc/timer_list", "/sys/firmware"}
+	readOnly = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
+)
+
+// Processes returns what gives the processes of a container access to the host.
+func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options) {
+	found.add(hc.Privileged, "privileged mode")
+	found.add(hc.NetworkMode.IsHost(), "the host's network")
+	found.add(hc.PidMode.IsHost(), "the host's processes")
+	found.add(hc.IpcMode.IsHost(), "the host's IPC namespace")
+	found.add(hc.UTSMode.IsHost(), "the host's UTS namespace")
+	found.add(hc.UsernsMode.IsHost(), "the host's user namespace")
+	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
+	found.add(!covers(hc.MaskedPaths, masked) || !covers(hc.ReadonlyPaths, readOnly), "an unprotected path in /proc")
+	for _, b := range hc.Binds {
+		if source, _, named := strings.Cut(b, ":"); named && strings.HasPrefix(source, "/") {
+			found = append(found, hostPath(source, r)...)
+		}
+	}
+	return slices.Concat(found, Resources(hc.Resources, r), security(hc.CapAdd, hc.SecurityOpt), mounts(hc.Mounts, r))
+}
+
+// Resources returns what only admin may set in the resources of a container.
+func Resources(res container.Resources, r *cluster.ClientRights) (found Options) {
+	found.add(res.CgroupParent != "", "a cgroup parent")
+	found.add(len(res.Devices)+len(res.DeviceCgroupRules) > 0, "a device of the host")
+	for _, d := range res.DeviceRequests {
+		found.add(d.Driver != "cdi" || d.Count != 0 || len(d.DeviceIDs) == 0 || len(d.Capabilities)+len(d.Options) > 0, "a device of the host")
+		for _, id := range d.DeviceIDs {
+			kind, _, _ := strings.Cut(id, "=")
+			found = append(found, device(kind, r)...)
+		}
+	}
+	return found
+}
+
+// device checks a kind of CDI devices, such as vendor.com/gpu.
+func device(kind string, r *cluster.ClientRights) Options {
+	if slices.Contains(r.Devices, kind) {
+		return nil
+	}
+	return Options{{"the device " + kind, "--device-add", kind}}
+}
+
+// covers reports whether a list is the default or has everything that is needed.
+func covers(list, needs []string) bool {
+	return list == nil || !slices.ContainsFunc(needs, func(p string) bool { return !slices.Contains(list, p) })
+}
+
+func security(caps, opts []string) (found Options) {
+	for _, c := range caps {
+		found.add(!slices.Contains(capabilities, strings.TrimPrefix(strings.ToUpper(c), "CAP_")), "the capability %s", c)
+	}
+	for _, o := range opts {
+		found.add(!slices.Contains(securityOptions, o), "the security option %.40s", o)
+	}
+	return found
+}
+
+// hostPath checks a path of the host. Cleaning can remove a template from a path, so the rights must have such a path
+// as it is written.
+func hostPath(p string, r *cluster.ClientRights) Options {
+	if !strings.Contains(p, "{{") {
+		p = path.Clean("/" + p)
+	}
+	switch {
+	case r.MayMount(p):
+		return nil
+	case p == "/":
+		return Named("the host path /")
+	}
+	return Options{{"the host path " + p, "--host-path-add", p}}
+}
+
+func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
+	for _, m := range all {
+		switch m.Type {
+		case mount.TypeVolume, mount.TypeTmpfs, mount.TypeImage, mount.TypeCluster:
+		case mount.TypeBind:
+			found = append(found, hostPath(m.Source, r)...)
+		default:
+			found.add(true, "a mount of type %q", m.Type)
+		}
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
+			found = append(found, driver(o.DriverConfig.Name, o.DriverConfig.Options, r)...)
+		}
+	}
+	return found
+}
+
+// Container returns what only admin may set in a new container, apart from its labels and log options.
+func Container(hc *container.HostConfig, r *cluster.ClientRights) Options {
+	found := Processes(hc, r)
+	found.add(hc.CgroupnsMode.IsHost(), "the host's cgroup namespace")
+	found.add(hc.Cgroup != "", "the cgroup of another container")
+	found.add(len(hc.Annotations) > 0, "an annotation for the runtime")
+	found.add(hc.Runtime != "" && hc.Runtime != "runc" && hc.Runtime != "io.containerd.runc.v2", "the runtime %s", hc.Runtime)
+	found.add(hc.VolumeDriver != "" && hc.VolumeDriver != "local", "the volume driver %s", hc.VolumeDriver)
+	for _, target := range sortedKeys(hc.Tmpfs) {
+		found = append(found, mountOptions("tmpfs", hc.Tmpfs[target])...)
+	}
+	return append(found, volumeLabels(hc.Mounts)...)
+}
+
+func volumeLabels(all []mount.Mount) (found Options) {
+	for _, m := range all {
+		if m.VolumeOptions != nil {
+			found = append(found, Labels(m.VolumeOptions.Labels)...)
+		}
+	}
+	return found
+}
+
+// Tasks returns what only admin may set in the containers of a service, apart from their networks and log options.
+func Tasks(t *swarm.TaskSpec, r *cluster.ClientRights) (found Options) {
+	other := t.PluginSpec != nil || t.NetworkAttachmentSpec != nil || t.Runtime != "" && t.Runtime != swarm.RuntimeContainer
+	found.add(other, "the runtime %s", t.Runtime)
+	if t.Resources != nil && t.Resources.Reservations != nil {
+		for _, g := range t.Resources.Reservations.GenericResources {
+			if kind := kindOf(g); strings.Contains(kind, "/") { // nodes turn these into CDI devices
+				found = append(found, device(kind, r)...)
+			}
+		}
+	}
+	cs := t.ContainerSpec
+	if cs == nil {
+		return found
+	}
+	if p := cs.Privileges; p != nil {
+		found.add(p.Seccomp != nil && p.Seccomp.Mode != "" && p.Seccomp.Mode != swarm.SeccompModeDefault, "another seccomp profile")
+		found.add(p.AppArmor != nil && p.AppArmor.Mode != "" && p.AppArmor.Mode != swarm.AppArmorModeDefault, "another AppArmor profile")
+		found.add(p.SELinuxContext != nil && *p.SELinuxContext != swarm.SELinuxContext{}, "another SELinux context")
+	}
+	found.add(cs.OomScoreAdj < 0, "a negative OOM score")
+	return slices.Concat(found, security(cs.CapabilityAdd, nil), mounts(cs.Mounts, r), volumeLabels(cs.Mounts), Labels(cs.Labels))
+}
+
+func kindOf(g swarm.GenericResource) string {
+	switch {
+	case g.DiscreteResourceSpec != nil:
+		return g.DiscreteResourceSpec.Kind
+	case g.NamedResourceSpec != nil:
+		return g.NamedResourceSpec.Kind
+	}
+	return ""
+}

@@ -1,0 +1,47 @@
+package confine
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/network"
+)
+
+// networkOptions that concern the network itself only.
+var networkOptions = []string{
+	"com.docker.network.driver.mtu", "com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade",
+	"com.docker.network.bridge.host_binding_ipv4", "encrypted",
+}
+
+// NewNetwork returns what only admin may set in a new network, apart from its subnets.
+func NewNetwork(n *network.CreateRequest) Options {
+	found := Network(&network.Network{Name: n.Name, Driver: n.Driver, Ingress: n.Ingress, Labels: n.Labels})
+	if n.IPAM != nil {
+		found.add(n.IPAM.Driver != "" && n.IPAM.Driver != "default", "the IPAM driver %s", n.IPAM.Driver)
+	}
+	for _, key := range sortedKeys(n.Options) {
+		found.add(!slices.Contains(networkOptions, key), "the network option %s", key)
+	}
+	return found
+}
+
+// Network returns why only admin may remove an existing network.
+func Network(n *network.Network) (found Options) {
+	// A network that only has the configuration for others has the driver null.
+	found.add(!slices.Contains([]string{"", "default", "bridge", "overlay"}, n.Driver) && !n.ConfigOnly, "the network driver %s", n.Driver)
+	found.add(n.Ingress || n.Name == "ingress", "the ingress network")
+	found.add(n.Name == "docker_gwbridge", "the network %s", n.Name)
+	return append(found, Labels(n.Labels)...)
+}
+
+// OfHost reports whether a name or an address leads to something that only the host can reach: its loopback, or a
+// link-local address such as a cloud's metadata service.
+func OfHost(host string) bool {
+	host = strings.TrimSuffix(strings.ToLower(strings.Trim(host, "[]")), ".")
+	if a, err := netip.ParseAddr(host); err == nil {
+		a = a.Unmap()
+		return a.IsLoopback() || a.IsUnspecified() || a.IsLinkLocalUnicast()
+	}
+	return host == "localhost" || strings.HasSuffix(host, ".localhost")
+}

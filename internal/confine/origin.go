@@ -1,0 +1,95 @@
+package confine
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/volume"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// Origin says whose a new container is. The engine checks against it what only the node knows: the image's labels, and the
+// volumes and networks that names lead to. The zero Origin allows everything.
+type Origin struct {
+	Author *cluster.Author   // nil for a client with all rights; its templates are expanded
+	Labels map[string]string // of the container and, for a task, of its service
+	Task   bool
+	// Networks has the ids of the networks that were checked, by their names and by the references in the request. It is
+	// nil for tasks, which have ids.
+	Networks map[string]string
+}
+
+// ImageLabels returns the labels that a container gets from its image. An image of a limited client cannot make its
+// container look like a task, or like a part of another stack.
+func (o Origin) ImageLabels(all map[string]string) map[string]string {
+	if o.Author == nil {
+		return all
+	}
+	all = maps.Clone(all)
+	maps.DeleteFunc(all, func(key, _ string) bool {
+		return strings.HasPrefix(key, swarmPrefix) || key == cluster.LabelStack && o.Author.Scoped()
+	})
+	return all
+}
+
+// VolumeLabels returns the labels for a volume that is created for the container, so that it belongs to the same part of
+// the swarm.
+func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
+	if !o.Author.Scoped() {
+		return asked
+	}
+	all := map[string]string{}
+	maps.Copy(all, asked)
+	delete(all, cluster.LabelStack)
+	delete(all, labels.Author)
+	if own := o.Author.Selected(o.Labels); own != nil {
+		maps.Copy(all, own)
+		all[labels.Author] = (&cluster.Author{Name: o.Author.Name, ClientRights: o.Author.ClientRights}).Label()
+	}
+	return all
+}
+
+// CheckVolume returns an error if the container may not mount a volume. If shared is set, it does not matter whose the
+// volume is, as for that of another container which the author may enter.
+func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
+	a := o.Author
+	if a != nil {
+		if err := Volume(v, &a.ClientRights).Refuse(a.Name, a.Role); err != nil {
+			return err
+		}
+	}
+	if shared {
+		return nil
+	}
+	if maker := cluster.Squatter(v.Name, v.Labels, o.Labels); maker != nil && o.Task {
+		return errs.Deniedf("the volume %s on this node was created by %s, who is limited to another part of the swarm and "+
+			"could read it: remove the volume, or choose another name", v.Name, clip(maker.Name))
+	}
+	if a.Scoped() && !slices.Contains(a.Volumes, v.Name) && !OwnsVolume(&a.ClientRights, v) {
+		return ForeignVolume(a.Name, v.Name)
+	}
+	return nil
+}
+
+// OwnsVolume reports whether services of a client may mount a volume: one with its label, or one of nobody in the name space
+// of its stack.
+func OwnsVolume(r *cluster.ClientRights, v *volume.Volume) bool {
+	nobodys := v.Labels[cluster.LabelStack] == "" && cluster.AuthorOf(v.Labels) == nil
+	return r.Owns(v.Labels) || nobodys && cluster.StackOf(v.Name, r.Stacks...) != ""
+}
+
+// ForeignVolume returns the error for a volume that is not a client's.
+func ForeignVolume(client, name string) error {
+	return errs.Deniedf("%s may not use the volume %s, which belongs to another part of the swarm. An admin can add it to "+
+		"a service: skep service update --mount-add", clip(client), clip(name))
+}
+
+// LimitsLog reports whether the logger must not connect to the host, whatever a name resolves to. own are the options of the
+// request, without the daemon's defaults.
+func (o Origin) LimitsLog(own map[string]string) bool {
+	return o.Author.Limited() && !o.Author.Log && own["syslog-address"]+own["gelf-address"]+own["fluentd-address"] != ""
+}

@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+)
+
+// origin checks the container of a task against the rights of the spec's author, now that its templates are expanded. It
+// returns what the engine needs for the checks of volumes.
+func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData) (confine.Origin, error) {
+	o := confine.Origin{Task: true, Labels: maps.Clone(req.Labels)}
+	maps.Copy(o.Labels, t.ServiceLabels)
+	if t.Author == nil {
+		return o, nil
+	}
+	a := *t.Author
+	a.Volumes, a.HostPaths = f.all(a.Volumes), f.paths(a.HostPaths)
+	a.Log = a.Log || t.Spec.LogDriver == nil // it has the swarm's default
+	o.Author = &a
+
+	found := slices.Concat(confine.Container(req.HostConfig, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
+	if !a.Log {
+		found = append(found, confine.Log(req.HostConfig.LogConfig.Config, &a.ClientRights)...)
+	}
+	if err := found.Refuse(a.Name, a.Role); err != nil {
+		return o, err
+	}
+	for _, m := range req.HostConfig.Mounts { // before the engine creates them
+		foreign := m.Source != "" && cluster.StackOf(m.Source, a.Stacks...) == "" && !slices.Contains(a.Volumes, m.Source)
+		if m.Type == mount.TypeVolume && a.Scoped() && foreign {
+			return o, confine.ForeignVolume(a.Name, m.Source)
+		}
+	}
+	return o, nil
+}
+
+// all expands a list, without the texts that fail.
+func (f *templateData) all(texts []string) (out []string) {
+	for _, text := range texts {
+		if expanded, err := f.expand(text); err == nil {
+			out = append(out, expanded)
+		}
+	}
+	return out
+}
+
+// paths expands the host paths of a grant. A path that leads elsewhere through the values of its templates is left out.
+func (f *templateData) paths(granted []string) []string {
+	return slices.DeleteFunc(f.all(granted), func(p string) bool { return path.Clean(p) != p })
+}
