@@ -32,7 +32,7 @@ type clients struct {
 func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *components, log *slog.Logger) *clients {
 	group := listeners.New(log)
 	records := audit.New(host.Hostname, r.events.Publish, func(ctx context.Context, batch []cluster.Audited) error {
-		m, err := node.Control()
+		m, err := node.Grants()
 		switch {
 		case errors.Is(err, membership.ErrStarting):
 			return err
@@ -64,6 +64,16 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 			},
 		},
 		audit: records,
+	}
+}
+
+// swarmGrants returns a function that returns the grants of the swarm, if node is a manager.
+func swarmGrants(node *membership.Node) func() (httpapi.Grants, error) {
+	return func() (httpapi.Grants, error) {
+		if _, err := started(node); err != nil {
+			return nil, err
+		}
+		return node.Grants()
 	}
 }
 

@@ -13,19 +13,19 @@ import (
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/openid"
 	"github.com/skep-dev/skep/internal/front/access/sockets"
-	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/grants"
 )
 
-// Grants contains the clients of the API on the network, and the audit log of the swarm.
+// Grants contains the clients of the API on the network, and the audit log of the swarm. *grants.API implements it.
 type Grants interface {
-	Grants(ctx context.Context) ([]control.ListedGrant, error)
+	Grants(ctx context.Context) ([]grants.Listed, error)
 	CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error)
 	RotateGrant(ctx context.Context, name string) (cluster.Credentials, error)
 	RemoveGrant(ctx context.Context, name string) error
 	SetPassword(ctx context.Context, name, password string) error
 	SetOIDC(ctx context.Context, o *cluster.OIDC) error
-	Remote(ctx context.Context) (control.Remote, error)
-	SetRemote(ctx context.Context, r control.RemoteChange) error
+	Remote(ctx context.Context) (grants.Remote, error)
+	SetRemote(ctx context.Context, r grants.RemoteChange) error
 	AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error)
 	WatchAudit() (changed <-chan struct{}, stop func())
 }
@@ -61,9 +61,9 @@ func (h *accessHandlers) routes() []route {
 
 // accessList is the answer to GET /skep/access. Remote and Grants are only on managers.
 type accessList struct {
-	Remote  *control.Remote       `json:",omitempty"`
-	Grants  []control.ListedGrant `json:",omitempty"`
-	Sockets []sockets.Socket      // of this host
+	Remote  *grants.Remote   `json:",omitempty"`
+	Grants  []grants.Listed  `json:",omitempty"`
+	Sockets []sockets.Socket // of this host
 }
 
 func (h *accessHandlers) list(w http.ResponseWriter, r *http.Request) error {
@@ -118,7 +118,7 @@ func (h *accessHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *accessHandlers) setRemote(_ http.ResponseWriter, r *http.Request) error {
-	var change control.RemoteChange
+	var change grants.RemoteChange
 	if err := readJSON(r, &change); err != nil {
 		return err
 	}

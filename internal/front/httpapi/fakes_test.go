@@ -222,7 +222,7 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 	for _, m := range e.events {
 		told.Publish(m.Type, m.Action, m.Actor)
 	}
-	s := &Server{Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Log: slog.New(slog.DiscardHandler)}
+	s := &Server{Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Grants: noGrants, Log: slog.New(slog.DiscardHandler)}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)
 	c, err := client.New(client.WithHost("tcp://" + srv.Listener.Addr().String()))
@@ -274,6 +274,7 @@ func (noMember) Usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, e
 }
 
 func noControl() (Control, error) { return nil, errNotManager() }
+func noGrants() (Grants, error)   { return nil, errNotManager() }
 
 func errNotManager() error {
 	return errs.Unavailablef(`This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`)

@@ -53,6 +53,8 @@ type Server struct {
 	Member   Member
 	// Control returns the state of the swarm, or an error if this node is not a manager.
 	Control func() (Control, error)
+	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.
+	Grants  func() (Grants, error)
 	Logs    TaskLogs
 	Doctor  Doctor
 	Usage   Usage
@@ -114,7 +116,6 @@ type Control interface {
 	Secrets
 	Configs
 	ClusterVolumes
-	Grants
 }
 
 // Filters are the filters of a list, by key and value.

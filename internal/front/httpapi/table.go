@@ -53,7 +53,7 @@ const (
 
 // routes returns the complete table of the API. All other paths answer 404.
 func (s *Server) routes() []route {
-	rights := accessHandlers{func() (Grants, error) { return s.Control() }, s.Sockets, s.Events}
+	rights := accessHandlers{s.Grants, s.Sockets, s.Events}
 	return slices.Concat(s.hostRoutes(), s.clusterRoutes(), rights.routes(), absentRoutes())
 }
 

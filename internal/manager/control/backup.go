@@ -17,7 +17,7 @@ const backupWait = 15 * time.Second
 // this manager has on disk, including entries that no majority has confirmed, because the lost
 // leader may have confirmed them to clients.
 func (a *API) Backup(ctx context.Context) (state store.Frozen, err error) {
-	switch follows, err := a.follow(ctx, backupWait); {
+	switch follows, err := a.Calls.Follow(ctx, backupWait); {
 	case errdefs.IsUnavailable(err), errdefs.IsDeadlineExceeded(err):
 		a.Log.Warn("there is no leader: the backup contains what this manager has on disk", "err", err)
 		if state, err = a.Raft.OnDisk(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 )
 
 // readsOf are the reads that managers may answer without a leader.
@@ -55,7 +56,7 @@ func TestIncompleteStateIsNotRead(t *testing.T) {
 
 // recorder is a Forwarder that records the names of the calls.
 type recorder struct {
-	Forwarder
+	calls.Forwarder
 	names []string
 }
 
@@ -100,13 +101,13 @@ func TestBackupWithoutALeader(t *testing.T) {
 func TestCallsSayWhetherTheyWrite(t *testing.T) {
 	s := newSwarm(t)
 	s.lost = errs.ErrNotLeader // m1 leads as far as it knows, and a majority follows another
-	for name, c := range s.apis["m1"].calls {
+	for name, c := range s.apis["m1"].Calls.Kinds() {
 		_, err := s.apis["m1"].Handle(t.Context(), name, []byte(`{}`))
 		if refused := err == errs.ErrNotLeader; refused == c.Writes {
 			t.Errorf("%s (writes = %v) on a follower: unexpected result %v", name, c.Writes, err)
 		}
 	}
-	if !s.apis["m1"].calls["task.steps"].StaleOK || s.apis["m1"].calls["task.steps"].Writes {
+	if k := s.apis["m1"].Calls.Kinds()["task.steps"]; !k.StaleOK || k.Writes {
 		t.Error("task.steps should be a read that allows stale data")
 	}
 }
@@ -121,9 +122,9 @@ func TestCallsKeepTheirNames(t *testing.T) {
 		"swarm", "swarm.index", "swarm.update", "task", "task.steps", "tasks", "unlockkey",
 		"volume", "volume.create", "volume.remove", "volume.update", "volumes",
 	}
-	calls := newSwarm(t).apis["m1"].calls
+	kinds := newSwarm(t).apis["m1"].Calls.Kinds()
 	for _, name := range released {
-		if _, known := calls[name]; !known {
+		if _, known := kinds[name]; !known {
 			t.Errorf("call %s no longer exists", name)
 		}
 	}

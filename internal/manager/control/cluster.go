@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 	"github.com/skep-dev/skep/internal/unlockkey"
@@ -47,9 +48,7 @@ func (a swarmObject) get(context.Context, none) (swarm.Swarm, error) {
 	return clusterAPI(c), nil
 }
 
-func noCluster() error {
-	return errs.Unavailablef("this manager does not have the swarm's state yet")
-}
+func noCluster() error { return calls.ErrNoCluster }
 
 // UnlockKey returns the unlock key, or an empty string without autolock. It needs the leader,
 // since other managers may have an old key.

@@ -9,14 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/filters"
-	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
@@ -24,28 +23,11 @@ import (
 
 // Raft is this manager's member of the Raft group; see raftlog.Log.
 type Raft interface {
-	// IsLeader reports whether this manager leads, as far as it knows.
-	IsLeader() bool
-	// VerifyLeader returns nil if this manager leads and its store has everything that was confirmed
-	// before the call.
-	VerifyLeader(ctx context.Context) error
-	// Complete returns nil if the store can be read without a leader. OnDisk returns the state
-	// with all entries in this manager's log.
-	Complete() error
-	OnDisk() (store.Frozen, error)
-	// Propose writes all changes or none; see raftlog.Log.Propose.
-	Propose(ctx context.Context, changes ...store.Change) error
+	calls.Raft
 	Members() []raftlog.Member
 	// CheckRemove returns errdefs.ErrFailedPrecondition if the group would lose its quorum without
 	// a manager.
 	CheckRemove(ctx context.Context, nodeID string) error
-}
-
-// Forwarder sends a call to the leader. During an election it waits for a while and then returns
-// errdefs.ErrUnavailable. Errors keep their kinds and texts. A call that writes is not repeated if
-// the leader is lost before it answers.
-type Forwarder interface {
-	Forward(ctx context.Context, method string, writes bool, body []byte) ([]byte, error)
 }
 
 // Filters are the Engine API's filters.
@@ -67,44 +49,34 @@ type API struct {
 	volumes
 	secrets
 	configs
-	grants
-	audit
 	gateway
 }
 
 // manager is this manager's access to the state. All kinds of objects use it.
 type manager struct {
-	Store   *store.Store
-	Raft    Raft
-	Forward Forwarder
+	Store *store.Store
+	Raft  Raft
+	// Calls has the calls of this package, and those of other packages that run on the leader.
+	Calls *calls.Table
 	// Identity is the certificate of this manager, for requests to external CAs.
 	Identity *pki.Identity
 	// Measured returns what nodes have reported to this manager. It returns errs.ErrNotLeader on
 	// followers.
 	Measured func(cluster.UsageQuery) (cluster.Usage, error)
 	Log      *slog.Logger
-
-	calls map[string]call // by name
-	disk  onDisk
 }
 
-// proposeWait limits how long a write may take.
-const proposeWait = 15 * time.Second
-
-// maxForwarded limits the size of a forwarded call.
-const maxForwarded = 4 << 20
-
 // New returns the API of a manager.
-func New(st *store.Store, raft Raft, forward Forwarder, log *slog.Logger) *API {
-	m := &manager{Store: st, Raft: raft, Forward: forward, Log: log, calls: map[string]call{}}
-	m.disk.ioLock = keylock.NewMutex()
-	a := &API{
-		manager: m, swarmObject: swarmObject{m}, nodes: nodes{m}, services: services{m}, jobs: jobs{m}, tasks: tasks{m},
-		networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m), grants: grants{m}, audit: audit{m},
-		gateway: gateway{m},
-	}
-	a.register()
-	return a
+func New(st *store.Store, raft Raft, forward calls.Forwarder, log *slog.Logger) *API {
+	return calls.Add(calls.New(st, raft, forward), func(t *calls.Table) *API {
+		m := &manager{Store: t.Store, Raft: raft, Calls: t, Log: log}
+		a := &API{
+			manager: m, swarmObject: swarmObject{m}, nodes: nodes{m}, services: services{m}, jobs: jobs{m}, tasks: tasks{m},
+			networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m), gateway: gateway{m},
+		}
+		a.register()
+		return a
+	})
 }
 
 // none is an empty request or answer.
@@ -121,31 +93,12 @@ type updateReq[Spec any] struct {
 	Spec    Spec
 }
 
-// propose writes changes. Its errors have Docker's texts.
 func (m *manager) propose(ctx context.Context, changes ...store.Change) error {
-	ctx, cancel := context.WithTimeout(ctx, proposeWait)
-	defer cancel()
-	return dockerError(m.Raft.Propose(ctx, changes...))
+	return m.Calls.Propose(ctx, changes...)
 }
 
-// edits limits how often edit retries.
-const edits = 20
-
-// edit writes the changes that f returns, and calls f again if the state has changed meanwhile. It
-// is for writes that do not depend on the exact version of an object.
 func (m *manager) edit(ctx context.Context, f func(v store.View) ([]store.Change, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, proposeWait)
-	defer cancel()
-	for i := 0; ; i++ {
-		changes, err := f(m.Store.View())
-		if err != nil {
-			return err
-		}
-		err = m.Raft.Propose(ctx, changes...)
-		if !errors.Is(err, errs.ErrStale) || i == edits {
-			return dockerError(err)
-		}
-	}
+	return m.Calls.Edit(ctx, f)
 }
 
 // stale reports whether the spec has changed since the user read the object. Control loops also
@@ -153,22 +106,7 @@ func (m *manager) edit(ctx context.Context, f func(v store.View) ([]store.Change
 // spec.
 func stale(read, spec, now uint64) bool { return read < spec || read > now }
 
-func dockerError(err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, errs.ErrStale):
-		return outOfSequence()
-	case errors.Is(err, raftlog.ErrLost):
-		// Clients must not simply retry, because the write may have succeeded.
-		return errs.Unavailablef("rpc error: code = Unavailable desc = %v", err)
-	case errors.Is(err, context.DeadlineExceeded):
-		return errs.Unavailablef("rpc error: code = DeadlineExceeded desc = the managers did not confirm the write in time; it may have been made")
-	case errdefs.IsAlreadyExists(err):
-		return alreadyExists("%s", err.Error())
-	}
-	return err
-}
+func dockerError(err error) error { return calls.DockerError(err) }
 
 // Errors of Docker's managers start with the gRPC code, because Docker's daemon passes them on
 // unchanged.
@@ -190,4 +128,4 @@ func unknown(format string, args ...any) error {
 	return errors.New("rpc error: code = Unknown desc = " + fmt.Sprintf(format, args...))
 }
 
-func outOfSequence() error { return unknown("update out of sequence") }
+func outOfSequence() error { return dockerError(errs.ErrStale) }

@@ -436,7 +436,7 @@ func TestTasksAreShown(t *testing.T) {
 
 func FuzzHandle(f *testing.F) {
 	s := newSwarm(f)
-	for name := range s.apis["m1"].calls {
+	for name := range s.apis["m1"].Calls.Kinds() {
 		f.Add(name, []byte(`{"Spec":{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"a"}}}}`))
 	}
 	f.Fuzz(func(t *testing.T, name string, body []byte) {

@@ -9,6 +9,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 )
 
@@ -20,6 +21,15 @@ func (n *Node) Control() (*control.API, error) {
 		return nil, err
 	}
 	return mgr.control, nil
+}
+
+// Grants returns the calls about access to the swarm. Its errors are those of Control.
+func (n *Node) Grants() (*grants.API, error) {
+	mgr, err := n.manager()
+	if err != nil {
+		return nil, err
+	}
+	return mgr.grants, nil
 }
 
 // Info returns the Swarm section of GET /info. It never blocks.

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/cron"
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/gc"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/ipfailover"
 	"github.com/skep-dev/skep/internal/manager/leader"
@@ -70,6 +71,7 @@ type manager struct {
 	port     *clusterport.Port
 	server   *dispatch.Server
 	control  *control.API
+	grants   *grants.API
 	load     *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
@@ -183,6 +185,7 @@ func (m *member) newManager() (*manager, error) {
 	}
 	mgr.control = control.New(mgr.store, mgr.raft, mgr.server, m.cfg.Log)
 	mgr.control.Identity, mgr.control.Measured = m.id, mgr.server.Usage
+	mgr.grants = grants.New(mgr.control.Calls)
 	return mgr, nil
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
-	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -131,8 +131,8 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 }
 
 func byToken(v store.View, token string) *cluster.Grant {
-	g := store.Grants.Get(v, control.GrantIDOfToken(token))
-	if g == nil || !hmac.Equal(control.HashSecret([]byte(token)), g.TokenHash) {
+	g := store.Grants.Get(v, grants.IDOfToken(token))
+	if g == nil || !hmac.Equal(grants.HashSecret([]byte(token)), g.TokenHash) {
 		return nil
 	}
 	return g
@@ -145,7 +145,7 @@ func byCertificate(v store.View, state *tls.ConnectionState) *cluster.Grant {
 	}
 	leaf := state.PeerCertificates[0]
 	g := store.Grants.Get(v, leaf.Subject.CommonName)
-	if g == nil || !bytes.Equal(control.HashSecret(leaf.Raw), g.Certificate) {
+	if g == nil || !bytes.Equal(grants.HashSecret(leaf.Raw), g.Certificate) {
 		return nil
 	}
 	return g

@@ -18,8 +18,9 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/control"
-	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
@@ -31,14 +32,18 @@ func (alone) IsLeader() bool                                                { re
 func (alone) VerifyLeader(context.Context) error                            { return nil }
 func (alone) Complete() error                                               { return nil }
 func (a alone) OnDisk() (store.Frozen, error)                               { return a.Freeze(), nil }
-func (alone) Members() []raftlog.Member                                     { return nil }
-func (alone) CheckRemove(context.Context, string) error                     { return nil }
 func (alone) Forward(context.Context, string, bool, []byte) ([]byte, error) { return nil, nil }
 func (a alone) Propose(_ context.Context, changes ...store.Change) error {
 	return a.Apply(a.View().Index()+1, store.Entry{At: time.Now(), Changes: changes})
 }
 
-func newManager(t *testing.T) *control.API {
+// manager is the state of a swarm with the calls that change its grants.
+type manager struct {
+	*grants.API
+	Store *store.Store
+}
+
+func newManager(t *testing.T) manager {
 	t.Helper()
 	root, err := pki.NewRoot(time.Now())
 	if err != nil {
@@ -59,7 +64,7 @@ func newManager(t *testing.T) *control.API {
 	if err := raft.Propose(t.Context(), changes...); err != nil {
 		t.Fatal(err)
 	}
-	return control.New(raft.Store, raft, raft, slog.New(slog.DiscardHandler))
+	return manager{grants.New(calls.New(raft.Store, raft, raft)), raft.Store}
 }
 
 // freePort returns a port that no process listens on.
@@ -96,7 +101,7 @@ func TestClientsOnTheNetwork(t *testing.T) {
 	go s.Run(t.Context())
 
 	ctx := t.Context()
-	if err := api.SetRemote(ctx, control.RemoteChange{API: &cluster.RemoteAPI{Port: port}}); err != nil {
+	if err := api.SetRemote(ctx, grants.RemoteChange{API: &cluster.RemoteAPI{Port: port}}); err != nil {
 		t.Fatal(err)
 	}
 	made, err := api.CreateGrant(ctx, cluster.Grant{Name: "ci", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate}})

@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/access/openid"
-	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -71,7 +71,7 @@ func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, 
 			return nil, err
 		}
 		g := store.Grants.Named(v, name)
-		known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", control.PasswordCost, 0)
+		known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
 		if known {
 			hash, record.Object = g.PasswordHash, name // an unknown name may be a password in the wrong field
 		}

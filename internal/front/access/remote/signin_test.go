@@ -15,7 +15,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -35,7 +35,7 @@ func from(addr string, earlier ...*httptest.ResponseRecorder) *http.Request {
 type site struct {
 	*Server
 	t       *testing.T
-	api     *control.API
+	api     manager
 	records []cluster.Audited
 }
 
@@ -45,7 +45,7 @@ func newSite(t *testing.T) *site {
 		State: func() (*store.Store, error) { return s.api.Store, nil },
 		Audit: func(a cluster.Audited) { s.records = append(s.records, a) },
 	}
-	s.must(s.api.SetRemote(t.Context(), control.RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}))
+	s.must(s.api.SetRemote(t.Context(), grants.RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}))
 	return s
 }
 

@@ -1,4 +1,4 @@
-package control
+package grants
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -26,15 +27,15 @@ type Remote struct {
 }
 
 // Remote returns the settings of the API on the network.
-func (a grants) Remote(ctx context.Context) (Remote, error) {
-	return ask(ctx, a.manager, "remote", none{}, a.remote)
+func (a *API) Remote(ctx context.Context) (Remote, error) {
+	return calls.Ask(ctx, a.calls, "remote", none{}, a.remote)
 }
 
-func (a grants) remote(context.Context, none) (Remote, error) {
-	v := a.Store.View()
+func (a *API) remote(context.Context, none) (Remote, error) {
+	v := a.calls.Store.View()
 	c := v.Cluster()
 	if c == nil {
-		return Remote{}, noCluster()
+		return Remote{}, calls.ErrNoCluster
 	}
 	r := Remote{RemoteAPI: c.Remote, AuditFor: auditFor(c)}
 	if c.OIDC != nil {
@@ -72,15 +73,15 @@ type RemoteChange struct {
 }
 
 // SetRemote changes the settings of the API on the network.
-func (a grants) SetRemote(ctx context.Context, r RemoteChange) error {
-	_, err := ask(ctx, a.manager, "remote.set", r, a.setRemote)
+func (a *API) SetRemote(ctx context.Context, r RemoteChange) error {
+	_, err := calls.Ask(ctx, a.calls, "remote.set", r, a.setRemote)
 	return err
 }
 
-func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *API) setRemote(ctx context.Context, r RemoteChange) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if v.Cluster() == nil {
-			return nil, noCluster()
+			return nil, calls.ErrNoCluster
 		}
 		if v.Format() < store.FormatThird {
 			return nil, errs.Unavailablef("access over the network needs a newer skep on every manager")
@@ -94,8 +95,8 @@ func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 			c.Remote = *r.API
 		}
 		if d := r.AuditFor; d != nil {
-			if *d < time.Hour || *d > longest {
-				return nil, errs.Invalidf("the audit log can be kept for 1h to %v, not for %v", longest, *d)
+			if *d < time.Hour || *d > maxAuditFor {
+				return nil, errs.Invalidf("the audit log can be kept for 1h to %v, not for %v", maxAuditFor, *d)
 			}
 			c.AuditFor = *d
 		}
@@ -104,21 +105,21 @@ func (a grants) setRemote(ctx context.Context, r RemoteChange) (none, error) {
 }
 
 // SetOIDC sets the OpenID provider of the dashboard, or removes it if o is nil. The sessions of its users end.
-func (a grants) SetOIDC(ctx context.Context, o *cluster.OIDC) error {
+func (a *API) SetOIDC(ctx context.Context, o *cluster.OIDC) error {
 	if o != nil {
 		stored := *o
 		stored.ID, o = ident.New(), &stored
 	}
-	_, err := ask(ctx, a.manager, "oidc.set", oidcReq{o}, a.setOIDC)
+	_, err := calls.Ask(ctx, a.calls, "oidc.set", oidcReq{o}, a.setOIDC)
 	return err
 }
 
 type oidcReq struct{ Provider *cluster.OIDC }
 
-func (a grants) setOIDC(ctx context.Context, r oidcReq) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *API) setOIDC(ctx context.Context, r oidcReq) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		if v.Cluster() == nil {
-			return nil, noCluster()
+			return nil, calls.ErrNoCluster
 		}
 		if r.Provider != nil {
 			if err := cmp.Or(grantable(v), r.Provider.Validate()); err != nil {

@@ -1,4 +1,4 @@
-package control
+package grants
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -19,20 +20,18 @@ import (
 const (
 	maxAudited      = 10_000             // records
 	defaultAuditFor = 7 * 24 * time.Hour // age
+	maxAuditFor     = 10 * 365 * 24 * time.Hour
 )
 
 func auditFor(c *cluster.Cluster) time.Duration { return cmp.Or(c.AuditFor, defaultAuditFor) }
 
-// audit implements the calls about the audit log.
-type audit struct{ *manager }
-
 // AuditLog returns the records of all managers since a time, the oldest first.
-func (a audit) AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error) {
-	return ask(ctx, a.manager, "audit", since, a.list)
+func (a *API) AuditLog(ctx context.Context, since time.Time) ([]cluster.Audited, error) {
+	return calls.Ask(ctx, a.calls, "audit", since, a.listAudit)
 }
 
-func (a audit) list(_ context.Context, since time.Time) (out []cluster.Audited, err error) {
-	for _, b := range store.Audits.List(a.Store.View()) {
+func (a *API) listAudit(_ context.Context, since time.Time) (out []cluster.Audited, err error) {
+	for _, b := range store.Audits.List(a.calls.Store.View()) {
 		if b.Last.Before(since) {
 			continue
 		}
@@ -63,16 +62,16 @@ func byTime(a, b cluster.Audited) int { return a.Time.Compare(b.Time) }
 
 // WatchAudit returns a channel that is signalled when the audit log has new records, and a function that ends the
 // watch.
-func (a audit) WatchAudit() (<-chan struct{}, func()) { return a.Store.Watch(store.KindAudit) }
+func (a *API) WatchAudit() (<-chan struct{}, func()) { return a.calls.Store.Watch(store.KindAudit) }
 
 // AddAudit writes records to the audit log, together in one entry.
-func (a audit) AddAudit(ctx context.Context, records []cluster.Audited) error {
-	_, err := ask(ctx, a.manager, "audit.add", records, a.add)
+func (a *API) AddAudit(ctx context.Context, records []cluster.Audited) error {
+	_, err := calls.Ask(ctx, a.calls, "audit.add", records, a.addAudit)
 	return err
 }
 
-func (a audit) add(ctx context.Context, records []cluster.Audited) (none, error) {
-	v := a.Store.View()
+func (a *API) addAudit(ctx context.Context, records []cluster.Audited) (none, error) {
+	v := a.calls.Store.View()
 	if v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
 		return none{}, nil // the journal of each host has them
 	}
@@ -98,5 +97,5 @@ func (a audit) add(ctx context.Context, records []cluster.Audited) (none, error)
 		c.Expect = 0
 		changes = append(changes, c)
 	}
-	return none{}, a.propose(ctx, changes...)
+	return none{}, a.calls.Propose(ctx, changes...)
 }

@@ -1,4 +1,4 @@
-package control
+package grants
 
 import (
 	"bytes"
@@ -41,7 +41,7 @@ func TestGrants(t *testing.T) {
 	if secret := first.Token[strings.LastIndexByte(first.Token, '_')+1:]; bytes.Contains(snapshot.Bytes(), []byte(secret)) {
 		t.Error("the snapshot contains the token in plain text")
 	}
-	id := GrantIDOfToken(first.Token)
+	id := IDOfToken(first.Token)
 	was := *store.Grants.Get(s.store.View(), id)
 	second, err := a.RotateGrant(ctx, "ci")
 	if err != nil {
@@ -72,7 +72,7 @@ func TestGrants(t *testing.T) {
 	if err := old.SetRemote(ctx, RemoteChange{API: &cluster.RemoteAPI{Port: 2376}}); !errdefs.IsUnavailable(err) {
 		t.Errorf("beside older managers: %v", err)
 	}
-	if err := old.AddAudit(ctx, []cluster.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.Store.View())) > 0 {
+	if err := old.AddAudit(ctx, []cluster.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.calls.Store.View())) > 0 {
 		t.Errorf("beside older managers: %v", err)
 	}
 }

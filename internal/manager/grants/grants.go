@@ -1,4 +1,4 @@
-package control
+package grants
 
 import (
 	"cmp"
@@ -18,12 +18,10 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
-
-// grants implements the calls about clients on the network.
-type grants struct{ *manager }
 
 // maxGrants limits the number of grants, which are compared for each connection.
 const maxGrants = 1000
@@ -34,8 +32,8 @@ const maxGroup = 1024
 // tokenPrefix begins each token, so that scanners for leaked secrets find it.
 const tokenPrefix = "skep_"
 
-// GrantIDOfToken returns the id of the grant that a token belongs to, or "".
-func GrantIDOfToken(token string) (id string) {
+// IDOfToken returns the id of the grant that a token belongs to, or "".
+func IDOfToken(token string) (id string) {
 	rest, found := strings.CutPrefix(token, tokenPrefix)
 	id, _, cut := strings.Cut(rest, "_")
 	if !found || !cut || len(id) != ident.Len {
@@ -50,36 +48,36 @@ func HashSecret(b []byte) []byte {
 	return sum[:]
 }
 
-// ListedGrant is a grant without the hashes of its secrets.
-type ListedGrant struct {
+// Listed is a grant without the hashes of its secrets.
+type Listed struct {
 	cluster.Grant
 	HasPassword bool `json:",omitempty"`
 }
 
 // Grants lists the grants by name.
-func (a grants) Grants(ctx context.Context) ([]ListedGrant, error) {
-	return ask(ctx, a.manager, "grants", none{}, a.list)
+func (a *API) Grants(ctx context.Context) ([]Listed, error) {
+	return calls.Ask(ctx, a.calls, "grants", none{}, a.list)
 }
 
-func (a grants) list(context.Context, none) (out []ListedGrant, err error) {
-	for _, g := range store.Grants.List(a.Store.View()) {
-		shown := ListedGrant{*g, g.PasswordHash != nil}
+func (a *API) list(context.Context, none) (out []Listed, err error) {
+	for _, g := range store.Grants.List(a.calls.Store.View()) {
+		shown := Listed{*g, g.PasswordHash != nil}
 		shown.TokenHash, shown.Certificate, shown.PasswordHash = nil, nil, nil
 		out = append(out, shown)
 	}
-	slices.SortFunc(out, func(a, b ListedGrant) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b Listed) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
 // CreateGrant creates a grant and returns its secrets, which cannot be read again.
-func (a grants) CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error) {
+func (a *API) CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error) {
 	g.ID, g.Meta, g.PasswordHash = ident.New(), cluster.Meta{}, nil
 	return a.issue(ctx, g)
 }
 
 // RotateGrant replaces the token and the certificate of a grant. The old ones are refused at once, and its sessions
 // in the dashboard end.
-func (a grants) RotateGrant(ctx context.Context, name string) (cluster.Credentials, error) {
+func (a *API) RotateGrant(ctx context.Context, name string) (cluster.Credentials, error) {
 	all, err := a.Grants(ctx)
 	if err != nil {
 		return cluster.Credentials{}, err
@@ -93,14 +91,14 @@ func (a grants) RotateGrant(ctx context.Context, name string) (cluster.Credentia
 }
 
 // issue creates secrets for a grant and writes it. Only the client gets the secrets.
-func (a grants) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials, err error) {
+func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials, err error) {
 	c.Name, c.Token = g.Name, tokenPrefix+g.ID+"_"+hex.EncodeToString(ident.RandomBytes(24))
 	var der []byte
 	if c.Cert, c.Key, der, err = pki.NewClient(g.ID, time.Now(), g.Expires); err != nil {
 		return c, err
 	}
 	g.TokenHash, g.Certificate = HashSecret([]byte(c.Token)), HashSecret(der)
-	if _, err := ask(ctx, a.manager, "grant.put", g, a.put); err != nil {
+	if _, err := calls.Ask(ctx, a.calls, "grant.put", g, a.put); err != nil {
 		return cluster.Credentials{}, err
 	}
 	if g.Group != "" {
@@ -114,8 +112,8 @@ func (a grants) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentia
 var accessName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.+-]{0,62}$`)
 
 // put creates a grant, or replaces one that has been read.
-func (a grants) put(ctx context.Context, g cluster.Grant) (none, error) {
-	v := a.Store.View()
+func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
+	v := a.calls.Store.View()
 	if err := grantable(v); err != nil {
 		return none{}, err
 	}
@@ -138,12 +136,12 @@ func (a grants) put(ctx context.Context, g cluster.Grant) (none, error) {
 		g.PasswordHash = old.PasswordHash
 	}
 	if g.Version != 0 {
-		return none{}, a.propose(ctx, store.Grants.Update(&g))
+		return none{}, a.calls.Propose(ctx, store.Grants.Update(&g))
 	}
 	if len(store.Grants.List(v)) >= maxGrants {
 		return none{}, unmet("there are %d accesses, which is the maximum: remove some", maxGrants)
 	}
-	return none{}, a.propose(ctx, store.Grants.Create(&g))
+	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
 }
 
 // unmet returns an error that says what must be done first.
@@ -156,7 +154,7 @@ func grantable(v store.View) error {
 	c := v.Cluster()
 	switch {
 	case c == nil:
-		return noCluster()
+		return calls.ErrNoCluster
 	case v.Format() < store.FormatThird:
 		return errs.Unavailablef("access over the network needs a newer skep on every manager")
 	case c.Remote.Port == 0:
@@ -166,17 +164,17 @@ func grantable(v store.View) error {
 }
 
 // RemoveGrant removes a grant. All managers refuse its clients as soon as they have the entry.
-func (a grants) RemoveGrant(ctx context.Context, name string) error {
-	_, err := ask(ctx, a.manager, "grant.remove", refReq{name}, a.remove)
+func (a *API) RemoveGrant(ctx context.Context, name string) error {
+	_, err := calls.Ask(ctx, a.calls, "grant.remove", refReq{name}, a.remove)
 	return err
 }
 
-func (a grants) remove(ctx context.Context, r refReq) (none, error) {
-	g, err := findGrant(a.Store.View(), r.Ref)
+func (a *API) remove(ctx context.Context, r refReq) (none, error) {
+	g, err := findGrant(a.calls.Store.View(), r.Ref)
 	if err != nil {
 		return none{}, err
 	}
-	return none{}, a.propose(ctx, store.Grants.Delete(g))
+	return none{}, a.calls.Propose(ctx, store.Grants.Delete(g))
 }
 
 // findGrant returns a grant by its name or id.
@@ -202,7 +200,7 @@ type passwordReq struct {
 }
 
 // SetPassword sets the password of a grant for the dashboard, or removes it if it is empty. The grant's sessions end.
-func (a grants) SetPassword(ctx context.Context, name, password string) (err error) {
+func (a *API) SetPassword(ctx context.Context, name, password string) (err error) {
 	r := passwordReq{Ref: name}
 	if password != "" {
 		if utf8.RuneCountInString(password) < minPassword || len(password) > maxPassword {
@@ -212,12 +210,12 @@ func (a grants) SetPassword(ctx context.Context, name, password string) (err err
 			return err
 		}
 	}
-	_, err = ask(ctx, a.manager, "grant.password", r, a.setPassword)
+	_, err = calls.Ask(ctx, a.calls, "grant.password", r, a.setPassword)
 	return err
 }
 
-func (a grants) setPassword(ctx context.Context, r passwordReq) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *API) setPassword(ctx context.Context, r passwordReq) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		old, err := findGrant(v, r.Ref)
 		if err != nil {
 			return nil, err
