@@ -154,6 +154,9 @@ type Audited struct {
 	Object string `json:",omitempty"` // name of a new object
 	Status int    // of the answer
 	Error  string `json:",omitempty"`
+	// Omitted is set if the record stands for that many requests that have none of their own: repetitions, or, if
+	// Status is zero, requests whose records were dropped from a full log. Error says the same in words.
+	Omitted int `json:",omitempty"`
 }
 
 // AuditBatch has the records that a manager wrote together. Its ID begins with the time.

@@ -43,6 +43,9 @@ func printAudit(w io.Writer, body io.Reader) error {
 			line += " (" + a.Object + ")"
 		}
 		line = strings.TrimSpace(fmt.Sprintf("%s: %d %s", line, a.Status, a.Error))
+		if a.Status == 0 { // a note about dropped records
+			line = fmt.Sprintf("%s %s: %s", a.Time.Local().Format(time.DateTime), a.Client, a.Error)
+		}
 		fmt.Fprintln(w, plain(strings.ReplaceAll(line, "\n", " "))) // any client chooses the path
 	}
 }
@@ -53,7 +56,11 @@ func accessLogCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "log [OPTIONS]", Short: "Show who has changed something, and what was refused",
 		Long: `Show who has changed something through the API, and what was refused. A manager has
-the records of all managers. Other hosts show their own, since the daemon started.`,
+the records of all managers. Other hosts show their own, since the daemon started.
+
+Repeated failures and sign-ins are counted: "[N more like this since TIME]". In a full
+log each client has an equal share, and a line says how many of its requests were
+dropped.`,
 		Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "text" && format != "json" {

@@ -16,11 +16,19 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// Limits of the replicated audit log. Older records are deleted with the next write.
+// Limits of the replicated audit log. Records beyond them are deleted with the next write.
 const (
 	maxAudited      = 10_000             // records
 	defaultAuditFor = 7 * 24 * time.Hour // age
 	maxAuditFor     = 10 * 365 * 24 * time.Hour
+)
+
+// Limits of the work for a full log.
+const (
+	// auditSlack is the number of places that are freed at once, because that needs all records decoded.
+	auditSlack = 500
+	// maxRewritten limits the bytes of older batches in one write. Batches beyond it are trimmed the next time.
+	maxRewritten = 2 << 20
 )
 
 func auditFor(c *cluster.Cluster) time.Duration { return cmp.Or(c.AuditFor, defaultAuditFor) }
@@ -71,31 +79,79 @@ func (a *API) AddAudit(ctx context.Context, records []cluster.Audited) error {
 }
 
 func (a *API) addAudit(ctx context.Context, records []cluster.Audited) (none, error) {
-	v := a.calls.Store.View()
-	if v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
+	if v := a.calls.Store.View(); v.Cluster() == nil || v.Format() < store.FormatThird || len(records) == 0 {
 		return none{}, nil // the journal of each host has them
 	}
-	text, err := json.Marshal(records)
-	if err != nil {
-		return none{}, err
-	}
-	now, last := time.Now(), slices.MaxFunc(records, byTime).Time
-	b := &cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8]), Count: len(records), Last: last, Records: snappy.Encode(nil, text)}
-	changes := []store.Change{store.Audits.Create(b)}
-	old := now.Add(-auditFor(v.Cluster()))
-	all := store.Audits.List(v) // the oldest first
-	total := len(records)
-	for _, b := range all {
-		total += b.Count
-	}
-	for _, b := range all {
-		if total <= maxAudited && !b.CreatedAt.Before(old) {
-			break
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return planAudit(v, records, time.Now()) })
+}
+
+// planAudit returns the changes that add records to the log and keep it within its limits.
+func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes []store.Change, err error) {
+	expired, total := now.Add(-auditFor(v.Cluster())), len(records)
+	var batches []*cluster.AuditBatch // the oldest first
+	for _, b := range store.Audits.List(v) {
+		if b.CreatedAt.Before(expired) {
+			changes = append(changes, store.Audits.Delete(b))
+		} else {
+			batches, total = append(batches, b), total+b.Count
 		}
-		total -= b.Count
-		c := store.Audits.Delete(b)
-		c.Expect = 0
-		changes = append(changes, c)
 	}
-	return none{}, a.calls.Propose(ctx, changes...)
+	var dropped []cluster.Audited
+	if total > maxAudited {
+		var trims []store.Change
+		if trims, records, dropped, err = trim(batches, records); err != nil {
+			return nil, err
+		}
+		changes = append(changes, trims...)
+	}
+	notes := slices.DeleteFunc(Notes(dropped), func(r cluster.Audited) bool { return r.Time.Before(expired) })
+	for _, part := range [][]cluster.Audited{records, notes} { // the next trim deletes the batch of the notes
+		if len(part) == 0 {
+			continue
+		}
+		b, err := withRecords(cluster.AuditBatch{ID: fmt.Sprintf("%019d-%s", now.UnixNano(), ident.New()[:8])}, part)
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, store.Audits.Create(b))
+	}
+	return changes, nil
+}
+
+// trim drops the surplus of the stored batches and of new records. It returns the changes of the batches, the new
+// records that remain, and all that are dropped.
+func trim(batches []*cluster.AuditBatch, added []cluster.Audited) (changes []store.Change, remain, dropped []cluster.Audited, err error) {
+	all := make([]cluster.Audited, 0, maxAudited+len(added))
+	starts := []int{0} // batch i is all[starts[i]:starts[i+1]]
+	for _, b := range batches {
+		records, _ := decodeRecords(b) // a damaged batch is deleted, or no record could be written again
+		all = append(all, records...)
+		starts = append(starts, len(all))
+	}
+	all = append(all, added...)
+	surplus, rewritten := Surplus(all, maxAudited-auditSlack), 0
+	for i, b := range batches {
+		stay, gone := Split(all[starts[i]:starts[i+1]], surplus[starts[i]:])
+		switch {
+		case len(stay) == 0:
+			changes = append(changes, store.Audits.Delete(b))
+		case len(gone) == 0 || rewritten > maxRewritten:
+			continue
+		default:
+			if b, err = withRecords(*b, stay); err != nil {
+				return nil, nil, nil, err
+			}
+			changes, rewritten = append(changes, store.Audits.Update(b)), rewritten+len(b.Records)
+		}
+		dropped = append(dropped, gone...)
+	}
+	remain, gone := Split(added, surplus[starts[len(batches)]:])
+	return changes, remain, append(dropped, gone...), nil
+}
+
+// withRecords returns a batch with other records, of which there is at least one.
+func withRecords(b cluster.AuditBatch, records []cluster.Audited) (*cluster.AuditBatch, error) {
+	text, err := json.Marshal(records)
+	b.Count, b.Last, b.Records = len(records), slices.MaxFunc(records, byTime).Time, snappy.Encode(nil, text)
+	return &b, err
 }

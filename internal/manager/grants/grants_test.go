@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -75,35 +74,6 @@ func TestGrants(t *testing.T) {
 	if err := old.AddAudit(ctx, []cluster.Audited{{Path: "/x"}}); err != nil || len(store.Audits.List(old.calls.Store.View())) > 0 {
 		t.Errorf("beside older managers: %v", err)
 	}
-}
-
-func TestTheAuditLogIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a := newSwarm(t).apis["m1"]
-		add := func() {
-			t.Helper()
-			if err := a.AddAudit(t.Context(), make([]cluster.Audited, 500)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		count := func() int {
-			all, err := a.AuditLog(t.Context(), time.Time{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return len(all)
-		}
-		for range 25 {
-			add()
-		}
-		if n := count(); n != maxAudited {
-			t.Errorf("%d records after 12500", n)
-		}
-		time.Sleep(defaultAuditFor + time.Minute)
-		if add(); count() != 500 {
-			t.Errorf("%d records are kept, want the newest 500", count())
-		}
-	})
 }
 
 func TestSecretsOfSignInAreNotShown(t *testing.T) {

@@ -5,9 +5,8 @@ package audit
 import (
 	"context"
 	"log/slog"
-	"net"
+	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,18 +16,16 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/manager/grants"
 )
 
 const (
-	batchTime  = time.Second // records of this time become one entry of the Raft log
-	retryTime  = 5 * time.Second
-	endTime    = time.Second // to write the last records when the daemon stops
-	maxPending = 10_000      // records that wait, as many as the swarm keeps; then the oldest are left out
-	maxBatch   = 500
-	// A client that signs in or is refused again and again, such as a monitoring program, is recorded once in this
-	// time.
-	repeatTime = 10 * time.Minute
-	maxRefused = 1000
+	batchTime   = time.Second // records of this time become one entry of the Raft log
+	retryTime   = 5 * time.Second
+	endTime     = time.Second // to write the last records when the daemon stops
+	maxPending  = 10_000      // records that wait, as many as the swarm keeps; then clients share the places
+	keptPending = 9_000       // of these after that
+	maxBatch    = 500
 )
 
 // Log records requests. Record does not wait for the swarm.
@@ -38,11 +35,11 @@ type Log struct {
 	replicate func(context.Context, []cluster.Audited) error
 	log       *slog.Logger
 	wake      chan struct{}
+	repeats   folder
 
 	mu      sync.Mutex
 	pending []cluster.Audited
-	lost    int
-	refused map[string]time.Time // when a sign-in or a refusal was recorded last
+	full    bool // records were dropped since the last take
 
 	lastUser atomic.Pointer[user]
 }
@@ -66,14 +63,18 @@ func (l *Log) userName(from string) string {
 // New returns a log of a host. replicate writes records to the state of the swarm. On a node that is not a manager
 // it does nothing.
 func New(node string, publish func(events.Type, events.Action, events.Actor), replicate func(context.Context, []cluster.Audited) error, log *slog.Logger) *Log {
-	return &Log{node: node, publish: publish, replicate: replicate, log: log, wake: make(chan struct{}, 1), refused: map[string]time.Time{}}
+	return &Log{node: node, publish: publish, replicate: replicate, log: log, wake: make(chan struct{}, 1)}
 }
 
-// Record adds a request.
+// Record adds a request. The repetitions of a failure or a sign-in are only counted, and reported together.
 func (l *Log) Record(r cluster.Audited) {
-	if (r.Status == 401 || r.Status == 403 || signIn(r)) && l.repeated(r) {
+	if (r.Status >= http.StatusBadRequest || grants.IsSignIn(&r)) && l.repeats.fold(r, time.Now()) {
 		return
 	}
+	l.add(r)
+}
+
+func (l *Log) add(r cluster.Audited) {
 	r.Node, r.From = l.node, l.userName(r.From)
 	l.journal(r)
 	l.publish(eventbus.Audit, events.Action(r.Method), events.Actor{ID: r.Path, Attributes: map[string]string{
@@ -81,8 +82,9 @@ func (l *Log) Record(r cluster.Audited) {
 	}})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pending) == maxPending {
-		l.pending, l.lost = l.pending[1:], l.lost+1
+	if len(l.pending) >= maxPending {
+		remain, dropped := grants.Split(l.pending, grants.Surplus(l.pending, keptPending))
+		l.pending, l.full = append(grants.Notes(dropped), remain...), true
 	}
 	l.pending = append(l.pending, r)
 	select {
@@ -108,37 +110,30 @@ func (l *Log) journal(r cluster.Audited) {
 	_ = h.Handle(ctx, line) // as Logger does
 }
 
-// signIn reports whether a record is of an attempt to sign in to the dashboard.
-func signIn(r cluster.Audited) bool { return strings.HasPrefix(r.Path, "/ui/") }
-
-// repeated reports whether a client has sent the same request a short time ago. Otherwise any client could push all
-// other records out of the log.
-func (l *Log) repeated(r cluster.Audited) bool {
-	from, _, err := net.SplitHostPort(r.From)
-	if err != nil {
-		from = r.From
+// Run reports repetitions and replicates the records until ctx ends.
+func (l *Log) Run(ctx context.Context) error {
+	writing, stop := context.WithCancel(context.WithoutCancel(ctx)) // ends after the last sweep
+	var writer sync.WaitGroup
+	writer.Go(func() { l.write(writing) })
+	tick := time.NewTicker(sweepTime)
+	defer tick.Stop()
+	for last := false; !last; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			last = true
+		}
+		for _, r := range l.repeats.sweep(time.Now(), last) {
+			l.add(r)
+		}
 	}
-	key := r.Client + "\n" + from
-	if signIn(r) {
-		key += "\n" + strconv.Itoa(r.Status) + " " + r.Object
-	} else if r.Status == 403 {
-		kind, _, _ := strings.Cut(strings.TrimPrefix(r.Path, "/"), "/")
-		key += "\n" + r.Method + " " + kind
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if time.Since(l.refused[key]) < repeatTime {
-		return true
-	}
-	if len(l.refused) >= maxRefused {
-		clear(l.refused)
-	}
-	l.refused[key] = time.Now()
-	return false
+	stop()
+	writer.Wait()
+	return nil
 }
 
-// Run replicates the records until ctx ends.
-func (l *Log) Run(ctx context.Context) error {
+// write replicates the records until ctx ends.
+func (l *Log) write(ctx context.Context) {
 	wait := func(d time.Duration) {
 		select {
 		case <-time.After(d):
@@ -169,7 +164,7 @@ func (l *Log) Run(ctx context.Context) error {
 			wait(retryTime)
 		}
 		if ctx.Err() != nil {
-			return nil
+			return
 		}
 	}
 }
@@ -178,9 +173,9 @@ func (l *Log) Run(ctx context.Context) error {
 func (l *Log) take() []cluster.Audited {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.lost > 0 {
-		l.log.Warn("the replicated audit log lacks records, which only this journal has", "records", l.lost)
-		l.lost = 0
+	if l.full {
+		l.log.Warn("the replicated audit log lacks records, which only this journal has")
+		l.full = false
 	}
 	batch := l.pending[:min(len(l.pending), maxBatch)]
 	if l.pending = l.pending[len(batch):]; len(l.pending) == 0 {

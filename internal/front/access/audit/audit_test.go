@@ -65,8 +65,8 @@ func TestRecordsAreReplicatedTogether(t *testing.T) {
 		time.Sleep(time.Minute)
 		mu.Lock()
 		defer mu.Unlock()
-		if len(batches) != 3 || batches[2] != 1 {
-			t.Errorf("batches after the daemon stops = %v, want three, the last of 1 record", batches)
+		if len(batches) != 3 || batches[2] != 2 {
+			t.Errorf("batches after the daemon stops = %v, want three, the last with a record and its repetitions", batches)
 		}
 	})
 }

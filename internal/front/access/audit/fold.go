@@ -1,0 +1,110 @@
+package audit
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/grants"
+)
+
+const (
+	// repeatTime is how long the repetitions of a failure or a sign-in are counted instead of recorded.
+	repeatTime = 10 * time.Minute
+	// sweepTime is the interval of sweep, and the pause after which a burst of repetitions is over.
+	sweepTime = 2 * time.Second
+	// maxDistinct is the number of a client's series at each level of keysOf.
+	maxDistinct = 100
+	// maxSeries is the number of series above which new ones have only the last level, of which a client has few.
+	maxSeries = 10_000
+)
+
+// folder counts the repetitions of requests. The zero value is ready to use.
+type folder struct {
+	mu     sync.Mutex
+	series map[seriesKey]*series
+	counts map[string]int // of series, by the client in their key
+}
+
+type seriesKey struct{ client, request string }
+
+// series is a recorded request with its repetitions in repeatTime.
+type series struct {
+	end      time.Time
+	omitted  int             // repetitions that no record has reported yet
+	since    time.Time       // of the first of them
+	last     cluster.Audited // the last of them
+	active   bool            // it was repeated since the last sweep
+	reported bool            // a burst was reported before the end
+}
+
+// keysOf returns the keys of the series to which a record can belong, from the same request to any request of its
+// client. A client that varies its requests or its address soon has only the wider ones left.
+func keysOf(r *cluster.Audited) [3]seriesKey {
+	client, _ := grants.ClientOf(r)
+	sender := client
+	if r.Client != "" {
+		sender = r.Client // a user of the OpenID provider does not use up the series of its group
+	}
+	action := fmt.Sprintln(r.Status, grants.ActionOf(r))
+	request := fmt.Sprintf("%s%s %q %q %q", action, grants.SourceOf(r), r.Path, r.Object, r.Error)
+	if r.Status == http.StatusUnauthorized && !grants.IsSignIn(r) { // a scanner's paths say nothing
+		action, request = "unknown", "unknown "+grants.SourceOf(r)
+	}
+	return [3]seriesKey{{sender, request}, {sender, action}, {client, fmt.Sprint(r.Status >= http.StatusBadRequest)}}
+}
+
+// fold reports whether a record was counted as a repetition.
+func (f *folder) fold(r cluster.Audited, now time.Time) bool {
+	keys := keysOf(&r)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.series == nil {
+		f.series, f.counts = map[seriesKey]*series{}, map[string]int{}
+	}
+	for level, key := range keys {
+		if s := f.series[key]; s != nil {
+			if s.omitted == 0 {
+				s.since = now
+			}
+			s.omitted, s.last, s.active = s.omitted+1, r, true
+			return true
+		}
+		if level == len(keys)-1 || f.counts[key.client] < (level+1)*maxDistinct && len(f.series) < maxSeries {
+			f.series[key] = &series{end: now.Add(repeatTime)}
+			f.counts[key.client]++
+			break
+		}
+	}
+	return false
+}
+
+// sweep ends the series whose time is over, or all of them. It returns a record for the repetitions of each of
+// these, and for the first burst of the others once that is over.
+func (f *folder) sweep(now time.Time, all bool) (summaries []cluster.Audited) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for key, s := range f.series {
+		over := all || !now.Before(s.end)
+		if s.omitted > 0 && (over || !s.active && !s.reported) {
+			r := s.last
+			r.Time, r.Omitted = now.UTC(), s.omitted
+			r.Error = strings.TrimSpace(fmt.Sprintf("[%d more like this since %s] %s", s.omitted, s.since.UTC().Format(time.RFC3339), r.Error))
+			summaries = append(summaries, r)
+			s.omitted, s.reported = 0, true
+		}
+		s.active = false
+		if over {
+			delete(f.series, key)
+			if f.counts[key.client]--; f.counts[key.client] == 0 {
+				delete(f.counts, key.client)
+			}
+		}
+	}
+	slices.SortFunc(summaries, func(a, b cluster.Audited) int { return strings.Compare(a.Path, b.Path) })
+	return summaries
+}
