@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // LabelStack is the label by which objects belong to a stack.
@@ -50,7 +51,7 @@ type ClientRights struct {
 	HostNames []string `json:",omitempty"`
 }
 
-// maxSelectors is the number of stacks, labels and paths that rights may have.
+// maxSelectors is the number of stacks, labels, paths and host names that rights may have.
 const maxSelectors = 100
 
 // Validate returns an error if the rights are not valid.
@@ -58,8 +59,8 @@ func (r ClientRights) Validate() error {
 	if !slices.Contains(Roles(), r.Role) {
 		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(Roles()), "[]"))
 	}
-	if len(r.Stacks)+len(r.Labels)+len(r.HostPaths) > maxSelectors {
-		return errs.Invalidf("an access has at most %d stacks, labels and paths", maxSelectors)
+	if len(r.Stacks)+len(r.Labels)+len(r.HostPaths)+len(r.HostNames) > maxSelectors {
+		return errs.Invalidf("an access has at most %d stacks, labels, paths and host names", maxSelectors)
 	}
 	for _, s := range r.Stacks {
 		if s == "" || len(s) > 255 || strings.ContainsAny(s, " =/\n") {
@@ -75,6 +76,14 @@ func (r ClientRights) Validate() error {
 		if p == "/" || !path.IsAbs(p) || path.Clean(p) != p || len(p) > 4096 {
 			return errs.Invalidf("invalid path of a host: %.255q", p)
 		}
+	}
+	for _, n := range r.HostNames {
+		if !labels.ValidHost(strings.TrimPrefix(n, "*.")) {
+			return errs.Invalidf("invalid host name %.255q: write a DNS name in lower case, such as shop.example.com or *.example.com", n)
+		}
+	}
+	if len(r.HostNames) > 0 && r.Role == RoleAdmin && len(r.Stacks)+len(r.Labels) == 0 {
+		return errs.Invalidf("host names cannot limit the role admin for the whole swarm, which may do everything")
 	}
 	return nil
 }

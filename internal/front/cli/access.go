@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -26,6 +27,7 @@ type rights struct {
 	Stacks    []string `json:",omitempty"`
 	Labels    []string `json:",omitempty"`
 	HostPaths []string `json:",omitempty"`
+	HostNames []string `json:",omitempty"`
 }
 
 func (r *rights) flags(cmd *cobra.Command) {
@@ -34,7 +36,26 @@ func (r *rights) flags(cmd *cobra.Command) {
 	f.StringSliceVar(&r.Stacks, "stack", nil, "Only for objects of this stack")
 	f.StringArrayVar(&r.Labels, "label", nil, "Only for objects with this label (KEY=VALUE)")
 	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Path of the hosts that containers may mount although the role is not admin")
+	f.StringSliceVar(&r.HostNames, "host-name", nil, `Only this host name for routes; "*.example.com" is all names below example.com`)
 	cmd.MarkFlagRequired("role")
+}
+
+// checkKnown returns an error if the daemon would ignore a part of the rights.
+func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
+	if !cmd.Flags().Changed("host-name") {
+		return nil
+	}
+	if len(r.HostNames) == 0 {
+		return errors.New("--host-name: the name is empty")
+	}
+	var l struct{ KnowsHostNames bool }
+	if err := callJSON(cmd.Context(), docker, "GET", "/skep/access", nil, &l); err != nil {
+		return err
+	}
+	if !l.KnowsHostNames {
+		return errors.New("--host-name needs a newer skep: this daemon would allow all host names")
+	}
+	return nil
 }
 
 // part describes the part of the swarm that the rights are for.
@@ -45,6 +66,9 @@ func (r *rights) part() string {
 	}
 	return cmp.Or(strings.Join(append(all, r.Labels...), ", "), "everything")
 }
+
+// hostNames describes the host names that routes may have.
+func (r *rights) hostNames() string { return cmp.Or(strings.Join(r.HostNames, ", "), "any") }
 
 // accessCommand returns `skep access`, a group that docker does not have.
 func accessCommand(docker command.Cli) *cobra.Command {
@@ -115,6 +139,9 @@ after a restart of the daemon.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s.Path = args[0]
+			if err := s.checkKnown(cmd, docker); err != nil {
+				return err
+			}
 			if err := callJSON(cmd.Context(), docker, "POST", "/skep/access/sockets/create", s, nil); err != nil {
 				return err
 			}
@@ -176,7 +203,7 @@ func accessListCommand(docker command.Cli) *cobra.Command {
 
 func (l *accessList) print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
-	fmt.Fprintln(t, "NAME\tBY\tROLE\tFOR\tEXPIRES")
+	fmt.Fprintln(t, "NAME\tBY\tROLE\tFOR\tEXPIRES\tHOST NAMES")
 	for _, g := range l.Grants {
 		until := "never"
 		if !g.Expires.IsZero() {
@@ -191,10 +218,10 @@ func (l *accessList) print(w io.Writer) error {
 		} else if g.HasPassword {
 			by = "network, password"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until, g.hostNames())
 	}
 	for _, s := range l.Sockets {
-		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\n", s.Path, s.Role, s.part())
+		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.part(), s.hostNames())
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -76,6 +76,9 @@ dashboard. It has no certificate and no token.`,
 			if err := to.check(cli, g.Name); err != nil {
 				return err
 			}
+			if err := g.checkKnown(cmd, cli); err != nil {
+				return err
+			}
 			var c credentials
 			if err := callJSON(cmd.Context(), cli, "POST", "/skep/access/create", g, &c); err != nil {
 				return err

@@ -64,10 +64,12 @@ type accessList struct {
 	Remote  *grants.Remote   `json:",omitempty"`
 	Grants  []grants.Listed  `json:",omitempty"`
 	Sockets []sockets.Socket // of this host
+	// KnowsHostNames is always set. Daemons without it ignore the host names of new grants and sockets.
+	KnowsHostNames bool
 }
 
 func (h *accessHandlers) list(w http.ResponseWriter, r *http.Request) error {
-	l := accessList{Sockets: orEmpty(h.sockets.List())}
+	l := accessList{Sockets: orEmpty(h.sockets.List()), KnowsHostNames: true}
 	if c, unavailable := h.grants(); unavailable == nil {
 		remote, err := c.Remote(r.Context())
 		if err != nil {

@@ -98,8 +98,12 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials
 		return c, err
 	}
 	g.TokenHash, g.Certificate = HashSecret([]byte(c.Token)), HashSecret(der)
-	if _, err := calls.Ask(ctx, a.calls, "grant.put", g, a.put); err != nil {
-		return cluster.Credentials{}, err
+	call := "grant.put"
+	if g.Version == 0 && len(g.HostNames) > 0 {
+		call = "grant.put.hostnames" // a leader of 1.0.0 would create the grant without them
+	}
+	if _, err := calls.Ask(ctx, a.calls, call, g, a.put); err != nil {
+		return cluster.Credentials{}, needsUpgrade(err, "--host-name")
 	}
 	if g.Group != "" {
 		return cluster.Credentials{Name: g.Name}, nil
@@ -109,9 +113,17 @@ func (a *API) issue(ctx context.Context, g cluster.Grant) (c cluster.Credentials
 	return c, err
 }
 
+// needsUpgrade explains the error of a leader that does not know the call of a feature.
+func needsUpgrade(err error, feature string) error {
+	if errdefs.IsNotImplemented(err) {
+		return errs.NotImplementedf("%s needs a newer skep on the leader: upgrade the managers first", feature)
+	}
+	return err
+}
+
 var accessName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.+-]{0,62}$`)
 
-// put creates a grant, or replaces one that has been read.
+// put creates a grant, or replaces the secrets of one that has been read.
 func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	v := a.calls.Store.View()
 	if err := grantable(v); err != nil {
@@ -133,7 +145,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 		return none{}, errs.Invalidf("an access without secrets")
 	}
 	if old := store.Grants.Get(v, g.ID); old != nil {
-		g.PasswordHash = old.PasswordHash
+		g.PasswordHash, g.ClientRights = old.PasswordHash, old.ClientRights // older managers send only the rights that they know
 	}
 	if g.Version != 0 {
 		return none{}, a.calls.Propose(ctx, store.Grants.Update(&g))

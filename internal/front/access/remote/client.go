@@ -70,19 +70,23 @@ func (c *client) valid(v store.View, now time.Time) bool {
 }
 
 // identity returns the name and the rights of a valid client. Its grants have the same role, and their parts of
-// the swarm add up.
+// the swarm and their host names add up.
 func (c *client) identity(v store.View) *access.Identity {
 	var id access.Identity
 	var names []string
-	whole := false
+	whole, anyName := false, false
 	for _, grant := range c.Grants {
 		g := store.Grants.Get(v, grant)
 		names, whole = append(names, g.Name), whole || len(g.Stacks)+len(g.Labels) == 0
 		id.Role = g.Role
+		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
 		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
 	}
 	if whole {
 		id.Stacks, id.Labels = nil, nil
+	}
+	if anyName {
+		id.HostNames = nil
 	}
 	id.Name = strings.Join(union(names, nil), ", ")
 	if c.User != "" {
