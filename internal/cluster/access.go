@@ -101,6 +101,15 @@ type Grant struct {
 	Certificate  []byte    `json:",omitempty"` // SHA-256 of the client certificate
 	PasswordHash []byte    `json:",omitempty"` // bcrypt hash of the password for the dashboard; nil without one
 	Expires      time.Time `json:",omitzero"`  // zero: never
+	// Sessions is set while the last write changed only the rights. Other writes end the grant's sessions.
+	Sessions *GrantSessions `json:",omitempty"`
+}
+
+// GrantSessions describes the sessions of the dashboard that outlive a change of rights.
+type GrantSessions struct {
+	Version uint64 // of the grant, with which they are signed
+	// Secrets is a hash of the grant's secrets. An older leader changes those and leaves this struct as it is.
+	Secrets []byte
 }
 
 // Expired reports whether the grant has ended at now.

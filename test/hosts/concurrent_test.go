@@ -95,6 +95,7 @@ var elsewhere = map[string]string{
 	"POST /exec/{id}/resize":                           "the last size wins",
 	"POST /plugins/{name...}":                          "refused",
 	"POST /skep/access/create":                         "needs a swarm whose API is on the network: TestAccess",
+	"POST /skep/access/update":                         "each change applies to the current rights: TestAccessUpdatesAndAuditLog",
 	"POST /skep/access/{id}/rotate":                    "the last secrets win: TestAccess",
 	"POST /skep/access/{id}/password":                  "the last password wins: TestDashboardSignIn",
 	"POST /skep/access/oidc":                           "the last settings win: TestDashboardSignIn",

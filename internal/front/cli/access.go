@@ -85,7 +85,7 @@ or "admin", for the whole swarm or for stacks and labels.`,
 	for _, c := range []*cobra.Command{
 		accessCreateCommand(docker), accessRotateCommand(docker), accessSocketCommand(docker), accessListCommand(docker),
 		accessRemoveCommand(docker), accessEnableCommand(docker), accessDisableCommand(docker), accessLogCommand(docker),
-		accessPasswordCommand(docker), accessOIDCCommand(docker),
+		accessPasswordCommand(docker), accessOIDCCommand(docker), accessUpdateCommand(docker),
 	} {
 		c.DisableFlagsInUseLine = true
 		if c.ValidArgsFunction == nil {

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -21,6 +22,7 @@ type Grants interface {
 	Grants(ctx context.Context) ([]grants.Listed, error)
 	CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error)
 	RotateGrant(ctx context.Context, name string) (cluster.Credentials, error)
+	UpdateGrant(ctx context.Context, name string, c cluster.RightsChange) (cluster.ClientRights, error)
 	RemoveGrant(ctx context.Context, name string) error
 	SetPassword(ctx context.Context, name, password string) error
 	SetOIDC(ctx context.Context, o *cluster.OIDC) error
@@ -34,6 +36,7 @@ type Grants interface {
 type Sockets interface {
 	List() []sockets.Socket
 	Create(s sockets.Socket) error
+	Update(path string, c cluster.RightsChange) (cluster.ClientRights, error)
 	Remove(path string) error
 }
 
@@ -48,6 +51,7 @@ func (h *accessHandlers) routes() []route {
 	return []route{
 		{"GET /skep/access", reads, quick, 0, h.list},
 		{"POST /skep/access/create", writes, slow, spec, h.create},
+		{"POST /skep/access/update", writes, slow, spec, h.update},
 		{"POST /skep/access/{id}/rotate", writes, slow, 0, h.rotate},
 		{"POST /skep/access/{id}/password", writes, slow, spec, h.setPassword},
 		{"DELETE /skep/access/{id}", writes, slow, 0, h.remove},
@@ -97,6 +101,31 @@ func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return writeJSON(w, http.StatusCreated, made)
+}
+
+// accessUpdate is the body of POST /skep/access/update.
+type accessUpdate struct {
+	Name string // of a grant, or the path of a socket
+	cluster.RightsChange
+}
+
+func (h *accessHandlers) update(w http.ResponseWriter, r *http.Request) error {
+	var u accessUpdate
+	if err := readJSON(r, &u); err != nil {
+		return err
+	}
+	exchangeOf(r).object = u.Name + " " + u.String() // for the audit log
+	var rights cluster.ClientRights
+	c, err := h.grants()
+	if strings.HasPrefix(u.Name, "/") {
+		rights, err = h.sockets.Update(u.Name, u.RightsChange)
+	} else if err == nil {
+		rights, err = c.UpdateGrant(r.Context(), u.Name, u.RightsChange)
+	}
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, rights)
 }
 
 func (h *accessHandlers) rotate(w http.ResponseWriter, r *http.Request) error {

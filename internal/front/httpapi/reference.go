@@ -21,6 +21,7 @@ type Route struct {
 var notes = map[string]string{
 	"GET /skep/access":                      "skep only. Lists who has limited access to the API: `skep access ls`.",
 	"POST /skep/access/create":              "skep only. Creates access over the network and returns its secrets once.",
+	"POST /skep/access/update":              "skep only. Changes the rights of the access or socket in `Name`, and returns them.",
 	"POST /skep/access/{id}/rotate":         "skep only. Replaces the secrets.",
 	"POST /skep/access/{id}/password":       "skep only. Sets the password for the dashboard. An empty one removes it.",
 	"POST /skep/access/oidc":                "skep only. Sets or removes the OpenID provider of the dashboard.",

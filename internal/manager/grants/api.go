@@ -16,6 +16,7 @@ func register(t *calls.Table) *API {
 	calls.Register(t, "grants", calls.Reads, a.list)
 	calls.Register(t, "grant.put", calls.Writes, a.put)
 	calls.Register(t, "grant.put.hostnames", calls.Writes, a.put)
+	calls.Register(t, "grant.update", calls.Writes, a.update)
 	calls.Register(t, "grant.remove", calls.Writes, a.remove)
 	calls.Register(t, "grant.password", calls.Writes, a.setPassword)
 	calls.Register(t, "oidc.set", calls.Writes, a.setOIDC)

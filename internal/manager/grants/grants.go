@@ -62,7 +62,7 @@ func (a *API) Grants(ctx context.Context) ([]Listed, error) {
 func (a *API) list(context.Context, none) (out []Listed, err error) {
 	for _, g := range store.Grants.List(a.calls.Store.View()) {
 		shown := Listed{*g, g.PasswordHash != nil}
-		shown.TokenHash, shown.Certificate, shown.PasswordHash = nil, nil, nil
+		shown.TokenHash, shown.Certificate, shown.PasswordHash, shown.Sessions = nil, nil, nil, nil
 		out = append(out, shown)
 	}
 	slices.SortFunc(out, func(a, b Listed) int { return strings.Compare(a.Name, b.Name) })
@@ -71,7 +71,7 @@ func (a *API) list(context.Context, none) (out []Listed, err error) {
 
 // CreateGrant creates a grant and returns its secrets, which cannot be read again.
 func (a *API) CreateGrant(ctx context.Context, g cluster.Grant) (cluster.Credentials, error) {
-	g.ID, g.Meta, g.PasswordHash = ident.New(), cluster.Meta{}, nil
+	g.ID, g.Meta, g.PasswordHash, g.Sessions = ident.New(), cluster.Meta{}, nil, nil
 	return a.issue(ctx, g)
 }
 
@@ -236,7 +236,7 @@ func (a *API) setPassword(ctx context.Context, r passwordReq) (none, error) {
 			return nil, errs.Invalidf("access %s is for the group %s, whose members sign in through the OpenID provider", old.Name, old.Group)
 		}
 		g := *old
-		g.PasswordHash = r.Hash
+		g.PasswordHash, g.Sessions = r.Hash, nil
 		return []store.Change{store.Grants.Update(&g)}, nil
 	})
 }

@@ -32,10 +32,10 @@ func New(log *slog.Logger) *Group {
 type Member struct {
 	net.Listener
 	group *Group
-	peer  access.Peer
 	wrap  func(net.Conn) net.Conn
 
 	mu     sync.Mutex
+	peer   access.Peer
 	closed bool
 	open   map[*Conn]struct{}
 }
@@ -74,9 +74,8 @@ func (m *Member) accept() {
 				return
 			}
 		}
-		mine := &Conn{Conn: c, member: m, peer: m.peer}
-		mine.peer.From, mine.peer.Conn = cmp.Or(m.peer.From, access.From(c)), mine
-		if !m.hold(mine) {
+		mine := &Conn{Conn: c, member: m}
+		if !m.hold(mine, access.From(c)) {
 			c.Close()
 			return
 		}
@@ -93,13 +92,28 @@ func (m *Member) accept() {
 	}
 }
 
-func (m *Member) hold(c *Conn) bool {
+// hold gives a new connection its peer and adds it to the open ones. It reports false if the member is closed.
+func (m *Member) hold(c *Conn, from string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	c.peer = m.peer
+	c.peer.From, c.peer.Conn = cmp.Or(m.peer.From, from), c
 	if !m.closed {
 		m.open[c] = struct{}{}
 	}
 	return !m.closed
+}
+
+// SetIdentity changes the rights of new connections, and closes those that have the old ones.
+func (m *Member) SetIdentity(id *access.Identity) {
+	m.mu.Lock()
+	m.peer.Identity = id
+	m.mu.Unlock()
+	for _, c := range m.Open() {
+		if c.peer.Identity != id {
+			c.Close()
+		}
+	}
 }
 
 // Open returns the open connections.

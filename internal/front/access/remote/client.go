@@ -29,7 +29,8 @@ type client struct {
 	// Until is the end of a session. It is zero for other clients.
 	Until time.Time `json:",omitzero"`
 
-	key []byte // what currentKey returned when it was authenticated
+	key    []byte               // what currentKey returned when it was authenticated
+	rights cluster.ClientRights // what identity returned then
 }
 
 // currentKey returns a hash of all on which the client's access depends, or nil if the access has ended. It also
@@ -45,7 +46,7 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 		if g == nil || g.Expired(now) || (g.Group != "") != (c.User != "") {
 			return nil
 		}
-		fmt.Fprintf(h, "%d %x\n", g.Version, g.TokenHash)
+		fmt.Fprintf(h, "%d %x\n", grants.SessionVersion(g), g.TokenHash)
 	}
 	if c.User != "" {
 		if swarm.OIDC == nil {
@@ -64,19 +65,22 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 	return h.Sum(nil)
 }
 
-// valid reports whether the client still has the access with which it was authenticated.
+// valid reports whether the client still has the access and the rights with which it was authenticated.
 func (c *client) valid(v store.View, now time.Time) bool {
-	return c.key != nil && bytes.Equal(c.key, c.currentKey(v, now))
+	return c.key != nil && bytes.Equal(c.key, c.currentKey(v, now)) && c.rights.Equal(c.identity(v).ClientRights)
 }
 
-// identity returns the name and the rights of a valid client. Its grants have the same role, and their parts of
-// the swarm and their host names add up.
+// identity returns the name and the rights of a valid client. Only its grants with the highest role count, and
+// their parts of the swarm and their host names add up.
 func (c *client) identity(v store.View) *access.Identity {
 	var id access.Identity
 	var names []string
 	whole, anyName := false, false
+	var all []*cluster.Grant
 	for _, grant := range c.Grants {
-		g := store.Grants.Get(v, grant)
+		all = append(all, store.Grants.Get(v, grant))
+	}
+	for _, g := range withHighestRole(all) { // roles may have changed since the user signed in
 		names, whole = append(names, g.Name), whole || len(g.Stacks)+len(g.Labels) == 0
 		id.Role = g.Role
 		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
@@ -93,6 +97,21 @@ func (c *client) identity(v store.View) *access.Identity {
 		id.Name = c.User + " (" + id.Name + ")"
 	}
 	return &id
+}
+
+// withHighestRole returns the grants that have the highest role among all.
+func withHighestRole(all []*cluster.Grant) (highest []*cluster.Grant) {
+	role := cluster.RoleRead
+	for _, g := range all {
+		if !g.Role.Includes(role) {
+			continue
+		}
+		if g.Role != role {
+			role, highest = g.Role, nil
+		}
+		highest = append(highest, g)
+	}
+	return highest
 }
 
 // union returns the strings of two lists, sorted and without duplicates.
@@ -128,10 +147,12 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 	if c == nil || c.key == nil {
 		return nil, errUnauthorized
 	}
+	id := c.identity(v)
+	c.rights = id.ClientRights
 	if conn, ok := access.PeerOf(r.Context()).Conn.(*listeners.Conn); ok {
 		conn.Use(c)
 	}
-	return c.identity(v), nil
+	return id, nil
 }
 
 func byToken(v store.View, token string) *cluster.Grant {

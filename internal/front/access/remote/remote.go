@@ -43,8 +43,8 @@ type Server struct {
 // over.
 const checkInterval = time.Second
 
-// Run opens and closes the port, and closes the connections of clients that have lost their rights, until ctx
-// ends.
+// Run opens and closes the port, and closes the connections of clients whose rights have ended or changed, until
+// ctx ends.
 func (s *Server) Run(ctx context.Context) error {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()

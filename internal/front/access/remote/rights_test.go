@@ -35,3 +35,27 @@ func TestHostNamesOfGroupsAddUp(t *testing.T) {
 		}
 	}
 }
+
+func TestASessionHasTheCurrentRightsOfItsGroups(t *testing.T) {
+	s := newSite(t)
+	s.must(s.api.SetOIDC(t.Context(), &cluster.OIDC{Issuer: "https://id.example", ClientID: "skep", GroupsClaim: "groups"}))
+	s.grant("shop", "shop", cluster.RoleOperate, "shop")
+	s.grant("bank", "bank", cluster.RoleOperate, "bank")
+	session := s.member("shop", "bank")
+	for _, c := range []struct {
+		grant      string
+		role, want cluster.Role
+		stacks     []string
+	}{
+		{"bank", cluster.RoleRead, cluster.RoleOperate, []string{"shop"}},
+		{"bank", cluster.RoleAdmin, cluster.RoleAdmin, []string{"bank"}},
+		{"shop", cluster.RoleAdmin, cluster.RoleAdmin, []string{"bank", "shop"}},
+	} {
+		_, err := s.api.UpdateGrant(t.Context(), c.grant, cluster.RightsChange{Role: c.role})
+		s.must(err)
+		id, err := s.Authenticate(from("192.0.2.1", session))
+		if err != nil || id.Role != c.want || !slices.Equal(id.Stacks, c.stacks) {
+			t.Errorf("after %s got the role %s: %+v, %v", c.grant, c.role, id, err)
+		}
+	}
+}

@@ -177,14 +177,13 @@ const maxGroups = 64
 
 // grantsOf returns the ids of the grants with the highest role that these groups have.
 func grantsOf(v store.View, groups []string, now time.Time) (ids []string) {
-	highest := cluster.RoleRead
+	var all []*cluster.Grant
 	for _, g := range store.Grants.List(v) {
-		if g.Group == "" || !slices.Contains(groups, g.Group) || g.Expired(now) || !g.Role.Includes(highest) {
-			continue
+		if g.Group != "" && slices.Contains(groups, g.Group) && !g.Expired(now) {
+			all = append(all, g)
 		}
-		if g.Role != highest {
-			highest, ids = g.Role, nil
-		}
+	}
+	for _, g := range withHighestRole(all) {
 		ids = append(ids, g.ID)
 	}
 	slices.Sort(ids)

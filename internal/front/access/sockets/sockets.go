@@ -30,6 +30,10 @@ type Socket struct {
 	cluster.ClientRights
 }
 
+func (x Socket) identity() *access.Identity {
+	return &access.Identity{Name: x.Path, ClientRights: x.ClientRights}
+}
+
 // Limits of the sockets of a host.
 const (
 	maxSockets = 100
@@ -83,8 +87,7 @@ func (s *Sockets) serve(x Socket) error {
 	if err != nil {
 		return err
 	}
-	id := &access.Identity{Name: x.Path, ClientRights: x.ClientRights}
-	s.open[x.Path] = s.Group.Add(l, access.Peer{Identity: id}, nil)
+	s.open[x.Path] = s.Group.Add(l, access.Peer{Identity: x.identity()}, nil)
 	return nil
 }
 
@@ -148,6 +151,31 @@ func (s *Sockets) Create(x Socket) error {
 	}
 	s.all = all
 	return nil
+}
+
+// Update changes the rights of a socket, closes its connections and returns the new rights. The socket's file
+// stays the same, since containers may have mounted it.
+func (s *Sockets) Update(path string, c cluster.RightsChange) (cluster.ClientRights, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at, found := s.find(path)
+	if !found {
+		return cluster.ClientRights{}, errs.NotFoundf("socket %s not found", path)
+	}
+	rights, err := c.Apply(s.all[at].ClientRights)
+	if err != nil || rights.Equal(s.all[at].ClientRights) {
+		return rights, err
+	}
+	all := slices.Clone(s.all)
+	all[at].ClientRights = rights
+	if err := s.save(all); err != nil {
+		return cluster.ClientRights{}, err
+	}
+	s.all = all
+	if m := s.open[path]; m != nil {
+		m.SetIdentity(all[at].identity())
+	}
+	return rights, nil
 }
 
 // Remove closes a socket with its connections.

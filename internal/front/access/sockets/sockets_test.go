@@ -70,10 +70,13 @@ func TestSocketsOutliveTheDaemon(t *testing.T) {
 	if got := get(path); got != "read uid 0" {
 		t.Error(got)
 	}
+	if _, err := s.Update(path, cluster.RightsChange{Role: cluster.RoleLogs}); err != nil || get(path) != "logs uid 0" {
+		t.Errorf("after an update: %s, %v", get(path), err)
+	}
 	stop()
 	s, stop = serve(t, file)
 	defer stop()
-	if got := get(path); got != "read uid 0" {
+	if got := get(path); got != "logs uid 0" {
 		t.Errorf("after a restart: %s", got)
 	}
 	open, err := net.Dial("unix", path)

@@ -1,0 +1,49 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+)
+
+func TestChangesOfRights(t *testing.T) {
+	type lists = RightsLists
+	list := strings.Fields
+	const before = "{operate [shop lab] [team=red] [/srv] [shop.example]}"
+	for _, c := range []struct {
+		change RightsChange
+		want   string // the rights, or a part of the error
+	}{
+		{RightsChange{Role: RoleRead}, "{read [shop lab] [team=red] [/srv] [shop.example]}"},
+		{RightsChange{Add: lists{Stacks: list("shop")}}, before},
+		{RightsChange{Add: lists{list("a a"), list("b=c"), list("/d"), list("*.e")}}, "{operate [shop lab a] [team=red b=c] [/srv /d] [shop.example *.e]}"},
+		{RightsChange{Remove: lists{Stacks: list("shop lab"), HostPaths: list("/srv")}}, "{operate [] [team=red] [] [shop.example]}"},
+		{RightsChange{Add: lists{Stacks: list("a"), HostNames: list("b")}, Remove: lists{list("shop lab"), list("team=red"), nil, list("shop.example")}}, "{operate [a] [] [/srv] [b]}"},
+		{RightsChange{Remove: lists{Stacks: list("shop lab"), Labels: list("team=red")}}, "add --whole-swarm"},
+		{RightsChange{Remove: lists{Stacks: list("shop lab"), Labels: list("team=red")}, AnyHostName: true}, "add --whole-swarm"},
+		{RightsChange{Remove: lists{HostNames: list("shop.example")}, WholeSwarm: true}, "add --any-host-name"},
+		{RightsChange{Remove: lists{Stacks: list("shop")}, WholeSwarm: true}, "{operate [] [] [/srv] [shop.example]}"},
+		{RightsChange{AnyHostName: true}, "{operate [shop lab] [team=red] [/srv] []}"},
+		{RightsChange{Add: lists{Stacks: list("a")}, WholeSwarm: true}, "conflicts"},
+		{RightsChange{Add: lists{HostNames: list("a")}, AnyHostName: true}, "conflicts"},
+		{RightsChange{Add: lists{Stacks: list("lab")}, Remove: lists{Stacks: list("lab")}}, "both have"},
+		{RightsChange{Remove: lists{Stacks: list("shpo")}}, `--stack-rm: the access does not have "shpo"`},
+		{RightsChange{Role: "root"}, "unknown role"},
+		{RightsChange{Add: lists{HostPaths: list("/")}}, "invalid path"},
+		{RightsChange{Add: lists{Stacks: slices.Repeat(list("a"), 101)}}, "at most 100"},
+		{RightsChange{}, "nothing to change"},
+	} {
+		old := ClientRights{RoleOperate, list("shop lab"), list("team=red"), list("/srv"), list("shop.example")}
+		r, err := c.change.Apply(old)
+		got := fmt.Sprint(r)
+		if errdefs.IsInvalidArgument(err) {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) || (err == nil) != strings.HasPrefix(c.want, "{") || fmt.Sprint(old) != before {
+			t.Errorf("%.100s: %s, want %s; the old rights are now %v", c.change, got, c.want, old)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+func accessUpdateCommand(docker command.Cli) *cobra.Command {
+	var change struct {
+		Name string
+		cluster.RightsChange
+	}
+	cmd := &cobra.Command{
+		Use:   "update [OPTIONS] NAME|PATH",
+		Short: "Change the rights of a client or a socket",
+		Long: `Change the rights of a client on the network, of a group, or of a socket on this host.
+Tokens, certificates, passwords and sessions of the dashboard stay valid. Open
+connections are closed, so that streams and terminals do not keep the old rights.
+
+The first stack or label limits a client that had the whole swarm, and the first host
+name one that had all names. The last one is removed only with --whole-swarm or
+--any-host-name.`,
+		Example: "skep access update shop-operator --host-name-add '*.shop.example.com'\n" +
+			"skep access update /run/skep/read.sock --role logs",
+		Args: dockercli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("role") && change.Role == "" {
+				return errors.New("--role: the name is empty")
+			}
+			change.Name = args[0]
+			var now rights
+			if err := callJSON(cmd.Context(), docker, "POST", "/skep/access/update", change, &now); err != nil {
+				return err
+			}
+			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\n", change.Name, now.Role,
+				now.part(), now.hostNames(), cmp.Or(strings.Join(now.HostPaths, ", "), "none"))
+			return nil
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar((*string)(&change.Role), "role", "", `What the client may do: "read", "logs", "operate" or "admin"`)
+	f.StringSliceVar(&change.Add.Stacks, "stack-add", nil, "Add a stack")
+	f.StringSliceVar(&change.Remove.Stacks, "stack-rm", nil, "Remove a stack")
+	f.StringArrayVar(&change.Add.Labels, "label-add", nil, "Add a label (KEY=VALUE)")
+	f.StringArrayVar(&change.Remove.Labels, "label-rm", nil, "Remove a label (KEY=VALUE)")
+	f.StringSliceVar(&change.Add.HostPaths, "host-path-add", nil, "Add a path of the hosts that containers may mount")
+	f.StringSliceVar(&change.Remove.HostPaths, "host-path-rm", nil, "Remove a path of the hosts")
+	f.StringSliceVar(&change.Add.HostNames, "host-name-add", nil, `Add a host name for routes; "*.example.com" is all names below example.com`)
+	f.StringSliceVar(&change.Remove.HostNames, "host-name-rm", nil, "Remove a host name")
+	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role is for the whole swarm")
+	f.BoolVar(&change.AnyHostName, "any-host-name", false, "Remove all host names, so that routes may have any name that no other client has")
+	return cmd
+}

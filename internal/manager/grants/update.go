@@ -1,0 +1,51 @@
+package grants
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+type updateReq struct {
+	Ref    string
+	Change cluster.RightsChange
+}
+
+// UpdateGrant changes the rights of a grant and returns the new ones. Its secrets and sessions stay valid.
+func (a *API) UpdateGrant(ctx context.Context, name string, c cluster.RightsChange) (cluster.ClientRights, error) {
+	rights, err := calls.Ask(ctx, a.calls, "grant.update", updateReq{name, c}, a.update)
+	return rights, needsUpgrade(err, "'skep access update'")
+}
+
+func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRights, err error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+		old, err := findGrant(v, r.Ref)
+		if err != nil {
+			return nil, err
+		}
+		if rights, err = r.Change.Apply(old.ClientRights); err != nil {
+			return nil, err
+		}
+		g := *old // written even if it is the same, which shows that this manager still leads
+		g.ClientRights, g.Sessions = rights, &cluster.GrantSessions{Version: SessionVersion(old), Secrets: secretsOf(old)}
+		return []store.Change{store.Grants.Update(&g)}, nil
+	})
+	return rights, err
+}
+
+// SessionVersion returns the version of a grant that its sessions are signed with: that of its last write, not
+// counting those that changed only its rights.
+func SessionVersion(g *cluster.Grant) uint64 {
+	if g.Sessions != nil && bytes.Equal(g.Sessions.Secrets, secretsOf(g)) {
+		return g.Sessions.Version
+	}
+	return g.Version
+}
+
+func secretsOf(g *cluster.Grant) []byte {
+	return HashSecret(slices.Concat(g.TokenHash, g.PasswordHash))
+}

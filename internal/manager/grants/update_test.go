@@ -1,0 +1,47 @@
+package grants
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+func TestOnlyNewSecretsEndTheSessionsOfAnUpdatedGrant(t *testing.T) {
+	g, ctx := withPort(t), t.Context()
+	a, stored := g.apis["m2"], func() *cluster.Grant { return store.Grants.Named(g.store.View(), "shop") }
+	_, err := a.CreateGrant(ctx, withHostNames())
+	must(t, err)
+	for name, write := range map[string]func() error{
+		"a rotation":         func() error { _, err := a.RotateGrant(ctx, "shop"); return err },
+		"a removed password": func() error { return a.SetPassword(ctx, "shop", "") },
+		"a password from an older leader": func() error { // it preserves the fields that it does not know
+			changed := *stored()
+			changed.PasswordHash = []byte("new")
+			return a.calls.Propose(ctx, store.Grants.Update(&changed))
+		},
+	} {
+		version := SessionVersion(stored())
+		for _, role := range []cluster.Role{cluster.RoleRead, cluster.RoleLogs} {
+			rights, err := a.UpdateGrant(ctx, "shop", cluster.RightsChange{Role: role})
+			if err != nil || rights.Role != role || stored().Role != role || SessionVersion(stored()) != version {
+				t.Fatalf("after an update: %+v, %v", stored(), err)
+			}
+		}
+		if must(t, write()); SessionVersion(stored()) == version {
+			t.Errorf("sessions outlive %s", name)
+		}
+	}
+}
+
+func TestAnUpdateIsRefusedByAnOlderLeader(t *testing.T) {
+	g := withPort(t)
+	g.withOlderLeader(t)
+	_, err := g.apis["m2"].UpdateGrant(t.Context(), "shop", cluster.RightsChange{Role: cluster.RoleRead})
+	if !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), "upgrade the managers") {
+		t.Error(err)
+	}
+}
