@@ -26,7 +26,7 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 // basic lists the packages that every other one may import.
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
-var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "hooks", "follow", "autoscale"}
+var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "hooks", "follow", "autoscale", "localca"}
 
 type importRule struct {
 	name string
@@ -83,6 +83,7 @@ var packages = []importRule{
 	{"gc", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
 	{"ipfailover", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one asks hosts by an interface"},
 	{"carotation", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store"},
+	{"localca", []string{"cluster", "store", "reconcile", "gateway"}, "a control loop is a plan over the store; this one writes files that gateways read"},
 	{"volumes", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one calls CSI plugins by an interface"},
 	{"leader", nil, "it starts and stops loops, whatever they do"},
 	{"raftlog", []string{"store", "atomicfile", "boltfile"}, "it replicates entries and does not interpret them"},

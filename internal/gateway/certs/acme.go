@@ -159,3 +159,10 @@ func isNetworkError(err error) bool {
 func (a *acmeAuthority) renewalWindow(ctx context.Context, c *certificate) (acme.RenewalInfo, error) {
 	return a.issuer.GetRenewalInfo(ctx, certmagic.Certificate{Certificate: c.Certificate})
 }
+
+func alternativeNames(name string) ([]string, []net.IP) {
+	if ip := net.ParseIP(name); ip != nil {
+		return nil, []net.IP{ip}
+	}
+	return []string{name}, nil
+}

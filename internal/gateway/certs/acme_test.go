@@ -88,7 +88,7 @@ func TestUnknownTokensShareListings(t *testing.T) {
 		wg.Go(func() { request(fmt.Sprintf("%043d", i)) })
 	}
 	wg.Wait()
-	for _, token := range []string{"", "short", "../" + localRootKey, strings.Repeat("a", 1000)} {
+	for _, token := range []string{"", "short", "../" + status.RootPrivateKey, strings.Repeat("a", 1000)} {
 		request(token)
 	}
 	if lists, gets := s.storage.count("list"), s.storage.count("get"); lists > 50 || gets > 0 {
@@ -206,7 +206,7 @@ func TestOutageOfTheStorageCostsNoBackoff(t *testing.T) {
 		{"storing the account", "put", "acme/", 1},
 		{"storing the challenge", "put", challengePrefix, 1},
 		{"reading the challenge", "get", challengePrefix, 2},
-		{"storing the certificate", "put", certificatePrefix, 1},
+		{"storing the certificate", "put", status.CertificatePrefix, 1},
 		{"storing the status", "put", status.Prefix, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 )
 
@@ -24,12 +25,6 @@ type certificate struct {
 	secret    string    // the name of its secret, or
 	authority string    // the id of the authority that issued it
 	renewAt   time.Time // zero for a certificate from a secret
-}
-
-// certificateFile is a certificate in the storage. Key and chain are in one file, so that they always match.
-type certificateFile struct {
-	PEM     string
-	RenewAt time.Time
 }
 
 func parsePEM(data []byte) (*certificate, error) {
@@ -43,7 +38,7 @@ func parsePEM(data []byte) (*certificate, error) {
 }
 
 func parseCertificateFile(authority string, data []byte) (*certificate, error) {
-	var file certificateFile
+	var file status.Certificate
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
@@ -73,7 +68,7 @@ func newCertificate(h host, key *ecdsa.PrivateKey, chain []byte, now time.Time) 
 		return nil, nil, fmt.Errorf("the new certificate expired at %s: check the clock of the node", c.Leaf.NotAfter)
 	}
 	c.authority, c.renewAt = h.authority, now.Add(c.Leaf.NotAfter.Sub(now)/3*2).UTC()
-	file, err := json.Marshal(certificateFile{PEM: string(data), RenewAt: c.renewAt})
+	file, err := json.Marshal(status.Certificate{PEM: string(data), RenewAt: c.renewAt})
 	return c, file, err
 }
 
@@ -88,10 +83,6 @@ func withKey(key *ecdsa.PrivateKey, chain []byte) ([]byte, error) {
 		return nil, err
 	}
 	return append(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), chain...), nil
-}
-
-func encodeCertificate(der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
 // ownCertificates holds the certificates from secrets by DNS name or wildcard, those that expire last first.

@@ -3,8 +3,8 @@ package certs
 import (
 	"cmp"
 	"context"
-	"crypto/ecdsa"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,7 +20,11 @@ const (
 	maxPause = 5 * time.Minute
 )
 
-// queue obtains the certificates of a part of the names, one at a time. It belongs to one goroutine.
+// errNotIssued is the reason for a local certificate that stays due.
+var errNotIssued = errors.New("the leading manager has not issued it: see its log, and upgrade it if it runs skep 1.0.0")
+
+// queue obtains the certificates of a part of the names, one at a time. It belongs to one goroutine. The local
+// queue only writes statuses, because the leader issues its certificates.
 type queue struct {
 	m     *Manager
 	index int
@@ -104,15 +108,10 @@ func (q *queue) plan(name string, now time.Time) (step, time.Time) {
 
 // work takes the lock and does the steps that are still due then. It returns how long to pause.
 func (q *queue) work(ctx context.Context, steps []step) time.Duration {
-	var unreachable error
-	if q.index != localQueue && slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue }) {
-		unreachable = q.m.acme.probe(ctx)
-	}
-	if unreachable != nil {
-		q.noteUnreachable(ctx, unreachable)
-		if !slices.ContainsFunc(steps, func(s step) bool { return s.action == actionReport || q.overdue(s.host) }) {
-			return q.unreachablePause()
-		}
+	unreachable := q.probe(ctx, steps)
+	reports := func(s step) bool { return s.action == actionReport || q.overdue(s.host) }
+	if unreachable != nil && !slices.ContainsFunc(steps, reports) {
+		return q.unreachablePause()
 	}
 	l, err := q.m.storage.tryLock(ctx, q.lockName())
 	if err != nil {
@@ -140,6 +139,25 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	return q.m.timing.retry
 }
 
+// probe returns why this node cannot order certificates, or nil. For the local queue that is never nil.
+func (q *queue) probe(ctx context.Context, steps []step) (err error) {
+	orders := slices.ContainsFunc(steps, func(s step) bool { return s.action == actionIssue })
+	if q.index == localQueue {
+		if !orders {
+			q.unreachableSince = time.Time{}
+		} else if q.unreachableSince.IsZero() {
+			q.unreachableSince = time.Now()
+		}
+		return errNotIssued
+	}
+	if orders {
+		if err = q.m.acme.probe(ctx); err != nil {
+			q.noteUnreachable(ctx, err)
+		}
+	}
+	return err
+}
+
 // batch does steps for batchTime.
 func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
 	start := time.Now()
@@ -165,7 +183,7 @@ func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
 func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	outages := q.m.storage.outages.Load()
 	cert, file, err := q.obtain(ctx, h)
-	if h.source == status.SourceACME && isNetworkError(err) && q.m.storage.outages.Load() == outages {
+	if isNetworkError(err) && q.m.storage.outages.Load() == outages {
 		q.noteUnreachable(ctx, err)
 		q.reportAll(ctx, []step{{h, actionIssue}}, err)
 		return err
@@ -173,7 +191,7 @@ func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	q.unreachableSince = time.Time{}
 	if err == nil {
 		q.m.mirror.add(h.name, cert)
-		key := certificateKey(h.authority, h.name)
+		key := status.CertificateKey(h.authority, h.name)
 		err = q.m.storage.retry(ctx, func(ctx context.Context) error { return q.m.storage.put(ctx, key, file) })
 	}
 	if err == nil {
@@ -197,22 +215,11 @@ func (q *queue) obtain(ctx context.Context, h host) (*certificate, []byte, error
 	if err != nil {
 		return nil, nil, err
 	}
-	chain, err := q.sign(ctx, h.name, key)
+	chain, err := q.m.acme.order(ctx, h.name, key)
 	if err != nil {
 		return nil, nil, err
 	}
 	return newCertificate(h, key, chain, time.Now())
-}
-
-func (q *queue) sign(ctx context.Context, name string, key *ecdsa.PrivateKey) ([]byte, error) {
-	if q.index != localQueue {
-		return q.m.acme.order(ctx, name, key)
-	}
-	root, err := localRoot(ctx, q.m.storage)
-	if err != nil {
-		return nil, fmt.Errorf("local certificate authority: %w", err)
-	}
-	return signLocal(root, name, key)
 }
 
 func (q *queue) write(ctx context.Context, s status.Status) error {

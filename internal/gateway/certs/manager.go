@@ -3,6 +3,7 @@
 // Every node runs a Manager, and all of them share a feed.Storage, of which each keeps a copy in memory. Host
 // names are divided among a few queues. A node works on a queue only while it holds the queue's lock, so a name
 // is ordered by one node at a time, and the number of queues bounds the parallel orders of the swarm.
+// Certificates of the local authority are not ordered: the leader writes them into the storage.
 package certs
 
 import (

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"log/slog"
 	"slices"
@@ -30,7 +31,7 @@ func secret(t *testing.T, name string, lifetime time.Duration, hosts ...string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	data, err := withKey(key, encodeCertificate(der))
+	data, err := withKey(key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,40 +81,36 @@ func TestBadSecretsAreLoggedByName(t *testing.T) {
 	}
 }
 
-func TestLocalAuthorityHasOneRoot(t *testing.T) {
+// issueLocal writes a certificate of the local authority, as the leader does.
+func (s *swarm) issueLocal(name string, renewAt time.Time) {
+	file := status.Certificate{PEM: string(secret(s.t, "local", 48*time.Hour, name).PEM), RenewAt: renewAt}
+	put(s.t, s.storage, status.CertificateKey(status.SourceLocal, name), file)
+}
+
+func tomorrow() time.Time { return time.Now().Add(24 * time.Hour) }
+
+func TestLocalCertificatesComeFromTheLeader(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, 0)
-	s.storage.failFrom = func(op, key string) bool { return op == "put" && key == status.RootKey }
-	nodes := []*node{s.start(), s.start(), s.start()}
-	names := []string{"db.internal", "app.localhost", "wiki"}
-	manage(labels.TLSLocal, names, nodes...)
-	eventually(t, "the storage has failed", func() bool { return s.storage.refusals() > 2 })
-	s.storage.setDown(false)
-	s.storage.expireLocks()
-	for _, name := range names {
-		agree(t, name, nil, nodes...)
-		s.waitIssued(name)
-	}
-	roots, public := x509.NewCertPool(), s.storage.file(status.RootKey).Data
-	if !roots.AppendCertsFromPEM(public) || bytes.Contains(public, []byte("PRIVATE")) {
-		t.Fatalf("the published root is %q", public)
-	}
-	for i, name := range names {
-		if err := nodes[i].handshake(t, name, roots); err != nil {
-			t.Error(err)
-		}
-	}
+	s.timing.unreachable = 100 * time.Millisecond
+	nodes := []*node{s.start(), s.start()}
+	manage(labels.TLSLocal, []string{"wiki"}, nodes...)
+	overdue := func() bool { return s.status("wiki").Error == errNotIssued.Error() }
+	eventually(t, "the status says that the certificate is missing", overdue)
+	s.issueLocal("wiki", tomorrow())
+	first := agree(t, "wiki", nil, nodes...)
+	s.waitIssued("wiki")
 
-	first, key := nodes[0].leaf("wiki"), certificateKey(labels.TLSLocal, "wiki")
-	var file certificateFile
-	if err := json.Unmarshal(s.storage.file(key).Data, &file); err != nil {
-		t.Fatal(err)
+	s.issueLocal("wiki", time.Now())
+	due := agree(t, "wiki", first, nodes...)
+	eventually(t, "the status says that the renewal is missing", overdue)
+	if !due.Equal(nodes[0].leaf("wiki")) {
+		t.Error("the certificate whose renewal is due is no longer served")
 	}
-	file.RenewAt = time.Now()
-	put(t, s.storage, key, file)
-	agree(t, "wiki", first, nodes...)
-	if err := nodes[1].handshake(t, "wiki", roots); err != nil {
-		t.Errorf("after the renewal: %v", err)
+	s.issueLocal("wiki", tomorrow())
+	s.waitIssued("wiki")
+	if keys := s.storage.keys(status.RootPrefix); len(keys) > 0 {
+		t.Errorf("a gateway wrote %q", keys)
 	}
 	s.wantOrders(0)
 }
@@ -135,6 +132,7 @@ func TestCertificateIsServedUntilItsNewSourceHasIssuedOne(t *testing.T) {
 	s.noDNS.Store(true)
 	n := s.start()
 	manage(labels.TLSLocal, []string{shop}, n)
+	s.issueLocal(shop, tomorrow())
 	local := agree(t, shop, nil, n)
 	manageShop(n)
 	eventually(t, "the order has failed", func() bool { return s.status(shop).Failures == 1 })
@@ -146,9 +144,9 @@ func TestCertificateIsServedUntilItsNewSourceHasIssuedOne(t *testing.T) {
 func TestInvalidCertificateFileIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, 0)
-	put(t, s.storage, certificateKey(labels.TLSLocal, shop), "garbage")
 	n := s.start()
-	manage(labels.TLSLocal, []string{shop}, n)
+	put(t, s.storage, status.CertificateKey(n.acme.id, shop), "garbage")
+	manageShop(n)
 	s.waitIssued(shop)
 }
 
@@ -194,20 +192,23 @@ func TestUnusedFilesAreDeleted(t *testing.T) {
 	s := newSwarm(t, 0)
 	n := s.start()
 	manage(labels.TLSLocal, []string{"kept", "removed"}, n)
+	s.issueLocal("kept", tomorrow())
+	s.issueLocal("removed", tomorrow())
+	put(t, s.storage, status.RootKey, "root")
 	s.waitIssued("kept")
 	s.waitIssued("removed")
 	manage(labels.TLSLocal, []string{"kept"}, n)
 	put(t, s.storage, challengePrefix+"abandoned", challenge{})
 	put(t, s.storage, status.Key("failed"), status.Status{Failures: 9, NextAttempt: time.Now().Add(maxBackoff)})
 
-	needed := []string{"certificates/local/kept", status.RootKey, localRootKey, "status/kept"}
+	needed := []string{"certificates/local/kept", status.RootKey, "status/kept"}
 	for _, tc := range []struct {
 		after time.Duration
 		also  []string
 	}{
 		{0, []string{"certificates/local/removed", "status/failed", "status/removed", "challenges/abandoned"}},
 		{2 * keepUnused, []string{"certificates/local/removed", "status/failed"}},
-		{localLeafLifetime + time.Hour, nil},
+		{49 * time.Hour, nil},
 	} {
 		if err := n.collectGarbage(t.Context(), time.Now().Add(tc.after)); err != nil {
 			t.Fatal(err)

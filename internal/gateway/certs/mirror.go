@@ -173,7 +173,7 @@ func (m *mirror) read(ctx context.Context, prefix string, all bool) error {
 
 func mirrored(key string) bool {
 	folder, _ := splitKey(key)
-	return slices.Contains([]string{certificatePrefix, status.Prefix, challengePrefix, renewalPrefix}, folder)
+	return slices.Contains([]string{status.CertificatePrefix, status.Prefix, challengePrefix, renewalPrefix}, folder)
 }
 
 // splitKey splits a key after its first slash.
@@ -222,7 +222,7 @@ func (m *mirror) load(ctx context.Context, key string) error {
 func (m *mirror) apply(key string, file feed.File) (err error) {
 	var set func()
 	switch folder, name := splitKey(key); folder {
-	case certificatePrefix:
+	case status.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
 		var c *certificate
 		c, err = parseCertificateFile(authority, file.Data)
@@ -265,7 +265,7 @@ func (m *mirror) drop(key string, version uint64) {
 		delete(m.versions, key)
 	}
 	switch folder, name := splitKey(key); folder {
-	case certificatePrefix:
+	case status.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
 		if m.certs[name] = without(m.certs[name], authority); len(m.certs[name]) == 0 {
 			delete(m.certs, name)

@@ -116,7 +116,7 @@ func (h host) describe(now time.Time) status.Status {
 func (h host) failed(err error, now time.Time, first time.Duration) status.Status {
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
-	if h.source == status.SourceACME && !publicName(h.name) {
+	if !publicName(h.name) {
 		s.Error += "; for a private name, " + localHint
 	}
 	wait := min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)
@@ -137,7 +137,9 @@ func notListening(err error) bool {
 // unreachable returns the status of a name that no node could order.
 func (h host) unreachable(err error, node string, now time.Time) status.Status {
 	s := h.describe(now)
-	s.Error = shorten("no node can reach the certificate authority; " + node + ": " + err.Error())
+	if s.Error = err.Error(); h.source == status.SourceACME {
+		s.Error = shorten("no node can reach the certificate authority; " + node + ": " + s.Error)
+	}
 	s.Unreachable, s.Failures = true, h.failures()
 	return s
 }

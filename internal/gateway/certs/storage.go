@@ -13,14 +13,10 @@ import (
 
 // Keys in the storage, besides those of package status and those of certmagic's account below "acme/".
 const (
-	certificatePrefix = "certificates/" // + authority id + "/" + host name
-	challengePrefix   = "challenges/"   // + host name
-	renewalPrefix     = "renewals/"     // + host name
-	localRootKey      = "local/root.key"
-	sweptKey          = "swept" // an empty file that each sweep writes
+	challengePrefix = "challenges/" // + host name
+	renewalPrefix   = "renewals/"   // + host name
+	sweptKey        = "swept"       // an empty file that each sweep writes
 )
-
-func certificateKey(authority, name string) string { return certificatePrefix + authority + "/" + name }
 
 const (
 	callTimeout = 5 * time.Second

@@ -85,7 +85,7 @@ func (m *Manager) collectGarbage(ctx context.Context, now time.Time) error {
 func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 	old := now.Sub(f.Modified) > keepUnused
 	switch folder, name := splitKey(f.Key); folder {
-	case certificatePrefix:
+	case status.CertificatePrefix:
 		authority, name, _ := strings.Cut(name, "/")
 		if h, managed := m.host(name, now); managed && h.authority == authority && h.source != status.SourceSecret {
 			return false

@@ -4,8 +4,11 @@ package feed
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"time"
+
+	"github.com/containerd/errdefs"
 )
 
 // Update is a change of what the gateway serves.
@@ -79,6 +82,7 @@ type File struct {
 
 // Storage holds the files that all gateways share, in the state of the swarm. Reads see all writes that have
 // returned. Errors are those of containerd/errdefs: not found, conflict, and unavailable while there is no leader.
+// The leader hides the key of the local authority, and refuses changes of its root; see status.RootPrefix.
 type Storage interface {
 	Get(ctx context.Context, key string) (File, error)
 	// List returns the files whose key begins with prefix and whose version is higher than after, without
@@ -95,8 +99,14 @@ type Storage interface {
 	Unlock(ctx context.Context, name, holder string) error
 }
 
-// Limits of the Storage.
+// Limits of the Storage. A host name takes about four files and 5 KB.
 const (
 	MaxFile  = 64 << 10
+	MaxFiles = 50_000
+	MaxBytes = 128 << 20
 	LockTime = 30 * time.Second
 )
+
+// ErrFull is the error for a file that would exceed MaxFiles or MaxBytes.
+var ErrFull = errdefs.ErrResourceExhausted.WithMessage(
+	fmt.Sprintf("the storage of the gateway is full: it holds %d files or %d MB", MaxFiles, MaxBytes>>20))

@@ -146,7 +146,8 @@ func (a gateway) GatewayCA(ctx context.Context) (string, error) {
 func (a gateway) authority(context.Context, none) (string, error) {
 	f := store.GatewayFiles.Get(a.Store.View(), status.RootKey)
 	if f == nil {
-		return "", errs.NotFoundf("the local authority does not exist yet: the gateway creates it for the first service with --http-tls local")
+		return "", errs.NotFoundf("the local authority does not exist yet: " +
+			"it is created for the first service with --http-tls local while the gateway is enabled")
 	}
 	return string(f.Data), nil
 }

@@ -13,14 +13,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// Limits of the gateway's storage. A host name takes about four files and 5 KB.
+// Limits of the gateway's storage, besides those of package feed.
 const (
-	maxGatewayFiles = 50_000
-	maxGatewayBytes = 128 << 20
 	maxGatewayLocks = 4096
 	maxGatewayKey   = 1024 // also for the holder of a lock
 )
@@ -36,10 +35,24 @@ func filesBelow(v store.View, prefix string) []*cluster.GatewayFile {
 	return all[first:end]
 }
 
+// readable reports whether gateways may read a file. Keys are compared as they are, so a file has no other spelling.
+func readable(key string) bool {
+	return key == status.RootKey || !strings.HasPrefix(key, status.RootPrefix)
+}
+
+// rootDenied returns the error for a file of the local CA's root. It must not be "not found", after which a gateway
+// of 1.0.0 would try to create a root. With this error it waits, and then finds the leader's certificate.
+func rootDenied(key string) error {
+	return errs.Deniedf("file %.255q belongs to the managers, which issue the certificates of the local CA", key)
+}
+
 // read answers a gateway. Package dispatch has checked that its node may ask.
 func (a gateway) read(_ context.Context, r cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
 	v := a.Store.View()
 	if r.Op == cluster.StorageGet {
+		if !readable(r.Key) {
+			return nil, rootDenied(r.Key)
+		}
 		f := store.GatewayFiles.Get(v, r.Key)
 		if f == nil {
 			return nil, errs.NotFoundf("file %.255q not found", r.Key)
@@ -47,7 +60,7 @@ func (a gateway) read(_ context.Context, r cluster.StorageRequest) (files []clus
 		return []cluster.GatewayFile{*f}, nil
 	}
 	for _, f := range filesBelow(v, r.Key) {
-		if f.Version > r.After {
+		if f.Version > r.After && readable(f.ID) {
 			files = append(files, cluster.GatewayFile{ID: f.ID, Meta: f.Meta})
 		}
 	}
@@ -79,6 +92,9 @@ func storageChanges(v store.View, r cluster.StorageRequest, now time.Time) ([]st
 	if r.Key == "" || !utf8.ValidString(r.Key) || max(len(r.Key), len(r.Holder)) > maxGatewayKey || len(r.Data) > feed.MaxFile {
 		return nil, errs.Invalidf("a key must have 1 to %d bytes, and a file at most %d", maxGatewayKey, feed.MaxFile)
 	}
+	if strings.HasPrefix(r.Key, status.RootPrefix) {
+		return nil, rootDenied(r.Key)
+	}
 	switch r.Op {
 	case cluster.StoragePut:
 		return putFile(v, r.Key, r.Data)
@@ -105,8 +121,8 @@ func putFile(v store.View, key string, data []byte) ([]store.Change, error) {
 			count, size = count+1, size+len(f.Data)
 		}
 	}
-	if count > maxGatewayFiles || size > maxGatewayBytes {
-		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("the storage of the gateway is full: it holds %d files or %d MB", maxGatewayFiles, maxGatewayBytes>>20))
+	if count > feed.MaxFiles || size > feed.MaxBytes {
+		return nil, feed.ErrFull
 	}
 	f := &cluster.GatewayFile{ID: key, Data: data}
 	if old := store.GatewayFiles.Get(v, key); old != nil {

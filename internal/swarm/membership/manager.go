@@ -32,6 +32,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/ipfailover"
 	"github.com/skep-dev/skep/internal/manager/leader"
 	"github.com/skep-dev/skep/internal/manager/lease"
+	"github.com/skep-dev/skep/internal/manager/localca"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/rollout"
 	"github.com/skep-dev/skep/internal/manager/schedule"
@@ -375,6 +376,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
 		(&carotation.Loop{Store: st, Propose: propose, Issuer: pki.PublicKey, Token: newToken, GossipKey: mgr.server.GossipKey, Log: log}).Run,
+		(&localca.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&roles{store: st, raft: mgr.raft, log: log}).Run,
 	}
 	if mgr.founding {

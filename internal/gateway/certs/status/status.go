@@ -1,5 +1,5 @@
-// Package status defines the files of the gateways' storage that the command line reads: the state of the
-// certificate of each host name, and the root certificate of the local authority.
+// Package status defines the files of the gateways' storage that managers use too: the certificate of each host
+// name, its state, and the root of the local authority.
 package status
 
 import (
@@ -11,10 +11,26 @@ import (
 const (
 	// Prefix begins the key of each Status.
 	Prefix = "status/"
+	// CertificatePrefix begins the key of each Certificate.
+	CertificatePrefix = "certificates/"
+	// RootPrefix begins the keys of the local authority's root. Only the leader writes them, and gateways can read
+	// only RootKey.
+	RootPrefix = "local/"
 	// RootKey is the root certificate of the local authority in PEM, without its private key. It exists once a
 	// host name has used that authority.
-	RootKey = "local/root.crt"
+	RootKey = RootPrefix + "root.crt"
+	// RootPrivateKey is the root's private key and its certificate in PEM.
+	RootPrivateKey = RootPrefix + "root.key"
 )
+
+// Certificate is the file of a certificate. Key and chain are in one file, so that they always match.
+type Certificate struct {
+	PEM     string
+	RenewAt time.Time
+}
+
+// CertificateKey returns the key of the Certificate of a host name. The id of the local authority is SourceLocal.
+func CertificateKey(authority, name string) string { return CertificatePrefix + authority + "/" + name }
 
 // Sources of a certificate.
 const (
