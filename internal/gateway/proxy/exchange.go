@@ -47,16 +47,14 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		x.status = http.StatusOK
 		return
 	}
-	t := g.table.Load()
-	x.router = t.find(&x.Request, r.TLS != nil)
-	needsHTTPS := r.TLS == nil && (x.router == nil || x.router.Claim.Host != "" && x.router.HTTPS)
-	if needsHTTPS {
-		x.router = t.find(&x.Request, true)
-	}
+	m, unambiguous := x.choose(g.table.Load())
+	x.router = m.router
 	switch {
+	case !unambiguous:
+		x.fail(http.StatusBadRequest)
 	case x.router == nil:
 		x.fail(http.StatusNotFound)
-	case needsHTTPS && !x.secure:
+	case m.toHTTPS:
 		x.redirect(x.url("https", g.ports.https), true)
 	case x.router.Refuse || x.router.unresolved:
 		x.fail(http.StatusServiceUnavailable)

@@ -39,7 +39,8 @@ type router struct {
 	hosts       []string
 	anyHost     bool
 	middlewares []route.Middleware
-	unresolved  bool // a middleware is missing or not understood
+	guards      []route.Middleware // those of the limits and middlewares that can refuse a request
+	unresolved  bool               // a middleware is missing or not understood
 	steps       []step
 	pool        *pool // nil if there is no Upstream
 }
@@ -118,6 +119,7 @@ func (s *service) link(shared map[string][]route.Middleware, log *slog.Logger) {
 		s.routers[i] = &router{
 			Router: r, service: s, serviceName: s.spec.Name, hosts: hosts, anyHost: !only,
 			middlewares: middlewares, unresolved: err != nil, steps: slices.Concat(s.limits, newSteps(middlewares)),
+			guards: guardsIn(slices.Concat(s.config.Limits, middlewares)),
 		}
 		if r.Upstream != nil {
 			s.routers[i].pool = s.pools[s.upstream(r.Upstream)]
