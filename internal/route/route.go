@@ -234,7 +234,7 @@ func (p *parser) parseOwn(all map[string]string) {
 func (p *parser) defaultUpstream() *Upstream {
 	u := &Upstream{Port: uint16(p.options.HTTPPort), Scheme: cmp.Or(p.options.HTTPScheme, labels.SchemeHTTP)}
 	if p.options.HTTPSticky {
-		u.Sticky = Cookie{Name: "skep-" + hostName(p.service), Path: "/", HTTPOnly: true, SameSite: "lax"}
+		u.Sticky = Cookie{Name: stickyName(p.service), Path: "/", HTTPOnly: true, SameSite: "lax"}
 	}
 	return u
 }

@@ -104,7 +104,7 @@ func parseCookie(service string, s *section) Cookie {
 	defer s.close()
 	on := s.boolean("", true) && s.boolean("cookie", true)
 	c := Cookie{
-		Name:     cmp.Or(read(s, "cookie.name", "", token), "skep-"+hostName(service)),
+		Name:     cmp.Or(read(s, "cookie.name", "", token), stickyName(service)),
 		Path:     cmp.Or(s.path("cookie.path"), "/"),
 		Domain:   s.text("cookie.domain", ""),
 		SameSite: s.word("cookie.samesite", "", "none", "lax", "strict"),

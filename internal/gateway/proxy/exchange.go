@@ -129,6 +129,7 @@ func (x *exchange) applyResponseHeaders(h http.Header) {
 			h.Set("Strict-Transport-Security", m.HSTS)
 		}
 	}
+	removeDashboardSetCookies(h) // last, because middlewares and sticky sessions set cookies too
 }
 
 // Write writes to the body of the response.

@@ -46,6 +46,7 @@ func (x *exchange) normalize() int {
 	x.Hostname = strings.ToLower(strings.TrimSuffix(x.Hostname, "."))
 	x.removeHopHeaders()
 	x.setForwarded()
+	removeDashboardCookies(x.Header)
 	return 0
 }
 

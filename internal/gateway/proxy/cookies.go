@@ -1,0 +1,49 @@
+package proxy
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// removeDashboardCookies removes the cookies of the dashboard from the header of a request.
+func removeDashboardCookies(h http.Header) {
+	lines := h["Cookie"]
+	if !slices.ContainsFunc(lines, hasDashboardCookie) {
+		return
+	}
+	pairs := slices.DeleteFunc(strings.Split(strings.Join(lines, "; "), ";"), isDashboardCookie)
+	if rest := strings.TrimSpace(strings.Join(pairs, ";")); rest != "" {
+		h["Cookie"] = []string{rest}
+	} else {
+		delete(h, "Cookie")
+	}
+}
+
+func hasDashboardCookie(line string) bool {
+	if !strings.Contains(line, "skep-") {
+		return false
+	}
+	for pair := range strings.SplitSeq(line, ";") {
+		if isDashboardCookie(pair) {
+			return true
+		}
+	}
+	return false
+}
+
+// removeDashboardSetCookies removes the lines of a response's header that would set a cookie of the dashboard.
+func removeDashboardSetCookies(h http.Header) {
+	if lines := h["Set-Cookie"]; len(lines) > 0 {
+		h["Set-Cookie"] = slices.DeleteFunc(lines, isDashboardCookie)
+	}
+}
+
+// isDashboardCookie looks at the name in NAME=VALUE. Browsers send a cookie without a name as its value alone, so
+// =NAME=VALUE counts as well.
+func isDashboardCookie(pair string) bool {
+	name, _, _ := strings.Cut(strings.TrimLeft(pair, "= \t"), "=")
+	return route.DashboardCookie(strings.TrimSpace(name))
+}
