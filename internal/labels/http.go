@@ -45,6 +45,30 @@ func hostPath(s string) (HostPath, bool) {
 	return h, ValidHost(h.Host) && (h.Path == "" || h.Path == path.Clean(h.Path) && !strings.ContainsAny(h.Path, " ?#%"))
 }
 
+// Sharing says which services find the middlewares of a service. The zero value means all that are not private.
+type Sharing struct {
+	Shared bool
+	// Group is the stack, or the label KEY=VALUE, of the limited client that wrote the routes.
+	Group string
+}
+
+// Private reports whether the middlewares are found in the service's stack or group only.
+func (s Sharing) Private() bool { return s.Group != "" }
+
+// Values of the label Middlewares. The second is followed by the group.
+const (
+	MiddlewaresShared  = "shared"
+	MiddlewaresPrivate = "private:"
+)
+
+func sharing(s string) (Sharing, error) {
+	if group, private := strings.CutPrefix(s, MiddlewaresPrivate); private && group != "" {
+		return Sharing{Group: group}, nil
+	}
+	shared, err := word(MiddlewaresShared)(s)
+	return Sharing{Shared: shared}, err
+}
+
 func size(s string) (int64, error) {
 	n, err := units.RAMInBytes(s)
 	if err != nil || n <= 0 {

@@ -42,6 +42,7 @@ const (
 	IP               = "skep.ip"
 	IPC              = "skep.ipc"
 	LabelTemplates   = "skep.labels.templates"
+	Middlewares      = "skep.middlewares"
 	PID              = "skep.pid"
 	Privileged       = "skep.privileged"
 	PublishAddress   = "skep.publish.address"

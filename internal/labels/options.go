@@ -41,6 +41,7 @@ type Options struct {
 	IP               []netip.Addr
 	IPC              bool
 	LabelTemplates   bool
+	Middlewares      Sharing
 	PID              bool
 	Privileged       bool
 	PublishAddress   []PublishedAt

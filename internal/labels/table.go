@@ -214,6 +214,13 @@ var table = []Label{
 		Help:    "Expands templates in the labels of the container, as in its environment variables.",
 	},
 	{
+		Name: Middlewares, On: []Noun{Service}, Example: "shared",
+		parse:   func(o *Options, v string) error { return set(&o.Middlewares, v, sharing) },
+		Values:  "`shared`, `private:GROUP`",
+		Default: "Services without the label find each other's middlewares",
+		Help:    "With `shared`, the routers of all services find the middlewares of this one. skep sets `private` when a client that is limited to stacks or labels writes routes: the service finds only shared middlewares and those of its stack or group, and its own are found only there.",
+	},
+	{
 		Name: PID, On: []Noun{Task}, Example: "host",
 		parse:   func(o *Options, v string) error { return set(&o.PID, v, anyCase("host")) },
 		Values:  "`host`",

@@ -63,43 +63,6 @@ type (
 	Invalid struct{}
 )
 
-// maxSteps bounds the middlewares of a router, including those in chains. It also ends cycles.
-const maxSteps = 100
-
-// Resolve returns the middlewares with the given names, with chains replaced by their members. If it returns an
-// error, the router must refuse its requests.
-func Resolve(names []string, find func(name string) ([]Middleware, bool)) ([]Middleware, error) {
-	var all []Middleware
-	steps := 0
-	var add func(names []string) error
-	add = func(names []string) error {
-		for _, name := range names {
-			definition, found := find(name)
-			if !found || strings.Contains(name, "@") {
-				return fmt.Errorf("middleware %q: no service defines it", name)
-			}
-			if steps++; steps > maxSteps {
-				return fmt.Errorf("middleware %q: a chain contains itself or has more than %d members", name, maxSteps)
-			}
-			for _, m := range definition {
-				switch m := m.(type) {
-				case *Invalid:
-					return fmt.Errorf("middleware %q: its labels are not understood", name)
-				case *Chain:
-					if err := add(m.Names); err != nil {
-						return err
-					}
-				default:
-					all = append(all, m)
-				}
-			}
-		}
-		return nil
-	}
-	err := add(names)
-	return all, err
-}
-
 // parseMiddleware converts the labels of a middleware. Only kinds and options that are known to protect nothing
 // are ignored.
 func parseMiddleware(s *section) (definition []Middleware) {

@@ -34,8 +34,11 @@ type Config struct {
 	Routers []Router
 	// Limits run before the middlewares of each router.
 	Limits []Middleware
-	// Middlewares are those that the service defines, by name. Other services may use them.
+	// Middlewares are those that the service defines, by name.
 	Middlewares map[string][]Middleware
+	// Stack and Sharing decide which middlewares of other services it finds, and which services find its own.
+	Stack   string
+	Sharing labels.Sharing
 	// Problems are sorted by label.
 	Problems []Problem
 }
@@ -53,7 +56,9 @@ type Router struct {
 	// Issuer is labels.TLSACME or labels.TLSLocal. If it is empty, no certificates are issued for Domains.
 	Issuer  string
 	Domains []string
-	// Middlewares are names, in the order in which they run. See Resolve.
+	// Unordered are the entries of tls.domains for which no certificate can be ordered, such as wildcards.
+	Unordered []string
+	// Middlewares are names, in the order in which they run. See Catalog.Resolve.
 	Middlewares []string
 	// Upstream is nil for a router that only runs its middlewares. Routers may share one.
 	Upstream *Upstream
@@ -120,7 +125,7 @@ func Relevant(all map[string]string) bool {
 	return enabled && hasPrefix(all, middlewarePrefix) || Wanted(all)
 }
 
-// Labels returns the labels that the gateway needs.
+// Labels returns the labels that describe routers and middlewares.
 func Labels(all map[string]string) map[string]string {
 	subset := map[string]string{}
 	for name, value := range all {
@@ -167,6 +172,7 @@ func hasPrefixFold(s, prefix string) bool {
 // Parse converts the labels of a service. What it cannot convert is in Problems.
 func Parse(service string, all map[string]string) *Config {
 	p := &parser{service: service, options: labels.Parse(all)}
+	p.Stack, p.Sharing = all[stackLabel], p.options.Middlewares
 	p.parseOwn(all)
 	p.parseTraefik(all)
 	for name := range all {
@@ -256,6 +262,25 @@ func (c *Config) Claims() (claims []labels.HostPath) {
 	return claims
 }
 
+// Hosts returns the sorted host names that the rules name.
+func (c *Config) Hosts() (hosts []string) {
+	for _, r := range c.Routers {
+		named, _ := r.Rule.Hosts()
+		hosts = append(hosts, named...)
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// Domains returns the sorted names for which the routers ask for certificates, with wildcards.
+func (c *Config) Domains() (names []string) {
+	for _, r := range c.Routers {
+		names = append(append(names, r.Domains...), r.Unordered...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // URLs returns the addresses of the service for display, sorted. It prefers HTTPS where a certificate is issued,
 // and leaves out rules that name no host.
 func (c *Config) URLs() (urls []string) {
@@ -278,7 +303,7 @@ func (c *Config) URLs() (urls []string) {
 }
 
 // Undefined returns the sorted names of the middlewares that the service uses and does not define. Routers that
-// use one answer with status 503 unless another service defines it.
+// use one answer with status 503 unless they find it in a Catalog.
 func (c *Config) Undefined() (names []string) {
 	for _, r := range c.Routers {
 		names = append(names, r.Middlewares...)

@@ -26,10 +26,7 @@ func parseLines(text string) map[string]string {
 }
 
 func resolve(c *Config, r Router) ([]Middleware, error) {
-	return Resolve(r.Middlewares, func(name string) ([]Middleware, bool) {
-		m, found := c.Middlewares[name]
-		return m, found
-	})
+	return Catalog{}.Resolve(c, r.Middlewares)
 }
 
 // summary describes the routers as NAME:PORTS:ISSUER:TASK-PORT, or NAME:refuses.

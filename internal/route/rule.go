@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -34,6 +35,8 @@ type Rule struct {
 	operands []*Rule
 	test     func(*Request) bool // of a leaf
 	named    []labels.HostPath   // the hosts or paths of a leaf
+	pattern  *regexp.Regexp      // of a leaf that is a HostRegexp
+	text     string              // of a whole rule, as it was parsed
 }
 
 func claimRule(claim labels.HostPath) *Rule {
@@ -76,6 +79,22 @@ func (r *Rule) Hosts() (hosts []string, only bool) {
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts), only
+}
+
+// String returns the text of a rule from ParseRule.
+func (r *Rule) String() string { return r.text }
+
+// Patterns returns the expressions of the rule's HostRegexp matchers, without negated ones.
+func (r *Rule) Patterns() (all []*regexp.Regexp) {
+	if r.pattern != nil {
+		return []*regexp.Regexp{r.pattern}
+	}
+	if r.op != not {
+		for _, operand := range r.operands {
+			all = append(all, operand.Patterns()...)
+		}
+	}
+	return all
 }
 
 // maxPlaces bounds the combinations of hosts and paths in places.

@@ -35,6 +35,7 @@ func ParseRule(text string) (*Rule, error) {
 	if err != nil {
 		return nil, err
 	}
+	rule.text = text
 	return rule, p.matcherErr
 }
 
@@ -165,7 +166,7 @@ func simpleMatcher(name, arg string) (*Rule, error) {
 			arg = pattern + "$"
 		}
 		re, err := compile("(?i)" + arg)
-		return &Rule{test: func(r *Request) bool { return re.MatchString(r.Hostname) }}, err
+		return &Rule{pattern: re, test: func(r *Request) bool { return re.MatchString(r.Hostname) }}, err
 	case "path", "pathprefix":
 		return pathMatcher(name == "path", arg)
 	case "pathregexp":

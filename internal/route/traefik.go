@@ -235,10 +235,12 @@ func parseTLS(r *Router, s *section) {
 			if name = strings.ToLower(name); labels.ValidHost(name) {
 				r.Domains = append(r.Domains, name)
 			} else {
+				r.Unordered = append(r.Unordered, strings.TrimSuffix(name, "."))
 				s.p.problem(l.name, fmt.Sprintf("no certificate can be ordered for %q", name), "each host of the rule gets its own")
 			}
 		}
 	}
+	slices.Sort(r.Unordered)
 	slices.Sort(r.Domains)
 	r.Domains = slices.Compact(r.Domains)
 	if !on {

@@ -97,18 +97,11 @@ func (s *service) upstream(u *route.Upstream) route.Upstream {
 	return complete
 }
 
-// link creates the routers that are new or whose middlewares have changed. A definition of the service itself
-// takes precedence over a shared one.
-func (s *service) link(shared map[string][]route.Middleware, log *slog.Logger) {
+// link creates the routers that are new or whose middlewares have changed.
+func (s *service) link(catalog route.Catalog, log *slog.Logger) {
 	for i, old := range s.routers {
 		r := &s.config.Routers[i]
-		middlewares, err := route.Resolve(r.Middlewares, func(name string) ([]route.Middleware, bool) {
-			definition, found := s.config.Middlewares[name]
-			if !found {
-				definition, found = shared[name]
-			}
-			return definition, found
-		})
+		middlewares, err := catalog.Resolve(s.config, r.Middlewares)
 		if old != nil && old.unresolved == (err != nil) && slices.Equal(old.middlewares, middlewares) {
 			continue
 		}

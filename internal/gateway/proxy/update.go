@@ -120,12 +120,12 @@ func (u *updater) rebuild() {
 	services := slices.SortedFunc(maps.Values(u.services), func(a, b *service) int {
 		return cmp.Or(a.spec.Created.Compare(b.spec.Created), strings.Compare(a.id, b.id))
 	})
-	shared := map[string][]route.Middleware{}
-	for _, s := range slices.Backward(services) { // the oldest definition counts
-		maps.Copy(shared, s.config.Middlewares)
+	catalog := route.Catalog{}
+	for _, s := range services {
+		catalog.Add(s.config)
 	}
 	for _, s := range services {
-		s.link(shared, u.g.log)
+		s.link(catalog, u.g.log)
 	}
 	t, names := newTable(services)
 	u.g.table.Store(t)

@@ -38,10 +38,10 @@ func (a gateway) status(context.Context, none) (cluster.GatewayStatus, error) {
 	if n := v.Ingress(); n != nil {
 		out.Addresses, out.UsedAddresses = addressesIn(v, n)
 	}
-	own := ownCertificates(v)
+	own, review := ownCertificates(v), newRouteReview(v)
 	for _, s := range v.Services() {
 		if route.Relevant(s.Spec.Labels) {
-			out.Services = append(out.Services, routedService(v, s, own))
+			out.Services = append(out.Services, routedService(v, s, own, review))
 		}
 	}
 	slices.SortFunc(out.Nodes, func(a, b cluster.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
@@ -80,10 +80,10 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 	return out
 }
 
-func routedService(v store.View, s *cluster.Service, own []ownCertificate) cluster.RoutedService {
+func routedService(v store.View, s *cluster.Service, own []ownCertificate, review *routeReview) cluster.RoutedService {
 	c, ingress := route.Parse(s.Spec.Name, s.Spec.Labels), v.Ingress()
 	out := cluster.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Problems: routeProblems(v, s.Spec, c), Unattached: unattached(v, s, ingress),
+		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Problems: review.problems(s.Spec, c), Unattached: unattached(v, s, ingress),
 		Idle: cluster.IdleTime(labels.Parse(s.Spec.Labels)) > 0 && replicasOf(s.Spec) == 0,
 	}
 	for _, t := range v.TasksOf(s.ID) {

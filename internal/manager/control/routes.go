@@ -2,7 +2,6 @@ package control
 
 import (
 	"crypto/tls"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 // checkRoutes checks the labels skep.http.…, and that the service leaves the ports of the gateway alone.
 func (d *draft) checkRoutes() {
 	d.checkGatewayPortsFree()
+	d.checkDashboardNames()
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
 			if strings.HasPrefix(name, "skep.http.") {
@@ -76,6 +76,7 @@ func checkRestored(v store.View, spec *swarm.ServiceSpec, self *cluster.Service)
 	d := &draft{v: v, spec: spec, self: self}
 	d.checkClaims()
 	d.checkGatewayPortsFree()
+	d.checkDashboardNames()
 	return d.first()
 }
 
@@ -177,41 +178,6 @@ func addressesIn(v store.View, n *cluster.Network) (all, used int) {
 		}
 	}
 	return all, used
-}
-
-// routeWarnings returns what keeps the gateway from serving a service as its labels ask.
-func routeWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
-	if v.Gateway() == nil {
-		if _, named := spec.Labels[labels.HTTPHost]; named {
-			return []string{fmt.Sprintf("service %s has a host name, but the swarm has no gateway: run `skep gateway enable`", spec.Name)}
-		}
-		return nil
-	}
-	for _, problem := range routeProblems(v, spec, route.Parse(spec.Name, spec.Labels)) {
-		warnings = append(warnings, fmt.Sprintf("service %s: %s", spec.Name, problem))
-	}
-	return warnings
-}
-
-// routeProblems returns the labels of a service that the gateway cannot honour.
-func routeProblems(v store.View, spec *swarm.ServiceSpec, c *route.Config) (problems []string) {
-	for _, p := range c.Problems {
-		problems = append(problems, p.String())
-	}
-	if route.Wanted(spec.Labels) && !v.Routable(spec) {
-		problems = append(problems, "the gateway does not reach jobs, nor tasks in the network host or none")
-	}
-	undefined := c.Undefined()
-	for _, s := range v.Services() {
-		if len(undefined) > 0 && s.Spec.Name != spec.Name && route.Relevant(s.Spec.Labels) {
-			defined := route.Parse(s.Spec.Name, s.Spec.Labels).Middlewares
-			undefined = slices.DeleteFunc(undefined, func(name string) bool { return defined[name] != nil })
-		}
-	}
-	for _, name := range undefined {
-		problems = append(problems, fmt.Sprintf("routers that use the middleware %s answer with status 503 until a service defines it", name))
-	}
-	return problems
 }
 
 // checkCertificate refuses a secret for the gateway that it could not use.

@@ -77,7 +77,7 @@ func (w *planning) route(set *itemSet, s *cluster.Service, ingress *cluster.Netw
 	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String()}, w.body(func() any {
 		o := labels.Parse(s.Spec.Labels)
 		return &cluster.Route{
-			Name: s.Spec.Name, Created: s.CreatedAt, Labels: route.Labels(s.Spec.Labels), Port: cluster.DefaultHTTPPort(s.Spec),
+			Name: s.Spec.Name, Created: s.CreatedAt, Labels: route.GatewayLabels(s.Spec.Labels), Port: cluster.DefaultHTTPPort(s.Spec),
 			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
 		}
 	}))

@@ -1,0 +1,101 @@
+package control
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// checkDashboardNames refuses routes and certificates for a name of the dashboard, unless the service has them
+// already. Users would take the service's pages for the dashboard's.
+func (d *draft) checkDashboardNames() {
+	if !route.Wanted(d.spec.Labels) {
+		return
+	}
+	names := dashboardNames(d.v)
+	if len(names) == 0 {
+		return
+	}
+	wants, has := route.Parse(d.spec.Name, d.spec.Labels), &route.Config{}
+	if d.self != nil {
+		has = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
+	}
+	wanted, had := wants.Domains(), has.Domains()
+	for _, name := range names {
+		if !routesName(has, name) && (routesName(wants, name) || slices.Contains(wanted, name) && !slices.Contains(had, name)) {
+			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
+		}
+	}
+}
+
+// routesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.
+func routesName(c *route.Config, name string) bool {
+	sibling := "zqx"
+	if _, domain, has := strings.Cut(name, "."); has {
+		sibling += "." + domain
+	}
+	for _, r := range c.Routers {
+		for _, pattern := range r.Rule.Patterns() {
+			if pattern.MatchString(name) && !pattern.MatchString(sibling) {
+				return true
+			}
+		}
+	}
+	return slices.Contains(c.Hosts(), name)
+}
+
+// dashboardNames returns the names of `skep access enable` and of its certificate file, sorted and in lower case.
+// It leaves out wildcards, which usually cover the names of services too.
+func dashboardNames(v store.View) (names []string) {
+	c := v.Cluster()
+	if c == nil || c.Remote.Port == 0 {
+		return nil
+	}
+	for _, name := range slices.Concat(c.Remote.Names, namesInCertificate(c.Remote.CertFile)) {
+		if !strings.HasPrefix(name, "*") {
+			names = append(names, strings.ToLower(strings.TrimSuffix(name, ".")))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// maxCertificateFile bounds what namesInCertificate reads.
+const maxCertificateFile = 1 << 20
+
+// namesInCertificate returns the names of the first certificate in a file of this host. If it cannot be read there
+// are none; the server of the API reports why.
+func namesInCertificate(path string) []string {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	text, _ := io.ReadAll(io.LimitReader(f, maxCertificateFile))
+	block, rest := pem.Decode(text)
+	for block != nil && block.Type != "CERTIFICATE" {
+		block, rest = pem.Decode(rest)
+	}
+	if block == nil {
+		return nil
+	}
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil
+	}
+	names := leaf.DNSNames
+	for _, ip := range leaf.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
+}
