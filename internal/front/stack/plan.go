@@ -172,6 +172,14 @@ func labelsWithSum(p *compose.Payload) map[string]string {
 	return out
 }
 
+// withLabel returns a copy of a service with a label that files do not have.
+func withLabel(s *compose.Service, name, value string) *compose.Service {
+	out := *s
+	out.Spec.Labels = maps.Clone(s.Spec.Labels)
+	out.Spec.Labels[name] = value
+	return &out
+}
+
 // services plans the services. It returns the specs that the swarm has afterwards, including
 // previous specs, to which a service can be rolled back.
 func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
@@ -188,10 +196,10 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 		}
 		h := have.Services[at]
 		if p := h.Spec.Labels[labels.SchedulePaused]; p != "" && want.Spec.Labels[labels.Schedule] != "" && want.Spec.Labels[labels.SchedulePaused] == "" {
-			kept := *want // `skep job resume` removes it
-			kept.Spec.Labels = maps.Clone(want.Spec.Labels)
-			kept.Spec.Labels[labels.SchedulePaused] = p
-			want = &kept
+			want = withLabel(want, labels.SchedulePaused, p) // `skep job resume` removes it
+		}
+		if labels.Parse(h.Spec.Labels).Middlewares.Private() && want.Spec.Labels[labels.Middlewares] == "" {
+			want = withLabel(want, labels.Middlewares, h.Spec.Labels[labels.Middlewares]) // a manager has set it
 		}
 		s := Step{Verb: Keep, Kind: KindService, Name: want.Spec.Name, ID: h.ID, Version: h.Version, Service: want, Warning: warning}
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
