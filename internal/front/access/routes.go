@@ -1,0 +1,294 @@
+package access
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// checkRoutes checks the routes and middlewares that spec has beyond old, and sets its label labels.Middlewares.
+// It does so without a gateway too, because the labels come into force when one is enabled.
+func (id *Identity) checkRoutes(old, spec *swarm.ServiceSpec, all []swarm.Service) error {
+	before, changed := old.Labels[labels.Middlewares], !sameRoutes(old, spec)
+	if sent, has := spec.Labels[labels.Middlewares]; has && sent != before && sent != id.private(spec) {
+		return id.refuseSharing()
+	}
+	setSharing(spec, before)
+	shared := before == labels.MiddlewaresShared
+	switch {
+	case !changed:
+		return nil
+	case shared && id.Role != cluster.RoleAdmin:
+		return errs.Deniedf("%s may not change the routes and middlewares of a service with the label %s=%s: that needs the role admin",
+			id.Name, labels.Middlewares, before)
+	case !shared && id.Scoped():
+		setSharing(spec, id.private(spec))
+	}
+	name := cmp.Or(spec.Name, old.Name, "unnamed") // the host of a router without a rule; managers choose a missing one
+	had, wants := route.Parse(name, old.Labels), route.Parse(name, spec.Labels)
+	if err := cmp.Or(id.checkHostOptions(old, spec), id.checkRules(had, wants), id.checkNames(had, wants, all)); err != nil {
+		return err
+	}
+	added, lost := id.foreignMiddlewares(had, wants, old.Name, all)
+	if added == "" && lost != "" && before == "" && keepsMiddlewares(old, spec, had, wants) {
+		setSharing(spec, "") // as a private service it would answer with status 503
+	} else if name := cmp.Or(added, lost); name != "" {
+		return errs.Deniedf("%s may not use the middleware %s, which another part of the swarm defines: define one of that name first, "+
+			"or have an admin run `skep service update --label-add %s=%s SERVICE`", id.Name, name, labels.Middlewares, labels.MiddlewaresShared)
+	}
+	return nil
+}
+
+// checkRestoredRoutes is checkRoutes for a rollback, which restores previous with the labels that it has.
+func (id *Identity) checkRestoredRoutes(old, previous *swarm.ServiceSpec, all []swarm.Service) error {
+	if sameRoutes(old, previous) && old.Labels[labels.Middlewares] != previous.Labels[labels.Middlewares] {
+		return id.refuseSharing()
+	}
+	return id.checkRoutes(old, new(*previous), all)
+}
+
+func (id *Identity) refuseSharing() error {
+	return errs.Deniedf("%s may not change the label %s: an admin shares middlewares with `skep service update --label-add %[2]s=%s SERVICE`",
+		id.Name, labels.Middlewares, labels.MiddlewaresShared)
+}
+
+// private returns the value of labels.Middlewares for a service whose routes the client writes, or "" if the client
+// is not limited to a part of the swarm.
+func (id *Identity) private(spec *swarm.ServiceSpec) string {
+	if stack := spec.Labels[cluster.LabelStack]; slices.Contains(id.Stacks, stack) {
+		return labels.MiddlewaresPrivate + stack
+	}
+	for _, l := range id.Labels {
+		key, value, _ := strings.Cut(l, "=")
+		if has, found := spec.Labels[key]; found && has == value {
+			return labels.MiddlewaresPrivate + l
+		}
+	}
+	return ""
+}
+
+// setSharing sets labels.Middlewares in a copy of the labels, or removes it if value is empty.
+func setSharing(spec *swarm.ServiceSpec, value string) {
+	if has, found := spec.Labels[labels.Middlewares]; has == value && found == (value != "") {
+		return
+	}
+	copied := map[string]string{}
+	maps.Copy(copied, spec.Labels)
+	if copied[labels.Middlewares] = value; value == "" {
+		delete(copied, labels.Middlewares)
+	}
+	spec.Labels = copied
+}
+
+// sameRoutes reports whether two specs have the same routing labels, and if they have any, the same stack.
+func sameRoutes(a, b *swarm.ServiceSpec) bool {
+	routes := route.Labels(a.Labels)
+	return maps.Equal(routes, route.Labels(b.Labels)) && (len(routes) == 0 || a.Labels[cluster.LabelStack] == b.Labels[cluster.LabelStack])
+}
+
+// checkRules refuses rules that match hosts which they do not name. A router that has one stays allowed as long as
+// it gets no more requests.
+func (id *Identity) checkRules(had, wants *route.Config) error {
+	if !id.Scoped() && len(id.HostNames) == 0 {
+		return nil
+	}
+	for _, r := range wants.Routers {
+		same := func(o route.Router) bool {
+			return o.Rule.String() == r.Rule.String() && o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
+		}
+		if _, only := r.Rule.Hosts(); !only && !slices.ContainsFunc(had.Routers, same) {
+			return errs.Deniedf("%s may only use rules that name their hosts with Host(…): others match the requests of the whole swarm, "+
+				"so an admin must add the router %s", id.Name, r.Name)
+		}
+	}
+	return nil
+}
+
+// checkNames checks the names that are new in rules and in tls.domains.
+func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
+	added := slices.Concat(namesBeyond(wants.Hosts(), had.Hosts()), namesBeyond(wants.Domains(), had.Domains()))
+	if len(added) == 0 {
+		return nil
+	}
+	refused, reason := func(name string) bool { return !id.hasHostName(name) }, "is not among its host names"
+	if len(id.HostNames) == 0 {
+		refused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
+	}
+	if i := slices.IndexFunc(added, refused); i >= 0 {
+		name := added[i]
+		if strings.Contains(name, "*") {
+			name = "'" + name + "'" // for the shell
+		}
+		return errs.Deniedf("%s may not use the host name %s, which %s: an admin grants it with `skep access update %[1]s --host-name-add %[2]s`",
+			id.Name, name, reason)
+	}
+	return nil
+}
+
+// namesBeyond removes the sorted names in known from names.
+func namesBeyond(names, known []string) []string {
+	return slices.DeleteFunc(names, func(name string) bool {
+		_, found := slices.BinarySearch(known, name)
+		return found
+	})
+}
+
+// hasHostName reports whether HostNames covers a name or a wildcard.
+func (id *Identity) hasHostName(name string) bool {
+	return slices.ContainsFunc(id.HostNames, func(granted string) bool {
+		granted = strings.ToLower(strings.TrimSuffix(granted, "."))
+		return name == granted || strings.HasPrefix(granted, "*.") && strings.HasSuffix(name, granted[1:])
+	})
+}
+
+// hostNames are the names that some services have.
+type hostNames struct {
+	exact    map[string]bool // with the wildcards of tls.domains
+	below    map[string]bool // the wildcard that covers each of them
+	patterns []*regexp.Regexp
+}
+
+// foreignNames returns the names of the services that are not the client's. Those of a previous spec count,
+// because a rollback brings them back.
+func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
+	names := &hostNames{exact: map[string]bool{}, below: map[string]bool{}}
+	for i := range all {
+		for _, spec := range []*swarm.ServiceSpec{&all[i].Spec, all[i].PreviousSpec} {
+			if spec == nil || id.Owns(all[i].Spec.Labels) || !route.Wanted(spec.Labels) {
+				continue
+			}
+			c := route.Parse(spec.Name, spec.Labels)
+			for _, name := range slices.Concat(c.Hosts(), c.Domains()) {
+				names.exact[name], names.below[wildcardFor(name)] = true, true
+			}
+			for _, r := range c.Routers {
+				if _, only := r.Rule.Hosts(); !only {
+					names.patterns = append(names.patterns, r.Rule.Patterns()...)
+				}
+			}
+		}
+	}
+	return names
+}
+
+// has reports whether a name, or a name that a wildcard covers, is among them. A pattern that also matches an
+// arbitrary name of the same form is a catch-all, and owns nothing.
+func (n *hostNames) has(name string) bool {
+	if n.exact[name] || n.exact[wildcardFor(name)] || n.below[name] {
+		return true
+	}
+	const arbitrary = "zqx"
+	name = strings.ReplaceAll(name, "*", arbitrary)
+	first := arbitrary
+	if strings.HasPrefix(name, "www.") { // many swarms redirect all of these with one router
+		first = "www"
+	}
+	unrelated := first + strings.Repeat("."+arbitrary, strings.Count(name, "."))
+	return slices.ContainsFunc(n.patterns, func(p *regexp.Regexp) bool { return p.MatchString(name) && !p.MatchString(unrelated) })
+}
+
+// wildcardFor returns the wildcard of a certificate that covers a name.
+func wildcardFor(name string) string {
+	_, domain, _ := strings.Cut(name, ".")
+	return "*." + domain
+}
+
+// foreignMiddlewares returns a middleware of another part of the swarm that a service begins to use, and one that it
+// has found until now and would no longer find. Private definitions are no reason to refuse: otherwise any client
+// could stop the deploy of a stack whose routers are created before its middlewares.
+func (id *Identity) foreignMiddlewares(had, wants *route.Config, self string, all []swarm.Service) (added, lost string) {
+	names, known := wants.Undefined(), had.Undefined()
+	if len(names) == 0 {
+		return "", ""
+	}
+	catalog, foreign := route.Catalog{}, map[*route.Config]bool{}
+	for _, s := range slices.SortedStableFunc(slices.Values(all), func(a, b swarm.Service) int { return a.CreatedAt.Compare(b.CreatedAt) }) {
+		if s.Spec.Name != self && route.Relevant(s.Spec.Labels) && !cluster.Job(&s.Spec) {
+			c := route.Parse(s.Spec.Name, s.Spec.Labels)
+			catalog.Add(c)
+			foreign[c] = !id.Owns(s.Spec.Labels) && !c.Sharing.Shared
+		}
+	}
+	public := func(c *route.Config) bool { return !c.Sharing.Private() }
+	for _, name := range names {
+		_, before := catalog.Resolve(had, []string{name})
+		_, after := catalog.Resolve(wants, []string{name})
+		e, failed := errors.AsType[*route.Unresolved](after)
+		hidden := failed && catalog.Find(wants, e.Name) == nil && slices.ContainsFunc(catalog[e.Name], public)
+		switch _, used := slices.BinarySearch(known, name); {
+		case !used && foreign[catalog.Find(wants, name)]:
+			return name, lost
+		case !used && hidden:
+			return e.Name, lost
+		case used && hidden && before == nil:
+			lost = e.Name
+		}
+	}
+	return "", lost
+}
+
+// keepsMiddlewares reports whether spec defines the same middlewares as old, and uses no further ones of others.
+func keepsMiddlewares(old, spec *swarm.ServiceSpec, had, wants *route.Config) bool {
+	return maps.Equal(definitions(old), definitions(spec)) && len(namesBeyond(wants.Undefined(), had.Undefined())) == 0
+}
+
+// definitions returns the labels of a service that define middlewares.
+func definitions(spec *swarm.ServiceSpec) map[string]string {
+	subset := route.Labels(spec.Labels)
+	maps.DeleteFunc(subset, func(name, _ string) bool {
+		return !strings.HasPrefix(strings.ToLower(name), "traefik.http.middlewares.")
+	})
+	return subset
+}
+
+// checkHostOptions refuses new options of middlewares that name a file or a local address of the proxy's host. The
+// gateway does not act on them, but a Traefik in its place does.
+func (id *Identity) checkHostOptions(old, spec *swarm.ServiceSpec) error {
+	if id.Role == cluster.RoleAdmin {
+		return nil
+	}
+	options := definitions(spec)
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		if value := options[name]; value != old.Labels[name] && reachesHost(strings.ToLower(name), strings.TrimSpace(value)) {
+			return errs.Deniedf("%s may not use the label %s, which reaches a host: an admin can define the middleware and share it with "+
+				"`skep service update --label-add %s=%s SERVICE`", id.Name, name, labels.Middlewares, labels.MiddlewaresShared)
+		}
+	}
+	return nil
+}
+
+var (
+	fileOption = regexp.MustCompile(`\.(usersfile|tls\.(ca|cert|key))$`)
+	// numericHost matches the other spellings of IPv4 addresses that resolvers accept, such as 127.1 and 0x7f000001.
+	numericHost = regexp.MustCompile(`(^|\.)([0-9]+|0x[0-9a-f]*)$`)
+)
+
+func reachesHost(option, value string) bool {
+	if fileOption.MatchString(option) {
+		return !strings.HasPrefix(value, "-----BEGIN ")
+	}
+	if !strings.HasSuffix(option, ".forwardauth.address") {
+		return false
+	}
+	u, err := url.Parse(value)
+	if err != nil {
+		return true
+	}
+	host := strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
+	if a, err := netip.ParseAddr(host); err == nil {
+		return !a.Unmap().IsGlobalUnicast() // which includes private addresses
+	}
+	return host == "" || strings.HasSuffix("."+host, ".localhost") || numericHost.MatchString(host)
+}
