@@ -51,7 +51,7 @@ type ClientRights struct {
 	HostNames []string `json:",omitempty"`
 }
 
-// maxSelectors is the number of stacks, labels, paths and host names that rights may have.
+// maxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.
 const maxSelectors = 100
 
 // Validate returns an error if the rights are not valid.
@@ -59,8 +59,8 @@ func (r ClientRights) Validate() error {
 	if !slices.Contains(Roles(), r.Role) {
 		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(Roles()), "[]"))
 	}
-	if len(r.Stacks)+len(r.Labels)+len(r.HostPaths)+len(r.HostNames) > maxSelectors {
-		return errs.Invalidf("an access has at most %d stacks, labels, paths and host names", maxSelectors)
+	if len(r.Stacks)+len(r.Labels)+len(r.HostPaths)+len(r.HostNames)+len(r.Devices) > maxSelectors {
+		return errs.Invalidf("an access has at most %d stacks, labels, paths, host names and devices", maxSelectors)
 	}
 	for _, s := range r.Stacks {
 		if s == "" || len(s) > 255 || strings.ContainsAny(s, " =/\n") {
@@ -75,6 +75,11 @@ func (r ClientRights) Validate() error {
 	for _, p := range r.HostPaths {
 		if p == "/" || !path.IsAbs(p) || path.Clean(p) != p || len(p) > 4096 {
 			return errs.Invalidf("invalid path of a host: %.255q", p)
+		}
+	}
+	for _, d := range r.Devices {
+		if !strings.Contains(d, "/") || strings.HasPrefix(d, "/") || len(d) > 255 || strings.ContainsAny(d, " =\n") {
+			return errs.Invalidf("invalid kind of device %.255q: write VENDOR/CLASS, such as nvidia.com/gpu", d)
 		}
 	}
 	for _, n := range r.HostNames {

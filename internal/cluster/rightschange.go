@@ -21,7 +21,7 @@ type RightsChange struct {
 
 // RightsLists has entries of the lists in ClientRights.
 type RightsLists struct {
-	Stacks, Labels, HostPaths, HostNames []string `json:",omitempty"`
+	Stacks, Labels, HostPaths, HostNames, Devices []string `json:",omitempty"`
 }
 
 // listChange is the change of one list.
@@ -37,6 +37,7 @@ func (c RightsChange) lists(r *ClientRights) []listChange {
 		{"label", &r.Labels, c.Add.Labels, c.Remove.Labels},
 		{"host-path", &r.HostPaths, c.Add.HostPaths, c.Remove.HostPaths},
 		{"host-name", &r.HostNames, c.Add.HostNames, c.Remove.HostNames},
+		{"device", &r.Devices, c.Add.Devices, c.Remove.Devices},
 	}
 }
 
@@ -120,5 +121,6 @@ func (l listChange) apply() error {
 // Equal reports whether two rights have the same role and the same lists.
 func (r ClientRights) Equal(other ClientRights) bool {
 	return r.Role == other.Role && slices.Equal(r.Stacks, other.Stacks) && slices.Equal(r.Labels, other.Labels) &&
-		slices.Equal(r.HostPaths, other.HostPaths) && slices.Equal(r.HostNames, other.HostNames)
+		slices.Equal(r.HostPaths, other.HostPaths) && slices.Equal(r.HostNames, other.HostNames) &&
+		slices.Equal(r.Devices, other.Devices)
 }

@@ -99,12 +99,13 @@ func clip(s string) string {
 	}, s)
 }
 
-// allowedLabels are the labels of skep's own that need no role above operate. Managers overwrite Author and Middlewares.
+// allowedLabels are the labels of skep's own that need no role above operate. Package access sets Author and
+// Middlewares itself.
 var allowedLabels = []string{
 	labels.Affinity, labels.Author, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow,
 	labels.HookPost, labels.HookPre, labels.HookTimeout,
 	labels.HTTPHost, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPScheme, labels.HTTPSources,
-	labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates,
+	labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
 	labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone,

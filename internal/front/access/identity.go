@@ -1,6 +1,6 @@
-// Package access decides what a client of the Engine API may do. It has the roles, the part of the swarm that
-// a client is limited to, and the options of containers that give access to a host. httpapi has the table of
-// routes with the role that each of them needs.
+// Package access decides what a client of the Engine API may do. A Guard checks the route, the object in the path,
+// the body and the answer of each request against the client's role and its part of the swarm. Package confine has the
+// options that reach a host.
 package access
 
 import (
@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -25,7 +26,7 @@ func (id *Identity) Unrestricted() bool {
 }
 
 // Scoped reports whether a client is limited to a part of the swarm.
-func (id *Identity) Scoped() bool { return id != nil && len(id.Stacks)+len(id.Labels) > 0 }
+func (id *Identity) Scoped() bool { return id != nil && id.ClientRights.Scoped() }
 
 // Check returns an error if a client does not have the role that a request needs. whole is set for requests
 // that concern more than a part of the swarm.
@@ -37,7 +38,19 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if whole {
 		where = " for the whole swarm"
 	}
-	return errs.Deniedf("%s needs the role %s%s: %s has the role %s%s", request, need, where, id.Name, id.Role, id.part())
+	hint := confine.Hint(id.Name, "--role", string(need))
+	if whole && id.Scoped() {
+		hint = "An admin can create an access without --stack and --label: skep access create NAME --role " + string(need)
+	}
+	return errs.Deniedf("%s needs the role %s%s: %s has the role %s%s. %s", request, need, where, id.Name, id.Role, id.part(), hint)
+}
+
+// Refuse returns an error if a client whose role is not admin uses options that are only for admin.
+func (id *Identity) Refuse(found confine.Options) error {
+	if id == nil {
+		return nil
+	}
+	return found.Refuse(id.Name, id.Role)
 }
 
 // part describes the part of the swarm that a client is limited to.
@@ -61,17 +74,7 @@ func (id *Identity) selectors() []string {
 
 // Owns reports whether an object with these labels is in the client's part of the swarm.
 func (id *Identity) Owns(labels map[string]string) bool {
-	if !id.Scoped() {
-		return true
-	}
-	if stack := labels[cluster.LabelStack]; stack != "" && slices.Contains(id.Stacks, stack) {
-		return true
-	}
-	return slices.ContainsFunc(id.Labels, func(l string) bool {
-		key, value, _ := strings.Cut(l, "=")
-		has, found := labels[key]
-		return found && has == value
-	})
+	return id == nil || id.ClientRights.Owns(labels)
 }
 
 // Claim returns the labels of a new or changed object with the one by which it is in the client's part of the
@@ -92,7 +95,7 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 			id.Name, strings.Join(id.selectors(), " or "), cluster.LabelStack)
 	}
 	if has, found := labels[key]; found {
-		return nil, errs.Deniedf("%s may not use the label %s=%s: its role is%s", id.Name, key, has, id.part())
+		return nil, id.refuseLabel(key, has)
 	}
 	labels = maps.Clone(labels)
 	if labels == nil {
@@ -105,16 +108,52 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 // HidesData reports whether environment variables and the data of configs are left out of answers.
 func (id *Identity) HidesData() bool { return id != nil && !id.Role.Includes(cluster.RoleOperate) }
 
-// hidden replaces the value of an environment variable.
-const hidden = "<hidden>"
-
-// WithoutValues returns environment variables without their values.
-func WithoutValues(env []string) []string {
-	out := slices.Clone(env)
-	for i, v := range out {
-		if name, _, found := strings.Cut(v, "="); found {
-			out[i] = name + "=" + hidden
-		}
+// refuseLabel returns the error for a label by which an object would belong to another part of the swarm.
+func (id *Identity) refuseLabel(key, value string) error {
+	hint := confine.Hint(id.Name, "--label-add", key+"="+value)
+	if key == cluster.LabelStack {
+		hint = confine.Hint(id.Name, "--stack-add", value)
 	}
-	return out
+	return errs.Deniedf("%s may not use the label %s=%.255s: its role is%s. %s", id.Name, key, value, id.part(), hint)
+}
+
+// author returns the record of the client for an object that it writes.
+func (id *Identity) author() *cluster.Author {
+	return &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
+}
+
+// within returns the rights that both the client and an author have, with the author's name.
+func (id *Identity) within(a *cluster.Author) (*Identity, error) {
+	both := &Identity{a.Name, a.ClientRights}
+	switch {
+	case id.Unrestricted():
+		return both, nil
+	case id.Name == a.Name: // it could send the same request by itself
+		return id, nil
+	case a.Role == cluster.RoleAdmin:
+		both.Role, both.HostPaths, both.Devices = id.Role, id.HostPaths, id.Devices
+	case id.Role != cluster.RoleAdmin:
+		both.HostPaths, both.Devices = common(id.HostPaths, a.HostPaths), common(id.Devices, a.Devices)
+	}
+	if !a.Scoped() {
+		both.Stacks, both.Labels = id.Stacks, id.Labels
+	} else if id.Scoped() {
+		both.Stacks, both.Labels = common(id.Stacks, a.Stacks), common(id.Labels, a.Labels)
+	}
+	if len(a.HostNames) == 0 {
+		both.HostNames = id.HostNames
+	} else if len(id.HostNames) > 0 {
+		both.HostNames = common(id.HostNames, a.HostNames)
+	}
+	// Empty lists would mean no limit.
+	if a.Scoped() && !both.Scoped() || len(a.HostNames) > 0 && len(both.HostNames) == 0 {
+		return nil, errs.Deniedf("%s wrote this revision with other stacks, labels or host names than %s has: deploy its files instead",
+			a.Name, id.Name)
+	}
+	return both, nil
+}
+
+// common returns the elements that are in both lists.
+func common(a, b []string) []string {
+	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { return !slices.Contains(b, s) })
 }

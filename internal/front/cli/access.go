@@ -28,6 +28,7 @@ type rights struct {
 	Labels    []string `json:",omitempty"`
 	HostPaths []string `json:",omitempty"`
 	HostNames []string `json:",omitempty"`
+	Devices   []string `json:",omitempty"`
 }
 
 func (r *rights) flags(cmd *cobra.Command) {

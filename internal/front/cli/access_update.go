@@ -40,8 +40,8 @@ name one that had all names. The last one is removed only with --whole-swarm or
 			if err := callJSON(cmd.Context(), docker, "POST", "/skep/access/update", change, &now); err != nil {
 				return err
 			}
-			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\n", change.Name, now.Role,
-				now.part(), now.hostNames(), cmp.Or(strings.Join(now.HostPaths, ", "), "none"))
+			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, now.Role,
+				now.part(), now.hostNames(), cmp.Or(strings.Join(now.HostPaths, ", "), "none"), cmp.Or(strings.Join(now.Devices, ", "), "none"))
 			return nil
 		},
 	}
@@ -55,6 +55,8 @@ name one that had all names. The last one is removed only with --whole-swarm or
 	f.StringSliceVar(&change.Remove.HostPaths, "host-path-rm", nil, "Remove a path of the hosts")
 	f.StringSliceVar(&change.Add.HostNames, "host-name-add", nil, `Add a host name for routes; "*.example.com" is all names below example.com`)
 	f.StringSliceVar(&change.Remove.HostNames, "host-name-rm", nil, "Remove a host name")
+	f.StringSliceVar(&change.Add.Devices, "device-add", nil, "Add a kind of CDI devices that containers may have (e.g., nvidia.com/gpu)")
+	f.StringSliceVar(&change.Remove.Devices, "device-rm", nil, "Remove a kind of devices")
 	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role is for the whole swarm")
 	f.BoolVar(&change.AnyHostName, "any-host-name", false, "Remove all host names, so that routes may have any name that no other client has")
 	return cmd

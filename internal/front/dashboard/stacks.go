@@ -97,6 +97,8 @@ type stackView struct {
 	File      string
 	Number    int  // of the revision that the file is from
 	Old       bool // it is not the newest
+	// Author is the limited client that has written that revision, or "". Revision is its id.
+	Author, Revision string
 }
 
 // revisionRow is a revision in the history of a stack.
@@ -144,7 +146,7 @@ func (s *stackView) history(ctx context.Context, v *visit) error {
 	for i, r := range all {
 		s.Revisions = append(s.Revisions, revisionRow{r, len(r.Stack.Services), i == 0})
 		if r.Number == wanted || wanted == 0 && i == 0 {
-			s.File, s.Number, s.Old = r.File, r.Number, i > 0
+			s.File, s.Number, s.Old, s.Author, s.Revision = r.File, r.Number, i > 0, r.Author, r.ID
 		}
 	}
 	return nil
@@ -166,7 +168,11 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	}
 	prune := v.PostFormValue("prune") != ""
 	file := strings.ReplaceAll(v.PostFormValue("file"), "\r\n", "\n")
-	plan, err := h.stackClient(v).Deploy(ctx, name, file, prune)
+	revision := v.PostFormValue("from")
+	if v.PostFormValue("own") != "" {
+		revision = ""
+	}
+	plan, err := h.stackClient(v).Deploy(ctx, name, file, revision, prune)
 	if err != nil {
 		return nil, err
 	}

@@ -84,7 +84,7 @@ func (h *accessHandlers) list(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
-	return writeJSON(w, http.StatusOK, l)
+	return writeJSON(w, r, http.StatusOK, l)
 }
 
 func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {
@@ -100,7 +100,7 @@ func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, made)
+	return writeJSON(w, r, http.StatusCreated, made)
 }
 
 // accessUpdate is the body of POST /skep/access/update.
@@ -125,7 +125,7 @@ func (h *accessHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, rights)
+	return writeJSON(w, r, http.StatusOK, rights)
 }
 
 func (h *accessHandlers) rotate(w http.ResponseWriter, r *http.Request) error {
@@ -137,7 +137,7 @@ func (h *accessHandlers) rotate(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, made)
+	return writeJSON(w, r, http.StatusOK, made)
 }
 
 func (h *accessHandlers) remove(w http.ResponseWriter, r *http.Request) error {

@@ -184,7 +184,7 @@ func (h *buildHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	if len(f["label"]) > 0 { // `system prune` sends it; no cache has a label
-		return writeJSON(w, http.StatusOK, apibuild.CachePruneReport{})
+		return writeJSON(w, r, http.StatusOK, apibuild.CachePruneReport{})
 	}
 	delete(f, "label!")
 	var must []string
@@ -214,7 +214,7 @@ func (h *buildHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, report)
+	return writeJSON(w, r, http.StatusOK, report)
 }
 
 // session serves the connection on which a build requests files from its client.

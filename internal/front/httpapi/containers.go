@@ -77,18 +77,23 @@ func (h *containerHandlers) list(w http.ResponseWriter, r *http.Request) error {
 			opts.Filters[key] = map[string]bool{v: true}
 		}
 	}
+	if err := rightsOf(r).Filters(r.Context(), opts.Filters); err != nil {
+		return err
+	}
 	limit := opts.Limit
-	if exchangeOf(r).scope != nil {
+	if rightsOf(r).Limited() {
 		opts.Limit = 0 // it is for the client's own containers
 	}
 	list, err := h.engine.List(r.Context(), opts)
 	if err != nil {
 		return err
 	}
-	if list = shown(r, list); limit > 0 && len(list) > limit {
-		list = list[:limit]
-	}
-	return writeJSON(w, http.StatusOK, legacyContainers(r, orEmpty(list)))
+	return writeAs(w, r, http.StatusOK, list, func(list []container.Summary) (any, error) {
+		if limit > 0 && len(list) > limit {
+			list = list[:limit]
+		}
+		return legacyContainers(r, orEmpty(list)), nil
+	})
 }
 
 func (h *containerHandlers) create(w http.ResponseWriter, r *http.Request) error {
@@ -117,12 +122,13 @@ func (h *containerHandlers) create(w http.ResponseWriter, r *http.Request) error
 		Name:     r.URL.Query().Get("name"),
 		Request:  req.CreateRequest,
 		Platform: platform,
+		Origin:   rightsOf(r).Origin(),
 	})
 	if err != nil {
 		return err
 	}
 	resp.Warnings = orEmpty(append(warnings, resp.Warnings...))
-	return writeJSON(w, http.StatusCreated, resp)
+	return writeJSON(w, r, http.StatusCreated, resp)
 }
 
 func (h *containerHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
@@ -130,7 +136,6 @@ func (h *containerHandlers) inspect(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	c = shown(r, c)
 	if apiBefore(r, "1.48") {
 		c.ImageManifestDescriptor = nil
 	}
@@ -138,13 +143,9 @@ func (h *containerHandlers) inspect(w http.ResponseWriter, r *http.Request) erro
 		c.NetworkSettings = withShortIDs(c)
 	}
 	if apiBefore(r, "1.52") {
-		old, err := legacyContainer(c)
-		if err != nil {
-			return err
-		}
-		return writeJSON(w, http.StatusOK, old)
+		return writeAs(w, r, http.StatusOK, c, legacyContainer)
 	}
-	return writeJSON(w, http.StatusOK, c)
+	return writeJSON(w, r, http.StatusOK, c)
 }
 
 // start answers 304 if the container is running.
@@ -229,14 +230,14 @@ func terminalSize(r *http.Request) (height, width uint32, err error) {
 
 func (h *containerHandlers) top(w http.ResponseWriter, r *http.Request) error {
 	args := r.URL.Query().Get("ps_args")
-	if exchangeOf(r).scope != nil {
+	if rightsOf(r).Limited() {
 		args = "" // they can show environment variables, and other processes
 	}
 	top, err := h.engine.Top(r.Context(), r.PathValue("id"), args)
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, top)
+	return writeJSON(w, r, http.StatusOK, top)
 }
 
 func (h *containerHandlers) remove(w http.ResponseWriter, r *http.Request) error {
@@ -251,11 +252,15 @@ func (h *containerHandlers) prune(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	report, err := h.engine.Prune(r.Context(), filters, nil)
+	keep, err := rightsOf(r).KeptContainers(r.Context())
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, report)
+	report, err := h.engine.Prune(r.Context(), filters, keep)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, report)
 }
 
 // wait sends the header at once and the result when the container has exited, so that a
@@ -291,7 +296,7 @@ func (h *containerHandlers) wait(w http.ResponseWriter, r *http.Request) error {
 		answer.Error = &container.WaitExitError{Message: res.Err}
 	}
 	if out.w == nil {
-		return writeJSON(w, http.StatusOK, answer)
+		return writeJSON(w, r, http.StatusOK, answer)
 	}
 	return out.line(answer)
 }
@@ -305,5 +310,5 @@ func (h *containerHandlers) update(w http.ResponseWriter, r *http.Request) error
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, container.UpdateResponse{Warnings: orEmpty(warnings)})
+	return writeJSON(w, r, http.StatusOK, container.UpdateResponse{Warnings: orEmpty(warnings)})
 }

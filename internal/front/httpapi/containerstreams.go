@@ -57,13 +57,13 @@ func (h *streamHandlers) stats(w http.ResponseWriter, r *http.Request) error {
 	}
 	if !follow {
 		if boolParam(q, "one-shot") {
-			return writeJSON(w, http.StatusOK, first)
+			return writeJSON(w, r, http.StatusOK, first)
 		}
 		second, err := h.nextSample(r, id, first)
 		if err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, second)
+		return writeJSON(w, r, http.StatusOK, second)
 	}
 	out := begin(w, "application/json")
 	for sample := first; ; {

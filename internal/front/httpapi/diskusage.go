@@ -71,17 +71,15 @@ func (h *usageHandlers) usage(w http.ResponseWriter, r *http.Request) error {
 		}
 		du.BuildCacheUsage = &cache
 	}
-	if apiBefore(r, "1.52") {
-		return writeJSON(w, http.StatusOK, legacyUsage(du))
-	}
-	if boolParam(r.URL.Query(), "verbose") {
-		return writeJSON(w, http.StatusOK, du)
-	}
-	both, err := patchJSON(du, legacyUsage(du)) // clients that send no version may expect the old fields
-	if err != nil {
-		return err
-	}
-	return writeJSON(w, http.StatusOK, both)
+	return writeAs(w, r, http.StatusOK, du, func(du system.DiskUsage) (any, error) {
+		switch {
+		case apiBefore(r, "1.52"):
+			return legacyUsage(du), nil
+		case boolParam(r.URL.Query(), "verbose"):
+			return du, nil
+		}
+		return patchJSON(du, legacyUsage(du)) // clients that send no version may expect the old fields
+	})
 }
 
 func (h *usageHandlers) containerUsage(ctx context.Context) (*container.DiskUsage, error) {

@@ -2,9 +2,14 @@ package httpapi
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/doctor"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // Doctor checks this host and the networks of the swarm. *doctor.Doctor implements it.
@@ -17,6 +22,7 @@ type Doctor interface {
 type doctorHandlers struct {
 	host   *Host
 	doctor Doctor
+	guard  *access.Guard
 }
 
 func (h *doctorHandlers) routes() []route {
@@ -30,7 +36,27 @@ func (h *doctorHandlers) examine(w http.ResponseWriter, r *http.Request) error {
 	if h.host.Warnings != nil {
 		h.host.Warnings() // runs the checks that only run on demand
 	}
-	return writeJSON(w, http.StatusOK, h.doctor.Examine(r.Context()))
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: append(h.doctor.Examine(r.Context()), h.examineRights(r.Context())...)})
+}
+
+// examineRights names the services that their authors could not create today.
+func (h *doctorHandlers) examineRights(ctx context.Context) (found []doctor.Finding) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	all, err := h.guard.Review(ctx)
+	for _, x := range all {
+		text := fmt.Sprintf("%s wrote the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
+		if !x.Known {
+			text = fmt.Sprintf("%s may have written the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
+		}
+		found = append(found, doctor.Finding{About: "access", Level: doctor.Warning, Text: text, Do: fmt.Sprintf(
+			"it keeps running; remove it, give the right, or accept it: skep service update --label-add %s=%s %s",
+			labels.Author, cluster.AuthorAdmin, x.Service)})
+	}
+	if err != nil {
+		found = append(found, doctor.Finding{About: "access", Level: doctor.Warning, Text: "the services of limited clients were not checked: " + err.Error()})
+	}
+	return found
 }
 
 func (h *doctorHandlers) examineNetwork(w http.ResponseWriter, r *http.Request) error {
@@ -38,5 +64,5 @@ func (h *doctorHandlers) examineNetwork(w http.ResponseWriter, r *http.Request) 
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, found)
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: found})
 }

@@ -45,7 +45,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 		w.WriteHeader(code)
 		return
 	}
-	writeJSON(w, code, common.ErrorResponse{Message: clip(err.Error())})
+	encodeJSON(w, code, common.ErrorResponse{Message: clip(err.Error())})
 }
 
 // maxMessage is the maximum length of an error, which may contain data of the request.

@@ -46,7 +46,7 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	contentType := eventsType(r)
 	out := begin(w, contentType)
 	legacy, noCreated := apiBefore(r, "1.52"), apiBefore(r, "1.46")
-	mine := exchangeOf(r).scope.ownEvents(r.Context())
+	mine := rightsOf(r).Events(r.Context())
 	err = h.bus.Listen(r.Context(), since, until, filters, func(m events.Message) error {
 		if mine != nil && !mine(m) {
 			return nil

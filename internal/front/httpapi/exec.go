@@ -44,7 +44,7 @@ func (h *execHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, container.ExecCreateResponse{ID: id})
+	return writeJSON(w, r, http.StatusCreated, container.ExecCreateResponse{ID: id})
 }
 
 func (h *execHandlers) start(w http.ResponseWriter, r *http.Request) error {
@@ -94,5 +94,5 @@ func (h *execHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, exec)
+	return writeJSON(w, r, http.StatusOK, exec)
 }

@@ -90,7 +90,7 @@ func (h *fileHandlers) changes(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(list))
+	return writeJSON(w, r, http.StatusOK, orEmpty(list))
 }
 
 // commit creates an image from a container.
@@ -111,5 +111,5 @@ func (h *fileHandlers) commit(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, container.CommitResponse{ID: id})
+	return writeJSON(w, r, http.StatusCreated, container.CommitResponse{ID: id})
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// On managers the routes of containers also serve the containers of tasks on other nodes. The request is
-// forwarded as it is, and the node answers it as if its own client had sent it.
+// On managers the routes of containers also serve the containers of tasks on other nodes. The node answers
+// a forwarded request as if its own client had sent it.
 
 // TaskNodes finds the containers of tasks and connects to their nodes.
 type TaskNodes interface {
@@ -71,8 +71,8 @@ func (f *forwarder) handler(rt route) handler {
 	_, path, _ := strings.Cut(rt.pattern, " ")
 	exec, raw := strings.HasPrefix(path, "/exec/"), hijacking(path)
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if sc := exchangeOf(r).scope; sc != nil { // the node does not know the client's rights
-			if sc.id.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") { // only checked on this host
+		if rights := rightsOf(r); rights.Limited() { // the node may be too old to check the client's rights
+			if rights.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") { // only checked on this host
 				return rt.serve(w, r)
 			}
 			if path == "/containers/{id}/exec" {
@@ -164,20 +164,18 @@ func (f *forwarder) forward(w http.ResponseWriter, r *http.Request, to destinati
 		Transport: f.transport, FlushInterval: -1,
 		ErrorLog: slog.NewLogLogger(f.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL, p.Out.Host = target, "skep"
+			p.Out.URL, p.Out.Host, p.Out.Header, p.Out.Trailer = target, "skep", toNode(r, p.Out.Header), nil
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			for name := range w.Header() { // this host has set the same ones
-				resp.Header.Del(name)
-			}
+			fromNode(resp)
 			if strings.HasSuffix(target.Path, "/exec") && resp.StatusCode == http.StatusCreated {
-				return f.noteExec(resp, to.node)
+				return f.noteExec(r, resp, to.node)
 			}
 			return nil
 		},
 		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { failed = err },
 	}
-	proxy.ServeHTTP(w, r)
+	proxy.ServeHTTP(finalAnswer{w}, r)
 	return broken(to.node, failed)
 }
 
@@ -190,7 +188,7 @@ func broken(node string, err error) error {
 }
 
 // noteExec remembers the node of an exec that was created.
-func (f *forwarder) noteExec(resp *http.Response, node string) error {
+func (f *forwarder) noteExec(r *http.Request, resp *http.Response, node string) error {
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, tiny))
 	if err != nil {
 		return err
@@ -199,7 +197,11 @@ func (f *forwarder) noteExec(resp *http.Response, node string) error {
 	if err := json.Unmarshal(raw, &created); err != nil {
 		return fmt.Errorf("the answer of node %s: %w", node, err)
 	}
+	if _, err := f.engine.ExecInspect(r.Context(), created.ID); err == nil || f.execs.node(created.ID) != "" {
+		return fmt.Errorf("node %s has answered with the id of another exec", node)
+	}
 	f.execs.add(created.ID, node)
+	rightsOf(r).CreatedExec(created.ID)
 	resp.Body = io.NopCloser(bytes.NewReader(raw))
 	return nil
 }
@@ -222,7 +224,7 @@ func (f *forwarder) hijack(w http.ResponseWriter, r *http.Request, to destinatio
 	if err != nil {
 		return err
 	}
-	out.Header = r.Header
+	out.Header = toNode(r, r.Header)
 	if err := out.Write(node); err != nil {
 		return broken(to.node, err)
 	}
@@ -234,6 +236,7 @@ func (f *forwarder) hijack(w http.ResponseWriter, r *http.Request, to destinatio
 	}
 	head.N = math.MaxInt64
 	defer resp.Body.Close()
+	fromNode(resp)
 	if resp.StatusCode != http.StatusSwitchingProtocols && (resp.StatusCode != http.StatusOK || resp.ContentLength >= 0 || len(resp.TransferEncoding) > 0) {
 		for name, values := range resp.Header {
 			w.Header()[name] = values

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/access"
 )
 
 // Gateway contains the state of the swarm's gateway and its certificates.
@@ -36,7 +37,7 @@ func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, shown(r, status))
+	return writeJSON(w, r, http.StatusOK, status)
 }
 
 func (h *gatewayHandlers) authority(w http.ResponseWriter, r *http.Request) error {
@@ -48,7 +49,7 @@ func (h *gatewayHandlers) authority(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, map[string]string{"Certificate": pem})
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string]string{"Certificate": pem}})
 }
 
 func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
@@ -60,7 +61,7 @@ func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, map[string][]string{"Names": names})
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string][]string{"Names": names}})
 }
 
 func (h *gatewayHandlers) removeCertificates(w http.ResponseWriter, r *http.Request) error {

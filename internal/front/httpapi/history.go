@@ -40,5 +40,5 @@ func (h *historyHandlers) get(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, usage)
+	return writeJSON(w, r, http.StatusOK, usage)
 }

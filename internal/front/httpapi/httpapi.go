@@ -1,6 +1,6 @@
 // Package httpapi serves the Docker Engine API, versions 1.24 to the newest. It parses requests, calls
 // the engine, the stores and the swarm, and converts their answers to the API version of the client.
-// Its only state is which node has an exec that was forwarded there.
+// Its only state is which node has an exec that was forwarded there. Package access decides what a client may do.
 //
 // The handlers of each kind of object are a type of their own, with the table of their routes and the
 // interface that they need, in one file: containers.go, images.go and so on. Server.routes puts the
@@ -16,6 +16,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -59,6 +60,8 @@ type Server struct {
 	Doctor  Doctor
 	Usage   Usage
 	Sockets Sockets
+	// Pooled reports whether a subnet lies in the host's address pools and overlaps none of its routes.
+	Pooled func(netip.Prefix) (bool, error)
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 	// Authenticate returns the client of a request from the network. If it is nil, there are none.
@@ -77,6 +80,7 @@ type Server struct {
 	Managers  *ManagerListener
 
 	execs execNodes // of commands in the containers of other nodes
+	guard *access.Guard
 }
 
 // Engine runs containers. *engine.Engine implements it.
@@ -125,6 +129,7 @@ type Filters = filters.Filters
 func (s *Server) Handler() http.Handler { return s.handler(newLimiter()) }
 
 func (s *Server) handler(l *limiter) http.Handler {
+	s.guard = s.newGuard()
 	all, ofTasks := s.router(s.routes(), l), s.router(s.taskRoutes(), l)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromManager(r) {
@@ -287,7 +292,6 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 	if rt.class == listing {
 		slots, sizeSlots = make(chan struct{}, listsAtOnce), make(chan struct{}, listsAtOnce)
 	}
-	need := rightOf(rt.pattern)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e := &exchange{route: rt, limiter: l, ctl: http.NewResponseController(w)}
 		r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
@@ -301,7 +305,12 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 		if err == nil {
 			defer e.end()
 			err = s.recovered(func(w http.ResponseWriter, r *http.Request) error {
-				if err := s.authorize(need, r); err != nil {
+				id, err := clientOf(r)
+				if err != nil {
+					return err
+				}
+				e.rights = s.guard.Begin(id, rt.pattern)
+				if err := e.rights.Authorize(r); err != nil {
 					return err
 				}
 				return s.withPlugins(rt.serve)(w, r)

@@ -74,11 +74,7 @@ func (h *imageHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	all, err := legacyImages(r, orEmpty(shown(r, list)))
-	if err != nil {
-		return err
-	}
-	return writeJSON(w, http.StatusOK, all)
+	return writeAs(w, r, http.StatusOK, orEmpty(list), func(list []image.Summary) (any, error) { return legacyImages(r, list) })
 }
 
 func (h *imageHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
@@ -94,15 +90,13 @@ func (h *imageHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !apiBefore(r, "1.52") {
+	return writeAs(w, r, http.StatusOK, img.InspectResponse, func(shown image.InspectResponse) (any, error) {
+		if img.InspectResponse = shown; apiBefore(r, "1.52") {
+			return legacyImage(r, img)
+		}
 		img.GraphDriver = nil
-		return writeJSON(w, http.StatusOK, img)
-	}
-	old, err := legacyImage(r, img)
-	if err != nil {
-		return err
-	}
-	return writeJSON(w, http.StatusOK, old)
+		return img, nil
+	})
 }
 
 func (h *imageHandlers) history(w http.ResponseWriter, r *http.Request) error {
@@ -114,7 +108,7 @@ func (h *imageHandlers) history(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(history))
+	return writeJSON(w, r, http.StatusOK, orEmpty(history))
 }
 
 // attestations lists the attestations of an image for one platform.
@@ -132,7 +126,7 @@ func (h *imageHandlers) attestations(w http.ResponseWriter, r *http.Request) err
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(all))
+	return writeJSON(w, r, http.StatusOK, orEmpty(all))
 }
 
 func (h *imageHandlers) tag(w http.ResponseWriter, r *http.Request) error {
@@ -170,13 +164,13 @@ func (h *imageHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, removed)
+		return writeJSON(w, r, http.StatusOK, removed)
 	}
 	removed, err := h.images.Remove(r.Context(), name, boolParam(q, "force"), !boolParam(q, "noprune"))
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(removed))
+	return writeJSON(w, r, http.StatusOK, orEmpty(removed))
 }
 
 func (h *imageHandlers) prune(w http.ResponseWriter, r *http.Request) error {
@@ -196,7 +190,7 @@ func (h *imageHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, report)
+	return writeJSON(w, r, http.StatusOK, report)
 }
 
 // create pulls an image, or imports one from the body or from a URL.
@@ -218,10 +212,8 @@ func (h *imageHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if src == "" {
 		return errs.Invalidf("fromImage or fromSrc must be given")
 	}
-	if sc := exchangeOf(r).scope; sc != nil {
-		if err := sc.id.Refuse([]string{"importing an image"}); err != nil {
-			return stream.finish(err)
-		}
+	if err := rightsOf(r).Refuse("importing an image"); err != nil {
+		return err
 	}
 	return stream.finish(h.importFrom(r, src, platform, stream.progress))
 }
@@ -256,7 +248,7 @@ func (h *imageHandlers) push(w http.ResponseWriter, r *http.Request) error {
 	}
 	stream := &progressStream{w: w}
 	ref := joinTag(r.PathValue("name"), r.URL.Query().Get("tag"))
-	return stream.finish(h.images.Push(r.Context(), ref, platform, authHeader(r), stream.progress))
+	return stream.finish(h.images.Push(withoutNodeRights(r), ref, platform, authHeader(r), stream.progress))
 }
 
 func (h *imageHandlers) load(w http.ResponseWriter, r *http.Request) error {

@@ -31,7 +31,7 @@ func (h *jobHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, shown(r, all))
+	return writeJSON(w, r, http.StatusOK, all)
 }
 
 func (h *jobHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
@@ -39,7 +39,7 @@ func (h *jobHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, one[0])
+	return writeJSON(w, r, http.StatusOK, one[0])
 }
 
 func (h *jobHandlers) jobs(r *http.Request) ([]control.Job, error) {

@@ -108,7 +108,7 @@ type exchange struct {
 	ctl     *http.ResponseController
 	slot    chan struct{} // held by a list until its answer is ready
 	work    int64         // bytes held of limiter.work
-	scope   *scope        // rights of the client; nil if it has all
+	rights  *access.Request
 
 	object   string // name of the new object in the body
 	recorded bool   // in the audit log

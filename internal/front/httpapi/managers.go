@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/access"
 )
 
 // This file is the node's side of requests that managers forward; see forward.go.
@@ -71,6 +72,17 @@ func (s *Server) markManagers(ctx context.Context, l net.Listener) context.Conte
 // fromManager reports whether a manager has forwarded the request. It has checked that its client may make
 // the request.
 func fromManager(r *http.Request) bool { return r.Context().Value(fromManagerKey{}) != nil }
+
+// rightsHeader has the rights of a limited client in a forwarded request; see access.Request.NodeRights.
+const rightsHeader = "Skep-Rights"
+
+// clientOf returns the client of a request, or nil if it has all rights.
+func clientOf(r *http.Request) (*access.Identity, error) {
+	if fromManager(r) {
+		return access.ParseNodeRights(r.Header.Get(rightsHeader))
+	}
+	return access.Of(r.Context()), nil
+}
 
 // taskRoutes returns the routes for managers.
 func (s *Server) taskRoutes() []route {

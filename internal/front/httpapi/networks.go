@@ -70,17 +70,16 @@ func (h *networkHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if missing != nil { // the answer is a list without a field for warnings
 		w.Header().Set("Warning", "199 skep "+strconv.Quote("the swarm's networks are missing: "+missing.Error()))
 	}
-	list := []network.Summary{}
-	for _, n := range shown(r, all) {
-		if !matchNetwork(n, filters) {
-			continue
+	return writeAs(w, r, http.StatusOK, all, func(all []network.Inspect) (any, error) {
+		list := []network.Summary{}
+		for _, n := range all {
+			unused := len(n.Containers) == 0 && !networks.Predefined(n.Name)
+			if matchNetwork(n, filters) && (len(filters["dangling"]) == 0 || dangling == unused) {
+				list = append(list, network.Summary{Network: withEmptyFields(n).Network})
+			}
 		}
-		if len(filters["dangling"]) > 0 && dangling == (len(n.Containers) > 0 || networks.Predefined(n.Name)) {
-			continue
-		}
-		list = append(list, network.Summary{Network: withEmptyFields(n).Network})
-	}
-	return writeJSON(w, http.StatusOK, list)
+		return list, nil
+	})
 }
 
 // matchNetwork reports whether a network passes the filters of a list.
@@ -110,14 +109,13 @@ func (h *networkHandlers) inspect(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	n = shown(r, n)
 	if !boolParam(r.URL.Query(), "verbose") {
 		n.Services = nil
 	}
 	if apiBefore(r, "1.52") {
 		n.Status = nil
 	}
-	return writeJSON(w, http.StatusOK, withEmptyFields(n))
+	return writeAs(w, r, http.StatusOK, n, func(n network.Inspect) (any, error) { return withEmptyFields(n), nil })
 }
 
 func (h *networkHandlers) create(w http.ResponseWriter, r *http.Request) error {
@@ -135,7 +133,7 @@ func (h *networkHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, resp)
+	return writeJSON(w, r, http.StatusCreated, resp)
 }
 
 // readNetwork reads the request for a new network. It checks the subnets first, to return Docker's
@@ -191,9 +189,11 @@ func (h *networkHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	removed, err := h.networks.Prune(r.Context(), func(n network.Inspect) bool { return matches(n.Labels, n.Created.Unix()) })
+	removed, err := h.networks.Prune(r.Context(), func(n network.Inspect) bool {
+		return matches(n.Labels, n.Created.Unix()) && !rightsOf(r).KeepsNetwork(&n.Network)
+	})
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, network.PruneReport{NetworksDeleted: removed})
+	return writeJSON(w, r, http.StatusOK, network.PruneReport{NetworksDeleted: removed})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/front/access"
 )
 
 // The functions below return handlers for objects of the swarm that need nothing special. control
@@ -27,7 +28,7 @@ func listObjects[C, T any](control func() (C, error), get func(C, context.Contex
 		if err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, orEmpty(shown(r, all)))
+		return writeJSON(w, r, http.StatusOK, orEmpty(all))
 	}
 }
 
@@ -41,7 +42,7 @@ func inspectObject[C, T any](control func() (C, error), get func(C, context.Cont
 		if err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, shown(r, one))
+		return writeJSON(w, r, http.StatusOK, one)
 	}
 }
 
@@ -59,7 +60,7 @@ func createObject[C, Spec any](control func() (C, error), create func(C, context
 		if err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusCreated, map[string]string{"ID": id})
+		return writeJSON(w, r, http.StatusCreated, access.Public{Value: map[string]string{"ID": id}})
 	}
 }
 

@@ -53,7 +53,7 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 			list = append(list, shown)
 		}
 	}
-	return writeJSON(w, http.StatusOK, list)
+	return writeJSON(w, r, http.StatusOK, list)
 }
 
 // inspect finds a plugin by name or id. `docker inspect` requests a plugin after all other kinds of
@@ -62,7 +62,7 @@ func (h *pluginHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 	for _, p := range h.host.Plugins.All(r.Context()) {
 		if shown := describePlugin(p); name == p.Name || name == p.Name+":latest" || len(name) >= 12 && strings.HasPrefix(shown.ID, name) {
-			return writeJSON(w, http.StatusOK, shown)
+			return writeJSON(w, r, http.StatusOK, shown)
 		}
 	}
 	return errs.NotFoundf("plugin %q not found", name)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/access"
 )
 
 // Route describes a route for the reference.
@@ -65,7 +66,8 @@ func Routes() (all []Route, err error) {
 		if has {
 			noted++
 		}
-		all = append(all, Route{r.pattern, r.effect.String(), string(rightOf(r.pattern).role), rightOf(r.pattern).on.String(), r.class.String(), size(r.maxJSON), note})
+		need := access.RightOf(r.pattern)
+		all = append(all, Route{r.pattern, r.effect.String(), string(need.Role), need.On.String(), r.class.String(), size(r.maxJSON), note})
 	}
 	if noted != len(notes) {
 		err = errs.Invalidf("%d of %d notes are about a route", noted, len(notes))

@@ -35,7 +35,7 @@ func (h *registryHandlers) inspect(w http.ResponseWriter, r *http.Request) error
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, d)
+	return writeJSON(w, r, http.StatusOK, d)
 }
 
 // login checks credentials with their registry.
@@ -44,11 +44,11 @@ func (h *registryHandlers) login(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &auth); err != nil {
 		return err
 	}
-	resp, err := h.registries.Login(r.Context(), auth)
+	resp, err := h.registries.Login(withoutNodeRights(r), auth)
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return writeJSON(w, r, http.StatusOK, resp)
 }
 
 func (h *registryHandlers) search(w http.ResponseWriter, r *http.Request) error {
@@ -86,5 +86,5 @@ func (h *registryHandlers) search(w http.ResponseWriter, r *http.Request) error 
 		_, asked := filters["is-official"]
 		return automated || asked && f.IsOfficial != official || f.StarCount < stars // no image is automated any more
 	})
-	return writeJSON(w, http.StatusOK, orEmpty(list))
+	return writeJSON(w, r, http.StatusOK, orEmpty(list))
 }

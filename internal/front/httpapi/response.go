@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 )
 
-// writeJSON answers with v as JSON. As in Docker, HTML is not escaped and a newline follows the value.
-func writeJSON(w http.ResponseWriter, code int, v any) error {
+// encodeJSON answers with v as it is; handlers use writeJSON. As in Docker, HTML is not escaped and a newline follows the value.
+func encodeJSON(w http.ResponseWriter, code int, v any) error {
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)

@@ -34,20 +34,22 @@ func TestEveryRouteHasARight(t *testing.T) {
 	known := map[string]bool{}
 	for _, rt := range (&Server{}).routes() {
 		known[rt.pattern] = true
-		need, found := rights[rt.pattern]
+		need, found := access.Rights()[rt.pattern]
 		if !found {
-			t.Errorf("%s has no row in rights.go: say which role may use it", rt.pattern)
+			t.Errorf("%s has no row in access/rights.go: say which role may use it", rt.pattern)
 		}
-		if rt.effect == writes && !need.role.Includes(operate) {
-			t.Errorf("%s changes something and is open to the role %s", rt.pattern, need.role)
+		if rt.effect == writes && !need.Role.Includes(operate) {
+			t.Errorf("%s changes something and is open to the role %s", rt.pattern, need.Role)
 		}
 	}
-	for pattern := range rights {
+	for pattern := range access.Rights() {
 		if !known[pattern] {
 			t.Errorf("rights.go has %s, which is no route", pattern)
 		}
 	}
 }
+
+const read, logs, operate, admin = cluster.RoleRead, cluster.RoleLogs, cluster.RoleOperate, cluster.RoleAdmin
 
 // The two stacks of the tests. A client is limited to the first one.
 const own, foreign = "own", "foreign"
@@ -174,13 +176,13 @@ var bodies = map[string]string{
 }
 
 // objects are the names of the objects in paths, without the stack.
-var objects = map[target]string{
-	onContainer: "container", insideContainer: "container", onExec: "exec", onService: "service", onTask: "task",
-	onNetwork: "network", onVolume: "volume", onSecret: "secret", onConfig: "config", onImage: "image",
+var objects = map[access.Target]string{
+	access.OnContainer: "container", access.InsideContainer: "container", access.OnExec: "exec", access.OnService: "service", access.OnTask: "task",
+	access.OnNetwork: "network", access.OnVolume: "volume", access.OnSecret: "secret", access.OnConfig: "config", access.OnImage: "image",
 }
 
 // requestFor returns a request for a route, about an object of a stack.
-func requestFor(pattern string, on target, stack string) *http.Request {
+func requestFor(pattern string, on access.Target, stack string) *http.Request {
 	method, path, _ := strings.Cut(pattern, " ")
 	for _, param := range []string{"{id}", "{name}", "{name...}", "{checkpoint}"} {
 		path = strings.ReplaceAll(path, param, stack+"-"+objects[on])
@@ -215,21 +217,25 @@ func TestRights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := twoStacks(t)
 		h := s.Handler()
-		for pattern, need := range rights {
+		for pattern, need := range access.Rights() {
 			for _, role := range cluster.Roles() {
 				for _, stacks := range [][]string{nil, {own}} {
 					for _, stack := range []string{own, foreign} {
 						id := &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: role, Stacks: stacks}}
-						code, body := answer(t, h, requestFor(pattern, need.on, stack), id)
+						s.guard.Begin(id, "").CreatedExec(own + "-exec")
+						if stacks == nil {
+							s.guard.Begin(id, "").CreatedExec(foreign + "-exec")
+						}
+						code, body := answer(t, h, requestFor(pattern, need.On, stack), id)
 						other := stacks != nil && stack == foreign
-						_, object := objects[need.on]
+						_, object := objects[need.On]
 						what := fmt.Sprintf("%s of the stack %s as %s for %q: %d %.300s", pattern, stack, role, stacks, code, body)
 						switch {
-						case !role.Includes(need.role), stacks != nil && need.on == theWhole, other && need.on == inBody:
+						case !role.Includes(need.Role), stacks != nil && need.On == access.Whole, other && need.On == access.InBody:
 							if code != http.StatusForbidden {
 								t.Errorf("is not refused: %s", what)
 							}
-							if other && role.Includes(need.role) && need.on == theWhole && !strings.Contains(body, "for the whole swarm") {
+							if other && role.Includes(need.Role) && need.On == access.Whole && !strings.Contains(body, "for the whole swarm") {
 								t.Errorf("does not say which role is needed: %s", what)
 							}
 						case other && object:
@@ -239,10 +245,10 @@ func TestRights(t *testing.T) {
 						case code == http.StatusForbidden, code == http.StatusNotFound && object:
 							t.Errorf("is refused: %s", what)
 						}
-						if stacks != nil && stack == own && need.on != noObject && strings.Contains(body, foreign) {
+						if stacks != nil && stack == own && need.On != access.NoObject && strings.Contains(body, foreign) {
 							t.Errorf("shows another stack: %s", what)
 						}
-						if need.on == onList && role.Includes(need.role) && pattern != "GET /events" && !strings.Contains(body, own) {
+						if need.On == access.OnList && role.Includes(need.Role) && pattern != "GET /events" && !strings.Contains(body, own) {
 							t.Errorf("lacks the client's objects: %s", what)
 						}
 						if !role.Includes(operate) && (strings.Contains(body, "hunter2") || strings.Contains(body, "aHVudGVyMg")) {
@@ -308,7 +314,7 @@ func TestOnlyAdminReachesTheHost(t *testing.T) {
 		}
 		operator := &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{own}, HostPaths: []string{"/srv"}}}
 		enter := func() int {
-			code, _ := answer(t, h, requestFor("POST /containers/{id}/exec", insideContainer, own), operator)
+			code, _ := answer(t, h, requestFor("POST /containers/{id}/exec", access.InsideContainer, own), operator)
 			return code
 		}
 		for path, refused := range map[string]bool{"/srv": false, "/run/docker.sock": true} {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/manager/control"
 )
 
@@ -60,7 +61,7 @@ func (h *serviceHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(shown(r, list)))
+	return writeJSON(w, r, http.StatusOK, orEmpty(list))
 }
 
 func (h *serviceHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
@@ -72,7 +73,7 @@ func (h *serviceHandlers) inspect(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, shown(r, svc))
+	return writeJSON(w, r, http.StatusOK, svc)
 }
 
 func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
@@ -88,7 +89,7 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, resp)
+	return writeJSON(w, r, http.StatusCreated, resp)
 }
 
 func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
@@ -122,7 +123,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return writeJSON(w, r, http.StatusOK, resp)
 }
 
 func (h *serviceHandlers) readLogs(w http.ResponseWriter, r *http.Request) error {
@@ -138,7 +139,7 @@ func (h *serviceHandlers) scaling(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, orEmpty(steps))
+	return writeJSON(w, r, http.StatusOK, orEmpty(steps))
 }
 
 // imagePushed is called by registries and pipelines after a push, so that services follow the image at once.
@@ -155,5 +156,5 @@ func (h *serviceHandlers) imagePushed(w http.ResponseWriter, r *http.Request) er
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, map[string][]string{"Services": names})
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string][]string{"Services": names}})
 }

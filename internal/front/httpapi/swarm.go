@@ -68,7 +68,7 @@ func (h *swarmHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, shown(r, sw))
+	return writeJSON(w, r, http.StatusOK, sw)
 }
 
 func (h *swarmHandlers) unlockKey(w http.ResponseWriter, r *http.Request) error {
@@ -80,7 +80,7 @@ func (h *swarmHandlers) unlockKey(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, swarm.UnlockKeyResponse{UnlockKey: key})
+	return writeJSON(w, r, http.StatusOK, swarm.UnlockKeyResponse{UnlockKey: key})
 }
 
 // checkListen returns an error if a node that is not in a swarm would create or join one without an
@@ -104,7 +104,7 @@ func (h *swarmHandlers) init(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, id)
+	return writeJSON(w, r, http.StatusOK, id)
 }
 
 func (h *swarmHandlers) join(w http.ResponseWriter, r *http.Request) error {
@@ -167,7 +167,7 @@ func (h *swarmHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, id)
+	return writeJSON(w, r, http.StatusOK, id)
 }
 
 // check validates networks, secrets, configs and services and creates none of them.

@@ -87,7 +87,7 @@ func (h *systemHandlers) version(w http.ResponseWriter, r *http.Request) error {
 	if strings.HasPrefix(r.UserAgent(), "docker-compose/1.") {
 		v.APIVersion = "1.44" // it uses the newest version, but needs fields that later ones lack
 	}
-	return writeJSON(w, http.StatusOK, v)
+	return writeJSON(w, r, http.StatusOK, v)
 }
 
 func boolString(b bool) string {
@@ -123,11 +123,7 @@ func (h *systemHandlers) info(w http.ResponseWriter, r *http.Request) error {
 	}
 	info.Images = len(images)
 	if !apiBefore(r, "1.50") {
-		return writeJSON(w, http.StatusOK, info)
+		return writeJSON(w, r, http.StatusOK, info)
 	}
-	legacy, err := legacyInfo(r, info)
-	if err != nil {
-		return err
-	}
-	return writeJSON(w, http.StatusOK, legacy)
+	return writeAs(w, r, http.StatusOK, info, func(info system.Info) (any, error) { return legacyInfo(r, info) })
 }

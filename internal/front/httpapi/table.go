@@ -62,7 +62,7 @@ func (s *Server) hostRoutes() []route {
 	system := systemHandlers{&s.Host, s.Engine, s.Images, s.memberInfo}
 	usage := usageHandlers{s.Engine, s.Images, s.Volumes, s.Builds}
 	events := eventHandlers{s.Events}
-	doctor := doctorHandlers{&s.Host, s.Doctor}
+	doctor := doctorHandlers{&s.Host, s.Doctor, s.guard}
 	history := historyHandlers{s.Usage}
 	debug := debugHandlers{&s.Host}
 	plugins := pluginHandlers{&s.Host}

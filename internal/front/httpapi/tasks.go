@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
@@ -50,6 +51,9 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if err := rightsOf(r).Filters(r.Context(), filters); err != nil {
+		return err
+	}
 	c, err := h.control()
 	if err != nil {
 		return err
@@ -58,12 +62,12 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if exchangeOf(r).scope != nil {
+	if rightsOf(r).Limited() {
 		var all []swarm.Task
 		if err := json.Unmarshal(list, &all); err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, shown(r, all))
+		return writeJSON(w, r, http.StatusOK, all)
 	}
 	return sendJSON(w, http.StatusOK, append(list, '\n'))
 }
@@ -107,5 +111,5 @@ func (h *taskHandlers) trace(w http.ResponseWriter, r *http.Request) error {
 	if missing != nil {
 		t.Missing = missing.Error()
 	}
-	return writeJSON(w, http.StatusOK, t)
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: t})
 }

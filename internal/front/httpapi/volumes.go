@@ -80,8 +80,8 @@ func (h *volumeHandlers) list(w http.ResponseWriter, r *http.Request) error {
 			}
 		}
 	}
-	list.Volumes = orEmpty(shown(r, list.Volumes))
-	return writeJSON(w, http.StatusOK, list)
+	list.Volumes = orEmpty(list.Volumes)
+	return writeJSON(w, r, http.StatusOK, list)
 }
 
 // clusterVolumes lists the volumes of the swarm. Hosts that are not managers have none.
@@ -120,7 +120,7 @@ func (h *volumeHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusCreated, v)
+	return writeJSON(w, r, http.StatusCreated, v)
 }
 
 func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
@@ -135,7 +135,7 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, v)
+	return writeJSON(w, r, http.StatusOK, v)
 }
 
 func (h *volumeHandlers) remove(w http.ResponseWriter, r *http.Request) error {
@@ -182,12 +182,16 @@ func (h *volumeHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 		}
 		filters["all"] = map[string]bool{"true": true}
 	}
-	report, err := h.volumes.Prune(r.Context(), filters, nil)
+	keep, err := rightsOf(r).KeptVolumes(r.Context())
+	if err != nil {
+		return err
+	}
+	report, err := h.volumes.Prune(r.Context(), filters, keep)
 	if err != nil {
 		return err
 	}
 	report.VolumesDeleted = orEmpty(report.VolumesDeleted)
-	return writeJSON(w, http.StatusOK, report)
+	return writeJSON(w, r, http.StatusOK, report)
 }
 
 // pruneFilter returns a function that applies prune's filters label, label! and until to the labels and

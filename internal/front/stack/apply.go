@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // applier carries out a plan. If the swarm refuses a step, it removes what the deployment has
@@ -319,9 +320,11 @@ func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	if err == nil && len(data) > maxRevision {
 		err = errors.New("the stack is too large to be kept as a revision: there will be no way back to it by rollback")
 	}
-	return swarm.ConfigSpec{Annotations: swarm.Annotations{
-		Name: revisionName(r.Stack.Name, r.Number), Labels: map[string]string{compose.LabelStack: r.Stack.Name, labelRevision: strconv.Itoa(r.Number)},
-	}, Data: data}, err
+	of := map[string]string{compose.LabelStack: r.Stack.Name, labelRevision: strconv.Itoa(r.Number)}
+	if r.limit != "" {
+		of[labels.AuthorRevision] = r.limit
+	}
+	return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: revisionName(r.Stack.Name, r.Number), Labels: of}, Data: data}, err
 }
 
 // poll calls look periodically until it returns true or an error, or ctx ends.

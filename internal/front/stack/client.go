@@ -49,10 +49,12 @@ func (c Client) Revisions(ctx context.Context, stack string) ([]Revision, error)
 }
 
 // Deploy plans the deployment of a Compose file, which may refer to no other files. With prune,
-// services and networks that it does not have are removed.
-func (c Client) Deploy(ctx context.Context, stack, file string, prune bool) (*Deployment, error) {
+// services and networks that it does not have are removed. If the file comes from a limited
+// client's revision, revision is its id, and the deployment has no more rights than that client.
+func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune bool) (*Deployment, error) {
 	out := &output{client: c, in: file}
 	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, resolve: resolveAlways, call: out.call, reader: c.Read, text: file}
+	src.revision = revision
 	want, err := src.want(ctx, out, stack)
 	if err != nil {
 		return nil, err

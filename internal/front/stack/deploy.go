@@ -33,6 +33,8 @@ type sourceFlags struct {
 	reader  Reader
 	files   compose.Files // once they are read
 	text    string        // of the only file, if it refers to no others
+
+	revision string // id of the revision that text is from, or ""; see Plan.limitTo
 }
 
 // Reader reads the Compose files of a stack.
@@ -253,6 +255,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	}
 	plan := NewPlan(now, have, prune)
 	plan.keepFile(f.portable(want, now))
+	plan.limitTo(f.revision)
 	if err := plan.possible(); err != nil {
 		return nil, nil, err
 	}

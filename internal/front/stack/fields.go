@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // To compare service specs, fields converts each to a flat map with the names of Compose fields.
@@ -92,7 +93,7 @@ func (f flat) object(at string, o map[string]any) {
 		case map[string]any:
 			if path == "Labels" { // the service's: Compose has them under deploy
 				for k, l := range v {
-					if k != compose.LabelStack && k != compose.LabelImage {
+					if k != compose.LabelStack && k != compose.LabelImage && k != labels.Author {
 						f.out["deploy.labels."+k] = fmt.Sprint(l)
 					}
 				}

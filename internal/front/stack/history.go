@@ -48,7 +48,7 @@ func writeHistory(docker command.Cli, all []Revision, format string) error {
 		f = historyTable
 	}
 	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
-		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Changes": "CHANGES",
+		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Changes": "CHANGES", "Author": "AUTHOR",
 	}}}
 	out := formatter.Context{Output: docker.Out(), Format: f}
 	return out.Write(head, func(line func(formatter.SubContext) error) error {
@@ -80,6 +80,9 @@ func (l *revisionLine) Deployed() string {
 
 // Services returns the number of services.
 func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
+
+// Author returns the name of the limited client that has written the revision, or "".
+func (l *revisionLine) Author() string { return l.r.Author }
 
 // Changes returns the description of the changes.
 func (l *revisionLine) Changes() string { return l.r.Note }
@@ -137,6 +140,9 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 		case s.Revision != nil:
 			plan.Steps[i].Revision.Note, plan.Steps[i].Revision.File = "back to "+strconv.Itoa(r.Number), r.File
 		}
+	}
+	if r.Author != "" {
+		plan.limitTo(r.ID)
 	}
 	return plan, have, plan.possible()
 }

@@ -53,6 +53,10 @@ type Revision struct {
 
 	ID   string    `json:"-"`
 	Made time.Time `json:"-"`
+	// Author is the name of the limited client that has written it, or "" for a client with all rights.
+	Author string `json:"-"`
+
+	limit string // of a new revision; see Plan.limitTo
 }
 
 func ofStack(name string) client.Filters {
@@ -92,7 +96,7 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 		return nil, err
 	}
 	for _, x := range secrets.Items {
-		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, x.Spec.Labels, x.Spec.Labels[labelSum]})
+		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum]})
 	}
 	configs, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: ofStack(stack)})
 	if err != nil {
@@ -100,7 +104,7 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	}
 	for _, x := range configs.Items {
 		if x.Spec.Labels[labelRevision] == "" {
-			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, x.Spec.Labels, configSum(x.Spec.Data)})
+			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), configSum(x.Spec.Data)})
 			continue
 		}
 		if r, err := revision(x); err == nil { // ignore configs that are not skep's
@@ -131,10 +135,10 @@ func revision(c swarm.Config) (r Revision, err error) {
 	if err = json.Unmarshal(c.Spec.Data, &r); err != nil {
 		return r, err
 	}
-	if n := labels.Parse(c.Spec.Labels).StackRevision; n == 0 || n != r.Number || r.Stack == nil {
+	if n := labels.Parse(c.Spec.Labels).StackRevision; n == 0 || n != r.Number || !wellFormed(r.Stack, c.Spec.Labels[compose.LabelStack]) {
 		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
 	}
-	r.ID, r.Made = c.ID, c.CreatedAt
+	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), plain(r.Note)
 	return r, nil
 }
 

@@ -83,6 +83,7 @@ func (c *client) identity(v store.View) *access.Identity {
 	for _, g := range withHighestRole(all) { // roles may have changed since the user signed in
 		names, whole = append(names, g.Name), whole || len(g.Stacks)+len(g.Labels) == 0
 		id.Role = g.Role
+		id.Devices = union(id.Devices, g.Devices)
 		id.HostNames, anyName = union(id.HostNames, g.HostNames), anyName || len(g.HostNames) == 0
 		id.Stacks, id.Labels, id.HostPaths = union(id.Stacks, g.Stacks), union(id.Labels, g.Labels), union(id.HostPaths, g.HostPaths)
 	}

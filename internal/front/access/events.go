@@ -1,4 +1,4 @@
-package httpapi
+package access
 
 import (
 	"context"
@@ -10,35 +10,34 @@ import (
 
 // ownEvents selects the events that a client may see.
 type ownEvents struct {
-	*scope
+	*Request
 	known map[string]bool // ids of the client's objects, for the events of their removal
 }
 
-// ownEvents returns a function that reports whether the client may see an event. It is nil for clients with all
-// rights.
-func (s *scope) ownEvents(ctx context.Context) func(events.Message) bool {
+// Events returns a function that reports whether the client may see an event. It is nil for clients with all rights.
+func (r *Request) Events(ctx context.Context) func(events.Message) bool {
 	switch {
-	case s == nil:
+	case !r.Limited():
 		return nil
-	case !s.id.Scoped():
+	case !r.id.Scoped():
 		return func(m events.Message) bool { return m.Type != eventbus.Audit }
 	}
-	o := &ownEvents{s, map[string]bool{}}
+	o := &ownEvents{r, map[string]bool{}}
 	o.learn(ctx)
 	return func(m events.Message) bool { return o.sees(ctx, m) }
 }
 
 // learn notes the objects that the client has before the first event.
 func (o *ownEvents) learn(ctx context.Context) {
-	for id, labels := range o.services(ctx) {
+	for id, labels := range o.serviceLabels(ctx) {
 		o.known[id] = o.id.Owns(labels)
 	}
-	if all, _, err := o.server.Networks.List(ctx); err == nil {
+	if all, _, err := o.guard.Networks.List(ctx); err == nil {
 		for _, n := range o.showNetworks(ctx, all) {
 			o.known[n.ID] = true
 		}
 	}
-	if c, err := o.server.Control(); err == nil {
+	if c, err := o.guard.Swarm(); err == nil {
 		if all, err := c.Secrets(ctx, nil); err == nil {
 			for _, x := range all {
 				o.known[x.ID] = o.id.Owns(x.Spec.Labels)
@@ -50,7 +49,7 @@ func (o *ownEvents) learn(ctx context.Context) {
 			}
 		}
 	}
-	if all, err := o.server.Volumes.List(ctx, nil); err == nil {
+	if all, err := o.guard.Volumes.List(ctx, nil); err == nil {
 		for _, v := range all.Volumes {
 			o.known[v.Name] = o.id.Owns(v.Labels)
 		}
@@ -59,22 +58,23 @@ func (o *ownEvents) learn(ctx context.Context) {
 
 func (o *ownEvents) sees(ctx context.Context, m events.Message) bool {
 	id := m.Actor.ID
-	var find func(context.Context, string) (string, error)
+	var find func() error
 	switch m.Type {
 	case events.NodeEventType, events.DaemonEventType:
 		return true
 	case events.ContainerEventType, eventbus.Task: // their attributes have the labels
 		return o.ownsContainer(ctx, m.Actor.Attributes)
 	case events.ServiceEventType:
-		o.stacks, find = nil, o.service
+		o.cache = cache{}
+		find = func() error { return errOf(o.service(ctx, id)) }
 	case events.NetworkEventType:
-		find = func(ctx context.Context, ref string) (string, error) { return o.network(ctx, ref, "", false) }
+		find = func() error { return errOf(o.network(ctx, id, "", false)) }
 	case events.SecretEventType:
-		find = o.secret
+		find = func() error { return errOf(o.secret(ctx, id)) }
 	case events.ConfigEventType:
-		find = o.config
+		find = func() error { return errOf(o.config(ctx, id)) }
 	case events.VolumeEventType:
-		find = func(ctx context.Context, name string) (string, error) { return name, o.volume(ctx, name) }
+		find = func() error { return errOf(o.volume(ctx, id)) }
 	default:
 		return false
 	}
@@ -83,9 +83,11 @@ func (o *ownEvents) sees(ctx context.Context, m events.Message) bool {
 		delete(o.known, id)
 		return mine
 	}
-	if _, err := find(ctx, id); err != nil {
+	if find() != nil {
 		return false
 	}
 	o.known[id] = true
 	return true
 }
+
+func errOf[T any](_ T, err error) error { return err }

@@ -1,0 +1,258 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// enter finds a container, and returns an error if its processes can reach more than the client may.
+func (r *Request) enter(ctx context.Context, ref string) (id string, err error) {
+	c, err := r.container(ctx, ref)
+	if err != nil || r.id.Role == admin {
+		return c.ID, err
+	}
+	if c.task != nil { // its node checks the volumes; see NodeRights
+		return c.ID, r.id.Refuse(r.taskOptions(ctx, &c.task.Spec))
+	}
+	found, err := r.containerOptions(ctx, &c.InspectResponse)
+	if err != nil {
+		return "", err
+	}
+	if control, unavailable := r.guard.Swarm(); unavailable == nil && labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
+		if t, err := control.Task(ctx, c.Config.Labels[cluster.LabelTaskID]); err == nil {
+			found = append(found, r.secretsOf(ctx, t.Spec.ContainerSpec)...)
+		}
+	}
+	if err := r.id.Refuse(found); err != nil || c.HostConfig == nil {
+		return c.ID, err
+	}
+	for _, mode := range sharedNamespaces(c.HostConfig) { // the engine stores ids, so this ends
+		if other, joins := strings.CutPrefix(*mode, "container:"); joins {
+			if _, err := r.enter(ctx, other); err != nil {
+				return "", err
+			}
+		}
+	}
+	return c.ID, nil
+}
+
+func sharedNamespaces(hc *container.HostConfig) []*string {
+	return []*string{(*string)(&hc.NetworkMode), (*string)(&hc.PidMode), (*string)(&hc.IpcMode)}
+}
+
+// containerOptions returns what a container of this host has that only admin may give it, also through its volumes and the
+// mounts of other containers.
+func (r *Request) containerOptions(ctx context.Context, c *container.InspectResponse) (confine.Options, error) {
+	if c.HostConfig == nil {
+		return nil, nil
+	}
+	hc := *c.HostConfig
+	given := func(source string) bool { // by the swarm to a task, such as a secret
+		return slices.ContainsFunc(r.guard.TaskFiles, func(dir string) bool { return strings.HasPrefix(source, dir+"/") })
+	}
+	task := labelsOf(c)[cluster.LabelTaskID] != ""
+	hc.Mounts = slices.DeleteFunc(slices.Clone(hc.Mounts), func(m mount.Mount) bool {
+		return m.Type == mount.TypeVolume || m.Type == mount.TypeBind && task && given(m.Source)
+	})
+	var found confine.Options
+	for _, m := range c.Mounts {
+		switch {
+		case m.Type == mount.TypeBind && !given(m.Source):
+			hc.Mounts = append(hc.Mounts, mount.Mount{Type: m.Type, Source: m.Source})
+		case m.Type == mount.TypeVolume:
+			v, err := r.guard.Volumes.Inspect(ctx, m.Name)
+			if err != nil && !errdefs.IsNotFound(err) {
+				return nil, err
+			}
+			found = append(found, confine.Volume(&v, &r.id.ClientRights)...)
+		}
+	}
+	for _, m := range c.HostConfig.Mounts {
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil && cmp.Or(o.DriverConfig.Name, "local") != "local" {
+			found = append(found, confine.Named("the volume driver %s", o.DriverConfig.Name)...)
+		}
+	}
+	return append(confine.Processes(&hc, &r.id.ClientRights), found...), nil
+}
+
+// NodeRights returns the rights of the client for the node that a request about a task is forwarded to, or "". Only that node
+// knows the volumes of the container. The client's part of the swarm has been checked.
+func (r *Request) NodeRights() string {
+	if r.id == nil || RightOf(r.pattern).On != InsideContainer {
+		return ""
+	}
+	rights := cluster.ClientRights{Role: r.id.Role, HostPaths: r.id.HostPaths, Devices: r.id.Devices}
+	text, _ := json.Marshal(Identity{r.id.Name, rights}) // it has only strings
+	return string(text)
+}
+
+// ParseNodeRights returns the client that NodeRights describes.
+func ParseNodeRights(text string) (*Identity, error) {
+	if text == "" {
+		return nil, nil
+	}
+	id := &Identity{}
+	if err := json.Unmarshal([]byte(text), id); err != nil {
+		return nil, errs.Invalidf("the rights of the client: %v", err)
+	}
+	return id, nil
+}
+
+func (r *Request) newContainer(ctx context.Context, name string, v *container.CreateRequest) (err error) {
+	if v.Config == nil {
+		return nil // the handler refuses it
+	}
+	hc, rights := cmp.Or(v.HostConfig, &container.HostConfig{}), &r.id.ClientRights
+	found := slices.Concat(confine.Container(hc, rights), confine.Labels(v.Labels), confine.Log(hc.LogConfig.Config, rights))
+	if err := r.id.Refuse(found); err != nil {
+		return err
+	}
+	if v.Labels, err = r.claim(ctx, v.Labels, nil); err != nil {
+		return err
+	}
+	r.origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
+	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.resolveContainers(ctx, hc), r.checkVolumes(ctx, hc)); err != nil {
+		return err
+	}
+	var refs []string
+	if mode := hc.NetworkMode; mode != "" && mode.IsUserDefined() {
+		refs = append(refs, string(mode))
+	}
+	if v.NetworkingConfig != nil {
+		for ref, ep := range v.NetworkingConfig.EndpointsConfig {
+			if refs = append(refs, ref); ep != nil {
+				ep.NetworkID, ep.EndpointID = "", "" // the engine sets them
+			}
+		}
+	}
+	for _, ref := range refs {
+		n, err := r.joinable(ctx, ref)
+		if err != nil {
+			return err
+		}
+		r.origin.Networks[ref], r.origin.Networks[n.Name] = n.ID, n.ID
+	}
+	return nil
+}
+
+// resolveContainers replaces the names of the containers that a new one refers to by their ids.
+func (r *Request) resolveContainers(ctx context.Context, hc *container.HostConfig) error {
+	for _, mode := range sharedNamespaces(hc) {
+		if name, joins := strings.CutPrefix(*mode, "container:"); joins && name != "" {
+			id, err := r.enter(ctx, name)
+			if err != nil {
+				return err
+			}
+			*mode = "container:" + id
+		}
+	}
+	for i, from := range hc.VolumesFrom {
+		name, opts, _ := strings.Cut(from, ":")
+		id, err := r.enter(ctx, name)
+		if err != nil {
+			return err
+		}
+		hc.VolumesFrom[i] = strings.TrimSuffix(id+":"+opts, ":")
+	}
+	for i, link := range hc.Links {
+		if !r.id.Scoped() { // in a user's network the container may come later
+			break
+		}
+		name, alias, _ := strings.Cut(link, ":")
+		c, err := r.container(ctx, name)
+		if err != nil {
+			return err
+		}
+		hc.Links[i] = c.ID + ":" + path.Base(cmp.Or(alias, name))
+	}
+	return nil
+}
+
+// checkVolumes checks the named volumes of a new container. The engine checks them again when it holds them.
+func (r *Request) checkVolumes(ctx context.Context, hc *container.HostConfig) error {
+	var names []string
+	for _, b := range hc.Binds {
+		if source, _, found := strings.Cut(b, ":"); found && !strings.HasPrefix(source, "/") {
+			names = append(names, source)
+		}
+	}
+	for _, m := range hc.Mounts {
+		if m.Type == mount.TypeVolume && m.Source != "" {
+			names = append(names, m.Source)
+		}
+		if o := m.VolumeOptions; o != nil {
+			if _, err := r.claim(ctx, merged(r.id.Selected(r.origin.Labels), o.Labels), nil); err != nil {
+				return err
+			}
+		}
+	}
+	for _, name := range names {
+		v, err := r.guard.Volumes.Inspect(ctx, name)
+		switch {
+		case errdefs.IsNotFound(err):
+			err = r.checkName(ctx, kindVolume, name)
+		case err == nil && !r.id.Owns(v.Labels):
+			err = cmp.Or(r.checkName(ctx, kindVolume, name), confine.ForeignVolume(r.id.Name, name))
+		case err == nil:
+			err = r.id.Refuse(confine.Volume(&v, &r.id.ClientRights))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// joinable finds a network that a container of the client may join.
+//
+// A worker does not know the networks of the swarm that it has no container in. Their names are accepted as their ids if
+// they can belong to nobody else: STACK_NAME, which is no prefix of an id either.
+func (r *Request) joinable(ctx context.Context, ref string) (network.Network, error) {
+	if ref == network.NetworkDefault {
+		return network.Network{}, nil
+	}
+	n, err := r.network(ctx, ref, "", true)
+	if err == nil && n.Driver == network.NetworkHost {
+		err = r.Refuse("the host's network")
+	}
+	if !errdefs.IsNotFound(err) || n.ID != "" {
+		return n.Network, err
+	}
+	stack := cluster.StackOf(ref, r.id.Stacks...)
+	_, noManager := r.guard.Swarm()
+	if !r.id.Scoped() || noManager != nil && stack != "" && !strings.Contains(ref[len(stack)+1:], "_") {
+		return network.Network{ID: ref, Name: ref}, nil
+	}
+	return n.Network, err
+}
+
+// connect checks a container that is to join another network. The network then reaches all its ports.
+func (r *Request) connect(req *http.Request, v *network.ConnectRequest) (err error) {
+	n, err := r.joinable(req.Context(), req.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	if v.Container, err = r.enter(req.Context(), v.Container); err != nil {
+		return err
+	}
+	if n.ID != "" {
+		v.EndpointConfig = cmp.Or(v.EndpointConfig, &network.EndpointSettings{})
+		v.EndpointConfig.NetworkID, v.EndpointConfig.EndpointID = n.ID, "" // this pins the endpoint
+		req.SetPathValue("id", n.ID)
+	}
+	return nil
+}

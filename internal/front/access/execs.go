@@ -1,0 +1,46 @@
+package access
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// maxExecs is the number of execs that are remembered for each client.
+const maxExecs = 4096
+
+// execs has the ids of the execs that each limited client has created through this daemon, the oldest first. An exec has
+// no labels, and everyone who may inspect its container sees its id.
+type execs struct {
+	mu       sync.Mutex // guards byClient
+	byClient map[string][]string
+}
+
+func (e *execs) add(id *Identity, exec string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.byClient == nil {
+		e.byClient = map[string][]string{}
+	}
+	key := id.author().Label() // with its rights, which may have changed since
+	ids := e.byClient[key]
+	e.byClient[key] = append(ids[max(0, len(ids)+1-maxExecs):], exec)
+}
+
+// check returns an error unless a client has created an exec.
+func (e *execs) check(id *Identity, exec string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !slices.Contains(e.byClient[id.author().Label()], exec) {
+		return errs.NotFoundf("No such exec instance: %s", exec)
+	}
+	return nil
+}
+
+// CreatedExec records that the client has created an exec. Other limited clients cannot use it.
+func (r *Request) CreatedExec(exec string) {
+	if r.id != nil {
+		r.guard.execs.add(r.id, exec)
+	}
+}

@@ -1,0 +1,174 @@
+package access
+
+import (
+	"maps"
+	"regexp"
+	"strings"
+
+	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/image"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/api/types/volume"
+)
+
+// hidden replaces a value that the client may not see.
+const hidden = "<hidden>"
+
+// hide returns an object without the values that the client's role hides, or nil for an unknown type.
+func (r *Request) hide(answer any) any {
+	switch v := answer.(type) {
+	case container.InspectResponse:
+		return r.hideInContainer(v)
+	case swarm.Service:
+		return r.hideInService(v)
+	case swarm.Task:
+		return r.hideInTask(v)
+	case swarm.Secret: // it has no data
+		return v
+	case swarm.Config:
+		return r.hideInConfig(v)
+	case image.InspectResponse:
+		if r.HidesData() && v.Config != nil {
+			config := *v.Config
+			config.Env, v.Config = withoutValues(config.Env), &config
+		}
+		return v
+	case []image.HistoryResponseItem:
+		return each(v, func(item image.HistoryResponseItem) image.HistoryResponseItem {
+			item.CreatedBy = r.hideAssignments(item.CreatedBy)
+			return item
+		})
+	case []image.AttestationStatement:
+		return each(v, func(s image.AttestationStatement) image.AttestationStatement {
+			if r.HidesData() { // a provenance has the arguments of the build
+				s.Statement = nil
+			}
+			return s
+		})
+	case system.DiskUsage:
+		return r.hideInUsage(v)
+	}
+	return nil
+}
+
+// withoutValues returns environment variables without their values.
+func withoutValues(env []string) []string {
+	return each(env, func(v string) string {
+		if name, _, found := strings.Cut(v, "="); found {
+			return name + "=" + hidden
+		}
+		return v
+	})
+}
+
+// hideAssignments cuts an instruction of a build after the name of its first variable.
+func (r *Request) hideAssignments(instruction string) string {
+	if r.HidesData() {
+		return withoutValues([]string{instruction})[0]
+	}
+	return instruction
+}
+
+// password matches the option of a mount that has a password, and all after it, since a password may have commas.
+var password = regexp.MustCompile(`(?s)(\bpass\w*=|\buser(name)?=[^,%]*%).*`)
+
+// hideInOptions hides the passwords in the options of a volume. For a plugin any option may be one.
+func (r *Request) hideInOptions(driver string, options map[string]string) map[string]string {
+	if !r.HidesData() {
+		return options
+	}
+	options = maps.Clone(options)
+	for key, value := range options {
+		if options[key] = password.ReplaceAllString(value, "${1}"+hidden); driver != "" && driver != "local" {
+			options[key] = hidden
+		}
+	}
+	return options
+}
+
+func (r *Request) hideInVolume(v volume.Volume) volume.Volume {
+	v.Options = r.hideInOptions(v.Driver, v.Options)
+	return v
+}
+
+func (r *Request) hideInMount(m mount.Mount) mount.Mount {
+	if m.VolumeOptions != nil && m.VolumeOptions.DriverConfig != nil {
+		o, driver := *m.VolumeOptions, *m.VolumeOptions.DriverConfig
+		driver.Options = r.hideInOptions(driver.Name, driver.Options)
+		o.DriverConfig, m.VolumeOptions = &driver, &o
+	}
+	return m
+}
+
+func (r *Request) hideInContainer(c container.InspectResponse) container.InspectResponse {
+	if r.HidesData() && c.Config != nil {
+		config := *c.Config
+		config.Env, c.Config = withoutValues(config.Env), &config
+	}
+	if r.HidesData() && c.HostConfig != nil {
+		hc := *c.HostConfig
+		hc.Mounts, c.HostConfig = each(hc.Mounts, r.hideInMount), &hc
+	}
+	if !r.id.Role.Includes(logs) && c.State != nil && c.State.Health != nil {
+		state, health := *c.State, *c.State.Health
+		health.Log = each(health.Log, func(run *container.HealthcheckResult) *container.HealthcheckResult {
+			without := *run
+			without.Output = hidden
+			return &without
+		})
+		state.Health, c.State = &health, &state
+	}
+	return c
+}
+
+func (r *Request) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
+	if r.HidesData() && t.ContainerSpec != nil {
+		cs := *t.ContainerSpec
+		cs.Env, cs.Mounts, t.ContainerSpec = withoutValues(cs.Env), each(cs.Mounts, r.hideInMount), &cs
+	}
+	return t
+}
+
+func (r *Request) hideInTask(t swarm.Task) swarm.Task {
+	t.Spec = r.hideInTaskSpec(t.Spec)
+	return t
+}
+
+func (r *Request) hideInService(s swarm.Service) swarm.Service {
+	s.Spec.TaskTemplate = r.hideInTaskSpec(s.Spec.TaskTemplate)
+	if s.PreviousSpec != nil {
+		old := *s.PreviousSpec
+		old.TaskTemplate, s.PreviousSpec = r.hideInTaskSpec(old.TaskTemplate), &old
+	}
+	if s.UpdateStatus != nil && !r.id.Role.Includes(logs) {
+		status := *s.UpdateStatus
+		status.Message, _, _ = strings.Cut(status.Message, "\n") // see cluster.Hook
+		s.UpdateStatus = &status
+	}
+	return s
+}
+
+func (r *Request) hideInConfig(c swarm.Config) swarm.Config {
+	if r.HidesData() {
+		c.Spec.Data = nil
+	}
+	return c
+}
+
+func (r *Request) hideInUsage(u system.DiskUsage) system.DiskUsage {
+	if u.VolumeUsage != nil {
+		volumes := *u.VolumeUsage
+		volumes.Items, u.VolumeUsage = each(volumes.Items, r.hideInVolume), &volumes
+	}
+	if u.BuildCacheUsage != nil {
+		cache := *u.BuildCacheUsage
+		cache.Items, u.BuildCacheUsage = each(cache.Items, func(c build.CacheRecord) build.CacheRecord {
+			c.Description = r.hideAssignments(c.Description)
+			return c
+		}), &cache
+	}
+	return u
+}

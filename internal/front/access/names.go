@@ -1,0 +1,233 @@
+package access
+
+import (
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// kind is a kind of object, as errors name it.
+type kind string
+
+const (
+	kindContainer kind = "container"
+	kindService   kind = "service"
+	kindNetwork   kind = "network"
+	kindVolume    kind = "volume"
+	kindSecret    kind = "secret"
+	kindConfig    kind = "config"
+)
+
+// revisionName matches the name of the config that stores a revision of a stack.
+var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
+
+// maxName is the length at which package stack shortens the name of a revision.
+const maxName = 64
+
+// checkName returns an error if the name of a new object is in the space of another stack: STACK_… and STACK.revision.N.
+//
+// A stack has its space once it has an object or a grant. Every deploy needs the names of its networks, volumes and
+// revisions, so a client of stacks cannot take these for a stack that comes later either.
+func (r *Request) checkName(ctx context.Context, k kind, name string) error {
+	name = strings.TrimPrefix(name, "/")
+	if err := r.id.Refuse(confine.Reserved(string(k), name)); err != nil || !r.id.Scoped() {
+		return err
+	}
+	spaced, always := name, k == kindNetwork || k == kindVolume
+	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {
+		if slices.ContainsFunc(r.id.Stacks, func(s string) bool { return s == m[1] || len(name) >= maxName && strings.HasPrefix(s, m[1]) }) {
+			return nil
+		}
+		if len(r.id.Labels) == 0 {
+			return r.refuseName(k, name, m[1])
+		}
+		spaced = m[1] + "_"
+	}
+	if k == kindContainer {
+		if err := r.checkTaskName(ctx, name); err != nil {
+			return err
+		}
+	}
+	own := cluster.StackOf(spaced, r.id.Stacks...)
+	if !strings.Contains(strings.TrimPrefix(spaced, own+"_"), "_") && (own != "" || !strings.Contains(spaced, "_")) {
+		return nil
+	}
+	foreign, err := r.foreignStacks(ctx)
+	if err != nil {
+		return err
+	}
+	if other := cluster.StackOf(spaced, foreign...); len(other) > len(own) {
+		return r.refuseName(k, name, other)
+	}
+	if other, _, _ := strings.Cut(name, "_"); always && own == "" && other != "" && len(r.id.Labels) == 0 {
+		return r.refuseName(k, name, other)
+	}
+	return nil
+}
+
+func (r *Request) refuseName(k kind, name, stack string) error {
+	choose := "choose another name"
+	if len(r.id.Stacks) > 0 {
+		choose = "choose a name that begins with " + r.id.Stacks[0] + "_"
+	}
+	if cluster.StackOf(name, r.id.Stacks...) != "" {
+		choose = "choose another name"
+	}
+	return errs.Deniedf("%s may not use the name %.255q for a %s, because it is in the space of the stack %.255q: %s. %s",
+		r.id.Name, name, k, stack, choose, confine.Hint(r.id.Name, "--stack-add", stack))
+}
+
+// checkTaskName refuses a container that commands would take for a task of another part of the swarm: SERVICE or SERVICE.N.
+func (r *Request) checkTaskName(ctx context.Context, name string) error {
+	service, _, dotted := strings.Cut(name, ".")
+	if !dotted {
+		return nil
+	}
+	all, err := r.allServices(ctx)
+	for i := range all {
+		if all[i].Spec.Name == service && !r.ownsService(ctx, &all[i]) {
+			return errs.Deniedf("%s may not use the name %.255q, which can be that of a task of another part of the swarm", r.id.Name, name)
+		}
+	}
+	return err
+}
+
+// foreignStacks returns the stacks that are not the client's: those of other grants, and those with an object that it does
+// not own. A node that is not a manager knows only some.
+func (r *Request) foreignStacks(ctx context.Context) ([]string, error) {
+	if r.foreign != nil {
+		return r.foreign, nil
+	}
+	stacks := map[string]bool{}
+	note := func(of map[string]string) {
+		if !r.id.Owns(of) {
+			stacks[of[cluster.LabelStack]] = true
+		}
+	}
+	clients, err := r.otherClients(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range clients {
+		for _, stack := range c.Stacks {
+			note(map[string]string{cluster.LabelStack: stack})
+		}
+	}
+	if err := r.eachObject(ctx, note); err != nil {
+		return nil, err
+	}
+	r.foreign = slices.AppendSeq([]string{}, maps.Keys(stacks))
+	return r.foreign, nil
+}
+
+// eachObject calls f with the labels of each network, service, secret and config.
+func (r *Request) eachObject(ctx context.Context, f func(map[string]string)) error {
+	networks, _, err := r.guard.Networks.List(ctx)
+	for _, n := range networks {
+		f(n.Labels)
+	}
+	c, unavailable := r.guard.Swarm()
+	if err != nil || unavailable != nil {
+		return err
+	}
+	services, err := r.allServices(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range services {
+		f(s.Spec.Labels)
+	}
+	secrets, err := c.Secrets(ctx, nil)
+	if err != nil {
+		return err
+	}
+	for _, s := range secrets {
+		f(s.Spec.Labels)
+	}
+	configs, err := c.Configs(ctx, nil)
+	for _, x := range configs {
+		f(x.Spec.Labels)
+	}
+	return err
+}
+
+// otherClients returns the other clients that can change objects. What a client may only read is not its own.
+func (r *Request) otherClients(ctx context.Context) ([]Identity, error) {
+	if r.clients == nil {
+		all, err := r.guard.Clients(ctx)
+		if err != nil {
+			return nil, err
+		}
+		r.clients = slices.DeleteFunc(append([]Identity{}, all...), func(c Identity) bool {
+			return c.Name == r.id.Name || !c.Role.Includes(operate)
+		})
+	}
+	return r.clients, nil
+}
+
+// claim returns the labels of a new or changed object with the one by which it is the client's. It refuses labels that would
+// put the object into another part of the swarm as well, unless they are in old.
+func (r *Request) claim(ctx context.Context, of, old map[string]string) (map[string]string, error) {
+	of, err := r.id.Claim(of)
+	if err != nil || !r.id.Scoped() {
+		return of, err
+	}
+	added := maps.Clone(of)
+	maps.DeleteFunc(added, func(key, value string) bool {
+		before, had := old[key]
+		return had && before == value || r.id.Owns(map[string]string{key: value})
+	})
+	if len(added) == 0 {
+		return of, nil
+	}
+	if stack := added[cluster.LabelStack]; stack != "" {
+		foreign, err := r.foreignStacks(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if cluster.StackOf(stack+"_", foreign...) != "" {
+			return nil, r.id.refuseLabel(cluster.LabelStack, stack)
+		}
+	}
+	clients, err := r.otherClients(ctx)
+	for _, c := range clients {
+		for key, value := range c.Selected(added) {
+			return nil, r.id.refuseLabel(key, value)
+		}
+	}
+	return of, err
+}
+
+// claimNew checks the name of a new object, and returns its labels. They name the client if it is limited to a part of the
+// swarm, so that no other part adopts the object.
+func (r *Request) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
+	of, err := r.claim(ctx, of, nil)
+	if err == nil {
+		err = r.checkName(ctx, k, name)
+	}
+	if r.id.Scoped() {
+		return withLabel(of, labels.Author, r.id.author().Label()), err
+	}
+	return withLabel(of, labels.Author, ""), err
+}
+
+// withLabel returns a copy of labels with one more, or without it if value is empty.
+func withLabel(of map[string]string, key, value string) map[string]string {
+	of = maps.Clone(of)
+	if value == "" {
+		delete(of, key)
+		return of
+	}
+	if of == nil {
+		of = map[string]string{}
+	}
+	of[key] = value
+	return of
+}

@@ -1,0 +1,304 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// Permit checks the decoded body of a request, which body points to. It replaces references by the ids that it has checked,
+// and adds the labels that say whose a new object is. A limited client's body of an unknown type is refused.
+func (r *Request) Permit(req *http.Request, body any) error {
+	ctx, id := req.Context(), req.PathValue("id")
+	switch v := body.(type) {
+	case *swarm.ServiceSpec:
+		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeService(req, v) })
+	case *swarm.SecretSpec:
+		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
+	case *swarm.ConfigSpec:
+		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
+	case *network.CreateRequest:
+		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.newNetwork(ctx, v) })
+	case *cluster.Proposal:
+		return r.propose(ctx, v)
+	}
+	if r.id == nil {
+		return nil
+	}
+	switch v := body.(type) {
+	case *container.ExecStartRequest, *registry.AuthConfig:
+		return nil
+	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
+		return nil
+	case *container.CreateRequest:
+		return r.newContainer(ctx, req.URL.Query().Get("name"), v)
+	case *container.UpdateConfig:
+		return r.id.Refuse(confine.Resources(v.Resources, &r.id.ClientRights))
+	case *container.ExecCreateRequest:
+		if v.Privileged {
+			return r.Refuse("privileged mode")
+		}
+		return nil
+	case *volume.CreateRequest:
+		return r.newVolume(ctx, v)
+	case *network.ConnectRequest:
+		return r.connect(req, v)
+	case *network.DisconnectRequest:
+		if !r.id.Scoped() { // with force the container need not exist
+			return nil
+		}
+		c, err := r.container(ctx, v.Container)
+		v.Container = c.ID
+		return err
+	}
+	return errs.Deniedf("%s needs the role %s for the whole swarm", r.pattern, admin)
+}
+
+// asAuthor calls check with the rights that an object is written with. They are the client's, unless the labels name the
+// revision of a stack that the object comes from: then they are no more than its author had.
+func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func(*Request) error) error {
+	revision, named := of[labels.AuthorRevision]
+	if !named {
+		return check(r)
+	}
+	delete(of, labels.AuthorRevision)
+	c, err := r.config(ctx, revision)
+	if err != nil {
+		return err
+	}
+	a := cluster.AuthorOf(c.Spec.Labels)
+	if a == nil {
+		return check(r)
+	}
+	id, err := r.id.within(a)
+	if err != nil {
+		return err
+	}
+	limited := r.guard.Begin(id, r.pattern)
+	limited.proposal, limited.services = r.proposal, r.services
+	if err = cmp.Or(id.Check(r.pattern, operate, false), check(limited)); errdefs.IsPermissionDenied(err) || errdefs.IsNotFound(err) {
+		return errs.Deniedf("%s was written by %s, and is applied with no more rights: %v", c.Spec.Name, a.Name, err)
+	}
+	return err
+}
+
+// asLimited is asAuthor for checks that do not apply to a client with all rights.
+func (r *Request) asLimited(ctx context.Context, of map[string]string, check func(*Request) error) error {
+	return r.asAuthor(ctx, of, func(r *Request) error {
+		if r.id == nil {
+			return nil
+		}
+		return check(r)
+	})
+}
+
+// secretOptions returns why only admin may write a secret.
+func secretOptions(s *swarm.SecretSpec) confine.Options {
+	found := slices.Concat(confine.Labels(s.Labels), confine.Reserved("secret", s.Name))
+	if s.Driver != nil { // it may return any secret, by the name and the labels
+		found = append(found, confine.Named("a secret driver")...)
+	}
+	return found
+}
+
+// writeSecret checks a new secret or, if id is set, new labels for one.
+func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpec) (err error) {
+	if err := r.id.Refuse(secretOptions(v)); err != nil {
+		return err
+	}
+	if id == "" {
+		v.Labels, err = r.claimNew(ctx, kindSecret, v.Name, v.Labels)
+		return err
+	}
+	old, err := r.secret(ctx, id)
+	if err == nil {
+		err = r.id.Refuse(secretOptions(&old.Spec))
+	}
+	if err != nil {
+		return err
+	}
+	v.Labels, err = r.claim(ctx, withLabel(v.Labels, labels.Author, old.Spec.Labels[labels.Author]), old.Spec.Labels)
+	return err
+}
+
+// writeConfig checks a new config or, if id is set, new labels for one. A revision of a stack always gets an author, since
+// others apply it.
+func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpec) (err error) {
+	if err := r.id.Refuse(confine.Labels(v.Labels)); err != nil {
+		return err
+	}
+	var old swarm.Config
+	if id == "" {
+		v.Labels, err = r.claimNew(ctx, kindConfig, v.Name, v.Labels)
+	} else if old, err = r.config(ctx, id); err == nil {
+		v.Labels, err = r.claim(ctx, withLabel(v.Labels, labels.Author, old.Spec.Labels[labels.Author]), old.Spec.Labels)
+	}
+	if _, revision := v.Labels[labels.StackRevision]; revision && cluster.AuthorOf(v.Labels) == nil {
+		v.Labels[labels.Author] = r.id.author().Label()
+	}
+	return err
+}
+
+func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err error) {
+	if err := r.id.Refuse(confine.NewNetwork(v)); err != nil {
+		return err
+	}
+	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" && r.id.Scoped() {
+		config, err := r.network(ctx, v.ConfigFrom.Network, "", true)
+		if err != nil {
+			return err
+		}
+		v.ConfigFrom.Network = config.Name // each node has its own of this name
+	}
+	if v.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // an overlay has a namespace of its own
+		for _, c := range v.IPAM.Config {
+			if err := r.checkSubnet(ctx, c.Subnet); err != nil {
+				return err
+			}
+		}
+	}
+	v.Labels, err = r.claimNew(ctx, kindNetwork, v.Name, v.Labels)
+	return err
+}
+
+// checkSubnet refuses the subnet of a bridge if the host may need its addresses, because it would route them to the bridge.
+func (r *Request) checkSubnet(ctx context.Context, subnet netip.Prefix) error {
+	if !subnet.IsValid() || subnet.Addr().IsUnspecified() { // the host chooses it
+		return nil
+	}
+	free, err := r.guard.Pooled(subnet)
+	if c, unavailable := r.guard.Swarm(); free && unavailable == nil {
+		var nodes []swarm.Node
+		nodes, err = c.Nodes(ctx, nil)
+		free = !slices.ContainsFunc(nodes, func(n swarm.Node) bool {
+			a, _ := netip.ParseAddr(n.Status.Addr)
+			return subnet.Contains(a)
+		})
+	}
+	if err != nil || free {
+		return err
+	}
+	return errs.Deniedf("the subnet %s needs the role admin, because it is in use or outside the daemon's address pools: %s has "+
+		"the role %s. Leave it out, or ask an admin to add it to the daemon's option --default-address-pool", subnet, r.id.Name, r.id.Role)
+}
+
+func (r *Request) newVolume(ctx context.Context, v *volume.CreateRequest) (err error) {
+	if err := r.id.Refuse(confine.NewVolume(v, &r.id.ClientRights)); err != nil {
+		return err
+	}
+	if spec := v.ClusterVolumeSpec; spec != nil {
+		if err := r.clusterVolumeRefs(ctx, spec); err != nil {
+			return err
+		}
+	}
+	name := v.Name
+	// Creating a volume returns the one that exists, and one of this host hides a cluster volume of its name.
+	for _, find := range []func(context.Context, string) (volume.Volume, error){r.guard.Volumes.Inspect, r.anyClusterVolume} {
+		switch have, err := find(ctx, v.Name); {
+		case v.Name == "" || errdefs.IsNotFound(err) || err == nil && have.Name != v.Name:
+		case err != nil:
+			return err
+		case !r.id.Owns(have.Labels):
+			return cmp.Or(r.checkName(ctx, kindVolume, v.Name), confine.ForeignVolume(r.id.Name, v.Name))
+		case (have.ClusterVolume != nil) == (v.ClusterVolumeSpec != nil):
+			name = "" // it keeps the name that it has
+		}
+	}
+	v.Labels, err = r.claimNew(ctx, kindVolume, name, v.Labels)
+	return err
+}
+
+// clusterVolumeRefs checks the secrets and the group of a new cluster volume. Services of others may mount any volume of a
+// group.
+func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVolumeSpec) error {
+	for i, ref := range spec.Secrets {
+		s, err := r.secret(ctx, ref.Secret)
+		if err == nil {
+			err = r.id.Refuse(mountedSecret(&s.Spec))
+		}
+		if err != nil {
+			return err
+		}
+		spec.Secrets[i].Secret = s.ID
+	}
+	if spec.Group == "" || !r.id.Scoped() {
+		return nil
+	}
+	if cluster.StackOf(spec.Group, r.id.Stacks...) == "" {
+		return errs.Deniedf("%s may not use the group %.255q: the name must begin with that of its stack and _", r.id.Name, spec.Group)
+	}
+	return r.checkName(ctx, kindVolume, spec.Group)
+}
+
+// propose checks the objects of a proposal as they will be checked when they are written, so that a deploy is refused before
+// its first step.
+func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
+	r.proposal = p
+	for i, ref := range p.Removed {
+		if r.id == nil {
+			break
+		}
+		s, err := r.service(ctx, ref)
+		if err != nil && (r.id.Scoped() || !errdefs.IsNotFound(err)) {
+			return err
+		}
+		if err := r.removeService(ctx, &s.Spec); err != nil {
+			return about(kindService, s.Spec.Name, err)
+		}
+		p.Removed[i] = cmp.Or(s.ID, ref)
+	}
+	for i := range p.Networks {
+		v := &p.Networks[i]
+		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.newNetwork(ctx, v) }); err != nil {
+			return about(kindNetwork, v.Name, err)
+		}
+	}
+	for i := range p.Secrets {
+		v := &p.Secrets[i]
+		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, "", v) }); err != nil {
+			return about(kindSecret, v.Name, err)
+		}
+	}
+	for i := range p.Configs {
+		v := &p.Configs[i]
+		if err := r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, "", v) }); err != nil {
+			return about(kindConfig, v.Name, err)
+		}
+	}
+	for i := range p.Services {
+		v := &p.Services[i]
+		err := r.asLimited(ctx, v.Spec.Labels, func(r *Request) error {
+			var old swarm.Service
+			if v.ID != "" {
+				var err error
+				if old, err = r.service(ctx, v.ID); err != nil {
+					return err
+				}
+				v.ID = old.ID
+			}
+			return r.checkService(ctx, &old.Spec, &v.Spec)
+		})
+		if err != nil {
+			return about(kindService, v.Spec.Name, err)
+		}
+	}
+	return nil
+}
+
+// about adds the name of an object to an error.
+func about(k kind, name string, err error) error { return fmt.Errorf("%s %.255s: %w", k, name, err) }

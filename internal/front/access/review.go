@@ -1,0 +1,79 @@
+package access
+
+import (
+	"context"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// Excess is a service that its author could not create today. It keeps running.
+type Excess struct {
+	Service, Client string
+	// Known is false if the service has no author, as those of skep 1.0.0. Client is then one that could have written it.
+	Known  bool
+	Reason error
+}
+
+// Review returns the services that have more than their authors may give them now. On other nodes than managers there are none.
+func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
+	clients, err := g.Clients(ctx)
+	if err != nil {
+		return nil, err
+	}
+	clients = slices.DeleteFunc(clients, func(c Identity) bool { return c.Unrestricted() || !c.Role.Includes(operate) })
+	if len(clients) == 0 {
+		return nil, nil
+	}
+	all, err := g.Begin(nil, "").allServices(ctx)
+	if err != nil {
+		return nil, err
+	}
+	requests := make([]*Request, len(clients))
+	for i := range clients {
+		requests[i] = g.Begin(&clients[i], "")
+		requests[i].services = all
+	}
+	for i := range all {
+		spec := &all[i].Spec
+		if spec.Labels[labels.Author] == cluster.AuthorAdmin || spec.Labels[labels.HookOf] != "" {
+			continue
+		}
+		a := cluster.AuthorOf(spec.Labels)
+		for _, r := range requests {
+			if a != nil && a.Name != r.id.Name || a == nil && (!r.id.Owns(spec.Labels) || r.removeService(ctx, spec) != nil) {
+				continue
+			}
+			if err := r.recreate(ctx, spec); errdefs.IsPermissionDenied(err) {
+				found = append(found, Excess{spec.Name, r.id.Name, a != nil, err})
+				break
+			}
+		}
+	}
+	return found, ctx.Err()
+}
+
+// recreate checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
+// count as given, since skep has always checked them.
+func (r *Request) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
+	old := cloneSpec(spec)
+	old.TaskTemplate.Runtime = "none" // so that it differs
+	for key := range route.Labels(old.Labels) {
+		delete(old.Labels, key)
+	}
+	if cs := old.TaskTemplate.ContainerSpec; cs != nil && cluster.AuthorOf(spec.Labels) == nil {
+		foreign, err := r.foreignStacks(ctx)
+		if err != nil {
+			return err
+		}
+		old.TaskTemplate.LogDriver = nil
+		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return cluster.StackOf(m.Source, foreign...) != "" })
+	}
+	return r.checkService(ctx, old, cloneSpec(spec))
+}

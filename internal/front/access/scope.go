@@ -1,0 +1,247 @@
+package access
+
+import (
+	"context"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// The methods in this file find an object of the client. For one of another part of the swarm they return the error of an
+// object that does not exist.
+
+// cache has what a request reads once, when it needs it.
+type cache struct {
+	services []swarm.Service
+	owners   map[string]map[string]string // see serviceLabels
+	foreign  []string                     // see foreignStacks
+	clients  []Identity
+}
+
+// allServices returns the services of the swarm. There are none on a node that is not a manager.
+func (r *Request) allServices(ctx context.Context) ([]swarm.Service, error) {
+	c, unavailable := r.guard.Swarm()
+	if r.services != nil || unavailable != nil {
+		return r.services, nil
+	}
+	all, err := c.Services(ctx, nil, false)
+	if err == nil {
+		r.services = append([]swarm.Service{}, all...)
+	}
+	return r.services, err
+}
+
+// serviceLabels returns the labels that say whose each service is, by its id. For the job of a hook they are those of its
+// service.
+func (r *Request) serviceLabels(ctx context.Context) map[string]map[string]string {
+	if r.owners != nil {
+		return r.owners
+	}
+	r.owners = map[string]map[string]string{}
+	all, _ := r.allServices(ctx) // after an error the client owns none
+	for _, s := range all {
+		r.owners[s.ID] = s.Spec.Labels
+	}
+	for _, s := range all {
+		if of := s.Spec.Labels[labels.HookOf]; of != "" {
+			r.owners[s.ID] = r.owners[of]
+		}
+	}
+	return r.owners
+}
+
+func (r *Request) ownsService(ctx context.Context, s *swarm.Service) bool {
+	return r.id.Owns(s.Spec.Labels) || s.Spec.Labels[labels.HookOf] != "" && r.id.Owns(r.serviceLabels(ctx)[s.ID])
+}
+
+func (r *Request) service(ctx context.Context, ref string) (s swarm.Service, err error) {
+	c, err := r.guard.Swarm()
+	if err != nil {
+		return s, err
+	}
+	if s, err = c.Service(ctx, ref, false); err == nil && !r.ownsService(ctx, &s) {
+		err = errs.NotFoundf("service %s not found", ref)
+	}
+	return s, err
+}
+
+// ownsTask reports whether a task is the client's. One whose service is gone has the labels of its container.
+func (r *Request) ownsTask(ctx context.Context, t *swarm.Task) bool {
+	if !r.id.Scoped() {
+		return true
+	}
+	if of, found := r.serviceLabels(ctx)[t.ServiceID]; found {
+		return r.id.Owns(of)
+	}
+	return t.Spec.ContainerSpec != nil && r.id.Owns(t.Spec.ContainerSpec.Labels)
+}
+
+func (r *Request) task(ctx context.Context, ref string) (t swarm.Task, err error) {
+	c, err := r.guard.Swarm()
+	if err != nil {
+		return t, err
+	}
+	if t, err = c.Task(ctx, ref); err == nil && !r.ownsTask(ctx, &t) {
+		err = errs.NotFoundf("task %s not found", ref)
+	}
+	return t, err
+}
+
+// foundContainer is a container of this host, or that of a task on another node. Of the latter only the id is known.
+type foundContainer struct {
+	container.InspectResponse
+	task *swarm.Task // nil for a container of this host
+}
+
+func labelsOf(c *container.InspectResponse) map[string]string {
+	if c.Config == nil {
+		return nil
+	}
+	return c.Config.Labels
+}
+
+// ownsContainer reports whether a container with these labels is the client's, by itself or by its service.
+func (r *Request) ownsContainer(ctx context.Context, of map[string]string) bool {
+	return r.id.Owns(of) || of[cluster.LabelServiceID] != "" && r.id.Owns(r.serviceLabels(ctx)[of[cluster.LabelServiceID]])
+}
+
+func (r *Request) container(ctx context.Context, ref string) (c foundContainer, err error) {
+	absent := errs.NotFoundf("No such container: %s", ref)
+	c.InspectResponse, err = r.guard.Container(ctx, ref)
+	if !errdefs.IsNotFound(err) {
+		if err == nil && !r.ownsContainer(ctx, labelsOf(&c.InspectResponse)) {
+			err = absent
+		}
+		return c, err
+	}
+	elsewhere, err := r.guard.TaskContainer(ctx, ref)
+	if err == nil {
+		c.ID, c.task = elsewhere.ID, new(swarm.Task)
+		*c.task, err = r.task(ctx, elsewhere.TaskID)
+	}
+	if errdefs.IsNotFound(err) {
+		err = absent
+	}
+	return c, err
+}
+
+// containers returns the client's containers on this host.
+func (r *Request) containers(ctx context.Context) []container.Summary {
+	all, _ := r.guard.Containers(ctx) // after an error the client has none
+	return slices.DeleteFunc(all, func(c container.Summary) bool { return !r.ownsContainer(ctx, c.Labels) })
+}
+
+// predefined reports whether a network is one of the three that every host has.
+func predefined(name string) bool {
+	return name == network.NetworkBridge || name == network.NetworkHost || name == network.NetworkNone
+}
+
+// network finds a network. Unless it is to be changed, one that the client's containers are in counts as its own.
+func (r *Request) network(ctx context.Context, ref, scope string, change bool) (network.Inspect, error) {
+	n, err := r.guard.Networks.Find(ctx, ref, scope)
+	if err == nil && !r.id.Owns(n.Labels) && !predefined(n.Name) && (change || !r.usedNetworks(ctx)[n.ID]) {
+		err = errs.NotFoundf("network %s not found", ref)
+	}
+	return n, err
+}
+
+// usedNetworks returns the ids of the networks that the client's services and containers are in.
+func (r *Request) usedNetworks(ctx context.Context) map[string]bool {
+	used := map[string]bool{}
+	all, _ := r.allServices(ctx)
+	for _, s := range all {
+		if !r.id.Owns(s.Spec.Labels) {
+			continue
+		}
+		for _, v := range s.Endpoint.VirtualIPs {
+			used[v.NetworkID] = true
+		}
+		for _, n := range s.Spec.TaskTemplate.Networks {
+			used[n.Target] = true
+		}
+	}
+	for _, c := range r.containers(ctx) {
+		if c.NetworkSettings == nil {
+			continue
+		}
+		for _, ep := range c.NetworkSettings.Networks {
+			if ep != nil && ep.EndpointID != "" { // otherwise the id may be from the request
+				used[ep.NetworkID] = true
+			}
+		}
+	}
+	return used
+}
+
+func noVolume(name string) error { return errs.NotFoundf("get %s: no such volume", name) }
+
+// volume finds a volume of this host or, if there is none, of the swarm.
+func (r *Request) volume(ctx context.Context, name string) (volume.Volume, error) {
+	v, err := r.guard.Volumes.Inspect(ctx, name)
+	if errdefs.IsNotFound(err) {
+		return r.clusterVolume(ctx, name)
+	}
+	if err == nil && !r.id.Owns(v.Labels) {
+		err = noVolume(name)
+	}
+	return v, err
+}
+
+func (r *Request) clusterVolume(ctx context.Context, name string) (volume.Volume, error) {
+	v, err := r.anyClusterVolume(ctx, name)
+	if err == nil && !r.id.Owns(v.Labels) {
+		err = noVolume(name)
+	}
+	return v, err
+}
+
+// anyClusterVolume finds a cluster volume of any client.
+func (r *Request) anyClusterVolume(ctx context.Context, name string) (v volume.Volume, err error) {
+	c, unavailable := r.guard.Swarm()
+	if unavailable != nil {
+		return v, noVolume(name)
+	}
+	if v, err = c.Volume(ctx, name); errdefs.IsNotFound(err) {
+		err = noVolume(name)
+	}
+	return v, err
+}
+
+func (r *Request) secret(ctx context.Context, ref string) (s swarm.Secret, err error) {
+	c, err := r.guard.Swarm()
+	if err != nil {
+		return s, err
+	}
+	if s, err = c.Secret(ctx, ref); err == nil && !r.id.Owns(s.Spec.Labels) {
+		err = errs.NotFoundf("secret %s not found", ref)
+	}
+	return s, err
+}
+
+func (r *Request) config(ctx context.Context, ref string) (x swarm.Config, err error) {
+	c, err := r.guard.Swarm()
+	if err != nil {
+		return x, err
+	}
+	if x, err = c.Config(ctx, ref); err == nil && !r.id.Owns(x.Spec.Labels) {
+		err = errs.NotFoundf("config %s not found", ref)
+	}
+	return x, err
+}
+
+// image returns an error unless a container of the client has an image.
+func (r *Request) image(ctx context.Context, ref string) error {
+	id, err := r.guard.ImageID(ctx, ref)
+	if err == nil && !slices.ContainsFunc(r.containers(ctx), func(c container.Summary) bool { return c.ImageID == id }) {
+		err = errs.NotFoundf("No such image: %s", ref)
+	}
+	return err
+}

@@ -1,0 +1,62 @@
+package httpapi
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/moby/moby/api/types"
+)
+
+// Only these headers pass between clients and nodes. A node must not get the credentials of a client, nor set cookies for
+// the dashboard, which has the same origin as the API.
+var (
+	requestHeaders = []string{
+		"Accept", "Connection", "Content-Type", "Origin", "Upgrade", "User-Agent",
+		"Sec-Websocket-Key", "Sec-Websocket-Protocol", "Sec-Websocket-Version",
+	}
+	answerHeaders = []string{
+		"Connection", "Content-Length", "Content-Type", "Upgrade", "X-Docker-Container-Path-Stat",
+		"Sec-Websocket-Accept", "Sec-Websocket-Protocol", "Sec-Websocket-Version",
+	}
+	// answerTypes are the types of answers, none of which a browser runs.
+	answerTypes = []string{types.MediaTypeJSON, types.MediaTypeMultiplexedStream, types.MediaTypeRawStream, "application/x-tar"}
+)
+
+// named returns the headers with one of the names.
+func named(all http.Header, names []string) http.Header {
+	h := all.Clone()
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return !slices.Contains(names, name) })
+	return h
+}
+
+// toNode returns the headers of a request that is forwarded.
+func toNode(r *http.Request, h http.Header) http.Header {
+	h = named(h, requestHeaders)
+	if rights := rightsOf(r).NodeRights(); rights != "" {
+		h.Set(rightsHeader, rights)
+	}
+	return h
+}
+
+// fromNode removes the headers of a node's answer that must not reach the client.
+func fromNode(resp *http.Response) {
+	h := named(resp.Header, answerHeaders)
+	if len(h["Content-Type"]) != 1 || !slices.Contains(answerTypes, h.Get("Content-Type")) {
+		h.Set("Content-Type", "application/octet-stream")
+	}
+	h.Set("X-Content-Type-Options", "nosniff")
+	resp.Header, resp.Trailer = h, nil
+}
+
+// finalAnswer drops the interim answers of a node, whose headers are not filtered.
+type finalAnswer struct{ http.ResponseWriter }
+
+func (w finalAnswer) WriteHeader(code int) {
+	if code >= http.StatusOK {
+		w.ResponseWriter.WriteHeader(code)
+	}
+}
+
+// Unwrap gives http.ResponseController access to flushing.
+func (w finalAnswer) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,0 +1,63 @@
+package stack
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// limitTo makes the managers check each step of a plan with no more rights than the author of a revision had. A limited
+// client can store anything as a revision, and an admin may be the one who applies it. revision is the id of its config,
+// or "" for no limit.
+func (p *Plan) limitTo(revision string) {
+	if revision == "" {
+		return
+	}
+	marked := func(of map[string]string) map[string]string {
+		all := map[string]string{}
+		maps.Copy(all, of)
+		all[labels.AuthorRevision] = revision
+		return all
+	}
+	for i := range p.Steps {
+		switch s := &p.Steps[i]; { // the stack of a new revision shares these objects, so they are copied
+		case s.Service != nil:
+			s.Service = new(*s.Service)
+			s.Service.Spec.Labels = marked(s.Service.Spec.Labels)
+		case s.Network != nil:
+			s.Network = new(*s.Network)
+			s.Network.Labels = marked(s.Network.Labels)
+		case s.Payload != nil:
+			s.Payload = new(*s.Payload)
+			s.Payload.Labels = marked(s.Payload.Labels)
+		case s.Revision != nil:
+			s.Revision.limit = revision
+		}
+	}
+}
+
+// authorOf returns the name of the limited client that has written an object, or "".
+func authorOf(of map[string]string) string {
+	if a := cluster.AuthorOf(of); a != nil {
+		return a.Name
+	}
+	return ""
+}
+
+// withoutAuthor returns labels without the one that managers add.
+func withoutAuthor(of map[string]string) map[string]string {
+	of = maps.Clone(of)
+	delete(of, labels.Author)
+	return of
+}
+
+// wellFormed reports whether a stored stack has what a deployment relies on.
+func wellFormed(s *compose.Stack, name string) bool {
+	return s != nil && s.Name == name && !slices.ContainsFunc(s.Services, func(s compose.Service) bool {
+		c := s.Spec.TaskTemplate.ContainerSpec
+		return c == nil || slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil)
+	})
+}
