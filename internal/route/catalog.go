@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skep-dev/skep/internal/labels"
@@ -43,6 +44,11 @@ func (c Catalog) Find(user *Config, name string) (best *Config) {
 		}
 	}
 	return best
+}
+
+// Sharable reports whether a service that is not private defines a middleware.
+func (c Catalog) Sharable(name string) bool {
+	return slices.ContainsFunc(c[name], func(definer *Config) bool { return !definer.Sharing.Private() })
 }
 
 // precedence orders the definitions of a middleware. Among equals the oldest counts.

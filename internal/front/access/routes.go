@@ -221,12 +221,11 @@ func (id *Identity) foreignMiddlewares(had, wants *route.Config, self string, al
 			foreign[c] = !id.Owns(s.Spec.Labels) && !c.Sharing.Shared
 		}
 	}
-	public := func(c *route.Config) bool { return !c.Sharing.Private() }
 	for _, name := range names {
 		_, before := catalog.Resolve(had, []string{name})
 		_, after := catalog.Resolve(wants, []string{name})
 		e, failed := errors.AsType[*route.Unresolved](after)
-		hidden := failed && catalog.Find(wants, e.Name) == nil && slices.ContainsFunc(catalog[e.Name], public)
+		hidden := failed && catalog.Find(wants, e.Name) == nil && catalog.Sharable(e.Name)
 		switch _, used := slices.BinarySearch(known, name); {
 		case !used && foreign[catalog.Find(wants, name)]:
 			return name, lost

@@ -100,9 +100,11 @@ func (r *routeReview) middlewareProblems(c *route.Config) (problems []string) {
 			e.Name, reason = name, "because a chain contains itself or is too long"
 		case e.Definer != nil || strings.Contains(e.Name, "@"):
 			e.Name, reason = name, "because the gateway does not understand its definition"
-		case len(r.catalog()[e.Name]) > 0:
+		case r.catalog().Sharable(e.Name):
 			reason = fmt.Sprintf("until their own stack defines it or an admin shares it (skep service update --label-add %s=%s SERVICE)",
 				labels.Middlewares, labels.MiddlewaresShared)
+		case len(r.catalog()[e.Name]) > 0:
+			reason += " (private definitions of other stacks do not count)"
 		}
 		problems = append(problems, fmt.Sprintf("routers that use the middleware %s answer with status 503 %s", e.Name, reason))
 	}

@@ -100,7 +100,7 @@ func TestWarningsNameTheMiddlewaresThatTheGatewayDoesNotFind(t *testing.T) {
 		{"", "key,retry", ""},
 		{"private:shop", "retry,chain", ""},
 		{"private:shop", "key", "an admin shares"},
-		{"", "zoo", "an admin shares"},
+		{"", "zoo", "private definitions of other stacks do not count"},
 		{"", "job", "job answer with status 503 until a service defines it"},
 		{"", "broken", "gone answer with status 503 until a service defines it"},
 		{"", "sso", "does not understand"},
