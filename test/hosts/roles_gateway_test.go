@@ -1,0 +1,89 @@
+package hosts
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestRoutesOfLimitedClients keeps the routes of a stack's client from the dashboard and from other stacks.
+func TestRoutesOfLimitedClients(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1")
+	f.swarm([]string{"m1"}, nil)
+	f.do("m1", "access enable --name swarm.example.test")
+	f.do("m1", "access socket --role operate --stack shop "+filepath.Join(f.root, "m1", "shop.sock"))
+	f.do("m1", createRouted+"bank_keys --replicas 0 "+middlewareLabel+"key.headers.customresponseheaders.X-Key=bank skep/whoami")
+	f.do("m1", createRouted+"bank_web "+routerLabel+"web.rule=Host(`bank.test`) "+routerLabel+"web.middlewares=sso "+
+		routerLabel+"tenants.rule=HostRegexp(`{name}.tenants.bank.test`) skep/whoami")
+	t.Run("host names without a gateway", func(t *testing.T) { refuseHostNamesOfOthers(f.in(t)) })
+	f.do("m1", "gateway enable --no-acme")
+	t.Run("middlewares", func(t *testing.T) { separateMiddlewares(f.in(t)) })
+}
+
+const (
+	createRouted    = "service create -d --no-resolve-image --name "
+	routerLabel     = "--label traefik.http.routers."
+	middlewareLabel = "--label traefik.http.middlewares."
+)
+
+// shopWrites runs a command as the client of the stack shop. It must succeed, or fail if refusal is not empty.
+func shopWrites(f *fleet, refusal, line string) string {
+	f.t.Helper()
+	r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "m1", "shop.sock")}, skepBin(), strings.Fields(line)...)
+	if (r.exit != 0) != (refusal != "") || !strings.Contains(r.err, refusal) {
+		f.t.Errorf("%s: want the error %q, got %+v", line, refusal, r)
+	}
+	return r.out + r.err
+}
+
+func refuseHostNamesOfOthers(f *fleet) {
+	shopWrites(f, "belongs to the dashboard", createRouted+"shop_a --replicas 0 --host Swarm.example.test. skep/whoami")
+	shopWrites(f, "--host-name-add a.tenants.bank.test", createRouted+"shop_b --replicas 0 --host a.tenants.bank.test skep/whoami")
+	shopWrites(f, "--host-name-add bank.test", createRouted+"shop_c --replicas 0 "+routerLabel+"a.tls.domains[0].main=bank.test skep/whoami")
+	f.refused(1, "belongs to the dashboard", "m1", "service update -d --host-add swarm.example.test bank_web")
+}
+
+func separateMiddlewares(f *fleet) {
+	file := filepath.Join(f.t.TempDir(), "shop.yml")
+	writeFile(f.t, file, `services:
+  web:
+    image: skep/whoami
+    deploy:
+      labels:
+        traefik.http.routers.web.rule: Host("shop.test")
+        traefik.http.routers.web.middlewares: sso
+        traefik.http.middlewares.sso.compress: "true"
+`)
+	deploy := "stack deploy -d --resolve-image never -c " + file + " shop"
+	shopWrites(f, "", deploy)
+	f.served("m1", "http://shop.test/", nil, http.StatusOK)
+	if out := shopWrites(f, "", deploy); strings.Contains(out, "Updating") {
+		f.t.Errorf("the same file changes the stack:\n%s", out)
+	}
+	// The gateway has the shop's sso by now.
+	if a, err := webRequest(webClient(f.ip("m1"), nil, false, false), http.MethodGet, "http://bank.test/"); err != nil {
+		f.t.Fatal(err)
+	} else if a.StatusCode != http.StatusServiceUnavailable {
+		f.t.Fatalf("the router that waits for sso answers %s", a.Status)
+	}
+	f.prints("m1", "gateway status", "Service bank_web: routers that use the middleware sso answer with status 503")
+
+	useKey := "service update -d --label-add traefik.http.routers.web.middlewares=key shop_web"
+	shopWrites(f, "skep.middlewares=shared SERVICE", useKey)
+	shopWrites(f, "skep.middlewares", "service update -d --label-add skep.middlewares=shared shop_web")
+	f.do("m1", "service update -d --label-add skep.middlewares=shared bank_keys")
+	shopWrites(f, "", useKey)
+	f.eventually("the shop gets the shared middleware", func() string {
+		if a := f.served("m1", "http://shop.test/", nil, http.StatusOK); a.Header.Get("X-Key") != "bank" {
+			return "no header X-Key"
+		}
+		return ""
+	})
+	f.do("m1", "service update -d --label-rm skep.middlewares bank_keys")
+	f.served("m1", "http://shop.test/", nil, http.StatusServiceUnavailable)
+	f.prints("m1", "gateway status", "Service shop_web: routers that use the middleware key answer with status 503")
+	shopWrites(f, "", "service rollback -d shop_web")
+	f.served("m1", "http://shop.test/", nil, http.StatusOK)
+}
