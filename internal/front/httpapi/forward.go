@@ -197,7 +197,7 @@ func (f *forwarder) noteExec(r *http.Request, resp *http.Response, node string) 
 	if err := json.Unmarshal(raw, &created); err != nil {
 		return fmt.Errorf("the answer of node %s: %w", node, err)
 	}
-	if _, err := f.engine.ExecInspect(r.Context(), created.ID); err == nil || f.execs.node(created.ID) != "" {
+	if other := f.execs.node(created.ID); other != "" && other != node {
 		return fmt.Errorf("node %s has answered with the id of another exec", node)
 	}
 	f.execs.add(created.ID, node)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"encoding/json"
 	"net/http/httptest"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/plugin"
 	"github.com/moby/moby/api/types/system"
 
+	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
@@ -23,6 +25,7 @@ func TestPlugins(t *testing.T) {
 	ask := func(path, name string, h handler, into any) {
 		t.Helper()
 		r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+		r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, &exchange{rights: new(access.Guard).Begin(nil, "")}))
 		r.SetPathValue("name", name)
 		if err := h(w, r); err != nil {
 			t.Fatalf("%s: %v", path, err)

@@ -1,0 +1,44 @@
+package access
+
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+func TestUnknownTypesAreRefusedInBothDirections(t *testing.T) {
+	type unknown struct{ Password string }
+	limited := &Identity{Name: "ci", ClientRights: cluster.ClientRights{Role: operate}}
+	for id, refused := range map[*Identity]bool{nil: false, limited: true} {
+		r := new(Guard).Begin(id, "POST /new")
+		if err := r.Permit(httptest.NewRequest("POST", "/new", nil), &unknown{}); errdefs.IsPermissionDenied(err) != refused {
+			t.Errorf("a body of %v: %v", id, err)
+		}
+		if got, err := Show(t.Context(), r, unknown{"x"}); errdefs.IsPermissionDenied(err) != refused || (got.Password == "") != refused {
+			t.Errorf("an answer for %v: %v, %v", id, got, err)
+		}
+	}
+}
+
+func TestRevisionsGetTheRightsThatBothHave(t *testing.T) {
+	rights := func(role cluster.Role, stacks []string, paths ...string) cluster.ClientRights {
+		return cluster.ClientRights{Role: role, Stacks: stacks, HostPaths: paths}
+	}
+	shop, both := []string{"shop"}, []string{"shop", "bank"}
+	for _, c := range []struct{ client, author, want cluster.ClientRights }{
+		{rights(admin, nil), rights(operate, shop, "/a"), rights(operate, shop, "/a")},
+		{rights(operate, nil), rights(operate, shop, "/a"), rights(operate, shop)},
+		{rights(operate, shop, "/a", "/b"), rights(operate, both, "/b"), rights(operate, shop, "/b")},
+		{rights(operate, shop, "/a"), rights(admin, both), rights(operate, shop, "/a")},
+		{rights(admin, shop), rights(operate, nil, "/a"), rights(operate, shop, "/a")},
+		{rights(operate, shop), cluster.ClientRights{Role: operate, Labels: []string{"a=b"}}, cluster.ClientRights{}}, // refused
+	} {
+		got, err := (&Identity{"client", c.client}).within(&cluster.Author{Name: "author", ClientRights: c.author})
+		if (err != nil) != (c.want.Role == "") || err == nil && !got.Equal(c.want) {
+			t.Errorf("%v and %v: %v, %v", c.client, c.author, got, err)
+		}
+	}
+}
