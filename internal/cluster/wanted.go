@@ -124,6 +124,9 @@ type WantedNetwork struct {
 	NodeAddr netip.Addr
 	// Floats are the floating IPs of this node. They are only set for the ingress network.
 	Floats []netip.Prefix
+	// ListsRoutedPorts means that the manager sets Endpoint.RoutedPorts, which 1.0.0 does not. It is only set for
+	// the ingress network.
+	ListsRoutedPorts bool `json:",omitempty"`
 }
 
 // FromNothing is a value of WantedNetwork.ConfigFrom that is not a valid name. Older nodes then
@@ -155,6 +158,8 @@ type Endpoint struct {
 	Serving bool
 	// PortOffset is that of its node.
 	PortOffset uint16 `json:",omitempty"`
+	// RoutedPorts are the TCP ports to which the gateway sends requests. They are only set in the ingress network.
+	RoutedPorts []uint32 `json:",omitempty"`
 }
 
 // VirtualService is a service in one network. Its backends are the serving endpoints of the

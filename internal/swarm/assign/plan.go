@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 // Item is the encoded form of a cluster.Item. If Body is nil, the node deletes the item.
@@ -219,6 +220,9 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 		}
 		if svc != nil {
 			e.Names = append(e.Names, t.Name(svc.Spec.Name))
+			if n.Spec.Ingress && route.Wanted(svc.Spec.Labels) {
+				e.RoutedPorts = routedPorts(svc.Spec)
+			}
 		}
 		// at.Aliases are names of the service, not of the task; see service.
 		if t.Attach != nil {
@@ -375,6 +379,7 @@ func wantedNetwork(n *cluster.Network, addr netip.Addr, port uint32) *cluster.Wa
 		ID: n.ID, Name: n.Spec.Name, Driver: n.Driver(), Subnet: n.Subnet, Gateway: n.Gateway, More: n.More,
 		VNI: n.VNI, Port: port, Ingress: n.Spec.Ingress, Internal: n.Spec.Internal,
 		Attachable: n.Spec.Attachable, Labels: n.Spec.Labels, NodeAddr: addr, Removed: n.PendingDelete,
+		ListsRoutedPorts: n.Spec.Ingress,
 	}
 	if from := n.Spec.ConfigFrom; from != nil && !n.Overlay() {
 		wn.ConfigFrom = from.Network
