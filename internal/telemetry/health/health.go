@@ -36,6 +36,8 @@ var (
 	FirewallShut = Kind{"firewall-shut", slog.LevelWarn, "%[1]s may drop containers' packets: %[2]s"}
 	// RulesGone is about one of skep's firewall tables.
 	RulesGone = Kind{"rules-gone", slog.LevelError, "the firewall rules of %[1]s are gone and cannot be put back yet: %[2]s"}
+	// NotIsolated is about containers that should not reach each other. The detail is the reason.
+	NotIsolated = Kind{"not-isolated", slog.LevelWarn, "%[1]s are not isolated from each other: %[2]s"}
 	// WeakEncryption is about the affected networks. The detail lists the hosts.
 	WeakEncryption = Kind{"weak-encryption", slog.LevelWarn, "%[1]s reach %[2]s by skep's own encryption, a last resort without forward secrecy; load the kernel's IPsec on all hosts (modules esp4, esp6 and xfrm_user) and restart skep there"}
 	// BridgeTaken is about Docker's name for the default bridge. The detail is the name that skep uses.

@@ -36,7 +36,9 @@ const (
 	ESPTable   = "skep-esp" // encrypted networks
 	// VXLANTable has the hosts from which the swarm's networks accept packets.
 	VXLANTable = "skep-vxlan"
-	UserTable  = "skep-user"
+	// IngressTable keeps the tasks in the ingress network apart. It is of the family bridge.
+	IngressTable = "skep-ingress"
+	UserTable    = "skep-user"
 )
 
 const checkInterval = 5 * time.Second
@@ -356,7 +358,7 @@ func DropTables(ns netns.NsHandle, c *nft.Conn, suffix string) error {
 	for _, table := range ipv6Tables {
 		b.DeleteTable(nft.IP6, table+suffix)
 	}
-	return errors.Join(b.Commit(), dropGuard(c, suffix))
+	return errors.Join(b.Commit(), dropBridgeTable(c, Table+suffix), dropBridgeTable(c, IngressTable+suffix))
 }
 
 // stopLoopback disables the routing of 127.0.0.0/8 on the bridges in a daemon's rules. A bridge that an

@@ -86,13 +86,13 @@ func (r *Rules) writeSources(b *nft.Batch) map[string]int {
 	return g.rules
 }
 
-// dropGuard deletes the rules for bridged frames, if there are any.
-func dropGuard(c *nft.Conn, suffix string) error {
-	if !c.Has(nft.Bridge, Table+suffix) { // this kernel may not have the family
+// dropBridgeTable deletes a table for bridged frames, if it exists.
+func dropBridgeTable(c *nft.Conn, table string) error {
+	if !c.Has(nft.Bridge, table) { // this kernel may not have the family
 		return nil
 	}
 	b := c.Batch()
-	b.DeleteTable(nft.Bridge, Table+suffix)
+	b.DeleteTable(nft.Bridge, table)
 	err := b.Commit()
 	if errors.Is(err, unix.ENOENT) {
 		return nil

@@ -212,6 +212,13 @@ func RouteLoopback(ns netns.NsHandle, on bool, names ...string) error {
 	return err
 }
 
+// RefuseIPv4 keeps the host from accepting and routing packets that arrive at an interface without an address. The
+// reverse path filter drops all packets there, even in its loose mode.
+func RefuseIPv4(ns netns.NsHandle, name string) error {
+	_, err := namespace.SetAll(ns, map[string]string{setting("ipv4", name, "rp_filter"): "2"})
+	return err
+}
+
 // noBridged are the settings that keep bridged frames out of the IP hooks of netfilter.
 var noBridged = map[string]string{
 	"net/bridge/bridge-nf-call-iptables":  "0",

@@ -121,12 +121,20 @@ func EtherType(kind uint16) Exprs {
 	return Exprs{meta(expr.MetaKeyPROTOCOL), eq(binaryutil.BigEndian.PutUint16(kind))}
 }
 
-// Advertises matches neighbour advertisements (RFC 4861).
-func Advertises() Exprs {
-	const advertisement = 136 // RFC 4861
-	return append(Transport(unix.IPPROTO_ICMPV6),
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1}, eq([]byte{advertisement}))
+// ICMPType matches ICMP messages of a type.
+func ICMPType(f Family, kind byte) Exprs {
+	proto := uint8(unix.IPPROTO_ICMP)
+	if f == IP6 {
+		proto = unix.IPPROTO_ICMPV6
+	}
+	return append(Transport(proto), &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 1}, eq([]byte{kind}))
 }
+
+// Solicits matches neighbour solicitations (RFC 4861).
+func Solicits() Exprs { return ICMPType(IP6, 135) }
+
+// Advertises matches neighbour advertisements (RFC 4861).
+func Advertises() Exprs { return ICMPType(IP6, 136) }
 
 // ToPort matches packets to a port. The rule must also match a protocol with ports.
 func ToPort(port uint16) Exprs {

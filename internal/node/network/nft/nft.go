@@ -329,6 +329,16 @@ func (c *Conn) HasEgress(table string) bool {
 	return b.Commit() == nil
 }
 
+// LacksBridgeFamily reports whether the kernel cannot filter bridged frames, by trying it in the given table, which
+// it then deletes. Other errors do not count.
+func (c *Conn) LacksBridgeFamily(table string) bool {
+	b := c.Batch()
+	b.BaseChain(b.EnsureTable(Bridge, table), "try", BridgePrerouting)
+	b.DeleteTable(Bridge, table)
+	err := b.Commit()
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.ENOENT)
+}
+
 // Egress returns the hook for packets that leave by a device, in a table of the family Netdev. Old kernels
 // do not have it; see HasEgress.
 func Egress(dev string) Hook {
@@ -389,6 +399,9 @@ func (b *Batch) add(s *nftables.Set, elements []Element) {
 		b.note(b.to.SetAddElements(&named, part))
 	}
 }
+
+// DeleteSet deletes a set that no rule uses.
+func (b *Batch) DeleteSet(s *Set) { b.to.DelSet(s.Set) }
 
 // Add adds elements to a set.
 func (b *Batch) Add(s *Set, e ...Element) {

@@ -3,7 +3,9 @@ package nft
 import (
 	"encoding/binary"
 	"iter"
+	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -26,6 +28,9 @@ const (
 	OifName
 	Sender     // the sender's IP address in an ARP frame
 	Advertised // the target address of a neighbour advertisement (RFC 4861)
+	SourceMAC
+	DestinationMAC
+	SenderMAC // in an ARP frame
 )
 
 // parts returns how many registers of 32 bits a field fills.
@@ -35,6 +40,8 @@ func (at Field) parts(f Family) uint32 {
 		return f.parts()
 	case IifName, OifName, Advertised:
 		return 4
+	case SourceMAC, DestinationMAC, SenderMAC:
+		return 2
 	default:
 		return 1
 	}
@@ -75,6 +82,12 @@ func (at Field) read(f Family, n uint32) expr.Any {
 		return &expr.Payload{DestRegister: to, Base: expr.PayloadBaseNetworkHeader, Offset: 14, Len: 4}
 	case Advertised:
 		return &expr.Payload{DestRegister: to, Base: expr.PayloadBaseTransportHeader, Offset: 8, Len: 16}
+	case SourceMAC:
+		return &expr.Payload{DestRegister: to, Base: expr.PayloadBaseLLHeader, Offset: 6, Len: 6}
+	case DestinationMAC:
+		return &expr.Payload{DestRegister: to, Base: expr.PayloadBaseLLHeader, Offset: 0, Len: 6}
+	case SenderMAC:
+		return &expr.Payload{DestRegister: to, Base: expr.PayloadBaseNetworkHeader, Offset: 8, Len: 6}
 	default:
 		return &expr.Meta{Key: expr.MetaKeyOIFNAME, Register: to}
 	}
@@ -90,6 +103,8 @@ func (at Field) dataType(f Family) nftables.SetDatatype {
 		return nftables.TypeInetService
 	case VNI:
 		return nftables.TypeMark // four bytes; nft cannot list sets of plain integers
+	case SourceMAC, DestinationMAC, SenderMAC:
+		return nftables.TypeEtherAddr
 	default:
 		return nftables.TypeIFName
 	}
@@ -120,7 +135,7 @@ func (t *Table) setOf(f Family, name string, fields []Field) *Set {
 		}
 		// Concatenation stays unset: only ranges need that flag, and Linux has it from 5.6 on.
 		s.KeyType = nftables.MustConcatSetType(types...)
-	} else if fields[0] >= IifName {
+	} else if fields[0] == IifName || fields[0] == OifName {
 		s.KeyByteOrder = binaryutil.NativeEndian
 	}
 	return s
@@ -193,6 +208,9 @@ func messages(all []Element) iter.Seq[[]Element] {
 func PortKey(proto uint8, port uint16) []byte { // each part fills four bytes
 	return []byte{proto, 0, 0, 0, byte(port >> 8), byte(port), 0, 0}
 }
+
+// MACKey returns a MAC address as a part of a key with several fields, where it fills eight bytes.
+func MACKey(mac net.HardwareAddr) []byte { return slices.Concat(mac, []byte{0, 0}) }
 
 // PortKeyLen is the length of a PortKey.
 const PortKeyLen = 8

@@ -101,12 +101,14 @@ func (o *Overlay) Attach(ctx context.Context, req AttachRequest) error {
 			return err
 		}
 	}
-	if v != nil && v.net.Ingress {
-		if err := routeIngress(ns, inside, v, req.IfName, req.Addr, req.Gateway); err != nil {
-			return fmt.Errorf("network %s: %w", v.net.Name, err)
-		}
+	if v == nil || !v.net.Ingress {
+		return o.syncSandbox(ctx, o.register(req, id, !there))
 	}
-	return o.syncSandbox(ctx, o.register(req, id, !there))
+	if err := routeIngress(ns, inside, v, req.IfName, req.Addr, req.Gateway); err != nil {
+		return fmt.Errorf("network %s: %w", v.net.Name, err)
+	}
+	sb := o.register(req, id, !there)
+	return errors.Join(o.isolation.follow(false), o.syncSandbox(ctx, sb))
 }
 
 // attached reports whether the container has its interface already.

@@ -87,20 +87,17 @@ func BenchmarkOfPlain(b *testing.B) {
 // published port, on a node without a task and on the task's node.
 func BenchmarkPublished(b *testing.B) {
 	l := newLab(b)
-	p := ingressPlan().endpoint("m1", 1, "10.0.9.11", "none")
+	p := ingressPlan()
 	port := p.services[0].Ports[0]
 	port.PublishedPort, port.TargetPort = 9001, 91
 	p.services[0].Ports = append(p.services[0].Ports, port)
-	l.assign(p)
-	containers := map[int]string{}
-	for i := 1; i <= 2; i++ {
-		name := fmt.Sprint("m", i)
-		ns, gw := l.hosts[i].container(name)
-		l.hosts[i].attach("ingress", name, ns, fmt.Sprint("10.0.9.1", i), "eth0", gw)
-		containers[i] = ns
-	}
-	task := containers[2]
-	compareVariants(b, variant{"task", l.pipeTo(containers[1], "10.0.9.12:90", task, ":90").burst},
+	l.assign(p, appPlan())
+	other, _ := l.hosts[1].container("t1")
+	l.hosts[1].attach("app", "t1", other, "10.0.1.11", "eth0", nil)
+	task, gw := l.hosts[2].container("m2")
+	l.hosts[2].attach("ingress", "m2", task, "10.0.9.12", "eth0", gw)
+	l.hosts[2].attach("app", "t2", task, "10.0.1.12", "eth1", gw)
+	compareVariants(b, variant{"task", l.pipeTo(other, "10.0.1.12:90", task, ":90").burst},
 		variant{"hop", l.pipeTo("skov-cl1", "10.99.0.1:9001", task, ":91").burst}, variant{"own", l.pipeTo("skov-cl1", "10.99.0.2:8080", task, ":80").burst})
 }
 

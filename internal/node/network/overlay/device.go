@@ -146,6 +146,11 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 	if len(changed) > 0 {
 		o.log.Info("host settings changed for the overlay", "keys", changed)
 	}
+	if !v.net.Ingress {
+		if err := link.RefuseIPv4(o.ns, br.Attrs().Name); err != nil {
+			return nil, err
+		}
+	}
 	if v.net.Ingress && o.cfg.NoRules { // an earlier process may have had rules, and turned it on
 		if err := link.RouteLoopback(o.ns, false, br.Attrs().Name); err != nil {
 			return nil, err

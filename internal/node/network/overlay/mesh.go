@@ -334,10 +334,12 @@ func installMesh(b *nft.Batch, table string, addr netip.Addr, w *meshState, loca
 		b.Rule(post, nft.IifLike(name), nft.Oif(w.bridge), nft.StatusDNAT(), nft.SNAT(addr))
 	}
 	b.Reject(b.BaseChain(t, "gone-forward", nft.Forward), nft.Rule(nft.Oif(w.bridge), nft.In(gone)), nft.HostUnreachable)
-	// Other hosts with a route to the ingress network reach only published ports.
+	// Tasks, and other hosts with a route to the ingress network, reach only published ports. The MAC address
+	// distinguishes routed packets from bridged ones, which br_netfilter may pass to this hook.
 	closed := b.BaseChain(t, "closed", nft.Forward)
-	b.Rule(closed, nft.Established(), nft.Accept())
 	b.Rule(closed, nft.StatusDNAT(), nft.Accept())
+	b.Rule(closed, nft.Oif(w.bridge), nft.Iif(w.bridge), nft.DestMAC(link.MACFor(w.addrs[0])), nft.Drop())
+	b.Rule(closed, nft.Established(), nft.Accept())
 	b.Rule(closed, nft.Oif(w.bridge), nft.NotIif(w.bridge), nft.Drop())
 	// In the output hook, the outgoing interface is still that for the address before DNAT.
 	b.Reject(b.BaseChain(t, "gone-out", nft.Output), nft.In(gone), nft.HostUnreachable)

@@ -25,7 +25,7 @@ import (
 func ingressPlan() *plan {
 	p := &plan{
 		net: cluster.WantedNetwork{
-			ID: "ingress", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true,
+			ID: "ingress", Name: "ingress", Driver: "overlay", VNI: 0x1000, Port: 4789, Ingress: true, ListsRoutedPorts: true,
 			Subnet: netip.MustParsePrefix("10.0.9.0/24"), Gateway: netip.MustParseAddr("10.0.9.254"),
 		},
 		nodeAddrs: [4]string{"", "10.0.9.1", "10.0.9.2", "10.0.9.3"},
@@ -458,8 +458,10 @@ func testMeshVanish(t *testing.T, l *lab) {
 	}
 	defer heir.Close()
 	e.TaskID, e.NodeID, e.Addr, e.DataAddr = "m3", "n2", netip.MustParseAddr("10.0.9.12"), l.hosts[2].addr
-	if err := l.hosts[3].Apply(context.Background(), false, []cluster.Item{endpointItem(e)}); err != nil {
-		t.Fatal(err)
+	for _, h := range l.hosts[2:] {
+		if err := h.Apply(context.Background(), false, []cluster.Item{endpointItem(e)}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if c, err := l.dialFrom("skov-cl1", port, "10.99.0.3:8082", patience); err != nil {
 		t.Error(err)

@@ -97,7 +97,8 @@ type view struct {
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
 	names       map[string]name
 	pointers    map[netip.Addr]string
-	owners      map[netip.Addr]string // the services of tasks, by address
+	owners      map[netip.Addr]string    // the services of tasks, by address
+	open        map[netip.Addr]openPorts // of this node's tasks, in the ingress network
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
 	// clients do not wait for a timeout.
 	gone []netip.Addr
@@ -177,6 +178,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 	}
 	v.gone = v.departed(old)
 	v.indexNames()
+	v.indexOpenPorts()
 	return v
 }
 

@@ -12,6 +12,7 @@
 //	  device       its bridge and VXLAN device, and the entries for other nodes
 //	  sandbox      a container's namespace with its rules
 //	  mesh         published ports
+//	  isolation    what tasks may send and receive in the ingress network
 //	  senderRules  the hosts that packets are accepted from
 //	  hostESP      IPsec for encrypted networks
 //	  placement    names and ports beside other swarm nodes of the namespace
@@ -84,12 +85,13 @@ type Config struct {
 // Overlay is the swarm's data path on one host. Its methods may be called from
 // several goroutines.
 type Overlay struct {
-	cfg   Config
-	log   *slog.Logger
-	ns    netns.NsHandle
-	links *link.Host
-	place *placement
-	mesh  *mesh
+	cfg       Config
+	log       *slog.Logger
+	ns        netns.NsHandle
+	links     *link.Host
+	place     *placement
+	mesh      *mesh
+	isolation *isolation
 
 	probing keylock.Mutex // held during Probe
 	// ioLock is held while the host's part of the data path changes.
@@ -164,6 +166,9 @@ func New(cfg Config) (*Overlay, error) {
 	o.esp = newHostESP(ns, cfg, wire)
 	o.mesh = newMesh(ns, cfg, wire)
 	o.senders = &senderRules{cfg: cfg, wire: wire, table: firewall.VXLANTable + cfg.Suffix}
+	o.isolation = &isolation{
+		cfg: cfg, table: firewall.IngressTable + cfg.Suffix, wanted: o.wantedIsolation, ioLock: keylock.NewMutex(), nft: nft.On(ns),
+	}
 	return o, nil
 }
 
@@ -197,6 +202,7 @@ func (o *Overlay) Close() error {
 		sb.ioLock.Unlock()
 	}
 	o.wire.close()
+	o.isolation.close()
 	o.crypt.Close()
 	o.esp.ipsec.Close()
 	o.place.close()
@@ -307,6 +313,9 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 		}
 	}
 	all(o.senders.follow(wantedSenders(views), o.complete, false))
+	if err := o.isolation.follow(o.complete); err != nil { // Repair tries it again
+		errs = append(errs, err)
+	}
 	if err := o.followESP(views, false); err != nil {
 		for id, v := range views {
 			if v.net.Encrypted {
@@ -434,6 +443,9 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 		o.log.Warn("firewall rules for VXLAN packets are gone, making them again")
 		o.senders.have = nil
 	}
+	if changed && o.isolation.flushed() {
+		o.log.Warn("firewall rules for the ingress network are gone, making them again")
+	}
 	if deep {
 		o.checkSandboxes(ctx)
 		if err := o.checkHidden(views); err != nil {
@@ -447,7 +459,8 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 	if err := o.reconcile(ctx); err != nil {
 		return errors.Join(guarded, err)
 	}
-	return errors.Join(guarded, o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete), o.senders.follow(wantedSenders(views), o.complete, true))
+	return errors.Join(guarded, o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete),
+		o.senders.follow(wantedSenders(views), o.complete, true), o.isolation.follow(o.complete))
 }
 
 // LeaveSwarm removes all swarm networks from the host and its containers.

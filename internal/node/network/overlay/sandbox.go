@@ -50,6 +50,7 @@ type taskRules struct {
 	vips     map[string]*target // by network/service
 	gone     map[netip.Addr]bool
 	ingress  ingressRules
+	open     openPorts // in the ingress network
 	// tracked says that the rules existed before the first packet, so that the set of UDP destinations is
 	// complete.
 	tracked bool
@@ -105,6 +106,7 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 		}
 		if v.net.Ingress {
 			w.ingress = ingressRules{ifName: a.ifName, addr: a.addr, six: v.subnets.IPv6().Prefix, own6: v.subnets.IPv6For(a.addr)}
+			w.open = v.openAt(a.addr)
 			w.fresh = !sb.lost && !a.adopted
 			if a.gateway != nil {
 				w.ingress.gateway = *a.gateway
@@ -261,7 +263,8 @@ func (r *taskRules) hasFamily(f nft.Family) bool {
 }
 
 func (r *taskRules) same(w *taskRules) bool {
-	return r.ingress == w.ingress && slices.Equal(r.subnets, w.subnets) && mapsEqual(r.vips, w.vips) && mapsEqual(r.gone, w.gone)
+	return r.ingress == w.ingress && r.open.equal(w.open) && slices.Equal(r.subnets, w.subnets) &&
+		mapsEqual(r.vips, w.vips) && mapsEqual(r.gone, w.gone)
 }
 
 func mapsEqual[K, V comparable](a, b map[K]V) bool {
@@ -303,6 +306,7 @@ func installTask(b *nft.Batch, f nft.Family, w *taskRules, hook bool) {
 	b.Reject(b.BaseChain(t, "gone-out", nft.Output), nft.In(gone), nft.HostUnreachable)
 	changeVIPs(b, t, &taskRules{}, w)
 	changeGone(b, t, nil, w.gone)
+	changeOpenPorts(b, t, &taskRules{}, w)
 	if f == nft.IP4 && hook {
 		b.DeleteTable(nft.Netdev, taskTable)
 	}
@@ -321,6 +325,7 @@ func changeTask(b *nft.Batch, f nft.Family, was, w *taskRules, hook bool) {
 	}
 	changeVIPs(b, t, was, w)
 	changeGone(b, t, was.gone, w.gone)
+	changeOpenPorts(b, t, was, w)
 }
 
 // changeVIPs updates the chains of virtual IPs. Each has one that selects the backend, so that a change of a

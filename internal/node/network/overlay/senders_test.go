@@ -5,19 +5,19 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/network/link"
 )
 
 // vxlan returns a VXLAN packet that carries a UDP datagram with a text for a task.
 func vxlan(vni uint32, from, to netip.AddrPort, text string) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni<<8)
-	mac := cluster.MAC(to.Addr())
-	b = append(b, mac[:]...)
-	b = append(b, 2, 0, 0, 0, 0, 9, 8, 0)
+	b = slices.Concat[[]byte](b, link.MACFor(to.Addr()), link.MACFor(from.Addr()), []byte{8, 0})
 	ip := make([]byte, 20)
 	ip[0], ip[8], ip[9] = 0x45, 64, 17
 	binary.BigEndian.PutUint16(ip[2:], uint16(28+len(text)))

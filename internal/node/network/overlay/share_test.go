@@ -236,13 +236,15 @@ func TestSharedNamespace(t *testing.T) {
 // testForeignSenders: the ports of a node that shares its host's address accept a network's VXLAN packets
 // only from the hosts of that network.
 func testForeignSenders(t *testing.T, s *testSwarm, node *host) {
+	s.ingress.ListsRoutedPorts = false // opens the port that the packets go to
+	s.assign()
 	n := slices.Index(s.nodes, node)
 	inject := func(ns, text string) {
 		t.Helper()
 		err := s.lab.in(ns, func() error {
 			c, err := net.Dial("udp4", netip.AddrPortFrom(node.addr, 4789+node.PortOffset()).String())
 			if err == nil {
-				_, err = c.Write(vxlan(s.ingress.VNI, netip.AddrPortFrom(within(s.ingress, 99), 9), netip.AddrPortFrom(within(s.ingress, n+11), 7777), text))
+				_, err = c.Write(vxlan(s.ingress.VNI, netip.AddrPortFrom(within(s.ingress, 2), 9), netip.AddrPortFrom(within(s.ingress, n+11), 7777), text))
 				err = errors.Join(err, c.Close())
 			}
 			return err
