@@ -46,7 +46,11 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
 	case *container.CreateRequest:
-		return r.newContainer(ctx, req.URL.Query().Get("name"), v)
+		err := r.newContainer(ctx, req.URL.Query().Get("name"), v)
+		if errdefs.IsNotFound(err) { // clients take that status to mean the image, and pull it
+			return errs.Deniedf("%v", err)
+		}
+		return err
 	case *container.UpdateConfig:
 		return r.id.Refuse(confine.Resources(v.Resources, &r.id.ClientRights))
 	case *container.ExecCreateRequest:
