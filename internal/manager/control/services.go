@@ -180,12 +180,12 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		if err != nil {
 			return nil, err
 		}
-		if slot.ScheduleOf(n.Spec) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback == "" {
+		if slot.ScheduleOf(n.Spec) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback != "previous" {
 			n.Run(time.Now())
 		}
 		written, _ := n.Written()
 		resp.Warnings = append(labelWarnings(v, written), takenOn(v).warnings(portsOf(written))...)
-		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback == "" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
+		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback != "previous" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
 		return []store.Change{store.Services.Update(&n)}, nil
