@@ -42,13 +42,13 @@ type ClientRights struct {
 	Role   Role
 	Stacks []string `json:",omitempty"`
 	Labels []string `json:",omitempty"` // KEY=VALUE
-	// Devices are the kinds of CDI devices that containers may have although the role is not admin, such as vendor.com/gpu.
-	Devices []string `json:",omitempty"`
 	// HostPaths are the paths of hosts that containers may mount although the role is not admin.
 	HostPaths []string `json:",omitempty"`
 	// HostNames are the names that routes may have; "*.example.com" stands for all names below example.com. If
 	// there are none, routes may have all names that no other client has.
 	HostNames []string `json:",omitempty"`
+	// Devices are the kinds of CDI devices that containers may have although the role is not admin, such as vendor.com/gpu.
+	Devices []string `json:",omitempty"`
 }
 
 // maxSelectors is the number of stacks, labels, paths, host names and devices that rights may have.

@@ -71,10 +71,17 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	return errs.Deniedf("%s %s the role admin: %s has the role %s. %s", o, verb, client, role, Hint(client, flags...))
 }
 
-var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:=@+-]+$`)
+var (
+	plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:=@+-]+$`)
+	// groupGrant matches the first grant in the name of a user who has signed in through OpenID: USER (GRANT, …).
+	groupGrant = regexp.MustCompile(` \(([^(), ]+)[^()]*\)$`)
+)
 
 // Hint returns the sentence of a refusal that says how an admin gives a client the missing right.
 func Hint(client string, flags ...string) string {
+	if m := groupGrant.FindStringSubmatch(client); m != nil {
+		client = m[1]
+	}
 	words := append([]string{client}, flags...)
 	for i, w := range words {
 		if w = clip(w); !plainWord.MatchString(w) { // an admin may paste the command

@@ -70,7 +70,7 @@ const (
 	inBank      = "--label com.docker.stack.namespace=bank "
 	inShop      = "--label com.docker.stack.namespace=shop "
 	onWorker    = "--constraint node.hostname==w1 "
-	sleeping     = " busybox:1 sleep 1000"
+	sleeping    = " busybox:1 sleep 1000"
 	hostVolume  = "volume create -o type=none -o o=bind -o device=/run/hostonly "
 	needsAdmin  = "needs the role admin"
 )
@@ -143,7 +143,9 @@ func hostBoundVolumes(f *fleet, shop, op tenant) {
 	f.rejected("op_far", "the host path /run/hostonly (the volume shop_far) needs the role admin")
 	shop.do(createQuiet + onWorker + "--name shop_far --mount src=shop_far,dst=/h" + sleeping)
 	f.do("m1", "service update -d --no-resolve-image --env-add BY=admin shop_far") // the mount is still the shop's
-	f.prints("m1", "service inspect shop_far --format {{.Spec.Labels}}", "shop.sock")
+	if labels := f.do("m1", "service inspect shop_far --format {{.Spec.Labels}}"); !strings.Contains(labels, "shop.sock") {
+		f.t.Errorf("the service has lost its author: %s", labels)
+	}
 	f.rejected("shop_far", needsAdmin)
 
 	f.do("m1", "run -d --name tool "+inShop+"-v hostvol:/h"+sleeping)
@@ -366,12 +368,12 @@ func adminsObjects(f *fleet, _, op tenant) {
 	}
 	f.try("m1", "registry stop")
 	op.do("volume prune -af")
-	f.do("m1", "volume inspect skep-registry")
+	op.do("volume inspect skep-registry")
 	op.denied(needsAdmin, "volume rm hostvol")
 
-	f.do("m1", "create --name stopped --privileged busybox:1")
+	f.do("m1", "run --name stopped --privileged busybox:1 true")
 	op.do("container prune -f")
-	f.do("m1", "inspect stopped")
+	op.do("inspect stopped")
 	f.do("m1", "gateway enable --no-acme")
 	op.denied("the role admin", "service rm skep-gateway")
 	f.try("m1", "gateway disable")
@@ -438,11 +440,14 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	text, _ := json.Marshal(revision)
 	bind := `"ContainerSpec":{"Mounts":[{"Type":"bind","Source":"/run/hostonly","Target":"/h"}],`
 	cafe.do("config rm cafe.revision.1")
-	cafe.do("config create --label skep.stack.revision=1 --label skep.author=admin cafe.revision.1",
-		f.file(strings.Replace(string(text), `"ContainerSpec":{`, bind, 1)))
+	cafe.do("config create --label skep.stack.revision=1 cafe.revision.1", f.file(strings.Replace(string(text), `"ContainerSpec":{`, bind, 1)))
+	cafe.do("config create --label skep.author=admin cafe_posing " + f.file("x"))
+	if labels := cafe.do("config inspect cafe_posing --format {{.Spec.Labels}}"); !strings.Contains(labels, "cafe.sock") {
+		f.t.Errorf("the client has chosen the author: %s", labels)
+	}
 
 	cafe.denied(needsAdmin, "stack rollback -d cafe 1")
-	f.do("m1", "service inspect cafe_extra") // the rollback has not begun
+	cafe.do("service inspect cafe_extra") // the rollback has not begun
 	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 1")
 
 	page := f.page(filepath.Join(f.root, "m1", "skep.sock"))

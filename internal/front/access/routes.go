@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/route"
@@ -127,12 +128,8 @@ func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) er
 		refused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
 	}
 	if i := slices.IndexFunc(added, refused); i >= 0 {
-		name := added[i]
-		if strings.Contains(name, "*") {
-			name = "'" + name + "'" // for the shell
-		}
-		return errs.Deniedf("%s may not use the host name %s, which %s: an admin grants it with `skep access update %[1]s --host-name-add %[2]s`",
-			id.Name, name, reason)
+		return errs.Deniedf("%s may not use the host name %s, which %s. %s", id.Name, added[i], reason,
+			confine.Hint(id.Name, "--host-name-add", added[i]))
 	}
 	return nil
 }

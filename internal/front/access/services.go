@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 // writeService checks a request that creates or updates a service.
@@ -43,7 +44,7 @@ func (r *Request) writeService(req *http.Request, spec *swarm.ServiceSpec) (err 
 	}
 	if query.Get("rollback") == "previous" && old.PreviousSpec != nil { // the swarm uses it instead of the body
 		spec = cloneSpec(old.PreviousSpec)
-		all, err := r.allServices(ctx)
+		all, err := r.routedServices(ctx, spec)
 		if err = cmp.Or(err, r.id.checkRestoredRoutes(&old.Spec, old.PreviousSpec, all)); err != nil {
 			return err
 		}
@@ -94,11 +95,29 @@ func (r *Request) checkService(ctx context.Context, old, spec *swarm.ServiceSpec
 	if err != nil {
 		return err
 	}
-	all, err := r.allServices(ctx)
+	all, err := r.routedServices(ctx, spec)
 	if err != nil {
 		return err
 	}
 	return r.id.checkRoutes(old, spec, all)
+}
+
+// routedServices returns the services that the routes of a spec are compared with, as they are after the proposal.
+func (r *Request) routedServices(ctx context.Context, spec *swarm.ServiceSpec) ([]swarm.Service, error) {
+	if !route.Relevant(spec.Labels) {
+		return nil, nil
+	}
+	all, err := r.allServices(ctx)
+	if r.proposal == nil {
+		return all, err
+	}
+	all = slices.Clone(all)
+	for _, p := range r.proposal.Services {
+		if of, err := r.id.Claim(p.Spec.Labels); err == nil {
+			all = append(all, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: p.Spec.Name, Labels: of}}})
+		}
+	}
+	return all, err
 }
 
 // checkSurroundings checks an update that leaves alone what the tasks run. If that needs admin, their networks, ports and

@@ -43,11 +43,12 @@ type Forwarder interface {
 type Table struct {
 	Store *store.Store
 
-	raft    Raft
-	forward Forwarder
-	calls   map[string]call // by name
-	parts   []func(*Table)  // register the calls; see Add
-	disk    onDisk
+	raft Raft
+	// Forwarder reaches the leader.
+	Forwarder Forwarder
+	calls     map[string]call // by name
+	parts     []func(*Table)  // register the calls; see Add
+	disk      onDisk
 }
 
 // ErrNoCluster is the error of a call that finds the store empty.
@@ -58,7 +59,7 @@ const maxForwarded = 4 << 20
 
 // New returns the table of a manager.
 func New(st *store.Store, raft Raft, forward Forwarder) *Table {
-	t := &Table{Store: st, raft: raft, forward: forward, calls: map[string]call{}}
+	t := &Table{Store: st, raft: raft, Forwarder: forward, calls: map[string]call{}}
 	t.disk.ioLock = keylock.NewMutex()
 	Register(t, "swarm.index", LeaderOnly, t.index)
 	return t
@@ -200,7 +201,7 @@ func fromDisk[Req, Resp any](ctx context.Context, t *Table, name string, req Req
 		if err != nil {
 			return resp, err
 		}
-		t.disk.state, t.disk.until = New(st, t.raft, t.forward), now.Add(diskRead)
+		t.disk.state, t.disk.until = New(st, t.raft, t.Forwarder), now.Add(diskRead)
 		for _, build := range t.parts {
 			build(t.disk.state)
 		}
@@ -234,7 +235,7 @@ func forward[Req, Resp any](ctx context.Context, t *Table, name string, writes b
 	if err != nil {
 		return resp, fmt.Errorf("%s: %w", name, err)
 	}
-	out, err := t.forward.Forward(ctx, name, writes, body)
+	out, err := t.Forwarder.Forward(ctx, name, writes, body)
 	if err != nil {
 		return resp, err
 	}

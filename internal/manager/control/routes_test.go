@@ -38,10 +38,9 @@ func TestNoServiceGetsANameOfTheDashboard(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := certificateFile(t, "File.example.com", "*.example.com")
-	remote := &cluster.RemoteAPI{Port: 2376, Names: []string{"Swarm.example.com"}, CertFile: file, KeyFile: file}
-	if err := api.SetRemote(ctx, RemoteChange{API: remote}); err != nil {
-		t.Fatal(err)
-	}
+	c := *api.Store.View().Cluster()
+	c.Remote = cluster.RemoteAPI{Port: 2376, Names: []string{"Swarm.example.com"}, CertFile: file, KeyFile: file}
+	s.propose(t, store.PutCluster(&c))
 	const refusal = "belongs to the dashboard"
 	for i, c := range []struct {
 		edit    edit

@@ -127,7 +127,7 @@ func (g *chaos) read(ctx context.Context, c *control.API, client int, register s
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	began := time.Now()
-	body, err := c.Forward.Forward(ctx, "config", false, []byte(`{"Ref":"`+register+`"}`))
+	body, err := c.Calls.Forwarder.Forward(ctx, "config", false, []byte(`{"Ref":"`+register+`"}`))
 	if err != nil || json.Unmarshal(body, &cur) != nil {
 		if err != nil && strings.Contains(err.Error(), "not found") {
 			g.t.Errorf("%s was made and is not found: %v", register, err)

@@ -208,7 +208,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 				}
 				return false
 			})
-			if _, err := c.Forward.Forward(t.Context(), "config", false, []byte(`{"Ref":"`+name+`"}`)); errdefs.IsNotFound(err) {
+			if _, err := c.Calls.Forwarder.Forward(t.Context(), "config", false, []byte(`{"Ref":"`+name+`"}`)); errdefs.IsNotFound(err) {
 				t.Errorf("the former leader %s returned a stale not found for %s", old.name, name)
 			}
 			s.LAN.move(0, old.ip)
