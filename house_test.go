@@ -110,7 +110,7 @@ var packages = []importRule{
 	{"swarmevents", []string{"eventbus", "cluster", "store"}, "it makes events of changes in the state"},
 	{"networks", nil, "it lists the networks of host and swarm by interfaces"},
 	{"doctor", []string{"cluster", "control", "hostinfo"}, "it checks and changes nothing"},
-	{"access", []string{"confine", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
+	{"access", []string{"confine", "control", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
 	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "limits", "filters", "engine", "image", "hostinfo", "control", "grants", "networks", "servicelogs"}, "it translates requests and answers; the membership in a swarm is behind an interface"},
 	{"metrics", []string{"cluster", "store", "control", "engine"}, "it reads what other packages have"},
 	{"rawapi", nil, "it sends requests and does not know the routes"},

@@ -9,6 +9,8 @@ import (
 // them. They are in the order in which they would be made. Services may refer to the new networks,
 // secrets and configs by name.
 type Proposal struct {
+	// Revision is the id of the config whose author must be allowed to remove the services; see labels.AuthorRevision.
+	Revision string                  `json:",omitempty"`
 	Removed  []string                `json:",omitempty"` // ids of services
 	Networks []network.CreateRequest `json:",omitempty"`
 	Secrets  []swarm.SecretSpec      `json:",omitempty"`

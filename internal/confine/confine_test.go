@@ -16,7 +16,7 @@ func TestVolumeOptions(t *testing.T) {
 		{"cifs", "//nas/share", "addr=nas,username=a,password=b,vers=3.0,file_mode=0660,uid=1000,nobrl", ""},
 		{"tmpfs", "tmpfs", "size=100m,uid=1000,noexec", ""},
 		{"none", "/srv", "bind,ro", ""},
-		{"none", "/srv/../etc", "bind", "the host path /etc"},
+		{"none", "/srv/link/..", "bind", "the host path /srv/link/.."},
 		{"bind", "/etc", "", "the host path /etc"},
 		{"nfs", "/etc", "addr=a,rbind", "the mount option rbind"},
 		{"none", "/srv", "bind,rshared", `a volume of type "none"`},

@@ -88,6 +88,9 @@ func security(caps, opts []string) (found Options) {
 // hostPath checks a path of the host. Cleaning can remove a template from a path, so the rights must have such a path
 // as it is written.
 func hostPath(p string, r *cluster.ClientRights) Options {
+	if slices.Contains(strings.Split(p, "/"), "..") { // the kernel follows a link before it
+		return Named("the host path %s", p)
+	}
 	if !strings.Contains(p, "{{") {
 		p = path.Clean("/" + p)
 	}

@@ -22,7 +22,7 @@ var nfsOptions = strings.Fields(`addr port proto tcp udp vers nfsvers minorversi
 
 // fileSystems are the types of volumes that have no data of the host, with their options.
 var fileSystems = map[string][]string{
-	"tmpfs": strings.Fields("size mode uid gid nr_inodes nr_blocks huge noswap inode32 inode64 private rprivate"),
+	"tmpfs": strings.Fields("size mode uid gid nr_inodes nr_blocks huge noswap inode32 inode64 mpol tmpcopyup notmpcopyup private rprivate"),
 	"nfs":   nfsOptions,
 	"nfs4":  nfsOptions,
 	"cifs": strings.Fields(`addr ip port user username pass password password2 dom domain workgroup guest vers uid gid forceuid

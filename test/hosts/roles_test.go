@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -77,7 +78,7 @@ const (
 
 // newTenants returns a swarm with the stack bank, a file on each host that no container may see, and limited clients.
 func newTenants(t *testing.T, machines ...string) *fleet {
-	f := newFleet(t, machines...)
+	f := newFleet(t, append([]string{"--daemon-arg=--insecure-registry=0.0.0.0/0"}, machines...)...)
 	f.env = []string{"DOCKER_CONFIG=" + t.TempDir()}
 	f.swarm(machines[:1], machines[1:])
 	f.load("busybox", machines...)
@@ -122,6 +123,7 @@ func TestRolesHold(t *testing.T) {
 		{"objects of admins and the registry", adminsObjects},
 		{"execs and headers", execsOfOthers},
 		{"values for the role read", hiddenValues},
+		{"what deploys and the leader trust", trustedInput},
 		{"revisions", forgedRevisions},
 		{"rights that have shrunk", shrunkRights},
 	} {
@@ -229,6 +231,10 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 
 	f.do("m1", createQuiet+inShop+"--name shop_guest --replicas 0 --network bank_ov"+sleeping)
 	shop.do("service update -d --no-resolve-image --env-add A=b shop_guest")
+	shop.denied("may not use the alias", "service update -d --no-resolve-image --hostname bank_cache shop_guest")
+	shop.denied("for the id of another network", "network create "+f.do("m1", "network inspect bank_ov --format {{.ID}}"))
+	shop.do("network create --config-only settings")
+	shop.denied("each node has its own", "network create -d bridge --scope swarm --config-from settings shop_configured")
 	shop.denied("may not use the alias", "service update -d --network-rm bank_ov --network-add name=bank_ov,alias=db shop_guest")
 }
 
@@ -248,6 +254,9 @@ func foreignNames(f *fleet, shop, _ tenant) {
 	red.denied("--stack-add shop", "create "+inShop+"busybox:1")
 	red.denied("may not use the name", "config create --label skep.stack.revision=9 bank.revision.9 "+data)
 	shop.denied("--label-add team=red", "volume create --label team=red gift")
+	shop.denied("--label-add team=red", createQuiet+"--name shop_gift --replicas 0 --mount src=shop_gift,dst=/g,volume-label=team=red"+sleeping)
+	red.denied("may not use the label", createQuiet+"--name posing --replicas 0 --container-label skep.labels.templates=true --container-label",
+		`com.docker.stack.namespace={{"bank"}}`, "busybox:1")
 	red.do(createQuiet + "--label com.docker.stack.namespace=blog --name blog_web --replicas 0" + sleeping)
 
 	filter := func(service string) string {
@@ -269,6 +278,11 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	red.do("network create -d overlay --label com.docker.stack.namespace=mint mint_default")
 	if r := deploy(""); r.exit == 0 || !strings.Contains(r.err, "the network mint_default was created by") {
 		f.t.Errorf("the deploy has adopted the network: %+v", r)
+	}
+	f.try("m1", "stack rm mint")
+	red.do(createQuiet + "--name mint_app --replicas 0 --label com.docker.stack.namespace=mint" + sleeping)
+	if r := deploy(""); r.exit == 0 || !strings.Contains(r.err, "the service mint_app was created by") {
+		f.t.Errorf("the deploy has adopted the service: %+v", r)
 	}
 	f.try("m1", "stack rm mint")
 	shop.do("secret create token " + f.file("the shop's"))
@@ -323,7 +337,7 @@ func adminsServices(f *fleet, shop, op tenant) {
 	for _, change := range []string{
 		"--label-add skep.follow=true", "--label-add shepherd.enable=true", "--label-add com.centurylinklabs.watchtower.enable=true",
 		"--publish-add 8099:2375", "--network-add shop_back", "--host-add priv.shop.test", "--constraint-add node.role==manager",
-		"--log-driver none",
+		"--log-driver none", "--label-add note=x", "--mount-rm /h",
 	} {
 		shop.denied(needsAdmin, "service update -d --no-resolve-image "+change+" shop_priv")
 	}
@@ -331,7 +345,7 @@ func adminsServices(f *fleet, shop, op tenant) {
 	op.denied(needsAdmin, "service rm shop_priv")
 	for _, cli := range []string{"skep", "docker"} {
 		shop.f.cli = cli
-		shop.do("service update -d --no-resolve-image --force --limit-memory 64m --label-add note=" + cli + " --update-delay 1s shop_priv")
+		shop.do("service update -d --no-resolve-image --force --limit-memory 64m --label-add skep.restart.backoff=1m --update-delay 1s shop_priv")
 		shop.do("service scale -d shop_priv=0")
 	}
 	shop.f.cli = "skep"
@@ -339,6 +353,9 @@ func adminsServices(f *fleet, shop, op tenant) {
 	// The label is a part of the mount.
 	f.do("m1", createQuiet+inShop+"--name shop_dir --replicas 0 --label dir=a --mount type=bind,src=/run/{{.Service.Labels.dir}},dst=/h"+sleeping)
 	shop.denied(needsAdmin, "service update -d --label-add dir=hostonly shop_dir")
+
+	f.do("m1", createQuiet+inShop+"--name shop_bound --replicas 0 --mount src=hostvol,dst=/h"+sleeping)
+	shop.denied(needsAdmin, "service update -d --publish-add 8097:80 shop_bound")
 
 	// What an admin has given a service stays, and is not for the shop to give again.
 	f.do("m1", createQuiet+inShop+onWorker+"--name shop_given --mount src=bank_pg,dst=/d --secret bank_s"+sleeping)
@@ -372,6 +389,8 @@ func adminsObjects(f *fleet, _, op tenant) {
 	op.denied(needsAdmin, "volume rm hostvol")
 
 	f.do("m1", "run --name stopped --privileged busybox:1 true")
+	op.denied(needsAdmin, "rename stopped other")
+	op.denied(needsAdmin, "network disconnect bridge stopped")
 	op.do("container prune -f")
 	op.do("inspect stopped")
 	f.do("m1", "gateway enable --no-acme")
@@ -425,6 +444,39 @@ func hiddenValues(f *fleet, _, _ tenant) {
 	f.do("m1", "rm -f healthy")
 }
 
+func trustedInput(f *fleet, shop, _ tenant) {
+	// A deploy keeps the image of a service if this label has the name in the file.
+	f.do("m1", "tag busybox:1 localhost:5999/theirs")
+	shop.do(createQuiet + "--name shop_agent --replicas 0 --label com.docker.stack.image=busybox:1 localhost:5999/theirs")
+	f.do("m1", "stack deploy -d --resolve-image never -c", f.file("services:\n  agent: {image: 'busybox:1', deploy: {replicas: 0}}\n"), "shop")
+	if image := f.do("m1", "service inspect shop_agent --format {{.Spec.TaskTemplate.ContainerSpec.Image}}"); image != "busybox:1" {
+		f.t.Errorf("the admin's deploy runs the image %s", image)
+	}
+
+	shop.do(createQuiet + "--name shop_cron --constraint node.hostname==none localhost:5999/swarm-cronjob")
+	r := f.try("m1", createQuiet+inBank+"--name bank_job --replicas 0 --restart-condition none --label swarm.cronjob.enable=true --label",
+		"swarm.cronjob.schedule=@daily", "busybox:1")
+	if r.exit != 0 || strings.Contains(r.err, "shop_cron") {
+		f.t.Errorf("a service of the shop takes over the bank's schedule: %+v", r)
+	}
+
+	var got atomic.Value
+	theirs := f.registry(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		if _, password, sent := r.BasicAuth(); sent {
+			got.Store(password)
+		}
+		w.Header().Set("WWW-Authenticate", `Basic realm="hub"`)
+		w.WriteHeader(http.StatusUnauthorized)
+	})
+	config := f.t.TempDir()
+	writeFile(f.t, filepath.Join(config, "config.json"), `{"auths":{"localhost:5999":{"auth":"YWRtaW46aHVudGVyMg=="}}}`)
+	f.do("m1", "--config "+config+" "+createQuiet+inShop+"--name shop_private --replicas 0 --with-registry-auth localhost:5999/app")
+	shop.do("service update -d --no-resolve-image --replicas 1 --image " + theirs + "/app shop_private")
+	if f.rejected("shop_private", theirs); got.Load() != nil {
+		f.t.Errorf("the client's registry has got the admin's password %s", got.Load())
+	}
+}
+
 func forgedRevisions(f *fleet, _, _ tenant) {
 	f.do("m1", "access socket --role operate --stack cafe "+f.tenant("m1", "cafe").socket)
 	cafe := f.tenant("m1", "cafe")
@@ -458,18 +510,32 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	f.says("/run/hostonly", "m1", "service inspect cafe_app")
 
 	// An honest revision keeps its author when an admin goes back to it.
+	f.do("m1", "service update -d --no-resolve-image --mount-rm /h --env-add BY=admin cafe_app")
 	f.do("m1", "stack rollback -d cafe 2")
 	f.says("cafe.sock", "m1", "service inspect cafe_app --format {{.Spec.Labels}}")
 	f.says("cafe.sock", "m1", "stack history cafe --format {{.Author}}")
+
+	f.do("m1", createQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
+	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")
+	f.do("m1", "stack rollback -d --own-rights cafe 2")
+
+	// The revision of a colleague does not lend its author's host names.
+	f.do("m1", "access socket --role operate --stack cafe --host-name *.test "+f.tenant("m1", "chef").socket)
+	f.do("m1", "service update -d --host-add bank.test bank_web")
+	id := f.tenant("m1", "chef").do("config create cafe_chef " + f.file("x"))
+	cafe.denied("may not use the host name", createQuiet+"--name cafe_login --replicas 0 --host bank.test/login --label skep.author.revision="+id+sleeping)
 }
 
-func shrunkRights(f *fleet, shop, _ tenant) {
+func shrunkRights(f *fleet, shop, op tenant) {
 	f.inside("m1", "mkdir /run/shop")
 	f.do("m1", "access update --host-path-add /run/shop "+shop.socket)
+	shop.do("run --rm -v /run/shop:/d busybox:1 ln -s /run/hostonly/sub /d/link")
+	shop.denied(needsAdmin, "volume create -o type=none -o o=bind -o device=/run/shop/link/.. shop_link")
 	shop.do(createQuiet + "--name shop_files --constraint node.hostname==m1 --mount type=bind,src=/run/shop,dst=/s" + sleeping)
 	if out := f.try("m1", "doctor").out; strings.Contains(out, "shop_files") {
 		f.t.Errorf("doctor names a service that is allowed:\n%s", out)
 	}
+	op.denied(needsAdmin, "service update -d --publish-add 8098:80 shop_files")
 	f.do("m1", "access update --host-path-rm /run/shop "+shop.socket)
 	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --force shop_files")
 	f.running("m1", "shop_files", 1)

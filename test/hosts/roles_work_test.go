@@ -55,6 +55,10 @@ func TestLimitedClientsWork(t *testing.T) {
 		t.Errorf("the log of the failed hook: %q", out)
 	}
 	f.tenant("m1", "red").denied("no such", "service logs shop_web-pre-update")
+	// The container of this service has no label of the stack, and the job of its hook creates volumes.
+	f.do("m1", createQuiet+inShop+"--name shop_plain --replicas 0 --mount dst=/v --mount src=shop_new,dst=/n"+sleeping)
+	shop.do("service update -q --no-resolve-image --update-monitor 1ms --pre-update true --env-add A=b shop_plain")
+	f.eventually("the hook has created the client's volume", func() string { return shop.try("volume inspect shop_new").err })
 	if out := f.try("m1", "doctor").out; strings.Contains(out, "could not create") {
 		t.Errorf("doctor objects to ordinary work:\n%s", out)
 	}

@@ -166,11 +166,16 @@ func (r *reader) call(route string, call *ast.CallExpr, with given) {
 	for of, at := range map[string]struct {
 		kind string
 		arg  int
-	}{"readJSON": {"request", 1}, "readOptionalJSON": {"request", 1}, "writeJSON": {"answer", 2}, "patchJSON": {"answer", 0}, "line": {"answer", 0}} {
+	}{"readJSON": {"request", 1}, "readOptionalJSON": {"request", 1}, "writeJSON": {"answer", 3}, "writeAs": {"answer", 3},
+		"patchJSON": {"answer", 0}, "line": {"answer", 0}} {
 		if name != of || len(call.Args) <= at.arg {
 			continue
 		}
-		if typ := r.name(with.apply(r.info.TypeOf(call.Args[at.arg]))); typ != "any" && typ != "[]any" && typ != "{}any" {
+		value := call.Args[at.arg]
+		if public, wraps := value.(*ast.CompositeLit); wraps && strings.HasSuffix(r.info.TypeOf(public).String(), "access.Public") {
+			value = public.Elts[0].(*ast.KeyValueExpr).Value
+		}
+		if typ := r.name(with.apply(r.info.TypeOf(value))); typ != "any" && typ != "[]any" && typ != "{}any" {
 			r.lines[at.kind+" "+route+" "+typ] = true
 		}
 	}

@@ -19,14 +19,30 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
+// containerCheck checks new containers, and what a client does to those that exist.
+type containerCheck struct{ *scope }
+
+// replace returns an error if the client may not remove or rename a container, because only admin could create it again.
+// The swarm replaces those of tasks.
+func (r containerCheck) replace(ctx context.Context, c *container.InspectResponse) error {
+	if labelsOf(c)[cluster.LabelTaskID] != "" {
+		return nil
+	}
+	found, err := r.containerOptions(ctx, c)
+	if err != nil {
+		return err
+	}
+	return r.id.Refuse(found)
+}
+
 // enter finds a container, and returns an error if its processes can reach more than the client may.
-func (r *Request) enter(ctx context.Context, ref string) (id string, err error) {
+func (r containerCheck) enter(ctx context.Context, ref string) (id string, err error) {
 	c, err := r.container(ctx, ref)
 	if err != nil || r.id.Role == admin {
 		return c.ID, err
 	}
 	if c.task != nil { // its node checks the volumes; see NodeRights
-		return c.ID, r.id.Refuse(r.taskOptions(ctx, &c.task.Spec))
+		return c.ID, r.id.Refuse(serviceCheck(r).taskOptions(ctx, &c.task.Spec))
 	}
 	found, err := r.containerOptions(ctx, &c.InspectResponse)
 	if err != nil {
@@ -34,7 +50,7 @@ func (r *Request) enter(ctx context.Context, ref string) (id string, err error) 
 	}
 	if control, unavailable := r.guard.Swarm(); unavailable == nil && labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
 		if t, err := control.Task(ctx, c.Config.Labels[cluster.LabelTaskID]); err == nil {
-			found = append(found, r.secretsOf(ctx, t.Spec.ContainerSpec)...)
+			found = append(found, serviceCheck(r).secretsOf(ctx, t.Spec.ContainerSpec)...)
 		}
 	}
 	if err := r.id.Refuse(found); err != nil || c.HostConfig == nil {
@@ -56,7 +72,7 @@ func sharedNamespaces(hc *container.HostConfig) []*string {
 
 // containerOptions returns what a container of this host has that only admin may give it, also through its volumes and the
 // mounts of other containers.
-func (r *Request) containerOptions(ctx context.Context, c *container.InspectResponse) (confine.Options, error) {
+func (r containerCheck) containerOptions(ctx context.Context, c *container.InspectResponse) (confine.Options, error) {
 	if c.HostConfig == nil {
 		return nil, nil
 	}
@@ -112,7 +128,8 @@ func ParseNodeRights(text string) (*Identity, error) {
 	return id, nil
 }
 
-func (r *Request) newContainer(ctx context.Context, name string, v *container.CreateRequest) (err error) {
+// create checks a new container, and fills in what the engine must check.
+func (r containerCheck) create(ctx context.Context, name string, v *container.CreateRequest, origin *confine.Origin) (err error) {
 	if v.Config == nil {
 		return nil // the handler refuses it
 	}
@@ -124,8 +141,8 @@ func (r *Request) newContainer(ctx context.Context, name string, v *container.Cr
 	if v.Labels, err = r.claim(ctx, v.Labels, nil); err != nil {
 		return err
 	}
-	r.origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
-	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.resolveContainers(ctx, hc), r.checkVolumes(ctx, hc)); err != nil {
+	*origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
+	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.resolveContainers(ctx, hc), r.checkVolumes(ctx, hc, v.Labels)); err != nil {
 		return err
 	}
 	var refs []string
@@ -144,13 +161,13 @@ func (r *Request) newContainer(ctx context.Context, name string, v *container.Cr
 		if err != nil {
 			return err
 		}
-		r.origin.Networks[ref], r.origin.Networks[n.Name] = n.ID, n.ID
+		origin.Networks[ref], origin.Networks[n.Name] = n.ID, n.ID
 	}
 	return nil
 }
 
 // resolveContainers replaces the names of the containers that a new one refers to by their ids.
-func (r *Request) resolveContainers(ctx context.Context, hc *container.HostConfig) error {
+func (r containerCheck) resolveContainers(ctx context.Context, hc *container.HostConfig) error {
 	for _, mode := range sharedNamespaces(hc) {
 		if name, joins := strings.CutPrefix(*mode, "container:"); joins && name != "" {
 			id, err := r.enter(ctx, name)
@@ -183,7 +200,7 @@ func (r *Request) resolveContainers(ctx context.Context, hc *container.HostConfi
 }
 
 // checkVolumes checks the named volumes of a new container. The engine checks them again when it holds them.
-func (r *Request) checkVolumes(ctx context.Context, hc *container.HostConfig) error {
+func (r containerCheck) checkVolumes(ctx context.Context, hc *container.HostConfig, of map[string]string) error {
 	var names []string
 	for _, b := range hc.Binds {
 		if source, _, found := strings.Cut(b, ":"); found && !strings.HasPrefix(source, "/") {
@@ -194,11 +211,9 @@ func (r *Request) checkVolumes(ctx context.Context, hc *container.HostConfig) er
 		if m.Type == mount.TypeVolume && m.Source != "" {
 			names = append(names, m.Source)
 		}
-		if o := m.VolumeOptions; o != nil {
-			if _, err := r.claim(ctx, merged(r.id.Selected(r.origin.Labels), o.Labels), nil); err != nil {
-				return err
-			}
-		}
+	}
+	if err := r.claimVolumes(ctx, hc.Mounts, of, nil); err != nil {
+		return err
 	}
 	for _, name := range names {
 		v, err := r.guard.Volumes.Inspect(ctx, name)
@@ -221,13 +236,13 @@ func (r *Request) checkVolumes(ctx context.Context, hc *container.HostConfig) er
 //
 // A worker does not know the networks of the swarm that it has no container in. Their names are accepted as their ids if
 // they can belong to nobody else: STACK_NAME, which is no prefix of an id either.
-func (r *Request) joinable(ctx context.Context, ref string) (network.Network, error) {
+func (r containerCheck) joinable(ctx context.Context, ref string) (network.Network, error) {
 	if ref == network.NetworkDefault {
 		return network.Network{}, nil
 	}
 	n, err := r.network(ctx, ref, "", true)
 	if err == nil && n.Driver == network.NetworkHost {
-		err = r.Refuse("the host's network")
+		err = r.id.Refuse(confine.Named("the host's network"))
 	}
 	if !errdefs.IsNotFound(err) || n.ID != "" {
 		return n.Network, err
@@ -241,7 +256,7 @@ func (r *Request) joinable(ctx context.Context, ref string) (network.Network, er
 }
 
 // connect checks a container that is to join another network. The network then reaches all its ports.
-func (r *Request) connect(req *http.Request, v *network.ConnectRequest) (err error) {
+func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (err error) {
 	n, err := r.joinable(req.Context(), req.PathValue("id"))
 	if err != nil {
 		return err
@@ -255,4 +270,14 @@ func (r *Request) connect(req *http.Request, v *network.ConnectRequest) (err err
 		req.SetPathValue("id", n.ID)
 	}
 	return nil
+}
+
+// disconnect checks a container that is to leave a network. With force it need not exist.
+func (r containerCheck) disconnect(ctx context.Context, v *network.DisconnectRequest) error {
+	id, err := r.enter(ctx, v.Container)
+	if errdefs.IsNotFound(err) && !r.id.Scoped() {
+		return nil
+	}
+	v.Container = id
+	return err
 }

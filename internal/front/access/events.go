@@ -10,7 +10,7 @@ import (
 
 // ownEvents selects the events that a client may see.
 type ownEvents struct {
-	*Request
+	*scope
 	known map[string]bool // ids of the client's objects, for the events of their removal
 }
 
@@ -22,7 +22,7 @@ func (r *Request) Events(ctx context.Context) func(events.Message) bool {
 	case !r.id.Scoped():
 		return func(m events.Message) bool { return m.Type != eventbus.Audit }
 	}
-	o := &ownEvents{r, map[string]bool{}}
+	o := &ownEvents{r.scope, map[string]bool{}}
 	o.learn(ctx)
 	return func(m events.Message) bool { return o.sees(ctx, m) }
 }
@@ -33,7 +33,7 @@ func (o *ownEvents) learn(ctx context.Context) {
 		o.known[id] = o.id.Owns(labels)
 	}
 	if all, _, err := o.guard.Networks.List(ctx); err == nil {
-		for _, n := range o.showNetworks(ctx, all) {
+		for _, n := range (view{o.scope}).showNetworks(ctx, all) {
 			o.known[n.ID] = true
 		}
 	}

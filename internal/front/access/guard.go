@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/netip"
@@ -65,13 +66,8 @@ type Swarm interface {
 
 // Request applies the rights of a client to one request.
 type Request struct {
-	guard   *Guard
-	id      *Identity // nil if the client has all rights
-	pattern string    // method and path of the route
-	cache
-	// proposal has the objects that the services of a proposal may refer to before they exist.
-	proposal *cluster.Proposal
-	origin   confine.Origin
+	*scope
+	origin confine.Origin
 }
 
 // Begin returns the checks for a request to a route. id is nil if the client has all rights.
@@ -79,7 +75,7 @@ func (g *Guard) Begin(id *Identity, pattern string) *Request {
 	if id.Unrestricted() {
 		id = nil
 	}
-	return &Request{guard: g, id: id, pattern: pattern}
+	return &Request{scope: &scope{guard: g, id: id, pattern: pattern}}
 }
 
 // Limited reports whether the client lacks any right.
@@ -125,7 +121,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 	changes := req.Method != http.MethodGet
 	switch on {
 	case InsideContainer:
-		return r.enter(ctx, ref)
+		return containerCheck{r.scope}.enter(ctx, ref)
 	case OnContainer:
 		return r.findContainer(req, ref)
 	case OnExec:
@@ -133,7 +129,7 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 	case OnService:
 		s, err := r.service(ctx, ref)
 		if err == nil && removes {
-			err = r.removeService(ctx, &s.Spec)
+			err = serviceCheck{r.scope}.remove(ctx, &s)
 		}
 		return s.ID, err
 	case OnTask:
@@ -176,23 +172,12 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 	case err != nil:
 		return "", err
 	case strings.HasSuffix(r.pattern, "/rename"):
-		err = r.checkName(ctx, kindContainer, req.URL.Query().Get("name"))
-	case req.Method == http.MethodDelete && c.task == nil:
-		err = r.removeContainer(ctx, &c.InspectResponse)
+		name := req.URL.Query().Get("name")
+		err = cmp.Or(r.checkName(ctx, kindContainer, name), containerCheck{r.scope}.replace(ctx, &c.InspectResponse))
+	case req.Method == http.MethodDelete:
+		err = containerCheck{r.scope}.replace(ctx, &c.InspectResponse)
 	}
 	return c.ID, err
-}
-
-// removeContainer returns an error if only admin could create a container again. The swarm replaces those of tasks.
-func (r *Request) removeContainer(ctx context.Context, c *container.InspectResponse) error {
-	if labelsOf(c)[cluster.LabelTaskID] != "" {
-		return nil
-	}
-	found, err := r.containerOptions(ctx, c)
-	if err != nil {
-		return err
-	}
-	return r.id.Refuse(found)
 }
 
 // findVolume checks a request about a volume. PUT is for cluster volumes, whatever this host has of the same name.
@@ -250,7 +235,7 @@ func (r *Request) KeptContainers(ctx context.Context) (ids []string, err error) 
 	}
 	all, err := r.guard.Containers(ctx)
 	for _, listed := range all {
-		if c, err := r.guard.Container(ctx, listed.ID); err != nil || r.removeContainer(ctx, &c) != nil {
+		if c, err := r.guard.Container(ctx, listed.ID); err != nil || (containerCheck{r.scope}).replace(ctx, &c) != nil {
 			ids = append(ids, listed.ID)
 		}
 	}

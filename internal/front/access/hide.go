@@ -18,7 +18,7 @@ import (
 const hidden = "<hidden>"
 
 // hide returns an object without the values that the client's role hides, or nil for an unknown type.
-func (r *Request) hide(answer any) any {
+func (r view) hide(answer any) any {
 	switch v := answer.(type) {
 	case container.InspectResponse:
 		return r.hideInContainer(v)
@@ -31,7 +31,7 @@ func (r *Request) hide(answer any) any {
 	case swarm.Config:
 		return r.hideInConfig(v)
 	case image.InspectResponse:
-		if r.HidesData() && v.Config != nil {
+		if r.id.HidesData() && v.Config != nil {
 			config := *v.Config
 			config.Env, v.Config = withoutValues(config.Env), &config
 		}
@@ -43,7 +43,7 @@ func (r *Request) hide(answer any) any {
 		})
 	case []image.AttestationStatement:
 		return each(v, func(s image.AttestationStatement) image.AttestationStatement {
-			if r.HidesData() { // a provenance has the arguments of the build
+			if r.id.HidesData() { // a provenance has the arguments of the build
 				s.Statement = nil
 			}
 			return s
@@ -65,8 +65,8 @@ func withoutValues(env []string) []string {
 }
 
 // hideAssignments cuts an instruction of a build after the name of its first variable.
-func (r *Request) hideAssignments(instruction string) string {
-	if r.HidesData() {
+func (r view) hideAssignments(instruction string) string {
+	if r.id.HidesData() {
 		return withoutValues([]string{instruction})[0]
 	}
 	return instruction
@@ -76,8 +76,8 @@ func (r *Request) hideAssignments(instruction string) string {
 var password = regexp.MustCompile(`(?s)(\bpass\w*=|\buser(name)?=[^,%]*%).*`)
 
 // hideInOptions hides the passwords in the options of a volume. For a plugin any option may be one.
-func (r *Request) hideInOptions(driver string, options map[string]string) map[string]string {
-	if !r.HidesData() {
+func (r view) hideInOptions(driver string, options map[string]string) map[string]string {
+	if !r.id.HidesData() {
 		return options
 	}
 	options = maps.Clone(options)
@@ -89,12 +89,12 @@ func (r *Request) hideInOptions(driver string, options map[string]string) map[st
 	return options
 }
 
-func (r *Request) hideInVolume(v volume.Volume) volume.Volume {
+func (r view) hideInVolume(v volume.Volume) volume.Volume {
 	v.Options = r.hideInOptions(v.Driver, v.Options)
 	return v
 }
 
-func (r *Request) hideInMount(m mount.Mount) mount.Mount {
+func (r view) hideInMount(m mount.Mount) mount.Mount {
 	if m.VolumeOptions != nil && m.VolumeOptions.DriverConfig != nil {
 		o, driver := *m.VolumeOptions, *m.VolumeOptions.DriverConfig
 		driver.Options = r.hideInOptions(driver.Name, driver.Options)
@@ -103,12 +103,12 @@ func (r *Request) hideInMount(m mount.Mount) mount.Mount {
 	return m
 }
 
-func (r *Request) hideInContainer(c container.InspectResponse) container.InspectResponse {
-	if r.HidesData() && c.Config != nil {
+func (r view) hideInContainer(c container.InspectResponse) container.InspectResponse {
+	if r.id.HidesData() && c.Config != nil {
 		config := *c.Config
 		config.Env, c.Config = withoutValues(config.Env), &config
 	}
-	if r.HidesData() && c.HostConfig != nil {
+	if r.id.HidesData() && c.HostConfig != nil {
 		hc := *c.HostConfig
 		hc.Mounts, c.HostConfig = each(hc.Mounts, r.hideInMount), &hc
 	}
@@ -124,20 +124,20 @@ func (r *Request) hideInContainer(c container.InspectResponse) container.Inspect
 	return c
 }
 
-func (r *Request) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
-	if r.HidesData() && t.ContainerSpec != nil {
+func (r view) hideInTaskSpec(t swarm.TaskSpec) swarm.TaskSpec {
+	if r.id.HidesData() && t.ContainerSpec != nil {
 		cs := *t.ContainerSpec
 		cs.Env, cs.Mounts, t.ContainerSpec = withoutValues(cs.Env), each(cs.Mounts, r.hideInMount), &cs
 	}
 	return t
 }
 
-func (r *Request) hideInTask(t swarm.Task) swarm.Task {
+func (r view) hideInTask(t swarm.Task) swarm.Task {
 	t.Spec = r.hideInTaskSpec(t.Spec)
 	return t
 }
 
-func (r *Request) hideInService(s swarm.Service) swarm.Service {
+func (r view) hideInService(s swarm.Service) swarm.Service {
 	s.Spec.TaskTemplate = r.hideInTaskSpec(s.Spec.TaskTemplate)
 	if s.PreviousSpec != nil {
 		old := *s.PreviousSpec
@@ -151,14 +151,14 @@ func (r *Request) hideInService(s swarm.Service) swarm.Service {
 	return s
 }
 
-func (r *Request) hideInConfig(c swarm.Config) swarm.Config {
-	if r.HidesData() {
+func (r view) hideInConfig(c swarm.Config) swarm.Config {
+	if r.id.HidesData() {
 		c.Spec.Data = nil
 	}
 	return c
 }
 
-func (r *Request) hideInUsage(u system.DiskUsage) system.DiskUsage {
+func (r view) hideInUsage(u system.DiskUsage) system.DiskUsage {
 	if u.VolumeUsage != nil {
 		volumes := *u.VolumeUsage
 		volumes.Items, u.VolumeUsage = each(volumes.Items, r.hideInVolume), &volumes

@@ -122,14 +122,12 @@ func (id *Identity) author() *cluster.Author {
 	return &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
 }
 
-// within returns the rights that both the client and an author have, with the author's name.
+// within returns the rights that both the client and an author have, with the author's name and host names.
 func (id *Identity) within(a *cluster.Author) (*Identity, error) {
 	both := &Identity{a.Name, a.ClientRights}
 	switch {
 	case id.Unrestricted():
 		return both, nil
-	case id.Name == a.Name: // it could send the same request by itself
-		return id, nil
 	case a.Role == cluster.RoleAdmin:
 		both.Role, both.HostPaths, both.Devices = id.Role, id.HostPaths, id.Devices
 	case id.Role != cluster.RoleAdmin:
@@ -140,15 +138,8 @@ func (id *Identity) within(a *cluster.Author) (*Identity, error) {
 	} else if id.Scoped() {
 		both.Stacks, both.Labels = common(id.Stacks, a.Stacks), common(id.Labels, a.Labels)
 	}
-	if len(a.HostNames) == 0 {
-		both.HostNames = id.HostNames
-	} else if len(id.HostNames) > 0 {
-		both.HostNames = common(id.HostNames, a.HostNames)
-	}
-	// Empty lists would mean no limit.
-	if a.Scoped() && !both.Scoped() || len(a.HostNames) > 0 && len(both.HostNames) == 0 {
-		return nil, errs.Deniedf("%s wrote this revision with other stacks, labels or host names than %s has: deploy its files instead",
-			a.Name, id.Name)
+	if a.Scoped() && !both.Scoped() { // that would mean the whole swarm
+		return nil, errs.Deniedf("%s wrote this revision with other stacks or labels than %s has: deploy its files instead", a.Name, id.Name)
 	}
 	return both, nil
 }

@@ -1,11 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
@@ -28,6 +31,9 @@ const (
 // revisionName matches the name of the config that stores a revision of a stack.
 var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
 
+// networkID matches the id of a network of the swarm or of a host.
+var networkID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
+
 // maxName is the length at which package stack shortens the name of a revision.
 const maxName = 64
 
@@ -35,10 +41,13 @@ const maxName = 64
 //
 // A stack has its space once it has an object or a grant. Every deploy needs the names of its networks, volumes and
 // revisions, so a client of stacks cannot take these for a stack that comes later either.
-func (r *Request) checkName(ctx context.Context, k kind, name string) error {
+func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
 	if err := r.id.Refuse(confine.Reserved(string(k), name)); err != nil || !r.id.Scoped() {
 		return err
+	}
+	if k == kindNetwork && networkID.MatchString(name) {
+		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another network", r.id.Name, name)
 	}
 	spaced, always := name, k == kindNetwork || k == kindVolume
 	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {
@@ -72,20 +81,17 @@ func (r *Request) checkName(ctx context.Context, k kind, name string) error {
 	return nil
 }
 
-func (r *Request) refuseName(k kind, name, stack string) error {
+func (r *scope) refuseName(k kind, name, stack string) error {
 	choose := "choose another name"
-	if len(r.id.Stacks) > 0 {
+	if len(r.id.Stacks) > 0 && cluster.StackOf(name, r.id.Stacks...) == "" {
 		choose = "choose a name that begins with " + r.id.Stacks[0] + "_"
-	}
-	if cluster.StackOf(name, r.id.Stacks...) != "" {
-		choose = "choose another name"
 	}
 	return errs.Deniedf("%s may not use the name %.255q for a %s, because it is in the space of the stack %.255q: %s. %s",
 		r.id.Name, name, k, stack, choose, confine.Hint(r.id.Name, "--stack-add", stack))
 }
 
-// checkTaskName refuses a container that commands would take for a task of another part of the swarm: SERVICE or SERVICE.N.
-func (r *Request) checkTaskName(ctx context.Context, name string) error {
+// checkTaskName refuses a container that commands would take for a task of another part of the swarm, such as SERVICE.1.
+func (r *scope) checkTaskName(ctx context.Context, name string) error {
 	service, _, dotted := strings.Cut(name, ".")
 	if !dotted {
 		return nil
@@ -101,7 +107,7 @@ func (r *Request) checkTaskName(ctx context.Context, name string) error {
 
 // foreignStacks returns the stacks that are not the client's: those of other grants, and those with an object that it does
 // not own. A node that is not a manager knows only some.
-func (r *Request) foreignStacks(ctx context.Context) ([]string, error) {
+func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 	if r.foreign != nil {
 		return r.foreign, nil
 	}
@@ -128,7 +134,7 @@ func (r *Request) foreignStacks(ctx context.Context) ([]string, error) {
 }
 
 // eachObject calls f with the labels of each network, service, secret and config.
-func (r *Request) eachObject(ctx context.Context, f func(map[string]string)) error {
+func (r *scope) eachObject(ctx context.Context, f func(map[string]string)) error {
 	networks, _, err := r.guard.Networks.List(ctx)
 	for _, n := range networks {
 		f(n.Labels)
@@ -159,7 +165,7 @@ func (r *Request) eachObject(ctx context.Context, f func(map[string]string)) err
 }
 
 // otherClients returns the other clients that can change objects. What a client may only read is not its own.
-func (r *Request) otherClients(ctx context.Context) ([]Identity, error) {
+func (r *scope) otherClients(ctx context.Context) ([]Identity, error) {
 	if r.clients == nil {
 		all, err := r.guard.Clients(ctx)
 		if err != nil {
@@ -174,7 +180,7 @@ func (r *Request) otherClients(ctx context.Context) ([]Identity, error) {
 
 // claim returns the labels of a new or changed object with the one by which it is the client's. It refuses labels that would
 // put the object into another part of the swarm as well, unless they are in old.
-func (r *Request) claim(ctx context.Context, of, old map[string]string) (map[string]string, error) {
+func (r *scope) claim(ctx context.Context, of, old map[string]string) (map[string]string, error) {
 	of, err := r.id.Claim(of)
 	if err != nil || !r.id.Scoped() {
 		return of, err
@@ -192,22 +198,43 @@ func (r *Request) claim(ctx context.Context, of, old map[string]string) (map[str
 		if err != nil {
 			return nil, err
 		}
-		if cluster.StackOf(stack+"_", foreign...) != "" {
+		if cluster.StackOf(stack+"_", foreign...) != "" || strings.Contains(stack, "{{") {
 			return nil, r.id.refuseLabel(cluster.LabelStack, stack)
 		}
 	}
 	clients, err := r.otherClients(ctx)
 	for _, c := range clients {
-		for key, value := range c.Selected(added) {
-			return nil, r.id.refuseLabel(key, value)
+		for _, l := range c.Labels {
+			key, value, _ := strings.Cut(l, "=")
+			if has, found := added[key]; found && (has == value || strings.Contains(has, "{{")) {
+				return nil, r.id.refuseLabel(key, value)
+			}
 		}
 	}
 	return of, err
 }
 
+// claimVolumes checks the labels that mounts give to new volumes, for an object with the labels of. old are its former mounts.
+func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, of map[string]string, old []mount.Mount) error {
+	var had map[string]string
+	for _, m := range old {
+		had = merged(had, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels)
+	}
+	for _, m := range mounts {
+		if m.VolumeOptions == nil {
+			continue
+		}
+		asked := withLabel(m.VolumeOptions.Labels, cluster.LabelStack, "") // nodes set it
+		if _, err := r.claim(ctx, merged(asked, r.id.Selected(of)), had); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // claimNew checks the name of a new object, and returns its labels. They name the client if it is limited to a part of the
 // swarm, so that no other part adopts the object.
-func (r *Request) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
+func (r *scope) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
 	of, err := r.claim(ctx, of, nil)
 	if err == nil {
 		err = r.checkName(ctx, k, name)

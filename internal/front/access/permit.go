@@ -27,7 +27,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	ctx, id := req.Context(), req.PathValue("id")
 	switch v := body.(type) {
 	case *swarm.ServiceSpec:
-		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeService(req, v) })
+		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return serviceCheck{r.scope}.write(req, v) })
 	case *swarm.SecretSpec:
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
 	case *swarm.ConfigSpec:
@@ -46,7 +46,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
 	case *container.CreateRequest:
-		err := r.newContainer(ctx, req.URL.Query().Get("name"), v)
+		err := containerCheck{r.scope}.create(ctx, req.URL.Query().Get("name"), v, &r.origin)
 		if errdefs.IsNotFound(err) { // clients take that status to mean the image, and pull it
 			return errs.Deniedf("%v", err)
 		}
@@ -61,14 +61,9 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *volume.CreateRequest:
 		return r.newVolume(ctx, v)
 	case *network.ConnectRequest:
-		return r.connect(req, v)
+		return containerCheck{r.scope}.connect(req, v)
 	case *network.DisconnectRequest:
-		if !r.id.Scoped() { // with force the container need not exist
-			return nil
-		}
-		c, err := r.container(ctx, v.Container)
-		v.Container = c.ID
-		return err
+		return containerCheck{r.scope}.disconnect(ctx, v)
 	}
 	return errs.Deniedf("%s needs the role %s for the whole swarm", r.pattern, admin)
 }
@@ -86,8 +81,10 @@ func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func
 		return err
 	}
 	a := cluster.AuthorOf(c.Spec.Labels)
-	if a == nil {
-		return check(r)
+	if r.id != nil || a == nil { // the author's host names and stacks are not the client's
+		if err := check(r); err != nil || a == nil || a.Name == r.id.Name {
+			return err
+		}
 	}
 	id, err := r.id.within(a)
 	if err != nil {
@@ -96,7 +93,8 @@ func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func
 	limited := r.guard.Begin(id, r.pattern)
 	limited.proposal, limited.services = r.proposal, r.services
 	if err = cmp.Or(id.Check(r.pattern, operate, false), check(limited)); errdefs.IsPermissionDenied(err) || errdefs.IsNotFound(err) {
-		return errs.Deniedf("%s was written by %s, and is applied with no more rights: %v", c.Spec.Name, a.Name, err)
+		return errs.Deniedf("%s was written by %s, and is applied with no more rights unless you ask for your own "+
+			"(stack rollback --own-rights): %v", c.Spec.Name, a.Name, err)
 	}
 	return err
 }
@@ -167,7 +165,10 @@ func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err
 		if err != nil {
 			return err
 		}
-		v.ConfigFrom.Network = config.Name // each node has its own of this name
+		if v.ConfigFrom.Network = config.Name; v.Scope == "swarm" && cluster.StackOf(config.Name, r.id.Stacks...) == "" {
+			return errs.Deniedf("%s may not use the configuration %s for a network of the swarm: each node has its own of that "+
+				"name, which must begin with that of the stack and _", r.id.Name, config.Name)
+		}
 	}
 	if v.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // an overlay has a namespace of its own
 		for _, c := range v.IPAM.Config {
@@ -253,18 +254,21 @@ func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVol
 // its first step.
 func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
 	r.proposal = p
-	for i, ref := range p.Removed {
-		if r.id == nil {
-			break
+	err := r.asLimited(ctx, withLabel(nil, labels.AuthorRevision, p.Revision), func(r *Request) error {
+		for i, ref := range p.Removed {
+			s, err := r.service(ctx, ref)
+			if err != nil && (r.id.Scoped() || !errdefs.IsNotFound(err)) {
+				return err
+			}
+			if err := (serviceCheck{r.scope}).remove(ctx, &s); err != nil {
+				return about(kindService, s.Spec.Name, err)
+			}
+			p.Removed[i] = cmp.Or(s.ID, ref)
 		}
-		s, err := r.service(ctx, ref)
-		if err != nil && (r.id.Scoped() || !errdefs.IsNotFound(err)) {
-			return err
-		}
-		if err := r.removeService(ctx, &s.Spec); err != nil {
-			return about(kindService, s.Spec.Name, err)
-		}
-		p.Removed[i] = cmp.Or(s.ID, ref)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	for i := range p.Networks {
 		v := &p.Networks[i]
@@ -295,7 +299,7 @@ func (r *Request) propose(ctx context.Context, p *cluster.Proposal) error {
 				}
 				v.ID = old.ID
 			}
-			return r.checkService(ctx, &old.Spec, &v.Spec)
+			return serviceCheck{r.scope}.check(ctx, &old, &v.Spec)
 		})
 		if err != nil {
 			return about(kindService, v.Spec.Name, err)

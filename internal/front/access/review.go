@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/route"
 )
@@ -35,9 +36,9 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	if err != nil {
 		return nil, err
 	}
-	requests := make([]*Request, len(clients))
+	requests := make([]serviceCheck, len(clients))
 	for i := range clients {
-		requests[i] = g.Begin(&clients[i], "")
+		requests[i] = serviceCheck{g.Begin(&clients[i], "").scope}
 		requests[i].services = all
 	}
 	for i := range all {
@@ -47,7 +48,7 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 		}
 		a := cluster.AuthorOf(spec.Labels)
 		for _, r := range requests {
-			if a != nil && a.Name != r.id.Name || a == nil && (!r.id.Owns(spec.Labels) || r.removeService(ctx, spec) != nil) {
+			if a != nil && a.Name != r.id.Name || a == nil && !r.mayHaveWritten(ctx, spec) {
 				continue
 			}
 			if err := r.recreate(ctx, spec); errdefs.IsPermissionDenied(err) {
@@ -59,9 +60,14 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	return found, ctx.Err()
 }
 
+// mayHaveWritten reports whether skep 1.0.0 would have accepted a service from the client.
+func (r serviceCheck) mayHaveWritten(ctx context.Context, spec *swarm.ServiceSpec) bool {
+	return r.id.Owns(spec.Labels) && r.id.Refuse(append(r.adminsContainer(ctx, spec), confine.Labels(spec.Labels)...)) == nil
+}
+
 // recreate checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
 // count as given, since skep has always checked them.
-func (r *Request) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
+func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
 	old := cloneSpec(spec)
 	old.TaskTemplate.Runtime = "none" // so that it differs
 	for key := range route.Labels(old.Labels) {
@@ -75,5 +81,5 @@ func (r *Request) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
 		old.TaskTemplate.LogDriver = nil
 		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return cluster.StackOf(m.Source, foreign...) != "" })
 	}
-	return r.checkService(ctx, old, cloneSpec(spec))
+	return r.check(ctx, &swarm.Service{Spec: *old}, cloneSpec(spec))
 }

@@ -15,8 +15,16 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// The methods in this file find an object of the client. For one of another part of the swarm they return the error of an
+// scope finds the objects of a client during one request. For one of another part of the swarm it returns the error of an
 // object that does not exist.
+type scope struct {
+	guard   *Guard
+	id      *Identity // nil if the client has all rights
+	pattern string    // method and path of the route
+	// proposal has the objects that the services of a proposal may refer to before they exist.
+	proposal *cluster.Proposal
+	cache
+}
 
 // cache has what a request reads once, when it needs it.
 type cache struct {
@@ -27,7 +35,7 @@ type cache struct {
 }
 
 // allServices returns the services of the swarm. There are none on a node that is not a manager.
-func (r *Request) allServices(ctx context.Context) ([]swarm.Service, error) {
+func (r *scope) allServices(ctx context.Context) ([]swarm.Service, error) {
 	c, unavailable := r.guard.Swarm()
 	if r.services != nil || unavailable != nil {
 		return r.services, nil
@@ -41,7 +49,7 @@ func (r *Request) allServices(ctx context.Context) ([]swarm.Service, error) {
 
 // serviceLabels returns the labels that say whose each service is, by its id. For the job of a hook they are those of its
 // service.
-func (r *Request) serviceLabels(ctx context.Context) map[string]map[string]string {
+func (r *scope) serviceLabels(ctx context.Context) map[string]map[string]string {
 	if r.owners != nil {
 		return r.owners
 	}
@@ -58,11 +66,11 @@ func (r *Request) serviceLabels(ctx context.Context) map[string]map[string]strin
 	return r.owners
 }
 
-func (r *Request) ownsService(ctx context.Context, s *swarm.Service) bool {
+func (r *scope) ownsService(ctx context.Context, s *swarm.Service) bool {
 	return r.id.Owns(s.Spec.Labels) || s.Spec.Labels[labels.HookOf] != "" && r.id.Owns(r.serviceLabels(ctx)[s.ID])
 }
 
-func (r *Request) service(ctx context.Context, ref string) (s swarm.Service, err error) {
+func (r *scope) service(ctx context.Context, ref string) (s swarm.Service, err error) {
 	c, err := r.guard.Swarm()
 	if err != nil {
 		return s, err
@@ -74,7 +82,7 @@ func (r *Request) service(ctx context.Context, ref string) (s swarm.Service, err
 }
 
 // ownsTask reports whether a task is the client's. One whose service is gone has the labels of its container.
-func (r *Request) ownsTask(ctx context.Context, t *swarm.Task) bool {
+func (r *scope) ownsTask(ctx context.Context, t *swarm.Task) bool {
 	if !r.id.Scoped() {
 		return true
 	}
@@ -84,7 +92,7 @@ func (r *Request) ownsTask(ctx context.Context, t *swarm.Task) bool {
 	return t.Spec.ContainerSpec != nil && r.id.Owns(t.Spec.ContainerSpec.Labels)
 }
 
-func (r *Request) task(ctx context.Context, ref string) (t swarm.Task, err error) {
+func (r *scope) task(ctx context.Context, ref string) (t swarm.Task, err error) {
 	c, err := r.guard.Swarm()
 	if err != nil {
 		return t, err
@@ -109,11 +117,11 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 }
 
 // ownsContainer reports whether a container with these labels is the client's, by itself or by its service.
-func (r *Request) ownsContainer(ctx context.Context, of map[string]string) bool {
+func (r *scope) ownsContainer(ctx context.Context, of map[string]string) bool {
 	return r.id.Owns(of) || of[cluster.LabelServiceID] != "" && r.id.Owns(r.serviceLabels(ctx)[of[cluster.LabelServiceID]])
 }
 
-func (r *Request) container(ctx context.Context, ref string) (c foundContainer, err error) {
+func (r *scope) container(ctx context.Context, ref string) (c foundContainer, err error) {
 	absent := errs.NotFoundf("No such container: %s", ref)
 	c.InspectResponse, err = r.guard.Container(ctx, ref)
 	if !errdefs.IsNotFound(err) {
@@ -134,7 +142,7 @@ func (r *Request) container(ctx context.Context, ref string) (c foundContainer, 
 }
 
 // containers returns the client's containers on this host.
-func (r *Request) containers(ctx context.Context) []container.Summary {
+func (r *scope) containers(ctx context.Context) []container.Summary {
 	all, _ := r.guard.Containers(ctx) // after an error the client has none
 	return slices.DeleteFunc(all, func(c container.Summary) bool { return !r.ownsContainer(ctx, c.Labels) })
 }
@@ -145,7 +153,7 @@ func predefined(name string) bool {
 }
 
 // network finds a network. Unless it is to be changed, one that the client's containers are in counts as its own.
-func (r *Request) network(ctx context.Context, ref, scope string, change bool) (network.Inspect, error) {
+func (r *scope) network(ctx context.Context, ref, scope string, change bool) (network.Inspect, error) {
 	n, err := r.guard.Networks.Find(ctx, ref, scope)
 	if err == nil && !r.id.Owns(n.Labels) && !predefined(n.Name) && (change || !r.usedNetworks(ctx)[n.ID]) {
 		err = errs.NotFoundf("network %s not found", ref)
@@ -154,7 +162,7 @@ func (r *Request) network(ctx context.Context, ref, scope string, change bool) (
 }
 
 // usedNetworks returns the ids of the networks that the client's services and containers are in.
-func (r *Request) usedNetworks(ctx context.Context) map[string]bool {
+func (r *scope) usedNetworks(ctx context.Context) map[string]bool {
 	used := map[string]bool{}
 	all, _ := r.allServices(ctx)
 	for _, s := range all {
@@ -184,7 +192,7 @@ func (r *Request) usedNetworks(ctx context.Context) map[string]bool {
 func noVolume(name string) error { return errs.NotFoundf("get %s: no such volume", name) }
 
 // volume finds a volume of this host or, if there is none, of the swarm.
-func (r *Request) volume(ctx context.Context, name string) (volume.Volume, error) {
+func (r *scope) volume(ctx context.Context, name string) (volume.Volume, error) {
 	v, err := r.guard.Volumes.Inspect(ctx, name)
 	if errdefs.IsNotFound(err) {
 		return r.clusterVolume(ctx, name)
@@ -195,7 +203,7 @@ func (r *Request) volume(ctx context.Context, name string) (volume.Volume, error
 	return v, err
 }
 
-func (r *Request) clusterVolume(ctx context.Context, name string) (volume.Volume, error) {
+func (r *scope) clusterVolume(ctx context.Context, name string) (volume.Volume, error) {
 	v, err := r.anyClusterVolume(ctx, name)
 	if err == nil && !r.id.Owns(v.Labels) {
 		err = noVolume(name)
@@ -204,7 +212,7 @@ func (r *Request) clusterVolume(ctx context.Context, name string) (volume.Volume
 }
 
 // anyClusterVolume finds a cluster volume of any client.
-func (r *Request) anyClusterVolume(ctx context.Context, name string) (v volume.Volume, err error) {
+func (r *scope) anyClusterVolume(ctx context.Context, name string) (v volume.Volume, err error) {
 	c, unavailable := r.guard.Swarm()
 	if unavailable != nil {
 		return v, noVolume(name)
@@ -215,7 +223,7 @@ func (r *Request) anyClusterVolume(ctx context.Context, name string) (v volume.V
 	return v, err
 }
 
-func (r *Request) secret(ctx context.Context, ref string) (s swarm.Secret, err error) {
+func (r *scope) secret(ctx context.Context, ref string) (s swarm.Secret, err error) {
 	c, err := r.guard.Swarm()
 	if err != nil {
 		return s, err
@@ -226,7 +234,7 @@ func (r *Request) secret(ctx context.Context, ref string) (s swarm.Secret, err e
 	return s, err
 }
 
-func (r *Request) config(ctx context.Context, ref string) (x swarm.Config, err error) {
+func (r *scope) config(ctx context.Context, ref string) (x swarm.Config, err error) {
 	c, err := r.guard.Swarm()
 	if err != nil {
 		return x, err
@@ -238,7 +246,7 @@ func (r *Request) config(ctx context.Context, ref string) (x swarm.Config, err e
 }
 
 // image returns an error unless a container of the client has an image.
-func (r *Request) image(ctx context.Context, ref string) error {
+func (r *scope) image(ctx context.Context, ref string) error {
 	id, err := r.guard.ImageID(ctx, ref)
 	if err == nil && !slices.ContainsFunc(r.containers(ctx), func(c container.Summary) bool { return c.ImageID == id }) {
 		err = errs.NotFoundf("No such image: %s", ref)

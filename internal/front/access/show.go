@@ -2,9 +2,7 @@ package access
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/image"
@@ -30,7 +28,7 @@ func Show[T any](ctx context.Context, r *Request, answer T) (T, error) {
 	if r.id == nil {
 		return answer, nil
 	}
-	shown, err := r.show(ctx, answer)
+	shown, err := view{r.scope}.show(ctx, answer)
 	if err != nil {
 		var none T
 		return none, err
@@ -38,7 +36,10 @@ func Show[T any](ctx context.Context, r *Request, answer T) (T, error) {
 	return shown.(T), nil
 }
 
-func (r *Request) show(ctx context.Context, answer any) (any, error) {
+// view makes answers for a client.
+type view struct{ *scope }
+
+func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
 	case Public, system.VersionResponse, system.Info, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage:
 		// They describe the host and the swarm.
@@ -50,7 +51,7 @@ func (r *Request) show(ctx context.Context, answer any) (any, error) {
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
 		// They report what the request has done.
 	case container.ExecCreateResponse:
-		r.CreatedExec(v.ID)
+		r.guard.execs.add(r.id, v.ID)
 	case swarm.Swarm:
 		v.JoinTokens = swarm.JoinTokens{}
 		return v, nil
@@ -68,14 +69,14 @@ func (r *Request) show(ctx context.Context, answer any) (any, error) {
 		if shown := r.showList(ctx, answer); shown != nil {
 			return shown, nil
 		}
-		return nil, errs.Deniedf("%s needs the role %s for the whole swarm: its answer (%s) is not classified for other clients",
-			r.pattern, admin, strings.TrimPrefix(fmt.Sprintf("%T", answer), "*"))
+		return nil, errs.Deniedf("%s needs the role %s for the whole swarm: its answer (%T) is not classified for other clients",
+			r.pattern, admin, answer)
 	}
 	return answer, nil
 }
 
 // showList returns the client's part of a list, or nil for an unknown type.
-func (r *Request) showList(ctx context.Context, answer any) any {
+func (r view) showList(ctx context.Context, answer any) any {
 	switch v := answer.(type) {
 	case []container.Summary:
 		return only(v, func(c *container.Summary) bool { return r.ownsContainer(ctx, c.Labels) })
@@ -129,7 +130,7 @@ func each[T any](list []T, f func(T) T) []T {
 	return out
 }
 
-func (r *Request) showNetworks(ctx context.Context, all []network.Inspect) []network.Inspect {
+func (r view) showNetworks(ctx context.Context, all []network.Inspect) []network.Inspect {
 	if !r.id.Scoped() {
 		return all
 	}
@@ -138,7 +139,7 @@ func (r *Request) showNetworks(ctx context.Context, all []network.Inspect) []net
 }
 
 // showNetwork hides the other members of a network that is not the client's.
-func (r *Request) showNetwork(n network.Inspect) network.Inspect {
+func (r view) showNetwork(n network.Inspect) network.Inspect {
 	if !r.id.Owns(n.Labels) {
 		n.Containers, n.Services, n.Peers = nil, nil, nil
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// The functions in this file divide a spec into what its tasks run, who can reach them, and what is left: how many there
-// are, when they run, and how they are replaced. A new field or label of skep's counts as exposure until it is listed here.
+// The functions in this file tell two parts of a spec from the rest: the program, which is what its tasks run, and the pacing,
+// which is how many there are, when they run and how they are replaced. A new field or label belongs to neither.
 
 // programLabels begin the labels that decide which image or command runs, or which requests it gets.
 var programLabels = []string{
@@ -25,9 +25,10 @@ var programLabels = []string{
 	"gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 
-// pacingLabels begin the labels of skep's own that decide how many tasks run, and when.
+// pacingLabels begin the labels that decide how many tasks run and when, and those that managers and deploys set.
 var pacingLabels = []string{
 	labels.Author, labels.HookTimeout, labels.Middlewares, labels.Rebalance, labels.RestartBackoff, labels.Scale, labels.Schedule, labels.UnreadyGrace,
+	"swarm.cronjob.", labelImage,
 }
 
 func hasPrefix(key string, prefixes ...string) bool {
@@ -50,8 +51,8 @@ func programOf(spec *swarm.ServiceSpec) any {
 	return []any{t.ContainerSpec, t.PluginSpec, t.NetworkAttachmentSpec, runtime, t.LogDriver, generic, of}
 }
 
-// exposureOf returns the parts of a spec that decide where its tasks run, and who can reach them.
-func exposureOf(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
+// withoutPacing returns a spec without its pacing. Labels stay, because templates and other programs read them.
+func withoutPacing(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	s := cloneSpec(spec)
 	s.Name, s.Mode, s.UpdateConfig, s.RollbackConfig = "", swarm.ServiceMode{}, nil, nil
 	t := &s.TaskTemplate
@@ -59,9 +60,7 @@ func exposureOf(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	if t.Placement != nil {
 		t.Placement.Platforms, t.Placement.MaxReplicas = nil, 0
 	}
-	maps.DeleteFunc(s.Labels, func(key, _ string) bool {
-		return hasPrefix(key, pacingLabels...) || !hasPrefix(strings.ToLower(key), "skep.", "traefik.", "caddy")
-	})
+	maps.DeleteFunc(s.Labels, func(key, _ string) bool { return hasPrefix(key, pacingLabels...) })
 	if e := s.EndpointSpec; e != nil {
 		e.Mode = ""
 		for i := range e.Ports {
@@ -70,6 +69,37 @@ func exposureOf(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 		}
 	}
 	return s
+}
+
+// labelImage has the image of a service as its Compose file names it.
+const labelImage = "com.docker.stack.image"
+
+// dropFalseImageLabel removes a changed labelImage if the service has another image. The next deploy, which may be an admin's,
+// would keep that image if its file names the one in the label.
+func dropFalseImageLabel(old, spec *swarm.ServiceSpec) {
+	imageOf := func(s *swarm.ServiceSpec) string {
+		return cmp.Or(s.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image
+	}
+	claimed := spec.Labels[labelImage]
+	if claimed == old.Labels[labelImage] && imageOf(spec) == imageOf(old) {
+		return
+	}
+	// A deploy adds the tag latest and a digest to the name in the file.
+	named, _, _ := strings.Cut(imageOf(spec), "@")
+	if claimed != imageOf(spec) && claimed != named && claimed+":latest" != named {
+		delete(spec.Labels, labelImage)
+	}
+}
+
+// changedLabels returns the labels that are added, changed or removed.
+func changedLabels(old, now map[string]string) map[string]string {
+	changed := merged(old, now)
+	maps.DeleteFunc(changed, func(key, _ string) bool {
+		before, had := old[key]
+		after, has := now[key]
+		return had == has && before == after
+	})
+	return changed
 }
 
 // plainPlaceholder matches the templates whose values no client chooses.

@@ -306,7 +306,7 @@ func TestOnlyAdminReachesTheHost(t *testing.T) {
 					r := httptest.NewRequest("POST", c.path, strings.NewReader(c.body))
 					r.Header.Set("Content-Type", "application/json")
 					code, body := answer(t, h, r, &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: role, Stacks: stacks, HostPaths: []string{"/srv"}}})
-					if (code == http.StatusForbidden) != (role == operate) || role == operate && !strings.Contains(body, "needs the role admin") {
+					if (code == http.StatusForbidden) != (role == operate) || role == operate && !strings.Contains(body, " the role admin: ") {
 						t.Errorf("%s %s as %s for %q: %d %s", c.path, c.body, role, stacks, code, body)
 					}
 				}
@@ -341,7 +341,7 @@ func TestOwnObjects(t *testing.T) {
 			t.Fatalf("%d %s", code, body)
 		}
 		made := host.created.Request
-		if made.Labels[cluster.LabelStack] != own || made.HostConfig.Mounts[0].VolumeOptions.Labels[cluster.LabelStack] != own {
+		if made.Labels[cluster.LabelStack] != own || host.created.Origin.VolumeLabels(nil)[cluster.LabelStack] != own {
 			t.Errorf("the container lacks the label: %+v", made)
 		}
 		for _, c := range []struct {
@@ -386,7 +386,7 @@ func TestAHookIsAChangeOfTheContainer(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.full = errors.New("no writes")
-		for label, refused := range map[string]bool{"team": false, "skep.hook.pre-update": true, "skep.hook.post-update": true} {
+		for label, refused := range map[string]bool{"skep.scale": false, "team": true, "skep.hook.pre-update": true, "skep.hook.post-update": true} {
 			svc.Spec.Labels = map[string]string{label: "sh"}
 			body, err := json.Marshal(svc.Spec)
 			if err != nil {

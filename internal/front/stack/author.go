@@ -13,7 +13,7 @@ import (
 // client can store anything as a revision, and an admin may be the one who applies it. revision is the id of its config,
 // or "" for no limit.
 func (p *Plan) limitTo(revision string) {
-	if revision == "" {
+	if p.limit = revision; revision == "" {
 		return
 	}
 	marked := func(of map[string]string) map[string]string {

@@ -25,7 +25,7 @@ const maxProposal = 3 << 20
 // report errors during the deployment.
 func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current *State) error {
 	proposal := p.proposal(current)
-	if len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
+	if len(proposal.Removed)+len(proposal.Networks)+len(proposal.Secrets)+len(proposal.Configs)+len(proposal.Services) == 0 {
 		return nil
 	}
 	body, err := json.Marshal(proposal)
@@ -50,6 +50,7 @@ func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current
 // proposal returns the plan's changes as a request for POST /swarm/check.
 func (p *Plan) proposal(current *State) (out cluster.Proposal) {
 	a := newApplier(current)
+	out.Revision = p.limit
 	for _, s := range p.Steps {
 		switch {
 		case s.Kind == KindService && s.Verb == Remove:

@@ -70,6 +70,7 @@ func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Depl
 		if err != nil {
 			return nil, nil, err
 		}
+		plan.limitTo(plan.from)
 		return plan, have, plan.check(ctx, out, out.call, have)
 	})
 }

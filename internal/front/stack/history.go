@@ -89,6 +89,7 @@ func (l *revisionLine) Changes() string { return l.r.Note }
 
 func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 	var run runFlags
+	var ownRights bool
 	cmd := &cobra.Command{
 		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
 		Long: "Return a stack to a revision: to the one before the last, if none is named.\n\nWhat has come since stays in the history. Exit codes are those of deploy.",
@@ -110,11 +111,15 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 				if err != nil {
 					return nil, nil, err
 				}
+				if !ownRights {
+					plan.limitTo(plan.from)
+				}
 				return plan, have, plan.check(ctx, docker, call, have)
 			})
 		},
 	}
 	run.add(cmd.Flags())
+	cmd.Flags().BoolVar(&ownRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
 	return cmd
 }
 
@@ -142,7 +147,7 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 		}
 	}
 	if r.Author != "" {
-		plan.limitTo(r.ID)
+		plan.from = r.ID
 	}
 	return plan, have, plan.possible()
 }

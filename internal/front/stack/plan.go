@@ -63,6 +63,9 @@ type Step struct {
 type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
+
+	from  string // id of the revision that it goes back to, if a limited client has written that
+	limit string // see limitTo
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.

@@ -22,6 +22,9 @@ func (d *draft) checkAdoption() {
 				"remove it, or choose another name", noun, o.Name, a.Name))
 		}
 	}
+	if _, authored := d.spec.Labels[labels.Author]; d.self != nil && !authored { // a deploy replaces the whole spec
+		check("service", d.self.Spec.Annotations)
+	}
 	for _, at := range d.spec.TaskTemplate.Networks {
 		if n, err := findNetwork(d.v, at.Target); err == nil {
 			check("network", n.Spec.Annotations)

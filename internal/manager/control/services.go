@@ -248,10 +248,7 @@ func update(v store.View, n *cluster.Service, r updateService) error {
 	}
 	auth := r.Opts.RegistryAuth
 	if auth == "" {
-		_, auth = n.Written()
-		if r.Opts.AuthFrom == string(swarm.RegistryAuthFromPreviousSpec) {
-			auth = n.PreviousAuth
-		}
+		auth = inheritedAuth(n, &spec, r.Opts.AuthFrom)
 	}
 	scaledReplicas(&spec, n.Spec)
 	if equalJSON(&spec, n.Spec) {

@@ -8,6 +8,7 @@ package hooks
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -120,6 +121,10 @@ func jobSpec(id string, of *swarm.ServiceSpec, command []string) *swarm.ServiceS
 		}
 	}
 	t, c := &spec.TaskTemplate, *of.TaskTemplate.ContainerSpec
+	if a := cluster.AuthorOf(of.Labels); a.Scoped() { // its volumes belong to the same part of the swarm
+		c.Labels = maps.Collect(maps.All(c.Labels))
+		maps.Copy(c.Labels, a.Selected(of.Labels))
+	}
 	c.Args, c.Healthcheck = command, &container.HealthConfig{Test: []string{"NONE"}}
 	t.ContainerSpec, t.RestartPolicy = &c, &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 	t.Networks = slices.Clone(t.Networks)

@@ -147,11 +147,11 @@ func DigestOf(spec *swarm.ServiceSpec) string {
 const CronjobProgram = "swarm-cronjob"
 
 // Running returns the service that runs a program, by the last part of its image's name, or nil. skep leaves
-// services with that program's labels to it.
+// services with that program's labels to it. That of a client of some stacks does not count, since it cannot serve the others.
 func Running(services []*cluster.Service, program string) *cluster.Service {
 	for _, s := range services {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		if c == nil || !strings.Contains(c.Image, program) {
+		if c == nil || !strings.Contains(c.Image, program) || cluster.AuthorOf(s.Spec.Labels).Scoped() {
 			continue
 		}
 		// Without replicas it is switched off, unless a schedule starts it.

@@ -145,7 +145,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return err
 	}
 	m.Name, m.Driver, m.Source = v.Name, v.Driver, v.Mountpoint
-	if err := origin.CheckVolume(&v, shared); err != nil { // the volume is held, so it stays the one that is checked
+	if err := origin.CheckVolume(&v, shared || m.Anonymous); err != nil { // the volume is held, so it stays the one that is checked
 		return err
 	}
 	if m.Mode == "" {

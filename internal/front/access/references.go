@@ -1,0 +1,198 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// The methods in this file check the objects that a service refers to.
+
+// resolveNetworks checks the networks of a service, and replaces their names by their ids.
+func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.ServiceSpec) error {
+	for i := range spec.TaskTemplate.Networks {
+		at := &spec.TaskTemplate.Networks[i]
+		if r.proposal != nil && slices.ContainsFunc(r.proposal.Networks, func(n network.CreateRequest) bool { return n.Name == at.Target }) {
+			continue
+		}
+		n, err := r.guard.Networks.Find(ctx, at.Target, "swarm")
+		had := slices.IndexFunc(old.TaskTemplate.Networks, func(x swarm.NetworkAttachmentConfig) bool { return x.Target == cmp.Or(n.ID, at.Target) })
+		switch {
+		case errdefs.IsNotFound(err) && had >= 0:
+			continue
+		case err != nil:
+			return err
+		case had < 0 && n.Driver == network.NetworkHost:
+			err = r.id.Refuse(confine.Named("the host's network"))
+		case r.id.Owns(n.Labels) || predefined(n.Name):
+		case had < 0:
+			err = errs.NotFoundf("network %s not found", at.Target)
+		default:
+			err = r.checkAliases(ctx, &n.Network, spec.Name, namesIn(old, old.TaskTemplate.Networks[had]), namesIn(spec, *at))
+		}
+		if err != nil {
+			return err
+		}
+		at.Target = n.ID
+	}
+	return nil
+}
+
+// namesIn returns the names under which the tasks of a service are found in a network, besides that of the service.
+func namesIn(spec *swarm.ServiceSpec, at swarm.NetworkAttachmentConfig) []string {
+	if cs := spec.TaskTemplate.ContainerSpec; cs != nil && cs.Hostname != "" {
+		return append(slices.Clone(at.Aliases), strings.ReplaceAll(cs.Hostname, "{{.Service.Name}}", spec.Name))
+	}
+	return at.Aliases
+}
+
+// checkAliases refuses new names in a network that the client shares with others, who may look them up. A deploy gives each
+// service its name without the stack.
+func (r serviceCheck) checkAliases(ctx context.Context, n *network.Network, service string, old, aliases []string) error {
+	short := strings.TrimPrefix(service, cluster.StackOf(service, r.id.Stacks...)+"_")
+	for _, alias := range aliases {
+		if slices.Contains(old, alias) {
+			continue
+		}
+		if alias != short && alias != service && cluster.StackOf(alias, r.id.Stacks...) == "" {
+			return errs.Deniedf("%s may not use the alias or hostname %.255q in the network %s, which is not its own: the name must begin "+
+				"with that of its stack and _. An admin can add it: skep service update --network-add", r.id.Name, alias, n.Name)
+		}
+		if err := r.checkName(ctx, kindService, alias); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// payloadsOf returns the secrets and the configs of a service: by id, or by name in a proposal.
+func payloadsOf(spec *swarm.ServiceSpec) (secrets, configs []string) {
+	cs := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	for _, ref := range cs.Secrets {
+		if ref != nil {
+			secrets = append(secrets, cmp.Or(ref.SecretID, ref.SecretName))
+		}
+	}
+	for _, ref := range cs.Configs {
+		if ref != nil {
+			configs = append(configs, cmp.Or(ref.ConfigID, ref.ConfigName))
+		}
+	}
+	if p := cs.Privileges; p != nil && p.CredentialSpec != nil && p.CredentialSpec.Config != "" {
+		configs = append(configs, p.CredentialSpec.Config)
+	}
+	return secrets, configs
+}
+
+// checkPayloads checks that the new secrets and configs of a service are the client's. The leader accepts only whole ids.
+func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.ServiceSpec) error {
+	if !r.id.Scoped() {
+		return nil
+	}
+	knownSecrets, knownConfigs := payloadsOf(old)
+	if p := r.proposal; p != nil {
+		for _, s := range p.Secrets {
+			knownSecrets = append(knownSecrets, s.Name)
+		}
+		for _, c := range p.Configs {
+			knownConfigs = append(knownConfigs, c.Name)
+		}
+	}
+	secrets, configs := payloadsOf(spec)
+	for _, ref := range secrets {
+		if _, err := r.secret(ctx, ref); err != nil && !slices.Contains(knownSecrets, ref) {
+			return err
+		}
+	}
+	for _, ref := range configs {
+		if _, err := r.config(ctx, ref); err != nil && !slices.Contains(knownConfigs, ref) {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkShare checks the service whose connections a service takes a share of. It may be created later; the leader then
+// checks whose it is.
+func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSpec) error {
+	share, before := labels.Parse(spec.Labels).Weight, labels.Parse(old.Labels).Weight
+	if !r.id.Scoped() || share == nil || before != nil && before.Of == share.Of {
+		return nil
+	}
+	all, err := r.allServices(ctx)
+	if i := slices.IndexFunc(all, func(s swarm.Service) bool { return s.Spec.Name == share.Of }); i >= 0 && !r.id.Owns(all[i].Spec.Labels) {
+		return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
+	} else if i >= 0 {
+		return nil
+	}
+	return cmp.Or(err, r.checkName(ctx, kindService, share.Of))
+}
+
+// checkTaskVolumes checks the names of a service's volumes. It returns the sources that are not the client's, and that a
+// client with more rights has given the service.
+func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.ServiceSpec) (given []string, err error) {
+	before := cluster.AuthorOf(old.Labels)
+	for _, m := range mountsOf(spec) {
+		if m.Type != mount.TypeVolume && m.Type != mount.TypeCluster || m.Source == "" {
+			continue
+		}
+		if err = r.checkTaskVolume(ctx, m); !errdefs.IsPermissionDenied(err) {
+			if err != nil {
+				return nil, err
+			}
+			continue
+		}
+		had := slices.ContainsFunc(mountsOf(old), func(x mount.Mount) bool { return x.Type == m.Type && x.Source == m.Source })
+		if !had || readsLabels(m.Source) || before.Scoped() && !slices.Contains(before.Volumes, m.Source) {
+			return nil, err
+		}
+		given = append(given, m.Source)
+	}
+	return given, nil
+}
+
+// checkTaskVolume checks a named volume of a service. Managers do not know the volumes of the nodes, so the name must be in the
+// space of the client's stack, whatever its templates expand to.
+func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount) error {
+	find := r.guard.Volumes.Inspect
+	if m.Type == mount.TypeCluster {
+		find = r.anyClusterVolume
+	}
+	v, err := find(ctx, m.Source)
+	found := err == nil && (v.Name == m.Source || v.ClusterVolume != nil && v.ClusterVolume.ID == m.Source)
+	if found && m.Type == mount.TypeCluster && r.id.Owns(v.Labels) {
+		return nil
+	}
+	fixed, _, templated := strings.Cut(m.Source, "{{")
+	fixed = strings.TrimSpace(fixed) // as "{{-" does
+	own := cluster.StackOf(fixed, r.id.Stacks...)
+	if own == "" {
+		return errs.Deniedf("%s may not use the volume %.255s in a service: the name must begin with that of its stack and _. "+
+			"An admin can add it: skep service update --mount-add", r.id.Name, m.Source)
+	}
+	if !templated && !strings.Contains(fixed[len(own)+1:], "_") && !found {
+		return nil
+	}
+	foreign, err := r.foreignStacks(ctx)
+	for _, other := range foreign { // the volume a_b_data is of the stack a_b, not of a
+		if len(other) > len(own) && (strings.HasPrefix(fixed, other+"_") || templated && strings.HasPrefix(other+"_", fixed)) {
+			return errs.Deniedf("%s may not use the volume %.255s in a service: the name can be that of another stack's volume. %s",
+				r.id.Name, m.Source, confine.Hint(r.id.Name, "--stack-add", other))
+		}
+	}
+	if err == nil && found && !confine.OwnsVolume(&r.id.ClientRights, &v) {
+		return confine.ForeignVolume(r.id.Name, m.Source)
+	}
+	return err
+}

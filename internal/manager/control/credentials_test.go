@@ -1,0 +1,37 @@
+package control
+
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+func TestStoredCredentialsStayWithTheirRegistry(t *testing.T) {
+	author := (&cluster.Author{Name: "shop", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate}}).Label()
+	spec := func(author, image string, mounts ...mount.Mount) *swarm.ServiceSpec {
+		return &swarm.ServiceSpec{
+			Annotations:  swarm.Annotations{Labels: map[string]string{labels.Author: author}},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image, Mounts: mounts}},
+		}
+	}
+	s := &cluster.Service{Spec: spec("admin", "a.test/app:1"), RegistryAuth: "for a", Previous: spec("admin", "b.test/app"), PreviousAuth: "for b"}
+	for i, c := range []struct {
+		spec       *swarm.ServiceSpec
+		from, want string
+	}{
+		{spec(author, "a.test/other:2"), "", "for a"},
+		{spec(author, "b.test/app"), "previous-spec", "for b"},
+		{spec("admin", "c.test/app"), "", "for a"},
+		{spec(author, "c.test/app"), "", ""},
+		{spec(author, "a.test/app"), "previous-spec", ""},
+		{spec(author, "a.test/app", mount.Mount{Type: mount.TypeImage, Source: "{{print `c.test/x`}}"}), "", ""},
+	} {
+		if got := inheritedAuth(s, c.spec, c.from); got != c.want {
+			t.Errorf("case %d: %q, want %q", i, got, c.want)
+		}
+	}
+}
