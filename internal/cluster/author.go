@@ -44,6 +44,15 @@ func StackOf(name string, stacks ...string) (longest string) {
 	return longest
 }
 
+// Spaces returns the stacks whose names the volumes of a service may have. A client of labels has no stacks, so for it that is
+// the stack of the service.
+func (r *ClientRights) Spaces(service map[string]string) []string {
+	if stack := service[LabelStack]; stack != "" && len(r.Labels) > 0 {
+		return append(slices.Clone(r.Stacks), stack)
+	}
+	return r.Stacks
+}
+
 // Author is a limited client that has written an object, with the rights that it had then. Managers store it in the
 // label skep.author, so that it stays with a spec in updates, rollbacks and hooks.
 type Author struct {

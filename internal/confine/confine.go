@@ -61,14 +61,15 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	if slices.ContainsFunc(o, func(x Option) bool { return x.Name != o[0].Name }) {
 		verb = "need"
 	}
-	flags := []string{"--role", string(cluster.RoleAdmin)}
+	hint := "An admin can do this instead, or give all rights on the hosts: " + update(client, "--role", string(cluster.RoleAdmin))
 	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) {
-		flags = nil
+		var flags []string
 		for _, x := range slices.Compact(slices.Clone(o[:min(len(o), 10)])) {
 			flags = append(flags, x.Flag, x.Value)
 		}
+		hint = Hint(client, flags...)
 	}
-	return errs.Deniedf("%s %s the role admin: %s has the role %s. %s", o, verb, client, role, Hint(client, flags...))
+	return errs.Deniedf("%s %s the role admin: %s has the role %s. %s", o, verb, client, role, hint)
 }
 
 var (
@@ -79,6 +80,11 @@ var (
 
 // Hint returns the sentence of a refusal that says how an admin gives a client the missing right.
 func Hint(client string, flags ...string) string {
+	return "An admin can allow it: " + update(client, flags...)
+}
+
+// update returns the command that changes the rights of a client.
+func update(client string, flags ...string) string {
 	if m := groupGrant.FindStringSubmatch(client); m != nil {
 		client = m[1]
 	}
@@ -89,7 +95,7 @@ func Hint(client string, flags ...string) string {
 		}
 		words[i] = w
 	}
-	return "An admin can allow it: skep access update " + strings.Join(words, " ")
+	return "skep access update " + strings.Join(words, " ")
 }
 
 // clip limits a text from a request, and removes its control characters.

@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -48,6 +49,9 @@ func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
 	delete(all, labels.Author)
 	if own := o.Author.Selected(o.Labels); own != nil {
 		maps.Copy(all, own)
+		if stack := o.Labels[cluster.LabelStack]; stack != "" {
+			all[cluster.LabelStack] = stack
+		}
 		all[labels.Author] = (&cluster.Author{Name: o.Author.Name, ClientRights: o.Author.ClientRights}).Label()
 	}
 	return all
@@ -58,7 +62,11 @@ func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
 func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	a := o.Author
 	if a != nil {
-		if err := Volume(v, &a.ClientRights).Refuse(a.Name, a.Role); err != nil {
+		err := Volume(v, &a.ClientRights).Refuse(a.Name, a.Role)
+		if err != nil && o.Task { // the spec has the rights of the time of writing
+			err = fmt.Errorf("%w. Then %s runs: skep service update --force", err, clip(a.Name))
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // commonFlags are the options of mount(8) that concern the mounted file system only.
 var commonFlags = strings.Fields(`defaults rw ro suid nosuid dev nodev exec noexec sync async dirsync atime noatime diratime
-	nodiratime relatime norelatime strictatime nostrictatime lazytime nolazytime mand nomand`)
+	nodiratime relatime norelatime strictatime nostrictatime lazytime nolazytime mand nomand _netdev nofail`)
 
 // nfsOptions are those of nfs(5) that use no credentials and no cache of the host.
 var nfsOptions = strings.Fields(`addr port proto tcp udp vers nfsvers minorversion soft softerr hard softreval nosoftreval intr nointr

@@ -544,7 +544,7 @@ func shrunkRights(f *fleet, shop, op tenant) {
 	named := func(service string) bool {
 		return strings.Contains(strings.Join(strings.Fields(f.try("m1", "doctor").out), " "), "the service "+service+" and could not create it")
 	}
-	if !named("shop_files") || !named("shop_old") || named("shop_priv") {
+	if !named("shop_files") || !named("shop_old") || named("shop_priv") || named("shop_guest") {
 		f.t.Errorf("doctor says:\n%s", f.try("m1", "doctor").out)
 	}
 	f.do("m1", "service update -d --label-add skep.author=admin shop_files")

@@ -59,9 +59,49 @@ func TestLimitedClientsWork(t *testing.T) {
 	f.do("m1", createQuiet+inShop+"--name shop_plain --replicas 0 --mount dst=/v --mount src=shop_new,dst=/n"+sleeping)
 	shop.do("service update -q --no-resolve-image --update-monitor 1ms --pre-update true --env-add A=b shop_plain")
 	f.eventually("the hook has created the client's volume", func() string { return shop.try("volume inspect shop_new").err })
+	t.Run("with an admin", func(t *testing.T) { workWithAdmin(f.in(t)) })
 	if out := f.try("m1", "doctor").out; strings.Contains(out, "could not create") {
 		t.Errorf("doctor objects to ordinary work:\n%s", out)
 	}
+}
+
+// workWithAdmin changes a stack that an admin has given more than its client could.
+func workWithAdmin(f *fleet) {
+	const deploy = "stack deploy -d --resolve-image never -c"
+	file := func(version int) string {
+		return f.file(fmt.Sprintf(`services:
+  app: {image: "busybox:1", command: "sleep %d", secrets: [key], networks: [bank], deploy: {replicas: 0}}
+  agent:
+    {image: "busybox:1", environment: [B=1, A=2], volumes: [/run/hostonly:/h], deploy: {replicas: 0, resources: {limits: {pids: %[1]d}}}}
+secrets: {key: {external: true, name: bank_s}}
+networks: {bank: {external: true, name: bank_ov}}
+`, version))
+	}
+	f.do("m1", "access socket --role operate --stack blog --stack wiki "+f.tenant("m1", "blog").socket)
+	blog := f.tenant("m1", "blog")
+	f.do("m1", deploy, file(10), "blog")
+	blog.do("service scale -d blog_agent=0")
+	blog.do(deploy, file(20), "blog")
+	f.cli = "docker"
+	blog.do(deploy, file(30), "blog")
+	f.cli = "skep"
+	f.do("m1", "stack rollback -d blog 2")
+	blog.denied(needsAdmin, "stack rm blog")
+	blog.do("service inspect blog_app")
+	blog.do("volume create wiki_pages")
+
+	// Only the node can tell that the templated name is a host path.
+	f.do("m1", hostVolume+"blog_1")
+	blog.do(createQuiet + "--name blog_files --mount src=blog_{{.Task.Slot}},dst=/f" + sleeping)
+	f.prints("m1", "service ps --no-trunc blog_files", "--host-path-add /run/hostonly")
+	f.do("m1", "access update --host-path-add /run/hostonly "+blog.socket)
+	blog.do("service update -q --no-resolve-image --update-monitor 1ms --force blog_files")
+
+	red := f.tenant("m1", "red")
+	red.do("stack deploy -q --resolve-image never -c",
+		f.file("services:\n  db: {image: 'busybox:1', command: sleep 1000, volumes: ['data:/d']}\nvolumes: {data: {}}\n"), "red")
+	red.do("volume inspect red_data")
+	red.denied("may not use the volume", createQuiet+"--name guest --label com.docker.stack.namespace=red --mount src=bank_pg,dst=/d"+sleeping)
 }
 
 func workAsShop(f *fleet, way string) {

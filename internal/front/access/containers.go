@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"path"
 	"slices"
@@ -138,7 +139,7 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	if err := r.id.Refuse(found); err != nil {
 		return err
 	}
-	if v.Labels, err = r.claim(ctx, v.Labels, nil); err != nil {
+	if v.Labels, err = r.claim(ctx, r.id.byName(name, v.Labels), nil); err != nil {
 		return err
 	}
 	*origin = confine.Origin{Author: r.id.author(), Labels: v.Labels, Networks: map[string]string{}}
@@ -251,6 +252,9 @@ func (r containerCheck) joinable(ctx context.Context, ref string) (network.Netwo
 	_, noManager := r.guard.Swarm()
 	if !r.id.Scoped() || noManager != nil && stack != "" && !strings.Contains(ref[len(stack)+1:], "_") {
 		return network.Network{ID: ref, Name: ref}, nil
+	}
+	if noManager != nil && stack != "" {
+		return n.Network, fmt.Errorf("%w: a worker cannot tell whose a network of the swarm is, unless its name has one _ only", err)
 	}
 	return n.Network, err
 }

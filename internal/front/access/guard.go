@@ -150,12 +150,16 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		s, err := r.secret(ctx, ref)
 		if err == nil && changes {
 			err = r.id.Refuse(secretOptions(&s.Spec))
+		} else if err != nil && !changes && r.givenPayloads(ctx)[s.ID] {
+			err = nil
 		}
 		return s.ID, err
 	case OnConfig:
 		c, err := r.config(ctx, ref)
 		if err == nil && changes {
 			err = r.id.Refuse(confine.Labels(c.Spec.Labels))
+		} else if err != nil && !changes && r.givenPayloads(ctx)[c.ID] {
+			err = nil
 		}
 		return c.ID, err
 	case OnImage:

@@ -152,7 +152,7 @@ func (r view) hideInService(s swarm.Service) swarm.Service {
 }
 
 func (r view) hideInConfig(c swarm.Config) swarm.Config {
-	if r.id.HidesData() {
+	if r.id.HidesData() || !r.id.Owns(c.Spec.Labels) {
 		c.Spec.Data = nil
 	}
 	return c

@@ -108,6 +108,15 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 // HidesData reports whether environment variables and the data of configs are left out of answers.
 func (id *Identity) HidesData() bool { return id != nil && !id.Role.Includes(cluster.RoleOperate) }
 
+// byName returns the labels of an object with the stack that its name begins with, if the client has several to choose from.
+func (id *Identity) byName(name string, labels map[string]string) map[string]string {
+	stack := cluster.StackOf(name, id.Stacks...)
+	if _, has := labels[cluster.LabelStack]; has || stack == "" || id.Owns(labels) {
+		return labels
+	}
+	return withLabel(labels, cluster.LabelStack, stack)
+}
+
 // refuseLabel returns the error for a label by which an object would belong to another part of the swarm.
 func (id *Identity) refuseLabel(key, value string) error {
 	hint := confine.Hint(id.Name, "--label-add", key+"="+value)

@@ -235,7 +235,7 @@ func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, of map[s
 // claimNew checks the name of a new object, and returns its labels. They name the client if it is limited to a part of the
 // swarm, so that no other part adopts the object.
 func (r *scope) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
-	of, err := r.claim(ctx, of, nil)
+	of, err := r.claim(ctx, r.id.byName(name, of), nil)
 	if err == nil {
 		err = r.checkName(ctx, k, name)
 	}

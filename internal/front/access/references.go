@@ -31,13 +31,15 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 		switch {
 		case errdefs.IsNotFound(err) && had >= 0:
 			continue
+		case errdefs.IsNotFound(err) && r.id.Scoped():
+			return r.notAmongOwn(kindNetwork, at.Target)
 		case err != nil:
 			return err
 		case had < 0 && n.Driver == network.NetworkHost:
 			err = r.id.Refuse(confine.Named("the host's network"))
 		case r.id.Owns(n.Labels) || predefined(n.Name):
 		case had < 0:
-			err = errs.NotFoundf("network %s not found", at.Target)
+			err = r.notAmongOwn(kindNetwork, at.Target)
 		default:
 			err = r.checkAliases(ctx, &n.Network, spec.Name, namesIn(old, old.TaskTemplate.Networks[had]), namesIn(spec, *at))
 		}
@@ -47,6 +49,20 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 		at.Target = n.ID
 	}
 	return nil
+}
+
+// notAmongOwn returns the error for an object that does not exist, or is of another part of the swarm.
+func (r serviceCheck) notAmongOwn(k kind, ref string) error {
+	return errs.NotFoundf("%s %s not found among those of %s. An admin can give a service another one: skep service update --%[1]s-add",
+		k, ref, r.id.Name)
+}
+
+// explain replaces the error for a missing object by notAmongOwn.
+func (r serviceCheck) explain(k kind, ref string, err error) error {
+	if errdefs.IsNotFound(err) {
+		return r.notAmongOwn(k, ref)
+	}
+	return err
 }
 
 // namesIn returns the names under which the tasks of a service are found in a network, besides that of the service.
@@ -112,12 +128,12 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 	secrets, configs := payloadsOf(spec)
 	for _, ref := range secrets {
 		if _, err := r.secret(ctx, ref); err != nil && !slices.Contains(knownSecrets, ref) {
-			return err
+			return r.explain(kindSecret, ref, err)
 		}
 	}
 	for _, ref := range configs {
 		if _, err := r.config(ctx, ref); err != nil && !slices.Contains(knownConfigs, ref) {
-			return err
+			return r.explain(kindConfig, ref, err)
 		}
 	}
 	return nil
@@ -147,7 +163,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 		if m.Type != mount.TypeVolume && m.Type != mount.TypeCluster || m.Source == "" {
 			continue
 		}
-		if err = r.checkTaskVolume(ctx, m); !errdefs.IsPermissionDenied(err) {
+		if err = r.checkTaskVolume(ctx, m, spec.Labels); !errdefs.IsPermissionDenied(err) {
 			if err != nil {
 				return nil, err
 			}
@@ -164,7 +180,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 
 // checkTaskVolume checks a named volume of a service. Managers do not know the volumes of the nodes, so the name must be in the
 // space of the client's stack, whatever its templates expand to.
-func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount) error {
+func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, service map[string]string) error {
 	find := r.guard.Volumes.Inspect
 	if m.Type == mount.TypeCluster {
 		find = r.anyClusterVolume
@@ -176,17 +192,18 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount) error 
 	}
 	fixed, _, templated := strings.Cut(m.Source, "{{")
 	fixed = strings.TrimSpace(fixed) // as "{{-" does
-	own := cluster.StackOf(fixed, r.id.Stacks...)
+	own := cluster.StackOf(fixed, r.id.Spaces(service)...)
 	if own == "" {
 		return errs.Deniedf("%s may not use the volume %.255s in a service: the name must begin with that of its stack and _. "+
 			"An admin can add it: skep service update --mount-add", r.id.Name, m.Source)
 	}
-	if !templated && !strings.Contains(fixed[len(own)+1:], "_") && !found {
+	granted := slices.Contains(r.id.Stacks, own)
+	if granted && !templated && !strings.Contains(fixed[len(own)+1:], "_") && !found {
 		return nil
 	}
 	foreign, err := r.foreignStacks(ctx)
 	for _, other := range foreign { // the volume a_b_data is of the stack a_b, not of a
-		if len(other) > len(own) && (strings.HasPrefix(fixed, other+"_") || templated && strings.HasPrefix(other+"_", fixed)) {
+		if (len(other) > len(own) || other == own && !granted) && (strings.HasPrefix(fixed, other+"_") || templated && strings.HasPrefix(other+"_", fixed)) {
 			return errs.Deniedf("%s may not use the volume %.255s in a service: the name can be that of another stack's volume. %s",
 				r.id.Name, m.Source, confine.Hint(r.id.Name, "--stack-add", other))
 		}

@@ -1,8 +1,10 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
@@ -48,7 +50,7 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 		}
 		a := cluster.AuthorOf(spec.Labels)
 		for _, r := range requests {
-			if a != nil && a.Name != r.id.Name || a == nil && !r.mayHaveWritten(ctx, spec) {
+			if a != nil && a.Name != r.id.Name && !strings.HasSuffix(a.Name, " ("+r.id.Name+")") || a == nil && !r.mayHaveWritten(ctx, spec) {
 				continue
 			}
 			if err := r.recreate(ctx, spec); errdefs.IsPermissionDenied(err) {
@@ -69,11 +71,12 @@ func (r serviceCheck) mayHaveWritten(ctx context.Context, spec *swarm.ServiceSpe
 // count as given, since skep has always checked them.
 func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
 	old := cloneSpec(spec)
-	old.TaskTemplate.Runtime = "none" // so that it differs
+	cs := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	cs.Image = "" // so that the program differs
 	for key := range route.Labels(old.Labels) {
 		delete(old.Labels, key)
 	}
-	if cs := old.TaskTemplate.ContainerSpec; cs != nil && cluster.AuthorOf(spec.Labels) == nil {
+	if cluster.AuthorOf(spec.Labels) == nil {
 		foreign, err := r.foreignStacks(ctx)
 		if err != nil {
 			return err

@@ -128,8 +128,11 @@ func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) er
 		refused, reason = id.foreignNames(all).has, "belongs to another part of the swarm"
 	}
 	if i := slices.IndexFunc(added, refused); i >= 0 {
-		return errs.Deniedf("%s may not use the host name %s, which %s. %s", id.Name, added[i], reason,
-			confine.Hint(id.Name, "--host-name-add", added[i]))
+		hint := confine.Hint(id.Name, "--host-name-add", added[i])
+		if len(id.HostNames) == 0 {
+			hint += " (only the listed names are allowed then, so list its others too)"
+		}
+		return errs.Deniedf("%s may not use the host name %s, which %s. %s", id.Name, added[i], reason, hint)
 	}
 	return nil
 }

@@ -245,6 +245,25 @@ func (r *scope) config(ctx context.Context, ref string) (x swarm.Config, err err
 	return x, err
 }
 
+// givenPayloads returns the ids of the secrets and configs of the client's services. It sees those of others too, without
+// their data, since a deploy looks them up.
+func (r *scope) givenPayloads(ctx context.Context) map[string]bool {
+	ids := map[string]bool{}
+	if !r.id.Scoped() {
+		return ids
+	}
+	all, _ := r.allServices(ctx) // after an error there are none
+	for i := range all {
+		if r.id.Owns(all[i].Spec.Labels) {
+			secrets, configs := payloadsOf(&all[i].Spec)
+			for _, id := range append(secrets, configs...) {
+				ids[id] = true
+			}
+		}
+	}
+	return ids
+}
+
 // image returns an error unless a container of the client has an image.
 func (r *scope) image(ctx context.Context, ref string) error {
 	id, err := r.guard.ImageID(ctx, ref)

@@ -75,7 +75,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 			return err
 		}
 	}
-	if spec.Labels, err = r.claim(ctx, spec.Labels, old.Labels); err != nil {
+	if spec.Labels, err = r.claim(ctx, r.id.byName(spec.Name, spec.Labels), old.Labels); err != nil {
 		return err
 	}
 	if old.Name == "" {
@@ -94,7 +94,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		}
 	}
 	if old.Name != "" && equal(programOf(old), programOf(spec)) {
-		spec.Labels = withLabel(spec.Labels, labels.Author, old.Labels[labels.Author])
+		spec.Labels = withLabel(spec.Labels, labels.Author, r.renewedAuthor(old))
 		err = r.id.Refuse(confine.Labels(changedLabels(old.Labels, spec.Labels)))
 	} else {
 		err = r.becomeAuthor(ctx, old, spec)
@@ -125,6 +125,22 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 		}
 	}
 	return all, err
+}
+
+// renewedAuthor returns the label skep.author for an update that leaves the program alone. If the client is the author and has
+// got more paths or devices since, the nodes learn of them, so that a rejected task starts after an update with --force.
+func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
+	a := cluster.AuthorOf(old.Labels)
+	if a == nil || a.Name != r.id.Name {
+		return old.Labels[labels.Author]
+	}
+	if len(common(a.HostPaths, r.id.HostPaths)) == len(a.HostPaths) && len(common(a.Devices, r.id.Devices)) == len(a.Devices) {
+		a.HostPaths, a.Devices = r.id.HostPaths, r.id.Devices
+	}
+	if r.id.Role == admin {
+		a.Role = admin
+	}
+	return a.Label()
 }
 
 // becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes.

@@ -90,9 +90,11 @@ func (r view) showList(ctx context.Context, answer any) any {
 		v.Services = only(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
 		return v
 	case []swarm.Secret:
-		return only(v, func(s *swarm.Secret) bool { return r.id.Owns(s.Spec.Labels) })
+		given := r.givenPayloads(ctx)
+		return only(v, func(s *swarm.Secret) bool { return r.id.Owns(s.Spec.Labels) || given[s.ID] })
 	case []swarm.Config:
-		return each(only(v, func(c *swarm.Config) bool { return r.id.Owns(c.Spec.Labels) }), r.hideInConfig)
+		given := r.givenPayloads(ctx)
+		return each(only(v, func(c *swarm.Config) bool { return r.id.Owns(c.Spec.Labels) || given[c.ID] }), r.hideInConfig)
 	case []network.Inspect:
 		return r.showNetworks(ctx, v)
 	case volume.ListResponse:

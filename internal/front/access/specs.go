@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -37,7 +38,7 @@ func hasPrefix(key string, prefixes ...string) bool {
 
 // programOf returns the parts of a spec that decide what its tasks run, and with which rights.
 func programOf(spec *swarm.ServiceSpec) any {
-	t := spec.TaskTemplate
+	t := withoutDefaults(spec).TaskTemplate
 	text, _ := json.Marshal(t.ContainerSpec) // it was decoded from JSON
 	of := withLabel(withLabel(spec.Labels, labels.Author, ""), labels.Middlewares, "")
 	if !readsLabels(string(text)) {
@@ -47,20 +48,33 @@ func programOf(spec *swarm.ServiceSpec) any {
 	if t.Resources != nil && t.Resources.Reservations != nil {
 		generic = t.Resources.Reservations.GenericResources
 	}
-	runtime := cmp.Or(t.Runtime, swarm.RuntimeContainer)
-	return []any{t.ContainerSpec, t.PluginSpec, t.NetworkAttachmentSpec, runtime, t.LogDriver, generic, of}
+	return []any{t.ContainerSpec, t.PluginSpec, t.NetworkAttachmentSpec, t.Runtime, t.LogDriver, generic, of}
 }
 
 // withoutPacing returns a spec without its pacing. Labels stay, because templates and other programs read them.
 func withoutPacing(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
-	s := cloneSpec(spec)
+	s := withoutDefaults(spec)
 	s.Name, s.Mode, s.UpdateConfig, s.RollbackConfig = "", swarm.ServiceMode{}, nil, nil
 	t := &s.TaskTemplate
-	t.ForceUpdate, t.RestartPolicy, t.Resources, t.Runtime = 0, nil, nil, ""
+	t.ForceUpdate, t.RestartPolicy, t.Resources = 0, nil, nil
 	if t.Placement != nil {
 		t.Placement.Platforms, t.Placement.MaxReplicas = nil, 0
 	}
 	maps.DeleteFunc(s.Labels, func(key, _ string) bool { return hasPrefix(key, pacingLabels...) })
+	return s
+}
+
+// withoutDefaults returns a copy of a spec in one form, whether a deploy has made it from a file or a client has read it back.
+func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
+	s := cloneSpec(spec)
+	t := &s.TaskTemplate
+	t.Runtime = cmp.Or(t.Runtime, swarm.RuntimeContainer)
+	slices.SortStableFunc(t.Networks, func(a, b swarm.NetworkAttachmentConfig) int { return cmp.Compare(a.Target, b.Target) })
+	if cs := t.ContainerSpec; cs != nil {
+		cs.Isolation, cs.StopGracePeriod = cmp.Or(cs.Isolation, container.IsolationDefault), nil
+		slices.Sort(cs.Env)
+		slices.SortStableFunc(cs.Mounts, func(a, b mount.Mount) int { return cmp.Compare(a.Target, b.Target) })
+	}
 	if e := s.EndpointSpec; e != nil {
 		e.Mode = ""
 		for i := range e.Ports {
@@ -129,7 +143,7 @@ func merged(a, b map[string]string) map[string]string {
 	return all
 }
 
-// equal reports whether two values have the same JSON, apart from empty objects and lists, which clients add.
+// equal reports whether two values have the same JSON, apart from false and empty members, which clients add.
 func equal(a, b any) bool { return reflect.DeepEqual(canonical(a), canonical(b)) }
 
 func canonical(v any) any {
@@ -150,6 +164,10 @@ func withoutEmpty(v any) any {
 			}
 		}
 		if len(v) == 0 {
+			return nil
+		}
+	case bool:
+		if !v {
 			return nil
 		}
 	case []any:

@@ -45,7 +45,7 @@ func (h *doctorHandlers) examineRights(ctx context.Context) (found []doctor.Find
 	defer cancel()
 	all, err := h.guard.Review(ctx)
 	for _, x := range all {
-		text := fmt.Sprintf("%s wrote the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
+		text := fmt.Sprintf("%s is the author of the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
 		if !x.Known {
 			text = fmt.Sprintf("%s may have written the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
 		}

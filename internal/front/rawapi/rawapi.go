@@ -86,6 +86,8 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	switch {
 	case unknown || resp.StatusCode == http.StatusNotImplemented:
 		return nil, errs.NotImplementedf("%s", message)
+	case resp.StatusCode == http.StatusForbidden:
+		return nil, errs.Deniedf("%s", message)
 	case resp.StatusCode == http.StatusServiceUnavailable:
 		return nil, errs.Unavailablef("%s", message)
 	}

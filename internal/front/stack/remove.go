@@ -1,19 +1,25 @@
 package stack
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/rawapi"
 )
 
 func removeCommand(docker command.Cli) *cobra.Command {
@@ -49,6 +55,9 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 		fmt.Fprintln(docker.Err(), "Nothing found in stack:", name)
 		return nil
 	}
+	if err := checkRemoval(ctx, api, have); err != nil {
+		return err
+	}
 	var failed bool
 	for _, s := range removal(have) {
 		a := applier{api: api, out: docker.Out(), err: docker.Err()}
@@ -64,6 +73,26 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 		return nil
 	}
 	return awaitStopped(ctx, api, have)
+}
+
+// checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.
+func checkRemoval(ctx context.Context, api client.APIClient, have *State) error {
+	var p cluster.Proposal
+	for _, s := range have.Services {
+		p.Removed = append(p.Removed, s.ID)
+	}
+	body, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	answer, err := rawapi.Do(ctx, api, "POST", "/swarm/check", nil, bytes.NewReader(body))
+	if err == nil {
+		return answer.Close()
+	}
+	if errdefs.IsPermissionDenied(err) {
+		return err
+	}
+	return nil // Docker has no such route, and the removal reports other errors itself
 }
 
 func removal(have *State) (steps []Step) {

@@ -18,8 +18,12 @@ func (d *draft) checkAdoption() {
 	}
 	check := func(noun string, o swarm.Annotations) {
 		if a := cluster.Squatter(o.Name, o.Labels, d.spec.Labels); a != nil {
+			or := ""
+			if len(a.Labels) > 0 {
+				or = ", or give the service the label " + a.Labels[0] + " if it is theirs"
+			}
 			d.addConflict(errs.Deniedf("the %s %s was created by %s, who is limited to another part of the swarm: "+
-				"remove it, or choose another name", noun, o.Name, a.Name))
+				"remove it, or choose another name%s", noun, o.Name, a.Name, or))
 		}
 	}
 	if _, authored := d.spec.Labels[labels.Author]; d.self != nil && !authored { // a deploy replaces the whole spec

@@ -124,6 +124,9 @@ func jobSpec(id string, of *swarm.ServiceSpec, command []string) *swarm.ServiceS
 	if a := cluster.AuthorOf(of.Labels); a.Scoped() { // its volumes belong to the same part of the swarm
 		c.Labels = maps.Collect(maps.All(c.Labels))
 		maps.Copy(c.Labels, a.Selected(of.Labels))
+		if stack := of.Labels[cluster.LabelStack]; stack != "" {
+			c.Labels[cluster.LabelStack] = stack
+		}
 	}
 	c.Args, c.Healthcheck = command, &container.HealthConfig{Test: []string{"NONE"}}
 	t.ContainerSpec, t.RestartPolicy = &c, &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}

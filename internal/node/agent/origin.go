@@ -33,7 +33,7 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 		return o, err
 	}
 	for _, m := range req.HostConfig.Mounts { // before the engine creates them
-		foreign := m.Source != "" && cluster.StackOf(m.Source, a.Stacks...) == "" && !slices.Contains(a.Volumes, m.Source)
+		foreign := m.Source != "" && cluster.StackOf(m.Source, a.Spaces(o.Labels)...) == "" && !slices.Contains(a.Volumes, m.Source)
 		if m.Type == mount.TypeVolume && a.Scoped() && foreign {
 			return o, confine.ForeignVolume(a.Name, m.Source)
 		}
