@@ -61,6 +61,8 @@ type Author struct {
 	// Volumes are the sources of the mounts that a client with more rights has given the service. They may belong to
 	// another part of the swarm.
 	Volumes []string `json:",omitempty"`
+	// Added are the targets of the mounts that an admin has added since. Nodes do not check these.
+	Added []string `json:",omitempty"`
 	// Log means that a client with more rights has set the log options of the service.
 	Log bool `json:",omitempty"`
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
@@ -142,6 +144,17 @@ func Reserved(kind, name string) (found Options) {
 	found.add(name == cluster.GatewayService || name == "skep-registry" || name == "skep-registry-access", "the %s %s", kind, name)
 	return found
 }
+
+// Secret returns why only admin may mount a secret, such as a certificate of the gateway.
+func Secret(s *swarm.SecretSpec) Options {
+	if len(Labels(s.Labels)) > 0 {
+		return Named("the secret %s", s.Name)
+	}
+	return Reserved("secret", s.Name)
+}
+
+// LabelSecret is set by nodes on the container of a task that has such a secret. Its value is the secret's name.
+const LabelSecret = swarmPrefix + "task.secret"
 
 func sortedKeys(m map[string]string) []string {
 	keys := make([]string, 0, len(m))

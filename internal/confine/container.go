@@ -24,11 +24,18 @@ var securityOptions = []string{
 	"apparmor=docker-default", "apparmor:docker-default", "seccomp=builtin",
 }
 
-// masked and readOnly are paths that every container must have in MaskedPaths and ReadonlyPaths.
-var (
-	masked   = []string{"/proc/kcore", "/proc/keys", "/proc/timer_list", "/sys/firmware"}
-	readOnly = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
-)
+// MaskedPaths returns the paths that containers do not see by default.
+func MaskedPaths() []string {
+	return []string{
+		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/sched_debug",
+		"/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/devices/virtual/powercap", "/sys/firmware",
+	}
+}
+
+// ReadonlyPaths returns the paths that containers cannot write by default.
+func ReadonlyPaths() []string {
+	return []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
+}
 
 // Processes returns what gives the processes of a container access to the host.
 func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options) {
@@ -39,7 +46,7 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 	found.add(hc.UTSMode.IsHost(), "the host's UTS namespace")
 	found.add(hc.UsernsMode.IsHost(), "the host's user namespace")
 	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
-	found.add(!covers(hc.MaskedPaths, masked) || !covers(hc.ReadonlyPaths, readOnly), "an unprotected path in /proc")
+	found.add(!covers(hc.MaskedPaths, MaskedPaths()) || !covers(hc.ReadonlyPaths, ReadonlyPaths()), "an unprotected path in /proc")
 	for _, b := range hc.Binds {
 		if source, _, named := strings.Cut(b, ":"); named && strings.HasPrefix(source, "/") {
 			found = append(found, hostPath(source, r)...)

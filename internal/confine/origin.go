@@ -3,6 +3,7 @@ package confine
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -55,6 +56,11 @@ func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
 		all[labels.Author] = (&cluster.Author{Name: o.Author.Name, ClientRights: o.Author.ClientRights}).Label()
 	}
 	return all
+}
+
+// Trusts reports whether an admin has added the mount at a target, which is then not checked.
+func (o Origin) Trusts(target string) bool {
+	return o.Author != nil && slices.ContainsFunc(o.Author.Added, func(t string) bool { return path.Clean(t) == path.Clean(target) })
 }
 
 // CheckVolume returns an error if the container may not mount a volume. If shared is set, it does not matter whose the

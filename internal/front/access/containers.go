@@ -36,6 +36,25 @@ func (r containerCheck) replace(ctx context.Context, c *container.InspectRespons
 	return r.id.Refuse(found)
 }
 
+// rename checks a new name for a container. The swarm would lose that of a task, and others look names up in their networks.
+func (r containerCheck) rename(ctx context.Context, c *foundContainer, name string) error {
+	if c.task != nil || labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
+		if err := r.id.Refuse(confine.Named("renaming the container of a task")); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(r.checkName(ctx, kindContainer, name), r.replace(ctx, &c.InspectResponse)); err != nil || !r.id.Scoped() {
+		return err
+	}
+	for ref := range cmp.Or(c.NetworkSettings, &container.NetworkSettings{}).Networks {
+		if n, err := r.network(ctx, ref, "", true); err != nil {
+			n.Name = ref
+			return serviceCheck(r).checkAliases(ctx, &n.Network, "", nil, []string{strings.TrimPrefix(name, "/")})
+		}
+	}
+	return nil
+}
+
 // enter finds a container, and returns an error if its processes can reach more than the client may.
 func (r containerCheck) enter(ctx context.Context, ref string) (id string, err error) {
 	c, err := r.container(ctx, ref)
@@ -86,6 +105,9 @@ func (r containerCheck) containerOptions(ctx context.Context, c *container.Inspe
 		return m.Type == mount.TypeVolume || m.Type == mount.TypeBind && task && given(m.Source)
 	})
 	var found confine.Options
+	if name := labelsOf(c)[confine.LabelSecret]; name != "" {
+		found = confine.Named("the secret %s", name)
+	}
 	for _, m := range c.Mounts {
 		switch {
 		case m.Type == mount.TypeBind && !given(m.Source):

@@ -1,8 +1,8 @@
 package access
 
 import (
-	"cmp"
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -57,6 +57,7 @@ type Swarm interface {
 	Services(ctx context.Context, f filters.Filters, status bool) ([]swarm.Service, error)
 	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
 	Task(ctx context.Context, ref string) (swarm.Task, error)
+	TaskList(ctx context.Context, f filters.Filters) (json.RawMessage, error)
 	Secrets(ctx context.Context, f filters.Filters) ([]swarm.Secret, error)
 	Secret(ctx context.Context, ref string) (swarm.Secret, error)
 	Configs(ctx context.Context, f filters.Filters) ([]swarm.Config, error)
@@ -176,8 +177,7 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 	case err != nil:
 		return "", err
 	case strings.HasSuffix(r.pattern, "/rename"):
-		name := req.URL.Query().Get("name")
-		err = cmp.Or(r.checkName(ctx, kindContainer, name), containerCheck{r.scope}.replace(ctx, &c.InspectResponse))
+		err = containerCheck{r.scope}.rename(ctx, &c, req.URL.Query().Get("name"))
 	case req.Method == http.MethodDelete:
 		err = containerCheck{r.scope}.replace(ctx, &c.InspectResponse)
 	}

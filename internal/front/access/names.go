@@ -232,14 +232,14 @@ func (r *scope) claimVolumes(ctx context.Context, mounts []mount.Mount, of map[s
 	return nil
 }
 
-// claimNew checks the name of a new object, and returns its labels. They name the client if it is limited to a part of the
-// swarm, so that no other part adopts the object.
+// claimNew checks the name of a new object, and returns its labels. They name the client, so that no other part of the
+// swarm adopts the object, and no privileged service its data.
 func (r *scope) claimNew(ctx context.Context, k kind, name string, of map[string]string) (map[string]string, error) {
 	of, err := r.claim(ctx, r.id.byName(name, of), nil)
 	if err == nil {
 		err = r.checkName(ctx, k, name)
 	}
-	if r.id.Scoped() {
+	if r.id.Scoped() || k == kindSecret || k == kindConfig {
 		return withLabel(of, labels.Author, r.id.author().Label()), err
 	}
 	return withLabel(of, labels.Author, ""), err

@@ -234,7 +234,7 @@ func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVol
 	for i, ref := range spec.Secrets {
 		s, err := r.secret(ctx, ref.Secret)
 		if err == nil {
-			err = r.id.Refuse(mountedSecret(&s.Spec))
+			err = r.id.Refuse(confine.Secret(&s.Spec))
 		}
 		if err != nil {
 			return err

@@ -143,16 +143,19 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 // checks whose it is.
 func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	share, before := labels.Parse(spec.Labels).Weight, labels.Parse(old.Labels).Weight
-	if !r.id.Scoped() || share == nil || before != nil && before.Of == share.Of {
+	if share == nil || before != nil && before.Of == share.Of && equal(programOf(old), programOf(spec)) {
 		return nil
 	}
 	all, err := r.allServices(ctx)
-	if i := slices.IndexFunc(all, func(s swarm.Service) bool { return s.Spec.Name == share.Of }); i >= 0 && !r.id.Owns(all[i].Spec.Labels) {
-		return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
-	} else if i >= 0 {
+	switch i := slices.IndexFunc(all, func(s swarm.Service) bool { return s.Spec.Name == share.Of }); {
+	case i < 0:
+		return cmp.Or(err, r.checkName(ctx, kindService, share.Of))
+	case r.id.Owns(all[i].Spec.Labels):
+		return r.id.Refuse(r.beyondClient(ctx, &all[i]))
+	case before != nil && before.Of == share.Of: // an admin has set it
 		return nil
 	}
-	return cmp.Or(err, r.checkName(ctx, kindService, share.Of))
+	return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
 }
 
 // checkTaskVolumes checks the names of a service's volumes. It returns the sources that are not the client's, and that a

@@ -70,6 +70,10 @@ func (r serviceCheck) mayHaveWritten(ctx context.Context, spec *swarm.ServiceSpe
 // recreate checks a service as if the client wrote its container and its routes again. Its networks, secrets and configs
 // count as given, since skep has always checked them.
 func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) error {
+	spec = cloneSpec(spec)
+	if a, cs := cluster.AuthorOf(spec.Labels), spec.TaskTemplate.ContainerSpec; a != nil && cs != nil {
+		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return slices.Contains(a.Added, m.Target) })
+	}
 	old := cloneSpec(spec)
 	cs := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
 	cs.Image = "" // so that the program differs
@@ -84,5 +88,5 @@ func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) err
 		old.TaskTemplate.LogDriver = nil
 		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return cluster.StackOf(m.Source, foreign...) != "" })
 	}
-	return r.check(ctx, &swarm.Service{Spec: *old}, cloneSpec(spec))
+	return r.check(ctx, &swarm.Service{Spec: *old}, spec)
 }

@@ -39,7 +39,7 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 		}
 	}
 	if r.id == nil {
-		r.takeOver(ctx, &old.Spec, spec)
+		r.extend(ctx, &old.Spec, spec)
 		return nil
 	}
 	if query.Get("rollback") == "previous" && old.PreviousSpec != nil { // the swarm uses it instead of the body
@@ -52,16 +52,39 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 	return r.check(ctx, &old, spec)
 }
 
-// takeOver makes a client with all rights the author of a spec if it has given the container something of its own. After
-// other changes, such as the number of replicas, what a limited client wrote still runs with that client's rights.
-func (r serviceCheck) takeOver(ctx context.Context, old, spec *swarm.ServiceSpec) {
-	a := cluster.AuthorOf(spec.Labels)
-	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
-	if as.id != nil && equal(mountsOf(old), mountsOf(spec)) && equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver) &&
-		as.id.Owns(spec.Labels) && as.id.Refuse(as.taskOptions(ctx, &spec.TaskTemplate)) == nil {
-		return
+// extend records what a client with all rights adds to the spec of a limited one. The rest still runs with that client's
+// rights, because a node may be refusing it. Only other privileges than mounts make the admin the author.
+func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) {
+	a, rest := cluster.AuthorOf(spec.Labels), cloneSpec(spec)
+	targets := slices.Clone(a.Added)
+	a.Added = nil
+	if cs := rest.TaskTemplate.ContainerSpec; cs != nil {
+		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool {
+			// Clients sort the mounts, and drop fields that they do not know.
+			same := func(x mount.Mount) bool {
+				return x.Type == m.Type && x.Source == m.Source && equal(driverOf(x), driverOf(m))
+			}
+			added := slices.Contains(targets, m.Target) || !slices.ContainsFunc(mountsOf(old), same)
+			if added {
+				a.Added = append(a.Added, m.Target)
+			}
+			if added && m.Source != "" && !slices.Contains(a.Volumes, m.Source) {
+				a.Volumes = append(a.Volumes, m.Source)
+			}
+			return added
+		})
 	}
-	spec.Labels[labels.Author] = cluster.AuthorAdmin
+	slices.Sort(a.Added)
+	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
+	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
+	spec.Labels[labels.Author] = a.Label()
+	if as.id == nil || !as.id.Owns(spec.Labels) || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate)) != nil {
+		spec.Labels[labels.Author] = cluster.AuthorAdmin
+	}
+}
+
+func driverOf(m mount.Mount) *mount.Driver {
+	return cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).DriverConfig
 }
 
 // check checks a new version of a service. current is empty for a new service.
@@ -208,15 +231,6 @@ func (r serviceCheck) localVolumes(ctx context.Context, mounts []mount.Mount) (f
 	return found
 }
 
-// mountedSecret returns why only admin may mount a secret, such as a certificate of the gateway.
-func mountedSecret(s *swarm.SecretSpec) confine.Options {
-	found := confine.Reserved("secret", s.Name)
-	if len(confine.Labels(s.Labels)) > 0 {
-		found = confine.Named("the secret %s", s.Name)
-	}
-	return found
-}
-
 // secretsOf returns the secrets of a container that only admin may mount.
 func (r serviceCheck) secretsOf(ctx context.Context, cs *swarm.ContainerSpec) (found confine.Options) {
 	c, unavailable := r.guard.Swarm()
@@ -228,46 +242,10 @@ func (r serviceCheck) secretsOf(ctx context.Context, cs *swarm.ContainerSpec) (f
 			continue
 		}
 		if s, err := c.Secret(ctx, cmp.Or(ref.SecretID, ref.SecretName)); err == nil {
-			found = append(found, mountedSecret(&s.Spec)...)
+			found = append(found, confine.Secret(&s.Spec)...)
 		} else if !errdefs.IsNotFound(err) {
 			found = append(found, confine.Named("a secret that cannot be checked (%v)", err)...)
 		}
 	}
 	return found
-}
-
-// adminsContainer returns the options that show that an admin has written the container of a service. It leaves out those
-// that skep 1.0.0 allowed limited clients, so that they can still expose and remove the services that they created then.
-func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSpec) confine.Options {
-	t := cloneSpec(spec).TaskTemplate
-	t.Resources = nil
-	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
-			o.Labels = nil
-			if slices.Contains([]string{"tmpfs", "nfs", "nfs4", "cifs"}, o.DriverConfig.Options["type"]) {
-				o.DriverConfig.Options = nil
-			}
-		}
-	}
-	return r.taskOptions(ctx, &t)
-}
-
-// beyondClient returns what the tasks of a service have that the client could not give them. What it has written itself does
-// not count, so that it can mend or remove a service after it has lost a right.
-func (r serviceCheck) beyondClient(ctx context.Context, s *swarm.Service) confine.Options {
-	found, specs := confine.Reserved("service", s.Spec.Name), []*swarm.ServiceSpec{&s.Spec}
-	if u := s.UpdateStatus; u != nil && u.CompletedAt == nil && s.PreviousSpec != nil { // some tasks may have it
-		specs = append(specs, s.PreviousSpec)
-	}
-	for _, spec := range specs {
-		if a := cluster.AuthorOf(spec.Labels); a == nil || a.Name != r.id.Name {
-			found = slices.Concat(found, r.adminsContainer(ctx, spec), r.localVolumes(ctx, mountsOf(spec)))
-		}
-	}
-	return found
-}
-
-// remove returns an error if the client could not create a service again.
-func (r serviceCheck) remove(ctx context.Context, s *swarm.Service) error {
-	return r.id.Refuse(append(r.beyondClient(ctx, s), confine.Labels(withLabel(s.Spec.Labels, labels.HookOf, ""))...))
 }

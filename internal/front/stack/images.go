@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
@@ -42,7 +43,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 	ask.SetLimit(maxRequests)
 	for _, s := range want.Services {
 		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, serviceNamed(have, s.Spec.Name)
-		unchanged := old != nil && old.Spec.Labels[compose.LabelImage] == s.Spec.Labels[compose.LabelImage]
+		unchanged := keepsImage(old, &s.Spec)
 		if found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
 			continue
 		}
@@ -63,7 +64,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		switch {
 		case p != nil && p.known:
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
-		case old != nil && old.Spec.Labels[compose.LabelImage] == s.Spec.Labels[compose.LabelImage] && old.Spec.TaskTemplate.ContainerSpec != nil:
+		case keepsImage(old, &s.Spec):
 			t.ContainerSpec.Image = old.Spec.TaskTemplate.ContainerSpec.Image
 			if old.Spec.TaskTemplate.Placement != nil {
 				t.Placement.Platforms = old.Spec.TaskTemplate.Placement.Platforms
@@ -73,6 +74,20 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		}
 	}
 	return ctx.Err()
+}
+
+// keepsImage reports whether a service may keep the digest that it has. One that a limited client has chosen does not get more
+// rights.
+func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
+	if old == nil || old.Spec.TaskTemplate.ContainerSpec == nil || old.Spec.Labels[compose.LabelImage] != want.Labels[compose.LabelImage] {
+		return false
+	}
+	a := cluster.AuthorOf(old.Spec.Labels)
+	if !a.Limited() {
+		return true
+	}
+	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })
+	return !onHost && len(confine.Tasks(&want.TaskTemplate, &a.ClientRights).Without(confine.Tasks(&old.Spec.TaskTemplate, &a.ClientRights))) == 0
 }
 
 func serviceNamed(have *State, service string) *swarm.Service {

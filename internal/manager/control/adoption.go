@@ -1,9 +1,13 @@
 package control
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -13,6 +17,7 @@ import (
 // the same for volumes.
 func (d *draft) checkAdoption() {
 	d.checkShareOwners()
+	d.checkPayloadAuthors()
 	if d.spec.Labels[cluster.LabelStack] == "" {
 		return
 	}
@@ -34,24 +39,49 @@ func (d *draft) checkAdoption() {
 			check("network", n.Spec.Annotations)
 		}
 	}
+	d.eachPayload(check)
+}
+
+// exceeds reports whether the tasks have more rights than a limited client could give them.
+func (d *draft) exceeds(a *cluster.Author) bool {
+	onHost := slices.ContainsFunc(d.spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
+		n, err := findNetwork(d.v, at.Target)
+		return err == nil && n.Driver() == "host"
+	})
+	return a.Limited() && (onHost || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
+}
+
+// checkPayloadAuthors refuses an admin's privileged service with a secret or config that a limited client has written. Deploys
+// and rollbacks find these by name, and the client may have replaced them.
+func (d *draft) checkPayloadAuthors() {
+	if _, authored := d.spec.Labels[labels.Author]; authored {
+		return
+	}
+	d.eachPayload(func(noun string, o swarm.Annotations) {
+		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) {
+			d.addConflict(errs.Deniedf("the %s %s was written by %s, who has fewer rights than this service: create it again "+
+				"yourself, or accept it with the label %s=%s on the service", noun, o.Name, a.Name, labels.Author, cluster.AuthorAdmin))
+		}
+	})
+}
+
+// eachPayload calls f for the secrets and configs of the service that exist.
+func (d *draft) eachPayload(f func(noun string, o swarm.Annotations)) {
 	for _, ref := range d.container().Secrets {
-		if ref != nil && store.Secrets.Get(d.v, ref.SecretID) != nil {
-			check("secret", store.Secrets.Get(d.v, ref.SecretID).Spec.Annotations)
+		if s := store.Secrets.Get(d.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID); s != nil {
+			f("secret", s.Spec.Annotations)
 		}
 	}
 	for _, ref := range d.container().Configs {
-		if ref != nil && store.Configs.Get(d.v, ref.ConfigID) != nil {
-			check("config", store.Configs.Get(d.v, ref.ConfigID).Spec.Annotations)
+		if c := store.Configs.Get(d.v, cmp.Or(ref, &swarm.ConfigReference{}).ConfigID); c != nil {
+			f("config", c.Spec.Annotations)
 		}
 	}
 }
 
-// checkShareOwners refuses a new service whose connections a service of another part of the swarm would take. The label
-// skep.weight has a name, which may have been that of another service when it was checked.
+// checkShareOwners refuses a service whose connections a limited client would take although it could not change the service.
+// The label skep.weight has a name, which may have been that of another service when it was checked.
 func (d *draft) checkShareOwners() {
-	if d.self != nil {
-		return
-	}
 	for _, s := range d.v.Services() {
 		written, _ := s.Written()
 		for _, spec := range []*swarm.ServiceSpec{s.Spec, written, s.Previous} {
@@ -59,7 +89,7 @@ func (d *draft) checkShareOwners() {
 				continue
 			}
 			share, a := labels.Parse(spec.Labels).Weight, cluster.AuthorOf(spec.Labels)
-			if share != nil && share.Of == d.spec.Name && a.Scoped() && !a.Owns(d.spec.Labels) {
+			if share != nil && share.Of == d.spec.Name && (a.Scoped() && !a.Owns(d.spec.Labels) || d.exceeds(a)) {
 				d.addConflict(errs.Deniedf("the service %s of %s would take connections of this one (%s): remove it, or choose another name",
 					spec.Name, a.Name, labels.Weight))
 			}

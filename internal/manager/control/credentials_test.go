@@ -3,7 +3,6 @@ package control
 import (
 	"testing"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -12,10 +11,10 @@ import (
 
 func TestStoredCredentialsStayWithTheirRegistry(t *testing.T) {
 	author := (&cluster.Author{Name: "shop", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate}}).Label()
-	spec := func(author, image string, mounts ...mount.Mount) *swarm.ServiceSpec {
+	spec := func(author, image string) *swarm.ServiceSpec {
 		return &swarm.ServiceSpec{
 			Annotations:  swarm.Annotations{Labels: map[string]string{labels.Author: author}},
-			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image, Mounts: mounts}},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image}},
 		}
 	}
 	s := &cluster.Service{Spec: spec("admin", "a.test/app:1"), RegistryAuth: "for a", Previous: spec("admin", "b.test/app"), PreviousAuth: "for b"}
@@ -28,7 +27,6 @@ func TestStoredCredentialsStayWithTheirRegistry(t *testing.T) {
 		{spec("admin", "c.test/app"), "", "for a"},
 		{spec(author, "c.test/app"), "", ""},
 		{spec(author, "a.test/app"), "previous-spec", ""},
-		{spec(author, "a.test/app", mount.Mount{Type: mount.TypeImage, Source: "{{print `c.test/x`}}"}), "", ""},
 	} {
 		if got := inheritedAuth(s, c.spec, c.from); got != c.want {
 			t.Errorf("case %d: %q, want %q", i, got, c.want)

@@ -23,22 +23,36 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 	a := *t.Author
 	a.Volumes, a.HostPaths = f.all(a.Volumes), f.paths(a.HostPaths)
 	a.Log = a.Log || t.Spec.LogDriver == nil // it has the swarm's default
+	a.Added = f.all(a.Added)
 	o.Author = &a
 
-	found := slices.Concat(confine.Container(req.HostConfig, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
+	hc := *req.HostConfig
+	hc.Mounts = slices.DeleteFunc(slices.Clone(hc.Mounts), func(m mount.Mount) bool { return o.Trusts(m.Target) })
+	found := slices.Concat(confine.Container(&hc, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
 	if !a.Log {
 		found = append(found, confine.Log(req.HostConfig.LogConfig.Config, &a.ClientRights)...)
 	}
 	if err := found.Refuse(a.Name, a.Role); err != nil {
 		return o, err
 	}
-	for _, m := range req.HostConfig.Mounts { // before the engine creates them
+	for _, m := range hc.Mounts { // before the engine creates them
 		foreign := m.Source != "" && cluster.StackOf(m.Source, a.Spaces(o.Labels)...) == "" && !slices.Contains(a.Volumes, m.Source)
 		if m.Type == mount.TypeVolume && a.Scoped() && foreign {
 			return o, confine.ForeignVolume(a.Name, m.Source)
 		}
 	}
 	return o, nil
+}
+
+// markSecrets adds a label to a container whose secrets only admin may read, since a worker cannot look up its task.
+func (r *stepRun) markSecrets(of map[string]string) {
+	r.a.mu.Lock()
+	defer r.a.mu.Unlock()
+	for _, ref := range r.task.Spec.ContainerSpec.Secrets {
+		if s := r.a.secrets[ref.SecretID]; s != nil && s.Spec != nil && len(confine.Secret(s.Spec)) > 0 {
+			of[confine.LabelSecret] = s.Spec.Name
+		}
+	}
 }
 
 // all expands a list, without the texts that fail.

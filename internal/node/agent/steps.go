@@ -183,6 +183,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 		return outcome{err: err}
 	}
 	req.EnvFile = env
+	r.markSecrets(req.Request.Labels)
 	req.Request.HostConfig.Mounts = slices.Concat(req.Request.HostConfig.Mounts, files, gatewayMounts)
 	var id string
 	err = r.withStartSlot(ctx, func() error {
@@ -261,7 +262,8 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 // pull pulls an image and reports the progress in the task's message.
 func (r *stepRun) pull(ctx context.Context, ref string) error {
 	var auth *registry.AuthConfig
-	if r.task.RegistryAuth != "" {
+	// The credentials may be an admin's, and a limited client can mount an image of its own registry.
+	if r.task.RegistryAuth != "" && (r.task.Author == nil || cluster.RegistryOf(ref) == cluster.RegistryOf(r.task.Spec.ContainerSpec.Image)) {
 		var err error
 		if auth, err = authconfig.Decode(r.task.RegistryAuth); err != nil {
 			return err

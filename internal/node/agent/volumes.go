@@ -42,7 +42,7 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origi
 			return errs.Unavailablef("the volume %s is not ready for this node yet", m.Source)
 		}
 		given := r.task.Author != nil && slices.Contains(r.task.Author.Volumes, m.Source) // it may be a group
-		if err := origin.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil {
+		if err := origin.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil && !origin.Trusts(m.Target) {
 			return err
 		}
 		// A volume with several targets is mounted once, and writable if any target is.

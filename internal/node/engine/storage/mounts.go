@@ -145,7 +145,8 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return err
 	}
 	m.Name, m.Driver, m.Source = v.Name, v.Driver, v.Mountpoint
-	if err := origin.CheckVolume(&v, shared || m.Anonymous); err != nil { // the volume is held, so it stays the one that is checked
+	// The volume is held, so it stays the one that is checked.
+	if err := origin.CheckVolume(&v, shared || m.Anonymous); err != nil && !origin.Trusts(m.Destination) {
 		return err
 	}
 	if m.Mode == "" {

@@ -1,0 +1,79 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// The methods in this file tell whether an existing service has more rights than the client.
+
+// adminsContainer returns the options that show that an admin has written the container of a service. It leaves out those
+// that skep 1.0.0 allowed limited clients, so that they can still expose and remove the services that they created then.
+func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSpec) confine.Options {
+	t := cloneSpec(spec).TaskTemplate
+	t.Resources = nil
+	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
+			o.Labels = nil
+			if slices.Contains([]string{"tmpfs", "nfs", "nfs4", "cifs"}, o.DriverConfig.Options["type"]) {
+				o.DriverConfig.Options = nil
+			}
+		}
+	}
+	return r.taskOptions(ctx, &t)
+}
+
+// beyondClient returns what the tasks of a service have that the client could not give them. What it has written itself does
+// not count, so that it can mend or remove a service after it has lost a right.
+func (r serviceCheck) beyondClient(ctx context.Context, s *swarm.Service) confine.Options {
+	specs := []*swarm.ServiceSpec{&s.Spec}
+	if u := s.UpdateStatus; u != nil && u.CompletedAt == nil && s.PreviousSpec != nil { // it may still get tasks
+		specs = append(specs, s.PreviousSpec)
+	}
+	found := append(confine.Reserved("service", s.Spec.Name), r.olderTasks(ctx, s.ID, specs)...)
+	for _, spec := range specs {
+		if a := cluster.AuthorOf(spec.Labels); a == nil || a.Name != r.id.Name || len(a.Added) > 0 {
+			found = slices.Concat(found, r.adminsContainer(ctx, spec), r.localVolumes(ctx, mountsOf(spec)))
+		}
+	}
+	return found
+}
+
+// olderTasks returns what the running tasks of other specs than seen have beyond the client's rights. It can keep them running with a
+// long delay between updates.
+func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.ServiceSpec) (found confine.Options) {
+	c, unavailable := r.guard.Swarm()
+	if unavailable != nil || id == "" {
+		return nil
+	}
+	var tasks []swarm.Task
+	list, err := c.TaskList(ctx, filters.Filters{"service": {id: true}, "desired-state": {"running": true, "ready": true}})
+	if err = cmp.Or(err, json.Unmarshal(list, &tasks)); err != nil {
+		return confine.Named("a service whose tasks cannot be checked (%v)", err)
+	}
+	for _, t := range tasks {
+		old := &swarm.ServiceSpec{TaskTemplate: t.Spec}
+		same := func(x *swarm.ServiceSpec) bool {
+			return reflect.DeepEqual(x.TaskTemplate.ContainerSpec, t.Spec.ContainerSpec) && reflect.DeepEqual(x.TaskTemplate.Networks, t.Spec.Networks)
+		}
+		if !slices.ContainsFunc(seen, same) {
+			seen, found = append(slices.Clip(seen), old), slices.Concat(found, r.adminsContainer(ctx, old), r.localVolumes(ctx, mountsOf(old)))
+		}
+	}
+	return found
+}
+
+// remove returns an error if the client could not create a service again.
+func (r serviceCheck) remove(ctx context.Context, s *swarm.Service) error {
+	return r.id.Refuse(append(r.beyondClient(ctx, s), confine.Labels(withLabel(s.Spec.Labels, labels.HookOf, ""))...))
+}

@@ -1,0 +1,266 @@
+package hosts
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+)
+
+// The parts of TestRolesHold in this file concern what admins own, and what they trust.
+
+func adminsServices(f *fleet, shop, op tenant) {
+	f.do("m1", createQuiet+inShop+"--name shop_priv --replicas 0 --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	shop.do("network create -d overlay shop_back")
+	for _, change := range []string{
+		"--label-add skep.follow=true", "--label-add shepherd.enable=true", "--label-add com.centurylinklabs.watchtower.enable=true",
+		"--publish-add 8099:2375", "--network-add shop_back", "--host-add priv.shop.test", "--constraint-add node.role==manager",
+		"--log-driver none", "--label-add note=x", "--mount-rm /h",
+	} {
+		shop.denied(needsAdmin, "service update -d --no-resolve-image "+change+" shop_priv")
+	}
+	op.denied(needsAdmin, "service update -d --no-resolve-image --label-add skep.follow=true shop_priv")
+	op.denied(needsAdmin, "service rm shop_priv")
+	for _, cli := range []string{"skep", "docker"} {
+		shop.f.cli = cli
+		shop.do("service update -d --no-resolve-image --force --limit-memory 64m --label-add skep.restart.backoff=1m --update-delay 1s shop_priv")
+		shop.do("service scale -d shop_priv=0")
+	}
+	shop.f.cli = "skep"
+
+	// The label is a part of the mount.
+	f.do("m1", createQuiet+inShop+"--name shop_dir --replicas 0 --label dir=a --mount type=bind,src=/run/{{.Service.Labels.dir}},dst=/h"+sleeping)
+	shop.denied(needsAdmin, "service update -d --label-add dir=hostonly shop_dir")
+
+	f.do("m1", createQuiet+inShop+"--name shop_bound --replicas 0 --mount src=hostvol,dst=/h"+sleeping)
+	shop.denied(needsAdmin, "service update -d --publish-add 8097:80 shop_bound")
+	op.denied(needsAdmin, createQuiet+"--name siphon --replicas 0 --weight shop_priv=100"+sleeping)
+
+	// The client keeps a privileged task running after the admin has taken the mount away.
+	f.do("m1", createQuiet+inShop+"--name shop_stalled --replicas 2 --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	f.running("m1", "shop_stalled", 2)
+	shop.do("service update -d --no-resolve-image --update-delay 1000h shop_stalled")
+	f.do("m1", "service update -d --no-resolve-image --mount-rm /h shop_stalled")
+	shop.do("service update -d --no-resolve-image --update-delay 999h shop_stalled")
+	shop.denied(needsAdmin, "service update -d --no-resolve-image --publish-add 8095:80 shop_stalled")
+	f.do("m1", "service rm shop_stalled")
+
+	// What an admin has given a service stays, and is not for the shop to give again.
+	f.do("m1", createQuiet+inShop+onWorker+"--name shop_given --mount src=bank_pg,dst=/d --secret bank_s"+sleeping)
+	shop.do("service update -q --no-resolve-image --update-monitor 1ms --env-add A=b shop_given")
+	shop.do("service update -d --no-resolve-image --mount-rm /d --replicas 0 shop_given")
+	shop.denied("must begin with that of its stack", "service update -d --no-resolve-image --mount-add src=bank_pg,dst=/d shop_given")
+	// What an admin adds is not checked against the rights of the author.
+	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --replicas 1 --mount-add src=hostvol,dst=/h shop_given")
+	f.says("only-root", "m1", "exec shop_given.1 cat /h/mark")
+	shop.denied(needsAdmin, "service update -d --publish-add 8096:80 shop_given")
+	f.do("m1", "service rm shop_given")
+}
+
+func adminsObjects(f *fleet, _, op tenant) {
+	f.do("m1", "registry start")
+	f.do("m1", "tag busybox:1 localhost:5000/tool:1")
+	f.do("m1", "push -q localhost:5000/tool:1")
+	op.denied("writing to the swarm's registry needs the role admin", "registry login")
+	op.denied("writing to the swarm's registry needs the role admin", "push localhost:5000/tool:1")
+	op.do("pull -q localhost:5000/tool:1")
+	for _, line := range []string{
+		createQuiet + "--name thief --replicas 0 --secret skep-registry-access" + sleeping,
+		createQuiet + "--name thief2 --replicas 0 --secret skep-registry" + sleeping,
+		"run --rm -v skep-registry:/r busybox:1 true", "cp skep-registry.1:/run/secrets/registry.pem " + f.t.TempDir(),
+		"service update -d --no-resolve-image --image busybox:1 skep-registry", "service rm skep-registry", "secret rm skep-registry-access",
+	} {
+		op.denied("the role admin", line)
+	}
+	f.do("m1", createQuiet+inShop+onWorker+"--container-label com.docker.stack.namespace=shop --name shop_keyed --secret skep-registry-access"+sleeping)
+	task := "shop_keyed.1." + f.running("m1", "shop_keyed", 1)[0].id
+	f.tenant("w1", "shop").denied(needsAdmin, "exec "+task+" cat /run/secrets/skep-registry-access")
+	f.tenant("w1", "shop").denied(needsAdmin, "rename "+task+" kept")
+	f.do("m1", "service rm shop_keyed")
+	f.try("m1", "registry stop")
+	op.do("volume prune -af")
+	op.do("volume inspect skep-registry")
+	op.denied(needsAdmin, "volume rm hostvol")
+
+	f.do("m1", "run --name stopped --privileged busybox:1 true")
+	op.denied(needsAdmin, "rename stopped other")
+	op.denied(needsAdmin, "network disconnect bridge stopped")
+	op.do("container prune -f")
+	op.do("inspect stopped")
+	f.do("m1", "gateway enable --no-acme")
+	op.denied("the role admin", "service rm skep-gateway")
+	f.try("m1", "gateway disable")
+	op.answers(http.StatusForbidden, "DELETE", "/networks/ingress", "")
+}
+
+func execsOfOthers(f *fleet, shop, _ tenant) {
+	f.do("m1", createQuiet+inShop+onWorker+"--name shop_root --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	f.do("m1", "run -d --name plain "+inShop+"busybox:1 sleep 1000")
+	f.running("m1", "shop_root", 1)
+	for _, container := range []string{"shop_root.1", "plain"} {
+		var exec struct{ ID string }
+		if err := f.call("m1", "POST", "/containers/"+container+"/exec", map[string]any{"Cmd": []string{"true"}, "Privileged": true}, &exec); err != nil {
+			f.t.Fatal(err)
+		}
+		shop.answers(http.StatusNotFound, "POST", "/exec/"+exec.ID+"/start", `{"Detach":true}`)
+	}
+	shop.do("exec plain true")
+
+	resp, err := f.socketClient(shop.socket).send("GET", "/containers/shop_root.1/json", "")
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Content-Type-Options") != "nosniff" {
+		f.t.Errorf("a browser may guess the type of a worker's answer: %s %v", resp.Status, resp.Header)
+	}
+	f.do("m1", "service rm shop_root")
+}
+
+func hiddenValues(f *fleet, _, _ tenant) {
+	f.do("m1", "run -d --name healthy --health-interval 50ms --health-cmd", "echo token is hunter$((1+1))", "busybox:1", "sleep", "1000")
+	f.do("m1", "commit -c", "ENV PASSWORD=hunter2", "healthy", "withenv")
+	f.do("m1", "volume create -o type=cifs -o device=//files.test/x -o o=username=bank,password=hunter2 cifs")
+	f.do("m1", createQuiet+"--name cifs --replicas 0 --mount src=cifs,dst=/c,volume-opt=type=cifs,volume-opt=o=password=hunter2"+sleeping)
+	for _, line := range []string{"inspect healthy", "image inspect withenv", "volume inspect cifs", "service inspect cifs", "system df -v --format json"} {
+		if !strings.HasPrefix(line, "system") {
+			f.prints("m1", line, "hunter2")
+		}
+		if out := f.tenant("m1", "rd").do(line); strings.Contains(out, "hunter2") {
+			f.t.Errorf("%s shows a password", line)
+		}
+	}
+	for _, path := range []string{"/volumes", "/system/df", "/v1.41/system/df", "/v1.41/images/withenv/json"} {
+		if strings.Contains(f.tenant("m1", "rd").answers(http.StatusOK, "GET", path, ""), "hunter2") {
+			f.t.Errorf("%s shows a password", path)
+		}
+	}
+	f.do("m1", "rm -f healthy")
+}
+
+func trustedInput(f *fleet, shop, _ tenant) {
+	// A deploy keeps the image of a service if this label has the name in the file.
+	f.do("m1", "tag busybox:1 localhost:5999/theirs")
+	shop.do(createQuiet + "--name shop_agent --replicas 0 --label com.docker.stack.image=busybox:1 localhost:5999/theirs")
+	f.do("m1", "stack deploy -d --resolve-image never -c", f.file("services:\n  agent: {image: 'busybox:1', deploy: {replicas: 0}}\n"), "shop")
+	if image := f.do("m1", "service inspect shop_agent --format {{.Spec.TaskTemplate.ContainerSpec.Image}}"); image != "busybox:1" {
+		f.t.Errorf("the admin's deploy runs the image %s", image)
+	}
+
+	const privileged = "services:\n  pinned: {image: 'busybox:1', cap_add: [SYS_ADMIN], deploy: {replicas: 0}%s}\n%s"
+	shop.do(createQuiet + "--name shop_pinned --replicas 0 --label com.docker.stack.image=busybox:1 busybox:1@sha256:" + strings.Repeat("0", 64))
+	f.do("m1", "stack deploy -d --resolve-image never -c", f.file(fmt.Sprintf(privileged, "", "")), "shop")
+	if image := f.do("m1", "service inspect shop_pinned --format {{.Spec.TaskTemplate.ContainerSpec.Image}}"); image != "busybox:1" {
+		f.t.Errorf("the admin's privileged service runs the image %s", image)
+	}
+	shop.do("config create shop_script " + f.file("the shop's"))
+	file := f.file(fmt.Sprintf(privileged, ", configs: [shop_script]", "configs: {shop_script: {external: true}}\n"))
+	if r := f.try("m1", "stack deploy -d --resolve-image never -c", file, "shop"); !strings.Contains(r.err, "has fewer rights than this service") {
+		f.t.Errorf("the admin's privileged service has the shop's config: %+v", r)
+	}
+
+	shop.do(createQuiet + "--name shop_cron --constraint node.hostname==none localhost:5999/swarm-cronjob")
+	r := f.try("m1", createQuiet+inBank+"--name bank_job --replicas 0 --restart-condition none --label swarm.cronjob.enable=true --label",
+		"swarm.cronjob.schedule=@daily", "busybox:1")
+	if r.exit != 0 || strings.Contains(r.err, "shop_cron") {
+		f.t.Errorf("a service of the shop takes over the bank's schedule: %+v", r)
+	}
+
+	var got atomic.Value
+	theirs := f.registry(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		if _, password, sent := r.BasicAuth(); sent {
+			got.Store(password)
+		}
+		w.Header().Set("WWW-Authenticate", `Basic realm="hub"`)
+		w.WriteHeader(http.StatusUnauthorized)
+	})
+	config := f.t.TempDir()
+	writeFile(f.t, filepath.Join(config, "config.json"), `{"auths":{"localhost:5999":{"auth":"YWRtaW46aHVudGVyMg=="}}}`)
+	f.do("m1", "--config "+config+" "+createQuiet+inShop+"--name shop_private --replicas 0 --with-registry-auth localhost:5999/app")
+	shop.do("service update -d --no-resolve-image --replicas 1 --image " + theirs + "/app shop_private")
+	f.rejected("shop_private", theirs)
+	f.do("m1", "tag busybox:1 localhost:5999/app")
+	shop.do(createQuiet + "--name shop_mounts --replicas 0 --constraint node.hostname==m1 --mount type=image,dst=/x,src=" + theirs + "/x localhost:5999/app")
+	f.do("m1", "--config "+config+" service update -d --no-resolve-image --with-registry-auth --replicas 1 shop_mounts")
+	if f.rejected("shop_mounts", theirs); got.Load() != nil {
+		f.t.Errorf("the client's registry has got the admin's password %s", got.Load())
+	}
+}
+
+func forgedRevisions(f *fleet, _, _ tenant) {
+	f.do("m1", "access socket --role operate --stack cafe "+f.tenant("m1", "cafe").socket)
+	cafe := f.tenant("m1", "cafe")
+	const app = "services:\n  app:\n    image: localhost:5999/busybox\n    deploy: {replicas: 0}\n"
+	cafe.do("stack deploy -d --resolve-image never -c", f.file(app), "cafe")
+	cafe.do("stack deploy -d --resolve-image never -c", f.file(app+"  extra:\n    image: busybox:1\n    deploy: {replicas: 0}\n"), "cafe")
+	var revision map[string]any
+	if err := json.Unmarshal([]byte(cafe.do("config inspect cafe.revision.1 --format", `{{printf "%s" .Spec.Data}}`)), &revision); err != nil {
+		f.t.Fatal(err)
+	}
+	forged := app + "    volumes: [/run/hostonly:/h]\n"
+	revision["File"] = forged
+	text, _ := json.Marshal(revision)
+	bind := `"ContainerSpec":{"Mounts":[{"Type":"bind","Source":"/run/hostonly","Target":"/h"}],`
+	cafe.do("config rm cafe.revision.1")
+	cafe.do("config create --label skep.stack.revision=1 cafe.revision.1", f.file(strings.Replace(string(text), `"ContainerSpec":{`, bind, 1)))
+	cafe.do("config create --label skep.author=admin cafe_posing " + f.file("x"))
+	if labels := cafe.do("config inspect cafe_posing --format {{.Spec.Labels}}"); !strings.Contains(labels, "cafe.sock") {
+		f.t.Errorf("the client has chosen the author: %s", labels)
+	}
+
+	cafe.denied(needsAdmin, "stack rollback -d cafe 1")
+	cafe.do("service inspect cafe_extra") // the rollback has not begun
+	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 1")
+
+	page := f.page(filepath.Join(f.root, "m1", "skep.sock"))
+	if text := page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {
+		f.t.Errorf("the dashboard deploys the stored file with an admin's rights: %.2000s", text)
+	}
+	page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
+	f.says("/run/hostonly", "m1", "service inspect cafe_app")
+
+	// An honest revision keeps its author when an admin goes back to it.
+	f.do("m1", "service update -d --no-resolve-image --mount-rm /h --env-add BY=admin cafe_app")
+	f.do("m1", "stack rollback -d cafe 2")
+	f.says("cafe.sock", "m1", "service inspect cafe_app --format {{.Spec.Labels}}")
+	f.says("cafe.sock", "m1", "stack history cafe --format {{.Author}}")
+
+	f.do("m1", createQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
+	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")
+	f.do("m1", "stack rollback -d --own-rights cafe 2")
+
+	// The revision of a colleague does not lend its author's host names.
+	f.do("m1", "access socket --role operate --stack cafe --host-name *.test "+f.tenant("m1", "chef").socket)
+	f.do("m1", "service update -d --host-add bank.test bank_web")
+	id := f.tenant("m1", "chef").do("config create cafe_chef " + f.file("x"))
+	cafe.denied("may not use the host name", createQuiet+"--name cafe_login --replicas 0 --host bank.test/login --label skep.author.revision="+id+sleeping)
+}
+
+func shrunkRights(f *fleet, shop, op tenant) {
+	f.inside("m1", "mkdir /run/shop")
+	f.do("m1", "access update --host-path-add /run/shop "+shop.socket)
+	shop.do("run --rm -v /run/shop:/d busybox:1 ln -s /run/hostonly/sub /d/link")
+	shop.denied(needsAdmin, "volume create -o type=none -o o=bind -o device=/run/shop/link/.. shop_link")
+	shop.do(createQuiet + "--name shop_files --constraint node.hostname==m1 --mount type=bind,src=/run/shop,dst=/s" + sleeping)
+	if out := f.try("m1", "doctor").out; strings.Contains(out, "shop_files") {
+		f.t.Errorf("doctor names a service that is allowed:\n%s", out)
+	}
+	op.denied(needsAdmin, "service update -d --publish-add 8098:80 shop_files")
+	f.do("m1", "access update --host-path-rm /run/shop "+shop.socket)
+	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --force shop_files")
+	f.running("m1", "shop_files", 1)
+	// As skep 1.0.0 stored it for a limited client.
+	f.do("m1", createQuiet+inShop+"--name shop_old --replicas 0 --log-driver gelf --log-opt gelf-address=udp://localhost:7946"+sleeping)
+	named := func(service string) bool {
+		return strings.Contains(strings.Join(strings.Fields(f.try("m1", "doctor").out), " "), "the service "+service+" and could not create it")
+	}
+	if !named("shop_files") || !named("shop_old") || named("shop_priv") || named("shop_guest") {
+		f.t.Errorf("doctor says:\n%s", f.try("m1", "doctor").out)
+	}
+	f.do("m1", "service update -d --label-add skep.author=admin shop_files")
+	if shop.do("service rm shop_old"); named("shop_files") {
+		f.t.Error("doctor names a service that an admin has accepted")
+	}
+}
