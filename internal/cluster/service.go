@@ -3,7 +3,6 @@ package cluster
 import (
 	"slices"
 
-	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/swarm"
 )
 
@@ -47,12 +46,4 @@ func DNSRR(spec *swarm.ServiceSpec) bool {
 // Job reports whether a service is a job, whose tasks end when they are done.
 func Job(spec *swarm.ServiceSpec) bool {
 	return spec != nil && (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil)
-}
-
-// RegistryOf returns the registry of an image. A name that is not valid stands for itself.
-func RegistryOf(image string) string {
-	if named, err := reference.ParseNormalizedNamed(image); err == nil {
-		return reference.Domain(named)
-	}
-	return image
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -106,4 +107,11 @@ func ForeignVolume(client, name string) error {
 // request, without the daemon's defaults.
 func (o Origin) LimitsLog(own map[string]string) bool {
 	return o.Author.Limited() && !o.Author.Log && own["syslog-address"]+own["gelf-address"]+own["fluentd-address"] != ""
+}
+
+// SameRegistry reports whether two images are of one registry, so that the credentials for one may be sent for the other.
+func SameRegistry(a, b string) bool {
+	x, err := reference.ParseNormalizedNamed(a)
+	y, failed := reference.ParseNormalizedNamed(b)
+	return a == b || err == nil && failed == nil && reference.Domain(x) == reference.Domain(y)
 }

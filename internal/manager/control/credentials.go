@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 )
 
 // inheritedAuth returns the stored registry credentials for an update that brings none. They may be an admin's, so a limited
@@ -19,7 +20,7 @@ func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) str
 		return auth
 	}
 	was := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec
-	if now := spec.TaskTemplate.ContainerSpec; was == nil || now == nil || cluster.RegistryOf(was.Image) != cluster.RegistryOf(now.Image) {
+	if now := spec.TaskTemplate.ContainerSpec; was == nil || now == nil || !confine.SameRegistry(was.Image, now.Image) {
 		return ""
 	}
 	return auth

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -263,7 +264,7 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 func (r *stepRun) pull(ctx context.Context, ref string) error {
 	var auth *registry.AuthConfig
 	// The credentials may be an admin's, and a limited client can mount an image of its own registry.
-	if r.task.RegistryAuth != "" && (r.task.Author == nil || cluster.RegistryOf(ref) == cluster.RegistryOf(r.task.Spec.ContainerSpec.Image)) {
+	if r.task.RegistryAuth != "" && (r.task.Author == nil || confine.SameRegistry(ref, r.task.Spec.ContainerSpec.Image)) {
 		var err error
 		if auth, err = authconfig.Decode(r.task.RegistryAuth); err != nil {
 			return err
