@@ -37,7 +37,8 @@ func ReadonlyPaths() []string {
 	return []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 }
 
-// Processes returns what gives the processes of a container access to the host.
+// Processes returns what gives the processes of a container access to the host. It leaves out the runtime and the cgroup
+// namespace, which in an existing container may be defaults of the daemon.
 func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options) {
 	found.add(hc.Privileged, "privileged mode")
 	found.add(hc.NetworkMode.IsHost(), "the host's network")
@@ -45,6 +46,8 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 	found.add(hc.IpcMode.IsHost(), "the host's IPC namespace")
 	found.add(hc.UTSMode.IsHost(), "the host's UTS namespace")
 	found.add(hc.UsernsMode.IsHost(), "the host's user namespace")
+	found.add(hc.Cgroup != "", "the cgroup of another container")
+	found.add(len(hc.Annotations) > 0, "an annotation for the runtime")
 	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
 	found.add(!covers(hc.MaskedPaths, MaskedPaths()) || !covers(hc.ReadonlyPaths, ReadonlyPaths()), "an unprotected path in /proc")
 	for _, b := range hc.Binds {
@@ -130,8 +133,6 @@ func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
 func Container(hc *container.HostConfig, r *cluster.ClientRights) Options {
 	found := Processes(hc, r)
 	found.add(hc.CgroupnsMode.IsHost(), "the host's cgroup namespace")
-	found.add(hc.Cgroup != "", "the cgroup of another container")
-	found.add(len(hc.Annotations) > 0, "an annotation for the runtime")
 	found.add(hc.Runtime != "" && hc.Runtime != "runc" && hc.Runtime != "io.containerd.runc.v2", "the runtime %s", hc.Runtime)
 	found.add(hc.VolumeDriver != "" && hc.VolumeDriver != "local", "the volume driver %s", hc.VolumeDriver)
 	for _, target := range sortedKeys(hc.Tmpfs) {

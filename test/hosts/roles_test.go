@@ -142,6 +142,7 @@ func hostBoundVolumes(f *fleet, shop, op tenant) {
 	op.do(createQuiet+onWorker+"--name op_far --mount", "src=shop_{{print `far`}},dst=/h", "busybox:1", "sleep", "1000")
 	f.rejected("op_far", "the host path /run/hostonly (the volume shop_far) needs the role admin")
 	shop.do(createQuiet + onWorker + "--name shop_far --mount src=shop_z,dst=/z --mount src=shop_far,dst=/h" + sleeping)
+	op.do("service update -d --no-resolve-image --label-rm com.docker.stack.namespace shop_far")
 	f.cli = "docker" // it sorts the mounts, which are still the shop's
 	f.do("m1", "service update -d --no-resolve-image --env-add BY=admin --mount-add type=bind,src=/run/lock,dst=/a shop_far")
 	f.cli = "skep"
@@ -236,7 +237,7 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 	shop.denied("may not use the alias", "rename guest api.payments.test")
 	shop.denied("for the id of another network", "network create "+f.do("m1", "network inspect bank_ov --format {{.ID}}"))
 	shop.do("network create --config-only settings")
-	shop.denied("each node has its own", "network create -d bridge --scope swarm --config-from settings shop_configured")
+	shop.denied("nodes configure themselves", "network create -d bridge --scope swarm --config-from settings shop_configured")
 	shop.denied("may not use the alias", "service update -d --network-rm bank_ov --network-add name=bank_ov,alias=db shop_guest")
 }
 
@@ -303,7 +304,14 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	f.refused(1, "would take connections", "m1", createQuiet+inBank+"--name front --replicas 0"+sleeping)
 }
 
-func hostValues(f *fleet, shop, _ tenant) {
+func hostValues(f *fleet, shop, op tenant) {
+	f.do("m1", "network create --config-only --subnet 198.51.100.0/24 lan")
+	op.denied("--default-address-pool", "network create --config-from lan bridged")
+	shop.denied("publishing the port 2377", createQuiet+"--name shop_raft --replicas 0 -p 2377:80"+sleeping)
+	shop.denied("publishing the port 7946", "create -p 7940-7950:80/udp busybox:1")
+	f.do("m1", "run -d --name annotated --annotation a=b busybox:1 sleep 1000")
+	op.denied(needsAdmin, "exec annotated true")
+
 	for _, subnet := range []string{f.ip("m1") + "/24", "198.51.100.0/24", "fd00:1::/64"} {
 		shop.denied("--default-address-pool", "network create --ipv6 --subnet "+subnet+" shop_evil")
 		shop.denied("--default-address-pool", "network create --config-only -d overlay --subnet "+subnet+" shop_conf")

@@ -157,7 +157,8 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 		return nil // the handler refuses it
 	}
 	hc, rights := cmp.Or(v.HostConfig, &container.HostConfig{}), &r.id.ClientRights
-	found := slices.Concat(confine.Container(hc, rights), confine.Labels(v.Labels), confine.Log(hc.LogConfig.Config, rights))
+	found := slices.Concat(confine.Container(hc, rights), confine.Labels(v.Labels), confine.Log(hc.LogConfig.Config, rights),
+		confine.ContainerPorts(hc.PortBindings))
 	if err := r.id.Refuse(found); err != nil {
 		return err
 	}

@@ -157,21 +157,25 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 }
 
 func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err error) {
-	if err := r.id.Refuse(confine.NewNetwork(v)); err != nil {
-		return err
-	}
-	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" && r.id.Scoped() {
+	result := *v
+	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" {
 		config, err := r.network(ctx, v.ConfigFrom.Network, "", true)
 		if err != nil {
 			return err
 		}
-		if v.ConfigFrom.Network = config.Name; v.Scope == "swarm" && cluster.StackOf(config.Name, r.id.Stacks...) == "" {
-			return errs.Deniedf("%s may not use the configuration %s for a network of the swarm: each node has its own of that "+
-				"name, which must begin with that of the stack and _", r.id.Name, config.Name)
+		if v.Scope == "swarm" && cmp.Or(v.Driver, "overlay") != "overlay" { // each node has its own of that name
+			if err := r.Refuse("a network that nodes configure themselves (--config-from with --scope swarm)"); err != nil {
+				return err
+			}
 		}
+		v.ConfigFrom.Network, result.Options = config.Name, merged(v.Options, config.Options)
+		result.IPAM = &network.IPAM{Driver: config.IPAM.Driver, Config: slices.Concat(config.IPAM.Config, cmp.Or(v.IPAM, &network.IPAM{}).Config)}
 	}
-	if v.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // an overlay has a namespace of its own
-		for _, c := range v.IPAM.Config {
+	if err := r.id.Refuse(append(confine.NewNetwork(v), confine.NewNetwork(&result)...)); err != nil {
+		return err
+	}
+	if result.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // an overlay has a namespace of its own
+		for _, c := range result.IPAM.Config {
 			if err := r.checkSubnet(ctx, c.Subnet); err != nil {
 				return err
 			}

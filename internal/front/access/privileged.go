@@ -49,8 +49,8 @@ func (r serviceCheck) beyondClient(ctx context.Context, s *swarm.Service) confin
 	return found
 }
 
-// olderTasks returns what the running tasks of other specs than seen have beyond the client's rights. It can keep them running with a
-// long delay between updates.
+// olderTasks returns what the running tasks of other specs than seen have beyond the client's rights. It can keep them running
+// with a long delay between updates.
 func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.ServiceSpec) (found confine.Options) {
 	c, unavailable := r.guard.Swarm()
 	if unavailable != nil || id == "" {

@@ -85,7 +85,7 @@ func (r serviceCheck) recreate(ctx context.Context, spec *swarm.ServiceSpec) err
 		if err != nil {
 			return err
 		}
-		old.TaskTemplate.LogDriver = nil
+		old.TaskTemplate.LogDriver, old.EndpointSpec = nil, nil
 		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool { return cluster.StackOf(m.Source, foreign...) != "" })
 	}
 	return r.check(ctx, &swarm.Service{Spec: *old}, spec)

@@ -53,7 +53,7 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 }
 
 // extend records what a client with all rights adds to the spec of a limited one. The rest still runs with that client's
-// rights, because a node may be refusing it. Only other privileges than mounts make the admin the author.
+// rights, because a node may be refusing it. Only new privileges other than mounts make the admin the author.
 func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) {
 	a, rest := cluster.AuthorOf(spec.Labels), cloneSpec(spec)
 	targets := slices.Clone(a.Added)
@@ -78,7 +78,7 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
 	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
 	spec.Labels[labels.Author] = a.Label()
-	if as.id == nil || !as.id.Owns(spec.Labels) || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate)) != nil {
+	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
 	}
 }
@@ -107,6 +107,9 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		}
 	}
 	if err := cmp.Or(r.resolveNetworks(ctx, old, spec), r.checkPayloads(ctx, old, spec), r.checkShare(ctx, old, spec)); err != nil {
+		return err
+	}
+	if err := r.id.Refuse(confine.ServicePorts(spec.EndpointSpec).Without(confine.ServicePorts(old.EndpointSpec))); err != nil {
 		return err
 	}
 	dropFalseImageLabel(old, spec)
