@@ -59,9 +59,9 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	if len(o) == 0 || role == cluster.RoleAdmin {
 		return nil
 	}
-	verb := "needs"
+	subject := o.String()
 	if slices.ContainsFunc(o, func(x Option) bool { return x.Name != o[0].Name }) {
-		verb = "need"
+		subject = "each of " + subject
 	}
 	hint := "An admin can do this instead, or give all rights on the hosts: " + update(client, "--role", string(cluster.RoleAdmin))
 	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) {
@@ -71,7 +71,7 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 		}
 		hint = Hint(client, flags...)
 	}
-	return errs.Deniedf("%s %s the role admin: %s has the role %s. %s", o, verb, client, role, hint)
+	return errs.Deniedf("%s needs the role admin: %s has the role %s. %s", subject, client, role, hint)
 }
 
 var (

@@ -171,6 +171,11 @@ func Tasks(t *swarm.TaskSpec, r *cluster.ClientRights) (found Options) {
 		found.add(p.SELinuxContext != nil && *p.SELinuxContext != swarm.SELinuxContext{}, "another SELinux context")
 	}
 	found.add(cs.OomScoreAdj < 0, "a negative OOM score")
+	for _, m := range cs.Mounts {
+		if m.Type == mount.TypeVolume {
+			found = append(found, Reserved("volume", m.Source)...)
+		}
+	}
 	return slices.Concat(found, security(cs.CapabilityAdd, nil), mounts(cs.Mounts, r), volumeLabels(cs.Mounts), Labels(cs.Labels))
 }
 

@@ -24,6 +24,20 @@ type Origin struct {
 	// Networks has the ids of the networks that were checked, by their names and by the references in the request. It is
 	// nil for tasks, which have ids.
 	Networks map[string]string
+	// Payloads are the secrets and configs that limited clients have written, if the task's spec has no author.
+	Payloads []Payload
+}
+
+// Payload is a secret or config of a limited client. A service with more rights must not use it, since it may be a program.
+type Payload struct {
+	Name   string // with its kind
+	Author *cluster.Author
+}
+
+// Refusal returns the error for a service with more rights.
+func (p Payload) Refusal() error {
+	return errs.Deniedf("the %s was written by %s, who has fewer rights than this service: create it again yourself, or accept "+
+		"it with the label %s=%s on the service", p.Name, clip(p.Author.Name), labels.Author, cluster.AuthorAdmin)
 }
 
 // ImageLabels returns the labels that a container gets from its image. An image of a limited client cannot make its
@@ -75,6 +89,11 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 		}
 		if err != nil {
 			return err
+		}
+	}
+	for _, p := range o.Payloads {
+		if len(Volume(v, &p.Author.ClientRights)) > 0 {
+			return p.Refusal()
 		}
 	}
 	if shared {

@@ -137,7 +137,7 @@ func updatesOfRights(f *fleet) {
 		f.refused(1, "add --any-host-name", "m2", update+" --host-name-rm shop.example.test")
 		f.refused(1, "not found", "m2", update+"2 --role logs")
 		got := f.do("m2", update+" --role operate --stack-rm shop --stack-add bank --label-add a=b --host-path-add /srv --host-name-add *.bank.test")
-		if want := name + " has the role operate for stack bank, a=b\nHost names: shop.example.test, *.bank.test\nHost paths: /srv"; got != want {
+		if want := name + " has the role operate for stack bank, a=b\nHost names: shop.example.test, *.bank.test\nHost paths: /srv\nDevices: none"; got != want {
 			f.t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		f.eventually("the stream with the old rights has ended", func() string {

@@ -38,14 +38,18 @@ func adminsServices(f *fleet, shop, op tenant) {
 	shop.denied(needsAdmin, "service update -d --publish-add 8097:80 shop_bound")
 	op.denied(needsAdmin, createQuiet+"--name siphon --replicas 0 --weight shop_priv=100"+sleeping)
 
-	// The client keeps a privileged task running after the admin has taken the mount away.
-	f.do("m1", createQuiet+inShop+"--name shop_stalled --replicas 2 --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
-	f.running("m1", "shop_stalled", 2)
-	shop.do("service update -d --no-resolve-image --update-delay 1000h shop_stalled")
-	f.do("m1", "service update -d --no-resolve-image --mount-rm /h shop_stalled")
-	shop.do("service update -d --no-resolve-image --update-delay 999h shop_stalled")
+	// A privileged task still runs, although neither the spec nor the previous one has the mount.
+	f.do("m1", createQuiet+inShop+"--name shop_stalled --update-order start-first --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	f.running("m1", "shop_stalled", 1)
+	f.do("m1", "service update -d --no-resolve-image --mount-rm /h --image localhost:5999/none shop_stalled")
+	shop.do("service update -d --no-resolve-image --update-delay 1h shop_stalled")
 	shop.denied(needsAdmin, "service update -d --no-resolve-image --publish-add 8095:80 shop_stalled")
 	f.do("m1", "service rm shop_stalled")
+
+	f.do("m1", createQuiet+inShop+"--name shop_reader --replicas 0 --mount src=bank_pg,dst=/d,readonly,volume-subpath=pub"+sleeping)
+	for _, wider := range []string{"readonly", "volume-subpath=pub"} {
+		shop.denied("may not use the volume", "service update -d --no-resolve-image --mount-add src=bank_pg,dst=/d,"+wider+" shop_reader")
+	}
 
 	// What an admin has given a service stays, and is not for the shop to give again.
 	f.do("m1", createQuiet+inShop+onWorker+"--name shop_given --mount src=bank_pg,dst=/d --secret bank_s"+sleeping)
@@ -161,6 +165,17 @@ func trustedInput(f *fleet, shop, _ tenant) {
 		f.t.Errorf("the admin's privileged service has the shop's config: %+v", r)
 	}
 
+	f.do("m1", createQuiet+"--name runner --constraint node.hostname==m1 --config shop_script --mount src=hostvol,dst=/h"+sleeping)
+	f.rejected("runner", "has fewer rights than this service")
+
+	f.tenant("m1", "red").do(createQuiet + "--name prepared --replicas 0 --label com.docker.stack.namespace=crm --mount " +
+		"src=crm_data,dst=/d,volume-opt=type=tmpfs,volume-opt=device=tmpfs" + sleeping)
+	file = f.file("services:\n  db: {image: 'busybox:1', volumes: ['data:/d'], deploy: {replicas: 0}}\nvolumes: {data: {}}\n")
+	f.do("m1", "stack deploy -d --resolve-image never -c", file, "crm")
+	if spec := f.do("m1", "service inspect crm_db"); strings.Contains(spec, "tmpfs") {
+		f.t.Error("a client of a label has chosen where a later stack stores its data")
+	}
+
 	shop.do(createQuiet + "--name shop_cron --constraint node.hostname==none localhost:5999/swarm-cronjob")
 	r := f.try("m1", createQuiet+inBank+"--name bank_job --replicas 0 --restart-condition none --label swarm.cronjob.enable=true --label",
 		"swarm.cronjob.schedule=@daily", "busybox:1")
@@ -225,7 +240,7 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	f.do("m1", "service update -d --no-resolve-image --mount-rm /h --env-add BY=admin cafe_app")
 	f.do("m1", "stack rollback -d cafe 2")
 	f.says("cafe.sock", "m1", "service inspect cafe_app --format {{.Spec.Labels}}")
-	f.says("cafe.sock", "m1", "stack history cafe --format {{.Author}}")
+	f.says("cafe.sock", "m1", "config inspect cafe.revision.4 --format {{.Spec.Labels}}")
 
 	f.do("m1", createQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
 	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")

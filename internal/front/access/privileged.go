@@ -19,10 +19,14 @@ import (
 
 // adminsContainer returns the options that show that an admin has written the container of a service. It leaves out those
 // that skep 1.0.0 allowed limited clients, so that they can still expose and remove the services that they created then.
-func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSpec) confine.Options {
+func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSpec) (found confine.Options) {
 	t := cloneSpec(spec).TaskTemplate
 	t.Resources = nil
 	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		// A task that is still waiting would expand it with the client's new labels.
+		if readsLabels(m.Source) && r.id.Scoped() && cluster.StackOf(m.Source, r.id.Spaces(spec.Labels)...) == "" {
+			found = append(found, confine.Named("the mount of %s", m.Source)...)
+		}
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
 			o.Labels = nil
 			if slices.Contains([]string{"tmpfs", "nfs", "nfs4", "cifs"}, o.DriverConfig.Options["type"]) {
@@ -30,7 +34,7 @@ func (r serviceCheck) adminsContainer(ctx context.Context, spec *swarm.ServiceSp
 			}
 		}
 	}
-	return r.taskOptions(ctx, &t)
+	return append(found, r.taskOptions(ctx, &t)...)
 }
 
 // beyondClient returns what the tasks of a service have that the client could not give them. What it has written itself does

@@ -172,7 +172,7 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 			}
 			continue
 		}
-		had := slices.ContainsFunc(mountsOf(old), func(x mount.Mount) bool { return x.Type == m.Type && x.Source == m.Source })
+		had := slices.ContainsFunc(mountsOf(old), func(x mount.Mount) bool { return includes(x, m) })
 		if !had || readsLabels(m.Source) || before.Scoped() && !slices.Contains(before.Volumes, m.Source) {
 			return nil, err
 		}

@@ -93,10 +93,14 @@ func driverOf(m mount.Mount) *mount.Driver {
 // able to create all of it. Services that it could not create it can only scale and restart.
 func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *swarm.ServiceSpec) (err error) {
 	old := &current.Spec
-	if cluster.IsGateway(old) || old.Labels[labels.HookOf] != "" {
-		if err := r.id.Refuse(confine.Named("a change of the service %s", old.Name)); err != nil {
-			return err
-		}
+	switch {
+	case cluster.IsGateway(old):
+		err = r.id.Refuse(confine.Named("the gateway"))
+	case old.Labels[labels.HookOf] != "":
+		err = r.id.Refuse(confine.Named("a change of the job of a hook"))
+	}
+	if err != nil {
+		return err
 	}
 	if spec.Labels, err = r.claim(ctx, r.id.byName(spec.Name, spec.Labels), old.Labels); err != nil {
 		return err
@@ -209,11 +213,6 @@ func (r serviceCheck) taskOptions(ctx context.Context, t *swarm.TaskSpec) confin
 	for _, at := range t.Networks {
 		if n, err := r.guard.Networks.Find(ctx, at.Target, "swarm"); err == nil && n.Driver == network.NetworkHost {
 			found = append(found, confine.Named("the host's network")...)
-		}
-	}
-	for _, m := range cmp.Or(t.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		if m.Type == mount.TypeVolume {
-			found = append(found, confine.Reserved("volume", m.Source)...)
 		}
 	}
 	return found

@@ -128,6 +128,13 @@ func mountsOf(spec *swarm.ServiceSpec) []mount.Mount {
 	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
 }
 
+// includes reports whether the mount given has all that m has: the same data, and no less access to it.
+func includes(given, m mount.Mount) bool {
+	a, b := cmp.Or(given.VolumeOptions, &mount.VolumeOptions{}), cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
+	return given.Type == m.Type && given.Source == m.Source && (m.ReadOnly || !given.ReadOnly) &&
+		a.Subpath == b.Subpath && equal(a.DriverConfig, b.DriverConfig)
+}
+
 // cloneSpec returns a deep copy.
 func cloneSpec(spec *swarm.ServiceSpec) (clone *swarm.ServiceSpec) {
 	text, _ := json.Marshal(spec) // it was decoded from JSON

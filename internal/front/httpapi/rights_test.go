@@ -306,7 +306,7 @@ func TestOnlyAdminReachesTheHost(t *testing.T) {
 					r := httptest.NewRequest("POST", c.path, strings.NewReader(c.body))
 					r.Header.Set("Content-Type", "application/json")
 					code, body := answer(t, h, r, &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: role, Stacks: stacks, HostPaths: []string{"/srv"}}})
-					if (code == http.StatusForbidden) != (role == operate) || role == operate && !strings.Contains(body, " the role admin: ") {
+					if (code == http.StatusForbidden) != (role == operate) || role == operate && !strings.Contains(body, "needs the role admin") {
 						t.Errorf("%s %s as %s for %q: %d %s", c.path, c.body, role, stacks, code, body)
 					}
 				}

@@ -48,7 +48,7 @@ func writeHistory(docker command.Cli, all []Revision, format string) error {
 		f = historyTable
 	}
 	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
-		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Changes": "CHANGES", "Author": "AUTHOR",
+		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Changes": "CHANGES",
 	}}}
 	out := formatter.Context{Output: docker.Out(), Format: f}
 	return out.Write(head, func(line func(formatter.SubContext) error) error {
@@ -80,9 +80,6 @@ func (l *revisionLine) Deployed() string {
 
 // Services returns the number of services.
 func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
-
-// Author returns the name of the limited client that has written the revision, or "".
-func (l *revisionLine) Author() string { return l.r.Author }
 
 // Changes returns the description of the changes.
 func (l *revisionLine) Changes() string { return l.r.Note }

@@ -9,6 +9,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config/configfile"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
@@ -87,7 +88,11 @@ func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 		return true
 	}
 	onHost := slices.ContainsFunc(want.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == "host" })
-	return !onHost && len(confine.Tasks(&want.TaskTemplate, &a.ClientRights).Without(confine.Tasks(&old.Spec.TaskTemplate, &a.ClientRights))) == 0
+	newVolume := slices.ContainsFunc(want.TaskTemplate.ContainerSpec.Mounts, func(m mount.Mount) bool { // it may be a host path
+		return !slices.ContainsFunc(old.Spec.TaskTemplate.ContainerSpec.Mounts, func(x mount.Mount) bool { return x.Source == m.Source })
+	})
+	return !onHost && !newVolume &&
+		len(confine.Tasks(&want.TaskTemplate, &a.ClientRights).Without(confine.Tasks(&old.Spec.TaskTemplate, &a.ClientRights))) == 0
 }
 
 func serviceNamed(have *State, service string) *swarm.Service {

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
@@ -19,7 +20,7 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 	var stay []string
 	mounts := slices.Clone(want.Spec.TaskTemplate.ContainerSpec.Mounts)
 	for i, m := range mounts {
-		now, used := volumeInUse(have, m.Source)
+		now, used := volumeInUse(have, &want.Spec, m.Source)
 		if m.Type != mount.TypeVolume || m.Source == "" || !used || sameDriver(now, driverOf(m)) {
 			continue
 		}
@@ -41,10 +42,12 @@ func keepVolumes(want *compose.Service, have *State) (_ *compose.Service, warnin
 		"give it another name, or remove the service and the volume first"
 }
 
-// volumeInUse returns the driver options that the stack's services have for a volume.
-func volumeInUse(have *State, name string) (*mount.Driver, bool) {
+// volumeInUse returns the driver options that the stack's services have for a volume of a wanted service. Those that a
+// client of another part of the swarm has put into the stack do not count, since they would choose where its data goes.
+func volumeInUse(have *State, want *swarm.ServiceSpec, name string) (*mount.Driver, bool) {
 	for _, s := range have.Services {
-		if s.Spec.TaskTemplate.ContainerSpec == nil {
+		foreign := s.Spec.Name != want.Name && cluster.Squatter(s.Spec.Name, s.Spec.Labels, want.Labels) != nil
+		if foreign || s.Spec.TaskTemplate.ContainerSpec == nil {
 			continue
 		}
 		mounts := s.Spec.TaskTemplate.ContainerSpec.Mounts

@@ -42,13 +42,17 @@ func (d *draft) checkAdoption() {
 	d.eachPayload(check)
 }
 
-// exceeds reports whether the tasks have more rights than a limited client could give them.
+// exceeds reports whether the tasks have more rights than a limited client could give them. Nodes check their volumes.
 func (d *draft) exceeds(a *cluster.Author) bool {
 	onHost := slices.ContainsFunc(d.spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
 		n, err := findNetwork(d.v, at.Target)
 		return err == nil && n.Driver() == "host"
 	})
-	return a.Limited() && (onHost || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
+	keyed := slices.ContainsFunc(d.container().Secrets, func(ref *swarm.SecretReference) bool {
+		s := store.Secrets.Get(d.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID)
+		return s != nil && len(confine.Secret(s.Spec)) > 0
+	})
+	return a.Limited() && (onHost || keyed || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
 }
 
 // checkPayloadAuthors refuses an admin's privileged service with a secret or config that a limited client has written. Deploys
@@ -59,8 +63,7 @@ func (d *draft) checkPayloadAuthors() {
 	}
 	d.eachPayload(func(noun string, o swarm.Annotations) {
 		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) {
-			d.addConflict(errs.Deniedf("the %s %s was written by %s, who has fewer rights than this service: create it again "+
-				"yourself, or accept it with the label %s=%s on the service", noun, o.Name, a.Name, labels.Author, cluster.AuthorAdmin))
+			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}
 	})
 }

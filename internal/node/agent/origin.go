@@ -7,9 +7,12 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/node/engine"
 )
 
 // origin checks the container of a task against the rights of the spec's author, now that its templates are expanded. It
@@ -44,13 +47,26 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 	return o, nil
 }
 
-// markSecrets adds a label to a container whose secrets only admin may read, since a worker cannot look up its task.
-func (r *stepRun) markSecrets(of map[string]string) {
+// notePayloads adds to a request what follows from the task's secrets and configs. A container with a secret that only admin may
+// read gets a label, since a worker cannot look up its task.
+func (r *stepRun) notePayloads(req *engine.CreateRequest) {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
+	note := func(noun string, o swarm.Annotations) {
+		if a := cluster.AuthorOf(o.Labels); a.Limited() && r.task.Author == nil && r.task.ServiceLabels[labels.Author] != cluster.AuthorAdmin {
+			req.Origin.Payloads = append(req.Origin.Payloads, confine.Payload{Name: noun + " " + o.Name, Author: a})
+		}
+	}
 	for _, ref := range r.task.Spec.ContainerSpec.Secrets {
-		if s := r.a.secrets[ref.SecretID]; s != nil && s.Spec != nil && len(confine.Secret(s.Spec)) > 0 {
-			of[confine.LabelSecret] = s.Spec.Name
+		if s := r.a.secrets[ref.SecretID]; s != nil && s.Spec != nil {
+			if note("secret", s.Spec.Annotations); len(confine.Secret(s.Spec)) > 0 {
+				req.Request.Labels[confine.LabelSecret] = s.Spec.Name
+			}
+		}
+	}
+	for _, ref := range r.task.Spec.ContainerSpec.Configs {
+		if c := r.a.configs[ref.ConfigID]; c != nil && c.Spec != nil {
+			note("config", c.Spec.Annotations)
 		}
 	}
 }

@@ -184,7 +184,7 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 		return outcome{err: err}
 	}
 	req.EnvFile = env
-	r.markSecrets(req.Request.Labels)
+	r.notePayloads(&req)
 	req.Request.HostConfig.Mounts = slices.Concat(req.Request.HostConfig.Mounts, files, gatewayMounts)
 	var id string
 	err = r.withStartSlot(ctx, func() error {
