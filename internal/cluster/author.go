@@ -63,6 +63,9 @@ type Author struct {
 	Volumes []string `json:",omitempty"`
 	// Added are the targets of the mounts that an admin has added since. Nodes do not check these.
 	Added []string `json:",omitempty"`
+	// Revoked means that an admin has taken something away with this spec. A failed update then pauses, since the client can
+	// make it fail, and a rollback would bring that back.
+	Revoked bool `json:",omitempty"`
 	// Log means that a client with more rights has set the log options of the service.
 	Log bool `json:",omitempty"`
 }

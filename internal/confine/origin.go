@@ -99,7 +99,7 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	if shared {
 		return nil
 	}
-	if maker := cluster.Squatter(v.Name, v.Labels, o.Labels); maker != nil && o.Task {
+	if maker := cluster.Squatter(v.Name, v.Labels, o.Labels); maker != nil && (o.Task || a.Scoped()) {
 		return errs.Deniedf("the volume %s on this node was created by %s, who is limited to another part of the swarm and "+
 			"could read it: remove the volume, or choose another name", v.Name, clip(maker.Name))
 	}

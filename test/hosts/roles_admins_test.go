@@ -51,6 +51,21 @@ func adminsServices(f *fleet, shop, op tenant) {
 		shop.denied("may not use the volume", "service update -d --no-resolve-image --mount-add src=bank_pg,dst=/d,"+wider+" shop_reader")
 	}
 
+	// A failed update does not bring back what an admin has taken away.
+	shop.do(createQuiet + "--name shop_revoked --update-failure-action rollback" + sleeping)
+	f.do("m1", "service update -d --no-resolve-image --secret-add bank_s shop_revoked")
+	f.do("m1", "service update -d --no-resolve-image --secret-rm bank_s --args false shop_revoked")
+	f.eventually("the update has failed", func() string {
+		state := f.do("m1", "service inspect shop_revoked --format", "{{with .UpdateStatus}}{{.State}}{{end}}")
+		if strings.HasPrefix(state, "rollback") {
+			f.t.Error("the service has the bank's secret again")
+		} else if state != "paused" {
+			return state + "."
+		}
+		return ""
+	})
+	f.do("m1", "service rm shop_revoked")
+
 	// What an admin has given a service stays, and is not for the shop to give again.
 	f.do("m1", createQuiet+inShop+onWorker+"--name shop_given --mount src=bank_pg,dst=/d --secret bank_s"+sleeping)
 	shop.do("service update -q --no-resolve-image --update-monitor 1ms --env-add A=b shop_given")

@@ -298,6 +298,21 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	}
 	f.rejected("mint_app", "the volume ledger on this node was created by")
 
+	red.do("volume create --label com.docker.stack.namespace=late late_db")
+	red.do("network create --label com.docker.stack.namespace=late late_default")
+	late := f.tenant("m1", "late")
+	f.do("m1", "access socket --role operate --stack late "+late.socket)
+	late.denied("was created by", "create -v late_db:/d busybox:1")
+	late.denied("was created by", "create --network late_default busybox:1")
+	f.do("w1", "access socket --role operate --label team=red "+f.tenant("w1", "red").socket)
+	f.tenant("w1", "red").denied("--stack-add corp", "volume create --label com.docker.stack.namespace=corp corp_z")
+
+	shop.do(createQuiet + "--name handed --constraint node.hostname==m1" + sleeping)
+	f.running("m1", "handed", 1)
+	f.do("m1", "service update -d --label-add com.docker.stack.namespace=late handed")
+	shop.denied("No such container", "exec "+f.do("m1", "ps -q --filter name=handed")+" true")
+	late.do("service update -d --no-resolve-image --env-add A=b handed")
+
 	shop.do(createQuiet + "--name front --replicas 0" + sleeping)
 	shop.do(createQuiet + "--name shop_canary --replicas 0 --weight front=90" + sleeping)
 	shop.do("service rm front")

@@ -185,6 +185,10 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 		if err != nil {
 			return err
 		}
+		if a := cluster.Squatter(n.Name, n.Labels, v.Labels); a != nil && r.id.Scoped() {
+			return errs.Deniedf("the network %s was created by %s, who is limited to another part of the swarm: remove it, or "+
+				"choose another name", n.Name, a.Name)
+		}
 		origin.Networks[ref], origin.Networks[n.Name] = n.ID, n.ID
 	}
 	return nil

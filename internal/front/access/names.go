@@ -198,7 +198,8 @@ func (r *scope) claim(ctx context.Context, of, old map[string]string) (map[strin
 		if err != nil {
 			return nil, err
 		}
-		if cluster.StackOf(stack+"_", foreign...) != "" || strings.Contains(stack, "{{") {
+		_, noManager := r.guard.Swarm() // it cannot tell whose the stack is
+		if noManager != nil || cluster.StackOf(stack+"_", foreign...) != "" || strings.Contains(stack, "{{") {
 			return nil, r.id.refuseLabel(cluster.LabelStack, stack)
 		}
 	}

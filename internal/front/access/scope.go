@@ -116,9 +116,13 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 	return c.Config.Labels
 }
 
-// ownsContainer reports whether a container with these labels is the client's, by itself or by its service.
+// ownsContainer reports whether a container with these labels is the client's, by itself or by its service. The
+// labels of the service take precedence, since it may have been given to another client.
 func (r *scope) ownsContainer(ctx context.Context, of map[string]string) bool {
-	return r.id.Owns(of) || of[cluster.LabelServiceID] != "" && r.id.Owns(r.serviceLabels(ctx)[of[cluster.LabelServiceID]])
+	if id := of[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
+		of = merged(of, r.serviceLabels(ctx)[id])
+	}
+	return r.id.Owns(of)
 }
 
 func (r *scope) container(ctx context.Context, ref string) (c foundContainer, err error) {

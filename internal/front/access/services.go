@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -76,11 +78,27 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	}
 	slices.Sort(a.Added)
 	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
+	if !equal(old, spec) { // otherwise the previous spec stays
+		a.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
+	}
 	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
 	spec.Labels[labels.Author] = a.Label()
 	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
 	}
+}
+
+// referencesOf returns the volumes, paths, networks, secrets and configs of a service.
+func referencesOf(spec *swarm.ServiceSpec) []string {
+	secrets, configs := payloadsOf(spec)
+	all := append(secrets, configs...)
+	for _, m := range mountsOf(spec) {
+		all = append(all, fmt.Sprint(m.Source, m.ReadOnly, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Subpath))
+	}
+	for _, at := range spec.TaskTemplate.Networks {
+		all = append(all, at.Target)
+	}
+	return all
 }
 
 func driverOf(m mount.Mount) *mount.Driver {
@@ -161,8 +179,11 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 // got more paths or devices since, the nodes learn of them, so that a rejected task starts after an update with --force.
 func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 	a := cluster.AuthorOf(old.Labels)
-	if a == nil || a.Name != r.id.Name {
+	if a == nil {
 		return old.Labels[labels.Author]
+	}
+	if a.Revoked = false; a.Name != r.id.Name { // this changes the spec, so the one with the revoked object is dropped
+		return a.Label()
 	}
 	if len(common(a.HostPaths, r.id.HostPaths)) == len(a.HostPaths) && len(common(a.Devices, r.id.Devices)) == len(a.Devices) {
 		a.HostPaths, a.Devices = r.id.HostPaths, r.id.Devices
@@ -189,7 +210,9 @@ func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.Service
 	if cs := t.ContainerSpec; cs != nil && r.id.Scoped() {
 		own := r.id.Selected(spec.Labels)
 		was := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Labels
-		claimed, err := r.claim(ctx, merged(own, cs.Labels), merged(old.Labels, was))
+		added := maps.Clone(cs.Labels) // the others may name a former owner
+		maps.DeleteFunc(added, func(key, value string) bool { return was[key] == value && value != "" })
+		claimed, err := r.claim(ctx, merged(own, added), old.Labels)
 		if err != nil {
 			return err
 		}

@@ -84,7 +84,13 @@ func FailureAction(s *cluster.Service, spec *swarm.ServiceSpec) swarm.FailureAct
 	if f := FollowOf(spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
 		return swarm.UpdateFailureActionRollback
 	}
-	return UpdateOf(spec.UpdateConfig).FailureAction
+	action := UpdateOf(spec.UpdateConfig).FailureAction
+	if action == swarm.UpdateFailureActionRollback {
+		if a := cluster.AuthorOf(spec.Labels); a != nil && a.Revoked {
+			return swarm.UpdateFailureActionPause
+		}
+	}
+	return action
 }
 
 // HookJobs returns the jobs that run or ran commands of a service.
