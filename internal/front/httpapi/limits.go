@@ -106,7 +106,7 @@ type exchange struct {
 	*route
 	limiter *limiter
 	ctl     *http.ResponseController
-	slot    chan struct{} // held by a list until its answer is ready
+	slot    chan struct{} // held by a list until its answer can be written
 	work    int64         // bytes held of limiter.work
 	rights  *access.Request
 
@@ -155,8 +155,8 @@ func (e *exchange) end() {
 	}
 }
 
-// releaseSlot lets the next request for the same list start. It is called before the answer is
-// written, so that a slow client does not delay others.
+// releaseSlot lets the next request for the same list start. It is called before the answer is written, so that a
+// slow client does not delay others, but after its memory is reserved, so that few answers wait for that.
 func (e *exchange) releaseSlot() {
 	if e.slot != nil {
 		<-e.slot
@@ -170,7 +170,6 @@ func (e *exchange) write(r *http.Request, w io.Writer, p []byte) (int, error) {
 	if e.class == streaming {
 		return w.Write(p)
 	}
-	e.releaseSlot()
 	if len(p) > freeBytes {
 		release, err := e.limiter.unread.Take(r.Context(), int64(len(p)), func() { e.ctl.SetWriteDeadline(time.Unix(1, 0)) })
 		if err != nil {
@@ -178,6 +177,7 @@ func (e *exchange) write(r *http.Request, w io.Writer, p []byte) (int, error) {
 		}
 		defer release()
 	}
+	e.releaseSlot()
 	e.ctl.SetWriteDeadline(time.Now().Add(transferTime(int64(len(p)))))
 	return w.Write(p)
 }
