@@ -12,6 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"slices"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -38,23 +39,24 @@ func (r *rights) flags(cmd *cobra.Command) {
 	f.StringArrayVar(&r.Labels, "label", nil, "Only for objects with this label (KEY=VALUE)")
 	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Path of the hosts that containers may mount although the role is not admin")
 	f.StringSliceVar(&r.HostNames, "host-name", nil, `Only this host name for routes; "*.example.com" is all names below example.com`)
+	f.StringSliceVar(&r.Devices, "device", nil, "Kind of CDI devices that containers may have (e.g., nvidia.com/gpu)")
 	cmd.MarkFlagRequired("role")
 }
 
 // checkKnown returns an error if the daemon would ignore a part of the rights.
 func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
-	if !cmd.Flags().Changed("host-name") {
-		return nil
-	}
-	if len(r.HostNames) == 0 {
+	if cmd.Flags().Changed("host-name") && len(r.HostNames) == 0 {
 		return errors.New("--host-name: the name is empty")
+	}
+	if len(r.HostNames)+len(r.Devices) == 0 {
+		return nil
 	}
 	var l struct{ KnowsHostNames bool }
 	if err := callJSON(cmd.Context(), docker, "GET", "/skep/access", nil, &l); err != nil {
 		return err
 	}
 	if !l.KnowsHostNames {
-		return errors.New("--host-name needs a newer skep: this daemon would allow all host names")
+		return errors.New("--host-name and --device need a newer skep: this daemon would ignore them")
 	}
 	return nil
 }
@@ -68,8 +70,10 @@ func (r *rights) part() string {
 	return cmp.Or(strings.Join(append(all, r.Labels...), ", "), "everything")
 }
 
-// hostNames describes the host names that routes may have.
-func (r *rights) hostNames() string { return cmp.Or(strings.Join(r.HostNames, ", "), "any") }
+// lists returns the columns with the host names, paths and devices that the rights allow.
+func (r *rights) lists() string {
+	return cmp.Or(strings.Join(r.HostNames, ", "), "any") + "\t" + strings.Join(slices.Concat(r.HostPaths, r.Devices), ", ")
+}
 
 // accessCommand returns `skep access`, a group that docker does not have.
 func accessCommand(docker command.Cli) *cobra.Command {
@@ -204,7 +208,7 @@ func accessListCommand(docker command.Cli) *cobra.Command {
 
 func (l *accessList) print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
-	fmt.Fprintln(t, "NAME\tBY\tROLE\tFOR\tEXPIRES\tHOST NAMES")
+	fmt.Fprintln(t, "NAME\tBY\tROLE\tFOR\tEXPIRES\tHOST NAMES\tPATHS AND DEVICES")
 	for _, g := range l.Grants {
 		until := "never"
 		if !g.Expires.IsZero() {
@@ -219,10 +223,10 @@ func (l *accessList) print(w io.Writer) error {
 		} else if g.HasPassword {
 			by = "network, password"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until, g.hostNames())
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", g.Name, by, g.Role, g.part(), until, g.lists())
 	}
 	for _, s := range l.Sockets {
-		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.part(), s.hostNames())
+		fmt.Fprintf(t, "%s\tsocket\t%s\t%s\tnever\t%s\n", s.Path, s.Role, s.part(), s.lists())
 	}
 	if err := t.Flush(); err != nil {
 		return err

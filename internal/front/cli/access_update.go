@@ -41,7 +41,7 @@ name one that had all names. The last one is removed only with --whole-swarm or
 				return err
 			}
 			fmt.Fprintf(docker.Out(), "%s has the role %s for %s\nHost names: %s\nHost paths: %s\nDevices: %s\n", change.Name, now.Role,
-				now.part(), now.hostNames(), cmp.Or(strings.Join(now.HostPaths, ", "), "none"), cmp.Or(strings.Join(now.Devices, ", "), "none"))
+				now.part(), cmp.Or(strings.Join(now.HostNames, ", "), "any"), cmp.Or(strings.Join(now.HostPaths, ", "), "none"), cmp.Or(strings.Join(now.Devices, ", "), "none"))
 			return nil
 		},
 	}
