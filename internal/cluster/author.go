@@ -63,11 +63,20 @@ type Author struct {
 	Volumes []string `json:",omitempty"`
 	// Added are the targets of the mounts that an admin has added since. Nodes do not check these.
 	Added []string `json:",omitempty"`
+	// Earlier are the clients that wrote mounts which the author has kept. Nodes check these with their rights too,
+	// because a node may be refusing one.
+	Earlier []MountAuthor `json:",omitempty"`
 	// Revoked means that an admin has taken something away with this spec. A failed update then pauses, since the client can
 	// make it fail, and a rollback would bring that back.
 	Revoked bool `json:",omitempty"`
 	// Log means that a client with more rights has set the log options of the service.
 	Log bool `json:",omitempty"`
+}
+
+// MountAuthor is the client that wrote some mounts of a service.
+type MountAuthor struct {
+	Author
+	Targets []string
 }
 
 // AuthorAdmin is the value of skep.author by which an admin confirms an object as its own.

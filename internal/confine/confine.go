@@ -6,6 +6,7 @@ package confine
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -132,7 +133,7 @@ const swarmPrefix = "com.docker.swarm."
 
 // Labels returns the labels that only admin may set.
 func Labels(all map[string]string) (found Options) {
-	for _, key := range sortedKeys(all) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
 		own := strings.HasPrefix(key, "skep.") && !slices.Contains(allowedLabels, key)
 		found.add(own || strings.HasPrefix(key, swarmPrefix), "the label %s", key)
 	}
@@ -155,12 +156,3 @@ func Secret(s *swarm.SecretSpec) Options {
 
 // LabelSecret is set by nodes on the container of a task that has such a secret. Its value is the secret's name.
 const LabelSecret = swarmPrefix + "task.secret"
-
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for key := range m {
-		keys = append(keys, key)
-	}
-	slices.Sort(keys)
-	return keys
-}

@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -135,7 +136,7 @@ func Container(hc *container.HostConfig, r *cluster.ClientRights) Options {
 	found.add(hc.CgroupnsMode.IsHost(), "the host's cgroup namespace")
 	found.add(hc.Runtime != "" && hc.Runtime != "runc" && hc.Runtime != "io.containerd.runc.v2", "the runtime %s", hc.Runtime)
 	found.add(hc.VolumeDriver != "" && hc.VolumeDriver != "local", "the volume driver %s", hc.VolumeDriver)
-	for _, target := range sortedKeys(hc.Tmpfs) {
+	for _, target := range slices.Sorted(maps.Keys(hc.Tmpfs)) {
 		found = append(found, mountOptions("tmpfs", hc.Tmpfs[target])...)
 	}
 	return append(found, volumeLabels(hc.Mounts)...)

@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -22,7 +23,7 @@ func CollectorPorts() []string { return []string{"514", "601", "6514", "12201", 
 
 // Log returns the options of a log driver that make the daemon read a file of the host or connect to the host.
 func Log(options map[string]string, r *cluster.ClientRights) (found Options) {
-	for _, key := range sortedKeys(options) {
+	for _, key := range slices.Sorted(maps.Keys(options)) {
 		switch value := options[key]; key {
 		case "syslog-address", "gelf-address", "fluentd-address":
 			found.add(!collector(value), "the log option %s=%s", key, value)

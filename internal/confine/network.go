@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,7 +21,7 @@ func NewNetwork(n *network.CreateRequest) Options {
 	if n.IPAM != nil {
 		found.add(n.IPAM.Driver != "" && n.IPAM.Driver != "default", "the IPAM driver %s", n.IPAM.Driver)
 	}
-	for _, key := range sortedKeys(n.Options) {
+	for _, key := range slices.Sorted(maps.Keys(n.Options)) {
 		found.add(!slices.Contains(networkOptions, key), "the network option %s", key)
 	}
 	return found

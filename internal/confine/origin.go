@@ -73,9 +73,22 @@ func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
 	return all
 }
 
-// Trusts reports whether an admin has added the mount at a target, which is then not checked.
-func (o Origin) Trusts(target string) bool {
-	return o.Author != nil && slices.ContainsFunc(o.Author.Added, func(t string) bool { return path.Clean(t) == path.Clean(target) })
+// OfMount returns the origins that the mount at a target is checked against, that of its writer first. There are none if an
+// admin has added it.
+func (o Origin) OfMount(target string) []Origin {
+	if o.Author == nil {
+		return []Origin{o}
+	}
+	at := func(t string) bool { return path.Clean(t) == path.Clean(target) }
+	if slices.ContainsFunc(o.Author.Added, at) {
+		return nil
+	}
+	for _, e := range o.Author.Earlier {
+		if slices.ContainsFunc(e.Targets, at) {
+			return []Origin{{Author: &e.Author, Labels: o.Labels, Task: o.Task}, o}
+		}
+	}
+	return []Origin{o}
 }
 
 // CheckVolume returns an error if the container may not mount a volume. If shared is set, it does not matter whose the

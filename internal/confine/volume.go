@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -58,7 +59,7 @@ func driver(name string, options map[string]string, r *cluster.ClientRights) (fo
 	if name != "" && name != "local" {
 		return Named("the volume driver %s", name)
 	}
-	for _, key := range sortedKeys(options) {
+	for _, key := range slices.Sorted(maps.Keys(options)) {
 		found.add(strings.Contains(options[key], "{{"), "a template in the volume option %s", key)
 	}
 	typ, device := options["type"], options["device"]

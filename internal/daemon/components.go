@@ -8,12 +8,14 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/eventbus"
+	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
@@ -47,8 +49,9 @@ type components struct {
 	volumes  *volume.Store
 	networks *network.Manager
 	link     *link
-	starts   chan struct{} // limits how many containers start at the same time
-	founded  chan struct{} // signals swarmevents that this node has created a swarm
+	agent    atomic.Pointer[agent.Agent] // the one that was created last, or nil
+	starts   chan struct{}               // limits how many containers start at the same time
+	founded  chan struct{}               // signals swarmevents that this node has created a swarm
 	closers  []func() error
 }
 

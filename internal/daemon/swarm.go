@@ -46,7 +46,6 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 	kept := csi.New(csi.Dir)
 	mounts := csi.NewMounts(filepath.Join(c.DataRoot, "csi"), kept)
 	here := func() api.NodeDescription { return host.Describe(host.Version, l.now.Load().labels()) }
-	var latest atomic.Pointer[agent.Agent] // the agent that was created last
 	node := membership.New(membership.Config{
 		Dir: filepath.Join(c.DataRoot, "swarm"), Founded: r.founded,
 		NewAgent: func(nodeID string) membership.Agent {
@@ -55,7 +54,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images}, Network: r.networks,
 				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
-			latest.Store(a)
+			r.agent.Store(a)
 			return a
 		},
 		Describe: func() api.NodeDescription {
@@ -68,7 +67,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Streams: map[string]dispatch.StreamHandler{
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:      servicelogs.Serve(r.engine),
-			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return latest.Load().Steps(task) }),
+			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
 		},
 		Accept:           map[string]func(net.Conn){kindAPI: managers.Add},
 		Plugins:          r.host.Plugins,
@@ -279,6 +278,14 @@ func (t taskLogs) Trace(ctx context.Context, task string) ([]cluster.Step, error
 	}
 	r := servicelogs.Reader{Control: c, Nodes: opener(t)}
 	return r.Trace(ctx, task)
+}
+
+// serviceLabels returns the labels of the service of a task on this host, or nil.
+func (r *components) serviceLabels(task string) map[string]string {
+	if a := r.agent.Load(); a != nil {
+		return a.ServiceLabels(task)
+	}
+	return nil
 }
 
 // kindAPI is the kind of connections to a node's httpapi.ManagerListener.

@@ -151,6 +151,18 @@ func hostBoundVolumes(f *fleet, shop, op tenant) {
 	}
 	f.rejected("shop_far", needsAdmin)
 
+	// A mount keeps the rights of its writer when a wider client becomes the author.
+	f.do("w1", "volume create "+inBank+"shop_lent")
+	for name, volume := range map[string]string{"shop_widened": "shop_lent", "shop_capable": "shop_far"} {
+		shop.do(createQuiet + onWorker + "--replicas 0 --name " + name + " --mount dst=/h,src=" + volume + sleeping)
+		op.do("service update -d --no-resolve-image --env-add BY=op " + name)
+	}
+	op.do("service scale -d shop_widened=1")
+	f.rejected("shop_widened", "belongs to another part of the swarm")
+	f.do("m1", "service update -d --no-resolve-image --cap-add SYS_NICE shop_capable")
+	f.do("m1", "service update -d --no-resolve-image --env-add BY=admin --replicas 1 shop_capable")
+	f.rejected("shop_capable", needsAdmin)
+
 	f.do("m1", "run -d --name tool "+inShop+"-v hostvol:/h"+sleeping)
 	shop.denied(needsAdmin, "exec tool cat /h/mark")
 	shop.denied(needsAdmin, "cp tool:/h/mark "+f.t.TempDir())
@@ -313,6 +325,17 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	shop.denied("No such container", "exec "+f.do("m1", "ps -q --filter name=handed")+" true")
 	late.do("service update -d --no-resolve-image --env-add A=b handed")
 
+	shop.do(createQuiet + onWorker + "--name handed-far" + sleeping)
+	task := "handed-far.1." + f.running("m1", "handed-far", 1)[0].id
+	f.tenant("w1", "shop").do("exec " + task + " true")
+	f.do("m1", "service update -d --label-add com.docker.stack.namespace=late handed-far")
+	f.eventually("the former owner cannot enter the task on its worker", func() string {
+		if r := f.tenant("w1", "shop").try("exec " + task + " true"); !strings.Contains(r.err, "No such container") {
+			return fmt.Sprintf("%+v", r)
+		}
+		return ""
+	})
+
 	shop.do(createQuiet + "--name front --replicas 0" + sleeping)
 	shop.do(createQuiet + "--name shop_canary --replicas 0 --weight front=90" + sleeping)
 	shop.do("service rm front")
@@ -356,4 +379,6 @@ func hostValues(f *fleet, shop, op tenant) {
 	shop.denied("--device-add vendor.com/gpu", gpu)
 	f.do("m1", "access update --device-add vendor.com/gpu "+shop.socket)
 	shop.do(gpu)
+	f.do("m1", "access socket --role operate --device vendor.com/fpga "+f.tenant("m1", "lab").socket)
+	f.prints("m1", "access ls", "vendor.com/fpga")
 }

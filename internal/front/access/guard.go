@@ -33,6 +33,8 @@ type Guard struct {
 	Swarm func() (Swarm, error)
 	// Clients returns the grants of the swarm and the sockets of this host.
 	Clients func(ctx context.Context) ([]Identity, error)
+	// ServiceLabels returns the labels of the service of a task on this host, or nil. Workers have no other source for them.
+	ServiceLabels func(task string) map[string]string
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 

@@ -120,7 +120,11 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 // labels of the service take precedence, since it may have been given to another client.
 func (r *scope) ownsContainer(ctx context.Context, of map[string]string) bool {
 	if id := of[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
-		of = merged(of, r.serviceLabels(ctx)[id])
+		service, found := r.serviceLabels(ctx)[id]
+		if !found && r.guard.ServiceLabels != nil {
+			service = r.guard.ServiceLabels(of[cluster.LabelTaskID])
+		}
+		of = merged(of, service)
 	}
 	return r.id.Owns(of)
 }

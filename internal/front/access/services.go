@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -54,57 +52,6 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 	return r.check(ctx, &old, spec)
 }
 
-// extend records what a client with all rights adds to the spec of a limited one. The rest still runs with that client's
-// rights, because a node may be refusing it. Only new privileges other than mounts make the admin the author.
-func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) {
-	a, rest := cluster.AuthorOf(spec.Labels), cloneSpec(spec)
-	targets := slices.Clone(a.Added)
-	a.Added = nil
-	if cs := rest.TaskTemplate.ContainerSpec; cs != nil {
-		cs.Mounts = slices.DeleteFunc(cs.Mounts, func(m mount.Mount) bool {
-			// Clients sort the mounts, and drop fields that they do not know.
-			same := func(x mount.Mount) bool {
-				return x.Type == m.Type && x.Source == m.Source && equal(driverOf(x), driverOf(m))
-			}
-			added := slices.Contains(targets, m.Target) || !slices.ContainsFunc(mountsOf(old), same)
-			if added {
-				a.Added = append(a.Added, m.Target)
-			}
-			if added && m.Source != "" && !slices.Contains(a.Volumes, m.Source) {
-				a.Volumes = append(a.Volumes, m.Source)
-			}
-			return added
-		})
-	}
-	slices.Sort(a.Added)
-	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
-	if !equal(old, spec) { // otherwise the previous spec stays
-		a.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
-	}
-	as := serviceCheck{r.guard.Begin(&Identity{a.Name, a.ClientRights}, r.pattern).scope}
-	spec.Labels[labels.Author] = a.Label()
-	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
-		spec.Labels[labels.Author] = cluster.AuthorAdmin
-	}
-}
-
-// referencesOf returns the volumes, paths, networks, secrets and configs of a service.
-func referencesOf(spec *swarm.ServiceSpec) []string {
-	secrets, configs := payloadsOf(spec)
-	all := append(secrets, configs...)
-	for _, m := range mountsOf(spec) {
-		all = append(all, fmt.Sprint(m.Source, m.ReadOnly, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Subpath))
-	}
-	for _, at := range spec.TaskTemplate.Networks {
-		all = append(all, at.Target)
-	}
-	return all
-}
-
-func driverOf(m mount.Mount) *mount.Driver {
-	return cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).DriverConfig
-}
-
 // check checks a new version of a service. current is empty for a new service.
 //
 // What the service refers to already stays allowed. A client that changes what the tasks run becomes the author, and must be
@@ -120,6 +67,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	if err != nil {
 		return err
 	}
+	_, edited := spec.Labels[labels.Author] // the client has read the spec, instead of making it from a file
 	if spec.Labels, err = r.claim(ctx, r.id.byName(spec.Name, spec.Labels), old.Labels); err != nil {
 		return err
 	}
@@ -145,7 +93,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		spec.Labels = withLabel(spec.Labels, labels.Author, r.renewedAuthor(old))
 		err = r.id.Refuse(confine.Labels(changedLabels(old.Labels, spec.Labels)))
 	} else {
-		err = r.becomeAuthor(ctx, old, spec)
+		err = r.becomeAuthor(ctx, old, spec, edited)
 	}
 	if err != nil {
 		return err
@@ -173,61 +121,6 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 		}
 	}
 	return all, err
-}
-
-// renewedAuthor returns the label skep.author for an update that leaves the program alone. If the client is the author and has
-// got more paths or devices since, the nodes learn of them, so that a rejected task starts after an update with --force.
-func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
-	a := cluster.AuthorOf(old.Labels)
-	if a == nil {
-		return old.Labels[labels.Author]
-	}
-	if a.Revoked = false; a.Name != r.id.Name { // this changes the spec, so the one with the revoked object is dropped
-		return a.Label()
-	}
-	if len(common(a.HostPaths, r.id.HostPaths)) == len(a.HostPaths) && len(common(a.Devices, r.id.Devices)) == len(a.Devices) {
-		a.HostPaths, a.Devices = r.id.HostPaths, r.id.Devices
-	}
-	if r.id.Role == admin {
-		a.Role = admin
-	}
-	return a.Label()
-}
-
-// becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes.
-func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.ServiceSpec) (err error) {
-	a, before, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
-	found := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
-	if t.LogDriver != nil {
-		a.Log = equal(old.TaskTemplate.LogDriver, t.LogDriver) && (!before.Limited() || before.Log)
-		if !a.Log {
-			found = append(found, confine.Log(t.LogDriver.Options, &r.id.ClientRights)...)
-		}
-	}
-	if err := r.id.Refuse(found); err != nil {
-		return err
-	}
-	if cs := t.ContainerSpec; cs != nil && r.id.Scoped() {
-		own := r.id.Selected(spec.Labels)
-		was := cmp.Or(old.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Labels
-		added := maps.Clone(cs.Labels) // the others may name a former owner
-		maps.DeleteFunc(added, func(key, value string) bool { return was[key] == value && value != "" })
-		claimed, err := r.claim(ctx, merged(own, added), old.Labels)
-		if err != nil {
-			return err
-		}
-		if old.Name == "" { // a new label would replace the tasks of a service
-			cs.Labels = claimed
-		}
-		if err := r.claimVolumes(ctx, cs.Mounts, spec.Labels, mountsOf(old)); err != nil {
-			return err
-		}
-		if a.Volumes, err = r.checkTaskVolumes(ctx, old, spec); err != nil {
-			return err
-		}
-	}
-	spec.Labels = withLabel(spec.Labels, labels.Author, a.Label())
-	return nil
 }
 
 // taskOptions returns what only admin may give the tasks of a service, as far as managers can tell.

@@ -35,7 +35,7 @@ func (s *Server) newGuard() *access.Guard {
 		},
 		Swarm:   func() (access.Swarm, error) { return s.Control() },
 		Clients: s.clients,
-		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles,
+		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles, ServiceLabels: s.ServiceLabels,
 	}
 }
 

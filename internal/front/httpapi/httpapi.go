@@ -62,6 +62,8 @@ type Server struct {
 	Sockets Sockets
 	// Pooled reports whether a subnet lies in the host's address pools and overlaps none of its routes.
 	Pooled func(netip.Prefix) (bool, error)
+	// ServiceLabels returns the labels of the service of a task on this host, or nil. Workers have no other source for them.
+	ServiceLabels func(task string) map[string]string
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 	// Authenticate returns the client of a request from the network. If it is nil, there are none.

@@ -16,7 +16,7 @@ func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) str
 	if from == string(swarm.RegistryAuthFromPreviousSpec) {
 		old, auth = s.Previous, s.PreviousAuth
 	}
-	if auth == "" || cluster.AuthorOf(spec.Labels) == nil {
+	if a := cluster.AuthorOf(spec.Labels); auth == "" || !a.Limited() && !a.Scoped() {
 		return auth
 	}
 	was := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec

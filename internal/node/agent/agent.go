@@ -97,6 +97,7 @@ type Agent struct {
 	secrets  map[string]*cluster.Secret        // guarded by mu
 	configs  map[string]*cluster.Config        // guarded by mu
 	volumes  map[string]*cluster.WantedVolume  // guarded by mu
+	services map[string]map[string]string      // the labels of each task's service, by task ID; guarded by mu
 	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
 	netErr   error                             // the last error of Network.Apply; guarded by mu
 }
@@ -129,7 +130,7 @@ func New(cfg Config) *Agent {
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		workers: map[string]*worker{}, dataPathItems: map[itemKey]cluster.Item{},
-		statuses: map[string]cluster.Status{}, networks: map[string]*cluster.WantedNetwork{},
+		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
 }
@@ -363,9 +364,24 @@ func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
 
 func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
 	if t != nil {
-		a.fence.track(t)
+		a.track(t)
 	}
 	a.send(id, taskUpdate{task: t})
+}
+
+// track notes what follows from the labels of a task's service.
+func (a *Agent) track(t *cluster.WantedTask) {
+	a.fence.track(t)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.services[t.ID] = t.ServiceLabels
+}
+
+// ServiceLabels returns the current labels of a task's service, or nil if the task is not on this node. They must not be changed.
+func (a *Agent) ServiceLabels(task string) map[string]string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.services[task]
 }
 
 func (a *Agent) send(id string, x taskUpdate) {
@@ -397,7 +413,7 @@ func (a *Agent) accept(ctx context.Context, t *cluster.WantedTask) {
 func (a *Agent) spawn(ctx context.Context, r record) {
 	w := &worker{a: a, updates: make(chan taskUpdate, 1), task: r.Task, status: r.Status}
 	a.workers[r.Task.ID] = w
-	a.fence.track(r.Task)
+	a.track(r.Task)
 	a.publish(r.Task.ID, r.Status)
 	a.wg.Go(func() { w.run(ctx) })
 }
@@ -411,6 +427,7 @@ func (a *Agent) forget(id string) {
 	}
 	a.mu.Lock()
 	delete(a.statuses, id)
+	delete(a.services, id)
 	a.mu.Unlock()
 	a.trail.end(id)
 	a.signal()

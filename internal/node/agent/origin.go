@@ -23,14 +23,12 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 	if t.Author == nil {
 		return o, nil
 	}
-	a := *t.Author
-	a.Volumes, a.HostPaths = f.all(a.Volumes), f.paths(a.HostPaths)
+	a := f.author(*t.Author)
 	a.Log = a.Log || t.Spec.LogDriver == nil // it has the swarm's default
-	a.Added = f.all(a.Added)
 	o.Author = &a
 
 	hc := *req.HostConfig
-	hc.Mounts = slices.DeleteFunc(slices.Clone(hc.Mounts), func(m mount.Mount) bool { return o.Trusts(m.Target) })
+	hc.Mounts = nil
 	found := slices.Concat(confine.Container(&hc, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
 	if !a.Log {
 		found = append(found, confine.Log(req.HostConfig.LogConfig.Config, &a.ClientRights)...)
@@ -38,13 +36,27 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 	if err := found.Refuse(a.Name, a.Role); err != nil {
 		return o, err
 	}
-	for _, m := range hc.Mounts { // before the engine creates them
-		foreign := m.Source != "" && cluster.StackOf(m.Source, a.Spaces(o.Labels)...) == "" && !slices.Contains(a.Volumes, m.Source)
-		if m.Type == mount.TypeVolume && a.Scoped() && foreign {
-			return o, confine.ForeignVolume(a.Name, m.Source)
+	for _, m := range req.HostConfig.Mounts { // before the engine creates their volumes
+		for _, of := range o.OfMount(m.Target) {
+			if err := checkMount(m, of); err != nil {
+				return o, err
+			}
 		}
 	}
 	return o, nil
+}
+
+// checkMount checks an expanded mount against the rights of an author.
+func checkMount(m mount.Mount, o confine.Origin) error {
+	a := o.Author
+	if err := confine.Container(&container.HostConfig{Mounts: []mount.Mount{m}}, &a.ClientRights).Refuse(a.Name, a.Role); err != nil {
+		return err
+	}
+	foreign := m.Source != "" && cluster.StackOf(m.Source, a.Spaces(o.Labels)...) == "" && !slices.Contains(a.Volumes, m.Source)
+	if m.Type == mount.TypeVolume && a.Scoped() && foreign {
+		return confine.ForeignVolume(a.Name, m.Source)
+	}
+	return nil
 }
 
 // notePayloads adds to a request what follows from the task's secrets and configs. A container with a secret that only admin may
@@ -69,6 +81,16 @@ func (r *stepRun) notePayloads(req *engine.CreateRequest) {
 			note("config", c.Spec.Annotations)
 		}
 	}
+}
+
+// author expands the templates in the rights of an author.
+func (f *templateData) author(a cluster.Author) cluster.Author {
+	a.Volumes, a.HostPaths, a.Added = f.all(a.Volumes), f.paths(a.HostPaths), f.all(a.Added)
+	a.Earlier = slices.Clone(a.Earlier)
+	for i, e := range a.Earlier {
+		a.Earlier[i] = cluster.MountAuthor{Author: f.author(e.Author), Targets: f.all(e.Targets)}
+	}
+	return a
 }
 
 // all expands a list, without the texts that fail.

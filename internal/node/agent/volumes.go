@@ -41,9 +41,11 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origi
 		if v == nil {
 			return errs.Unavailablef("the volume %s is not ready for this node yet", m.Source)
 		}
-		given := r.task.Author != nil && slices.Contains(r.task.Author.Volumes, m.Source) // it may be a group
-		if err := origin.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil && !origin.Trusts(m.Target) {
-			return err
+		for _, o := range origin.OfMount(m.Target) {
+			given := o.Author != nil && slices.Contains(o.Author.Volumes, m.Source) // it may be a group
+			if err := o.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil {
+				return err
+			}
 		}
 		// A volume with several targets is mounted once, and writable if any target is.
 		writes := slices.ContainsFunc(mounts, func(o mount.Mount) bool { return o.Source == m.Source && !o.ReadOnly })

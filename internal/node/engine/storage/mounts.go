@@ -132,7 +132,8 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 			req.Driver, req.DriverOpts = cmp.Or(o.DriverConfig.Name, req.Driver), o.DriverConfig.Options
 		}
 	}
-	req.Labels = origin.VolumeLabels(req.Labels)
+	origins := origin.OfMount(m.Destination)
+	req.Labels = append(origins, origin)[0].VolumeLabels(req.Labels)
 	if m.Anonymous {
 		req.Labels = maps.Clone(req.Labels)
 		if req.Labels == nil {
@@ -145,9 +146,10 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		return err
 	}
 	m.Name, m.Driver, m.Source = v.Name, v.Driver, v.Mountpoint
-	// The volume is held, so it stays the one that is checked.
-	if err := origin.CheckVolume(&v, shared || m.Anonymous); err != nil && !origin.Trusts(m.Destination) {
-		return err
+	for _, o := range origins { // the volume is held, so it stays the one that is checked
+		if err := o.CheckVolume(&v, shared || m.Anonymous); err != nil {
+			return err
+		}
 	}
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
