@@ -14,25 +14,40 @@ const maxExecs = 4096
 // no labels, and everyone who may inspect its container sees its id.
 type execs struct {
 	mu       sync.Mutex // guards byClient
-	byClient map[string][]string
+	byClient map[string]clientExecs
+}
+
+// clientExecs are the execs that a client has created with the same rights.
+type clientExecs struct {
+	rights string
+	ids    []string
+}
+
+// of returns the execs of a client. Those from before a change of its rights do not count.
+func (e *execs) of(id *Identity) clientExecs {
+	rights := id.author().Label()
+	if c := e.byClient[id.Name]; c.rights == rights {
+		return c
+	}
+	return clientExecs{rights: rights}
 }
 
 func (e *execs) add(id *Identity, exec string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.byClient == nil {
-		e.byClient = map[string][]string{}
+		e.byClient = map[string]clientExecs{}
 	}
-	key := id.author().Label() // with its rights, which may have changed since
-	ids := e.byClient[key]
-	e.byClient[key] = append(ids[max(0, len(ids)+1-maxExecs):], exec)
+	c := e.of(id)
+	c.ids = append(c.ids[max(0, len(c.ids)+1-maxExecs):], exec)
+	e.byClient[id.Name] = c
 }
 
 // check returns an error unless a client has created an exec.
 func (e *execs) check(id *Identity, exec string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !slices.Contains(e.byClient[id.author().Label()], exec) {
+	if !slices.Contains(e.of(id).ids, exec) {
 		return errs.NotFoundf("No such exec instance: %s", exec)
 	}
 	return nil
