@@ -63,9 +63,9 @@ type Author struct {
 	Volumes []string `json:",omitempty"`
 	// Added are the targets of the mounts that an admin has added since. Nodes do not check these.
 	Added []string `json:",omitempty"`
-	// Earlier are the clients that wrote mounts which the author has kept. Nodes check these with their rights too,
-	// because a node may be refusing one.
-	Earlier []MountAuthor `json:",omitempty"`
+	// Earlier are the clients that wrote parts which the author has kept, and which are checked only later. A wider
+	// author would otherwise make a part work that is refused.
+	Earlier []Writer `json:",omitempty"`
 	// Revoked means that an admin has taken something away with this spec. A failed update then pauses, since the client can
 	// make it fail, and a rollback would bring that back.
 	Revoked bool `json:",omitempty"`
@@ -73,10 +73,27 @@ type Author struct {
 	Log bool `json:",omitempty"`
 }
 
-// MountAuthor is the client that wrote some mounts of a service.
-type MountAuthor struct {
+// Writer is a client that wrote parts of a service.
+type Writer struct {
 	Author
-	Targets []string
+	// Parts are the targets of mounts, and labels.Weight for that label.
+	Parts []string
+}
+
+// WriterOf returns the client that wrote a part of the service, or nil if it had all rights. a may be nil.
+func (a *Author) WriterOf(part string) *Author {
+	if a == nil || slices.Contains(a.Added, part) {
+		return nil
+	}
+	for i, w := range a.Earlier {
+		if slices.Contains(w.Parts, part) {
+			return &a.Earlier[i].Author
+		}
+	}
+	if !a.Limited() && !a.Scoped() {
+		return nil
+	}
+	return a
 }
 
 // AuthorAdmin is the value of skep.author by which an admin confirms an object as its own.

@@ -54,8 +54,8 @@ func (o Origin) ImageLabels(all map[string]string) map[string]string {
 }
 
 // VolumeLabels returns the labels for a volume that is created for the container, so that it belongs to the same part of
-// the swarm.
-func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
+// the swarm. One that the author has only been given does not become its own.
+func (o Origin) VolumeLabels(name string, asked map[string]string) map[string]string {
 	if !o.Author.Scoped() {
 		return asked
 	}
@@ -63,7 +63,11 @@ func (o Origin) VolumeLabels(asked map[string]string) map[string]string {
 	maps.Copy(all, asked)
 	delete(all, cluster.LabelStack)
 	delete(all, labels.Author)
-	if own := o.Author.Selected(o.Labels); own != nil {
+	if slices.Contains(o.Author.Volumes, name) {
+		for key := range o.Author.Selected(all) {
+			delete(all, key)
+		}
+	} else if own := o.Author.Selected(o.Labels); own != nil {
 		maps.Copy(all, own)
 		if stack := o.Labels[cluster.LabelStack]; stack != "" {
 			all[cluster.LabelStack] = stack
@@ -84,7 +88,7 @@ func (o Origin) OfMount(target string) []Origin {
 		return nil
 	}
 	for _, e := range o.Author.Earlier {
-		if slices.ContainsFunc(e.Targets, at) {
+		if slices.ContainsFunc(e.Parts, at) {
 			return []Origin{{Author: &e.Author, Labels: o.Labels, Task: o.Task}, o}
 		}
 	}
@@ -120,6 +124,15 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 		return ForeignVolume(a.Name, v.Name)
 	}
 	return nil
+}
+
+// Borrows reports whether a volume belongs to another part of the swarm than the container of a limited client.
+func (o Origin) Borrows(v *volume.Volume) bool {
+	if o.Author.Scoped() {
+		return !OwnsVolume(&o.Author.ClientRights, v)
+	}
+	stack := v.Labels[cluster.LabelStack]
+	return o.Task && o.Author != nil && stack != "" && stack != o.Labels[cluster.LabelStack]
 }
 
 // OwnsVolume reports whether services of a client may mount a volume: one with its label, or one of nobody in the name space

@@ -65,6 +65,14 @@ func adminsServices(f *fleet, shop, op tenant) {
 		return ""
 	})
 	f.do("m1", "service rm shop_revoked")
+	shop.do(createQuiet + "--name shop_hooked --replicas 0 --update-failure-action rollback" + sleeping)
+	f.do("m1", "service update -d --no-resolve-image --secret-add bank_s shop_hooked")
+	f.try("m1", "service update -q --no-resolve-image --secret-rm bank_s --pre-update false shop_hooked")
+	shop.try("service update -q --no-resolve-image --update-delay 1s shop_hooked")
+	if spec := f.do("m1", "service inspect shop_hooked --format", "{{json .Spec}}"); strings.Contains(spec, "bank_s") {
+		f.t.Errorf("a failed hook has brought back the bank's secret: %s", spec)
+	}
+	f.do("m1", "service rm shop_hooked")
 
 	// What an admin has given a service stays, and is not for the shop to give again.
 	f.do("m1", createQuiet+inShop+onWorker+"--name shop_given --mount src=bank_pg,dst=/d --secret bank_s"+sleeping)

@@ -154,7 +154,7 @@ func hostBoundVolumes(f *fleet, shop, op tenant) {
 	// A mount keeps the rights of its writer when a wider client becomes the author.
 	f.do("w1", "volume create "+inBank+"shop_lent")
 	for name, volume := range map[string]string{"shop_widened": "shop_lent", "shop_capable": "shop_far"} {
-		shop.do(createQuiet + onWorker + "--replicas 0 --name " + name + " --mount dst=/h,src=" + volume + sleeping)
+		shop.do(createQuiet+onWorker+"--replicas 0 --name "+name+" --mount", "dst=/h{{printf `%p` .}},src="+volume, "busybox:1", "sleep", "1000")
 		op.do("service update -d --no-resolve-image --env-add BY=op " + name)
 	}
 	op.do("service scale -d shop_widened=1")
@@ -174,7 +174,7 @@ func hostBoundVolumes(f *fleet, shop, op tenant) {
 	f.do("m1", "service rm shop_tool")
 }
 
-func foreignVolumes(f *fleet, shop, _ tenant) {
+func foreignVolumes(f *fleet, shop, op tenant) {
 	const cluster = "volume create -d no-such-plugin --type mount --sharing all "
 	shop.denied("in the space of the stack", cluster+"bank_pg")
 	shop.denied("must begin with that of its stack", createQuiet+"--name shop_pg --replicas 0 --mount src=bank_pg,dst=/d"+sleeping)
@@ -184,6 +184,24 @@ func foreignVolumes(f *fleet, shop, _ tenant) {
 	f.do("w1", "volume create "+inBank+"shop_theirs")
 	shop.do(createQuiet + onWorker + "--name shop_theirs --mount src=shop_theirs,dst=/d" + sleeping)
 	f.rejected("shop_theirs", "belongs to another part of the swarm")
+
+	// A wider client's update does not make a gift of the mounts that it keeps.
+	red := f.tenant("m1", "red")
+	red.do(createQuiet + "--replicas 0 --name guess --label com.docker.stack.namespace=far --mount src=far_pg,dst=/d" + sleeping)
+	op.do("service update -d --no-resolve-image --env-add BY=op guess")
+	red.denied("may not use the volume", "service update -d --no-resolve-image --label-rm skep.author --label-rm com.docker.stack.namespace --env-add A=b guess")
+
+	// What an admin lends read-only is neither filled from the client's image nor created as the client's.
+	f.do("m1", "volume create "+inBank+"bank_in")
+	shop.do(createQuiet + "--name shop_borrows --replicas 0 --constraint node.hostname==m1" + sleeping)
+	f.do("m1", "service update -d --no-resolve-image --mount-add src=bank_in,dst=/in,readonly --mount-add src=bank_new,dst=/new,readonly shop_borrows")
+	shop.do("service update -d --no-resolve-image --mount-rm /in --mount-add src=bank_in,dst=/var,readonly --replicas 1 shop_borrows")
+	f.running("m1", "shop_borrows", 1)
+	if files := f.do("m1", "run --rm -v bank_in:/in busybox:1 ls /in"); files != "" {
+		f.t.Errorf("the shop's image has written to the bank's volume: %s", files)
+	}
+	shop.denied("may not use", "run --rm -v bank_new:/d busybox:1 true")
+	f.do("m1", "service rm shop_borrows guess")
 
 	shop.do("volume create cv")
 	f.do("m1", cluster+inBank+"cv")
@@ -284,7 +302,7 @@ func foreignNames(f *fleet, shop, _ tenant) {
 }
 
 // noAdoption prepares objects under the names that a later stack uses.
-func noAdoption(f *fleet, shop, _ tenant) {
+func noAdoption(f *fleet, shop, op tenant) {
 	red := f.tenant("m1", "red")
 	deploy := func(text string) result {
 		return f.try("m1", "stack deploy -d --resolve-image never -c", f.file("services:\n  app:\n    image: busybox:1\n"+
@@ -325,6 +343,11 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	shop.denied("No such container", "exec "+f.do("m1", "ps -q --filter name=handed")+" true")
 	late.do("service update -d --no-resolve-image --env-add A=b handed")
 
+	red.do(createQuiet + "--name relabelled --constraint node.hostname==m1" + sleeping)
+	f.running("m1", "relabelled", 1)
+	f.do("m1", "service update -d --label-rm team --label-add com.docker.stack.namespace=bank relabelled")
+	red.denied("No such container", "exec "+f.do("m1", "ps -q --filter name=relabelled")+" true")
+
 	shop.do(createQuiet + onWorker + "--name handed-far" + sleeping)
 	task := "handed-far.1." + f.running("m1", "handed-far", 1)[0].id
 	f.tenant("w1", "shop").do("exec " + task + " true")
@@ -339,6 +362,9 @@ func noAdoption(f *fleet, shop, _ tenant) {
 	shop.do(createQuiet + "--name front --replicas 0" + sleeping)
 	shop.do(createQuiet + "--name shop_canary --replicas 0 --weight front=90" + sleeping)
 	shop.do("service rm front")
+	for _, n := range []string{"1", "2"} { // also the previous spec has another author
+		op.do("service update -d --no-resolve-image --env-add N=" + n + " shop_canary")
+	}
 	f.refused(1, "would take connections", "m1", createQuiet+inBank+"--name front --replicas 0"+sleeping)
 }
 

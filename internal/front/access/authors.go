@@ -17,7 +17,7 @@ import (
 
 // The functions in this file write the label skep.author of a service.
 
-// anyAdmin is the author of a service to which an admin has given privileges, if it still has mounts of limited clients. No
+// anyAdmin is the author of a service to which an admin has given privileges, if it still has parts of limited clients. No
 // grant can have this name.
 const anyAdmin = "an admin"
 
@@ -41,8 +41,8 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 		})
 	}
 	slices.Sort(a.Added)
-	kept := earlierAuthors(old, rest, &cluster.Author{Name: anyAdmin})
-	a.Earlier = slices.DeleteFunc(slices.Clone(kept), func(e cluster.MountAuthor) bool { return e.Name == a.Name })
+	kept := earlierWriters(old, rest)
+	a.Earlier = otherThan(a, kept)
 	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
 	if !equal(old, spec) { // otherwise the previous spec stays
 		a.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
@@ -90,7 +90,7 @@ func (r serviceCheck) renewedAuthor(old *swarm.ServiceSpec) string {
 }
 
 // becomeAuthor checks what the tasks of a service run, and records the client's rights for the nodes. If the client has
-// edited the spec, the mounts that it has kept stay those of their authors.
+// edited the spec, the parts that it has kept stay those of their writers.
 func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.ServiceSpec, edited bool) (err error) {
 	a, before, t := r.id.author(), cluster.AuthorOf(old.Labels), &spec.TaskTemplate
 	found := slices.Concat(confine.Labels(spec.Labels), r.taskOptions(ctx, t), r.localVolumes(ctx, mountsOf(spec)))
@@ -123,7 +123,7 @@ func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.Service
 		}
 	}
 	if edited {
-		a.Earlier = earlierAuthors(old, spec, a)
+		a.Earlier = otherThan(a, earlierWriters(old, spec))
 	}
 	spec.Labels = withLabel(spec.Labels, labels.Author, a.Label())
 	return nil
@@ -134,33 +134,58 @@ func sameMount(a, b mount.Mount) bool {
 	return a.Type == b.Type && a.Source == b.Source && equal(driverOf(a), driverOf(b))
 }
 
-// earlierAuthors returns the clients other than the new author that wrote mounts which a spec has kept.
-func earlierAuthors(old, spec *swarm.ServiceSpec, author *cluster.Author) (all []cluster.MountAuthor) {
-	before := confine.Origin{Author: cluster.AuthorOf(old.Labels)}
+// writerOf returns the client that wrote a mount which an old spec has too, perhaps at another target. It returns nil if that
+// client had all rights, or if the mount is new.
+func writerOf(old *swarm.ServiceSpec, m mount.Mount) (writer *cluster.Author) {
+	a := cluster.AuthorOf(old.Labels)
+	for _, x := range mountsOf(old) {
+		if !sameMount(x, m) {
+			continue
+		}
+		if x.Target == m.Target {
+			return a.WriterOf(x.Target)
+		}
+		writer = cmp.Or(writer, a.WriterOf(x.Target))
+	}
+	return writer
+}
+
+// earlierWriters returns the limited clients that wrote the parts which a spec has kept.
+func earlierWriters(old, spec *swarm.ServiceSpec) (all []cluster.Writer) {
+	add := func(part string, a *cluster.Author) {
+		if a == nil {
+			return
+		}
+		i := slices.IndexFunc(all, func(w cluster.Writer) bool { return w.Name == a.Name })
+		if i < 0 {
+			i, all = len(all), append(all, cluster.Writer{Author: cluster.Author{Name: a.Name, ClientRights: a.ClientRights, Volumes: a.Volumes}})
+		}
+		all[i].Parts = append(all[i].Parts, part)
+	}
 	for _, m := range mountsOf(spec) {
-		i := slices.IndexFunc(mountsOf(old), func(x mount.Mount) bool { return sameMount(x, m) })
-		if i < 0 || m.Source == "" || before.Author == nil {
-			continue
+		if m.Source != "" {
+			add(m.Target, writerOf(old, m))
 		}
-		origins := before.OfMount(mountsOf(old)[i].Target)
-		if len(origins) == 0 {
-			continue
-		}
-		first := origins[0].Author
-		if first.Name == anyAdmin || first.Name == author.Name && first == before.Author {
-			continue
-		}
-		at := slices.IndexFunc(all, func(e cluster.MountAuthor) bool { return e.Name == first.Name })
-		if at < 0 {
-			e := cluster.Author{Name: first.Name, ClientRights: first.ClientRights, Volumes: first.Volumes}
-			if e.Name == author.Name {
-				e.ClientRights = author.ClientRights
-			}
-			at, all = len(all), append(all, cluster.MountAuthor{Author: e})
-		}
-		all[at].Targets = append(all[at].Targets, m.Target)
+	}
+	if was, now := labels.Parse(old.Labels).Weight, labels.Parse(spec.Labels).Weight; was != nil && now != nil && was.Of == now.Of {
+		add(labels.Weight, cluster.AuthorOf(old.Labels).WriterOf(labels.Weight))
 	}
 	return all
+}
+
+// otherThan returns the writers without an author, whose rights are checked anyway.
+func otherThan(a *cluster.Author, all []cluster.Writer) []cluster.Writer {
+	return slices.DeleteFunc(slices.Clone(all), func(w cluster.Writer) bool { return w.Name == a.Name })
+}
+
+// keepRevoked marks a new spec as the old one while the update that takes something away is not complete. It may be waiting
+// for a hook, and then a rollback still leads to the spec before it.
+func keepRevoked(old *swarm.Service, spec *swarm.ServiceSpec) {
+	was, a := cluster.AuthorOf(old.Spec.Labels), cluster.AuthorOf(spec.Labels)
+	if u := old.UpdateStatus; was != nil && was.Revoked && a != nil && u != nil && u.CompletedAt == nil {
+		a.Revoked = true
+		spec.Labels[labels.Author] = a.Label()
+	}
 }
 
 // widen gives an author the paths, devices and role that its client has got since.

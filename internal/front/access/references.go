@@ -172,8 +172,11 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 			}
 			continue
 		}
-		had := slices.ContainsFunc(mountsOf(old), func(x mount.Mount) bool { return includes(x, m) })
-		if !had || readsLabels(m.Source) || before.Scoped() && !slices.Contains(before.Volumes, m.Source) {
+		gives := func(x mount.Mount) bool {
+			w := before.WriterOf(x.Target)
+			return includes(x, m) && (!w.Scoped() || slices.Contains(w.Volumes, m.Source))
+		}
+		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), gives) {
 			return nil, err
 		}
 		given = append(given, m.Source)

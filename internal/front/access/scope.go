@@ -117,12 +117,16 @@ func labelsOf(c *container.InspectResponse) map[string]string {
 }
 
 // ownsContainer reports whether a container with these labels is the client's, by itself or by its service. The
-// labels of the service take precedence, since it may have been given to another client.
+// labels of the service take precedence, since it may have been given to another client. If a limited client has written
+// it, only they count.
 func (r *scope) ownsContainer(ctx context.Context, of map[string]string) bool {
 	if id := of[cluster.LabelServiceID]; id != "" && r.id.Scoped() {
 		service, found := r.serviceLabels(ctx)[id]
 		if !found && r.guard.ServiceLabels != nil {
 			service = r.guard.ServiceLabels(of[cluster.LabelTaskID])
+		}
+		if _, authored := service[labels.Author]; authored {
+			return r.id.Owns(service)
 		}
 		of = merged(of, service)
 	}

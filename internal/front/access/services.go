@@ -40,6 +40,7 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 	}
 	if r.id == nil {
 		r.extend(ctx, &old.Spec, spec)
+		keepRevoked(&old, spec)
 		return nil
 	}
 	if query.Get("rollback") == "previous" && old.PreviousSpec != nil { // the swarm uses it instead of the body
@@ -98,6 +99,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	if err != nil {
 		return err
 	}
+	keepRevoked(current, spec)
 	all, err := r.routedServices(ctx, spec)
 	if err != nil {
 		return err

@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
-	"slices"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"

@@ -341,7 +341,7 @@ func TestOwnObjects(t *testing.T) {
 			t.Fatalf("%d %s", code, body)
 		}
 		made := host.created.Request
-		if made.Labels[cluster.LabelStack] != own || host.created.Origin.VolumeLabels(nil)[cluster.LabelStack] != own {
+		if made.Labels[cluster.LabelStack] != own || host.created.Origin.VolumeLabels("v", nil)[cluster.LabelStack] != own {
 			t.Errorf("the container lacks the label: %+v", made)
 		}
 		for _, c := range []struct {

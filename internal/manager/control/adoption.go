@@ -91,10 +91,16 @@ func (d *draft) checkShareOwners() {
 			if spec == nil || !cluster.Shares(spec) {
 				continue
 			}
-			share, a := labels.Parse(spec.Labels).Weight, cluster.AuthorOf(spec.Labels)
-			if share != nil && share.Of == d.spec.Name && (a.Scoped() && !a.Owns(d.spec.Labels) || d.exceeds(a)) {
-				d.addConflict(errs.Deniedf("the service %s of %s would take connections of this one (%s): remove it, or choose another name",
-					spec.Name, a.Name, labels.Weight))
+			if share := labels.Parse(spec.Labels).Weight; share == nil || share.Of != d.spec.Name {
+				continue
+			}
+			author := cluster.AuthorOf(spec.Labels)
+			for _, a := range []*cluster.Author{author.WriterOf(labels.Weight), author} {
+				if a.Scoped() && !a.Owns(d.spec.Labels) || d.exceeds(a) {
+					d.addConflict(errs.Deniedf("the service %s of %s would take connections of this one (%s): remove it, or choose another name",
+						spec.Name, a.Name, labels.Weight))
+					break
+				}
 			}
 		}
 	}

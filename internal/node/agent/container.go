@@ -27,11 +27,12 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	if err := refused(cs); err != nil {
 		return req, err
 	}
-	cfg, err := config(t, img, templateDataOf(t, node))
+	data := templateDataOf(t, node)
+	cfg, err := config(t, img, data)
 	if err != nil {
 		return req, err
 	}
-	host, err := hostConfig(t, templateDataOf(t, node))
+	host, err := hostConfig(t, data)
 	if err != nil {
 		return req, err
 	}
@@ -48,7 +49,7 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
 	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
-	req.Origin, err = origin(t, &req.Request, templateDataOf(t, node))
+	req.Origin, err = origin(t, &req.Request, data)
 	return req, err
 }
 

@@ -15,10 +15,14 @@ import (
 )
 
 // templateData is the data for the templates of one task.
-type templateData template.Task
+type templateData struct {
+	task template.Task
+	// expanded has the results so far. A text keeps its result, so that the mount that is checked is the one that is used.
+	expanded map[string]string
+}
 
 func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templateData {
-	f := &templateData{}
+	var f template.Task
 	f.Service.ID, f.Service.Name, f.Service.Labels = t.ServiceID, t.ServiceName, t.ServiceLabels
 	f.Node.ID, f.Node.Hostname = t.NodeID, node.Hostname
 	f.Node.Platform.Architecture, f.Node.Platform.OS = node.Platform.Architecture, node.Platform.OS
@@ -26,18 +30,25 @@ func templateDataOf(t *cluster.WantedTask, node *swarm.NodeDescription) *templat
 	if t.Slot > 0 {
 		f.Task.Slot = strconv.Itoa(t.Slot)
 	}
-	return f
+	return &templateData{f, map[string]string{}}
 }
 
 func (f *templateData) expand(s string) (string, error) {
 	if !strings.Contains(s, "{{") {
 		return s, nil
 	}
+	if out, found := f.expanded[s]; found {
+		return out, nil
+	}
 	t, err := template.ForTask(s)
 	if err != nil {
 		return "", err
 	}
-	return t.Expand((*template.Task)(f))
+	out, err := t.Expand(&f.task)
+	if err == nil {
+		f.expanded[s] = out
+	}
+	return out, err
 }
 
 // env expands the values of variables.

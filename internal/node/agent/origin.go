@@ -88,7 +88,7 @@ func (f *templateData) author(a cluster.Author) cluster.Author {
 	a.Volumes, a.HostPaths, a.Added = f.all(a.Volumes), f.paths(a.HostPaths), f.all(a.Added)
 	a.Earlier = slices.Clone(a.Earlier)
 	for i, e := range a.Earlier {
-		a.Earlier[i] = cluster.MountAuthor{Author: f.author(e.Author), Targets: f.all(e.Targets)}
+		a.Earlier[i] = cluster.Writer{Author: f.author(e.Author), Parts: f.all(e.Parts)}
 	}
 	return a
 }

@@ -250,7 +250,7 @@ func (a *Agent) expandPayload(t *cluster.WantedTask, provided map[string][]byte,
 	if err != nil {
 		return nil, err
 	}
-	out, err := text.Expand((*template.Task)(f))
+	out, err := text.Expand(&f.task)
 	return []byte(out), err
 }
 

@@ -133,7 +133,9 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		}
 	}
 	origins := origin.OfMount(m.Destination)
-	req.Labels = append(origins, origin)[0].VolumeLabels(req.Labels)
+	if len(origins) > 0 {
+		req.Labels = origins[0].VolumeLabels(m.Name, req.Labels)
+	}
 	if m.Anonymous {
 		req.Labels = maps.Clone(req.Labels)
 		if req.Labels == nil {
@@ -154,7 +156,8 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
 	}
-	if o := m.Spec.VolumeOptions; o != nil && o.NoCopy {
+	// Filling would let an image write to a volume that its client may only read.
+	if o := m.Spec.VolumeOptions; o != nil && o.NoCopy || !m.RW && origin.Borrows(&v) {
 		return nil
 	}
 	return s.fillVolume(ctx, rec, m)
