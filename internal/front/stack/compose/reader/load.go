@@ -107,6 +107,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 			o.SetProjectName(cmp.Or(loader.NormalizeProjectName(name), "stack"), true) // Docker derives names from the stack's name instead
 			o.SkipNormalization, o.SkipInterpolation, o.SkipValidation = true, src.Literal, valid
 			o.ResolvePaths = !src.Alone
+			o.SkipInclude = src.Alone                                  // compose-go reads some of its files without asking the guard
 			o.SkipResolveEnvironment, o.SkipResolveLabels = true, true // resolve does this after checking the files' sizes
 			o.ResourceLoaders = []loader.ResourceLoader{guard}
 			o.Interpolate.Substitute = (&budget{maxExpanded}).substitute
@@ -117,6 +118,10 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 	if err != nil {
 		return nil, err
 	}
+	if included, _ := loaded["include"].([]any); src.Alone && len(included) > 0 {
+		return nil, refers("in include")
+	}
+	delete(loaded, "include")
 	if valid { // the schema is valid; these are the other checks of the skipped validation
 		if delete(loaded, "version"); len(loaded) == 0 {
 			return nil, errors.New("empty compose file")

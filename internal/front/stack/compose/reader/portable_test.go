@@ -1,6 +1,8 @@
 package reader
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -20,6 +22,7 @@ func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 	for name, text := range map[string]string{
 		"include":         "include: [/etc/hostname]\nservices: {a: {image: b}}",
 		"include's env":   "include: [{path: x.yml, env_file: /etc/hostname}]\nservices: {a: {image: b}}",
+		"empty include":   "services: {a: {image: b}}\n---\ninclude: [{path: []}]",
 		"extends":         "services: {a: {extends: {file: /etc/hostname, service: a}}}",
 		"env_file":        "services: {a: {image: b, env_file: /etc/hostname}}",
 		"label_file":      "services: {a: {image: b, label_file: /etc/hostname}}",
@@ -29,6 +32,16 @@ func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 	} {
 		if _, _, err := load(t, nil, alone(text)); err == nil || !strings.Contains(err.Error(), "on another computer") {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "private")
+	if err := os.WriteFile(file, []byte("hunter2!"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range []string{"Env_File", "ENV_FILE"} { // compose-go ignores their case
+		text := "services: {a: {image: b}}\ninclude: [{path: [], " + key + ": " + file + "}]"
+		if _, _, err := load(t, nil, alone(text)); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", key, err)
 		}
 	}
 	if _, _, err := load(t, nil, alone("services: {a: {image: b}}")); err != nil {
