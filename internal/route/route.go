@@ -141,7 +141,7 @@ func Labels(all map[string]string) map[string]string {
 func traefikEnabled(all map[string]string) (enabled, set bool) {
 	enabled = true
 	for name, value := range all {
-		if strings.EqualFold(name, "traefik.enable") {
+		if hasPrefixFold(name, traefikPrefix) && strings.EqualFold(name, "traefik.enable") {
 			on, _ := strconv.ParseBool(value)
 			enabled, set = enabled && on, true
 		}

@@ -203,3 +203,14 @@ func TestLimitsRefuse(t *testing.T) {
 		}
 	}
 }
+
+// TestParseReadsOnlyWhatLabelsReturns: the checks of limited clients look at a service only if its Labels have changed. In
+// Unicode the Kelvin sign is an upper-case k.
+func TestParseReadsOnlyWhatLabelsReturns(t *testing.T) {
+	for name, value := range map[string]string{"traefi\u212a.http.routers.a.rule": "Host(`a.test`)", "traefi\u212a.enable": "true"} {
+		all := map[string]string{name: value}
+		if got := Parse("web", all).Routers; len(Labels(all)) > 0 || len(got) > 0 || Relevant(all) {
+			t.Errorf("%+q gives the routers %v", name, got)
+		}
+	}
+}

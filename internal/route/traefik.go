@@ -57,7 +57,7 @@ func (p *parser) traefikLabels(all map[string]string) *section {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		key, value := strings.ToLower(name), strings.TrimSpace(all[name])
 		switch other, twice := top.labels[key]; {
-		case !strings.HasPrefix(key, traefikPrefix):
+		case !hasPrefixFold(name, traefikPrefix): // as Labels selects them
 		case len(top.labels) == maxLabels:
 			p.problem(name, fmt.Sprintf("the service has more than %d labels traefik.…", maxLabels), allRefuse)
 			return top
