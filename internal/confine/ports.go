@@ -33,13 +33,18 @@ func ServicePorts(e *swarm.EndpointSpec) (found Options) {
 	return found
 }
 
-// ContainerPorts returns the published ports of a container that only admin may use.
-func ContainerPorts(all network.PortMap) (found Options) {
+// ContainerPorts returns the published ports of a container that only admin may use. gateway has the ports of the gateway, which
+// the leader refuses to services.
+func ContainerPorts(all network.PortMap, gateway []swarm.PortConfig) (found Options) {
 	for _, b := range slices.Concat(slices.Collect(maps.Values(all))...) {
 		from, to, _ := strings.Cut(b.HostPort, "-")
 		first, _ := strconv.ParseUint(from, 10, 16) // the engine refuses other texts
 		last, _ := strconv.ParseUint(to, 10, 16)
-		found = append(found, portRange(first, max(first, last))...)
+		last = max(first, last)
+		found = append(found, portRange(first, last)...)
+		for _, p := range gateway {
+			found.add(first <= uint64(p.PublishedPort) && uint64(p.PublishedPort) <= last, "publishing the port %d of the gateway", p.PublishedPort)
+		}
 	}
 	return found
 }

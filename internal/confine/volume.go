@@ -33,6 +33,12 @@ var fileSystems = map[string][]string{
 		nouser_xattr acl noacl cifsacl idsfromsid modefromsid persistenthandles resilienthandles multichannel max_channels sec`),
 }
 
+// diskTypes are the file systems of cluster volumes besides fileSystems, and diskFlags their options.
+var (
+	diskTypes = []string{"", "ext2", "ext3", "ext4", "xfs", "btrfs"}
+	diskFlags = strings.Fields("discard nodiscard nouuid acl noacl user_xattr errors=remount-ro data=ordered data=writeback data=journal")
+)
+
 // anonymousSecurity are the values of the option sec that use no Kerberos ticket of the host.
 var anonymousSecurity = strings.Fields("none sys ntlm ntlmi ntlmv2 ntlmv2i ntlmssp ntlmsspi")
 
@@ -92,9 +98,16 @@ func NewVolume(v *volume.CreateRequest, r *cluster.ClientRights) Options {
 	if v.ClusterVolumeSpec == nil {
 		return append(found, driver(v.Driver, v.DriverOpts, r)...)
 	}
+	for _, key := range slices.Sorted(maps.Keys(v.DriverOpts)) { // it may name a path, a share or a volume to clone
+		found.add(true, "the volume option %s of a plugin", key)
+	}
 	if mode := v.ClusterVolumeSpec.AccessMode; mode != nil && mode.MountVolume != nil { // the plugin mounts as root
-		for _, flags := range mode.MountVolume.MountFlags {
-			found = append(found, mountOptions(mode.MountVolume.FsType, flags)...)
+		typ := mode.MountVolume.FsType
+		found.add(fileSystems[typ] == nil && !slices.Contains(diskTypes, typ), "a volume of type %q", typ)
+		for word := range strings.SplitSeq(strings.Join(mode.MountVolume.MountFlags, ","), ",") {
+			if !slices.Contains(diskFlags, word) {
+				found = append(found, mountOptions(typ, word)...)
+			}
 		}
 	}
 	return found

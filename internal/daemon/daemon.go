@@ -185,7 +185,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
-		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels,
+		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Logs: taskLogs{node},
 		Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 	}

@@ -151,7 +151,11 @@ func hiddenValues(f *fleet, _, _ tenant) {
 	f.do("m1", "commit -c", "ENV PASSWORD=hunter2", "healthy", "withenv")
 	f.do("m1", "volume create -o type=cifs -o device=//files.test/x -o o=username=bank,password=hunter2 cifs")
 	f.do("m1", createQuiet+"--name cifs --replicas 0 --mount src=cifs,dst=/c,volume-opt=type=cifs,volume-opt=o=password=hunter2"+sleeping)
-	for _, line := range []string{"inspect healthy", "image inspect withenv", "volume inspect cifs", "service inspect cifs", "system df -v --format json"} {
+	smb := `{"Name":"smb","Driver":"no-such-plugin","ClusterVolumeSpec":{"AccessMode":{"MountVolume":{"MountFlags":["password=hunter2"]}}}}`
+	if err := f.call("m1", "POST", "/volumes/create", json.RawMessage(smb), nil); err != nil {
+		f.t.Fatal(err)
+	}
+	for _, line := range []string{"volume inspect smb", "inspect healthy", "image inspect withenv", "volume inspect cifs", "service inspect cifs", "system df -v --format json"} {
 		if !strings.HasPrefix(line, "system") {
 			f.prints("m1", line, "hunter2")
 		}

@@ -59,6 +59,7 @@ func separateMiddlewares(f *fleet) {
 	deploy := "stack deploy -d --resolve-image never -c " + file + " shop"
 	shopWrites(f, "", deploy)
 	f.served("m1", "http://shop.test/", nil, http.StatusOK)
+	shopWrites(f, "publishing the port 443", "create -p 440-450:80 skep/whoami")
 	if out := shopWrites(f, "", deploy); strings.Contains(out, "Updating") {
 		f.t.Errorf("the same file changes the stack:\n%s", out)
 	}

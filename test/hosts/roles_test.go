@@ -226,6 +226,13 @@ func foreignVolumes(f *fleet, shop, op tenant) {
 	}
 	shop.denied("secret bank_s not found", cluster+"--secret k=bank_s shop_cv")
 	shop.denied("may not use the group", cluster+"--group bankgroup shop_cv2")
+	shop.denied("the volume option path", cluster+"-o path=/run/hostonly shop_cv3")
+	const access = `{"Name":"shop_cv4","Driver":"no-such-plugin","ClusterVolumeSpec":{"AccessMode":{"MountVolume":%s}}}`
+	shop.answers(http.StatusForbidden, "POST", "/volumes/create", fmt.Sprintf(access, `{"FsType":"proc"}`))
+	shop.answers(http.StatusCreated, "POST", "/volumes/create", fmt.Sprintf(access, `{"FsType":"ext4","MountFlags":["discard"]}`))
+	shop.do(createQuiet + "--name shop_grouped --replicas 0 --mount type=cluster,src=group:shop_g,dst=/d" + sleeping)
+	red.denied("may not use the volume", createQuiet+"--name grouped --replicas 0 --label com.docker.stack.namespace=group:bank "+
+		"--mount type=cluster,src=group:bank_g,dst=/d"+sleeping)
 }
 
 // answers sends a request that must be answered with a status, and returns the body.

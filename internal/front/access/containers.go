@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
@@ -158,7 +159,7 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	}
 	hc, rights := cmp.Or(v.HostConfig, &container.HostConfig{}), &r.id.ClientRights
 	found := slices.Concat(confine.Container(hc, rights), confine.Labels(v.Labels), confine.Log(hc.LogConfig.Config, rights),
-		confine.ContainerPorts(hc.PortBindings))
+		confine.ContainerPorts(hc.PortBindings, r.gatewayPorts()))
 	if err := r.id.Refuse(found); err != nil {
 		return err
 	}
@@ -192,6 +193,13 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 		origin.Networks[ref], origin.Networks[n.Name] = n.ID, n.ID
 	}
 	return nil
+}
+
+func (r containerCheck) gatewayPorts() []swarm.PortConfig {
+	if r.guard.GatewayPorts == nil {
+		return nil
+	}
+	return r.guard.GatewayPorts()
 }
 
 // resolveContainers replaces the names of the containers that a new one refers to by their ids.

@@ -91,6 +91,23 @@ func (r view) hideInOptions(driver string, options map[string]string) map[string
 
 func (r view) hideInVolume(v volume.Volume) volume.Volume {
 	v.Options = r.hideInOptions(v.Driver, v.Options)
+	if v.ClusterVolume == nil || !r.id.HidesData() {
+		return v
+	}
+	c := *v.ClusterVolume
+	if c.Info != nil {
+		c.Info = new(*c.Info)
+		c.Info.VolumeContext = r.hideInOptions(v.Driver, c.Info.VolumeContext)
+	}
+	c.PublishStatus = each(c.PublishStatus, func(p *volume.PublishStatus) *volume.PublishStatus {
+		return &volume.PublishStatus{NodeID: p.NodeID, State: p.State, PublishContext: r.hideInOptions(v.Driver, p.PublishContext)}
+	})
+	if mode := c.Spec.AccessMode; mode != nil && mode.MountVolume != nil {
+		flags := each(mode.MountVolume.MountFlags, func(flag string) string { return password.ReplaceAllString(flag, "${1}"+hidden) })
+		c.Spec.AccessMode = new(*mode)
+		c.Spec.AccessMode.MountVolume = &volume.TypeMount{FsType: mode.MountVolume.FsType, MountFlags: flags}
+	}
+	v.ClusterVolume = &c
 	return v
 }
 

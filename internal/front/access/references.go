@@ -197,6 +197,9 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 		return nil
 	}
 	fixed, _, templated := strings.Cut(m.Source, "{{")
+	if m.Type == mount.TypeCluster {
+		fixed = strings.TrimPrefix(fixed, "group:")
+	}
 	fixed = strings.TrimSpace(fixed) // as "{{-" does
 	own := cluster.StackOf(fixed, r.id.Spaces(service)...)
 	if own == "" {

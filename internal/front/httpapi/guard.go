@@ -35,7 +35,8 @@ func (s *Server) newGuard() *access.Guard {
 		},
 		Swarm:   func() (access.Swarm, error) { return s.Control() },
 		Clients: s.clients,
-		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles, ServiceLabels: s.ServiceLabels,
+		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles,
+		ServiceLabels: s.ServiceLabels, GatewayPorts: s.GatewayPorts,
 	}
 }
 

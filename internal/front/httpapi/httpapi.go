@@ -64,6 +64,8 @@ type Server struct {
 	Pooled func(netip.Prefix) (bool, error)
 	// ServiceLabels returns the labels of the service of a task on this host, or nil. Workers have no other source for them.
 	ServiceLabels func(task string) map[string]string
+	// GatewayPorts returns the ports of the gateway, if this node should have one.
+	GatewayPorts func() []swarm.PortConfig
 	// TaskFiles are the directories with files that the swarm gives to tasks.
 	TaskFiles []string
 	// Authenticate returns the client of a request from the network. If it is nil, there are none.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -44,14 +45,22 @@ func (m *Manager) acceptInput(ctx context.Context, complete bool, items []cluste
 			m.gateway = it.Gateway
 		}
 	}
-	if m.gateway != nil {
-		for _, p := range m.gateway.Ports {
-			ports = append(ports, cluster.PortName(p))
-		}
-	}
 	m.mu.Unlock()
+	for _, p := range m.GatewayPorts() {
+		ports = append(ports, cluster.PortName(p))
+	}
 	slices.Sort(ports)
 	m.firewall.AcceptInput(ctx, slices.Compact(ports))
+}
+
+// GatewayPorts returns the ports of the swarm's gateway, if this node should have one.
+func (m *Manager) GatewayPorts() []swarm.PortConfig {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.gateway == nil {
+		return nil
+	}
+	return m.gateway.Ports
 }
 
 // dataAddr returns this node's address for overlay traffic: the configured one or else the one that
