@@ -86,6 +86,33 @@ func adminsServices(f *fleet, shop, op tenant) {
 	f.do("m1", "service rm shop_given")
 }
 
+func borrowedVolumes(f *fleet, shop, _ tenant) {
+	const update = "service update -q --no-resolve-image --update-monitor 1ms "
+	for _, node := range []string{"m1", "w1"} {
+		f.do("m1", createQuiet+inShop+"--name shop_loan --constraint node.hostname=="+node+" --mount src=bank_pg,dst=/d"+sleeping)
+		f.running("m1", "shop_loan", 1)
+		old := f.do(node, "ps -q --no-trunc --filter name=shop_loan")
+		shop.do("exec " + old + " ls /d")
+		f.tenant(node, "shop").denied("may not use the volumes of this task", "create --volumes-from "+old+" busybox:1")
+		shop.denied("may not remove a constraint", update+"--constraint-rm node.hostname=="+node+" shop_loan")
+		f.do("m1", update+"--mount-rm /d shop_loan")
+		shop.denied("a task that has ended", "cp "+old+":/d "+f.t.TempDir())
+		f.do("m1", "service rm shop_loan")
+	}
+
+	// On the worker the volume is a host path.
+	f.do("w1", hostVolume+"shop_cache")
+	shop.do(createQuiet + onWorker + "--name shop_back --replicas 0" + sleeping)
+	f.do("m1", update+"--mount-add src=shop_cache,dst=/h shop_back")
+	f.do("m1", update+"--mount-rm /h shop_back")
+	shop.do("service rollback -d shop_back")
+	shop.do("service scale -d shop_back=1")
+	f.rejected("shop_back", needsAdmin)
+	f.do("m1", createQuiet+inShop+"--name shop_moved --replicas 0 --constraint node.hostname==m1 --mount src=shop_cache,dst=/h"+sleeping)
+	shop.do("service update -d --no-resolve-image --replicas 1 --constraint-rm node.hostname==m1 --constraint-add node.hostname==w1 shop_moved")
+	f.rejected("shop_moved", needsAdmin)
+}
+
 func adminsObjects(f *fleet, _, op tenant) {
 	f.do("m1", "registry start")
 	f.do("m1", "tag busybox:1 localhost:5000/tool:1")

@@ -118,6 +118,7 @@ func TestRolesHold(t *testing.T) {
 		{"no adoption", noAdoption},
 		{"values that act on the host", hostValues},
 		{"services of admins", adminsServices},
+		{"volumes that an admin lends", borrowedVolumes},
 		{"objects of admins and the registry", adminsObjects},
 		{"execs and headers", execsOfOthers},
 		{"values for the role read", hiddenValues},

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // The functions in this file write the label skep.author of a service.
@@ -120,6 +121,10 @@ func (r serviceCheck) becomeAuthor(ctx context.Context, old, spec *swarm.Service
 		}
 		if a.Volumes, err = r.checkTaskVolumes(ctx, old, spec); err != nil {
 			return err
+		}
+		if len(a.Volumes) > 0 && unpins(old, spec) {
+			return errs.Deniedf("%s may not remove a constraint of a service with the volume %.255s, which is not its own: other nodes "+
+				"have other volumes of that name. An admin can do this instead", r.id.Name, a.Volumes[0])
 		}
 	}
 	if edited {

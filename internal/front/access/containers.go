@@ -62,6 +62,11 @@ func (r containerCheck) enter(ctx context.Context, ref string) (id string, err e
 	if err != nil || r.id.Role == admin {
 		return c.ID, err
 	}
+	if c.ended() {
+		if err := r.refuseBorrowed(ctx, &c, "enter a task that has ended"); err != nil {
+			return "", err
+		}
+	}
 	if c.task != nil { // its node checks the volumes; see NodeRights
 		return c.ID, r.id.Refuse(serviceCheck(r).taskOptions(ctx, &c.task.Spec))
 	}
@@ -217,6 +222,10 @@ func (r containerCheck) resolveContainers(ctx context.Context, hc *container.Hos
 		name, opts, _ := strings.Cut(from, ":")
 		id, err := r.enter(ctx, name)
 		if err != nil {
+			return err
+		}
+		c, err := r.container(ctx, id)
+		if err = cmp.Or(err, r.refuseBorrowed(ctx, &c, "use the volumes of this task")); err != nil {
 			return err
 		}
 		hc.VolumesFrom[i] = strings.TrimSuffix(id+":"+opts, ":")

@@ -43,8 +43,8 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 		keepRevoked(&old, spec)
 		return nil
 	}
-	if query.Get("rollback") == "previous" && old.PreviousSpec != nil { // the swarm uses it instead of the body
-		spec = cloneSpec(old.PreviousSpec)
+	if query.Get("rollback") == "previous" && old.PreviousSpec != nil && !r.rollBackAsUpdate(req, &old, spec) {
+		spec = cloneSpec(old.PreviousSpec) // the swarm uses it instead of the body
 		all, err := r.routedServices(ctx, spec)
 		if err = cmp.Or(err, r.id.checkRestoredRoutes(&old.Spec, old.PreviousSpec, all)); err != nil {
 			return err
@@ -90,7 +90,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 			return err
 		}
 	}
-	if old.Name != "" && equal(programOf(old), programOf(spec)) {
+	if old.Name != "" && equal(programOf(old), programOf(spec)) && !unpins(old, spec) {
 		spec.Labels = withLabel(spec.Labels, labels.Author, r.renewedAuthor(old))
 		err = r.id.Refuse(confine.Labels(changedLabels(old.Labels, spec.Labels)))
 	} else {

@@ -1,0 +1,98 @@
+package access
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// A borrowed volume is one of others that an admin has given a client's service. The functions in this file keep the client
+// from holding it longer, or on other nodes, than the admin allows.
+
+// anonymousLabel marks a volume without a name of its own.
+const anonymousLabel = "com.docker.volume.anonymous"
+
+// refuseBorrowed returns an error if a container is that of a task with a borrowed volume. what is the refused action.
+func (r containerCheck) refuseBorrowed(ctx context.Context, c *foundContainer, what string) error {
+	name, err := r.borrowedBy(ctx, c)
+	if name != "" {
+		return errs.Deniedf("%s may not %s, because it has the volume %.255s of another part of the swarm. An admin can do this instead",
+			r.id.Name, what, name)
+	}
+	return err
+}
+
+// borrowedBy returns a borrowed volume of a task's container, or "". Of a task on another node only the names are known.
+func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name string, err error) {
+	if !r.id.Scoped() {
+		return "", nil
+	}
+	if c.task != nil {
+		for _, m := range mountsOf(&swarm.ServiceSpec{TaskTemplate: c.task.Spec}) {
+			if m.Type != mount.TypeVolume || m.Source == "" {
+				continue
+			}
+			if err := serviceCheck(r).checkTaskVolume(ctx, m, r.serviceLabels(ctx)[c.task.ServiceID]); err != nil {
+				return m.Source, nil
+			}
+		}
+	}
+	if labelsOf(&c.InspectResponse)[cluster.LabelTaskID] == "" {
+		return "", nil
+	}
+	for _, m := range c.Mounts {
+		if m.Type != mount.TypeVolume {
+			continue
+		}
+		v, err := r.guard.Volumes.Inspect(ctx, m.Name)
+		if err != nil && !errdefs.IsNotFound(err) {
+			return "", err
+		}
+		if _, anonymous := v.Labels[anonymousLabel]; err == nil && !anonymous && !confine.OwnsVolume(&r.id.ClientRights, &v) {
+			return v.Name, nil
+		}
+	}
+	return "", nil
+}
+
+// ended reports whether the container of a task no longer runs.
+func (c *foundContainer) ended() bool {
+	if c.task != nil {
+		return c.task.Status.State != swarm.TaskStateRunning && c.task.Status.State != swarm.TaskStateStarting
+	}
+	return c.State != nil && !c.State.Running
+}
+
+// unpins reports whether a spec lacks a constraint of the old one. Other nodes have other volumes of the same names.
+func unpins(old, spec *swarm.ServiceSpec) bool {
+	was := cluster.ConstraintsOf(old)
+	return len(mountsOf(spec)) > 0 && len(common(was, cluster.ConstraintsOf(spec))) < len(was)
+}
+
+// rollBackAsUpdate turns a client's rollback into an update to the previous spec, if that would bring back volumes of another
+// writer. A rollback restores the stored author, whose rights the nodes would apply.
+func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body *swarm.ServiceSpec) bool {
+	author, moves := cluster.AuthorOf(s.PreviousSpec.Labels), unpins(&s.Spec, s.PreviousSpec)
+	returns := func(m mount.Mount) bool {
+		if w := author.WriterOf(m.Target); m.Type != mount.TypeVolume || m.Source == "" || w != nil && w.Name == r.id.Name {
+			return false
+		}
+		return moves || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })
+	}
+	if !slices.ContainsFunc(mountsOf(s.PreviousSpec), returns) {
+		return false
+	}
+	query := req.URL.Query()
+	query.Del("rollback")
+	query.Set("registryAuthFrom", string(swarm.RegistryAuthFromPreviousSpec))
+	req.URL.RawQuery, *body = query.Encode(), *cloneSpec(s.PreviousSpec)
+	return true
+}
