@@ -38,10 +38,13 @@ func TestAFileFromAnotherComputerReadsNoOthers(t *testing.T) {
 	if err := os.WriteFile(file, []byte("hunter2!"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range []string{"Env_File", "ENV_FILE"} { // compose-go ignores their case
-		text := "services: {a: {image: b}}\ninclude: [{path: [], " + key + ": " + file + "}]"
-		if _, _, err := load(t, nil, alone(text)); err == nil || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: %v", key, err)
+	for _, text := range []string{
+		"services: {a: {image: b}}\ninclude: [{path: [], Env_File: FILE}]", // compose-go ignores the case of these keys
+		"services: {a: {image: b, pre_start: [{command: [a], env_file: [FILE]}]}}",
+		"services: {a: {image: b, pre_start: [{command: [a], label_file: [FILE]}]}}",
+	} {
+		if _, _, err := load(t, nil, alone(strings.Replace(text, "FILE", file, 1))); err != nil && strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", text, err)
 		}
 	}
 	if _, _, err := load(t, nil, alone("services: {a: {image: b}}")); err != nil {

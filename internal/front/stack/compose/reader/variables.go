@@ -62,6 +62,9 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 	base := sizesOf(project.Environment)
 	for _, name := range slices.Sorted(maps.Keys(project.Services)) {
 		s, sizes := project.Services[name], maps.Clone(base)
+		s.PreStart = nil // a swarm ignores these, and compose-go would read their files
+		s.Environment = s.Environment.Resolve(project.Environment.Resolve)
+		project.Services[name] = s
 		if p.alone && len(s.EnvFiles) > 0 {
 			return nil, fmt.Errorf("service %s: env_file: %w", name, refers(s.EnvFiles[0].Path))
 		}
@@ -81,6 +84,9 @@ func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 				return nil, fmt.Errorf("service %s: label_file: %w", name, err)
 			}
 		}
+	}
+	if p.alone { // whichever fields compose-go reads files for
+		return project, nil
 	}
 	dotenv.RegisterFormat("raw", rawVariables)
 	project, err := project.WithServicesEnvironmentResolved(true)
