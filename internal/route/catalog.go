@@ -58,6 +58,7 @@ const (
 	hidden precedence = iota
 	fallback
 	swarmWide
+	shared
 	local
 )
 
@@ -72,7 +73,9 @@ func precedenceOf(definer, user *Config) precedence {
 		return fallback
 	case near && (d.Private() || u.Private()):
 		return local
-	case d.Shared || !u.Private():
+	case d.Shared:
+		return shared
+	case !u.Private():
 		return swarmWide
 	}
 	return hidden

@@ -26,6 +26,7 @@ func TestWhichDefinitionARouterGets(t *testing.T) {
 		{"its own", private + second, []string{private + first}, "/2"},
 		{"not another stack's", private, []string{bank + first, first}, ""},
 		{"a shared one", private, []string{bank + first, bank + shared + second}, "/2"},
+		{"a shared one before an older one", bank, []string{first, shared + second}, "/2"},
 		{"its stack's before a shared one", private, []string{shared + first, shop + second}, "/2"},
 		{"a private one in its stack", shop, []string{bank + first, private + second}, "/2"},
 		{"no private one elsewhere", bank, []string{private + first}, ""},

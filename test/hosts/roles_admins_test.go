@@ -143,6 +143,8 @@ func adminsObjects(f *fleet, _, op tenant) {
 	op.denied(needsAdmin, "network disconnect bridge stopped")
 	op.do("container prune -f")
 	op.do("inspect stopped")
+	f.do("m1", createQuiet+"--name guards --replicas 0 --label skep.middlewares=shared"+sleeping)
+	op.denied(needsAdmin, "service rm guards")
 	f.do("m1", "gateway enable --no-acme")
 	op.denied("the role admin", "service rm skep-gateway")
 	f.try("m1", "gateway disable")

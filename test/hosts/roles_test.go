@@ -227,6 +227,8 @@ func foreignVolumes(f *fleet, shop, op tenant) {
 	}
 	shop.denied("secret bank_s not found", cluster+"--secret k=bank_s shop_cv")
 	shop.denied("may not use the group", cluster+"--group bankgroup shop_cv2")
+	shop.denied("for the id of another", cluster+strings.Repeat("a", 25))
+	red.do(cluster + "--label com.docker.stack.namespace=blog --group blog_g blog_cv")
 	shop.denied("the volume option path", cluster+"-o path=/run/hostonly shop_cv3")
 	const access = `{"Name":"shop_cv4","Driver":"no-such-plugin","ClusterVolumeSpec":{"AccessMode":{"MountVolume":%s}}}`
 	shop.answers(http.StatusForbidden, "POST", "/volumes/create", fmt.Sprintf(access, `{"FsType":"proc"}`))

@@ -46,8 +46,8 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if err := r.id.Refuse(confine.Reserved(string(k), name)); err != nil || !r.id.Scoped() {
 		return err
 	}
-	if k == kindNetwork && networkID.MatchString(name) {
-		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another network", r.id.Name, name)
+	if (k == kindNetwork || k == kindVolume) && networkID.MatchString(name) {
+		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another %s", r.id.Name, name, k)
 	}
 	spaced, always := name, k == kindNetwork || k == kindVolume
 	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {

@@ -211,7 +211,7 @@ func (r *Request) newVolume(ctx context.Context, v *volume.CreateRequest) (err e
 		return err
 	}
 	if spec := v.ClusterVolumeSpec; spec != nil {
-		if err := r.clusterVolumeRefs(ctx, spec); err != nil {
+		if err := r.clusterVolumeRefs(ctx, spec, v.Labels); err != nil {
 			return err
 		}
 	}
@@ -234,7 +234,7 @@ func (r *Request) newVolume(ctx context.Context, v *volume.CreateRequest) (err e
 
 // clusterVolumeRefs checks the secrets and the group of a new cluster volume. Services of others may mount any volume of a
 // group.
-func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVolumeSpec) error {
+func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVolumeSpec, of map[string]string) error {
 	for i, ref := range spec.Secrets {
 		s, err := r.secret(ctx, ref.Secret)
 		if err == nil {
@@ -248,7 +248,7 @@ func (r *Request) clusterVolumeRefs(ctx context.Context, spec *volume.ClusterVol
 	if spec.Group == "" || !r.id.Scoped() {
 		return nil
 	}
-	if cluster.StackOf(spec.Group, r.id.Stacks...) == "" {
+	if cluster.StackOf(spec.Group, r.id.Spaces(of)...) == "" {
 		return errs.Deniedf("%s may not use the group %.255q: the name must begin with that of its stack and _", r.id.Name, spec.Group)
 	}
 	return r.checkName(ctx, kindVolume, spec.Group)

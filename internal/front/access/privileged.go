@@ -79,5 +79,9 @@ func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.S
 
 // remove returns an error if the client could not create a service again.
 func (r serviceCheck) remove(ctx context.Context, s *swarm.Service) error {
-	return r.id.Refuse(append(r.beyondClient(ctx, s), confine.Labels(withLabel(s.Spec.Labels, labels.HookOf, ""))...))
+	found := append(r.beyondClient(ctx, s), confine.Labels(withLabel(s.Spec.Labels, labels.HookOf, ""))...)
+	if s.Spec.Labels[labels.Middlewares] == labels.MiddlewaresShared {
+		found = append(found, confine.Named("a service with shared middlewares")...)
+	}
+	return r.id.Refuse(found)
 }

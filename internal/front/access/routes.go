@@ -106,10 +106,7 @@ func (id *Identity) checkRules(had, wants *route.Config) error {
 		return nil
 	}
 	for _, r := range wants.Routers {
-		same := func(o route.Router) bool {
-			return o.Rule.String() == r.Rule.String() && o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
-		}
-		if _, only := r.Rule.Hosts(); !only && !slices.ContainsFunc(had.Routers, same) {
+		if _, only := r.Rule.Hosts(); !only && !hasRouter(had, r) {
 			return errs.Deniedf("%s may only use rules that name their hosts with Host(…): others match the requests of the whole swarm, "+
 				"so an admin must add the router %s", id.Name, r.Name)
 		}
@@ -117,9 +114,18 @@ func (id *Identity) checkRules(had, wants *route.Config) error {
 	return nil
 }
 
-// checkNames checks the names that are new in rules and in tls.domains.
+// hasRouter reports whether a service has a router that gets all the requests of r.
+func hasRouter(c *route.Config, r route.Router) bool {
+	return slices.ContainsFunc(c.Routers, func(o route.Router) bool {
+		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
+	})
+}
+
+// checkNames checks the names that are new in tls.domains, and those of new routers. An admin may have given the service only a
+// path of a name.
 func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
-	added := slices.Concat(namesBeyond(wants.Hosts(), had.Hosts()), namesBeyond(wants.Domains(), had.Domains()))
+	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(wants.Routers), func(r route.Router) bool { return hasRouter(had, r) })}
+	added := slices.Concat(changed.Hosts(), namesBeyond(wants.Domains(), had.Domains()))
 	if len(added) == 0 {
 		return nil
 	}
