@@ -82,7 +82,23 @@ func TestAccessUpdatesAndAuditLog(t *testing.T) {
 	f.swarm([]string{"m1", "m2"}, nil)
 	f.do("m1", "access enable")
 	t.Run("new rights hold at once", func(t *testing.T) { updatesOfRights(f.in(t)) })
+	t.Run("commands", func(t *testing.T) { accessCommands(f.in(t)) })
 	t.Run("a flood erases no records", func(t *testing.T) { floodOfRequests(f.in(t)) })
+}
+
+func accessCommands(f *fleet) {
+	f.env = []string{"DOCKER_CONFIG=" + f.t.TempDir()}
+	f.refused(1, "--stack: the name is empty", "m1", "access create all --role operate --stack=")
+	f.says(f.ip("m1")+":2376", "m1", "access create kim --role operate --host-path /run/lock --host "+f.ip("m1"))
+	create := strings.Fields("--context kim " + createQuiet + "--name kims --replicas 0 --mount type=bind,src=/run/lock,dst=/l skep/whoami")
+	if r := f.exec(f.env, skepBin(), create...); r.exit != 0 {
+		f.t.Fatalf("%+v", r)
+	}
+	f.refused(1, "typo", "m1", "access rm typo kim")
+	if out := f.try("m1", "doctor").out; !strings.Contains(out, "kims") {
+		f.t.Errorf("doctor does not name the service of a client that is gone:\n%s", out)
+	}
+	f.do("m1", "service rm kims")
 }
 
 // stream opens a stream. The channel is closed when it ends.

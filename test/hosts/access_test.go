@@ -74,7 +74,7 @@ func TestAccess(t *testing.T) {
 		if r := docker("service ls"); r.exit == 0 {
 			return r.out
 		}
-		return strings.TrimPrefix(curl(), `{"message":"the API needs a client certificate or a token: 'skep access create' makes them"}`+"\n")
+		return strings.TrimPrefix(curl(), `{"message":"the API needs a client certificate or a token that has not expired and was not replaced: 'skep access create' makes them"}`+"\n")
 	})
 	f.eventually("its stream has ended", func() string {
 		if len(ended) == 0 {

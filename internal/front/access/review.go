@@ -30,14 +30,13 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 	if err != nil {
 		return nil, err
 	}
-	clients = slices.DeleteFunc(clients, func(c Identity) bool { return c.Unrestricted() || !c.Role.Includes(operate) })
-	if len(clients) == 0 {
-		return nil, nil
-	}
 	all, err := g.Begin(nil, "").allServices(ctx)
 	if err != nil {
 		return nil, err
 	}
+	clients = slices.DeleteFunc(clients, func(c Identity) bool { return !c.Role.Includes(operate) })
+	former := len(clients)
+	clients = append(clients, formerAuthors(all, clients)...)
 	requests := make([]serviceCheck, len(clients))
 	for i := range clients {
 		requests[i] = serviceCheck{g.Begin(&clients[i], "").scope}
@@ -49,8 +48,8 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 			continue
 		}
 		a := cluster.AuthorOf(spec.Labels)
-		for _, r := range requests {
-			if a != nil && a.Name != r.id.Name && !strings.HasSuffix(a.Name, " ("+r.id.Name+")") || a == nil && !r.mayHaveWritten(ctx, spec) {
+		for n, r := range requests {
+			if r.id == nil || a != nil && !wrote(r.id, a) || a == nil && (n >= former || !r.mayHaveWritten(ctx, spec)) {
 				continue
 			}
 			if err := r.recreate(ctx, spec); errdefs.IsPermissionDenied(err) {
@@ -60,6 +59,26 @@ func (g *Guard) Review(ctx context.Context) (found []Excess, err error) {
 		}
 	}
 	return found, ctx.Err()
+}
+
+// wrote reports whether an author is a client, or a member of its group.
+func wrote(id *Identity, a *cluster.Author) bool {
+	return a.Name == id.Name || strings.HasSuffix(a.Name, " ("+id.Name+")")
+}
+
+// formerAuthors returns the authors whose grant is gone or no longer allows changes, without their paths and devices. It
+// skips sockets, which may be on another host, and users of several groups.
+func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) {
+	for i := range all {
+		a := cluster.AuthorOf(all[i].Spec.Labels)
+		if a == nil || a.Name == anyAdmin || strings.HasPrefix(a.Name, "/") || strings.Contains(a.Name, ", ") {
+			continue
+		}
+		if is := func(c Identity) bool { return wrote(&c, a) }; !slices.ContainsFunc(clients, is) && !slices.ContainsFunc(former, is) {
+			former = append(former, Identity{a.Name, cluster.ClientRights{Role: operate, Stacks: a.Stacks, Labels: a.Labels}})
+		}
+	}
+	return former
 }
 
 // mayHaveWritten reports whether skep 1.0.0 would have accepted a service from the client.

@@ -45,8 +45,10 @@ func (r *rights) flags(cmd *cobra.Command) {
 
 // checkKnown returns an error if the daemon would ignore a part of the rights.
 func (r *rights) checkKnown(cmd *cobra.Command, docker command.Cli) error {
-	if cmd.Flags().Changed("host-name") && len(r.HostNames) == 0 {
-		return errors.New("--host-name: the name is empty")
+	for flag, values := range map[string][]string{"stack": r.Stacks, "host-name": r.HostNames} {
+		if cmd.Flags().Changed(flag) && len(values) == 0 { // that would allow all
+			return fmt.Errorf("--%s: the name is empty", flag)
+		}
 	}
 	if len(r.HostNames)+len(r.Devices) == 0 {
 		return nil
@@ -245,17 +247,19 @@ func accessRemoveCommand(docker command.Cli) *cobra.Command {
 		Use: "rm NAME|PATH [NAME|PATH...]", Aliases: []string{"remove"}, Short: "Take access away, also from connected clients",
 		Args: dockercli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			var failed []error
 			for _, name := range args {
 				path := "/skep/access/" + url.PathEscape(name)
 				if strings.HasPrefix(name, "/") {
 					path = "/skep/access/sockets" + name
 				}
 				if err := callJSON(cmd.Context(), docker, "DELETE", path, nil, nil); err != nil {
-					return err
+					failed = append(failed, err)
+					continue
 				}
 				fmt.Fprintln(docker.Out(), name)
 			}
-			return nil
+			return errors.Join(failed...)
 		},
 	}
 }

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -139,6 +141,10 @@ func (s *saving) save(cli command.Cli, c *credentials) error {
 	}
 	if s.host == "" && len(c.Hosts) > 0 {
 		s.host = c.Hosts[0]
+	}
+	if _, _, err := net.SplitHostPort(s.host); err != nil && len(c.Hosts) > 0 {
+		_, port, _ := net.SplitHostPort(c.Hosts[0])
+		s.host = net.JoinHostPort(strings.Trim(s.host, "[]"), port)
 	}
 	var failed []error
 	if s.dir != "" {

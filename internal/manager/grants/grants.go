@@ -139,7 +139,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 		return none{}, errs.Invalidf("the name of a group has at most %d bytes", maxGroup)
 	}
 	if g.Expired(time.Now()) {
-		return none{}, errs.Invalidf("the access would have ended at %s", g.Expires.UTC().Format(time.RFC3339))
+		return none{}, errs.Invalidf("the access would have ended at %s: remove one that has expired, and create it again", g.Expires.UTC().Format(time.RFC3339))
 	}
 	if len(g.TokenHash) != sha256.Size || len(g.Certificate) != sha256.Size || len(g.ID) != ident.Len {
 		return none{}, errs.Invalidf("an access without secrets")

@@ -122,7 +122,7 @@ func union(a, b []string) []string {
 	return slices.Compact(all)
 }
 
-var errUnauthorized = errdefs.ErrUnauthenticated.WithMessage("the API needs a client certificate or a token: 'skep access create' makes them")
+var errUnauthorized = errdefs.ErrUnauthenticated.WithMessage("the API needs a client certificate or a token that has not expired and was not replaced: 'skep access create' makes them")
 
 // Authenticate returns the client of a request by its token, its certificate or, for the dashboard, its session.
 func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {

@@ -157,7 +157,11 @@ func (o *buildOptions) run(ctx context.Context, docker command.Cli, from string)
 func dialKit(ctx context.Context, docker command.Cli) (*client.Client, error) {
 	api := docker.Client()
 	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		return api.DialHijack(ctx, "/grpc", "h2c", nil)
+		conn, err := api.DialHijack(ctx, "/grpc", "h2c", nil)
+		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // the client drops the daemon's reason
+			err = fmt.Errorf("building needs the role admin: %w", err)
+		}
+		return conn, err
 	}), client.WithSessionDialer(func(ctx context.Context, proto string, meta map[string][]string) (net.Conn, error) {
 		return api.DialHijack(ctx, "/session", proto, meta)
 	}))
