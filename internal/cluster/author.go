@@ -131,6 +131,9 @@ func Squatter(name string, object, service map[string]string) *Author {
 	if !a.Scoped() || a.Owns(service) {
 		return nil
 	}
+	if writer := AuthorOf(service); writer != nil && writer.Name == a.Name { // it has got another stack or label since
+		return nil
+	}
 	theirs, mine := object[LabelStack], service[LabelStack]
 	if theirs != "" && theirs != mine && StackOf(name, theirs, mine) == theirs {
 		return nil

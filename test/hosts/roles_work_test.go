@@ -98,9 +98,23 @@ networks: {bank: {external: true, name: bank_ov}}
 	blog.do("service update -q --no-resolve-image --update-monitor 1ms --force blog_files")
 
 	red := f.tenant("m1", "red")
-	red.do("stack deploy -q --resolve-image never -c",
-		f.file("services:\n  db: {image: 'busybox:1', command: sleep 1000, volumes: ['data:/d']}\nvolumes: {data: {}}\n"), "red")
+	data := f.file("x")
+	redFile := func(seconds int, labels string) string {
+		return f.file(fmt.Sprintf("services:\n  db: {image: 'busybox:1', command: sleep %d, stop_grace_period: 0s, volumes: ['data:/d'], secrets: [s], "+
+			"deploy: {labels: [%s]}}\nvolumes: {data: {}}\nsecrets: {s: {file: %s, labels: [%[2]s]}}\n", seconds, labels, data))
+	}
+	red.do("stack deploy -q --resolve-image never -c", redFile(1000, ""), "red")
 	red.do("volume inspect red_data")
+	if out := red.do(deploy, redFile(1000, ""), "red"); strings.Contains(out, "Updating") {
+		f.t.Errorf("the same file changes the stack of a client of labels:\n%s", out)
+	}
+	f.refused(1, "the label team=red in the file", "m1", deploy, redFile(1000, ""), "red")
+	f.do("m1", deploy, redFile(2000, "team=red"), "red")
+	red.do(deploy, redFile(3000, ""), "red")
+	f.do("m1", "access update --stack-add red "+red.socket)
+	red.do("stack deploy -q --resolve-image never -c", redFile(4000, ""), "red")
+	f.tenant("m1", "rd").denied("needs the role operate", "stack history red")
+	blog.do("create --name wiki-web-1 --label com.docker.compose.project=wiki busybox:1")
 	red.denied("may not use the volume", createQuiet+"--name guest --label com.docker.stack.namespace=red --mount src=bank_pg,dst=/d"+sleeping)
 }
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // The functions in this file write the label skep.author of a service.

@@ -108,9 +108,12 @@ func (id *Identity) Claim(labels map[string]string) (map[string]string, error) {
 // HidesData reports whether environment variables and the data of configs are left out of answers.
 func (id *Identity) HidesData() bool { return id != nil && !id.Role.Includes(cluster.RoleOperate) }
 
-// byName returns the labels of an object with the stack that its name begins with, if the client has several to choose from.
+// byName returns the labels of an object with the stack that its name or its Compose project names, if the client has several to choose from.
 func (id *Identity) byName(name string, labels map[string]string) map[string]string {
 	stack := cluster.StackOf(name, id.Stacks...)
+	if project := labels["com.docker.compose.project"]; stack == "" && slices.Contains(id.Stacks, project) {
+		stack = project
+	}
 	if _, has := labels[cluster.LabelStack]; has || stack == "" || id.Owns(labels) {
 		return labels
 	}

@@ -136,7 +136,7 @@ func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) er
 	if i := slices.IndexFunc(added, refused); i >= 0 {
 		hint := confine.Hint(id.Name, "--host-name-add", added[i])
 		if len(id.HostNames) == 0 {
-			hint += " (only the listed names are allowed then, so list its others too)"
+			hint += " (only the listed names are allowed then, so list its others too). Take it from the other service first"
 		}
 		return errs.Deniedf("%s may not use the host name %s, which %s. %s", id.Name, added[i], reason, hint)
 	}

@@ -69,6 +69,9 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		return err
 	}
 	_, edited := spec.Labels[labels.Author] // the client has read the spec, instead of making it from a file
+	if !edited {
+		r.keepClaims(old, spec)
+	}
 	if spec.Labels, err = r.claim(ctx, r.id.byName(spec.Name, spec.Labels), old.Labels); err != nil {
 		return err
 	}
@@ -105,6 +108,16 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		return err
 	}
 	return r.id.checkRoutes(old, spec, all)
+}
+
+// keepClaims adds the labels by which a service and its containers are the client's to a spec from a file that lacks them.
+func (r serviceCheck) keepClaims(old, spec *swarm.ServiceSpec) {
+	if own := r.id.Selected(old.Labels); own != nil && len(r.id.Labels) > 0 {
+		spec.Labels = merged(own, spec.Labels)
+		if was, cs := old.TaskTemplate.ContainerSpec, spec.TaskTemplate.ContainerSpec; was != nil && cs != nil {
+			cs.Labels = merged(r.id.Selected(was.Labels), cs.Labels)
+		}
+	}
 }
 
 // routedServices returns the services that the routes of a spec are compared with, as they are after the proposal.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -320,7 +321,9 @@ func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	if err == nil && len(data) > maxRevision {
 		err = errors.New("the stack is too large to be kept as a revision: there will be no way back to it by rollback")
 	}
-	of := map[string]string{compose.LabelStack: r.Stack.Name, labelRevision: strconv.Itoa(r.Number)}
+	of := map[string]string{}
+	maps.Copy(of, r.labels)
+	of[compose.LabelStack], of[labelRevision] = r.Stack.Name, strconv.Itoa(r.Number)
 	if r.limit != "" {
 		of[labels.AuthorRevision] = r.limit
 	}

@@ -47,6 +47,40 @@ func authorOf(of map[string]string) string {
 	return ""
 }
 
+// claims returns the labels that managers have added to an object, so that it belongs to a client of labels.
+func claims(of map[string]string) map[string]string {
+	a := cluster.AuthorOf(of)
+	if a == nil {
+		return nil
+	}
+	added := a.Selected(of)
+	delete(added, compose.LabelStack)
+	return added
+}
+
+// dropClaims removes claims from the fields of an object, unless its file has them. It reports whether there were any.
+func dropClaims(is, file, claims map[string]string, prefixes ...string) (dropped bool) {
+	for key := range claims {
+		for _, prefix := range prefixes {
+			if _, written := file[prefix+key]; !written {
+				delete(is, prefix+key)
+				dropped = true
+			}
+		}
+	}
+	return dropped
+}
+
+// sharedLabels returns the labels of a revision that all services of a stack have too. The next revision keeps them, so that
+// it belongs to the same clients whoever writes it.
+func sharedLabels(last Revision, s *compose.Stack) map[string]string {
+	shared := withoutAuthor(last.labels)
+	maps.DeleteFunc(shared, func(key, value string) bool {
+		return slices.ContainsFunc(s.Services, func(x compose.Service) bool { return x.Spec.Labels[key] != value })
+	})
+	return shared
+}
+
 // withoutAuthor returns labels without the one that managers add.
 func withoutAuthor(of map[string]string) map[string]string {
 	of = maps.Clone(of)

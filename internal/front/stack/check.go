@@ -55,7 +55,7 @@ func (p *Plan) proposal(current *State) (out cluster.Proposal) {
 		switch {
 		case s.Kind == KindService && s.Verb == Remove:
 			out.Removed = append(out.Removed, s.ID)
-		case s.Kind == KindService && s.Verb != Keep:
+		case s.Kind == KindService && (s.Verb != Keep || s.claimed):
 			out.Services = append(out.Services, cluster.ProposedService{ID: s.ID, Spec: a.spec(s.Service)})
 		case s.Verb != Create: // only new objects of the other kinds are checked
 		case s.Kind == KindNetwork:

@@ -14,7 +14,6 @@ import (
 	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/rawapi"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
@@ -41,8 +40,8 @@ func (c Client) Revisions(ctx context.Context, stack string) ([]Revision, error)
 	if err != nil {
 		return nil, err
 	}
-	if have.empty() {
-		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
+	if err := have.checkHistory(stack); err != nil {
+		return nil, err
 	}
 	slices.Reverse(have.Revisions)
 	return have.Revisions, nil

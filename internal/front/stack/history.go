@@ -29,8 +29,8 @@ func historyCommand(docker command.Cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if have.empty() {
-				return errs.NotFoundf("nothing found in stack: %s", args[0])
+			if err := have.checkHistory(args[0]); err != nil {
+				return err
 			}
 			slices.Reverse(have.Revisions) // the newest first
 			return writeHistory(docker, have.Revisions, format)
@@ -150,8 +150,8 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 }
 
 func (s *State) revision(stack string, number int, newest bool) (*Revision, error) {
-	if s.empty() {
-		return nil, errs.NotFoundf("nothing found in stack: %s", stack)
+	if err := s.checkHistory(stack); err != nil {
+		return nil, err
 	}
 	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
 	if number == 0 {

@@ -57,6 +57,8 @@ type Step struct {
 	Payload  *compose.Payload
 	Service  *compose.Service
 	Revision *Revision
+
+	claimed bool // the service is a label client's; the managers say whether this client may keep it
 }
 
 // Plan has the steps that change the swarm to the wanted stack, in their order.
@@ -160,7 +162,9 @@ func (p *Plan) payloads(kind Kind, want []compose.Payload, have []Payload) {
 			continue
 		}
 		h := have[at]
-		if c := changes(h.Labels, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
+		is := maps.Clone(h.Labels)
+		dropClaims(is, w.Labels, h.claims, "")
+		if c := changes(is, w.Labels); slices.ContainsFunc(c, func(c Change) bool { return c.Field != labelSum }) {
 			p.add(Step{Verb: Update, Kind: kind, Name: w.Name, Changes: c, Payload: w, ID: h.ID, Version: h.Version})
 			continue
 		}
@@ -212,6 +216,7 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 			delete(is, "replicas")
 			delete(file, "replicas")
 		}
+		s.claimed = dropClaims(is, file, claims(h.Spec.Labels), "deploy.labels.", "labels.")
 		s.Changes = changes(is, file)
 		if on := restartsWith(want, changed); on != "" && len(s.Changes) == 0 {
 			force++
@@ -293,6 +298,9 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 	}
 	if len(old) == 0 || !equalStacks(old[len(old)-1].Stack, p.Stack) {
 		r := &Revision{Number: next, Note: p.note(), Stack: p.Stack}
+		if len(old) > 0 {
+			r.labels = sharedLabels(old[len(old)-1], p.Stack)
+		}
 		p.Steps = slices.Insert(p.Steps, before, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
 		kept = append(kept, p.Stack)
 	}

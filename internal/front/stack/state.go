@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -25,6 +26,7 @@ type State struct {
 	Configs    []Payload
 	Revisions  []Revision // the newest last
 
+	hidden       bool              // the client may not read the revisions
 	NetworkNames map[string]string // of all networks, by id
 }
 
@@ -35,6 +37,7 @@ type Payload struct {
 	Name    string
 	Labels  map[string]string
 	Sum     string // checksum of the content; "" if it is not known
+	claims  map[string]string
 }
 
 // Labels of skep's stacks, in addition to Docker's.
@@ -56,7 +59,8 @@ type Revision struct {
 	// Author is the name of the limited client that has written it, or "" for a client with all rights.
 	Author string `json:"-"`
 
-	limit string // of a new revision; see Plan.limitTo
+	limit  string            // of a new revision; see Plan.limitTo
+	labels map[string]string // of its config
 }
 
 func ofStack(name string) client.Filters {
@@ -96,7 +100,7 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 		return nil, err
 	}
 	for _, x := range secrets.Items {
-		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum]})
+		s.Secrets = append(s.Secrets, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), x.Spec.Labels[labelSum], claims(x.Spec.Labels)})
 	}
 	configs, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: ofStack(stack)})
 	if err != nil {
@@ -104,9 +108,10 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	}
 	for _, x := range configs.Items {
 		if x.Spec.Labels[labelRevision] == "" {
-			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), configSum(x.Spec.Data)})
+			s.Configs = append(s.Configs, Payload{x.ID, x.Version, x.Spec.Name, withoutAuthor(x.Spec.Labels), configSum(x.Spec.Data), claims(x.Spec.Labels)})
 			continue
 		}
+		s.hidden = s.hidden || len(x.Spec.Data) == 0
 		if r, err := revision(x); err == nil { // ignore configs that are not skep's
 			s.Revisions = append(s.Revisions, r)
 		}
@@ -139,7 +144,19 @@ func revision(c swarm.Config) (r Revision, err error) {
 		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
 	}
 	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), plain(r.Note)
+	r.labels = c.Spec.Labels
 	return r, nil
+}
+
+// checkHistory returns an error if the stack does not exist, or if the client may not read its revisions.
+func (s *State) checkHistory(stack string) error {
+	if s.hidden {
+		return errs.Deniedf("the history of the stack %s needs the role operate, since it has the variables of services", stack)
+	}
+	if s.empty() {
+		return errs.NotFoundf("nothing found in stack: %s", stack)
+	}
+	return nil
 }
 
 // empty reports whether the stack has no objects.

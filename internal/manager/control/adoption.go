@@ -25,7 +25,7 @@ func (d *draft) checkAdoption() {
 		if a := cluster.Squatter(o.Name, o.Labels, d.spec.Labels); a != nil {
 			or := ""
 			if len(a.Labels) > 0 {
-				or = ", or give the service the label " + a.Labels[0] + " if it is theirs"
+				or = ". If the stack is theirs, give its services (deploy.labels), secrets and configs the label " + a.Labels[0] + " in the file"
 			}
 			d.addConflict(errs.Deniedf("the %s %s was created by %s, who is limited to another part of the swarm: "+
 				"remove it, or choose another name%s", noun, o.Name, a.Name, or))
