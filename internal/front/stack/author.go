@@ -71,12 +71,17 @@ func dropClaims(is, file, claims map[string]string, prefixes ...string) (dropped
 	return dropped
 }
 
-// sharedLabels returns the labels of a revision that all services of a stack have too. The next revision keeps them, so that
-// it belongs to the same clients whoever writes it.
+// sharedLabels returns the labels of a revision that all services and configs of a stack have too. The next revision keeps them, so
+// that it belongs to the clients who can read all that it contains, whoever writes it.
 func sharedLabels(last Revision, s *compose.Stack) map[string]string {
 	shared := withoutAuthor(last.labels)
 	maps.DeleteFunc(shared, func(key, value string) bool {
-		return slices.ContainsFunc(s.Services, func(x compose.Service) bool { return x.Spec.Labels[key] != value })
+		lacks := func(of map[string]string) bool {
+			has, found := of[key]
+			return !found || has != value
+		}
+		return len(s.Services) == 0 || slices.ContainsFunc(s.Services, func(x compose.Service) bool { return lacks(x.Spec.Labels) }) ||
+			slices.ContainsFunc(s.Configs, func(c compose.Payload) bool { return lacks(c.Labels) })
 	})
 	return shared
 }
