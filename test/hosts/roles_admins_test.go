@@ -1,12 +1,17 @@
 package hosts
 
 import (
+	"archive/tar"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
+	"net/http/httputil"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"time"
 )
 
 // The parts of TestRolesHold in this file concern what admins own, and what they trust.
@@ -86,6 +91,29 @@ func adminsServices(f *fleet, shop, op tenant) {
 	f.do("m1", "service rm shop_given")
 }
 
+// beginCopy copies the file early into a container. The function that it returns adds the file late, and ends the request.
+func (c tenant) beginCopy(container, dir string) (finish func()) {
+	conn, err := net.Dial("unix", c.socket)
+	if err != nil {
+		c.f.t.Fatal(err)
+	}
+	fmt.Fprintf(conn, "PUT /containers/%s/archive?path=%s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n", container, dir)
+	body := httputil.NewChunkedWriter(conn)
+	archive := tar.NewWriter(body)
+	const size = 1 << 20 // more than the buffers on its way
+	archive.WriteHeader(&tar.Header{Name: "early", Mode: 0o600, Size: size})
+	archive.Write(make([]byte, size))
+	return func() { // the daemon may have closed the connection
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(cmdTimeout))
+		archive.WriteHeader(&tar.Header{Name: "late", Mode: 0o600})
+		archive.Close()
+		body.Close()
+		io.WriteString(conn, "\r\n")
+		conn.Read(make([]byte, 1))
+	}
+}
+
 func borrowedVolumes(f *fleet, shop, _ tenant) {
 	const update = "service update -q --no-resolve-image --update-monitor 1ms "
 	for _, node := range []string{"m1", "w1"} {
@@ -95,7 +123,12 @@ func borrowedVolumes(f *fleet, shop, _ tenant) {
 		shop.do("exec " + old + " ls /d")
 		f.tenant(node, "shop").denied("may not use the volumes of this task", "create --volumes-from "+old+" busybox:1")
 		shop.denied("may not remove a constraint", update+"--constraint-rm node.hostname=="+node+" shop_loan")
+		finish := shop.beginCopy(old, "/d")
+		f.eventually("the copy has begun", func() string { return f.try(node, "exec "+old+" ls /d/early").err })
 		f.do("m1", update+"--mount-rm /d shop_loan")
+		if finish(); strings.Contains(f.do(node, "run --rm -v bank_pg:/d busybox:1 ls /d"), "late") {
+			f.t.Errorf("%s: a copy goes on after the volume was taken back", node)
+		}
 		shop.denied("a task that has ended", "cp "+old+":/d "+f.t.TempDir())
 		f.do("m1", "service rm shop_loan")
 	}

@@ -18,6 +18,8 @@ type ContainerFiles interface {
 	StatPath(ctx context.Context, ref, path string) (container.PathStat, error)
 	CopyFrom(ctx context.Context, ref, path string, w io.Writer, head func(container.PathStat)) error
 	CopyTo(ctx context.Context, ref, path string, tar io.Reader, opts engine.CopyOptions) error
+	TaskOf(ref string) (string, error)
+	Wait(ctx context.Context, ref string, cond container.WaitCondition) (<-chan engine.WaitResult, error)
 	Export(ctx context.Context, ref string, w io.Writer) error
 	Changes(ctx context.Context, ref string) ([]container.FilesystemChange, error)
 	Commit(ctx context.Context, ref string, opts engine.CommitOptions) (id string, err error)
@@ -44,6 +46,28 @@ func archivePath(r *http.Request) (string, error) {
 	return path, nil
 }
 
+// copyContext returns the context of a copy. That of a limited client ends with the task, whose volumes an admin may have
+// taken from the service.
+func (h *fileHandlers) copyContext(r *http.Request) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	if id := r.PathValue("id"); rightsOf(r).Limited() {
+		if task, _ := h.engine.TaskOf(id); task != "" { // the copy reports a missing container
+			exited, err := h.engine.Wait(ctx, id, container.WaitConditionNextExit)
+			if err != nil {
+				cancel(err)
+			}
+			go func() {
+				select {
+				case <-exited:
+					cancel(errs.Conflictf("the task has ended during the copy"))
+				case <-ctx.Done():
+				}
+			}()
+		}
+	}
+	return ctx, func() { cancel(nil) }
+}
+
 // archive sends the file or directory at a path as a tar archive. For HEAD it sends only its
 // description.
 func (h *fileHandlers) archive(w http.ResponseWriter, r *http.Request) error {
@@ -65,7 +89,9 @@ func (h *fileHandlers) archive(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
-	return endArchive(h.engine.CopyFrom(r.Context(), r.PathValue("id"), path, w, head))
+	ctx, cancel := h.copyContext(r)
+	defer cancel()
+	return endArchive(h.engine.CopyFrom(ctx, r.PathValue("id"), path, w, head))
 }
 
 // extract unpacks a tar archive, which may be compressed, into a directory of a container.
@@ -75,7 +101,9 @@ func (h *fileHandlers) extract(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	q := r.URL.Query()
-	return h.engine.CopyTo(r.Context(), r.PathValue("id"), path, r.Body, engine.CopyOptions{
+	ctx, cancel := h.copyContext(r)
+	defer cancel()
+	return h.engine.CopyTo(ctx, r.PathValue("id"), path, r.Body, engine.CopyOptions{
 		NoOverwriteDirNonDir: boolParam(q, "noOverwriteDirNonDir"), CopyUIDGID: boolParam(q, "copyUIDGID"),
 	})
 }
