@@ -114,10 +114,11 @@ func (id *Identity) checkRules(had, wants *route.Config) error {
 	return nil
 }
 
-// hasRouter reports whether a service has a router that gets all the requests of r.
+// hasRouter reports whether a service has a router that gets all the requests of r, with the same certificate.
 func hasRouter(c *route.Config, r route.Router) bool {
 	return slices.ContainsFunc(c.Routers, func(o route.Router) bool {
-		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
+		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && (r.Issuer == o.Issuer || r.Issuer == "") &&
+			o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
 	})
 }
 

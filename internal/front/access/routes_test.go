@@ -127,6 +127,7 @@ func TestHostNamesOfOthersAreRefused(t *testing.T) {
 		{"shop", "", domains + "sans=*.a.test", private},
 		{"shop", "host=bank.test", "host=bank.test,a.test", private},
 		{"shop", "host=bank.test/shop", "host=bank.test/shop,bank.test/login", taken},
+		{"shop", "host=bank.test/shop", "host=bank.test/shop skep.http.tls=local", taken},
 		{"shop", "r.a.rule=Host('bank.test')", "r.a.rule=Host('bank.test') r.a.priority=99", taken},
 		{"shop", domains + "main=bank.test", "host=bank.test", taken},
 		{"shop", "r.a.rule=Host('bank.test') traefik.enable=false", "r.a.rule=Host('bank.test')", taken},

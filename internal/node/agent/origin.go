@@ -4,10 +4,12 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
@@ -57,6 +59,17 @@ func checkMount(m mount.Mount, o confine.Origin) error {
 		return confine.ForeignVolume(a.Name, m.Source)
 	}
 	return nil
+}
+
+// checkClusterVolume checks the volume that a task has got for the source of a mount. A member of a group counts under the
+// group's name, since that is what the author has asked for.
+func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin) error {
+	name := v.Name
+	if group, is := strings.CutPrefix(source, "group:"); is {
+		name = group
+	}
+	given := o.Author != nil && slices.Contains(o.Author.Volumes, source)
+	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, given)
 }
 
 // notePayloads adds to a request what follows from the task's secrets and configs. A container with a secret that only admin may

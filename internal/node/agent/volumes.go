@@ -7,7 +7,6 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
@@ -42,8 +41,7 @@ func (r *stepRun) volumes(ctx context.Context, host *container.HostConfig, origi
 			return errs.Unavailablef("the volume %s is not ready for this node yet", m.Source)
 		}
 		for _, o := range origin.OfMount(m.Target) {
-			given := o.Author != nil && slices.Contains(o.Author.Volumes, m.Source) // it may be a group
-			if err := o.CheckVolume(&volume.Volume{Name: v.Name, Driver: v.Driver, Labels: v.Labels}, given); err != nil {
+			if err := checkClusterVolume(v, m.Source, o); err != nil {
 				return err
 			}
 		}
