@@ -22,7 +22,7 @@ func adminsServices(f *fleet, shop, op tenant) {
 	for _, change := range []string{
 		"--label-add skep.follow=true", "--label-add shepherd.enable=true", "--label-add com.centurylinklabs.watchtower.enable=true",
 		"--publish-add 8099:2375", "--network-add shop_back", "--host-add priv.shop.test", "--constraint-add node.role==manager",
-		"--log-driver none", "--label-add note=x", "--mount-rm /h",
+		"--log-driver none", "--label-add note=x", "--mount-rm /h", "--stop-grace-period 1000h",
 	} {
 		shop.denied(needsAdmin, "service update -d --no-resolve-image "+change+" shop_priv")
 	}

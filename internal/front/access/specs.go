@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -64,6 +65,8 @@ func withoutPacing(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	return s
 }
 
+const defaultStopGrace = 10 * time.Second
+
 // withoutDefaults returns a copy of a spec in one form, whether a deploy has made it from a file or a client has read it back.
 func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	s := cloneSpec(spec)
@@ -71,7 +74,10 @@ func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	t.Runtime = cmp.Or(t.Runtime, swarm.RuntimeContainer)
 	slices.SortStableFunc(t.Networks, func(a, b swarm.NetworkAttachmentConfig) int { return cmp.Compare(a.Target, b.Target) })
 	if cs := t.ContainerSpec; cs != nil {
-		cs.Isolation, cs.StopGracePeriod = cmp.Or(cs.Isolation, container.IsolationDefault), nil
+		cs.Isolation = cmp.Or(cs.Isolation, container.IsolationDefault)
+		if p := cs.StopGracePeriod; p != nil && *p <= defaultStopGrace { // a longer one keeps tasks after the service has changed
+			cs.StopGracePeriod = nil
+		}
 		slices.Sort(cs.Env)
 		slices.SortStableFunc(cs.Mounts, func(a, b mount.Mount) int { return cmp.Compare(a.Target, b.Target) })
 	}
