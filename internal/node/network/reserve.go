@@ -51,10 +51,11 @@ func (st *store) reserve(s *sandbox, requests []EndpointRequest) error {
 
 // endpointLocked chooses the addresses and the interface of a new endpoint of s.
 func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, error) {
-	if n := st.swarmNetwork(er.Network); n != nil {
+	r, err := st.findLocked(er.Network)
+	// The name of a local network stays its own: managers do not know it, so a network of the swarm can get it too.
+	if n := st.swarmNetwork(er.Network); n != nil && (err != nil || r.Name != er.Network || n.ID == er.Network || n.ID == r.ID) {
 		return newSwarmEndpoint(s, n, er)
 	}
-	r, err := st.findLocked(er.Network)
 	if err != nil {
 		return nil, err
 	}
