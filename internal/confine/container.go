@@ -1,11 +1,13 @@
 package confine
 
 import (
+	"cmp"
 	"maps"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/blkiodev"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -63,6 +65,16 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 func Resources(res container.Resources, r *cluster.ClientRights) (found Options) {
 	found.add(res.CgroupParent != "", "a cgroup parent")
 	found.add(len(res.Devices)+len(res.DeviceCgroupRules) > 0, "a device of the host")
+	limited := func(p string) { // the engine's error would tell whether any file exists
+		found.add(path.Clean(p) != p || !strings.HasPrefix(p, "/dev/") || strings.HasPrefix(p, "/dev/fd/") || strings.HasPrefix(p, "/dev/shm/"),
+			"a limit for %s, which is no device", p)
+	}
+	for _, d := range res.BlkioWeightDevice {
+		limited(cmp.Or(d, &blkiodev.WeightDevice{}).Path)
+	}
+	for _, d := range slices.Concat(res.BlkioDeviceReadBps, res.BlkioDeviceWriteBps, res.BlkioDeviceReadIOps, res.BlkioDeviceWriteIOps) {
+		limited(cmp.Or(d, &blkiodev.ThrottleDevice{}).Path)
+	}
 	for _, d := range res.DeviceRequests {
 		found.add(d.Driver != "cdi" || d.Count != 0 || len(d.DeviceIDs) == 0 || len(d.Capabilities)+len(d.Options) > 0, "a device of the host")
 		for _, id := range d.DeviceIDs {

@@ -265,6 +265,14 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 	shop.denied("not found", "start waits")
 	shop.denied("network bank_later not found", "create --network bank_later busybox:1 true")
 
+	// Managers do not know the networks of a worker.
+	f.do("w1", "network create "+inBank+"dbnet")
+	shop.do("network create -d overlay dbnet")
+	shop.do(createQuiet + onWorker + "--name shop_same --network dbnet" + sleeping)
+	f.running("m1", "shop_same", 1)
+	f.do("w1", "run --rm --network dbnet busybox:1 true")
+	f.do("m1", "service rm shop_same")
+
 	worker := f.tenant("w1", "shop")
 	worker.denied("network bank_ov not found", "run --rm --network bank_ov busybox:1 true")
 	shop.do("network create -d overlay --attachable shop_ov")
@@ -385,6 +393,9 @@ func hostValues(f *fleet, shop, op tenant) {
 	shop.denied("publishing the port 7946", "create -p 7940-7950:80/udp busybox:1")
 	f.do("m1", "run -d --name annotated --annotation a=b busybox:1 sleep 1000")
 	op.denied(needsAdmin, "exec annotated true")
+	op.do("create --name renamed busybox:1")
+	op.denied("looks like the id of a container", "rename renamed "+strings.Repeat("a", 64))
+	shop.denied("which is no device", "create --device-read-bps /dev/../run/hostonly/mark:1mb busybox:1")
 
 	for _, subnet := range []string{f.ip("m1") + "/24", "198.51.100.0/24", "fd00:1::/64"} {
 		shop.denied("--default-address-pool", "network create --ipv6 --subnet "+subnet+" shop_evil")

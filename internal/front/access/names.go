@@ -31,8 +31,8 @@ const (
 // revisionName matches the name of the config that stores a revision of a stack.
 var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
 
-// networkID matches the id of a network of the swarm or of a host.
-var networkID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
+// objectID matches the id of an object of the swarm or of a host.
+var objectID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
 
 // maxName is the length at which package stack shortens the name of a revision.
 const maxName = 64
@@ -43,10 +43,14 @@ const maxName = 64
 // revisions, so a client of stacks cannot take these for a stack that comes later either.
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
-	if err := r.id.Refuse(confine.Reserved(string(k), name)); err != nil || !r.id.Scoped() {
+	found := confine.Reserved(string(k), name)
+	if k == kindContainer && len(name) == 64 && objectID.MatchString(name) { // a container may refer to a removed one with that id
+		found = confine.Named("a name that looks like the id of a container")
+	}
+	if err := r.id.Refuse(found); err != nil || !r.id.Scoped() {
 		return err
 	}
-	if (k == kindNetwork || k == kindVolume) && networkID.MatchString(name) {
+	if (k == kindNetwork || k == kindVolume) && objectID.MatchString(name) {
 		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another %s", r.id.Name, name, k)
 	}
 	spaced, always := name, k == kindNetwork || k == kindVolume
