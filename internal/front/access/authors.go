@@ -178,12 +178,12 @@ func earlierWriters(old, spec *swarm.ServiceSpec) (all []cluster.Writer) {
 	return all
 }
 
-// otherThan returns the writers without an author, whose rights are checked anyway.
+// otherThan returns the writers except a. The rights of the author are checked anyway.
 func otherThan(a *cluster.Author, all []cluster.Writer) []cluster.Writer {
 	return slices.DeleteFunc(slices.Clone(all), func(w cluster.Writer) bool { return w.Name == a.Name })
 }
 
-// keepRevoked marks a new spec as the old one while the update that takes something away is not complete. It may be waiting
+// keepRevoked copies Revoked to a new spec while the update that has set it is not complete. That update may be waiting
 // for a hook, and then a rollback still leads to the spec before it.
 func keepRevoked(old *swarm.Service, spec *swarm.ServiceSpec) {
 	was, a := cluster.AuthorOf(old.Spec.Labels), cluster.AuthorOf(spec.Labels)
