@@ -29,7 +29,11 @@ async function run(steps) {
   process.exitCode = 1; // also if a promise never settles
   const browser = await chromium.launch({
     executablePath: '/usr/bin/chromium',
-    args: ['--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-first-run'],
+    args: [
+      '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-first-run',
+      // With ignoreHTTPSErrors alone, each new connection first fails its handshake, and the request starts again.
+      '--ignore-certificate-errors',
+    ],
   });
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });
   context.setDefaultTimeout(60_000);
@@ -39,6 +43,7 @@ async function run(steps) {
   // Steps cause refusals and closed connections on purpose.
   page.on('console', (m) => { if (m.type() === 'error' && !/status of 4|net::ERR_/.test(m.text())) errors.push(m.text()); });
   page.on('pageerror', (e) => errors.push(e.message));
+  page.on('requestfailed', (r) => { if (r.resourceType() === 'script') console.log(`${r.url()}: ${r.failure()?.errorText}`); });
   try {
     for (const [name, step] of Object.entries(steps(page))) {
       const began = Date.now();
