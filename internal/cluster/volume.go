@@ -52,6 +52,9 @@ func (v *Volume) At(nodeID string) *Publication {
 	return nil
 }
 
+// GroupPrefix begins the source of a mount that names a group of cluster volumes.
+const GroupPrefix = "group:"
+
 // VolumeMounts returns the mounts of cluster volumes, in the order of Task.Volumes.
 func VolumeMounts(c *swarm.ContainerSpec) (all []mount.Mount) {
 	if c == nil {

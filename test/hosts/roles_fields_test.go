@@ -23,8 +23,8 @@ var classes = map[string]string{
 		OomScoreAdj PidMode Privileged SecurityOpt UTSMode UsernsMode Runtime Resources Mounts MaskedPaths ReadonlyPaths Tmpfs |
 		ContainerIDFile PortBindings RestartPolicy AutoRemove ConsoleSize CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd
 		PublishAllPorts ReadonlyRootfs StorageOpt ShmSize Sysctls Umask Isolation Init`,
-	"container.Resources": `CgroupParent Devices DeviceCgroupRules DeviceRequests | CPUShares Memory NanoCPUs BlkioWeight
-		BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps CPUPeriod CPUQuota
+	"container.Resources": `CgroupParent Devices DeviceCgroupRules DeviceRequests BlkioWeightDevice BlkioDeviceReadBps
+		BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps | CPUShares Memory NanoCPUs BlkioWeight CPUPeriod CPUQuota
 		CPURealtimePeriod CPURealtimeRuntime CpusetCpus CpusetMems MemoryReservation MemorySwap MemorySwappiness OomKillDisable
 		PidsLimit Ulimits CPUCount CPUPercent IOMaximumIOps IOMaximumBandwidth`,
 	"container.LogConfig":     "Type Config |",

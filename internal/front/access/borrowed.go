@@ -37,11 +37,13 @@ func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name
 	}
 	if c.task != nil {
 		for _, m := range mountsOf(&swarm.ServiceSpec{TaskTemplate: c.task.Spec}) {
-			if m.Type != mount.TypeVolume || m.Source == "" {
+			if !namesVolume(m) {
 				continue
 			}
-			if err := serviceCheck(r).checkTaskVolume(ctx, m, r.serviceLabels(ctx)[c.task.ServiceID]); err != nil {
+			if err := serviceCheck(r).checkTaskVolume(ctx, m, r.serviceLabels(ctx)[c.task.ServiceID]); errdefs.IsPermissionDenied(err) {
 				return m.Source, nil
+			} else if err != nil {
+				return "", err
 			}
 		}
 	}
@@ -82,7 +84,7 @@ func unpins(old, spec *swarm.ServiceSpec) bool {
 func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body *swarm.ServiceSpec) bool {
 	author, moves := cluster.AuthorOf(s.PreviousSpec.Labels), unpins(&s.Spec, s.PreviousSpec)
 	returns := func(m mount.Mount) bool {
-		if w := author.WriterOf(m.Target); m.Type != mount.TypeVolume || m.Source == "" || w != nil && w.Name == r.id.Name {
+		if w := author.WriterOf(m.Target); !namesVolume(m) || w != nil && w.Name == r.id.Name {
 			return false
 		}
 		return moves || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })

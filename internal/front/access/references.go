@@ -158,12 +158,17 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 	return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
 }
 
+// namesVolume reports whether a mount refers to a local or cluster volume by its name.
+func namesVolume(m mount.Mount) bool {
+	return (m.Type == mount.TypeVolume || m.Type == mount.TypeCluster) && m.Source != ""
+}
+
 // checkTaskVolumes checks the names of a service's volumes. It returns the sources that are not the client's, and that a
 // client with more rights has given the service.
 func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.ServiceSpec) (given []string, err error) {
 	before := cluster.AuthorOf(old.Labels)
 	for _, m := range mountsOf(spec) {
-		if m.Type != mount.TypeVolume && m.Type != mount.TypeCluster || m.Source == "" {
+		if !namesVolume(m) {
 			continue
 		}
 		if err = r.checkTaskVolume(ctx, m, spec.Labels); !errdefs.IsPermissionDenied(err) {
@@ -198,7 +203,7 @@ func (r serviceCheck) checkTaskVolume(ctx context.Context, m mount.Mount, servic
 	}
 	fixed, _, templated := strings.Cut(m.Source, "{{")
 	if m.Type == mount.TypeCluster {
-		fixed = strings.TrimPrefix(fixed, "group:")
+		fixed = strings.TrimPrefix(fixed, cluster.GroupPrefix)
 	}
 	fixed = strings.TrimSpace(fixed) // as "{{-" does
 	own := cluster.StackOf(fixed, r.id.Spaces(service)...)

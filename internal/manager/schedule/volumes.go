@@ -38,14 +38,11 @@ func (u *volumeUsers) elsewhere(h *host) bool {
 	return false
 }
 
-// groupMark is the prefix of a mount's source that names a group.
-const groupMark = "group:"
-
 // choose returns the volumes for another task on a host, in the order of its mounts. It returns
 // nil if there are no cluster volumes to mount, or one of them is not available.
 func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (chosen []string) {
 	for _, m := range mounts {
-		group, any := strings.CutPrefix(m.Source, groupMark)
+		group, any := strings.CutPrefix(m.Source, cluster.GroupPrefix)
 		i := slices.IndexFunc(s.all, func(v *cluster.Volume) bool {
 			if any && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(chosen, v.ID)) || !any && v.Spec.Name != m.Source && v.ID != m.Source {
 				return false

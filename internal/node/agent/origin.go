@@ -65,7 +65,7 @@ func checkMount(m mount.Mount, o confine.Origin) error {
 // group's name, since that is what the author has asked for.
 func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin) error {
 	name := v.Name
-	if group, is := strings.CutPrefix(source, "group:"); is {
+	if group, is := strings.CutPrefix(source, cluster.GroupPrefix); is {
 		name = group
 	}
 	given := o.Author != nil && slices.Contains(o.Author.Volumes, source)
