@@ -278,12 +278,33 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 	shop.do("network create -d overlay --attachable shop_ov")
 	worker.do("run --rm --network shop_ov busybox:1 true")
 
+	// A worker does not know the overlays that it has no container in.
+	f.do("m1", "network create -d overlay --attachable "+inBank+"backend")
+	worker.do("network create backend")
+	worker.do("network create unique")
+	worker.do("run --rm --network backend busybox:1 true")
+	f.do("w1", "run -d --name joining --network unique busybox:1 sleep 1000")
+	f.refused(125, "is ambiguous", "w1", "run --rm --network backend busybox:1 true")
+	f.refused(1, "is ambiguous", "w1", "network connect backend joining")
+	worker.do("network rm backend")
+	f.do("w1", "network connect backend joining")
+
+	// A name would win against the short id of another object.
+	for line, id := range map[string]string{
+		"create --name %s busybox:1":        f.do("w1", "ps -q --filter name=joining"),
+		"network create %s":                 f.do("m1", "network ls -q --filter name=bank_net"),
+		createQuiet + "--name %s busybox:1": f.do("m1", createQuiet+inBank+"--name bank_short --replicas 0"+sleeping)[:12],
+	} {
+		shop.denied("the id of", fmt.Sprintf(line, id))
+	}
+	shop.do("network create notifications")
+
 	f.do("m1", createQuiet+inShop+"--name shop_guest --replicas 0 --network bank_ov"+sleeping)
 	shop.do("service update -d --no-resolve-image --env-add A=b shop_guest")
 	shop.denied("may not use the alias", "service update -d --no-resolve-image --hostname bank_cache shop_guest")
 	f.do("m1", "run -d --name guest --network bank_net "+inShop+"busybox:1 sleep 1000")
 	shop.denied("may not use the alias", "rename guest api.payments.test")
-	shop.denied("for the id of another network", "network create "+f.do("m1", "network inspect bank_ov --format {{.ID}}"))
+	shop.denied("the id of another", "network create "+f.do("m1", "network inspect bank_ov --format {{.ID}}"))
 	shop.do("network create --config-only settings")
 	shop.denied("nodes configure themselves", "network create -d bridge --scope swarm --config-from settings shop_configured")
 	shop.denied("may not use the alias", "service update -d --network-rm bank_ov --network-add name=bank_ov,alias=db shop_guest")
@@ -394,7 +415,7 @@ func hostValues(f *fleet, shop, op tenant) {
 	f.do("m1", "run -d --name annotated --annotation a=b busybox:1 sleep 1000")
 	op.denied(needsAdmin, "exec annotated true")
 	op.do("create --name renamed busybox:1")
-	op.denied("looks like the id of a container", "rename renamed "+strings.Repeat("a", 64))
+	op.denied("looks like the id of", "rename renamed "+strings.Repeat("a", 64))
 	shop.denied("which is no device", "create --device-read-bps /dev/../run/hostonly/mark:1mb busybox:1")
 
 	for _, subnet := range []string{f.ip("m1") + "/24", "198.51.100.0/24", "fd00:1::/64"} {

@@ -31,8 +31,14 @@ const (
 // revisionName matches the name of the config that stores a revision of a stack.
 var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
 
-// objectID matches the id of an object of the swarm or of a host.
-var objectID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
+var (
+	// objectID matches the id of an object of the swarm or of a host.
+	objectID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
+	// hostID matches the short and the full id of an object of a host.
+	hostID = regexp.MustCompile(`^([0-9a-f]{12}|[0-9a-f]{64})$`)
+	// shownID matches what could be the start of any id, with at least the length that lists show.
+	shownID = regexp.MustCompile(`^[0-9a-z]{12,64}$`)
+)
 
 // maxName is the length at which package stack shortens the name of a revision.
 const maxName = 64
@@ -44,8 +50,8 @@ const maxName = 64
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
 	found := confine.Reserved(string(k), name)
-	if k == kindContainer && len(name) == 64 && objectID.MatchString(name) { // a container may refer to a removed one with that id
-		found = confine.Named("a name that looks like the id of a container")
+	if r.shadowsID(ctx, k, name) {
+		found = confine.Named("a name that looks like the id of another object")
 	}
 	if err := r.id.Refuse(found); err != nil || !r.id.Scoped() {
 		return err
@@ -83,6 +89,30 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 		return r.refuseName(k, name, other)
 	}
 	return nil
+}
+
+// shadowsID reports whether a name would take the commands that are meant for an id, as lists show it or longer.
+func (r *scope) shadowsID(ctx context.Context, k kind, name string) bool {
+	if r.id == nil || r.id.Role == admin || !shownID.MatchString(name) {
+		return false
+	}
+	if k == kindContainer && hostID.MatchString(name) { // also of a removed container, or of one on another node
+		return true
+	}
+	container, _ := r.guard.Container(ctx, name) // the id is empty after an error
+	network, _ := r.guard.Networks.Find(ctx, name, "")
+	ids := []string{container.ID, network.ID}
+	if c, unavailable := r.guard.Swarm(); unavailable == nil {
+		service, _ := c.Service(ctx, name, false)
+		task, _ := c.Task(ctx, name)
+		secret, _ := c.Secret(ctx, name)
+		config, _ := c.Config(ctx, name)
+		ids = append(ids, service.ID, task.ID, secret.ID, config.ID)
+		if v, _ := c.Volume(ctx, name); v.ClusterVolume != nil {
+			ids = append(ids, v.ClusterVolume.ID)
+		}
+	}
+	return slices.ContainsFunc(ids, func(id string) bool { return strings.HasPrefix(id, name) })
 }
 
 func (r *scope) refuseName(k kind, name, stack string) error {

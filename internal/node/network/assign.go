@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/claims"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
@@ -23,6 +25,11 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 		}
 	}
 	r := n.store.network(er.Network)
+	if attachable && r != nil && r.Name == er.Network {
+		if err := n.refuseAmbiguous(ctx, s, r); err != nil {
+			return er, err
+		}
+	}
 	if n.cfg.Swarm != nil && (r == nil || r.Swarm && attachable) && (attachable || !er.Addr.IsValid()) {
 		if er, err = n.attachToSwarm(ctx, s, er); err != nil {
 			return er, err
@@ -39,6 +46,26 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 		n.claims.Release(context.WithoutCancel(ctx), er.claim) // that of the swarm, if there is one
 	}
 	return leased, err
+}
+
+// refuseAmbiguous returns an error if a limited client has given a local network the name of one of the swarm. Workers
+// and managers do not know each other's networks, so only a request for an attachment shows that.
+func (n *hostNetworks) refuseAmbiguous(ctx context.Context, s *sandbox, r *hostnet.Network) error {
+	a := cluster.AuthorOf(r.Labels)
+	if n.cfg.Swarm == nil || r.Swarm || !a.Scoped() || cluster.StackOf(r.Name, a.Stacks...) != "" {
+		return nil
+	}
+	at, err := n.claims.Attach(ctx, r.Name, s.ContainerID, netip.Addr{}, nil)
+	switch {
+	case errdefs.IsNotFound(err):
+		return nil
+	case err == nil:
+		n.claims.Release(context.WithoutCancel(ctx), at.TaskID)
+	case !errdefs.IsPermissionDenied(err):
+		return fmt.Errorf("network %s: asking a manager whether the swarm has one of this name: %w", r.Name, err)
+	}
+	return errs.Conflictf("network %s is ambiguous: the swarm has one of this name, and the client %s has created %.12s on this node. "+
+		"Remove one of them", r.Name, a.Name, r.ID)
 }
 
 // assignAll calls assign for each request. After an error nothing stays assigned.
