@@ -21,8 +21,7 @@ type Origin struct {
 	Author *cluster.Author   // nil for a client with all rights; its templates are expanded
 	Labels map[string]string // of the container and, for a task, of its service
 	Task   bool
-	// Networks has the ids of the networks that were checked, by their names and by the references in the request. It is
-	// nil for tasks, which have ids.
+	// Networks has the ids of the networks that were checked, by their names and by the references in the request.
 	Networks map[string]string
 	// Payloads are the secrets and configs that limited clients have written, if the task's spec has no author.
 	Payloads []Payload

@@ -114,6 +114,7 @@ func TestRolesHold(t *testing.T) {
 		{"volumes that are host paths", hostBoundVolumes},
 		{"volumes of other stacks", foreignVolumes},
 		{"networks of other stacks", foreignNetworks},
+		{"local networks and links", localNetworks},
 		{"names and labels", foreignNames},
 		{"no adoption", noAdoption},
 		{"values that act on the host", hostValues},

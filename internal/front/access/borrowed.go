@@ -65,6 +65,11 @@ func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name
 	return "", nil
 }
 
+// isTask reports whether the container is that of a task.
+func (c *foundContainer) isTask() bool {
+	return c.task != nil || labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != ""
+}
+
 // ended reports whether the container of a task no longer runs.
 func (c *foundContainer) ended() bool {
 	if c.task != nil {

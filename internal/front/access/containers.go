@@ -39,7 +39,7 @@ func (r containerCheck) replace(ctx context.Context, c *container.InspectRespons
 
 // rename checks a new name for a container. The swarm would lose that of a task, and others look names up in their networks.
 func (r containerCheck) rename(ctx context.Context, c *foundContainer, name string) error {
-	if c.task != nil || labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
+	if c.isTask() {
 		if err := r.id.Refuse(confine.Named("renaming the container of a task")); err != nil {
 			return err
 		}
@@ -179,15 +179,17 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	if mode := hc.NetworkMode; mode != "" && mode.IsUserDefined() {
 		refs = append(refs, string(mode))
 	}
-	if v.NetworkingConfig != nil {
-		for ref, ep := range v.NetworkingConfig.EndpointsConfig {
-			if refs = append(refs, ref); ep != nil {
-				ep.NetworkID, ep.EndpointID = "", "" // the engine sets them
-			}
+	endpoints := cmp.Or(v.NetworkingConfig, &network.NetworkingConfig{}).EndpointsConfig
+	for ref, ep := range endpoints {
+		if refs = append(refs, ref); ep != nil {
+			ep.NetworkID, ep.EndpointID = "", "" // the engine sets them
 		}
 	}
 	for _, ref := range refs {
 		n, err := r.joinable(ctx, ref)
+		if err == nil {
+			err = r.resolveEndpointLinks(ctx, &n, endpoints[ref])
+		}
 		if err != nil {
 			return err
 		}
@@ -230,16 +232,30 @@ func (r containerCheck) resolveContainers(ctx context.Context, hc *container.Hos
 		}
 		hc.VolumesFrom[i] = strings.TrimSuffix(id+":"+opts, ":")
 	}
-	for i, link := range hc.Links {
-		if !r.id.Scoped() { // in a user's network the container may come later
-			break
-		}
+	return r.resolveLinks(ctx, hc.Links)
+}
+
+// resolveEndpointLinks resolves the links of an endpoint in the default bridge, where a link opens the other container's
+// ports despite --icc=false. Elsewhere a link is only a name.
+func (r containerCheck) resolveEndpointLinks(ctx context.Context, n *network.Network, ep *network.EndpointSettings) error {
+	if ep == nil || n.Name != "" && !predefined(n.Name) { // "default" has no name
+		return nil
+	}
+	return r.resolveLinks(ctx, ep.Links)
+}
+
+// resolveLinks replaces the names in links by the ids of the client's containers.
+func (r containerCheck) resolveLinks(ctx context.Context, links []string) error {
+	if !r.id.Scoped() { // in a user's network the container may come later
+		return nil
+	}
+	for i, link := range links {
 		name, alias, _ := strings.Cut(link, ":")
 		c, err := r.container(ctx, name)
 		if err != nil {
 			return err
 		}
-		hc.Links[i] = c.ID + ":" + path.Base(cmp.Or(alias, name))
+		links[i] = c.ID + ":" + path.Base(cmp.Or(alias, name))
 	}
 	return nil
 }
@@ -310,6 +326,9 @@ func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (e
 		return err
 	}
 	if v.Container, err = r.enter(req.Context(), v.Container); err != nil {
+		return err
+	}
+	if err := r.resolveEndpointLinks(req.Context(), &n, v.EndpointConfig); err != nil {
 		return err
 	}
 	if n.ID != "" {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // Guard checks the requests of one daemon. Its fields look up the objects that requests refer to.
@@ -182,6 +183,10 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 		return "", err
 	case strings.HasSuffix(r.pattern, "/rename"):
 		err = containerCheck{r.scope}.rename(ctx, &c, req.URL.Query().Get("name"))
+	case (strings.HasSuffix(r.pattern, "/start") || strings.HasSuffix(r.pattern, "/restart")) && c.isTask() && c.ended():
+		// The service may have lost what the container was created with.
+		err = errs.Conflictf("container %s belongs to a task that does not run, and only its node starts it. "+
+			"To get new tasks: skep service update --force", c.ID)
 	case req.Method == http.MethodDelete:
 		err = containerCheck{r.scope}.replace(ctx, &c.InspectResponse)
 	}

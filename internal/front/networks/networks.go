@@ -148,6 +148,11 @@ func (n *Networks) find(ctx context.Context, ref string) (network.Inspect, error
 	if err != nil && !errdefs.IsNotFound(err) {
 		return local, err
 	}
+	if err == nil && local.Name != ref && local.ID != ref { // a name wins against the start of an id
+		if named, err := n.inspectSwarm(ctx, ref); err == nil && named.Name == ref {
+			return n.findInSwarm(ctx, named.ID)
+		}
+	}
 	if err == nil && local.Scope != inSwarm {
 		return local, nil
 	}

@@ -43,13 +43,14 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	if err != nil {
 		return req, err
 	}
-	mode, endpoints := attachments(t, nets)
+	mode, endpoints, pinned := attachments(t, nets)
 	host.NetworkMode = mode
 	if t.IsGateway() {
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
 	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
 	req.Origin, err = origin(t, &req.Request, data)
+	req.Origin.Networks = pinned
 	return req, err
 }
 
@@ -262,11 +263,12 @@ func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSe
 	return exposed, bindings, nil
 }
 
-// attachments returns the network mode and the endpoints. As in Docker, a task without networks is attached to
-// the default bridge.
-func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) (container.NetworkMode, map[string]*network.EndpointSettings) {
+// attachments returns the network mode, the endpoints and the networks that they are pinned to. As in Docker, a task
+// without networks is attached to the default bridge.
+func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) (
+	mode container.NetworkMode, endpoints map[string]*network.EndpointSettings, pinned map[string]string) {
 	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true
-	endpoints := map[string]*network.EndpointSettings{}
+	endpoints, pinned = map[string]*network.EndpointSettings{}, map[string]string{}
 	for _, at := range t.Networks {
 		n := nets[at.NetworkID]
 		name := n.ID
@@ -279,15 +281,18 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) 
 		} else if at.Addr.IsValid() {
 			ep.IPAMConfig = &network.EndpointIPAMConfig{IPv4Address: at.Addr}
 		}
-		endpoints[name] = ep
+		endpoints[name], pinned[name] = ep, name
+		if n.ConfigFrom != "" { // the host may have another network of that name
+			pinned[name] = n.ID
+		}
 		if modeIsIngress {
 			mode, modeIsIngress = container.NetworkMode(name), n.Ingress
 		}
 	}
 	if mode.IsHost() || mode.IsNone() {
-		return mode, nil
+		return mode, nil, pinned
 	}
-	return mode, endpoints
+	return mode, endpoints, pinned
 }
 
 // driverOpts returns the driver options of a service's attachment to a network.

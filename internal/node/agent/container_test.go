@@ -103,7 +103,7 @@ func TestNetworkModes(t *testing.T) {
 		{[]cluster.Attachment{{NetworkID: "h"}}, "host", 0},
 		{[]cluster.Attachment{{NetworkID: "i"}}, "i", 1},
 	} {
-		mode, eps := attachments(wanted(func(w *cluster.WantedTask) { w.Networks = c.at }), nets)
+		mode, eps, _ := attachments(wanted(func(w *cluster.WantedTask) { w.Networks = c.at }), nets)
 		if mode != c.mode || len(eps) != c.endpoints {
 			t.Errorf("%v: %s %v", c.at, mode, eps)
 		}
@@ -130,7 +130,7 @@ func TestInvalidSpecsAreRefused(t *testing.T) {
 		want   string
 		kind   func(error) bool
 	}{
-		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A={{.Bogus}}"} }, `expanding env failed: expanding env "A={{.Bogus}}": template: expansion:1:2: executing "expansion" at <.Bogus>: can't evaluate field Bogus`, nil},
+		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{"A={{.Bogus}}"} }, `expanding env failed: expanding env "A": template: expansion:1:2: executing "expansion" at <.Bogus>: can't evaluate field Bogus`, nil},
 		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Env = []string{`A={{.Service.Labels.nope}}`} }, `map has no entry for key "nope"`, nil},
 		{func(w *cluster.WantedTask) { w.Spec.ContainerSpec.Hostname = "{{" }, "expanding hostname failed", nil},
 		{func(w *cluster.WantedTask) {

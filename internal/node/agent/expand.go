@@ -59,7 +59,7 @@ func (f *templateData) env(values []string) ([]string, error) {
 		if ok {
 			expanded, err := f.expand(value)
 			if err != nil {
-				return nil, fmt.Errorf("expanding env failed: expanding env %q: %w", v, err)
+				return nil, fmt.Errorf("expanding env failed: expanding env %q: %w", name, err) // the value may be a password
 			}
 			v = name + "=" + expanded
 		}
@@ -105,7 +105,7 @@ func (f *templateData) values(in map[string]string) (map[string]string, error) {
 	for k, v := range in {
 		expanded, err := f.expand(v)
 		if err != nil {
-			return nil, fmt.Errorf("expanding map entry %q=%q: %w", k, v, err)
+			return nil, fmt.Errorf("expanding map entry %q: %w", k, err)
 		}
 		out[k] = expanded
 	}

@@ -58,7 +58,7 @@ func (n *hostNetworks) ensureNodeLocal(ctx context.Context, ref string) error {
 	switch have := n.store.network(want.Name); {
 	case have != nil && have.ID == want.ID:
 		return nil
-	case have != nil:
+	case have != nil && have.Name == want.Name:
 		return errs.Conflictf("network %s of the swarm: this node has another one of that name", want.Name)
 	}
 	req := network.CreateRequest{Name: want.Name, Driver: want.Driver, Internal: want.Internal, Attachable: want.Attachable}
