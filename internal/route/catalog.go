@@ -58,6 +58,7 @@ const (
 	hidden precedence = iota
 	fallback
 	swarmWide
+	ofStack
 	shared
 	local
 )
@@ -71,8 +72,10 @@ func precedenceOf(definer, user *Config) precedence {
 		return hidden
 	case d.Private() && d.Group != user.Stack && d.Group != u.Group: // its client has only a part of the stack
 		return fallback
-	case near && (d.Private() || u.Private()):
+	case near && u.Private():
 		return local
+	case near && d.Private(): // a client must not replace a shared middleware in front of routes that others have written
+		return ofStack
 	case d.Shared:
 		return shared
 	case !u.Private():

@@ -29,6 +29,7 @@ func TestWhichDefinitionARouterGets(t *testing.T) {
 		{"a shared one before an older one", bank, []string{first, shared + second}, "/2"},
 		{"its stack's before a shared one", private, []string{shared + first, shop + second}, "/2"},
 		{"a private one in its stack", shop, []string{bank + first, private + second}, "/2"},
+		{"a shared one before a private one in its stack", shop, []string{private + first, shared + second}, "/2"},
 		{"no private one elsewhere", bank, []string{private + first}, ""},
 		{"no private one without a stack", "", []string{red + first}, ""},
 		{"an older private one does not count", bank, []string{private + first, second}, "/2"},

@@ -334,12 +334,30 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	f.do("m1", createQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
 	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")
 	f.do("m1", "stack rollback -d --own-rights cafe 2")
+	f.do("m1", "stack rollback -d --own-rights cafe 1")
+	if text := f.do("m1", "config inspect cafe.revision.5 --format", `{{printf "%s" .Spec.Data}}`); strings.Contains(text, "services:") {
+		f.t.Errorf("the admin's revision has the client's file: %s", text)
+	}
 
 	// The revision of a colleague does not lend its author's host names.
 	f.do("m1", "access socket --role operate --stack cafe --host-name *.test "+f.tenant("m1", "chef").socket)
 	f.do("m1", "service update -d --host-add bank.test bank_web")
 	id := f.tenant("m1", "chef").do("config create cafe_chef " + f.file("x"))
 	cafe.denied("may not use the host name", createQuiet+"--name cafe_login --replicas 0 --host bank.test/login --label skep.author.revision="+id+sleeping)
+
+	// Nor does it lend its author's name, by which the service would get that client's rights.
+	chef := f.tenant("m1", "chef")
+	f.do("m1", "access update --host-path-add /run/hostonly "+chef.socket)
+	cafe.do(createQuiet + "--name cafe_posing --replicas 0 --label skep.author.revision=" + id + sleeping)
+	chef.do("service update -d --force cafe_posing")
+	if labels := cafe.do("service inspect cafe_posing --format {{.Spec.Labels}}"); strings.Contains(labels, "/run/hostonly") {
+		f.t.Errorf("the service has got the paths of another client: %s", labels)
+	}
+
+	cafe.do(createQuiet + "--name cafe_port --replicas 0 -p 8765:80" + sleeping)
+	cafe.do("service update -d --publish-rm 80 cafe_port")
+	f.do("m1", createQuiet+inBank+"--name bank_port --replicas 0 -p 8765:80"+sleeping)
+	cafe.denied("already in use", "service rollback -d cafe_port")
 }
 
 func shrunkRights(f *fleet, shop, op tenant) {

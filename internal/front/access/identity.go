@@ -134,7 +134,8 @@ func (id *Identity) author() *cluster.Author {
 	return &cluster.Author{Name: id.Name, ClientRights: id.ClientRights}
 }
 
-// within returns the rights that both the client and an author have, with the author's name and host names.
+// within returns the rights that both the client and an author have, with the author's host names. Unless the client has
+// all rights, the name is of neither: each could have written the object, so it must not gain rights from the other.
 func (id *Identity) within(a *cluster.Author) (*Identity, error) {
 	both := &Identity{a.Name, a.ClientRights}
 	switch {
@@ -144,6 +145,9 @@ func (id *Identity) within(a *cluster.Author) (*Identity, error) {
 		both.Role, both.HostPaths, both.Devices = id.Role, id.HostPaths, id.Devices
 	case id.Role != cluster.RoleAdmin:
 		both.HostPaths, both.Devices = common(id.HostPaths, a.HostPaths), common(id.Devices, a.Devices)
+	}
+	if !slices.Contains(strings.Split(a.Name, " and "), id.Name) {
+		both.Name += " and " + id.Name
 	}
 	if !a.Scoped() {
 		both.Stacks, both.Labels = id.Stacks, id.Labels

@@ -39,6 +39,16 @@ func (p *Plan) limitTo(revision string) {
 	}
 }
 
+// dropFile keeps the Compose file of a client's revision out of the next one. The user has checked only the plan, and the
+// file may say something else.
+func (p *Plan) dropFile() {
+	for _, s := range p.Steps {
+		if s.Revision != nil {
+			s.Revision.File = ""
+		}
+	}
+}
+
 // authorOf returns the name of the limited client that has written an object, or "".
 func authorOf(of map[string]string) string {
 	if a := cluster.AuthorOf(of); a != nil {

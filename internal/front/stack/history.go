@@ -110,6 +110,8 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 				}
 				if !ownRights {
 					plan.limitTo(plan.from)
+				} else if plan.from != "" {
+					plan.dropFile()
 				}
 				return plan, have, plan.check(ctx, docker, call, have)
 			})

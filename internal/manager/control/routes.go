@@ -75,6 +75,7 @@ func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {
 func checkRestored(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) error {
 	d := &draft{v: v, spec: spec, self: self}
 	d.checkClaims()
+	d.checkPortConflicts()
 	d.checkGatewayPortsFree()
 	d.checkDashboardNames()
 	return d.first()
