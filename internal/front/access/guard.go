@@ -15,8 +15,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/filters"
 )
 
 // Guard checks the requests of one daemon. Its fields look up the objects that requests refer to.
