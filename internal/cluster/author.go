@@ -44,6 +44,12 @@ func StackOf(name string, stacks ...string) (longest string) {
 	return longest
 }
 
+// SurelyNames reports whether a name is in the space of one of the stacks, whatever other stacks exist. a_b_c may be of a_b.
+func (r *ClientRights) SurelyNames(name string) bool {
+	stack := StackOf(name, r.Stacks...)
+	return stack != "" && !strings.Contains(name[len(stack)+1:], "_")
+}
+
 // Spaces returns the stacks whose names the volumes of a service may have. A client of labels has no stacks, so for it that is
 // the stack of the service.
 func (r *ClientRights) Spaces(service map[string]string) []string {

@@ -52,7 +52,7 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 // and managers do not know each other's networks, so only a request for an attachment shows that.
 func (n *hostNetworks) refuseAmbiguous(ctx context.Context, s *sandbox, r *hostnet.Network) error {
 	a := cluster.AuthorOf(r.Labels)
-	if n.cfg.Swarm == nil || r.Swarm || !a.Scoped() || cluster.StackOf(r.Name, a.Stacks...) != "" {
+	if n.cfg.Swarm == nil || r.Swarm || !a.Scoped() || a.SurelyNames(r.Name) {
 		return nil
 	}
 	at, err := n.claims.Attach(ctx, r.Name, s.ContainerID, netip.Addr{}, nil)
@@ -110,7 +110,7 @@ func (n *hostNetworks) attachToSwarm(ctx context.Context, s *sandbox, er Endpoin
 	if at.Addr.IsValid() { // otherwise this host chooses it
 		er.Addr = at.Addr
 	}
-	if err = n.waitAnnounced(ctx, at.NetworkID); err == nil {
+	if err = n.waitAnnounced(ctx, at); err == nil {
 		err = n.ensureNodeLocal(ctx, at.NetworkID)
 	}
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 )
@@ -37,7 +38,12 @@ func (f *fakeSwarm) Attach(ctx context.Context, network, containerID string, wan
 	}
 	id := "task" + containerID[:6]
 	f.held[id] = wanted
-	go f.host.Apply(context.WithoutCancel(ctx), true, swarmItems(f.host.addr, []netip.Addr{f.host.addr}))
+	items := swarmItems(f.host.addr, []netip.Addr{f.host.addr})
+	for id, addr := range f.held {
+		items = append(items, cluster.Item{Kind: cluster.ItemEndpoint, ID: "netid/" + id,
+			Endpoint: &cluster.Endpoint{NetworkID: "netid", TaskID: id, NodeID: "node0", DataAddr: f.host.addr, Addr: addr}})
+	}
+	go f.host.Apply(context.WithoutCancel(ctx), true, items)
 	return Attachment{TaskID: id, NetworkID: "netid", Addr: wanted}, nil
 }
 

@@ -38,7 +38,9 @@ type hostNetworks struct {
 	mu        sync.Mutex
 	nodeLocal map[string]*cluster.WantedNetwork // by id; see nodelocal.go
 	announced map[string]bool                   // overlay networks that the last Apply created or left, by id
-	applied   chan struct{}                     // closed by the next Apply
+	// attachments are the endpoints of containers that are no tasks, by the ids of their items.
+	attachments map[string]bool
+	applied     chan struct{} // closed by the next Apply
 }
 
 // create creates a network as a user requests it.

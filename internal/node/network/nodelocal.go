@@ -102,13 +102,15 @@ func (n *hostNetworks) unwanted() (ids []string) {
 // has attached one of its containers to it.
 const announceTimeout = 20 * time.Second
 
-// waitAnnounced waits until the swarm has announced a network to this node.
-func (n *hostNetworks) waitAnnounced(ctx context.Context, networkID string) error {
+// waitAnnounced waits until the swarm has announced an attachment to this node. The network alone is not enough: it may be
+// about to go with an earlier attachment.
+func (n *hostNetworks) waitAnnounced(ctx context.Context, at Attachment) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	for {
 		n.mu.Lock()
-		applied, known := n.applied, n.announced[networkID] || n.nodeLocal[networkID] != nil
+		applied := n.applied
+		known := n.announced[at.NetworkID] && n.attachments[at.NetworkID+"/"+at.TaskID] || n.nodeLocal[at.NetworkID] != nil
 		n.mu.Unlock()
 		if known {
 			return nil
@@ -116,14 +118,14 @@ func (n *hostNetworks) waitAnnounced(ctx context.Context, networkID string) erro
 		select {
 		case <-applied:
 		case <-ctx.Done():
-			return errs.Unavailablef("network %s: the swarm did not announce it to this node within %v", networkID, announceTimeout)
+			return errs.Unavailablef("network %s: the swarm did not announce it to this node within %v", at.NetworkID, announceTimeout)
 		}
 	}
 }
 
 // noteApplied wakes the callers of waitAnnounced after the overlay has followed the swarm. It must not
 // be called earlier: the overlay knows a network before it has created it.
-func (n *hostNetworks) noteApplied() {
+func (n *hostNetworks) noteApplied(complete bool, items []cluster.Item) {
 	announced := map[string]bool{}
 	for _, o := range n.store.swarmNetworks() {
 		announced[o.ID] = true
@@ -131,6 +133,16 @@ func (n *hostNetworks) noteApplied() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.announced = announced
+	if complete || n.attachments == nil {
+		n.attachments = map[string]bool{}
+	}
+	for _, it := range items {
+		if it.Kind == cluster.ItemEndpoint && it.Endpoint == nil {
+			delete(n.attachments, it.ID)
+		} else if it.Kind == cluster.ItemEndpoint && it.Endpoint.ServiceID == "" {
+			n.attachments[it.ID] = true
+		}
+	}
 	close(n.applied)
 	n.applied = make(chan struct{})
 }

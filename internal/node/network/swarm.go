@@ -24,7 +24,7 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 	m.networks.setNodeLocal(complete, items)
 	m.networks.removeNodeLocal(ctx)
 	err := m.overlay.Apply(ctx, complete, items)
-	m.networks.noteApplied()
+	m.networks.noteApplied(complete, items)
 	m.acceptInput(ctx, complete, items)
 	if len(m.overlay.Networks()) == 0 {
 		return err
@@ -116,7 +116,7 @@ func (m *Manager) LeaveSwarm(ctx context.Context) error {
 	m.networks.removeNodeLocal(ctx)
 	err := m.overlay.LeaveSwarm(ctx)
 	m.acceptInput(ctx, true, nil)
-	m.networks.noteApplied() // a container that attaches after the node has joined again must wait
+	m.networks.noteApplied(true, nil) // a container that attaches after the node has joined again must wait
 	return errors.Join(err, m.underlay.Remove(), m.networks.removeGateway(ctx))
 }
 
