@@ -77,8 +77,16 @@ func redirectScheme(x *exchange, m *route.RedirectScheme) {
 	x.redirect(x.url(m.Scheme, port), m.Permanent)
 }
 
+// maxRedirect limits the bytes that replacing the matches in a URL can add.
+const maxRedirect = 1 << 20
+
 func redirectRegex(x *exchange, m *route.RedirectRegex) {
 	from := x.scheme() + "://" + x.Host + x.URL.RequestURI()
+	if matches := len(m.Regex.FindAllStringIndex(from, -1)); matches > 0 &&
+		matches*len(m.Replacement)+strings.Count(m.Replacement, "$")*len(from) > maxRedirect {
+		x.fail(http.StatusRequestURITooLong)
+		return
+	}
 	if to := m.Regex.ReplaceAllString(from, m.Replacement); to != from {
 		x.redirect(to, m.Permanent)
 	}

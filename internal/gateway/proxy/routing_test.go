@@ -137,6 +137,16 @@ func TestRedirects(t *testing.T) {
 	f.check(f.get("https://a.test/x"), 200, "/x")
 }
 
+func TestRedirectsHaveABoundedSize(t *testing.T) {
+	for regex, replacement := range map[string]string{"z": strings.Repeat("x", 8000), "z+": strings.Repeat("$0", 1000)} {
+		t.Run(regex, func(t *testing.T) {
+			f := start(t, using("redirectregex.regex="+regex, "redirectregex.replacement="+replacement), echo)
+			f.check(f.get("http://a.test/"+strings.Repeat("z", 2000)), 414, "")
+			f.check(f.get("http://a.test/x"), 200, "/x")
+		})
+	}
+}
+
 func TestHeadersMiddleware(t *testing.T) {
 	f := start(t, using("headers.customrequestheaders.X-Forwarded-Proto=wss", "headers.customrequestheaders.Cookie=", "headers.customrequestheaders.Host=inner",
 		"headers.customresponseheaders.Got-Proto=", "headers.framedeny=true", "headers.stsSeconds=60", "headers.stsPreload=true"), echo)
