@@ -54,7 +54,7 @@ type Handler struct {
 	parse     sync.Once // on the first request, since most managers serve no page
 	templates *template.Template
 
-	streams, terminals limiter
+	streams, terminals *limiter
 
 	mu      sync.Mutex
 	sources map[client.APIClient]*source
@@ -64,7 +64,7 @@ type Handler struct {
 func New(cfg Config) *Handler {
 	h := &Handler{
 		Config: cfg, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), sources: map[client.APIClient]*source{},
-		streams: make(limiter, maxStreams), terminals: make(limiter, maxTerminals),
+		streams: newLimiter(maxStreams), terminals: newLimiter(maxTerminals),
 	}
 	h.routes()
 	if h.Sessions != nil {
@@ -79,21 +79,6 @@ const (
 	maxTerminals = 50
 	maxForm      = 2 << 20 // bytes; a Compose file may have 1 MiB
 )
-
-// limiter limits how many streams are open.
-type limiter chan struct{}
-
-// enter reports whether one more may be opened. leave has to be called when it ends.
-func (l limiter) enter() bool {
-	select {
-	case l <- struct{}{}:
-		return true
-	default:
-		return false
-	}
-}
-
-func (l limiter) leave() { <-l }
 
 func (h *Handler) routes() {
 	for pattern, p := range map[string]page{

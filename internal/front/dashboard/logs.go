@@ -35,11 +35,11 @@ type logLine struct {
 // logs streams the log of a service, a task or a container. With q it has only the lines that
 // contain this text.
 func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
-	if !h.streams.enter() {
+	if !h.streams.enter(v.User) {
 		http.Error(w, "too many pages are open", http.StatusServiceUnavailable)
 		return
 	}
-	defer h.streams.leave()
+	defer h.streams.leave(v.User)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	s := newStream(w)

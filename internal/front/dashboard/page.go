@@ -161,11 +161,11 @@ const (
 // follow sends the main part of a page whenever it changes. The more a page costs, the less often
 // it is made, so that an open browser takes few per cent of a core at most.
 func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
-	if !h.streams.enter() {
+	if !h.streams.enter(v.User) {
 		http.Error(w, "too many pages are open", http.StatusServiceUnavailable)
 		return
 	}
-	defer h.streams.leave()
+	defer h.streams.leave(v.User)
 	woken, leave := v.listen()
 	defer leave()
 	s := newStream(w)

@@ -29,11 +29,11 @@ const maxInput = 1 << 20 // bytes that a browser may send at once, as when a tex
 // terminal connects a browser with a shell in a task or a container. Binary messages are input and
 // output. Text messages have the size of the terminal, and errors.
 func (h *Handler) terminal(w http.ResponseWriter, r *http.Request, v *visit) {
-	if !h.terminals.enter() {
+	if !h.terminals.enter(v.User) {
 		http.Error(w, "too many terminals are open", http.StatusServiceUnavailable)
 		return
 	}
-	defer h.terminals.leave()
+	defer h.terminals.leave(v.User)
 	server := websocket.Server{
 		Handshake: func(_ *websocket.Config, r *http.Request) error {
 			if from, err := url.Parse(r.Header.Get("Origin")); err != nil || from.Host != r.Host {

@@ -1,0 +1,33 @@
+package dashboard
+
+import "sync"
+
+// limiter limits how many streams are open. A user gets at most as many as stay free, so that the others find room.
+type limiter struct {
+	mu     sync.Mutex
+	free   int
+	byUser map[string]int
+}
+
+func newLimiter(size int) *limiter { return &limiter{free: size, byUser: map[string]int{}} }
+
+// enter reports whether a user may open one more. leave has to be called when it ends. If user is empty, there is no other.
+func (l *limiter) enter(user string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.free == 0 || user != "" && l.byUser[user] >= l.free {
+		return false
+	}
+	l.free--
+	l.byUser[user]++
+	return true
+}
+
+func (l *limiter) leave(user string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.free++
+	if l.byUser[user]--; l.byUser[user] == 0 {
+		delete(l.byUser, user)
+	}
+}
