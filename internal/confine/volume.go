@@ -21,9 +21,10 @@ var nfsOptions = strings.Fields(`addr port proto tcp udp vers nfsvers minorversi
 	nordirplus sharecache nosharecache resvport noresvport lookupcache lock nolock local_lock cto nocto acl noacl namlen mountport
 	mountproto mountvers mountaddr clientaddr sloppy nofsc write sec`)
 
-// fileSystems are the types of volumes that have no data of the host, with their options.
+// fileSystems are the types of volumes that have no data of the host, with their options. tmpcopyup is not among them: runc
+// copies by path, and follows a link to the host that another container puts into a volume meanwhile.
 var fileSystems = map[string][]string{
-	"tmpfs": strings.Fields("size mode uid gid nr_inodes nr_blocks huge noswap inode32 inode64 mpol tmpcopyup notmpcopyup private rprivate"),
+	"tmpfs": strings.Fields("size mode uid gid nr_inodes nr_blocks huge noswap inode32 inode64 mpol notmpcopyup private rprivate"),
 	"nfs":   nfsOptions,
 	"nfs4":  nfsOptions,
 	"cifs": strings.Fields(`addr ip port user username pass password password2 dom domain workgroup guest vers uid gid forceuid

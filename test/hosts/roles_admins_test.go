@@ -254,6 +254,19 @@ func trustedInput(f *fleet, shop, _ tenant) {
 		f.t.Errorf("the admin's privileged service has the shop's config: %+v", r)
 	}
 
+	// New labels do not make its content the admin's.
+	shop.do("secret create shop_key " + f.file("the shop's"))
+	for kind, name := range map[string]string{"config": "shop_script", "secret": "shop_key"} {
+		id, version, _ := strings.Cut(f.do("m1", kind+" inspect "+name+" --format {{.ID}},{{.Version.Index}}"), ",")
+		spec := map[string]any{"Name": name, "Labels": map[string]string{"com.docker.stack.namespace": "shop"}}
+		if err := f.call("m1", "POST", "/"+kind+"s/"+id+"/update?version="+version, spec, nil); err != nil {
+			f.t.Fatal(err)
+		}
+		if labels := f.do("m1", kind+" inspect "+name+" --format {{.Spec.Labels}}"); !strings.Contains(labels, "shop.sock") {
+			f.t.Errorf("the %s has lost its author: %s", kind, labels)
+		}
+	}
+
 	f.do("m1", createQuiet+"--name runner --constraint node.hostname==m1 --config shop_script --mount src=hostvol,dst=/h"+sleeping)
 	f.rejected("runner", "has fewer rights than this service")
 

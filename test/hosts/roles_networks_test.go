@@ -37,6 +37,13 @@ func localNetworks(f *fleet, shop, _ tenant) {
 	shop.do("network disconnect bridge friend")
 	shop.denied("No such container", "network connect --link linked:x bridge friend")
 
+	// The request names the child, but changes the parent.
+	f.do("m1", "create --name watcher --link friend:x busybox:1")
+	shop.denied("No such container", "rm --link watcher/x")
+	shop.do("create --name fan --link friend:x busybox:1")
+	shop.do("rm --link fan/x")
+	shop.do("inspect friend fan")
+
 	short := f.do("m1", "network inspect bank_net --format {{.ID}}")[:8]
 	if id := shop.do("network create -d overlay " + short); id != f.do("m1", "network inspect --format {{.ID}} "+short) {
 		f.t.Errorf("the name %s leads to the network whose id begins so", short)

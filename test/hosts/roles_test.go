@@ -125,6 +125,7 @@ func TestRolesHold(t *testing.T) {
 		{"values for the role read", hiddenValues},
 		{"what deploys and the leader trust", trustedInput},
 		{"revisions", forgedRevisions},
+		{"specs behind a hook", specsBehindHooks},
 		{"rights that have shrunk", shrunkRights},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -289,6 +290,9 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 	f.refused(1, "is ambiguous", "w1", "network connect backend joining")
 	worker.do("network rm backend")
 	f.do("w1", "network connect backend joining")
+	f.do("m1", "network create -d overlay --attachable --label com.docker.stack.namespace=shop_us shop_us_default")
+	worker.do("network create shop_us_default")
+	f.refused(125, "is ambiguous", "w1", "run --rm --network shop_us_default busybox:1 true")
 
 	// A name would win against the short id of another object.
 	for line, id := range map[string]string{
@@ -442,6 +446,10 @@ func hostValues(f *fleet, shop, op tenant) {
 	shop.answers(http.StatusForbidden, "POST", "/containers/create",
 		`{"Image":"busybox:1","HostConfig":{"MaskedPaths":["/proc/kcore","/proc/keys","/proc/timer_list","/sys/firmware"]}}`)
 	shop.denied("the mount option rbind", "create --tmpfs /x:rbind busybox:1")
+	shop.denied("the mount option tmpcopyup", "create --tmpfs /x:tmpcopyup busybox:1")
+	f.do("m1", createQuiet+inBank+"--name bank_direct --replicas 0 -p mode=host,published=9001,target=80"+sleeping)
+	shop.denied("has in host mode", createQuiet+"--name shop_queued --replicas 0 -p mode=host,published=9001,target=80"+sleeping)
+	shop.do(createQuiet + "--name shop_direct --replicas 0 -p mode=host,published=9001,target=80,protocol=udp" + sleeping)
 	shop.do("run --rm --tmpfs /x:rw,exec,size=1m,mode=1777 busybox:1 true")
 
 	const gpu = createQuiet + "--name shop_gpu --replicas 0 --generic-resource vendor.com/gpu=1" + sleeping

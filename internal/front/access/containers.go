@@ -308,12 +308,11 @@ func (r containerCheck) joinable(ctx context.Context, ref string) (network.Netwo
 	if !errdefs.IsNotFound(err) || n.ID != "" {
 		return n.Network, err
 	}
-	stack := cluster.StackOf(ref, r.id.Stacks...)
 	_, noManager := r.guard.Swarm()
-	if !r.id.Scoped() || noManager != nil && stack != "" && !strings.Contains(ref[len(stack)+1:], "_") {
+	if !r.id.Scoped() || noManager != nil && r.id.SurelyNames(ref) {
 		return network.Network{ID: ref, Name: ref}, nil
 	}
-	if noManager != nil && stack != "" {
+	if noManager != nil && cluster.StackOf(ref, r.id.Stacks...) != "" {
 		return n.Network, fmt.Errorf("%w: a worker cannot tell whose a network of the swarm is, unless its name has one _ only", err)
 	}
 	return n.Network, err

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -60,6 +61,7 @@ type Networks interface {
 type Swarm interface {
 	Nodes(ctx context.Context, f filters.Filters) ([]swarm.Node, error)
 	Services(ctx context.Context, f filters.Filters, status bool) ([]swarm.Service, error)
+	ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error)
 	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
 	Task(ctx context.Context, ref string) (swarm.Task, error)
 	TaskList(ctx context.Context, f filters.Filters) (json.RawMessage, error)
@@ -73,7 +75,8 @@ type Swarm interface {
 // Request applies the rights of a client to one request.
 type Request struct {
 	*scope
-	origin confine.Origin
+	origin       confine.Origin
+	exactVersion bool
 }
 
 // Begin returns the checks for a request to a route. id is nil if the client has all rights.
@@ -96,6 +99,9 @@ func (r *Request) Refuse(what string) error { return r.id.Refuse(confine.Named("
 // Origin returns what the engine must check of the container that Permit has accepted.
 func (r *Request) Origin() confine.Origin { return r.origin }
 
+// ExactVersion reports whether the update that Permit has accepted must fail if the service has changed in any way since.
+func (r *Request) ExactVersion() bool { return r.exactVersion }
+
 // Authorize returns an error if the client may not use the route, or the object in its path. It replaces a name in the path
 // by the id that it has checked. An object that is not the client's gets the error of one that does not exist.
 func (r *Request) Authorize(req *http.Request) error {
@@ -115,7 +121,7 @@ func (r *Request) Authorize(req *http.Request) error {
 		return nil
 	}
 	found, err := r.find(req, need.On, ref)
-	if err == nil && (req.Method != http.MethodDelete || !strings.Contains(ref, "/")) { // DELETE takes the name of a link, PARENT/ALIAS
+	if err == nil {
 		req.SetPathValue(param, found)
 	}
 	return err
@@ -176,7 +182,10 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 
 // findContainer checks a request that changes a container from outside, or reads its state.
 func (r *Request) findContainer(req *http.Request, ref string) (id string, err error) {
-	ctx := req.Context()
+	ctx, alias := req.Context(), ""
+	if link, _ := strconv.ParseBool(req.URL.Query().Get("link")); link && req.Method == http.MethodDelete {
+		ref, alias, _ = strings.Cut(strings.Trim(ref, "/"), "/") // removing the link PARENT/ALIAS changes the parent
+	}
 	c, err := r.container(ctx, ref)
 	switch {
 	case err != nil:
@@ -190,7 +199,7 @@ func (r *Request) findContainer(req *http.Request, ref string) (id string, err e
 	case req.Method == http.MethodDelete:
 		err = containerCheck{r.scope}.replace(ctx, &c.InspectResponse)
 	}
-	return c.ID, err
+	return strings.TrimSuffix(c.ID+"/"+alias, "/"), err
 }
 
 // findVolume checks a request about a volume. PUT is for cluster volumes, whatever this host has of the same name.

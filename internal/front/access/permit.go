@@ -27,11 +27,11 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	ctx, id := req.Context(), req.PathValue("id")
 	switch v := body.(type) {
 	case *swarm.ServiceSpec:
-		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return serviceCheck{r.scope}.write(req, v) })
+		return r.asAuthor(ctx, v.Labels, func(as *Request) error { return serviceCheck{as.scope}.write(req, v, &r.exactVersion) })
 	case *swarm.SecretSpec:
-		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
+		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeSecret(ctx, id, v) })
 	case *swarm.ConfigSpec:
-		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
+		return r.asAuthor(ctx, v.Labels, func(r *Request) error { return r.writeConfig(ctx, id, v) })
 	case *network.CreateRequest:
 		return r.asLimited(ctx, v.Labels, func(r *Request) error { return r.newNetwork(ctx, v) })
 	case *cluster.Proposal:
@@ -118,8 +118,25 @@ func secretOptions(s *swarm.SecretSpec) confine.Options {
 	return found
 }
 
+// keepAuthor returns an admin's new labels for a secret or config. The content cannot change, so its author stays, unless the
+// admin confirms it.
+func keepAuthor(of, old map[string]string) map[string]string {
+	if cluster.AuthorOf(old) == nil || of[labels.Author] == cluster.AuthorAdmin {
+		return of
+	}
+	return withLabel(of, labels.Author, old[labels.Author])
+}
+
 // writeSecret checks a new secret or, if id is set, new labels for one.
 func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpec) (err error) {
+	if r.id == nil {
+		if id == "" {
+			return nil
+		}
+		old, err := r.secret(ctx, id)
+		v.Labels = keepAuthor(v.Labels, old.Spec.Labels)
+		return err
+	}
 	if err := r.id.Refuse(secretOptions(v)); err != nil {
 		return err
 	}
@@ -141,6 +158,14 @@ func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpe
 // writeConfig checks a new config or, if id is set, new labels for one. A revision of a stack always gets an author, since
 // others apply it.
 func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpec) (err error) {
+	if r.id == nil {
+		if id == "" {
+			return nil
+		}
+		old, err := r.config(ctx, id)
+		v.Labels = keepAuthor(v.Labels, old.Spec.Labels)
+		return err
+	}
 	if err := r.id.Refuse(confine.Labels(v.Labels)); err != nil {
 		return err
 	}

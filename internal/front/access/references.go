@@ -158,6 +158,38 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 	return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
 }
 
+// checkHostPorts refuses a new port in host mode that a service of others has. The task would wait for the port, and get it in
+// that service's next update.
+func (r serviceCheck) checkHostPorts(ctx context.Context, old, spec *swarm.ServiceSpec) error {
+	had := hostPortsOf(old)
+	added := slices.DeleteFunc(hostPortsOf(spec), func(port string) bool { return slices.Contains(had, port) })
+	if len(added) == 0 || !r.id.Scoped() {
+		return nil
+	}
+	all, err := r.allServices(ctx)
+	for _, s := range all {
+		theirs := slices.Concat(hostPortsOf(&s.Spec), hostPortsOf(s.PreviousSpec))
+		if taken := common(added, theirs); len(taken) > 0 && !r.id.Owns(s.Spec.Labels) {
+			return errs.Deniedf("%s may not publish the port %s, which another part of the swarm has in host mode. "+
+				"An admin can add it: skep service update --publish-add", r.id.Name, taken[0])
+		}
+	}
+	return err
+}
+
+// hostPortsOf returns the fixed ports that a service publishes in host mode, such as "80/tcp". spec may be nil.
+func hostPortsOf(spec *swarm.ServiceSpec) (names []string) {
+	if spec == nil || spec.EndpointSpec == nil {
+		return nil
+	}
+	for _, p := range spec.EndpointSpec.Ports {
+		if p.Protocol = cmp.Or(p.Protocol, network.TCP); cluster.HostPort(p) && p.PublishedPort != 0 {
+			names = append(names, strings.ToLower(cluster.PortName(p)))
+		}
+	}
+	return names
+}
+
 // namesVolume reports whether a mount refers to a local or cluster volume by its name.
 func namesVolume(m mount.Mount) bool {
 	return (m.Type == mount.TypeVolume || m.Type == mount.TypeCluster) && m.Source != ""

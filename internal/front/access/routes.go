@@ -126,7 +126,7 @@ func hasRouter(c *route.Config, r route.Router) bool {
 // path of a name.
 func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
 	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(wants.Routers), func(r route.Router) bool { return hasRouter(had, r) })}
-	added := slices.Concat(changed.Hosts(), namesBeyond(wants.Domains(), had.Domains()))
+	added := slices.Concat(changed.Hosts(), newDomains(had, wants))
 	if len(added) == 0 {
 		return nil
 	}
@@ -142,6 +142,23 @@ func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) er
 		return errs.Deniedf("%s may not use the host name %s, which %s. %s", id.Name, added[i], reason, hint)
 	}
 	return nil
+}
+
+// newDomains returns the names for which a service asks for another certificate than before. The router with the highest
+// priority chooses the issuer, also for the other services of a name.
+func newDomains(had, wants *route.Config) (names []string) {
+	known := had.Domains()
+	for _, r := range wants.Routers {
+		names = append(names, namesBeyond(slices.Clone(r.Unordered), known)...)
+		for _, name := range r.Domains {
+			if !slices.ContainsFunc(had.Routers, func(o route.Router) bool {
+				return slices.Contains(o.Domains, name) && (r.Issuer == "" || r.Issuer == o.Issuer && r.Priority <= o.Priority)
+			}) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // namesBeyond removes the sorted names in known from names.

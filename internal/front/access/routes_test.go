@@ -112,6 +112,7 @@ func TestClientsDoNotChooseWhoFindsTheirMiddlewares(t *testing.T) {
 func TestHostNamesOfOthersAreRefused(t *testing.T) {
 	const private, taken, unnamed = "private:shop", "!belongs to another part", "!rules that name their hosts"
 	const domains = "r.a.rule=Host('a.test') r.a.tls.domains[0]."
+	const plainPath = "r.p.rule=Host('bank.test')&&PathPrefix('/shop') r.p.entrypoints=web "
 	checkRouteCases(t, []routeCase{
 		{"shop", "", "host=shop.test/a,www.shop.test,a.b.wild.test", private},
 		{"shop", "", "host=Bank.test./a", "!skep access update shop --host-name-add bank.test"},
@@ -130,6 +131,9 @@ func TestHostNamesOfOthersAreRefused(t *testing.T) {
 		{"shop", "host=bank.test/shop", "host=bank.test/shop skep.http.tls=local", taken},
 		{"shop", "r.a.rule=Host('bank.test')", "r.a.rule=Host('bank.test') r.a.priority=99", taken},
 		{"shop", domains + "main=bank.test", "host=bank.test", taken},
+		{"shop", plainPath, plainPath + domains + "main=bank.test r.a.tls=true", taken},
+		{"shop", domains + "main=bank.test", domains + "main=bank.test r.a.tls.certresolver=x", taken},
+		{"shop", domains + "main=bank.test", domains + "main=bank.test host=b.test", private},
 		{"shop", "r.a.rule=Host('bank.test') traefik.enable=false", "r.a.rule=Host('bank.test')", taken},
 		{"op", "", "host=bank.test/a r.a.rule=Path('/')", ""},
 		{"shop", "", "r.a.rule=Path('/')", unnamed},

@@ -22,8 +22,8 @@ import (
 // serviceCheck checks the writes of services.
 type serviceCheck struct{ *scope }
 
-// write checks a request that creates or updates a service.
-func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err error) {
+// write checks a request that creates or updates a service. It sets exactVersion if the check holds for this version only.
+func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVersion *bool) (err error) {
 	ctx, id, query := req.Context(), req.PathValue("id"), req.URL.Query()
 	if r.id == nil && cluster.AuthorOf(spec.Labels) == nil {
 		return nil
@@ -37,6 +37,8 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 		if version, _ := strconv.ParseUint(query.Get("version"), 10, 64); r.id != nil && version > old.Version.Index {
 			return errors.New("rpc error: code = Unknown desc = update out of sequence")
 		}
+		// The spec that waits for a hook is shown as the current one, and giving it up changes no version of a spec.
+		*exactVersion = *exactVersion || r.id != nil && showsHook(old)
 	}
 	if r.id == nil {
 		r.extend(ctx, &old.Spec, spec)
@@ -51,6 +53,12 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec) (err err
 		}
 	}
 	return r.check(ctx, &old, spec)
+}
+
+// showsHook reports whether the update of a service waits for a hook, or has failed at one.
+func showsHook(s swarm.Service) bool {
+	u := s.UpdateStatus
+	return u != nil && (cluster.HookWaits(u.Message) || cluster.HookFailed(u.Message))
 }
 
 // check checks a new version of a service. current is empty for a new service.
@@ -80,7 +88,8 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 			return err
 		}
 	}
-	if err := cmp.Or(r.resolveNetworks(ctx, old, spec), r.checkPayloads(ctx, old, spec), r.checkShare(ctx, old, spec)); err != nil {
+	if err := cmp.Or(r.resolveNetworks(ctx, old, spec), r.checkPayloads(ctx, old, spec), r.checkShare(ctx, old, spec),
+		r.checkHostPorts(ctx, old, spec)); err != nil {
 		return err
 	}
 	if err := r.id.Refuse(confine.ServicePorts(spec.EndpointSpec).Without(confine.ServicePorts(old.EndpointSpec))); err != nil {
@@ -126,16 +135,26 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 		return nil, nil
 	}
 	all, err := r.allServices(ctx)
-	if r.proposal == nil {
-		return all, err
+	if err != nil {
+		return nil, err
 	}
 	all = slices.Clone(all)
+	if c, unavailable := r.guard.Swarm(); unavailable == nil && slices.ContainsFunc(all, showsHook) {
+		hidden, err := c.ServicesBehindHooks(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, hidden...)
+	}
+	if r.proposal == nil {
+		return all, nil
+	}
 	for _, p := range r.proposal.Services {
 		if of, err := r.id.Claim(p.Spec.Labels); err == nil {
 			all = append(all, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: p.Spec.Name, Labels: of}}})
 		}
 	}
-	return all, err
+	return all, nil
 }
 
 // taskOptions returns what only admin may give the tasks of a service, as far as managers can tell.

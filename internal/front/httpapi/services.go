@@ -20,6 +20,7 @@ type ServiceOptions = control.ServiceOptions
 // Services contains the services of the swarm.
 type Services interface {
 	Services(ctx context.Context, filters Filters, status bool) ([]swarm.Service, error)
+	ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error)
 	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
 	CreateService(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error)
 	UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error)
@@ -104,6 +105,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),
+		ExactVersion: rightsOf(r).ExactVersion(),
 	}
 	switch opts.AuthFrom {
 	case "", "spec", "previous-spec":

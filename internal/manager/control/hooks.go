@@ -1,6 +1,7 @@
 package control
 
 import (
+	"context"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -39,6 +40,12 @@ func showHook(out *swarm.Service, s *cluster.Service) {
 	case h.Before() || s.Update == nil || s.Update.State == swarm.UpdateStateCompleted:
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting()}
 	}
+}
+
+// ServicesBehindHooks returns the services whose update waits for a command, with the previous spec that showHook hides.
+// An automatic rollback can still restore it.
+func (a services) ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error) {
+	return ask(ctx, a.manager, "services", listServices{BehindHooks: true}, a.list)
 }
 
 // waitsForHook reports whether a task does not count as up to date yet. Clients consider an update complete when

@@ -23,11 +23,13 @@ type ServiceOptions struct {
 	RegistryAuth string // in the format of the header
 	AuthFrom     string // "spec" or "previous-spec": whose credentials to use if there are none
 	Rollback     string // "previous" restores the previous spec and ignores the new one
+	ExactVersion bool   // also a change that leaves the spec alone makes an update fail
 }
 
 type listServices struct {
-	Filters Filters
-	Status  bool
+	Filters     Filters
+	Status      bool
+	BehindHooks bool `json:",omitempty"` // see ServicesBehindHooks
 }
 
 type getService struct {
@@ -52,7 +54,7 @@ type services struct{ *manager }
 
 // Services lists services. If status is set, it includes the numbers of their tasks.
 func (a services) Services(ctx context.Context, f Filters, status bool) ([]swarm.Service, error) {
-	return ask(ctx, a.manager, "services", listServices{f, status}, a.list)
+	return ask(ctx, a.manager, "services", listServices{Filters: f, Status: status}, a.list)
 }
 
 func (a services) list(_ context.Context, r listServices) ([]swarm.Service, error) {
@@ -64,10 +66,13 @@ func (a services) list(_ context.Context, r listServices) ([]swarm.Service, erro
 	var out []swarm.Service
 	for _, s := range v.Services() {
 		if !filters.Prefixed(f, "id", s.ID) || !filters.Prefixed(f, "name", s.Spec.Name) || !filters.Labels(f, "label", s.Spec.Labels) ||
-			!filters.Exact(f, "mode", modeOf(s.Spec.Mode)) || !filters.Exact(f, "runtime", "container") {
+			!filters.Exact(f, "mode", modeOf(s.Spec.Mode)) || !filters.Exact(f, "runtime", "container") || r.BehindHooks && !s.Hook.Before() {
 			continue
 		}
 		svc := serviceAPI(v, s, false)
+		if r.BehindHooks {
+			svc.PreviousSpec = s.Previous
+		}
 		if r.Status {
 			svc.ServiceStatus = statusOf(v, s)
 		}
@@ -151,7 +156,7 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 		return swarm.ServiceCreateResponse{}, err
 	}
 	a.Log.Info("service created", "service", s.ID, "name", spec.Name)
-	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), a.unserved(ctx, portsOf(&spec))...)}, nil
+	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), unserved(ctx, a.Store, portsOf(&spec))...)}, nil
 }
 
 // UpdateService changes the spec of a service, or restores the previous one. An unchanged spec
@@ -166,7 +171,7 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		if err != nil {
 			return nil, err
 		}
-		if old.Hook.Before() && r.Version != old.Version { // the version of the spec does not cover the one that waits
+		if (old.Hook.Before() || r.Opts.ExactVersion) && r.Version != old.Version { // the version of the spec does not cover the one that waits
 			return nil, outOfSequence()
 		}
 		n := *old

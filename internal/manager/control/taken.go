@@ -51,17 +51,17 @@ func (t takenPorts) warnings(ports []swarm.PortConfig) (out []string) {
 const nodesAnswer = 150 * time.Millisecond
 
 // unserved returns messages from nodes that cannot publish the ports of a new service.
-func (a services) unserved(ctx context.Context, ports []swarm.PortConfig) []string {
+func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []string {
 	chosen := func(p swarm.PortConfig) bool { return p.PublishedPort != 0 && !cluster.HostPort(p) }
-	if !slices.ContainsFunc(ports, chosen) || !slices.ContainsFunc(a.Store.View().Nodes(), (*cluster.Node).Ready) {
+	if !slices.ContainsFunc(ports, chosen) || !slices.ContainsFunc(st.View().Nodes(), (*cluster.Node).Ready) {
 		return nil
 	}
-	wake, stop := a.Store.Watch(store.KindNode)
+	wake, stop := st.Watch(store.KindNode)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, nodesAnswer)
 	defer cancel()
 	for {
-		if said := takenOn(a.Store.View()).warnings(ports); len(said) > 0 {
+		if said := takenOn(st.View()).warnings(ports); len(said) > 0 {
 			return said
 		}
 		select {

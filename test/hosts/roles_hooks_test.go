@@ -1,0 +1,39 @@
+package hosts
+
+import (
+	"strings"
+	"sync"
+)
+
+// specsBehindHooks checks the previous spec of a service, which the API does not show while an update waits for a hook.
+func specsBehindHooks(f *fleet, shop, _ tenant) {
+	const update, hook = "service update -d --no-resolve-image ", "--label-add=skep.hook.pre-update=sleep 1000"
+	f.do("m1", createQuiet+inBank+"--name bank_moving --replicas 0 --host old.bank.test"+sleeping)
+	f.do("m1", update+"--host-rm old.bank.test bank_moving")
+	f.do("m1", update+"--env-add A=b bank_moving", hook)
+	shop.denied("may not use the host name", createQuiet+"--name shop_heir --replicas 0 --host old.bank.test"+sleeping)
+	f.do("m1", "service rm bank_moving")
+
+	// The first rollback gives up the waiting update. A second one that was checked at the same time must not go further.
+	shop.do(createQuiet + "--name shop_twice --replicas 0" + sleeping)
+	f.do("m1", update+"--mount-add type=bind,src=/run/hostonly,dst=/h shop_twice")
+	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --mount-rm /h shop_twice")
+	api := f.socketClient(shop.socket)
+	for range 10 {
+		shop.do(update+"--env-add A=b shop_twice", hook)
+		path := "/services/shop_twice/update?rollback=previous&version=" + shop.do("service inspect shop_twice --format {{.Version.Index}}")
+		var all sync.WaitGroup
+		for range 6 {
+			all.Go(func() {
+				if resp, err := api.send("POST", path, "{}"); err == nil {
+					resp.Body.Close()
+				}
+			})
+		}
+		all.Wait()
+		if spec := shop.do("service inspect shop_twice --format", "{{json .Spec.TaskTemplate}}"); strings.Contains(spec, "hostonly") {
+			f.t.Fatalf("the service has the host's path again: %s", spec)
+		}
+	}
+	f.do("m1", "service rm shop_twice")
+}
