@@ -192,6 +192,7 @@ type parser struct {
 	service   string
 	options   *labels.Options
 	refuseAll bool
+	regexps   budget
 }
 
 func (p *parser) problem(label, reason, effect string) {

@@ -214,3 +214,25 @@ func TestParseReadsOnlyWhatLabelsReturns(t *testing.T) {
 		}
 	}
 }
+
+func TestMiddlewaresOfLabelsThatAreCutOffAreNotUsed(t *testing.T) {
+	all := parseLines("m.office.headers.framedeny=true\nm.office.ipallowlist.sourcerange=192.0.2.0/24")
+	for i := range maxLabels - 1 {
+		all[fmt.Sprint("traefik.a", i)] = "1"
+	}
+	catalog := Catalog{}
+	catalog.Add(Parse("definer", all))
+	if steps, err := catalog.Resolve(&Config{}, []string{"office"}); err == nil {
+		t.Errorf("the middleware is used as %v", steps)
+	}
+}
+
+func TestRegularExpressionsOfAServiceHaveABound(t *testing.T) {
+	all := map[string]string{}
+	for i := range 30 {
+		all[fmt.Sprintf("%sr%d.rule", routerPrefix, i)] = "Host(`a.test`) && PathRegexp(`.{999}.{999}.{999}.{999}`)"
+	}
+	if problems := fmt.Sprint(Parse("web", all).Problems); !strings.Contains(problems, "too large together") {
+		t.Errorf("problems: %s", problems)
+	}
+}

@@ -16,18 +16,24 @@ import (
 
 // Limits on a rule.
 const (
-	maxRule   = 16 << 10
-	maxDepth  = 20
-	maxRegexp = 5000 // instructions
+	maxRule    = 16 << 10
+	maxDepth   = 20
+	maxRegexp  = 5000    // instructions
+	maxRegexps = 100_000 // instructions of all regular expressions of a service
 )
 
 // ParseRule parses a rule of Traefik 2 or 3. After an error in the syntax or in a host the rule is nil. If another
 // matcher is not understood, it returns the error and a rule that matches all requests that could be meant.
-func ParseRule(text string) (*Rule, error) {
+func ParseRule(text string) (*Rule, error) { return new(budget).parseRule(text) }
+
+// budget counts the instructions of the regular expressions of a service. Every manager and gateway holds them in memory.
+type budget struct{ used int }
+
+func (b *budget) parseRule(text string) (*Rule, error) {
 	if len(text) > maxRule {
 		return nil, fmt.Errorf("the rule has more than %d bytes", maxRule)
 	}
-	p := &ruleParser{rest: text}
+	p := &ruleParser{budget: b, rest: text}
 	rule, err := p.sequence(or, 0)
 	if err == nil && strings.TrimSpace(p.rest) != "" {
 		err = p.expected("&& or ||")
@@ -40,6 +46,7 @@ func ParseRule(text string) (*Rule, error) {
 }
 
 type ruleParser struct {
+	budget     *budget
 	rest       string
 	matcherErr error // the first one
 }
@@ -101,7 +108,7 @@ func (p *ruleParser) operand(depth int) (*Rule, error) {
 	if err != nil {
 		return nil, err
 	}
-	rule, err := matcher(strings.ToLower(name), args)
+	rule, err := p.budget.matcher(strings.ToLower(name), args)
 	if err != nil {
 		p.matcherErr = cmp.Or(p.matcherErr, fmt.Errorf("%s: %w", name, err))
 		if strings.HasPrefix(strings.ToLower(name), "host") { // or the router would refuse the hosts of all services
@@ -132,10 +139,10 @@ func (p *ruleParser) arguments() (args []string, err error) {
 }
 
 // matcher returns the rule for one matcher. With several arguments it matches if one of them does.
-func matcher(name string, args []string) (*Rule, error) {
+func (b *budget) matcher(name string, args []string) (*Rule, error) {
 	switch name {
 	case "header", "headers", "headerregexp", "headersregexp":
-		return headerMatcher(strings.HasSuffix(name, "regexp"), args)
+		return b.headerMatcher(strings.HasSuffix(name, "regexp"), args)
 	case "clientip":
 		sources, err := prefixes(args)
 		return &Rule{test: func(r *Request) bool {
@@ -144,7 +151,7 @@ func matcher(name string, args []string) (*Rule, error) {
 	}
 	rule := &Rule{op: or}
 	for _, arg := range args {
-		operand, err := simpleMatcher(name, arg)
+		operand, err := b.simpleMatcher(name, arg)
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +160,7 @@ func matcher(name string, args []string) (*Rule, error) {
 	return rule, nil
 }
 
-func simpleMatcher(name, arg string) (*Rule, error) {
+func (b *budget) simpleMatcher(name, arg string) (*Rule, error) {
 	switch name {
 	case "host", "hostheader":
 		host := strings.ToLower(strings.TrimSuffix(arg, "."))
@@ -165,12 +172,12 @@ func simpleMatcher(name, arg string) (*Rule, error) {
 		if pattern, is := expandTemplate(arg, `[^.]+`); is || labels.ValidHost(arg) {
 			arg = pattern + "$"
 		}
-		re, err := compile("(?i)" + arg)
+		re, err := b.compile("(?i)" + arg)
 		return &Rule{pattern: re, test: func(r *Request) bool { return re.MatchString(r.Hostname) }}, err
 	case "path", "pathprefix":
-		return pathMatcher(name == "path", arg)
+		return b.pathMatcher(name == "path", arg)
 	case "pathregexp":
-		re, err := compile(arg)
+		re, err := b.compile(arg)
 		return &Rule{test: func(r *Request) bool { return re.MatchString(r.Path) }}, err
 	case "method":
 		return &Rule{test: func(r *Request) bool { return strings.EqualFold(r.Method, arg) }}, nil
@@ -178,7 +185,7 @@ func simpleMatcher(name, arg string) (*Rule, error) {
 	return nil, errors.New(unsupported)
 }
 
-func pathMatcher(exact bool, path string) (*Rule, error) {
+func (b *budget) pathMatcher(exact bool, path string) (*Rule, error) {
 	if !strings.HasPrefix(path, "/") {
 		return nil, fmt.Errorf("%q is not a path", path)
 	}
@@ -186,7 +193,7 @@ func pathMatcher(exact bool, path string) (*Rule, error) {
 		if exact {
 			pattern += "$"
 		}
-		return simpleMatcher("pathregexp", pattern)
+		return b.simpleMatcher("pathregexp", pattern)
 	}
 	return &Rule{
 		named: []labels.HostPath{{Path: strings.TrimSuffix(path, "/")}},
@@ -194,7 +201,7 @@ func pathMatcher(exact bool, path string) (*Rule, error) {
 	}, nil
 }
 
-func headerMatcher(isRegexp bool, args []string) (*Rule, error) {
+func (b *budget) headerMatcher(isRegexp bool, args []string) (*Rule, error) {
 	if len(args) != 2 {
 		return nil, errors.New("a name and a value are needed")
 	}
@@ -202,7 +209,7 @@ func headerMatcher(isRegexp bool, args []string) (*Rule, error) {
 	if !isRegexp {
 		pattern = "^" + regexp.QuoteMeta(pattern) + "$"
 	}
-	re, err := compile(pattern)
+	re, err := b.compile(pattern)
 	return &Rule{test: func(r *Request) bool { return slices.ContainsFunc(r.Header.Values(args[0]), re.MatchString) }}, err
 }
 
@@ -234,13 +241,17 @@ func expandTemplate(text, defaultPattern string) (pattern string, found bool) {
 }
 
 // compile compiles a regular expression of bounded size.
-func compile(pattern string) (*regexp.Regexp, error) {
+func (b *budget) compile(pattern string) (*regexp.Regexp, error) {
 	parsed, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
 		return nil, err
 	}
-	if size(parsed) > maxRegexp {
+	n := size(parsed)
+	if n > maxRegexp {
 		return nil, errors.New("the regular expression is too large")
+	}
+	if b.used += n; b.used > maxRegexps {
+		return nil, errors.New("the regular expressions of the service are too large together")
 	}
 	return regexp.Compile(pattern)
 }

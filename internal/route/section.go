@@ -163,7 +163,7 @@ func (s *section) path(key string) string {
 
 func (s *section) regexp(key string) *regexp.Regexp {
 	s.require(key)
-	return read(s, key, nil, compile)
+	return read(s, key, nil, s.p.regexps.compile)
 }
 
 func (s *section) list(key string) []string { return splitList(s.text(key, "")) }

@@ -14,7 +14,7 @@ import (
 
 // parseTraefik converts the labels traefik.….
 func (p *parser) parseTraefik(all map[string]string) {
-	top := p.traefikLabels(all)
+	top, whole := p.traefikLabels(all)
 	top.effect = "all labels traefik.… are ignored"
 	top.boolean("traefik.enable", true)
 	enabled, set := traefikEnabled(all)
@@ -31,7 +31,9 @@ func (p *parser) parseTraefik(all map[string]string) {
 
 	p.Middlewares = map[string][]Middleware{}
 	for name, s := range top.split(middlewarePrefix, usersRefuse) {
-		p.Middlewares[name] = parseMiddleware(s)
+		if p.Middlewares[name] = parseMiddleware(s); !whole { // the label that protects may be the missing one
+			p.Middlewares[name] = []Middleware{&Invalid{}}
+		}
 	}
 	upstreams := map[string]*Upstream{}
 	for name, s := range top.split(servicePrefix, usersRefuse) {
@@ -51,25 +53,27 @@ func (p *parser) parseTraefik(all map[string]string) {
 	top.close()
 }
 
-// traefikLabels returns the labels traefik.… that are within the limits.
-func (p *parser) traefikLabels(all map[string]string) *section {
-	top := &section{p: p, labels: map[string]label{}}
+// traefikLabels returns the labels traefik.… that are within the limits, and whether that is all of them.
+func (p *parser) traefikLabels(all map[string]string) (top *section, whole bool) {
+	top, whole = &section{p: p, labels: map[string]label{}}, true
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		key, value := strings.ToLower(name), strings.TrimSpace(all[name])
 		switch other, twice := top.labels[key]; {
 		case !hasPrefixFold(name, traefikPrefix): // as Labels selects them
 		case len(top.labels) == maxLabels:
 			p.problem(name, fmt.Sprintf("the service has more than %d labels traefik.…", maxLabels), allRefuse)
-			return top
+			return top, false
 		case len(value) > maxValue:
 			p.problem(name, fmt.Sprintf("the value has more than %d bytes", maxValue), allRefuse)
+			whole = false
 		case twice && other.value != value:
 			p.problem(name, "it contradicts "+other.name, allRefuse)
+			whole = false
 		default:
 			top.labels[key] = label{name, value}
 		}
 	}
-	return top
+	return top, whole
 }
 
 // parseUpstream converts a service of Traefik's. It returns nil if requests cannot be sent to it.
@@ -125,7 +129,7 @@ func (p *parser) parseRouter(name string, s *section, upstreams map[string]*Upst
 		rule = label{s.first, "Host(`" + hostName(p.service) + "`)"}
 	}
 	var err error
-	switch r.Rule, err = ParseRule(rule.value); {
+	switch r.Rule, err = p.regexps.parseRule(rule.value); {
 	case err == nil:
 	case r.Rule != nil && namesHosts(r.Rule):
 		s.fail(rule.name, err.Error())
