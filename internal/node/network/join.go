@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/node/network/overlay"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
 
@@ -238,6 +240,11 @@ func (m *Manager) adopt(ctx context.Context, containerID string, running bool) e
 	if !running || s.NetNS != "" && !namespace.Exists(s.NetNS) {
 		m.log.Info("removing sandbox: its container does not run or its network namespace is gone", "container", containerID)
 		return m.kernel.apply(ctx, s, nil)
+	}
+	for _, ep := range s.Endpoints { // skep 1.0.0 left the ports open
+		if err := m.links.SealPort(cmp.Or(ep.HostLink, overlay.LinkName(ep.NetworkID, containerID))); err != nil {
+			m.log.Warn("the host still accepts packets at the port of a container", "container", containerID, "err", err)
+		}
 	}
 	next := *s
 	next.served = true // apply binds the ports and opens the resolver again

@@ -210,10 +210,14 @@ func (s *sandbox) sameRoutes(other *sandbox) bool {
 
 // sources returns the addresses from which s may send, by the host's ends of its interfaces. Each
 // interface may use the addresses of all of them, since an answer can leave by another interface
-// than the one on which the request arrived.
+// than the one on which the request arrived. The subnet of a user's overlay can be any, also that
+// of a bridge or of the hosts, so its addresses do not count.
 func (s *sandbox) sources() firewall.Sources {
 	var own []netip.Addr
 	for i := range s.Endpoints {
+		if ep := &s.Endpoints[i]; ep.Kind == hostnet.DriverOverlay && !ep.Ingress {
+			continue
+		}
 		for _, a := range s.Endpoints[i].allAddrs() {
 			own = append(own, a.Addr())
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -152,6 +153,45 @@ func TestSpoofedSources(t *testing.T) {
 	frame(t, bad.NetNS, bad.Endpoints[0].Addr.Addr(), victim.Endpoints[0].Addr.Addr(), mac, "as itself")
 	if got := <-near; got != "as itself" {
 		t.Errorf("after a daemon restart a neighbour received a container's packet sent %s", got)
+	}
+}
+
+// The bridge hands frames to a link-local group address to the port itself, without its rules.
+func TestHostAcceptsNothingAtAContainersPort(t *testing.T) {
+	h := newTestHost(t)
+	h.network(network.CreateRequest{Name: "dual", EnableIPv6: &yes})
+	bad, host := h.join("bad", nil, "dual"), receivedUDP(t, h.ns)
+	group := net.HardwareAddr{0x01, 0x80, 0xc2, 0, 0, 0x0e}
+	frame(t, bad.NetNS, netip.MustParseAddr("198.51.100.7"), h.addr, group, "forged")
+	must(t, namespace.DoAt(h.ns, func(netns.NsHandle) error {
+		off, err := os.ReadFile("/proc/sys/net/ipv6/conf/" + h.store.sandbox(containerID("bad")).Endpoints[0].HostLink + "/disable_ipv6")
+		if string(off) != "1\n" {
+			t.Error("the port takes router advertisements")
+		}
+		return err
+	}))
+	frame(t, bad.NetNS, bad.Endpoints[0].Addr.Addr(), h.addr, h.store.network("dual").Bridge().MAC, "the end")
+	for got := ""; got != "the end"; {
+		select {
+		case got = <-host:
+			if got != "the end" {
+				t.Errorf("the host received the packet %q", got)
+			}
+		case <-time.After(longTimeout):
+			t.Fatal("the host received no packet")
+		}
+	}
+}
+
+func TestAddressesOfOverlaysAreNoSourcesOnBridges(t *testing.T) {
+	s := sandbox{Endpoints: make([]endpoint, 3)}
+	s.Guarded = true
+	for i, kind := range []string{hostnet.DriverBridge, hostnet.DriverOverlay, hostnet.DriverOverlay} {
+		s.Endpoints[i].Kind, s.Endpoints[i].Addr = kind, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, 18, 0, byte(2 + i)}), 24)
+	}
+	s.Endpoints[0].HostLink, s.Endpoints[1].Ingress = "port", true
+	if got := fmt.Sprint(s.sources()); got != "map[port:[172.18.0.2 172.18.0.3]]" {
+		t.Errorf("sources: %s", got)
 	}
 }
 

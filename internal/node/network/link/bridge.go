@@ -143,6 +143,9 @@ func (l *Host) Plug(p Pair, ns netns.NsHandle) (int, error) {
 		return 0, fmt.Errorf("interface %s: %w", p.Name, err)
 	}
 	index := veth.Attrs().Index
+	if err := l.SealPort(p.Name); err != nil {
+		return index, fmt.Errorf("interface %s: %w", p.Name, err)
+	}
 	if p.Isolated {
 		// Bridged frames do not pass the IP hooks, so the bridge has to isolate the ports.
 		if err := l.LinkSetIsolated(veth, true); err != nil {

@@ -219,6 +219,13 @@ func RefuseIPv4(ns netns.NsHandle, name string) error {
 	return err
 }
 
+// SealPort keeps the host from accepting packets at a port of a bridge. Frames to 01:80:c2:00:00:0e and its neighbours are
+// delivered to the port itself, past the rules of the bridge, and a router advertisement there would change the host's routes.
+func (l *Host) SealPort(name string) error {
+	_, err := namespace.SetAll(l.ns, map[string]string{setting("ipv6", name, "disable_ipv6"): "1", setting("ipv4", name, "rp_filter"): "2"})
+	return err
+}
+
 // noBridged are the settings that keep bridged frames out of the IP hooks of netfilter.
 var noBridged = map[string]string{
 	"net/bridge/bridge-nf-call-iptables":  "0",
