@@ -141,7 +141,9 @@ func Squatter(name string, object, service map[string]string) *Author {
 		return nil
 	}
 	theirs, mine := object[LabelStack], service[LabelStack]
-	if theirs != "" && theirs != mine && StackOf(name, theirs, mine) == theirs {
+	// A client of labels chooses its stacks, and could call one pg in order to prepare pg_data.
+	known := slices.Contains(a.Stacks, theirs) || service[labels.Author] == AuthorAdmin
+	if known && theirs != "" && theirs != mine && StackOf(name, theirs, mine) == theirs {
 		return nil
 	}
 	return a

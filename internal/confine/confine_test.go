@@ -22,6 +22,7 @@ func TestVolumeOptions(t *testing.T) {
 		{"none", "/srv", "bind,rshared", `a volume of type "none"`},
 		{"", "/etc", "", `a volume of type ""`},
 		{"overlay", "overlay", "lowerdir=/etc", `a volume of type "overlay"`},
+		{"nfs", ":/x", "addr=::%lo", "the mount option addr=::%lo"},
 		{"cifs", `\\127.0.0.1\share`, "guest", "the file server 127.0.0.1"},
 		{"cifs", "//nas/share", "cruid=0", "the mount option cruid"},
 	} {

@@ -41,7 +41,7 @@ func Network(n *network.Network) (found Options) {
 func OfHost(host string) bool {
 	host = strings.TrimSuffix(strings.ToLower(strings.Trim(host, "[]")), ".")
 	if a, err := netip.ParseAddr(host); err == nil {
-		a = a.Unmap()
+		a = a.WithZone("").Unmap()
 		return a.IsLoopback() || a.IsUnspecified() || a.IsLinkLocalUnicast()
 	}
 	return host == "localhost" || strings.HasSuffix(host, ".localhost")

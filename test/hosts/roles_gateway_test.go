@@ -87,4 +87,9 @@ func separateMiddlewares(f *fleet) {
 	f.prints("m1", "gateway status", "Service shop_web: routers that use the middleware key answer with status 503")
 	shopWrites(f, "", "service rollback -d shop_web")
 	f.served("m1", "http://shop.test/", nil, http.StatusOK)
+
+	f.do("m1", createRouted+"shop_old --replicas 0 "+inShop+middlewareLabel+"office.ipallowlist.sourcerange=0.0.0.0/0 skep/whoami")
+	f.do("m1", "service update -d --label-rm traefik.http.middlewares.office.ipallowlist.sourcerange shop_old")
+	shopWrites(f, "", "service rollback -d shop_old")
+	f.prints("m1", "service inspect shop_old --format {{.Spec.Labels}}", "skep.middlewares:private:shop")
 }

@@ -27,6 +27,17 @@ func localNetworks(f *fleet, shop, _ tenant) {
 		f.t.Error("the container of the task has joined the worker's network of the same name")
 	}
 
+	f.do("m1", "network create --config-only lanconfig")
+	f.do("m1", "network create -d bridge --scope swarm --config-from lanconfig site")
+	f.tenant("w1", "shop").do("network create --config-only lanconfig")
+	f.do("m1", createQuiet+onWorker+"--name lan_user --restart-condition none --network site"+sleeping)
+	f.eventually("the admin's task refuses the client's configuration", func() string {
+		if all := f.tasks("m1", "lan_user"); len(all) == 0 || !strings.Contains(all[0].err, "has created its configuration") {
+			return fmt.Sprint(all)
+		}
+		return ""
+	})
+
 	f.do("m1", "run -d --name linked --expose 80 "+inBank+"busybox:1 sleep 1000")
 	shop.do("run -d --name friend busybox:1 sleep 1000")
 	const body = `{"Image": "busybox:1", "NetworkingConfig": {"EndpointsConfig": {%q: {"Links": ["%s:x"]}}}}`
@@ -43,6 +54,9 @@ func localNetworks(f *fleet, shop, _ tenant) {
 	shop.do("create --name fan --link friend:x busybox:1")
 	shop.do("rm --link fan/x")
 	shop.do("inspect friend fan")
+
+	f.do("m1", createQuiet+inShop+"--name shop_fixed --replicas 0 --network bank_ov"+sleeping)
+	shop.denied("may not set the label skep.ip", "service update -d --label-add skep.ip=10.0.1.200 shop_fixed")
 
 	short := f.do("m1", "network inspect bank_net --format {{.ID}}")[:8]
 	if id := shop.do("network create -d overlay " + short); id != f.do("m1", "network inspect --format {{.ID}} "+short) {

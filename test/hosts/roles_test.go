@@ -372,6 +372,12 @@ func noAdoption(f *fleet, shop, op tenant) {
 	}
 	f.rejected("mint_app", "the volume ledger on this node was created by")
 
+	red.do("volume create --label com.docker.stack.namespace=pg pg_data")
+	if r := deploy("    volumes: [data:/d]\nvolumes: {data: {name: pg_data}}\n"); r.exit != 0 {
+		f.t.Fatalf("%+v", r)
+	}
+	f.rejected("mint_app", "the volume pg_data on this node was created by")
+
 	red.do("volume create --label com.docker.stack.namespace=late late_db")
 	red.do("network create --label com.docker.stack.namespace=late late_default")
 	late := f.tenant("m1", "late")

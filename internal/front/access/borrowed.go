@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // A borrowed volume is one of others that an admin has given a client's service. The functions in this file keep the client
@@ -85,7 +87,7 @@ func unpins(old, spec *swarm.ServiceSpec) bool {
 }
 
 // rollBackAsUpdate turns a client's rollback into an update to the previous spec, if that would bring back volumes of another
-// writer. A rollback restores the stored author, whose rights the nodes would apply.
+// writer, or middlewares that other stacks find. A rollback restores the stored labels, by which nodes and gateways go.
 func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body *swarm.ServiceSpec) bool {
 	author, moves := cluster.AuthorOf(s.PreviousSpec.Labels), unpins(&s.Spec, s.PreviousSpec)
 	returns := func(m mount.Mount) bool {
@@ -94,7 +96,9 @@ func (r serviceCheck) rollBackAsUpdate(req *http.Request, s *swarm.Service, body
 		}
 		return moves || !slices.ContainsFunc(mountsOf(&s.Spec), func(x mount.Mount) bool { return includes(x, m) })
 	}
-	if !slices.ContainsFunc(mountsOf(s.PreviousSpec), returns) {
+	publishes := r.id.Scoped() && s.PreviousSpec.Labels[labels.Middlewares] == "" && len(definitions(s.PreviousSpec)) > 0 &&
+		!maps.Equal(definitions(&s.Spec), definitions(s.PreviousSpec))
+	if !publishes && !slices.ContainsFunc(mountsOf(s.PreviousSpec), returns) {
 		return false
 	}
 	query := req.URL.Query()

@@ -40,6 +40,9 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 		case r.id.Owns(n.Labels) || predefined(n.Name):
 		case had < 0:
 			err = r.notAmongOwn(kindNetwork, at.Target)
+		case spec.Labels[labels.IP] != "" && spec.Labels[labels.IP] != old.Labels[labels.IP]: // it would wait for an address of others
+			err = errs.Deniedf("%s may not set the label %s of a service in the network %s, which is not its own. An admin can add it: "+
+				"skep service update --label-add", r.id.Name, labels.IP, n.Name)
 		default:
 			err = r.checkAliases(ctx, &n.Network, spec.Name, namesIn(old, old.TaskTemplate.Networks[had]), namesIn(spec, *at))
 		}

@@ -64,6 +64,9 @@ func (n *hostNetworks) ensureNodeLocal(ctx context.Context, ref string) error {
 	req := network.CreateRequest{Name: want.Name, Driver: want.Driver, Internal: want.Internal, Attachable: want.Attachable}
 	if want.ConfigFrom == cluster.FromNothing {
 		req.Options, req.Labels = want.Options, want.Labels
+	} else if config := n.store.network(want.ConfigFrom); config != nil && cluster.AuthorOf(config.Labels).Scoped() {
+		return errs.Conflictf("network %s of the swarm: the limited client %s has created its configuration %s on this node. Replace that",
+			want.Name, cluster.AuthorOf(config.Labels).Name, config.Name)
 	} else {
 		req.ConfigFrom = &network.ConfigReference{Network: want.ConfigFrom}
 	}

@@ -68,7 +68,7 @@ func (w *connection) checkAddress(_, address string, _ syscall.RawConn) error {
 		return nil
 	}
 	a, err := netip.ParseAddr(host)
-	a = a.Unmap()
+	a = a.WithZone("").Unmap()
 	if local := err != nil || a.IsLoopback() || a.IsUnspecified(); a.IsLinkLocalUnicast() || local && !slices.Contains(w.hostPorts, port) {
 		return fmt.Errorf("the log address %s leads to the host, which needs the role admin", w.address)
 	}
