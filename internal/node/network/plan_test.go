@@ -267,8 +267,8 @@ func TestPlanOrder(t *testing.T) {
 	}{
 		{"a start", noSandbox, both, "guard sources+attach n2, attach n1, configure, open resolver, write files, publish ports 8080"},
 		{"an end", both, noSandbox, "close resolver, withdraw ports 8080+guard sources+detach n1+detach n2, remove namespace, release ports"},
-		{"a connection", one, both, "withdraw ports, guard sources, attach n1, update files, publish ports"},
-		{"a disconnection", both, one, "withdraw ports, guard sources, detach n1, update files, publish ports"},
+		{"a connection", one, both, "withdraw ports, attach n1, update files, publish ports"},
+		{"a disconnection", both, one, "withdraw ports, detach n1, update files, publish ports"},
 		{"another default route", one, web(3, bridge, other), "withdraw ports 8080, guard sources, attach n3, set routes, update files, publish ports 8080"},
 		{"a default route of IPv6 alone", one, web(2, bridge, ipv6), "withdraw ports 8080, guard sources, attach n4, set routes, update files, publish ports 8080"},
 		{"a restart of the daemon", planned{&left, both.targets}, both, "reattach n1, hold ports, open resolver"},

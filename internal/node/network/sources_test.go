@@ -160,6 +160,10 @@ func TestSpoofedSources(t *testing.T) {
 func TestHostAcceptsNothingAtAContainersPort(t *testing.T) {
 	h := newTestHost(t)
 	h.network(network.CreateRequest{Name: "dual", EnableIPv6: &yes})
+	must(t, namespace.DoAt(h.ns, func(netns.NsHandle) error { // as on real hosts
+		_, err := namespace.Set("net/ipv6/conf/default/disable_ipv6", "0")
+		return err
+	}))
 	bad, host := h.join("bad", nil, "dual"), receivedUDP(t, h.ns)
 	group := net.HardwareAddr{0x01, 0x80, 0xc2, 0, 0, 0x0e}
 	frame(t, bad.NetNS, netip.MustParseAddr("198.51.100.7"), h.addr, group, "forged")
