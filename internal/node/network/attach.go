@@ -71,7 +71,7 @@ func attachBridge(l *link.Host, r *hostnet.Network, ep *endpoint, ns netns.NsHan
 	}
 	index := bridge.Attrs().Index
 	port, err := l.Plug(link.Pair{Name: ep.HostLink, Inside: ep.IfName, Bridge: index, MTU: r.MTU, MAC: mac,
-		Addrs: ep.allAddrs(), Isolated: !r.ICC}, ns)
+		Addrs: ep.allAddrs(), Isolated: !r.ICC, Pinned: ep.MAC == ep.defaultMAC()}, ns) // a chosen address may be that of another container
 	if err == nil {
 		err = routeVia(ns, ep, gateways)
 	}

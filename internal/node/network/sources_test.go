@@ -187,6 +187,28 @@ func TestHostAcceptsNothingAtAContainersPort(t *testing.T) {
 	}
 }
 
+func TestContainerCannotTakeANeighboursMAC(t *testing.T) {
+	h := newTestHost(t)
+	bad, victim, peer := h.join("bad", nil, "bridge"), h.join("victim", nil, "bridge"), h.join("peer", nil, "bridge")
+	mac, err := net.ParseMAC(victim.Endpoints[0].MAC)
+	must(t, err)
+	near := receivedUDP(t, victim.NetNS)
+	must(t, namespace.DoAt(bad.NetNS, func(netns.NsHandle) error {
+		link, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+		link.Attrs().HardwareAddr = mac // raw sends from it
+		return raw(link, 0x88b5, h.store.network("bridge").Bridge().MAC, make([]byte, 50))
+	}))
+	frame(t, peer.NetNS, peer.Endpoints[0].Addr.Addr(), victim.Endpoints[0].Addr.Addr(), mac, "for the victim")
+	select {
+	case <-near:
+	case <-time.After(longTimeout):
+		t.Error("the bridge sends the victim's packets elsewhere")
+	}
+}
+
 func TestAddressesOfOverlaysAreNoSourcesOnBridges(t *testing.T) {
 	s := sandbox{Endpoints: make([]endpoint, 3)}
 	s.Guarded = true
