@@ -54,6 +54,23 @@ func layout(t *testing.T, big string) []byte {
 	return tarOf(t, file{"oci-layout", `{"imageLayoutVersion":"1.0.0"}`}, blob(config), blob(manifest), file{"index.json", index})
 }
 
+func TestAnIDWinsAgainstTheDigestOfAConfiguration(t *testing.T) {
+	s := newStore(t)
+	image := func(config string) (manifest string) {
+		manifest = compact(t, ocispec.Manifest{MediaType: ocispec.MediaTypeImageManifest, Config: descriptor(ocispec.MediaTypeImageConfig, config)})
+		index := compact(t, ocispec.Index{Manifests: []ocispec.Descriptor{descriptor(ocispec.MediaTypeImageManifest, manifest)}})
+		blob := func(body string) file { return file{"blobs/sha256/" + digest.FromString(body).Encoded(), body} }
+		load(t, s, tarOf(t, file{"oci-layout", `{"imageLayoutVersion":"1.0.0"}`}, blob(config), blob(manifest), file{"index.json", index}))
+		return manifest
+	}
+	first := image(compact(t, map[string]any{"architecture": "amd64", "os": "linux", "rootfs": map[string]any{"type": "layers"}}))
+	image(first)
+	id := digest.FromString(first).String()
+	if got, err := s.Inspect(t.Context(), id, InspectOptions{}); err != nil || got.ID != id {
+		t.Errorf("got %s, %v", got.ID, err)
+	}
+}
+
 func TestLoadRefusesLargeDocuments(t *testing.T) {
 	s := newStore(t)
 	manifest := compact(t, []any{map[string]any{"Config": "config.json", "RepoTags": []string{"big:1"}, "Layers": []string{}}})

@@ -259,6 +259,9 @@ func (x *index) findID(ctx context.Context, ref string) (found, error) {
 		return found{}, err
 	}
 	prefix := strings.TrimPrefix(ref, "sha256:")
+	if e := all[digest.Digest("sha256:"+prefix)]; e != nil { // any image can have this digest as its configuration
+		return found{entry: e}, nil
+	}
 	var hit *entry
 	for id, e := range all {
 		// Other image stores use the digest of the configuration as the id.
