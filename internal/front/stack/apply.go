@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -277,6 +279,10 @@ func (a *applier) renewAuth(ctx context.Context, s Step) error {
 	now, err := a.api.ServiceInspect(ctx, s.ID, client.ServiceInspectOptions{})
 	if err != nil {
 		return err
+	}
+	image := cmp.Or(now.Service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image
+	if !confine.SameRegistry(image, s.Service.Spec.TaskTemplate.ContainerSpec.Image) {
+		return fmt.Errorf("service %s has got the image %s during the deploy, so it does not get the credentials", s.Name, image)
 	}
 	_, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: now.Service.Version, Spec: now.Service.Spec, EncodedRegistryAuth: auth})
 	return err

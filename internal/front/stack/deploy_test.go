@@ -35,6 +35,7 @@ type fakeDocker struct {
 	fails    map[string]error // once, by network
 	logins   map[string]types.AuthConfig
 	updates  []client.ServiceUpdateOptions
+	image    string // of every service
 }
 
 func (f *fakeDocker) Client() client.APIClient { return f }
@@ -69,6 +70,7 @@ func (f *fakeDocker) NetworkRemove(_ context.Context, id string, _ client.Networ
 
 func (f *fakeDocker) ServiceInspect(_ context.Context, id string, _ client.ServiceInspectOptions) (r client.ServiceInspectResult, err error) {
 	r.Service = swarm.Service{ID: id, Meta: swarm.Meta{Version: swarm.Version{Index: 7}}, Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "as it is"}}}
+	r.Service.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: f.image}
 	return r, nil
 }
 
@@ -130,7 +132,7 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 		t.Fatalf("the plan changes something:\n%s", told(plan))
 	}
 	for _, sends := range []bool{false, true} {
-		f := &fakeDocker{logins: map[string]types.AuthConfig{"registry.example": {Username: "u", Password: "new"}}}
+		f := &fakeDocker{logins: map[string]types.AuthConfig{"registry.example": {Username: "u", Password: "new"}}, image: "registry.example/web:2"}
 		run := runFlags{detach: true, sendAuth: sends}
 		if err := run.carryOut(t.Context(), f, func(context.Context) (*Plan, *State, error) { return plan, &s.State, nil }); err != nil {
 			t.Fatal(err)
@@ -146,6 +148,10 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 		}
 		if auth, err := authconfig.Decode(f.updates[0].EncodedRegistryAuth); err != nil || auth.Password != "new" {
 			t.Errorf("credentials sent = %+v, %v; want the new password", auth, err)
+		}
+		f.image = "other.example/web" // another client has changed the service since the plan
+		if err := run.carryOut(t.Context(), f, func(context.Context) (*Plan, *State, error) { return plan, &s.State, nil }); err == nil || len(f.updates) > 1 {
+			t.Errorf("the credentials go to another registry: %v", err)
 		}
 	}
 }
