@@ -105,6 +105,16 @@ func (a *Author) WriterOf(part string) *Author {
 // AuthorAdmin is the value of skep.author by which an admin confirms an object as its own.
 const AuthorAdmin = "admin"
 
+// AnyAdmin is the name of the author of a service to which an admin has given privileges, if it still has parts of limited
+// clients. No grant can have this name.
+const AnyAdmin = "an admin"
+
+// Accepts reports whether a service takes a client's secret or config whatever their rights are: that client is its author,
+// or an admin has confirmed it. a is the author of the service, and may be nil.
+func (a *Author) Accepts(payload *Author, service map[string]string) bool {
+	return service[labels.Author] == AuthorAdmin || a != nil && (a.Name == payload.Name || a.Name == AnyAdmin)
+}
+
 // AuthorOf returns the author of an object, or nil if it had all rights. An author that cannot be read has none.
 func AuthorOf(of map[string]string) *Author {
 	text, found := of[labels.Author]

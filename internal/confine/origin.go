@@ -23,7 +23,7 @@ type Origin struct {
 	Task   bool
 	// Networks has the ids of the networks that were checked, by their names and by the references in the request.
 	Networks map[string]string
-	// Payloads are the secrets and configs that limited clients have written, if the task's spec has no author.
+	// Payloads are the secrets and configs that other limited clients than the author have written.
 	Payloads []Payload
 }
 

@@ -173,6 +173,8 @@ func adminsObjects(f *fleet, _, op tenant) {
 
 	f.do("m1", "run --name stopped --privileged busybox:1 true")
 	op.denied(needsAdmin, "rename stopped other")
+	op.denied(needsAdmin, "update --restart always stopped")
+	op.do("update --cpus 1 stopped")
 	op.denied(needsAdmin, "network disconnect bridge stopped")
 	op.do("container prune -f")
 	op.do("inspect stopped")
@@ -253,6 +255,16 @@ func trustedInput(f *fleet, shop, _ tenant) {
 	if r := f.try("m1", "stack deploy -d --resolve-image never -c", file, "shop"); !strings.Contains(r.err, "has fewer rights than this service") {
 		f.t.Errorf("the admin's privileged service has the shop's config: %+v", r)
 	}
+
+	// Nor does the service of a client with a path of the host.
+	ci := f.tenant("m1", "ci")
+	f.do("m1", "access socket --role operate --stack shop --host-path /run/hostonly "+ci.socket)
+	ci.denied("has fewer rights than this service", createQuiet+"--name shop_ci --config shop_script --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	ci.do(createQuiet + "--name shop_ci --replicas 0 --config shop_script" + sleeping)
+	f.do("w1", hostVolume+inShop+"shop_state")
+	ci.do("service update -d --no-resolve-image --replicas 1 --constraint-add node.hostname==w1 --mount-add src=shop_state,dst=/h shop_ci")
+	f.rejected("shop_ci", "has fewer rights than this service")
+	f.do("m1", "access rm "+ci.socket)
 
 	// New labels do not make its content the admin's.
 	shop.do("secret create shop_key " + f.file("the shop's"))

@@ -18,10 +18,6 @@ import (
 
 // The functions in this file write the label skep.author of a service.
 
-// anyAdmin is the author of a service to which an admin has given privileges, if it still has parts of limited clients. No
-// grant can have this name.
-const anyAdmin = "an admin"
-
 // extend records what a client with all rights adds to the spec of a limited one. The rest still runs with that client's
 // rights, because a node may be refusing it. Only new privileges other than mounts make the admin the author.
 func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) {
@@ -53,7 +49,7 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
 		if len(kept) > 0 {
-			spec.Labels[labels.Author] = (&cluster.Author{Name: anyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: kept}).Label()
+			spec.Labels[labels.Author] = (&cluster.Author{Name: cluster.AnyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: kept}).Label()
 		}
 	}
 }

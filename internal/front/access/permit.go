@@ -52,6 +52,12 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		}
 		return err
 	case *container.UpdateConfig:
+		if v.RestartPolicy.Name != "" {
+			c, err := r.container(ctx, id)
+			if err = cmp.Or(err, containerCheck{r.scope}.replace(ctx, &c.InspectResponse)); err != nil {
+				return err
+			}
+		}
 		return r.id.Refuse(confine.Resources(v.Resources, &r.id.ClientRights))
 	case *container.ExecCreateRequest:
 		if v.Privileged {

@@ -71,7 +71,7 @@ func wrote(id *Identity, a *cluster.Author) bool {
 func formerAuthors(all []swarm.Service, clients []Identity) (former []Identity) {
 	for i := range all {
 		a := cluster.AuthorOf(all[i].Spec.Labels)
-		if a == nil || a.Name == anyAdmin || strings.HasPrefix(a.Name, "/") || strings.Contains(a.Name, ", ") {
+		if a == nil || a.Name == cluster.AnyAdmin || strings.HasPrefix(a.Name, "/") || strings.Contains(a.Name, ", ") {
 			continue
 		}
 		if is := func(c Identity) bool { return wrote(&c, a) }; !slices.ContainsFunc(clients, is) && !slices.ContainsFunc(former, is) {

@@ -55,14 +55,12 @@ func (d *draft) exceeds(a *cluster.Author) bool {
 	return a.Limited() && (onHost || keyed || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
 }
 
-// checkPayloadAuthors refuses an admin's privileged service with a secret or config that a limited client has written. Deploys
-// and rollbacks find these by name, and the client may have replaced them.
+// checkPayloadAuthors refuses a service with a secret or config that a client with fewer rights has written. Deploys and
+// rollbacks find these by name, and the client may have replaced them.
 func (d *draft) checkPayloadAuthors() {
-	if _, authored := d.spec.Labels[labels.Author]; authored {
-		return
-	}
+	author := cluster.AuthorOf(d.spec.Labels)
 	d.eachPayload(func(noun string, o swarm.Annotations) {
-		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) {
+		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) {
 			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}
 	})

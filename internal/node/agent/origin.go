@@ -13,7 +13,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 
@@ -78,7 +77,7 @@ func (r *stepRun) notePayloads(req *engine.CreateRequest) {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
 	note := func(noun string, o swarm.Annotations) {
-		if a := cluster.AuthorOf(o.Labels); a.Limited() && r.task.Author == nil && r.task.ServiceLabels[labels.Author] != cluster.AuthorAdmin {
+		if a := cluster.AuthorOf(o.Labels); a.Limited() && !r.task.Author.Accepts(a, r.task.ServiceLabels) {
 			req.Origin.Payloads = append(req.Origin.Payloads, confine.Payload{Name: noun + " " + o.Name, Author: a})
 		}
 	}
