@@ -259,7 +259,14 @@ func (h *testHost) arpClaim(bad, whose, victim *Sandbox, near <-chan string) {
 		}
 		arp := append([]byte{0, 1, 8, 0, 6, 4, 0, 1}, link.Attrs().HardwareAddr...)
 		arp = append(append(append(arp, owner.AsSlice()...), make([]byte, 6)...), asked.AsSlice()...)
-		return raw(link, unix.ETH_P_ARP, mac, arp)
+		kind := uint16(unix.ETH_P_ARP)
+		for _, tag := range []uint16{unix.ETH_P_8021Q, unix.ETH_P_8021AD, unix.ETH_P_8021Q, unix.ETH_P_8021Q, 0} { // one more each time
+			if err := raw(link, kind, mac, arp); err != nil {
+				return err
+			}
+			arp, kind = append(binary.BigEndian.AppendUint16([]byte{0, 0}, kind), arp...), tag
+		}
+		return nil
 	}))
 	frame(t, bad.NetNS, bad.Endpoints[0].Addr.Addr(), asked, mac, "behind it")
 	if got := <-near; got != "behind it" {

@@ -72,6 +72,9 @@ func (r *Rules) writeSources(b *nft.Batch) map[string]int {
 	link := netip.MustParsePrefix("fe80::/10")
 	in := g.chain("sources", nft.BridgePrerouting)
 	g.rule(in, nft.NotIn(ports), nft.Accept())
+	for _, tag := range []uint16{unix.ETH_P_8021Q, unix.ETH_P_8021AD} { // receivers strip any number of tags with id 0
+		g.rule(in, nft.OuterType(tag), nft.Drop())
+	}
 	g.rule(in, nft.EtherType(unix.ETH_P_IP), nft.In(four), nft.Accept())
 	g.rule(in, nft.EtherType(unix.ETH_P_IP), nft.Is(nft.Source, netip.IPv4Unspecified()), nft.Accept())
 	g.rule(in, nft.EtherType(unix.ETH_P_IP), nft.Drop())

@@ -121,6 +121,11 @@ func EtherType(kind uint16) Exprs {
 	return Exprs{meta(expr.MetaKeyPROTOCOL), eq(binaryutil.BigEndian.PutUint16(kind))}
 }
 
+// OuterType matches frames by the EtherType behind their MAC addresses, which is that of a VLAN tag if they have one.
+func OuterType(kind uint16) Exprs {
+	return Exprs{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 12, Len: 2}, eq(binaryutil.BigEndian.PutUint16(kind))}
+}
+
 // ICMPType matches ICMP messages of a type.
 func ICMPType(f Family, kind byte) Exprs {
 	proto := uint8(unix.IPPROTO_ICMP)
