@@ -476,3 +476,7 @@ func TestSwap(t *testing.T) {
 		}
 	}
 }
+
+func TestAnchorThatContainsItselfIsRefused(t *testing.T) {
+	refused(t, "services: {a: {image: b}}\nx-a: &a {<<: *a}", `line 2: the anchor "a" contains itself`)
+}

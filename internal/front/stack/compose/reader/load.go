@@ -70,6 +70,11 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	if err != nil {
 		return nil, err
 	}
+	for _, f := range details.ConfigFiles {
+		if err := checkAnchors(f.Content); err != nil {
+			return nil, err
+		}
+	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
 	if !src.Literal && validates(details) {
 		p.project, err = p.load(ctx, name, details, src, true)
