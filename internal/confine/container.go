@@ -54,8 +54,13 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
 	found.add(!covers(hc.MaskedPaths, MaskedPaths()) || !covers(hc.ReadonlyPaths, ReadonlyPaths()), "an unprotected path in /proc")
 	for _, b := range hc.Binds {
-		if source, _, named := strings.Cut(b, ":"); named && strings.HasPrefix(source, "/") {
+		source, rest, named := strings.Cut(b, ":")
+		if named && strings.HasPrefix(source, "/") {
 			found = append(found, hostPath(source, r)...)
+		}
+		_, mode, _ := strings.Cut(rest, ":")
+		for word := range strings.SplitSeq(mode, ",") {
+			found = append(found, propagation(mount.Propagation(word))...)
 		}
 	}
 	return slices.Concat(found, Resources(hc.Resources, r), security(hc.CapAdd, hc.SecurityOpt), mounts(hc.Mounts, r))
@@ -126,6 +131,13 @@ func hostPath(p string, r *cluster.ClientRights) Options {
 	return Options{{"the host path " + p, "--host-path-add", p}}
 }
 
+// propagation refuses a shared mount. It makes the container's root shared too, so that the container's other mounts appear
+// on the host.
+func propagation(p mount.Propagation) (found Options) {
+	found.add(p == mount.PropagationShared || p == mount.PropagationRShared, "the mount propagation %s", p)
+	return found
+}
+
 func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
 	for _, m := range all {
 		switch m.Type {
@@ -134,6 +146,9 @@ func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
 			found = append(found, hostPath(m.Source, r)...)
 		default:
 			found.add(true, "a mount of type %q", m.Type)
+		}
+		if o := m.BindOptions; o != nil {
+			found = append(found, propagation(o.Propagation)...)
 		}
 		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
 			found = append(found, driver(o.DriverConfig.Name, o.DriverConfig.Options, r)...)

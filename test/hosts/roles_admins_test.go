@@ -350,6 +350,14 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
 	f.says("/run/hostonly", "m1", "service inspect cafe_app")
 
+	// A plan that is too large to check in advance removes no more than its author could.
+	f.do("m1", createQuiet+"--name cafe_guard --replicas 0 --label com.docker.stack.namespace=cafe --cap-add NET_ADMIN"+sleeping)
+	padded := strings.Replace(string(text), `"ContainerSpec":{`, `"ContainerSpec":{"Env":["P=`+strings.Repeat("<", 600_000)+`"],`, 1)
+	cafe.do("config create --label skep.stack.revision=90 cafe.revision.90", f.file(strings.Replace(padded, `"Number":1,`, `"Number":90,`, 1)))
+	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 90")
+	f.do("m1", "service rm cafe_guard")
+	cafe.do("config rm cafe.revision.90")
+
 	// An honest revision keeps its author when an admin goes back to it.
 	f.do("m1", "service update -d --no-resolve-image --mount-rm /h --env-add BY=admin cafe_app")
 	f.do("m1", "stack rollback -d cafe 2")
@@ -389,6 +397,9 @@ func shrunkRights(f *fleet, shop, op tenant) {
 	f.inside("m1", "mkdir /run/shop")
 	f.do("m1", "access update --host-path-add /run/shop "+shop.socket)
 	shop.do("run --rm -v /run/shop:/d busybox:1 ln -s /run/hostonly/sub /d/link")
+	shop.denied("the mount propagation rshared", "create -v /run/shop:/d:ro,rshared busybox:1")
+	shop.denied("the mount propagation shared", createQuiet+"--name shop_shared --mount type=bind,src=/run/shop,dst=/s,bind-propagation=shared"+sleeping)
+	shop.do("create -v /run/shop:/d:rslave busybox:1")
 	shop.denied(needsAdmin, "volume create -o type=none -o o=bind -o device=/run/shop/link/.. shop_link")
 	shop.do(createQuiet + "--name shop_files --constraint node.hostname==m1 --mount type=bind,src=/run/shop,dst=/s" + sleeping)
 	if out := f.try("m1", "doctor").out; strings.Contains(out, "shop_files") {

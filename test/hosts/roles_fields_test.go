@@ -39,7 +39,7 @@ var classes = map[string]string{
 	"mount.Mount":          "Type Source VolumeOptions | Target ReadOnly Consistency BindOptions ImageOptions TmpfsOptions ClusterOptions",
 	"mount.VolumeOptions":  "Labels DriverConfig Subpath | NoCopy",
 	"mount.Driver":         "Name Options |",
-	"mount.BindOptions":    "| Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive",
+	"mount.BindOptions":    "Propagation | NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive",
 	"mount.ImageOptions":   "| Subpath",
 	"mount.TmpfsOptions":   "| SizeBytes Mode Options",
 	"mount.ClusterOptions": "|",

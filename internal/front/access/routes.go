@@ -118,7 +118,8 @@ func (id *Identity) checkRules(had, wants *route.Config) error {
 func hasRouter(c *route.Config, r route.Router) bool {
 	return slices.ContainsFunc(c.Routers, func(o route.Router) bool {
 		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && (r.Issuer == o.Issuer || r.Issuer == "") &&
-			o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS)
+			o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS) &&
+			(o.Refuse || !r.Refuse) // a matcher that is no longer understood matches everything
 	})
 }
 

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -112,6 +113,10 @@ func TestClientsDoNotChooseWhoFindsTheirMiddlewares(t *testing.T) {
 func TestHostNamesOfOthersAreRefused(t *testing.T) {
 	const private, taken, unnamed = "private:shop", "!belongs to another part", "!rules that name their hosts"
 	const domains = "r.a.rule=Host('a.test') r.a.tls.domains[0]."
+	regexpPath, large := "r.p.rule=Host('bank.test')&&PathRegexp('^/shop/') ", ""
+	for i := range 30 {
+		large += fmt.Sprintf("m.m%d.redirectregex.regex=a{1000}b{1000}c{1000}d{1000} ", i)
+	}
 	const plainPath = "r.p.rule=Host('bank.test')&&PathPrefix('/shop') r.p.entrypoints=web "
 	checkRouteCases(t, []routeCase{
 		{"shop", "", "host=shop.test/a,www.shop.test,a.b.wild.test", private},
@@ -131,6 +136,7 @@ func TestHostNamesOfOthersAreRefused(t *testing.T) {
 		{"shop", "host=bank.test/shop", "host=bank.test/shop skep.http.tls=local", taken},
 		{"shop", "r.a.rule=Host('bank.test')", "r.a.rule=Host('bank.test') r.a.priority=99", taken},
 		{"shop", domains + "main=bank.test", "host=bank.test", taken},
+		{"shop", regexpPath, regexpPath + large, taken},
 		{"shop", plainPath, plainPath + domains + "main=bank.test r.a.tls=true", taken},
 		{"shop", domains + "main=bank.test", domains + "main=bank.test r.a.tls.certresolver=x", taken},
 		{"shop", domains + "main=bank.test", domains + "main=bank.test host=b.test", private},

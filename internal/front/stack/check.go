@@ -35,7 +35,13 @@ func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current
 	if len(body) > maxProposal { // parts of it cannot be checked separately: two services may publish the same port
 		fmt.Fprintf(docker.Err(), "The plan is too large to validate in advance (%s, at most %s): an error may appear after a part of it is deployed.\n",
 			units.BytesSize(float64(len(body))), units.BytesSize(maxProposal))
-		return nil
+		if p.limit == "" || len(proposal.Removed) == 0 {
+			return nil
+		}
+		// Only this request checks removals against the rights of the revision's author.
+		if body, err = json.Marshal(cluster.Proposal{Revision: p.limit, Removed: proposal.Removed}); err != nil {
+			return err
+		}
 	}
 	answer, err := call(ctx, docker, "POST", "/swarm/check", nil, bytes.NewReader(body))
 	if errdefs.IsNotImplemented(err) {

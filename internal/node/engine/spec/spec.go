@@ -175,7 +175,7 @@ func (d Daemon) mounts(hc *container.HostConfig, with Start, sec security) []spe
 		}
 	}
 	if d.hasInit(hc) {
-		list = append(list, specs.Mount{Destination: initPath, Type: "bind", Source: d.Init, Options: []string{"bind", "ro"}})
+		list = append(list, specs.Mount{Destination: initPath, Type: "bind", Source: d.Init, Options: []string{"bind", "private", "ro"}})
 	}
 	switch {
 	case hc.IpcMode.IsNone():
