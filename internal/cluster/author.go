@@ -75,6 +75,8 @@ type Author struct {
 	// Revoked means that an admin has taken something away with this spec. A failed update then pauses, since the client can
 	// make it fail, and a rollback would bring that back.
 	Revoked bool `json:",omitempty"`
+	// Hooked means that the spec may have been read while it waited for a hook, and may have been given up since.
+	Hooked bool `json:",omitempty"`
 	// Log means that a client with more rights has set the log options of the service.
 	Log bool `json:",omitempty"`
 }

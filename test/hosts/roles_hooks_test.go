@@ -1,8 +1,11 @@
 package hosts
 
 import (
+	"fmt"
 	"strings"
 	"sync"
+
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // specsBehindHooks checks the previous spec of a service, which the API does not show while an update waits for a hook.
@@ -13,6 +16,20 @@ func specsBehindHooks(f *fleet, shop, _ tenant) {
 	f.do("m1", update+"--env-add A=b bank_moving", hook)
 	shop.denied("may not use the host name", createQuiet+"--name shop_heir --replicas 0 --host old.bank.test"+sleeping)
 	f.do("m1", "service rm bank_moving")
+
+	// An admin who edits a waiting spec does not adopt its mounts after the client has given it up.
+	shop.do(createQuiet + "--name shop_bait --replicas 0" + sleeping)
+	shop.do(update+"--mount-add src=shop_bait,dst=/h shop_bait", hook)
+	var read swarm.Service
+	if err := f.call("m1", "GET", "/services/shop_bait", nil, &read); err != nil {
+		f.t.Fatal(err)
+	}
+	shop.do("service rollback -d shop_bait")
+	delete(read.Spec.Labels, "skep.hook.pre-update")
+	err := f.call("m1", "POST", fmt.Sprint("/services/shop_bait/update?version=", read.Version.Index), read.Spec, nil)
+	if err == nil || !strings.Contains(err.Error(), "out of sequence") {
+		f.t.Errorf("the client's mount has become the admin's: %v", err)
+	}
 
 	// The first rollback gives up the waiting update. A second one that was checked at the same time must not go further.
 	shop.do(createQuiet + "--name shop_twice --replicas 0" + sleeping)

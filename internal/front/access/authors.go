@@ -189,6 +189,14 @@ func keepRevoked(old *swarm.Service, spec *swarm.ServiceSpec) {
 	}
 }
 
+// noteHook sets Hooked in the author of a spec.
+func noteHook(spec *swarm.ServiceSpec) {
+	if a, hooked := cluster.AuthorOf(spec.Labels), spec.Labels[labels.HookPre] != ""; a != nil && a.Hooked != hooked {
+		a.Hooked = hooked
+		spec.Labels[labels.Author] = a.Label()
+	}
+}
+
 // widen gives an author the paths, devices and role that its client has got since.
 func widen(a *cluster.Author, id *Identity) {
 	if a.Name != id.Name {

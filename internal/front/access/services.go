@@ -22,6 +22,8 @@ import (
 // serviceCheck checks the writes of services.
 type serviceCheck struct{ *scope }
 
+var errOutOfSequence = errors.New("rpc error: code = Unknown desc = update out of sequence")
+
 // write checks a request that creates or updates a service. It sets exactVersion if the check holds for this version only.
 func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVersion *bool) (err error) {
 	ctx, id, query := req.Context(), req.PathValue("id"), req.URL.Query()
@@ -29,20 +31,27 @@ func (r serviceCheck) write(req *http.Request, spec *swarm.ServiceSpec, exactVer
 		return nil
 	}
 	var old swarm.Service
+	version, _ := strconv.ParseUint(query.Get("version"), 10, 64) // the handler refuses other texts
 	if id != "" {
 		if old, err = r.service(ctx, id); err != nil {
 			return err
 		}
 		// The leader refuses an older version if the spec has changed since, so the spec that is checked is the one replaced.
-		if version, _ := strconv.ParseUint(query.Get("version"), 10, 64); r.id != nil && version > old.Version.Index {
-			return errors.New("rpc error: code = Unknown desc = update out of sequence")
+		if r.id != nil && version > old.Version.Index {
+			return errOutOfSequence
 		}
 		// The spec that waits for a hook is shown as the current one, and giving it up changes no version of a spec.
 		*exactVersion = *exactVersion || r.id != nil && showsHook(old)
 	}
 	if r.id == nil {
+		read := cluster.AuthorOf(spec.Labels)
 		r.extend(ctx, &old.Spec, spec)
+		// What seems new may be from a spec of the client that has waited for a hook.
+		if read.Hooked && version != old.Version.Index && id != "" && spec.Labels[labels.Author] != read.Label() {
+			return errOutOfSequence
+		}
 		keepRevoked(&old, spec)
+		noteHook(spec)
 		return nil
 	}
 	if query.Get("rollback") == "previous" && old.PreviousSpec != nil && !r.rollBackAsUpdate(req, &old, spec) {
@@ -112,6 +121,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		return err
 	}
 	keepRevoked(current, spec)
+	noteHook(spec)
 	all, err := r.routedServices(ctx, spec)
 	if err != nil {
 		return err
