@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"regexp"
 
 	"github.com/moby/moby/api/types/blkiodev"
 	"github.com/moby/moby/api/types/container"
@@ -27,7 +28,7 @@ var securityOptions = []string{
 	"apparmor=docker-default", "apparmor:docker-default", "seccomp=builtin",
 }
 
-// MaskedPaths returns the paths that containers do not see by default.
+// MaskedPaths returns the paths that containers do not see by default, sorted.
 func MaskedPaths() []string {
 	return []string{
 		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/sched_debug",
@@ -35,7 +36,7 @@ func MaskedPaths() []string {
 	}
 }
 
-// ReadonlyPaths returns the paths that containers cannot write by default.
+// ReadonlyPaths returns the paths that containers cannot write by default, sorted.
 func ReadonlyPaths() []string {
 	return []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 }
@@ -52,7 +53,7 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 	found.add(hc.Cgroup != "", "the cgroup of another container")
 	found.add(len(hc.Annotations) > 0, "an annotation for the runtime")
 	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
-	found.add(!covers(hc.MaskedPaths, MaskedPaths()) || !covers(hc.ReadonlyPaths, ReadonlyPaths()), "an unprotected path in /proc")
+	found.add(!isDefault(hc.MaskedPaths, MaskedPaths()) || !isDefault(hc.ReadonlyPaths, ReadonlyPaths()), "a change of the protected paths in /proc")
 	for _, b := range hc.Binds {
 		source, rest, named := strings.Cut(b, ":")
 		if named && strings.HasPrefix(source, "/") {
@@ -98,9 +99,13 @@ func device(kind string, r *cluster.ClientRights) Options {
 	return Options{{"the device " + kind, "--device-add", kind}}
 }
 
-// covers reports whether a list is the default or has everything that is needed.
-func covers(list, needs []string) bool {
-	return list == nil || !slices.ContainsFunc(needs, func(p string) bool { return !slices.Contains(list, p) })
+// throttlePath matches the paths that the engine masks for each CPU of the host.
+var throttlePath = regexp.MustCompile(`^/sys/devices/system/cpu/cpu[0-9]+/thermal_throttle$`)
+
+// isDefault reports whether a list of protected paths is nil or has the default ones. More are not safe either: runc mounts
+// over each in turn, and after / or a link to it the others are protected only in a tree that is covered.
+func isDefault(list, defaults []string) bool {
+	return list == nil || slices.Equal(slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(list), throttlePath.MatchString))), defaults)
 }
 
 func security(caps, opts []string) (found Options) {

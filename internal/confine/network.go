@@ -36,6 +36,18 @@ func Network(n *network.Network) (found Options) {
 	return append(found, Labels(n.Labels)...)
 }
 
+// Endpoint returns what only admin may set in an endpoint, which may be nil. A container may send from its link-local
+// addresses, and clouds have their name servers at those of IPv4.
+func Endpoint(ep *network.EndpointSettings) (found Options) {
+	if ep == nil || ep.IPAMConfig == nil {
+		return nil
+	}
+	for _, a := range ep.IPAMConfig.LinkLocalIPs {
+		found.add(a.Unmap().Is4(), "the link-local address %s", a)
+	}
+	return found
+}
+
 // OfHost reports whether a name or an address leads to something that only the host can reach: its loopback, or a
 // link-local address such as a cloud's metadata service.
 func OfHost(host string) bool {

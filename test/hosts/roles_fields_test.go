@@ -20,8 +20,8 @@ var classes = map[string]string{
 	"container.Config": `Labels Image | Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty OpenStdin StdinOnce
 		Env Cmd Healthcheck ArgsEscaped Volumes WorkingDir Entrypoint NetworkDisabled OnBuild StopSignal StopTimeout Shell`,
 	"container.HostConfig": `Binds LogConfig NetworkMode VolumeDriver VolumesFrom Annotations CapAdd CgroupnsMode IpcMode Cgroup Links
-		OomScoreAdj PidMode Privileged SecurityOpt UTSMode UsernsMode Runtime Resources Mounts MaskedPaths ReadonlyPaths Tmpfs |
-		ContainerIDFile PortBindings RestartPolicy AutoRemove ConsoleSize CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd
+		OomScoreAdj PidMode Privileged SecurityOpt UTSMode UsernsMode Runtime Resources Mounts MaskedPaths ReadonlyPaths Tmpfs
+		PortBindings | ContainerIDFile RestartPolicy AutoRemove ConsoleSize CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd
 		PublishAllPorts ReadonlyRootfs StorageOpt ShmSize Sysctls Umask Isolation Init`,
 	"container.Resources": `CgroupParent Devices DeviceCgroupRules DeviceRequests BlkioWeightDevice BlkioDeviceReadBps
 		BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps | CPUShares Memory NanoCPUs BlkioWeight CPUPeriod CPUQuota
@@ -33,8 +33,8 @@ var classes = map[string]string{
 	"container.DeviceRequest": "Driver Count DeviceIDs Capabilities Options |",
 	"v1.HealthcheckConfig":    "| Test Interval Timeout StartPeriod StartInterval Retries",
 	"units.Ulimit":            "| Name Hard Soft",
-	"blkiodev.WeightDevice":   "| Path Weight",
-	"blkiodev.ThrottleDevice": "| Path Rate",
+	"blkiodev.WeightDevice":   "Path | Weight",
+	"blkiodev.ThrottleDevice": "Path | Rate",
 
 	"mount.Mount":          "Type Source VolumeOptions | Target ReadOnly Consistency BindOptions ImageOptions TmpfsOptions ClusterOptions",
 	"mount.VolumeOptions":  "Labels DriverConfig Subpath | NoCopy",
@@ -45,10 +45,10 @@ var classes = map[string]string{
 	"mount.ClusterOptions": "|",
 
 	"network.NetworkingConfig": "EndpointsConfig |",
-	"network.EndpointSettings": `NetworkID EndpointID | IPAMConfig Links Aliases DriverOpts GwPriority Gateway IPAddress MacAddress
+	"network.EndpointSettings": `NetworkID EndpointID IPAMConfig Links | Aliases DriverOpts GwPriority Gateway IPAddress MacAddress
 		IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen DNSNames`,
-	"network.EndpointIPAMConfig": "| IPv4Address IPv6Address LinkLocalIPs",
-	"network.PortBinding":        "| HostIP HostPort",
+	"network.EndpointIPAMConfig": "LinkLocalIPs | IPv4Address IPv6Address",
+	"network.PortBinding":        "HostPort | HostIP",
 	"network.CreateRequest":      "Name Driver Scope IPAM Ingress ConfigOnly ConfigFrom Options Labels | EnableIPv4 EnableIPv6 Internal Attachable",
 	"network.IPAM":               "Driver Config | Options",
 	"network.IPAMConfig":         "Subnet IPRange Gateway AuxAddress |",

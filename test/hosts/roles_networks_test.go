@@ -48,6 +48,10 @@ func localNetworks(f *fleet, shop, _ tenant) {
 	shop.do("network disconnect bridge friend")
 	shop.denied("No such container", "network connect --link linked:x bridge friend")
 
+	shop.do("network create shop_link")
+	shop.denied("the link-local address", "create --network shop_link --link-local-ip 169.254.7.7 busybox:1")
+	shop.denied("the link-local address", "network connect --link-local-ip 169.254.7.7 shop_link friend")
+
 	// The request names the child, but changes the parent.
 	f.do("m1", "create --name watcher --link friend:x busybox:1")
 	shop.denied("No such container", "rm --link watcher/x")

@@ -451,6 +451,9 @@ func hostValues(f *fleet, shop, op tenant) {
 	shop.denied("the mount option addr=127.0.0.1", "volume create -o type=nfs -o device=:/x -o o=addr=127.0.0.1 shop_local")
 	shop.answers(http.StatusForbidden, "POST", "/containers/create",
 		`{"Image":"busybox:1","HostConfig":{"MaskedPaths":["/proc/kcore","/proc/keys","/proc/timer_list","/sys/firmware"]}}`)
+	const readonly = `{"Image":"busybox:1","HostConfig":{"ReadonlyPaths":[%s"/proc/sys","/proc/bus","/proc/fs","/proc/irq","/proc/sysrq-trigger"]}}`
+	shop.answers(http.StatusForbidden, "POST", "/containers/create", fmt.Sprintf(readonly, `"/",`))
+	shop.answers(http.StatusCreated, "POST", "/containers/create", fmt.Sprintf(readonly, ""))
 	shop.denied("the mount option rbind", "create --tmpfs /x:rbind busybox:1")
 	shop.denied("the mount option tmpcopyup", "create --tmpfs /x:tmpcopyup busybox:1")
 	f.do("m1", createQuiet+inBank+"--name bank_direct --replicas 0 -p mode=host,published=9001,target=80"+sleeping)

@@ -188,7 +188,7 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	for _, ref := range refs {
 		n, err := r.joinable(ctx, ref)
 		if err == nil {
-			err = r.resolveEndpointLinks(ctx, &n, endpoints[ref])
+			err = r.checkEndpoint(ctx, &n, endpoints[ref])
 		}
 		if err != nil {
 			return err
@@ -235,9 +235,12 @@ func (r containerCheck) resolveContainers(ctx context.Context, hc *container.Hos
 	return r.resolveLinks(ctx, hc.Links)
 }
 
-// resolveEndpointLinks resolves the links of an endpoint in the default bridge, where a link opens the other container's
-// ports despite --icc=false. Elsewhere a link is only a name.
-func (r containerCheck) resolveEndpointLinks(ctx context.Context, n *network.Network, ep *network.EndpointSettings) error {
+// checkEndpoint checks the addresses of an endpoint. It resolves its links in the default bridge, where a link opens the other
+// container's ports despite --icc=false. Elsewhere a link is only a name.
+func (r containerCheck) checkEndpoint(ctx context.Context, n *network.Network, ep *network.EndpointSettings) error {
+	if err := r.id.Refuse(confine.Endpoint(ep)); err != nil {
+		return err
+	}
 	if ep == nil || n.Name != "" && !predefined(n.Name) { // "default" has no name
 		return nil
 	}
@@ -327,7 +330,7 @@ func (r containerCheck) connect(req *http.Request, v *network.ConnectRequest) (e
 	if v.Container, err = r.enter(req.Context(), v.Container); err != nil {
 		return err
 	}
-	if err := r.resolveEndpointLinks(req.Context(), &n, v.EndpointConfig); err != nil {
+	if err := r.checkEndpoint(req.Context(), &n, v.EndpointConfig); err != nil {
 		return err
 	}
 	if n.ID != "" {
