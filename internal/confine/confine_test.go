@@ -37,7 +37,7 @@ func TestLogAddresses(t *testing.T) {
 	for address, allowed := range map[string]bool{
 		"": true, "udp://logs.test:9000": true, "localhost:24224": true, "tcp://10.0.0.9:7777": true,
 		"unix:///dev/log": false, " unix:///dev/log": false, "tcp://:7777": false, "tcp://0.0.0.0:7777": false, "LOCALHOST.:2375": false,
-		"tcp://169.254.1.1:514": false, "tcp://[::1]:7777": false,
+		"tcp://169.254.1.1:514": false, "tcp://[::1]:7777": false, "tcp://[::%25lo]:7777": false, "unix:/dev/log": false,
 	} {
 		if found := Log(map[string]string{"fluentd-address": address}, &cluster.ClientRights{}); (len(found) == 0) != allowed {
 			t.Errorf("%q: %v", address, found)

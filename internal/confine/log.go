@@ -40,7 +40,7 @@ func Log(options map[string]string, r *cluster.ClientRights) (found Options) {
 
 // collector reports whether everyone may send logs to an address. The logger checks what a name resolves to.
 func collector(address string) bool {
-	if !strings.Contains(address, "://") {
+	if !strings.Contains(address, "/") { // unix:/path has a scheme too
 		address = "tcp://" + address
 	}
 	u, err := url.Parse(address)
