@@ -278,6 +278,9 @@ type Network struct {
 // DefaultDataPort is the default UDP port for overlay traffic.
 const DefaultDataPort = 4789
 
+// ReservedPorts returns the default ports of SSH, the API and the swarm.
+func ReservedPorts() []uint16 { return []uint16{22, 2376, 2377, 4789, 4790, 4793, 7946} }
+
 // A node that shares its network namespace with another swarm node receives overlay traffic
 // at the swarm's UDP ports plus a multiple of PortStep, up to MaxPortOffset.
 const (

@@ -8,16 +8,15 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
-// hostPorts are the default ports of SSH, the API and the swarm. A published port waits until its number is free, so it would
-// take one of these at the next restart.
-var hostPorts = []uint64{22, 2376, 2377, 4789, 4790, 4793, 7946}
-
-// portRange checks the published ports from first to last.
+// portRange checks the published ports from first to last. A published port waits until its number is free, so it would take
+// a reserved one at the next restart.
 func portRange(first, last uint64) (found Options) {
-	for _, p := range hostPorts {
-		found.add(first <= p && p <= last, "publishing the port %d", p)
+	for _, p := range cluster.ReservedPorts() {
+		found.add(first <= uint64(p) && uint64(p) <= last, "publishing the port %d", p)
 	}
 	return found
 }

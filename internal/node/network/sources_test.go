@@ -209,6 +209,30 @@ func TestContainerCannotTakeANeighboursMAC(t *testing.T) {
 	}
 }
 
+// Packets to the source port of a masqueraded connection go to its container.
+func TestContainersDoNotSendFromTheSwarmsPorts(t *testing.T) {
+	h := newTestHost(t)
+	c := h.join("c", nil, "bridge")
+	echo(t, h.outside, "udp", 7)
+	for port, keeps := range map[int]bool{4789: false, 5060: true} {
+		must(t, namespace.DoAt(c.NetNS, func(netns.NsHandle) error {
+			conn, err := net.DialUDP("udp4", &net.UDPAddr{Port: port}, &net.UDPAddr{IP: net.ParseIP(outsideAddr), Port: 7})
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(longTimeout))
+			conn.Write([]byte("x"))
+			seen := make([]byte, 100)
+			n, err := conn.Read(seen)
+			if (string(seen[:n]) == fmt.Sprint(hostAddr, ":", port)) != keeps {
+				t.Errorf("a packet from port %d leaves the host from %s", port, seen[:n])
+			}
+			return err
+		}))
+	}
+}
+
 func TestAddressesOfOverlaysAreNoSourcesOnBridges(t *testing.T) {
 	s := sandbox{Endpoints: make([]endpoint, 3)}
 	s.Guarded = true

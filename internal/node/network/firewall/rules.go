@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
@@ -76,6 +77,13 @@ func (b *builder) nat() {
 	}
 	b.rule(out, nft.ToHost(), nft.Jump(pub.Name))
 
+	// NAT keeps the source port. With one of the host's own, the packets that others send there would count as answers.
+	remap := b.Chain(b.t, "remap")
+	for _, port := range cluster.ReservedPorts() {
+		for _, proto := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+			b.rule(remap, nft.Transport(proto), nft.FromPort(port), nft.MasqueradeRandomly())
+		}
+	}
 	post := b.chain("postrouting", nft.PostroutingNAT)
 	for _, n := range b.nets {
 		// If a container connects to a published port of its own network, the answer would come directly from
@@ -88,6 +96,7 @@ func (b *builder) nat() {
 				if sub.From.IsValid() {
 					as = nft.SNAT(sub.From)
 				}
+				b.rule(post, nft.Within(nft.Source, sub.Prefix), nft.NotOif(n.Link), nft.Jump(remap.Name))
 				b.rule(post, nft.Within(nft.Source, sub.Prefix), nft.NotOif(n.Link), as)
 			}
 		}

@@ -228,6 +228,9 @@ func NoTrack() Exprs { return Exprs{&expr.Notrack{}} }
 // Masquerade is SNAT to the address of the outgoing interface.
 func Masquerade() Exprs { return Exprs{&expr.Masq{}} }
 
+// MasqueradeRandomly is Masquerade with a random source port.
+func MasqueradeRandomly() Exprs { return Exprs{&expr.Masq{FullyRandom: true}} }
+
 // SNAT changes the source address of a connection.
 func SNAT(a netip.Addr) Exprs {
 	return Exprs{
