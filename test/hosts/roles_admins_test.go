@@ -266,6 +266,14 @@ func trustedInput(f *fleet, shop, _ tenant) {
 	f.rejected("shop_ci", "has fewer rights than this service")
 	f.do("m1", "access rm "+ci.socket)
 
+	// A deploy finds its secrets by their sums.
+	f.do("m1", "secret create "+inShop+"--label skep.stack.sum=0123456789ab shop_summed", f.file("the admin's"))
+	shop.answers(http.StatusOK, "POST", "/secrets/shop_summed/update?version="+shop.do("secret inspect shop_summed --format {{.Version.Index}}"),
+		`{"Name":"shop_summed","Labels":{"skep.stack.sum":"000000000000"}}`)
+	if labels := shop.do("secret inspect shop_summed --format {{.Spec.Labels}}"); !strings.Contains(labels, "0123456789ab") {
+		f.t.Errorf("the client has changed the sum: %s", labels)
+	}
+
 	// New labels do not make its content the admin's.
 	shop.do("secret create shop_key " + f.file("the shop's"))
 	for kind, name := range map[string]string{"config": "shop_script", "secret": "shop_key"} {
@@ -366,6 +374,8 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 
 	f.do("m1", createQuiet+"--name cafe_agent --replicas 0 --label com.docker.stack.namespace=cafe --cap-add SYS_ADMIN"+sleeping)
 	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 2")
+	f.do("m1", "service rm cafe_app")
+	f.prints("m1", "stack rollback --dry-run --own-rights cafe 1", "/run/hostonly")
 	f.do("m1", "stack rollback -d --own-rights cafe 2")
 	f.do("m1", "stack rollback -d --own-rights cafe 1")
 	if text := f.do("m1", "config inspect cafe.revision.5 --format", `{{printf "%s" .Spec.Data}}`); strings.Contains(text, "services:") {

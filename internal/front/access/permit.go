@@ -133,6 +133,11 @@ func keepAuthor(of, old map[string]string) map[string]string {
 	return withLabel(of, labels.Author, old[labels.Author])
 }
 
+// keepContentLabels returns a limited client's new labels for a secret or config, with the old ones that describe its content.
+func keepContentLabels(of, old map[string]string) map[string]string {
+	return withLabel(withLabel(of, labels.Author, old[labels.Author]), labels.StackSum, old[labels.StackSum])
+}
+
 // writeSecret checks a new secret or, if id is set, new labels for one.
 func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpec) (err error) {
 	if r.id == nil {
@@ -157,7 +162,7 @@ func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpe
 	if err != nil {
 		return err
 	}
-	v.Labels, err = r.claim(ctx, withLabel(v.Labels, labels.Author, old.Spec.Labels[labels.Author]), old.Spec.Labels)
+	v.Labels, err = r.claim(ctx, keepContentLabels(v.Labels, old.Spec.Labels), old.Spec.Labels)
 	return err
 }
 
@@ -179,7 +184,7 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 	if id == "" {
 		v.Labels, err = r.claimNew(ctx, kindConfig, v.Name, v.Labels)
 	} else if old, err = r.config(ctx, id); err == nil {
-		v.Labels, err = r.claim(ctx, withLabel(v.Labels, labels.Author, old.Spec.Labels[labels.Author]), old.Spec.Labels)
+		v.Labels, err = r.claim(ctx, keepContentLabels(v.Labels, old.Spec.Labels), old.Spec.Labels)
 	}
 	if _, revision := v.Labels[labels.StackRevision]; revision && cluster.AuthorOf(v.Labels) == nil {
 		v.Labels[labels.Author] = r.id.author().Label()

@@ -39,12 +39,15 @@ func (p *Plan) limitTo(revision string) {
 	}
 }
 
-// dropFile keeps the Compose file of a client's revision out of the next one. The user has checked only the plan, and the
-// file may say something else.
-func (p *Plan) dropFile() {
-	for _, s := range p.Steps {
+// distrust prepares the plan of a client's revision for a user who applies it with their own rights, and has only the plan to
+// go by. It lists the fields of new services, and keeps the Compose file, which may say something else, out of the next revision.
+func (p *Plan) distrust(have *State) {
+	for i, s := range p.Steps {
 		if s.Revision != nil {
 			s.Revision.File = ""
+		}
+		if s.Verb == Create && s.Service != nil {
+			p.Steps[i].Changes = changes(map[string]string{}, fields(s.Service.Spec, have.NetworkNames))
 		}
 	}
 }
@@ -107,6 +110,6 @@ func withoutAuthor(of map[string]string) map[string]string {
 func wellFormed(s *compose.Stack, name string) bool {
 	return s != nil && s.Name == name && !slices.ContainsFunc(s.Services, func(s compose.Service) bool {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		return c == nil || slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil)
+		return s.Spec.Labels[compose.LabelStack] != name || c == nil || slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil)
 	})
 }

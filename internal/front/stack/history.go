@@ -111,7 +111,7 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 				if !ownRights {
 					plan.limitTo(plan.from)
 				} else if plan.from != "" {
-					plan.dropFile()
+					plan.distrust(have)
 				}
 				return plan, have, plan.check(ctx, docker, call, have)
 			})
