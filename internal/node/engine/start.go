@@ -117,6 +117,7 @@ func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err
 		return nil, err
 	}
 	undo = append(undo, func() { _ = d.endpoints.Leave(ctx, rec) })
+	donors := d.donorsOf(rec.HostConfig)
 	netns, err := c.joinNetworks(ctx, rec)
 	if err != nil {
 		return nil, err
@@ -147,6 +148,9 @@ func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err
 		_ = p.kill(ctx, syscall.SIGKILL, true)
 		_ = p.delete(ctx)
 	})
+	if err := donors.check(ctx); err != nil {
+		return nil, err
+	}
 	if err := rootfs.UnpinSubpaths(rec.RunDir); err != nil { // repeated when the container exits
 		c.log().Warn("subpath of a volume still mounted", "err", err)
 	}
