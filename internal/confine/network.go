@@ -12,8 +12,10 @@ import (
 // networkOptions that concern the network itself only.
 var networkOptions = []string{
 	"com.docker.network.driver.mtu", "com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade",
-	"com.docker.network.bridge.host_binding_ipv4", "encrypted",
+	hostBinding, "encrypted",
 }
+
+const hostBinding = "com.docker.network.bridge.host_binding_ipv4"
 
 // NewNetwork returns what only admin may set in a new network, apart from its subnets.
 func NewNetwork(n *network.CreateRequest) Options {
@@ -21,6 +23,8 @@ func NewNetwork(n *network.CreateRequest) Options {
 	if n.IPAM != nil {
 		found.add(n.IPAM.Driver != "" && n.IPAM.Driver != "default", "the IPAM driver %s", n.IPAM.Driver)
 	}
+	binding, _ := netip.ParseAddr(n.Options[hostBinding]) // the engine refuses other texts
+	found = append(found, bindAddress(binding)...)
 	for _, key := range slices.Sorted(maps.Keys(n.Options)) {
 		found.add(!slices.Contains(networkOptions, key), "the network option %s", key)
 	}

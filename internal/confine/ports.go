@@ -1,7 +1,9 @@
 package confine
 
 import (
+	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // portRange checks the published ports from first to last. A published port waits until its number is free, so it would take
@@ -21,14 +24,28 @@ func portRange(first, last uint64) (found Options) {
 	return found
 }
 
-// ServicePorts returns the published ports of a service that only admin may use.
-func ServicePorts(e *swarm.EndpointSpec) (found Options) {
-	if e == nil {
-		return nil
+// ServicePorts returns the published ports of a service that only admin may use. Those of old are left out, as long as the
+// same clients reach them at the same addresses.
+func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
+	var lent []swarm.PortConfig
+	same := func(label string) bool { return old.Labels[label] == spec.Labels[label] }
+	if old.EndpointSpec != nil && same(labels.PublishAddress) && same(labels.PublishSources) {
+		lent = old.EndpointSpec.Ports
 	}
-	for _, p := range e.Ports {
-		found = append(found, portRange(uint64(p.PublishedPort), uint64(p.PublishedPort))...)
+	for _, p := range cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
+		if !slices.ContainsFunc(lent, func(q swarm.PortConfig) bool {
+			return p.PublishedPort == q.PublishedPort && cmp.Or(p.Protocol, network.TCP) == cmp.Or(q.Protocol, network.TCP) &&
+				cluster.HostPort(p) == cluster.HostPort(q)
+		}) {
+			found = append(found, portRange(uint64(p.PublishedPort), uint64(p.PublishedPort))...)
+		}
 	}
+	return found
+}
+
+// bindAddress refuses a multicast address. A socket for it is bound to all addresses, beside that of a host's program.
+func bindAddress(a netip.Addr) (found Options) {
+	found.add(a.Unmap().IsMulticast(), "publishing at the address %s", a)
 	return found
 }
 
@@ -40,7 +57,7 @@ func ContainerPorts(all network.PortMap, gateway []swarm.PortConfig) (found Opti
 		first, _ := strconv.ParseUint(from, 10, 16) // the engine refuses other texts
 		last, _ := strconv.ParseUint(to, 10, 16)
 		last = max(first, last)
-		found = append(found, portRange(first, last)...)
+		found = slices.Concat(found, portRange(first, last), bindAddress(b.HostIP))
 		for _, p := range gateway {
 			found.add(first <= uint64(p.PublishedPort) && uint64(p.PublishedPort) <= last, "publishing the port %d of the gateway", p.PublishedPort)
 		}

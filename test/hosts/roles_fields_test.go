@@ -48,7 +48,7 @@ var classes = map[string]string{
 	"network.EndpointSettings": `NetworkID EndpointID IPAMConfig Links | Aliases DriverOpts GwPriority Gateway IPAddress MacAddress
 		IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen DNSNames`,
 	"network.EndpointIPAMConfig": "LinkLocalIPs | IPv4Address IPv6Address",
-	"network.PortBinding":        "HostPort | HostIP",
+	"network.PortBinding":        "HostPort HostIP |",
 	"network.CreateRequest":      "Name Driver Scope IPAM Ingress ConfigOnly ConfigFrom Options Labels | EnableIPv4 EnableIPv6 Internal Attachable",
 	"network.IPAM":               "Driver Config | Options",
 	"network.IPAMConfig":         "Subnet IPRange Gateway AuxAddress |",

@@ -422,6 +422,13 @@ func hostValues(f *fleet, shop, op tenant) {
 	f.do("m1", "network create --config-only --subnet 198.51.100.0/24 lan")
 	op.denied("--default-address-pool", "network create --config-from lan bridged")
 	shop.denied("publishing the port 2377", createQuiet+"--name shop_raft --replicas 0 -p 2377:80"+sleeping)
+	shop.denied("publishing at the address", "create -p [ff05::1]:5515:5515/udp busybox:1")
+	shop.denied("publishing at the address", "network create -o com.docker.network.bridge.host_binding_ipv4=239.1.1.1 shop_group")
+	f.do("m1", createQuiet+inShop+"--name shop_git --replicas 0 -p 22:22 --label skep.publish.address=192.0.2.1"+sleeping)
+	shop.do("service update -d --no-resolve-image --env-add A=b shop_git")
+	for _, wider := range []string{"--label-rm skep.publish.address", "--publish-add 22:22/udp"} {
+		shop.denied("publishing the port 22", "service update -d --no-resolve-image "+wider+" shop_git")
+	}
 	shop.denied("publishing the port 7946", "create -p 7940-7950:80/udp busybox:1")
 	f.do("m1", "run -d --name annotated --annotation a=b busybox:1 sleep 1000")
 	op.denied(needsAdmin, "exec annotated true")

@@ -101,7 +101,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		r.checkHostPorts(ctx, old, spec)); err != nil {
 		return err
 	}
-	if err := r.id.Refuse(confine.ServicePorts(spec.EndpointSpec).Without(confine.ServicePorts(old.EndpointSpec))); err != nil {
+	if err := r.id.Refuse(confine.ServicePorts(old, spec)); err != nil {
 		return err
 	}
 	dropFalseImageLabel(old, spec)
