@@ -43,6 +43,11 @@ func adminsServices(f *fleet, shop, op tenant) {
 	shop.denied(needsAdmin, "service update -d --publish-add 8097:80 shop_bound")
 	op.denied(needsAdmin, createQuiet+"--name siphon --replicas 0 --weight shop_priv=100"+sleeping)
 
+	f.do("m1", createQuiet+inShop+"--name shop_was --replicas 0 --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
+	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --mount-rm /h shop_was")
+	shop.do(createQuiet + "--name shop_taker --replicas 0 --weight shop_was=100" + sleeping)
+	f.refused(1, "would take connections", "m1", "service rollback -d shop_was")
+
 	// A privileged task still runs, although neither the spec nor the previous one has the mount.
 	f.do("m1", createQuiet+inShop+"--name shop_stalled --update-order start-first --mount type=bind,src=/run/hostonly,dst=/h"+sleeping)
 	f.running("m1", "shop_stalled", 1)
@@ -419,6 +424,8 @@ func shrunkRights(f *fleet, shop, op tenant) {
 	f.do("m1", "access update --host-path-rm /run/shop "+shop.socket)
 	f.do("m1", "service update -q --no-resolve-image --update-monitor 1ms --force shop_files")
 	f.running("m1", "shop_files", 1)
+	shop.do(createQuiet + "--name shop_beside --replicas 0 --weight shop_files=100" + sleeping)
+	f.refused(1, "would take connections", "m1", "service update -d --no-resolve-image --cap-add NET_ADMIN shop_files")
 	// As skep 1.0.0 stored it for a limited client.
 	f.do("m1", createQuiet+inShop+"--name shop_old --replicas 0 --log-driver gelf --log-opt gelf-address=udp://localhost:7946"+sleeping)
 	named := func(service string) bool {

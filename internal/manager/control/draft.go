@@ -2,7 +2,9 @@ package control
 
 import (
 	"cmp"
+	"slices"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -45,6 +47,9 @@ func settleSpec(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) er
 			return err
 		}
 		stored = append(stored, (&draft{v: v, spec: &before, self: self, alone: true}).checkRules()...)
+	}
+	if !equalJSON(spec.TaskTemplate, now.TaskTemplate) { // new tasks may have more that a limited client must not get
+		stored = slices.DeleteFunc(stored, errdefs.IsPermissionDenied)
 	}
 	return found.beyond(stored)
 }
