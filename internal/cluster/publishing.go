@@ -18,6 +18,9 @@ type Publishing struct {
 	Proxy   uint8                `json:",omitempty"` // version of the PROXY protocol; 0: none
 }
 
+// RelayNet returns the addresses to which a host's relays for the PROXY protocol connect.
+func RelayNet() netip.Prefix { return netip.MustParsePrefix("127.128.0.0/9") }
+
 // PublishingOf returns what the labels of a service say about its published ports, or nil if there are none.
 func PublishingOf(of map[string]string) (*Publishing, error) {
 	o := labels.Parse(of)

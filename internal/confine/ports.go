@@ -32,6 +32,11 @@ func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
 	if old.EndpointSpec != nil && same(labels.PublishAddress) && same(labels.PublishSources) {
 		lent = old.EndpointSpec.Ports
 	}
+	if !same(labels.PublishAddress) {
+		for _, at := range labels.Parse(spec.Labels).PublishAddress {
+			found = append(found, bindAddress(at.Addr)...)
+		}
+	}
 	for _, p := range cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
 		if !slices.ContainsFunc(lent, func(q swarm.PortConfig) bool {
 			return p.PublishedPort == q.PublishedPort && cmp.Or(p.Protocol, network.TCP) == cmp.Or(q.Protocol, network.TCP) &&
@@ -43,9 +48,10 @@ func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
 	return found
 }
 
-// bindAddress refuses a multicast address. A socket for it is bound to all addresses, beside that of a host's program.
+// bindAddress refuses the addresses at which a port would get the packets of others: those of relays, and multicast ones,
+// whose socket is bound to all addresses beside that of a host's program.
 func bindAddress(a netip.Addr) (found Options) {
-	found.add(a.Unmap().IsMulticast(), "publishing at the address %s", a)
+	found.add(a.Unmap().IsMulticast() || cluster.RelayNet().Contains(a.Unmap()), "publishing at the address %s", a)
 	return found
 }
 

@@ -450,6 +450,18 @@ func hostValues(f *fleet, shop, op tenant) {
 	shop.do("create --log-driver fluentd --log-opt fluentd-address=localhost:24224 busybox:1")
 	f.inside("m1", "echo 127.0.0.1 loopback.test >/run/hosts && mount --bind /run/hosts /etc/hosts")
 	shop.denied("leads to the host", "start "+shop.do(syslog+"tcp://loopback.test:7777 busybox:1 true"))
+	f.do("m1", "network create --internal "+inBank+"bank_closed")
+	f.do("m1", createQuiet+inBank+"--name bank_open --constraint node.hostname==m1 -p 8123:80"+sleeping)
+	for _, c := range []string{
+		f.do("m1", "run -d "+inBank+"busybox:1 sleep 1000"), f.do("m1", "run -d --network bank_closed "+inBank+"busybox:1 sleep 1000"),
+		f.container(f.running("m1", "bank_open", 1)[0]), // in the ingress network and on the gateway bridge
+	} {
+		for addr := range strings.FieldsSeq(f.do("m1", "exec "+c+" sh -c", `ip -o -4 addr | awk '$2 != "lo" {sub("/.*", "", $4); print $4}'`)) {
+			shop.denied("leads to a container", "start "+shop.do(syslog+"udp://"+addr+":6379 busybox:1 true"))
+		}
+	}
+	shop.denied("publishing at the address", "create -p 127.128.0.8:9000:80 busybox:1")
+	shop.denied("publishing at the address", createQuiet+"--name shop_inner --replicas 0 -p 9000:80 --label skep.publish.address=127.128.0.8"+sleeping)
 	f.inside("m1", "umount /etc/hosts; truncate -s 5M /run/hostonly/big")
 	f.refused(1, "is not a file of at most", "m1", syslog+"tcp+tls://127.0.0.1:6514 --log-opt syslog-tls-ca-cert=/run/hostonly/big busybox:1")
 

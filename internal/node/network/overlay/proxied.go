@@ -7,6 +7,7 @@ import (
 
 	"github.com/pires/go-proxyproto"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 )
 
@@ -15,7 +16,7 @@ import (
 // reaches, and first sends the client's address there. The rules redirect this second connection to a task.
 
 // innerNet has the addresses from inner.
-var innerNet = netip.MustParsePrefix("127.128.0.0/9")
+var innerNet = cluster.RelayNet()
 
 // inner returns the address for the relay's connections to the service's tasks. It is derived from the virtual
 // IP, so that each service has another one.

@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -8,7 +9,9 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -72,7 +75,31 @@ func (w *connection) checkAddress(_, address string, _ syscall.RawConn) error {
 	if local := err != nil || a.IsLoopback() || a.IsUnspecified(); a.IsLinkLocalUnicast() || local && !slices.Contains(w.hostPorts, port) {
 		return fmt.Errorf("the log address %s leads to the host, which needs the role admin", w.address)
 	}
+	if inside, err := inContainerNetwork(a); inside || err != nil {
+		return cmp.Or(err, fmt.Errorf("the log address %s leads to a container, which needs the role admin: publish its port", w.address))
+	}
 	return nil
+}
+
+// bridgeAlias begins the alias of each bridge that skep creates, for a local network or an overlay.
+const bridgeAlias = "skep"
+
+// inContainerNetwork reports whether an address is in the subnet of one of skep's bridges, and is not the host's own there.
+// The host reaches all ports of such an address, whoever the container belongs to.
+func inContainerNetwork(a netip.Addr) (bool, error) {
+	links, err := net.Interfaces()
+	for _, link := range links {
+		if alias, _ := os.ReadFile("/sys/class/net/" + link.Name + "/ifalias"); !strings.HasPrefix(string(alias), bridgeAlias) {
+			continue
+		}
+		addrs, _ := link.Addrs() // none if it has just been removed
+		for _, own := range addrs {
+			if p, err := netip.ParsePrefix(own.String()); err == nil && p.Contains(a) && p.Addr() != a {
+				return true, nil
+			}
+		}
+	}
+	return false, err
 }
 
 // write writes each packet with one call. After an error it closes the connection, which may have received a
