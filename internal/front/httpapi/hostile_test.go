@@ -228,8 +228,12 @@ func TestHostileClients(t *testing.T) {
 		t.Helper()
 		served()
 		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
+		for range 5 { // what handlers allocate during a collection survives it, also if it is garbage
+			runtime.GC()
+			if runtime.ReadMemStats(&m); m.HeapAlloc <= maxMemory {
+				break
+			}
+		}
 		t.Logf("%s: %d MB", by, m.HeapAlloc>>20)
 		if m.HeapAlloc > maxMemory {
 			t.Errorf("%s: all together hold %d MB", by, m.HeapAlloc>>20)
