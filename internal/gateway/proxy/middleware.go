@@ -82,8 +82,12 @@ const maxRedirect = 1 << 20
 
 func redirectRegex(x *exchange, m *route.RedirectRegex) {
 	from := x.scheme() + "://" + x.Host + x.URL.RequestURI()
-	if matches := len(m.Regex.FindAllStringIndex(from, -1)); matches > 0 &&
-		matches*len(m.Replacement)+strings.Count(m.Replacement, "$")*len(from) > maxRedirect {
+	matches := len(m.Regex.FindAllStringIndex(from, -1))
+	if matches == 0 {
+		return
+	}
+	// Each match adds the replacement, and each $ in it at most the whole URL over all matches.
+	if matches*len(m.Replacement)+strings.Count(m.Replacement, "$")*len(from) > maxRedirect {
 		x.fail(http.StatusRequestURITooLong)
 		return
 	}
