@@ -23,7 +23,7 @@ type ServiceOptions struct {
 	RegistryAuth string // in the format of the header
 	AuthFrom     string // "spec" or "previous-spec": whose credentials to use if there are none
 	Rollback     string // "previous" restores the previous spec and ignores the new one
-	ExactVersion bool   // also a change that leaves the spec alone makes an update fail
+	ExactVersion bool   // the update fails after any change of the service, not only of its spec
 }
 
 type listServices struct {
