@@ -43,5 +43,8 @@ func Deniedf(format string, args ...any) error {
 // leader and retries.
 var ErrNotLeader = errors.New("this manager is not the leader")
 
+// ErrDemoted is returned by a call on a node that has just stopped being a manager.
+var ErrDemoted = Unavailablef("This node is not a swarm manager any more. Please run this command on a manager node or promote the current node to a manager.")
+
 // ErrStale is returned by a write whose object has changed since it was read.
 var ErrStale = errors.New("update out of sequence")

@@ -93,8 +93,13 @@ func TestNodes(t *testing.T) {
 		t.Errorf("demote said %q", out)
 	}
 	f.roles("m1", "m1 Ready Leader", "m2 Ready Reachable", "m3 Ready", "w1 Ready")
-	f.refused(1, "This node is not a swarm manager", "m3", "node ls") // ends in "any more" just after the demotion
-	f.running("m1", "web", 4)                                         // its tasks kept running
+	f.eventually("m3 knows that it is a worker", func() string {
+		if r := f.try("m3", "node ls"); r.exit != 1 || !strings.Contains(r.err, "This node is not a swarm manager") {
+			return fmt.Sprintf("node ls: %+v", r)
+		}
+		return ""
+	})
+	f.running("m1", "web", 4) // its tasks kept running
 
 	f.refused(1, "is not down and can't be removed", "m1", "node rm w1")
 	if out := f.do("w1", "swarm leave"); out != "Node left the swarm." {

@@ -170,8 +170,10 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 	return f(ctx, req)
 }
 
-// noLeader reports whether err means that no leader could be reached.
-func noLeader(err error) bool { return errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) }
+// noLeader reports whether err means that a manager could reach no leader.
+func noLeader(err error) bool {
+	return errdefs.IsUnavailable(err) && !errors.Is(err, errs.ErrDemoted) || errdefs.IsDeadlineExceeded(err)
+}
 
 // diskRead is how long the state from disk is used before it is read again. Without a leader it
 // does not change.

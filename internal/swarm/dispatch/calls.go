@@ -444,6 +444,9 @@ func (s *Server) Forward(ctx context.Context, name string, writes bool, body []b
 		default:
 			return nil, err
 		}
+		if s.Identity.Peer().Role != swarm.NodeRoleManager {
+			return nil, errs.ErrDemoted // and so it hears of no leader
+		}
 		if time.Now().After(deadline) {
 			return nil, ErrNoLeader
 		}
@@ -457,10 +460,6 @@ func (s *Server) Forward(ctx context.Context, name string, writes bool, body []b
 
 // errLeaderLost means that the leader was lost during a call.
 var errLeaderLost = errors.New("the leader was lost before it answered")
-
-// errDemoted is returned if the leader refuses this manager because it was demoted. Its new
-// certificate is about to arrive.
-var errDemoted = errs.Unavailablef("This node is not a swarm manager any more. Please run this command on a manager node or promote the current node to a manager.")
 
 // finalError is an error from the leader itself, not from the attempt to reach it.
 type finalError struct{ error }
@@ -493,7 +492,7 @@ func (s *Server) forwardOnce(ctx context.Context, name string, body []byte) ([]b
 	case errors.Is(context.Cause(ctx), errLeaderLost), errors.Is(err, clusterport.ErrBroken):
 		return nil, errLeaderLost
 	case errdefs.IsPermissionDenied(err):
-		return nil, finalError{errDemoted}
+		return nil, finalError{errs.ErrDemoted} // its new certificate is about to arrive
 	case err != nil:
 		return nil, err
 	case rep.Redirect != "":

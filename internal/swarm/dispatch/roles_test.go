@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
@@ -45,8 +47,8 @@ func TestRoleComesFromTheState(t *testing.T) {
 		if err := forwardAs(t, w, w.identity("m2", manager, 0)); !errdefs.IsPermissionDenied(err) {
 			t.Errorf("a demoted manager with a younger certificate: %v", err)
 		}
-		if _, err := m2.Forward(t.Context(), "x", false, nil); !errdefs.IsUnavailable(err) || err.Error() != errDemoted.Error() {
-			t.Errorf("Forward on the demoted manager: %v, want errDemoted", err)
+		if _, err := m2.Forward(t.Context(), "x", false, nil); !errdefs.IsUnavailable(err) || !errors.Is(err, errs.ErrDemoted) {
+			t.Errorf("Forward on the demoted manager: %v, want ErrDemoted", err)
 		}
 		if err := forwardAs(t, w, stranger); !errdefs.IsPermissionDenied(err) {
 			t.Errorf("a node that the state does not know: %v", err)

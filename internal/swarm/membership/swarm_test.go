@@ -260,11 +260,18 @@ func TestTheFounderIsDemotedAndComesBack(t *testing.T) {
 	all := map[string]string{"host1": "manager ready reachable", "host2": "manager ready reachable", "host3": "manager ready reachable"}
 	expectNodes(t, h[1], all)
 	id := h[0].NodeID()
+	before, err := h[0].Control()
+	if err != nil {
+		t.Fatal(err)
+	}
 	setRole(t, h, id, worker)
 	eventually(t, "the founder is no longer a manager", func() (bool, any) {
 		_, err := h[0].Control()
 		return err == errWorker, err
 	})
+	if _, err := before.Nodes(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "not a swarm manager") {
+		t.Errorf("a read that began before the demotion: %v", err)
+	}
 	setRole(t, h[1:], id, asManager)
 	for _, x := range h {
 		expectNodes(t, x, all)
