@@ -15,6 +15,9 @@ const (
 	optSysctls = "com.docker.network.endpoint.sysctls"
 )
 
+// OptNoHostname is a driver option of an endpoint. If it is "true", the container's hostname is no name in that network.
+const OptNoHostname = "skep.endpoint.no-hostname"
+
 // maxIfName is the longest name of an interface. It leaves one character for the temporary name
 // that the interface has before it is moved into the container.
 const maxIfName = 14

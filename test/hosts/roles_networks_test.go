@@ -68,3 +68,46 @@ func localNetworks(f *fleet, shop, _ tenant) {
 	}
 	shop.do("network rm " + short)
 }
+
+// namesInCommonNetworks looks up names from a container that is in a network of bank, one of shop, and a shared one.
+func namesInCommonNetworks(f *fleet, shop, _ tenant) {
+	const here = "--constraint node.hostname==m1 "
+	f.do("m1", "network create -d overlay --attachable a-shared")
+	shop.do("network create -d overlay --attachable a-own")
+	f.do("m1", createQuiet+inBank+here+"--name bank_store --network bank_ov"+sleeping)
+	shop.do(createQuiet + here + "--name shop_aliases --network " +
+		"name=a-own,alias=bank_store,alias=tasks.bank_store,alias=bank_store.bank_ov,alias=gone.bank_ov,alias=api.shop.test" + sleeping)
+	shop.do(createQuiet + here + "--name shop_host --replicas 0 --label h=shop_host --hostname {{.Service.Labels.h}}" + sleeping)
+	f.do("m1", "service update -d --no-resolve-image --network-add a-shared shop_host")
+	shop.do("service update -d --no-resolve-image --label-add h=pay.bank.test --replicas 1 shop_host")
+	f.do("m1", createQuiet+inShop+here+"--name shop_plain --replicas 0 --network a-shared"+sleeping)
+	shop.do("service update -d --no-resolve-image --hostname {{.Service.Name}}-{{.Task.Slot}} --replicas 1 shop_plain")
+	for _, service := range []string{"bank_store", "shop_aliases", "shop_host", "shop_plain"} {
+		f.running("m1", service, 1)
+	}
+	f.do("m1", "run -d --name asks --dns 127.0.0.1 --network a-own --network a-shared --network bank_ov busybox:1 sleep 1000")
+	answeredBy := func(name string) string {
+		_, answer, _ := strings.Cut(f.try("m1", "exec asks nslookup -type=a -timeout=1 -retry=1 "+name+".").out, "Name:")
+		for _, network := range []string{"a-own", "a-shared", "bank_ov"} {
+			subnet := f.do("m1", "network inspect "+network+" --format", "{{(index .IPAM.Config 0).Subnet}}")
+			if strings.Contains(answer, " "+strings.TrimSuffix(subnet, "0/24")) {
+				return network
+			}
+		}
+		return "none"
+	}
+	for _, c := range [][2]string{
+		{"api.shop.test", "a-own"}, {"shop_plain-1", "a-shared"}, {"shop_host", "a-shared"}, {"tasks.bank_store.bank_ov", "bank_ov"},
+	} {
+		f.eventually(c[0]+" is known", func() string { return strings.TrimPrefix(answeredBy(c[0]), c[1]) })
+	}
+	for name, want := range map[string]string{
+		"bank_store": "bank_ov", "tasks.bank_store": "bank_ov", "bank_store.bank_ov": "bank_ov", "gone.bank_ov": "none", "pay.bank.test": "none",
+	} {
+		if got := answeredBy(name); got != want {
+			f.t.Errorf("%s is answered by the network %s, want %s", name, got, want)
+		}
+	}
+	f.do("m1", "rm -f asks")
+	f.do("m1", "service rm bank_store shop_aliases shop_host shop_plain")
+}

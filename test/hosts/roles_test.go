@@ -115,6 +115,7 @@ func TestRolesHold(t *testing.T) {
 		{"volumes of other stacks", foreignVolumes},
 		{"networks of other stacks", foreignNetworks},
 		{"local networks and links", localNetworks},
+		{"names in common networks", namesInCommonNetworks},
 		{"names and labels", foreignNames},
 		{"no adoption", noAdoption},
 		{"values that act on the host", hostValues},
@@ -306,7 +307,6 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 
 	f.do("m1", createQuiet+inShop+"--name shop_guest --replicas 0 --network bank_ov"+sleeping)
 	shop.do("service update -d --no-resolve-image --env-add A=b shop_guest")
-	shop.denied("may not use the alias", "service update -d --no-resolve-image --hostname bank_cache shop_guest")
 	f.do("m1", "run -d --name guest --network bank_net "+inShop+"busybox:1 sleep 1000")
 	shop.denied("may not use the alias", "rename guest api.payments.test")
 	shop.denied("the id of another", "network create "+f.do("m1", "network inspect bank_ov --format {{.ID}}"))
@@ -320,7 +320,7 @@ func foreignNames(f *fleet, shop, _ tenant) {
 	for _, line := range []string{
 		"network create corp_default", "network create -d overlay corp_back", "secret create bank_key " + data,
 		"config create bank_conf " + data, "config create corp.revision.1 " + data, "create --name bank_web.1 busybox:1",
-		createQuiet + "--name bank_db --replicas 0" + sleeping,
+		createQuiet + "--name bank_db --replicas 0" + sleeping, createQuiet + "--name BANK_db --replicas 0" + sleeping,
 	} {
 		shop.denied("may not use the name", line)
 	}

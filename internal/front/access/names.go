@@ -82,8 +82,10 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if err != nil {
 		return err
 	}
-	if other := cluster.StackOf(spaced, foreign...); len(other) > len(own) {
-		return r.refuseName(k, name, other)
+	for _, other := range foreign { // DNS ignores the case
+		if len(other) > len(own) && strings.HasPrefix(strings.ToLower(spaced), strings.ToLower(other)+"_") {
+			return r.refuseName(k, name, other)
+		}
 	}
 	if other, _, _ := strings.Cut(name, "_"); always && own == "" && other != "" && len(r.id.Labels) == 0 {
 		return r.refuseName(k, name, other)
@@ -164,6 +166,8 @@ func (r *scope) foreignStacks(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	r.foreign = slices.AppendSeq([]string{}, maps.Keys(stacks))
+	slices.Sort(r.foreign)
+	slices.Reverse(r.foreign) // a_b before a
 	return r.foreign, nil
 }
 

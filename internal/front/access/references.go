@@ -44,7 +44,7 @@ func (r serviceCheck) resolveNetworks(ctx context.Context, old, spec *swarm.Serv
 			err = errs.Deniedf("%s may not set the label %s of a service in the network %s, which is not its own. An admin can add it: "+
 				"skep service update --label-add", r.id.Name, labels.IP, n.Name)
 		default:
-			err = r.checkAliases(ctx, &n.Network, spec.Name, namesIn(old, old.TaskTemplate.Networks[had]), namesIn(spec, *at))
+			err = r.checkAliases(ctx, &n.Network, spec.Name, old.TaskTemplate.Networks[had].Aliases, at.Aliases)
 		}
 		if err != nil {
 			return err
@@ -68,16 +68,8 @@ func (r serviceCheck) explain(k kind, ref string, err error) error {
 	return err
 }
 
-// namesIn returns the names under which the tasks of a service are found in a network, besides that of the service.
-func namesIn(spec *swarm.ServiceSpec, at swarm.NetworkAttachmentConfig) []string {
-	if cs := spec.TaskTemplate.ContainerSpec; cs != nil && cs.Hostname != "" {
-		return append(slices.Clone(at.Aliases), strings.ReplaceAll(cs.Hostname, "{{.Service.Name}}", spec.Name))
-	}
-	return at.Aliases
-}
-
 // checkAliases refuses new names in a network that the client shares with others, who may look them up. A deploy gives each
-// service its name without the stack.
+// service its name without the stack. Nodes check the hostname, which is a template.
 func (r serviceCheck) checkAliases(ctx context.Context, n *network.Network, service string, old, aliases []string) error {
 	short := strings.TrimPrefix(service, cluster.StackOf(service, r.id.Stacks...)+"_")
 	for _, alias := range aliases {
@@ -85,10 +77,10 @@ func (r serviceCheck) checkAliases(ctx context.Context, n *network.Network, serv
 			continue
 		}
 		if alias != short && alias != service && cluster.StackOf(alias, r.id.Stacks...) == "" {
-			return errs.Deniedf("%s may not use the alias or hostname %.255q in the network %s, which is not its own: the name must begin "+
+			return errs.Deniedf("%s may not use the alias %.255q in the network %s, which is not its own: the name must begin "+
 				"with that of its stack and _. An admin can add it: skep service update --network-add", r.id.Name, alias, n.Name)
 		}
-		if err := r.checkName(ctx, kindService, alias); err != nil {
+		if err := r.checkName(ctx, "network alias", alias); err != nil {
 			return err
 		}
 	}
@@ -149,16 +141,17 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 	if share == nil || before != nil && before.Of == share.Of && equal(programOf(old), programOf(spec)) {
 		return nil
 	}
+	const target kind = "service to share connections with"
 	all, err := r.allServices(ctx)
 	switch i := slices.IndexFunc(all, func(s swarm.Service) bool { return s.Spec.Name == share.Of }); {
 	case i < 0:
-		return cmp.Or(err, r.checkName(ctx, kindService, share.Of))
+		return cmp.Or(err, r.checkName(ctx, target, share.Of))
 	case r.id.Owns(all[i].Spec.Labels):
 		return r.id.Refuse(r.beyondClient(ctx, &all[i]))
 	case before != nil && before.Of == share.Of: // an admin has set it
 		return nil
 	}
-	return cmp.Or(r.checkName(ctx, kindService, share.Of), errs.NotFoundf("service %s not found", share.Of))
+	return cmp.Or(r.checkName(ctx, target, share.Of), errs.NotFoundf("service %s not found", share.Of))
 }
 
 // checkHostPorts refuses a new port in host mode that a service of others has. The task would wait for the port, and get it in

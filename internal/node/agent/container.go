@@ -43,7 +43,7 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	if err != nil {
 		return req, err
 	}
-	mode, endpoints, pinned := attachments(t, nets)
+	mode, endpoints, pinned := attachments(t, nets, cfg.Hostname)
 	host.NetworkMode = mode
 	if t.IsGateway() {
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
@@ -265,7 +265,7 @@ func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSe
 
 // attachments returns the network mode, the endpoints and the networks that they are pinned to. As in Docker, a task
 // without networks is attached to the default bridge.
-func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) (
+func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, hostname string) (
 	mode container.NetworkMode, endpoints map[string]*network.EndpointSettings, pinned map[string]string) {
 	mode, modeIsIngress := container.NetworkMode(network.NetworkDefault), true
 	endpoints, pinned = map[string]*network.EndpointSettings{}, map[string]string{}
@@ -273,6 +273,11 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork) 
 		n := nets[at.NetworkID]
 		name := n.ID
 		ep := &network.EndpointSettings{Aliases: at.Aliases, DriverOpts: driverOpts(t.Spec.Networks, at.NetworkID)}
+		if posesIn(n, t.Author, hostname) {
+			opts := map[string]string{}
+			maps.Copy(opts, ep.DriverOpts)
+			opts[cluster.OptNoHostname], ep.DriverOpts = "true", opts
+		}
 		if n.Driver != overlay {
 			name = n.Name // a local network of the host
 			if n.ConfigFrom != "" {

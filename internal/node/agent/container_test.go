@@ -103,7 +103,7 @@ func TestNetworkModes(t *testing.T) {
 		{[]cluster.Attachment{{NetworkID: "h"}}, "host", 0},
 		{[]cluster.Attachment{{NetworkID: "i"}}, "i", 1},
 	} {
-		mode, eps, _ := attachments(wanted(func(w *cluster.WantedTask) { w.Networks = c.at }), nets)
+		mode, eps, _ := attachments(wanted(func(w *cluster.WantedTask) { w.Networks = c.at }), nets, "")
 		if mode != c.mode || len(eps) != c.endpoints {
 			t.Errorf("%v: %s %v", c.at, mode, eps)
 		}

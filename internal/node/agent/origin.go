@@ -71,6 +71,12 @@ func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin
 	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, given)
 }
 
+// posesIn reports whether the expanded hostname of a task could pass, in a network of others, for a name of another stack or
+// for one outside the swarm.
+func posesIn(n *cluster.WantedNetwork, a *cluster.Author, hostname string) bool {
+	return a.Scoped() && !a.Owns(n.Labels) && strings.ContainsAny(hostname, "._") && !a.SurelyNames(hostname)
+}
+
 // notePayloads adds to a request what follows from the task's secrets and configs. A container with a secret that only admin may
 // read gets a label, since a worker cannot look up its task.
 func (r *stepRun) notePayloads(req *engine.CreateRequest) {

@@ -95,7 +95,7 @@ func (n *hostNetworks) attachToSwarm(ctx context.Context, s *sandbox, er Endpoin
 	if !wanted.IsValid() {
 		wanted = er.Addr6 // the IPv4 address follows from it
 	}
-	at, err := n.claims.Attach(ctx, er.Network, s.ContainerID, wanted, dnsNames(s, er.Aliases))
+	at, err := n.claims.Attach(ctx, er.Network, s.ContainerID, wanted, er.dnsNames(s))
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return er, context.Cause(ctx)

@@ -211,7 +211,7 @@ func (m *Manager) Rename(ctx context.Context, containerID, name string) error {
 	next.Endpoints = slices.Clone(old.Endpoints)
 	for i := range next.Endpoints {
 		if ep := &next.Endpoints[i]; len(ep.DNSNames) > 0 {
-			ep.DNSNames = dnsNames(&next, ep.Aliases)
+			ep.DNSNames = next.dnsNames(ep.Aliases, slices.Contains(ep.DNSNames, next.Hostname))
 		}
 	}
 	return m.kernel.apply(ctx, old, &next)

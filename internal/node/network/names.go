@@ -2,6 +2,7 @@ package network
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"golang.org/x/net/publicsuffix"
@@ -19,25 +20,60 @@ type names struct {
 }
 
 // Addrs resolves a name as a container uses it: the first of its networks that has the name answers.
-// NAME.NETWORK is resolved in one network.
+// NAME.NETWORK is resolved in one network. A stack's networks come first for its names, which anyone
+// can have as an alias in another network.
 func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 	s := n.store.sandbox(container)
 	if s == nil || name == "" {
 		return nil, false
 	}
-	for i := range s.Endpoints {
-		if addrs, ok := n.lookup(&s.Endpoints[i], name); ok {
-			return addrs, true
-		}
-	}
-	for at := strings.LastIndexByte(name, '.'); at > 0; at = strings.LastIndexByte(name[:at], '.') {
-		for i := range s.Endpoints { // both names may have dots
-			if ep := &s.Endpoints[i]; strings.EqualFold(ep.NetworkName, name[at+1:]) {
-				return n.lookup(ep, name[:at])
+	named, short := s.networkIn(name)
+	if named == nil || !strings.Contains(named.NetworkName, "_") {
+		for _, ep := range s.searchOrder(name) {
+			if addrs, ok := n.lookup(ep, name); ok {
+				return addrs, true
 			}
 		}
 	}
-	return nil, false
+	if named == nil {
+		return nil, false
+	}
+	if addrs, ok := n.lookup(named, name); ok { // an alias may end in the name of its network
+		return addrs, true
+	}
+	return n.lookup(named, short)
+}
+
+// networkIn splits NAME.NETWORK. The endpoint is nil if the container is in no such network.
+func (s *sandbox) networkIn(name string) (ep *endpoint, short string) {
+	for at := strings.LastIndexByte(name, '.'); at > 0; at = strings.LastIndexByte(name[:at], '.') {
+		for i := range s.Endpoints { // both names may have dots
+			if ep := &s.Endpoints[i]; strings.EqualFold(ep.NetworkName, name[at+1:]) {
+				return ep, name[:at]
+			}
+		}
+	}
+	return nil, ""
+}
+
+// searchOrder returns the endpoints of a container, first those whose network has the longest
+// prefix STACK_ in common with a name.
+func (s *sandbox) searchOrder(name string) []*endpoint {
+	name = strings.TrimPrefix(strings.ToLower(name), "tasks.")
+	shared := func(ep *endpoint) int {
+		network := strings.ToLower(ep.NetworkName)
+		at := strings.LastIndexByte(name, '_')
+		for at >= 0 && !strings.HasPrefix(network, name[:at+1]) {
+			at = strings.LastIndexByte(name[:at], '_')
+		}
+		return at
+	}
+	order := make([]*endpoint, len(s.Endpoints))
+	for i := range order {
+		order[i] = &s.Endpoints[i]
+	}
+	slices.SortStableFunc(order, func(a, b *endpoint) int { return shared(b) - shared(a) })
+	return order
 }
 
 // lookup resolves a name in the network of an endpoint, for its container.

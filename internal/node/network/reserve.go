@@ -95,7 +95,7 @@ func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, erro
 		}
 	}
 	if r.HasNames() {
-		ep.DNSNames = dnsNames(s, er.Aliases)
+		ep.DNSNames = er.dnsNames(s)
 	}
 	return ep, nil
 }
@@ -222,7 +222,7 @@ func newSwarmEndpoint(s *sandbox, n *overlay.Network, er EndpointRequest) (*endp
 		ep.Addr6 = netip.PrefixFrom(addr6, n.Subnets().Of(addr6).Bits())
 	}
 	if !ep.Ingress {
-		ep.DNSNames = dnsNames(s, er.Aliases)
+		ep.DNSNames = er.dnsNames(s)
 	}
 	return ep, ep.setOptions(s, ifPrefix, er.Opts)
 }

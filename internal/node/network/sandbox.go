@@ -8,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
@@ -261,15 +262,23 @@ func (s *sandbox) freeIfName(prefix string) string {
 }
 
 // dnsNames returns the names by which others in a network resolve a container.
-func dnsNames(s *sandbox, aliases []string) []string {
+func (s *sandbox) dnsNames(aliases []string, withHostname bool) []string {
 	var out []string
-	short := s.ContainerID[:min(12, len(s.ContainerID))]
-	for _, n := range slices.Concat([]string{s.Name}, aliases, []string{short, s.Hostname}) {
+	all := slices.Concat([]string{s.Name}, aliases, []string{s.ContainerID[:min(12, len(s.ContainerID))]})
+	if withHostname {
+		all = append(all, s.Hostname)
+	}
+	for _, n := range all {
 		if n != "" && !slices.Contains(out, n) {
 			out = append(out, n)
 		}
 	}
 	return out
+}
+
+// dnsNames returns the names of a container in the network that it asks for.
+func (er EndpointRequest) dnsNames(s *sandbox) []string {
+	return s.dnsNames(er.Aliases, er.Opts[cluster.OptNoHostname] != "true")
 }
 
 // is reports whether ref is the name of the container or begins its id.
