@@ -2,13 +2,11 @@ package hosts
 
 import (
 	"bufio"
-	"context"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -94,23 +92,6 @@ func TestDashboardSignIn(t *testing.T) {
 		}
 		return ""
 	})
-}
-
-// browse runs a script of testdata/dashboard, which drives a browser.
-func (f *fleet) browse(script string, env ...string) {
-	f.t.Helper()
-	if _, err := os.Stat(built("key")); err != nil {
-		f.t.Fatalf("%v: run scripts/build-clients.sh first", err)
-	}
-	ctx, cancel := context.WithTimeout(f.t.Context(), 3*patience) // only ends a hang
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "node", filepath.Join("testdata", "dashboard", script))
-	cmd.Env = slices.Concat(os.Environ(), env, []string{"SKEP=" + skepBin(), "SKEP_MACHINES=" + f.root, "NODE_PATH=" + built("node/node_modules")})
-	out, err := cmd.CombinedOutput()
-	f.t.Logf("%s", out)
-	if err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 // dashboard runs `skep dashboard` until the test ends, and returns its link.
