@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"path"
@@ -132,6 +133,12 @@ func (o Origin) Borrows(v *volume.Volume) bool {
 	}
 	stack := v.Labels[cluster.LabelStack]
 	return o.Task && o.Author != nil && stack != "" && stack != o.Labels[cluster.LabelStack]
+}
+
+// MayBeLent is like Borrows, but includes the containers that an admin has written for a stack, whose clients can enter them.
+func (o Origin) MayBeLent(v *volume.Volume, container map[string]string) bool {
+	stack := cmp.Or(o.Labels[cluster.LabelStack], container[cluster.LabelStack])
+	return o.Borrows(v) || stack != "" && stack != v.Labels[cluster.LabelStack]
 }
 
 // OwnsVolume reports whether services of a client may mount a volume: one with its label, or one of nobody in the name space

@@ -138,6 +138,16 @@ func borrowedVolumes(f *fleet, shop, _ tenant) {
 		f.do("m1", "service rm shop_loan")
 	}
 
+	// The client can replace the inner subpath by a link.
+	f.do("m1", "run --rm -v bank_pg:/d busybox:1 mkdir -p /d/shop/conf /d/private")
+	f.do("m1", "run -d --name nested "+inShop+"--mount src=bank_pg,dst=/data,volume-subpath=shop "+
+		"--mount src=bank_pg,dst=/conf,volume-subpath=shop/conf"+sleeping)
+	shop.do("exec nested sh -c", "mv /data/conf /data/v1 && ln -s v1 /data/conf")
+	shop.do("restart -t 0 nested")
+	shop.do("exec nested ln -sfn .. /data/conf")
+	shop.denied("a link out of its directory", "cp nested:/conf/private "+f.t.TempDir())
+	shop.denied("a link out of its directory", "restart -t 0 nested")
+
 	// On the worker the volume is a host path.
 	f.do("w1", hostVolume+"shop_cache")
 	shop.do(createQuiet + onWorker + "--name shop_back --replicas 0" + sleeping)
@@ -438,4 +448,18 @@ func shrunkRights(f *fleet, shop, op tenant) {
 	if shop.do("service rm shop_old"); named("shop_files") {
 		f.t.Error("doctor names a service that an admin has accepted")
 	}
+}
+
+// lentConnections gives a client's service a share of another stack's connections, and takes it back.
+func lentConnections(f *fleet, shop, _ tenant) {
+	const update = "service update -d --no-resolve-image shop_share "
+	shop.do(createQuiet + "--name shop_share --replicas 0" + sleeping)
+	f.do("m1", update+"--label-add skep.weight=bank_web=10")
+	shop.denied("may not take more connections", update+"--label-add skep.weight=bank_web=100")
+	shop.do(update + "--label-add skep.weight=bank_web=5")
+	f.do("m1", update+"--label-rm skep.weight")
+	if author := f.do("m1", "service inspect shop_share --format", `{{index .Spec.Labels "skep.author"}}`); !strings.Contains(author, `"Revoked":true`) {
+		f.t.Errorf("a failed update would bring the share back: %s", author)
+	}
+	f.do("m1", "service rm shop_share")
 }

@@ -121,6 +121,7 @@ func TestRolesHold(t *testing.T) {
 		{"values that act on the host", hostValues},
 		{"services of admins", adminsServices},
 		{"volumes that an admin lends", borrowedVolumes},
+		{"connections that an admin lends", lentConnections},
 		{"objects of admins and the registry", adminsObjects},
 		{"execs and headers", execsOfOthers},
 		{"values for the role read", hiddenValues},

@@ -54,7 +54,7 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	}
 }
 
-// referencesOf returns the volumes, paths, networks, secrets and configs of a service.
+// referencesOf returns the volumes, paths, networks, secrets and configs of a service, and its share of connections.
 func referencesOf(spec *swarm.ServiceSpec) []string {
 	secrets, configs := payloadsOf(spec)
 	all := append(secrets, configs...)
@@ -63,6 +63,9 @@ func referencesOf(spec *swarm.ServiceSpec) []string {
 	}
 	for _, at := range spec.TaskTemplate.Networks {
 		all = append(all, at.Target)
+	}
+	if share := spec.Labels[labels.Weight]; share != "" {
+		all = append(all, labels.Weight+"="+share)
 	}
 	return all
 }

@@ -138,7 +138,8 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 // checks whose it is.
 func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	share, before := labels.Parse(spec.Labels).Weight, labels.Parse(old.Labels).Weight
-	if share == nil || before != nil && before.Of == share.Of && equal(programOf(old), programOf(spec)) {
+	kept := share != nil && before != nil && before.Of == share.Of && share.Percent <= before.Percent
+	if share == nil || kept && equal(programOf(old), programOf(spec)) {
 		return nil
 	}
 	const target kind = "service to share connections with"
@@ -148,8 +149,11 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 		return cmp.Or(err, r.checkName(ctx, target, share.Of))
 	case r.id.Owns(all[i].Spec.Labels):
 		return r.id.Refuse(r.beyondClient(ctx, &all[i]))
-	case before != nil && before.Of == share.Of: // an admin has set it
+	case kept: // an admin has set it
 		return nil
+	case before != nil && before.Of == share.Of:
+		return errs.Deniedf("%s may not take more connections of the service %s, which is not its own. An admin can do this instead",
+			r.id.Name, share.Of)
 	}
 	return cmp.Or(r.checkName(ctx, target, share.Of), errs.NotFoundf("service %s not found", share.Of))
 }

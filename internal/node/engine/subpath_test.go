@@ -187,7 +187,7 @@ func TestSubpathIsUnmountedAfterACrash(t *testing.T) {
 	id := r.create(nil, withMounts(withSubpath("vol", "a/b", "/d")))
 	for _, bundle := range []string{mustFind(t, r, id).View().RunDir, r.deps.bundles.Dir(strings.Repeat("ab", 32))} {
 		r.must(os.MkdirAll(filepath.Join(bundle, "rootfs"), 0o711))
-		_, err := rootfs.PinSubpath(bundle, root, "a/b", 0)
+		_, err := rootfs.PinSubpath(bundle, rootfs.Bind{Source: root, Subpath: "a/b"}, 0)
 		r.must(err)
 	}
 	if got := r.pinned(); len(got) != 2 {

@@ -80,6 +80,9 @@ type Mount struct {
 	container.MountPoint
 	Spec      mount.Mount
 	Anonymous bool // a volume without a name, which rm -v of its last container removes
+	// Downward is set for a subpath of a volume that may be lent. With write access to a part of the volume, a link upwards
+	// would give the container the rest.
+	Downward bool `json:",omitempty"`
 }
 
 // State is the state of a container, with the exit of its last run.

@@ -49,7 +49,7 @@ func Fill(point string, volume Bind, image []mount.Mount, dir string) error {
 func (b Bind) isEmpty() (bool, error) {
 	at, name := unix.AT_FDCWD, b.Source
 	if b.Subpath != "" {
-		below, err := openBelow(b.Source, b.Subpath)
+		below, err := b.openSubpath()
 		if err != nil {
 			return false, err
 		}

@@ -6,8 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/errdefs"
 	"github.com/cyphar/filepath-securejoin/pathrs-lite"
 	"golang.org/x/sys/unix"
 
@@ -21,8 +23,9 @@ const pinDir = "subpaths"
 // PinSubpath mounts a subpath of a volume in the bundle, as pin n, and returns the pin's path. runc must
 // not resolve the subpath itself: another container could replace a part of it by a link to the host
 // after it was checked.
-func PinSubpath(bundle, volume, subpath string, n int) (string, error) {
-	fd, err := openBelow(volume, subpath)
+func PinSubpath(bundle string, b Bind, n int) (string, error) {
+	volume, subpath := b.Source, b.Subpath
+	fd, err := b.openSubpath()
 	if err != nil {
 		return "", err
 	}
@@ -56,7 +59,7 @@ func PinImage(bundle string, layers []mount.Mount, subpath string, n int) (strin
 	if subpath == "" {
 		return pin, nil
 	}
-	return PinSubpath(bundle, pin, subpath, n)
+	return PinSubpath(bundle, Bind{Source: pin, Subpath: subpath}, n)
 }
 
 // createMountpoint creates an empty file or directory at pin, of the same type as fd.
@@ -76,6 +79,29 @@ func createMountpoint(fd int, pin string) error {
 		return err
 	}
 	return f.Close()
+}
+
+// openSubpath opens the subpath of a bind with O_PATH.
+func (b Bind) openSubpath() (int, error) {
+	if !b.Downward {
+		return openBelow(b.Source, b.Subpath)
+	}
+	fd, dir := -1, b.Source
+	for name := range strings.SplitSeq(filepath.Clean(b.Subpath), "/") {
+		next, err := openBelow(dir, name)
+		if fd >= 0 {
+			_ = unix.Close(fd)
+		}
+		if errdefs.IsInvalidArgument(err) {
+			return -1, errs.Invalidf("subpath %s: %s is a link out of its directory, which is followed only in a volume of the "+
+				"container's own stack: name the link's target instead", b.Subpath, name)
+		}
+		if err != nil {
+			return -1, noSubpath(b.Source, b.Subpath, unix.ENOENT)
+		}
+		fd, dir = next, fmt.Sprintf("/proc/self/fd/%d", next)
+	}
+	return fd, nil
 }
 
 // openTries is how often a subpath is resolved again if its directories are renamed meanwhile.

@@ -39,6 +39,7 @@ type Bind struct {
 	ReadOnly                bool          // with all that is mounted below it
 	NonRecursive            bool          // without what is mounted below it, as a Subpath always is
 	NoLinks                 bool          // Source is refused if a symbolic link is on its way
+	Downward                bool          // a link in Subpath must stay below its own directory
 	Mapped                  bool          // its ids are mapped as Root's
 }
 
@@ -202,7 +203,7 @@ func (b Bind) clone() (tree int, err error) {
 	at, name, flags := unix.AT_FDCWD, b.Source, uint(unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if b.Subpath != "" || b.NoLinks {
 		if b.Subpath != "" {
-			at, err = openBelow(b.Source, b.Subpath)
+			at, err = b.openSubpath()
 		} else {
 			at, err = openWithoutLinks(b.Source)
 		}
