@@ -225,7 +225,8 @@ func execsOfOthers(f *fleet, shop, _ tenant) {
 	f.do("m1", "service rm shop_root")
 }
 
-func hiddenValues(f *fleet, _, _ tenant) {
+func hiddenValues(f *fleet, _, op tenant) {
+	op.denied("need the role admin", "swarm join-token worker")
 	f.do("m1", "run -d --name healthy --health-interval 50ms --health-cmd", "echo token is hunter$((1+1))", "busybox:1", "sleep", "1000")
 	f.do("m1", "commit -c", "ENV PASSWORD=hunter2", "healthy", "withenv")
 	f.do("m1", "volume create -o type=cifs -o device=//files.test/x -o o=username=bank,password=hunter2 cifs")

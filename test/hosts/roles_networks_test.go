@@ -59,6 +59,10 @@ func localNetworks(f *fleet, shop, _ tenant) {
 	shop.do("rm --link fan/x")
 	shop.do("inspect friend fan")
 
+	f.do("m1", "network create -d overlay unseen")
+	shop.denied("service update --network-add", "stack deploy -d --resolve-image never -c "+
+		f.file("services: {web: {image: 'busybox:1', networks: [unseen]}}\nnetworks: {unseen: {external: true}}")+" shop")
+
 	f.do("m1", createQuiet+inShop+"--name shop_fixed --replicas 0 --network bank_ov"+sleeping)
 	shop.denied("may not set the label skep.ip", "service update -d --label-add skep.ip=10.0.1.200 shop_fixed")
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -83,5 +84,13 @@ func (r serviceCheck) remove(ctx context.Context, s *swarm.Service) error {
 	if s.Spec.Labels[labels.Middlewares] == labels.MiddlewaresShared {
 		found = append(found, confine.Named("a service with shared middlewares")...)
 	}
-	return r.id.Refuse(found)
+	return explainBeyond(s.Spec.Name, r.id.Refuse(found))
+}
+
+// explainBeyond says that a refusal, which may be nil, concerns what a service has and not what the request asks for.
+func explainBeyond(service string, refusal error) error {
+	if refusal == nil {
+		return nil
+	}
+	return fmt.Errorf("the service %s, as it is now, has more rights than this client: %w", service, refusal)
 }

@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"net/netip"
@@ -123,11 +124,32 @@ func hasRouter(c *route.Config, r route.Router) bool {
 	})
 }
 
-// checkNames checks the names that are new in tls.domains, and those of new routers. An admin may have given the service only a
+// newNames returns the names that are new in tls.domains, and those of new routers. An admin may have given the service only a
 // path of a name.
-func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
+func newNames(had, wants *route.Config) []string {
 	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(wants.Routers), func(r route.Router) bool { return hasRouter(had, r) })}
-	added := slices.Concat(changed.Hosts(), newDomains(had, wants))
+	return slices.Concat(changed.Hosts(), newDomains(had, wants))
+}
+
+// checkListedNames refuses to a client without host names those that the grant of another part of the swarm lists.
+func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSpec) error {
+	if !r.id.Scoped() || len(r.id.HostNames) > 0 || sameRoutes(old, spec) {
+		return nil
+	}
+	others, err := r.otherClients(ctx)
+	service := cmp.Or(spec.Name, old.Name, "unnamed")
+	for _, name := range newNames(route.Parse(service, old.Labels), route.Parse(service, spec.Labels)) {
+		if slices.ContainsFunc(others, func(c Identity) bool { return !c.Owns(spec.Labels) && c.hasHostName(name) }) {
+			return errs.Deniedf("%s may not use the host name %s, which the grant of another client lists. %s (only the listed names are "+
+				"allowed then, so list its others too)", r.id.Name, name, confine.Hint(r.id.Name, "--host-name-add", name))
+		}
+	}
+	return err
+}
+
+// checkNames checks the new names of a service.
+func (id *Identity) checkNames(had, wants *route.Config, all []swarm.Service) error {
+	added := newNames(had, wants)
 	if len(added) == 0 {
 		return nil
 	}

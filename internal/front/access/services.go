@@ -108,7 +108,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	if old.Name != "" && !equal(withoutPacing(old), withoutPacing(spec)) {
 		// Its tasks go on running meanwhile. A new port of a proxy for the daemon's socket would be as good as entering it.
 		if err := r.id.Refuse(r.beyondClient(ctx, current)); err != nil {
-			return err
+			return explainBeyond(old.Name, err)
 		}
 	}
 	if old.Name != "" && equal(programOf(old), programOf(spec)) && !unpins(old, spec) {
@@ -126,7 +126,7 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 	if err != nil {
 		return err
 	}
-	return r.id.checkRoutes(old, spec, all)
+	return cmp.Or(r.id.checkRoutes(old, spec, all), r.checkListedNames(ctx, old, spec))
 }
 
 // keepClaims adds the labels by which a service and its containers are the client's to a spec from a file that lacks them.

@@ -32,6 +32,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	if swarm := child(root, "swarm"); swarm != nil {
 		takesUnderlay(docker, child(swarm, "init"))
+		needsTokens(docker, child(swarm, "join-token"))
 	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)

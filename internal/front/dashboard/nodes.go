@@ -246,6 +246,9 @@ func showJoin(ctx context.Context, v *visit) (*change, error) {
 		}
 	}
 	tokens := r.Swarm.JoinTokens
+	if tokens.Worker == "" {
+		return nil, errs.Deniedf("adding a node needs the role admin for the whole swarm")
+	}
 	return &change{
 		Title: "Add a node",
 		Notes: []string{fmt.Sprintf("Install skep on the host and run one of these commands there. It has to reach %s.", address)},

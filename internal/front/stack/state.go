@@ -180,7 +180,7 @@ func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stac
 			}
 			r, err := api.SecretInspect(ctx, ref.SecretName, client.SecretInspectOptions{})
 			if errdefs.IsNotFound(err) {
-				return fmt.Errorf("service %s: secret not found: %s", s.Name, ref.SecretName)
+				return fmt.Errorf("service %s: secret not found: %s%s", s.Name, ref.SecretName, orHidden(ctx, api, "secret"))
 			} else if err != nil {
 				return err
 			}
@@ -192,7 +192,7 @@ func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stac
 			}
 			r, err := api.ConfigInspect(ctx, ref.ConfigName, client.ConfigInspectOptions{})
 			if errdefs.IsNotFound(err) {
-				return fmt.Errorf("service %s: config not found: %s", s.Name, ref.ConfigName)
+				return fmt.Errorf("service %s: config not found: %s%s", s.Name, ref.ConfigName, orHidden(ctx, api, "config"))
 			} else if err != nil {
 				return err
 			}
@@ -200,6 +200,15 @@ func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stac
 		}
 	}
 	return nil
+}
+
+// orHidden returns what a limited client must also know about an object that it does not find. Only admins see join tokens.
+func orHidden(ctx context.Context, api client.APIClient, noun string) string {
+	if r, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{}); err != nil || r.Swarm.JoinTokens.Worker != "" {
+		return ""
+	}
+	return fmt.Sprintf(". If it exists outside of what this client may see, deploy without it, have an admin run "+
+		"`skep service update --%s-add`, and then name it in the file", noun)
 }
 
 // ownNames returns the names of the objects that a stack creates.
@@ -224,7 +233,8 @@ func checkNetwork(ctx context.Context, api client.APIClient, name string, own ma
 	r, err := api.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
 	switch {
 	case errdefs.IsNotFound(err):
-		return fmt.Errorf("network %q is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed", name)
+		return fmt.Errorf("network %q is declared as external, but could not be found. You need to create a swarm-scoped network before the "+
+			"stack is deployed%s", name, orHidden(ctx, api, "network"))
 	case err != nil:
 		return err
 	case r.Network.Scope != "swarm":
