@@ -165,6 +165,7 @@ func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
 // Container returns what only admin may set in a new container, apart from its labels and log options.
 func Container(hc *container.HostConfig, r *cluster.ClientRights) Options {
 	found := Processes(hc, r)
+	found = append(found, sysctls(hc.Sysctls)...)
 	found.add(hc.CgroupnsMode.IsHost(), "the host's cgroup namespace")
 	found.add(hc.Runtime != "" && hc.Runtime != "runc" && hc.Runtime != "io.containerd.runc.v2", "the runtime %s", hc.Runtime)
 	found.add(hc.VolumeDriver != "" && hc.VolumeDriver != "local", "the volume driver %s", hc.VolumeDriver)
@@ -172,6 +173,17 @@ func Container(hc *container.HostConfig, r *cluster.ClientRights) Options {
 		found = append(found, mountOptions("tmpfs", hc.Tmpfs[target])...)
 	}
 	return append(found, volumeLabels(hc.Mounts)...)
+}
+
+// globalSysctl matches the settings that some kernels let a network namespace change for the whole host. runc refuses those
+// that are in no namespace.
+var globalSysctl = regexp.MustCompile(`nf_hooks_lwtunnel|nf_log_all_netns|nf_conntrack_(max|buckets|expect_max)|tcp_allowed_congestion_control`)
+
+func sysctls(all map[string]string) (found Options) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		found.add(globalSysctl.MatchString(key), "the sysctl %s", key)
+	}
+	return found
 }
 
 func volumeLabels(all []mount.Mount) (found Options) {
@@ -209,7 +221,8 @@ func Tasks(t *swarm.TaskSpec, r *cluster.ClientRights) (found Options) {
 			found = append(found, Reserved("volume", m.Source)...)
 		}
 	}
-	return slices.Concat(found, security(cs.CapabilityAdd, nil), mounts(cs.Mounts, r), volumeLabels(cs.Mounts), Labels(cs.Labels))
+	return slices.Concat(found, security(cs.CapabilityAdd, nil), mounts(cs.Mounts, r), volumeLabels(cs.Mounts), Labels(cs.Labels),
+		sysctls(cs.Sysctls))
 }
 
 func kindOf(g swarm.GenericResource) string {

@@ -161,13 +161,26 @@ func borrowedVolumes(f *fleet, shop, _ tenant) {
 	f.rejected("shop_moved", needsAdmin)
 }
 
-func adminsObjects(f *fleet, _, op tenant) {
+func adminsObjects(f *fleet, shop, op tenant) {
 	f.do("m1", "registry start")
 	f.do("m1", "tag busybox:1 localhost:5000/tool:1")
 	f.do("m1", "push -q localhost:5000/tool:1")
 	op.denied("writing to the swarm's registry needs the role admin", "registry login")
 	op.denied("writing to the swarm's registry needs the role admin", "push localhost:5000/tool:1")
 	op.do("pull -q localhost:5000/tool:1")
+	f.do("m1", "tag skep/whoami localhost:5000/tool:1")
+	own := f.do("m1", "images -q localhost:5000/tool:1")
+	shop.do(createQuiet + "--name shop_pulls --with-registry-auth --constraint node.hostname==m1 localhost:5000/tool:1")
+	f.eventually("the task has an image", func() string {
+		if f.do("m1", "ps -aq --filter name=shop_pulls") == "" {
+			return "no container"
+		}
+		return ""
+	})
+	if f.do("m1", "service rm shop_pulls"); f.do("m1", "images -q localhost:5000/tool:1") != own {
+		f.t.Error("the task of a client has replaced an admin's image")
+	}
+	op.denied(needsAdmin, "pull -q localhost:5000/tool:1")
 	for _, line := range []string{
 		createQuiet + "--name thief --replicas 0 --secret skep-registry-access" + sleeping,
 		createQuiet + "--name thief2 --replicas 0 --secret skep-registry" + sleeping,

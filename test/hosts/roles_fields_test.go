@@ -21,8 +21,8 @@ var classes = map[string]string{
 		Env Cmd Healthcheck ArgsEscaped Volumes WorkingDir Entrypoint NetworkDisabled OnBuild StopSignal StopTimeout Shell`,
 	"container.HostConfig": `Binds LogConfig NetworkMode VolumeDriver VolumesFrom Annotations CapAdd CgroupnsMode IpcMode Cgroup Links
 		OomScoreAdj PidMode Privileged SecurityOpt UTSMode UsernsMode Runtime Resources Mounts MaskedPaths ReadonlyPaths Tmpfs
-		PortBindings | ContainerIDFile RestartPolicy AutoRemove ConsoleSize CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd
-		PublishAllPorts ReadonlyRootfs StorageOpt ShmSize Sysctls Umask Isolation Init`,
+		PortBindings Sysctls | ContainerIDFile RestartPolicy AutoRemove ConsoleSize CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd
+		PublishAllPorts ReadonlyRootfs StorageOpt ShmSize Umask Isolation Init`,
 	"container.Resources": `CgroupParent Devices DeviceCgroupRules DeviceRequests BlkioWeightDevice BlkioDeviceReadBps
 		BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps | CPUShares Memory NanoCPUs BlkioWeight CPUPeriod CPUQuota
 		CPURealtimePeriod CPURealtimeRuntime CpusetCpus CpusetMems MemoryReservation MemorySwap MemorySwappiness OomKillDisable
@@ -67,8 +67,8 @@ var classes = map[string]string{
 	"swarm.ServiceSpec": "Annotations TaskTemplate | Mode UpdateConfig RollbackConfig EndpointSpec",
 	"swarm.Annotations": "Name Labels |",
 	"swarm.TaskSpec":    "ContainerSpec PluginSpec NetworkAttachmentSpec Networks LogDriver Runtime Resources | RestartPolicy Placement ForceUpdate",
-	"swarm.ContainerSpec": `Labels Image Privileges Mounts Secrets Configs CapabilityAdd OomScoreAdj | Command Args Hostname Env Dir User
-		Groups Init StopSignal TTY OpenStdin ReadOnly StopGracePeriod Healthcheck Hosts DNSConfig Isolation Sysctls CapabilityDrop Ulimits`,
+	"swarm.ContainerSpec": `Labels Image Privileges Mounts Secrets Configs CapabilityAdd OomScoreAdj Sysctls | Command Args Hostname Env Dir User
+		Groups Init StopSignal TTY OpenStdin ReadOnly StopGracePeriod Healthcheck Hosts DNSConfig Isolation CapabilityDrop Ulimits`,
 	"swarm.Privileges":                   "CredentialSpec SELinuxContext Seccomp AppArmor | NoNewPrivileges",
 	"swarm.CredentialSpec":               "Config | File Registry",
 	"swarm.SELinuxContext":               "Disable User Role Type Level |",

@@ -45,6 +45,8 @@ func localNetworks(f *fleet, shop, _ tenant) {
 		shop.answers(http.StatusForbidden, "POST", "/containers/create", fmt.Sprintf(body, name, "linked"))
 		shop.answers(http.StatusCreated, "POST", "/containers/create", fmt.Sprintf(body, name, "friend"))
 	}
+	f.do("m1", "create --name beside --network container:linked "+inShop+"busybox:1")
+	shop.denied("may not link to", "create --link beside:x busybox:1")
 	shop.do("network disconnect bridge friend")
 	shop.denied("No such container", "network connect --link linked:x bridge friend")
 

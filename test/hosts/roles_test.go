@@ -422,6 +422,9 @@ func noAdoption(f *fleet, shop, op tenant) {
 func hostValues(f *fleet, shop, op tenant) {
 	f.do("m1", "network create --config-only --subnet 198.51.100.0/24 lan")
 	op.denied("--default-address-pool", "network create --config-from lan bridged")
+	shop.denied("the sysctl", "create --sysctl net.netfilter.nf_hooks_lwtunnel=0 busybox:1")
+	shop.denied("the sysctl", createQuiet+"--name shop_tuned --replicas 0 --sysctl net.nf_conntrack_max=1"+sleeping)
+	shop.do("create --sysctl net.core.somaxconn=1024 busybox:1")
 	shop.denied("publishing the port 2377", createQuiet+"--name shop_raft --replicas 0 -p 2377:80"+sleeping)
 	shop.denied("publishing at the address", "create -p [ff05::1]:5515:5515/udp busybox:1")
 	shop.denied("publishing at the address", "network create -o com.docker.network.bridge.host_binding_ipv4=239.1.1.1 shop_group")

@@ -258,6 +258,11 @@ func (r containerCheck) resolveLinks(ctx context.Context, links []string) error 
 		if err != nil {
 			return err
 		}
+		for c.HostConfig != nil && c.HostConfig.NetworkMode.IsContainer() { // the link leads to the owner of the network
+			if c, err = r.container(ctx, c.HostConfig.NetworkMode.ConnectedContainer()); err != nil {
+				return errs.Deniedf("%s may not link to %.255s, which is in the network of a container of others", r.id.Name, name)
+			}
+		}
 		links[i] = c.ID + ":" + path.Base(cmp.Or(alias, name))
 	}
 	return nil

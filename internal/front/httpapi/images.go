@@ -12,8 +12,10 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/front/access"
 	imagestore "github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -203,6 +205,9 @@ func (h *imageHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	stream := &progressStream{w: w}
 	if from := q.Get("fromImage"); from != "" {
 		ref := joinTag(strings.TrimSpace(from), q.Get("tag"))
+		if id := access.Of(r.Context()); id != nil && id.Role != cluster.RoleAdmin {
+			r = r.WithContext(imagestore.KeepLocal(r.Context()))
+		}
 		if ref == from && !strings.Contains(from[strings.LastIndexByte(from, '/')+1:], ":") && !strings.Contains(from, "@") {
 			return stream.finish(h.images.PullAll(r.Context(), ref, platform, authHeader(r), stream.progress))
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/node/image"
 )
 
 // stepRun is one execution of a step. It has its own copy of the task, and sends status changes to the worker
@@ -271,6 +272,9 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 		}
 	}
 	r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref })
+	if r.task.Author.Limited() {
+		ctx = image.KeepLocal(ctx)
+	}
 	pullCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	giveUp := time.AfterFunc(pullStallTimeout, func() {

@@ -233,7 +233,8 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 	return nil
 }
 
-var password = regexp.MustCompile(`\b(pass(?:word)?=)[^,]*`)
+// password matches the passwords of CIFS, in which a comma is doubled.
+var password = regexp.MustCompile(`\b(pass\w*=|user(?:name)?=[^,%]*%)(?:,,|[^,])*`)
 
 // maskPasswords hides the passwords in comma-separated mount options.
 func maskPasswords(options string) string { return password.ReplaceAllString(options, "$1********") }

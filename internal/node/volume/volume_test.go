@@ -359,8 +359,8 @@ func TestConflictingOptionsHidePasswords(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "create share: the volume exists with the options device=//h/s,o=password=********,user=a,type=cifs, " +
-		"not with device=//h/s,o=user=b,pass=********,type=cifs"
-	if err := create("user=b,pass=second"); err == nil || err.Error() != want {
+		"not with device=//h/s,o=user=b%********,pass=********,password2=********,type=cifs"
+	if err := create("user=b%1,pass=sec,,ond,password2=third"); err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 }
