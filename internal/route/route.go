@@ -32,6 +32,8 @@ const (
 // Config is what the labels of a service ask for.
 type Config struct {
 	Routers []Router
+	// Unserved are the host names in the rules of routers that are not served.
+	Unserved []string
 	// Limits run before the middlewares of each router.
 	Limits []Middleware
 	// Middlewares are those that the service defines, by name.

@@ -149,6 +149,9 @@ func (p *parser) parseRouter(name string, s *section, upstreams map[string]*Upst
 	r.Refuse = r.Refuse || s.failed
 	if served && r.Rule != nil && (r.HTTP || r.HTTPS) {
 		p.Routers = append(p.Routers, r)
+	} else if r.Rule != nil {
+		hosts, _ := r.Rule.Hosts()
+		p.Unserved = append(p.Unserved, hosts...)
 	}
 }
 

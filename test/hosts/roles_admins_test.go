@@ -477,3 +477,17 @@ func lentConnections(f *fleet, shop, _ tenant) {
 	}
 	f.do("m1", "service rm shop_share")
 }
+
+// formerOwner looks for a task that another stack has got, while it stops after the removal of its service.
+func formerOwner(f *fleet, shop, _ tenant) {
+	shop.do(createQuiet + onWorker + "--name given --replicas 0 --stop-grace-period 5m" + sleeping)
+	f.do("m1", "service update -d --no-resolve-image --replicas 1 --label-add com.docker.stack.namespace=bank --env-add PW=hunter2 given")
+	task := f.running("m1", "given", 1)[0].id
+	id := f.do("w1", "ps -q --no-trunc --filter name=given")
+	f.do("m1", "service rm given")
+	shop.denied("No such container", "exec "+id+" true")
+	if all := shop.answers(http.StatusOK, "GET", "/tasks", ""); strings.Contains(all, "hunter2") || !strings.Contains(all, task) {
+		f.t.Errorf("want the task %s without its variables: %s", task, all)
+	}
+	f.do("w1", "kill "+id)
+}

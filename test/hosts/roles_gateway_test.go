@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -43,6 +44,10 @@ func refuseHostNamesOfOthers(f *fleet) {
 	shopWrites(f, "--host-name-add a.tenants.bank.test", createRouted+"shop_b --replicas 0 --host a.tenants.bank.test skep/whoami")
 	shopWrites(f, "--host-name-add bank.test", createRouted+"shop_c --replicas 0 "+routerLabel+"a.tls.domains[0].main=bank.test skep/whoami")
 	f.refused(1, "belongs to the dashboard", "m1", "service update -d --host-add swarm.example.test bank_web")
+	unserved := " --replicas 0 " + routerLabel + "r.entrypoints=internal " + routerLabel + "r.rule=Host(`%s`) skep/whoami"
+	f.do("m1", createRouted+"bank_inner"+fmt.Sprintf(unserved, "inner.bank.test"))
+	shopWrites(f, "belongs to another part", createRouted+"shop_e --replicas 0 --host inner.bank.test skep/whoami")
+	shopWrites(f, "belongs to another part", createRouted+"shop_f"+fmt.Sprintf(unserved, "bank.test"))
 	f.do("m1", "access create blog --no-context --role operate --stack blog --host-name *.blog.test")
 	shopWrites(f, "the grant of another client lists", createRouted+"shop_d --replicas 0 --host www.blog.test skep/whoami")
 }

@@ -122,6 +122,7 @@ func TestRolesHold(t *testing.T) {
 		{"services of admins", adminsServices},
 		{"volumes that an admin lends", borrowedVolumes},
 		{"connections that an admin lends", lentConnections},
+		{"a former owner", formerOwner},
 		{"objects of admins and the registry", adminsObjects},
 		{"execs and headers", execsOfOthers},
 		{"values for the role read", hiddenValues},

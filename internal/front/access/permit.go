@@ -210,7 +210,7 @@ func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err
 	if err := r.id.Refuse(append(confine.NewNetwork(v), confine.NewNetwork(&result)...)); err != nil {
 		return err
 	}
-	if result.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // an overlay has a namespace of its own
+	if result.IPAM != nil && (v.Driver != "overlay" || v.ConfigOnly) && r.id.Role != admin { // the host has no route into an overlay
 		for _, c := range result.IPAM.Config {
 			if err := r.checkSubnet(ctx, c.Subnet); err != nil {
 				return err

@@ -128,7 +128,8 @@ func hasRouter(c *route.Config, r route.Router) bool {
 // path of a name.
 func newNames(had, wants *route.Config) []string {
 	changed := route.Config{Routers: slices.DeleteFunc(slices.Clone(wants.Routers), func(r route.Router) bool { return hasRouter(had, r) })}
-	return slices.Concat(changed.Hosts(), newDomains(had, wants))
+	unserved := namesBeyond(slices.Clone(wants.Unserved), slices.Sorted(slices.Values(append(had.Hosts(), had.Unserved...))))
+	return slices.Concat(changed.Hosts(), newDomains(had, wants), unserved)
 }
 
 // checkListedNames refuses to a client without host names those that the grant of another part of the swarm lists.
@@ -217,7 +218,7 @@ func (id *Identity) foreignNames(all []swarm.Service) *hostNames {
 				continue
 			}
 			c := route.Parse(spec.Name, spec.Labels)
-			for _, name := range slices.Concat(c.Hosts(), c.Domains()) {
+			for _, name := range slices.Concat(c.Hosts(), c.Domains(), c.Unserved) {
 				names.exact[name], names.below[wildcardFor(name)] = true, true
 			}
 			for _, r := range c.Routers {

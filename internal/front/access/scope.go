@@ -81,15 +81,28 @@ func (r *scope) service(ctx context.Context, ref string) (s swarm.Service, err e
 	return s, err
 }
 
-// ownsTask reports whether a task is the client's. One whose service is gone has the labels of its container.
+// ownsTask reports whether a task is the client's. One whose service is gone is nobody's: the labels of its container may
+// name a former owner.
 func (r *scope) ownsTask(ctx context.Context, t *swarm.Task) bool {
-	if !r.id.Scoped() {
-		return true
+	return !r.id.Scoped() || r.id.Owns(r.serviceLabels(ctx)[t.ServiceID])
+}
+
+// ownTasks returns the client's tasks. Of those that seem to be left of its removed services it keeps the state, which
+// `stack rm` waits for.
+func (r *scope) ownTasks(ctx context.Context, all []swarm.Task) []swarm.Task {
+	own := []swarm.Task{}
+	for _, t := range all {
+		if r.ownsTask(ctx, &t) {
+			own = append(own, t)
+		} else if _, exists := r.serviceLabels(ctx)[t.ServiceID]; !exists && t.Spec.ContainerSpec != nil && r.id.Owns(t.Spec.ContainerSpec.Labels) {
+			own = append(own, swarm.Task{
+				ID: t.ID, Meta: t.Meta, ServiceID: t.ServiceID, Slot: t.Slot, NodeID: t.NodeID, DesiredState: t.DesiredState,
+				Status: swarm.TaskStatus{Timestamp: t.Status.Timestamp, State: t.Status.State},
+				Spec:   swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Labels: r.id.Selected(t.Spec.ContainerSpec.Labels)}},
+			})
+		}
 	}
-	if of, found := r.serviceLabels(ctx)[t.ServiceID]; found {
-		return r.id.Owns(of)
-	}
-	return t.Spec.ContainerSpec != nil && r.id.Owns(t.Spec.ContainerSpec.Labels)
+	return own
 }
 
 func (r *scope) task(ctx context.Context, ref string) (t swarm.Task, err error) {

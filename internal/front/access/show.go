@@ -83,7 +83,7 @@ func (r view) showList(ctx context.Context, answer any) any {
 	case []swarm.Service:
 		return each(only(v, func(s *swarm.Service) bool { return r.ownsService(ctx, s) }), r.hideInService)
 	case []swarm.Task:
-		return each(only(v, func(t *swarm.Task) bool { return r.ownsTask(ctx, t) }), r.hideInTask)
+		return each(r.ownTasks(ctx, v), r.hideInTask)
 	case []control.Job:
 		return only(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
 	case cluster.GatewayStatus:
