@@ -53,7 +53,8 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 	found.add(hc.Cgroup != "", "the cgroup of another container")
 	found.add(len(hc.Annotations) > 0, "an annotation for the runtime")
 	found.add(hc.OomScoreAdj < 0, "a negative OOM score")
-	found.add(!isDefault(hc.MaskedPaths, MaskedPaths()) || !isDefault(hc.ReadonlyPaths, ReadonlyPaths()), "a change of the protected paths in /proc")
+	masked := slices.DeleteFunc(slices.Clone(hc.MaskedPaths), throttlePath.MatchString)
+	found.add(!isDefault(masked, MaskedPaths()) || !isDefault(hc.ReadonlyPaths, ReadonlyPaths()), "a change of the protected paths in /proc")
 	for _, b := range hc.Binds {
 		source, rest, named := strings.Cut(b, ":")
 		if named && strings.HasPrefix(source, "/") {
@@ -105,7 +106,7 @@ var throttlePath = regexp.MustCompile(`^/sys/devices/system/cpu/cpu[0-9]+/therma
 // isDefault reports whether a list of protected paths is nil or has the default ones. More are not safe either: runc mounts
 // over each in turn, and after / or a link to it the others are protected only in a tree that is covered.
 func isDefault(list, defaults []string) bool {
-	return list == nil || slices.Equal(slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(list), throttlePath.MatchString))), defaults)
+	return list == nil || slices.Equal(slices.Sorted(slices.Values(list)), defaults)
 }
 
 func security(caps, opts []string) (found Options) {

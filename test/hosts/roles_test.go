@@ -423,6 +423,14 @@ func noAdoption(f *fleet, shop, op tenant) {
 func hostValues(f *fleet, shop, op tenant) {
 	f.do("m1", "network create --config-only --subnet 198.51.100.0/24 lan")
 	op.denied("--default-address-pool", "network create --config-from lan bridged")
+	shop.answers(http.StatusForbidden, "POST", "/containers/create", `{"Image": "busybox:1", "HostConfig": {"ReadonlyPaths":
+		["/sys/devices/system/cpu/cpu0/thermal_throttle", "/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"]}}`)
+	// The paths that are masked by default can be links in a volume.
+	shop.do("run --rm -v shop_sys:/v busybox:1 sh -c", "mkdir -p /v/devices/virtual /v/fs/cgroup; ln -s / /v/firmware; ln -s /proc /v/devices/virtual/powercap")
+	shop.try("run -d --name linked_sys -v shop_sys:/sys busybox:1 sleep 1000")
+	if r := shop.try("exec linked_sys sh -c", "echo 63 >/proc/sys/net/ipv4/ip_default_ttl"); r.exit == 0 {
+		f.t.Error("/proc/sys is writable")
+	}
 	shop.denied("the sysctl", "create --sysctl net.netfilter.nf_hooks_lwtunnel=0 busybox:1")
 	shop.denied("the sysctl", createQuiet+"--name shop_tuned --replicas 0 --sysctl net.nf_conntrack_max=1"+sleeping)
 	shop.do("create --sysctl net.core.somaxconn=1024 busybox:1")

@@ -168,6 +168,9 @@ func (r containerCheck) create(ctx context.Context, name string, v *container.Cr
 	if err := r.id.Refuse(found); err != nil {
 		return err
 	}
+	if r.id.Role != admin { // they are the defaults, but their order is not the client's to choose
+		hc.MaskedPaths, hc.ReadonlyPaths = nil, nil
+	}
 	if v.Labels, err = r.claim(ctx, r.id.byName(name, v.Labels), nil); err != nil {
 		return err
 	}
