@@ -73,12 +73,16 @@ func withoutDefaults(spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	t := &s.TaskTemplate
 	t.Runtime = cmp.Or(t.Runtime, swarm.RuntimeContainer)
 	slices.SortStableFunc(t.Networks, func(a, b swarm.NetworkAttachmentConfig) int { return cmp.Compare(a.Target, b.Target) })
+	if d := t.LogDriver; d != nil && d.Name == "" { // without any, a task has the swarm's
+		d.Name = "that of the daemon"
+	}
 	if cs := t.ContainerSpec; cs != nil {
 		cs.Isolation = cmp.Or(cs.Isolation, container.IsolationDefault)
 		if p := cs.StopGracePeriod; p != nil && *p <= defaultStopGrace { // a longer one keeps tasks after the service has changed
 			cs.StopGracePeriod = nil
 		}
-		slices.Sort(cs.Env)
+		name := func(variable string) string { return strings.SplitN(variable, "=", 2)[0] }
+		slices.SortStableFunc(cs.Env, func(a, b string) int { return cmp.Compare(name(a), name(b)) }) // the last of a name wins
 		slices.SortStableFunc(cs.Mounts, func(a, b mount.Mount) int { return cmp.Compare(a.Target, b.Target) })
 	}
 	if e := s.EndpointSpec; e != nil {

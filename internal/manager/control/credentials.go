@@ -13,10 +13,11 @@ import (
 // client does not get them sent to another registry.
 func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) string {
 	old, auth := s.Written()
-	if from == string(swarm.RegistryAuthFromPreviousSpec) {
+	previous := from == string(swarm.RegistryAuthFromPreviousSpec) // a client can ask for it without becoming the author
+	if previous {
 		old, auth = s.Previous, s.PreviousAuth
 	}
-	if a := cluster.AuthorOf(spec.Labels); auth == "" || !a.Limited() && !a.Scoped() {
+	if a := cluster.AuthorOf(spec.Labels); auth == "" || !previous && !a.Limited() && !a.Scoped() {
 		return auth
 	}
 	was := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec

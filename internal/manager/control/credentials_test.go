@@ -27,6 +27,7 @@ func TestStoredCredentialsStayWithTheirRegistry(t *testing.T) {
 		{spec("admin", "c.test/app"), "", "for a"},
 		{spec(author, "c.test/app"), "", ""},
 		{spec(author, "a.test/app"), "previous-spec", ""},
+		{spec("admin", "a.test/app:1"), "previous-spec", ""},
 	} {
 		if got := inheritedAuth(s, c.spec, c.from); got != c.want {
 			t.Errorf("case %d: %q, want %q", i, got, c.want)
