@@ -181,6 +181,14 @@ func adminsObjects(f *fleet, shop, op tenant) {
 		f.t.Error("the task of a client has replaced an admin's image")
 	}
 	op.denied(needsAdmin, "pull -q localhost:5000/tool:1")
+	op.denied(needsAdmin, "rmi -f localhost:5000/tool:1")
+	f.do("m1", "create --name source busybox:1")
+	unused := f.do("m1", "commit source unused:1")
+	op.denied(needsAdmin, "rmi -f "+unused)
+	op.do("image prune -af")
+	f.do("m1", "rmi unused:1")
+	f.do("m1", "pull -q localhost:5000/tool:1")
+	op.do("rmi localhost:5000/tool:1")
 	for _, line := range []string{
 		createQuiet + "--name thief --replicas 0 --secret skep-registry-access" + sleeping,
 		createQuiet + "--name thief2 --replicas 0 --secret skep-registry" + sleeping,

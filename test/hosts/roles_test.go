@@ -306,6 +306,7 @@ func foreignNetworks(f *fleet, shop, _ tenant) {
 		shop.denied("the id of", fmt.Sprintf(line, id))
 	}
 	shop.do("network create notifications")
+	shop.denied(needsAdmin, "network create -d overlay default")
 
 	f.do("m1", createQuiet+inShop+"--name shop_guest --replicas 0 --network bank_ov"+sleeping)
 	shop.do("service update -d --no-resolve-image --env-add A=b shop_guest")

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
@@ -50,6 +51,9 @@ const maxName = 64
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
 	found := confine.Reserved(string(k), name)
+	if k == kindNetwork && name == network.NetworkDefault { // requests for the default bridge would find it
+		found = confine.Named("the network name %s", name)
+	}
 	if r.shadowsID(ctx, k, name) {
 		found = confine.Named("a name that looks like the id of another object")
 	}

@@ -162,13 +162,13 @@ func (h *imageHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if len(only) > 0 {
-		removed, err := h.images.RemovePlatforms(r.Context(), name, only, boolParam(q, "force"))
+		removed, err := h.images.RemovePlatforms(keepingLocal(r), name, only, boolParam(q, "force"))
 		if err != nil {
 			return err
 		}
 		return writeJSON(w, r, http.StatusOK, removed)
 	}
-	removed, err := h.images.Remove(r.Context(), name, boolParam(q, "force"), !boolParam(q, "noprune"))
+	removed, err := h.images.Remove(keepingLocal(r), name, boolParam(q, "force"), !boolParam(q, "noprune"))
 	if err != nil {
 		return err
 	}
@@ -188,11 +188,19 @@ func (h *imageHandlers) prune(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	report, err := h.images.Prune(r.Context(), !dangling, matches)
+	report, err := h.images.Prune(keepingLocal(r), !dangling, matches)
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, report)
+}
+
+// keepingLocal returns the context of a request. Below the role admin it protects the images that only admins can make.
+func keepingLocal(r *http.Request) context.Context {
+	if id := access.Of(r.Context()); id != nil && id.Role != cluster.RoleAdmin {
+		return imagestore.KeepLocal(r.Context())
+	}
+	return r.Context()
 }
 
 // create pulls an image, or imports one from the body or from a URL.
@@ -205,13 +213,10 @@ func (h *imageHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	stream := &progressStream{w: w}
 	if from := q.Get("fromImage"); from != "" {
 		ref := joinTag(strings.TrimSpace(from), q.Get("tag"))
-		if id := access.Of(r.Context()); id != nil && id.Role != cluster.RoleAdmin {
-			r = r.WithContext(imagestore.KeepLocal(r.Context()))
-		}
 		if ref == from && !strings.Contains(from[strings.LastIndexByte(from, '/')+1:], ":") && !strings.Contains(from, "@") {
-			return stream.finish(h.images.PullAll(r.Context(), ref, platform, authHeader(r), stream.progress))
+			return stream.finish(h.images.PullAll(keepingLocal(r), ref, platform, authHeader(r), stream.progress))
 		}
-		return stream.finish(h.images.Pull(r.Context(), ref, platform, authHeader(r), stream.progress))
+		return stream.finish(h.images.Pull(keepingLocal(r), ref, platform, authHeader(r), stream.progress))
 	}
 	src := q.Get("fromSrc")
 	if src == "" {

@@ -193,6 +193,9 @@ func (s *Store) RemovePlatforms(ctx context.Context, ref string, which []ocispec
 	if err != nil {
 		return nil, err
 	}
+	if err := refuseLocal("removing", f.keptTag(ctx, "")); err != nil {
+		return nil, err
+	}
 	var gone []*part
 	left := 0
 	for i := range f.parts {

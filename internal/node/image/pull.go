@@ -37,33 +37,6 @@ func checkNotShipped(ctx context.Context, s *Store, named reference.Named) error
 	return err
 }
 
-type keepsLocal struct{}
-
-// KeepLocal returns a context in which a pull does not replace an image that was built, loaded or tagged on this host. A
-// limited client may own the registry that the image's name leads to.
-func KeepLocal(ctx context.Context) context.Context {
-	return context.WithValue(ctx, keepsLocal{}, true)
-}
-
-// checkReplace returns an error if a pull may not move a tag; see KeepLocal.
-func checkReplace(ctx context.Context, s *Store, named reference.Named, by digest.Digest) error {
-	if ctx.Value(keepsLocal{}) == nil || !isTagged(named) {
-		return nil
-	}
-	old, err := s.client.ImageService().Get(ctx, named.String())
-	if errdefs.IsNotFound(err) || err == nil && old.Target.Digest == by {
-		return nil
-	}
-	if err == nil {
-		_, err = s.client.ImageService().Get(ctx, named.Name()+"@"+old.Target.Digest.String())
-	}
-	if errdefs.IsNotFound(err) {
-		return errs.Deniedf("replacing %s, which this host has not got from that registry, needs the role admin. An admin can pull "+
-			"it once", reference.FamiliarString(named))
-	}
-	return err
-}
-
 // Pull fetches an image from its registry. A nil platform stands for this host's. Errors have
 // Docker's messages.
 func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {

@@ -31,6 +31,9 @@ func (s *Store) Remove(ctx context.Context, ref string, force, prune bool) ([]im
 	if err != nil {
 		return nil, err
 	}
+	if err := f.checkRemove(ctx); err != nil {
+		return nil, err
+	}
 	if f.record != nil {
 		return s.removeName(ctx, ref, f, force)
 	}
@@ -171,7 +174,7 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 		}
 	}
 	unused := func(e *entry) bool {
-		if !all && len(e.refs()) > 0 || !goes(e.config.Config.Labels, e.created().Unix()) {
+		if !all && len(e.refs()) > 0 || !goes(e.config.Config.Labels, e.created().Unix()) || e.keptTag(ctx, "") != nil {
 			return false
 		}
 		if slices.ContainsFunc(e.refs(), func(n reference.Named) bool { return slices.Contains(s.bundled, reference.FamiliarString(n)) }) {

@@ -1,0 +1,63 @@
+package image
+
+import (
+	"context"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/opencontainers/go-digest"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+type keepsLocal struct{}
+
+// KeepLocal returns a context in which tags that were built, loaded or set on this host are neither replaced nor removed. A
+// limited client may own the registry that such a name leads to.
+func KeepLocal(ctx context.Context) context.Context {
+	return context.WithValue(ctx, keepsLocal{}, true)
+}
+
+// keptTag returns a tag of the image that ctx protects, or nil. A pull also records the name with the digest. If only is not
+// empty, other tags do not count.
+func (e *entry) keptTag(ctx context.Context, only string) reference.Named {
+	for _, t := range e.tags {
+		pulled := slices.ContainsFunc(e.digests, func(d reference.Canonical) bool { return d.Name() == t.Name() })
+		if ctx.Value(keepsLocal{}) != nil && !pulled && (only == "" || t.String() == only) {
+			return t
+		}
+	}
+	return nil
+}
+
+// checkRemove returns an error if ctx protects what was found.
+func (f found) checkRemove(ctx context.Context) error {
+	only := ""
+	if f.record != nil {
+		only = f.record.Name
+	}
+	return refuseLocal("removing", f.keptTag(ctx, only))
+}
+
+// checkReplace returns an error if a pull may not move a tag to another image.
+func checkReplace(ctx context.Context, s *Store, named reference.Named, by digest.Digest) error {
+	if ctx.Value(keepsLocal{}) == nil || !isTagged(named) {
+		return nil
+	}
+	f, err := s.index.findWithAllNames(ctx, named.String())
+	if errdefs.IsNotFound(err) || err == nil && f.id == by {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return refuseLocal("replacing", f.keptTag(ctx, named.String()))
+}
+
+func refuseLocal(action string, tag reference.Named) error {
+	if tag == nil {
+		return nil
+	}
+	return errs.Deniedf("%s %s, which this host has not pulled, needs the role admin. An admin can do this instead", action, reference.FamiliarString(tag))
+}
