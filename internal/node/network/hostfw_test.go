@@ -13,6 +13,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 )
 
+// staleNamespace is what ip prints while another test creates or removes a named namespace.
+const staleNamespace = "Error: Peer netns reference is invalid.\n"
+
 // in runs a shell script in the host's network namespace, with mounts of its own,
 // and returns what it prints.
 func (h *testHost) in(script string, env ...string) string {
@@ -22,7 +25,7 @@ func (h *testHost) in(script string, env ...string) string {
 	if err != nil {
 		h.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
-	return string(out)
+	return strings.ReplaceAll(string(out), staleNamespace, "")
 }
 
 // inAt is in for another namespace.
@@ -32,7 +35,7 @@ func (h *testHost) inAt(ns, script string) string {
 	if err != nil {
 		h.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
-	return string(out)
+	return strings.ReplaceAll(string(out), staleNamespace, "")
 }
 
 func (h *testHost) command(script string, env ...string) *exec.Cmd {

@@ -170,7 +170,7 @@ func (l *lab) ip(ns, args string) string {
 	if err != nil {
 		l.t.Fatalf("ip -n %s %s: %v: %s", ns, args, err, out)
 	}
-	return string(out)
+	return strings.ReplaceAll(string(out), "Error: Peer netns reference is invalid.\n", "") // about a namespace of another test
 }
 
 // links lists a namespace's links by index and name.
