@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -102,6 +103,17 @@ func (a *Author) WriterOf(part string) *Author {
 		return nil
 	}
 	return a
+}
+
+// groupGrant matches the first grant in the name of a user who has signed in through OpenID: USER (GRANT, …).
+var groupGrant = regexp.MustCompile(` \(([^(), ]+)[^()]*\)$`)
+
+// GrantOf returns the name of a client's grant.
+func GrantOf(client string) string {
+	if m := groupGrant.FindStringSubmatch(client); m != nil {
+		return m[1]
+	}
+	return client
 }
 
 // AuthorAdmin is the value of skep.author by which an admin confirms an object as its own.

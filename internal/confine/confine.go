@@ -75,11 +75,7 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	return errs.Deniedf("%s needs the role admin: %s has the role %s. %s", subject, client, role, hint)
 }
 
-var (
-	plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:=@+-]+$`)
-	// groupGrant matches the first grant in the name of a user who has signed in through OpenID: USER (GRANT, …).
-	groupGrant = regexp.MustCompile(` \(([^(), ]+)[^()]*\)$`)
-)
+var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:=@+-]+$`)
 
 // Hint returns the sentence of a refusal that says how an admin gives a client the missing right.
 func Hint(client string, flags ...string) string {
@@ -88,10 +84,7 @@ func Hint(client string, flags ...string) string {
 
 // update returns the command that changes the rights of a client.
 func update(client string, flags ...string) string {
-	if m := groupGrant.FindStringSubmatch(client); m != nil {
-		client = m[1]
-	}
-	words := append([]string{client}, flags...)
+	words := append([]string{cluster.GrantOf(client)}, flags...)
 	for i, w := range words {
 		if w = clip(w); !plainWord.MatchString(w) { // an admin may paste the command
 			w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"

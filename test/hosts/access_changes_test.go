@@ -90,6 +90,19 @@ func accessCommands(f *fleet) {
 	f.env = []string{"DOCKER_CONFIG=" + f.t.TempDir()}
 	f.refused(1, "--stack: the name is empty", "m1", "access create all --role operate --stack=")
 	f.says(f.ip("m1")+":2376", "m1", "access create kim --role operate --host-path /run/lock --host "+f.ip("m1"))
+	f.do("m1", "access create lee --role operate --host "+f.ip("m1"))
+	if r := f.exec(f.env, skepBin(), "--context", "lee", "config", "create", "lees", f.file("x")); r.exit != 0 {
+		f.t.Fatalf("%+v", r)
+	}
+	withConfig := createQuiet + "--name takes --replicas 0 --config lees --mount type=bind,src=/run/lock,dst=/l skep/whoami"
+	f.refused(1, "was written by lee", "m1", withConfig)
+	f.do("m1", "access update lee --host-path-add /run/lock")
+	f.do("m1", withConfig)
+	f.do("m1", "service rm takes")
+	f.do("m1", "access rm lee")
+	f.do("m1", "access create lee --no-context --role operate --host-path /run/lock")
+	f.refused(1, "was written by lee", "m1", withConfig)
+	f.do("m1", "access rm lee")
 	create := strings.Fields("--context kim " + createQuiet + "--name kims --replicas 0 --mount type=bind,src=/run/lock,dst=/l skep/whoami")
 	if r := f.exec(f.env, skepBin(), create...); r.exit != 0 {
 		f.t.Fatalf("%+v", r)

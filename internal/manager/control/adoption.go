@@ -3,6 +3,8 @@ package control
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -39,7 +41,7 @@ func (d *draft) checkAdoption() {
 			check("network", n.Spec.Annotations)
 		}
 	}
-	d.eachPayload(check)
+	d.eachPayload(func(noun string, o swarm.Annotations, _ time.Time) { check(noun, o) })
 }
 
 // exceeds reports whether the tasks have more rights than a limited client could give them. Nodes check their volumes.
@@ -59,23 +61,31 @@ func (d *draft) exceeds(a *cluster.Author) bool {
 // rollbacks find these by name, and the client may have replaced them.
 func (d *draft) checkPayloadAuthors() {
 	author := cluster.AuthorOf(d.spec.Labels)
-	d.eachPayload(func(noun string, o swarm.Annotations) {
-		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) {
+	d.eachPayload(func(noun string, o swarm.Annotations, created time.Time) {
+		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.asToday(a, created)) {
 			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}
 	})
 }
 
+// asToday returns the author of an object with the rights that its grant has now. A later grant of that name is another client.
+func (d *draft) asToday(a *cluster.Author, wrote time.Time) *cluster.Author {
+	if g := store.Grants.Named(d.v, cluster.GrantOf(a.Name)); g != nil && !g.CreatedAt.After(wrote) && !strings.Contains(a.Name, " and ") {
+		return &cluster.Author{Name: a.Name, ClientRights: g.ClientRights}
+	}
+	return a
+}
+
 // eachPayload calls f for the secrets and configs of the service that exist.
-func (d *draft) eachPayload(f func(noun string, o swarm.Annotations)) {
+func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, created time.Time)) {
 	for _, ref := range d.container().Secrets {
 		if s := store.Secrets.Get(d.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID); s != nil {
-			f("secret", s.Spec.Annotations)
+			f("secret", s.Spec.Annotations, s.CreatedAt)
 		}
 	}
 	for _, ref := range d.container().Configs {
 		if c := store.Configs.Get(d.v, cmp.Or(ref, &swarm.ConfigReference{}).ConfigID); c != nil {
-			f("config", c.Spec.Annotations)
+			f("config", c.Spec.Annotations, c.CreatedAt)
 		}
 	}
 }

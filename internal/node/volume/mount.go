@@ -211,7 +211,7 @@ func mount(ctx context.Context, opts map[string]string, target string) error {
 		if flags != 0 {
 			text += fmt.Sprintf(", flags: 0x%x", flags)
 		}
-		if joined != "" {
+		if joined != "" && !strings.Contains(opts["o"], ",,") { // what follows may be the rest of a password
 			text += ", data: " + maskPasswords(joined)
 		}
 		return fmt.Errorf("%s: %w", text, err)
