@@ -53,14 +53,20 @@ func (o Origin) ImageLabels(all map[string]string) map[string]string {
 	return all
 }
 
+// AnonymousVolume is the label of a volume that has no name of a user's.
+const AnonymousVolume = "com.docker.volume.anonymous"
+
 // VolumeLabels returns the labels for a volume that is created for the container, so that it belongs to the same part of
 // the swarm. One that the author has only been given does not become its own.
 func (o Origin) VolumeLabels(name string, asked map[string]string) map[string]string {
-	if !o.Author.Scoped() {
+	if o.Author == nil {
 		return asked
 	}
 	all := map[string]string{}
 	maps.Copy(all, asked)
+	if delete(all, AnonymousVolume); !o.Author.Scoped() { // the engine sets it if the volume has no name
+		return all
+	}
 	delete(all, cluster.LabelStack)
 	delete(all, labels.Author)
 	if slices.Contains(o.Author.Volumes, name) {

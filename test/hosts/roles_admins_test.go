@@ -138,6 +138,14 @@ func borrowedVolumes(f *fleet, shop, _ tenant) {
 		f.do("m1", "service rm shop_loan")
 	}
 
+	// An anonymous volume would pass for the container's own, and be pruned.
+	shop.do(createQuiet + "--name shop_anon --constraint node.hostname==m1 --replicas 0" + sleeping)
+	f.do("m1", update+"--mount-add src=bank_new,dst=/d shop_anon")
+	shop.do(update + "--replicas 1 --mount-rm /d --mount-add src=bank_new,dst=/e,volume-label=com.docker.volume.anonymous= shop_anon")
+	f.running("m1", "shop_anon", 1)
+	shop.denied("has the volume bank_new", "create --volumes-from "+f.do("m1", "ps -q --filter name=shop_anon")+" busybox:1")
+	f.do("m1", "service rm shop_anon")
+
 	// The client can replace the inner subpath by a link.
 	f.do("m1", "run --rm -v bank_pg:/d busybox:1 mkdir -p /d/shop/conf /d/private")
 	f.do("m1", "run -d --name nested "+inShop+"--mount src=bank_pg,dst=/data,volume-subpath=shop "+
@@ -167,7 +175,11 @@ func adminsObjects(f *fleet, shop, op tenant) {
 	f.do("m1", "push -q localhost:5000/tool:1")
 	op.denied("writing to the swarm's registry needs the role admin", "registry login")
 	op.denied("writing to the swarm's registry needs the role admin", "push localhost:5000/tool:1")
+	f.do("m1", "rmi localhost:5000/tool:1")
+	f.do("m1", "tag busybox:1 localhost:5000/tool:1")
 	op.do("pull -q localhost:5000/tool:1")
+	op.do("pull -q localhost:5000/tool@" + f.do("m1", "image inspect --format {{.ID}} localhost:5000/tool:1"))
+	op.denied(needsAdmin, "rmi localhost:5000/tool:1") // the pulls have not made it the registry's
 	f.do("m1", "tag skep/whoami localhost:5000/tool:1")
 	own := f.do("m1", "images -q localhost:5000/tool:1")
 	shop.do(createQuiet + "--name shop_pulls --with-registry-auth --constraint node.hostname==m1 localhost:5000/tool:1")

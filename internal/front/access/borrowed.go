@@ -19,9 +19,6 @@ import (
 // A borrowed volume is one of others that an admin has given a client's service. The functions in this file keep the client
 // from holding it longer, or on other nodes, than the admin allows.
 
-// anonymousLabel marks a volume without a name of its own.
-const anonymousLabel = "com.docker.volume.anonymous"
-
 // refuseBorrowed returns an error if a container is that of a task with a borrowed volume. what is the refused action.
 func (r containerCheck) refuseBorrowed(ctx context.Context, c *foundContainer, what string) error {
 	name, err := r.borrowedBy(ctx, c)
@@ -60,7 +57,7 @@ func (r containerCheck) borrowedBy(ctx context.Context, c *foundContainer) (name
 		if err != nil && !errdefs.IsNotFound(err) {
 			return "", err
 		}
-		if _, anonymous := v.Labels[anonymousLabel]; err == nil && !anonymous && !confine.OwnsVolume(&r.id.ClientRights, &v) {
+		if _, anonymous := v.Labels[confine.AnonymousVolume]; err == nil && !anonymous && !confine.OwnsVolume(&r.id.ClientRights, &v) {
 			return v.Name, nil
 		}
 	}

@@ -258,7 +258,7 @@ func (h *imageHandlers) push(w http.ResponseWriter, r *http.Request) error {
 	}
 	stream := &progressStream{w: w}
 	ref := joinTag(r.PathValue("name"), r.URL.Query().Get("tag"))
-	return stream.finish(h.images.Push(withoutNodeRights(r), ref, platform, authHeader(r), stream.progress))
+	return stream.finish(h.images.Push(withoutNodeRights(r.WithContext(keepingLocal(r))), ref, platform, authHeader(r), stream.progress))
 }
 
 func (h *imageHandlers) load(w http.ResponseWriter, r *http.Request) error {

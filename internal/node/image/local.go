@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -53,6 +54,22 @@ func checkReplace(ctx context.Context, s *Store, named reference.Named, by diges
 		return err
 	}
 	return refuseLocal("replacing", f.keptTag(ctx, named.String()))
+}
+
+// distrust looks at what a limited client's registry has answered. For an image that is present it returns the known descriptor,
+// which all its names share. local means that the image has a protected tag in that repository, which must not come to look pulled.
+func distrust(ctx context.Context, s *Store, named reference.Named, desc ocispec.Descriptor) (_ ocispec.Descriptor, local bool, err error) {
+	if ctx.Value(keepsLocal{}) == nil {
+		return desc, false, nil
+	}
+	all, err := s.index.entries(ctx)
+	e := all[desc.Digest]
+	if e == nil {
+		return desc, false, err
+	}
+	return e.target, slices.ContainsFunc(e.tags, func(t reference.NamedTagged) bool {
+		return t.Name() == named.Name() && e.keptTag(ctx, t.String()) != nil
+	}), nil
 }
 
 func refuseLocal(action string, tag reference.Named) error {

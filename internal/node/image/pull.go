@@ -63,6 +63,17 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 		return err
 	}
 	sendProgress(progress, jsonstream.Message{ID: tagOrDigest(named), Status: "Pulling from " + reference.Path(named)})
+	desc, local, err := distrust(ctx, s, named, desc)
+	if err != nil {
+		return err
+	}
+	if local {
+		sendProgress(progress, jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)})
+		if isTagged(named) {
+			return s.setName(ctx, named.String(), desc)
+		}
+		return nil
+	}
 
 	release, err := s.lockTarget(ctx, desc.Digest, progress)
 	if err != nil {

@@ -121,7 +121,7 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	if target.Digest != f.target.Digest && platform == nil && len(missing) == 0 {
 		sendAux(progress, auxprogress.ManifestPushedInsteadOfIndex{ManifestPushedInsteadOfIndex: true, OriginalIndex: f.target, SelectedManifest: target})
 	}
-	if target.Digest == f.target.Digest {
+	if target.Digest == f.target.Digest && ctx.Value(keepsLocal{}) == nil { // with that name a local tag would look pulled
 		if _, err := s.tag(ctx, f.id.String(), named.Name()+"@"+target.Digest.String()); ignoreNotFound(err) != nil {
 			return err // if it was removed meanwhile, it needs no name
 		}

@@ -141,7 +141,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 		if req.Labels == nil {
 			req.Labels = map[string]string{}
 		}
-		req.Labels["com.docker.volume.anonymous"] = ""
+		req.Labels[confine.AnonymousVolume] = ""
 	}
 	v, err := s.Volumes.Hold(ctx, req, rec.ID)
 	if err != nil {
