@@ -20,8 +20,8 @@ func KeepLocal(ctx context.Context) context.Context {
 	return context.WithValue(ctx, keepsLocal{}, true)
 }
 
-// keptTag returns a tag of the image that ctx protects, or nil. A pull also records the name with the digest. If only is not
-// empty, other tags do not count.
+// keptTag returns a tag of the image that ctx protects, or nil. A tag is local if its repository has no name with a digest,
+// which pulls and pushes record. If only is not empty, other tags do not count.
 func (e *entry) keptTag(ctx context.Context, only string) reference.Named {
 	for _, t := range e.tags {
 		pulled := slices.ContainsFunc(e.digests, func(d reference.Canonical) bool { return d.Name() == t.Name() })

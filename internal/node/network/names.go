@@ -28,7 +28,7 @@ func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 		return nil, false
 	}
 	named, short := s.networkIn(name)
-	if named == nil || !strings.Contains(named.NetworkName, "_") {
+	if named == nil || !strings.Contains(named.NetworkName, "_") { // NAME.STACK_NETWORK is never an alias elsewhere
 		for _, ep := range s.searchOrder(name) {
 			if addrs, ok := n.lookup(ep, name); ok {
 				return addrs, true
