@@ -74,7 +74,7 @@ func (r ClientRights) Validate() error {
 	}
 	for _, p := range r.HostPaths {
 		if p == "/" || !path.IsAbs(p) || path.Clean(p) != p || len(p) > 4096 {
-			return errs.Invalidf("invalid path of a host: %.255q", p)
+			return errs.Invalidf("invalid path of a host %.255q: write an absolute path other than /, without .. or a final /", p)
 		}
 	}
 	for _, d := range r.Devices {

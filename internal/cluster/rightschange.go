@@ -41,6 +41,17 @@ func (c RightsChange) lists(r *ClientRights) []listChange {
 	}
 }
 
+// Flags returns the rights as flags of `skep access create`.
+func (r ClientRights) Flags() string {
+	flags := []string{"--role " + string(r.Role)}
+	for _, l := range (RightsChange{}).lists(&r) {
+		for _, entry := range *l.list {
+			flags = append(flags, fmt.Sprintf("--%s %s", l.flag, entry))
+		}
+	}
+	return strings.Join(flags, " ")
+}
+
 // String returns the change as flags of `skep access update`.
 func (c RightsChange) String() string {
 	var flags []string

@@ -82,6 +82,12 @@ func Hint(client string, flags ...string) string {
 	return "An admin can allow it: " + update(client, flags...)
 }
 
+// WithoutHint returns the text of a refusal up to the sentence that says what an admin can do.
+func WithoutHint(refusal error) string {
+	text, _, _ := strings.Cut(refusal.Error(), ". An admin can ")
+	return text
+}
+
 // update returns the command that changes the rights of a client.
 func update(client string, flags ...string) string {
 	words := append([]string{cluster.GrantOf(client)}, flags...)

@@ -208,7 +208,7 @@ func floodOfRequests(f *fleet) {
 	has := func(what string, lines ...string) {
 		f.eventually(what, func() string {
 			log := f.do("m1", "access log")
-			for _, want := range append(lines, "POST /skep/access/create (flood): 201", "(flood_first): 201", "(own): 201") {
+			for _, want := range append(lines, "POST /skep/access/create (flood --role operate --stack flood): 201", "(flood_first): 201", "(own): 201") {
 				if !strings.Contains(log, want) {
 					return fmt.Sprintf("%q is not in %d lines:\n%.2000s", want, strings.Count(log, "\n"), log)
 				}

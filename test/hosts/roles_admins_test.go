@@ -398,7 +398,9 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 
 	cafe.denied(needsAdmin, "stack rollback -d cafe 1")
 	cafe.do("service inspect cafe_extra") // the rollback has not begun
-	f.refused(1, "is applied with no more rights", "m1", "stack rollback -d cafe 1")
+	if r := f.try("m1", "stack rollback -d cafe 1"); !strings.Contains(r.err, "is applied with no more rights") || strings.Contains(r.err, "access update") {
+		f.t.Errorf("the refusal must name --own-rights as the only remedy: %s", r.err)
+	}
 
 	page := f.page(filepath.Join(f.root, "m1", "skep.sock"))
 	if text := page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {

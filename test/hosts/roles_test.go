@@ -130,6 +130,7 @@ func TestRolesHold(t *testing.T) {
 		{"revisions", forgedRevisions},
 		{"specs behind a hook", specsBehindHooks},
 		{"rights that have shrunk", shrunkRights},
+		{"explanations", explanations},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := f.in(t)

@@ -262,3 +262,28 @@ func (p *browser) apply(from, action string, fields ...string) {
 		p.t.Fatalf("%s: %.2000s", action, text)
 	}
 }
+
+// explanations reads what a limited client and the audit log say about its work.
+func explanations(f *fleet, shop, _ tenant) {
+	shop.do(createQuiet + "--name shop_away --constraint node.hostname==w1" + sleeping)
+	f.running("m1", "shop_away", 1)
+	away := f.do("w1", "ps -q --no-trunc --filter name=shop_away")
+	shop.denied("because the container is on the node", "top "+away)
+	f.tenant("m1", "rd").denied("because the container is on the node", "top "+away)
+	f.tenant("m1", "red").denied("No such container", "top "+away)
+
+	id := shop.do("service inspect shop_away --format {{.ID}}")
+	shop.do("service rm " + id)
+	f.prints("m1", "access log", id+" (shop_away): 200")
+
+	for _, image := range []string{"busybox:1", "busybox:2"} {
+		r := f.try("m1", "stack deploy -d --resolve-image never -c", f.file("services: {a: {image: '"+image+"', deploy: {replicas: 0}}}"), "news")
+		if r.exit != 0 || strings.Contains(r.err, "could not be accessed") {
+			f.t.Errorf("a deploy that asks no registry: %s", r.err)
+		}
+	}
+	if page := f.page(shop.socket).submit("deploy", "deploy", "name", "shop", "file",
+		"services: {a: {image: 'localhost:5999/busybox', secrets: [bank_s]}}\nsecrets: {bank_s: {external: true}}"); !strings.Contains(page, "Not Found") {
+		f.t.Errorf("a deploy with a secret of others: %s", page)
+	}
+}

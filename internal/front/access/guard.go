@@ -96,6 +96,17 @@ func (r *Request) HidesData() bool { return r.id.HidesData() }
 // Refuse returns an error if the client's role is not admin. what is the subject of the sentence.
 func (r *Request) Refuse(what string) error { return r.id.Refuse(confine.Named("%s", what)) }
 
+// RefuseElsewhere returns an error if the client's container is on another node. It is for requests that are not forwarded.
+func (r *Request) RefuseElsewhere(ctx context.Context, ref string) error {
+	c, missing := r.container(ctx, ref)
+	if missing != nil || c.task == nil { // the handler reports it
+		return nil
+	}
+	return errs.Deniedf("%s needs the role admin for the whole swarm, because the container is on the node %s: %s has the role %s%s. "+
+		"Use the commands for its service, or have an admin run `skep access socket` on that node",
+		r.pattern, c.task.NodeID, r.id.Name, r.id.Role, r.id.part())
+}
+
 // Origin returns what the engine must check of the container that Permit has accepted.
 func (r *Request) Origin() confine.Origin { return r.origin }
 

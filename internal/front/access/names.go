@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -35,6 +36,8 @@ var revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
 var (
 	// objectID matches the id of an object of the swarm or of a host.
 	objectID = regexp.MustCompile(`^([0-9a-z]{25}|[0-9a-f]{64})$`)
+	// stackName matches the names that a stack can be deployed with.
+	stackName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 	// hostID matches the short and the full id of an object of a host.
 	hostID = regexp.MustCompile(`^([0-9a-f]{12}|[0-9a-f]{64})$`)
 	// shownID matches what could be the start of any id, with at least the length that lists show.
@@ -126,8 +129,11 @@ func (r *scope) refuseName(k kind, name, stack string) error {
 	if len(r.id.Stacks) > 0 && cluster.StackOf(name, r.id.Stacks...) == "" {
 		choose = "choose a name that begins with " + r.id.Stacks[0] + "_"
 	}
-	return errs.Deniedf("%s may not use the name %.255q for a %s, because it is in the space of the stack %.255q: %s. %s",
-		r.id.Name, name, k, stack, choose, confine.Hint(r.id.Name, "--stack-add", stack))
+	if stackName.MatchString(stack) {
+		choose += fmt.Sprintf(", unless that stack is to be yours. %s", confine.Hint(r.id.Name, "--stack-add", stack))
+	}
+	return errs.Deniedf("%s may not use the name %.255q for a %s, because it is in the space of the stack %.255q: %s",
+		r.id.Name, name, k, stack, choose)
 }
 
 // checkTaskName refuses a container that commands would take for a task of another part of the swarm, such as SERVICE.1.

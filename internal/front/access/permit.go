@@ -99,8 +99,9 @@ func (r *Request) asAuthor(ctx context.Context, of map[string]string, check func
 	limited := r.guard.Begin(id, r.pattern)
 	limited.proposal, limited.services = r.proposal, r.services
 	if err = cmp.Or(id.Check(r.pattern, operate, false), check(limited)); errdefs.IsPermissionDenied(err) || errdefs.IsNotFound(err) {
+		// A revision keeps the rights of the time of writing, so a wider grant would not help.
 		return errs.Deniedf("%s was written by %s, and is applied with no more rights unless you ask for your own "+
-			"(stack rollback --own-rights): %v", c.Spec.Name, a.Name, err)
+			"(stack rollback --own-rights): %s", c.Spec.Name, a.Name, confine.WithoutHint(err))
 	}
 	return err
 }

@@ -29,6 +29,8 @@ type Session struct {
 	// API sends the session's requests to a manager. Lists are cached for each client, so sessions
 	// with the same rights should share one.
 	API client.APIClient
+	// Cannot hides the buttons that the API would refuse: "change" all of them, "administer" those for nodes.
+	Cannot string
 }
 
 // Config has the parts that a Handler needs.

@@ -49,15 +49,16 @@ var everything = search{Action: Path + "search", Label: "Find anything"}
 // frame is the data of the layout.
 type frame struct {
 	*view
-	Main  template.HTML
-	Sum   string // of Main, so that a browser gets it once
-	Theme string
-	Token string
-	User  string
-	Host  string
-	Menu  []section
-	Live  bool
-	Out   string // where the session can be ended; empty if it cannot
+	Main   template.HTML
+	Sum    string // of Main, so that a browser gets it once
+	Theme  string
+	Token  string
+	User   string
+	Cannot string
+	Host   string
+	Menu   []section
+	Live   bool
+	Out    string // where the session can be ended; empty if it cannot
 }
 
 // page returns the handler of a page. A browser that asks for an event stream gets the main part
@@ -104,7 +105,7 @@ func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) 
 		h.fail(w, v, err)
 		return
 	}
-	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Menu: menu, Live: live} //nolint:gosec // a template wrote it
+	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Cannot: v.Cannot, Menu: menu, Live: live} //nolint:gosec // a template wrote it
 	if c, err := v.Cookie("skep-theme"); err == nil && (c.Value == "light" || c.Value == "dark") {
 		f.Theme = c.Value
 	}

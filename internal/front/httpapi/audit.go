@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/front/access/sockets"
 )
 
 // audit adds a request to the audit log if it could change something, or if it was refused. Streams are recorded
@@ -62,7 +63,37 @@ func nameOf(r *http.Request, v any) string {
 	case *network.CreateRequest:
 		return v.Name
 	case *cluster.Grant:
-		return v.Name
+		return v.Name + " " + v.Flags()
+	case *sockets.Socket:
+		return v.Path + " " + v.Flags()
 	}
 	return ""
+}
+
+// nameToRemove returns the name of the object that a request removes by its id, or "". The id says nothing afterwards.
+func (s *Server) nameToRemove(r *http.Request, pattern string) string {
+	if r.Method != http.MethodDelete || s.Audit == nil {
+		return ""
+	}
+	ctx, ref, name := r.Context(), r.PathValue("id"), ""
+	c, noManager := s.guard.Swarm()
+	switch on := access.RightOf(pattern).On; { // the handler reports errors
+	case on == access.OnNetwork:
+		n, _ := s.Networks.Find(ctx, ref, r.URL.Query().Get("scope"))
+		name = n.Name
+	case noManager != nil:
+	case on == access.OnService:
+		x, _ := c.Service(ctx, ref, false)
+		name = x.Spec.Name
+	case on == access.OnSecret:
+		x, _ := c.Secret(ctx, ref)
+		name = x.Spec.Name
+	case on == access.OnConfig:
+		x, _ := c.Config(ctx, ref)
+		name = x.Spec.Name
+	}
+	if strings.HasSuffix(r.URL.Path, "/"+name) {
+		return ""
+	}
+	return name
 }

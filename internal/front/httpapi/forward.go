@@ -73,6 +73,11 @@ func (f *forwarder) handler(rt route) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if rights := rightsOf(r); rights.Limited() { // the node may be too old to check the client's rights
 			if rights.HidesData() || strings.HasSuffix(path, "/update") || strings.HasSuffix(path, "/top") { // only checked on this host
+				if !exec && path != "/containers/{id}/json" { // after 404 docker inspect looks for a task
+					if err := rights.RefuseElsewhere(r.Context(), r.PathValue("id")); err != nil {
+						return err
+					}
+				}
 				return rt.serve(w, r)
 			}
 			if path == "/containers/{id}/exec" {

@@ -317,6 +317,7 @@ func (s *Server) wrap(rt *route, l *limiter) http.Handler {
 				if err := e.rights.Authorize(r); err != nil {
 					return err
 				}
+				e.object = s.nameToRemove(r, rt.pattern)
 				return s.withPlugins(rt.serve)(w, r)
 			}, tw, r)
 		}

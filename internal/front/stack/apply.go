@@ -37,6 +37,7 @@ type applier struct {
 
 	secrets, configs map[string]string             // ids by name
 	undos            []func(context.Context) error // remove the created objects
+	asked            bool                          // see Plan
 	lastTry          bool                          // the last try: a temporary error also ends the deployment
 }
 
@@ -58,6 +59,7 @@ func newApplier(have *State) *applier {
 }
 
 func (a *applier) apply(ctx context.Context, plan *Plan) error {
+	a.asked = plan.asked
 	for _, s := range plan.Steps {
 		if s.Warning != "" {
 			a.warn([]string{fmt.Sprintf("%s %s: %s", s.Kind, s.Name, s.Warning)})
@@ -216,7 +218,7 @@ func (a *applier) update(ctx context.Context, s Step) error {
 	if err != nil && strings.Contains(err.Error(), "update out of sequence") {
 		err = fmt.Errorf("it has been changed since the plan was made: deploy again (%w)", err)
 	}
-	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && s.imageChanges() && !strings.Contains(image, "@") {
+	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && a.asked && s.imageChanges() && !strings.Contains(image, "@") {
 		a.warn([]string{unpinned(image)})
 	}
 	a.warn(r.Warnings)

@@ -256,6 +256,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	plan := NewPlan(now, have, prune)
 	plan.keepFile(f.portable(want, now))
 	plan.limitTo(f.revision)
+	plan.asked = f.resolve != resolveNever
 	if err := plan.possible(); err != nil {
 		return nil, nil, err
 	}

@@ -68,6 +68,7 @@ type Plan struct {
 
 	from  string // id of the revision that it goes back to, if a limited client has written that
 	limit string // see limitTo
+	asked bool   // registries were asked for the digests of changed images
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.

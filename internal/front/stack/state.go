@@ -180,7 +180,7 @@ func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stac
 			}
 			r, err := api.SecretInspect(ctx, ref.SecretName, client.SecretInspectOptions{})
 			if errdefs.IsNotFound(err) {
-				return fmt.Errorf("service %s: secret not found: %s%s", s.Name, ref.SecretName, orHidden(ctx, api, "secret"))
+				return errs.NotFoundf("service %s: secret not found: %s%s", s.Name, ref.SecretName, orHidden(ctx, api, "secret"))
 			} else if err != nil {
 				return err
 			}
@@ -192,7 +192,7 @@ func checkExternal(ctx context.Context, api client.APIClient, want *compose.Stac
 			}
 			r, err := api.ConfigInspect(ctx, ref.ConfigName, client.ConfigInspectOptions{})
 			if errdefs.IsNotFound(err) {
-				return fmt.Errorf("service %s: config not found: %s%s", s.Name, ref.ConfigName, orHidden(ctx, api, "config"))
+				return errs.NotFoundf("service %s: config not found: %s%s", s.Name, ref.ConfigName, orHidden(ctx, api, "config"))
 			} else if err != nil {
 				return err
 			}
@@ -233,12 +233,12 @@ func checkNetwork(ctx context.Context, api client.APIClient, name string, own ma
 	r, err := api.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
 	switch {
 	case errdefs.IsNotFound(err):
-		return fmt.Errorf("network %q is declared as external, but could not be found. You need to create a swarm-scoped network before the "+
+		return errs.NotFoundf("network %q is declared as external, but could not be found. You need to create a swarm-scoped network before the "+
 			"stack is deployed%s", name, orHidden(ctx, api, "network"))
 	case err != nil:
 		return err
 	case r.Network.Scope != "swarm":
-		return fmt.Errorf("network %q is declared as external, but it is not in the right scope: %q instead of \"swarm\"", name, r.Network.Scope)
+		return errs.Invalidf("network %q is declared as external, but it is not in the right scope: %q instead of \"swarm\"", name, r.Network.Scope)
 	}
 	own[name] = true
 	return nil

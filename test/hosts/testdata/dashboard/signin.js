@@ -93,7 +93,10 @@ run((page) => {
       await page.keyboard.press('Enter');
       await signedInAs('watch');
       await page.goto(`${second}/ui/services/bank_web`);
-      await page.getByRole('button', { name: 'Restart' }).click();
+      const restart = page.getByRole('button', { name: 'Restart', includeHidden: true });
+      await restart.waitFor({ state: 'attached' });
+      assert(await restart.isHidden());
+      await restart.dispatchEvent('click');
       await page.locator('#dialog').getByRole('button', { name: 'Restart' }).click();
       await alert(/needs the role operate/);
       await page.keyboard.press('Escape');
