@@ -54,6 +54,7 @@ type planner struct {
 	ingress    *cluster.Network
 	settled    map[string]bool   // networks that get a subnet in this pass
 	waitReason map[string]string // by network: why something waits for an address in it; becomes AllocErr
+	onHosts    map[port]bool     // see hostPorts
 	todo       reconcile.Todo
 	ready      []store.Observation
 }
@@ -374,19 +375,42 @@ func (p *planner) nameOf(serviceID string) string {
 func (p *planner) dynamic(s *cluster.Service, pc *swarm.PortConfig, mine map[port]bool) error {
 	for _, old := range s.Ports { // keep the current port
 		same := old.TargetPort == pc.TargetPort && old.Protocol == pc.Protocol && !cluster.HostPort(old)
-		if same && old.PublishedPort >= firstPort && old.PublishedPort <= lastPort && !mine[portOf(old)] {
+		free := !mine[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // its addresses may be new
+		if same && free && old.PublishedPort >= firstPort && old.PublishedPort <= lastPort {
 			pc.PublishedPort = old.PublishedPort
 			return nil
 		}
 	}
 	for n := uint32(firstPort); n <= lastPort; n++ {
 		k := port{pc.Protocol, n}
-		if len(p.ports[k]) == 0 && !mine[k] {
+		if len(p.ports[k]) == 0 && !mine[k] && !p.hostPorts()[k] {
 			pc.PublishedPort = n
 			return nil
 		}
 	}
 	return fmt.Errorf("no port between %d and %d is free", firstPort, lastPort)
+}
+
+// hostPorts returns the ports that services publish in host mode.
+func (p *planner) hostPorts() map[port]bool {
+	if p.onHosts != nil {
+		return p.onHosts
+	}
+	p.onHosts = map[port]bool{}
+	for _, s := range p.v.Services() {
+		written, _ := s.Written()
+		for _, spec := range []*swarm.ServiceSpec{s.Spec, written, s.Previous} {
+			if spec == nil || spec.EndpointSpec == nil {
+				continue
+			}
+			for _, pc := range spec.EndpointSpec.Ports {
+				if cluster.HostPort(pc) {
+					p.onHosts[portOf(pc)] = true
+				}
+			}
+		}
+	}
+	return p.onHosts
 }
 
 // nodes assigns an address in the ingress network to every ready node, and removes addresses in

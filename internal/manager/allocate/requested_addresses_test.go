@@ -126,3 +126,22 @@ func TestInheritedAddress(t *testing.T) {
 	g.task("t4", "db")
 	has("t4", taken)
 }
+
+func TestAutomaticPortsTakeNoneOfOthers(t *testing.T) {
+	g := newStage(t)
+	g.apply(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}))
+	g.network("in", ingress)
+	at := func(a string) func(*swarm.ServiceSpec) {
+		return func(s *swarm.ServiceSpec) { s.Labels = map[string]string{labels.PublishAddress: a} }
+	}
+	fixed := publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 30000})
+	g.service("a", fixed, at("192.0.2.1"))
+	g.service("b", fixed, at("192.0.2.2"))
+	g.service("host", publish(swarm.PortConfig{TargetPort: 80, PublishedPort: 30001, PublishMode: swarm.PortConfigPublishModeHost}))
+	g.settle()
+	g.service("b", publish(swarm.PortConfig{TargetPort: 80}), at("192.0.2.1"))
+	g.settle()
+	if got := g.s.View().Service("b").Ports[0].PublishedPort; got != 30002 {
+		t.Errorf("b has the port %d, want the first that no other service has", got)
+	}
+}
