@@ -2,9 +2,12 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -12,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/engine/storage"
@@ -200,5 +204,41 @@ func TestSubpathIsUnmountedAfterACrash(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(root, "a/b/f")); err != nil {
 		t.Errorf("the volume lost its content: %v", err)
+	}
+}
+
+// TestLentVolumeStaysReadOnly exchanges the directories below two mounts while runc sets their flags.
+func TestLentVolumeStaysReadOnly(t *testing.T) {
+	r := newRig(t)
+	own := plainVolume(t, r, "own")
+	a, b := filepath.Join(own, "a"), filepath.Join(own, "b")
+	r.must(errors.Join(os.MkdirAll(a+"/m", 0o755), os.MkdirAll(b+"/m", 0o755)))
+	volumeAt := func(name, target string, readOnly bool) mount.Mount {
+		return mount.Mount{Type: mount.TypeVolume, Source: name, Target: target, ReadOnly: readOnly}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var swapping sync.WaitGroup
+	defer swapping.Wait()
+	defer stop()
+	swapping.Go(func() {
+		for ctx.Err() == nil {
+			_ = unix.Renameat2(unix.AT_FDCWD, a, unix.AT_FDCWD, b, unix.RENAME_EXCHANGE) // only its effect counts
+		}
+	})
+	plainVolume(t, r, "bank_data")
+	id := r.create([]string{"cat", "/proc/self/mountinfo"}, func(q *CreateRequest) {
+		q.Request.Labels = map[string]string{"com.docker.stack.namespace": "shop"}
+		withMounts(volumeAt("own", "/data", false), volumeAt("bank_data", "/data/a/m", true), volumeAt("other", "/data/b/m", false))(q)
+	})
+	var err error
+	for started, tries := 0, 0; started < 30 && tries < 200; tries++ {
+		if err = r.Start(t.Context(), id); err == nil { // runc notices some exchanges
+			r.end(id)
+			started++
+		}
+	}
+	got := strings.Join(regexp.MustCompile(`/bank_data/_data /data/./m r.`).FindAllString(r.logs(id), -1), "\n")
+	if got == "" || strings.Contains(got, " rw") {
+		t.Errorf("want the volume read-only in each run:\n%s\nlast start: %v", got, err)
 	}
 }

@@ -80,10 +80,12 @@ type Mount struct {
 	container.MountPoint
 	Spec      mount.Mount
 	Anonymous bool // a volume without a name, which rm -v of its last container removes
-	// Downward is set for a subpath of a volume that may be lent. With write access to a part of the volume, a link upwards
-	// would give the container the rest.
-	Downward bool `json:",omitempty"`
+	// Lent is set for a volume that may be of another stack. The container must get no more of it than the mount says.
+	Lent bool `json:",omitempty"`
 }
+
+// Sealed reports whether a mount has files of others that the container may only read.
+func (m Mount) Sealed() bool { return m.Type == mount.TypeImage || m.Lent && !m.RW }
 
 // State is the state of a container, with the exit of its last run.
 type State struct {

@@ -62,6 +62,33 @@ func PinImage(bundle string, layers []mount.Mount, subpath string, n int) (strin
 	return PinSubpath(bundle, Bind{Source: pin, Subpath: subpath}, n)
 }
 
+// PinReadOnly mounts a directory or file read-only in the bundle, for mount n, and returns the pin's path. runc sets the flags
+// of a mount by its path, where another container can have put a different mount by then.
+func PinReadOnly(bundle, source string, n int) (string, error) {
+	fd, err := unix.Open(source, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", &os.PathError{Op: "open", Path: source, Err: err}
+	}
+	defer func() { _ = unix.Close(fd) }()
+	pin := filepath.Join(bundle, pinDir, strconv.Itoa(n)+".ro")
+	if err := createMountpoint(fd, pin); err != nil {
+		return "", err
+	}
+	if err = unix.Mount(source, pin, "", unix.MS_BIND|unix.MS_REC, ""); err == nil {
+		err = unix.Mount("", pin, "", unix.MS_PRIVATE|unix.MS_REC, "") // or removing the pin would unmount what is below source
+	}
+	if err == nil {
+		err = unix.MountSetattr(unix.AT_FDCWD, pin, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	}
+	if errors.Is(err, unix.ENOSYS) { // before Linux 5.12
+		err = unix.Mount("", pin, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, "")
+	}
+	if err != nil {
+		return "", &os.PathError{Op: "mount", Path: pin, Err: err}
+	}
+	return pin, nil
+}
+
 // createMountpoint creates an empty file or directory at pin, of the same type as fd.
 func createMountpoint(fd int, pin string) error {
 	var st unix.Stat_t

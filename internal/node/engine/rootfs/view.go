@@ -39,7 +39,7 @@ type Bind struct {
 	ReadOnly                bool          // with all that is mounted below it
 	NonRecursive            bool          // without what is mounted below it, as a Subpath always is
 	NoLinks                 bool          // Source is refused if a symbolic link is on its way
-	Downward                bool          // a link in Subpath must stay below its own directory
+	Downward                bool          // a link in Subpath must stay below its own directory, or a part would give all
 	Mapped                  bool          // its ids are mapped as Root's
 }
 

@@ -75,6 +75,9 @@ func (d Daemon) New(rec record.Record, with Start) (s *specs.Spec, notices []str
 		Mounts:      d.mounts(hc, with, sec),
 		Linux:       &specs.Linux{Sysctl: sysctls(hc, with), CgroupsPath: d.Cgroup(rec), Namespaces: namespaces(hc, with), RootfsPropagation: propagation(with.Binds), MountLabel: rec.MountLabel},
 	}
+	if slices.ContainsFunc(rec.Mounts, record.Mount.Sealed) {
+		keepFlags(s.Mounts)
+	}
 	if hc.UTSMode.IsHost() {
 		s.Hostname, s.Domainname = "", "" // they are the host's
 	}
@@ -191,6 +194,16 @@ func (d Daemon) mounts(hc *container.HostConfig, with Start, sec security) []spe
 		return strings.Count(path.Clean(a.Destination), "/") - strings.Count(path.Clean(b.Destination), "/")
 	})
 	return append(list, late...)
+}
+
+// keepFlags removes the option rw from binds. For it runc mounts a path again without flags, and another container can have put a
+// read-only mount at that path by then.
+func keepFlags(all []specs.Mount) {
+	for i, m := range all {
+		if m.Type == "bind" {
+			all[i].Options = slices.DeleteFunc(slices.Clone(m.Options), func(o string) bool { return o == "rw" })
+		}
+	}
 }
 
 // propagation returns the propagation of the root directory. Mounts below it propagate only as far as it

@@ -153,7 +153,7 @@ func (s *Store) createVolume(ctx context.Context, rec record.Record, m *record.M
 			return err
 		}
 	}
-	m.Downward = m.Downward || spec.Subpath(*m) != "" && origin.MayBeLent(&v, rec.Config.Labels)
+	m.Lent = m.Lent || origin.MayBeLent(&v, rec.Config.Labels)
 	if m.Mode == "" {
 		m.Mode = "z" // as Docker shows it
 	}
@@ -200,7 +200,7 @@ func (s *Store) fillVolume(ctx context.Context, rec record.Record, m *record.Mou
 		return err
 	}
 	m.Source = source // a plugin knows it only after mounting
-	to := rootfs.Bind{Source: source, Subpath: spec.Subpath(*m), Downward: m.Downward}
+	to := rootfs.Bind{Source: source, Subpath: spec.Subpath(*m), Downward: m.Lent}
 	err = rootfs.Fill(s.viewPoint(), to, layer, m.Destination)
 	if to.Subpath != "" && errdefs.IsNotFound(err) {
 		return nil // the container's start reports it
@@ -225,6 +225,11 @@ func (s *Store) Mount(ctx context.Context, rec *record.Record) ([]specs.Mount, e
 		if err := s.relabel(*rec, m); err != nil {
 			return nil, err
 		}
+		if m.Sealed() {
+			if m.Source, err = rootfs.PinReadOnly(rec.RunDir, m.Source, i); err != nil {
+				return nil, err
+			}
+		}
 		b, err := s.Spec.Bind(m)
 		if err != nil {
 			return nil, err
@@ -248,7 +253,7 @@ func (s *Store) source(ctx context.Context, rec *record.Record, n int) (string, 
 		}
 		rec.Mounts[n].Source = source
 		if subpath := spec.Subpath(m); subpath != "" {
-			return rootfs.PinSubpath(rec.RunDir, rootfs.Bind{Source: source, Subpath: subpath, Downward: m.Downward}, n)
+			return rootfs.PinSubpath(rec.RunDir, rootfs.Bind{Source: source, Subpath: subpath, Downward: m.Lent}, n)
 		}
 		return source, nil
 	case mount.TypeImage:

@@ -65,7 +65,7 @@ func (s *Store) View(ctx context.Context, rec record.Record, volumes bool) (v ro
 // viewBind returns mount n of a container for a view, and mounts its volume for the holder.
 func (s *Store) viewBind(ctx context.Context, rec record.Record, n int, holder string) (b rootfs.Bind, err error) {
 	m := rec.Mounts[n]
-	b = rootfs.Bind{Source: m.Source, Subpath: spec.Subpath(m), Downward: m.Downward, Target: m.Destination, ReadOnly: !m.RW,
+	b = rootfs.Bind{Source: m.Source, Subpath: spec.Subpath(m), Downward: m.Lent, Target: m.Destination, ReadOnly: !m.RW,
 		Mapped: m.Type != mount.TypeBind || s.ownsPath(m.Source)}
 	if o := m.Spec.BindOptions; o != nil {
 		b.NonRecursive = o.NonRecursive
