@@ -88,7 +88,9 @@ func newFleet(t *testing.T, names ...string) *fleet {
 			f.removeAll()
 		}
 	})
-	f.skep("machine", append([]string{"create"}, names...)...)
+	if len(names) > 0 {
+		f.skep("machine", append([]string{"create"}, names...)...)
+	}
 	return f
 }
 
@@ -233,10 +235,10 @@ func (f *fleet) record(name string) *machine.Machine {
 // ip returns a machine's address.
 func (f *fleet) ip(machine string) string { return f.record(machine).Addr.String() }
 
-// swarm initializes a swarm on the first manager and joins the other machines to it.
-func (f *fleet) swarm(managers, workers []string) {
+// swarm initializes a swarm on the first manager, with flags, and joins the other machines to it.
+func (f *fleet) swarm(managers, workers []string, flags ...string) {
 	f.t.Helper()
-	f.do(managers[0], "swarm init --advertise-addr eth0")
+	f.do(managers[0], "swarm init --advertise-addr eth0", flags...)
 	for _, group := range []struct {
 		role  string
 		names []string
