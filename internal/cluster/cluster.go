@@ -135,6 +135,9 @@ type Node struct {
 	ESP []byte `json:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel Tunnel `json:",omitzero"`
+	// HostSubnets are the host's own addresses, their subnets and its routes, as far as they overlap the swarm's
+	// address pools. Automatic subnets avoid them. Nodes of 1.0.0 report none.
+	HostSubnets []netip.Prefix `json:",omitempty"`
 	// Addrs has the node's own address in the ingress network, by network id. The allocator writes
 	// it.
 	Addrs map[string]netip.Addr
