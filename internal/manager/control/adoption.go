@@ -33,7 +33,7 @@ func (d *draft) checkAdoption() {
 				"remove it, or choose another name%s", noun, o.Name, a.Name, or))
 		}
 	}
-	if _, authored := d.spec.Labels[labels.Author]; d.self != nil && !authored { // a deploy replaces the whole spec
+	if _, authored := d.spec.Labels[labels.Author]; d.self != nil && !d.restored && !authored { // a deploy replaces the whole spec
 		check("service", d.self.Spec.Annotations)
 	}
 	for _, at := range d.spec.TaskTemplate.Networks {

@@ -26,7 +26,7 @@ func (a *API) Check(ctx context.Context, p cluster.Proposal) error {
 func (a *API) check(_ context.Context, p cluster.Proposal) (none, error) {
 	fork := a.Store.Fork()
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
-	trial.Identity = a.Identity
+	trial.Identity, trial.Rules = a.Identity, a.Rules
 	// Nothing runs on the copy, so waits must end at once.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -63,6 +63,7 @@ type manager struct {
 	// Measured returns what nodes have reported to this manager. It returns errs.ErrNotLeader on
 	// followers.
 	Measured func(cluster.UsageQuery) (cluster.Usage, error)
+	Rules    Rules
 	Log      *slog.Logger
 }
 

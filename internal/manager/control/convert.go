@@ -76,6 +76,11 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	if s.Hook != nil {
 		showHook(&out, s)
 	}
+	if s.AllocErr != "" && s.Allocated != s.SpecVersion && s.Previous != nil && !s.Hook.Before() { // no task shows the reason
+		out.UpdateStatus = &swarm.UpdateStatus{
+			State: swarm.UpdateStateUpdating, StartedAt: &s.UpdatedAt, Message: cluster.WaitsForAllocation + s.AllocErr,
+		}
+	}
 	if defaults {
 		out.Spec = withDefaults(out.Spec) // PreviousSpec stays as it was written
 	}

@@ -17,21 +17,29 @@ import (
 // draft is the spec of a service while it is checked against serviceRules.
 type draft struct {
 	violations
+	Rules
 	v    store.View
 	spec *swarm.ServiceSpec
 	self *cluster.Service // the service before an update; nil for a new service
 	// alone leaves out conflicts with other objects of the swarm, which come and go while
 	// the spec stays the same.
 	alone bool
+	// restored means that the spec is the previous one of self, which a rollback restores.
+	restored bool
 }
 
-// settleSpec validates the spec of a service and brings it into the form in which it is stored.
-// self is the service before the update. If it is nil, the service is new.
-func settleSpec(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) error {
+// settle validates the spec and brings it into the form in which it is stored.
+func (d draft) settle() error {
+	spec, self := d.spec, d.self
+	check := func(spec *swarm.ServiceSpec, alone bool) violations {
+		c := d
+		c.spec, c.alone = spec, alone
+		return c.checkRules()
+	}
 	if err := normalize(spec); err != nil {
 		return err
 	}
-	found := (&draft{v: v, spec: spec, self: self}).checkRules()
+	found := check(spec, false)
 	if self == nil || len(found) == 0 {
 		return found.first()
 	}
@@ -39,14 +47,14 @@ func settleSpec(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) er
 	if err := normalize(&now); err != nil {
 		return err
 	}
-	stored := (&draft{v: v, spec: &now, self: self}).checkRules()
+	stored := check(&now, false)
 	// Clients older than Docker 17.04 roll back by writing the previous spec themselves.
 	if self.Previous != nil {
 		before := *self.Previous
 		if err := normalize(&before); err != nil {
 			return err
 		}
-		stored = append(stored, (&draft{v: v, spec: &before, self: self, alone: true}).checkRules()...)
+		stored = append(stored, check(&before, true)...)
 	}
 	if !equalJSON(spec.TaskTemplate, now.TaskTemplate) { // new tasks may have more that a limited client must not get
 		stored = slices.DeleteFunc(stored, errdefs.IsPermissionDenied)

@@ -48,6 +48,21 @@ func (a services) ServicesBehindHooks(ctx context.Context) ([]swarm.Service, err
 	return ask(ctx, a.manager, "services", listServices{BehindHooks: true}, a.list)
 }
 
+// hookJobs returns the jobs of a service's commands. It finds them by name, and searches all services only if a job
+// may not have its usual one. Package hooks removes any other job when its service is gone.
+func hookJobs(v store.View, s *cluster.Service) (jobs []*cluster.Service) {
+	for _, name := range []string{s.Spec.Name + "-pre-update", s.Spec.Name + "-post-update"} {
+		job := v.ServiceByName(name)
+		if len(name) > maxNameLen || s.Hook != nil || job != nil && (job.HookOf == nil || job.HookOf.Service != s.ID) {
+			return slot.HookJobs(v.Services(), s)
+		}
+		if job != nil {
+			jobs = append(jobs, job)
+		}
+	}
+	return jobs
+}
+
 // waitsForHook reports whether a task does not count as up to date yet. Clients consider an update complete when
 // all tasks are, so one task waits for the command after it.
 func waitsForHook(v store.View, s *cluster.Service, t *cluster.Task) bool {

@@ -295,7 +295,7 @@ func FuzzService(f *testing.F) {
 		if spec.Name == "" {
 			spec.Name = "x"
 		}
-		if settleSpec(s.store.View(), &spec, nil) != nil {
+		if (draft{v: s.store.View(), spec: &spec}).settle() != nil {
 			return
 		}
 		c := spec.TaskTemplate.ContainerSpec

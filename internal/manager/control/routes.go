@@ -71,17 +71,6 @@ func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {
 	return route.Parse(spec.Name, spec.Labels).Claims()
 }
 
-// checkRestored refuses a rollback to a spec whose host names, ports or connections have been taken since.
-func checkRestored(v store.View, spec *swarm.ServiceSpec, self *cluster.Service) error {
-	d := &draft{v: v, spec: spec, self: self}
-	d.checkClaims()
-	d.checkPortConflicts()
-	d.checkGatewayPortsFree()
-	d.checkDashboardNames()
-	d.checkShareOwners()
-	return d.first()
-}
-
 // checkGatewayPortsFree refuses to publish a port at which the gateway listens.
 func (d *draft) checkGatewayPortsFree() {
 	g := d.v.Gateway()

@@ -299,6 +299,14 @@ var serviceRules = []rule{
 			d.add(errs.NotImplementedf("%s is not built yet", option))
 		}
 	}},
+	{"options of containers", func(d *draft) {
+		if d.CheckTask == nil || d.alone { // a previous spec does not excuse them: none of its tasks can start
+			return
+		}
+		for _, err := range d.CheckTask(&d.spec.TaskTemplate) {
+			d.add(invalid("ContainerSpec: %v", err))
+		}
+	}},
 	{"schedule", (*draft).checkSchedule},
 	{"commands around updates", (*draft).checkHooks},
 	{"followed image", (*draft).checkFollow},

@@ -144,7 +144,7 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 	if spec.Name == "" {
 		spec.Name = randomName(v)
 	}
-	if err := settleSpec(v, &spec, nil); err != nil {
+	if err := (draft{Rules: a.Rules, v: v, spec: &spec}).settle(); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
 	scaledReplicas(&spec, nil)
@@ -176,11 +176,9 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 		}
 		n := *old
 		if r.Opts.Rollback == "previous" {
-			if err = rollBack(&n, r); err == nil {
-				err = checkRestored(v, n.Spec, old)
-			}
+			err = rollBack(a.Rules, v, &n, r)
 		} else {
-			err = update(v, &n, r)
+			err = update(a.Rules, v, &n, r)
 		}
 		if err != nil {
 			return nil, err
@@ -211,7 +209,7 @@ func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {
 }
 
 // rollBack exchanges the spec and the previous spec of a service.
-func rollBack(n *cluster.Service, r updateService) error {
+func rollBack(rules Rules, v store.View, n *cluster.Service, r updateService) error {
 	if stale(r.Version, n.SpecVersion, n.Version) {
 		return outOfSequence()
 	}
@@ -224,6 +222,9 @@ func rollBack(n *cluster.Service, r updateService) error {
 	}
 	if n.Previous == nil {
 		return precondition("service %s does not have a previous spec", n.ID)
+	}
+	if err := rules.CheckRollback(v, n); err != nil {
+		return fmt.Errorf("%w; service %s cannot return to its previous spec", err, n.Spec.Name)
 	}
 	n.Spec, n.Previous, n.Hook = n.Previous, n.Spec, nil
 	n.RegistryAuth, n.PreviousAuth = n.PreviousAuth, n.RegistryAuth
@@ -240,12 +241,12 @@ func rollBack(n *cluster.Service, r updateService) error {
 }
 
 // update writes a new spec into n, which is a copy of the current service.
-func update(v store.View, n *cluster.Service, r updateService) error {
+func update(rules Rules, v store.View, n *cluster.Service, r updateService) error {
 	spec := r.Spec
 	if spec.Name == "" {
 		spec.Name = n.Spec.Name
 	}
-	if err := settleSpec(v, &spec, n); err != nil {
+	if err := (draft{Rules: rules, v: v, spec: &spec, self: n}).settle(); err != nil {
 		return err
 	}
 	if stale(r.Version, n.SpecVersion, n.Version) {
@@ -310,7 +311,7 @@ func (a services) remove(ctx context.Context, r refReq) (none, error) {
 		if s, err = findService(v, r.Ref); err != nil {
 			return nil, err
 		}
-		for _, job := range slot.HookJobs(v.Services(), s) { // they use its networks and secrets
+		for _, job := range hookJobs(v, s) { // they use its networks and secrets
 			changes = append(changes, store.Services.Delete(job))
 		}
 		return append(changes, store.Services.Delete(s)), nil

@@ -14,7 +14,9 @@ type Loop struct {
 	Store   *store.Store
 	Propose reconcile.Propose
 	NewID   func() string // ids of new tasks
-	Log     *slog.Logger
+	// CheckRollback may be nil, which allows every rollback.
+	CheckRollback CheckRollback
+	Log           *slog.Logger
 }
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
@@ -26,7 +28,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
-			todo, again := Plan(now, v, began, memo)
+			todo, again := Plan(now, v, began, memo, l.CheckRollback)
 			reconcile.Number(todo, l.NewID)
 			return todo, again
 		},

@@ -43,15 +43,18 @@ const (
 // stopsFirst is added to them if an update with the order start-first had to stop tasks first.
 const stopsFirst = ", stopping tasks first where no node has room for the old and the new one"
 
+// CheckRollback returns an error if a service cannot return to its previous spec.
+type CheckRollback func(store.View, *cluster.Service) error
+
 // Plan returns the writes for the next step of every update, and the time of the next check. began
 // has the time since which each task serves, and Plan updates it. memo skips services without
-// changes and may be nil.
-func Plan(now time.Time, v store.View, began map[string]time.Time, memo *reconcile.Memo) (todo reconcile.Todo, again time.Time) {
+// changes. memo and check may be nil.
+func Plan(now time.Time, v store.View, began map[string]time.Time, memo *reconcile.Memo, check CheckRollback) (todo reconcile.Todo, again time.Time) {
 	memo.Begin(v)
 	for _, t := range memo.Gone() {
 		delete(began, t.ID)
 	}
-	p := &planner{now: now, v: v, began: began}
+	p := &planner{now: now, v: v, began: began, check: check}
 	again = memo.Services(now, v, &p.todo, p.service)
 	return p.todo, again
 }
@@ -60,6 +63,7 @@ type planner struct {
 	now   time.Time
 	v     store.View
 	began map[string]time.Time
+	check CheckRollback
 	todo  reconcile.Todo
 	again time.Time
 }
@@ -96,11 +100,27 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 		}
 		r.step(dirty)
 	default:
-		if slices.ContainsFunc(dirty, func(d outdatedPlace) bool { return !d.frozen }) {
+		if slices.ContainsFunc(dirty, func(d outdatedPlace) bool { return !d.frozen }) || r.begunByRestart() {
 			r.status(swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &p.now, Message: updating})
 		}
 	}
 	return p.again
+}
+
+// begunByRestart reports whether package services has given the new spec to a place whose old task had ended, before
+// the update has a status. If no other place is outdated, the new task's failure would go unnoticed.
+func (r *rollout) begunByRestart() bool {
+	if r.svc.Update != nil || r.svc.Previous == nil || slot.ScheduleOf(r.svc.Spec) != nil {
+		return false
+	}
+	for _, pl := range r.places {
+		for i := 1; i < len(pl.Tasks); i++ {
+			if t := pl.Tasks[i]; t.SpecVersion == r.svc.SpecVersion && t.Desired <= cluster.StateRunning && r.outdated.Has(pl.Tasks[i-1]) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func state(s *cluster.Service) swarm.UpdateState {
@@ -337,8 +357,17 @@ func (r *rollout) handleFailure(failed *cluster.Task) bool {
 	return true
 }
 
-// rollBack makes the previous spec the current one.
+// rollBack makes the previous spec the current one. If its tasks could not start, it pauses the update instead, so that
+// the remaining ones go on running.
 func (r *rollout) rollBack(failed *cluster.Task) {
+	if r.check != nil {
+		if err := r.check(r.v, r.svc); err != nil {
+			st := *r.svc.Update
+			st.State, st.Message = swarm.UpdateStatePaused, cluster.NotRolledBack(fmt.Sprintf(pausedFor, failed.ID), err)
+			r.status(st)
+			return
+		}
+	}
 	c := *r.svc
 	slot.RollBack(&c, fmt.Sprintf(rollingBack, failed.ID), r.now)
 	r.todo.Add(store.Services.Update(&c))
@@ -350,6 +379,9 @@ func (r *rollout) complete() {
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
+		if why := r.svc.Update.Message; cluster.HookFailed(why) { // no task of the service shows it
+			st.Message += ": " + strings.TrimSuffix(why, stopsFirst)
+		}
 	}
 	if strings.HasSuffix(r.svc.Update.Message, stopsFirst) {
 		st.Message += stopsFirst

@@ -23,6 +23,7 @@ type stage struct {
 	made  int
 	began map[string]time.Time
 	memo  *reconcile.Memo
+	check CheckRollback
 }
 
 func newStage(t testing.TB, n int, cfg *swarm.UpdateConfig) *stage {
@@ -77,7 +78,7 @@ func (g *stage) update() {
 func (g *stage) pass() (again time.Time) {
 	g.t.Helper()
 	for range 10 {
-		todo, again := Plan(g.now, g.s.View(), g.began, g.memo)
+		todo, again := Plan(g.now, g.s.View(), g.began, g.memo, g.check)
 		reconcile.Number(todo, func() string { g.made++; return fmt.Sprintf("new%d", g.made) })
 		for _, group := range todo {
 			g.apply(group...)
@@ -258,7 +259,7 @@ func TestFailures(t *testing.T) {
 				g.now = g.now.Add(c.after)
 			}
 			g.end("new1", cluster.StateFailed)
-			todo, _ := Plan(g.now, g.s.View(), g.began, g.memo)
+			todo, _ := Plan(g.now, g.s.View(), g.began, g.memo, g.check)
 			for _, group := range todo {
 				if len(group) == 1 { // only the status
 					g.apply(group...)

@@ -1,0 +1,18 @@
+package cluster
+
+import "strings"
+
+// The functions below write and read messages of a service's update status.
+
+// NotRolledBack adds to the message of a failed update why the previous spec cannot be restored. Lines of a log stay last.
+func NotRolledBack(failure string, reason error) string {
+	first, log, _ := strings.Cut(failure, "\n")
+	why := reason.Error()
+	if _, desc, found := strings.Cut(why, " desc = "); found { // Docker's errors begin with a gRPC code
+		why = desc
+	}
+	return strings.TrimSuffix(first+"; it cannot be rolled back: "+why+"\n"+log, "\n")
+}
+
+// WaitsForAllocation begins the message of an update whose ports or addresses cannot be assigned. The reason follows.
+const WaitsForAllocation = "waiting for its ports and addresses: "

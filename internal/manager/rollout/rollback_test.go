@@ -1,0 +1,62 @@
+package rollout
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+func rollingBackStage(t *testing.T, n int) *stage {
+	return newStage(t, n, &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback})
+}
+
+func TestARollbackThatCannotWorkPausesWithTheReason(t *testing.T) {
+	g := rollingBackStage(t, 2)
+	g.check = func(store.View, *cluster.Service) error {
+		return errors.New("rpc error: code = InvalidArgument desc = secret not found: s1")
+	}
+	g.update()
+	g.pass()
+	failed := g.svc().Spec
+	g.end("new1", cluster.StateFailed)
+	g.pass()
+	g.want(swarm.UpdateStatePaused, "new1 1 ready", "old2 2 running")
+	const want = "update paused due to failure or early termination of task new1; it cannot be rolled back: secret not found: s1"
+	if s := g.svc(); s.Update.Message != want || s.Spec != failed {
+		t.Errorf("the status is %q; the spec has changed: %t", s.Update.Message, s.Spec != failed)
+	}
+}
+
+func TestARollbackKeepsTheFailureOfAHook(t *testing.T) {
+	g := rollingBackStage(t, 1)
+	g.update()
+	var hook cluster.Hook
+	hook.Fail("exit 3", "  | no such table")
+	g.service(func(s *cluster.Service) { slot.RollBack(s, hook.Failure, g.now) })
+	g.pass()
+	g.want(swarm.UpdateStateRollbackCompleted, "old1 1 running")
+	if got, want := g.svc().Update.Message, "rollback completed: "+hook.Failure; got != want {
+		t.Errorf("the status is %q; want %q", got, want)
+	}
+}
+
+// Package services restarts a task with the current spec, and may do so before this package has seen the update.
+func TestAnUpdateThatARestartBeginsIsRolledBack(t *testing.T) {
+	g := rollingBackStage(t, 1)
+	g.end("old1", cluster.StateFailed)
+	g.update()
+	old, next := *g.s.View().Task("old1"), slot.NewTask(g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	old.Desired, next.ID, g.now = cluster.StateShutdown, "restarted", g.now.Add(time.Second)
+	g.apply(store.UpdateTask(&old), store.CreateTask(next))
+	g.pass()
+	g.want(swarm.UpdateStateUpdating, "restarted 1 running")
+	g.end("restarted", cluster.StateFailed)
+	g.pass()
+	g.want(swarm.UpdateStateRollbackStarted, "new1 1 running")
+}

@@ -1,0 +1,32 @@
+package agent
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/engine/spec"
+)
+
+// CheckTask returns the errors with which every node would reject a task. Managers call it, so that they refuse
+// such a spec before an update stops a task.
+func CheckTask(t *swarm.TaskSpec) []error {
+	if t.ContainerSpec == nil {
+		return nil
+	}
+	task, cs := *t, *t.ContainerSpec
+	task.ContainerSpec, cs.Mounts = &cs, nil // hostConfig would expand their templates
+	wanted := &cluster.WantedTask{Spec: &task}
+	host, err := hostConfig(wanted, templateDataOf(wanted, &swarm.NodeDescription{}))
+	if err != nil {
+		return []error{err}
+	}
+	host.Mounts = slices.DeleteFunc(slices.Clone(t.ContainerSpec.Mounts), func(m mount.Mount) bool {
+		return m.Type == mount.TypeCluster || strings.HasPrefix(m.Source, "{{") || strings.HasPrefix(m.Target, "{{")
+	})
+	return spec.InvalidOnAnyHost(&container.Config{Env: cs.Env, WorkingDir: cs.Dir, StopSignal: cs.StopSignal}, host)
+}
