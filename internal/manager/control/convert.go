@@ -170,11 +170,14 @@ func ownOfTask(v store.View, t *cluster.Task) swarm.Task {
 	if t.Iteration > 0 {
 		out.JobIteration = runAPI(t.Iteration)
 	}
-	// Containers that have not started are left out, because scripts use the id for exec.
+	// Containers that have not started are left out, because scripts use the id for exec. Clients expect the id
+	// of a starting task, so it is ready until then.
 	if st := t.Status; st.ContainerID != "" && (st.PID != 0 || st.State >= cluster.StateRunning) {
 		out.Status.ContainerStatus = &swarm.ContainerStatus{
 			ContainerID: t.Status.ContainerID, PID: t.Status.PID, ExitCode: t.Status.ExitCode,
 		}
+	} else if st.State == cluster.StateStarting {
+		out.Status.State = swarm.TaskStateReady
 	}
 	for i, id := range t.Volumes {
 		if mounts := cluster.VolumeMounts(taskSpec(v, t).ContainerSpec); i < len(mounts) {
