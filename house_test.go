@@ -115,7 +115,7 @@ var packages = []importRule{
 	{"metrics", []string{"cluster", "store", "control", "engine"}, "it reads what other packages have"},
 	{"rawapi", nil, "it sends requests and does not know the routes"},
 	{"loglines", nil, "it splits the logs that other packages request"},
-	{"cli", []string{"cluster", "gctune", "rawapi"}, "the command line uses the Engine API only, so that every client can do the same"},
+	{"cli", []string{"cluster", "gctune", "rawapi", "stack"}, "the command line uses the Engine API only, so that every client can do the same"},
 	{"dashboard", []string{"cluster", "rawapi", "loglines", "stack"}, "it uses the Engine API only, so that the same page comes from a laptop and from a manager"},
 	{"stack", []string{"confine", "cluster", "loglines", "logmerge", "rawapi"}, "it uses the Engine API only and stores its data in the swarm"},
 	{"registry", []string{"cluster"}, "it uses the Engine API only; managers tell the nodes of the registry"},
