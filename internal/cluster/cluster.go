@@ -124,7 +124,9 @@ type Node struct {
 	SupportedFormat uint32 `json:"Reads,omitempty"`
 	// Manager is set for members of the Raft group.
 	Manager *Manager
-	Status  NodeStatus
+	// Replaced is set for a manager that a restore or a forced new cluster has demoted, until it has returned.
+	Replaced bool `json:",omitempty"`
+	Status   NodeStatus
 	// DataAddr is the address for overlay traffic (VTEP).
 	DataAddr netip.Addr
 	// PortOffset is added to the UDP ports for overlay traffic. It is not 0 on a node that shares
