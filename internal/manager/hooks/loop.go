@@ -22,7 +22,9 @@ type Loop struct {
 	Propose reconcile.Propose
 	NewID   func() string // ids of jobs
 	Tail    Tail          // may be nil
-	Log     *slog.Logger
+	// CheckRollback returns an error if a service cannot return to its previous spec. It may be nil.
+	CheckRollback func(store.View, *cluster.Service) error
+	Log           *slog.Logger
 }
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
@@ -41,7 +43,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		Kinds:   []store.Kind{store.KindService, store.KindTask},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
-			p := &planner{now: now, v: l.Store.View(), newID: l.NewID, tail: tail}
+			p := &planner{now: now, v: l.Store.View(), newID: l.NewID, tail: tail, checkRollback: l.CheckRollback}
 			for _, s := range involved.In(p.v) {
 				p.plan(s)
 			}

@@ -33,7 +33,8 @@ type planner struct {
 	v     store.View
 	newID func() string
 	// tail returns the last lines of a task's log.
-	tail func(task string) string
+	tail          func(task string) string
+	checkRollback func(store.View, *cluster.Service) error // may be nil
 
 	todo  reconcile.Todo
 	again time.Time
@@ -44,6 +45,10 @@ func (p *planner) plan(s *cluster.Service) {
 	switch h := s.Hook; {
 	case s.HookOf != nil:
 		p.retire(s)
+	case h.Before() && h.Failure != "": // the command may have failed during an earlier update
+		if c := *s; p.rollBack(&c) {
+			p.todo.Add(store.Services.Update(&c))
+		}
 	case h == nil || h.Failure != "":
 	case h.Job != "":
 		p.watch(s)
@@ -204,15 +209,32 @@ func (p *planner) fail(s *cluster.Service, r result) {
 	}
 	h.Fail(r.failure, lines)
 	s.Hook = &h
+	p.rollBack(s)
+}
+
+// rollBack rolls back the update whose command has failed, if the service asks for that, and reports whether it did.
+func (p *planner) rollBack(s *cluster.Service) bool {
+	h := *s.Hook
 	if spec, _ := s.Written(); slot.FailureAction(s, spec) != swarm.UpdateFailureActionRollback {
-		return
+		return false
 	}
 	switch {
-	case h.Before() && (s.Updating() || h.PostDue): // an earlier update needs the status
+	case h.Before() && (s.Updating() || h.PostDue): // an earlier update still needs the status
+		return false
 	case h.Before():
 		s.Hook = nil
 		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: &h.Since, CompletedAt: &p.now, Message: h.Failure}
-	case s.Previous != nil:
-		slot.RollBack(s, h.Failure, p.now)
+		return true
+	case s.Previous == nil:
+		return false
 	}
+	if p.checkRollback != nil {
+		if err := p.checkRollback(p.v, s); err != nil {
+			h.Failure = cluster.NotRolledBack(h.Failure, err)
+			s.Hook = &h
+			return false
+		}
+	}
+	slot.RollBack(s, h.Failure, p.now)
+	return true
 }
