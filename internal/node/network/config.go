@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+	"github.com/skep-dev/skep/internal/node/network/dns"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
@@ -34,6 +35,9 @@ type Config struct {
 	// ExecDir holds the network namespaces (netns/) and the records of running sandboxes. A reboot deletes
 	// it.
 	ExecDir string
+	// ResolverSockets keeps the sockets of containers' resolvers open between two daemons. Run runs it, so Adopt
+	// must come first. It may be nil.
+	ResolverSockets dns.SocketStore
 	// Bridge is an existing interface for the network "bridge". If it is empty, the interface is docker0,
 	// or skep0 if another engine has that. With NoBridge, the host has no such network.
 	Bridge string

@@ -126,12 +126,39 @@ func (n names) Fallback(container, name string) dns.Fallback {
 	s := n.store.sandbox(container)
 	internal := s != nil && n.internal(s, name)
 	switch {
-	case (internal || !strings.Contains(name, ".")) && (s == nil || n.incomplete(s)):
+	case (internal || !strings.Contains(name, ".") || s.namesNetwork(name)) && (s == nil || n.incomplete(s)):
 		return dns.Fail
 	case internal:
 		return dns.NotFound
 	}
 	return dns.Forward
+}
+
+// namesNetwork reports whether name is NAME.NETWORK for an overlay network of s, which may be nil. A network may be
+// called like a public top-level domain, whose names are outside.
+func (s *sandbox) namesNetwork(name string) bool {
+	if s == nil {
+		return false
+	}
+	ep, _ := s.networkIn(name)
+	_, public := publicsuffix.PublicSuffix(name)
+	return ep != nil && ep.Kind == hostnet.DriverOverlay && !public
+}
+
+// Pending implements dns.Names. Names are pending after a daemon that did not save them, such as 1.0.0.
+func (n names) Pending(container string) <-chan struct{} {
+	s := n.store.sandbox(container)
+	if s == nil {
+		return nil
+	}
+	for i := range s.Endpoints {
+		if ep := &s.Endpoints[i]; ep.Kind == hostnet.DriverOverlay && len(ep.DNSNames) > 0 {
+			if known := n.overlay.NamesPending(ep.NetworkID); known != nil {
+				return known
+			}
+		}
+	}
+	return nil
 }
 
 // incomplete reports whether s is in a network that the swarm has not announced yet to this daemon,

@@ -146,8 +146,9 @@ func testSwarm(t *testing.T, told bool) {
 	h.stop()
 	h.start()
 	must(t, h.Adopt(ctx, []string{containerID("web0")}))
-	wantResolves(t, boxes[0].NetNS, "web", "SERVFAIL") // no assignments yet, so no NXDOMAIN
-	wantResolves(t, boxes[0].NetNS, "tasks.web", "SERVFAIL")
+	wantResolves(t, boxes[0].NetNS, "web", "10.0.1.100") // no assignments yet: the saved names
+	wantResolves(t, boxes[0].NetNS, "tasks.web", "10.0.1.10", "10.0.1.11")
+	wantResolves(t, boxes[0].NetNS, "tasks.unknown", "SERVFAIL") // it may have been created meanwhile
 	must(t, h.Apply(ctx, true, swarmItems(h.addr, nodes)))
 	check("after a restart")
 

@@ -150,7 +150,8 @@ func (n names) Fallback(_, name string) Fallback {
 	}
 	return Forward
 }
-func (n names) Upstreams(string) Upstreams { return n.beyond }
+func (n names) Pending(string) <-chan struct{} { return nil }
+func (n names) Upstreams(string) Upstreams     { return n.beyond }
 
 // A container that has ended does not wait for an upstream server: its queries fail.
 func TestCloseEndsQueries(t *testing.T) {

@@ -4,7 +4,6 @@ package dns
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -19,7 +18,6 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
@@ -32,6 +30,12 @@ const (
 	namesTTL = 1
 	// closing limits how long queries are still answered when the daemon ends.
 	closing = 2 * time.Second
+	// firstQuery is how long a client that has just connected may then take to send its query.
+	firstQuery = 50 * time.Millisecond
+	// A query waits at most maxPending for names that this daemon does not know yet, which is less than the timeout of
+	// clients. It does so only until startup has passed, so that other names resolve quickly if no manager answers.
+	maxPending = 4 * time.Second
+	startup    = 20 * time.Second
 	// maxQuery is the largest query over UDP, which EDNS announces to clients.
 	maxQuery = 1232
 
@@ -54,6 +58,9 @@ type Names interface {
 	Name(container string, a netip.Addr) (string, bool)
 	// Fallback returns what to do with a query for a name that no network of a container has.
 	Fallback(container, name string) Fallback
+	// Pending returns nil if the names of a container's networks are known. Otherwise the channel is closed when
+	// they are.
+	Pending(container string) <-chan struct{}
 	// Upstreams returns the DNS servers to which a container's queries are forwarded.
 	Upstreams(container string) Upstreams
 }
@@ -69,8 +76,12 @@ const (
 
 // Resolver answers DNS queries in containers' network namespaces.
 type Resolver struct {
+	// Store must be set before Open. If it is nil, queries are refused while no daemon runs.
+	Store SocketStore
+
 	names           Names
 	log             *slog.Logger
+	started         time.Time
 	host            netns.NsHandle
 	forwards        chan struct{} // one token for each shared forward in use
 	nextServerDelay time.Duration // after which the next server is queried as well
@@ -82,6 +93,7 @@ type Resolver struct {
 
 // nameServer is the resolver in one container.
 type nameServer struct {
+	sockets *sockets
 	servers []*dns.Server
 	cancel  context.CancelFunc // ends its forwarded queries
 	done    sync.WaitGroup
@@ -120,7 +132,7 @@ func (r *Resolver) admit(a *asker) (release func()) {
 
 // New returns a Resolver that forwards queries from the namespace host.
 func New(names Names, host netns.NsHandle, log *slog.Logger) *Resolver {
-	return &Resolver{names: names, log: log, host: host, forwards: make(chan struct{}, sharedForwards), nextServerDelay: nextServerDelay, serving: map[string]*nameServer{}}
+	return &Resolver{names: names, log: log, started: time.Now(), host: host, forwards: make(chan struct{}, sharedForwards), nextServerDelay: nextServerDelay, serving: map[string]*nameServer{}}
 }
 
 // Open starts to answer queries in the namespace ns of a container. It is idempotent.
@@ -131,23 +143,23 @@ func (r *Resolver) Open(container string, ns netns.NsHandle) error {
 	if already {
 		return nil
 	}
-	var udp net.PacketConn
-	var tcp net.Listener
-	err := namespace.Do(ns, func() (err error) {
-		udp, tcp, err = listenNames()
-		return err
-	})
+	socks, err := r.openSockets(ns)
 	if err != nil {
 		return fmt.Errorf("resolver: %w", err)
 	}
+	udp, tcp := socks.udp, socks.tcp
 	err = redirectNames(ns, udp.LocalAddr().(*net.UDPAddr).AddrPort(), tcp.Addr().(*net.TCPAddr).AddrPort())
 	if err != nil {
-		return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close(), tcp.Close())
+		socks.close()
+		return fmt.Errorf("resolver: %w", err)
+	}
+	if r.Store != nil {
+		r.Store.Put(socks.name, udp, tcp)
 	}
 	who := newAsker(container)
 	ctx, cancel := context.WithCancel(context.Background())
 	h := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { r.serve(ctx, who, w, q) })
-	s := &nameServer{cancel: cancel, servers: []*dns.Server{{PacketConn: udp, UDPSize: maxQuery, Handler: h}, {Listener: netutil.LimitListener(tcp, maxConns), Handler: h}}}
+	s := &nameServer{sockets: socks, cancel: cancel, servers: []*dns.Server{{PacketConn: udp, UDPSize: maxQuery, Handler: h}, {Listener: netutil.LimitListener(tcp, maxConns), Handler: h}}}
 	for _, srv := range s.servers {
 		up := make(chan struct{})
 		srv.NotifyStartedFunc = func() { close(up) }
@@ -172,14 +184,18 @@ func (r *Resolver) Close(container string) {
 	s := r.serving[container]
 	delete(r.serving, container)
 	r.mu.Unlock()
-	if s != nil {
-		s.cancel()
-		r.end(container, s)
+	if s == nil {
+		return
 	}
+	if r.Store != nil {
+		r.Store.Remove(s.sockets.name)
+	}
+	s.cancel()
+	r.end(container, s)
 }
 
 // CloseAll stops to answer queries in all containers, which run on. Queries in progress have until closing
-// to be answered.
+// to be answered, and later ones wait in the Store's sockets for the next daemon.
 func (r *Resolver) CloseAll() {
 	r.mu.Lock()
 	all := r.serving
@@ -187,7 +203,11 @@ func (r *Resolver) CloseAll() {
 	r.mu.Unlock()
 	var done sync.WaitGroup
 	for container, s := range all {
-		done.Go(func() { r.end(container, s) })
+		done.Go(func() {
+			_ = s.sockets.tcp.Close() // further connections wait for the next daemon
+			<-time.After(firstQuery)
+			r.end(container, s)
+		})
 	}
 	done.Wait()
 }
@@ -203,27 +223,6 @@ func (r *Resolver) end(container string, s *nameServer) {
 	}
 	s.cancel()
 	s.done.Wait()
-}
-
-// listenNames opens the resolver's sockets in this thread's namespace.
-func listenNames() (net.PacketConn, net.Listener, error) {
-	at := func(port uint16) string { return netip.AddrPortFrom(Addr, port).String() }
-	var lc net.ListenConfig
-	udp, err := lc.ListenPacket(context.Background(), "udp4", at(namesPort))
-	if errors.Is(err, unix.EADDRINUSE) {
-		udp, err = lc.ListenPacket(context.Background(), "udp4", at(0))
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	tcp, err := lc.Listen(context.Background(), "tcp4", at(namesPort))
-	if errors.Is(err, unix.EADDRINUSE) {
-		tcp, err = lc.Listen(context.Background(), "tcp4", at(0))
-	}
-	if err != nil {
-		return nil, nil, errors.Join(err, udp.Close())
-	}
-	return udp, tcp, nil
 }
 
 // redirectNames redirects the container's queries from port 53 to the sockets.
@@ -273,6 +272,7 @@ func (r *Resolver) answer(ctx context.Context, who *asker, q *dns.Msg, overTCP b
 	if q.Opcode != dns.OpcodeQuery || len(q.Question) != 1 {
 		return new(dns.Msg).SetRcode(q, dns.RcodeNotImplemented)
 	}
+	r.awaitNames(ctx, who)
 	ask := q.Question[0]
 	name := strings.TrimSuffix(strings.ToLower(ask.Name), ".")
 	if ask.Qclass == dns.ClassINET {
@@ -298,4 +298,26 @@ func (r *Resolver) answer(ctx context.Context, who *asker, q *dns.Msg, overTCP b
 	}
 	defer release()
 	return r.forward(ctx, r.names.Upstreams(container), q, overTCP)
+}
+
+// awaitNames waits while a daemon that has just started does not know the names of a container's networks. Any name
+// may be an alias there, which a server outside would deny.
+func (r *Resolver) awaitNames(ctx context.Context, who *asker) {
+	if time.Since(r.started) > startup {
+		return
+	}
+	known := r.names.Pending(who.container)
+	if known == nil {
+		return
+	}
+	release := r.admit(who)
+	if release == nil {
+		return
+	}
+	defer release()
+	select {
+	case <-known:
+	case <-time.After(maxPending):
+	case <-ctx.Done():
+	}
 }

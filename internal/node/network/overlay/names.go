@@ -104,7 +104,7 @@ func (t *target) tasks() name {
 // peers expect. Lookup also reports whether the name exists. A service without serving tasks exists,
 // possibly without an address.
 func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, bool) {
-	v := o.view(networkID)
+	v := o.namesOf(networkID)
 	if v == nil {
 		return nil, false
 	}
@@ -128,7 +128,7 @@ func (o *Overlay) Lookup(networkID, n string, asker netip.Addr) ([]netip.Addr, b
 // LookupAddr returns the name of an address in a network: that of the service for a virtual IP, otherwise the
 // first name of the endpoint. Docker appends the network's name to it.
 func (o *Overlay) LookupAddr(networkID string, a netip.Addr) (string, bool) {
-	v := o.view(networkID)
+	v := o.namesOf(networkID)
 	if v == nil {
 		return "", false
 	}
@@ -141,7 +141,7 @@ func (o *Overlay) LookupAddr(networkID string, a netip.Addr) (string, bool) {
 
 // Has reports whether an address is one of a network's.
 func (o *Overlay) Has(networkID string, a netip.Addr) bool {
-	v := o.view(networkID)
+	v := o.namesOf(networkID)
 	return v != nil && v.subnets.Contains(a)
 }
 

@@ -15,6 +15,7 @@
 //	  isolation    what tasks may send and receive in the ingress network
 //	  senderRules  the hosts that packets are accepted from
 //	  hostESP      IPsec for encrypted networks
+//	  savedNames   the names of networks, for the next process
 //	  placement    names and ports beside other swarm nodes of the namespace
 package overlay
 
@@ -92,6 +93,7 @@ type Overlay struct {
 	place     *placement
 	mesh      *mesh
 	isolation *isolation
+	names     *savedNames
 
 	probing keylock.Mutex // held during Probe
 	// ioLock is held while the host's part of the data path changes.
@@ -142,13 +144,18 @@ func New(cfg Config) (*Overlay, error) {
 	if cfg.NodeID == nil {
 		cfg.NodeID = func() string { return "" }
 	}
+	names, err := loadNames(cfg)
+	if err != nil {
+		wire.close()
+		return nil, errors.Join(err, ns.Close())
+	}
 	place, err := newPlacement(ns, cfg)
 	if err != nil {
 		wire.close()
 		return nil, errors.Join(err, ns.Close())
 	}
 	o := &Overlay{
-		cfg: cfg, log: cfg.Log, ns: ns, links: cfg.Links, place: place, wire: wire, crypt: udptunnel.New(ns, cfg.Dir),
+		cfg: cfg, log: cfg.Log, ns: ns, links: cfg.Links, place: place, names: names, wire: wire, crypt: udptunnel.New(ns, cfg.Dir),
 		probing:   keylock.NewMutex(),
 		ioLock:    keylock.NewMutex(),
 		dirty:     map[string]bool{},
@@ -226,6 +233,7 @@ func (o *Overlay) Apply(ctx context.Context, complete bool, items []cluster.Item
 	if err := o.place.claimNames(); err != nil {
 		if idle {
 			o.complete = o.complete || complete
+			o.names.changed(complete)
 			return nil
 		}
 		return err
@@ -246,6 +254,7 @@ func (o *Overlay) Apply(ctx context.Context, complete bool, items []cluster.Item
 		}
 	}
 	o.mu.Unlock()
+	o.names.changed(complete)
 	if complete {
 		o.complete, o.sweep = true, true
 		o.mesh.floats.Reset()
@@ -390,6 +399,9 @@ const inKernel = "what this node's kernel has of the swarm's networks"
 // Run checks every few seconds whether other programs removed parts of the data path, and restores
 // them. It also tries again what failed and ports that were in use. It returns when ctx ends.
 func (o *Overlay) Run(ctx context.Context) error {
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { o.names.run(ctx, o.snapshot, o.cfg.Health) })
 	tick := time.NewTicker(3 * time.Second)
 	defer tick.Stop()
 	var watch <-chan time.Time // nil unless a service with published ports scales to zero
@@ -485,6 +497,7 @@ func (o *Overlay) LeaveSwarm(ctx context.Context) error {
 		}
 	}
 	o.mu.Unlock()
+	o.names.changed(true)
 	var errs []error
 	for _, a := range attached {
 		errs = append(errs, o.Detach(ctx, a.network, a.id))

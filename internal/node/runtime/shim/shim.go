@@ -35,8 +35,15 @@ const idle = time.Minute
 func Main(args []string) int {
 	flags := flag.NewFlagSet("shim", flag.ExitOnError)
 	namespace := flags.String("namespace", "skep", "containerd's namespace, part of runc's state path")
+	holder := flags.Bool("hold", false, "run no containers, but keep sockets open for the next daemon")
 	_ = flags.Parse(args) // exits on errors
-	if err := run(*namespace); err != nil {
+	var err error
+	if *holder {
+		err = hold()
+	} else {
+		err = run(*namespace)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "shim:", err)
 		return 1
 	}
