@@ -1,6 +1,6 @@
 // Package gossip detects nodes that do not answer. Every node runs it. It carries no other state
-// and makes no decisions: the leader checks a suspicion itself (see package dispatch), and a node
-// then checks its session.
+// and makes no decisions: the leader checks a suspicion itself (see package dispatch), and so does a
+// node that has no leader (see package membership).
 package gossip
 
 import (
@@ -57,7 +57,7 @@ type Gossip struct {
 	mu       sync.Mutex
 	ring     *memberlist.Keyring // nil before the first call of Use
 	alive    map[string]string   // address of each node
-	dead     map[string]bool
+	dead     map[string]string   // last address of each node
 	watchers map[chan struct{}]bool
 }
 
@@ -66,7 +66,7 @@ func New(cfg Config) *Gossip {
 	if cfg.Port == 0 {
 		cfg.Port = Port
 	}
-	return &Gossip{cfg: cfg, alive: map[string]string{}, dead: map[string]bool{}, watchers: map[chan struct{}]bool{}}
+	return &Gossip{cfg: cfg, alive: map[string]string{}, dead: map[string]string{}, watchers: map[chan struct{}]bool{}}
 }
 
 // Dead returns the nodes that answered before but do not any more.
@@ -74,6 +74,17 @@ func (g *Gossip) Dead() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Sorted(maps.Keys(g.dead))
+}
+
+// DeadAddrs returns the last address of each node in Dead.
+func (g *Gossip) DeadAddrs() map[string]netip.Addr {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all := make(map[string]netip.Addr, len(g.dead))
+	for node, addr := range g.dead {
+		all[node], _ = netip.ParseAddr(addr) // memberlist has formatted it
+	}
+	return all
 }
 
 // Alive returns the nodes that answer, including this one.
@@ -105,11 +116,11 @@ func (g *Gossip) set(node, addr string, dead bool) {
 	} else {
 		g.alive[node] = addr
 	}
-	if g.dead[node] == dead {
+	if _, was := g.dead[node]; was == dead {
 		return
 	}
 	if dead {
-		g.dead[node] = true
+		g.dead[node] = addr
 	} else {
 		delete(g.dead, node)
 	}
@@ -243,7 +254,7 @@ func (e events) NotifyJoin(n *memberlist.Node)   { e.g.set(n.Name, n.Addr.String
 func (e events) NotifyUpdate(n *memberlist.Node) { e.g.set(n.Name, n.Addr.String(), false) }
 func (e events) NotifyLeave(n *memberlist.Node) {
 	if n.Name != e.g.cfg.NodeID {
-		e.g.set(n.Name, "", true)
+		e.g.set(n.Name, n.Addr.String(), true)
 	}
 }
 

@@ -1,0 +1,242 @@
+package membership
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/swarm/gossip"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+const (
+	// probeInterval is how often a host is probed whose daemon does not answer gossip.
+	probeInterval = 2 * time.Second
+	maxProbes     = 32 // at a time
+)
+
+// detector is the part of gossip.Gossip that deadHostFilter uses.
+type detector interface {
+	DeadAddrs() map[string]netip.Addr
+	Watch() (<-chan struct{}, func())
+}
+
+// deadHostFilter is an Agent that takes the tasks of dead hosts out of this node's load balancers, DNS answers and
+// gateway while no leader can. It passes their endpoints on as not serving.
+//
+// A host is dead if gossip says so and its kernel does not answer either, since tasks outlive their daemon. It
+// counts as alive again only when gossip says so: a host that answers after a reboot has lost its tasks, and does
+// not gossip before it has reached a leader.
+type deadHostFilter struct {
+	Agent
+	gossip    detector
+	answers   func(ctx context.Context, host netip.AddrPort) bool
+	health    *health.Board
+	connected atomic.Bool
+	wake      chan struct{} // capacity 1
+	lost      atomic.Pointer[[]netip.Addr]
+
+	assigning keylock.Mutex                // held during Agent.Assign; guards the following
+	endpoints map[string]*cluster.Endpoint // as the managers have sent them, by item id
+	routes    map[string]*cluster.Route
+	dead      map[string]netip.Addr // by node
+}
+
+func newDeadHostFilter(agent Agent, g detector, cfg *Config) *deadHostFilter {
+	return &deadHostFilter{
+		Agent: agent, gossip: g, answers: cfg.Answers, health: cfg.Health, wake: make(chan struct{}, 1), assigning: keylock.NewMutex(),
+		endpoints: map[string]*cluster.Endpoint{}, routes: map[string]*cluster.Route{},
+	}
+}
+
+// Connected implements Agent.
+func (f *deadHostFilter) Connected(yes bool) {
+	f.Agent.Connected(yes)
+	if f.connected.Swap(yes) != yes {
+		replace(f.wake, struct{}{})
+	}
+}
+
+// Assign implements Agent.
+func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []cluster.Item) error {
+	if err := f.assigning.LockContext(ctx); err != nil {
+		return err
+	}
+	defer f.assigning.Unlock()
+	if complete {
+		clear(f.endpoints)
+		clear(f.routes)
+	}
+	for _, it := range items {
+		switch {
+		case it.Endpoint != nil:
+			f.endpoints[it.ID] = it.Endpoint
+		case it.Route != nil:
+			f.routes[it.ID] = it.Route
+		case it.Kind == cluster.ItemEndpoint:
+			delete(f.endpoints, it.ID)
+		case it.Kind == cluster.ItemRoute:
+			delete(f.routes, it.ID)
+		}
+	}
+	if len(f.dead) > 0 {
+		replace(f.wake, struct{}{}) // the leader may have taken over
+	}
+	return f.Agent.Assign(ctx, complete, f.filter(items))
+}
+
+// filter returns items without serving tasks on dead hosts.
+func (f *deadHostFilter) filter(items []cluster.Item) []cluster.Item {
+	if len(f.dead) == 0 {
+		return items
+	}
+	tasks := map[string]bool{}
+	for _, e := range f.endpoints {
+		if f.dead[e.NodeID].IsValid() {
+			tasks[e.TaskID] = true
+		}
+	}
+	items = slices.Clone(items)
+	for i, it := range items {
+		switch {
+		case it.Endpoint != nil && tasks[it.Endpoint.TaskID]:
+			e := *it.Endpoint
+			e.Serving, items[i].Endpoint = false, &e
+		case it.Route != nil:
+			r := *it.Route
+			r.Backends = slices.DeleteFunc(slices.Clone(r.Backends), func(b cluster.Backend) bool { return tasks[b.Task] })
+			items[i].Route = &r
+		}
+	}
+	return items
+}
+
+// Run implements Agent.
+func (f *deadHostFilter) Run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() { f.watch(ctx) })
+	return f.Agent.Run(ctx)
+}
+
+func (f *deadHostFilter) watch(ctx context.Context) {
+	changed, stop := f.gossip.Watch()
+	defer stop()
+	defer f.health.Replace(health.HostDead, nil)
+	for {
+		var again <-chan time.Time
+		if f.check(ctx) {
+			again = time.After(probeInterval)
+		}
+		select {
+		case <-changed:
+		case <-f.wake:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// check updates the dead hosts, and reports whether others need to be probed again. Hosts are only added without
+// a leader, but stay after its election: it needs some seconds to find them dead itself.
+func (f *deadHostFilter) check(ctx context.Context) (again bool) {
+	suspects := f.gossip.DeadAddrs()
+	if f.assigning.LockContext(ctx) != nil {
+		return false
+	}
+	before := f.dead
+	dataAddrs := map[string]netip.Addr{} // of the suspects that have serving tasks
+	if len(suspects) > 0 {
+		for _, e := range f.endpoints {
+			if e.Serving && suspects[e.NodeID].IsValid() {
+				dataAddrs[e.NodeID] = e.DataAddr
+			}
+		}
+	}
+	f.assigning.Unlock()
+
+	dead, unknown := map[string]netip.Addr{}, []string(nil)
+	for node := range dataAddrs {
+		if before[node].IsValid() {
+			dead[node] = suspects[node]
+		} else if !f.connected.Load() {
+			unknown = append(unknown, node)
+		}
+	}
+	alive := make([]bool, len(unknown))
+	var probes errgroup.Group
+	probes.SetLimit(maxProbes)
+	for i, node := range unknown {
+		probes.Go(func() error {
+			alive[i] = f.hostAnswers(ctx, suspects[node], dataAddrs[node])
+			return nil
+		})
+	}
+	_ = probes.Wait() // probes return no errors
+	for i, node := range unknown {
+		if !alive[i] {
+			dead[node] = suspects[node]
+		}
+	}
+	if !maps.Equal(dead, before) {
+		f.setDead(ctx, dead)
+	}
+	return slices.Contains(alive, true)
+}
+
+// hostAnswers probes a host at its address for gossip and at that for overlay traffic, which may be in a network
+// that still works.
+func (f *deadHostFilter) hostAnswers(ctx context.Context, addr, data netip.Addr) bool {
+	return f.answers(ctx, netip.AddrPortFrom(addr, gossip.Port)) ||
+		data.IsValid() && data != addr && f.answers(ctx, netip.AddrPortFrom(data, gossip.Port))
+}
+
+// setDead assigns the items again that depend on the hosts that have died or returned.
+func (f *deadHostFilter) setDead(ctx context.Context, dead map[string]netip.Addr) {
+	if f.assigning.LockContext(ctx) != nil {
+		return
+	}
+	defer f.assigning.Unlock()
+	var items []cluster.Item
+	for _, id := range slices.Sorted(maps.Keys(f.endpoints)) {
+		if e := f.endpoints[id]; e.Serving && dead[e.NodeID] != f.dead[e.NodeID] {
+			items = append(items, cluster.Item{Kind: cluster.ItemEndpoint, ID: id, Endpoint: e})
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(f.routes)) {
+		items = append(items, cluster.Item{Kind: cluster.ItemRoute, ID: id, Route: f.routes[id]})
+	}
+	f.dead = dead
+	if f.Agent.Assign(ctx, false, f.filter(items)) != nil {
+		return // ctx has ended; the agent itself retries what the kernel refuses
+	}
+	addrs, details := slices.Collect(maps.Values(dead)), map[string]string{}
+	f.lost.Store(&addrs)
+	for node, addr := range dead {
+		details[node] = addr.String()
+	}
+	f.health.Replace(health.HostDead, details)
+}
+
+// withDeadHost adds one of the dead hosts to the addresses that gossip tries to join. After a partition, nodes
+// otherwise only find each other through a manager.
+func (f *deadHostFilter) withDeadHost(managers []netip.Addr) []netip.Addr {
+	if lost := f.lost.Load(); lost != nil && len(*lost) > 0 {
+		if addr := (*lost)[rand.N(len(*lost))]; !slices.Contains(managers, addr) {
+			return append(managers, addr)
+		}
+	}
+	return managers
+}
