@@ -128,7 +128,6 @@ func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 	defer func() { err = errors.Join(err, parts.close()) }()
 	c.logNotices(log, parts.health)
 	parts.health.Replace(health.Exposed, exposed)
-	host.Warnings = parts.warnings
 	host.Underlay = parts.networks.Underlay
 	host.Snapshotter = parts.engine.Layers().Snapshotter
 	programs := parts.engine.Programs()
@@ -147,7 +146,12 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	c := l.now.Load()
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
+	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node, Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook}
 	group, ctx := errgroup.WithContext(ctx)
+	host.Warnings = func() []string {
+		examiner.ReportOverlaps(ctx)
+		return parts.warnings()
+	}
 	// Containers that are being stopped still need their names and networks.
 	halted, endNetworks := context.WithCancel(context.WithoutCancel(ctx))
 	inSwarm, endSwarm := context.WithCancel(context.WithoutCancel(ctx))
@@ -180,7 +184,6 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	if os.Getenv("GOGC") == "" {
 		group.Go(func() error { return gctune.Tune(ctx) })
 	}
-	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node, Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook}
 	group.Go(func() error { return examiner.Watch(ctx) })
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),

@@ -62,8 +62,9 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			d.CSIInfo = kept.Nodes()
 			return describe(d, r.networks.Underlay(), r.health.Details(health.PortTaken))
 		},
-		Underlay: r.networks.OpenUnderlay,
-		DataPath: r.networks.DataPath,
+		Underlay:    r.networks.OpenUnderlay,
+		DataPath:    r.networks.DataPath,
+		HostSubnets: r.networks.HostSubnets,
 		Streams: map[string]dispatch.StreamHandler{
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:      servicelogs.Serve(r.engine),
@@ -74,6 +75,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Volumes:          kept,
 		Registry:         remoteDigest(r.images),
 		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
+		CheckTask:        agent.CheckTask,
 		DefaultAdvertise: c.DefaultAdvertiseAddr,
 		Health:           r.health,
 		Measured:         r.measured,

@@ -85,7 +85,14 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 			more[i].Do = "mend the ways between the nodes first, and look again"
 		}
 	}
-	return printable(append(found, more...)), nil
+	found = append(found, more...)
+	overlapping := overlapFindings(api)
+	for i := range found {
+		if len(overlapping) > 0 && found[i].Level == Error {
+			found[i].Do = "end the overlap of subnets first; if that does not help, " + found[i].Do
+		}
+	}
+	return printable(append(overlapping, found...)), nil
 }
 
 // Watch tests the paths between nodes every minute while this node is the leader. It only reports
@@ -100,6 +107,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		case <-time.After(wait):
 		}
 		wait = lookEvery
+		d.ReportOverlaps(ctx)
 		api, err := d.Member.Control()
 		if err != nil || !api.Raft.IsLeader() {
 			d.Health.Replace(health.Path, nil) // the leader reports them

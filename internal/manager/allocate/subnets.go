@@ -102,13 +102,16 @@ func gateways(all cluster.Subnets) error {
 }
 
 // freeSubnet returns the first free subnet of the swarm's address pools that has the family
-// and the prefix length of size. If that length is 0, the pools' default length is used.
+// and the prefix length of size. If that length is 0, the pools' default length is used. It skips the
+// addresses and routes of the nodes.
 func (p *planner) freeSubnet(size netip.Prefix, used []netip.Prefix) (netip.Prefix, error) {
 	pools, bits := p.v.Cluster().AddressPools(size.Addr().Is6())
-	for _, pool := range pools {
-		if sub := cluster.FreeSubnet(pool, cmp.Or(size.Bits(), bits), used); sub.IsValid() {
-			return sub, nil
-		}
+	var hosts []netip.Prefix
+	for _, n := range p.v.Nodes() {
+		hosts = append(hosts, n.HostSubnets...)
+	}
+	if sub := cluster.ChooseSubnet(pools, cmp.Or(size.Bits(), bits), used, hosts); sub.IsValid() {
+		return sub, nil
 	}
 	family := "IPv4"
 	if size.Addr().Is6() {

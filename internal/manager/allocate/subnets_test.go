@@ -147,3 +147,38 @@ func TestSubnetsOfARequestedSize(t *testing.T) {
 		t.Error(why)
 	}
 }
+
+func TestAutomaticSubnetsAvoidTheHosts(t *testing.T) {
+	parse := func(all ...string) (out []netip.Prefix) {
+		for _, p := range all {
+			out = append(out, netip.MustParsePrefix(p))
+		}
+		return out
+	}
+	for name, c := range map[string]struct {
+		pools []netip.Prefix
+		nodes [][]netip.Prefix
+		want  string
+	}{
+		"hosts elsewhere":        {nil, [][]netip.Prefix{parse("192.168.1.0/24", "10.77.0.0/24")}, "10.0.0.0/24"},
+		"subnets of two nodes":   {nil, [][]netip.Prefix{parse("10.0.0.0/24"), parse("10.0.1.128/25")}, "10.0.2.0/24"},
+		"a cloud's route":        {nil, [][]netip.Prefix{parse("10.0.0.2/32", "10.0.0.0/16")}, "10.1.0.0/24"},
+		"routes of a VPN":        {nil, [][]netip.Prefix{parse("0.0.0.0/1", "10.0.0.0/8", "10.0.0.2/32")}, "10.0.1.0/24"},
+		"a pool within the LAN":  {parse("10.0.0.0/20"), [][]netip.Prefix{parse("10.0.0.0/16", "10.0.0.2/32")}, "10.0.1.0/24"},
+		"a second pool":          {parse("10.0.0.0/20", "10.9.0.0/16"), [][]netip.Prefix{parse("10.0.0.0/16")}, "10.9.0.0/24"},
+		"a host in every subnet": {parse("10.0.0.0/24"), [][]netip.Prefix{parse("10.0.0.2/32")}, "10.0.0.0/24"},
+	} {
+		g := newStage(t)
+		swarmObject := *g.s.View().Cluster()
+		swarmObject.DefaultAddrPool = c.pools
+		g.apply(store.PutCluster(&swarmObject))
+		for i, subnets := range c.nodes {
+			g.apply(store.Nodes.Create(&cluster.Node{ID: fmt.Sprint("n", i), Spec: &swarm.NodeSpec{}, HostSubnets: swarmObject.InPools(subnets)}))
+		}
+		g.network("a")
+		g.settle()
+		if got := g.s.View().Network("a").Subnet.String(); got != c.want {
+			t.Errorf("%s: subnet %s, want %s", name, got, c.want)
+		}
+	}
+}

@@ -258,7 +258,8 @@ type Founding struct {
 	RootCA       cluster.RootCA
 	UnlockKey    unlockkey.Key     // nil without autolock
 	Request      swarm.InitRequest // for address pool, subnet size and data path port
-	Ingress      netip.Prefix      // subnet of the ingress network; zero: the first of the pools
+	HostSubnets  []netip.Prefix    // of the first manager; see cluster.Node
+	Ingress      netip.Prefix      // subnet of the ingress network; zero: the allocator chooses it
 }
 
 // Bootstrap returns the first entry of a new swarm: the swarm object, its first node and the
@@ -294,6 +295,7 @@ func Bootstrap(f Founding) ([]store.Change, error) {
 		Spec:            &swarm.NodeSpec{Annotations: swarm.Annotations{Labels: map[string]string{}}, Role: swarm.NodeRoleManager, Availability: avail},
 		Role:            swarm.NodeRoleManager,
 		Description:     f.Description,
+		HostSubnets:     c.InPools(f.HostSubnets),
 		SupportedFormat: store.Format, // also set by its session, but a rotation of the root may come first
 		Manager:         &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
 		Status:          cluster.NodeStatus{State: swarm.NodeStateUnknown},

@@ -110,6 +110,7 @@ func (m *Manager) connect() (err error) {
 	m.kernel = &kernel{store: m.store, claims: m.claims, spaces: namespace.NewPool(filepath.Join(cfg.ExecDir, "netns"), cfg.Prepared, cfg.Users),
 		links: m.links, firewall: m.firewall, overlay: m.overlay, ports: published, resolver: dns.New(names{cfg, m.store, m.overlay}, m.host, log),
 		files: &files{cfg: cfg, log: log, store: m.store}, legacy: &legacyLinks{store: m.store, firewall: m.firewall}}
+	m.kernel.resolver.Store = cfg.ResolverSockets
 	return nil
 }
 
@@ -173,6 +174,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	} {
 		g.Go(func() error { return run(ctx) })
 	}
+	if sockets := m.cfg.ResolverSockets; sockets != nil {
+		g.Go(func() error { return sockets.Run(ctx) })
+	}
 	err := g.Wait()
 	m.kernel.resolver.CloseAll()
 	m.firewall.Close(len(m.store.all())+len(m.overlay.Networks()) > 0)
@@ -205,8 +209,9 @@ func (m *Manager) Pooled(subnet netip.Prefix) (bool, error) {
 func (m *Manager) Remove(ctx context.Context, ref string) error { return m.networks.remove(ctx, ref) }
 
 // LookAtFirewall updates the condition health.FirewallDrops: which rules of other programs drop the
-// packets of containers.
+// packets of containers. It also updates health.SubnetOverlap, since other programs change routes too.
 func (m *Manager) LookAtFirewall() {
+	m.overlay.ReportOverlaps()
 	bridge := ""
 	if r := m.store.network(network.NetworkBridge); r != nil {
 		bridge = r.Link

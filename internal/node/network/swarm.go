@@ -26,6 +26,9 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 	err := m.overlay.Apply(ctx, complete, items)
 	m.networks.noteApplied(complete, items)
 	m.acceptInput(ctx, complete, items)
+	if complete || slices.ContainsFunc(items, func(it cluster.Item) bool { return it.Kind == cluster.ItemNetwork }) {
+		m.overlay.ReportOverlaps()
+	}
 	if len(m.overlay.Networks()) == 0 {
 		return err
 	}
@@ -177,6 +180,9 @@ func (m *Manager) Connected(yes bool) { m.overlay.Connected(yes) }
 func (m *Manager) DataPath() (portOffset uint16, esp []byte) {
 	return m.overlay.PortOffset(), m.overlay.ESP()
 }
+
+// HostSubnets returns the addresses and routes of this host; see cluster.Node.
+func (m *Manager) HostSubnets() ([]netip.Prefix, error) { return m.overlay.HostSubnets() }
 
 // EgressHook reports whether the kernel's nftables has an egress hook. Without it, published ports of
 // services need eBPF (package egress).

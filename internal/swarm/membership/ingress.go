@@ -14,8 +14,8 @@ const overlayBridge = "sk-"
 
 // ingressSubnet returns the subnet that a new swarm's ingress network needs where nodes of other
 // swarms share this network namespace: the host can reach only one network with a subnet. It
-// returns the zero Prefix if the first subnet of the swarm's pools will do.
-func ingressSubnet(host Host, req api.InitRequest) netip.Prefix {
+// returns the zero Prefix if the allocator's choice will do, which avoids the host's own subnets.
+func ingressSubnet(host Host, req api.InitRequest, own ...netip.Prefix) netip.Prefix {
 	all, err := host.Interfaces()
 	if err != nil {
 		return netip.Prefix{}
@@ -28,15 +28,8 @@ func ingressSubnet(host Host, req api.InitRequest) netip.Prefix {
 	}
 	c := cluster.Cluster{DefaultAddrPool: req.DefaultAddrPool, SubnetSize: req.SubnetSize}
 	pools, bits := c.AddressPools(false)
-	for i, pool := range pools {
-		sub := cluster.FreeSubnet(pool, bits, taken)
-		switch {
-		case !sub.IsValid():
-		case i == 0 && sub.Addr() == pool.Masked().Addr():
-			return netip.Prefix{}
-		default:
-			return sub
-		}
+	if sub := cluster.ChooseSubnet(pools, bits, taken, own); sub != cluster.ChooseSubnet(pools, bits, nil, own) {
+		return sub
 	}
 	return netip.Prefix{}
 }

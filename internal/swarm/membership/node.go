@@ -52,6 +52,8 @@ type Config struct {
 	Describe func() api.NodeDescription
 	// DataPath returns PortOffset and ESP of this host; see cluster.Node. Optional.
 	DataPath func() (portOffset uint16, esp []byte)
+	// HostSubnets returns the addresses and routes of this host; see cluster.Node. Optional.
+	HostSubnets func() ([]netip.Prefix, error)
 	// Streams handles requests from managers, by kind ("logs"). Optional.
 	Streams map[string]dispatch.StreamHandler
 	// Accept takes over connections from managers, by kind. Optional.
@@ -64,6 +66,8 @@ type Config struct {
 	Registry follow.Registry
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
+	// CheckTask returns the errors with which every node would reject a task. Optional.
+	CheckTask func(*api.TaskSpec) []error
 	// Founded is signalled when this node has created a swarm and its state can be read, before
 	// Init returns. Its capacity must be 1. Optional.
 	Founded chan<- struct{}
@@ -138,6 +142,9 @@ func New(cfg Config) *Node {
 		cfg.Underlay = func(netip.Addr, uint16) (string, error) {
 			return "", errs.NotImplementedf("this host cannot be in a swarm with an underlay")
 		}
+	}
+	if cfg.HostSubnets == nil {
+		cfg.HostSubnets = func() ([]netip.Prefix, error) { return nil, nil }
 	}
 	if cfg.DataPath == nil {
 		cfg.DataPath = func() (uint16, []byte) { return 0, nil }

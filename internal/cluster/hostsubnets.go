@@ -1,0 +1,86 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+const (
+	// maxHostSubnets limits Node.HostSubnets.
+	maxHostSubnets = 512
+	// aggregateBits is the longest prefix that does not count as used. Routes such as 10.0.0.0/8 and 0.0.0.0/1 say
+	// where a gateway is, not which addresses exist.
+	aggregateBits = 8
+)
+
+// CleanHostSubnets returns prefixes in the form of Node.HostSubnets: valid, distinct, the widest first and limited
+// in number.
+func CleanHostSubnets(prefixes []netip.Prefix) (clean []netip.Prefix) {
+	for _, p := range prefixes {
+		if p.Bits() > aggregateBits {
+			clean = append(clean, p.Masked())
+		}
+	}
+	slices.SortFunc(clean, widestFirst)
+	clean = slices.Compact(clean)
+	return clean[:min(len(clean), maxHostSubnets)]
+}
+
+func widestFirst(a, b netip.Prefix) int {
+	return cmp.Or(cmp.Compare(a.Bits(), b.Bits()), a.Addr().Compare(b.Addr()))
+}
+
+// InPools returns those of a host's subnets that overlap the swarm's address pools. Only they are stored, so that
+// a host's other networks cause no writes.
+func (c *Cluster) InPools(host []netip.Prefix) []netip.Prefix {
+	four, _ := c.AddressPools(false)
+	six, _ := c.AddressPools(true)
+	pools := slices.Concat(four, six)
+	return CleanHostSubnets(slices.DeleteFunc(slices.Clone(host), func(p netip.Prefix) bool {
+		return !slices.ContainsFunc(pools, p.Overlaps)
+	}))
+}
+
+// ChooseSubnet returns the first subnet of pools with the given prefix length that overlaps neither used nor the
+// subnets of hosts, or the zero Prefix. If the hosts leave none, their widest subnets are disregarded first: a
+// pool may be a reserved part of one.
+func ChooseSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
+	hosts = slices.Compact(slices.SortedFunc(slices.Values(hosts), widestFirst))
+	for {
+		taken := slices.Concat(used, hosts)
+		for _, pool := range pools {
+			if sub := FreeSubnet(pool, bits, taken); sub.IsValid() {
+				return sub
+			}
+		}
+		if len(hosts) == 0 {
+			return netip.Prefix{}
+		}
+		widest := hosts[0].Bits()
+		hosts = slices.DeleteFunc(hosts, func(p netip.Prefix) bool { return p.Bits() == widest })
+	}
+}
+
+// Overlap is a subnet of a network and a subnet of a host that have addresses in common.
+type Overlap struct{ Network, Host netip.Prefix }
+
+// Overlap returns the first of a host's subnets that overlaps one of s.
+func (s Subnets) Overlap(host []netip.Prefix) (Overlap, bool) {
+	for _, sub := range s {
+		if i := slices.IndexFunc(host, sub.Prefix.Overlaps); i >= 0 {
+			return Overlap{sub.Prefix, host[i]}, true
+		}
+	}
+	return Overlap{}, false
+}
+
+// Text describes the overlap and its effect for users.
+func (o Overlap) Text(host string, ingress bool) string {
+	effect := "its containers cannot reach other machines in that range"
+	if ingress {
+		effect = "published ports and connections to other machines in that range may fail there"
+	}
+	return fmt.Sprintf("its subnet %s overlaps %s, an address or route of %s, so %s", o.Network, o.Host, host, effect)
+}
