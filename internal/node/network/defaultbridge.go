@@ -74,8 +74,12 @@ func (n *hostNetworks) addDefaultBridge() error {
 	if err := n.inherit(r, old); err != nil {
 		return err
 	}
-	r.SetSubnet(n.cfg.BIP, n.cfg.FixedCIDR)
-	r.SetSubnet(n.cfg.BIP6, n.cfg.FixedCIDR6)
+	if err := n.setDefaultSubnet(r, old, false, n.cfg.BIP, n.cfg.FixedCIDR); err != nil {
+		return err
+	}
+	if err := n.setDefaultSubnet(r, old, true, n.cfg.BIP6, n.cfg.FixedCIDR6); err != nil {
+		return err
+	}
 	r.Options = map[string]string{hostnet.OptDefault: "true", hostnet.OptICC: strconv.FormatBool(r.ICC), hostnet.OptMasquerade: strconv.FormatBool(r.Masquerade),
 		hostnet.OptHostIP: r.HostIP.String(), hostnet.OptName: r.Link, hostnet.OptMTU: strconv.Itoa(r.MTU)}
 	if err := n.chooseSubnets(r); err != nil {

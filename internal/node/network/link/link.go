@@ -111,12 +111,23 @@ func (l *Host) Towards(to netip.Addr) (netip.Addr, error) {
 // Existing returns the first address of a family that an interface has, without link-local ones of IPv6.
 // there reports whether the interface exists.
 func (l *Host) Existing(name string, six bool) (addr netip.Prefix, there bool, err error) {
-	link, err := l.LinkByName(name)
+	addrs, err := l.AddressesOf(name, six)
 	if Missing(err) {
 		return addr, false, nil
 	}
+	for _, p := range addrs {
+		if !six || !p.Addr().IsLinkLocalUnicast() {
+			return p, true, err
+		}
+	}
+	return addr, err == nil, err
+}
+
+// AddressesOf returns all addresses of a family that an interface has.
+func (l *Host) AddressesOf(name string, six bool) (all []netip.Prefix, err error) {
+	link, err := l.LinkByName(name)
 	if err != nil {
-		return addr, false, err
+		return nil, err
 	}
 	family := unix.AF_INET
 	if six {
@@ -124,11 +135,9 @@ func (l *Host) Existing(name string, six bool) (addr netip.Prefix, there bool, e
 	}
 	addrs, err := l.AddrList(link, family)
 	for _, a := range addrs {
-		if p := ToPrefix(a.IPNet); !six || !p.Addr().IsLinkLocalUnicast() {
-			return p, true, err
-		}
+		all = append(all, ToPrefix(a.IPNet))
 	}
-	return addr, true, err
+	return all, err
 }
 
 // Remove deletes an interface, if it exists.
