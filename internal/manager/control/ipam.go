@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -34,6 +35,15 @@ func wantsIPv6(r *network.CreateRequest) bool {
 		}
 	}
 	return false
+}
+
+// disablesIPv6 reports whether a request turns IPv6 off, by its field or else by the driver option.
+func disablesIPv6(r *network.CreateRequest) bool {
+	if r.EnableIPv6 != nil {
+		return !*r.EnableIPv6
+	}
+	on, err := strconv.ParseBool(r.Options["com.docker.network.enable_ipv6"])
+	return err == nil && !on
 }
 
 // ipamOf validates the IPAM configuration of a new network.
@@ -127,7 +137,7 @@ func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm
 		if sixes++; sixes > 1 {
 			return errs.Invalidf("a swarm's network can have only one IPv6 subnet, because each IPv6 address is derived from an IPv4 address")
 		}
-		if r.EnableIPv6 != nil && !*r.EnableIPv6 {
+		if disablesIPv6(r) {
 			return errs.Invalidf("the subnet %s is an IPv6 subnet, but IPv6 is disabled for the network", sub.Prefix)
 		}
 		// An IPv6 address has the same offset in its subnet as its IPv4 address.

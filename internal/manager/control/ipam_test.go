@@ -59,6 +59,7 @@ func TestAddressesOfANetwork(t *testing.T) {
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/22", "10.3.0.0/24", "0.0.0.0/22", "::/80")}, ""},
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/0")}, ""},
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/30")}, "the subnet 0.0.0.0/30 must have a prefix of 8 to 29 bits"},
+		{network.CreateRequest{IPAM: ipam("fd03::/64"), Options: map[string]string{"com.docker.network.enable_ipv6": "false"}}, "the subnet fd03::/64 is an IPv6 subnet, but IPv6 is disabled for the network"},
 		{network.CreateRequest{IPAM: ipam("::/32")}, fmt.Sprintf("the subnet ::/32 is larger than each of the swarm's address pools [%s]", cluster.UniqueLocal(s.store.View().Cluster().ID))},
 		{network.CreateRequest{IPAM: ipam("0.0.0.0/24 gateway=0.0.0.1")}, "invalid subnet 0.0.0.0/24: it stands for any of its size, which cannot have a range, a gateway or an auxiliary address"},
 		{network.CreateRequest{IPAM: &network.IPAM{Driver: "phone", Config: ipam("0.0.0.0/24").Config}}, "the subnet 0.0.0.0/24 stands for any of its size, which the IPAM driver phone cannot be asked for: leave it out, and the driver chooses one"},
@@ -104,7 +105,7 @@ func TestAddressesInUse(t *testing.T) {
 	if got := n.Status.IPAM.Subnets[four]; got.IPsInUse != 5 || got.DynamicIPsAvailable != 128-3 {
 		t.Errorf("%s: %+v", four, got)
 	}
-	if got := n.Status.IPAM.Subnets[six]; got.IPsInUse != 5 {
+	if got := n.Status.IPAM.Subnets[six]; got.IPsInUse != 5 || got.DynamicIPsAvailable != 1<<64-5 {
 		t.Errorf("%s: %+v", six, got)
 	}
 }

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"math"
 	"net/netip"
 
 	"github.com/moby/moby/api/types/network"
@@ -28,18 +27,17 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 				}
 			}
 		}
-		st := network.SubnetStatus{DynamicIPsAvailable: math.MaxUint64}
-		if room := from.Addr().BitLen() - from.Bits(); room < 64 {
-			st.DynamicIPsAvailable = 1 << room
-		}
+		var st network.SubnetStatus
+		var inRange uint64
 		for a := range held {
 			if sub.Prefix.Contains(a) {
 				st.IPsInUse++
 			}
 			if from.Contains(a) {
-				st.DynamicIPsAvailable--
+				inRange++
 			}
 		}
+		st.DynamicIPsAvailable = cluster.FreeAddresses(from, inRange)
 		out[sub.Prefix] = st
 	}
 	return &network.Status{IPAM: network.IPAMStatus{Subnets: out}}

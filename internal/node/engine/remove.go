@@ -153,8 +153,19 @@ func (e *Engine) removeLink(ctx context.Context, name string) error {
 		if len(rest) == len(hc.Links) {
 			return errs.NotFoundf("Cannot get parent /%s for link /%s/%s", parent, parent, alias)
 		}
+		// The record changes last: after a failure or a crash, the command can be repeated.
+		if err := c.deps.endpoints.Unlink(c.deps.detached(ctx), c.ID, alias); err != nil {
+			return err
+		}
 		hc.Links = rest
-		return c.Update(func(r *record.Record) { r.HostConfig = &hc })
+		return c.Update(func(r *record.Record) {
+			r.HostConfig, r.Endpoints = &hc, slices.Clone(r.Endpoints)
+			for i := range r.Endpoints {
+				settings := r.Endpoints[i].Settings.Copy()
+				settings.Links = record.Unlink(settings.Links, alias)
+				r.Endpoints[i].Settings = settings
+			}
+		})
 	})
 }
 

@@ -53,6 +53,9 @@ func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, e
 			next.NetNS, err = k.spaces.Take()
 		}
 	}
+	if old != nil {
+		err = checkRoutes(old, next)
+	}
 	if err == nil {
 		next.Resolver = had.Resolver || k.files.needsResolver(next)
 		if old == nil || next.Published != nil && !next.sameRoutes(old) {
@@ -190,16 +193,6 @@ func inNetwork(ep *endpoint, err error) error {
 		return nil
 	}
 	return fmt.Errorf("network %s: %w", ep.NetworkName, err)
-}
-
-// setRoutes sets the default routes of s. The calling thread is in its namespace ns.
-func (s *sandbox) setRoutes(ns netns.NsHandle) error {
-	for _, ep := range s.gateways() {
-		if err := routeVia(ns, ep, s.routes(ep)); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // hasSettings reports whether configure has something to do. Most containers are spared the visit of their

@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
+	"github.com/skep-dev/skep/internal/node/network/neighbour"
 	"github.com/skep-dev/skep/internal/node/network/overlay"
 )
 
@@ -39,7 +41,31 @@ func (k *kernel) attach(ctx context.Context, s *sandbox, ep *endpoint) error {
 		if err != nil {
 			return err
 		}
-		return ep.setSysctls()
+		if err := ep.setSysctls(); err != nil {
+			return err
+		}
+		if err := ep.announce(ns); err != nil { // neighbours find the container when their entries expire
+			k.files.log.Warn("addresses of a container not announced", "container", s.ContainerID, "network", ep.NetworkName, "err", err)
+		}
+		return nil
+	})
+}
+
+// announce tells the neighbours in a network which MAC address has the endpoint's addresses now. The kernel's own
+// announcement comes before a bridge forwards frames.
+func (ep *endpoint) announce(ns netns.NsHandle) error {
+	if ep.Kind == hostnet.DriverOverlay {
+		return nil // others always see the MAC address that follows from the IP address
+	}
+	return link.Inside(ns, func(h *link.Handle) error {
+		dev, err := h.LinkByName(ep.IfName)
+		if err != nil {
+			return err
+		}
+		for _, a := range ep.allAddrs() {
+			err = errors.Join(err, neighbour.On(ns, dev.Attrs()).Announce(a.Addr()))
+		}
+		return err
 	})
 }
 
@@ -154,6 +180,11 @@ func (ep *endpoint) setOptions(s *sandbox, prefix string, opts map[string]string
 	}
 	ep.IfName = requested.IfName
 	return nil
+}
+
+// disablesIPv6 reports whether the settings of an endpoint's interface turn IPv6 off.
+func (ep *endpoint) disablesIPv6() bool {
+	return ep.Sysctls["net.ipv6.conf.IFNAME.disable_ipv6"] == "1"
 }
 
 // setSysctls applies the settings of an endpoint's interface. The calling thread is in its namespace.

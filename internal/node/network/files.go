@@ -138,6 +138,21 @@ const maxFile = 1 << 20
 // changeHosts removes lines from a running container's /etc/hosts and adds others. It keeps what the
 // container wrote.
 func changeHosts(s *sandbox, remove, add string) error {
+	return editHosts(s, func(text string) string {
+		if remove != "" {
+			if at := strings.LastIndex("\n"+text, "\n"+remove); at >= 0 {
+				text = text[:at] + text[at+len(remove):]
+			}
+		}
+		if text != "" && !strings.HasSuffix(text, "\n") {
+			text += "\n"
+		}
+		return text + add
+	})
+}
+
+// editHosts replaces the text of a running container's /etc/hosts by what edit returns for it.
+func editHosts(s *sandbox, edit func(text string) string) error {
 	if s.Dir == "" {
 		return nil
 	}
@@ -149,16 +164,7 @@ func changeHosts(s *sandbox, remove, add string) error {
 	if err != nil {
 		return err
 	}
-	text := string(data)
-	if remove != "" {
-		if at := strings.LastIndex("\n"+text, "\n"+remove); at >= 0 {
-			text = text[:at] + text[at+len(remove):]
-		}
-	}
-	if text != "" && !strings.HasSuffix(text, "\n") {
-		text += "\n"
-	}
-	return overwrite(path, []byte(text+add))
+	return overwrite(path, []byte(edit(string(data))))
 }
 
 // overwrite replaces the text of a running container's file. It does not truncate the file first: if

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 
 	"github.com/moby/moby/api/types/events"
@@ -69,7 +70,7 @@ func (n *hostNetworks) describe(req network.CreateRequest) (*hostnet.Network, er
 		}
 		from, req = config.Name, config.Configure(req)
 	} else if hostnet.DriverOf(req) == hostnet.DriverBridge {
-		req.Options = withDefaults(req.Options, n.cfg.Options)
+		req.Options = withDefaults(req, n.cfg.Options)
 	}
 	if kind := hostnet.DriverOf(req); kind != hostnet.DriverBridge && !n.links.Shares(kind) {
 		return nil, errs.NotImplementedf("networks of driver %s need a kernel that has it, which this one does not (modprobe %[1]s)", kind)
@@ -82,12 +83,15 @@ func (n *hostNetworks) describe(req network.CreateRequest) (*hostnet.Network, er
 }
 
 // withDefaults adds the daemon's default options to those of a request.
-func withDefaults(requested, defaults map[string]string) map[string]string {
+func withDefaults(req network.CreateRequest, defaults map[string]string) map[string]string {
 	all := maps.Clone(defaults)
 	if all == nil {
-		return requested
+		return req.Options
 	}
-	maps.Copy(all, requested)
+	if on, _ := strconv.ParseBool(all[hostnet.OptIPv6]); !on && hostnet.HasIPv6Subnet(req) {
+		delete(all, hostnet.OptIPv6) // a default does not overrule the subnet
+	}
+	maps.Copy(all, req.Options)
 	return all
 }
 

@@ -217,6 +217,19 @@ func (m *Manager) Rename(ctx context.Context, containerID, name string) error {
 	return m.kernel.apply(ctx, old, &next)
 }
 
+// Unlink removes a running container's links with an alias. It is idempotent.
+func (m *Manager) Unlink(ctx context.Context, containerID, alias string) error {
+	unlock, err := m.locks.Lock(ctx, containerID)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if s := m.store.sandbox(containerID); s != nil {
+		return m.kernel.unlink(s, alias)
+	}
+	return nil
+}
+
 // Adopt takes over the sandboxes of containers that have run on while the daemon was restarted, and
 // deletes the others.
 func (m *Manager) Adopt(ctx context.Context, running []string) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
+	"github.com/skep-dev/skep/internal/node/network/conntrack"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
@@ -135,8 +136,8 @@ func routeByHost(s *sandbox, ep *endpoint, neighbour netip.Addr, ipv6 bool) erro
 		return nil
 	}
 	err := namespace.DoAt(s.NetNS, func(ns netns.NsHandle) error { return link.RouteNeighbour(ns, ep.IfName, neighbour, via) })
-	if link.Missing(err) || !namespace.Exists(s.NetNS) {
-		return nil // the container is ending
+	if link.Unusable(err) || !namespace.Exists(s.NetNS) {
+		return nil // the container is ending, or has set its interface down
 	}
 	return err
 }
@@ -163,6 +164,35 @@ func (l *legacyLinks) hosts(s *sandbox) string {
 		}
 	}
 	return b.String()
+}
+
+// unlink removes the links with an alias from a running container: its names, its rules and the connections that they
+// have accepted.
+func (k *kernel) unlink(old *sandbox, alias string) error {
+	next := *old
+	next.Endpoints = slices.Clone(old.Endpoints)
+	for i := range next.Endpoints {
+		ep := &next.Endpoints[i]
+		ep.Links = slices.DeleteFunc(slices.Clone(ep.Links), func(l string) bool { _, a := cutLink(l); return a == alias })
+	}
+	if err := k.store.save(&next); err != nil {
+		return errors.Join(err, k.store.save(old))
+	}
+	before, after := k.legacy.accepted(old), k.legacy.accepted(&next)
+	err := k.firewall.SetLinks(k.legacy.addrs(&next), after)
+	if err == nil && len(before) > len(after) {
+		err = k.ports.flows.Add(func(f *conntrack.Flow) bool {
+			l := firewall.Link{From: f.OriginalSource.Addr(), To: hostport.Key{Addr: f.OriginalDest.Addr(), Proto: f.Proto, Port: f.OriginalDest.Port()}}
+			return before[l] && !after[l]
+		})
+	}
+	return errors.Join(err, editHosts(&next, func(text string) string {
+		// The other container may have another address by now, so the lines are found by their form.
+		return strings.Join(slices.DeleteFunc(strings.SplitAfter(text, "\n"), func(line string) bool {
+			words := strings.Fields(line)
+			return len(words) == 4 && words[1] == alias && !strings.Contains(hostsHead, line)
+		}), "")
+	}))
 }
 
 // cutLink splits a link into its container and its alias, which is the container if it has none.

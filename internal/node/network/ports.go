@@ -451,10 +451,11 @@ func (p *ports) release(container string, bs []binding) error {
 	return p.sockets.Release(owner(container), keys...)
 }
 
-// sorted orders bindings as the API shows them.
+// sorted orders bindings as the API shows them. Those without a port of the host are the last of their container port.
 func sorted(bs []binding) []binding {
+	hostPort := func(b binding) int { return cmp.Or(int(b.HostPort), 1<<16) }
 	slices.SortStableFunc(bs, func(a, b binding) int {
-		return cmp.Or(strings.Compare(a.Proto, b.Proto), int(a.ContainerPort)-int(b.ContainerPort), a.HostIP.Compare(b.HostIP))
+		return cmp.Or(strings.Compare(a.Proto, b.Proto), int(a.ContainerPort)-int(b.ContainerPort), hostPort(a)-hostPort(b), a.HostIP.Compare(b.HostIP))
 	})
 	return bs
 }

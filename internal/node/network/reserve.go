@@ -76,13 +76,13 @@ func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, erro
 	if ep.Addr, ep.Gateway, err = st.addressLocked(r, er.Addr, false); err != nil {
 		return nil, err
 	}
-	if !s.NoIPv6 {
+	if err := ep.setOptions(s, cmp.Or(r.IfPrefix, ifPrefix), er.Opts); err != nil {
+		return nil, err
+	}
+	if !s.NoIPv6 && !ep.disablesIPv6() {
 		if ep.Addr6, ep.Gateway6, err = st.addressLocked(r, er.Addr6, true); err != nil {
 			return nil, err
 		}
-	}
-	if err := ep.setOptions(s, cmp.Or(r.IfPrefix, ifPrefix), er.Opts); err != nil {
-		return nil, err
 	}
 	ep.HostLink = vethPrefix + ep.EndpointID[:link.MaxName-len(vethPrefix)]
 	switch ep.MAC = er.MAC; {

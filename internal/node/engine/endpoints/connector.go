@@ -33,6 +33,7 @@ type Networks interface {
 	// Ports returns the published ports of a running container.
 	Ports(containerID string) apinetwork.PortMap
 	Rename(ctx context.Context, containerID, name string) error
+	Unlink(ctx context.Context, containerID, alias string) error
 	// NameOf returns the name of the network that a name, an id or the beginning of an id
 	// means, or "".
 	NameOf(ref string) string
@@ -164,6 +165,14 @@ func (c *Connector) Rename(ctx context.Context, id, name string) error {
 		return nil
 	}
 	return c.Networks.Rename(ctx, id, name)
+}
+
+// Unlink closes a container's links with an alias, if it runs.
+func (c *Connector) Unlink(ctx context.Context, id, alias string) error {
+	if c.Networks == nil {
+		return nil
+	}
+	return c.Networks.Unlink(ctx, id, alias)
 }
 
 // Adopt tells the network manager, after a restart of the daemon, which containers run.

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/node/network/neighbour"
 )
 
 const (
@@ -106,8 +107,8 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	}
 	a := link.Address(f)
 	a.LinkIndex, a.ValidLft = index, int(lease/time.Second)
-	n := neighbours{h.ns, index, dev.Attrs().HardwareAddr}
-	if alone && had && n.anyHas(f.Addr()) {
+	n := neighbour.On(h.ns, dev.Attrs())
+	if alone && had && n.AnyHas(f.Addr()) {
 		h.yielded[f.Addr()] = true
 		return h.drop(*a, "no manager answers, and another host has it")
 	}
@@ -120,7 +121,7 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	if alone {
 		return nil // do not compete with a node that managers may have chosen since
 	}
-	if err := n.announce(f.Addr()); err != nil {
+	if err := n.Announce(f.Addr()); err != nil {
 		return fmt.Errorf("floating address %s: announcing it to neighbours: %w", f, err)
 	}
 	return nil

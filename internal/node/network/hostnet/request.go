@@ -93,9 +93,14 @@ func (r *Network) readFamilies(req network.CreateRequest) {
 	if req.EnableIPv6 != nil {
 		r.IPv6 = *req.EnableIPv6
 		delete(r.Options, OptIPv6)
-	} else if req.IPAM != nil {
-		r.IPv6 = r.IPv6 || slices.ContainsFunc(req.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
+	} else if _, set := r.Options[OptIPv6]; !set {
+		r.IPv6 = HasIPv6Subnet(req)
 	}
+}
+
+// HasIPv6Subnet reports whether a request names an IPv6 subnet.
+func HasIPv6Subnet(req network.CreateRequest) bool {
+	return req.IPAM != nil && slices.ContainsFunc(req.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
 }
 
 // CheckOptions returns an error for invalid driver options.

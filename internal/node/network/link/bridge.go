@@ -219,16 +219,69 @@ func Everywhere(gw netip.Addr) *net.IPNet {
 // interface.
 func RouteVia(ns netns.NsHandle, inside string, gw netip.Addr) error {
 	return Inside(ns, func(h *Handle) error {
-		link, err := h.LinkByName(inside)
+		route, err := h.defaultRoute(inside, gw)
 		if err != nil {
 			return err
 		}
-		route := netlink.Route{LinkIndex: link.Attrs().Index, Gw: gw.AsSlice(), Dst: Everywhere(gw)}
-		if gw.IsUnspecified() {
-			route.Gw, route.Scope = nil, netlink.SCOPE_LINK
-		}
-		return h.RouteReplace(&route)
+		return h.RouteReplace(route)
 	})
+}
+
+// OfferRoute is RouteVia for an interface that the container may have changed. It does nothing if the container has a
+// default route of its own, or has made the gateway unreachable.
+func OfferRoute(ns netns.NsHandle, inside string, gw netip.Addr) error {
+	return Inside(ns, func(h *Handle) error {
+		route, err := h.defaultRoute(inside, gw)
+		if err == nil {
+			err = h.RouteAdd(route)
+		}
+		if errors.Is(err, unix.EEXIST) || Unusable(err) {
+			return nil
+		}
+		return err
+	})
+}
+
+// Unusable reports whether a route was refused because its interface is missing, down, or without the address or
+// the address family that the route needs.
+func Unusable(err error) bool {
+	return Missing(err) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.ENETUNREACH, unix.EHOSTUNREACH, unix.EACCES},
+		func(target error) bool { return errors.Is(err, target) })
+}
+
+func (h *Handle) defaultRoute(inside string, gw netip.Addr) (*netlink.Route, error) {
+	link, err := h.LinkByName(inside)
+	if err != nil {
+		return nil, err
+	}
+	route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gw.AsSlice(), Dst: Everywhere(gw)}
+	if gw.IsUnspecified() {
+		route.Gw, route.Scope = nil, netlink.SCOPE_LINK
+	}
+	return route, nil
+}
+
+// OtherDefaultRoute reports whether RouteVia would replace a route of a family other than the one that it set with the
+// arguments inside and gw. If it set none, inside is empty.
+func OtherDefaultRoute(ns netns.NsHandle, six bool, inside string, gw netip.Addr) (found bool, err error) {
+	family, metric := unix.AF_INET, 0
+	if six {
+		family, metric = unix.AF_INET6, 1024 // the kernel's default
+	}
+	err = Inside(ns, func(h *Handle) error {
+		own := &netlink.Route{LinkIndex: -1}
+		if inside != "" {
+			if route, err := h.defaultRoute(inside, gw); err == nil {
+				own = route
+			}
+		}
+		routes, err := h.RouteList(nil, family)
+		found = slices.ContainsFunc(routes, func(r netlink.Route) bool {
+			return ToPrefix(r.Dst).Bits() <= 0 && r.Priority == metric && (r.LinkIndex != own.LinkIndex || !r.Gw.Equal(own.Gw))
+		})
+		return err
+	})
+	return found, err
 }
 
 // RouteNeighbour adds a route in a container to a single address by a gateway.

@@ -4,7 +4,6 @@ package pool
 
 import (
 	"maps"
-	"math"
 	"net/netip"
 	"slices"
 
@@ -142,17 +141,14 @@ func (s Subnet) Use(taken map[netip.Addr]bool) (used, free uint64) {
 	if s.Range.IsValid() {
 		from = s.Range
 	}
-	free = math.MaxUint64
-	if room := from.Addr().BitLen() - from.Bits(); room < 64 {
-		free = 1 << room
-	}
+	var inRange uint64
 	for a, in := range held {
 		if in {
 			used++
 		}
 		if in && from.Contains(a) {
-			free--
+			inRange++
 		}
 	}
-	return used, free
+	return used, cluster.FreeAddresses(from, inRange)
 }

@@ -121,7 +121,8 @@ func TestUse(t *testing.T) {
 			Aux: namedAddr("a", "172.16.1.9")}, one("172.16.1.7"), 5, 254},
 		{Subnet{Prefix: netip.MustParsePrefix("10.0.0.0/31")}, one("10.0.0.0"), 1, 1},
 		{Subnet{Prefix: netip.MustParsePrefix("fd00::/96"), Gateway: netip.MustParseAddr("fd00::1")}, one("fd00::2"), 3, 1<<32 - 3},
-		{Subnet{Prefix: netip.MustParsePrefix("fd00::/64")}, nil, 1, 1<<64 - 2},
+		{Subnet{Prefix: netip.MustParsePrefix("fd00::/64")}, nil, 1, 1<<64 - 1},
+		{Subnet{Prefix: netip.MustParsePrefix("fd00::/56"), Gateway: netip.MustParseAddr("fd00::1")}, nil, 2, 1<<64 - 1},
 	} {
 		if used, free := c.s.Use(c.taken); used != c.used || free != c.free {
 			t.Errorf("%+v: %d used, %d free; want %d and %d", c.s, used, free, c.used, c.free)

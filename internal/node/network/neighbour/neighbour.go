@@ -1,4 +1,6 @@
-package floatingip
+// Package neighbour announces the addresses of an interface to the hosts on its link, and asks them whether
+// they have an address. It uses ARP for IPv4 and neighbour discovery for IPv6.
+package neighbour
 
 import (
 	"bytes"
@@ -9,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv6"
@@ -17,19 +20,27 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
-// answerTime is how long anyHas waits for replies.
+// answerTime is how long AnyHas waits for replies.
 const answerTime = 200 * time.Millisecond
 
-// neighbours are the hosts on the link of an interface, which has the address mac.
-type neighbours struct {
+// Link is the link of one interface.
+type Link struct {
 	ns    netns.NsHandle
 	index int
-	mac   net.HardwareAddr
+	mac   net.HardwareAddr // nil on a link without neighbours
 }
 
-// announce announces an address of this interface, by an ARP announcement (RFC 5227, 2.3) or an unsolicited
+// On returns the link of an interface in the namespace ns.
+func On(ns netns.NsHandle, dev *netlink.LinkAttrs) Link {
+	if dev.RawFlags&unix.IFF_NOARP != 0 {
+		return Link{}
+	}
+	return Link{ns, dev.Index, dev.HardwareAddr}
+}
+
+// Announce announces an address of this interface, by an ARP announcement (RFC 5227, 2.3) or an unsolicited
 // neighbour advertisement (RFC 4861, 7.2.6).
-func (n neighbours) announce(a netip.Addr) error {
+func (n Link) Announce(a netip.Addr) error {
 	if len(n.mac) != 6 {
 		return nil // a link without neighbours
 	}
@@ -37,7 +48,7 @@ func (n neighbours) announce(a netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	defer sock.Close()
+	defer func() { go sock.Close() }() // the kernel takes tens of milliseconds to close a packet socket
 	frame := n.arp(a, a)
 	if a.Is6() {
 		all := netip.MustParseAddr("ff02::1")
@@ -50,8 +61,8 @@ func (n neighbours) announce(a netip.Addr) error {
 	return err
 }
 
-// anyHas reports whether a neighbour replies that it has an address.
-func (n neighbours) anyHas(a netip.Addr) bool {
+// AnyHas reports whether a neighbour replies that it has an address.
+func (n Link) AnyHas(a netip.Addr) bool {
 	if len(n.mac) != 6 {
 		return false
 	}
@@ -85,7 +96,7 @@ func (n neighbours) anyHas(a netip.Addr) bool {
 }
 
 // open returns a socket for ARP or ICMPv6, depending on the family of a.
-func (n neighbours) open(a netip.Addr) (sock *os.File, err error) {
+func (n Link) open(a netip.Addr) (sock *os.File, err error) {
 	err = namespace.Do(n.ns, func() error {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
@@ -111,7 +122,7 @@ func protocol(a netip.Addr) uint16 {
 const ethernet = 14
 
 // arp returns an ARP request.
-func (n neighbours) arp(from, of netip.Addr) []byte {
+func (n Link) arp(from, of netip.Addr) []byte {
 	b := append(bytes.Repeat([]byte{0xff}, 6), n.mac...)
 	b = binary.BigEndian.AppendUint16(b, unix.ETH_P_ARP)
 	b = append(b, 0, 1, 8, 0, 6, 4, 0, 1)
@@ -121,7 +132,7 @@ func (n neighbours) arp(from, of netip.Addr) []byte {
 
 // discovery returns a message of neighbour discovery to a multicast group. option is the type of the option
 // with this interface's MAC address, or 0.
-func (n neighbours) discovery(kind ipv6.ICMPType, flags byte, from, group, of netip.Addr, option byte) ([]byte, error) {
+func (n Link) discovery(kind ipv6.ICMPType, flags byte, from, group, of netip.Addr, option byte) ([]byte, error) {
 	body := append([]byte{flags, 0, 0, 0}, of.AsSlice()...)
 	if option != 0 {
 		body = append(append(body, option, 1), n.mac...)
