@@ -8,6 +8,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
@@ -282,15 +283,26 @@ func (n *Networks) remove(ctx context.Context, found network.Inspect) error {
 	return s.RemoveNetwork(ctx, found.ID)
 }
 
-// Prune removes the unused user-defined networks for which match returns true, and returns their names.
+// firstUseTime is how long a new network may wait for its first container before a prune removes it.
+const firstUseTime = 3 * time.Second
+
+// Prune removes the unused user-defined networks for which match returns true, and returns their names. It waits for a
+// new network to be used instead of skipping it, since clients also expect a prune to remove what they have just created.
 func (n *Networks) Prune(ctx context.Context, match func(network.Inspect) bool) (removed []string, err error) {
 	list, _, err := n.List(ctx)
 	if err != nil {
 		return nil, err
 	}
+	listed := time.Now()
 	for _, one := range list {
 		if Predefined(one.Name) || one.Name == gateway || one.Ingress || one.ConfigOnly || len(one.Containers) > 0 || !match(one) {
 			continue
+		}
+		age := max(listed.Sub(one.Created), 0) // the leader's clock may be ahead
+		select {
+		case <-time.After(time.Until(listed.Add(firstUseTime - age))):
+		case <-ctx.Done():
+			return removed, ctx.Err()
 		}
 		err := n.remove(ctx, one)
 		switch {

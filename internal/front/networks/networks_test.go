@@ -1,0 +1,50 @@
+package networks
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// agingHost has networks of which "used" gets a container at a certain time.
+type agingHost struct {
+	Host
+	all    []network.Inspect
+	usedAt time.Time
+}
+
+func (h agingHost) List(context.Context) ([]network.Inspect, error) { return h.all, nil }
+
+func (h agingHost) Remove(_ context.Context, id string) error {
+	if id == "used" && !time.Now().Before(h.usedAt) {
+		return errs.Deniedf("network %s has active endpoints", id)
+	}
+	return nil
+}
+
+func TestPruneWaitsForTheFirstContainer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now()
+		h := agingHost{usedAt: now.Add(2 * time.Second)}
+		for _, n := range []network.Network{{Name: "used", Created: now}, {Name: "unused", Created: now}, {Name: "ahead", Created: now.Add(time.Hour)}} {
+			n.ID = n.Name
+			h.all = append(h.all, network.Inspect{Network: n})
+		}
+		n := Networks{Host: h, Swarm: func() (Swarm, error) { return noSwarm{}, nil }}
+		removed, err := n.Prune(t.Context(), func(network.Inspect) bool { return true })
+		if err != nil || !slices.Equal(removed, []string{"unused", "ahead"}) || time.Since(now) > 5*time.Second {
+			t.Errorf("removed %v after %v: %v", removed, time.Since(now), err)
+		}
+	})
+}
+
+// noSwarm is a swarm without networks.
+type noSwarm struct{ Swarm }
+
+func (noSwarm) Networks(context.Context) ([]network.Inspect, error) { return nil, nil }
