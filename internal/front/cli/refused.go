@@ -20,7 +20,7 @@ func Refused() []Refusal {
 		windows = "Windows only"
 	)
 	return []Refusal{
-		{"build --network NAME", "`default`, `host` and `none` work"},
+		{"build --network NAME", "`default`, `host` and `none` work. Other networks need `DOCKER_BUILDKIT=0 docker build`, and `container:NAME` does not work"},
 		{"build --security-opt", "Not built yet"},
 		{"build --squash", "Not built yet"},
 		{"checkpoint", "Not built yet"},

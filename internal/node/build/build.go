@@ -44,7 +44,7 @@ type Networks interface {
 	HostGateway() ([]string, error)
 }
 
-// Config configures a Builder. All fields but Log and Keep must be set.
+// Config configures a Builder. All fields but Log, Keep and PrivateCgroups must be set.
 type Config struct {
 	// Root is the directory of the build cache and of running builds.
 	Root                                 string
@@ -61,7 +61,9 @@ type Config struct {
 	Keep func(context.Context, StepContainer) error
 	// Network is the default network of RUN, or "none".
 	Network string
-	Log     *slog.Logger
+	// PrivateCgroups gives RUN its own cgroup namespace also with cgroup v1.
+	PrivateCgroups bool
+	Log            *slog.Logger
 }
 
 // Builder builds for one daemon.

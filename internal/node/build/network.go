@@ -1,11 +1,15 @@
 package build
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 
+	"github.com/moby/buildkit/executor"
 	resourcestypes "github.com/moby/buildkit/executor/resources/types"
 	"github.com/moby/buildkit/solver/pb"
 	bknet "github.com/moby/buildkit/util/network"
@@ -17,13 +21,40 @@ import (
 
 // networkProviders returns the providers for the network modes of RUN.
 func networkProviders(cfg Config) map[pb.NetMode]bknet.Provider {
-	var usual bknet.Provider = networkProvider{cfg}
-	if cfg.Network == "none" {
-		usual = bknet.NewNoneProvider()
+	all := map[pb.NetMode]bknet.Provider{
+		pb.NetMode_UNSET: networkProvider{cfg}, pb.NetMode_HOST: bknet.NewHostProvider(), pb.NetMode_NONE: bknet.NewNoneProvider(),
 	}
-	return map[pb.NetMode]bknet.Provider{
-		pb.NetMode_UNSET: usual, pb.NetMode_HOST: bknet.NewHostProvider(), pb.NetMode_NONE: bknet.NewNoneProvider(),
+	if cfg.PrivateCgroups {
+		for mode, p := range all {
+			all[mode] = cgroupProvider{p}
+		}
 	}
+	return all
+}
+
+// networkSuffix ends the name of an extra host that stands for the network of a build. BuildKit knows no named
+// networks, but passes the extra hosts of a build to each of its steps.
+const networkSuffix = ".network.invalid"
+
+// networkHost returns the extra host for a network. The name is encoded because BuildKit changes it to lower case.
+func networkHost(name string) string {
+	return hex.EncodeToString([]byte(name)) + networkSuffix + ":0.0.0.0"
+}
+
+// networkKey is the key of the context value that names a step's network.
+type networkKey struct{}
+
+// withNetwork moves the network of a step from its extra hosts to its context.
+func withNetwork(ctx context.Context, hosts []executor.HostIP) (_ context.Context, others []executor.HostIP) {
+	for _, h := range hosts {
+		encoded, ok := strings.CutSuffix(h.Host, networkSuffix)
+		if name, err := hex.DecodeString(encoded); ok && err == nil {
+			ctx = context.WithValue(ctx, networkKey{}, string(name))
+		} else {
+			others = append(others, h)
+		}
+	}
+	return ctx, others
 }
 
 // networkProvider connects the containers of RUN to one of this host's networks, like other containers.
@@ -31,7 +62,11 @@ type networkProvider struct{ cfg Config }
 
 func (networkProvider) Close() error { return nil }
 
-func (o networkProvider) New(ctx context.Context, hostname string, _ bknet.NamespaceOptions) (bknet.Namespace, error) {
+func (o networkProvider) New(ctx context.Context, hostname string, opts bknet.NamespaceOptions) (bknet.Namespace, error) {
+	name, _ := ctx.Value(networkKey{}).(string)
+	if name = cmp.Or(name, o.cfg.Network); name == "none" {
+		return bknet.NewNoneProvider().New(ctx, hostname, opts)
+	}
 	id := ident.New()
 	p := &netNamespace{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), all: o.cfg.Networks}
 	if err := os.MkdirAll(p.dir, 0o711); err != nil {
@@ -39,7 +74,7 @@ func (o networkProvider) New(ctx context.Context, hostname string, _ bknet.Names
 	}
 	box, err := o.cfg.Networks.Join(ctx, network.SandboxRequest{
 		ContainerID: id, ContainerName: "build-" + id[:12], Hostname: hostname, Dir: p.dir, Plain: true, Guarded: true,
-		Endpoints: []network.EndpointRequest{{Network: o.cfg.Network}},
+		Endpoints: []network.EndpointRequest{{Network: name}},
 	})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(p.dir))

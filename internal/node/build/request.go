@@ -81,15 +81,18 @@ func (r *Request) attrs(net Networks) (map[string]string, error) {
 	if r.ShmSize > 0 {
 		all["shm-size"] = strconv.FormatInt(r.ShmSize, 10)
 	}
-	switch r.Network {
-	case "", "default", "bridge":
-	case "host", "none":
+	hosts := r.ExtraHosts
+	switch mode := container.NetworkMode(r.Network); {
+	case mode == "" || mode.IsDefault() || mode.IsBridge():
+	case mode.IsHost() || mode.IsNone():
 		all["force-network-mode"] = r.Network
+	case mode.IsContainer():
+		return nil, errs.NotImplementedf("a build cannot share the network of a container: name a network instead of %q", r.Network)
 	default:
-		return nil, errs.NotImplementedf("building in the network %q is not built yet: default, host and none are", r.Network)
+		hosts = append(slices.Clone(hosts), networkHost(r.Network))
 	}
 	var err error
-	if all["add-hosts"], err = addHosts(r.ExtraHosts, net); err != nil {
+	if all["add-hosts"], err = addHosts(hosts, net); err != nil {
 		return nil, err
 	}
 	var limits []string

@@ -142,6 +142,7 @@ type recordingExecutor struct {
 }
 
 func (e recordingExecutor) Run(ctx context.Context, id string, root executor.Mount, mounts []executor.Mount, process executor.ProcessInfo, started chan<- struct{}) (resourcestypes.Recorder, error) {
+	ctx, process.Meta.ExtraHosts = withNetwork(ctx, process.Meta.ExtraHosts)
 	run := &e.to.run
 	run.started = time.Now()
 	rec, err := e.Executor.Run(ctx, id, root, mounts, process, started)
