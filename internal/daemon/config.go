@@ -142,6 +142,22 @@ func (c *Config) Validate() error {
 		c.CgroupParent = path.Join("/", c.CgroupParent)
 	}
 	c.PidFile = cmp.Or(c.PidFile, filepath.Join(c.ExecRoot, "skep.pid"))
+	c.SeccompProfile = cmp.Or(c.SeccompProfile, "builtin")
+	c.CDIDirs = slices.DeleteFunc(c.CDIDirs, func(dir string) bool { return dir == "" })
+	if err := c.validateValues(); err != nil {
+		return err
+	}
+	if err := c.validateTLS(); err != nil {
+		return err
+	}
+	if err := spec.ValidateLog(c.LogDriver, c.LogOpts); err != nil {
+		return err
+	}
+	return c.validateRuntimes()
+}
+
+// validateValues checks the settings that are valid or not on their own.
+func (c *Config) validateValues() error {
 	if _, err := c.level(); err != nil {
 		return err
 	}
@@ -151,21 +167,15 @@ func (c *Config) Validate() error {
 	if !slices.Contains([]string{"auto", "always", "never"}, c.DockerSocket) {
 		return errs.Invalidf("invalid --docker-socket: %s (auto, always or never)", c.DockerSocket)
 	}
-	if err := c.validateTLS(); err != nil {
-		return err
-	}
 	for _, l := range c.Labels {
 		if key, _, ok := strings.Cut(l, "="); !ok || key == "" {
-			return errs.Invalidf("bad attribute format: %s", l)
+			return errs.Invalidf("bad attribute format: %s (KEY=VALUE is expected)", l)
 		}
 	}
 	for _, m := range c.Mirrors {
 		if err := image.ValidateMirror(m); err != nil {
 			return err
 		}
-	}
-	if err := spec.ValidateLog(c.LogDriver, c.LogOpts); err != nil {
-		return err
 	}
 	if _, err := hostinfo.ParseGeneric(c.Generic); err != nil {
 		return err
@@ -181,7 +191,19 @@ func (c *Config) Validate() error {
 	if c.Downloads < 0 {
 		return errs.Invalidf("invalid max concurrent downloads: %d", c.Downloads)
 	}
-	return c.validateDefaults()
+	switch m := container.IpcMode(c.IPCMode); {
+	case !m.Valid():
+		return errs.Invalidf("default IPC mode setting (%s) is invalid; use \"shareable\" or \"private\"", m)
+	case m != "" && !m.IsPrivate() && !m.IsShareable():
+		return errs.Invalidf("IPC mode %q is not supported as default value; use \"shareable\" or \"private\"", m)
+	}
+	if m := container.CgroupnsMode(c.CgroupnsMode); !m.Valid() {
+		return errs.Invalidf("invalid default cgroup namespace (%s): use \"host\" or \"private\"", m)
+	}
+	if c.ShmSize < 0 {
+		return errs.Invalidf("default shm size must not be negative")
+	}
+	return nil
 }
 
 // validateTLS checks the TLS settings and completes them as dockerd does: clients are verified
@@ -205,20 +227,8 @@ func (c *Config) validateTLS() error {
 	return nil
 }
 
-// validateDefaults checks the default settings of containers.
-func (c *Config) validateDefaults() error {
-	switch m := container.IpcMode(c.IPCMode); {
-	case !m.Valid():
-		return errs.Invalidf("default IPC mode setting (%s) is invalid; use \"shareable\" or \"private\"", m)
-	case m != "" && !m.IsPrivate() && !m.IsShareable():
-		return errs.Invalidf("IPC mode %q is not supported as default value; use \"shareable\" or \"private\"", m)
-	}
-	if m := container.CgroupnsMode(c.CgroupnsMode); !m.Valid() {
-		return errs.Invalidf("invalid default cgroup namespace (%s): use \"host\" or \"private\"", m)
-	}
-	if c.ShmSize < 0 {
-		return errs.Invalidf("default shm size must not be negative")
-	}
+// validateRuntimes checks the runtimes of containers.
+func (c *Config) validateRuntimes() error {
 	for name, path := range c.Runtimes {
 		if name == "runc" {
 			return errs.Invalidf("runtime name 'runc' is reserved")

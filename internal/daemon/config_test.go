@@ -77,6 +77,9 @@ func TestInvalidSettings(t *testing.T) {
 		{nil, `{"nosuch": 1}`, "the following directives don't match any configuration option: nosuch"},
 		{nil, `{"mtu": "x"}`, "mtu: invalid argument"},
 		{nil, `[`, "unexpected end of JSON input"},
+		{nil, "{\n\"mtu\": 1400,\n}\n", "daemon.json: line 3: invalid character '}'"},
+		{nil, `{"labels": ["x y"], "mtu": 1400}`, `daemon.json: labels: bad attribute format: x y (KEY=VALUE is expected)`},
+		{nil, `{"log-level": "loud"}`, "daemon.json: log-level: invalid logging level"},
 		{nil, `{"apparmor-profile": "x"}`, "daemon.json: apparmor-profile=x is not supported: containers without a profile"},
 		{[]string{"--default-ipc-mode", "host"}, "", `IPC mode "host" is not supported as default value; use "shareable" or "private"`},
 		{[]string{"--default-cgroupns-mode", "x"}, "", `invalid default cgroup namespace (x): use "host" or "private"`},
@@ -329,4 +332,34 @@ func FuzzConfigFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		configured(t, nil, nil, text)
 	})
+}
+
+func TestInvalidFlagIsNotBlamedOnTheFile(t *testing.T) {
+	if _, err := configured(t, []string{"--label", "x"}, nil, `{"mtu": 1400}`); err == nil || strings.Contains(err.Error(), "daemon.json") {
+		t.Error(err)
+	}
+}
+
+func TestEmptySeccompProfileIsTheBuiltinOne(t *testing.T) {
+	if c, err := configured(t, []string{"--seccomp-profile="}, nil, ""); err != nil || c.SeccompProfile != "builtin" {
+		t.Errorf("%q, %v", c.SeccompProfile, err)
+	}
+}
+
+func TestCDICanBeTurnedOff(t *testing.T) {
+	for _, c := range []struct {
+		args []string
+		file string
+		dirs int
+	}{
+		{nil, `{"cdi-spec-dirs": []}`, 0},
+		{nil, `{"cdi-spec-dirs": ["/x"], "features": {"cdi": false}}`, 0},
+		{[]string{"--cdi-spec-dir="}, "", 0},
+		{[]string{"--feature", "cdi=false"}, "", 0},
+		{nil, `{"features": {"cdi": true}}`, 2},
+	} {
+		if got, err := configured(t, c.args, nil, c.file); err != nil || len(got.CDIDirs) != c.dirs || len(got.notices) > 0 {
+			t.Errorf("%v %s: directories %q, notices %v, %v", c.args, c.file, got.CDIDirs, got.notices, err)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -55,6 +56,9 @@ func topLevel(raw []byte) (map[string]json.RawMessage, error) {
 		return file, nil
 	}
 	if err := json.Unmarshal(raw, &file); err != nil {
+		if syntax := new(json.SyntaxError); errors.As(err, &syntax) { // Offset is after the wrong byte
+			return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(raw[:max(syntax.Offset-1, 0)], []byte("\n")), err)
+		}
 		return nil, err
 	}
 	if raw, ok := file["proxies"]; ok {
@@ -98,6 +102,7 @@ func overruled(typed map[string]bool, file map[string]json.RawMessage) (all []no
 func (c *Config) setFile(flags *pflag.FlagSet, file map[string]json.RawMessage) error {
 	said := map[string]bool{}
 	flags.Visit(func(f *pflag.Flag) { said[f.Name] = true })
+	valid := c.validateValues() == nil // otherwise a flag or a variable is wrong, which Validate reports
 	for _, key := range slices.Sorted(maps.Keys(file)) {
 		s, _ := settingOf(key)
 		if s.flag == "" {
@@ -118,6 +123,12 @@ func (c *Config) setFile(flags *pflag.FlagSet, file map[string]json.RawMessage) 
 		}
 		if err == nil {
 			err = setAll(flags, s.flag, values)
+		}
+		if err == nil && valid {
+			err = c.validateValues()
+		}
+		if s.flag == "cdi-spec-dir" && len(values) == 0 && bytes.HasPrefix(file[key], []byte("[")) {
+			c.CDIDirs = nil // an empty list turns CDI off
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)

@@ -56,7 +56,7 @@ func (l *live) next() (c Config, late []string, err error) {
 			late = append(late, s.name())
 		}
 	}
-	return c, late, c.validateDefaults() // the default runtime may have been removed
+	return c, late, c.validateRuntimes() // the default runtime may have been removed
 }
 
 // sameValue compares the values of a flag. The order of several values does not matter.

@@ -99,7 +99,7 @@ var settings = []setting{
 	{flag: "exec-root"},
 	{flag: "experimental"},
 	{flag: "extension-dir", key: "extension-dirs", support: ignored, why: "skep has no extensions"},
-	{flag: "feature", key: "features", support: idle, why: "the containerd image store is always on, and there is no other feature to switch"},
+	{flag: "feature", key: "features", support: idle, why: "only `cdi=false` has an effect: it turns CDI off. The containerd image store is always on"},
 	{flag: "firewall-backend", support: ignored, fine: []string{"nftables"}, why: "the rules are always nftables rules, in separate tables"},
 	{flag: "fixed-cidr"},
 	{flag: "fixed-cidr-v6"},

@@ -189,6 +189,8 @@ func TestEmptySettingsHaveNoEffect(t *testing.T) {
 			switch {
 			case !s.inFile() || proxies[s.flag]:
 				continue
+			case s.flag == "cdi-spec-dir" && empty == `[]`:
+				continue // turns CDI off
 			case empty != `null` && (s.flag == "default-address-pool" && empty != `[]` || (s.flag == "default-ulimit" || s.flag == "add-runtime" || s.flag == "default-network-opt") && empty != `{}`):
 				continue // of the wrong type
 			}
