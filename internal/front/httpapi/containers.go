@@ -29,12 +29,16 @@ type Containers interface {
 	Wait(ctx context.Context, ref string, cond container.WaitCondition) (<-chan engine.WaitResult, error)
 	List(ctx context.Context, opts engine.ListOptions) ([]container.Summary, error)
 	Inspect(ctx context.Context, ref string, size bool) (container.InspectResponse, error)
+	RequestedMAC(id string) string
 	Top(ctx context.Context, ref, args string) (container.TopResponse, error)
 	Update(ctx context.Context, ref string, req container.UpdateConfig) (warnings []string, err error)
 }
 
 // containerHandlers serves the lifecycle of containers.
-type containerHandlers struct{ engine Containers }
+type containerHandlers struct {
+	engine  Containers
+	unified bool // the host has only cgroup v2
+}
 
 func (h *containerHandlers) routes() []route {
 	return []route{
@@ -114,7 +118,7 @@ func (h *containerHandlers) create(w http.ResponseWriter, r *http.Request) error
 	if req.HostConfig.NetworkMode == "" {
 		req.HostConfig.NetworkMode = "default"
 	}
-	warnings, err := req.upgrade(r)
+	warnings, err := req.upgrade(r, h.unified)
 	if err != nil {
 		return err
 	}
@@ -143,7 +147,9 @@ func (h *containerHandlers) inspect(w http.ResponseWriter, r *http.Request) erro
 		c.NetworkSettings = withShortIDs(c)
 	}
 	if apiBefore(r, "1.52") {
-		return writeAs(w, r, http.StatusOK, c, legacyContainer)
+		return writeAs(w, r, http.StatusOK, c, func(c container.InspectResponse) (any, error) {
+			return legacyContainer(c, h.engine.RequestedMAC(c.ID))
+		})
 	}
 	return writeJSON(w, r, http.StatusOK, c)
 }

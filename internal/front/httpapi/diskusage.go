@@ -88,7 +88,8 @@ func (h *usageHandlers) containerUsage(ctx context.Context) (*container.DiskUsag
 		return nil, err
 	}
 	u := &container.DiskUsage{Items: list, TotalCount: int64(len(list))}
-	for _, c := range list {
+	for i, c := range list {
+		list[i].ImageManifestDescriptor = nil
 		u.TotalSize += c.SizeRw
 		switch c.State {
 		case container.StateRunning, container.StatePaused, container.StateRestarting:

@@ -72,6 +72,8 @@ func (f *fakeEngine) Inspect(_ context.Context, ref string, _ bool) (container.I
 	}, f.find(ref)
 }
 
+func (f *fakeEngine) RequestedMAC(string) string { return "" }
+
 func (f *fakeEngine) List(_ context.Context, opts engine.ListOptions) ([]container.Summary, error) {
 	if !opts.All {
 		return nil, nil

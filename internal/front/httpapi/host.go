@@ -159,12 +159,19 @@ func securityOptions(h Host) []string {
 // registryConfig returns the settings of registries for /info. Insecure registries are divided into
 // address ranges and names; loopback is always insecure.
 func registryConfig(insecure, mirrors []string) *registry.ServiceConfig {
+	shown := []string{}
+	for _, m := range mirrors {
+		if !strings.HasSuffix(m, "/") && !strings.ContainsAny(m, "?#") {
+			m += "/"
+		}
+		shown = append(shown, m)
+	}
 	cfg := &registry.ServiceConfig{
 		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("::1/128"), netip.MustParsePrefix("127.0.0.0/8")},
 		IndexConfigs: map[string]*registry.IndexInfo{
-			"docker.io": {Name: "docker.io", Mirrors: append([]string{}, mirrors...), Secure: true, Official: true},
+			"docker.io": {Name: "docker.io", Mirrors: shown, Secure: true, Official: true},
 		},
-		Mirrors: append([]string{}, mirrors...),
+		Mirrors: shown,
 	}
 	for _, name := range insecure {
 		if p, err := netip.ParsePrefix(name); err == nil {

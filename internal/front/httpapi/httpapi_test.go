@@ -395,7 +395,8 @@ func TestAnswersForOlderVersions(t *testing.T) {
 		{"/v1.41/events?since=0&until=0", []string{`"status":"start"`, `"id":"b0"`, `"from":"a"`}, nil},
 		{"/v1.52/events?since=0&until=0", []string{`"Action":"start"`}, []string{`"status"`}},
 		{"/v1.41/info", []string{`"BridgeNfIptables":true`, `"BridgeNfIp6tables":true`, `"ID":"h"`, `"Expected":`}, []string{"FirewallBackend"}},
-		{"/v1.49/info", []string{"BridgeNfIptables", "FirewallBackend"}, []string{"Expected"}},
+		{"/v1.49/info", []string{`"BridgeNfIptables":false`, "FirewallBackend"}, []string{"Expected"}},
+		{"/v1.52/system/df?type=container", []string{`"Id":"c"`}, []string{"ImageManifestDescriptor"}},
 		{"/v1.50/info", []string{`"ID":"h"`}, []string{"BridgeNf"}},
 	} {
 		_, body, _ := call(t, srv, "GET", c.path, "")
@@ -453,4 +454,11 @@ func FuzzFilterParam(f *testing.F) {
 			matchNetwork(network.Inspect{}, filters)
 		}
 	})
+}
+
+func TestMirrorsAreShownWithAFinalSlash(t *testing.T) {
+	cfg := registryConfig(nil, []string{"http://a:5000", "http://b/", "http://c?d=e"})
+	if got := strings.Join(cfg.Mirrors, " "); got != "http://a:5000/ http://b/ http://c?d=e" {
+		t.Error(got)
+	}
 }

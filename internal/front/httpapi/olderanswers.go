@@ -53,8 +53,8 @@ func withShortIDs(c container.InspectResponse) *container.NetworkSettings {
 }
 
 // legacyContainer adds the fields that clients older than 1.52 read: the address in the default bridge
-// outside the list of networks, and the storage driver by its old name.
-func legacyContainer(c container.InspectResponse) (any, error) {
+// outside the list of networks, the requested MAC address, and the storage driver by its old name.
+func legacyContainer(c container.InspectResponse, mac string) (any, error) {
 	if c.NetworkSettings == nil {
 		return c, nil
 	}
@@ -86,7 +86,13 @@ func legacyContainer(c container.InspectResponse) (any, error) {
 		return nil, err
 	}
 	driver := map[string]any{"Name": c.Driver, "Data": nil}
-	return patchJSON(c, map[string]any{"NetworkSettings": settings, "GraphDriver": driver, "Storage": nil})
+	fields = map[string]any{"NetworkSettings": settings, "GraphDriver": driver, "Storage": nil}
+	if mac != "" && c.Config != nil {
+		if fields["Config"], err = patchJSON(c.Config, map[string]any{"MacAddress": mac}); err != nil {
+			return nil, err
+		}
+	}
+	return patchJSON(c, fields)
 }
 
 // legacyImages converts a list of images to the client's version.
@@ -141,10 +147,11 @@ func legacyImage(r *http.Request, img imagestore.Inspected) (any, error) {
 	return patchJSON(img, fields)
 }
 
-// legacyInfo adds fields without which clients older than 1.50 print a warning. skep does not need these
-// settings of the kernel.
+// legacyInfo adds the fields of versions before 1.50. skep does not need bridge-nf-call-iptables, but old clients print
+// a warning if it is false. From 1.48 on, Docker always says false.
 func legacyInfo(r *http.Request, info system.Info) (any, error) {
-	fields := map[string]any{"BridgeNfIptables": true, "BridgeNfIp6tables": true}
+	bridged := apiBefore(r, "1.48")
+	fields := map[string]any{"BridgeNfIptables": bridged, "BridgeNfIp6tables": bridged}
 	if apiBefore(r, "1.49") {
 		fields["FirewallBackend"] = nil
 		for name, c := range map[string]system.Commit{"ContainerdCommit": info.ContainerdCommit, "RuncCommit": info.RuncCommit, "InitCommit": info.InitCommit} {

@@ -34,11 +34,20 @@ func (c *createRequest) UnmarshalJSON(data []byte) error {
 }
 
 // upgrade sets the defaults of the client's version and moves fields to where the newest version has
-// them.
-func (c *createRequest) upgrade(r *http.Request) (warnings []string, err error) {
+// them. unified is set on a host that has only cgroup v2.
+func (c *createRequest) upgrade(r *http.Request, unified bool) (warnings []string, err error) {
 	hc := c.HostConfig
 	if apiBefore(r, "1.40") && hc.IpcMode.IsEmpty() {
 		hc.IpcMode = container.IPCModeShareable
+	}
+	// A limited client must not get more of the host by naming an old version.
+	if apiBefore(r, "1.41") && hc.CgroupnsMode.IsEmpty() && !unified && !rightsOf(r).Limited() {
+		hc.CgroupnsMode = container.CgroupnsModeHost
+	}
+	for port, bindings := range hc.PortBindings {
+		if len(bindings) == 0 && apiBefore(r, "1.53") {
+			hc.PortBindings[port] = []network.PortBinding{{}}
+		}
 	}
 	if apiBefore(r, "1.44") {
 		c.Healthcheck = withoutStartInterval(c.Healthcheck)

@@ -3,6 +3,8 @@ package httpapi
 import (
 	"strings"
 	"testing"
+
+	"github.com/moby/moby/api/types/network"
 )
 
 // TestRequestsOfOlderVersions: a field that is missing, or in another place, has the meaning of the client's
@@ -16,6 +18,12 @@ func TestRequestsOfOlderVersions(t *testing.T) {
 	for version, want := range map[string]string{"1.39": "shareable", "1.40": ""} {
 		if code, msg := create(version, `"HostConfig":{}`); code != 201 || string(e.created.Request.HostConfig.IpcMode) != want {
 			t.Errorf("%s: %d %s, IPC %q", version, code, msg, e.created.Request.HostConfig.IpcMode)
+		}
+	}
+	for version, want := range map[string]int{"1.52": 1, "1.53": 0} {
+		create(version, `"HostConfig":{"PortBindings":{"80/tcp":[]}}`)
+		if got := e.created.Request.HostConfig.PortBindings[network.MustParsePort("80/tcp")]; len(got) != want {
+			t.Errorf("%s: an empty list of bindings became %v", version, got)
 		}
 	}
 	for version, shallow := range map[string]bool{"1.43": true, "1.44": false} {

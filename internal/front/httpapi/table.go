@@ -80,7 +80,7 @@ func (s *Server) hostRoutes() []route {
 
 // containerRoutes returns the routes that concern containers.
 func (s *Server) containerRoutes() []route {
-	containers := containerHandlers{s.Engine}
+	containers := containerHandlers{s.Engine, s.Host.Unified}
 	streams := streamHandlers{s.Engine, s.Log}
 	files := fileHandlers{s.Engine}
 	ports := portHandlers{s.Engine}

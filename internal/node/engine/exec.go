@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -66,6 +67,11 @@ func (e *Engine) ExecCreate(ctx context.Context, ref string, req container.ExecC
 	}
 	if req.WorkingDir != "" && !path.IsAbs(req.WorkingDir) {
 		return "", errs.Invalidf("the working directory '%s' is invalid, it needs to be an absolute path", req.WorkingDir)
+	}
+	if req.User != "" {
+		if _, _, err := e.deps.bundles.User(e.deps.detached(ctx), rec, req.User); err != nil {
+			return "", cmp.Or(execable(c.View()), err) // its files are gone if it has just ended
+		}
 	}
 	x := newExecution(c, req)
 	e.deps.execs.add(x)

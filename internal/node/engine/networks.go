@@ -78,6 +78,19 @@ func (c *Container) disconnect(ctx context.Context, ref string, force bool) erro
 	return nil
 }
 
+// RequestedMAC returns the MAC address that was requested for a container in its main network, or "". Inspect does not
+// tell it from one that the daemon has chosen.
+func (e *Engine) RequestedMAC(id string) string {
+	c, err := e.find(id)
+	if err != nil {
+		return ""
+	}
+	if eps := c.View().Endpoints; len(eps) > 0 {
+		return eps[0].MAC.String()
+	}
+	return ""
+}
+
 // joinNetworks connects the container to its networks before its start. It returns the path of the
 // network namespace, or "".
 func (c *Container) joinNetworks(ctx context.Context, rec *record.Record) (netns string, err error) {

@@ -3,6 +3,7 @@ package image
 import (
 	"bytes"
 	"encoding/json"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -285,5 +286,17 @@ func TestResolveFor(t *testing.T) {
 	}
 	if _, err := s.ResolveFor(t.Context(), "bee:1", &amd); !errdefs.IsNotFound(err) {
 		t.Errorf("resolving a removed platform: %v, want not found", err)
+	}
+}
+
+func TestRemoveListsOnlyLayersThatWereUnpacked(t *testing.T) {
+	s := newStore(t)
+	data, id := twoPlatformArchive(t, "bee:1")
+	load(t, s, data)
+	if _, err := s.RemovePlatforms(t.Context(), "bee:1", []ocispec.Platform{{OS: "linux", Architecture: runtime.GOARCH}}, false); err != nil {
+		t.Fatal(err)
+	}
+	if lines, err := s.Remove(t.Context(), "bee:1", false, true); err != nil || len(lines) != 2 || lines[1].Deleted != id {
+		t.Errorf("%+v, %v; want the name and the image", lines, err)
 	}
 }

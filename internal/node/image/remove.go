@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/image"
@@ -136,6 +137,13 @@ func (s *Store) deleteImage(ctx context.Context, e *entry) ([]image.DeleteRespon
 			}
 		}
 	}
+	layers := slices.DeleteFunc(chains(e.part), func(c digest.Digest) bool {
+		if kept[c] {
+			return true
+		}
+		_, err := s.client.SnapshotService(s.snapshotter).Stat(ctx, c.String())
+		return errdefs.IsNotFound(err) // it was never unpacked
+	})
 	is := s.client.ImageService()
 	for i, r := range e.records {
 		var opts []images.DeleteOpt
@@ -148,12 +156,8 @@ func (s *Store) deleteImage(ctx context.Context, e *entry) ([]image.DeleteRespon
 	}
 	s.event(events.ActionDelete, e.id.String(), e.id.String(), nil)
 	lines := []image.DeleteResponse{{Deleted: e.id.String()}}
-	layers := chains(e.part)
-	slices.Reverse(layers)
-	for _, c := range layers {
-		if !kept[c] {
-			lines = append(lines, image.DeleteResponse{Deleted: c.String()})
-		}
+	for _, c := range slices.Backward(layers) {
+		lines = append(lines, image.DeleteResponse{Deleted: c.String()})
 	}
 	return lines, nil
 }

@@ -20,11 +20,7 @@ func (b *Builder) Process(ctx context.Context, rec record.Record, req container.
 		cfg.User = req.User
 	}
 	rec.Config = &cfg
-	root, err := b.Storage.Root(ctx, rec)
-	if err != nil {
-		return nil, err
-	}
-	user, home, err := rootfs.User(root, cfg.User, rec.HostConfig.GroupAdd)
+	user, home, err := b.User(ctx, rec, cfg.User)
 	if err != nil {
 		return nil, err
 	}
@@ -52,4 +48,13 @@ func (b *Builder) Process(ctx context.Context, rec record.Record, req container.
 		p.Capabilities, _ = b.Spec.Capabilities(&hc, p.User.UID)
 	}
 	return p, nil
+}
+
+// User resolves "user[:group]" in a container's files. It also returns the user's home directory.
+func (b *Builder) User(ctx context.Context, rec record.Record, name string) (specs.User, string, error) {
+	root, err := b.Storage.Root(ctx, rec)
+	if err != nil {
+		return specs.User{}, "", err
+	}
+	return rootfs.User(root, name, rec.HostConfig.GroupAdd)
 }

@@ -69,6 +69,9 @@ func (d Daemon) FillIn(hc *container.HostConfig) {
 			hc.CgroupnsMode = d.Defaults.Cgroupns
 		}
 	}
+	if hc.PidsLimit != nil && *hc.PidsLimit <= 0 {
+		hc.PidsLimit = nil
+	}
 	if hc.Memory > 0 && hc.MemorySwap == 0 {
 		hc.MemorySwap = 2 * hc.Memory // memory and swap together
 	}

@@ -31,7 +31,10 @@ func (d Daemon) Update(hc container.HostConfig, req container.UpdateConfig) (con
 	set(&to.Memory, r.Memory)
 	set(&to.MemorySwap, r.MemorySwap)
 	set(&to.MemoryReservation, r.MemoryReservation)
-	set(&to.PidsLimit, r.PidsLimit)
+	if r.PidsLimit != nil {
+		limit := max(*r.PidsLimit, 0) // all other values mean no limit
+		to.PidsLimit = &limit
+	}
 	setList(&to.BlkioWeightDevice, r.BlkioWeightDevice)
 	setList(&to.BlkioDeviceReadBps, r.BlkioDeviceReadBps)
 	setList(&to.BlkioDeviceWriteBps, r.BlkioDeviceWriteBps)

@@ -122,9 +122,6 @@ func (d Daemon) validateResources(r *container.Resources) error {
 	if r.IOMaximumBandwidth != 0 || r.IOMaximumIOps != 0 {
 		return errs.Invalidf("Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps")
 	}
-	if r.PidsLimit != nil && *r.PidsLimit < -1 {
-		return errs.Invalidf("Invalid value for pids limit: %d", *r.PidsLimit)
-	}
 	if err := validateDevices(r.DeviceRequests); err != nil {
 		return err
 	}
@@ -168,7 +165,10 @@ func (d Daemon) validateModes(hc *container.HostConfig) error {
 			return errs.Invalidf("sysctl '%s' not allowed in host network namespace", name)
 		}
 	}
-	_, err := d.security(hc)
+	sec, err := d.security(hc)
+	if err == nil && sec.invalid != "" {
+		return errs.Invalidf("invalid --security-opt 2: %q", sec.invalid)
+	}
 	return err
 }
 
@@ -208,6 +208,7 @@ type security struct {
 	noNewPrivs    bool
 	openSysPaths  bool
 	writableCgrps bool
+	invalid       string // an option that only existing containers may have, because skep 1.0.0 accepted it
 }
 
 // parseSecurity parses a container's options. s has the defaults.
@@ -229,8 +230,13 @@ func parseSecurity(opts []string, s security) (_ security, err error) {
 			s.seccomp = v
 		case k == "systempaths" && v == "unconfined":
 			s.openSysPaths = true
-		case k == "writable-cgroups" && ok:
-			s.writableCgrps = v == "true"
+		case k == "writable-cgroups":
+			s.writableCgrps = true
+			if ok {
+				if s.writableCgrps, err = strconv.ParseBool(v); err != nil {
+					s.invalid = opt
+				}
+			}
 		case k == "apparmor":
 			s.appArmor = v
 		case k == "label":
