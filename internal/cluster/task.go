@@ -90,6 +90,10 @@ type Status struct {
 	Ended State
 }
 
+// WaitsFor begins the Err of a task that has not failed, but cannot go on yet. The reason is in Err because
+// `service ps` does not show Message.
+const WaitsFor = "waits for "
+
 // Outcome returns the state of the task without regard to its volumes.
 func (s Status) Outcome() State {
 	if s.Ended != 0 {

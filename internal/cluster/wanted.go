@@ -81,6 +81,11 @@ type WantedTask struct {
 	// RegistryAuth has the credentials for the image, in the format of the API's header. It may be
 	// empty.
 	RegistryAuth string
+
+	// Stopping means that the task should stop, but that Desired stays RUNNING until it has left the load balancers.
+	Stopping       bool `json:",omitempty"`
+	ServiceRemoved bool `json:",omitempty"`
+	StartsFirst    bool `json:",omitempty"` // by the current spec of its service
 }
 
 // Provided is the content of a secret from a plugin.

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
@@ -18,13 +16,13 @@ type verdict int
 const (
 	fine     verdict = iota
 	ended            // it has ended
-	stranded         // its node is down, removed or drained, so it must be replaced elsewhere
+	stranded         // its node is down, removed or drained, or has rebooted, so it must be replaced
 	leaving          // its node is drained, but it stays until its replacement serves
 	misfit           // its node does not meet the requirements any more
 )
 
 func (s *servicePlan) judge(t *cluster.Task) verdict {
-	if t.Status.State == cluster.StateOrphaned {
+	if t.Status.State == cluster.StateOrphaned || t.Status.State == cluster.StateShutdown {
 		return stranded
 	}
 	n := s.v.Node(t.NodeID)
@@ -51,10 +49,7 @@ func (s *servicePlan) withdrawn(t *cluster.Task) bool {
 	return slices.ContainsFunc(t.Volumes, func(id string) bool { return store.Volumes.Get(s.v, id).Withdrawn() })
 }
 
-func (s *servicePlan) startFirst() bool {
-	u := s.svc.Spec.UpdateConfig
-	return u != nil && u.Order == swarm.UpdateOrderStartFirst
-}
+func (s *servicePlan) startFirst() bool { return cluster.StartsFirst(s.svc.Spec) }
 
 // keep maintains a place that should have a task: it replaces ended or lost tasks, stops
 // duplicates and starts waiting tasks.
@@ -228,16 +223,28 @@ func (s *servicePlan) stopDuplicates(good []*cluster.Task) {
 	}
 }
 
+// stopTimeout returns how long the next task of a place waits for one that stops. A replica that was scaled away and
+// is needed again does not wait for a long stop, unless it is the only one.
+func (s *servicePlan) stopTimeout(old *cluster.Task) time.Duration {
+	if r := s.svc.Spec.Mode.Replicated; old.Desired == cluster.StateRemove && r != nil && r.Replicas != nil && *r.Replicas > 1 {
+		return slot.OldTaskTimeout
+	}
+	return slot.OldTaskTimeout + slot.StopWait(s.spec(old), s.svc.Spec)
+}
+
 // start starts waiting tasks (desired state READY) after their restart delay, when the old task
-// has ended, its node is down or OldTaskTimeout has passed.
+// has ended, its node is down or stopTimeout has passed.
 func (s *servicePlan) start(pl slot.Place) {
 	for _, t := range pl.Wanted() {
 		if t.Desired != cluster.StateReady || t.Status.State.Terminal() {
 			continue
 		}
 		at := s.notBefore(t)
-		if slices.ContainsFunc(pl.Tasks, func(o *cluster.Task) bool { return o != t && s.stillStops(o) }) {
-			if timeout := reconcile.After(t.CreatedAt, slot.OldTaskTimeout, s.now); timeout.After(at) {
+		for _, old := range pl.Tasks {
+			if !s.stillStops(old) {
+				continue
+			}
+			if timeout := reconcile.After(t.CreatedAt, s.stopTimeout(old), s.now); timeout.After(at) {
 				at = timeout
 			}
 		}

@@ -125,12 +125,23 @@ func (s *servicePlan) replicated(want int) {
 		used[pl.Key.Slot] = true
 		s.keep(pl)
 	}
-	for free, made := 1, 0; len(taken)+made < want && made < maxPerPass; free++ {
+	for free, made := s.firstSlot(want), 0; len(taken)+made < want && made < maxPerPass; free++ {
 		if !used[free] {
 			made++
 			s.fill(cluster.SlotKey{Slot: free})
 		}
 	}
+}
+
+// firstSlot returns the slot from which empty ones are filled. A single replica takes the slot of a task that still
+// stops, so that it waits for that task.
+func (s *servicePlan) firstSlot(want int) int {
+	for _, pl := range s.places {
+		if want == 1 && pl.Key.Slot > 0 && slices.ContainsFunc(pl.Tasks, s.stillStops) {
+			return pl.Key.Slot
+		}
+	}
+	return 1
 }
 
 // removalOrder orders places by which is removed first: those without a running task, then those on

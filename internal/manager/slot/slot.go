@@ -81,9 +81,18 @@ func UpdateOf(config *swarm.UpdateConfig) swarm.UpdateConfig {
 	return c
 }
 
-// OldTaskTimeout is how long a replacement waits for the old task to stop. After that it starts
-// anyway.
+// OldTaskTimeout is how long a replacement waits for the old task to stop, in addition to StopWait. After that it
+// starts anyway, unless its node finds that the old task has one of its volumes.
 const OldTaskTimeout = time.Minute
+
+// StopWait returns how much of its stop grace period a task with the spec own is waited for: all that users have set,
+// or nothing if the service's current spec lets tasks overlap.
+func StopWait(own, current *swarm.ServiceSpec) time.Duration {
+	if period := cluster.StopGracePeriod(own, current); period != nil && !cluster.StartsFirst(current) {
+		return *period
+	}
+	return 0
+}
 
 // RoomTimeout is how long a task of a start-first update waits for a node with room for both
 // tasks. After that the old task is stopped first.

@@ -426,7 +426,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 			wt.TCPPorts = append(wt.TCPPorts, routedPorts(svc.Spec)...)
 		}
 		if held {
-			wt.Desired = cluster.StateRunning
+			wt.Desired, wt.Stopping = cluster.StateRunning, true
 		}
 		return wt
 	}))
@@ -444,7 +444,8 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 	wt := &cluster.WantedTask{
 		ID: t.ID, Name: t.Name(current.Name), ServiceID: t.ServiceID, ServiceName: current.Name,
 		ServiceLabels: current.Labels, Slot: t.Number(), NodeID: t.NodeID, Desired: t.Desired,
-		Spec: &spec.Spec.TaskTemplate, Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,
+		Spec: taskSpec(spec.Spec, current), Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,
+		ServiceRemoved: svc == nil, StartsFirst: cluster.StartsFirst(current),
 	}
 	wt.SecretEnv, wt.Author = labels.Parse(spec.Spec.Labels).SecretEnv, cluster.AuthorOf(spec.Spec.Labels)
 	if e := spec.Spec.EndpointSpec; e != nil {
@@ -467,6 +468,17 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 		wt.RegistryAuth = svc.AuthOf(t.SpecVersion)
 	}
 	return wt
+}
+
+// taskSpec returns the template of a task's own spec, with the stop grace period that applies to it now.
+func taskSpec(own, current *swarm.ServiceSpec) *swarm.TaskSpec {
+	period, c := cluster.StopGracePeriod(own, current), own.TaskTemplate.ContainerSpec
+	if c == nil || c.StopGracePeriod == period {
+		return &own.TaskTemplate
+	}
+	template, container := own.TaskTemplate, *c
+	template.ContainerSpec, container.StopGracePeriod = &container, period
+	return &template
 }
 
 func (w *planning) set(in map[string]*itemSet, id string) *itemSet {
