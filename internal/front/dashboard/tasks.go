@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // taskRow is a task in a list.
@@ -125,7 +127,7 @@ func (n names) task(t swarm.Task) taskRow {
 		row.Mark = off
 	default:
 		row.Mark = busy
-		if t.Status.Err != "" {
+		if t.Status.Err != "" && !strings.HasPrefix(t.Status.Err, cluster.WaitsFor) {
 			row.Mark = bad
 		}
 	}

@@ -73,9 +73,12 @@ func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []
 }
 
 // orErr returns the error of a task. If there is none and the task is running, it returns the
-// messages about its published ports.
+// messages about its published ports. For a replacement, it returns which task that waits for.
 func (t takenPorts) orErr(v store.View, task *cluster.Task) string {
 	task = task.Seen()
+	if why := awaitedTask(v, task); why != "" {
+		return why
+	}
 	if len(t) == 0 || task.Status.Err != "" || task.Desired != cluster.StateRunning || task.Status.State != cluster.StateRunning {
 		return task.Status.Err
 	}

@@ -85,11 +85,14 @@ type Agent struct {
 	link chan bool // whether a manager is connected; capacity 1
 
 	workers       map[string]*worker // owned by Run
+	tasksOf       map[string]int     // the number of workers, by service ID; owned by Run
 	fence         fence              // owned by Run
 	dataPathItems map[itemKey]cluster.Item
 	wg            sync.WaitGroup
-	pullBackoff   pullBackoff // has its own lock
-	trail         trail       // has its own lock
+	pullBackoff   pullBackoff  // has its own lock
+	pullFailures  pullFailures // has its own lock
+	handover      handover     // has its own lock
+	trail         trail        // has its own lock
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status         // guarded by mu
@@ -129,7 +132,8 @@ func New(cfg Config) *Agent {
 		cfg: cfg, log: cfg.Log,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
-		workers: map[string]*worker{}, dataPathItems: map[itemKey]cluster.Item{},
+		pullFailures: pullFailures{changed: make(chan struct{}, 1), services: map[string]failedPulls{}},
+		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]cluster.Item{},
 		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
@@ -148,8 +152,10 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.fence.setConnected(false, time.Now())
 	for _, r := range records {
 		a.trail.load(r.Task.ID, r.Steps)
-		a.spawn(ctx, r)
 	}
+	a.spawn(ctx, records)
+	defer a.cfg.Health.Replace(health.TaskPullsFail, nil)
+	var pullsOld <-chan time.Time
 	for {
 		var again <-chan time.Time
 		if a.networkErr() != nil {
@@ -164,12 +170,25 @@ func (a *Agent) Run(ctx context.Context) error {
 			a.fence.setConnected(yes, time.Now())
 		case <-a.fence.due():
 			a.stopFenced(a.fence.takeExpired(time.Now()))
+		case <-a.pullFailures.changed:
+			pullsOld = a.reportPulls()
+		case <-pullsOld:
+			pullsOld = a.reportPulls()
 		case <-again:
 			a.setNetworkErr(a.cfg.Network.Apply(ctx, true, a.networkItems()))
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// reportPulls sets the conditions of services whose pulls keep failing. It returns a channel that fires when it must be
+// called again. A service without tasks on this node has no condition.
+func (a *Agent) reportPulls() <-chan time.Time {
+	failing, again := a.pullFailures.check(time.Now())
+	maps.DeleteFunc(failing, func(service, _ string) bool { return a.tasksOf[service] == 0 })
+	a.cfg.Health.Replace(health.TaskPullsFail, failing)
+	return again
 }
 
 // Assign applies an assignment: all items if complete is set, or else the changed ones. It returns when the
@@ -334,32 +353,32 @@ func (a *Agent) networkItems() []cluster.Item {
 	return all
 }
 
-// updateWorkers sends each worker the desired state of its task.
+// updateWorkers sends each worker the desired state of its task. The tasks that stop come first, so that a task that
+// starts knows of them.
 func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
-	named := map[string]bool{}
+	named := map[string]*cluster.WantedTask{} // nil for a task that is no longer assigned
+	if as.complete {
+		for id := range a.workers {
+			named[id] = nil
+		}
+	}
 	for _, it := range as.items {
-		if it.Kind != cluster.ItemTask {
-			continue
-		}
-		if it.Task == nil {
-			a.updateWorker(it.ID, nil)
-			continue
-		}
-		named[it.ID] = true
-		if a.workers[it.ID] == nil {
-			a.accept(ctx, it.Task)
-		} else {
-			a.updateWorker(it.ID, it.Task)
+		if it.Kind == cluster.ItemTask {
+			named[it.ID] = it.Task
 		}
 	}
-	if !as.complete {
-		return
+	for id, t := range named {
+		a.handover.update(id, t)
 	}
-	for id := range a.workers {
-		if !named[id] {
-			a.updateWorker(id, nil)
+	var added []record
+	for _, id := range slices.Sorted(maps.Keys(named)) {
+		if t := named[id]; t == nil || a.workers[id] != nil {
+			a.updateWorker(id, t)
+		} else if r, ok := a.accept(t); ok {
+			added = append(added, r)
 		}
 	}
+	a.spawn(ctx, added)
 }
 
 func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
@@ -396,30 +415,42 @@ func (a *Agent) send(id string, x taskUpdate) {
 	w.updates <- x
 }
 
-// accept records a new task and starts its worker.
-func (a *Agent) accept(ctx context.Context, t *cluster.WantedTask) {
+// accept records a new task. It returns false if the task is invalid.
+func (a *Agent) accept(t *cluster.WantedTask) (record, bool) {
 	if !validID(t.ID) || t.Spec == nil {
 		a.log.Warn("ignoring a task with an invalid ID or no spec", "task", t.ID)
-		return
+		return record{}, false
 	}
 	r := record{Task: t, Status: cluster.Status{State: cluster.StateAccepted, At: time.Now(), Message: "accepted"}}
 	a.trail.add(t.ID, "accepted by the node", time.Time{})
 	if err := a.save(r); err != nil {
 		a.log.Warn("cannot save a task's record; it may be lost at a restart", "task", t.ID, "err", err)
 	}
-	a.spawn(ctx, r)
+	return r, true
 }
 
-func (a *Agent) spawn(ctx context.Context, r record) {
-	w := &worker{a: a, updates: make(chan taskUpdate, 1), task: r.Task, status: r.Status}
-	a.workers[r.Task.ID] = w
-	a.track(r.Task)
-	a.publish(r.Task.ID, r.Status)
-	a.wg.Go(func() { w.run(ctx) })
+// spawn starts the workers of tasks, after the storage of all of them is known.
+func (a *Agent) spawn(ctx context.Context, records []record) {
+	for _, r := range records {
+		a.handover.add(volumeUser{task: r.Task, storage: storageOf(r.Task, a.cfg.Describe), gone: r.Gone})
+	}
+	for _, r := range records {
+		w := &worker{a: a, updates: make(chan taskUpdate, 1), task: r.Task, status: r.Status, gone: r.Gone}
+		a.workers[r.Task.ID] = w
+		a.tasksOf[r.Task.ServiceID]++
+		a.track(r.Task)
+		w.publish()
+		a.wg.Go(func() { w.run(ctx) })
+	}
 }
 
 // forget drops a task whose worker has ended.
 func (a *Agent) forget(id string) {
+	service := a.workers[id].task.ServiceID
+	if a.tasksOf[service]--; a.tasksOf[service] == 0 {
+		delete(a.tasksOf, service)
+		a.pullFailures.signal()
+	}
 	delete(a.workers, id)
 	delete(a.fence.after, id)
 	if err := a.erase(id); err != nil {

@@ -3,6 +3,7 @@ package agent_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -24,6 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 func TestFakeConforms(t *testing.T) {
@@ -41,11 +43,13 @@ type node struct {
 	stop     func()
 	provided func(task, secret string) (cluster.Provided, error)
 	volumes  *volumes
+	health   *health.Board
 }
 
 func newNode(t *testing.T) *node {
 	t.Helper()
 	n := &node{t: t, dir: t.TempDir(), rt: agenttest.New("image:1"), net: &agenttest.Network{}, volumes: &volumes{at: map[string]string{}}}
+	n.health = health.New(slog.New(slog.DiscardHandler))
 	n.boot()
 	return n
 }
@@ -59,7 +63,7 @@ func (n *node) boot() {
 		Provided: func(_ context.Context, task, secret string) (cluster.Provided, error) {
 			return n.provided(task, secret)
 		},
-		Volumes: n.volumes,
+		Volumes: n.volumes, Health: n.health,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)

@@ -17,6 +17,7 @@ type record struct {
 	Task   *cluster.WantedTask
 	Status cluster.Status
 	Steps  []cluster.Step `json:",omitempty"`
+	Gone   bool           `json:",omitempty"` // the task is no longer assigned to this node
 }
 
 // validID reports whether id is safe as a file name: up to 64 lower-case letters and digits.

@@ -69,6 +69,7 @@ func (h Host) Inspect(ctx context.Context, ref string) (Container, error) {
 			c.Health = s.Health.Status
 		}
 	}
+	c.Halted = !c.running() && h.Engine.Halted(in.ID)
 	if in.HostConfig != nil {
 		c.MemoryLimit = in.HostConfig.Memory
 	}

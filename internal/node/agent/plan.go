@@ -70,12 +70,17 @@ func (e exitError) Error() string {
 // ended returns the status of a task whose container has exited.
 func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	st.Serving, st.ExitCode, st.PID = false, c.ExitCode, 0
+	if c.Halted {
+		st.State, st.Message, st.Err = cluster.StateShutdown, "stopped by the shutdown of its host", ""
+		return st
+	}
 	if c.ExitCode == 0 && cause == "" {
 		st.State, st.Message, st.Err = cluster.StateComplete, "finished", ""
 		return st
 	}
-	if cause == "" {
-		cause = c.Err
+	if cause == "" && c.Err != "" {
+		st.State, st.Err = cluster.StateFailed, lost(c)
+		return st
 	}
 	if cause == "" && c.OOM {
 		cause = outOfMemory(c.MemoryLimit)
@@ -83,6 +88,10 @@ func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	st.State, st.Err = cluster.StateFailed, exitError{c.ExitCode, cause}.Error()
 	return st
 }
+
+// lost returns the error of a task whose container did not exit by itself. The cause comes first, because `service ps`
+// cuts the text, and the exit code alone would suggest a kill.
+func lost(c Container) string { return fmt.Sprintf("%s (exit code %d)", c.Err, c.ExitCode) }
 
 // outOfMemory returns the message for a container that the OOM killer has killed.
 func outOfMemory(limit int64) string {

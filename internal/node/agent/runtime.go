@@ -51,8 +51,10 @@ type Container struct {
 	Health   container.HealthStatus
 	PID      int
 	ExitCode int
-	Err      string // why it could not be started
+	Err      string // why it could not be started, or how it was lost
 	OOM      bool   // the OOM killer has killed one of its processes
+	// Halted means that the host's shutdown has stopped the container, or came before its start.
+	Halted bool
 	// MemoryLimit is in bytes. Zero means no limit.
 	MemoryLimit int64
 	Ports       network.PortMap // the actual bindings

@@ -33,6 +33,8 @@ type stepRun struct {
 	task   *cluster.WantedTask
 	status cluster.Status
 	notes  chan func(*cluster.Status)
+
+	pullFailed bool
 }
 
 // note changes the task's status while the step is running.
@@ -75,7 +77,11 @@ func (r *stepRun) do(ctx context.Context, s step) outcome {
 func (r *stepRun) work(ctx context.Context, s step) outcome {
 	switch s {
 	case prepare:
-		return r.prepare(ctx)
+		out := r.prepare(ctx)
+		if out.err == nil && !r.pullFailed {
+			r.a.pullFailures.reset(r.task.ServiceID)
+		}
+		return out
 	case start:
 		return r.start(ctx)
 	case watch:
@@ -253,6 +259,10 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	if err == nil {
 		return r.a.cfg.Runtime.Image(ctx, ref)
 	}
+	if ctx.Err() == nil {
+		r.pullFailed = true
+		r.a.pullFailures.add(r.task, ref, time.Now())
+	}
 	if missing == nil && ctx.Err() == nil {
 		r.a.log.Info("pull failed; using the local image", "task", r.task.ID, "image", ref, "err", err)
 		return img, nil
@@ -282,7 +292,10 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 	})
 	defer giveUp.Stop()
 	p := &progress{layers: map[string]*jsonstream.Progress{}}
-	err := r.a.cfg.Runtime.Pull(pullCtx, ref, auth, func(m jsonstream.Message) {
+	stage := &pullStage{ref: ref}
+	defer r.showStage(ctx, stage)()
+	err := r.a.cfg.Runtime.Pull(stage.trace(pullCtx), ref, auth, func(m jsonstream.Message) {
+		stage.answered.Store(true)
 		giveUp.Reset(pullStallTimeout)
 		if text := p.add(m, time.Now()); text != "" {
 			r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref + ": " + text })
@@ -302,7 +315,7 @@ func (r *stepRun) start(ctx context.Context) outcome {
 	if err != nil {
 		return outcome{err: err}
 	}
-	if c.State == container.StateCreated {
+	if c.State == container.StateCreated && !c.Halted {
 		if _, err := r.networks(); err != nil {
 			return outcome{err: err}
 		}
@@ -454,7 +467,9 @@ func (r *stepRun) stop(ctx context.Context) outcome {
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st = shutdown(st)
 		if c.State == container.StateExited {
-			st.ExitCode = c.ExitCode
+			if st.ExitCode = c.ExitCode; c.Err != "" {
+				st.Err = lost(c)
+			}
 		}
 		return st
 	}}

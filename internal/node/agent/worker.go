@@ -60,10 +60,38 @@ func (w *worker) run(ctx context.Context) {
 			return
 		case idle:
 			w.wait(ctx, nil)
+		case start:
+			if !w.awaitHandover(ctx) {
+				w.perform(ctx, s)
+			}
 		default:
 			w.perform(ctx, s)
 		}
 	}
+}
+
+// awaitHandover reports whether the task must not start yet because its predecessor has one of its volumes. It then
+// returns only after an update, or when that may have changed.
+func (w *worker) awaitHandover(ctx context.Context) bool {
+	if w.status.State != cluster.StateReady {
+		return false
+	}
+	why, changed := w.a.handover.obstacle(w.task.ID)
+	if why == "" {
+		return false
+	}
+	if w.status.Err != why {
+		w.status.Err = why
+		w.a.trail.add(w.task.ID, why, time.Time{})
+		w.publish()
+	}
+	select {
+	case x := <-w.updates:
+		w.take(x)
+	case <-changed:
+	case <-ctx.Done():
+	}
+	return true
 }
 
 // wait waits for an update, or for the timer if there is one.
@@ -80,15 +108,15 @@ func (w *worker) take(x taskUpdate) {
 	if w.cut = x.cut; w.cut != "" {
 		return
 	}
+	wasGone := w.gone
 	w.gone = x.task == nil
-	if x.task == nil {
-		return
+	switch {
+	case !w.gone && !reflect.DeepEqual(w.task, x.task): // a complete assignment repeats unchanged tasks
+		w.task = x.task
+		w.persist()
+	case w.gone != wasGone && !w.status.State.Terminal():
+		w.persist()
 	}
-	if reflect.DeepEqual(w.task, x.task) {
-		return // a complete assignment repeats unchanged tasks
-	}
-	w.task = x.task
-	w.persist()
 }
 
 // perform runs one step. It cancels the step if an update makes it obsolete.
@@ -191,10 +219,15 @@ func (w *worker) recordStep(began time.Time) {
 	w.a.trail.add(w.task.ID, what, began)
 }
 
-func (w *worker) publish() { w.a.publish(w.task.ID, w.status) }
+func (w *worker) publish() {
+	if w.status.Outcome().Terminal() {
+		w.a.handover.end(w.task.ID)
+	}
+	w.a.publish(w.task.ID, w.status)
+}
 
 func (w *worker) persist() {
-	if err := w.a.save(record{Task: w.task, Status: w.status}); err != nil {
+	if err := w.a.save(record{Task: w.task, Status: w.status, Gone: w.gone}); err != nil {
 		w.a.log.Warn("cannot save a task's record; it may be lost at a restart", "task", w.task.ID, "err", err)
 	}
 }

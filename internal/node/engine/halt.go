@@ -6,7 +6,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
+
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
 var errHalting = errs.Unavailablef("the host is shutting down")
@@ -26,6 +29,13 @@ func (e *Engine) Halt(within time.Duration) {
 	all.Wait()
 }
 
+// Halted reports whether Halt has stopped the container of a task, or came before its start. Its exit code then says
+// nothing about its work.
+func (e *Engine) Halted(ref string) bool {
+	c, err := e.find(ref)
+	return err == nil && c.View().State.Halted
+}
+
 // halt stops the container before end, when ctx ends too.
 func (c *Container) halt(ctx context.Context, end time.Time) {
 	c.restarts.stop()
@@ -33,6 +43,9 @@ func (c *Container) halt(ctx context.Context, end time.Time) {
 		defer c.unlock()
 	}
 	rec := c.View()
+	if rec.Swarm && (rec.State.Running() || rec.State.Status == container.StateCreated) {
+		c.updateState(func(r *record.Record) { r.State.Halted = true })
+	}
 	if !rec.State.Running() {
 		return
 	}

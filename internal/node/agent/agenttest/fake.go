@@ -94,6 +94,14 @@ func (r *Runtime) Exit(name string, code int) {
 	})
 }
 
+// Lose ends a container as a power cut does, with the engine's explanation.
+func (r *Runtime) Lose(name, why string) {
+	r.change(func() {
+		c := r.byName[name]
+		c.State, c.ExitCode, c.PID, c.Err = container.StateExited, 137, 0, why
+	})
+}
+
 // Process gives a container the PID of a real process.
 func (r *Runtime) Process(name string, pid int) { r.change(func() { r.byName[name].PID = pid }) }
 

@@ -100,6 +100,7 @@ type State struct {
 	UserStop        bool // stopped by a user: unless-stopped does not start it at boot
 	Health          *container.Health
 	WasRunning      bool // it was started at least once
+	Halted          bool `json:",omitempty"` // the host's shutdown stopped it or came before its start; only set for tasks
 	Purge           bool // its removal has begun, and removes its anonymous volumes too
 }
 
