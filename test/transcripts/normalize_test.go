@@ -33,6 +33,7 @@ var rules = []rule{
 	{"index", regexp.MustCompile(`"Version": ?\{\s*"Index": ?(\d+)`), false},
 	{"length", regexp.MustCompile(`Content-Length: (\d\d+)`), false},
 	{"memory", regexp.MustCompile(`(?:Total Memory: |Memory:\t\t|"MemoryBytes": ?|"MemTotal": ?)([0-9.]+(?:GiB|MiB)?)`), false},
+	{"memory", regexp.MustCompile(`the best node has ([0-9.]+[MGT]iB) free`), false},
 	{"cpus", regexp.MustCompile(`(?: CPUs: |CPUs:\t\t\t|"NanoCPUs": ?|"NCPU": ?)(\d+)`), false},
 	{"port", regexp.MustCompile(`127\.0\.0\.1:(\d+)->`), false},
 	{"node", regexp.MustCompile(`"Node":"([a-z0-9]+)"`), false},

@@ -66,6 +66,9 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	for _, g := range sortByAge(groups) {
 		p.place(g)
 	}
+	for _, g := range p.unplaced { // last, so that the amounts of free resources are final
+		p.explainAll(g)
+	}
 	return p.todo
 }
 
@@ -100,6 +103,8 @@ type planner struct {
 	*ledger
 	v    store.View
 	todo reconcile.Todo
+	// unplaced has the tasks that found no node. One that was created for a node is a group of its own.
+	unplaced []group
 	scratch
 }
 
@@ -150,10 +155,8 @@ func (p *planner) confirm(t *cluster.Task) {
 	}
 	of := version{t.ServiceID, t.SpecVersion}
 	n := p.need(of, p.v)
-	if why := n.obstacleOn(h, p.running(t.ServiceID, h)); why != none {
-		var counts [obstacles]int
-		counts[why] = 1
-		p.explain(t, explanation(counts, n, h), n)
+	if n.obstacleOn(h, p.running(t.ServiceID, h)) != none {
+		p.unplaced = append(p.unplaced, group{of, []*cluster.Task{t}})
 		return
 	}
 	p.assume(h, of, n)
@@ -189,13 +192,33 @@ func (p *planner) place(g *group) {
 	for i, h := range hosts {
 		p.todo = append(p.todo, p.assign(g.tasks[i], h, n))
 	}
-	left := g.tasks[len(hosts):]
-	if len(left) == 0 {
-		return
+	if left := g.tasks[len(hosts):]; len(left) > 0 {
+		p.unplaced = append(p.unplaced, group{g.of, left})
 	}
-	why := p.obstaclesOf(g.of, n)
-	for _, t := range left {
-		p.explain(t, why, n)
+}
+
+// explainAll writes why the tasks of a group wait: Docker's text, and then which resources are short.
+func (p *planner) explainAll(g group) {
+	n, hosts, node := p.need(g.of, p.v), p.order, g.tasks[0].NodeID
+	if node != "" {
+		hosts = []*host{p.hosts[node]}
+	}
+	why, full := p.obstaclesOf(g.of, n, hosts)
+	switch {
+	case node != "":
+	case why == "":
+		why = "no suitable node"
+	default:
+		why = "no suitable node (" + why + ")"
+	}
+	needs, free := n.shortage(full)
+	long, short := why+needs+free, why+needs
+	for i, t := range g.tasks {
+		if i < maxWithFree {
+			p.explain(t, long, n)
+		} else {
+			p.explain(t, short, n)
+		}
 	}
 }
 
@@ -350,18 +373,18 @@ func explanation(counts [obstacles]int, n *requirements, otherPlatform ...*host)
 	return strings.Join(words, "; ")
 }
 
-// obstaclesOf returns why no node can run the task.
-func (p *planner) obstaclesOf(of version, n *requirements) string {
+// obstaclesOf returns why none of the hosts can run the task, and those that lack resources.
+func (p *planner) obstaclesOf(of version, n *requirements, hosts []*host) (why string, full []*host) {
 	var counts [obstacles]int
 	var others []*host
-	for _, h := range p.order {
+	for _, h := range hosts {
 		o := n.obstacleOn(h, p.running(of.service, h))
-		if counts[o]++; o == platform {
+		switch counts[o]++; o {
+		case platform:
 			others = append(others, h)
+		case resources:
+			full = append(full, h)
 		}
 	}
-	if words := explanation(counts, n, others...); words != "" {
-		return "no suitable node (" + words + ")"
-	}
-	return "no suitable node"
+	return explanation(counts, n, others...), full
 }

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -176,4 +177,8 @@ func (g *stage) want(service string, want map[string]int) {
 	}
 }
 
-func (g *stage) errOf(id string) string { return g.s.View().Task(id).Status.Err }
+// errOf returns why a task waits, without the amounts of resources.
+func (g *stage) errOf(id string) string {
+	why, _, _ := strings.Cut(g.s.View().Task(id).Status.Err, ": needs ")
+	return why
+}
