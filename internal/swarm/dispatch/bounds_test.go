@@ -184,10 +184,21 @@ func TestAttachmentsAreBounded(t *testing.T) {
 			t.Errorf("400 attachments were asked for in %v", d)
 		}
 		for i := range maxAttachments {
-			w.write(store.CreateTask(&cluster.Task{ID: fmt.Sprint("a", i), NodeID: "w1", Desired: cluster.StateRunning, Attach: &cluster.Attach{NetworkID: "open"}}))
+			w.write(store.CreateTask(&cluster.Task{
+				ID: fmt.Sprint("a", i), NodeID: "w1", Desired: cluster.StateRunning,
+				Attach:   &cluster.Attach{NetworkID: "open", ContainerID: fmt.Sprint("c", i)},
+				Networks: []cluster.Attachment{{NetworkID: "open"}},
+			}))
 		}
 		if _, err := n1.client.Attach(t.Context(), AttachRequest{Network: "open"}); !errdefs.IsResourceExhausted(err) {
 			t.Errorf("one attachment too many: %v", err)
+		}
+		// Nothing allocates addresses here, so an admitted call times out.
+		if _, err := n1.client.Attach(t.Context(), AttachRequest{Network: "open", ContainerID: "c0"}); errdefs.IsResourceExhausted(err) {
+			t.Errorf("an attachment that replaces another: %v", err)
+		}
+		if w.store.View().Task("a0") != nil {
+			t.Error("the replaced attachment is still there")
 		}
 	})
 }

@@ -316,8 +316,6 @@ func (s *Server) attach(ctx context.Context, caller clusterport.Caller, in *Atta
 		return nil, errs.Deniedf("network %s not manually attachable", in.Network)
 	case len(in.ContainerID) > 128:
 		return nil, errs.Invalidf("a container's id of %d bytes", len(in.ContainerID))
-	case attachments(v, caller.NodeID) >= maxAttachments:
-		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("node %s has %d containers in attachable networks, and may not have more", caller.NodeID, maxAttachments))
 	}
 	for _, t := range v.TasksIn(n.ID) { // from an earlier call whose answer was lost
 		if t.Attach != nil && t.NodeID == caller.NodeID && t.Attach.ContainerID == in.ContainerID {
@@ -325,6 +323,9 @@ func (s *Server) attach(ctx context.Context, caller clusterport.Caller, in *Atta
 				return nil, err
 			}
 		}
+	}
+	if attachments(s.Store.View(), caller.NodeID) >= maxAttachments {
+		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("node %s has %d containers in attachable networks, and may not have more", caller.NodeID, maxAttachments))
 	}
 	t := &cluster.Task{
 		ID: ident.New(), NodeID: caller.NodeID, Desired: cluster.StateRunning,
