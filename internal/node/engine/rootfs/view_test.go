@@ -155,7 +155,8 @@ func TestFillStaysInTheVolume(t *testing.T) {
 					return
 				default:
 				}
-				if unix.Renameat2(unix.AT_FDCWD, volume+"/sub", unix.AT_FDCWD, aside+"/link", unix.RENAME_EXCHANGE) == nil {
+				subs, _ := filepath.Glob(filepath.Join(volume, stagingName, "*", "sub"))
+				if len(subs) > 0 && unix.Renameat2(unix.AT_FDCWD, subs[0], unix.AT_FDCWD, aside+"/link", unix.RENAME_EXCHANGE) == nil {
 					swapped = true
 					return
 				}
