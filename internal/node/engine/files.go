@@ -58,7 +58,7 @@ func (e *Engine) CopyFrom(ctx context.Context, ref, path string, w io.Writer, he
 }
 
 // CopyTo unpacks a tar, compressed or not, into a directory of a container. If the tar is damaged,
-// what was unpacked before the damage stays.
+// the files before the damage stay.
 func (e *Engine) CopyTo(ctx context.Context, ref, path string, archive io.Reader, opts CopyOptions) error {
 	if _, err := e.find(ref); err != nil {
 		return err

@@ -200,12 +200,21 @@ type UnpackOptions struct {
 // Owner is a user and a group.
 type Owner struct{ UID, GID int }
 
-// Unpack unpacks a tar into a directory. After an error, what was unpacked before stays.
+// Unpack unpacks a tar into a directory. After an error, the files that were complete stay, and no part of the
+// next one.
 func Unpack(ctx context.Context, stream io.Reader, dir string, opts UnpackOptions) error {
+	files := replacer{dirs: map[string]bool{}}
 	_, err := ctrarchive.Apply(ctx, "/", stream, ctrarchive.WithFilter(func(hdr *tar.Header) (bool, error) {
-		return opts.place(dir, hdr)
+		if err := files.commit(); err != nil { // the entry before is complete
+			return false, err
+		}
+		wanted, err := opts.place(dir, hdr)
+		if wanted {
+			files.begin(hdr)
+		}
+		return wanted, err
 	}), ctrarchive.WithConvertWhiteout(func(*tar.Header, string) (bool, error) { return true, nil }))
-	return noEntry(unpackError(err))
+	return noEntry(unpackError(files.finish(err)))
 }
 
 // Decompress decompresses a tar if necessary. It is called outside of views, since it may run
