@@ -128,7 +128,7 @@ func (h healthCheck) probe(rec record.Record) container.HealthcheckResult {
 	return res
 }
 
-// exec runs the command and returns its exit code. It kills the command when ctx ends.
+// exec runs the command and returns its exit code. When ctx ends, it kills the command and its children.
 func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBuffer) (int, error) {
 	engine := h.run.c.deps.ctx
 	x := newExecution(h.run.c, container.ExecCreateRequest{Cmd: h.command, AttachStdout: true, AttachStderr: true})
@@ -138,11 +138,8 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	}
 	defer pipes.Close()
 	resp, err := x.process().wait(ctx)
-	if ctx.Err() != nil && engine.Err() == nil {
-		_ = x.process().kill(engine, syscall.SIGKILL, false)
-		last, stop := context.WithTimeout(engine, killTime)
-		defer stop()
-		_, _ = x.process().wait(last)
+	if ctx.Err() != nil {
+		h.kill(rec, x)
 	}
 	_ = x.process().delete(engine)
 	if err != nil {
@@ -151,6 +148,19 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	pipes.Drain()
 	<-pipes.Delivered()
 	return int(resp.ExitStatus), nil
+}
+
+// kill kills a check with its children, which are in the session that runc has created for it. It does so also when
+// the engine closes, since the next one does not know the check.
+func (h healthCheck) kill(rec record.Record, x *execution) {
+	d := h.run.c.deps
+	ctx, cancel := context.WithTimeout(d.detached(d.ctx), killTime)
+	defer cancel()
+	d.bundles.Cgroup(rec).KillSession(ctx, x.pid)
+	if d.ctx.Err() == nil {
+		_ = x.process().kill(d.ctx, syscall.SIGKILL, false) // another runtime may create no session
+		_, _ = x.process().wait(ctx)
+	}
 }
 
 // handle records a result, and publishes a change of the health. Only a change is written to disk:

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,5 +49,19 @@ func TestUnhealthyIsRestarted(t *testing.T) {
 	r.must(r.Stop(t.Context(), id, StopOptions{}))
 	if s := r.inspect(id).State; s.Running {
 		t.Errorf("a stopped container is %+v", s)
+	}
+}
+
+func TestTimedOutCheckLeavesNoProcesses(t *testing.T) {
+	r := newRig(t)
+	id := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) {
+		once := "test -e /tmp/ran && exit; sleep 3600 | { touch /tmp/ran; cat; }"
+		q.Request.Config.Healthcheck = &container.HealthConfig{Test: []string{"CMD-SHELL", once}, Interval: 50e6, Timeout: 500e6}
+	})
+	eventually(t, "a check after the one that hung", func() bool { return r.inspect(id).State.Health.Status == container.Healthy })
+	top, err := r.Top(t.Context(), id, "-eo pid,args")
+	r.must(err)
+	if all := fmt.Sprint(top.Processes); strings.Contains(all, " sleep 3600]") || strings.Contains(all, " cat]") || !strings.Contains(all, "sleep 1000") {
+		t.Errorf("the container has %s", all)
 	}
 }

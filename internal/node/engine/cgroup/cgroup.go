@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
@@ -114,14 +116,36 @@ func (g Cgroup) Dirs() (dirs []string) {
 
 // Kill sends SIGKILL until no process is left, or ctx ends, and returns how many were left.
 func (g Cgroup) Kill(ctx context.Context) (left int) {
+	return g.drain(ctx, func(pid int) bool {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		return true
+	})
+}
+
+// KillSession is Kill for the processes of one session. It signals whole process groups, so that a shell cannot
+// react to the death of its child.
+func (g Cgroup) KillSession(ctx context.Context, session int) (left int) {
+	return g.drain(ctx, func(pid int) bool {
+		if sid, err := unix.Getsid(pid); err != nil || sid != session {
+			return false
+		}
+		if group, err := syscall.Getpgid(pid); err == nil && group > 1 {
+			_ = syscall.Kill(-group, syscall.SIGKILL)
+		}
+		return true
+	})
+}
+
+// drain calls kill for each process, in rounds, until it returns false for all of them or ctx ends. It returns for
+// how many kill returned true in the last round.
+func (g Cgroup) drain(ctx context.Context, kill func(pid int) bool) (left int) {
 	for {
 		left = 0
 		for _, dir := range g.Dirs() {
 			data, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // one that is gone has none
 			for _, field := range strings.Fields(string(data)) {
-				if pid, err := strconv.Atoi(field); err == nil && pid > 0 {
+				if pid, err := strconv.Atoi(field); err == nil && pid > 0 && kill(pid) {
 					left++
-					_ = syscall.Kill(pid, syscall.SIGKILL)
 				}
 			}
 		}
