@@ -189,7 +189,7 @@ func (a adoption) adoptStart() (runs bool, then func()) {
 	return false, func() {
 		d.work.Go(func() {
 			if r.killUnrecorded() {
-				r.handleExit(stdio.Exit{Code: 137, At: time.Now().UTC()})
+				r.handleExit(stdio.Exit{Code: 137, At: time.Now().UTC(), Reason: "the daemon ended while it was starting the container"})
 			}
 		})
 	}

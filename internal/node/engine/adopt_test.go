@@ -95,8 +95,8 @@ func TestShimDies(t *testing.T) {
 	if code := r.end(id); code != 137 {
 		t.Errorf("exit code %d", code)
 	}
-	if pid := r.inspect(id).State.Pid; pid != 0 {
-		t.Errorf("pid %d", pid)
+	if st := r.inspect(id).State; st.Pid != 0 || !strings.Contains(st.Error, "shim") {
+		t.Errorf("pid %d, error %q", st.Pid, st.Error)
 	}
 	if st, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", resp.TaskPid)); err == nil && !strings.Contains(string(st), ") Z ") {
 		t.Errorf("its process still runs: %s", st)
@@ -124,8 +124,12 @@ func TestReboot(t *testing.T) {
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
+		r.must(bundle.Remove(r.deps.bundles.Dir(plain)))
 	})
 	eventually(t, "policies", func() bool { return r.inspect(always).State.Running && !r.inspect(plain).State.Running })
+	if st := r.inspect(plain).State; st.ExitCode != 137 || !strings.Contains(st.Error, "host") {
+		t.Errorf("exit code %d, error %q", st.ExitCode, st.Error)
+	}
 	if r.inspect(stopped).State.Running {
 		t.Error("a stopped container came back")
 	}

@@ -67,7 +67,7 @@ func (r *run) handleExit(exit stdio.Exit) {
 	c.updateState(func(cur *record.Record) {
 		cur.Endpoints, cur.Sandbox = record.Ended(cur.Endpoints), record.Sandbox{} // the networks may have changed meanwhile
 		st := &cur.State
-		st.Pid, st.ExitCode, st.Finished, st.OOM, st.Error = 0, exit.Code, exit.At.UTC(), oom, ""
+		st.Pid, st.ExitCode, st.Finished, st.OOM, st.Error = 0, exit.Code, exit.At.UTC(), oom, exit.Reason
 		st.Status = container.StateExited
 		if restart || restarting {
 			st.Status = container.StateRestarting

@@ -66,9 +66,12 @@ func (b *Builder) Started(id string) (rec record.Record, err error) {
 }
 
 // Exit returns how a container exited whose shim is gone: from the file that the shim left, or
-// else as if it was killed now.
+// else as if it was killed now, with the reason.
 func (b *Builder) Exit(rec record.Record) stdio.Exit {
-	killed := stdio.Exit{Code: 137, At: time.Now().UTC()}
+	killed := stdio.Exit{Code: 137, At: time.Now().UTC(), Reason: "killed because its shim, the parent process, has died"}
+	if !b.Exists(rec.ID) { // bundles do not survive a boot
+		killed.Reason = "the host went down while the container was running"
+	}
 	data, err := os.ReadFile(b.Output(rec).Exit)
 	if err != nil {
 		return killed

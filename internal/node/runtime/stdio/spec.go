@@ -86,4 +86,6 @@ func (s Stream) String() string {
 type Exit struct {
 	Code int       `json:"code"`
 	At   time.Time `json:"at"`
+	// Reason says why the process was lost, if the daemon found no exit status. The file never has it.
+	Reason string `json:"-"`
 }
