@@ -112,14 +112,14 @@ func (h *streamHandlers) attach(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	tty := c.Config != nil && c.Config.Tty
-	conn := newLazyConn(w, r, streamType(r, tty))
+	conn, ctx := newLazyConn(w, r, streamType(r, tty), boolParam(q, "stdin"))
 	opts := engine.AttachOptions{
 		Stream: boolParam(q, "stream"), Logs: boolParam(q, "logs"),
 		DetachKeys: q.Get("detachKeys"), Ready: conn.open,
-		Streams: streamsOf(conn, tty, boolParam(q, "stdin"), boolParam(q, "stdout"), boolParam(q, "stderr")),
+		Streams: streamsOf(conn, tty, boolParam(q, "stdout"), boolParam(q, "stderr")),
 	}
-	err = h.engine.Attach(r.Context(), id, opts)
-	if err != nil && conn.opened() && !errors.Is(err, r.Context().Err()) {
+	err = h.engine.Attach(ctx, id, opts)
+	if err != nil && conn.opened() && !errors.Is(err, ctx.Err()) {
 		h.log.Debug("attached client disconnected", "container", id, "err", err)
 		if errors.Is(err, engine.ErrSlow) && !tty { // otherwise the client would take the output for complete
 			frame(conn, byte(stdcopy.Systemerr), []byte(err.Error()))
@@ -138,18 +138,22 @@ func (h *streamHandlers) attachWebsocket(w http.ResponseWriter, r *http.Request)
 		return errs.Invalidf("this is for websockets: the request does not ask for one")
 	}
 	exchangeOf(r).begun()
+	raw := &hijackable{ResponseWriter: w}
 	websocket.Server{Handler: func(conn *websocket.Conn) {
 		conn.PayloadType = websocket.BinaryFrame
-		h.serveWebsocket(conn, r)
-	}}.ServeHTTP(hijackable{w}, r)
+		h.serveWebsocket(conn, &clientInput{r: conn, conn: raw.conn}, r)
+	}}.ServeHTTP(raw, r)
 	return nil
 }
 
-func (h *streamHandlers) serveWebsocket(conn *websocket.Conn, r *http.Request) {
+func (h *streamHandlers) serveWebsocket(conn *websocket.Conn, in *clientInput, r *http.Request) {
 	q, id := r.URL.Query(), r.PathValue("id")
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	in.onHangup(ctx, boolParam(q, "stdin"), cancel)
 	opts := engine.AttachOptions{Stream: boolParam(q, "stream"), Logs: boolParam(q, "logs"), DetachKeys: q.Get("detachKeys")}
 	if boolParam(q, "stdin") {
-		opts.Streams.Stdin = socketInput{conn}
+		opts.Streams.Stdin = in
 	}
 	if boolParam(q, "stdout") {
 		opts.Streams.Stdout = conn
@@ -157,12 +161,7 @@ func (h *streamHandlers) serveWebsocket(conn *websocket.Conn, r *http.Request) {
 	if boolParam(q, "stderr") {
 		opts.Streams.Stderr = conn
 	}
-	if err := h.engine.Attach(r.Context(), id, opts); err != nil && !errors.Is(err, r.Context().Err()) {
+	if err := h.engine.Attach(ctx, id, opts); err != nil && !errors.Is(err, ctx.Err()) {
 		h.log.Debug("attached client disconnected", "container", id, "err", err)
 	}
 }
-
-// socketInput is the input side of a websocket. Close ends reading and leaves the output open.
-type socketInput struct{ *websocket.Conn }
-
-func (s socketInput) Close() error { return s.SetReadDeadline(time.Now()) }

@@ -67,10 +67,10 @@ func (h *execHandlers) start(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	conn := newLazyConn(w, r, streamType(r, req.Tty))
-	streams := streamsOf(conn, req.Tty, exec.OpenStdin, exec.OpenStdout, exec.OpenStderr)
-	err = h.engine.ExecStart(r.Context(), id, false, req.ConsoleSize, streams, conn.open)
-	if err != nil && conn.opened() && conn.err == nil && r.Context().Err() == nil {
+	conn, ctx := newLazyConn(w, r, streamType(r, req.Tty), exec.OpenStdin)
+	streams := streamsOf(conn, req.Tty, exec.OpenStdout, exec.OpenStderr)
+	err = h.engine.ExecStart(ctx, id, false, req.ConsoleSize, streams, conn.open)
+	if err != nil && conn.opened() && conn.err == nil && ctx.Err() == nil {
 		// As in Docker, an error after the upgrade is written to the stream.
 		if req.Tty {
 			conn.Write([]byte(err.Error() + "\r\n"))

@@ -271,7 +271,7 @@ func (f *forwarder) connect(w http.ResponseWriter, r *http.Request, to destinati
 	if strings.HasSuffix(resp.Request.URL.Path, "/connect") { // a program may read long after it has written its last
 		linger = 0
 	}
-	if err := splice(client, early, node, in, linger); err != nil && r.Context().Err() == nil {
+	if err := splice(r.Context(), client, early, node, in, linger); err != nil && r.Context().Err() == nil && !hungUp(client) {
 		f.execs.setLost(to.id)
 		tellLost(client, resp.Header.Get("Content-Type"), apiBefore(r, "1.42"), err)
 	}

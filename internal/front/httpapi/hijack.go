@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
@@ -48,10 +50,11 @@ func accept(conn net.Conn, r *http.Request, contentType string) error {
 	return err
 }
 
-// splice copies data between a client and another connection until both directions have ended. in and out
-// read what the client and the other end send. After the end of the output, the client has the time linger
-// to close its side, or any time if linger is 0. splice returns an error if the output is incomplete.
-func splice(client net.Conn, in io.Reader, to net.Conn, out io.Reader, linger time.Duration) error {
+// splice copies data between a client and another connection until both directions have ended or the client has
+// gone. in and out read what the client and the other end send. After the end of the output, the client has the
+// time linger to close its side, or any time if linger is 0. splice returns an error if the output is incomplete.
+func splice(ctx context.Context, client net.Conn, in *clientInput, to net.Conn, out io.Reader, linger time.Duration) error {
+	in.onHangup(ctx, true, func() { to.Close() })
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
@@ -96,9 +99,17 @@ func (k *errorKeeper) Read(p []byte) (int, error) {
 type clientInput struct {
 	r    io.Reader
 	conn net.Conn
+
+	reads atomic.Int64 // how many have returned
+	ended atomic.Bool  // one has returned an error or EOF
 }
 
-func (c *clientInput) Read(p []byte) (int, error) { return c.r.Read(p) }
+func (c *clientInput) Read(p []byte) (int, error) {
+	n, err := c.r.Read(p)
+	c.reads.Add(1)
+	c.ended.Store(err != nil)
+	return n, err
+}
 
 // Close ends reading and leaves the connection open for the last output.
 func (c *clientInput) Close() error { return c.conn.SetReadDeadline(time.Now()) }
@@ -109,14 +120,19 @@ type lazyConn struct {
 	w           http.ResponseWriter
 	r           *http.Request
 	contentType string
+	stdin       bool   // the input is used
+	hangUp      func() // is called when the client has gone
 	ready       chan struct{}
 	conn        net.Conn
 	in          *clientInput
 	err         error
 }
 
-func newLazyConn(w http.ResponseWriter, r *http.Request, contentType string) *lazyConn {
-	return &lazyConn{w: w, r: r, contentType: contentType, ready: make(chan struct{})}
+// newLazyConn returns a connection, and a context that ends with the request or when the client has gone. stdin
+// says whether the client's input is used.
+func newLazyConn(w http.ResponseWriter, r *http.Request, contentType string, stdin bool) (*lazyConn, context.Context) {
+	ctx, cancel := context.WithCancel(r.Context())
+	return &lazyConn{w: w, r: r, contentType: contentType, stdin: stdin, hangUp: cancel, ready: make(chan struct{})}, ctx
 }
 
 // open hijacks the connection. attach and exec call it when the streams are connected.
@@ -131,6 +147,7 @@ func (l *lazyConn) open() {
 		return
 	}
 	l.conn, l.in = conn, in
+	in.onHangup(l.r.Context(), l.stdin, l.hangUp)
 }
 
 // opened reports whether open was called.
@@ -189,9 +206,9 @@ func (l *lazyConn) finish(err error) error {
 }
 
 // streamsOf returns the ends of a connection that a container is connected to.
-func streamsOf(conn *lazyConn, tty, stdin, stdout, stderr bool) engine.Streams {
+func streamsOf(conn *lazyConn, tty, stdout, stderr bool) engine.Streams {
 	var st engine.Streams
-	if stdin {
+	if conn.stdin {
 		st.Stdin = conn
 	}
 	switch {
@@ -211,12 +228,15 @@ func streamsOf(conn *lazyConn, tty, stdin, stdout, stderr bool) engine.Streams {
 }
 
 // hijackable implements http.Hijacker, which the websocket package needs, for a wrapped writer.
-type hijackable struct{ http.ResponseWriter }
+type hijackable struct {
+	http.ResponseWriter
+	conn net.Conn // set by Hijack
+}
 
-func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+func (h *hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, rw, err := http.NewResponseController(h.ResponseWriter).Hijack()
 	if err == nil {
-		err = conn.SetDeadline(time.Time{})
+		h.conn, err = conn, conn.SetDeadline(time.Time{})
 	}
 	return conn, rw, err
 }

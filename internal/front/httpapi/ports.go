@@ -46,6 +46,6 @@ func (h *portHandlers) connect(w http.ResponseWriter, r *http.Request) error {
 	if err := accept(client, r, "application/octet-stream"); err != nil {
 		return err
 	}
-	splice(client, in, to, to, 0)
+	splice(r.Context(), client, in, to, to, 0)
 	return nil
 }

@@ -216,6 +216,9 @@ func (c *conn) Close() error {
 	return nil
 }
 
+// Lost reports whether the stream has ended. Unlike EOF, it tells that the other end reads no more either.
+func (c *conn) Lost() bool { return isClosed(c.lost) }
+
 // LocalAddr implements net.Conn.
 func (c *conn) LocalAddr() net.Addr { return connAddr("") }
 

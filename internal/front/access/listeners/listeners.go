@@ -183,6 +183,9 @@ type Conn struct {
 // Peer implements access.Conn.
 func (c *Conn) Peer() access.Peer { return c.peer }
 
+// NetConn returns the connection that the listener has accepted.
+func (c *Conn) NetConn() net.Conn { return c.Conn }
+
 // Use records the client of the latest request on the connection.
 func (c *Conn) Use(user any) {
 	c.mu.Lock()
