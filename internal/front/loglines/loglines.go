@@ -21,6 +21,7 @@ type Line struct {
 	Task   string // the task's ID; "" without details
 	Text   string
 	Errors bool // written to stderr
+	More   bool // the line was split, and continues in the next Line of its stream
 }
 
 // Format says how a stream is written.
@@ -33,8 +34,8 @@ type Format struct {
 func (f Format) Read(r io.Reader, yield func(Line) error) error {
 	var last time.Time
 	to := func(errors bool) *lines {
-		return &lines{yield: func(text string) error {
-			line := Line{Time: last, Text: text, Errors: errors}
+		return &lines{yield: func(text string, more bool) error {
+			line := Line{Time: last, Text: text, Errors: errors, More: more}
 			stamp, rest, _ := strings.Cut(text, " ")
 			if at, err := time.Parse(time.RFC3339Nano, stamp); err == nil {
 				last, line.Time, line.Stamp, line.Text = at, at, stamp, rest
@@ -71,7 +72,7 @@ func withoutDetails(line string) (task, text string) {
 
 // lines splits a stream into lines.
 type lines struct {
-	yield func(text string) error
+	yield func(text string, more bool) error
 	rest  []byte
 }
 
@@ -87,7 +88,7 @@ func (l *lines) Write(p []byte) (int, error) {
 		if i < 0 {
 			i, next = len(l.rest), len(l.rest)
 		}
-		if err := l.yield(string(l.rest[:i])); err != nil {
+		if err := l.yield(string(l.rest[:i]), i == len(l.rest)); err != nil {
 			return 0, err
 		}
 		l.rest = l.rest[next:]
@@ -98,5 +99,5 @@ func (l *lines) flush() error {
 	if len(l.rest) == 0 {
 		return nil
 	}
-	return l.yield(string(l.rest))
+	return l.yield(string(l.rest), false)
 }

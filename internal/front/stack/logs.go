@@ -112,7 +112,7 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last
 			return l.read(ctx, o, func(line logLine) error {
 				l.note(line)
 				select {
-				case lines <- logmerge.Line[logLine]{Time: line.Time, Size: len(line.Text), Value: line}:
+				case lines <- logmerge.Line[logLine]{Time: line.Time, More: line.More, Size: len(line.Text), Value: line}:
 					return nil
 				case <-ctx.Done():
 					return context.Cause(ctx)

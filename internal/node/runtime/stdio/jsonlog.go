@@ -2,6 +2,7 @@ package stdio
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,8 +17,8 @@ import (
 // Text without a newline is a part of a longer line, or the unfinished last line. A Log is not safe for
 // concurrent use.
 //
-// An error only loses the lines that it is returned for. The log continues in its current file, and retries a
-// failed rotation later.
+// An error only loses the lines that it is returned for, and the next write begins with a line that says how many.
+// The log continues in its current file, and retries a failed rotation later.
 type Log struct {
 	path       string
 	maxSize    int64
@@ -30,9 +31,17 @@ type Log struct {
 	moved bool // f was rotated, but the new file could not be opened yet
 	torn  bool // f ends in the middle of a line
 	buf   []byte
+	lost  loss // what is missing at the end of f
 
 	at    time.Time // time of the last line; consecutive lines often share it
 	stamp []byte    // at, formatted
+}
+
+// loss describes consecutive lines that could not be written.
+type loss struct {
+	lines int
+	at    time.Time // not after the time of any later line
+	err   error
 }
 
 // OpenLog opens the log that s describes for appending.
@@ -42,7 +51,20 @@ func OpenLog(s Spec) (l *Log, err error) {
 		l.compressor = &compressor{stop: make(chan struct{})}
 	}
 	l.f, l.size, err = openFile(l.path)
+	l.torn = l.size > 0 && !endsLine(l.path, l.size)
 	return l, err
+}
+
+// endsLine reports whether the last byte of a file is a newline. After a power cut it may not be.
+func endsLine(path string, size int64) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	var last [1]byte
+	_, err = f.ReadAt(last[:], size-1)
+	return err == nil && last[0] == '\n'
 }
 
 func openFile(path string) (*faultfs.File, int64, error) {
@@ -60,22 +82,7 @@ func openFile(path string) (*faultfs.File, int64, error) {
 // Append adds one line, or a part of one. It may stay in memory until Flush.
 func (l *Log) Append(t time.Time, s Stream, line []byte) error {
 	from := len(l.buf)
-	l.buf = append(l.buf, `{"log":`...)
-	l.buf = appendText(l.buf, line)
-	l.buf = append(l.buf, `,"stream":"`...)
-	l.buf = append(l.buf, s.String()...)
-	if l.attrs != "" {
-		l.buf = append(l.buf, `","attrs":`...)
-		l.buf = append(l.buf, l.attrs...)
-		l.buf = append(l.buf, `,"time":"`...)
-	} else {
-		l.buf = append(l.buf, `","time":"`...)
-	}
-	if !t.Equal(l.at) {
-		l.at, l.stamp = t, t.UTC().AppendFormat(l.stamp[:0], time.RFC3339Nano)
-	}
-	l.buf = append(l.buf, l.stamp...)
-	l.buf = append(l.buf, "\"}\n"...)
+	l.buf = l.appendEntry(l.buf, t, s, line)
 	if l.maxSize > 0 && l.size+int64(from) > 0 && l.size+int64(len(l.buf)) > l.maxSize {
 		return l.rotateAt(from)
 	}
@@ -83,6 +90,26 @@ func (l *Log) Append(t time.Time, s Stream, line []byte) error {
 		return l.Flush()
 	}
 	return nil
+}
+
+// appendEntry appends a line in the format of the file to b.
+func (l *Log) appendEntry(b []byte, t time.Time, s Stream, line []byte) []byte {
+	b = append(b, `{"log":`...)
+	b = appendText(b, line)
+	b = append(b, `,"stream":"`...)
+	b = append(b, s.String()...)
+	if l.attrs != "" {
+		b = append(b, `","attrs":`...)
+		b = append(b, l.attrs...)
+		b = append(b, `,"time":"`...)
+	} else {
+		b = append(b, `","time":"`...)
+	}
+	if !t.Equal(l.at) {
+		l.at, l.stamp = t, t.UTC().AppendFormat(l.stamp[:0], time.RFC3339Nano)
+	}
+	b = append(b, l.stamp...)
+	return append(b, "\"}\n"...)
 }
 
 // appendText appends a line as a JSON string. Most lines need no escaping, and bypass the slower encoder.
@@ -118,21 +145,53 @@ func (l *Log) rotateAt(from int) error {
 
 // Flush writes the buffered lines. Those that cannot be written are dropped.
 func (l *Log) Flush() error {
-	if len(l.buf) == 0 {
-		return nil
+	at, rest := l.at, l.buf
+	err := l.markLoss()
+	if err == nil {
+		rest, err = l.write(l.buf)
 	}
-	if l.torn { // terminate a partial write, so that it does not corrupt the next line
-		l.buf = append([]byte{'\n'}, l.buf...)
-	}
-	n, err := l.f.Write(l.buf)
-	l.size += int64(n)
-	if n > 0 {
-		l.torn = l.buf[n-1] != '\n'
+	if lines := bytes.Count(rest, []byte("\n")); lines > 0 {
+		if l.lost.lines == 0 {
+			l.lost.at, l.lost.err = at, cmp.Or(errors.Unwrap(err), err) // without the file's path
+		}
+		l.lost.lines += lines
 	}
 	if l.buf = l.buf[:0]; cap(l.buf) > flushAt {
 		l.buf = nil
 	}
 	return err
+}
+
+// markLoss writes a line to stderr in place of the lines that were dropped, if there are any.
+func (l *Log) markLoss() error {
+	if l.lost.lines == 0 {
+		return nil
+	}
+	what := fmt.Sprintf("%d lines are", l.lost.lines)
+	if l.lost.lines == 1 {
+		what = "1 line is"
+	}
+	rest, err := l.write(l.appendEntry(nil, l.lost.at, Stderr, fmt.Appendf(nil, "skep: %s missing here: %v\n", what, l.lost.err)))
+	if len(rest) == 0 {
+		l.lost = loss{}
+	}
+	return err
+}
+
+// write appends entries to the file, and returns the part of them that is lost.
+func (l *Log) write(entries []byte) (rest []byte, err error) {
+	if len(entries) == 0 {
+		return nil, nil
+	}
+	if l.torn { // terminate a partial write, so that it does not corrupt the next line
+		entries = append([]byte{'\n'}, entries...)
+	}
+	n, err := l.f.Write(entries)
+	l.size += int64(n)
+	if n > 0 {
+		l.torn = entries[n-1] != '\n'
+	}
+	return bytes.TrimPrefix(entries[n:], []byte("\n")), err // the next write adds that newline
 }
 
 // rotate renames the files and starts a new one. Readers that have the old one open read it to its end.

@@ -211,7 +211,7 @@ func (o *Output) pass(s Stream, data []byte, lines [][]byte) {
 
 func (o *Output) append(t time.Time, s Stream, line []byte) {
 	if o.log != nil && !o.ended {
-		// A full disk must not stop the container; the line is lost.
+		// A full disk must not stop the container; the log counts the line as lost.
 		_ = o.log.Append(t, s, line)
 	}
 }

@@ -49,58 +49,6 @@ func OpenReader(path string, tail int) (*Reader, error) {
 	return l, nil
 }
 
-// seekTail drops all but the last n lines.
-func (l *Reader) seekTail(n int) error {
-	for i := len(l.next) - 1; i >= 0; i-- {
-		found, err := l.next[i].tail(n)
-		if err != nil {
-			return err
-		}
-		if n -= found; n <= 0 {
-			closeSegments(l.next[:i])
-			l.next = l.next[i:]
-			return nil
-		}
-	}
-	return nil
-}
-
-// seekLines positions f before its last n lines and returns how many it found.
-func seekLines(f *os.File, n int) (int, error) {
-	st, err := f.Stat()
-	if err != nil {
-		return 0, err
-	}
-	pos, found := st.Size(), 0
-	if n == 0 {
-		_, err = f.Seek(pos, io.SeekStart)
-		return 0, err
-	}
-	buf := make([]byte, 64<<10)
-	for pos > 0 {
-		size := min(int64(len(buf)), pos)
-		if _, err := f.ReadAt(buf[:size], pos-size); err != nil {
-			return 0, err
-		}
-		for i := size - 1; i >= 0; i-- {
-			at := pos - size + i
-			if buf[i] != '\n' || at == st.Size()-1 {
-				continue
-			}
-			if found++; found == n {
-				_, err = f.Seek(at+1, io.SeekStart)
-				return n, err
-			}
-		}
-		pos -= size
-	}
-	if st.Size() > 0 {
-		found++ // the first line has no newline before it
-	}
-	_, err = f.Seek(0, io.SeekStart)
-	return found, err
-}
-
 // Next returns the next line, or io.EOF if there is none yet.
 func (l *Reader) Next() (Entry, error) {
 	for {

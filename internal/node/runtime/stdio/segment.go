@@ -130,35 +130,3 @@ func (p *segment) more() bool {
 	st, err := p.f.Stat()
 	return err == nil && st.Size() > pos
 }
-
-// tail seeks to the last n lines and returns how many it found.
-func (p *segment) tail(n int) (int, error) {
-	if p.z == nil {
-		return seekLines(p.f, n)
-	}
-	found := 0
-	for p.skip() {
-		found++
-	}
-	if _, err := p.f.Seek(0, io.SeekStart); err != nil {
-		return 0, err
-	}
-	if err := p.z.Reset(p.f); err != nil {
-		return 0, nil // corrupt: it has no lines
-	}
-	p.r = nil
-	for range found - n {
-		p.skip()
-	}
-	return min(found, n), nil
-}
-
-// skip skips one line of any length, and reports whether there was one.
-func (p *segment) skip() bool {
-	for some := false; ; some = true {
-		part, err := p.reader().ReadSlice('\n')
-		if !errors.Is(err, bufio.ErrBufferFull) {
-			return err == nil || some || len(part) > 0
-		}
-	}
-}

@@ -117,7 +117,7 @@ func TestLogSurvivesFileErrors(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			got := texts(t, path)
+			got := slices.DeleteFunc(texts(t, path), func(s string) bool { return strings.HasPrefix(s, "skep: ") })
 			if len(got) < min(kept, 2) || !slices.IsSorted(got) || got[len(got)-1] != "line 8\n" || kept > 1 && !slices.Contains(got, "line 6\n") {
 				t.Fatalf("%d files: %q", kept, got)
 			}
@@ -332,8 +332,9 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line []byte) { decode(line) })
 }
 
+// FuzzTail checks that a tail is the end of the whole log, whatever the file contains.
 func FuzzTail(f *testing.F) {
-	f.Add([]byte("a\nb\nc\n"), 2)
+	f.Add([]byte(`{"log":"a"}`+"\nb\n"+`{"log":"c"}`+"\n"), 1)
 	f.Add([]byte("a"), 1)
 	f.Fuzz(func(t *testing.T, data []byte, n int) {
 		if n < 0 || n > 100 {
@@ -343,25 +344,9 @@ func FuzzTail(f *testing.F) {
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		file, err := os.Open(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer file.Close()
-		found, err := seekLines(file, n)
-		if err != nil {
-			t.Fatal(err)
-		}
-		rest, err := io.ReadAll(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := bytes.Count(rest, []byte("\n"))
-		if len(rest) > 0 && rest[len(rest)-1] != '\n' {
-			lines++
-		}
-		if lines != found || found > n || !bytes.HasSuffix(data, rest) {
-			t.Errorf("%q tail %d: %q, found %d", data, n, rest, found)
+		all, got := texts(t, path), tailOf(t, path, n)
+		if !strings.HasSuffix(strings.Join(all, ""), got) || n > bytes.Count(data, []byte("\n")) && got != strings.Join(all, "") {
+			t.Errorf("%q tail %d: %q", data, n, got)
 		}
 	})
 }
