@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	containerd "github.com/containerd/containerd/v2/client"
@@ -51,7 +52,7 @@ type bounded struct {
 
 const checkInterval = 5 * time.Millisecond // a fast disk writes a few MB in that time
 
-// Apply unpacks a layer.
+// Apply unpacks a layer and writes it to disk. Otherwise a power cut would leave a committed snapshot with empty files.
 func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
 	r, err := roomIn(b.dir)
 	if err != nil {
@@ -73,7 +74,7 @@ func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mo
 			}
 		}
 	}()
-	d, err := b.DiffService.Apply(ctx, desc, mounts, opts...)
+	d, err := b.DiffService.Apply(ctx, desc, mounts, append(slices.Clip(opts), diff.WithSyncFs(true))...)
 	if full := context.Cause(ctx); err != nil && errors.Is(full, unix.ENOSPC) {
 		err = fmt.Errorf("layer %s: %w", desc.Digest, full)
 	}
