@@ -106,7 +106,7 @@ func New(cfg Config) *Store {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.Registries = &Registries{certs: cmp.Or(cfg.Certs, "/etc/docker/certs.d"), log: s.log}
+	s.Registries = &Registries{certs: cmp.Or(cfg.Certs, "/etc/docker/certs.d"), log: s.log, stallTime: stallTime, firstPause: firstPause}
 	s.SetRegistries(cfg.Insecure, cfg.Mirrors)
 	s.blobs = blobs{s.client}
 	s.index = &index{client: s.client, blobs: s.blobs, log: s.log, metas: map[digest.Digest]*meta{}}

@@ -54,7 +54,9 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	if err := checkNotShipped(ctx, s, named); err != nil {
 		return err
 	}
-	r := s.resolver(auth, nil)
+	progress, stop := serialize(progress)
+	defer stop()
+	r := s.retrier(named, auth, progress)
 	_, desc, err := r.Resolve(ctx, named.String())
 	if err != nil {
 		return registryError(err, named)
@@ -185,7 +187,7 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 		}
 	}
 	defer s.index.invalidate(desc.Digest) // the cache only has what was pulled for another platform
-	t := &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{}, lastStatus: map[digest.Digest]string{}}
+	t := &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{}, lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
 	stop := watch(ctx, t.report)
 	_, err = s.client.Pull(ctx, name, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
 		containerd.WithPullUnpack, containerd.WithPullSnapshotter(s.snapshotter),
@@ -198,11 +200,11 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 	return true, err
 }
 
-// pullProgress reports the progress of the layers of one pull. During the pull only watch calls say, because
-// a Progress is not safe for concurrent use.
+// pullProgress reports the progress of the layers of one pull.
 type pullProgress struct {
 	store    *Store
 	progress Progress
+	offsets  map[digest.Digest]int64 // the last reported size of each download; only report uses it
 
 	mu            sync.Mutex // guards the fields below
 	layers        []ocispec.Descriptor
@@ -301,7 +303,8 @@ func (t *pullProgress) report(ctx context.Context) {
 		msg := jsonstream.Message{ID: short(l.Digest.String())}
 		if _, err := cs.Info(ctx, l.Digest); err == nil {
 			msg.Status = "Download complete"
-		} else if st, err := cs.Status(ctx, remotes.MakeRefKey(ctx, l)); err == nil && st.Offset > 0 {
+		} else if st, err := cs.Status(ctx, remotes.MakeRefKey(ctx, l)); err == nil && st.Offset != t.offsets[l.Digest] {
+			t.offsets[l.Digest] = st.Offset // a repeated message would hide a stall
 			msg.Status, msg.Progress = "Downloading", &jsonstream.Progress{Current: st.Offset, Total: l.Size}
 		}
 		if msg.Status == "" {

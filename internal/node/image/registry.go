@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
@@ -40,6 +41,8 @@ type Registries struct {
 	trusted  atomic.Pointer[map[string]*tls.Config] // see Trust
 	limits   limits
 	log      *slog.Logger
+
+	stallTime, firstPause time.Duration // as the constants; tests shorten them
 }
 
 // registrySettings are settings that can change while the daemon runs.
@@ -158,7 +161,7 @@ func (r *Registries) configureClient(h *docker.RegistryHost, known bool, caller 
 		t.TLSClientConfig.InsecureSkipVerify = true
 		transport = docker.NewHTTPFallback(t)
 	}
-	h.Client = &http.Client{Transport: limitedTransport{transport, &r.limits, caller}}
+	h.Client = &http.Client{Transport: limitedTransport{stallTransport{transport, r.stallTime}, &r.limits, caller}}
 }
 
 func credentials(auth *registry.AuthConfig) (user, secret string, err error) {
@@ -325,6 +328,10 @@ func registryError(err error, named reference.Named) error { return errorOf("pul
 
 // errorOf is registryError for a verb, pull or push.
 func errorOf(verb string, err error, named reference.Named) error {
+	if last, ok := errors.AsType[downloadError](err); ok {
+		last.err = errorOf(verb, last.err, named)
+		return last
+	}
 	var status remoteerrors.ErrUnexpectedStatus
 	var request *url.Error
 	denied := func(why string) error { return accessDenied(verb, named, why) }

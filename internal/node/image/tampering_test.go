@@ -92,6 +92,7 @@ func TestTamperedLayersAreRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var b tamperingProxy
 			from, to := newStore(t), newStore(t)
+			to.firstPause = 0
 			ref := b.serve(t, reg) + "/" + name + ":1"
 			data, id := dockerArchive(t, strings.Repeat(name, 1<<16), ref)
 			load(t, from, data)
