@@ -118,6 +118,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	nets := c.networks()
 	nets.HostID, nets.Users, nets.DataAddr, nets.NodeID, nets.Swarm = id, host.Users, r.link.DataAddr, r.link.NodeID, r.link
 	nets.Plugins, nets.Publish, nets.Health, nets.Measured, nets.Log = host.Plugins, r.events.Publish, r.health, r.measured, log.With("component", "network")
+	nets.ResolverSockets = r.resolverSockets(c)
 	nets.InUse = func(service string) { r.traffic.Add(traffic.Load{Service: service}) }
 	nets.Disconnect = func(ctx context.Context, container, network string) error {
 		return r.engine.DisconnectNetwork(ctx, container, network, true)
@@ -139,6 +140,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		Root: filepath.Join(c.DataRoot, "build"), Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
 		CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Runc: r.engine.Programs().Runc, AppArmor: spec.Daemon{Host: *host}.DefaultAppArmor,
 		Images: r.images, Networks: r.networks, Network: cmp.Or(conf.Defaults.Network, "bridge"), Keep: r.keepStep, Log: log.With("component", "build"),
+		PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
 	})
 	r.closers = append(r.closers, r.builds.Close)
 	return r, nil

@@ -136,6 +136,9 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 		if s.flag == "" || !fs.Changed(s.flag) {
 			continue
 		}
+		if s.flag == "feature" && c.applyFeatures(fs.Lookup(s.flag).Value.(*unsupportedValue).values) {
+			continue
+		}
 		switch s.support {
 		case idle:
 			c.notices = append(c.notices, notice{setting: s.name(), why: s.why})
