@@ -410,6 +410,7 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 // registration returns the change to the record of a node when it connects.
 func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit {
 	kept := l.keepsFields()
+	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)
 	if cluster.ValidPortOffset(hello.PortOffset) {
 		sess.offset.Store(uint32(hello.PortOffset))
 	}
@@ -425,7 +426,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			n.ESP = hello.ESP
 		}
 		if kept {
-			n.PortOffset = uint16(sess.offset.Load())
+			n.PortOffset, n.HostSubnets = uint16(sess.offset.Load()), subnets
 		}
 		if !n.DataAddr.IsValid() {
 			n.DataAddr = addr
@@ -435,7 +436,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
 		return shown || n.Role != old.Role || n.DataAddr != old.DataAddr || n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
-			!bytes.Equal(n.ESP, old.ESP) || !reflect.DeepEqual(n.Description, old.Description)
+			!bytes.Equal(n.ESP, old.ESP) || !slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }
 

@@ -42,6 +42,8 @@ type Hello struct {
 	ESP []byte `cbor:",omitempty"`
 	// PortOffset is described in cluster.Node.
 	PortOffset uint16 `cbor:",omitempty"`
+	// HostSubnets is described in cluster.Node. The leader selects those in the address pools.
+	HostSubnets []netip.Prefix `cbor:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel cluster.Tunnel
 	// From is the local address of the connection. If the leader sees another address, the node is

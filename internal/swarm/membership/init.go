@@ -116,9 +116,13 @@ func (n *Node) createSwarm(req api.InitRequest, addrs addresses) (*member, error
 	addr := addrs.Advertise.String()
 	st.Managers = []dispatch.Manager{{NodeID: st.NodeID, Addr: addr}}
 	desc := n.cfg.Describe()
+	subnets, err := n.cfg.HostSubnets()
+	if err != nil {
+		return nil, fmt.Errorf("routes of this host: %w", err)
+	}
 	f := control.Founding{
 		ClusterID: ident.New(), NodeID: st.NodeID, Addr: addr, Availability: req.Availability,
-		Description: &desc, Spec: req.Spec, Request: req, Ingress: ingressSubnet(n.cfg.Host, req),
+		Description: &desc, Spec: req.Spec, Request: req, HostSubnets: subnets, Ingress: ingressSubnet(n.cfg.Host, req, subnets...),
 		RootCA: cluster.RootCA{Cert: root.CertPEM(), Key: rootKey, WorkerToken: pki.NewToken(root), ManagerToken: pki.NewToken(root)},
 	}
 	f.UnlockKey = control.NewUnlockKey(&f.Spec, nil, false)

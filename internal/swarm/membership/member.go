@@ -38,7 +38,8 @@ const (
 type member struct {
 	cfg             *Config
 	id              *pki.Identity
-	agent           Agent
+	agent           *deadHostFilter
+	subnets         subnetCache
 	client          *dispatch.Client
 	gossip          *gossip.Gossip
 	boot            *boot // for the first manager of a new swarm, or one that becomes the only manager
@@ -69,7 +70,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	}
 	run, _ := st.run()
 	m := &member{
-		cfg: &n.cfg, id: id, state: *st, agent: n.cfg.NewAgent(st.NodeID),
+		cfg: &n.cfg, id: id, state: *st,
 		wanted: make(chan pki.Wanted, 1), keys: make(chan [][]byte, 1), told: make(chan struct{}, 1), done: make(chan struct{}),
 		saving: keylock.NewMutex(), refused: make(chan struct{}),
 	}
@@ -78,8 +79,10 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 		at = st.Tunnel
 	}
 	m.gossip = gossip.New(gossip.Config{
-		NodeID: st.NodeID, Addr: at, Transport: n.cfg.Gossip, Peers: m.managerAddrs, Log: n.cfg.Log,
+		NodeID: st.NodeID, Addr: at, Transport: n.cfg.Gossip, Log: n.cfg.Log,
+		Peers: func() []netip.Addr { return m.agent.withDeadHost(m.managerAddrs()) },
 	})
+	m.agent = newDeadHostFilter(n.cfg.NewAgent(st.NodeID), m.gossip, m.cfg)
 	var err error
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: n.cfg.Streams, Accept: n.cfg.Accept, Managers: st.Managers,
@@ -177,6 +180,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 	run, before := st.run()
 	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP = m.cfg.DataPath()
+	h.HostSubnets = m.subnets.get(m.cfg)
 	if st.Interface != "" { // otherwise the address is forwarded to this host
 		h.From = from
 	}
