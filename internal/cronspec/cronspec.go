@@ -10,10 +10,13 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// parser accepts what cron and robfig/cron accept: five fields, @daily and the like, @every 1h, and
-// CRON_TZ=ZONE in front.
-var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
-	cron.DowOrDom | cron.StepWildcard | cron.LenientSteps)
+// common is what both parsers accept: five fields, @daily and the like, @every 1h, and CRON_TZ=ZONE in front.
+const common = cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DowOrDom | cron.LenientSteps
+
+var (
+	cronParser   = cron.MustNewParser(common | cron.StepWildcard)
+	robfigParser = cron.MustNewParser(common | cron.SecondOptional | cron.EveryRoundUp | cron.DowStepToSaturday)
+)
 
 // Schedule is a list of times without an end.
 type Schedule struct {
@@ -24,7 +27,13 @@ type Schedule struct {
 
 // Parse parses a schedule. zone is the name of the time zone, such as Europe/Berlin; if it is empty,
 // the schedule is in UTC. A zone in the text has precedence.
-func Parse(text, zone string) (*Schedule, error) {
+func Parse(text, zone string) (*Schedule, error) { return parse(cronParser, text, zone) }
+
+// ParseRobfig parses a schedule as the library robfig/cron does for swarm-cronjob. A sixth field in front has the
+// seconds, and a day such as */2 is an alternative to the weekday.
+func ParseRobfig(text, zone string) (*Schedule, error) { return parse(robfigParser, text, zone) }
+
+func parse(parser cron.Parser, text, zone string) (*Schedule, error) {
 	text = strings.TrimSpace(text)
 	switch {
 	case text == "" || strings.HasPrefix(text, "@triggered") || strings.HasPrefix(text, "@manual") || strings.HasPrefix(text, "@none"):
@@ -37,13 +46,16 @@ func Parse(text, zone string) (*Schedule, error) {
 	}
 	times, err := parser.Parse(text)
 	if err != nil {
+		if strings.Contains(err.Error(), " requires ") { // it names an option of the library
+			return nil, errs.Invalidf("L, W and # are not supported: give days and weekdays as numbers, names, ranges or lists")
+		}
 		return nil, errs.Invalidf("%v", err)
 	}
 	s := &Schedule{times: times, zone: time.UTC}
 	if spec, fields := times.(*cron.SpecSchedule); fields {
 		s.zone = spec.Location
-		hour := strings.Fields(text)[1:]
-		s.hourly = hour[0] == "@hourly" || len(hour) > 1 && strings.HasPrefix(hour[1], "*")
+		words := strings.Fields(text)[1:]
+		s.hourly = words[0] == "@hourly" || len(words) >= 5 && strings.HasPrefix(words[len(words)-4], "*")
 	}
 	if s.Next(time.Now()).IsZero() {
 		return nil, errs.Invalidf("%q never occurs", text)

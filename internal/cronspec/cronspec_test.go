@@ -1,6 +1,7 @@
 package cronspec
 
 import (
+	"strings"
 	"testing"
 	"time"
 	_ "time/tzdata"
@@ -72,6 +73,32 @@ func TestInvalid(t *testing.T) {
 	} {
 		if s, err := Parse(c[0], c[1]); err == nil {
 			t.Errorf("%q in %q was accepted: %v", c[0], c[1], s)
+		}
+	}
+}
+
+func TestErrorsNameNoOptionsOfTheLibrary(t *testing.T) {
+	for _, text := range []string{"0 3 L * *", "0 3 15W * *", "0 3 * * 5#2"} {
+		if _, err := Parse(text, ""); err == nil || !strings.Contains(err.Error(), "L, W and # are not supported") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
+func TestSchedulesOfRobfig(t *testing.T) {
+	after := time.Date(2026, 10, 25, 0, 45, 0, 0, time.UTC) // a Sunday, before 02:00 to 03:00 is repeated in Berlin
+	for text, want := range map[string]string{
+		"15 0 3 * * *":                         "2026-10-25T03:00:15Z",
+		"0 3 * * *":                            "2026-10-25T03:00:00Z",
+		"0 0 */2 * 1":                          "2026-10-26T00:00:00Z", // odd days or Mondays
+		"CRON_TZ=Europe/Berlin 0 30 * * * *":   "2026-10-25T01:30:00Z",
+		"CRON_TZ=Europe/Berlin 0 */50 2 * * *": "2026-10-25T00:50:00Z",
+	} {
+		s, err := ParseRobfig(text, "")
+		if err != nil {
+			t.Errorf("%s: %v", text, err)
+		} else if got := s.Next(after).UTC().Format(time.RFC3339); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
 		}
 	}
 }
