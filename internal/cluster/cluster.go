@@ -195,8 +195,12 @@ type Service struct {
 	JobStarted   time.Time `json:",omitzero"`
 	// Scheduled is the state of the service's schedule. Package cron writes it.
 	Scheduled *Scheduled `json:",omitempty"`
-	// Followed is the image to which the tag of the service leads. Package follow writes it.
-	Followed *Followed `json:",omitempty"`
+	// CronjobZone is the time zone of the program swarm-cronjob when it last ran the schedule. Package cron writes it.
+	CronjobZone string `json:",omitempty"`
+	// Followed is the image to which the tag of the service leads, and FollowErr is the error while its registry
+	// does not say that. Package follow writes them.
+	Followed  *Followed `json:",omitempty"`
+	FollowErr string    `json:",omitempty"`
 	// Hook is the command that the current update still needs. It may be nil.
 	Hook *Hook `json:",omitempty"`
 	// HookOf is set if the service is a job that runs the Hook of another one.
@@ -205,6 +209,8 @@ type Service struct {
 	Scaled string `json:",omitempty"`
 	// ScaleSteps are the last of these changes, the oldest first.
 	ScaleSteps []ScaleStep `json:",omitempty"`
+	// ScaleErr says why the number of running tasks cannot follow the load. Package autoscale writes it.
+	ScaleErr string `json:",omitempty"`
 	// ImagePushed is when a client last said that the image has changed in the registry.
 	ImagePushed time.Time `json:",omitzero"`
 }
@@ -216,6 +222,8 @@ type Followed struct {
 	// Used means that the service was updated to it. If it has another image again, the update was
 	// rolled back.
 	Used bool `json:",omitempty"`
+	// Failure has the image and the reason if that update has failed.
+	Failure string `json:",omitempty"`
 }
 
 // Scheduled says up to which time a service was started by its schedule.
@@ -227,6 +235,8 @@ type Scheduled struct {
 	Since time.Time
 	// Skipped is the last time at which the service was not started, because it was running.
 	Skipped time.Time `json:",omitzero"`
+	// Skips are the last times without a run, the oldest first.
+	Skips []Skip `json:",omitempty"`
 }
 
 // Run starts the next run of a job and does nothing for other services. It must be called for

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -14,12 +15,12 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/command/service"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
 )
 
@@ -37,18 +38,9 @@ func jobCommand(docker command.Cli) *cobra.Command {
 		}
 	}
 	var detach, quiet bool
-	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. A run that has not ended is stopped first.",
+	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. A run that has not ended is stopped first.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or fails three times without a limit on retries.",
 		func(ctx context.Context, docker command.Cli, name string) error {
-			id, err := updateService(ctx, docker, name, func(spec *swarm.ServiceSpec) {
-				spec.TaskTemplate.ForceUpdate++
-				if r := spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
-					*r.Replicas = 1
-				}
-			})
-			if err != nil || detach {
-				return err
-			}
-			return service.WaitOnService(ctx, docker, id, quiet)
+			return runJob(ctx, docker, name, detach, quiet)
 		})
 	start.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the job to end")
 	start.Flags().BoolVarP(&quiet, "quiet", "q", false, "Suppress progress output")
@@ -66,18 +58,18 @@ func jobCommand(docker command.Cli) *cobra.Command {
 		},
 		one("history", "Show the runs of a job", "Show the runs of a job that are still in the task history: when they started, how long they took, how they\nended and the last line that they wrote. `skep service logs` shows the rest.",
 			func(ctx context.Context, docker command.Cli, name string) error {
-				var j job
-				if err := getJSON(ctx, docker, "/skep/jobs/"+url.PathEscape(name), &j); err != nil {
+				j, err := getJob(ctx, docker, name)
+				if err != nil {
 					return err
 				}
 				for i := range j.Runs {
 					j.Runs[i].line = lastLine(ctx, docker.Client(), j.Runs[i].Task)
 				}
-				printRuns(docker.Out(), j.Runs, time.Now())
+				printRuns(docker.Out(), j.history(), time.Now())
 				return nil
 			}),
 		start,
-		one("pause", "Leave out the runs of a schedule", "Leave out the runs of a schedule until `skep job resume`. A run that has begun goes on.",
+		one("pause", "Leave out the runs of a schedule", "Leave out the runs of a schedule until `skep job resume`. A run that has begun goes on,\nbut retries without a limit end.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, true)
 			}),
@@ -96,7 +88,8 @@ func jobCommand(docker command.Cli) *cobra.Command {
 type job struct {
 	Name, Schedule string
 	Paused         bool
-	Next, Skipped  time.Time
+	Next           time.Time
+	Skips          []cluster.Skip
 	Runs           []run
 }
 
@@ -108,6 +101,24 @@ type run struct {
 	Err, Task      string
 
 	line string // the last one of its output
+}
+
+// skipped is the state of a time of the schedule without a run.
+const skipped = "skipped"
+
+// history returns the runs and the skipped times, the newest first.
+func (j job) history() []run {
+	all := slices.Clone(j.Runs)
+	for _, s := range j.Skips {
+		all = append(all, run{Started: s.At, State: skipped, Err: s.Reason})
+	}
+	slices.SortStableFunc(all, func(a, b run) int { return b.Started.Compare(a.Started) })
+	return all
+}
+
+func getJob(ctx context.Context, docker command.Cli, name string) (j job, err error) {
+	err = getJSON(ctx, docker, "/skep/jobs/"+url.PathEscape(name), &j)
+	return j, err
 }
 
 // maxJobs is the maximum size of an answer about jobs.
@@ -153,24 +164,37 @@ func printRuns(out io.Writer, runs []run, now time.Time) {
 		if end.IsZero() {
 			end = now
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Started.Local().Format("2006-01-02 15:04:05"), short(max(0, end.Sub(r.Started))), r.result(), r.line)
+		took := short(max(0, end.Sub(r.Started)))
+		if r.State == skipped {
+			took = ""
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Started.Local().Format("2006-01-02 15:04:05"), took, r.result(), r.line)
 	}
 }
 
 func (r run) result() string {
+	word := r.State
 	switch {
-	case r.State != string(swarm.TaskStateFailed):
-		return r.State
-	case r.ExitCode != 0:
-		return fmt.Sprintf("failed (exit %d)", r.ExitCode)
+	case r.Err == "":
+		return word
+	case r.State == string(swarm.TaskStatePending):
+		word = "waiting"
+	case r.State == string(swarm.TaskStateRunning):
+		word = "retrying"
 	}
-	return "failed: " + oneLine(r.Err)
+	if r.ExitCode != 0 {
+		return fmt.Sprintf("%s (exit %d)", word, r.ExitCode)
+	}
+	return word + ": " + oneLine(r.Err)
 }
 
 func ago(t, now time.Time) string { return short(max(0, now.Sub(t)).Truncate(time.Second)) + " ago" }
 
 // lastLine returns the last line that a task wrote, or "" if it cannot be read.
 func lastLine(ctx context.Context, api client.APIClient, task string) string {
+	if task == "" {
+		return ""
+	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: "1"})
@@ -207,14 +231,14 @@ func oneLine(s string) string {
 }
 
 func pause(ctx context.Context, docker command.Cli, name string, paused bool) error {
-	var j job
-	if err := getJSON(ctx, docker, "/skep/jobs/"+url.PathEscape(name), &j); err != nil {
+	j, err := getJob(ctx, docker, name)
+	if err != nil {
 		return err
 	}
 	if j.Schedule == "" {
 		return fmt.Errorf("job %s has no schedule", name)
 	}
-	_, err := updateService(ctx, docker, name, func(spec *swarm.ServiceSpec) {
+	_, err = updateService(ctx, docker, name, func(spec *swarm.ServiceSpec) {
 		delete(spec.Labels, labels.SchedulePaused)
 		if paused {
 			spec.Labels[labels.SchedulePaused] = "true"

@@ -1,14 +1,18 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // showScaling makes docker's `service ps` say why the number of replicas has changed. It writes to standard error,
@@ -30,5 +34,25 @@ func showScaling(docker command.Cli, ps *cobra.Command) {
 			}
 		}
 		return nil
+	}
+}
+
+// refuseScaled makes docker's `service scale` refuse services whose number of replicas follows the load. It would report
+// a number that the swarm does not apply.
+func refuseScaled(docker command.Cli, scale *cobra.Command) {
+	run := scale.RunE
+	scale.RunE = func(cmd *cobra.Command, args []string) error {
+		var others []string
+		var refused error
+		for _, arg := range args {
+			name, _, _ := strings.Cut(arg, "=")
+			s, err := docker.Client().ServiceInspect(cmd.Context(), name, client.ServiceInspectOptions{})
+			if limits := s.Service.Spec.Labels[labels.Scale]; err == nil && limits != "" {
+				refused = errors.Join(refused, fmt.Errorf("%s: its number of replicas follows the load (%s); change the limits with 'skep service update --scale MIN..MAX %[1]s'", name, limits))
+				continue
+			}
+			others = append(others, arg)
+		}
+		return errors.Join(run(cmd, others), refused)
 	}
 }

@@ -213,7 +213,7 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 		force := h.Spec.TaskTemplate.ForceUpdate // files do not have this field, so keep it
 		is, file := without(fields(h.Spec, have.NetworkNames), "force_update"), fields(want.Spec, have.NetworkNames)
 		if has := func(label string) bool { return h.Spec.Labels[label] != "" && want.Spec.Labels[label] != "" }; has(labels.Scale) ||
-			has("swarm.cronjob.schedule") { // the swarm sets the number
+			has("swarm.cronjob.schedule") || has(labels.Schedule) && file["replicas"] == "0" { // the swarm sets the number
 			delete(is, "replicas")
 			delete(file, "replicas")
 		}

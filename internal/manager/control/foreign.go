@@ -21,8 +21,12 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 		return other != nil
 	}
 	if s := slot.ScheduleOf(spec); s != nil && s.Cronjob && !leftTo(slot.CronjobProgram, "schedule") {
+		old := v.ServiceByName(spec.Name)
 		if _, err := s.Parse(); err != nil {
 			all = append(all, fmt.Sprintf("%s is never started: the label swarm.cronjob.schedule: %v", spec.Name, err))
+		} else if !s.HasZone() && !strings.HasPrefix(s.Times, "@every") && (old == nil || old.CronjobZone == "") {
+			all = append(all, fmt.Sprintf("skep runs the schedule of %s in place of swarm-cronjob, in UTC; "+
+				"for another time zone begin it with CRON_TZ=ZONE", spec.Name))
 		}
 	}
 	f := slot.FollowOf(spec)

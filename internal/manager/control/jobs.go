@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -24,7 +23,9 @@ type Job struct {
 	Due time.Time `json:",omitzero"`
 	// Skipped is the last time at which the job was not started, because it was running.
 	Skipped time.Time `json:",omitzero"`
-	Runs    []Run     // the newest first
+	// Skips are the last times of the schedule without a run, the oldest first.
+	Skips []cluster.Skip `json:",omitempty"`
+	Runs  []Run          // the newest first
 }
 
 // Run is a run of a job, as far as its tasks are in the history.
@@ -32,8 +33,9 @@ type Run struct {
 	Number  uint64
 	Started time.Time
 	Ended   time.Time       `json:",omitzero"`
-	State   swarm.TaskState // running, complete or failed
-	// ExitCode and Err are those of the task that failed, and Task is its ID. Otherwise Task is the last one.
+	State   swarm.TaskState // pending, running, complete or failed
+	// ExitCode and Err are those of the task that failed or waits, and Task is its ID. Otherwise Task is the last one.
+	// A run that is running has them while a failed task is being repeated.
 	ExitCode int    `json:",omitempty"`
 	Err      string `json:",omitempty"`
 	Task     string
@@ -75,8 +77,11 @@ func (a jobs) list(_ context.Context, r listJobs) ([]Job, error) {
 func isJob(s *cluster.Service) bool { return cluster.Job(s.Spec) || slot.ScheduleOf(s.Spec) != nil }
 
 func jobOf(v store.View, s *cluster.Service, now time.Time) Job {
-	j := Job{ID: s.ID, Name: s.Spec.Name, Runs: runsOf(v, s)}
-	schedule := slot.ScheduleOf(s.Spec)
+	j := Job{ID: s.ID, Name: s.Spec.Name, Runs: []Run{}}
+	for _, r := range slot.Runs(s, v.TasksOf(s.ID), v) {
+		j.Runs = append(j.Runs, Run{Number: r.Number, Started: r.Started, Ended: r.Ended, State: r.State, ExitCode: r.ExitCode, Err: r.Err, Task: r.Task})
+	}
+	schedule := slot.ZonedScheduleOf(s)
 	if schedule == nil {
 		return j
 	}
@@ -85,51 +90,7 @@ func jobOf(v store.View, s *cluster.Service, now time.Time) Job {
 		j.Next = times.Next(now)
 	}
 	if s.Scheduled != nil {
-		j.Due, j.Skipped = s.Scheduled.Since, s.Scheduled.Skipped
+		j.Due, j.Skipped, j.Skips = s.Scheduled.Since, s.Scheduled.Skipped, s.Scheduled.Skips
 	}
 	return j
-}
-
-// runsOf returns the runs of a service. Those of a service that is not a job are told apart by the version
-// of the spec, because each of its runs has a new one.
-func runsOf(v store.View, s *cluster.Service) []Run {
-	tasks := map[uint64][]*cluster.Task{}
-	for _, t := range v.TasksOf(s.ID) {
-		n := t.Iteration
-		if !cluster.Job(s.Spec) {
-			n = t.SpecVersion
-		}
-		tasks[n] = append(tasks[n], t.Seen())
-	}
-	runs := []Run{}
-	for _, n := range slices.Backward(slices.Sorted(maps.Keys(tasks))) {
-		runs = append(runs, runOf(n, tasks[n]))
-	}
-	return runs
-}
-
-// runOf summarizes the tasks of a run. A place whose last task has failed has failed.
-func runOf(number uint64, tasks []*cluster.Task) Run {
-	r := Run{Number: number, State: swarm.TaskStateComplete}
-	for _, pl := range slot.Places(tasks) {
-		first, last := pl.Tasks[0], pl.Tasks[len(pl.Tasks)-1]
-		if r.Started.IsZero() || first.CreatedAt.Before(r.Started) {
-			r.Started = first.CreatedAt
-		}
-		if last.Status.At.After(r.Ended) {
-			r.Ended = last.Status.At
-		}
-		switch st := last.Status; {
-		case !st.State.Terminal():
-			r.State, r.Task = swarm.TaskStateRunning, last.ID
-		case st.State != cluster.StateComplete && r.State != swarm.TaskStateRunning:
-			r.State, r.Task, r.ExitCode, r.Err = swarm.TaskStateFailed, last.ID, st.ExitCode, cmp.Or(st.Err, st.Message)
-		case r.Task == "":
-			r.Task = last.ID
-		}
-	}
-	if r.State == swarm.TaskStateRunning {
-		r.Ended, r.ExitCode, r.Err = time.Time{}, 0, ""
-	}
-	return r
 }

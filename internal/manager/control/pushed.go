@@ -8,7 +8,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -28,7 +28,7 @@ func (a services) pushed(ctx context.Context, r imagePushed) (names []string, er
 	tag, tagged := pushed.(reference.Tagged)
 	follows := func(s *cluster.Service) bool {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		if c == nil || s.Spec.Labels[labels.Follow] == "" {
+		if c == nil || slot.FollowOf(s.Spec) == nil {
 			return false
 		}
 		of, err := reference.ParseNormalizedNamed(c.Image)

@@ -6,7 +6,9 @@ import (
 	"time"
 	_ "time/tzdata" // for hosts without time zones
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -23,8 +25,23 @@ func (l *Loop) Run(ctx context.Context) error {
 	return reconcile.Loop{
 		Name: "cron", Store: l.Store, Log: l.Log,
 		Kinds:   []store.Kind{store.KindCluster, store.KindService},
-		Propose: l.Propose,
+		Propose: l.propose,
 		Plan:    func(now time.Time) (reconcile.Todo, time.Time) { return Plan(now, l.Store.View(), memo) },
 		Failed:  func() { memo = reconcile.NewMemo() },
 	}.Run(ctx)
+}
+
+// propose writes changes, and logs the schedules of swarm-cronjob that skep begins to run.
+func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
+	before := l.Store.View()
+	if err := l.Propose(ctx, changes...); err != nil {
+		return err
+	}
+	for _, c := range changes {
+		s, is := c.Object.(*cluster.Service)
+		if old := before.Service(c.ID); is && old != nil && old.Scheduled == nil && s.Scheduled != nil && slot.ScheduleOf(s.Spec).Cronjob {
+			l.Log.Info("running a schedule in place of swarm-cronjob", "service", s.ID, "name", s.Spec.Name, "schedule", s.Scheduled.Times)
+		}
+	}
+	return nil
 }

@@ -21,6 +21,9 @@ import (
 // more, the clock was wrong then, and the schedule begins anew.
 const maxAhead = 24 * time.Hour
 
+// maxSkips is the number of skipped times that a service keeps.
+const maxSkips = 10
+
 // Plan returns the writes that start services, and the time of the next run. memo skips services
 // without changes and may be nil.
 func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, again time.Time) {
@@ -41,16 +44,15 @@ type planner struct {
 
 // service plans one service and returns the time of its next run.
 func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time {
-	s := slot.ScheduleOf(svc.Spec)
-	if s == nil || s.Paused || s.Cronjob && slot.Running(p.v.Services(), slot.CronjobProgram) != nil {
-		if svc.Scheduled != nil {
-			c := *svc
-			c.Scheduled = nil
-			p.todo.Add(store.Services.Update(&c))
-		}
-		if s != nil && s.Cronjob {
+	s := slot.ZonedScheduleOf(svc)
+	if s != nil && s.Cronjob {
+		if program := slot.Running(p.v.Services(), slot.CronjobProgram); program != nil {
+			p.suspend(svc, slot.ZoneOf(program))
 			return p.now.Add(time.Minute) // that program may be removed
 		}
+	}
+	if s == nil || s.Paused {
+		p.suspend(svc, svc.CronjobZone)
 		return time.Time{}
 	}
 	times, err := s.Parse()
@@ -68,28 +70,42 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	if due.IsZero() {
 		return next
 	}
-	c := *svc
-	c.Scheduled = &cluster.Scheduled{Times: s.Times, Since: due.UTC(), Skipped: state.Skipped}
-	if s.Overlap == labels.OverlapForbid && running(svc, tasks) {
-		c.Scheduled.Skipped = due.UTC()
-	} else {
+	c, handled := *svc, *state
+	c.Scheduled, handled.Since = &handled, due.UTC()
+	skip := func(reason string) {
+		kept := state.Skips[max(0, len(state.Skips)-maxSkips+1):]
+		handled.Skips = append(slices.Clip(kept), cluster.Skip{At: due.UTC(), Reason: reason})
+	}
+	switch {
+	case p.now.Sub(due) > s.Late:
+		skip("the swarm had no leader in time")
+	case s.Overlap == labels.OverlapForbid && running(svc, tasks):
+		handled.Skipped = due.UTC()
+		skip("the last run had not ended")
+	default:
 		start(&c, s, p.now)
 	}
 	p.todo.Add(store.Services.Update(&c))
 	return next
 }
 
-// last returns the last time after since that is due, or zero, and the first one that is not. Times
-// that are more than late ago are left out.
+// suspend forgets the times of a service that skep does not start now, and records the time zone of swarm-cronjob.
+func (p *planner) suspend(svc *cluster.Service, zone string) {
+	if svc.Scheduled != nil || svc.CronjobZone != zone {
+		c := *svc
+		c.Scheduled, c.CronjobZone = nil, zone
+		p.todo.Add(store.Services.Update(&c))
+	}
+}
+
+// last returns the last time after since that is due, or zero, and the first one that is not.
 func last(times *cronspec.Schedule, since time.Time, late time.Duration, now time.Time) (due, next time.Time) {
 	start := now.Add(-late)
 	if since.Before(start) && !times.Next(start).After(now) { // there may be many times before
 		since = start
 	}
 	for next = times.Next(since); !next.IsZero() && !next.After(now); next = times.Next(next) {
-		if !next.Before(start) {
-			due = next
-		}
+		due = next
 	}
 	return due, next
 }

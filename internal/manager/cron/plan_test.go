@@ -25,8 +25,7 @@ func TestLastDueTime(t *testing.T) {
 		{"@every 24h", 23 * time.Hour, time.Hour, 0, time.Hour},
 		{"@every 24h", 24*time.Hour + time.Minute, time.Hour, time.Minute, 24*time.Hour - time.Minute},
 		{"* * * * *", 300 * 24 * time.Hour, time.Hour, -1, time.Minute}, // due now
-		{"0 9 * * *", 24 * time.Hour, time.Hour, 0, 21 * time.Hour},     // three hours ago
-		{"0 9 * * *", 24 * time.Hour, 4 * time.Hour, 3 * time.Hour, 21 * time.Hour},
+		{"0 9 * * *", 24 * time.Hour, time.Hour, 3 * time.Hour, 21 * time.Hour},
 	} {
 		times, err := cronspec.Parse(c.text, "")
 		if err != nil {

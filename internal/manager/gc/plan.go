@@ -166,12 +166,7 @@ func lastFailed(s *cluster.Service, pl slot.Place) *cluster.Task {
 	if slot.ScheduleOf(s.Spec) == nil {
 		return nil
 	}
-	for _, t := range slices.Backward(pl.Tasks) {
-		if t.Status.State == cluster.StateFailed || t.Status.State == cluster.StateRejected {
-			return t
-		}
-	}
-	return nil
+	return pl.LastFailed()
 }
 
 func (p *planner) remaining(pl slot.Place) (n int) {

@@ -155,7 +155,7 @@ func Running(services []*cluster.Service, program string) *cluster.Service {
 			continue
 		}
 		// Without replicas it is switched off, unless a schedule starts it.
-		if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 && ScheduleOf(s.Spec) == nil {
+		if noReplicas(s.Spec) && ScheduleOf(s.Spec) == nil {
 			continue
 		}
 		if named, err := reference.ParseNormalizedNamed(c.Image); err == nil && path.Base(reference.Path(named)) == program {

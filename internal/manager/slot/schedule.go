@@ -1,8 +1,11 @@
 package slot
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -69,6 +72,32 @@ func ScheduleOf(spec *swarm.ServiceSpec) *Schedule {
 	return s
 }
 
+// ZonedScheduleOf returns the schedule of a service like ScheduleOf. One for swarm-cronjob is in the time zone that the
+// program had.
+func ZonedScheduleOf(svc *cluster.Service) *Schedule {
+	s := ScheduleOf(svc.Spec)
+	if s != nil && s.Cronjob && !s.HasZone() {
+		s.Times, s.zone = times(s.text, svc.CronjobZone), svc.CronjobZone
+	}
+	return s
+}
+
+// HasZone reports whether the schedule has a time zone. Otherwise it is in UTC.
+func (s *Schedule) HasZone() bool { return s.zone != "" || strings.Contains(s.text, "TZ=") }
+
+// ZoneOf returns the time zone in the variable TZ of a service, or "" if it has no valid one.
+func ZoneOf(svc *cluster.Service) (zone string) {
+	for _, variable := range svc.Spec.TaskTemplate.ContainerSpec.Env {
+		if value, found := strings.CutPrefix(variable, "TZ="); found {
+			zone = strings.TrimPrefix(value, ":")
+		}
+	}
+	if _, err := cronspec.Parse("@daily", zone); err != nil {
+		return ""
+	}
+	return zone
+}
+
 func times(text, zone string) string {
 	if zone == "" {
 		return text
@@ -77,7 +106,12 @@ func times(text, zone string) string {
 }
 
 // Parse returns the times of the schedule.
-func (s *Schedule) Parse() (*cronspec.Schedule, error) { return cronspec.Parse(s.text, s.zone) }
+func (s *Schedule) Parse() (*cronspec.Schedule, error) {
+	if s.Cronjob {
+		return cronspec.ParseRobfig(s.text, s.zone)
+	}
+	return cronspec.Parse(s.text, s.zone)
+}
 
 // Overlaps reports whether a run may start before the last one has ended. s may be nil.
 func (s *Schedule) Overlaps() bool { return s != nil && s.Overlap == labels.OverlapAllow }
@@ -85,4 +119,43 @@ func (s *Schedule) Overlaps() bool { return s != nil && s.Overlap == labels.Over
 // Idle reports whether a service waits for its first run by a schedule. It has no tasks.
 func Idle(svc *cluster.Service) bool {
 	return cluster.Job(svc.Spec) && svc.JobIteration == 0 && ScheduleOf(svc.Spec) != nil
+}
+
+// TriedOnce reports whether a schedule keeps the failed tasks of a job from being replaced: its restart policy does
+// not ask for that, or has no limit and the schedule is paused.
+func TriedOnce(spec *swarm.ServiceSpec) bool {
+	p := spec.TaskTemplate.RestartPolicy
+	if !cluster.Job(spec) || p != nil && p.MaxAttempts != nil && *p.MaxAttempts > 0 {
+		return false
+	}
+	s := ScheduleOf(spec)
+	return s != nil && (p == nil || p.Condition == "" || s.Paused)
+}
+
+// RunsByForce reports whether a service has a schedule and tasks that end, but is not a job. Each value of
+// ForceUpdate is then one run, and other changes of the spec wait for the next one.
+func RunsByForce(spec *swarm.ServiceSpec) bool {
+	return !cluster.Job(spec) && RestartOf(spec).Condition != swarm.RestartPolicyConditionAny && ScheduleOf(spec) != nil
+}
+
+// keepRun returns a new spec with the replicas of the last run. Stack files have 0 for a service that a schedule
+// starts, which would stop the run and delete the history. A spec that changes nothing but the number is meant to.
+func keepRun(s *cluster.Service, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
+	if !noReplicas(spec) || !RunsByForce(spec) || !RunsByForce(s.Spec) || ScheduleOf(spec).Cronjob && s.Scheduled == nil {
+		return spec // swarm-cronjob scales to 0 itself
+	}
+	c := *spec
+	c.Mode = s.Spec.Mode
+	x, err1 := json.Marshal(c)
+	y, err2 := json.Marshal(s.Spec)
+	if err1 != nil || err2 != nil || bytes.Equal(x, y) || c.TaskTemplate.ForceUpdate != s.Spec.TaskTemplate.ForceUpdate {
+		return spec
+	}
+	return &c
+}
+
+// noReplicas reports whether a service is replicated and has 0 replicas.
+func noReplicas(spec *swarm.ServiceSpec) bool {
+	r := spec.Mode.Replicated
+	return r != nil && r.Replicas != nil && *r.Replicas == 0
 }

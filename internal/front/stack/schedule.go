@@ -1,0 +1,18 @@
+package stack
+
+import (
+	"strconv"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// scheduled reports whether a schedule starts the tasks of a service. A deploy neither starts them nor waits for them.
+func scheduled(spec *swarm.ServiceSpec) bool {
+	on, _ := strconv.ParseBool(spec.Labels["swarm.cronjob.enable"]) // an invalid value is false
+	p := spec.TaskTemplate.RestartPolicy
+	ends := compose.Job(spec) || p != nil && p.Condition != "" && p.Condition != swarm.RestartPolicyConditionAny
+	return spec.Labels[labels.Schedule] != "" || on && ends && spec.Labels["swarm.cronjob.schedule"] != ""
+}

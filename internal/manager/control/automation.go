@@ -1,0 +1,46 @@
+package control
+
+import (
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// showAutomation adds to the update status of a service what its schedule and its followed image have done.
+func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
+	if cluster.Job(s.Spec) && slot.ScheduleOf(s.Spec) != nil || slot.RunsByForce(s.Spec) {
+		showRun(out, v, s)
+	}
+	f, u := s.Followed, out.UpdateStatus
+	if f != nil && f.Failure != "" && u != nil && u.State != swarm.UpdateStateCompleted && u.State != swarm.UpdateStateUpdating &&
+		!strings.Contains(u.Message, f.Digest) {
+		status := *u
+		status.Message += "; the followed image " + f.Failure
+		out.UpdateStatus = &status
+	}
+}
+
+// showRun ends the wait of clients for a scheduled service, whose tasks do not keep running. Only a client that has
+// started a run waits for it, and gets its failure.
+func showRun(out *swarm.Service, v store.View, s *cluster.Service) {
+	runs := slot.Runs(s, v.TasksOf(s.ID), v)
+	waits := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: cluster.WaitsForSchedule}
+	if len(runs) == 0 || !runs[0].Current {
+		out.UpdateStatus = waits
+		return
+	}
+	r := runs[0]
+	switch t := v.Task(r.Task); {
+	case t != nil && t.SpecVersion != s.SpecVersion:
+		out.UpdateStatus = waits
+	case cluster.Job(s.Spec):
+	case r.State == swarm.TaskStateComplete:
+		out.UpdateStatus = waits
+	case r.State == swarm.TaskStateFailed:
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &r.Started, Message: "job failed: " + r.Err}
+	}
+}
