@@ -41,7 +41,7 @@ type view struct{ *scope }
 
 func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
-	case Public, system.VersionResponse, system.Info, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage:
+	case Public, system.VersionResponse, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage:
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
@@ -52,6 +52,9 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 		// They report what the request has done.
 	case container.ExecCreateResponse:
 		r.guard.execs.add(r.id, v.ID)
+	case system.Info:
+		v.Warnings = r.ownWarnings(ctx, v.Warnings)
+		return v, nil
 	case swarm.Swarm:
 		v.JoinTokens = swarm.JoinTokens{}
 		return v, nil

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // problem is something that is wrong with the swarm or with the manager that answers.
@@ -55,6 +57,9 @@ func (s *source) problems(ctx context.Context) (out []problem) {
 	}
 	if info, err := s.info(ctx); err == nil {
 		for _, w := range info.Warnings {
+			if service, _ := health.ServiceOf(w); service != "" {
+				continue // the row of the service has it
+			}
 			w = strings.TrimPrefix(w, "WARNING: ")
 			if !said[w] {
 				out = append(out, problem{Mark: busy, Title: info.Name, Text: w})
@@ -62,6 +67,18 @@ func (s *source) problems(ctx context.Context) (out []problem) {
 		}
 	}
 	return out
+}
+
+// conditions returns the warnings of `info` about services, by their names.
+func (s *source) conditions(ctx context.Context) map[string]string {
+	info, _ := s.info(ctx) // after an error there are none
+	all := map[string]string{}
+	for _, w := range info.Warnings {
+		if service, text := health.ServiceOf(w); service != "" {
+			all[service] = strings.TrimPrefix(all[service]+"; "+text, "; ")
+		}
+	}
+	return all
 }
 
 // nodeProblem describes what is wrong with a node.

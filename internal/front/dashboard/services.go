@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
@@ -98,8 +99,8 @@ func lacks(s swarm.Service) bool {
 	return st.RunningTasks < st.DesiredTasks
 }
 
-// rowOf describes a service. tasks are only needed for one that lacks some.
-func (s *source) rowOf(svc swarm.Service, tasks []swarm.Task, host string) serviceRow {
+// rowOf describes a service. tasks are only needed for one that lacks some. condition is its warning in `info`, or "".
+func (s *source) rowOf(svc swarm.Service, tasks []swarm.Task, condition, host string) serviceRow {
 	row := serviceRow{ID: svc.ID, Name: svc.Spec.Name, Updated: svc.UpdatedAt, Job: compose.Job(&svc.Spec), Ports: ports(svc, host)}
 	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && strings.HasPrefix(row.Name, ns+"_") {
 		row.Stack, row.Name = ns+"_", row.Name[len(ns)+1:]
@@ -111,6 +112,11 @@ func (s *source) rowOf(svc swarm.Service, tasks []swarm.Task, host string) servi
 	if lacks(svc) {
 		row.Why, now = stack.Progress(svc, tasks)
 	}
+	row.Why = cmp.Or(condition, row.Why)
+	if u := svc.UpdateStatus; row.Why == "" && u != nil && u.State == swarm.UpdateStatePaused && strings.HasPrefix(u.Message, "job failed") {
+		row.Why = u.Message
+	}
+	waits := svc.UpdateStatus != nil && svc.UpdateStatus.Message == cluster.WaitsForSchedule
 	st := svc.ServiceStatus
 	if st == nil {
 		st = &swarm.ServiceStatus{}
@@ -121,6 +127,8 @@ func (s *source) rowOf(svc swarm.Service, tasks []swarm.Task, host string) servi
 		row.job(svc, st, now)
 	case row.Why != "":
 		row.Mark, row.Word = bad, "needs attention"
+	case waits && st.RunningTasks == 0:
+		row.Mark, row.Word = off, cluster.WaitsForSchedule
 	case st.RunningTasks < st.DesiredTasks:
 		row.Mark, row.Word = busy, cmp.Or(now, "starting")
 	case svc.UpdateStatus != nil && svc.UpdateStatus.State == swarm.UpdateStateUpdating:
@@ -147,6 +155,8 @@ func (r *serviceRow) job(svc swarm.Service, st *swarm.ServiceStatus, now string)
 		r.Mark, r.Word = off, "has not run yet"
 	case st.CompletedTasks >= total && st.RunningTasks == 0:
 		r.Mark, r.Word = good, "job done"
+	case svc.UpdateStatus != nil && svc.UpdateStatus.Message == cluster.WaitsForSchedule && st.RunningTasks == 0:
+		r.Mark, r.Word = off, cluster.WaitsForSchedule
 	default:
 		r.Mark, r.Word = busy, cmp.Or(now, "job runs")
 	}
@@ -178,10 +188,10 @@ func (s *source) rows(ctx context.Context, services []swarm.Service) ([]serviceR
 	if err != nil {
 		return nil, err
 	}
-	host, use := s.address(ctx), s.usageNow(ctx)
+	host, use, conditions := s.address(ctx), s.usageNow(ctx), s.conditions(ctx)
 	out := make([]serviceRow, len(services))
 	for i, svc := range services {
-		out[i] = s.rowOf(svc, tasks[svc.ID], host)
+		out[i] = s.rowOf(svc, tasks[svc.ID], conditions[svc.Spec.Name], host)
 		out[i].Usage = use.service(svc.ID)
 	}
 	return out, nil

@@ -87,11 +87,13 @@ func (l *Loop) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
-// propose writes changes and logs them.
+// propose writes changes, and logs those of the number of replicas.
 func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
+	before := l.Store.View()
 	err := l.Propose(ctx, changes...)
 	for _, c := range changes {
-		if s, is := c.Object.(*cluster.Service); is && err == nil {
+		s, is := c.Object.(*cluster.Service)
+		if old := before.Service(c.ID); is && err == nil && old != nil && old.ScaleErr == s.ScaleErr {
 			l.Log.Info("service scaled with the load", "service", s.ID, "name", s.Spec.Name, "change", s.Scaled)
 		}
 	}

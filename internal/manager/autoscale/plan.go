@@ -53,6 +53,8 @@ type watched struct {
 	// blind is the last time at which the use of the service may have gone unnoticed. Its idle time starts then
 	// at the earliest.
 	blind time.Time
+	// failing is since when scaling has failed without a break, or zero.
+	failing time.Time
 }
 
 // planner has the services that are scaled, by id.
@@ -101,6 +103,11 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 		current := *s.Spec.Mode.Replicated.Replicas
 		n, why := w.replicas(now, v, s, m)
 		if n == current || n < current && s.Updating() {
+			if failure := w.failure(now, v, s, m); failure != s.ScaleErr && !waiting {
+				c := *s
+				c.ScaleErr = failure
+				todo.Add(store.Services.Update(&c))
+			}
 			continue
 		}
 		c, spec := *s, *s.Spec

@@ -82,8 +82,10 @@ func (w *world) run(d time.Duration) (steps []int) {
 		task := func(_, id string) (traffic.TaskUse, bool) { u, known := used[id]; return u, known }
 		m := measurements{task, func(string) traffic.Use { return w.use }}
 		for _, group := range w.p.plan(w.now, w.st.View(), m) {
-			w.write(group...)
-			steps = append(steps, w.replicas())
+			failure := w.st.View().Service("web").ScaleErr
+			if w.write(group...); w.st.View().Service("web").ScaleErr == failure {
+				steps = append(steps, w.replicas())
+			}
 		}
 		w.settle()
 	}

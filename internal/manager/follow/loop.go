@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -91,10 +92,7 @@ func (l *Loop) ask(ctx context.Context, img image, every time.Duration, last ans
 	defer cancel()
 	digest, err := l.Registry(ctx, img.ref, img.auth)
 	if err != nil {
-		if ctx.Err() == nil || last.every <= every {
-			l.Log.Warn("image cannot be followed, will retry", "image", img.ref, "err", err)
-		}
-		return answer{"", time.Now(), min(maxBackoff, max(every, 2*last.every))}
+		return answer{err: fmt.Sprintf("%.*s", maxErr, err), at: time.Now(), every: min(maxBackoff, max(every, 2*last.every))}
 	}
-	return answer{digest, time.Now(), every}
+	return answer{digest: digest, at: time.Now(), every: every}
 }

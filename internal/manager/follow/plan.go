@@ -27,6 +27,7 @@ type image struct {
 // answer is what a registry has last said about an image.
 type answer struct {
 	digest string // "" if the request failed
+	err    string
 	at     time.Time
 	every  time.Duration // until the next request; longer after failures
 }
@@ -34,7 +35,7 @@ type answer struct {
 // involved reports whether a service follows its image, or has done so.
 func involved(s *cluster.Service) bool {
 	spec, _ := s.Written()
-	return s.Followed != nil || slot.FollowOf(spec) != nil
+	return s.Followed != nil || s.FollowErr != "" || slot.FollowOf(spec) != nil
 }
 
 // Plan returns the writes that record new images and update services, the images about which a registry has
@@ -48,8 +49,10 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 	for _, s := range services {
 		o, img, follows := followed(v, s)
 		if !follows {
-			if s.Followed != nil {
-				todo.Add(record(s, nil))
+			if s.Followed != nil || s.FollowErr != "" {
+				c := *s
+				c.Followed, c.FollowErr = nil, ""
+				todo.Add(store.Services.Update(&c))
 			}
 			continue
 		}
@@ -60,6 +63,10 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			}
 		} else {
 			again = reconcile.Sooner(again, a.at.Add(a.every))
+		}
+		if c := withFailures(v, s, img.ref, a); c != nil {
+			todo.Add(store.Services.Update(c)) // this write starts another pass
+			continue
 		}
 		if a.digest == "" {
 			continue

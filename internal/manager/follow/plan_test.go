@@ -25,6 +25,7 @@ type world struct {
 	index    uint64
 	now      time.Time
 	digest   string
+	err      string // of the registry
 	answers  map[image]answer
 	services reconcile.ServiceSet
 }
@@ -62,7 +63,7 @@ func (w *world) run(d time.Duration) (requests int) {
 		todo, ask, _ := Plan(w.now, v, w.services.In(v), w.answers)
 		for img, every := range ask {
 			requests++
-			w.answers[img] = answer{w.digest, w.now, every}
+			w.answers[img] = answer{w.digest, w.err, w.now, every}
 		}
 		for _, group := range todo {
 			w.write(group...)

@@ -1,0 +1,77 @@
+package conditions
+
+import (
+	"context"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// gather is the time between two passes at least, so that many changes are handled together.
+const gather = time.Second
+
+// Loop keeps the conditions of services on a manager's board.
+type Loop struct {
+	Store *store.Store
+	// Complete returns an error while the store lacks entries of this manager's log, as after a start.
+	Complete func() error
+	Health   *health.Board
+}
+
+// Run sets and clears conditions until ctx ends.
+func (l *Loop) Run(ctx context.Context) error {
+	defer l.Health.DropServices()
+	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode)
+	defer stop()
+	memo, failing := reconcile.NewMemo(), map[string]details{}
+	for {
+		var due <-chan time.Time
+		if l.Complete() != nil {
+			due = time.After(gather)
+		} else if again := l.pass(memo, failing); !again.IsZero() {
+			due = time.After(time.Until(again))
+		}
+		select {
+		case <-time.After(gather):
+		case <-ctx.Done():
+			return nil
+		}
+		select {
+		case <-wake:
+		case <-due:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// pass updates failing, which has the conditions by service id, and the board. It returns the time of the next pass.
+func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time {
+	now, v := time.Now(), l.Store.View()
+	memo.Begin(v)
+	again := memo.Services(now, v, &reconcile.Todo{}, func(s *cluster.Service, tasks []*cluster.Task) (again time.Time) {
+		failing[s.ID], again = plan(now, v, s, tasks)
+		return again
+	})
+	byKind := map[health.Kind]map[string]string{}
+	for _, kind := range health.ServiceKinds() {
+		byKind[kind] = map[string]string{}
+	}
+	for id, found := range failing {
+		s := v.Service(id)
+		if s == nil || found == nil {
+			delete(failing, id)
+			continue
+		}
+		for kind, detail := range found {
+			byKind[kind][s.Spec.Name] = detail
+		}
+	}
+	for _, kind := range health.ServiceKinds() {
+		l.Health.Replace(kind, byKind[kind])
+	}
+	return again
+}

@@ -1,0 +1,115 @@
+// Package conditions reports the services whose schedule, followed image, hook or scaling fails. Every manager runs it.
+//
+// It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
+// records in the service what only the leader can know, such as the error of a registry.
+package conditions
+
+import (
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// patience is how long a run may wait for a node before that is a condition.
+const patience = 30 * time.Second
+
+// details has the detail of each condition of one service.
+type details map[health.Kind]string
+
+// plan returns the conditions of a service, and when they change if the state does not. Zero means never.
+func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (found details, again time.Time) {
+	add := func(kind health.Kind, detail string) {
+		if detail == "" {
+			return
+		}
+		if found == nil {
+			found = details{}
+		}
+		found[kind] = detail
+	}
+	detail, again := schedule(now, v, s, tasks)
+	add(health.Schedule, detail)
+	add(health.Follow, follow(s))
+	add(health.Hook, hook(s))
+	if s.Spec.Labels[labels.Scale] != "" {
+		add(health.Scale, s.ScaleErr)
+	}
+	return found, again
+}
+
+// schedule returns what is wrong with the runs of a schedule. A failure lasts until a later run has completed.
+func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
+	times := slot.ScheduleOf(s.Spec)
+	if times == nil || times.Paused {
+		return "", again
+	}
+	if times.Cronjob && s.Scheduled == nil && slot.Running(v.Services(), slot.CronjobProgram) == nil {
+		if _, err := times.Parse(); err != nil {
+			return "it is never started: the label swarm.cronjob.schedule: " + err.Error(), again
+		}
+	}
+	if times.Cronjob && s.Scheduled == nil {
+		again = now.Add(time.Minute) // that program may be removed
+	}
+	if !cluster.Job(s.Spec) && !slot.RunsByForce(s.Spec) {
+		return "", again // the schedule only restarts it
+	}
+	skip := lastSkip(s)
+	for _, r := range slot.Runs(s, tasks, v) {
+		switch end := reconcile.After(r.Started, patience, now); {
+		case r.State == swarm.TaskStatePending && (!end.After(now) || skip.At.After(r.Started)):
+			return "its scheduled run waits: " + r.Err, again
+		case r.State == swarm.TaskStatePending:
+			again = reconcile.Sooner(again, end)
+		case r.Err != "":
+			return "its scheduled run has failed: " + r.Err, again
+		case r.State == swarm.TaskStateComplete && r.Ended.After(skip.At):
+			return "", again
+		case r.State == swarm.TaskStateComplete:
+			return "a scheduled run was skipped: " + skip.Reason, again
+		}
+	}
+	if !skip.At.IsZero() {
+		return "a scheduled run was skipped: " + skip.Reason, again
+	}
+	return "", again
+}
+
+// lastSkip returns the last time of the schedule without a run, or the zero Skip.
+func lastSkip(s *cluster.Service) cluster.Skip {
+	if s.Scheduled == nil || len(s.Scheduled.Skips) == 0 {
+		return cluster.Skip{}
+	}
+	return s.Scheduled.Skips[len(s.Scheduled.Skips)-1]
+}
+
+func follow(s *cluster.Service) string {
+	switch {
+	case s.FollowErr != "":
+		return "its image cannot be followed: " + s.FollowErr
+	case s.Followed != nil && s.Followed.Failure != "":
+		return "the followed image " + s.Followed.Failure
+	}
+	return ""
+}
+
+// hook returns the failure of the command of the last update, without the lines of its log.
+func hook(s *cluster.Service) string {
+	failure := ""
+	switch {
+	case s.Hook != nil:
+		failure = s.Hook.Failure
+	case s.Update != nil && cluster.HookFailed(s.Update.Message):
+		failure = s.Update.Message
+	}
+	line, _, _ := strings.Cut(failure, "\n")
+	return line
+}

@@ -1,0 +1,45 @@
+package health
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// The kinds of conditions of services, which every manager has. About is the name of the service.
+var (
+	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
+	Schedule = Kind{"service-schedule", slog.LevelWarn, aboutService + "%[2]s; see 'skep job history %[1]s'"}
+	// Follow means that a registry does not answer for a followed image, or that the update to a new one has failed.
+	Follow = Kind{"service-follow", slog.LevelWarn, aboutService + "%[2]s"}
+	// Hook means that the command before or after the last update has failed.
+	Hook = Kind{"service-hook", slog.LevelWarn, aboutService + "%[2]s; the next update or deploy tries again"}
+	// Scale means that the running tasks cannot follow the load. The detail is the reason.
+	Scale = Kind{"service-scale", slog.LevelWarn, aboutService + "it cannot scale with the load: %[2]s"}
+)
+
+// aboutService begins the text of each of these kinds. ServiceOf relies on it.
+const aboutService = "service %[1]s: "
+
+// ServiceKinds returns the kinds of conditions of services.
+func ServiceKinds() []Kind { return []Kind{Schedule, Follow, Hook, Scale} }
+
+// ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
+// name is empty.
+func ServiceOf(warning string) (name, text string) {
+	rest, found := strings.CutPrefix(warning, "WARNING: service ")
+	if name, text, _ = strings.Cut(rest, ": "); !found || strings.Contains(name, " ") {
+		return "", ""
+	}
+	return name, text
+}
+
+// DropServices removes the conditions of services when this host stops being a manager. It logs nothing, since they have
+// not ended.
+func (b *Board) DropServices() {
+	b.change(func() []transition {
+		maps.DeleteFunc(b.all, func(k key, _ Condition) bool { return slices.Contains(ServiceKinds(), k.kind) })
+		return nil
+	})
+}
