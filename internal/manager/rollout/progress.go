@@ -48,7 +48,7 @@ func (r *rollout) underway(pl slot.Place) bool {
 		if t.Status.Serving || t.Status.State.Terminal() {
 			return false
 		}
-		if deadline := reconcile.After(t.CreatedAt, ProgressDeadline, r.now); !r.outdated.Has(t) && deadline.After(r.now) {
+		if deadline := reconcile.After(t.CreatedAt, r.deadline(), r.now); !r.outdated.Has(t) && deadline.After(r.now) {
 			r.again = reconcile.Sooner(r.again, deadline)
 			waits = true
 		}
@@ -104,7 +104,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 	if first.Status.State.Terminal() {
 		return first.Status.At, true
 	}
-	deadline := reconcile.After(first.CreatedAt, ProgressDeadline, r.now)
+	deadline := reconcile.After(first.CreatedAt, r.deadline(), r.now)
 	if deadline.After(r.now) {
 		r.again = reconcile.Sooner(r.again, deadline)
 		return time.Time{}, false
@@ -117,7 +117,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 func (r *rollout) failed(t *cluster.Task) bool {
 	if !t.Status.State.Terminal() {
 		_, served := r.began[t.ID]
-		return !served && t.Desired <= cluster.StateRunning && !t.CreatedAt.Add(ProgressDeadline).After(r.now) &&
+		return !served && t.Desired <= cluster.StateRunning && !t.CreatedAt.Add(r.deadline()).After(r.now) &&
 			t.NotBefore.IsZero()
 	}
 	if !t.EndedByItself() || r.svc.Update.StartedAt != nil && t.CreatedAt.Before(r.svc.Update.StartedAt.Add(-reconcile.ClockSkew)) {
@@ -128,5 +128,10 @@ func (r *rollout) failed(t *cluster.Task) bool {
 	}
 	// It is unknown when the task started to serve. An end long after its creation is not an early
 	// one.
-	return t.Status.At.Sub(t.CreatedAt) <= r.cfg.Monitor+ProgressDeadline
+	return t.Status.At.Sub(t.CreatedAt) <= r.cfg.Monitor+r.deadline()
+}
+
+// deadline returns how long a new task may take to serve. The time that it may wait for the old task is added.
+func (r *rollout) deadline() time.Duration {
+	return ProgressDeadline + slot.StopWait(r.svc.Spec, r.svc.Spec)
 }
