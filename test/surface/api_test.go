@@ -166,7 +166,7 @@ func (r *reader) call(route string, call *ast.CallExpr, with given) {
 	for of, at := range map[string]struct {
 		kind string
 		arg  int
-	}{"readJSON": {"request", 1}, "readOptionalJSON": {"request", 1}, "writeJSON": {"answer", 3}, "writeAs": {"answer", 3},
+	}{"readJSON": {"request", 1}, "decodeJSON": {"request", 1}, "readOptionalJSON": {"request", 1}, "writeJSON": {"answer", 3}, "writeAs": {"answer", 3},
 		"patchJSON": {"answer", 0}, "line": {"answer", 0}} {
 		if name != of || len(call.Args) <= at.arg {
 			continue

@@ -31,8 +31,13 @@ func (h *registryHandlers) routes() []route {
 }
 
 func (h *registryHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
-	d, err := h.registries.Digest(r.Context(), r.PathValue("name"), authHeader(r))
+	ctx, cancel := withLookupLimit(r.Context(), maxLookup)
+	defer cancel()
+	d, err := h.registries.Digest(ctx, r.PathValue("name"), authHeader(r))
 	if err != nil {
+		if r.Context().Err() == nil && ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, d)

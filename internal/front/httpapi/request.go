@@ -25,9 +25,17 @@ import (
 // maxIgnored is the number of bytes that are read and discarded of a body that is too large.
 const maxIgnored = 32 << 20
 
-// readJSON decodes a request's body into v as strictly as Docker does: the Content-Type must be JSON, and
-// the body one value. Unknown fields are ignored, since newer clients send them.
+// readJSON decodes a request's body into v and checks that the client may send it.
 func readJSON(r *http.Request, v any) error {
+	if err := decodeJSON(r, v); err != nil {
+		return err
+	}
+	return permit(r, v)
+}
+
+// decodeJSON decodes a request's body into v as strictly as Docker does: the Content-Type must be JSON, and
+// the body one value. Unknown fields are ignored, since newer clients send them.
+func decodeJSON(r *http.Request, v any) error {
 	if err := checkJSON(r); err != nil {
 		return err
 	}
@@ -47,7 +55,7 @@ func readJSON(r *http.Request, v any) error {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) { // dec.More accepts a closing bracket
 		return errs.Invalidf("unexpected content after JSON")
 	}
-	return permit(r, v)
+	return nil
 }
 
 // readOptionalJSON is readJSON for requests that may have no body.

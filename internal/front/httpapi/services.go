@@ -78,8 +78,8 @@ func (h *serviceHandlers) inspect(w http.ResponseWriter, r *http.Request) error 
 }
 
 func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
-	var spec swarm.ServiceSpec
-	if err := readJSON(r, &spec); err != nil {
+	spec, warnings, err := readServiceSpec(r)
+	if err != nil {
 		return err
 	}
 	c, err := h.control()
@@ -90,12 +90,13 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	resp.Warnings = append(resp.Warnings, warnings...)
 	return writeJSON(w, r, http.StatusCreated, resp)
 }
 
 func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
-	var spec swarm.ServiceSpec
-	if err := readJSON(r, &spec); err != nil {
+	spec, warnings, err := readServiceSpec(r)
+	if err != nil {
 		return err
 	}
 	version, err := versionParam(r, "service")
@@ -125,6 +126,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	resp.Warnings = append(resp.Warnings, warnings...)
 	return writeJSON(w, r, http.StatusOK, resp)
 }
 
