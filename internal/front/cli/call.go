@@ -37,6 +37,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)
 		takeHostNames(docker, service)
+		endFailedWaits(docker, service)
 		showScaling(docker, child(service, "ps"))
 	}
 	for group, make := range map[string][]func(command.Cli) *cobra.Command{

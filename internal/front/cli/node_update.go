@@ -9,10 +9,13 @@ import (
 	"strings"
 	"time"
 
+	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/stack"
 )
 
 // drainWaits adds the flag --wait to docker's `node update`.
@@ -30,7 +33,7 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 		if !*wait {
 			return run(cmd, args)
 		}
-		d := &drain{api: docker.Client(), out: docker.Err(), had: map[string]bool{}}
+		d := &drain{api: docker.Client(), out: docker.Err(), had: map[string]bool{}, watches: map[string]stack.ServiceWatch{}}
 		if err := d.begin(cmd.Context(), args[0]); err != nil {
 			return err
 		}
@@ -46,11 +49,12 @@ const lookAgain = 500 * time.Millisecond
 
 // drain waits until a node is drained.
 type drain struct {
-	api  client.APIClient
-	out  io.Writer // gets a line whenever the progress changes
-	told string
-	node string
-	had  map[string]bool // services that had tasks on the node
+	api     client.APIClient
+	out     io.Writer // gets a line whenever the progress changes
+	told    string
+	node    string
+	had     map[string]bool               // services that had tasks on the node
+	watches map[string]stack.ServiceWatch // of those that lack tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -80,10 +84,13 @@ func (d *drain) here(ctx context.Context) (up int, err error) {
 }
 
 // wait returns when no task of a service runs on the node, and each service that had tasks there has all its
-// tasks again.
+// tasks again. It returns an error if a service will not get them, or if the node is no longer drained.
 func (d *drain) wait(ctx context.Context) error {
 	for {
 		left, err := d.left(ctx)
+		if stack.Failed(err) {
+			return dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: "the node stays drained, but " + err.Error()}
+		}
 		if err != nil {
 			return err
 		}
@@ -94,21 +101,36 @@ func (d *drain) wait(ctx context.Context) error {
 			fmt.Fprintln(d.out, left)
 			d.told = left
 		}
-		select {
-		case <-time.After(lookAgain):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep(ctx, lookAgain); err != nil {
+			return err
 		}
+	}
+}
+
+// sleep waits for a time, or returns an error when ctx ends.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }
 
 // left returns what the drain waits for, or "" when it is done.
 func (d *drain) left(ctx context.Context) (string, error) {
+	n, err := d.api.NodeInspect(ctx, d.node, client.NodeInspectOptions{})
+	if err != nil {
+		return "", err
+	}
+	if now := n.Node.Spec.Availability; now != swarm.NodeAvailabilityDrain {
+		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", now)
+	}
 	up, err := d.here(ctx)
 	if err != nil {
 		return "", err
 	}
-	if up > 0 {
+	if up > 0 && n.Node.Status.State != swarm.NodeStateDown { // a node that is down does not report that they have ended
 		return fmt.Sprintf("waiting for %d tasks to leave the node", up), nil
 	}
 	if len(d.had) == 0 {
@@ -120,8 +142,10 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	}
 	lacks := map[string]string{}
 	for _, s := range services.Items {
-		if st := s.ServiceStatus; d.had[s.ID] && st != nil && st.RunningTasks < st.DesiredTasks {
-			lacks[s.Spec.Name] = fmt.Sprintf("%s (%d of %d tasks run)", s.Spec.Name, st.RunningTasks, st.DesiredTasks)
+		if d.had[s.ID] && s.ServiceStatus != nil && lacksTasks(s) {
+			if lacks[s.Spec.Name], err = d.lack(ctx, s); err != nil {
+				return "", err
+			}
 		}
 	}
 	if len(lacks) == 0 {
@@ -132,6 +156,29 @@ func (d *drain) left(ctx context.Context) (string, error) {
 		names[i] = lacks[name]
 	}
 	return "waiting for " + strings.Join(names, ", "), nil
+}
+
+// lacksTasks reports whether fewer tasks of a service run than should. The last tasks of a job run with fewer beside them.
+func lacksTasks(s swarm.Service) bool {
+	st := s.ServiceStatus
+	wanted := st.DesiredTasks
+	if j := s.Spec.Mode.ReplicatedJob; j != nil && j.TotalCompletions != nil {
+		wanted = min(wanted, *j.TotalCompletions-min(st.CompletedTasks, *j.TotalCompletions))
+	}
+	return st.RunningTasks < wanted
+}
+
+// lack describes a service that lacks tasks.
+func (d *drain) lack(ctx context.Context, s swarm.Service) (string, error) {
+	if _, known := d.watches[s.ID]; !known {
+		d.watches[s.ID] = stack.WatchService(d.api, s)
+	}
+	s.UpdateStatus = nil // only its tasks count
+	trouble, err := d.watches[s.ID].Check(ctx, s)
+	if trouble != "" {
+		trouble = "; one " + trouble
+	}
+	return fmt.Sprintf("%s (%d of %d tasks run%s)", s.Spec.Name, s.ServiceStatus.RunningTasks, s.ServiceStatus.DesiredTasks, trouble), err
 }
 
 // alive reports whether a task in this state may have a running container.

@@ -250,7 +250,7 @@ func (a *applier) remove(ctx context.Context, s Step) (err error) {
 		_, err = a.api.ConfigRemove(ctx, s.ID, client.ConfigRemoveOptions{})
 	}
 	if err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("failed to remove %s %s: %w", s.Kind, s.Name, err)
+		return fmt.Errorf("failed to remove %s %s: %w%s", s.Kind, s.Name, err, attachedContainer(ctx, a.api, err))
 	}
 	return nil
 }

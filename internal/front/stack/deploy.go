@@ -250,13 +250,19 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 		return nil, nil, err
 	}
 	now := withVersionNames(want, have)
-	if err := pinImages(ctx, api, docker.ConfigFile(), now, have, f.resolve); err != nil {
+	stop := func() {}
+	if !f.Alone { // the dashboard shows the output only afterwards
+		stop = Announce(docker.Err(), "Waiting for the registries of the images (--resolve-image never skips this)")
+	}
+	err = pinImages(ctx, api, docker.ConfigFile(), now, have, f.resolve)
+	if stop(); err != nil {
 		return nil, nil, err
 	}
 	plan := NewPlan(now, have, prune)
 	plan.keepFile(f.portable(want, now))
 	plan.limitTo(f.revision)
 	plan.asked = f.resolve != resolveNever
+	plan.warnOfStorage(ctx, api)
 	if err := plan.possible(); err != nil {
 		return nil, nil, err
 	}
@@ -401,6 +407,9 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout) {
 			fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
 		}
+		return notServing(err)
+	}
+	if err := checkSuperseded(ctx, docker.Client(), plan, have); err != nil {
 		return notServing(err)
 	}
 	if !f.quiet {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -73,6 +74,28 @@ func removeStack(ctx context.Context, docker command.Cli, name string, detach bo
 		return nil
 	}
 	return awaitStopped(ctx, api, have)
+}
+
+// attachedContainer names the container and its node if err says that a container outside of services uses a
+// network. Otherwise it returns "".
+func attachedContainer(ctx context.Context, api client.APIClient, err error) string {
+	_, id, found := strings.Cut(err.Error(), "is in use by task ")
+	if !found {
+		return ""
+	}
+	r, err := api.TaskInspect(ctx, id, client.TaskInspectOptions{})
+	if err != nil || r.Task.Spec.NetworkAttachmentSpec == nil {
+		return ""
+	}
+	id, node := r.Task.Spec.NetworkAttachmentSpec.ContainerID, r.Task.NodeID
+	name := id[:min(len(id), 12)]
+	if c, err := api.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); err == nil { // only its node knows the name
+		name = strings.TrimPrefix(c.Container.Name, "/")
+	}
+	if n, err := api.NodeInspect(ctx, node, client.NodeInspectOptions{}); err == nil {
+		node = cmp.Or(n.Node.Description.Hostname, node)
+	}
+	return plain(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
 }
 
 // checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.

@@ -24,6 +24,7 @@ type serviceStatus struct {
 	Now             string        // state of a task that does not run yet, such as "preparing"
 	Why             string        // why tasks are missing; "" if the reason is not known
 	GiveUpAfter     time.Duration // how long Why may last before the deployment fails; 0: no limit
+	RolledBack      bool          // the service has its previous spec again
 	FailedTask      *swarm.Task   // the task that Why describes
 	Failures        int           // number of failed tasks, since the watcher may miss the time between two tasks
 }
@@ -62,8 +63,11 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 		places[placeOf(t)] = append(places[placeOf(t)], t)
 	}
 	st.Job = compose.Job(&s.Spec)
-	if s.Spec.Labels[labels.Schedule] != "" { // deployments do not start scheduled jobs
+	if scheduled(s) { // deployments do not start scheduled jobs
 		return st
+	}
+	if s.Spec.Mode.Global != nil {
+		maps.DeleteFunc(places, func(_ place, tasks []swarm.Task) bool { return vacated(tasks) })
 	}
 	st.Wanted = len(places)
 	if n := replicasOf(s.Spec.Mode); n != nil {
@@ -73,9 +77,12 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 		st.Failures += failures[p]
 		st.place(s, places[p], failures[p])
 	}
+	if st.Job && st.Started > st.Serving && st.GiveUpAfter == pendingTimeout { // running tasks will make room
+		st.GiveUpAfter = 0
+	}
 	if u := s.UpdateStatus; u != nil && !st.Job {
 		switch u.State {
-		case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:
+		case swarm.UpdateStatePaused:
 			if st.Serving < st.Wanted || cluster.HookFailed(u.Message) {
 				why := u.Message
 				if st.FailedTask != nil {
@@ -86,14 +93,27 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 		case swarm.UpdateStateUpdating:
 			if cluster.HookWaits(u.Message) {
 				st.Why = "is " + u.Message
+			} else if strings.HasPrefix(u.Message, cluster.WaitsForAllocation) {
+				st.Why, st.GiveUpAfter, st.FailedTask = "is "+u.Message, pendingTimeout, nil
 			}
 		case swarm.UpdateStateRollbackStarted:
 			st.Why = "rolls back: " + u.Message
-		case swarm.UpdateStateRollbackCompleted:
-			st.Why, st.GiveUpAfter = "was rolled back: "+u.Message, immediately
+		case swarm.UpdateStateRollbackCompleted, swarm.UpdateStateRollbackPaused:
+			st.Why, st.GiveUpAfter, st.RolledBack = "was rolled back: "+u.Message, immediately, true
+			if st.FailedTask != nil && u.State == swarm.UpdateStateRollbackPaused {
+				st.Why += ": " + reason(*st.FailedTask)
+			}
 		}
 	}
 	return st
+}
+
+func scheduled(s swarm.Service) bool { return s.Spec.Labels[labels.Schedule] != "" }
+
+// vacated reports whether the swarm has taken a global service off the node of the tasks, as it does for a drain.
+func vacated(tasks []swarm.Task) bool {
+	last := slices.MaxFunc(tasks, func(a, b swarm.Task) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	return !slices.ContainsFunc(tasks, wanted) && !failed(last) && last.Status.State != swarm.TaskStateComplete
 }
 
 // replicasOf returns the number of tasks that a service should have, or that a job should complete.

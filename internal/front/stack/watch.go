@@ -2,6 +2,7 @@ package stack
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,25 +36,43 @@ type notReadyError struct {
 }
 
 func (e notReadyError) Error() string {
-	if cluster.HookFailed(e.Why) {
-		return fmt.Sprintf("the update of service %s has stopped: %s", e.service, e.Why)
-	}
-	var b strings.Builder
-	if e.Job {
-		fmt.Fprintf(&b, "job %s is not done: %d of %d tasks completed", e.service, e.Serving, e.Wanted)
-	} else {
-		fmt.Fprintf(&b, "service %s does not serve: %d of %d tasks run", e.service, e.Serving, e.Wanted)
-	}
-	if e.FailedTask != nil {
-		who := e.service
-		if e.FailedTask.Slot != 0 {
-			who += fmt.Sprintf(".%d", e.FailedTask.Slot)
+	var head string
+	switch {
+	case e.RolledBack:
+		head = fmt.Sprintf("the update of service %s %s", e.service, e.Why)
+		if e.FailedTask == nil {
+			return head
 		}
-		fmt.Fprintf(&b, "\n%s %s", who, e.Why)
-	} else if e.Why != "" {
-		fmt.Fprintf(&b, "\n%s %s", e.service, e.Why)
+		e.Why = "has ended: " + reason(*e.FailedTask)
+	case cluster.HookFailed(e.Why):
+		return fmt.Sprintf("the update of service %s has stopped: %s", e.service, e.Why)
+	case e.Job:
+		head = fmt.Sprintf("job %s is not done: %d of %d tasks completed", e.service, e.Serving, e.Wanted)
+	case e.Serving >= e.Wanted:
+		head = fmt.Sprintf("the update of service %s is not complete", e.service)
+	default:
+		head = fmt.Sprintf("service %s does not serve: %d of %d tasks run", e.service, e.Serving, e.Wanted)
 	}
-	for line := range strings.Lines(e.log) {
+	if e.Why == "" {
+		return head
+	}
+	return head + "\n" + taskLine(e.service, *cmp.Or(e.FailedTask, &swarm.Task{}), e.Why) + indented(e.log)
+}
+
+// Failed reports whether an error says that a service will not serve.
+func Failed(err error) bool { return errors.As(err, new(notReadyError)) }
+
+func taskLine(service string, t swarm.Task, text string) string {
+	if t.Slot == 0 {
+		return service + " " + text
+	}
+	return fmt.Sprintf("%s.%d %s", service, t.Slot, text)
+}
+
+// indented returns the lines of a log as the end of an error.
+func indented(log string) string {
+	var b strings.Builder
+	for line := range strings.Lines(log) {
 		fmt.Fprintf(&b, "\n  | %s", strings.TrimRight(line, "\r\n"))
 	}
 	return b.String()
@@ -77,13 +96,27 @@ func newWatcher(api client.APIClient, stack string, was *State) *watcher {
 	return &watcher{api: api, stack: stack, was: was, failed: map[string]bool{}, failures: map[string]map[place]int{}, state: map[string]serviceStatus{}, since: map[string]time.Time{}}
 }
 
-// withoutOldRollback removes the status of a rollback that was completed before the deployment.
+// withoutOldRollback removes the status of a rollback that began before the deployment. If that has paused, it counts
+// as a paused update.
 func (w *watcher) withoutOldRollback(s swarm.Service) swarm.Service {
-	if old := serviceNamed(w.was, s.Spec.Name); s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackCompleted &&
-		old != nil && old.UpdateStatus != nil && old.UpdateStatus.State == s.UpdateStatus.State && old.Version == s.Version {
+	u, old := s.UpdateStatus, serviceNamed(w.was, s.Spec.Name)
+	if !isRollback(u) || old == nil {
+		return s
+	}
+	was := old.UpdateStatus
+	same := isRollback(was) && was.StartedAt != nil && u.StartedAt != nil && was.StartedAt.Equal(*u.StartedAt)
+	hidden := u.CompletedAt != nil && u.CompletedAt.Before(old.UpdatedAt) // by the status of a hook
+	switch {
+	case same && u.State == swarm.UpdateStateRollbackPaused:
+		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: u.Message}
+	case same || hidden:
 		s.UpdateStatus = nil
 	}
 	return s
+}
+
+func isRollback(u *swarm.UpdateStatus) bool {
+	return u != nil && strings.HasPrefix(string(u.State), "rollback")
 }
 
 // refresh reads the status of all services of the stack.
@@ -100,19 +133,27 @@ func (w *watcher) refresh(ctx context.Context) error {
 	for _, t := range tasks.Items {
 		byService[t.ServiceID] = append(byService[t.ServiceID], t)
 	}
-	for _, s := range services.Items {
-		w.count(s, byService[s.ID])
-	}
 	w.now = &State{Services: services.Items}
-	now := time.Now()
 	for _, s := range services.Items {
-		st, old := statusOf(w.withoutOldRollback(s), byService[s.ID], w.failures[s.ID]), w.state[s.Spec.Name]
-		if w.since[s.Spec.Name].IsZero() || st.Serving != old.Serving || st.Wanted != old.Wanted || st.Started != old.Started || st.Why != old.Why || st.Failures != old.Failures {
-			w.since[s.Spec.Name], w.changed = now, now
-		}
-		w.state[s.Spec.Name] = st
+		w.record(s.Spec.Name, w.status(s, byService[s.ID]))
 	}
 	return nil
+}
+
+// status returns the status of a service. tasks are those of its present spec.
+func (w *watcher) status(s swarm.Service, tasks []swarm.Task) serviceStatus {
+	w.count(s, tasks)
+	return statusOf(w.withoutOldRollback(s), tasks, w.failures[s.ID])
+}
+
+// record stores the status of a service, and the time if it has changed.
+func (w *watcher) record(name string, st serviceStatus) {
+	old := w.state[name]
+	if w.since[name].IsZero() || st.Serving != old.Serving || st.Wanted != old.Wanted || st.Started != old.Started || st.Why != old.Why || st.Failures != old.Failures {
+		w.changed = time.Now()
+		w.since[name] = w.changed
+	}
+	w.state[name] = st
 }
 
 // count updates the number of failures, because the swarm deletes old tasks. Tasks that had failed
@@ -138,22 +179,36 @@ func (w *watcher) count(s swarm.Service, tasks []swarm.Task) {
 // failure returns an error if a service will not run.
 func (w *watcher) failure(ctx context.Context, name string) error {
 	st := w.state[name]
-	if st.serves() || st.GiveUpAfter == 0 || time.Since(w.since[name]) < st.GiveUpAfter {
+	if st.serves() || st.GiveUpAfter == 0 || st.GiveUpAfter != immediately && time.Since(w.since[name]) < st.GiveUpAfter {
 		return nil
+	}
+	if s := serviceNamed(w.now, name); s != nil && st.GiveUpAfter == pendingTimeout {
+		for _, t := range w.allTasks(ctx, *s) { // a task that stops may have the room that the new one needs
+			if c := t.Spec.ContainerSpec; !wanted(t) && !ended(t) && c != nil && c.StopGracePeriod != nil &&
+				time.Since(w.since[name])-pendingTimeout < *c.StopGracePeriod {
+				return nil
+			}
+		}
 	}
 	return w.notReady(ctx, name)
 }
 
 func (w *watcher) notReady(ctx context.Context, name string) error {
 	e := notReadyError{service: name, serviceStatus: w.state[name]}
-	if t := e.FailedTask; t != nil && t.Status.ContainerStatus != nil && t.Status.ContainerStatus.ContainerID != "" {
-		e.log = w.tail(ctx, *t)
+	if s := serviceNamed(w.now, name); e.RolledBack && s != nil {
+		e.FailedTask = w.lastFailed(ctx, *s)
+	}
+	if e.FailedTask != nil {
+		e.log = w.tail(ctx, *e.FailedTask)
 	}
 	return e
 }
 
 // tail returns the last lines of a task's log, or "" if it cannot be read.
 func (w *watcher) tail(ctx context.Context, t swarm.Task) string {
+	if t.Status.ContainerStatus == nil || t.Status.ContainerStatus.ContainerID == "" {
+		return ""
+	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	r, err := w.api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: fmt.Sprint(lastLines)})
@@ -224,6 +279,9 @@ func (w *watcher) awaitServing(ctx context.Context, names []string, changed bool
 		progress.show(w, names)
 		all := true
 		for _, name := range names {
+			if serviceNamed(w.now, name) == nil {
+				return false, supersededError{fmt.Errorf("another client has removed service %s meanwhile", name)}
+			}
 			if err := w.failure(ctx, name); err != nil {
 				return false, err
 			}
@@ -245,7 +303,7 @@ var errTimeout = errors.New("the stack does not serve in time")
 
 // notServing adds the exit code to an error about services that do not run.
 func notServing(err error) error {
-	if errors.As(err, new(notReadyError)) || errors.Is(err, errTimeout) {
+	if Failed(err) || errors.As(err, new(supersededError)) || errors.Is(err, errTimeout) {
 		return dockercli.StatusError{StatusCode: ExitNotServing, Status: err.Error()}
 	}
 	return err

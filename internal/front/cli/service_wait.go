@@ -1,0 +1,153 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/stack"
+)
+
+// endFailedWaits makes docker's commands that wait for a service fail like `stack deploy`. Docker's own wait forever
+// for tasks that cannot run, and report success after a rollback.
+func endFailedWaits(docker *command.DockerCli, service *cobra.Command) {
+	for _, name := range []string{"create", "update", "rollback", "scale"} {
+		cmd := child(service, name)
+		run := cmd.RunE
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			c := &watchingClient{APIClient: docker.Client(), out: docker.Err(), services: map[string]*watchedService{}}
+			if err := command.WithAPIClient(c)(docker); err != nil {
+				return err
+			}
+			return c.result(cmd.Context(), run(cmd, args))
+		}
+	}
+}
+
+// watchingClient is the client of such a command. The command reads a service before it writes it, and again and again
+// while it waits. One of those reads fails if the service will not serve.
+type watchingClient struct {
+	client.APIClient
+	out      io.Writer
+	services map[string]*watchedService // by id
+	failed   bool
+}
+
+type watchedService struct {
+	last      swarm.Service
+	written   bool
+	rollsBack bool // the command has asked for a rollback
+	watch     stack.ServiceWatch
+	checked   time.Time // zero unless the command waits for the service
+}
+
+// ServiceCreate implements client.APIClient.
+func (c *watchingClient) ServiceCreate(ctx context.Context, opts client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	defer c.announce(opts.QueryRegistry, opts.Spec)()
+	r, err := c.APIClient.ServiceCreate(ctx, opts)
+	c.services[r.ID] = &watchedService{written: true}
+	return r, err
+}
+
+// ServiceUpdate implements client.APIClient.
+func (c *watchingClient) ServiceUpdate(ctx context.Context, id string, opts client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	defer c.announce(opts.QueryRegistry, opts.Spec)()
+	if s := c.services[id]; s != nil {
+		s.written, s.rollsBack = true, opts.Rollback == "previous"
+	}
+	return c.APIClient.ServiceUpdate(ctx, id, opts)
+}
+
+// announce says what a slow write waits for.
+func (c *watchingClient) announce(queryRegistry bool, spec swarm.ServiceSpec) (stop func()) {
+	if !queryRegistry || spec.TaskTemplate.ContainerSpec == nil {
+		return func() {}
+	}
+	return stack.Announce(c.out, fmt.Sprintf("Waiting for the registry of %s (--no-resolve-image skips this)", spec.TaskTemplate.ContainerSpec.Image))
+}
+
+// ServiceInspect implements client.APIClient.
+func (c *watchingClient) ServiceInspect(ctx context.Context, ref string, opts client.ServiceInspectOptions) (client.ServiceInspectResult, error) {
+	r, err := c.APIClient.ServiceInspect(ctx, ref, opts)
+	if err != nil {
+		return r, err
+	}
+	s := c.services[r.Service.ID]
+	if s == nil || !s.written {
+		c.services[r.Service.ID] = &watchedService{last: r.Service}
+		return r, nil
+	}
+	if s.checked.IsZero() {
+		if s.rollsBack { // that rollback is no failure
+			s.last = r.Service
+		}
+		s.watch = stack.WatchService(c.APIClient, s.last)
+	}
+	if s.last = r.Service; time.Since(s.checked) >= lookAgain {
+		_, err = c.check(ctx, s)
+	}
+	return r, err
+}
+
+// check returns the result of the service's watch. It leaves a paused update to docker's command.
+func (c *watchingClient) check(ctx context.Context, s *watchedService) (trouble string, err error) {
+	if s.checked = time.Now(); paused(s.last) {
+		return "", nil
+	}
+	trouble, err = s.watch.Check(ctx, s.last)
+	c.failed = c.failed || stack.Failed(err)
+	return trouble, err
+}
+
+func paused(s swarm.Service) bool {
+	u := s.UpdateStatus
+	return u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused)
+}
+
+// result returns the error of the command. err is that of docker's.
+func (c *watchingClient) result(ctx context.Context, err error) error {
+	for _, s := range c.services {
+		if s.checked.IsZero() || ctx.Err() != nil {
+			continue
+		}
+		if err == nil {
+			err = c.settle(ctx, s)
+		}
+		if err != nil && paused(s.last) && s.last.JobStatus == nil { // the status has only the id of the task
+			if why := s.watch.LastFailure(ctx, s.last); why != "" {
+				err = fmt.Errorf("%w\n%s", err, why)
+			}
+		}
+	}
+	if err != nil && c.failed {
+		return dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: err.Error()}
+	}
+	return err
+}
+
+// settle waits while a service is in trouble. Docker's command also ends during a rollback, and when an update
+// that ignores failures is complete.
+func (c *watchingClient) settle(ctx context.Context, s *watchedService) error {
+	for {
+		if trouble, err := c.check(ctx, s); err != nil || trouble == "" {
+			return err
+		}
+		if err := sleep(ctx, lookAgain); err != nil {
+			return err
+		}
+		r, err := c.APIClient.ServiceInspect(ctx, s.last.ID, client.ServiceInspectOptions{})
+		if err != nil {
+			return err
+		}
+		if s.last = r.Service; paused(s.last) {
+			return fmt.Errorf("service update paused: %s", s.last.UpdateStatus.Message)
+		}
+	}
+}
