@@ -153,3 +153,23 @@ func TestACommandStaysDueIfALaterUpdateIsGivenUp(t *testing.T) {
 		s.Until(time.Minute, "the update is complete", h.done("2"))
 	})
 }
+
+func TestACommandThatFailsDuringARollbackIsRolledBackToo(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, _ []string) {
+		h := newHooked(s, swarm.UpdateFailureActionRollback)
+		h.Update(h.id, func(spec *swarm.ServiceSpec) {
+			spec.RollbackConfig = &swarm.UpdateConfig{Parallelism: 1, Delay: time.Minute}
+		})
+		h.deploy("2", labels.HookPost, "crash 5s")
+		s.Until(3*time.Minute, "the rollback runs", func(v store.View) bool {
+			u := v.Service(h.id).Update
+			return u != nil && u.State == swarm.UpdateStateRollbackStarted
+		})
+		h.deploy("3", labels.HookPre, "crash 5s")
+		s.Until(10*time.Minute, "both updates are rolled back", func(v store.View) bool {
+			svc := v.Service(h.id)
+			return svc.Hook == nil && h.runs(v, "") == 3 && svc.Update.State == swarm.UpdateStateRollbackCompleted &&
+				strings.Contains(svc.Update.Message, "the pre-update command has failed")
+		})
+	})
+}

@@ -11,6 +11,8 @@ import (
 
 var record = flag.String("record", "", "write what this build offers to the list of a release of that name")
 
+var unrunnable = regexp.MustCompile(`^exit 0 docker service create -d --(log-driver bogus|stop-signal BOGUS|name nx --mount type=bind,dst=/x) `)
+
 // corrected lists what a release offered and the current build does not, with the reason. Usually
 // it gave a wrong result, or none.
 var corrected = []struct {
@@ -28,6 +30,11 @@ var corrected = []struct {
 	{"cd4ab64", regexp.MustCompile(`^flag (build|builder build|image build) --load bool "true"`), "it had no effect"},
 	{"cd4ab64", regexp.MustCompile(`^stack services\.\*\.env_file\.\*`), "its fields stand in the list one by one"},
 	{"7109e26", regexp.MustCompile(`^query \S+ (/services/create|/[^s]\S*|/s[^e]\S*|/secrets\S*) rollback$`), "it had an effect in the update of a service only"},
+	{"cd4ab64", regexp.MustCompile(`^exit 126 docker exec -u nobody-here `), "Docker refuses an unknown user before the exec starts, with 1"},
+	{"7109e26", regexp.MustCompile(`^exit 126 docker exec -u nobody-here `), "Docker refuses an unknown user before the exec starts, with 1"},
+	{"0adf334", unrunnable, "no task of the service could start"},
+	{"cd4ab64", unrunnable, "no task of the service could start"},
+	{"7109e26", unrunnable, "no task of the service could start"},
 }
 
 // TestWhatWasReleasedIsStillThere compares the lists with what this build offers.
