@@ -39,6 +39,8 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		takeHostNames(docker, service)
 		endFailedWaits(docker, service)
 		showScaling(docker, child(service, "ps"))
+		refuseScaled(docker, child(service, "scale"))
+		showWaitingJobs(docker, child(service, "ls"))
 	}
 	for group, make := range map[string][]func(command.Cli) *cobra.Command{
 		"network": {networkDoctorCommand},

@@ -12,7 +12,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
-	"github.com/skep-dev/skep/internal/labels"
 )
 
 // serviceStatus describes how many tasks of a service run, and what prevents the others from
@@ -63,7 +62,7 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 		places[placeOf(t)] = append(places[placeOf(t)], t)
 	}
 	st.Job = compose.Job(&s.Spec)
-	if scheduled(s) { // deployments do not start scheduled jobs
+	if scheduled(&s.Spec) {
 		return st
 	}
 	if s.Spec.Mode.Global != nil {
@@ -107,8 +106,6 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 	}
 	return st
 }
-
-func scheduled(s swarm.Service) bool { return s.Spec.Labels[labels.Schedule] != "" }
 
 // vacated reports whether the swarm has taken a global service off the node of the tasks, as it does for a drain.
 func vacated(tasks []swarm.Task) bool {

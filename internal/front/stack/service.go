@@ -29,7 +29,7 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 	st := w.status(s, tasks.Items)
 	trouble = st.Why
 	switch policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}); {
-	case s.Spec.Mode.Global != nil && st.Wanted == 0 && st.Why == "" && !scheduled(s):
+	case s.Spec.Mode.Global != nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
 		st.Wanted, st.Why, st.GiveUpAfter = 1, "has no task: no active node meets its constraints and platforms", pendingTimeout
 	case st.Job && st.FailedTask != nil && ended(*st.FailedTask) && limitsAttempts(policy):
 		st.GiveUpAfter = 0 // the swarm says when the job has failed

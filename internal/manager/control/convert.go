@@ -102,10 +102,8 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 		if t := failedTask(v, s); t != nil { // the only sign for clients that wait for the job
 			out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &s.JobStarted, Message: "job failed: " + cmp.Or(t.Status.Err, t.Status.Message)}
 		}
-		if slot.Idle(s) { // clients that wait for the job stop waiting
-			out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: "waits for its schedule"}
-		}
 	}
+	showAutomation(&out, v, s)
 	return out
 }
 
@@ -335,6 +333,9 @@ func withDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	}
 	if p.Condition == "" {
 		p.Condition = swarm.RestartPolicyConditionAny
+		if slot.TriedOnce(&s) {
+			p.Condition = swarm.RestartPolicyConditionNone
+		}
 	}
 	if p.Delay == nil {
 		d := 5 * time.Second

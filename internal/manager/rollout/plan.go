@@ -270,7 +270,7 @@ func (r *rollout) step(dirty []outdatedPlace) {
 			r.replace(d)
 		}
 	}
-	if waiting || f.unsettled {
+	if waiting || f.unsettled || slot.Waking(r.svc, r.places) {
 		return
 	}
 	if f.watchUntil.After(r.now) {

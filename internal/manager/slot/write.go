@@ -15,6 +15,7 @@ import (
 // Update gives a service a new spec. If the spec replaces the tasks and has a command to run before that, it waits in
 // the service's Hook, and only its number of replicas counts at once.
 func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.Time) {
+	spec = keepRun(s, spec)
 	if spec.Labels[labels.HookPre] == "" || !hooked(s, spec) {
 		Release(s, spec, auth, now)
 		return
@@ -43,6 +44,7 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	}
 	s.Previous, s.PreviousAuth = s.Spec, s.RegistryAuth
 	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
+	wakeForUpdate(s, now)
 }
 
 // hooked reports whether a new spec is an update around which commands run. Jobs and scheduled services get
