@@ -34,8 +34,7 @@ type retrier struct {
 	progress Progress      // is called concurrently
 }
 
-// retrier returns the resolver for a pull.
-func (r *Registries) retrier(named reference.Named, auth *registry.AuthConfig, progress Progress) retrier {
+func newRetrier(r *Registries, named reference.Named, auth *registry.AuthConfig, progress Progress) retrier {
 	return retrier{r.resolver(auth, nil).(remotes.ResolverWithOptions), named, r.firstPause, progress}
 }
 

@@ -56,7 +56,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	}
 	progress, stop := serialize(progress)
 	defer stop()
-	r := s.retrier(named, auth, progress)
+	r := newRetrier(s.Registries, named, auth, progress)
 	_, desc, err := r.Resolve(ctx, named.String())
 	if err != nil {
 		return registryError(err, named)
@@ -70,7 +70,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 		return err
 	}
 	if local {
-		sendProgress(progress, jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)})
+		sendProgress(progress, pullResult(named, false))
 		if isTagged(named) {
 			return s.setName(ctx, named.String(), desc)
 		}
@@ -109,17 +109,21 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 		}
 	}
 	sendProgress(progress, jsonstream.Message{Status: "Digest: " + desc.Digest.String()})
-	if fresh {
-		sendProgress(progress, jsonstream.Message{Status: "Status: Downloaded newer image for " + reference.FamiliarString(named)})
-	} else {
-		sendProgress(progress, jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)})
-	}
+	sendProgress(progress, pullResult(named, fresh))
 	var labels map[string]string
 	if m, err := s.index.meta(ctx, desc); err == nil {
 		labels = m.config.Config.Labels
 	}
 	s.event(events.ActionPull, reference.FamiliarString(named), reference.FamiliarName(named), labels)
 	return nil
+}
+
+// pullResult returns the last message of a pull. fresh says whether anything has changed.
+func pullResult(named reference.Named, fresh bool) jsonstream.Message {
+	if fresh {
+		return jsonstream.Message{Status: "Status: Downloaded newer image for " + reference.FamiliarString(named)}
+	}
+	return jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)}
 }
 
 // lockTarget waits until no other pull of the target is running, so that it finds what that one has fetched.
