@@ -316,7 +316,7 @@ func TestLookup(t *testing.T) {
 	p.endpoint("d1", 1, "10.0.1.21", "db", "db.1.d1").endpoint("d2", 2, "10.0.1.22", "db", "db.2.d2")
 	p.endpoint("x", 2, "10.0.1.30", "", "box", "shared")
 	m, _ := model{}.apply(true, p.items(1))
-	o := &Overlay{views: map[string]*view{"app": m["app"].view(nil, ownNode{addr: netip.MustParseAddr("10.99.0.1")})}}
+	o := &Overlay{names: &savedNames{}, views: map[string]*view{"app": m["app"].view(nil, ownNode{addr: netip.MustParseAddr("10.99.0.1")})}}
 	for name, want := range map[string]string{
 		"web":       "10.0.1.100",
 		"WEB.":      "10.0.1.100",
