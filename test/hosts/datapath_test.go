@@ -1,0 +1,106 @@
+package hosts
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// TestDataPathOnAUsersNetwork runs a swarm whose hosts use the first subnets of the default pool, restarts a
+// daemon, and loses a host while there is no leader.
+func TestDataPathOnAUsersNetwork(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1", "w1")
+	// The bridges have no ports, so no packet for these subnets leaves a machine.
+	lan := func(machine, name, addr string) {
+		f.inside(machine, fmt.Sprintf("ip link add %s type bridge && ip addr add %s dev %[1]s && ip link set %[1]s up", name, addr))
+	}
+	lan("m1", "lan0", "10.0.0.100/24")
+	lan("w1", "lan0", "10.0.2.100/24")
+	f.load("busybox", "w1")
+	f.swarm([]string{"m1"}, []string{"w1"})
+	f.do("m1", "network create -d overlay --attachable n")
+	f.do("m1", "service create -d --no-resolve-image --name who --network n --mode global --dns 127.0.0.1 -p 8080:80 skep/whoami")
+	f.running("m1", "who", 2)
+	f.do("w1", "run -d --pull never --name client --network n --dns 127.0.0.1 busybox sleep 1d")
+
+	t.Run("automatic subnets avoid the hosts", func(t *testing.T) {
+		f := f.in(t)
+		got := strings.Fields(f.do("m1", "network inspect ingress n -f", "{{(index .IPAM.Config 0).Subnet}}"))
+		if fmt.Sprint(got) != "[10.0.1.0/24 10.0.3.0/24]" {
+			t.Fatalf("subnets of ingress and n: %v", got)
+		}
+		for _, m := range []string{"m1", "w1"} {
+			if r := f.try(m, "info"); strings.Contains(r.out+r.err, "overlaps") {
+				t.Errorf("info on %s:\n%s%s", m, r.out, r.err)
+			}
+		}
+		lan("w1", "lan1", "10.0.3.200/25")
+		defer f.inside("w1", "ip link del lan1")
+		for _, c := range [][3]string{
+			{"w1", "info", "this host"}, {"w1", "doctor", "this host"}, {"m1", "info", "node w1"}, {"m1", "doctor", "node w1"}, {"m1", "network doctor", "node w1"},
+		} {
+			f.eventually(c[1]+" on "+c[0], func() string {
+				r := f.try(c[0], c[1])
+				text := strings.Join(strings.Fields(r.out+r.err), " ")
+				if strings.Contains(text, "10.0.3.0/24 overlaps 10.0.3.128/25, an address or route of "+c[2]) && strings.Contains(text, "--default-addr-pool") {
+					return ""
+				}
+				return text
+			})
+		}
+	})
+
+	t.Run("names resolve while the daemon restarts", func(t *testing.T) {
+		f := f.in(t)
+		f.do("w1", "exec -d client sh -c", `until [ -e /stop ]; do wget -qO/dev/null http://who/ 2>>/errors; echo >>/rounds; usleep 50000; done; touch /done`)
+		for _, signal := range []string{"TERM", "KILL"} {
+			f.do("w1", "exec client sh -c", "rm -f /rounds; until [ -s /rounds ]; do usleep 50000; done")
+			pid := strings.TrimSpace(f.inside("w1", "p=$(cat /run/skep.pid); kill -"+signal+" $p; echo $p"))
+			f.eventually("the next daemon", func() string {
+				if r := f.exec(nil, skepBin(), "machine", "ssh", "w1", "test ! -e /proc/"+pid); r.exit != 0 {
+					return "the old one runs"
+				}
+				return f.try("w1", "exec client true").err
+			})
+		}
+		if got := f.do("w1", "exec client sh -c", "touch /stop; until [ -e /done ]; do usleep 50000; done; cat /errors"); got != "" {
+			t.Errorf("requests failed:\n%s", got)
+		}
+	})
+
+	t.Run("without a leader a dead host gets no connections", func(t *testing.T) {
+		f := f.in(t)
+		reached := func(want int) func() string {
+			return func() string {
+				tasks := map[string]bool{}
+				for range 20 {
+					a, err := f.ask("tcp", "w1", 8080)
+					if err != nil {
+						return err.Error()
+					}
+					tasks[a["Task"]] = true
+				}
+				if len(tasks) != want {
+					return fmt.Sprintf("%d tasks answer, want %d", len(tasks), want)
+				}
+				return ""
+			}
+		}
+		f.eventually("both tasks", reached(2))
+		f.eventually("gossip of the new daemon", func() string { // it needs a session for its key, and joins at once
+			if out := f.inside("w1", "cat /proc/net/udp /proc/net/udp6"); !strings.Contains(out, ":1F0A ") {
+				return out
+			}
+			return f.try("m1", "network doctor").err
+		})
+		f.skep("machine", "kill", "m1")
+		f.eventually("the task on w1 alone", reached(1))
+		if out := f.do("w1", "exec client nslookup -type=a tasks.who."); strings.Count(out, "Address: 10.0.") != 1 {
+			t.Errorf("tasks.who:\n%s", out)
+		}
+		if r := f.try("w1", "info"); !strings.Contains(r.out+r.err, f.ip("m1")+" does not answer") {
+			t.Errorf("info:\n%s%s", r.out, r.err)
+		}
+	})
+}
