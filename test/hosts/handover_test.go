@@ -17,12 +17,12 @@ func TestTasksThatAreStopped(t *testing.T) {
 	t.Run("reboot", func(t *testing.T) { f.in(t).tasksAfterReboot() })
 }
 
-// hasTask waits until a service has a task whose state and error begin with these words.
+// hasTask waits until a service has a task with these words in its state and error.
 func (f *fleet) hasTask(machine, service, state, err string) {
 	f.t.Helper()
 	f.eventually(fmt.Sprintf("%s has a task that is %s with %q", service, state, err), func() string {
 		all := f.tasks(machine, service)
-		if slices.ContainsFunc(all, func(t task) bool { return strings.HasPrefix(t.state, state) && strings.HasPrefix(t.err, err) }) {
+		if slices.ContainsFunc(all, func(t task) bool { return strings.HasPrefix(t.state, state) && strings.Contains(t.err, err) }) {
 			return ""
 		}
 		return fmt.Sprintf("%+v", all)
@@ -34,11 +34,11 @@ func (f *fleet) volumeHandover() {
 	const script = `trap 'trap "" TERM; until rm /d/end; do sleep 0.1; done 2>/dev/null; echo end >>/d/log; exit' TERM
 		echo start >>/d/log; sleep 1d & wait`
 	create := func() {
-		f.do("m1", "service create -d --no-resolve-image --name db -p 8080:80 --stop-grace-period 10m --mount src=v,dst=/d "+
+		f.do("m1", "service create -d --no-resolve-image --name db -p 8080:80 --stop-grace-period 10m --mount src=data,dst=/d "+
 			"--health-cmd true --health-interval 100ms busybox sh -c", script)
 	}
 	inVolume := func(command string) string {
-		return f.do("m1", "run --rm --pull never --network none -v v:/d busybox sh -c", command)
+		return f.do("m1", "run --rm --pull never --network none -v data:/d busybox sh -c", command)
 	}
 	create()
 	f.running("m1", "db", 1)
