@@ -37,6 +37,9 @@ func RestartOf(spec *swarm.ServiceSpec) Restart {
 			r.Window = *p.Window
 		}
 	}
+	if TriedOnce(spec) {
+		r.Condition = swarm.RestartPolicyConditionNone
+	}
 	if cluster.Job(spec) && r.Condition == swarm.RestartPolicyConditionAny {
 		r.Condition = swarm.RestartPolicyConditionOnFailure // a task of a job that succeeded does not run again
 	}
