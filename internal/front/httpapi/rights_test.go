@@ -64,6 +64,8 @@ type hostOfTwo struct {
 	created engine.CreateRequest
 }
 
+func (h *hostOfTwo) RequestedMAC(string) string { return "" }
+
 func (h *hostOfTwo) Inspect(_ context.Context, ref string, _ bool) (container.InspectResponse, error) {
 	stack, kind, _ := strings.Cut(ref, "-")
 	if kind != "container" || stack != own && stack != foreign {
