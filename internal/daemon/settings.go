@@ -127,7 +127,7 @@ var settings = []setting{
 	{flag: "log-opt", key: "log-opts"},
 	{flag: "max-concurrent-downloads"},
 	{flag: "max-concurrent-uploads", support: idle, why: "containerd decides how many layers are pushed at once"},
-	{flag: "max-download-attempts", support: idle, why: "containerd resumes a download that was interrupted"},
+	{flag: "max-download-attempts", support: idle, why: "a download resumes where it stopped, and fails after five attempts in a row that bring no data"},
 	{flag: "metrics-addr", why: "see [metrics](metrics.md)"},
 	{flag: "mtu"},
 	{flag: "network-control-plane-mtu", support: idle, why: "hosts exchange network state over TCP"},
