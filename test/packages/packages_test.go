@@ -287,7 +287,10 @@ func TestRPM(t *testing.T) {
 		return out
 	}
 	skep := func() string { t.Helper(); return run(t, "chroot", root, "/usr/bin/skep") }
-	must("-U", build(t, "1.0.0")+".rpm")
+	const hint = "systemctl enable --now skep"
+	if out := must("-U", build(t, "1.0.0")+".rpm"); !strings.Contains(out, hint) {
+		t.Errorf("the first installation does not say how to start the daemon: %s", out)
+	}
 	if to, err := os.Readlink(filepath.Join(root, "usr/bin/docker")); err != nil || to != "skep" {
 		t.Errorf("the docker command is %q, %v", to, err)
 	}
@@ -297,7 +300,9 @@ func TestRPM(t *testing.T) {
 	if got := skep(); got != "1.0.0\n" {
 		t.Errorf("after a refused upgrade there is %q", got)
 	}
-	must("-U", build(t, "1.0.2")+".rpm")
+	if out := must("-U", build(t, "1.0.2")+".rpm"); strings.Contains(out, hint) {
+		t.Errorf("an upgrade says: %s", out)
+	}
 	if got := skep(); got != "1.0.2\n" {
 		t.Errorf("after an upgrade there is %q", got)
 	}
