@@ -48,8 +48,9 @@ func Command(docker command.Cli) *cobra.Command {
 	}
 	var port uint16
 	var hosts []string
-	start := add("start [OPTIONS]", "Start the registry; in a swarm only its nodes can push and pull", func(ctx context.Context, r *registry, _ []string) error {
-		return r.start(ctx, port, hosts)
+	var start *cobra.Command
+	start = add("start [OPTIONS]", "Start the registry; in a swarm only its nodes can push and pull", func(ctx context.Context, r *registry, _ []string) error {
+		return r.start(ctx, port, hosts, start.Flags().Changed("port") || len(hosts) > 0)
 	})
 	start.Flags().Uint16VarP(&port, "port", "p", containerPort, "Published port of the registry")
 	start.Flags().StringArrayVar(&hosts, "name", nil, "Another name or address of the registry (may be repeated)")

@@ -24,6 +24,7 @@ const (
 	image         = "skep/registry:latest"
 	containerPort = 5000
 	data          = "/var/lib/registry"
+	onNode        = "node.id==" // followed by an id, the placement constraint
 )
 
 // registry manages the registry of a host, or of its swarm.
@@ -76,7 +77,7 @@ func missing() error {
 // nodeOf returns the id of the node with the registry's images, which a placement constraint has.
 func nodeOf(s swarm.ServiceSpec) string {
 	if p := s.TaskTemplate.Placement; p != nil && len(p.Constraints) > 0 {
-		return strings.TrimPrefix(p.Constraints[0], "node.id==")
+		return strings.TrimPrefix(p.Constraints[0], onNode)
 	}
 	return ""
 }

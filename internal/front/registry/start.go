@@ -23,8 +23,9 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// start starts the registry and returns once this host can push to it.
-func (r *registry) start(ctx context.Context, port uint16, hosts []string) error {
+// start starts the registry and returns once this host can push to it. custom is set if the user chose the port or
+// names.
+func (r *registry) start(ctx context.Context, port uint16, hosts []string, custom bool) error {
 	if err := r.refuseWorker(); err != nil {
 		return err
 	}
@@ -45,10 +46,15 @@ func (r *registry) start(ctx context.Context, port uint16, hosts []string) error
 	if _, err := r.api.ContainerRemove(ctx, name, client.ContainerRemoveOptions{Force: true}); err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
-	if err := r.removeOrphan(ctx); err != nil {
+	continued, err := r.takeOver(ctx, custom)
+	if err == nil && !continued {
+		err = r.startService(ctx, port, append(r.ownHosts(), hosts...))
+	}
+	if err != nil {
 		return err
 	}
-	if err := r.startService(ctx, port, append([]string{"localhost", "127.0.0.1", r.info.Swarm.NodeAddr, r.info.Name}, hosts...)); err != nil {
+	names, _, err := r.access(ctx)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -56,34 +62,45 @@ func (r *registry) start(ctx context.Context, port uint16, hosts []string) error
 	if err := r.awaitTask(ctx); err != nil {
 		return err
 	}
-	if err := r.awaitAnswer(ctx, hostPort("localhost", port)); err != nil {
+	if err := r.awaitAnswer(ctx, names[0]); err != nil {
 		return err
 	}
 	return r.status(ctx)
 }
 
-// removeOrphan removes the registry service if the node with its images has left the swarm. If
-// there is any other registry service, it returns a conflict.
-func (r *registry) removeOrphan(ctx context.Context) error {
+// takeOver handles an existing registry service. If its host is this one under a former node id, the service is
+// continued here, unless it needs other names. If its node has left the swarm, it is removed. Any other is a conflict.
+func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, err error) {
 	s, err := r.api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
 	if errdefs.IsNotFound(err) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	why, orphaned, err := r.diagnose(ctx, s.Service.Spec)
+	if err != nil {
+		return false, err
+	}
+	host, moved, err := r.rejoined(ctx, nodeOf(s.Service.Spec))
 	switch {
 	case err != nil:
-		return err
+		return false, err
+	case host != nil && host.ID != r.info.Swarm.NodeID:
+		return false, errs.Conflictf("the swarm has a registry already: %s; to create a new one here, without its images, first run: skep registry stop", rejoinedHint(host))
+	case host != nil && !moved && !custom:
+		return true, r.moveHere(ctx, s.Service)
+	case host != nil:
+		fmt.Fprintln(r.out, "Replacing the swarm's previous registry. Its images are on this host and are kept.")
 	case orphaned:
 		fmt.Fprintf(r.out, "Replacing the swarm's previous registry. Its images are lost: %s.\n", why)
-		_, err := r.api.ServiceRemove(ctx, name, client.ServiceRemoveOptions{})
-		return err
 	case why != "":
-		return errs.Conflictf("the swarm has a registry already, which does not answer: %s; to create a new one here, without its images, first run: skep registry stop", why)
+		return false, errs.Conflictf("the swarm has a registry already, which does not answer: %s; to create a new one here, without its images, first run: skep registry stop", why)
+	default:
+		return false, errs.Conflictf("the swarm has a registry already; see: skep registry status")
 	}
-	return errs.Conflictf("the swarm has a registry already; see: skep registry status")
+	_, err = r.api.ServiceRemove(ctx, name, client.ServiceRemoveOptions{})
+	return false, err
 }
 
 // load loads the embedded image into the daemon.
@@ -175,7 +192,7 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 				Secrets: []*swarm.SecretReference{{SecretID: secret.ID, SecretName: name,
 					File: &swarm.SecretReferenceFileTarget{Name: "registry.pem", UID: "0", GID: "0", Mode: 0o400}}},
 			},
-			Placement: &swarm.Placement{Constraints: []string{"node.id==" + r.info.Swarm.NodeID}},
+			Placement: &swarm.Placement{Constraints: []string{onNode + r.info.Swarm.NodeID}},
 		},
 		// The old task has the volume until it has ended.
 		UpdateConfig: &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, Parallelism: 1},
@@ -203,7 +220,7 @@ const (
 func (r *registry) awaitTask(ctx context.Context) error {
 	why := "no task yet"
 	for {
-		tasks, err := r.api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", name)})
+		tasks, err := r.api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", name).Add("desired-state", "running", "ready")})
 		if err != nil && ctx.Err() == nil {
 			return err
 		}

@@ -33,9 +33,15 @@ func (r *registry) status(ctx context.Context) error {
 		return err
 	}
 	why, orphaned, err := r.diagnose(ctx, s.Service.Spec)
+	if err != nil {
+		return err
+	}
+	host, _, err := r.rejoined(ctx, nodeOf(s.Service.Spec))
 	switch {
 	case err != nil:
 		return err
+	case host != nil:
+		return errs.Unavailablef("the swarm's registry does not answer: %s", rejoinedHint(host))
 	case orphaned:
 		return errs.Unavailablef("the swarm's registry is lost: %s; to make a new one here: skep registry start", why)
 	case why != "":

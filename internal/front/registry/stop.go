@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/errs"
@@ -19,7 +20,9 @@ func (r *registry) stop(ctx context.Context, images bool) error {
 	if r.inSwarm() {
 		s, err := r.api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
 		if err == nil {
-			node = nodeOf(s.Service.Spec)
+			if node, err = r.nodeWithImages(ctx, s.Service.Spec); err != nil {
+				return err
+			}
 			_, err = r.api.ServiceRemove(ctx, name, client.ServiceRemoveOptions{})
 		}
 		if err != nil && !errdefs.IsNotFound(err) {
@@ -39,6 +42,15 @@ func (r *registry) stop(ctx context.Context, images bool) error {
 		return errs.Conflictf("its images are still on node %s; there, type: skep volume rm %s", node, name)
 	}
 	return r.dropVolume(ctx)
+}
+
+// nodeWithImages returns the current node id of the registry's host.
+func (r *registry) nodeWithImages(ctx context.Context, s swarm.ServiceSpec) (string, error) {
+	host, _, err := r.rejoined(ctx, nodeOf(s))
+	if host == nil {
+		return nodeOf(s), err
+	}
+	return host.ID, nil
 }
 
 func (r *registry) dropSecrets(ctx context.Context) error {
