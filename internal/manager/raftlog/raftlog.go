@@ -44,7 +44,7 @@ type Config struct {
 	// return when ctx ends. If it is nil, that is unknown.
 	Answers func(ctx context.Context, addr string) bool
 
-	// Tick is how long a leader may be suspended or isolated and still lead. The default is 2 s.
+	// Tick is how long a leader may be suspended or isolated and still lead. See DefaultTick.
 	// Lost leaders are detected sooner; see leaderWatch.
 	Tick   time.Duration
 	Limits Limits // initial limits; see SetLimits
@@ -72,6 +72,9 @@ func (l Limits) withDefaults() Limits {
 	}
 	return l
 }
+
+// DefaultTick is the default of Config.Tick.
+const DefaultTick = 2 * time.Second
 
 // snapshotCheck is the interval at which Raft checks whether a snapshot is due.
 const snapshotCheck = 5 * time.Second
@@ -114,7 +117,7 @@ type Log struct {
 // than this manager has acknowledged, the manager starts without a vote; see MissingEntries.
 func New(cfg Config) (*Log, error) {
 	if cfg.Tick == 0 {
-		cfg.Tick = 2 * time.Second
+		cfg.Tick = DefaultTick
 	}
 	cfg.Limits = cfg.Limits.withDefaults()
 	l := &Log{

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -21,9 +20,13 @@ type transport struct {
 	repeat   time.Duration // see pipeline
 	timeout  time.Duration // timeout of a request
 	handling sync.RWMutex  // read-locked while a heartbeat is handled
+	log      *slog.Logger
+
+	unreachableAfter time.Duration // see Log.Reaches
 
 	mu        sync.Mutex // guards the fields below
 	seen      map[raft.ServerID]contact
+	results   map[raft.ServerID]callResults
 	pipelines map[raft.ServerID]*pipeline // the newest one for each member
 }
 
@@ -38,6 +41,7 @@ func newTransport(cfg Config, logger hclog.Logger) *transport {
 	timeout := max(cfg.Tick+cfg.Tick/5, time.Second)
 	return &transport{
 		seen: map[raft.ServerID]contact{}, pipelines: map[raft.ServerID]*pipeline{}, incoming: make(chan raft.RPC), repeat: cfg.Tick / 4, timeout: timeout,
+		results: map[raft.ServerID]callResults{}, unreachableAfter: unreachableTicks * cfg.Tick, log: cfg.Log,
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  &stream{Listener: cfg.Listener, cfg: cfg, ctx: ctx, cancel: cancel, conns: map[*tracked]struct{}{}},
 			MaxPool: 3,
@@ -75,7 +79,7 @@ func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 		t.seen[id] = contact{time.Now(), resp.LastLog}
 		t.mu.Unlock()
 	}
-	return err
+	return t.record(id, err)
 }
 
 // AppendEntriesPipeline implements raft.Transport.
@@ -197,6 +201,7 @@ func (t *transport) forget(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.seen, id)
+	delete(t.results, id)
 	delete(t.pipelines, id)
 }
 
@@ -271,27 +276,3 @@ type advertised string
 
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
-
-// hclogTo writes log lines of libraries to log. Their errors are warnings, since Raft retries, and all
-// other lines are for debugging.
-func hclogTo(log *slog.Logger) hclog.Logger {
-	return hclog.New(&hclog.LoggerOptions{
-		Level: hclog.Info, Output: lines{log}, DisableTime: true, JSONFormat: false,
-	})
-}
-
-type lines struct{ log *slog.Logger }
-
-func (l lines) Write(b []byte) (int, error) {
-	for line := range strings.Lines(string(b)) {
-		level := slog.LevelDebug
-		text := strings.TrimSpace(line)
-		for prefix, lv := range map[string]slog.Level{"[WARN]": slog.LevelDebug, "[ERROR]": slog.LevelWarn} {
-			if rest, ok := strings.CutPrefix(text, prefix); ok {
-				level, text = lv, strings.TrimSpace(rest)
-			}
-		}
-		l.log.Log(context.Background(), level, "raft: "+text)
-	}
-	return len(b), nil
-}
