@@ -176,21 +176,26 @@ func boolValue(b bool) float64 {
 func (s *Server) manager(api *control.API, p *page) {
 	v := api.Store.View()
 	p.put(leads, boolValue(api.Raft.IsLeader()))
-	reachable := map[bool]int{}
+	reachable, hasLeader := map[bool]int{}, false
 	for _, m := range api.Raft.Members() {
 		reachable[m.Reachable]++
+		hasLeader = hasLeader || m.Leader
 	}
 	p.put(managers, float64(reachable[true]), "true")
 	p.put(managers, float64(reachable[false]), "false")
 	p.put(logIndex, float64(v.Index()))
 	states := map[swarm.NodeState]int{}
 	for _, n := range v.Nodes() {
-		states[n.Status.State]++
+		if hasLeader || n.Down() {
+			states[n.Status.State]++
+		} else {
+			states[swarm.NodeStateUnknown]++
+		}
 	}
 	for _, state := range []swarm.NodeState{swarm.NodeStateUnknown, swarm.NodeStateDown, swarm.NodeStateReady, swarm.NodeStateDisconnected} {
 		p.put(nodes, float64(states[state]), string(state))
 	}
-	s.services(v, p)
+	s.services(v, hasLeader, p)
 	p.put(services, float64(len(v.Services())))
 	p.put(networks, float64(len(v.Networks())))
 	p.put(secrets, float64(len(store.Secrets.List(v))))
@@ -207,20 +212,18 @@ var states = []cluster.State{
 	cluster.StateRemove, cluster.StateOrphaned,
 }
 
-// services counts tasks, in total and for each service.
-func (s *Server) services(v store.View, p *page) {
+// services counts tasks, in total and for each service. Without a leader no node reports its tasks, so the
+// metrics of their states are left out.
+func (s *Server) services(v store.View, hasLeader bool, p *page) {
 	in, wanted, running := map[cluster.State]int{}, map[string]int{}, map[string]int{}
 	for _, t := range v.Tasks() {
 		in[t.Status.Outcome()]++
 		if t.Desired == cluster.StateRunning {
 			wanted[t.ServiceID]++
-			if t.Status.Outcome() == cluster.StateRunning {
+			if n := v.Node(t.NodeID); t.Status.Outcome() == cluster.StateRunning && n != nil && n.Status.State == swarm.NodeStateReady {
 				running[t.ServiceID]++
 			}
 		}
-	}
-	for _, state := range states {
-		p.put(tasks, float64(in[state]), state.String())
 	}
 	all := slices.SortedFunc(slices.Values(v.Services()), func(a, b *cluster.Service) int { return strings.Compare(a.Spec.Name, b.Spec.Name) })
 	for _, svc := range all {
@@ -229,6 +232,12 @@ func (s *Server) services(v store.View, p *page) {
 			n = int(*r.Replicas)
 		}
 		p.put(tasksWanted, float64(n), svc.Spec.Name)
+	}
+	if !hasLeader {
+		return
+	}
+	for _, state := range states {
+		p.put(tasks, float64(in[state]), state.String())
 	}
 	for _, svc := range all {
 		p.put(tasksRunning, float64(running[svc.ID]), svc.Spec.Name)

@@ -52,13 +52,16 @@ func (f fakes) Control() (*control.API, error) {
 	return f.api, nil
 }
 
-type raft struct{ control.Raft }
+type raft struct {
+	control.Raft
+	noLeader bool
+}
 
-func (raft) IsLeader() bool { return true }
+func (r raft) IsLeader() bool { return !r.noLeader }
 
 func (raft) VerifyLeader(context.Context) error { return nil }
-func (raft) Members() []raftlog.Member {
-	return []raftlog.Member{{ID: "n1", Reachable: true}, {ID: "n2"}}
+func (r raft) Members() []raftlog.Member {
+	return []raftlog.Member{{ID: "n1", Reachable: true, Leader: !r.noLeader}, {ID: "n2"}}
 }
 
 // manager returns the server of a manager that has a value for every metric.
@@ -66,11 +69,12 @@ func manager(t *testing.T) *Server {
 	st := store.New()
 	replicas := uint64(3)
 	web := &cluster.Service{ID: "s1", Spec: &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "we\"b"}, Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &replicas}}}}
-	entry := []store.Change{store.PutCluster(&cluster.Cluster{ID: "c1", Spec: &swarm.Spec{}}), store.Services.Create(web)}
+	entry := []store.Change{store.PutCluster(&cluster.Cluster{ID: "c1", Spec: &swarm.Spec{}}), store.Services.Create(web),
+		store.Nodes.Create(&cluster.Node{ID: "n1", Spec: &swarm.NodeSpec{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}})}
 	if err := st.Apply(1, store.Entry{Changes: entry}); err != nil {
 		t.Fatal(err)
 	}
-	task := &cluster.Task{ID: "t1", ServiceID: "s1", Slot: 1, SpecVersion: 1, Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateRunning}}
+	task := &cluster.Task{ID: "t1", ServiceID: "s1", NodeID: "n1", Slot: 1, SpecVersion: 1, Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateRunning}}
 	if err := st.Apply(2, store.Entry{Changes: []store.Change{store.CreateTask(task)}}); err != nil {
 		t.Fatal(err)
 	}
@@ -175,5 +179,28 @@ func TestValues(t *testing.T) {
 	alone := describedMetrics(t, scrape(t, s))
 	if _, is := alone["swarm_manager_leader"]; is || alone["swarm_node_manager"] == "" {
 		t.Errorf("metrics of a host outside a swarm = %v, want swarm_node_manager and no swarm_manager_leader", slices.Sorted(maps.Keys(alone)))
+	}
+}
+
+func TestOnlyConfirmedTasksCountAsRunning(t *testing.T) {
+	s := manager(t)
+	api, _ := s.Member.Control()
+	api.Store.ObserveNode("n1", cluster.NodeStatus{State: swarm.NodeStateUnknown})
+	if text := scrape(t, s); !strings.Contains(text, `skep_service_tasks_running{service="we\"b"} 0`) {
+		t.Errorf("a task counts although its node has not reported to the leader:\n%s", text)
+	}
+
+	api.Store.ForgetObserved()
+	s.Member = fakes{control.New(api.Store, raft{noLeader: true}, nil, s.Log)}
+	text := scrape(t, s)
+	for line, want := range map[string]bool{
+		`skep_service_tasks_running`:             false,
+		`swarm_manager_tasks_total`:              false,
+		`skep_service_tasks_wanted`:              true,
+		`swarm_manager_nodes{state="unknown"} 1`: true,
+	} {
+		if strings.Contains(text, line) != want {
+			t.Errorf("without a leader, %s is served: %v, want %v", line, !want, want)
+		}
 	}
 }
