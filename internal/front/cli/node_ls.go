@@ -10,12 +10,17 @@ import (
 )
 
 // warnsOfCopies makes docker's `node ls` print messages of managers about nodes that are ready, such as that
-// another host uses the identity of a node.
+// another host uses the identity of a node. Without a leader it prints that instead.
 func warnsOfCopies(docker command.Cli, list *cobra.Command) {
 	run := list.RunE
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := run(cmd, args); err != nil {
 			return err
+		}
+		info, err := docker.Client().Info(cmd.Context(), client.InfoOptions{})
+		if s := info.Info.Swarm; err == nil && s.Cluster == nil && s.Error != "" {
+			fmt.Fprintln(docker.Err(), plain("WARNING: the states of the nodes are unknown: "+s.Error))
+			return nil
 		}
 		nodes, err := docker.Client().NodeList(cmd.Context(), client.NodeListOptions{})
 		if err != nil {

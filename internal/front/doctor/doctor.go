@@ -87,7 +87,7 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"firewall", "it lets containers' packets pass", []health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},
 		{"network", "the last look at the swarm's found nothing wrong", []health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
 		{"certificate", "it is good", nil, func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
-		{"managers", "all answer", []health.Kind{health.SameIdentity}, func() []Finding { return d.quorum(ctx, info) }},
+		{"managers", "all answer", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced}, func() []Finding { return d.quorum(ctx, info) }},
 	} {
 		found := d.conditions(x.kinds)
 		found = append(found, x.look()...)

@@ -1,15 +1,19 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // These ports connect the hosts of a swarm.
@@ -80,9 +84,15 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		}
 		return []Finding{{Level: OK, Text: "this host is none of them"}}
 	}
+	if len(d.Health.Details(health.SwarmReplaced)) > 0 {
+		return nil // that condition is the finding: more managers would only strengthen the second swarm
+	}
 	nodes, err := api.Nodes(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
-	if err != nil { // only the leader knows which managers respond
+	if err != nil {
 		return judge(len(api.Raft.Members()), 0, err.Error())
+	}
+	if !hasLeader(nodes) { // only the leader knows which managers respond
+		return judge(len(api.Raft.Members()), 0, cmp.Or(info.Error, errNoLeader.Error()))
 	}
 	all, up := 0, 0
 	for _, n := range nodes {
@@ -99,6 +109,12 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		found = append(found, Finding{Level: Warning, Text: r.Text, Do: r.Do})
 	}
 	return found
+}
+
+var errNoLeader = errs.Unavailablef("the swarm has no leader, so the states of its nodes are unknown")
+
+func hasLeader(nodes []swarm.Node) bool {
+	return slices.ContainsFunc(nodes, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
 }
 
 func judge(all, up int, trouble string) []Finding {

@@ -23,7 +23,7 @@ func (a *API) register() {
 	method(m, "unlockkey", leaderOnly, a.swarmObject.unlockKey)
 	method(m, "check", leaderOnly, a.check)
 
-	method(m, "nodes", leaderOnly, a.nodes.list)
+	method(m, "nodes", readsObserved, a.nodes.list)
 	method(m, "node", readsObserved, a.nodes.get)
 	method(m, "node.update", writes, a.nodes.update)
 	method(m, "node.remove", writes, a.nodes.remove)

@@ -22,8 +22,7 @@ type removeNode struct {
 // nodes implements the calls about nodes.
 type nodes struct{ *manager }
 
-// Nodes lists the nodes. It fails without a leader, because the states of nodes are not known
-// then.
+// Nodes lists the nodes. Without a leader, the state of all that were not down is unknown.
 func (a nodes) Nodes(ctx context.Context, f Filters) ([]swarm.Node, error) {
 	return ask(ctx, a.manager, "nodes", listReq{f}, a.list)
 }
@@ -43,7 +42,7 @@ func (a nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 			return nil, errs.Invalidf("Invalid membership filter: '%s'", m)
 		}
 	}
-	members := a.members()
+	members, leads := a.members(), a.Raft.IsLeader()
 	var out []swarm.Node
 	for _, n := range a.Store.View().Nodes() {
 		var engine map[string]string
@@ -52,10 +51,26 @@ func (a nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 		}
 		if filters.Prefixed(f, "id", n.ID) && filters.Prefixed(f, "name", hostname(n), n.Spec.Name) && filters.Exact(f, "role", string(n.Spec.Role)) &&
 			filters.Exact(f, "membership", "accepted") && filters.Labels(f, "label", engine) && filters.Labels(f, "node.label", n.Spec.Labels) {
-			out = append(out, nodeAPI(n, members))
+			out = append(out, showNode(n, members, leads))
 		}
 	}
 	return out, nil
+}
+
+// showNode returns a node for clients. A manager that does not lead only answers if it reaches no leader, and then cannot
+// confirm that other hosts are up.
+func showNode(n *cluster.Node, members map[string]raftlog.Member, leads bool) swarm.Node {
+	out := nodeAPI(n, members)
+	if leads {
+		return out
+	}
+	if out.Status.State == swarm.NodeStateReady {
+		out.Status.State, out.Status.Message = swarm.NodeStateUnknown, "the swarm has no leader"
+	}
+	if m := out.ManagerStatus; m != nil && m.Reachability != swarm.ReachabilityReachable {
+		m.Reachability = swarm.ReachabilityUnknown
+	}
+	return out
 }
 
 func (m *manager) members() map[string]raftlog.Member {
@@ -76,7 +91,7 @@ func (a nodes) get(_ context.Context, r refReq) (swarm.Node, error) {
 	if err != nil {
 		return swarm.Node{}, err
 	}
-	return nodeAPI(n, a.members()), nil
+	return showNode(n, a.members(), a.Raft.IsLeader()), nil
 }
 
 // UpdateNode changes the spec of a node. It does not demote a manager if the group would lose its

@@ -32,6 +32,8 @@ type Call struct {
 	Within  time.Duration // timeout of the call, or of the first message of a stream
 	Writes  bool          // writes to the log
 	Do      Handler
+	// Unlisted also admits a caller for which RoleOf returns ErrUnlisted, with the role in its certificate.
+	Unlisted bool
 }
 
 // Streams reports whether the call is a stream.

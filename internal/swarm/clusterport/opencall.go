@@ -2,6 +2,7 @@ package clusterport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -110,8 +111,9 @@ func (s *Service) allowed(c *Call, g Caller, now time.Time) error {
 		if own := s.id.Peer().ClusterID; g.ClusterID != own {
 			return errs.Deniedf("node %s is of another swarm", g.NodeID)
 		}
-		var err error
-		if role, err = s.role(g.Peer); err != nil {
+		if current, err := s.role(g.Peer); err == nil {
+			role = current
+		} else if !c.Unlisted || !errors.Is(err, ErrUnlisted) {
 			return err
 		}
 	}

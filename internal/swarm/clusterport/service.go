@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/limits"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
@@ -47,6 +48,10 @@ type Service struct {
 // RoleOf returns the current role of a peer, which may differ from the one in its certificate. It
 // returns errdefs.ErrPermissionDenied for a node that was removed.
 type RoleOf func(pki.Peer) (swarm.NodeRole, error)
+
+// ErrUnlisted is the error of RoleOf for a node that the state does not have, not even as a removed one. Its text
+// follows the name of the node.
+var ErrUnlisted = errs.Deniedf("is not of this swarm (any more)")
 
 // NewService returns a Service for a table.
 func NewService(table []*Call, cd *Codec, id *pki.Identity, role RoleOf, log *slog.Logger) *Service {

@@ -34,6 +34,9 @@ func (r *empty) reset()                 { *r = empty{} }
 func (c *Client) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	rep := new(IssueReply)
 	err := c.Call(ctx, "Issue", &IssueRequest{CSR: csr}, rep)
+	if err == nil && rep.Replaced && c.OnReplaced != nil {
+		err = c.OnReplaced()
+	}
 	return rep.Cert, err
 }
 

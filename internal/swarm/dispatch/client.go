@@ -75,6 +75,9 @@ type ClientConfig struct {
 	// OnConnect is called with nil when the leader has registered the node, and with the error
 	// when a session fails or ends.
 	OnConnect func(error)
+	// OnReplaced is called before Renew returns a certificate with IssueReply.Replaced. Its error fails the
+	// renewal. Optional.
+	OnReplaced func() error
 	// OnClock is called with the difference between the manager's clock and this one. Optional.
 	OnClock func(time.Duration)
 	// Usage measures this node and its tasks. Optional.

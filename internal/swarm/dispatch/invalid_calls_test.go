@@ -69,7 +69,8 @@ func everyCall(t *testing.T, cc *grpc.ClientConn) map[string]error {
 	out := map[string]error{}
 	for name, in := range map[string]any{
 		"Join": &JoinRequest{Addr: "10.0.0.9:2377"}, "Leave": &leaveRequest{}, "Halt": &leaveRequest{}, "Attach": &AttachRequest{Network: "net", ContainerID: "c"},
-		"Detach": &detachRequest{TaskID: "t1"}, "Secret": &secretRequest{TaskID: "t1", SecretID: "s1"}, "Forward": &forwardRequest{Method: "service.create", Body: []byte("{}")},
+		"Replaced": &replacedRequest{Addr: "10.0.0.9:2377"},
+		"Detach":   &detachRequest{TaskID: "t1"}, "Secret": &secretRequest{TaskID: "t1", SecretID: "s1"}, "Forward": &forwardRequest{Method: "service.create", Body: []byte("{}")},
 	} {
 		out[name] = clusterport.FromGRPC(cc.Invoke(t.Context(), clusterport.Method(name), in, new(empty)))
 	}
@@ -137,7 +138,7 @@ func TestWorkerCalls(t *testing.T) {
 		id := w.identity("w1", worker, 0)
 		cc := w.stranger(t, "m1:2377", id.ClientTLS(pki.ProtoRPC, ""))
 		got := everyCall(t, cc)
-		for _, name := range []string{"Join", "Forward", "Watch"} {
+		for _, name := range []string{"Join", "Replaced", "Forward", "Watch"} {
 			if err := got[name]; !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "is not a manager") {
 				t.Errorf("%s: %v", name, err)
 			}

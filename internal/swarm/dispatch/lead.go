@@ -229,7 +229,7 @@ func (l *lead) pass() {
 // shareInfo updates what is sent to every node about the swarm.
 func (l *lead) shareInfo(v store.View, period time.Duration) {
 	all := &Session{
-		Period: period, Managers: managersOf(v), Leader: l.srv.Identity.Peer().NodeID, GossipKey: l.srv.GossipKey(v.Cluster()),
+		Period: period, Managers: Managers(v), Leader: l.srv.Identity.Peer().NodeID, GossipKey: l.srv.GossipKey(v.Cluster()),
 	}
 	if c := v.Cluster(); c != nil {
 		for _, key := range [][]byte{c.Gossip.Next, c.Gossip.Last} {
@@ -258,10 +258,14 @@ func (l *lead) sendChanges(sess *session, n *cluster.Node) bool {
 	if n.Description == nil {
 		return false
 	}
-	if role := CertificateRole(n); sess.sentInfo != l.shared || sess.role != role || sess.avail != n.Spec.Availability {
+	role, sampled := CertificateRole(n), l.sampledOn(n.ID)
+	if sess.sentInfo != l.shared || sess.role != role || sess.avail != n.Spec.Availability || !slices.Equal(sess.sampled, sampled) {
 		info := *l.shared
 		info.Role, info.Availability = role, n.Spec.Availability
-		sess.sentInfo, sess.role, sess.avail = l.shared, role, n.Spec.Availability
+		if len(info.Sampled) > maxSampled {
+			info.Sampled = sampled
+		}
+		sess.sentInfo, sess.role, sess.avail, sess.sampled = l.shared, role, n.Spec.Availability, sampled
 		sess.put(func() { sess.info = &info })
 	}
 	items, complete := l.plan.Next(n.ID, &sess.cur)
@@ -316,8 +320,8 @@ func CertificateRole(n *cluster.Node) swarm.NodeRole {
 	return swarm.NodeRoleWorker
 }
 
-// managersOf returns the members of the Raft group.
-func managersOf(v store.View) []Manager {
+// Managers returns the members of the Raft group according to a state.
+func Managers(v store.View) []Manager {
 	var out []Manager
 	for _, n := range v.Nodes() {
 		if n.Manager != nil {
@@ -421,6 +425,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			addr = parseHost(sess.addr)
 		}
 		n.Role, n.Description, n.DataAddr, n.ESP = sess.peer.Role, hello.Description, hello.DataAddr, nil
+		n.Replaced = n.Replaced && n.Role != n.Spec.Role // until it is a worker, or was promoted
 		shown := kept && noteCertificate(n, sess)
 		if len(hello.ESP) == 32 { // the length of an X25519 key
 			n.ESP = hello.ESP
@@ -435,7 +440,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if n.Status.State != swarm.NodeStateReady || n.Status.Addr != addr.String() {
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
-		return shown || n.Role != old.Role || n.DataAddr != old.DataAddr || n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
+		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr || n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
 			!bytes.Equal(n.ESP, old.ESP) || !slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }

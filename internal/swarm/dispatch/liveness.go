@@ -63,7 +63,7 @@ func (l *lead) markDown(id string, li *liveness, why string, now time.Time) {
 		sess.close(errs.Unavailablef("node %s was taken for down: %s", id, why))
 		delete(l.sessions, id)
 	}
-	l.srv.Log.Info("node is down", "node", id, "why", why)
+	l.srv.Log.Info("node is down", "node", id, "hostname", l.hostname(id), "why", why)
 	l.srv.Store.ObserveNode(id, cluster.NodeStatus{})
 	l.writer.node(id, func(n *cluster.Node) bool {
 		if n.Status.State == swarm.NodeStateDown {
@@ -72,6 +72,14 @@ func (l *lead) markDown(id string, li *liveness, why string, now time.Time) {
 		n.Status.State, n.Status.Message, n.Status.Since = swarm.NodeStateDown, why, now
 		return true
 	})
+}
+
+// hostname returns the host name of a node, or an empty string if it is not known.
+func (l *lead) hostname(id string) string {
+	if n := l.srv.Store.View().Node(id); n != nil && n.Description != nil {
+		return n.Description.Hostname
+	}
+	return ""
 }
 
 // probeSuspects probes the hosts of nodes that do not answer gossip. Gossip alone cannot tell a

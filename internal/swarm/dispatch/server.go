@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -46,6 +47,9 @@ type Config struct {
 	// was suspended.
 	Suspects Suspects
 	Probe    func(ctx context.Context, n *cluster.Node) bool
+	// OnReplaced is called when a manager announces that it has replaced this swarm. It must not block, and may
+	// be nil.
+	OnReplaced func(by Manager)
 	// Load is used on the leader. It may be nil.
 	Load Load
 	// Plugins reads secrets from plugins. If it is nil, there are no plugins.
@@ -104,7 +108,7 @@ func (s *Server) roleOf(p pki.Peer) (swarm.NodeRole, error) {
 	n := v.Node(p.NodeID)
 	switch {
 	case n == nil && leads:
-		return "", errs.Deniedf("node %s is not of this swarm (any more)", p.NodeID)
+		return "", fmt.Errorf("node %s %w", p.NodeID, clusterport.ErrUnlisted)
 	case n == nil || !leads && p.Issued.After(n.UpdatedAt):
 		return p.Role, nil
 	}

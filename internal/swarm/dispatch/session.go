@@ -42,6 +42,7 @@ type session struct {
 	sentInfo *Session // what was last queued, except role and availability
 	role     swarm.NodeRole
 	avail    swarm.NodeAvailability
+	sampled  []string // see lead.sampledOn
 	draining []string // see traffic.Report
 
 	wake chan struct{}

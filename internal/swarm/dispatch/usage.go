@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -48,9 +49,27 @@ func (l *lead) countEnded(now time.Time) {
 	}
 }
 
+// maxSampled limits Session.Sampled. A node reports no more tasks than that.
+const maxSampled = 1000
+
+// sampledOn returns the sampled services with tasks on a node if there are too many to send all, otherwise nil.
+func (l *lead) sampledOn(node string) (ids []string) {
+	if len(l.shared.Sampled) <= maxSampled {
+		return nil
+	}
+	for _, t := range l.srv.Store.View().TasksOn(node) {
+		if _, sampled := slices.BinarySearch(l.shared.Sampled, t.ServiceID); sampled && !t.Status.State.Terminal() {
+			ids = append(ids, t.ServiceID)
+		}
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	return ids[:min(len(ids), maxSampled)]
+}
+
 // Load collects the load of services that are scaled.
 type Load interface {
-	// Sampled returns Session.Sampled. Views are passed in their order.
+	// Sampled returns the sorted ids for Session.Sampled. Views are passed in their order.
 	Sampled(store.View) []string
 	Add(node string, r traffic.Report)
 }

@@ -91,6 +91,7 @@ type Session struct {
 	// Availability is the node's, for display.
 	Availability swarm.NodeAvailability
 	// Sampled has the ids of the services whose number of replicas depends on what their tasks use.
+	// If there are more than maxSampled, it has only those with tasks on the node.
 	Sampled []string `cbor:",omitempty"`
 }
 
@@ -157,6 +158,8 @@ type IssueReply struct {
 	Cert      []byte
 	Role      swarm.NodeRole
 	Underlay  bool // whether the swarm has an underlay
+	// Replaced means that the certificate demotes a manager of a swarm that was restored or forced anew.
+	Replaced bool `cbor:",omitempty"`
 }
 
 // JoinRequest asks the leader to add the caller to the Raft group. The caller has a manager's

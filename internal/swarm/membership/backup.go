@@ -193,10 +193,10 @@ func (n *Node) restoreIdentity(st *store.Store, of note, addrs addresses) (*memb
 		return nil, errs.Invalidf("the backup cannot be restored: %v", err)
 	}
 	now, desc, addr := time.Now(), n.cfg.Describe(), addrs.Advertise.String()
-	at := &state{NodeID: ident.New(), addresses: addrs}
-	at.Managers = []dispatch.Manager{{NodeID: at.NodeID, Addr: addr}}
+	at := &state{NodeID: ident.New(), addresses: addrs, Managers: dispatch.Managers(st.View())}
+	at.replaceManagers()
 	f := control.Founding{ClusterID: c.ID, NodeID: at.NodeID, Addr: addr, Description: &desc, Spec: *c.Spec, UnlockKey: c.UnlockKey}
-	changes := store.Entry{At: now, Changes: control.Restored(st.View(), of.Node, f, now)}
+	changes := store.Entry{At: now, Changes: markReplaced(control.Restored(st.View(), of.Node, f, now))}
 	if err := st.Apply(st.View().Index()+1, changes); err != nil {
 		return nil, errs.Invalidf("the backup cannot be restored: %v", err)
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // host is a machine on a loopback address of its own, with a node on it. Its
@@ -32,6 +33,8 @@ type host struct {
 	ip   string
 	dir  string
 	stop func()
+
+	health *health.Board
 
 	mu    sync.Mutex
 	cut   bool // the power is off: nothing gets in or out
@@ -64,6 +67,7 @@ func (h *host) start() {
 	h.mu.Lock()
 	h.cut = false
 	h.mu.Unlock()
+	h.health = health.New(log)
 	h.Node = New(Config{
 		Dir:      h.dir,
 		NewAgent: func(string) Agent { return &fakeAgent{host: h, changed: make(chan struct{}, 1)} },
@@ -74,7 +78,7 @@ func (h *host) start() {
 		Streams: map[string]dispatch.StreamHandler{"name": func(_ context.Context, _ func(any) error, send func([]byte) error) error {
 			return send([]byte(h.name))
 		}},
-		Host: h, Listen: h.listen, Dial: h.dial, Tick: 250 * time.Millisecond, Log: log,
+		Host: h, Listen: h.listen, Dial: h.dial, Tick: 250 * time.Millisecond, Health: h.health, Log: log,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)

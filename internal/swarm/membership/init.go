@@ -217,7 +217,7 @@ func (n *Node) takeOver(run context.Context, cur *member, addrs addresses) (stri
 	n.end(cur)
 	st, _, _ := cur.snapshot()
 	st.addresses, st.Refused = addrs, "" // there is no other manager that could refuse it
-	st.Managers = []dispatch.Manager{{NodeID: st.NodeID, Addr: addrs.Advertise.String()}}
+	st.replaceManagers()
 	if err := st.save(n.cfg.Dir); err != nil {
 		return "", err
 	}

@@ -76,6 +76,8 @@ type manager struct {
 	load     *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
+	// replacedBy receives the manager that announces to have replaced this swarm; capacity 1.
+	replacedBy chan dispatch.Manager
 }
 
 // runManager runs the manager part while the certificate of this node has the role of a manager.
@@ -121,7 +123,11 @@ func (m *member) runManager(ctx context.Context) error {
 
 // demoted removes files that only managers may have.
 func (m *member) demoted() {
-	m.update(func(s *state) { s.Joined = "" })
+	if err := m.keepLog(); err != nil {
+		m.cfg.Log.Error("cannot move the Raft log of the replaced swarm; it stays until the daemon restarts", "err", err)
+		return
+	}
+	m.update(func(s *state) { s.Joined, s.Former = "", nil })
 	if err := wipeLog(m.cfg.Dir); err != nil {
 		m.cfg.Log.Warn("cannot delete the Raft log of a demoted manager", "err", err)
 	}
@@ -169,6 +175,7 @@ func (m *member) newManager() (*manager, error) {
 		return nil, fmt.Errorf("cluster port: %w", err)
 	}
 	mgr := &manager{m: m, founding: m.boot != nil && !m.boot.done.Load(), store: store.New(), opened: make(chan struct{}), nothing: make(chan error)}
+	mgr.replacedBy = make(chan dispatch.Manager, 1)
 	mgr.load = autoscale.NewLoad(mgr.store)
 	mgr.port = clusterport.New(lis, m.id, clusterport.Guard{Raft: mgr.allowRaft, Known: mgr.known()}, m.cfg.Log)
 	if err := mgr.openLog(st); err != nil {
@@ -179,7 +186,8 @@ func (m *member) newManager() (*manager, error) {
 		Control: func(ctx context.Context, name string, body []byte) ([]byte, error) {
 			return mgr.control.Handle(ctx, name, body)
 		},
-		Suspects: m.gossip, Probe: m.probe, Load: mgr.load, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
+		OnReplaced: func(by dispatch.Manager) { replace(mgr.replacedBy, by) },
+		Suspects:   m.gossip, Probe: m.probe, Load: mgr.load, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, lis.Close())
@@ -248,6 +256,9 @@ func (mgr *manager) begins() *store.Frozen {
 // record. An expired certificate is accepted from members of the Raft group, since no certificate
 // can be renewed without an election.
 func (mgr *manager) allowRaft(p pki.Peer) error {
+	if mgr.isFormer(p.NodeID) {
+		return errs.Deniedf("node %s was a manager before this swarm was restored or forced anew", p.NodeID)
+	}
 	v := mgr.store.View()
 	if c := v.Cluster(); c != nil {
 		if _, removed := c.RemovedNodes[p.NodeID]; removed {
@@ -345,6 +356,9 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error { return mgr.joinGroup(ctx) })
 	g.Go(func() error { return mgr.followSpec(ctx) })
 	g.Go(func() error { return mgr.closeDemoted(ctx) })
+	g.Go(func() error { return mgr.reportUnreachable(ctx) })
+	g.Go(func() error { return mgr.reportFormerManagers(ctx) })
+	g.Go(func() error { return mgr.reportReplaced(ctx) })
 	g.Go(func() error {
 		select {
 		case err := <-mgr.nothing:
@@ -410,7 +424,7 @@ func (mgr *manager) writeFirstEntry(ctx context.Context) error {
 			return nil
 		case m.forceNewCluster:
 			st, _, _ := m.snapshot()
-			entry = control.ForceNewCluster(v, st.NodeID, st.Advertise.String())
+			entry = markReplaced(control.ForceNewCluster(v, st.NodeID, st.Advertise.String()))
 		case v.Cluster() != nil:
 			entry = nil // an earlier attempt succeeded
 		}
@@ -436,11 +450,19 @@ func (mgr *manager) joinGroup(ctx context.Context) error {
 	for failed := false; ; {
 		var again <-chan time.Time
 		err := mgr.join(ctx, failed)
-		if failed = err != nil; failed && ctx.Err() == nil {
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
 			m.setErr(err)
-			m.cfg.Log.Warn("cannot join the Raft group, will retry", "err", err)
+			if !failed {
+				m.cfg.Log.Warn("cannot join the Raft group, will retry", "err", err)
+			}
 			again = time.After(managerRetry)
+		case failed:
+			m.cfg.Log.Info("joined the Raft group")
 		}
+		failed = err != nil
 		select {
 		case <-m.told:
 		case <-again:

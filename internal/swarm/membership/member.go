@@ -52,6 +52,9 @@ type member struct {
 	done   chan struct{}
 	saving keylock.Mutex // held while the state is written
 
+	logKept    chan struct{} // signals that keepLog has moved the log; capacity 1
+	sessionErr chan error    // nil when a session has begun, otherwise why it has ended or failed; capacity 1
+
 	refused chan struct{} // closed when another host has this node's identity; see duplicate.go
 
 	manager atomic.Pointer[manager] // set while the manager part is running
@@ -72,7 +75,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	m := &member{
 		cfg: &n.cfg, id: id, state: *st,
 		wanted: make(chan pki.Wanted, 1), keys: make(chan [][]byte, 1), told: make(chan struct{}, 1), done: make(chan struct{}),
-		saving: keylock.NewMutex(), refused: make(chan struct{}),
+		saving: keylock.NewMutex(), refused: make(chan struct{}), sessionErr: make(chan error, 1), logKept: make(chan struct{}, 1),
 	}
 	at := st.Advertise.Addr()
 	if st.Tunnel.IsValid() {
@@ -86,7 +89,8 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	var err error
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: n.cfg.Streams, Accept: n.cfg.Accept, Managers: st.Managers,
-		OnSession: m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage, Traffic: n.cfg.Traffic, Dial: m.dial, Log: n.cfg.Log,
+		OnReplaced: m.keepIdentity,
+		OnSession:  m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage, Traffic: n.cfg.Traffic, Dial: m.dial, Log: n.cfg.Log,
 	})
 	return m, err
 }
@@ -138,6 +142,8 @@ func (m *member) work(ctx context.Context) error {
 	g.Go(func() error { return renewer.Run(ctx) })
 	g.Go(func() error { return m.runGossip(ctx) })
 	g.Go(func() error { return m.watchLeader(ctx) })
+	g.Go(func() error { return m.reportNoLeader(ctx) })
+	g.Go(func() error { return m.reportKeptLogs(ctx) })
 	g.Go(func() error { return m.runManager(ctx) })
 	return g.Wait()
 }
@@ -221,6 +227,7 @@ func (m *member) connected(err error) {
 		m.refuse(no.Text)
 	}
 	m.setErr(err)
+	replace(m.sessionErr, err)
 	m.agent.Connected(err == nil)
 }
 

@@ -30,7 +30,7 @@ const rolesRetry = 2 * time.Second
 func (r *roles) Run(ctx context.Context) error {
 	changed, stop := r.store.Watch(store.KindNode)
 	defer stop()
-	for {
+	for failed := false; ; {
 		var again <-chan time.Time
 		err := r.pass(ctx)
 		switch {
@@ -39,9 +39,12 @@ func (r *roles) Run(ctx context.Context) error {
 		case errors.Is(err, errs.ErrNotLeader):
 			return err
 		case err != nil:
-			r.log.Warn("cannot demote a manager yet, will retry", "err", err)
+			if !failed {
+				r.log.Warn("cannot demote a manager yet, will retry", "err", err)
+			}
 			again = time.After(rolesRetry)
 		}
+		failed = err != nil
 		select {
 		case <-changed:
 		case <-again:

@@ -35,6 +35,11 @@ type state struct {
 	Tunnel netip.Addr `json:",omitzero"`
 	// Managers are the last known managers.
 	Managers []dispatch.Manager
+	// Former are the managers from before a restore or a forced new cluster on this host; see secondswarm.go.
+	Former []dispatch.Manager `json:",omitempty"`
+	// KeepLogIn names the directory that gets the log when this manager is demoted; see keptlog.go. If it is empty,
+	// the log is deleted.
+	KeepLogIn string `json:",omitempty"`
 	// Joined is the address of this node in the Raft group. It is empty if the node is not a
 	// member.
 	Joined string `json:",omitempty"`
@@ -138,6 +143,9 @@ func (s *state) save(dir string) error {
 // host is in no swarm.
 func wipe(dir string) error {
 	err := atomicfile.Remove(filepath.Join(dir, fileState))
+	for _, kept := range keptLogs(dir) {
+		err = errors.Join(err, os.RemoveAll(kept))
+	}
 	return errors.Join(err, os.RemoveAll(filepath.Join(dir, dirCerts)), wipeLog(dir))
 }
 

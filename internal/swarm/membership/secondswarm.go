@@ -1,0 +1,128 @@
+package membership
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	api "github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// After a restore or a forced new cluster, a majority of the former managers can return and continue the old swarm.
+// Neither swarm gives way while it has a leader, because only the operator knows which state is the good one.
+// The manager that made the new swarm calls the former ones, and both sides set a condition.
+
+const (
+	announceTicks = 5 // between two calls to a former manager
+	announceWait  = 5 * time.Second
+	replacedTicks = 4 * announceTicks // how long a call keeps the condition of a former manager set
+)
+
+func hasManager(all []dispatch.Manager, nodeID string) bool {
+	return slices.ContainsFunc(all, func(m dispatch.Manager) bool { return m.NodeID == nodeID })
+}
+
+// replaceManagers makes this node the only manager, and adds the others to the former ones.
+func (s *state) replaceManagers() {
+	s.Former = slices.Clone(s.Former)
+	for _, m := range s.Managers {
+		if m.NodeID != s.NodeID && !hasManager(s.Former, m.NodeID) {
+			s.Former = append(s.Former, m)
+		}
+	}
+	s.Managers = []dispatch.Manager{{NodeID: s.NodeID, Addr: s.Advertise.String()}}
+}
+
+// isFormer reports whether a node is a former manager that has not joined this Raft group. Its log may belong to
+// the old swarm, and have a higher term.
+func (mgr *manager) isFormer(nodeID string) bool {
+	st, _, _ := mgr.m.snapshot()
+	// Managers comes from the leader, and has those that joined while this manager was away.
+	return hasManager(st.Former, nodeID) && !hasManager(st.Managers, nodeID) && !mgr.inGroup(nodeID)
+}
+
+// mayManageOldSwarm reports whether a former manager may still have its old log: it has not returned as a worker,
+// and its certificate has not expired after its removal.
+func mayManageOldSwarm(v store.View, nodeID string) bool {
+	if n := v.Node(nodeID); n != nil {
+		return n.Role != api.NodeRoleWorker || n.Status.State != api.NodeStateReady
+	}
+	return time.Now().Before(v.Cluster().RemovedNodes[nodeID])
+}
+
+// reportFormerManagers calls the former managers until none is left, and sets health.FormerManager for those that
+// answer.
+func (mgr *manager) reportFormerManagers(ctx context.Context) error {
+	m := mgr.m
+	defer m.cfg.Health.Replace(health.FormerManager, nil)
+	for st, _, _ := m.snapshot(); len(st.Former) > 0; st, _, _ = m.snapshot() {
+		select {
+		case <-time.After(m.ticks(announceTicks)):
+		case <-ctx.Done():
+			return nil
+		}
+		leader, _ := mgr.raft.Leader()
+		if leader == "" || mgr.raft.Complete() != nil {
+			continue // some may have joined this group meanwhile
+		}
+		v := mgr.store.View()
+		if v.Cluster() == nil {
+			continue
+		}
+		former := slices.DeleteFunc(slices.Clone(st.Former), func(f dispatch.Manager) bool {
+			return hasManager(dispatch.Managers(v), f.NodeID) || !mayManageOldSwarm(v, f.NodeID)
+		})
+		if len(former) < len(st.Former) {
+			m.update(func(s *state) { s.Former = former })
+		}
+		m.cfg.Health.Replace(health.FormerManager, mgr.announceReplacement(ctx, former, st.Advertise.String()))
+	}
+	return nil
+}
+
+// announceReplacement calls former managers, and returns the ids of those that answer, by address.
+func (mgr *manager) announceReplacement(ctx context.Context, former []dispatch.Manager, addr string) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, announceWait)
+	defer cancel()
+	answered := make([]bool, len(former))
+	var calls sync.WaitGroup
+	for i, f := range former {
+		calls.Go(func() { answered[i] = mgr.isFormer(f.NodeID) && mgr.server.AnnounceReplacement(ctx, f, addr) })
+	}
+	calls.Wait()
+	ids := map[string]string{}
+	for i, f := range former {
+		if answered[i] {
+			ids[f.Addr] = f.NodeID
+		}
+	}
+	return ids
+}
+
+// reportReplaced sets health.SwarmReplaced while a manager announces that it has replaced this swarm. If there are
+// several, it names the first.
+func (mgr *manager) reportReplaced(ctx context.Context) error {
+	board := mgr.m.cfg.Health
+	defer board.Replace(health.SwarmReplaced, nil)
+	var current dispatch.Manager
+	var silent <-chan time.Time
+	for {
+		select {
+		case by := <-mgr.replacedBy:
+			if silent == nil || by == current {
+				current, silent = by, time.After(mgr.m.ticks(replacedTicks))
+				board.Set(health.SwarmReplaced, by.Addr, by.NodeID)
+			}
+		case <-silent:
+			silent = nil
+			board.Clear(health.SwarmReplaced, current.Addr)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
