@@ -194,6 +194,7 @@ func (m *member) newManager() (*manager, error) {
 	}
 	mgr.control = control.New(mgr.store, mgr.raft, mgr.server, m.cfg.Log)
 	mgr.control.Identity, mgr.control.Measured = m.id, mgr.server.Usage
+	mgr.control.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants = grants.New(mgr.control.Calls)
 	return mgr, nil
 }
@@ -380,12 +381,12 @@ func (mgr *manager) loops() []leader.Loop {
 		(&allocate.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&lease.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Plugins, Log: log}).Run,
 		(&services.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
-		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
+		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, CheckRollback: mgr.control.Rules.CheckRollback, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
-		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, Log: log}).Run,
+		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, CheckRollback: mgr.control.Rules.CheckRollback, Log: log}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
