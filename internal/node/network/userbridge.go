@@ -7,6 +7,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 	"github.com/skep-dev/skep/internal/node/network/link"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // setDefaultSubnet sets the subnet of one family in the default network r, whose record of the last start is old or nil.
@@ -28,12 +29,13 @@ func (n *hostNetworks) setDefaultSubnet(r, old *hostnet.Network, ipv6 bool, own,
 		}
 	}
 	own, ok := bridgeAddress(addrs, last, fixed)
-	if !ok {
-		flag := "--fixed-cidr"
-		if ipv6 {
-			flag = "--fixed-cidr-v6"
-		}
-		return errs.Invalidf("%s %s is in no subnet of the bridge %s, which has the addresses %s", flag, fixed, r.Link, addrs)
+	if !ok && ipv6 {
+		return errs.Invalidf("--fixed-cidr-v6 %s is in no subnet of the bridge %s, which has the addresses %s", fixed, r.Link, addrs)
+	}
+	if !ok { // Docker starts too
+		own, _ = bridgeAddress(addrs, last, netip.Prefix{})
+		n.cfg.Health.Set(health.RangeOffBridge, fixed.String(), own.Masked().String())
+		fixed = netip.Prefix{}
 	}
 	if own.IsValid() && fixed.Bits() < own.Bits() {
 		fixed = netip.Prefix{} // the range has the whole subnet

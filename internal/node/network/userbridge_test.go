@@ -44,7 +44,7 @@ func TestOperatorsBridgeGetsNoAddress(t *testing.T) {
 		{"192.168.0.0/16", "fe80::/64", "192.168.160.0/20 192.168.160.88, fe80::/64 fe80::88", false},
 		{"192.168.176.0/24", "fd07:3::/64", "--fixed-cidr-v6 fd07:3::/64 is in no subnet of the bridge br7", false},
 		{"192.168.176.0/24", "fd07:1::/48", "--fixed-cidr-v6 fd07:1::/48 is in no subnet of the bridge br7", true},
-		{"10.7.0.0/24", "fd07:1::/64", "--fixed-cidr 10.7.0.0/24 is in no subnet of the bridge br7", true},
+		{"10.7.0.0/24", "fd07:1::/64", "192.168.160.0/20 192.168.160.88, fd07:1::/56 fd07:1::88", true},
 	} {
 		if c.fresh {
 			must(t, os.RemoveAll(h.dir+"/state/networks"))
@@ -55,6 +55,9 @@ func TestOperatorsBridgeGetsNoAddress(t *testing.T) {
 		if got := h.in(addrs); got != before {
 			t.Fatalf("%s and %s: the bridge has\n%swant\n%s", c.four, c.six, got, before)
 		}
+	}
+	if got := strings.Join(h.board.Warnings(), "\n"); !strings.Contains(got, "--fixed-cidr 10.7.0.0/24 has no effect") {
+		t.Errorf("warnings about a range that does not fit: %q", got)
 	}
 
 	// A bridge without addresses gets them from the daemon, and again after a reboot.
