@@ -193,6 +193,11 @@ other_builds() {
 	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^TestUpgrade$' ./test/hosts
 }
 
+# reference_application takes the reference application through the full numbers of restarts and updates.
+reference_application() {
+	SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestLedger' ./test/hosts
+}
+
 case $1 in
 quick)
 	stage format scripts/lint.sh format
@@ -224,6 +229,7 @@ long)
 	prepare
 	watch_machine
 	stage 'several hosts, -race' racing_swarms
+	stage 'reference application' reference_application
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
 	;;
 esac

@@ -106,6 +106,9 @@ func (n *nemesis) inconsistency() string {
 		}
 	}
 	for _, x := range services {
+		if x.Spec.Mode.Replicated == nil { // a job
+			continue
+		}
 		if want := *x.Spec.Mode.Replicated.Replicas; up[x.ID] != want {
 			return fmt.Sprintf("%s has %d of %d tasks", x.Spec.Name, up[x.ID], want)
 		}
@@ -230,9 +233,10 @@ func (s pastFault) during(a answered) bool {
 	return a.at().Before(s.until) && a.at().Add(time.Duration(a.Took)).After(s.from)
 }
 
-// report logs the requests lost to each fault. Requests lost outside a fault fail the test.
-func (n *nemesis) report(answers []answered) {
+// report logs the requests to a service that were lost to each fault. Requests lost outside a fault fail the test.
+func (n *nemesis) report(service string, answers []answered) {
 	t := n.f.t
+	t.Logf("requests to %s:", service)
 	type cost struct {
 		lost, elsewhere int
 		last            time.Duration

@@ -36,12 +36,15 @@ type pastFault struct {
 }
 
 // TestNemesis injects one fault after another while clients write configs and send requests through the
-// routing mesh. A quorum of managers is always available. Afterwards every acknowledged write must exist, all
-// tasks must be in their desired state, nothing may be allocated twice or left behind, and the daemons must
-// not have leaked resources. Requests may fail only between the start of a fault and the swarm's recovery.
+// routing mesh, also to the reference application. A quorum of managers is always available. Afterwards every
+// acknowledged write and row must exist, all tasks must be in their desired state, nothing may be allocated twice or
+// left behind, and the daemons must not have leaked resources.
+// Requests may fail only between the start of a fault and the swarm's recovery.
 //
 // SKEP_NEMESIS sets the duration (default 2m). SKEP_SEED replays a run.
-func TestNemesis(t *testing.T) {
+func TestNemesis(t *testing.T) { inCloud(t, runNemesis) }
+
+func runNemesis(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("SKEP_NEMESIS"), "2m"))
 	if err != nil {
 		t.Fatalf("SKEP_NEMESIS: %v", err)
@@ -60,14 +63,17 @@ func TestNemesis(t *testing.T) {
 	if n.faults = faults; os.Getenv("SKEP_NEMESIS") != "" {
 		n.faults, machines = slices.Concat(faults, slowFaults), append(slices.Clone(n.nodes), spare)
 	}
-	n.f = newFleet(t, append(disksAndClocks(t), machines...)...)
+	n.f = newCloudFleet(t, append(disksAndClocks(t), machines...)...)
 	if len(machines) > len(n.nodes) {
 		powerOff(n, spare)
 	}
 	n.late = watchStalls()
 	t.Cleanup(n.late.end)
 	n.f.swarm(n.managers, n.workers)
+	l := n.f.newLedger("m1", "w1", n.nodes) // on a worker, because a manager's disk may return to an earlier state
 	n.measureBaseline()
+	l.deploy(n.f)
+	l.waitServing(n.f, n.nodes...)
 	n.f.do("m1", "service create --detach --name web --replicas 5 --network inner --publish 8080:80 --restart-delay 0s skep/whoami")
 	n.waitConverged()
 
@@ -75,6 +81,7 @@ func TestNemesis(t *testing.T) {
 	t.Cleanup(n.web.end)
 	written, asked := n.f.writes(n.managers), n.f.askMesh(n.nodes, n.f.ip, "mesh")
 	t.Cleanup(func() { written(); asked() })
+	rows := l.write(n.f, n.nodes...)
 	n.calm()
 	var round []int
 	for begin := time.Now(); n.moreFaults(time.Since(begin), length); round = round[1:] {
@@ -83,12 +90,14 @@ func TestNemesis(t *testing.T) {
 		}
 		n.runFault(n.faults[round[0]])
 	}
-	names, answers := written(), asked()
+	names, answers, rowAnswers := written(), asked(), rows()
 	n.web.end()
 
-	n.report(answers)
+	n.report("web", answers)
+	n.report("ledger", rowAnswers)
 	n.checkWrites(names)
 	n.waitConverged()
+	l.checkRows(n.f)
 	n.f.checkRestore(n.managers[1])
 	n.checkNoLeaks(len(names))
 	n.checkTeardown()

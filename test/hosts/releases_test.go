@@ -71,7 +71,7 @@ func fleetOf(t *testing.T, bin string, names []string) (f *fleet, replace func(m
 	"exec-opts": ["native.cgroupdriver=cgroupfs"],
 	"live-restore": false
 }`)
-	f = newFleet(t, append([]string{"--daemon", daemon, "--daemon-arg=--config-file=" + settings}, names...)...)
+	f = newCloudFleet(t, append([]string{"--daemon", daemon, "--daemon-arg=--config-file=" + settings}, names...)...)
 	return f, func(machine string) {
 		link(machine, skepBin())
 		f.skep("machine", "ssh", machine, "kill $(cat /run/skep.pid)")

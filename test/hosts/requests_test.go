@@ -19,12 +19,21 @@ import (
 )
 
 // TestNoRequestIsLost sends requests with every kind of client to every host during routine
-// operations on the service and its hosts. With SKEP_REQUESTS=100000 it repeats until each kind of
+// operations on the service and its hosts. The reference application goes through the same.
+// With SKEP_REQUESTS=100000 it repeats until each kind of
 // client has sent that many, with a health check in every other round.
 func TestNoRequestIsLost(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, "manager1", "manager2", "manager3", "worker1", "worker2")
-	f.swarm([]string{"manager1", "manager2", "manager3"}, []string{"worker1", "worker2"})
+	inCloud(t, loseNoRequest)
+}
+
+func loseNoRequest(t *testing.T) {
+	nodes := []string{"manager1", "manager2", "manager3", "worker1", "worker2"}
+	f := newCloudFleet(t, nodes...)
+	f.swarm(nodes[:3], nodes[3:])
+	l := f.newLedger("manager1", "manager1", nodes)
+	l.deploy(f)
+	l.waitServing(f, nodes...)
 	f.do("manager1", "service create --detach --name web --replicas 5 --update-parallelism 2 --update-monitor 100ms --rollback-parallelism 2 --rollback-monitor 100ms --publish 8080:80 --publish 8080:80/udp skep/whoami")
 	f.running("manager1", "web", 5)
 	want, _ := strconv.Atoi(os.Getenv("SKEP_REQUESTS"))
@@ -51,27 +60,31 @@ func TestNoRequestIsLost(t *testing.T) {
 				}
 				return ""
 			})
+			l.waitServing(f, "worker2")
 		}},
-		{"update", func(n int) { update(fmt.Sprintf("--update-order stop-first --env-add COLOUR=%d", n)) }},
+		{"update", func(n int) {
+			update(fmt.Sprintf("--update-order stop-first --env-add COLOUR=%d", n))
+			l.deploy(f)
+		}},
 		{"rollback", func(int) {
 			f.do("manager1", "service rollback --detach web")
+			f.do("manager1", "service rollback --detach ledger_web")
 			f.updateState("web", "rollback_completed")
+			f.updateState("ledger_web", "rollback_completed")
 		}},
 		{"update that starts first", func(n int) { update(fmt.Sprintf("--update-order start-first --env-add SHAPE=%d", n)) }},
 		{"scale", func(int) {
-			f.do("manager1", "service scale --detach web=2")
+			f.do("manager1", "service scale --detach web=2 ledger_web=2")
 			f.running("manager1", "web", 2)
-			f.do("manager1", "service scale --detach web=5")
+			f.running("manager1", "ledger_web", 2)
+			f.do("manager1", "service scale --detach web=5 ledger_web=5")
 		}},
 		{"drain", func(int) {
 			f.do("manager1", "node update --availability drain worker1")
 			f.eventually("worker1 is empty", func() string { return f.do("worker1", "ps -q") })
 			f.do("manager1", "node update --availability active worker1")
 		}},
-		{"daemon", func(int) {
-			f.inside("worker2", "kill $(cat /run/skep.pid)")
-			f.eventually("its daemon is back", func() string { return f.try("worker2", "ps -q").err })
-		}},
+		{"daemon", func(int) { f.restartDaemon("worker2", "TERM") }},
 		{"leader", func(int) {
 			f.inside(f.leader("manager1"), "kill -9 $(cat /run/skep.pid)")
 			f.eventually("there is a leader", func() string { return f.try("manager1", "service update --detach --label-add a=b web").err })
@@ -83,8 +96,11 @@ func TestNoRequestIsLost(t *testing.T) {
 			defer func(all *fleet) { f = all }(f)
 			f = f.in(t) // for the steps too
 			end := f.clients(want, asked, machines...)
-			do()
-			f.running("manager1", "web", 5)
+			l.losesNoRequest(f, machines, func() {
+				do()
+				f.running("manager1", "web", 5)
+				f.running("manager1", "ledger_web", 5)
+			})
 			end()
 		})
 	}
@@ -101,9 +117,10 @@ func TestNoRequestIsLost(t *testing.T) {
 		}
 		t.Logf("asked: %v", asked)
 		if t.Failed() || slices.Min(slices.Collect(maps.Values(asked))) >= want {
-			return
+			break
 		}
 	}
+	l.checkRows(f)
 }
 
 // setHealthCheck adds or removes a service's health check. It uses the API because Docker's flags

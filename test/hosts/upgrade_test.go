@@ -21,7 +21,7 @@ import (
 // TestUpgrade upgrades managers one by one from each released build to the current one, while
 // clients send requests and write to the swarm. The managers hold every kind of object that the
 // release could store. Nothing may be lost, stopped or displayed differently, and all managers must
-// derive byte-identical state from the log.
+// derive byte-identical state from the log. The reference application runs too, from 1.0.0 on.
 //
 // The releases before the newest one are tested only with SKEP_LONG=1.
 func TestUpgrade(t *testing.T) {
@@ -32,28 +32,36 @@ func TestUpgrade(t *testing.T) {
 			if i < len(all)-1 && os.Getenv("SKEP_LONG") == "" {
 				t.Skip("SKIPPED: an older release: make test-long")
 			}
-			upgrade(t, commit)
+			bin := release(t, commit) // building it may need the host's network
+			inCloud(t, func(t *testing.T) { upgrade(t, commit, bin) })
 		})
 	}
 }
 
-func upgrade(t *testing.T, commit string) {
+func upgrade(t *testing.T, commit, bin string) {
 	managers := []string{"m1", "m2", "m3"}
-	bin := release(t, commit)
 	f, replace := fleetOf(t, bin, managers)
-	f.swarm(managers, nil)
-	f.do("m1", "swarm update --snapshot-interval 10") // tests the old build's snapshots, not only its log
+	f.swarm(managers, nil, "--default-addr-pool", "10.10.0.0/16") // 1.0.0 would give the hosts' subnet to a network
+	f.do("m1", "swarm update --snapshot-interval 10")             // tests the old build's snapshots, not only its log
 	f.do("m1", "service create --detach --name web --replicas 3 --publish 8080:80 skep/whoami")
 	f.running("m1", "web", 3)
 	dir, ca := t.TempDir(), f.newAuthority("m1", 0)
 	f.populate(bin, commit, dir, ca)
 	f.settle("m1")
 	var checks []func()
+	var l *ledger
 	if _, err := os.Stat(filepath.Join(dir, "operator")); err == nil { // the release has grants, and all else of 1.0.0
 		checks = []func(){f.rememberAccess(dir), f.rememberCertificates(dir, ca), f.rememberJobs()}
+		l = f.newLedger("m1", "m2", managers)
+		l.deploy(f)
+		l.waitServing(f, managers...)
 	}
 	before, pids := f.inspectAll(managers), f.sleepers(managers)
 	format := f.identicalState(managers).Format()
+	endRows := func() []answered { return nil }
+	if l != nil {
+		endRows = l.write(f, managers...) // requests may fail: the resolver of 1.0.0 ends with its daemon
+	}
 	for i, m := range managers {
 		if now := f.identicalState(managers).Format(); now != format {
 			t.Fatalf("the state is in format %d, which the earlier build does not read", now)
@@ -78,6 +86,7 @@ func upgrade(t *testing.T, commit string) {
 			t.Error("nobody could write")
 		}
 	}
+	endRows()
 	f.eventually("the state rises to the newest format", func() string {
 		return wants(store.Format, int(f.identicalState(managers).Format()), "as its format")
 	})
@@ -88,6 +97,14 @@ func upgrade(t *testing.T, commit string) {
 	}
 	for _, check := range checks {
 		check()
+	}
+	if l != nil {
+		l.losesNoRequest(f, managers, func() {
+			f.restartDaemon("m3", "TERM") // its containers are still those that the release has started
+			l.deploy(f)
+		})
+		l.checkRows(f)
+		l.checkVolumeUsers(f, 1)
 	}
 	f.checkStillUsable()
 	if commit[:7] == "0adf334" {
