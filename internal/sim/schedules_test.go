@@ -78,6 +78,9 @@ func TestMissedRuns(t *testing.T) {
 		s.Stays(20*time.Second, "only one", func(v store.View) bool {
 			return v.Service(often).JobIteration == before+1 && v.Service(daily).JobIteration == 0 && v.Service(patient).JobIteration == 1
 		})
+		if skips := s.View().Service(daily).Scheduled.Skips; len(skips) != 1 {
+			t.Errorf("skipped times = %v, want the one that was missed", skips)
+		}
 	})
 }
 
@@ -137,5 +140,88 @@ func TestScheduleOfCronjob(t *testing.T) {
 		s.Stays(5*time.Minute, "it is left to swarm-cronjob while that runs", func(v store.View) bool { return taskCount(v, job) == 6 })
 		s.Remove(other)
 		s.Until(3*time.Minute, "the schedule runs without swarm-cronjob", func(v store.View) bool { return taskCount(v, job) == 8 })
+	})
+}
+
+func TestAScheduledRunIsRetriedOnlyOnRequest(t *testing.T) {
+	two := uint64(2)
+	simulate(t, 1, func(s *Swarm, _ []string) {
+		create := func(name string, policy *swarm.RestartPolicy) string {
+			spec := scheduled(Job(name, "crash 1s", 1, 1), "0 * * * *")
+			spec.TaskTemplate.RestartPolicy = policy
+			return s.Create(spec)
+		}
+		once, limited := create("once", nil), create("limited", &swarm.RestartPolicy{MaxAttempts: &two})
+		endless := create("endless", &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure})
+		time.Sleep(untilNext(time.Hour) + time.Minute)
+		if v := s.View(); taskCount(v, once) != 1 || taskCount(v, limited) != 3 || taskCount(v, endless) < 5 {
+			t.Errorf("want 1, 3 and many attempts\n%s", s.Dump())
+		}
+		s.Update(endless, func(spec *swarm.ServiceSpec) { spec.Labels[labels.SchedulePaused] = "true" })
+		time.Sleep(30 * time.Second)
+		s.Stays(time.Minute, "a pause ends retries without a limit", func(v store.View) bool { return activeTasks(v, endless) == 0 })
+	})
+}
+
+// cronjob returns a service as stack files for swarm-cronjob have it.
+func cronjob(name, part, times string) swarm.ServiceSpec {
+	spec := Replicated(name, part, 0)
+	spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+	spec.Labels = map[string]string{"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": times}
+	return spec
+}
+
+func TestAnUpdateNeitherEndsNorStartsARunOfCronjob(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, _ []string) {
+		job := s.Create(cronjob("dump", "once 5m", "0 * * * *"))
+		time.Sleep(untilNext(time.Hour) + time.Minute)
+		first := s.View().TasksOf(job)[0].ID
+		only := func(state cluster.State) func(store.View) bool {
+			return func(v store.View) bool {
+				tasks := v.TasksOf(job)
+				return len(tasks) == 1 && tasks[0].ID == first && tasks[0].Status.State == state
+			}
+		}
+		s.Update(job, func(spec *swarm.ServiceSpec) {
+			*spec.Mode.Replicated.Replicas = 0 // as in the file
+			spec.TaskTemplate.ContainerSpec.Env = []string{"A=b"}
+		})
+		s.Stays(3*time.Minute, "the run continues after a deploy", only(cluster.StateRunning))
+		s.Until(2*time.Minute, "it completes", only(cluster.StateComplete))
+		s.Update(job, func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ContainerSpec.Image = "once 6m" })
+		s.Stays(untilNext(time.Hour)-time.Second, "a new image waits for the schedule", only(cluster.StateComplete))
+		s.Until(time.Minute, "the next run", func(v store.View) bool { return activeTasks(v, job) == 1 })
+		s.Scale(job, 0)
+		s.Until(time.Minute, "scaling to 0 stops it", func(v store.View) bool { return activeTasks(v, job) == 0 })
+	})
+}
+
+func TestSchedulesOfCronjobKeepTheirSecondsAndZone(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, _ []string) {
+		spec := Replicated("cronjob", "", 1)
+		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "crazymax/swarm-cronjob", Env: []string{"TZ=Asia/Tokyo"}}
+		program := s.Create(spec)
+		job := s.Create(cronjob("dump", "once 1s", "30 0 12 * * *"))
+		time.Sleep(untilNext(24 * time.Hour))
+		s.Remove(program)
+		s.Stays(3*time.Hour+29*time.Second, "it waits for noon in Tokyo", func(v store.View) bool { return taskCount(v, job) == 0 })
+		s.Until(5*time.Second, "it runs", func(v store.View) bool { return taskCount(v, job) == 1 })
+	})
+}
+
+func TestAnUpdateIsTriedOnAServiceThatIsScaledToZero(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, _ []string) {
+		for image, want := range map[string]swarm.UpdateState{"crash 1s": swarm.UpdateStateRollbackCompleted, "slow 1s": swarm.UpdateStateCompleted} {
+			spec := published(string(want), "ok", 0)
+			spec.Labels = map[string]string{labels.Scale: "0..1"}
+			spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback}
+			web := s.Create(spec)
+			s.Update(web, func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ContainerSpec.Image = image })
+			s.Until(time.Minute, string(want), func(v store.View) bool {
+				u := v.Service(web).Update
+				return u != nil && u.State == want && Running(v, web) == 1
+			})
+			s.Remove(web)
+		}
 	})
 }

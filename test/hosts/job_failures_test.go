@@ -1,0 +1,96 @@
+package hosts
+
+import (
+	"strings"
+	"testing"
+)
+
+// TestFailuresInTheBackgroundAreShown lets schedules, following and hooks fail, and looks at them from a manager that
+// does not lead.
+func TestFailuresInTheBackgroundAreShown(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1", "m2")
+	f.load("busybox", "m1", "m2")
+	f.swarm([]string{"m1", "m2"}, nil)
+	for _, m := range []string{"m1", "m2"} {
+		f.do(m, "tag busybox localhost:5999/busybox:1") // a registry that refuses at once
+	}
+	const (
+		create = "service create -d --no-resolve-image --stop-grace-period 0s "
+		update = "service update --no-resolve-image "
+		image  = " localhost:5999/busybox:1 "
+		yearly = " --schedule @yearly "
+	)
+	// shows waits until the output of a command has a text, or does not have it.
+	shows := func(f *fleet, want bool, line, text string) {
+		f.t.Helper()
+		f.eventually(line+": "+text, func() string {
+			if r := f.try("m2", line); strings.Contains(r.out+r.err, text) != want {
+				return r.out + r.err + "."
+			}
+			return ""
+		})
+	}
+	const warnings = "info --format {{.Warnings}}"
+
+	t.Run("a run fails", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+inBank+"--name nightly --env CODE=7"+yearly+image+"sh -c", "exit $CODE")
+		f.says("waits for schedule", "m2", "service ls")
+		f.refused(1, "job nightly has failed: task: non-zero exit (7)", "m2", "job run nightly")
+		f.says("failed (exit 7)", "m2", "job ls")
+		shows(f, true, warnings, "service nightly: its scheduled run has failed: task: non-zero exit (7)")
+		for stack, want := range map[string]bool{"bank": true, "shop": false} {
+			client := f.tenant("m2", stack)
+			f.do("m2", "access socket --role read --stack "+stack+" "+client.socket)
+			if got := client.do(warnings); strings.Contains(got, "nightly") != want {
+				t.Errorf("the client of %s sees %s", stack, got)
+			}
+		}
+		f.do("m2", update+"--env-add CODE=0 nightly")
+		f.do("m2", "job run nightly")
+		shows(f, false, warnings, "service nightly")
+	})
+	t.Run("retries have no limit", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+"--name again --restart-condition on-failure --restart-delay 500ms"+yearly+image+"false")
+		f.refused(1, "job again has failed 3 times", "m2", "job run again")
+		f.do("m2", "service rm again")
+	})
+	t.Run("a run has no node", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+"--name nowhere --constraint node.labels.x==y --schedule", "@every 1s", strings.TrimSpace(image), "true")
+		shows(f, true, "job ls", "waiting: no suitable node")
+		shows(f, true, "job history nowhere", "skipped: the last run had not ended")
+		shows(f, true, warnings, "service nowhere: its scheduled run waits: no suitable node")
+		f.do("m2", "service rm nowhere")
+	})
+	t.Run("the labels of swarm-cronjob", func(t *testing.T) {
+		f := f.in(t)
+		f.says("in UTC", "m2", create+"--name dump --replicas 0 --restart-condition none -l swarm.cronjob.enable=true -l",
+			"swarm.cronjob.schedule=0 0 3 1 1 *", strings.TrimSpace(image), "echo", "dumped")
+		f.do("m2", "job run dump")
+		f.do("m2", update+"--replicas 0 --env-add A=b dump")
+		f.do("m2", "job run dump")
+		if got := f.do("m2", "job history dump"); strings.Count(got, "dumped") != 2 {
+			t.Errorf("want two runs:\n%s", got)
+		}
+	})
+	t.Run("a registry refuses and a hook fails", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+"--name web --replicas 0 --follow --pre-update false"+image+"sleep 1000")
+		shows(f, true, warnings, "service web: its image cannot be followed: localhost:5999/busybox:1: ")
+		f.do("m2", update+"-d --env-add A=b web")
+		shows(f, true, warnings, "service web: the pre-update command has failed")
+		f.do("m2", "service rm web")
+		shows(f, false, warnings, "service web")
+	})
+	t.Run("a service is scaled to zero", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+"--name idle --replicas 0 --scale 0..1 -p 8080:80"+image+"sleep 1000")
+		f.refused(1, "follows the load", "m2", "service scale -d idle=1")
+		if r := f.try("m2", update+"--args false idle"); r.exit == 0 || !strings.Contains(r.out+r.err, "paused") {
+			t.Errorf("an update to a command that fails: %+v", r)
+		}
+	})
+}
