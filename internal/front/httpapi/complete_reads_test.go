@@ -275,6 +275,8 @@ func TestReadsAreCompleteOrRefused(t *testing.T) {
 				if status == wantStatus && body == want {
 					continue
 				}
+				then.cut = !m.leads && strings.HasPrefix(path, "/nodes") // their states are unknown without a leader
+				then.leads = !then.cut
 				pastStatus, old, _ := get(past, path)
 				if alone := m.cut || m.breaks > 0; !alone || m.Complete() != nil || status != pastStatus || body != old {
 					t.Errorf("%s answers %s with %d %.200s", what, path, status, body)
