@@ -24,13 +24,18 @@ const (
 	RoleLogs    Role = "logs"    // the output of containers as well
 	RoleOperate Role = "operate" // changes, except those that give access to a host
 	RoleAdmin   Role = "admin"   // everything
+	// RoleWebhook may only report pushed images, so that its token can stand in a URL. Only RoleOperate and RoleAdmin include it.
+	RoleWebhook Role = "webhook"
 )
 
-// Roles lists the roles in ascending order.
+// Roles lists the roles of users in ascending order.
 func Roles() []Role { return []Role{RoleRead, RoleLogs, RoleOperate, RoleAdmin} }
 
 // Includes reports whether r may do what other may do. An unknown role includes none.
 func (r Role) Includes(other Role) bool {
+	if other == RoleWebhook {
+		return r == other || r.Includes(RoleOperate)
+	}
 	at, needs := slices.Index(Roles(), r), slices.Index(Roles(), other)
 	return needs >= 0 && at >= needs
 }
@@ -56,10 +61,13 @@ const maxSelectors = 100
 
 // Validate returns an error if the rights are not valid.
 func (r ClientRights) Validate() error {
-	if !slices.Contains(Roles(), r.Role) {
-		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(Roles()), "[]"))
-	}
-	if len(r.Stacks)+len(r.Labels)+len(r.HostPaths)+len(r.HostNames)+len(r.Devices) > maxSelectors {
+	selectors := len(r.Stacks) + len(r.Labels) + len(r.HostPaths) + len(r.HostNames) + len(r.Devices)
+	switch all := append(Roles(), RoleWebhook); {
+	case !slices.Contains(all, r.Role):
+		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(all), "[]"))
+	case r.Role == RoleWebhook && selectors > 0:
+		return errs.Invalidf("the role %s takes no stacks, labels, paths, host names or devices", r.Role)
+	case selectors > maxSelectors:
 		return errs.Invalidf("an access has at most %d stacks, labels, paths, host names and devices", maxSelectors)
 	}
 	for _, s := range r.Stacks {

@@ -34,6 +34,9 @@ func (id *Identity) Check(request string, need cluster.Role, whole bool) error {
 	if id == nil || id.Role.Includes(need) && !(whole && id.Scoped()) {
 		return nil
 	}
+	if need == cluster.RoleWebhook { // the client must keep its other rights
+		need = cluster.RoleOperate
+	}
 	where := ""
 	if whole {
 		where = " for the whole swarm"

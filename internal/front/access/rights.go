@@ -145,7 +145,7 @@ var rights = map[string]Right{
 	"GET /tasks/{id}/trace":      {read, OnTask},
 	"GET /tasks/{id}/logs":       {logs, OnTask},
 
-	"POST /skep/images/pushed": {operate, Whole},
+	"POST /skep/images/pushed": {cluster.RoleWebhook, Whole},
 	"GET /skep/jobs":           {read, OnList},
 	"GET /skep/jobs/{id}":      {read, OnService},
 

@@ -34,7 +34,7 @@ type rights struct {
 
 func (r *rights) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&r.Role, "role", "", `What the client may do: "read", "logs", "operate" or "admin"`)
+	f.StringVar(&r.Role, "role", "", `What the client may do: "read", "logs", "operate", "admin" or "webhook"`)
 	f.StringSliceVar(&r.Stacks, "stack", nil, "Only for objects of this stack")
 	f.StringArrayVar(&r.Labels, "label", nil, "Only for objects with this label (KEY=VALUE)")
 	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Path of the hosts that containers may mount although the role is not admin")

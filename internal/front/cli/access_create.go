@@ -32,6 +32,7 @@ type saving struct {
 	noContext bool
 	dir       string
 	quiet     bool
+	webhook   bool // print a URL with the token
 }
 
 func (s *saving) flags(cmd *cobra.Command) {
@@ -74,7 +75,11 @@ dashboard. It has no certificate and no token.`,
 			if cmd.Flags().Changed("group") && g.Group == "" {
 				return errors.New("--group: the name is empty")
 			}
-			to.noContext = to.noContext || g.Group != ""
+			to.webhook = g.Role == "webhook"
+			if to.webhook && g.Group != "" {
+				return errors.New("--group: the role webhook is not for users")
+			}
+			to.noContext = to.noContext || g.Group != "" || to.webhook
 			if err := to.check(cli, g.Name); err != nil {
 				return err
 			}
@@ -159,6 +164,9 @@ func (s *saving) save(cli command.Cli, c *credentials) error {
 		return err
 	}
 	fmt.Fprintf(cli.Out(), "Token, which is not shown again: %s\n", c.Token)
+	if s.webhook {
+		fmt.Fprintf(cli.Out(), "URL for the registry: https://%s/skep/images/pushed?token=%s&image=IMAGE\n", s.host, c.Token)
+	}
 	if err == nil && !s.noContext {
 		s.explain(cli.Out(), c)
 	}

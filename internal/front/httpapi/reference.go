@@ -33,7 +33,7 @@ var notes = map[string]string{
 	"GET /skep/access/log":                  "skep only. Streams the audit log as lines of JSON.",
 	"GET /doctor":                           "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
 	"GET /doctor/network":                   "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
-	"POST /skep/images/pushed":              "skep only. `image=NAME[:TAG]`: services that [follow](../automation.md#new-images) the image look for a new version now.",
+	"POST /skep/images/pushed":              "skep only. `image=NAME[:TAG]`: services that [follow](../automation.md#new-images) the image look for a new version now. `token=TOKEN` authenticates the role `webhook`; `operate` includes that role.",
 	"GET /skep/jobs":                        "skep only. Lists jobs and scheduled services with their runs, as `skep job ls` does.",
 	"GET /skep/jobs/{id}":                   "skep only. Returns one of them, as `skep job history` does.",
 	"GET /skep/services/{id}/scaling":       "skep only. Returns the last ten changes of the number of replicas with the load, with their reasons.",

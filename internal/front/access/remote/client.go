@@ -2,11 +2,13 @@ package remote
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -104,7 +106,7 @@ func (c *client) identity(v store.View) *access.Identity {
 func withHighestRole(all []*cluster.Grant) (highest []*cluster.Grant) {
 	role := cluster.RoleRead
 	for _, g := range all {
-		if !g.Role.Includes(role) {
+		if !g.Role.Includes(role) && (g.Role != cluster.RoleWebhook || g.Group != "") {
 			continue
 		}
 		if g.Role != role {
@@ -136,7 +138,7 @@ func (s *Server) Authenticate(r *http.Request) (*access.Identity, error) {
 		g = byToken(v, token)
 	}
 	if g == nil {
-		g = byCertificate(v, r.TLS)
+		g = cmp.Or(byCertificate(v, r.TLS), byURL(v, r.URL))
 	}
 	var c *client
 	if g != nil {
@@ -162,6 +164,14 @@ func byToken(v store.View, token string) *cluster.Grant {
 		return nil
 	}
 	return g
+}
+
+// byURL finds a webhook by the token in its URL. Other tokens do not count there, since URLs end up in logs.
+func byURL(v store.View, u *url.URL) *cluster.Grant {
+	if g := byToken(v, u.Query().Get("token")); g != nil && g.Role == cluster.RoleWebhook {
+		return g
+	}
+	return nil
 }
 
 // byCertificate finds a client by its certificate. The handshake has shown that it has the key.
