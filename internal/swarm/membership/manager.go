@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/autoscale"
 	"github.com/skep-dev/skep/internal/manager/carotation"
+	"github.com/skep-dev/skep/internal/manager/conditions"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/cron"
 	"github.com/skep-dev/skep/internal/manager/follow"
@@ -360,6 +361,9 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error { return mgr.reportUnreachable(ctx) })
 	g.Go(func() error { return mgr.reportFormerManagers(ctx) })
 	g.Go(func() error { return mgr.reportReplaced(ctx) })
+	g.Go(func() error {
+		return (&conditions.Loop{Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health}).Run(ctx)
+	})
 	g.Go(func() error {
 		select {
 		case err := <-mgr.nothing:
