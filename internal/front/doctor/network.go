@@ -65,6 +65,9 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !hasLeader(nodes) {
+		return nil, errNoLeader
+	}
 	services, err := api.Services(ctx, nil, true)
 	if err != nil {
 		return nil, err
