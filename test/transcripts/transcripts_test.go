@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -229,6 +230,9 @@ func each(machines []string, do func(machine string)) {
 	wg.Wait()
 }
 
+// lateWarning matches the warnings of info that appear some seconds after a manager is lost.
+var lateWarning = regexp.MustCompile(`(?m)^WARNING: (this node reaches no leader|manager \S+ is unreachable).*\n`)
+
 // play runs a script's commands and returns the script with their actual output. Commands marked as
 // eventual are retried until their output matches. After one times out, later ones get a short
 // timeout, because they are likely to fail too.
@@ -249,7 +253,7 @@ func (f *fleet) play(t *testing.T, s script) script {
 		for { // polls other processes
 			try := n.clone()
 			b = f.run(t, want.host, line)
-			b.stdout, b.stderr = try.normal(b.stdout), try.normal(b.stderr)
+			b.stdout, b.stderr = try.normal(b.stdout), try.normal(lateWarning.ReplaceAllString(b.stderr, ""))
 			if !want.eventually || same(b, want) || time.Since(began) > wait {
 				n = try
 				break
