@@ -28,14 +28,24 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 	w.now = &State{Services: []swarm.Service{s}}
 	st := w.status(s, tasks.Items)
 	trouble = st.Why
+	completed := slices.IndexFunc(tasks.Items, func(t swarm.Task) bool { return finishedForGood(t, tasks.Items) })
 	switch policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}); {
-	case s.Spec.Mode.Global != nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
+	case !st.Job && completed >= 0 && st.Why == "" && !scheduled(&s.Spec): // a deployment accepts it, but docker's commands wait on
+		st.Serving--
+		st.setWhy(tasks.Items[completed], "has ended: "+reason(tasks.Items[completed]), restartTimeout)
+	case replicasOf(s.Spec.Mode) == nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
 		st.Wanted, st.Why, st.GiveUpAfter = 1, "has no task: no active node meets its constraints and platforms", pendingTimeout
 	case st.Job && st.FailedTask != nil && ended(*st.FailedTask) && limitsAttempts(policy):
 		st.GiveUpAfter = 0 // the swarm says when the job has failed
 	}
 	w.record(name, st)
 	return trouble, w.failure(ctx, name)
+}
+
+// finishedForGood reports whether a task has completed, and no later one has taken its place.
+func finishedForGood(t swarm.Task, all []swarm.Task) bool {
+	return t.Status.State == swarm.TaskStateComplete &&
+		!slices.ContainsFunc(all, func(x swarm.Task) bool { return placeOf(x) == placeOf(t) && x.CreatedAt.After(t.CreatedAt) })
 }
 
 func limitsAttempts(p *swarm.RestartPolicy) bool {

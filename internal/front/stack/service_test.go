@@ -43,6 +43,7 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 	rolledBack := status(swarm.UpdateStateRollbackCompleted, 2, "rollback completed")
 	for name, c := range map[string]struct {
 		mode              swarm.ServiceMode
+		policy            *swarm.RestartPolicy
 		before, now       *swarm.UpdateStatus
 		current, outdated []swarm.Task
 		after             time.Duration
@@ -53,7 +54,10 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 			after: pendingTimeout + grace, want: "no suitable node"},
 		"tasks of a job wait for each other": {mode: job, current: []swarm.Task{task(0, 1, run, run, ""), pending}, after: never},
 		"global without a node":              {mode: global, after: pendingTimeout, want: "no active node meets"},
-		"global on a drained node":           {mode: global, current: []swarm.Task{task(2, 1, run, run, ""), task(1, 1, down, down, ""), crashed}, after: never},
+		"global job without a node":          {mode: swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}, after: pendingTimeout, want: "no active node meets"},
+		"a task that is not replaced": {mode: replicated, policy: &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure},
+			current: []swarm.Task{task(1, 1, down, swarm.TaskStateComplete, "")}, after: restartTimeout, want: "its program exits"},
+		"global on a drained node": {mode: global, current: []swarm.Task{task(2, 1, run, run, ""), task(1, 1, down, down, ""), crashed}, after: never},
 		"no address": {mode: replicated, now: status(swarm.UpdateStateUpdating, 1, cluster.WaitsForAllocation+"it is in use"),
 			after: pendingTimeout, want: "it is in use"},
 		"rolled back": {mode: replicated, before: status(swarm.UpdateStateRollbackCompleted, 1, ""), now: rolledBack,
@@ -67,6 +71,7 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := swarm.Service{ID: "s", Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, Mode: c.mode}, UpdateStatus: c.before}
+				s.Spec.TaskTemplate.RestartPolicy = c.policy
 				watch, start := WatchService(taskLister{current: c.current, outdated: c.outdated}, s), time.Now()
 				s.UpdateStatus = c.now
 				var err error
