@@ -131,13 +131,13 @@ func (u volumeUser) precedes(next volumeUser) bool {
 	return old.ServiceRemoved || stops && old.ServiceName == t.ServiceName // managers of 1.0.0 do not set ServiceRemoved
 }
 
-// sharedWith returns storage that both tasks have and one can write, or "". Bind mounts count only for services of
+// sharedWith returns storage that both tasks have and u can write, or "". Bind mounts count only for services of
 // one name, because unrelated ones share sockets and files of the host.
 func (u volumeUser) sharedWith(next volumeUser) string {
 	for _, a := range u.storage {
 		for _, b := range next.storage {
 			switch {
-			case a.Type != b.Type || a.Source != b.Source || a.ReadOnly && b.ReadOnly:
+			case a.Type != b.Type || a.Source != b.Source || a.ReadOnly: // a reader must not hold up the volume's owner
 			case a.Type == mount.TypeVolume:
 				return "volume " + a.Source
 			case u.task.ServiceName == next.task.ServiceName:

@@ -53,6 +53,7 @@ func TestATaskWaitsForTheVolumeOfAStoppingOne(t *testing.T) {
 		"another replica":              {nil, []change{slot2}, ""},
 		"a service that shares it":     {nil, []change{other}, ""},
 		"another volume":               {[]change{bySlot, removed}, []change{bySlot, slot2, again}, ""},
+		"the old one only reads":       {[]change{readOnly}, nil, ""},
 		"both read":                    {[]change{readOnly}, []change{readOnly}, ""},
 		"unnamed":                      {[]change{unnamed}, []change{unnamed}, ""},
 		"bind mount of another":        {[]change{bind, removed}, []change{bind, other}, ""},
