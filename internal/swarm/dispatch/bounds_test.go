@@ -194,7 +194,9 @@ func TestAttachmentsAreBounded(t *testing.T) {
 			t.Errorf("one attachment too many: %v", err)
 		}
 		// Nothing allocates addresses here, so an admitted call times out.
-		if _, err := n1.client.Attach(t.Context(), AttachRequest{Network: "open", ContainerID: "c0"}); errdefs.IsResourceExhausted(err) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := n1.client.Attach(ctx, AttachRequest{Network: "open", ContainerID: "c0"}); errdefs.IsResourceExhausted(err) {
 			t.Errorf("an attachment that replaces another: %v", err)
 		}
 		if w.store.View().Task("a0") != nil {
