@@ -126,6 +126,11 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	if now := n.Node.Spec.Availability; now != swarm.NodeAvailabilityDrain {
 		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", now)
 	}
+	if n.Node.Status.State == swarm.NodeStateUnknown { // without a leader, all are
+		if _, err := nodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
+			return "", err
+		}
+	}
 	up, err := d.here(ctx)
 	if err != nil {
 		return "", err
