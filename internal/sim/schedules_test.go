@@ -163,6 +163,26 @@ func TestAScheduledRunIsRetriedOnlyOnRequest(t *testing.T) {
 	})
 }
 
+func TestRunsThatNeverEndAreRecorded(t *testing.T) {
+	simulate(t, 1, func(s *Swarm, _ []string) {
+		nowhere := scheduled(Job("nowhere", "once 1s", 1, 1), "* * * * *")
+		nowhere.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}
+		nowhere.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.x==y"}}
+		skips := map[string]int{
+			s.Create(scheduled(Job("hangs", "once 90s", 1, 1), "* * * * *", labels.ScheduleOverlap, labels.OverlapReplace)): 2,
+			s.Create(scheduled(Job("works", "once 1s", 1, 1), "* * * * *", labels.ScheduleOverlap, labels.OverlapReplace)):  0,
+			s.Create(scheduled(Job("empty", "once 1s", 0, 0), "* * * * *")):                                                 2,
+			s.Create(nowhere): 2,
+		}
+		time.Sleep(untilNext(time.Minute) + 150*time.Second)
+		for id, want := range skips {
+			if svc := s.View().Service(id); len(svc.Scheduled.Skips) != want {
+				t.Errorf("%s has the skips %v, want %d", svc.Spec.Name, svc.Scheduled.Skips, want)
+			}
+		}
+	})
+}
+
 // cronjob returns a service as stack files for swarm-cronjob have it.
 func cronjob(name, part, times string) swarm.ServiceSpec {
 	spec := Replicated(name, part, 0)

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/cronspec"
 	"github.com/skep-dev/skep/internal/labels"
@@ -72,21 +74,43 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	}
 	c, handled := *svc, *state
 	c.Scheduled, handled.Since = &handled, due.UTC()
-	skip := func(reason string) {
+	skip := func(at time.Time, reason string) {
 		kept := state.Skips[max(0, len(state.Skips)-maxSkips+1):]
-		handled.Skips = append(slices.Clip(kept), cluster.Skip{At: due.UTC(), Reason: reason})
+		handled.Skips = append(slices.Clip(kept), cluster.Skip{At: at.UTC(), Reason: reason})
 	}
 	switch {
 	case p.now.Sub(due) > s.Late:
-		skip("the swarm had no leader in time")
+		skip(due, "the swarm had no leader in time")
 	case s.Overlap == labels.OverlapForbid && running(svc, tasks):
 		handled.Skipped = due.UTC()
-		skip("the last run had not ended")
+		skip(due, "the last run had not ended")
 	default:
+		if began, reason := p.abandoned(svc, s, tasks); reason != "" {
+			skip(began, reason)
+		}
 		start(&c, s, p.now)
 	}
 	p.todo.Add(store.Services.Update(&c))
 	return next
+}
+
+// abandoned returns the start of the current run and a reason if the next run takes its place before it has ended. It
+// would otherwise leave no trace.
+func (p *planner) abandoned(svc *cluster.Service, s *slot.Schedule, tasks []*cluster.Task) (began time.Time, reason string) {
+	if !cluster.Job(svc.Spec) && !slot.RunsByForce(svc.Spec) { // the schedule only restarts it
+		return began, ""
+	}
+	runs := slot.Runs(svc, tasks, p.v)
+	if len(runs) == 0 || !runs[0].Current {
+		return began, ""
+	}
+	switch r := runs[0]; {
+	case r.State == swarm.TaskStatePending && (r.Task == "" || !s.Overlaps()):
+		return r.Started, r.Err
+	case s.Overlap == labels.OverlapReplace && running(svc, tasks):
+		return r.Started, "the next run replaced it before it had ended"
+	}
+	return began, ""
 }
 
 // suspend forgets the times of a service that skep does not start now, and records the time zone of swarm-cronjob.

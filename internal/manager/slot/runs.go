@@ -66,6 +66,9 @@ func Runs(s *cluster.Service, tasks []*cluster.Task, v view) []Run {
 		if s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
 			first.State, first.Err = swarm.TaskStatePending, "no suitable node has a task yet"
 		}
+		if j := s.Spec.Mode.ReplicatedJob; j != nil && j.TotalCompletions != nil && *j.TotalCompletions == 0 {
+			first.State, first.Err = swarm.TaskStatePending, "the job has 0 replicas"
+		}
 		runs = append(runs, first)
 	}
 	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(b.Number, a.Number) })
