@@ -44,7 +44,8 @@ func involved(s *cluster.Service) bool {
 func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, again time.Time) {
 	ask = map[image]time.Duration{}
 	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
-		return s.Followed != nil && s.Followed.Used && (s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
+		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
+			(s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
 	})
 	for _, s := range services {
 		o, img, follows := followed(v, s)
@@ -151,6 +152,17 @@ func current(s *cluster.Service) string {
 func updating(s *cluster.Service) bool {
 	h := s.Hook
 	return s.Updating() || h != nil && h.Failure == "" && (h.Before() || h.Job != "")
+}
+
+// maxTurn is how long the update of one service holds up those of others. It may never end, for example without a node.
+const maxTurn = 15 * time.Minute
+
+// overdue reports whether the update of a service, or the command before it, has had its turn.
+func overdue(s *cluster.Service, now time.Time) bool {
+	if s.Hook.Before() {
+		return now.Sub(s.Hook.Since) > maxTurn
+	}
+	return s.Update != nil && s.Update.StartedAt != nil && now.Sub(*s.Update.StartedAt) > maxTurn
 }
 
 // settled reports whether no wanted task of a service has an earlier spec.

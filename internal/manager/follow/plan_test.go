@@ -135,6 +135,21 @@ func TestUpdatesWaitForAgeWindowAndEachOther(t *testing.T) {
 	w.has("old", "nginx:1@"+second)
 }
 
+func TestAStuckUpdateHoldsUpOthersOnlyForAWhile(t *testing.T) {
+	w := newWorld(t)
+	w.create("stuck", "nginx:1@"+first)
+	w.digest = second
+	w.run(2 * time.Hour)
+	s := *w.st.View().Service("stuck")
+	s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: new(w.now)}
+	w.write(store.Services.Update(&s))
+	w.create("web", "nginx:2@"+first)
+	w.run(10 * time.Minute)
+	w.has("web", "nginx:2@"+first)
+	w.run(10 * time.Minute)
+	w.has("web", "nginx:2@"+second)
+}
+
 func TestTag(t *testing.T) {
 	for ref, want := range map[string]string{
 		"nginx": "nginx:latest", "nginx:1": "nginx:1", "nginx:1@" + first: "nginx:1", "nginx@" + first: "",
