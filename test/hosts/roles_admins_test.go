@@ -105,8 +105,9 @@ func (c tenant) beginCopy(container, dir string) (finish func()) {
 	fmt.Fprintf(conn, "PUT /containers/%s/archive?path=%s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n", container, dir)
 	body := httputil.NewChunkedWriter(conn)
 	archive := tar.NewWriter(body)
-	const size = 1 << 20 // more than the buffers on its way
-	archive.WriteHeader(&tar.Header{Name: "early", Mode: 0o600, Size: size})
+	const size = 1 << 20                                         // more than the buffers on its way
+	archive.WriteHeader(&tar.Header{Name: "early", Mode: 0o600}) // it gets its name when the next file begins
+	archive.WriteHeader(&tar.Header{Name: "padding", Mode: 0o600, Size: size})
 	archive.Write(make([]byte, size))
 	return func() { // the daemon may have closed the connection
 		defer conn.Close()
