@@ -349,7 +349,7 @@ func TestClassicErrors(t *testing.T) {
 		"file":        {text: "FROM scratch", req: Request{Dockerfile: "../../other"}, want: "Cannot locate specified Dockerfile: other"},
 		"target":      {text: "FROM busybox", req: Request{Target: "x"}, want: "failed to reach build target x in Dockerfile"},
 		"tag":         {text: "FROM busybox", req: Request{Tags: []string{"A:b"}}, want: `invalid reference format: "A:b"`},
-		"network":     {text: "FROM busybox", req: Request{Network: "front"}, want: "is not built yet"},
+		"network":     {text: "FROM busybox", req: Request{Network: "container:front"}, want: "cannot share the network of a container"},
 		"host":        {text: "FROM busybox", req: Request{ExtraHosts: []string{"a"}}, want: "invalid host a"},
 		"command":     {text: "FROM busybox\nRUN exit 7", code: 7, want: "The command '/bin/sh -c exit 7' returned a non-zero code: 7"},
 		"copy":        {text: "FROM busybox\nCOPY nothing .", code: -1, want: "COPY failed: file not found in build context or excluded by .dockerignore: stat nothing: file does not exist"},
