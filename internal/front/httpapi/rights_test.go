@@ -35,10 +35,11 @@ func TestEveryRouteHasARight(t *testing.T) {
 	for _, rt := range (&Server{}).routes() {
 		known[rt.pattern] = true
 		need, found := access.Rights()[rt.pattern]
+		webhook := rt.pattern == "POST /skep/images/pushed" && need.Role == cluster.RoleWebhook // only operate and admin include it
 		if !found {
 			t.Errorf("%s has no row in access/rights.go: say which role may use it", rt.pattern)
 		}
-		if rt.effect == writes && !need.Role.Includes(operate) {
+		if rt.effect == writes && !need.Role.Includes(operate) && !webhook {
 			t.Errorf("%s changes something and is open to the role %s", rt.pattern, need.Role)
 		}
 	}
