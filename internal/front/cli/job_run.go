@@ -61,10 +61,8 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
 		}
-		select {
-		case <-time.After(runPoll):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := sleep(ctx, runPoll); err != nil {
+			return err
 		}
 	}
 }
