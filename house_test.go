@@ -26,7 +26,8 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 // basic lists the packages that every other one may import.
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
-var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron", "hooks", "follow", "autoscale", "localca", "conditions"}
+var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
+	"hooks", "follow", "autoscale", "localca", "conditions"}
 
 type importRule struct {
 	name string

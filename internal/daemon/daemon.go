@@ -146,7 +146,8 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	c := l.now.Load()
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
-	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node, Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook}
+	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node,
+		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook}
 	group, ctx := errgroup.WithContext(ctx)
 	host.Warnings = func() []string {
 		examiner.ReportOverlaps(ctx)

@@ -114,8 +114,9 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HookPre, v, command) },
 		Values:  "Command with arguments, quoted as in a shell",
 		Default: "No command",
-		Help:    "Runs the command once in a new container of the service before an update replaces a task. If it fails, no task is replaced. A change of the placement alone does not run it.",
-		Flag:    "pre-update", Usage: "Command to run in the new image before an update (e.g., a migration)",
+		Help: "Runs the command once in a new container of the service before an update replaces a task. If it fails, no " +
+			"task is replaced. A change of the placement alone does not run it.",
+		Flag: "pre-update", Usage: "Command to run in the new image before an update (e.g., a migration)",
 	},
 	{
 		Name: HookTimeout, On: []Noun{Service}, Example: "30m",

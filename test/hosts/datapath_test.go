@@ -38,7 +38,8 @@ func TestDataPathOnAUsersNetwork(t *testing.T) {
 		lan("w1", "lan1", "10.0.3.200/25")
 		defer f.inside("w1", "ip link del lan1")
 		for _, c := range [][3]string{
-			{"w1", "info", "this host"}, {"w1", "doctor", "this host"}, {"m1", "info", "node w1"}, {"m1", "doctor", "node w1"}, {"m1", "network doctor", "node w1"},
+			{"w1", "info", "this host"}, {"w1", "doctor", "this host"}, {"m1", "info", "node w1"}, {"m1", "doctor", "node w1"},
+			{"m1", "network doctor", "node w1"},
 		} {
 			f.eventually(c[1]+" on "+c[0], func() string {
 				r := f.try(c[0], c[1])

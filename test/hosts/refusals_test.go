@@ -104,7 +104,8 @@ func rollbackThatCannotWork(f *fleet) {
 	f.prints("m1", "service inspect auto --format {{.UpdateStatus}}", "paused", "it cannot be rolled back: secret not found: auto")
 
 	withRemovedSecret(f, "hooked", "--replicas 2 --update-failure-action rollback --update-parallelism 0 --update-monitor 3s", "--post-update false")
-	f.prints("m1", "service inspect hooked --format {{.UpdateStatus}}", "the post-update command has failed", "it cannot be rolled back: secret not found: hooked")
+	f.prints("m1", "service inspect hooked --format {{.UpdateStatus}}", "the post-update command has failed",
+		"it cannot be rolled back: secret not found: hooked")
 }
 
 func failedWaits(f *fleet) {
@@ -115,13 +116,15 @@ func failedWaits(f *fleet) {
 	f.ends(2, "rollback completed: the post-update command has failed", updateLocal+"--force --post-update false back")
 	f.ends(0, "", updateLocal+"--force back")
 	f.ends(0, "", "service rollback -q back")
-	f.ends(2, "has ended 3 times: task: non-zero exit (1)", "service create -q --no-resolve-image --restart-delay 100ms --name crashes localhost:5999/box false")
+	f.ends(2, "has ended 3 times: task: non-zero exit (1)", "service create -q --no-resolve-image --restart-delay 100ms "+
+		"--name crashes localhost:5999/box false")
 	f.do("m1", "service rm crashes")
 }
 
 func undoneDeploy(f *fleet) {
 	file := func(health string) string {
-		return f.file(fmt.Sprintf("services: {a: {image: 'localhost:5999/box', command: sleep 1d, stop_signal: KILL, healthcheck: {test: '%s', start_period: 1h, start_interval: 1s}}}", health))
+		return f.file(fmt.Sprintf("services: {a: {image: 'localhost:5999/box', command: sleep 1d, stop_signal: KILL, "+
+			"healthcheck: {test: '%s', start_period: 1h, start_interval: 1s}}}", health))
 	}
 	f.do("m1", deployLocal+file("true")+" -d undone")
 	_, wait := f.begin("m1", deployLocal+file("false")+" undone")

@@ -38,7 +38,9 @@ func jobCommand(docker command.Cli) *cobra.Command {
 		}
 	}
 	var detach, quiet bool
-	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. A run that has not ended is stopped first.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or fails three times without a limit on retries.",
+	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. "+
+		"A run that has not ended is stopped first.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or "+
+		"fails three times without a limit on retries.",
 		func(ctx context.Context, docker command.Cli, name string) error {
 			return runJob(ctx, docker, name, detach, quiet)
 		})
@@ -69,7 +71,8 @@ func jobCommand(docker command.Cli) *cobra.Command {
 				return nil
 			}),
 		start,
-		one("pause", "Leave out the runs of a schedule", "Leave out the runs of a schedule until `skep job resume`. A run that has begun goes on,\nbut retries without a limit end.",
+		one("pause", "Leave out the runs of a schedule", "Leave out the runs of a schedule until `skep job resume`. A run "+
+			"that has begun goes on,\nbut retries without a limit end.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, true)
 			}),

@@ -48,7 +48,8 @@ func refuseScaled(docker command.Cli, scale *cobra.Command) {
 			name, _, _ := strings.Cut(arg, "=")
 			s, err := docker.Client().ServiceInspect(cmd.Context(), name, client.ServiceInspectOptions{})
 			if limits := s.Service.Spec.Labels[labels.Scale]; err == nil && limits != "" {
-				refused = errors.Join(refused, fmt.Errorf("%s: its number of replicas follows the load (%s); change the limits with 'skep service update --scale MIN..MAX %[1]s'", name, limits))
+				refused = errors.Join(refused, fmt.Errorf("%s: its number of replicas follows the load (%s); change the "+
+					"limits with 'skep service update --scale MIN..MAX %[1]s'", name, limits))
 				continue
 			}
 			others = append(others, arg)

@@ -105,7 +105,8 @@ func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) 
 		h.fail(w, v, err)
 		return
 	}
-	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Cannot: v.Cannot, Menu: menu, Live: live} //nolint:gosec // a template wrote it
+	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Cannot: v.Cannot, Menu: menu,
+		Live: live} //nolint:gosec // a template wrote it
 	if c, err := v.Cookie("skep-theme"); err == nil && (c.Value == "light" || c.Value == "dark") {
 		f.Theme = c.Value
 	}

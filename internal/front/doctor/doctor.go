@@ -85,9 +85,11 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"ports", "they are free, or ours", []health.Kind{health.PortTaken, health.BridgeTaken}, func() []Finding { return d.ports(ctx, info) }},
 		{"mtu", "packets of containers fit", nil, func() []Finding { return d.mtu(info) }},
 		{"firewall", "it lets containers' packets pass", []health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},
-		{"network", "the last look at the swarm's found nothing wrong", []health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
+		{"network", "the last look at the swarm's found nothing wrong",
+			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
 		{"certificate", "it is good", nil, func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
-		{"managers", "all answer", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced}, func() []Finding { return d.quorum(ctx, info) }},
+		{"managers", "all answer", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced},
+			func() []Finding { return d.quorum(ctx, info) }},
 	} {
 		found := d.conditions(x.kinds)
 		found = append(found, x.look()...)

@@ -24,7 +24,8 @@ func TestALookupWithoutAnswerEndsTheRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&http.Transport{DialContext: dialer.DialContext}).RoundTrip(req); err == nil || !strings.Contains(err.Error(), "no name server has answered") {
+	if _, err := (&http.Transport{DialContext: dialer.DialContext}).RoundTrip(req); err == nil ||
+		!strings.Contains(err.Error(), "no name server has answered") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -38,7 +38,8 @@ var (
 	managers        = &metric{"skep_managers", gauge, []string{"reachable"}, "Number of managers in the Raft group, as seen by this one"}
 	logIndex        = &metric{"skep_state_index", counter, nil, "Index of the last log entry that this manager has applied"}
 	tasksWanted     = &metric{"skep_service_tasks_wanted", gauge, []string{"service"}, "Number of tasks that the service should have"}
-	tasksRunning    = &metric{"skep_service_tasks_running", gauge, []string{"service"}, "Number of tasks of the service that should run, and run on a node that is ready; absent without a leader"}
+	tasksRunning    = &metric{"skep_service_tasks_running", gauge, []string{"service"},
+		"Number of tasks of the service that should run, and run on a node that is ready; absent without a leader"}
 
 	processCPU    = &metric{"process_cpu_seconds_total", counter, nil, "Total user and system CPU time spent in seconds."}
 	processMemory = &metric{"process_resident_memory_bytes", gauge, nil, "Resident memory size in bytes."}

@@ -74,7 +74,8 @@ func manager(t *testing.T) *Server {
 	if err := st.Apply(1, store.Entry{Changes: entry}); err != nil {
 		t.Fatal(err)
 	}
-	task := &cluster.Task{ID: "t1", ServiceID: "s1", NodeID: "n1", Slot: 1, SpecVersion: 1, Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateRunning}}
+	task := &cluster.Task{ID: "t1", ServiceID: "s1", NodeID: "n1", Slot: 1, SpecVersion: 1, Desired: cluster.StateRunning,
+		Status: cluster.Status{State: cluster.StateRunning}}
 	if err := st.Apply(2, store.Entry{Changes: []store.Change{store.CreateTask(task)}}); err != nil {
 		t.Fatal(err)
 	}

@@ -61,7 +61,8 @@ func rejoinedHint(n *swarm.Node) string {
 	if n.Spec.Role != swarm.NodeRoleManager {
 		first = "promote that node and "
 	}
-	return fmt.Sprintf("host %s, which has its images, has joined again as node %s; to continue with them, %srun on %[1]s: skep registry start", host, n.ID, first)
+	return fmt.Sprintf("host %s, which has its images, has joined again as node %s; to continue with them, %srun on %[1]s: "+
+		"skep registry start", host, n.ID, first)
 }
 
 // moveHere constrains the registry's service to this node. Its names, certificates and logins stay valid.

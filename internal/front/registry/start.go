@@ -87,7 +87,8 @@ func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, e
 	case err != nil:
 		return false, err
 	case host != nil && host.ID != r.info.Swarm.NodeID:
-		return false, errs.Conflictf("the swarm has a registry already: %s; to create a new one here, without its images, first run: skep registry stop", rejoinedHint(host))
+		return false, errs.Conflictf("the swarm has a registry already: %s; to create a new one here, without its images, "+
+			"first run: skep registry stop", rejoinedHint(host))
 	case host != nil && !moved && !custom:
 		return true, r.moveHere(ctx, s.Service)
 	case host != nil:
@@ -95,7 +96,8 @@ func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, e
 	case orphaned:
 		fmt.Fprintf(r.out, "Replacing the swarm's previous registry. Its images are lost: %s.\n", why)
 	case why != "":
-		return false, errs.Conflictf("the swarm has a registry already, which does not answer: %s; to create a new one here, without its images, first run: skep registry stop", why)
+		return false, errs.Conflictf("the swarm has a registry already, which does not answer: %s; to create a new one here, "+
+			"without its images, first run: skep registry stop", why)
 	default:
 		return false, errs.Conflictf("the swarm has a registry already; see: skep registry status")
 	}

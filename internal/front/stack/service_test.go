@@ -33,7 +33,8 @@ func TestWhenTheWaitForAServiceEnds(t *testing.T) {
 	replicated := swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &one}}
 	global := swarm.ServiceMode{Global: &swarm.GlobalService{}}
 	job := swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: &two}}
-	ok, pending, crashed := task(1, 1, run, run, ""), task(1, 1, run, swarm.TaskStatePending, "no suitable node"), task(1, 5, down, swarm.TaskStateFailed, "exit 3")
+	ok, pending, crashed := task(1, 1, run, run, ""), task(1, 1, run, swarm.TaskStatePending, "no suitable node"),
+		task(1, 5, down, swarm.TaskStateFailed, "exit 3")
 	stopping := task(1, 9, down, run, "")
 	stopping.Spec.ContainerSpec = &swarm.ContainerSpec{StopGracePeriod: &grace}
 	status := func(state swarm.UpdateState, started int64, message string) *swarm.UpdateStatus {

@@ -149,7 +149,8 @@ func (w *watcher) status(s swarm.Service, tasks []swarm.Task) serviceStatus {
 // record stores the status of a service, and the time if it has changed.
 func (w *watcher) record(name string, st serviceStatus) {
 	old := w.state[name]
-	if w.since[name].IsZero() || st.Serving != old.Serving || st.Wanted != old.Wanted || st.Started != old.Started || st.Why != old.Why || st.Failures != old.Failures {
+	if w.since[name].IsZero() || st.Serving != old.Serving || st.Wanted != old.Wanted || st.Started != old.Started ||
+		st.Why != old.Why || st.Failures != old.Failures {
 		w.changed = time.Now()
 		w.since[name] = w.changed
 	}

@@ -41,8 +41,10 @@ func TestRollbacksAreCheckedLikeUpdates(t *testing.T) {
 	}
 	port := swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}
 	withKey, withConf, inNet, named, sharing := webSpec("a"), webSpec("b"), webSpec("c"), webSpec("d"), webSpec("e")
-	withKey.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: secret, SecretName: "key", File: &swarm.SecretReferenceFileTarget{Name: "key"}}}
-	withConf.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: config, ConfigName: "conf", File: &swarm.ConfigReferenceFileTarget{Name: "conf"}}}
+	withKey.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: secret, SecretName: "key",
+		File: &swarm.SecretReferenceFileTarget{Name: "key"}}}
+	withConf.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: config, ConfigName: "conf",
+		File: &swarm.ConfigReferenceFileTarget{Name: "conf"}}}
 	inNet.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
 	named.Labels = map[string]string{labels.HTTPHost: "example.com"}
 	sharing.Labels = map[string]string{labels.Weight: "other=10"}

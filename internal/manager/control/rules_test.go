@@ -373,7 +373,8 @@ func TestRulesForServices(t *testing.T) {
 		}
 		order = append(order, c.rule)
 	}
-	special := []string{"options of containers", "generic resources in old swarms", "objects of other clients", "ingress network", "host names", "gateway", "same name", "same mode"} // see the tests below
+	special := []string{"options of containers", "generic resources in old swarms", "objects of other clients", "ingress network",
+		"host names", "gateway", "same name", "same mode"} // see the tests below
 	var rules []string
 	for _, r := range serviceRules {
 		if slices.Contains(rules, r.name) {

@@ -191,7 +191,8 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 		}
 	}
 	defer s.index.invalidate(desc.Digest) // the cache only has what was pulled for another platform
-	t := &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{}, lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
+	t := &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{},
+		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
 	stop := watch(ctx, t.report)
 	_, err = s.client.Pull(ctx, name, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
 		containerd.WithPullUnpack, containerd.WithPullSnapshotter(s.snapshotter),

@@ -325,7 +325,8 @@ func (s *Server) attach(ctx context.Context, caller clusterport.Caller, in *Atta
 		}
 	}
 	if attachments(s.Store.View(), caller.NodeID) >= maxAttachments {
-		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("node %s has %d containers in attachable networks, and may not have more", caller.NodeID, maxAttachments))
+		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("node %s has %d containers in attachable networks, "+
+			"and may not have more", caller.NodeID, maxAttachments))
 	}
 	t := &cluster.Task{
 		ID: ident.New(), NodeID: caller.NodeID, Desired: cluster.StateRunning,

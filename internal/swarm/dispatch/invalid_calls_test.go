@@ -70,7 +70,8 @@ func everyCall(t *testing.T, cc *grpc.ClientConn) map[string]error {
 	for name, in := range map[string]any{
 		"Join": &JoinRequest{Addr: "10.0.0.9:2377"}, "Leave": &leaveRequest{}, "Halt": &leaveRequest{}, "Attach": &AttachRequest{Network: "net", ContainerID: "c"},
 		"Replaced": &replacedRequest{Addr: "10.0.0.9:2377"},
-		"Detach":   &detachRequest{TaskID: "t1"}, "Secret": &secretRequest{TaskID: "t1", SecretID: "s1"}, "Forward": &forwardRequest{Method: "service.create", Body: []byte("{}")},
+		"Detach":   &detachRequest{TaskID: "t1"}, "Secret": &secretRequest{TaskID: "t1", SecretID: "s1"},
+		"Forward": &forwardRequest{Method: "service.create", Body: []byte("{}")},
 	} {
 		out[name] = clusterport.FromGRPC(cc.Invoke(t.Context(), clusterport.Method(name), in, new(empty)))
 	}

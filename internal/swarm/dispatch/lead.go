@@ -440,7 +440,8 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if n.Status.State != swarm.NodeStateReady || n.Status.Addr != addr.String() {
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
-		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr || n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
+		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
+			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
 			!bytes.Equal(n.ESP, old.ESP) || !slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }

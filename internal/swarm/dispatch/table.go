@@ -16,7 +16,8 @@ func (s *Server) table() []*clusterport.Call {
 	often, seldom := limits.Rate{PerSecond: 100, Burst: 2000}, limits.Rate{PerSecond: 20, Burst: 200}
 	bulk := limits.Rate{PerSecond: 500, Burst: 10_000} // a gateway that starts reads all certificates
 	return []*clusterport.Call{
-		{Name: "Issue", Access: clusterport.AnyHost, Message: 8 * kb, Field: 4 * kb, Pace: seldom, Within: 15 * time.Second, Writes: true, Do: clusterport.Unary(s.issueAndWarn)},
+		{Name: "Issue", Access: clusterport.AnyHost, Message: 8 * kb, Field: 4 * kb, Pace: seldom, Within: 15 * time.Second,
+			Writes: true, Do: clusterport.Unary(s.issueAndWarn)},
 		{Name: "Session", Access: clusterport.Nodes, Message: 128 * kb, Field: maxText, Count: 4096, Pace: often, Within: helloTimeout, Writes: true, Do: clusterport.Stream(s.serveSession)},
 		{Name: "Reverse", Access: clusterport.Nodes, Message: 128 * kb, Field: 128 * kb, Within: openTimeout, Do: clusterport.Stream(s.serveReverse)},
 		{Name: "Attach", Access: clusterport.Nodes, Message: 8 * kb, Field: 253, Count: 256, Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.attach)},
@@ -27,7 +28,8 @@ func (s *Server) table() []*clusterport.Call {
 		{Name: "Halt", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.halt)},
 		{Name: "Join", Access: clusterport.Managers, Message: kb, Field: 253, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.join)},
 		// The caller is unlisted if it was made by a restore.
-		{Name: "Replaced", Access: clusterport.Managers, Unlisted: true, Message: kb, Field: 253, Pace: seldom, Within: dialBack, Do: clusterport.Unary(s.replaced)},
+		{Name: "Replaced", Access: clusterport.Managers, Unlisted: true, Message: kb, Field: 253, Pace: seldom, Within: dialBack,
+			Do: clusterport.Unary(s.replaced)},
 		{Name: "Forward", Access: clusterport.Managers, Message: maxForward + kb, Field: maxForward, Within: 5 * time.Minute, Writes: true, Do: clusterport.Unary(s.forward)},
 		{Name: "Watch", Access: clusterport.Managers, Message: 64 * kb, Field: 32 * kb, Within: openTimeout, Do: clusterport.Stream(s.serveWatch)},
 		{Name: "Connect", Access: clusterport.Managers, Message: 64 * kb, Field: 34 * kb, Within: openTimeout, Do: clusterport.Stream(s.serveConnect)},

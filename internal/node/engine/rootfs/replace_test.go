@@ -67,7 +67,8 @@ func TestUnpackReplacesFilesAndDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := contents(t, filepath.Join(dir, "root")), []string{"dir/", "dir/last=x", "file=root/file", "hard=x", "link=x", "was=x"}; !slices.Equal(got, want) {
+	if got, want := contents(t, filepath.Join(dir, "root")),
+		[]string{"dir/", "dir/last=x", "file=root/file", "hard=x", "link=x", "was=x"}; !slices.Equal(got, want) {
 		t.Errorf("the container has %q, want %q", got, want)
 	}
 	if fi, err := os.Stat(filepath.Join(dir, "root/dir")); err != nil || !fi.ModTime().Equal(then) {

@@ -132,7 +132,8 @@ func (r *Resolver) admit(a *asker) (release func()) {
 
 // New returns a Resolver that forwards queries from the namespace host.
 func New(names Names, host netns.NsHandle, log *slog.Logger) *Resolver {
-	return &Resolver{names: names, log: log, started: time.Now(), host: host, forwards: make(chan struct{}, sharedForwards), nextServerDelay: nextServerDelay, serving: map[string]*nameServer{}}
+	return &Resolver{names: names, log: log, started: time.Now(), host: host, forwards: make(chan struct{}, sharedForwards),
+		nextServerDelay: nextServerDelay, serving: map[string]*nameServer{}}
 }
 
 // Open starts to answer queries in the namespace ns of a container. It is idempotent.
@@ -159,7 +160,8 @@ func (r *Resolver) Open(container string, ns netns.NsHandle) error {
 	who := newAsker(container)
 	ctx, cancel := context.WithCancel(context.Background())
 	h := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { r.serve(ctx, who, w, q) })
-	s := &nameServer{sockets: socks, cancel: cancel, servers: []*dns.Server{{PacketConn: udp, UDPSize: maxQuery, Handler: h}, {Listener: netutil.LimitListener(tcp, maxConns), Handler: h}}}
+	s := &nameServer{sockets: socks, cancel: cancel, servers: []*dns.Server{{PacketConn: udp, UDPSize: maxQuery, Handler: h},
+		{Listener: netutil.LimitListener(tcp, maxConns), Handler: h}}}
 	for _, srv := range s.servers {
 		up := make(chan struct{})
 		srv.NotifyStartedFunc = func() { close(up) }
