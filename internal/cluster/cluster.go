@@ -222,6 +222,8 @@ type Followed struct {
 	// Used means that the service was updated to it. If it has another image again, the update was
 	// rolled back.
 	Used bool `json:",omitempty"`
+	// Base is the digest that the tag had before, if the spec has none. It is taken for the image that runs.
+	Base string `json:",omitempty"`
 	// Failure has the image and the reason if that update has failed.
 	Failure string `json:",omitempty"`
 }

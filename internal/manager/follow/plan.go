@@ -83,8 +83,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		if f == nil || f.Digest != a.digest {
-			// Without a digest in the spec, the image of the tasks is unknown: start with this one.
-			todo.Add(record(s, &cluster.Followed{Digest: a.digest, Since: now.UTC(), Used: f == nil && current(s) == "" || current(s) == a.digest}))
+			todo.Add(record(s, a.digest, now))
 			continue
 		}
 		if f.Used || current(s) == a.digest || busy || updating(s) {
@@ -170,8 +169,19 @@ func settled(v store.View, s *cluster.Service) bool {
 	return cluster.Job(s.Spec) || slot.NewOutdated(s, v).UpToDate(v.TasksOf(s.ID))
 }
 
-// record writes the state of a followed image.
-func record(s *cluster.Service, f *cluster.Followed) store.Change {
+// record writes that the tag of a service leads to a new digest.
+func record(s *cluster.Service, digest string, now time.Time) store.Change {
+	f := &cluster.Followed{Digest: digest, Since: now.UTC()}
+	switch old := s.Followed; {
+	case current(s) != "":
+		f.Used = current(s) == digest
+	case old == nil: // the image of the tasks is unknown: start with this one
+		f.Used = true
+	case old.Used && old.Failure == "":
+		f.Base = old.Digest
+	default:
+		f.Base = old.Base
+	}
 	c := *s
 	c.Followed = f
 	return store.Services.Update(&c)

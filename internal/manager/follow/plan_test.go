@@ -187,3 +187,19 @@ func TestANewImageWaitsForTheCommandBeforeUpdates(t *testing.T) {
 		t.Errorf("the new image does not wait for the command: %+v", s.Hook)
 	}
 }
+
+func TestARollbackOfATagWithoutADigestLeavesTheNewImage(t *testing.T) {
+	w := newWorld(t)
+	w.create("web", "nginx:1", "skep.follow.age", "3h")
+	w.run(time.Hour)
+	w.digest = second // it is replaced before it is old enough
+	w.run(2 * time.Hour)
+	w.digest = third
+	w.run(5 * time.Hour)
+	w.has("web", "nginx:1@"+third)
+	s := *w.st.View().Service("web")
+	slot.RollBack(&s, "", w.now)
+	w.write(store.Services.Update(&s))
+	w.run(5 * time.Hour)
+	w.has("web", "nginx:1@"+first)
+}

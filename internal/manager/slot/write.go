@@ -42,9 +42,22 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	case h.Before():
 		s.Hook = h.Cancel()
 	}
-	s.Previous, s.PreviousAuth = s.Spec, s.RegistryAuth
+	s.Previous, s.PreviousAuth = pinned(s, spec), s.RegistryAuth
 	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
 	wakeForUpdate(s, now)
+}
+
+// pinned returns the spec to which a rollback from next returns. If next has a followed image, a tag without a digest
+// would lead to that same image, so it gets the digest that it had before.
+func pinned(s *cluster.Service, next *swarm.ServiceSpec) *swarm.ServiceSpec {
+	f, c := s.Followed, s.Spec.TaskTemplate.ContainerSpec
+	if f == nil || f.Base == "" || c == nil || DigestOf(s.Spec) != "" || DigestOf(next) != f.Digest {
+		return s.Spec
+	}
+	spec, container := *s.Spec, *c
+	container.Image += "@" + f.Base
+	spec.TaskTemplate.ContainerSpec = &container
+	return &spec
 }
 
 // hooked reports whether a new spec is an update around which commands run. Jobs and scheduled services get
