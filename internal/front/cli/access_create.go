@@ -76,9 +76,6 @@ dashboard. It has no certificate and no token.`,
 				return errors.New("--group: the name is empty")
 			}
 			to.webhook = g.Role == "webhook"
-			if to.webhook && g.Group != "" {
-				return errors.New("--group: the role webhook is not for users")
-			}
 			to.noContext = to.noContext || g.Group != "" || to.webhook
 			if err := to.check(cli, g.Name); err != nil {
 				return err

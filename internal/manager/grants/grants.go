@@ -132,7 +132,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	if !accessName.MatchString(g.Name) {
 		return none{}, errs.Invalidf("invalid name %.63q: up to 63 letters, digits and _.+- are allowed, and the first must be a letter or digit", g.Name)
 	}
-	if err := g.Validate(); err != nil {
+	if err := cmp.Or(g.Validate(), checkGroupRole(&g)); err != nil {
 		return none{}, err
 	}
 	if len(g.Group) > maxGroup {
@@ -154,6 +154,14 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 		return none{}, unmet("there are %d accesses, which is the maximum: remove some", maxGrants)
 	}
 	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
+}
+
+// checkGroupRole refuses the role that is only for a token in a URL, since a group has none.
+func checkGroupRole(g *cluster.Grant) error {
+	if g.Group != "" && g.Role == cluster.RoleWebhook {
+		return errs.Invalidf("the role %s is not for a group of users", g.Role)
+	}
+	return nil
 }
 
 // unmet returns an error that says what must be done first.

@@ -96,6 +96,13 @@ func TestSecretsOfSignInAreNotShown(t *testing.T) {
 	if c, err := a.CreateGrant(ctx, cluster.Grant{Name: "staff", Group: "staff", ClientRights: read}); err != nil || c.Token != "" || c.Key != nil {
 		t.Errorf("the grant of a group: %+v, %v", c, err)
 	}
+	hook := cluster.ClientRights{Role: cluster.RoleWebhook}
+	if _, err := a.CreateGrant(ctx, cluster.Grant{Name: "hook", Group: "staff", ClientRights: hook}); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("a group is created as a webhook: %v", err)
+	}
+	if _, err := a.UpdateGrant(ctx, "staff", cluster.RightsChange{Role: hook.Role}); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("a group becomes a webhook: %v", err)
+	}
 	if _, err := a.CreateGrant(ctx, cluster.Grant{Name: "user", ClientRights: read}); err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func (a *API) update(ctx context.Context, r updateReq) (rights cluster.ClientRig
 		}
 		g := *old // written even if it is the same, which shows that this manager still leads
 		g.ClientRights, g.Sessions = rights, &cluster.GrantSessions{Version: SessionVersion(old), Secrets: secretsOf(old)}
-		return []store.Change{store.Grants.Update(&g)}, nil
+		return []store.Change{store.Grants.Update(&g)}, checkGroupRole(&g)
 	})
 	return rights, err
 }
