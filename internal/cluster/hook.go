@@ -51,10 +51,24 @@ const hookFailed = " command has failed: "
 // HookFailed reports whether the message of an update status is the Failure of a Hook.
 func HookFailed(message string) bool { return strings.Contains(message, hookFailed) }
 
-// Waiting returns the message of the update status while the command has not ended.
-func (h *Hook) Waiting() string { return hookWaits + h.Name() + " command" }
+// Waiting returns the message of the update status while the command has not ended. noNode says why it cannot
+// start, and may be empty.
+func (h *Hook) Waiting(noNode string) string {
+	if noNode == "" {
+		return hookWaits + h.Name() + " command"
+	}
+	return hookWaits + h.Name() + hookUnplaced + noNode
+}
 
-const hookWaits = "waiting for the "
+const (
+	hookWaits    = "waiting for the "
+	hookUnplaced = " command, which cannot start: "
+)
+
+// HookUnplaced reports whether the message of an update status says that the command has no node.
+func HookUnplaced(message string) bool {
+	return HookWaits(message) && strings.Contains(message, hookUnplaced)
+}
 
 // HookWaits reports whether the message of an update status is from Hook.Waiting.
 func HookWaits(message string) bool { return strings.HasPrefix(message, hookWaits) }

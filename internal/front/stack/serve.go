@@ -90,10 +90,10 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 				st.Why, st.GiveUpAfter = why, immediately
 			}
 		case swarm.UpdateStateUpdating:
-			if cluster.HookWaits(u.Message) {
-				st.Why = "is " + u.Message
-			} else if strings.HasPrefix(u.Message, cluster.WaitsForAllocation) {
+			if cluster.HookUnplaced(u.Message) || strings.HasPrefix(u.Message, cluster.WaitsForAllocation) {
 				st.Why, st.GiveUpAfter, st.FailedTask = "is "+u.Message, pendingTimeout, nil
+			} else if cluster.HookWaits(u.Message) {
+				st.Why = "is " + u.Message
 			}
 		case swarm.UpdateStateRollbackStarted:
 			st.Why = "rolls back: " + u.Message

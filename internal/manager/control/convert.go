@@ -74,7 +74,7 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 		ID: s.ID, Meta: s.API(), Spec: *s.Spec, PreviousSpec: s.Previous, UpdateStatus: s.Update,
 	}
 	if s.Hook != nil {
-		showHook(&out, s)
+		showHook(&out, v, s)
 	}
 	if s.AllocErr != "" && s.Allocated != s.SpecVersion && s.Previous != nil && !s.Hook.Before() { // no task shows the reason
 		out.UpdateStatus = &swarm.UpdateStatus{

@@ -29,7 +29,7 @@ func (d *draft) checkHooks() {
 }
 
 // showHook describes a service as if its update included the command before or after it.
-func showHook(out *swarm.Service, s *cluster.Service) {
+func showHook(out *swarm.Service, v store.View, s *cluster.Service) {
 	h := s.Hook
 	if h.Before() {
 		out.Spec, out.PreviousSpec = *slot.WithScale(h.Next, s.Spec), s.Spec
@@ -38,8 +38,21 @@ func showHook(out *swarm.Service, s *cluster.Service) {
 	case h.Failure != "":
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &h.Since, Message: h.Failure}
 	case h.Before() || s.Update == nil || s.Update.State == swarm.UpdateStateCompleted:
-		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting()}
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting(noNode(v, h.Job))}
 	}
+}
+
+// noNode returns why the task of a hook's job has no node, or "".
+func noNode(v store.View, job string) string {
+	if job == "" {
+		return ""
+	}
+	for _, t := range v.TasksOf(job) {
+		if t.Status.State < cluster.StateAssigned {
+			return t.Status.Err
+		}
+	}
+	return ""
 }
 
 // ServicesBehindHooks returns the services whose update waits for a command, with the previous spec that showHook hides.
