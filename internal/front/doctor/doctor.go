@@ -68,7 +68,8 @@ type Doctor struct {
 // timeout is the timeout for all checks together.
 const timeout = 10 * time.Second
 
-// Examine runs all checks in a fixed order. A check without problems has one finding.
+// Examine runs all checks in a fixed order. A check without problems has one finding, except that of services,
+// which only managers know.
 func (d *Doctor) Examine(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -90,10 +91,11 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		{"certificate", "it is good", nil, func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
 		{"managers", "all answer", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced},
 			func() []Finding { return d.quorum(ctx, info) }},
+		{"services", "", append(health.ServiceKinds(), health.TaskPullsFail), nothing},
 	} {
 		found := d.conditions(x.kinds)
 		found = append(found, x.look()...)
-		if len(found) == 0 {
+		if len(found) == 0 && x.fine != "" {
 			found = []Finding{{Level: OK, Text: x.fine}}
 		}
 		for _, f := range found {

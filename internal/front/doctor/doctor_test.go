@@ -44,6 +44,7 @@ func TestExamine(t *testing.T) {
 	board := health.New(slog.New(slog.DiscardHandler))
 	board.Set(health.FirewallDrops, "rule 7", "skep0")
 	board.Set(health.DiskFull, "/data", "1 MB")
+	board.Set(health.Schedule, "backup", "its scheduled run has failed")
 	d := &Doctor{
 		Host: &hostinfo.Host{Kernel: "6.1", Cgroups: t.TempDir()}, Health: board, DataRoot: t.TempDir(), MTU: 1 << 20, Modules: modules,
 		Member: member{swarm.Info{LocalNodeState: swarm.LocalNodeStateActive, NodeID: "me", NodeAddr: "127.0.0.1", RemoteManagers: []swarm.Peer{{NodeID: "m", Addr: "127.0.0.1:1"}}}},
@@ -58,6 +59,7 @@ func TestExamine(t *testing.T) {
 		"ports":       {Error, "cannot be reached at 127.0.0.1:1"},
 		"mtu":         {Error, "carries"},
 		"firewall":    {Warning, "rule 7"},
+		"services":    {Warning, "service backup"},
 		"certificate": {Error, "it ended on"},
 		"managers":    {OK, ""},
 	} {

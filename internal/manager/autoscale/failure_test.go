@@ -4,9 +4,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/store"
 )
 
 func TestWhatKeepsAServiceFromScalingIsRecorded(t *testing.T) {
@@ -26,9 +23,4 @@ func TestWhatKeepsAServiceFromScalingIsRecorded(t *testing.T) {
 	wants(interval, "no node reports") // a new leader keeps it
 	w.silent = 0
 	wants(interval, "")
-
-	old := w.st.View().TasksOf("web")[1]
-	waiting := &cluster.Task{ID: "waiting", ServiceID: "web", SpecVersion: old.SpecVersion, Slot: old.Slot, Desired: cluster.StateRunning}
-	w.write(store.DeleteTask(old), store.CreateTask(waiting), store.SetStatus("waiting", cluster.Status{State: cluster.StatePending, Err: "no suitable node"}))
-	wants(2*time.Minute, "a replica waits: no suitable node")
 }

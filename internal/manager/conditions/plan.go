@@ -1,4 +1,5 @@
-// Package conditions reports the services whose schedule, followed image, hook or scaling fails. Every manager runs it.
+// Package conditions reports the services whose replicas, schedule, followed image, hook or scaling fail. Every manager
+// runs it.
 //
 // It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
 // records in the service what only the leader can know, such as the error of a registry.
@@ -18,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// patience is how long a run may wait for a node before that is a condition.
+// patience is how long a task may wait for a node before that is a condition.
 const patience = 30 * time.Second
 
 // details has the detail of each condition of one service.
@@ -37,6 +38,11 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 	}
 	detail, again := schedule(now, v, s, tasks)
 	add(health.Schedule, detail)
+	if !runsOnSchedule(s) {
+		detail, at := replicas(now, v, s, tasks)
+		add(health.Replicas, detail)
+		again = reconcile.Sooner(again, at)
+	}
 	add(health.Follow, follow(s))
 	add(health.Hook, hook(s))
 	if s.Spec.Labels[labels.Scale] != "" {
@@ -59,8 +65,8 @@ func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 	if times.Cronjob && s.Scheduled == nil {
 		again = now.Add(time.Minute) // that program may be removed
 	}
-	if !cluster.Job(s.Spec) && !slot.RunsByForce(s.Spec) {
-		return "", again // the schedule only restarts it
+	if !runsOnSchedule(s) {
+		return "", again
 	}
 	skip := lastSkip(s)
 	for _, r := range slot.Runs(s, tasks, v) {
@@ -81,6 +87,11 @@ func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 		return "a scheduled run was skipped: " + skip.Reason, again
 	}
 	return "", again
+}
+
+// runsOnSchedule reports whether the tasks of a service are runs of a schedule. Other schedules only restart a service.
+func runsOnSchedule(s *cluster.Service) bool {
+	return slot.ScheduleOf(s.Spec) != nil && (cluster.Job(s.Spec) || slot.RunsByForce(s.Spec))
 }
 
 // lastSkip returns the last time of the schedule without a run, or the zero Skip.

@@ -9,6 +9,8 @@ import (
 
 // The kinds of conditions of services, which every manager has. About is the name of the service.
 var (
+	// Replicas means that a replica has no node, or that its tasks fail. The detail says which, and why.
+	Replicas = Kind{"service-replicas", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
 	Schedule = Kind{"service-schedule", slog.LevelWarn, aboutService + "%[2]s; see 'skep job history %[1]s'"}
 	// Follow means that a registry does not answer for a followed image, or that the update to a new one has failed.
@@ -23,7 +25,7 @@ var (
 const aboutService = "service %[1]s: "
 
 // ServiceKinds returns the kinds of conditions of services.
-func ServiceKinds() []Kind { return []Kind{Schedule, Follow, Hook, Scale} }
+func ServiceKinds() []Kind { return []Kind{Replicas, Schedule, Follow, Hook, Scale} }
 
 // ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
 // name is empty.

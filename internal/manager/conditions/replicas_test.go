@@ -1,0 +1,93 @@
+package conditions
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// start creates the next task of the first replica, and returns its id.
+func (m *manager) start(state cluster.State, err string) string {
+	m.t.Helper()
+	task := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	task.ID = fmt.Sprintf("t%03d", m.st.View().Index())
+	m.write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Err: err, At: time.Now()}))
+	return task.ID
+}
+
+// end gives a task a terminal state, and gives it up as package services does.
+func (m *manager) end(id string, state cluster.State) {
+	m.t.Helper()
+	task := *m.st.View().Task(id)
+	task.Desired = cluster.StateShutdown
+	m.write(store.UpdateTask(&task), store.SetStatus(id, cluster.Status{State: state, Err: "exit 3", At: time.Now()}))
+}
+
+// replace lets a task run for a time, ends it, and returns the id of the next one.
+func (m *manager) replace(id string, after time.Duration, state cluster.State) string {
+	m.t.Helper()
+	time.Sleep(after)
+	m.end(id, state)
+	return m.start(cluster.StateRunning, "")
+}
+
+func TestACrashLoopIsOneConditionUntilATaskLasts(t *testing.T) {
+	const want = "a replica keeps failing: exit 3"
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		task := m.replace(m.start(cluster.StateRunning, ""), time.Minute, cluster.StateFailed)
+		m.shows("")
+		for range 4 {
+			task = m.replace(task, time.Minute, cluster.StateFailed)
+			m.shows(want)
+		}
+		time.Sleep(3 * time.Minute)
+		m.shows("")
+		if log := m.log.String(); strings.Count(log, "\n") != 2 {
+			m.t.Errorf("want two lines:\n%s", log)
+		}
+	})
+}
+
+func TestACrashLoopEndsWithANewSpec(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		m.replace(m.replace(m.start(cluster.StateRunning, ""), 0, cluster.StateRejected), 0, cluster.StateRejected)
+		m.shows("a replica keeps failing")
+		m.change(func(s *cluster.Service) {
+			s.Spec = &swarm.ServiceSpec{Annotations: s.Spec.Annotations, TaskTemplate: swarm.TaskSpec{ForceUpdate: 1}}
+		})
+		m.shows("")
+	})
+}
+
+func TestRareFailuresAndCleanExitsAreNoCrashLoop(t *testing.T) {
+	for state, after := range map[cluster.State]time.Duration{cluster.StateFailed: time.Hour, cluster.StateComplete: time.Second} {
+		simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+			task := m.start(cluster.StateRunning, "")
+			for range 3 {
+				task = m.replace(task, after, state)
+				m.shows("")
+			}
+		})
+	}
+}
+
+func TestAReplicaThatWaitsOrIsNotRestarted(t *testing.T) {
+	never := &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+	simulate(t, swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{RestartPolicy: never}}, func(m *manager) {
+		task := m.start(cluster.StatePending, "no suitable node")
+		m.shows("")
+		time.Sleep(patience)
+		m.shows("a replica waits: no suitable node")
+		m.write(store.SetStatus(task, cluster.Status{State: cluster.StateRunning}))
+		m.shows("")
+		m.end(task, cluster.StateFailed)
+		m.shows("a replica has failed and is not restarted: exit 3")
+	})
+}
