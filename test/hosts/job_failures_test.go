@@ -85,6 +85,16 @@ func TestFailuresInTheBackgroundAreShown(t *testing.T) {
 		f.do("m2", "service rm web")
 		shows(f, false, warnings, "service web")
 	})
+	t.Run("replicas crash and a hook has no node", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m2", create+"--name crash --restart-delay 500ms --pre-update true"+image+"false")
+		shows(f, true, warnings, "service crash: a replica keeps failing: task: non-zero exit (1)")
+		shows(f, true, "doctor", "service crash: a replica keeps failing")
+		f.do("m2", update+"-d --env-add A=b --constraint-add node.labels.x==y crash")
+		shows(f, true, "service inspect --format {{.UpdateStatus}} crash", "pre-update command, which cannot start: no suitable node")
+		f.do("m2", "service rm crash")
+		shows(f, false, warnings, "service crash")
+	})
 	t.Run("a service is scaled to zero", func(t *testing.T) {
 		f := f.in(t)
 		f.do("m2", create+"--name idle --replicas 0 --scale 0..1 -p 8080:80"+image+"sleep 1000")
@@ -93,4 +103,18 @@ func TestFailuresInTheBackgroundAreShown(t *testing.T) {
 			t.Errorf("an update to a command that fails: %+v", r)
 		}
 	})
+	t.Run("the leader is lost", func(t *testing.T) { waitsWithoutALeader(f.in(t), create, image) })
+}
+
+// waitsWithoutALeader cuts the power of one of two managers while commands wait on the other.
+func waitsWithoutALeader(f *fleet, create, image string) {
+	const onM2 = " --constraint node.hostname==m2 "
+	f.do("m2", create+onM2+"--name long --schedule @yearly"+image+"sleep 1d")
+	_, job := f.begin("m2", "job run long")
+	_, service := f.begin("m2", "service create -q --no-resolve-image"+onM2+"--name slow --health-cmd false --health-start-period 1h"+image+"sleep 1d")
+	f.prints("m2", "ps --format {{.Names}}", "long.", "slow.")
+	f.skep("machine", "kill", "m1")
+	f.endsWith(job, 1, "the swarm has no leader")
+	f.endsWith(service, 1, "the swarm has no leader")
+	f.refused(1, "no leader", "m2", "network doctor")
 }

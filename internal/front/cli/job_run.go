@@ -9,6 +9,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/command/service"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 )
 
 const (
@@ -60,6 +61,9 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 		}
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
+		}
+		if _, err := nodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil {
+			return err
 		}
 		if err := sleep(ctx, runPoll); err != nil {
 			return err
