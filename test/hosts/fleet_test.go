@@ -67,6 +67,8 @@ type fleet struct {
 	root string
 	cli  string   // "skep" or "docker": the command line that try runs
 	env  []string // of all commands, as NAME=VALUE; the last value of a name counts
+
+	commands *commandLog
 }
 
 func newFleet(t *testing.T, names ...string) *fleet {
@@ -88,6 +90,7 @@ func newFleet(t *testing.T, names ...string) *fleet {
 			f.removeAll()
 		}
 	})
+	f.commands = newCommandLog(t)
 	if len(names) > 0 {
 		f.skep("machine", append([]string{"create"}, names...)...)
 	}
@@ -97,7 +100,7 @@ func newFleet(t *testing.T, names ...string) *fleet {
 // in returns the same fleet for a subtest.
 func (f *fleet) in(t *testing.T) *fleet {
 	g := *f
-	g.t = t
+	g.t, g.commands = t, newCommandLog(t)
 	return &g
 }
 
@@ -175,9 +178,7 @@ func (f *fleet) try(machine, line string, more ...string) result {
 	}
 	host := "DOCKER_HOST=unix://" + filepath.Join(f.root, machine, "skep.sock")
 	r := f.exec([]string{host}, bin, append(strings.Fields(line), more...)...)
-	if testing.Verbose() {
-		f.t.Logf("%s $ %s %s %q\n%s%s[exit %d]", machine, f.cli, line, more, r.out, r.err, r.exit)
-	}
+	f.commands.add(fmt.Sprintf("%s $ %s %s %q", machine, f.cli, line, more), r)
 	return r
 }
 
