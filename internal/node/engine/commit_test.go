@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
@@ -143,6 +144,38 @@ func TestExport(t *testing.T) {
 		}
 	}
 	if slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "tmp/v") || strings.HasPrefix(s, "/") }) {
+		t.Errorf("got %q", got)
+	}
+}
+
+// pausingWriter calls do before it writes the header of one entry of a tar.
+type pausingWriter struct {
+	bytes.Buffer
+	entry string
+	do    func()
+}
+
+func (w *pausingWriter) Write(p []byte) (int, error) {
+	if bytes.HasPrefix(p, []byte(w.entry+"\x00")) {
+		var wg sync.WaitGroup
+		wg.Go(w.do) // the thread that writes is inside of the container's files
+		wg.Wait()
+	}
+	return w.Buffer.Write(p)
+}
+
+// TestExportStaysInTheContainer replaces a directory by a link while it is exported. Its target exists both on the host
+// and in the container.
+func TestExportStaysInTheContainer(t *testing.T) {
+	r := newRig(t)
+	target := t.TempDir()
+	r.must(os.WriteFile(filepath.Join(target, "f"), []byte("host"), 0o644))
+	id := r.run(forever, nil)
+	r.exec(id, "sh", "-c", "mkdir -p /d $0 && echo container >$0/f", target)
+	w := &pausingWriter{entry: "d/", do: func() { r.exec(id, "sh", "-c", "rmdir /d && ln -s $0 /d", target) }}
+	r.must(r.Export(t.Context(), id, w))
+	got := slices.DeleteFunc(entriesOf(t, w), func(entry string) bool { return !strings.HasPrefix(entry, "d/f") })
+	if !slices.Equal(got, []string{"d/f=container"}) {
 		t.Errorf("got %q", got)
 	}
 }
