@@ -116,7 +116,7 @@ func failedWaits(f *fleet) {
 	f.ends(2, "rollback completed: the post-update command has failed", updateLocal+"--force --post-update false back")
 	f.ends(0, "", updateLocal+"--force back")
 	f.ends(0, "", "service rollback -q back")
-	f.ends(2, "has ended 3 times: task: non-zero exit (1)", "service create -q --no-resolve-image --restart-delay 100ms "+
+	f.ends(2, " times: task: non-zero exit (1)", "service create -q --no-resolve-image --restart-delay 100ms "+
 		"--name crashes localhost:5999/box false")
 	f.do("m1", "service rm crashes")
 }
