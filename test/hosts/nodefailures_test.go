@@ -116,6 +116,12 @@ func workerLost(f *fleet) {
 		f.t.Errorf("%d tasks were moved back by themselves", n)
 	}
 	f.eventually("no old container runs on it", func() string { return f.do("worker2", "ps -q") })
+	f.eventually("it serves the published port", func() string { // a node is ready before it has its assignments
+		if _, err := f.ask("tcp", "worker2", 8080); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
 }
 
 // rebalanced rebalances tasks onto the worker that was lost. No request may fail.
