@@ -174,6 +174,12 @@ func (t *Task) EndedByItself() bool {
 	return t.Status.State == StateComplete || t.Status.State == StateFailed || t.Status.State == StateRejected
 }
 
+// HostWentDown begins the error of a container that a power cut or a crash of its host has ended.
+const HostWentDown = "the host went down while the container was running"
+
+// LostWithHost reports whether the task has failed for that reason, which says nothing about its spec.
+func (t *Task) LostWithHost() bool { return strings.HasPrefix(t.Status.Err, HostWentDown) }
+
 // MayBeAlive reports whether the container of the task may still be running: a node has received
 // the task and has not reported its end.
 func (t *Task) MayBeAlive() bool {

@@ -21,14 +21,14 @@ type Loop struct {
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
-	began, memo := map[string]time.Time{}, reconcile.NewMemo()
+	seen, memo := NewMemory(time.Now()), reconcile.NewMemo()
 	return reconcile.Loop{
 		Name: "rollout", Store: l.Store, Log: l.Log,
 		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
-			todo, again := Plan(now, v, began, memo, l.CheckRollback)
+			todo, again := Plan(now, v, seen, memo, l.CheckRollback)
 			reconcile.Number(todo, l.NewID)
 			return todo, again
 		},

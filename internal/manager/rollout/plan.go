@@ -46,23 +46,31 @@ const stopsFirst = ", stopping tasks first where no node has room for the old an
 // CheckRollback returns an error if a service cannot return to its previous spec.
 type CheckRollback func(store.View, *cluster.Service) error
 
-// Plan returns the writes for the next step of every update, and the time of the next check. began
-// has the time since which each task serves, and Plan updates it. memo skips services without
-// changes. memo and check may be nil.
-func Plan(now time.Time, v store.View, began map[string]time.Time, memo *reconcile.Memo, check CheckRollback) (todo reconcile.Todo, again time.Time) {
+// Memory is what a leader has seen of updates.
+type Memory struct {
+	since time.Time            // when it began to lead
+	began map[string]time.Time // since when each task serves
+}
+
+// NewMemory returns the Memory of a manager that begins to lead now.
+func NewMemory(now time.Time) Memory { return Memory{since: now, began: map[string]time.Time{}} }
+
+// Plan returns the writes for the next step of every update, and the time of the next check. It updates seen. memo
+// skips services without changes. memo and check may be nil.
+func Plan(now time.Time, v store.View, seen Memory, memo *reconcile.Memo, check CheckRollback) (todo reconcile.Todo, again time.Time) {
 	memo.Begin(v)
 	for _, t := range memo.Gone() {
-		delete(began, t.ID)
+		delete(seen.began, t.ID)
 	}
-	p := &planner{now: now, v: v, began: began, check: check}
+	p := &planner{Memory: seen, now: now, v: v, check: check}
 	again = memo.Services(now, v, &p.todo, p.service)
 	return p.todo, again
 }
 
 type planner struct {
+	Memory
 	now   time.Time
 	v     store.View
-	began map[string]time.Time
 	check CheckRollback
 	todo  reconcile.Todo
 	again time.Time

@@ -26,7 +26,7 @@ func (r *rollout) evaluate() progress {
 	var f progress
 	for _, pl := range r.places {
 		newTasks := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool {
-			return t.SpecVersion != r.svc.SpecVersion || t.Desired == cluster.StateRemove || r.outdated.Has(t)
+			return t.SpecVersion != r.svc.SpecVersion || t.Desired == cluster.StateRemove || r.outdated.Has(t) || t.LostWithHost()
 		})
 		if len(newTasks) == 0 {
 			if r.underway(pl) {
@@ -48,7 +48,7 @@ func (r *rollout) underway(pl slot.Place) bool {
 		if t.Status.Serving || t.Status.State.Terminal() {
 			return false
 		}
-		if deadline := reconcile.After(t.CreatedAt, r.deadline(), r.now); !r.outdated.Has(t) && deadline.After(r.now) {
+		if deadline := r.deadlineOf(t); !r.outdated.Has(t) && deadline.After(r.now) {
 			r.again = reconcile.Sooner(r.again, deadline)
 			waits = true
 		}
@@ -104,7 +104,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 	if first.Status.State.Terminal() {
 		return first.Status.At, true
 	}
-	deadline := reconcile.After(first.CreatedAt, r.deadline(), r.now)
+	deadline := r.deadlineOf(first)
 	if deadline.After(r.now) {
 		r.again = reconcile.Sooner(r.again, deadline)
 		return time.Time{}, false
@@ -117,8 +117,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 func (r *rollout) failed(t *cluster.Task) bool {
 	if !t.Status.State.Terminal() {
 		_, served := r.began[t.ID]
-		return !served && t.Desired <= cluster.StateRunning && !t.CreatedAt.Add(r.deadline()).After(r.now) &&
-			t.NotBefore.IsZero()
+		return !served && t.Desired <= cluster.StateRunning && !r.deadlineOf(t).After(r.now) && t.NotBefore.IsZero()
 	}
 	if !t.EndedByItself() || r.svc.Update.StartedAt != nil && t.CreatedAt.Before(r.svc.Update.StartedAt.Add(-reconcile.ClockSkew)) {
 		return false
@@ -134,4 +133,13 @@ func (r *rollout) failed(t *cluster.Task) bool {
 // deadline returns how long a new task may take to serve. The time that it may wait for the old task is added.
 func (r *rollout) deadline() time.Duration {
 	return ProgressDeadline + slot.StopWait(r.svc.Spec, r.svc.Spec)
+}
+
+// deadlineOf returns when a new task must serve. The time begins anew with a leader, since the task may have had none
+// to place it or to hear from it.
+func (r *rollout) deadlineOf(t *cluster.Task) time.Time {
+	if r.since.After(t.CreatedAt) {
+		return reconcile.After(r.since, r.deadline(), r.now)
+	}
+	return reconcile.After(t.CreatedAt, r.deadline(), r.now)
 }

@@ -60,3 +60,30 @@ func TestAnUpdateThatARestartBeginsIsRolledBack(t *testing.T) {
 	g.pass()
 	g.want(swarm.UpdateStateRollbackStarted, "new1 1 running")
 }
+
+func TestAPowerCutDoesNotFailAnUpdate(t *testing.T) {
+	g := rollingBackStage(t, 2)
+	g.update()
+	g.pass()
+	g.run("new1")
+	lost, next := *g.s.View().Task("new1"), slot.NewTask(g.svc(), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	lost.Desired, next.ID, g.now = cluster.StateShutdown, "restarted", g.now.Add(time.Second)
+	g.apply(store.UpdateTask(&lost), store.CreateTask(next),
+		store.SetStatus("new1", cluster.Status{State: cluster.StateFailed, At: g.now, Err: cluster.HostWentDown + " (exit code 137)"}))
+	g.pass()
+	g.want(swarm.UpdateStateUpdating, "old2 2 running", "restarted 1 running")
+}
+
+func TestTimeWithoutALeaderDoesNotFailAnUpdate(t *testing.T) {
+	g := rollingBackStage(t, 1)
+	g.update()
+	g.pass()
+	g.now = g.now.Add(time.Hour)
+	g.seen, g.memo = NewMemory(g.now), nil
+	g.pass()
+	g.want(swarm.UpdateStateUpdating, "new1 1 ready")
+	g.now = g.now.Add(ProgressDeadline)
+	if g.pass(); g.svc().Previous != nil {
+		t.Errorf("a task that never serves is not rolled back: %+v", g.svc().Update)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 )
@@ -70,7 +71,7 @@ func (b *Builder) Started(id string) (rec record.Record, err error) {
 func (b *Builder) Exit(rec record.Record) stdio.Exit {
 	killed := stdio.Exit{Code: 137, At: time.Now().UTC(), Reason: "killed because its shim, the parent process, has died"}
 	if !b.Exists(rec.ID) { // bundles do not survive a boot
-		killed.Reason = "the host went down while the container was running"
+		killed.Reason = cluster.HostWentDown
 	}
 	data, err := os.ReadFile(b.Output(rec).Exit)
 	if err != nil {
