@@ -142,6 +142,20 @@ func TestALaterUpdateWaitsForTheRunningCommand(t *testing.T) {
 	})
 }
 
+func TestACommandWithoutANodeGoesWithItsUpdate(t *testing.T) {
+	simulate(t, 3, func(s *Swarm, _ []string) {
+		h := newHooked(s, swarm.UpdateFailureActionPause)
+		h.Update(h.id, func(spec *swarm.ServiceSpec) {
+			spec.Labels = map[string]string{labels.HookPre: "once 1s"}
+			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.x==y"}}
+			spec.TaskTemplate.ContainerSpec.Hostname = "2"
+		})
+		s.Until(time.Minute, "the command waits", func(v store.View) bool { return len(v.Services()) == 2 })
+		h.Update(h.id, func(spec *swarm.ServiceSpec) { *spec = *s.View().Service(h.id).Spec })
+		s.Until(time.Minute, "its job is removed", h.done(""))
+	})
+}
+
 func TestACommandStaysDueIfALaterUpdateIsGivenUp(t *testing.T) {
 	simulate(t, 3, func(s *Swarm, _ []string) {
 		h := newHooked(s, swarm.UpdateFailureActionPause)

@@ -71,13 +71,15 @@ func (p *planner) busy(s *cluster.Service) bool {
 	return slices.ContainsFunc(slot.HookJobs(p.v.Services(), s), func(job *cluster.Service) bool { return !p.result(job).ended })
 }
 
-// retire removes a job whose service is gone, and one that no update waits for, unless it has the log of a failure.
+// retire removes a job whose service is gone, and one that no update waits for, unless it runs or has the log of a
+// failure.
 func (p *planner) retire(job *cluster.Service) {
 	s := p.v.Service(job.HookOf.Service)
 	if s != nil && s.Hook != nil && s.Hook.Job == job.ID && s.Hook.Failure == "" {
 		return // see watch
 	}
-	if r := p.result(job); s == nil || r.ended && !r.keep {
+	started := slices.ContainsFunc(p.v.TasksOf(job.ID), func(t *cluster.Task) bool { return t.Status.State >= cluster.StateAssigned })
+	if r := p.result(job); s == nil || !started || r.ended && !r.keep {
 		p.todo.Add(store.Services.Delete(job))
 	}
 }
