@@ -19,10 +19,13 @@ func (r view) ownWarnings(ctx context.Context, all []string) []string {
 	defer cancel()
 	return only(all, func(warning *string) bool {
 		name, _ := health.ServiceOf(*warning)
-		if name == "" {
+		id := health.PullsOf(*warning)
+		if name == "" && id == "" {
 			return true
 		}
 		services, _ := r.allServices(ctx) // after an error the client owns none
-		return slices.ContainsFunc(services, func(s swarm.Service) bool { return s.Spec.Name == name && r.id.Owns(s.Spec.Labels) })
+		return slices.ContainsFunc(services, func(s swarm.Service) bool {
+			return (s.Spec.Name == name || s.ID == id) && r.id.Owns(s.Spec.Labels)
+		})
 	})
 }

@@ -132,7 +132,7 @@ func New(cfg Config) *Agent {
 		cfg: cfg, log: cfg.Log,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
-		pullFailures: pullFailures{changed: make(chan struct{}, 1), services: map[string]failedPulls{}},
+		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
 		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]cluster.Item{},
 		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
@@ -155,7 +155,6 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	a.spawn(ctx, records)
 	defer a.cfg.Health.Replace(health.TaskPullsFail, nil)
-	var pullsOld <-chan time.Time
 	for {
 		var again <-chan time.Time
 		if a.networkErr() != nil {
@@ -171,24 +170,13 @@ func (a *Agent) Run(ctx context.Context) error {
 		case <-a.fence.due():
 			a.stopFenced(a.fence.takeExpired(time.Now()))
 		case <-a.pullFailures.changed:
-			pullsOld = a.reportPulls()
-		case <-pullsOld:
-			pullsOld = a.reportPulls()
+			a.cfg.Health.Replace(health.TaskPullsFail, a.pullFailures.list())
 		case <-again:
 			a.setNetworkErr(a.cfg.Network.Apply(ctx, true, a.networkItems()))
 		case <-ctx.Done():
 			return nil
 		}
 	}
-}
-
-// reportPulls sets the conditions of services whose pulls keep failing. It returns a channel that fires when it must be
-// called again. A service without tasks on this node has no condition.
-func (a *Agent) reportPulls() <-chan time.Time {
-	failing, again := a.pullFailures.check(time.Now())
-	maps.DeleteFunc(failing, func(service, _ string) bool { return a.tasksOf[service] == 0 })
-	a.cfg.Health.Replace(health.TaskPullsFail, failing)
-	return again
 }
 
 // Assign applies an assignment: all items if complete is set, or else the changed ones. It returns when the
@@ -449,7 +437,7 @@ func (a *Agent) forget(id string) {
 	service := a.workers[id].task.ServiceID
 	if a.tasksOf[service]--; a.tasksOf[service] == 0 {
 		delete(a.tasksOf, service)
-		a.pullFailures.signal()
+		a.pullFailures.reset(service)
 	}
 	delete(a.workers, id)
 	delete(a.fence.after, id)

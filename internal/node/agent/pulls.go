@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"maps"
 	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
@@ -66,48 +67,33 @@ func (r *stepRun) showStage(ctx context.Context, stage *pullStage) (stop func())
 	return func() { close(done); wg.Wait() }
 }
 
-const (
-	// manyPullFailures is how many tasks of a service must fail to pull in a row before it is a condition.
-	manyPullFailures = 3
-	// pullFailureAge is how long failures count after the last one. It is longer than pullStallTimeout and longestPause.
-	pullFailureAge = 15 * time.Minute
-)
-
-// pullFailures counts the tasks in a row that could not pull an image, for each service.
+// pullFailures has the services whose last task runs the node's own image, because its pull has failed. Managers report
+// the tasks that have no image at all.
 type pullFailures struct {
 	changed chan struct{} // capacity 1
 
-	mu       sync.Mutex
-	services map[string]failedPulls // by ID; guarded by mu
+	mu         sync.Mutex
+	registries map[string]string // by ID of the service; guarded by mu
 }
 
-type failedPulls struct {
-	count    int
-	task     string // the last one
-	registry string
-	last     time.Time
-}
-
-// add records that a task could not pull an image.
-func (p *pullFailures) add(t *cluster.WantedTask, ref string, now time.Time) {
+// add records that a pull for a service has failed.
+func (p *pullFailures) add(service, ref string) {
 	registry := "its registry"
 	if named, err := reference.ParseNormalizedNamed(ref); err == nil {
 		registry = reference.Domain(named)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if was := p.services[t.ServiceID]; was.task != t.ID {
-		p.services[t.ServiceID] = failedPulls{count: was.count + 1, task: t.ID, registry: registry, last: now}
-		p.signal()
-	}
+	p.registries[service] = registry
+	p.signal()
 }
 
-// reset forgets the failures of a service.
+// reset forgets the failure of a service.
 func (p *pullFailures) reset(service string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, known := p.services[service]; known {
-		delete(p.services, service)
+	if _, known := p.registries[service]; known {
+		delete(p.registries, service)
 		p.signal()
 	}
 }
@@ -119,24 +105,9 @@ func (p *pullFailures) signal() {
 	}
 }
 
-// check forgets old failures. It returns the registries of the services whose pulls keep failing, and a channel that
-// fires when the next failures are old, or nil.
-func (p *pullFailures) check(now time.Time) (failing map[string]string, again <-chan time.Time) {
+// list returns the registries by service.
+func (p *pullFailures) list() map[string]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	failing, first := map[string]string{}, pullFailureAge
-	for id, f := range p.services {
-		left := pullFailureAge - now.Sub(f.last)
-		if left <= 0 {
-			delete(p.services, id)
-			continue
-		}
-		if first = min(first, left); f.count >= manyPullFailures {
-			failing[id] = f.registry
-		}
-	}
-	if len(p.services) == 0 {
-		return nil, nil
-	}
-	return failing, time.After(first)
+	return maps.Clone(p.registries)
 }

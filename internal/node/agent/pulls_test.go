@@ -2,18 +2,16 @@ package agent_test
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/agent/agenttest"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 func withImage(ref string) change {
@@ -63,34 +61,33 @@ func TestASilentNameServerShowsInTheTask(t *testing.T) {
 	}
 }
 
-func TestPullsThatKeepFailingSetACondition(t *testing.T) {
+func TestAFailedPullOfAnImageThatTheNodeHasSetsACondition(t *testing.T) {
+	const ref = "registry.test/app:1"
+	withAuth := func(w *cluster.WantedTask) { w.RegistryAuth = "e30=" } // {}
 	for name, end := range map[string]func(*node){
-		"another image":   func(n *node) { n.assign(false, task("good", cluster.StateRunning)) },
+		"a pull succeeds": func(n *node) {
+			n.rt.Offer(ref, nil)
+			n.after(time.Hour)
+			n.assign(false, task("t3", cluster.StateRunning, withImage(ref), withAuth))
+		},
 		"service removed": func(n *node) { n.assign(true) },
-		"no more tasks":   func(n *node) { n.after(time.Hour) },
-		"swarm left":      func(n *node) { n.stop(); n.boot() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *node) {
-				warns := func(want ...string) {
+				warns := func(want string) {
 					t.Helper()
-					if d := cmp.Diff(strings.Join(want, "\n"), strings.Join(n.health.Warnings(), "\n")); d != "" {
-						t.Error(d)
+					if got := strings.Join(n.health.Warnings(), "\n"); health.PullsOf(got) != want || want == "" && got != "" {
+						t.Errorf("warnings = %q, want one about %q", got, want)
 					}
 				}
-				fail := func(i int) {
-					n.assign(false, task(fmt.Sprint("t", i), cluster.StateRunning, withImage("registry.test/app:1")))
-				}
-				fail(1)
-				fail(2)
-				warns()
-				fail(3)
-				fail(4)
-				n.assign(false, cluster.Item{Kind: cluster.ItemTask, ID: "t1"}, task("o", cluster.StateRunning, ofService("o", "o")))
-				warns("WARNING: pulls of a service's image from registry.test keep failing on this node; " +
-					"'skep service ps --no-trunc svc' shows its tasks")
+				n.assign(false, task("t1", cluster.StateRunning, withImage(ref), withAuth))
+				warns("") // the task is rejected
+				n.rt.AddImage(ref, agent.Image{})
+				n.assign(false, task("t2", cluster.StateRunning, withImage(ref), withAuth))
+				n.after(time.Hour)
+				warns("svc")
 				end(n)
-				warns()
+				warns("")
 			})
 		})
 	}

@@ -259,11 +259,9 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	if err == nil {
 		return r.a.cfg.Runtime.Image(ctx, ref)
 	}
-	if ctx.Err() == nil {
-		r.pullFailed = true
-		r.a.pullFailures.add(r.task, ref, time.Now())
-	}
 	if missing == nil && ctx.Err() == nil {
+		r.pullFailed = true
+		r.a.pullFailures.add(r.task.ServiceID, ref)
 		r.a.log.Info("pull failed; using the local image", "task", r.task.ID, "image", ref, "err", err)
 		return img, nil
 	}

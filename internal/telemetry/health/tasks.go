@@ -1,8 +1,20 @@
 package health
 
-import "log/slog"
+import (
+	"log/slog"
+	"strings"
+)
 
-// TaskPullsFail is about the id of a service. The detail is the registry. The text names neither service nor image,
-// because users who are limited to other stacks see it.
+// TaskPullsFail is about the id of a service. The detail is the registry.
 var TaskPullsFail = Kind{"task-pulls-fail", slog.LevelWarn,
-	"pulls of a service's image from %[2]s keep failing on this node; 'skep service ps --no-trunc %[1]s' shows its tasks"}
+	aboutPulls + "%[1]s from %[2]s has failed, so this node runs its own copy, which may be old"}
+
+const aboutPulls = "the pull of the image of service "
+
+// PullsOf returns the id of the service if a warning of `info` is of the kind TaskPullsFail, and otherwise "".
+func PullsOf(warning string) (id string) {
+	if rest, found := strings.CutPrefix(warning, "WARNING: "+aboutPulls); found {
+		id, _, _ = strings.Cut(rest, " ")
+	}
+	return id
+}
