@@ -45,8 +45,8 @@ func (s *source) problems(ctx context.Context) (out []problem) {
 	}
 	said := map[string]bool{}
 	for _, f := range later(s, "doctor", examineEvery, s.examine) {
-		if f.Level == "ok" {
-			continue
+		if service, _ := health.ServiceOf("WARNING: " + f.Text); f.Level == "ok" || service != "" {
+			continue // the row of a service has its conditions
 		}
 		p := problem{Mark: busy, Title: s.hostname(ctx) + ": " + f.About, Text: f.Text, Do: f.Do}
 		if f.Level == "error" {

@@ -1,5 +1,5 @@
-// Package conditions reports the services whose replicas, schedule, followed image, hook or scaling fail. Every manager
-// runs it.
+// Package conditions reports the services whose replicas, update, schedule, followed image, hook or scaling fail. Every
+// manager runs it.
 //
 // It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
 // records in the service what only the leader can know, such as the error of a registry.
@@ -45,6 +45,11 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 	}
 	add(health.Follow, follow(s))
 	add(health.Hook, hook(s))
+	if hook(s) == "" && (s.Followed == nil || s.Followed.Failure == "") { // these say more
+		detail, at := update(now, s, tasks)
+		add(health.Update, detail)
+		again = reconcile.Sooner(again, at)
+	}
 	if s.Spec.Labels[labels.Scale] != "" {
 		add(health.Scale, s.ScaleErr)
 	}

@@ -27,7 +27,7 @@ func (m *manager) end(id string, state cluster.State) {
 	m.t.Helper()
 	task := *m.st.View().Task(id)
 	task.Desired = cluster.StateShutdown
-	m.write(store.UpdateTask(&task), store.SetStatus(id, cluster.Status{State: state, Err: "exit 3", At: time.Now()}))
+	m.write(store.UpdateTask(&task), store.SetStatus(id, cluster.Status{State: state, Err: "exit " + id, At: time.Now()}))
 }
 
 // replace lets a task run for a time, ends it, and returns the id of the next one.
@@ -39,7 +39,7 @@ func (m *manager) replace(id string, after time.Duration, state cluster.State) s
 }
 
 func TestACrashLoopIsOneConditionUntilATaskLasts(t *testing.T) {
-	const want = "a replica keeps failing: exit 3"
+	const want = "a replica keeps failing: exit t"
 	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
 		task := m.replace(m.start(cluster.StateRunning, ""), time.Minute, cluster.StateFailed)
 		m.shows("")
@@ -67,7 +67,7 @@ func TestACrashLoopEndsWithANewSpec(t *testing.T) {
 }
 
 func TestRareFailuresAndCleanExitsAreNoCrashLoop(t *testing.T) {
-	for state, after := range map[cluster.State]time.Duration{cluster.StateFailed: time.Hour, cluster.StateComplete: time.Second} {
+	for state, after := range map[cluster.State]time.Duration{cluster.StateFailed: time.Hour, cluster.StateComplete: time.Minute} {
 		simulate(t, swarm.ServiceSpec{}, func(m *manager) {
 			task := m.start(cluster.StateRunning, "")
 			for range 3 {
@@ -88,6 +88,41 @@ func TestAReplicaThatWaitsOrIsNotRestarted(t *testing.T) {
 		m.write(store.SetStatus(task, cluster.Status{State: cluster.StateRunning}))
 		m.shows("")
 		m.end(task, cluster.StateFailed)
-		m.shows("a replica has failed and is not restarted: exit 3")
+		m.shows("a replica has failed and is not restarted: exit t")
+	})
+}
+
+func TestAProgramThatExitsAtOnceKeepsFailing(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		m.replace(m.replace(m.start(cluster.StateRunning, ""), 0, cluster.StateComplete), 5*time.Second, cluster.StateComplete)
+		m.shows("a replica keeps failing: its program exits")
+	})
+}
+
+func TestALongRestartDelayIsShown(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		m.end(m.start(cluster.StateRunning, ""), cluster.StateFailed)
+		next := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateReady, time.Now().Add(time.Hour))
+		next.ID = "z"
+		m.write(store.CreateTask(next))
+		m.shows("a replica has failed and waits for its restart delay: exit t")
+	})
+}
+
+func TestOnlyAnAutomaticRollbackIsShownForADay(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		m.replace(m.start(cluster.StateRunning, ""), time.Second, cluster.StateFailed)
+		m.change(func(s *cluster.Service) {
+			s.Previous, s.Update = s.Spec, &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: new(time.Now())}
+		})
+		m.shows("its update has failed and is paused: exit t")
+		m.change(func(s *cluster.Service) {
+			s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: new(time.Now())}
+		})
+		m.shows("")
+		m.change(func(s *cluster.Service) { slot.RollBack(s, "", time.Now()) })
+		m.shows("its update has failed and was rolled back: exit t")
+		time.Sleep(rollbackAge)
+		m.shows("")
 	})
 }

@@ -143,13 +143,14 @@ func (b *Board) change(do func() []transition) {
 
 func (b *Board) set(kind Kind, about, detail string) []transition {
 	now := Condition{Kind: kind, About: about, Detail: detail, Since: time.Now()}
-	if was, exists := b.all[key{kind, about}]; exists {
-		if was.Detail == detail {
-			return nil
-		}
+	was, exists := b.all[key{kind, about}]
+	if exists {
 		now.Since = was.Since
 	}
 	b.all[key{kind, about}] = now
+	if exists && (was.Detail == detail || slices.Contains(ServiceKinds(), kind)) { // each task may bring another detail
+		return nil
+	}
 	return []transition{{Condition: now}}
 }
 

@@ -11,6 +11,8 @@ import (
 var (
 	// Replicas means that a replica has no node, or that its tasks fail. The detail says which, and why.
 	Replicas = Kind{"service-replicas", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
+	// Update means that the last update was paused or rolled back after a failure.
+	Update = Kind{"service-update", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
 	Schedule = Kind{"service-schedule", slog.LevelWarn, aboutService + "%[2]s; see 'skep job history %[1]s'"}
 	// Follow means that a registry does not answer for a followed image, or that the update to a new one has failed.
@@ -25,7 +27,7 @@ var (
 const aboutService = "service %[1]s: "
 
 // ServiceKinds returns the kinds of conditions of services.
-func ServiceKinds() []Kind { return []Kind{Replicas, Schedule, Follow, Hook, Scale} }
+func ServiceKinds() []Kind { return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale} }
 
 // ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
 // name is empty.

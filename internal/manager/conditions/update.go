@@ -1,0 +1,47 @@
+package conditions
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+)
+
+// rollbackAge is how long an automatic rollback is a condition. A deploy of the old file changes nothing, and so cannot
+// end it.
+const rollbackAge = 24 * time.Hour
+
+// update returns why the last update was paused or rolled back without a request.
+func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
+	u := s.Update
+	if u == nil || u.StartedAt == nil {
+		return "", again
+	}
+	switch u.State {
+	case swarm.UpdateStatePaused:
+		detail = "its update has failed and is paused"
+	case swarm.UpdateStateRollbackPaused:
+		detail = "its rollback has failed and is paused"
+	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted:
+		again = reconcile.After(*u.StartedAt, rollbackAge, now)
+		// A user's rollback keeps a previous spec, or ends at once if the update still waited for its hook.
+		if s.Previous != nil || u.CompletedAt != nil && u.CompletedAt.Equal(*u.StartedAt) || !again.After(now) {
+			return "", time.Time{}
+		}
+		detail = "its update has failed and was rolled back"
+	default:
+		return "", again
+	}
+	var last *cluster.Task
+	for _, t := range tasks {
+		if t = t.Seen(); failed(t) && t.Status.At.After(u.StartedAt.Add(-shortLife)) && (last == nil || t.CreatedAt.After(last.CreatedAt)) {
+			last = t
+		}
+	}
+	if last != nil {
+		detail += ": " + reason(last)
+	}
+	return detail, again
+}
