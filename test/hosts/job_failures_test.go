@@ -113,6 +113,7 @@ func waitsWithoutALeader(f *fleet, create, image string) {
 	_, job := f.begin("m2", "job run long")
 	_, service := f.begin("m2", "service create -q --no-resolve-image"+onM2+"--name slow --health-cmd false --health-start-period 1h"+image+"sleep 1d")
 	f.prints("m2", "ps --format {{.Names}}", "long.", "slow.")
+	f.refused(1, "job long is running", "m2", "job run -d long")
 	f.skep("machine", "kill", "m1")
 	f.endsWith(job, 1, "the swarm has no leader")
 	f.endsWith(service, 1, "the swarm has no leader")

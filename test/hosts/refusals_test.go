@@ -171,13 +171,19 @@ func drainWithoutAnotherNode(f *fleet) {
 		f.do("m1", "node update --availability active m1")
 		f.running("m1", "pinned", 1)
 	}
-	output, wait := f.begin("m1", drain)
-	f.eventually("the drain says why it waits", func() string {
-		if text, _ := os.ReadFile(output); !strings.Contains(string(text), "no suitable node") {
-			return "it has printed: " + string(text)
+	says := func(output string) func() string {
+		return func() string {
+			if text, _ := os.ReadFile(output); !strings.Contains(string(text), "no suitable node") {
+				return "it has printed: " + string(text)
+			}
+			return ""
 		}
-		return ""
-	})
+	}
+	output, wait := f.begin("m1", drain)
+	f.eventually("the drain says why it waits", says(output))
+	output, repeated := f.begin("m1", drain)
+	f.eventually("so does a second one", says(output))
 	f.do("m1", "node update --availability active m1")
 	f.endsWith(wait, 1, "no longer drained")
+	f.endsWith(repeated, 1, "no longer drained")
 }

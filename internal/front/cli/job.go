@@ -91,6 +91,7 @@ func jobCommand(docker command.Cli) *cobra.Command {
 type job struct {
 	Name, Schedule string
 	Paused         bool
+	Exclusive      bool
 	Next           time.Time
 	Skips          []cluster.Skip
 	Runs           []run

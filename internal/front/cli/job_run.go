@@ -10,6 +10,8 @@ import (
 	"github.com/docker/cli/cli/command/service"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/stack"
 )
 
 const (
@@ -28,7 +30,11 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 	}
 	w := runWatch{name: j.Name, failed: map[string]bool{}}
 	if len(j.Runs) > 0 {
-		w.after = j.Runs[0].Number
+		last := j.Runs[0]
+		if j.Exclusive && last.State == string(swarm.TaskStateRunning) && last.Err == "" {
+			return fmt.Errorf("job %s is running: wait for it, or replace the run with 'skep service update --force %[1]s'", j.Name)
+		}
+		w.after = last.Number
 	}
 	var restarts bool
 	_, err = updateService(ctx, docker, name, func(spec *swarm.ServiceSpec) {
@@ -62,7 +68,7 @@ func runJob(ctx context.Context, docker command.Cli, name string, detach, quiet 
 		if r.State == string(swarm.TaskStateComplete) {
 			return nil
 		}
-		if _, err := nodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil {
+		if _, err := stack.NodesWithLeader(ctx, docker.Client(), client.NodeListOptions{}); err != nil {
 			return err
 		}
 		if err := sleep(ctx, runPoll); err != nil {

@@ -49,12 +49,13 @@ const lookAgain = 500 * time.Millisecond
 
 // drain waits until a node is drained.
 type drain struct {
-	api     client.APIClient
-	out     io.Writer // gets a line whenever the progress changes
-	told    string
-	node    string
-	had     map[string]bool               // services that had tasks on the node
-	watches map[string]stack.ServiceWatch // of those that lack tasks, by id
+	api      client.APIClient
+	out      io.Writer // gets a line whenever the progress changes
+	told     string
+	node     string
+	repeated bool                          // the node was drained already, so its tasks may have ended
+	had      map[string]bool               // services that had tasks on the node
+	watches  map[string]stack.ServiceWatch // of those that lack tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -63,7 +64,7 @@ func (d *drain) begin(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	d.node = n.Node.ID
+	d.node, d.repeated = n.Node.ID, n.Node.Spec.Availability == swarm.NodeAvailabilityDrain
 	_, err = d.here(ctx)
 	return err
 }
@@ -75,8 +76,13 @@ func (d *drain) here(ctx context.Context) (up int, err error) {
 		return 0, err
 	}
 	for _, t := range tasks.Items {
-		if c := t.Spec.ContainerSpec; alive(t.Status.State) && (c == nil || c.Image != gatewayImage) { // the gateway stays
+		if c := t.Spec.ContainerSpec; c != nil && c.Image == gatewayImage { // the gateway stays
+			continue
+		}
+		if alive(t.Status.State) {
 			up++
+		}
+		if alive(t.Status.State) || d.repeated && t.Status.State == swarm.TaskStateShutdown {
 			d.had[t.ServiceID] = true
 		}
 	}
@@ -127,7 +133,7 @@ func (d *drain) left(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the node is no longer drained: another client has set its availability to %s", now)
 	}
 	if n.Node.Status.State == swarm.NodeStateUnknown { // without a leader, all are
-		if _, err := nodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
+		if _, err := stack.NodesWithLeader(ctx, d.api, client.NodeListOptions{}); err != nil {
 			return "", err
 		}
 	}

@@ -2,10 +2,8 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	dockercli "github.com/docker/cli/cli"
@@ -69,16 +67,7 @@ func (c *watchingClient) ServiceUpdate(ctx context.Context, id string, opts clie
 
 // NodeList implements client.APIClient. Docker's command lists the nodes while it waits.
 func (c *watchingClient) NodeList(ctx context.Context, opts client.NodeListOptions) (client.NodeListResult, error) {
-	return nodesWithLeader(ctx, c.APIClient, opts)
-}
-
-// nodesWithLeader lists the nodes, and fails if none of them leads: then a change makes no progress.
-func nodesWithLeader(ctx context.Context, api client.APIClient, opts client.NodeListOptions) (client.NodeListResult, error) {
-	r, err := api.NodeList(ctx, opts)
-	if err == nil && !slices.ContainsFunc(r.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader }) {
-		err = errors.New("the swarm has no leader: the change continues when more than half of the managers are up")
-	}
-	return r, err
+	return stack.NodesWithLeader(ctx, c.APIClient, opts)
 }
 
 // announce says what a slow write waits for.

@@ -123,7 +123,7 @@ func (f *runFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.confirm, "confirm", false, "Print what will change and ask for confirmation")
 	flags.BoolVarP(&f.detach, "detach", "d", false, "Exit immediately instead of waiting for the stack services to converge")
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Suppress progress output")
-	flags.DurationVar(&f.timeout, "timeout", 10*time.Minute, "Maximum time to wait until the stack serves (0: no limit)")
+	flags.DurationVar(&f.timeout, "timeout", defaultTimeout, "Maximum time to wait until the stack serves (0: no limit)")
 	flags.BoolVar(&f.sendAuth, "with-registry-auth", false, "Send registry authentication details to Swarm agents")
 }
 

@@ -31,6 +31,7 @@ type serviceStatus struct {
 func (s serviceStatus) serves() bool { return s.Serving >= s.Wanted && s.Why == "" }
 
 const (
+	defaultTimeout = 10 * time.Minute // of a deployment
 	maxFailures    = 3                // of one slot, before the service counts as failed
 	pendingTimeout = 30 * time.Second // for a task without a suitable node: one may become free
 	restartTimeout = 2 * time.Second  // for a slot without a task: the next one may be on its way
@@ -159,9 +160,19 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 		st.setWhy(tasks[last], fmt.Sprintf("has ended %d times: %s", failures, reason(tasks[last])), immediately)
 	case (t.Status.State == swarm.TaskStatePending || t.Status.State == swarm.TaskStateNew) && t.Status.Err != "": // it waits for a node, or for a subnet
 		st.setWhy(t, "waits: "+t.Status.Err, pendingTimeout)
+	case last >= 0 && t.DesiredState == swarm.TaskStateReady && restartDelay(s) >= defaultTimeout:
+		st.setWhy(tasks[last], fmt.Sprintf("has ended and is restarted only after %v: %s", restartDelay(s), reason(tasks[last])), restartTimeout)
 	case last >= 0:
 		st.setWhy(tasks[last], "has ended: "+reason(tasks[last]), 0)
 	}
+}
+
+// restartDelay returns the delay that a service has set, or 0.
+func restartDelay(s swarm.Service) time.Duration {
+	if p := s.Spec.TaskTemplate.RestartPolicy; p != nil && p.Delay != nil {
+		return *p.Delay
+	}
+	return 0
 }
 
 // setWhy sets the reason for missing tasks. Of several reasons, the one with the shortest time

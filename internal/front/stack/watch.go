@@ -48,7 +48,7 @@ func (e notReadyError) Error() string {
 		return fmt.Sprintf("the update of service %s has stopped: %s", e.service, e.Why)
 	case e.Job:
 		head = fmt.Sprintf("job %s is not done: %d of %d tasks completed", e.service, e.Serving, e.Wanted)
-	case e.Serving >= e.Wanted:
+	case e.Serving >= e.Wanted || cluster.HookWaits(strings.TrimPrefix(e.Why, "is ")): // the old tasks run
 		head = fmt.Sprintf("the update of service %s is not complete", e.service)
 	default:
 		head = fmt.Sprintf("service %s does not serve: %d of %d tasks run", e.service, e.Serving, e.Wanted)
@@ -90,6 +90,9 @@ type watcher struct {
 	changed  time.Time            // when any status has last changed
 	was      *State               // before the deployment
 	now      *State               // the services at the last refresh
+
+	leaderChecked time.Time
+	leaderless    bool
 }
 
 func newWatcher(api client.APIClient, stack string, was *State) *watcher {
@@ -134,8 +137,13 @@ func (w *watcher) refresh(ctx context.Context) error {
 		byService[t.ServiceID] = append(byService[t.ServiceID], t)
 	}
 	w.now = &State{Services: services.Items}
+	w.checkLeader(ctx)
 	for _, s := range services.Items {
-		w.record(s.Spec.Name, w.status(s, byService[s.ID]))
+		st := w.status(s, byService[s.ID])
+		if w.leaderless && !st.serves() && st.GiveUpAfter != immediately {
+			st.Why, st.GiveUpAfter, st.FailedTask = "waits: "+errNoLeader.Error(), maxGone, nil
+		}
+		w.record(s.Spec.Name, st)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -19,6 +20,8 @@ type Job struct {
 	Schedule string    // with its time zone; empty if users start the job
 	Paused   bool      `json:",omitempty"`
 	Next     time.Time `json:",omitzero"`
+	// Exclusive means that a run must neither replace the one in progress nor start beside it.
+	Exclusive bool `json:",omitempty"`
 	// Due is the last time of the schedule that was handled.
 	Due time.Time `json:",omitzero"`
 	// Skipped is the last time at which the job was not started, because it was running.
@@ -86,6 +89,7 @@ func jobOf(v store.View, s *cluster.Service, now time.Time) Job {
 		return j
 	}
 	j.Schedule, j.Paused = schedule.Times, schedule.Paused
+	j.Exclusive = schedule.Overlap == labels.OverlapForbid && (cluster.Job(s.Spec) || slot.RunsByForce(s.Spec))
 	if times, err := schedule.Parse(); err == nil && !j.Paused {
 		j.Next = times.Next(now)
 	}

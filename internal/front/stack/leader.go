@@ -1,0 +1,38 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+var errNoLeader = errors.New("the swarm has no leader: the change continues when more than half of the managers are up")
+
+// NodesWithLeader lists the nodes, and fails if none of them leads: then a change makes no progress.
+func NodesWithLeader(ctx context.Context, api client.APIClient, opts client.NodeListOptions) (client.NodeListResult, error) {
+	r, err := api.NodeList(ctx, opts)
+	if err == nil && !slices.ContainsFunc(r.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader }) {
+		err = errNoLeader
+	}
+	return r, err
+}
+
+// leaderEvery is how often a deployment that waits looks for a leader.
+const leaderEvery = 5 * time.Second
+
+// checkLeader updates w.leaderless. It leaves other errors to the next refresh.
+func (w *watcher) checkLeader(ctx context.Context) {
+	switch {
+	case w.leaderChecked.IsZero(): // the deployment has just written
+	case time.Since(w.leaderChecked) < leaderEvery:
+		return
+	default:
+		_, err := NodesWithLeader(ctx, w.api, client.NodeListOptions{})
+		w.leaderless = errors.Is(err, errNoLeader)
+	}
+	w.leaderChecked = time.Now()
+}

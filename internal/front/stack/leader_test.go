@@ -1,0 +1,48 @@
+package stack
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// outage is a manager that has no leader until a time. The only task of its service starts then.
+type outage struct {
+	client.APIClient
+	until time.Time
+}
+
+func (o outage) ServiceList(context.Context, client.ServiceListOptions) (client.ServiceListResult, error) {
+	mode := swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(1))}}
+	return client.ServiceListResult{Items: []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, Mode: mode}}}}, nil
+}
+
+func (o outage) TaskList(context.Context, client.TaskListOptions) (r client.TaskListResult, _ error) {
+	if time.Now().After(o.until) {
+		r.Items = append(r.Items, task(1, 1, swarm.TaskStateRunning, swarm.TaskStateRunning, ""))
+	}
+	return r, nil
+}
+
+func (o outage) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
+	return client.NodeListResult{Items: []swarm.Node{{ManagerStatus: &swarm.ManagerStatus{Leader: time.Now().After(o.until)}}}}, nil
+}
+
+func TestADeployOutlastsOnlyAShortTimeWithoutALeader(t *testing.T) {
+	for lasts, fails := range map[time.Duration]bool{maxGone / 2: false, time.Hour: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWatcher(outage{until: time.Now().Add(lasts)}, "", &State{})
+			err := w.awaitServing(t.Context(), []string{"web"}, true, &progress{out: streams.NewOut(io.Discard), quiet: true})
+			if (err != nil) != fails || fails && !(Failed(err) && strings.Contains(err.Error(), "the swarm has no leader")) {
+				t.Errorf("an outage of %v: %v", lasts, err)
+			}
+		})
+	}
+}
