@@ -13,29 +13,28 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// start creates the next task of the first replica, and returns its id.
-func (m *manager) start(state cluster.State, err string) string {
+// start creates the next task of the first replica, in one entry with other changes, and returns its id.
+func (m *manager) start(state cluster.State, err string, with ...store.Change) string {
 	m.t.Helper()
 	task := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
 	task.ID = fmt.Sprintf("t%03d", m.st.View().Index())
-	m.write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Err: err, At: time.Now()}))
+	m.write(append(with, store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: state, Err: err, At: time.Now()}))...)
 	return task.ID
 }
 
-// end gives a task a terminal state, and gives it up as package services does.
-func (m *manager) end(id string, state cluster.State) {
-	m.t.Helper()
+// ending returns the changes that give a task a terminal state and give it up.
+func (m *manager) ending(id string, state cluster.State) []store.Change {
 	task := *m.st.View().Task(id)
 	task.Desired = cluster.StateShutdown
-	m.write(store.UpdateTask(&task), store.SetStatus(id, cluster.Status{State: state, Err: "exit " + id, At: time.Now()}))
+	return []store.Change{store.UpdateTask(&task), store.SetStatus(id, cluster.Status{State: state, Err: "exit " + id, At: time.Now()})}
 }
 
-// replace lets a task run for a time, ends it, and returns the id of the next one.
+// replace lets a task run for a time, and returns the id of the next one. As in package services, the replacement is one
+// entry: no pass sees the place empty.
 func (m *manager) replace(id string, after time.Duration, state cluster.State) string {
 	m.t.Helper()
 	time.Sleep(after)
-	m.end(id, state)
-	return m.start(cluster.StateRunning, "")
+	return m.start(cluster.StateRunning, "", m.ending(id, state)...)
 }
 
 func TestACrashLoopIsOneConditionUntilATaskLasts(t *testing.T) {
@@ -87,7 +86,7 @@ func TestAReplicaThatWaitsOrIsNotRestarted(t *testing.T) {
 		m.shows("a replica waits: no suitable node")
 		m.write(store.SetStatus(task, cluster.Status{State: cluster.StateRunning}))
 		m.shows("")
-		m.end(task, cluster.StateFailed)
+		m.write(m.ending(task, cluster.StateFailed)...)
 		m.shows("a replica has failed and is not restarted: exit t")
 	})
 }
@@ -101,7 +100,7 @@ func TestAProgramThatExitsAtOnceKeepsFailing(t *testing.T) {
 
 func TestALongRestartDelayIsShown(t *testing.T) {
 	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
-		m.end(m.start(cluster.StateRunning, ""), cluster.StateFailed)
+		m.write(m.ending(m.start(cluster.StateRunning, ""), cluster.StateFailed)...)
 		next := slot.NewTask(m.st.View().Service("s"), cluster.SlotKey{Slot: 1}, cluster.StateReady, time.Now().Add(time.Hour))
 		next.ID = "z"
 		m.write(store.CreateTask(next))
