@@ -150,6 +150,7 @@ type result struct {
 	failure string // "" if it has succeeded or not ended
 	task    string // id; "" if there is none
 	keep    bool   // the job has failed and no task of it runs
+	lost    bool   // its host went down
 }
 
 // result returns the state of a job, and notes when its time limit ends.
@@ -160,8 +161,8 @@ func (p *planner) result(job *cluster.Service) result {
 		t := places[0].Tasks[len(places[0].Tasks)-1]
 		r.task, last = t.ID, t.Status
 		if t.EndedByItself() {
-			r.ended = true
-			if last.State != cluster.StateComplete {
+			r.ended, r.lost = true, t.LostWithHost()
+			if last.State != cluster.StateComplete && !r.lost {
 				r.failure, r.keep = cmp.Or(last.Err, last.Message), true
 			}
 			return r
@@ -194,6 +195,9 @@ func (p *planner) watch(s *cluster.Service) {
 	switch h := s.Hook; {
 	case r.failure != "":
 		p.fail(&c, r)
+	case r.lost:
+		again := *h
+		again.Job, c.Hook = "", &again // the next pass starts another job
 	case h.Before():
 		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)
 	default:

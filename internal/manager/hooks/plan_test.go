@@ -1,0 +1,45 @@
+package hooks
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// The node of a swarm of one is never Down: after a power cut it reports the task as failed.
+func TestACommandIsRepeatedAfterAPowerCut(t *testing.T) {
+	st, now := store.New(), time.Now()
+	write := func(changes ...store.Change) {
+		t.Helper()
+		if err := st.Apply(st.View().Index()+1, store.Entry{At: now, Changes: changes}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pass := func(nextJob string) *cluster.Hook {
+		p := planner{now: now, v: st.View(), newID: func() string { return nextJob }, tail: func(string) string { return "" }}
+		p.plan(st.View().Service("s"))
+		for _, group := range p.todo {
+			write(group...)
+		}
+		return st.View().Service("s").Hook
+	}
+	spec := &swarm.ServiceSpec{
+		Annotations:  swarm.Annotations{Name: "s", Labels: map[string]string{labels.HookPre: "migrate"}},
+		TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}},
+	}
+	write(store.Services.Create(&cluster.Service{ID: "s", Spec: spec, Hook: &cluster.Hook{Next: spec}}))
+	pass("first")
+	task := slot.NewTask(st.View().Service("first"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+	task.ID = "t"
+	write(store.CreateTask(task), store.SetStatus("t", cluster.Status{State: cluster.StateFailed, Err: cluster.HostWentDown}))
+	pass("")
+	if h := pass("second"); h == nil || h.Failure != "" || h.Job != "second" {
+		t.Errorf("hook = %+v, want a second job", h)
+	}
+}
