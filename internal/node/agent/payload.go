@@ -71,6 +71,15 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 	return mounts, env, err
 }
 
+// restorePayloads writes the files of a prepared task again if a reboot has cleared them.
+func (a *Agent) restorePayloads(ctx context.Context, t *cluster.WantedTask) error {
+	_, err := os.Stat(a.payloadDir(t.ID))
+	if os.IsNotExist(err) {
+		_, _, err = a.payloads(ctx, t)
+	}
+	return err
+}
+
 // maxVariable is Linux's limit for one environment variable, including its name and the final NUL.
 const maxVariable = 128 << 10
 

@@ -317,6 +317,9 @@ func (r *stepRun) start(ctx context.Context) outcome {
 		if _, err := r.networks(); err != nil {
 			return outcome{err: err}
 		}
+		if err := r.a.restorePayloads(ctx, r.task); err != nil {
+			return outcome{err: err}
+		}
 		err := r.withStartSlot(ctx, func() error {
 			began := time.Now()
 			err := rt.Start(ctx, r.ref())
