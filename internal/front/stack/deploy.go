@@ -292,10 +292,11 @@ func (f *sourceFlags) portable(want, now *compose.Stack) string {
 // clusterID returns the id of the swarm. If the manager is starting or has no leader, the request
 // waits for a while, and its error says what is wrong.
 func clusterID(ctx context.Context, api client.APIClient, info swarm.Info) (string, error) {
+	manager := info.ControlAvailable || slices.ContainsFunc(info.RemoteManagers, func(p swarm.Peer) bool { return p.NodeID == info.NodeID })
 	switch {
 	case info.ControlAvailable && info.Cluster != nil:
 		return info.Cluster.ID, nil
-	case !info.ControlAvailable && (info.LocalNodeState == swarm.LocalNodeStateInactive || info.LocalNodeState == swarm.LocalNodeStateActive):
+	case !manager && (info.LocalNodeState == swarm.LocalNodeStateInactive || info.LocalNodeState == swarm.LocalNodeStateActive):
 		return "", errors.New(`this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again`)
 	}
 	got, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})

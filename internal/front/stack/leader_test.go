@@ -11,6 +11,8 @@ import (
 	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/errs"
 )
 
 // outage is a manager that has no leader until a time. The only task of its service starts then.
@@ -44,5 +46,18 @@ func TestADeployOutlastsOnlyAShortTimeWithoutALeader(t *testing.T) {
 				t.Errorf("an outage of %v: %v", lasts, err)
 			}
 		})
+	}
+}
+
+func (outage) SwarmInspect(context.Context, client.SwarmInspectOptions) (client.SwarmInspectResult, error) {
+	return client.SwarmInspectResult{}, errs.Unavailablef("the manager is starting")
+}
+
+func TestAManagerThatStartsIsNotTakenForAWorker(t *testing.T) {
+	for node, waits := range map[string]bool{"manager": true, "worker": false} {
+		info := swarm.Info{NodeID: node, LocalNodeState: swarm.LocalNodeStateActive, RemoteManagers: []swarm.Peer{{NodeID: "manager"}}}
+		if _, err := clusterID(t.Context(), outage{}, info); err == nil || temporary(err) != waits {
+			t.Errorf("%s: %v", node, err)
+		}
 	}
 }
