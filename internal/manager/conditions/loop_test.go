@@ -147,3 +147,16 @@ func TestWhatLoopsRecordIsShown(t *testing.T) {
 		})
 	}
 }
+
+func TestAHookThatWasRolledBackIsShownForADay(t *testing.T) {
+	failed := &cluster.Hook{}
+	failed.Fail("exit 1", "")
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		m.change(func(s *cluster.Service) {
+			s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: new(time.Now()), Message: failed.Failure}
+		})
+		m.shows("the post-update command has failed")
+		time.Sleep(rollbackAge)
+		m.shows("")
+	})
+}

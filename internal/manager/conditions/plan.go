@@ -44,8 +44,10 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 		again = reconcile.Sooner(again, at)
 	}
 	add(health.Follow, follow(s))
-	add(health.Hook, hook(s))
-	if hook(s) == "" && (s.Followed == nil || s.Followed.Failure == "") { // these say more
+	failure, over := hook(now, s)
+	add(health.Hook, failure)
+	again = reconcile.Sooner(again, over)
+	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // these say more
 		detail, at := update(now, s, tasks)
 		add(health.Update, detail)
 		again = reconcile.Sooner(again, at)
@@ -117,15 +119,20 @@ func follow(s *cluster.Service) string {
 	return ""
 }
 
-// hook returns the failure of the command of the last update, without the lines of its log.
-func hook(s *cluster.Service) string {
-	failure := ""
+// hook returns the failure of the command of the last update, without the lines of its log. After a rollback it is over
+// at a time.
+func hook(now time.Time, s *cluster.Service) (failure string, over time.Time) {
 	switch {
 	case s.Hook != nil:
 		failure = s.Hook.Failure
 	case s.Update != nil && cluster.HookFailed(s.Update.Message):
 		failure = s.Update.Message
+		if u := s.Update; u.State == swarm.UpdateStateRollbackCompleted && u.StartedAt != nil {
+			if over = reconcile.After(*u.StartedAt, rollbackAge, now); !over.After(now) {
+				return "", time.Time{}
+			}
+		}
 	}
-	line, _, _ := strings.Cut(failure, "\n")
-	return line
+	failure, _, _ = strings.Cut(failure, "\n")
+	return failure, over
 }
