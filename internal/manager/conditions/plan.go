@@ -119,8 +119,8 @@ func follow(s *cluster.Service) string {
 	return ""
 }
 
-// hook returns the failure of the command of the last update, without the lines of its log. After a rollback it is over
-// at a time.
+// hook returns the failure of the command of the last update, without the lines of its log. A day after a rollback it
+// returns none: over is that time.
 func hook(now time.Time, s *cluster.Service) (failure string, over time.Time) {
 	switch {
 	case s.Hook != nil:
