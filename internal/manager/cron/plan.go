@@ -26,6 +26,9 @@ const maxAhead = 24 * time.Hour
 // maxSkips is the number of skipped times that a service keeps.
 const maxSkips = 10
 
+// noLeader is the reason for a time that has passed unnoticed.
+const noLeader = "the swarm had no leader in time"
+
 // Plan returns the writes that start services, and the time of the next run. memo skips services
 // without changes and may be nil.
 func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, again time.Time) {
@@ -75,12 +78,19 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	c, handled := *svc, *state
 	c.Scheduled, handled.Since = &handled, due.UTC()
 	skip := func(at time.Time, reason string) {
-		kept := state.Skips[max(0, len(state.Skips)-maxSkips+1):]
+		kept := handled.Skips[max(0, len(handled.Skips)-maxSkips+1):]
 		handled.Skips = append(slices.Clip(kept), cluster.Skip{At: at.UTC(), Reason: reason})
+	}
+	if first := times.Next(state.Since); first.Before(due) {
+		reason := noLeader
+		if times.Next(first).Before(due) {
+			reason += ", nor for the later times before " + due.UTC().Format(time.RFC3339)
+		}
+		skip(first, reason)
 	}
 	switch {
 	case p.now.Sub(due) > s.Late:
-		skip(due, "the swarm had no leader in time")
+		skip(due, noLeader)
 	case s.Overlap == labels.OverlapForbid && running(svc, tasks):
 		handled.Skipped = due.UTC()
 		skip(due, "the last run had not ended")

@@ -83,3 +83,29 @@ func TestOneRunADayThroughAYear(t *testing.T) {
 		}
 	}
 }
+
+func TestTimesWithoutALeaderAreRecordedAsSkipped(t *testing.T) {
+	st, since := store.New(), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	spec := &swarm.ServiceSpec{Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}}
+	spec.Name, spec.Labels = "backup", map[string]string{labels.Schedule: "*/10 * * * *"}
+	write := func(changes ...store.Change) {
+		if err := st.Apply(st.View().Index()+1, store.Entry{At: since, Changes: changes}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pass := func(after time.Duration) *cluster.Service {
+		todo, _ := Plan(since.Add(after), st.View(), nil)
+		for _, group := range todo {
+			write(group...)
+		}
+		return st.View().Service("job")
+	}
+	write(store.PutCluster(&cluster.Cluster{ID: "c", Spec: &swarm.Spec{}, Format: store.Format}),
+		store.Services.Create(&cluster.Service{ID: "job", Spec: spec}))
+	before := pass(0).JobIteration
+	s := pass(35 * time.Minute)
+	want := cluster.Skip{At: since.Add(10 * time.Minute), Reason: "the swarm had no leader in time, nor for the later times before 2026-01-01T00:30:00Z"}
+	if len(s.Scheduled.Skips) != 1 || s.Scheduled.Skips[0] != want || s.JobIteration == before {
+		t.Errorf("skips = %v, iteration %v; want %v and a run", s.Scheduled.Skips, s.JobIteration, want)
+	}
+}
