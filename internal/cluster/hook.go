@@ -18,6 +18,8 @@ type Hook struct {
 	Since   time.Time
 	// Job is the id of the service that runs the command. It is empty before the command has started.
 	Job string `json:",omitempty"`
+	// Lost is the number of times that the host of the command went down while it ran.
+	Lost int `json:",omitempty"`
 	// Failure says why the command has failed. The last lines of its log follow the first line.
 	Failure string `json:",omitempty"`
 }

@@ -25,6 +25,7 @@ import (
 const (
 	defaultTimeout = 10 * time.Minute
 	maxName        = 63 // of a service
+	maxLost        = 3  // runs of a command that end with their host
 )
 
 // planner plans one pass.
@@ -195,8 +196,11 @@ func (p *planner) watch(s *cluster.Service) {
 	switch h := s.Hook; {
 	case r.failure != "":
 		p.fail(&c, r)
+	case r.lost && h.Lost+1 >= maxLost: // the command may be the cause
+		p.fail(&c, result{failure: fmt.Sprintf("its host went down %d times while it ran", maxLost)})
 	case r.lost:
 		again := *h
+		again.Lost++
 		again.Job, c.Hook = "", &again // the next pass starts another job
 	case h.Before():
 		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)

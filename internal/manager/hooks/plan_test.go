@@ -1,6 +1,7 @@
 package hooks
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -35,11 +36,18 @@ func TestACommandIsRepeatedAfterAPowerCut(t *testing.T) {
 	}
 	write(store.Services.Create(&cluster.Service{ID: "s", Spec: spec, Hook: &cluster.Hook{Next: spec}}))
 	pass("first")
-	task := slot.NewTask(st.View().Service("first"), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
-	task.ID = "t"
-	write(store.CreateTask(task), store.SetStatus("t", cluster.Status{State: cluster.StateFailed, Err: cluster.HostWentDown}))
-	pass("")
-	if h := pass("second"); h == nil || h.Failure != "" || h.Job != "second" {
-		t.Errorf("hook = %+v, want a second job", h)
+	cut := func(job, next string) *cluster.Hook {
+		task := slot.NewTask(st.View().Service(job), cluster.SlotKey{Slot: 1}, cluster.StateRunning, time.Time{})
+		task.ID = "task-" + job
+		write(store.CreateTask(task), store.SetStatus(task.ID, cluster.Status{State: cluster.StateFailed, Err: cluster.HostWentDown}))
+		pass("")
+		return pass(next)
+	}
+	if h := cut("first", "second"); h == nil || h.Failure != "" || h.Job != "second" {
+		t.Fatalf("hook = %+v, want a second job", h)
+	}
+	cut("second", "third")
+	if h := cut("third", "fourth"); h == nil || !strings.Contains(h.Failure, "its host went down 3 times") {
+		t.Errorf("hook = %+v, want a failure, since the command may be the cause", h)
 	}
 }
