@@ -66,14 +66,19 @@ func (a *Agent) payloads(ctx context.Context, t *cluster.WantedTask) (mounts []m
 	}
 	if len(vars) > 0 {
 		env = filepath.Join(dir, "env")
-		err = os.WriteFile(env, vars, 0o600)
+		if err := os.WriteFile(env, vars, 0o600); err != nil {
+			return nil, "", err
+		}
 	}
-	return mounts, env, err
+	return mounts, env, os.WriteFile(filepath.Join(dir, payloadsComplete), nil, 0o600)
 }
+
+// payloadsComplete is the last file that is written to the directory of a task's payloads.
+const payloadsComplete = "complete"
 
 // restorePayloads writes the files of a prepared task again if a reboot has cleared them.
 func (a *Agent) restorePayloads(ctx context.Context, t *cluster.WantedTask) error {
-	_, err := os.Stat(a.payloadDir(t.ID))
+	_, err := os.Stat(filepath.Join(a.payloadDir(t.ID), payloadsComplete))
 	if os.IsNotExist(err) {
 		_, _, err = a.payloads(ctx, t)
 	}

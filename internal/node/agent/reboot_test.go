@@ -25,6 +25,9 @@ func TestAPreparedTaskGetsItsSecretsAgainAfterAReboot(t *testing.T) {
 		if err := os.RemoveAll(filepath.Join(n.dir, "run")); err != nil {
 			t.Fatal(err)
 		}
+		if err := os.MkdirAll(filepath.Join(n.dir, "run/payloads/t1"), 0o700); err != nil { // a daemon has died while it wrote them
+			t.Fatal(err)
+		}
 		n.boot()
 		n.assign(true, secret, task("t1", cluster.StateRunning, uses))
 		n.is("t1", cluster.StateRunning, true, "")
