@@ -114,6 +114,13 @@ func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 	// changes.
 	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret, store.KindVolume, store.KindGatewayFile)
 	defer stop()
+	for l.srv.Store.View().Cluster() == nil { // a new swarm would refuse its own founder
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
 	suspects, stopSuspects := l.srv.watchSuspects()
 	defer stopSuspects()
 	l.startGracePeriod(time.Now())
