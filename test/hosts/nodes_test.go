@@ -126,6 +126,12 @@ func TestNodes(t *testing.T) {
 	f.skep("machine", "kill", "m2")
 	f.refused(1, "", "m1", "service create --detach --name lost skep/whoami")
 	f.do("m1", "swarm init --force-new-cluster --advertise-addr eth0")
+	f.eventually("the lost host is found dead before its heartbeat is overdue", func() string {
+		if r := f.try("m1", "node inspect m2 -f {{.Status.Message}}"); strings.TrimSpace(r.out) != "the host does not answer" {
+			return r.out + r.err
+		}
+		return ""
+	})
 	f.eventually("one manager leads with the old state", func() string {
 		ls := f.try("m1", "service ls")
 		nodes := f.try("m1", "node ls")

@@ -87,6 +87,19 @@ func (g *Gossip) DeadAddrs() map[string]netip.Addr {
 	return all
 }
 
+// Inherit counts the nodes that an earlier member on this host knew as dead until they answer. A new member would
+// otherwise never learn of those that are gone.
+func (g *Gossip) Inherit(earlier *Gossip) {
+	earlier.mu.Lock()
+	known := maps.Clone(earlier.alive)
+	maps.Copy(known, earlier.dead)
+	earlier.mu.Unlock()
+	delete(known, g.cfg.NodeID)
+	for node, addr := range known {
+		g.set(node, addr, true)
+	}
+}
+
 // Alive returns the nodes that answer, including this one.
 func (g *Gossip) Alive() []string {
 	g.mu.Lock()

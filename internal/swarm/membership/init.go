@@ -225,6 +225,8 @@ func (n *Node) takeOver(run context.Context, cur *member, addrs addresses) (stri
 	if err != nil {
 		return "", err
 	}
+	m.gossip.Inherit(cur.gossip)
+	m.agent.dead = cur.agent.dead // neither runs
 	m.forceNewCluster = true
 	m.boot = &boot{founded: make(chan struct{})}
 	n.begin(run, m)
