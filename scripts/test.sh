@@ -184,13 +184,13 @@ one_test() {
 	fi
 }
 
-# other_builds tests the embedded programs of the other architecture, and the upgrades from all releases.
+# other_builds tests the embedded programs of the other architecture, `go install`, and the upgrades from all releases.
 other_builds() {
 	local other=arm64
 	[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
 	submake runtime GOARCH=$other
 	gotest -count=1 ./internal/embedded
-	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^TestUpgrade$' ./test/hosts
+	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^Test(Upgrade|GoInstall)$' ./test/hosts
 }
 
 # reference_application takes the reference application through the full numbers of restarts and updates.

@@ -18,6 +18,9 @@ const skepModule = "github.com/skep-dev/skep"
 func TestGoInstall(t *testing.T) {
 	t.Parallel()
 	testenv.NeedRoot(t)
+	if os.Getenv("SKEP_LONG") == "" {
+		t.Skip("SKIPPED: it compiles everything again: make test-long")
+	}
 	if _, err := exec.LookPath("runc"); err != nil {
 		t.Fatalf("%v: run `scripts/deps.sh test` first", err)
 	}
