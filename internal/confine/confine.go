@@ -124,7 +124,7 @@ var allowedLabels = []string{
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,
 	labels.RestartUnhealthy, labels.Scale, labels.ScaleCPU, labels.ScaleIdle, labels.ScaleMemory, labels.ScaleRequests,
 	labels.Schedule, labels.ScheduleLate, labels.ScheduleOverlap, labels.SchedulePaused, labels.ScheduleZone,
-	labels.SecretEnv, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.Weight,
+	labels.SecretEnv, labels.StackOutcome, labels.StackRevision, labels.StackSum, labels.UnreadyGrace, labels.Weight,
 }
 
 // swarmPrefix begins the labels by which the swarm finds its containers.

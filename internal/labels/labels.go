@@ -65,6 +65,7 @@ const (
 	SchedulePaused   = "skep.schedule.paused"
 	ScheduleZone     = "skep.schedule.zone"
 	SecretEnv        = "skep.secret.env"
+	StackOutcome     = "skep.stack.outcome"
 	StackRevision    = "skep.stack.revision"
 	StackSum         = "skep.stack.sum"
 	UTS              = "skep.uts"
@@ -171,3 +172,9 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 	}
 	return best, least/2 <= 1+(len(name)-len(prefix))/4
 }
+
+// Values of StackOutcome.
+const (
+	OutcomeFailed     = "failed"
+	OutcomeUnfinished = "unfinished"
+)

@@ -64,6 +64,7 @@ type Options struct {
 	SchedulePaused   bool
 	ScheduleZone     string
 	SecretEnv        []SecretVar
+	StackOutcome     string // OutcomeFailed, OutcomeUnfinished
 	StackRevision    int
 	StackSum         string
 	UTS              bool

@@ -391,6 +391,15 @@ var table = []Label{
 		Help:    "Gives the tasks the secret with this target as an environment variable as well, without trailing newlines. `inspect` does not show it, and workers do not write it to disk.",
 	},
 	{
+		Name: StackOutcome, On: []Noun{Config}, Example: OutcomeFailed,
+		parse: func(o *Options, v string) error {
+			return set(&o.StackOutcome, v, oneOf(OutcomeFailed, OutcomeUnfinished))
+		},
+		Values:  "`failed`, `unfinished`",
+		Default: "",
+		Help:    "Set by `skep stack deploy` on a revision that did not serve, or whose steps were not all carried out.",
+	},
+	{
 		Name: StackRevision, On: []Noun{Config}, Example: "1",
 		parse:   func(o *Options, v string) error { return set(&o.StackRevision, v, number(1, math.MaxInt)) },
 		Values:  "Number",

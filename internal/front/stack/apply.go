@@ -94,6 +94,18 @@ func (a *applier) undo(ctx context.Context) error {
 }
 
 func (a *applier) step(ctx context.Context, s Step) (err error) {
+	if s.Kind == KindService && (s.Verb == Create || s.Verb == Update) {
+		switch err := a.wait(ctx, s.Service); {
+		case Failed(err):
+			return err
+		case errors.Is(err, errTimeout):
+			return fmt.Errorf("service %s still waits for those that it depends on: %w", s.Name, err)
+		case ctx.Err() != nil:
+			return fmt.Errorf("the deploy was interrupted before it could %s service %s: deploy again to complete it", s.Verb, s.Name)
+		case err != nil:
+			return refusedError{fmt.Errorf("failed to %s %s %s: %w", s.Verb, s.Kind, s.Name, err)}
+		}
+	}
 	switch s.Verb {
 	case Remove:
 		return a.remove(ctx, s)
@@ -109,7 +121,7 @@ func (a *applier) step(ctx context.Context, s Step) (err error) {
 			return refusedError{fmt.Errorf("failed to renew the registry credentials of %s %s: %w", s.Kind, s.Name, err)}
 		}
 	}
-	if err != nil && !errors.As(err, new(notReadyError)) {
+	if err != nil {
 		return refusedError{fmt.Errorf("failed to %s %s %s: %w", s.Verb, s.Kind, s.Name, err)}
 	}
 	return err
@@ -147,10 +159,7 @@ func (a *applier) create(ctx context.Context, s Step) error {
 			fmt.Fprintln(a.err, err) // the deployment goes on without a revision
 			return nil
 		}
-		return a.createConfig(ctx, spec)
-	}
-	if err := a.wait(ctx, s.Service); err != nil {
-		return err
+		return a.createRevision(ctx, spec)
 	}
 	auth, err := a.auth(s.Service)
 	if err != nil {
@@ -204,9 +213,6 @@ func (a *applier) update(ctx context.Context, s Step) error {
 		spec := configSpec(s.Payload)
 		spec.Data = nil
 		_, err := a.api.ConfigUpdate(ctx, s.ID, client.ConfigUpdateOptions{Version: s.Version, Spec: spec})
-		return err
-	}
-	if err := a.wait(ctx, s.Service); err != nil {
 		return err
 	}
 	fmt.Fprintf(a.out, "Updating service %s (id: %s)\n", s.Name, s.ID)

@@ -398,7 +398,14 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 	a.undos, a.lastTry = f.undos, last
 	err := a.apply(ctx, plan)
 	f.undos = a.undos
+	result := applied
+	defer func() {
+		if err := recordOutcome(ctx, a.api, plan, result); err != nil {
+			fmt.Fprintf(docker.Err(), "The history of the stack does not show how this deploy has ended: %v\n", err)
+		}
+	}()
 	if err != nil {
+		result = outcomeOf(err, unfinished)
 		return notServing(err)
 	}
 	if f.detach {
@@ -408,11 +415,13 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout) {
 			fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
 		}
+		result = outcomeOf(err, applied)
 		return notServing(err)
 	}
 	if err := checkSuperseded(ctx, docker.Client(), plan, have); err != nil {
 		return notServing(err)
 	}
+	result = served
 	if !f.quiet {
 		tasks := 0
 		for _, name := range servicesOf(plan) {

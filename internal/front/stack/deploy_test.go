@@ -123,6 +123,16 @@ func TestDeploySurvivesLeaderLoss(t *testing.T) {
 
 // New credentials are sent for unchanged services and change nothing else. Without credentials, services
 // keep their old ones. Jobs do not run again.
+func TestAnInterruptedWaitForADependencySaysWhatIsLeft(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var out bytes.Buffer
+	a := &applier{out: &out, wait: func(context.Context, *compose.Service) error { cancel(); return errors.New("") }}
+	err := a.apply(ctx, &Plan{Steps: []Step{{Verb: Create, Kind: KindService, Name: "web"}}})
+	if err == nil || !strings.Contains(err.Error(), "interrupted before it could create service web") || out.Len() > 0 {
+		t.Errorf("error %q, output %q", err, out.String())
+	}
+}
+
 func TestADeploySendsNewCredentials(t *testing.T) {
 	text := "services: {web: {image: registry.example/web}, public: {image: busybox}, once: {image: registry.example/once, deploy: {mode: replicated-job}}}"
 	s := newSwarmed()

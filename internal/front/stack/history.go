@@ -82,14 +82,15 @@ func (l *revisionLine) Deployed() string {
 func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
 
 // Changes returns the description of the changes.
-func (l *revisionLine) Changes() string { return l.r.Note }
+func (l *revisionLine) Changes() string { return l.r.Summary() }
 
 func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 	var run runFlags
 	var ownRights bool
 	cmd := &cobra.Command{
 		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
-		Long: "Return a stack to a revision: to the one before the last, if none is named.\n\nWhat has come since stays in the history. Exit codes are those of deploy.",
+		Long: "Return a stack to a revision. The default is the one before the last, without\nthose that have failed or are unfinished.\n\n" +
+			"What has come since stays in the history. Exit codes are those of deploy.",
 		Args: dockercli.RequiresRangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkName(args[0]); err != nil {
@@ -123,7 +124,7 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 }
 
 // planRevision plans the return to a revision. If number is 0, it is the newest revision or,
-// without newest, the one before it.
+// without newest, the last good one before it.
 func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*Plan, *State, error) {
 	have, err := read(ctx, api, stack)
 	if err != nil {
@@ -157,9 +158,9 @@ func (s *State) revision(stack string, number int, newest bool) (*Revision, erro
 	}
 	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
 	if number == 0 {
-		at = len(s.Revisions) - 2
-		if newest {
-			at++
+		at = len(s.Revisions) - 1
+		for !newest && at >= 0 && (at == len(s.Revisions)-1 || s.Revisions[at].mark() != "") {
+			at--
 		}
 	}
 	switch {
@@ -167,6 +168,8 @@ func (s *State) revision(stack string, number int, newest bool) (*Revision, erro
 		return &s.Revisions[at], nil
 	case number == 0 && len(s.Revisions) == 1:
 		return nil, errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
+	case number == 0 && len(s.Revisions) > 1:
+		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed or are unfinished: name one to deploy it anyway", stack)
 	case number == 0:
 		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
 	}

@@ -66,6 +66,8 @@ type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
 
+	marked string // name of the revision's config, if it is new or marked; see recordOutcome
+
 	from  string // id of the revision that it goes back to, if a limited client has written that
 	limit string // see limitTo
 	asked bool   // registries were asked for the digests of changed images
@@ -303,7 +305,9 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 			r.labels = sharedLabels(old[len(old)-1], p.Stack)
 		}
 		p.Steps = slices.Insert(p.Steps, before, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
-		kept = append(kept, p.Stack)
+		kept, p.marked = append(kept, p.Stack), revisionName(p.Stack.Name, next)
+	} else if old[len(old)-1].mark() != "" {
+		p.marked = revisionName(p.Stack.Name, next-1)
 	}
 	gone := max(0, len(old)+len(kept)-maxRevisions)
 	for _, r := range old[:gone] {

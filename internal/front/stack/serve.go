@@ -25,6 +25,7 @@ type serviceStatus struct {
 	GiveUpAfter     time.Duration // how long Why may last before the deployment fails; 0: no limit
 	RolledBack      bool          // the service has its previous spec again
 	FailedTask      *swarm.Task   // the task that Why describes
+	Probation       time.Duration // how long the tasks must keep running, because those before them have soon failed
 	Failures        int           // number of failed tasks, since the watcher may miss the time between two tasks
 }
 
@@ -35,6 +36,7 @@ const (
 	maxFailures    = 3                // of one slot, before the service counts as failed
 	pendingTimeout = 30 * time.Second // for a task without a suitable node: one may become free
 	restartTimeout = 2 * time.Second  // for a slot without a task: the next one may be on its way
+	crashTime      = time.Minute      // a task that fails sooner may be followed by another that does
 	immediately    = time.Nanosecond
 )
 
@@ -130,6 +132,10 @@ func replicasOf(m swarm.ServiceMode) *uint64 {
 func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int) {
 	slices.SortFunc(tasks, func(a, b swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) }) // the newest first
 	at := slices.IndexFunc(tasks, func(t swarm.Task) bool { return wanted(t) && !ended(t) })
+	last := slices.IndexFunc(tasks, func(t swarm.Task) bool { return broke(s, t) })
+	if at >= 0 && last > at+1 { // another task has run since
+		last = -1
+	}
 	switch runs := at >= 0 && tasks[at].Status.State == swarm.TaskStateRunning; {
 	case runs && st.Job:
 		st.Now = string(swarm.TaskStateRunning)
@@ -138,9 +144,11 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	case runs || st.Job && slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.Status.State == swarm.TaskStateComplete }):
 		st.Serving++
 		st.Started++
+		if runs && last >= 0 {
+			st.Probation = max(st.Probation, probation(tasks[at], tasks[last]))
+		}
 		return
 	}
-	last := slices.IndexFunc(tasks, func(t swarm.Task) bool { return broke(s, t) })
 	if at < 0 {
 		if tasks[0].Status.State == swarm.TaskStateComplete && last != 0 { // it has completed
 			st.Serving++
@@ -165,6 +173,15 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	case last >= 0:
 		st.setWhy(tasks[last], "has ended: "+reason(tasks[last]), 0)
 	}
+}
+
+// probation returns how long a running task must be watched to see that it outlives the failed one before it.
+func probation(running, before swarm.Task) time.Duration {
+	lifetime := before.Status.Timestamp.Sub(before.CreatedAt)
+	if lifetime > crashTime || time.Since(running.Status.Timestamp) > 2*crashTime { // the client's clock may differ
+		return 0
+	}
+	return max(lifetime, 0) + steady
 }
 
 // restartDelay returns the delay that a service has set, or 0.

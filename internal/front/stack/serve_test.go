@@ -40,6 +40,8 @@ func TestReasonsForMissingTasks(t *testing.T) {
 			tasks: []swarm.Task{ok, task(2, 1, run, run, ""), task(2, 9, down, swarm.TaskStateFailed, "x")}},
 		{name: "comes", spec: plain, tasks: []swarm.Task{ok, task(2, 1, run, swarm.TaskStatePreparing, "")}, serving: 1},
 		{name: "task not created yet", spec: plain, tasks: []swarm.Task{ok}, serving: 1},
+		{name: "an earlier failure is not the reason", spec: plain, serving: 1, tasks: []swarm.Task{ok,
+			task(2, 1, run, swarm.TaskStateReady, ""), task(2, 5, down, run, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3")}},
 		{name: "failed once", spec: plain, failures: 1, serving: 1, why: "has ended: exit 3",
 			tasks: []swarm.Task{ok, task(2, 1, run, swarm.TaskStateReady, ""), task(2, 9, down, swarm.TaskStateFailed, "exit 3")}},
 		{name: "goes on failing", spec: plain, failures: 3, serving: 1, why: "has ended 3 times: exit 3", patience: immediately,

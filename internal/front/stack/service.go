@@ -38,7 +38,9 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 	case st.Job && st.FailedTask != nil && ended(*st.FailedTask) && limitsAttempts(policy):
 		st.GiveUpAfter = 0 // the swarm says when the job has failed
 	}
-	w.record(name, st)
+	if w.record(name, st); trouble == "" && w.onProbation(name) {
+		trouble = "runs again after a failure"
+	}
 	return trouble, w.failure(ctx, name)
 }
 

@@ -165,6 +165,11 @@ func (w *watcher) record(name string, st serviceStatus) {
 	w.state[name] = st
 }
 
+// onProbation reports whether the tasks of a service may be about to fail like those before them.
+func (w *watcher) onProbation(name string) bool {
+	return time.Since(w.since[name]) < w.state[name].Probation
+}
+
 // count updates the number of failures, because the swarm deletes old tasks. Tasks that had failed
 // before the deployment do not count: the deployment may have fixed the cause.
 func (w *watcher) count(s swarm.Service, tasks []swarm.Task) {
@@ -252,7 +257,7 @@ func (w *watcher) awaitDependencies(ctx context.Context, s *compose.Service, pro
 				return true, nil
 			}
 			// Without a health check, a service counts as healthy if it keeps running for a while.
-			if st.serves() && (checked(serviceNamed(w.now, name)) || time.Since(w.since[name]) >= steady) {
+			if st.serves() && !w.onProbation(name) && (checked(serviceNamed(w.now, name)) || time.Since(w.since[name]) >= steady) {
 				return true, nil
 			}
 			return false, w.failure(ctx, name)
@@ -294,7 +299,7 @@ func (w *watcher) awaitServing(ctx context.Context, names []string, changed bool
 			if err := w.failure(ctx, name); err != nil {
 				return false, err
 			}
-			all = all && w.state[name].serves() && !w.since[name].IsZero()
+			all = all && w.state[name].serves() && !w.since[name].IsZero() && !w.onProbation(name)
 		}
 		return all && (!changed || time.Since(w.changed) >= steady), nil
 	})

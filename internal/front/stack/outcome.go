@@ -1,0 +1,83 @@
+package stack
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// outcome says how the deployment of a revision has ended.
+type outcome string
+
+const (
+	unfinished outcome = labels.OutcomeUnfinished // not all steps were carried out
+	notServed  outcome = labels.OutcomeFailed
+	applied    outcome = "applied" // all steps were carried out, but nobody has waited for the services
+	served     outcome = "served"
+)
+
+// outcomeOf returns the outcome of a deployment that has ended with err, and otherwise.
+func outcomeOf(err error, otherwise outcome) outcome {
+	if Failed(err) {
+		return notServed
+	}
+	return otherwise
+}
+
+// Summary describes the changes of a revision, and says if its deployment has gone wrong.
+func (r Revision) Summary() string {
+	if mark := r.mark(); mark != "" {
+		return strings.TrimSpace("(" + mark + ") " + r.Note)
+	}
+	return r.Note
+}
+
+// mark returns the label of a revision whose deployment has gone wrong, or "".
+func (r Revision) mark() string { return labels.Parse(r.labels).StackOutcome }
+
+// createRevision stores a revision as unfinished, which it stays if this client dies.
+func (a *applier) createRevision(ctx context.Context, spec swarm.ConfigSpec) error {
+	marked := spec
+	marked.Labels = maps.Clone(spec.Labels)
+	marked.Labels[labels.StackOutcome] = string(unfinished)
+	err := a.createConfig(ctx, marked)
+	if errdefs.IsInvalidArgument(err) { // managers of 1.0 do not know the label
+		return a.createConfig(ctx, spec)
+	}
+	return err
+}
+
+// recordOutcome updates the mark of the plan's revision. A revision without a mark gets none: it has been deployed before, so
+// a later failure has another cause.
+func recordOutcome(ctx context.Context, api client.APIClient, plan *Plan, o outcome) error {
+	if plan.marked == "" || o == unfinished {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	r, err := api.ConfigInspect(ctx, plan.marked, client.ConfigInspectOptions{})
+	if errdefs.IsNotFound(err) { // too large to be stored, or the stack was removed
+		return nil
+	} else if err != nil {
+		return err
+	}
+	spec := r.Config.Spec
+	switch was := outcome(spec.Labels[labels.StackOutcome]); {
+	case was == "" || was == o || was == notServed && o == applied:
+		return nil
+	case o == notServed:
+		spec.Labels[labels.StackOutcome] = string(o)
+	default:
+		delete(spec.Labels, labels.StackOutcome)
+	}
+	spec.Data = nil
+	_, err = api.ConfigUpdate(ctx, r.Config.ID, client.ConfigUpdateOptions{Version: r.Config.Version, Spec: spec})
+	return err
+}
