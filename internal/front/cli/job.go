@@ -39,7 +39,7 @@ func jobCommand(docker command.Cli) *cobra.Command {
 	}
 	var detach, quiet bool
 	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. "+
-		"A run that has not ended is stopped first.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or "+
+		"If a run has not ended, --schedule-overlap decides; by default none is started.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or "+
 		"fails three times without a limit on retries.",
 		func(ctx context.Context, docker command.Cli, name string) error {
 			return runJob(ctx, docker, name, detach, quiet)
