@@ -397,7 +397,7 @@ var table = []Label{
 		},
 		Values:  "`failed`, `unfinished`",
 		Default: "",
-		Help:    "Set by `skep stack deploy` on a revision that did not serve, or whose steps were not all carried out.",
+		Help:    "Set by `skep stack deploy` on a revision that did not serve, or whose deploy runs or was interrupted.",
 	},
 	{
 		Name: StackRevision, On: []Noun{Config}, Example: "1",

@@ -36,6 +36,25 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 			t.Errorf("history:\n%s\nwant:\n%s", got, want)
 		}
 	})
+	t.Run("a failure of a detached deploy is marked by the next", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m1", deploy("false")+" --detach")
+		f.refused(2, "non-zero exit", "m1", deploy("false"))
+		f.says("5 (failed)", "m1", "stack history shop --format", "{{.Revision}} {{.Changes}}")
+	})
+	t.Run("an interrupted wait", func(t *testing.T) {
+		f := f.in(t)
+		file := filepath.Join(t.TempDir(), "compose.yaml")
+		never := `services: {a: {image: busybox, init: true, command: sleep 1d, healthcheck: {test: "false", start_period: 1h}}}`
+		if err := os.WriteFile(file, []byte(never), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r := f.shell("m1", "$CLI stack deploy --resolve-image never -c "+file+" slow & "+
+			`until $CLI ps -q -f name=slow_a | grep -q .; do sleep 0.1; done; kill $!; wait; $CLI stack history slow`)
+		if !strings.Contains(r.out, "(unfinished) a is new") {
+			t.Errorf("history:\n%s%s", r.out, r.err)
+		}
+	})
 	t.Run("an update that ignores failures", func(t *testing.T) {
 		f := f.in(t)
 		f.do("m1", "service create --no-resolve-image --name b --init --restart-delay 100ms --update-monitor 1s busybox sleep 1d")

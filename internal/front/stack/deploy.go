@@ -398,24 +398,24 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 	a.undos, a.lastTry = f.undos, last
 	err := a.apply(ctx, plan)
 	f.undos = a.undos
-	result := applied
+	result := unfinished
 	defer func() {
 		if err := recordOutcome(ctx, a.api, plan, result); err != nil {
 			fmt.Fprintf(docker.Err(), "The history of the stack does not show how this deploy has ended: %v\n", err)
 		}
 	}()
 	if err != nil {
-		result = outcomeOf(err, unfinished)
+		result = outcomeOf(err)
 		return notServing(err)
 	}
-	if f.detach {
+	if result = applied; f.detach {
 		return nil
 	}
 	if err := w.awaitServing(ctx, servicesOf(plan), plan.Changes(), show); err != nil {
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout) {
 			fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
 		}
-		result = outcomeOf(err, applied)
+		result = outcomeOf(err)
 		return notServing(err)
 	}
 	if err := checkSuperseded(ctx, docker.Client(), plan, have); err != nil {

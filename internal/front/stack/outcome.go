@@ -17,18 +17,18 @@ import (
 type outcome string
 
 const (
-	unfinished outcome = labels.OutcomeUnfinished // not all steps were carried out
+	unfinished outcome = labels.OutcomeUnfinished // it runs, or was interrupted
 	notServed  outcome = labels.OutcomeFailed
 	applied    outcome = "applied" // all steps were carried out, but nobody has waited for the services
 	served     outcome = "served"
 )
 
-// outcomeOf returns the outcome of a deployment that has ended with err, and otherwise.
-func outcomeOf(err error, otherwise outcome) outcome {
+// outcomeOf returns the outcome of a deployment that has ended with an error.
+func outcomeOf(err error) outcome {
 	if Failed(err) {
 		return notServed
 	}
-	return otherwise
+	return unfinished
 }
 
 // Summary describes the changes of a revision, and says if its deployment has gone wrong.
@@ -54,15 +54,14 @@ func (a *applier) createRevision(ctx context.Context, spec swarm.ConfigSpec) err
 	return err
 }
 
-// recordOutcome updates the mark of the plan's revision. A revision without a mark gets none: it has been deployed before, so
-// a later failure has another cause.
+// recordOutcome updates the mark of the plan's revision. An interrupted deployment leaves it as it is.
 func recordOutcome(ctx context.Context, api client.APIClient, plan *Plan, o outcome) error {
-	if plan.marked == "" || o == unfinished {
+	if plan.revision == "" || o == unfinished {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	r, err := api.ConfigInspect(ctx, plan.marked, client.ConfigInspectOptions{})
+	r, err := api.ConfigInspect(ctx, plan.revision, client.ConfigInspectOptions{})
 	if errdefs.IsNotFound(err) { // too large to be stored, or the stack was removed
 		return nil
 	} else if err != nil {
@@ -70,7 +69,7 @@ func recordOutcome(ctx context.Context, api client.APIClient, plan *Plan, o outc
 	}
 	spec := r.Config.Spec
 	switch was := outcome(spec.Labels[labels.StackOutcome]); {
-	case was == "" || was == o || was == notServed && o == applied:
+	case was == "" && o != notServed || was == o || was == notServed && o == applied:
 		return nil
 	case o == notServed:
 		spec.Labels[labels.StackOutcome] = string(o)

@@ -66,11 +66,10 @@ type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
 
-	marked string // name of the revision's config, if it is new or marked; see recordOutcome
-
-	from  string // id of the revision that it goes back to, if a limited client has written that
-	limit string // see limitTo
-	asked bool   // registries were asked for the digests of changed images
+	revision string // name of the config that stores Stack; see recordOutcome
+	from     string // id of the revision that it goes back to, if a limited client has written that
+	limit    string // see limitTo
+	asked    bool   // registries were asked for the digests of changed images
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -305,9 +304,9 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 			r.labels = sharedLabels(old[len(old)-1], p.Stack)
 		}
 		p.Steps = slices.Insert(p.Steps, before, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
-		kept, p.marked = append(kept, p.Stack), revisionName(p.Stack.Name, next)
-	} else if old[len(old)-1].mark() != "" {
-		p.marked = revisionName(p.Stack.Name, next-1)
+		kept, p.revision = append(kept, p.Stack), revisionName(p.Stack.Name, next)
+	} else {
+		p.revision = revisionName(p.Stack.Name, next-1)
 	}
 	gone := max(0, len(old)+len(kept)-maxRevisions)
 	for _, r := range old[:gone] {
