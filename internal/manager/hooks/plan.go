@@ -24,15 +24,17 @@ import (
 
 const (
 	defaultTimeout = 10 * time.Minute
-	maxName        = 63 // of a service
-	maxLost        = 3  // runs of a command that end with their host
+	reportTime     = time.Minute // after an election, for a node to report its tasks or be found down
+	maxName        = 63          // of a service
+	maxLost        = 3           // runs of a command that end with their host
 )
 
 // planner plans one pass.
 type planner struct {
-	now   time.Time
-	v     store.View
-	newID func() string
+	now     time.Time
+	elected time.Time // when this manager began to lead
+	v       store.View
+	newID   func() string
 	// tail returns the last lines of a task's log.
 	tail          func(task string) string
 	checkRollback func(store.View, *cluster.Service) error // may be nil
@@ -169,7 +171,11 @@ func (p *planner) result(job *cluster.Service) result {
 			return r
 		}
 	}
-	if end := reconcile.After(job.JobStarted, job.HookOf.Timeout, p.now); end.After(p.now) {
+	end := reconcile.After(job.JobStarted, job.HookOf.Timeout, p.now)
+	if reported := p.elected.Add(reportTime); job.JobStarted.Before(p.elected) && end.Before(reported) {
+		end = reported // the command may have ended while there was no leader
+	}
+	if end.After(p.now) {
 		p.again = reconcile.Sooner(p.again, end)
 		return r
 	}

@@ -51,3 +51,14 @@ func TestACommandIsRepeatedAfterAPowerCut(t *testing.T) {
 		t.Errorf("hook = %+v, want a failure, since the command may be the cause", h)
 	}
 }
+
+func TestANewLeaderWaitsForTheResultOfACommand(t *testing.T) {
+	now := time.Now()
+	job := &cluster.Service{ID: "job", JobStarted: now.Add(-time.Hour), HookOf: &cluster.HookJob{Timeout: time.Second}}
+	for leads, ended := range map[time.Duration]bool{0: false, 5 * time.Minute: true} {
+		p := planner{now: now, elected: now.Add(-leads), v: store.New().View()}
+		if r := p.result(job); r.ended != ended {
+			t.Errorf("%v after the election: %+v", leads, r)
+		}
+	}
+}
