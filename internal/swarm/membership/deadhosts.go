@@ -48,6 +48,7 @@ type deadHostFilter struct {
 	assigning keylock.Mutex                // held during Agent.Assign; guards the following
 	endpoints map[string]*cluster.Endpoint // as the managers have sent them, by item id
 	routes    map[string]*cluster.Route
+	assigned  bool                  // Assign has been called
 	dead      map[string]netip.Addr // by node
 }
 
@@ -72,7 +73,7 @@ func (f *deadHostFilter) Assign(ctx context.Context, complete bool, items []clus
 		return err
 	}
 	defer f.assigning.Unlock()
-	if complete {
+	if f.assigned = true; complete {
 		clear(f.endpoints)
 		clear(f.routes)
 	}
@@ -154,6 +155,10 @@ func (f *deadHostFilter) watch(ctx context.Context) {
 func (f *deadHostFilter) check(ctx context.Context) (again bool) {
 	suspects := f.gossip.DeadAddrs()
 	if f.assigning.LockContext(ctx) != nil {
+		return false
+	}
+	if !f.assigned { // without endpoints, the dead hosts of an earlier member would be forgotten
+		f.assigning.Unlock()
 		return false
 	}
 	before := f.dead

@@ -62,7 +62,9 @@ func TestWithoutALeaderDeadHostsGetNoConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &balancer{changed: make(chan struct{}, 1), suspects: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, serving: map[string]bool{}}
 		f := newDeadHostFilter(b, b, &Config{Answers: b.answers})
-		go f.Run(t.Context())
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go f.Run(ctx)
 		addr, data := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("198.51.100.2")
 		assign := func() {
 			err := f.Assign(t.Context(), true, []cluster.Item{
@@ -123,5 +125,15 @@ func TestWithoutALeaderDeadHostsGetNoConnections(t *testing.T) {
 		want("a new leader does not know that yet", "a")
 		host(true)
 		want("it has returned to the leader", "ab")
+
+		stop()
+		host(false, addr, data)
+		f = newDeadHostFilter(b, b, &Config{Answers: b.answers})
+		f.dead = map[string]netip.Addr{"two": addr}
+		go f.Run(t.Context())
+		synctest.Wait()
+		f.Connected(true)
+		assign()
+		want("a forced new cluster has inherited it", "a")
 	})
 }
