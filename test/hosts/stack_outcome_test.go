@@ -55,6 +55,18 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 			t.Errorf("history:\n%s%s", r.out, r.err)
 		}
 	})
+	t.Run("a crash within the monitor period", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m1", deploy("sleep 1d"))
+		f.refused(2, "non-zero exit (7)", "m1", deploy("sh -c 'sleep 3; exit 7'"))
+	})
+	t.Run("an interrupted service create", func(t *testing.T) {
+		r := f.in(t).shell("m1", "$CLI service create --no-resolve-image --name c --constraint node.labels.x==y busybox & "+
+			`until $CLI service ps c 2>&1 | grep -q suitable; do sleep 0.1; done; kill $!; wait $!; echo exit $?`)
+		if !strings.Contains(r.out, "exit 143") || !strings.Contains(r.err, "Interrupted.") {
+			t.Errorf("%s%s", r.out, r.err)
+		}
+	})
 	t.Run("an update that ignores failures", func(t *testing.T) {
 		f := f.in(t)
 		f.do("m1", "service create --no-resolve-image --name b --init --restart-delay 100ms --update-monitor 1s busybox sleep 1d")

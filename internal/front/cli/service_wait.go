@@ -131,6 +131,10 @@ func (c *watchingClient) result(ctx context.Context, err error) error {
 			}
 		}
 	}
+	if ctx.Err() != nil { // docker's command may take that for success
+		fmt.Fprintln(c.out, "Interrupted. A change that the swarm has accepted goes on; 'skep service ps' shows how far it is.")
+		return context.Cause(ctx)
+	}
 	if err != nil && c.failed {
 		return dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: err.Error()}
 	}

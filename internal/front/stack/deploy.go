@@ -408,7 +408,8 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		result = outcomeOf(err)
 		return notServing(err)
 	}
-	if result = applied; f.detach {
+	if f.detach {
+		result = applied
 		return nil
 	}
 	if err := w.awaitServing(ctx, servicesOf(plan), plan.Changes(), show); err != nil {

@@ -79,6 +79,10 @@ func (f *fakeDocker) ServiceUpdate(_ context.Context, _ string, o client.Service
 	return r, nil
 }
 
+func (f *fakeDocker) ConfigInspect(context.Context, string, client.ConfigInspectOptions) (r client.ConfigInspectResult, err error) {
+	return r, errs.NotFoundf("no such config")
+}
+
 // plan plans the creation of those of the networks a, b and c that do not exist.
 func (f *fakeDocker) plan(context.Context) (*Plan, *State, error) {
 	if err := f.fails["plan"]; err != nil {

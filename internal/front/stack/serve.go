@@ -25,7 +25,7 @@ type serviceStatus struct {
 	GiveUpAfter     time.Duration // how long Why may last before the deployment fails; 0: no limit
 	RolledBack      bool          // the service has its previous spec again
 	FailedTask      *swarm.Task   // the task that Why describes
-	Probation       time.Duration // how long the tasks must keep running, because those before them have soon failed
+	Probation       time.Duration // how long the tasks must keep running: after a crash, and while an update is monitored
 	Failures        int           // number of failed tasks, since the watcher may miss the time between two tasks
 }
 
@@ -37,6 +37,7 @@ const (
 	pendingTimeout = 30 * time.Second // for a task without a suitable node: one may become free
 	restartTimeout = 2 * time.Second  // for a slot without a task: the next one may be on its way
 	crashTime      = time.Minute      // a task that fails sooner may be followed by another that does
+	maxMonitor     = 2 * time.Minute  // for an update to complete once its tasks run
 	immediately    = time.Nanosecond
 )
 
@@ -93,6 +94,7 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 				st.Why, st.GiveUpAfter = why, immediately
 			}
 		case swarm.UpdateStateUpdating:
+			st.Probation = maxMonitor // the swarm may still pause it or roll it back
 			if cluster.HookUnplaced(u.Message) || strings.HasPrefix(u.Message, cluster.WaitsForAllocation) {
 				st.Why, st.GiveUpAfter, st.FailedTask = "is "+u.Message, pendingTimeout, nil
 			} else if cluster.HookWaits(u.Message) {

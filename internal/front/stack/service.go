@@ -39,7 +39,7 @@ func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble stri
 		st.GiveUpAfter = 0 // the swarm says when the job has failed
 	}
 	if w.record(name, st); trouble == "" && w.onProbation(name) {
-		trouble = "runs again after a failure"
+		trouble = "has only just started"
 	}
 	return trouble, w.failure(ctx, name)
 }

@@ -165,7 +165,7 @@ func (w *watcher) record(name string, st serviceStatus) {
 	w.state[name] = st
 }
 
-// onProbation reports whether the tasks of a service may be about to fail like those before them.
+// onProbation reports whether the tasks of a service have yet to show that they keep running.
 func (w *watcher) onProbation(name string) bool {
 	return time.Since(w.since[name]) < w.state[name].Probation
 }
