@@ -99,6 +99,7 @@ func TestTheKeyChanges(t *testing.T) {
 		eventually(t, "it is gone", func() bool { return len(ga.Alive()) == 1 })
 	}
 	gc, _ := node(t, "c", netip.MustParseAddr("127.46.1.3"), old, a)
+	eventually(t, "the node with the old key runs", func() bool { return len(gc.Alive()) > 0 })
 	gd, _ := node(t, "d", netip.MustParseAddr("127.46.1.4"), next, a)
 	eventually(t, "a newcomer with the key is heard", func() bool { return len(gd.Alive()) == 2 })
 	if len(gc.Alive()) != 1 {
