@@ -16,7 +16,8 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 	f.swarm([]string{"m1"}, nil)
 	deploy := func(command string) string {
 		file := filepath.Join(t.TempDir(), "compose.yaml")
-		text := fmt.Sprintf(`services: {a: {image: busybox, init: true, command: %q, deploy: {restart_policy: {delay: 100ms}}}}`, command)
+		text := fmt.Sprintf(`services: {a: {image: busybox, init: true, command: %q,
+  deploy: {restart_policy: {delay: 100ms}, update_config: {monitor: 8s}}}}`, command)
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -60,6 +61,12 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 		f.do("m1", deploy("sleep 1d"))
 		f.refused(2, "non-zero exit (7)", "m1", deploy("sh -c 'sleep 3; exit 7'"))
 	})
+	t.Run("a failing service that the file does not have", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m1", "service create -d --no-resolve-image --name shop_old -l com.docker.stack.namespace=shop --restart-delay 100ms busybox false")
+		defer f.do("m1", "service rm shop_old")
+		f.says("Stack shop serves", "m1", deploy("sleep 1d")+" --timeout 1m")
+	})
 	t.Run("an interrupted service create", func(t *testing.T) {
 		r := f.in(t).shell("m1", "$CLI service create --no-resolve-image --name c --constraint node.labels.x==y busybox & "+
 			`until $CLI service ps c 2>&1 | grep -q suitable; do sleep 0.1; done; kill $!; wait $!; echo exit $?`)
@@ -69,7 +76,7 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 	})
 	t.Run("an update that ignores failures", func(t *testing.T) {
 		f := f.in(t)
-		f.do("m1", "service create --no-resolve-image --name b --init --restart-delay 100ms --update-monitor 1s busybox sleep 1d")
-		f.refused(2, "non-zero exit (3)", "m1", "service update --no-resolve-image --update-failure-action continue b --args", "sh -c 'sleep 1; exit 3'")
+		f.do("m1", "service create --no-resolve-image --name b --init busybox sleep 1d")
+		f.refused(2, "non-zero exit (1)", "m1", "service update --no-resolve-image --update-failure-action continue --args false b")
 	})
 }

@@ -87,7 +87,6 @@ type watcher struct {
 	failures map[string]map[place]int // number of failed tasks, by service
 	state    map[string]serviceStatus
 	since    map[string]time.Time // when a service's status has last changed
-	changed  time.Time            // when any status has last changed
 	was      *State               // before the deployment
 	now      *State               // the services at the last refresh
 
@@ -159,8 +158,7 @@ func (w *watcher) record(name string, st serviceStatus) {
 	old := w.state[name]
 	if w.since[name].IsZero() || st.Serving != old.Serving || st.Wanted != old.Wanted || st.Started != old.Started ||
 		st.Why != old.Why || st.Failures != old.Failures {
-		w.changed = time.Now()
-		w.since[name] = w.changed
+		w.since[name] = time.Now()
 	}
 	w.state[name] = st
 }
@@ -299,9 +297,9 @@ func (w *watcher) awaitServing(ctx context.Context, names []string, changed bool
 			if err := w.failure(ctx, name); err != nil {
 				return false, err
 			}
-			all = all && w.state[name].serves() && !w.since[name].IsZero() && !w.onProbation(name)
+			all = all && w.state[name].serves() && !w.onProbation(name) && (!changed || time.Since(w.since[name]) >= steady)
 		}
-		return all && (!changed || time.Since(w.changed) >= steady), nil
+		return all, nil
 	})
 	if errors.Is(err, errTimeout) {
 		for _, name := range names {
