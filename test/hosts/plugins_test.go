@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,6 +28,8 @@ func newCLIPlugins(f *fleet, host, from string) cliPlugins {
 		f.t.Fatal(err)
 	}
 	p.env = []string{"DOCKER_CONFIG=" + config, "COMPOSE_FILE=" + filepath.Join(p.dir, "compose.yaml"), "BUILDKIT_PROGRESS=plain", "SKEP_HOST=" + host}
+	// Compose leaves the pid file of a watch behind. In the home directory, it blocks a later run whose pid is in use.
+	p.env = append(p.env, "XDG_RUNTIME_DIR="+f.t.TempDir())
 	return p
 }
 
@@ -37,7 +40,7 @@ func (p cliPlugins) command(line string) (env []string, name string, args []stri
 	if words[0] == "skep" {
 		return p.env, skepBin(), words[1:]
 	}
-	return append(p.env, strings.Replace(p.env[3], "SKEP", "DOCKER", 1)), words[0], words[1:]
+	return append(slices.Clip(p.env), strings.Replace(p.env[3], "SKEP", "DOCKER", 1)), words[0], words[1:]
 }
 
 // expect runs a command line that must exit with the given code and print want. It returns the output.
