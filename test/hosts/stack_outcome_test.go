@@ -36,6 +36,7 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 		if got := f.do("m1", "stack history shop --format", "{{.Revision}} {{.Changes}}"); strings.ReplaceAll(got, "command", "args") != want {
 			t.Errorf("history:\n%s\nwant:\n%s", got, want)
 		}
+		f.refused(1, "equal the last", "m1", "stack rollback shop")
 	})
 	t.Run("a failure of a detached deploy is marked by the next", func(t *testing.T) {
 		f := f.in(t)
@@ -78,5 +79,20 @@ func TestFailedDeploysAreNotTakenForGood(t *testing.T) {
 		f := f.in(t)
 		f.do("m1", "service create --no-resolve-image --name b --init busybox sleep 1d")
 		f.refused(2, "non-zero exit (1)", "m1", "service update --no-resolve-image --update-failure-action continue --args false b")
+	})
+	t.Run("an update that another client undoes", func(t *testing.T) {
+		f := f.in(t)
+		f.do("m1", "service create -d --no-resolve-image --name d --init busybox sleep 1d")
+		r := f.shell("m1", `$CLI service update --no-resolve-image --constraint-add node.labels.x==y d & `+
+			`until $CLI service ps d | grep -q suitable; do sleep 0.1; done; sleep 1; `+
+			`$CLI service update -d --no-resolve-image --constraint-rm node.labels.x==y d; wait $!; echo exit $?`)
+		if !strings.Contains(r.out, "exit 2") || !strings.Contains(r.err, "changed again meanwhile") {
+			t.Errorf("%s%s", r.out, r.err)
+		}
+	})
+	t.Run("a failed update beside old tasks", func(t *testing.T) {
+		f := f.in(t)
+		f.refused(2, "0 of 1 new tasks run, and 1 of the previous version", "m1",
+			"service update --no-resolve-image --update-order start-first --update-failure-action continue --restart-delay 100ms --init=false --entrypoint /none d")
 	})
 }

@@ -41,11 +41,12 @@ type watchingClient struct {
 }
 
 type watchedService struct {
-	last      swarm.Service
-	written   bool
-	rollsBack bool // the command has asked for a rollback
-	watch     stack.ServiceWatch
-	checked   time.Time // zero unless the command waits for the service
+	last          swarm.Service
+	before, after stack.Snapshot // the command's write; before is nil for a new service
+	written       bool
+	rollsBack     bool // the command has asked for a rollback
+	watch         stack.ServiceWatch
+	checked       time.Time // zero unless the command waits for the service
 }
 
 // ServiceCreate implements client.APIClient.
@@ -86,10 +87,11 @@ func (c *watchingClient) ServiceInspect(ctx context.Context, ref string, opts cl
 	}
 	s := c.services[r.Service.ID]
 	if s == nil || !s.written {
-		c.services[r.Service.ID] = &watchedService{last: r.Service}
+		c.services[r.Service.ID] = &watchedService{last: r.Service, before: stack.SnapshotOf(r.Service.Spec)} // the command edits the spec
 		return r, nil
 	}
 	if s.checked.IsZero() {
+		s.after = stack.SnapshotOf(r.Service.Spec)
 		if s.rollsBack { // that rollback is no failure
 			s.last = r.Service
 		}
@@ -124,6 +126,10 @@ func (c *watchingClient) result(ctx context.Context, err error) error {
 		}
 		if err == nil {
 			err = c.settle(ctx, s)
+		}
+		if err == nil && s.before != nil {
+			err = stack.Undone(s.before, s.after, s.last.Spec)
+			c.failed = c.failed || err != nil
 		}
 		if err != nil && paused(s.last) && s.last.JobStatus == nil { // the status has only the id of the task
 			if why := s.watch.LastFailure(ctx, s.last); why != "" {

@@ -101,7 +101,8 @@ func (a *applier) step(ctx context.Context, s Step) (err error) {
 		case errors.Is(err, errTimeout):
 			return fmt.Errorf("service %s still waits for those that it depends on: %w", s.Name, err)
 		case ctx.Err() != nil:
-			return fmt.Errorf("the deploy was interrupted before it could %s service %s: deploy again to complete it", s.Verb, s.Name)
+			return fmt.Errorf("the deploy was interrupted before it could %s service %s: deploy again to complete it%.0w",
+				s.Verb, s.Name, context.Cause(ctx)) // which is not printed, but sets the exit code
 		case err != nil:
 			return refusedError{fmt.Errorf("failed to %s %s %s: %w", s.Verb, s.Kind, s.Name, err)}
 		}

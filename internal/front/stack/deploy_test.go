@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // fakeDocker is a command line whose daemon only has networks.
@@ -125,18 +126,41 @@ func TestDeploySurvivesLeaderLoss(t *testing.T) {
 	}
 }
 
-// New credentials are sent for unchanged services and change nothing else. Without credentials, services
-// keep their old ones. Jobs do not run again.
 func TestAnInterruptedWaitForADependencySaysWhatIsLeft(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var out bytes.Buffer
 	a := &applier{out: &out, wait: func(context.Context, *compose.Service) error { cancel(); return errors.New("") }}
 	err := a.apply(ctx, &Plan{Steps: []Step{{Verb: Create, Kind: KindService, Name: "web"}}})
-	if err == nil || !strings.Contains(err.Error(), "interrupted before it could create service web") || out.Len() > 0 {
+	if !errors.Is(err, context.Canceled) || !strings.HasSuffix(err.Error(), "create service web: deploy again to complete it") || out.Len() > 0 {
 		t.Errorf("error %q, output %q", err, out.String())
 	}
 }
 
+// oldManager refuses the label of outcomes, as managers of 1.0 do.
+type oldManager struct {
+	client.APIClient
+	created []swarm.ConfigSpec
+}
+
+func (m *oldManager) ConfigCreate(_ context.Context, opts client.ConfigCreateOptions) (client.ConfigCreateResult, error) {
+	if _, marked := opts.Spec.Labels[labels.StackOutcome]; marked {
+		return client.ConfigCreateResult{}, errs.Invalidf("unknown label")
+	}
+	m.created = append(m.created, opts.Spec)
+	return client.ConfigCreateResult{}, nil
+}
+
+func TestAnOldManagerGetsARevisionWithoutAMark(t *testing.T) {
+	m, a := &oldManager{}, newApplier(&State{})
+	a.api = m
+	err := a.createRevision(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Labels: map[string]string{labelRevision: "1"}}})
+	if err != nil || len(m.created) != 1 {
+		t.Errorf("created %v: %v", m.created, err)
+	}
+}
+
+// New credentials are sent for unchanged services and change nothing else. Without credentials, services
+// keep their old ones. Jobs do not run again.
 func TestADeploySendsNewCredentials(t *testing.T) {
 	text := "services: {web: {image: registry.example/web}, public: {image: busybox}, once: {image: registry.example/once, deploy: {mode: replicated-job}}}"
 	s := newSwarmed()

@@ -89,7 +89,7 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 	var ownRights bool
 	cmd := &cobra.Command{
 		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
-		Long: "Return a stack to a revision. The default is the one before the last, without\nthose that have failed or are unfinished.\n\n" +
+		Long: "Return a stack to a revision. The default is the one before the last, without\nthose that have failed, are unfinished or equal the last.\n\n" +
 			"What has come since stays in the history. Exit codes are those of deploy.",
 		Args: dockercli.RequiresRangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -124,7 +124,7 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 }
 
 // planRevision plans the return to a revision. If number is 0, it is the newest revision or,
-// without newest, the last good one before it.
+// without newest, the last good one that differs from it.
 func planRevision(ctx context.Context, api client.APIClient, stack string, number int, newest bool) (*Plan, *State, error) {
 	have, err := read(ctx, api, stack)
 	if err != nil {
@@ -157,9 +157,9 @@ func (s *State) revision(stack string, number int, newest bool) (*Revision, erro
 		return nil, err
 	}
 	at := slices.IndexFunc(s.Revisions, func(r Revision) bool { return r.Number == number })
-	if number == 0 {
-		at = len(s.Revisions) - 1
-		for !newest && at >= 0 && (at == len(s.Revisions)-1 || s.Revisions[at].mark() != "") {
+	if last := len(s.Revisions) - 1; number == 0 {
+		at = last
+		for !newest && at >= 0 && (at == last || s.Revisions[at].mark() != "" || equalStacks(s.Revisions[at].Stack, s.Revisions[last].Stack)) {
 			at--
 		}
 	}
@@ -169,7 +169,7 @@ func (s *State) revision(stack string, number int, newest bool) (*Revision, erro
 	case number == 0 && len(s.Revisions) == 1:
 		return nil, errs.NotFoundf("stack %s has one revision only: there is none before it", stack)
 	case number == 0 && len(s.Revisions) > 1:
-		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed or are unfinished: name one to deploy it anyway", stack)
+		return nil, errs.NotFoundf("all earlier revisions of stack %s have failed, are unfinished or equal the last: name one to deploy it anyway", stack)
 	case number == 0:
 		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
 	}

@@ -21,18 +21,18 @@ func WatchService(api client.APIClient, before swarm.Service) ServiceWatch {
 // if nothing is known to be wrong. If the service will not serve, Failed reports true for the error.
 func (sw ServiceWatch) Check(ctx context.Context, s swarm.Service) (trouble string, err error) {
 	w, name := sw.w, s.Spec.Name
-	tasks, err := w.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")})
+	tasks, err := w.presentTasks(ctx, s)
 	if err != nil {
 		return "", err
 	}
 	w.now = &State{Services: []swarm.Service{s}}
-	st := w.status(s, tasks.Items)
+	st := w.status(s, tasks)
 	trouble = st.Why
-	completed := slices.IndexFunc(tasks.Items, func(t swarm.Task) bool { return finishedForGood(t, tasks.Items) })
+	completed := slices.IndexFunc(tasks, func(t swarm.Task) bool { return finishedForGood(t, tasks) })
 	switch policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{}); {
 	case !st.Job && completed >= 0 && st.Why == "" && !scheduled(&s.Spec): // a deployment accepts it, but docker's commands wait on
 		st.Serving--
-		st.setWhy(tasks.Items[completed], "has ended: "+reason(tasks.Items[completed]), restartTimeout)
+		st.setWhy(tasks[completed], "has ended: "+reason(tasks[completed]), restartTimeout)
 	case replicasOf(s.Spec.Mode) == nil && st.Wanted == 0 && st.Why == "" && !scheduled(&s.Spec):
 		st.Wanted, st.Why, st.GiveUpAfter = 1, "has no task: no active node meets its constraints and platforms", pendingTimeout
 	case st.Job && st.FailedTask != nil && ended(*st.FailedTask) && limitsAttempts(policy):
@@ -79,4 +79,25 @@ func (w *watcher) lastFailed(ctx context.Context, s swarm.Service) *swarm.Task {
 func (w *watcher) allTasks(ctx context.Context, s swarm.Service) []swarm.Task {
 	tasks, _ := w.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
 	return tasks.Items
+}
+
+// oldRunning returns the number of running tasks that have an earlier spec of a service, or 0 if it is not known.
+func (w *watcher) oldRunning(ctx context.Context, s swarm.Service) (n int) {
+	all := w.allTasks(ctx, s) // first, so that a task that is created meanwhile does not count
+	present, err := w.presentTasks(ctx, s)
+	if err != nil {
+		return 0
+	}
+	for _, t := range all {
+		if wanted(t) && t.Status.State == swarm.TaskStateRunning && !slices.ContainsFunc(present, func(p swarm.Task) bool { return p.ID == t.ID }) {
+			n++
+		}
+	}
+	return n
+}
+
+// presentTasks returns the tasks that have the present spec of a service.
+func (w *watcher) presentTasks(ctx context.Context, s swarm.Service) ([]swarm.Task, error) {
+	tasks, err := w.api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")})
+	return tasks.Items, err
 }

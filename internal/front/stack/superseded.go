@@ -3,8 +3,10 @@ package stack
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/front/stack/compose"
@@ -36,6 +38,24 @@ func checkSuperseded(ctx context.Context, api client.APIClient, plan *Plan, was 
 		if slices.ContainsFunc(newest.Stack.Services, differs) {
 			return supersededError{fmt.Errorf("another client has changed service %s meanwhile: the stack is at revision %d (%s)",
 				s.Spec.Name, newest.Number, newest.Note)}
+		}
+	}
+	return nil
+}
+
+// Snapshot has the fields that the spec of a service had at one time.
+type Snapshot map[string]string
+
+// SnapshotOf returns the fields of a spec.
+func SnapshotOf(spec swarm.ServiceSpec) Snapshot { return fields(spec, nil) }
+
+// Undone returns an error if a field that an update has changed has its former value again.
+func Undone(before, after Snapshot, now swarm.ServiceSpec) error {
+	present, names := SnapshotOf(now), maps.Clone(before)
+	maps.Copy(names, after)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if before[name] != after[name] && present[name] == before[name] {
+			return fmt.Errorf("service %s was changed again meanwhile, and its field %s is as before", now.Name, name)
 		}
 	}
 	return nil

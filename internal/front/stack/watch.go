@@ -33,6 +33,7 @@ type notReadyError struct {
 	service string
 	serviceStatus
 	log string
+	old int // tasks of earlier specs that still run
 }
 
 func (e notReadyError) Error() string {
@@ -50,6 +51,9 @@ func (e notReadyError) Error() string {
 		head = fmt.Sprintf("job %s is not done: %d of %d tasks completed", e.service, e.Serving, e.Wanted)
 	case e.Serving >= e.Wanted || cluster.HookWaits(strings.TrimPrefix(e.Why, "is ")): // the old tasks run
 		head = fmt.Sprintf("the update of service %s is not complete", e.service)
+	case e.old > 0:
+		head = fmt.Sprintf("the update of service %s is not complete: %d of %d new tasks run, and %d of the previous version",
+			e.service, e.Serving, e.Wanted, e.old)
 	default:
 		head = fmt.Sprintf("service %s does not serve: %d of %d tasks run", e.service, e.Serving, e.Wanted)
 	}
@@ -209,6 +213,8 @@ func (w *watcher) notReady(ctx context.Context, name string) error {
 	e := notReadyError{service: name, serviceStatus: w.state[name]}
 	if s := serviceNamed(w.now, name); e.RolledBack && s != nil {
 		e.FailedTask = w.lastFailed(ctx, *s)
+	} else if s != nil {
+		e.old = w.oldRunning(ctx, *s)
 	}
 	if e.FailedTask != nil {
 		e.log = w.tail(ctx, *e.FailedTask)
