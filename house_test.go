@@ -93,11 +93,12 @@ var packages = []importRule{
 	{"gossip", []string{"limits"}, "it detects failures and carries no other state"},
 	{"calls", []string{"store", "raftlog"}, "it decides which manager answers a call, whatever the call does"},
 	{"grants", []string{"calls", "cluster", "store", "pki"}, "it stores rights and the audit log; access enforces the rights"},
-	{"control", []string{"confine", "calls", "gateway", "cluster", "filters", "store", "slot", "raftlog", "pki"}, "it handles what users ask for, not where tasks run nor how managers communicate"},
+	{"gateways", []string{"calls", "cluster", "gateway", "store", "slot"}, "it reports on the gateway and stores its files; control checks the services"},
+	{"control", []string{"confine", "calls", "gateways", "cluster", "filters", "store", "slot", "raftlog", "pki"}, "it handles what users ask for, not where tasks run nor how managers communicate"},
 	{"assign", []string{"cluster", "store"}, "it computes from the state what a node needs; dispatch has the sessions"},
 	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
 	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "limits", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
-	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control", "grants", "dispatch", "leader", "atomicfile"}, loops...), "it connects the parts of a swarm; the work of a node is given to it as an Agent"},
+	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control", "gateways", "grants", "dispatch", "leader", "atomicfile"}, loops...), "it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
 	{"image", []string{"filters"}, "it stores the images of one host"},
 	{"build", []string{"boltfile", "image", "network"}, "it makes images and does not run containers of users"},
@@ -138,7 +139,7 @@ var indirect = []struct {
 	why    string
 }{
 	{loops, loops, "loops share the store only, so that each can be planned, tested and restarted alone"},
-	{loops, []string{"raftlog", "leader", "calls", "control", "grants", "swarm/"}, "a loop is a plan over the store"},
+	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "swarm/"}, "a loop is a plan over the store"},
 	{[]string{"node/"}, []string{"manager/", "swarm/", "front/"}, "a node acts on what it is told and never reads the replicated state"},
 	{[]string{"manager/", "swarm/"}, []string{"node/", "front/"}, "a manager must work without an engine"},
 	{[]string{"httpapi"}, []string{"membership", "dispatch", "gossip", "agent", "leader"}, "the API uses interfaces, so that it also serves a daemon without a swarm"},

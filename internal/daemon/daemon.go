@@ -190,7 +190,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Host: host, Log: log.With("component", "httpapi"),
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
-		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Logs: taskLogs{node},
+		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 	}
 	limited := newClients(c, &host, node, parts, log)

@@ -334,3 +334,13 @@ func (o opener) Ask(ctx context.Context, nodeID, kind string, req any) ([]byte, 
 	defer f.Close()
 	return f.Next()
 }
+
+// swarmGateway returns a function that returns the calls about the gateway, if node is a manager.
+func swarmGateway(node *membership.Node) func() (httpapi.Gateway, error) {
+	return func() (httpapi.Gateway, error) {
+		if _, err := started(node); err != nil {
+			return nil, err
+		}
+		return node.Gateways()
+	}
+}

@@ -26,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -39,6 +40,7 @@ var wholeSeed = flag.Uint64("whole-seed", 1, "of TestReadsAreCompleteOrRefused")
 type reader struct {
 	api     *control.API
 	grants  *grants.API
+	gateway *gateways.API
 	store   *store.Store
 	has     int  // entries of the log
 	needs   int  // entries that there were when it joined
@@ -134,7 +136,7 @@ func (m *reader) Open(_ context.Context, node, _ string, _ any) (servicelogs.Fra
 func newReader(leader *reader, entries *[][]byte) *reader {
 	m := &reader{store: store.New(), leader: leader, entries: entries}
 	m.api = control.New(m.store, m, m, slog.New(slog.DiscardHandler))
-	m.grants = grants.New(m.api.Calls)
+	m.grants, m.gateway = grants.New(m.api.Calls), gateways.New(m.api.Calls, m)
 	return m
 }
 
@@ -174,7 +176,8 @@ func (m *reader) server() *Server {
 	}
 	return &Server{
 		Events: eventbus.New(), Volumes: bareHost{}, Member: readingMember{m: m}, Control: state, Logs: m, Log: slog.New(slog.DiscardHandler),
-		Grants: func() (Grants, error) { return m.grants, m.start },
+		Gateway: func() (Gateway, error) { return m.gateway, m.start },
+		Grants:  func() (Grants, error) { return m.grants, m.start },
 		Networks: &networks.Networks{Host: bareNetworks{}, SwarmInfo: m.Info, Swarm: func() (networks.Swarm, error) {
 			if m.start != nil {
 				return nil, m.start

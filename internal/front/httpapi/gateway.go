@@ -8,10 +8,10 @@ import (
 	"github.com/skep-dev/skep/internal/front/access"
 )
 
-// Gateway contains the state of the swarm's gateway and its certificates.
+// Gateway contains the state of the swarm's gateway and its certificates. *gateways.API implements it.
 type Gateway interface {
-	GatewayStatus(ctx context.Context) (cluster.GatewayStatus, error)
-	GatewayCA(ctx context.Context) (pem string, err error)
+	Status(ctx context.Context) (cluster.GatewayStatus, error)
+	CA(ctx context.Context) (pem string, err error)
 	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
 	RemoveCertificates(ctx context.Context) error
 }
@@ -33,7 +33,7 @@ func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	status, err := c.GatewayStatus(r.Context())
+	status, err := c.Status(r.Context())
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (h *gatewayHandlers) authority(w http.ResponseWriter, r *http.Request) erro
 	if err != nil {
 		return err
 	}
-	pem, err := c.GatewayCA(r.Context())
+	pem, err := c.CA(r.Context())
 	if err != nil {
 		return err
 	}

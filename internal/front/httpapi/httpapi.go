@@ -54,6 +54,8 @@ type Server struct {
 	Member   Member
 	// Control returns the state of the swarm, or an error if this node is not a manager.
 	Control func() (Control, error)
+	// Gateway returns the calls about the gateway, or an error if this node is not a manager.
+	Gateway func() (Gateway, error)
 	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.
 	Grants  func() (Grants, error)
 	Logs    TaskLogs
@@ -119,7 +121,6 @@ type Control interface {
 	Nodes
 	Services
 	Jobs
-	Gateway
 	Tasks
 	Secrets
 	Configs

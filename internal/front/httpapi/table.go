@@ -94,7 +94,7 @@ func (s *Server) clusterRoutes() []route {
 	nodes := nodeHandlers{func() (Nodes, error) { return s.Control() }}
 	services := serviceHandlers{func() (Services, error) { return s.Control() }, s.Logs}
 	jobs := jobHandlers{func() (Jobs, error) { return s.Control() }}
-	gateway := gatewayHandlers{func() (Gateway, error) { return s.Control() }}
+	gateway := gatewayHandlers{s.Gateway}
 	tasks := taskHandlers{func() (Tasks, error) { return s.Control() }, s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), tasks.routes(),

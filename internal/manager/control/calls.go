@@ -67,12 +67,6 @@ func (a *API) register() {
 	method(m, "config.update", writes, a.configs.update)
 	method(m, "config.remove", writes, a.configs.remove)
 
-	method(m, "gateway", readsObserved, a.gateway.status)
-	method(m, "gateway.ca", reads, a.gateway.authority)
-	method(m, "gateway.retry", writes, a.gateway.retry)
-	method(m, "gateway.purge", writes, a.gateway.purge)
-	method(m, "gateway.read", leaderOnly, a.gateway.read)
-	method(m, "gateway.write", writes, a.gateway.write)
 }
 
 // method registers f as a call.

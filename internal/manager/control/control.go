@@ -49,7 +49,6 @@ type API struct {
 	volumes
 	secrets
 	configs
-	gateway
 }
 
 // manager is this manager's access to the state. All kinds of objects use it.
@@ -73,7 +72,7 @@ func New(st *store.Store, raft Raft, forward calls.Forwarder, log *slog.Logger) 
 		m := &manager{Store: t.Store, Raft: raft, Calls: t, Log: log}
 		a := &API{
 			manager: m, swarmObject: swarmObject{m}, nodes: nodes{m}, services: services{m}, jobs: jobs{m}, tasks: tasks{m},
-			networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m), gateway: gateway{m},
+			networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m),
 		}
 		a.register()
 		return a

@@ -5,13 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -104,48 +102,8 @@ func TestWarningsAboutRoutesAndScalers(t *testing.T) {
 		{with, withLabels("swarm.autoscaler", "true"), "swarm.autoscaler: use skep.scale=MIN..MAX"},
 	} {
 		spec := editedSpec(c.edit)
-		if got := strings.Join(append(routeWarnings(c.v, spec), scaleWarnings(c.v, spec)...), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := strings.Join(append(gateways.Warnings(c.v, spec), scaleWarnings(c.v, spec)...), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%v: got %q, want %q", spec.Labels, got, c.want)
 		}
-	}
-}
-
-func TestGatewayStorage(t *testing.T) {
-	s, start := swarmWithObjects(t, store.Format), time.Now()
-	accepted := func(err error) bool { return err == nil }
-	for i, c := range []struct {
-		after time.Duration
-		req   cluster.StorageRequest
-		want  func(error) bool
-	}{
-		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
-		{20 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
-		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageUnlock, Key: "x", Holder: "b"}, accepted},
-		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, errdefs.IsConflict},
-		{time.Minute, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, accepted},
-		{-time.Hour, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "c"}, accepted}, // a leader with another clock
-		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "y", Holder: "c"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1", Data: []byte("1")}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/2", Data: make([]byte, feed.MaxFile)}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "b"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StorageDelete, Key: "missing"}, accepted},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "c", Data: make([]byte, feed.MaxFile+1)}, errdefs.IsInvalidArgument},
-		{0, cluster.StorageRequest{Op: cluster.StoragePut}, errdefs.IsInvalidArgument},
-	} {
-		changes, err := storageChanges(s.store.View(), c.req, start.Add(c.after))
-		if !c.want(err) {
-			t.Fatalf("request %d, %s %s: %v", i, c.req.Op, c.req.Key, err)
-		}
-		if len(changes) > 0 {
-			s.propose(t, changes...)
-		}
-	}
-	v := s.store.View()
-	if locks := store.GatewayLocks.List(v); len(locks) != 1 {
-		t.Errorf("%d locks: the one that has expired was not deleted", len(locks))
-	}
-	if files := filesBelow(v, "a/"); len(files) != 2 || files[0].Version <= files[1].Version {
-		t.Errorf("%d files below a/, or the last write has not the highest version", len(files))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/route"
 )
@@ -37,6 +38,28 @@ func (d *draft) checkRoutes() {
 		d.add(errs.Unavailablef("host names need a newer skep on every manager"))
 	}
 	d.checkClaims()
+}
+
+// checkDashboardNames refuses routes and certificates for a name of the dashboard, unless the service has them
+// already. Users would take the service's pages for the dashboard's.
+func (d *draft) checkDashboardNames() {
+	if !route.Wanted(d.spec.Labels) {
+		return
+	}
+	names := gateways.DashboardNames(d.v)
+	if len(names) == 0 {
+		return
+	}
+	wants, has := route.Parse(d.spec.Name, d.spec.Labels), &route.Config{}
+	if d.self != nil {
+		has = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
+	}
+	wanted, had := wants.Domains(), has.Domains()
+	for _, name := range names {
+		if !gateways.RoutesName(has, name) && (gateways.RoutesName(wants, name) || slices.Contains(wanted, name) && !slices.Contains(had, name)) {
+			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
+		}
+	}
 }
 
 // checkClaims refuses host names that another service has.
@@ -123,52 +146,13 @@ func (d *draft) checkGateway() {
 	}
 	needed := 0
 	for _, s := range d.v.Services() {
-		needed += unattached(d.v, s, ingress)
+		needed += gateways.Unattached(d.v, s, ingress)
 	}
 	// An update that stops tasks first would otherwise leave services without any.
-	if all, used := addressesIn(d.v, ingress); d.self == nil && needed > all-used {
+	if all, used := gateways.Addresses(d.v, ingress); d.self == nil && needed > all-used {
 		d.addConflict(precondition("the tasks of services with routes need %d addresses in the ingress network, which has %d left (%s): "+
 			"create it again with a larger --subnet", needed, all-used, ingress.Subnet))
 	}
-}
-
-// unattached returns the number of tasks of a service that must be replaced before a gateway can reach them.
-func unattached(v store.View, s *cluster.Service, ingress *cluster.Network) (n int) {
-	if ingress == nil || !v.Routable(s.Spec) {
-		return 0
-	}
-	for _, t := range v.TasksOf(s.ID) {
-		if t.Active() && t.Lacks(ingress.ID) {
-			n++
-		}
-	}
-	return n
-}
-
-// addressesIn returns the number of addresses that nodes, services and tasks can have in a network, and how many
-// they have.
-func addressesIn(v store.View, n *cluster.Network) (all, used int) {
-	for _, s := range n.Subnets() {
-		if !s.Is6() {
-			all += 1<<(32-s.Prefix.Bits()) - 3 // network, gateway and broadcast
-		}
-	}
-	for _, node := range v.Nodes() {
-		if node.Addrs[n.ID].IsValid() {
-			used++
-		}
-	}
-	for _, s := range v.Services() {
-		if slices.ContainsFunc(s.VIPs, func(vip cluster.VIP) bool { return vip.NetworkID == n.ID && vip.Addr.IsValid() }) {
-			used++
-		}
-	}
-	for _, t := range v.TasksIn(n.ID) {
-		if !t.Status.State.Terminal() {
-			used++
-		}
-	}
-	return all, used
 }
 
 // checkCertificate refuses a secret for the gateway that it could not use.

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -105,7 +106,7 @@ func TestWarningsNameTheMiddlewaresThatTheGatewayDoesNotFind(t *testing.T) {
 		{"", "sso", "does not understand"},
 	} {
 		spec := editedSpec(withLabels(ruleLabel, "Host(`a.example.com`)", "traefik.http.routers.a.middlewares", c.uses, "skep.middlewares", c.sharing))
-		if got := strings.Join(routeWarnings(s.store.View(), spec), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := strings.Join(gateways.Warnings(s.store.View(), spec), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

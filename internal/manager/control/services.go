@@ -14,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -198,7 +199,7 @@ func (a services) update(ctx context.Context, r updateService) (resp swarm.Servi
 
 // labelWarnings returns the labels of a service that will not have the effect that users may expect.
 func labelWarnings(v store.View, spec *swarm.ServiceSpec) []string {
-	return slices.Concat(foreignWarnings(v, spec), routeWarnings(v, spec), scaleWarnings(v, spec))
+	return slices.Concat(foreignWarnings(v, spec), gateways.Warnings(v, spec), scaleWarnings(v, spec))
 }
 
 func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {

@@ -9,6 +9,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 )
@@ -30,6 +31,15 @@ func (n *Node) Grants() (*grants.API, error) {
 		return nil, err
 	}
 	return mgr.grants, nil
+}
+
+// Gateways returns the calls about the gateway. Its errors are those of Control.
+func (n *Node) Gateways() (*gateways.API, error) {
+	mgr, err := n.manager()
+	if err != nil {
+		return nil, err
+	}
+	return mgr.gateways, nil
 }
 
 // Info returns the Swarm section of GET /info. It never blocks.

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/cron"
 	"github.com/skep-dev/skep/internal/manager/follow"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/gc"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/hooks"
@@ -74,6 +75,7 @@ type manager struct {
 	server   *dispatch.Server
 	control  *control.API
 	grants   *grants.API
+	gateways *gateways.API
 	load     *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
@@ -196,7 +198,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control = control.New(mgr.store, mgr.raft, mgr.server, m.cfg.Log)
 	mgr.control.Identity, mgr.control.Measured = m.id, mgr.server.Usage
 	mgr.control.Rules.CheckTask = m.cfg.CheckTask
-	mgr.grants = grants.New(mgr.control.Calls)
+	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	return mgr, nil
 }
 

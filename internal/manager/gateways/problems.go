@@ -1,4 +1,4 @@
-package control
+package gateways
 
 import (
 	"cmp"
@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/route"
 )
 
-// routeWarnings returns what keeps the gateway from serving a service as its labels ask.
-func routeWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
+// Warnings returns what keeps the gateway from serving a service as its labels ask.
+func Warnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	review, c := newRouteReview(v, spec), route.Parse(spec.Name, spec.Labels)
 	var problems []string
 	if v.Gateway() != nil {
@@ -46,7 +46,7 @@ func newRouteReview(v store.View, written ...*swarm.ServiceSpec) *routeReview {
 	return &routeReview{
 		v:         v,
 		catalog:   sync.OnceValue(func() route.Catalog { return catalogOf(v, written) }),
-		dashboard: sync.OnceValue(func() []string { return dashboardNames(v) }),
+		dashboard: sync.OnceValue(func() []string { return DashboardNames(v) }),
 	}
 }
 
@@ -118,7 +118,7 @@ func (r *routeReview) dashboardProblems(c *route.Config) (problems []string) {
 		return nil
 	}
 	for _, name := range r.dashboard() {
-		if routesName(c, name) || slices.Contains(c.Domains(), name) {
+		if RoutesName(c, name) || slices.Contains(c.Domains(), name) {
 			problems = append(problems, fmt.Sprintf("%s is a name of the dashboard (skep access enable): give the service another one", name))
 		}
 	}

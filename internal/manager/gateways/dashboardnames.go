@@ -1,4 +1,4 @@
-package control
+package gateways
 
 import (
 	"crypto/x509"
@@ -13,30 +13,8 @@ import (
 	"github.com/skep-dev/skep/internal/route"
 )
 
-// checkDashboardNames refuses routes and certificates for a name of the dashboard, unless the service has them
-// already. Users would take the service's pages for the dashboard's.
-func (d *draft) checkDashboardNames() {
-	if !route.Wanted(d.spec.Labels) {
-		return
-	}
-	names := dashboardNames(d.v)
-	if len(names) == 0 {
-		return
-	}
-	wants, has := route.Parse(d.spec.Name, d.spec.Labels), &route.Config{}
-	if d.self != nil {
-		has = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
-	}
-	wanted, had := wants.Domains(), has.Domains()
-	for _, name := range names {
-		if !routesName(has, name) && (routesName(wants, name) || slices.Contains(wanted, name) && !slices.Contains(had, name)) {
-			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
-		}
-	}
-}
-
-// routesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.
-func routesName(c *route.Config, name string) bool {
+// RoutesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.
+func RoutesName(c *route.Config, name string) bool {
 	sibling := "zqx"
 	if _, domain, has := strings.Cut(name, "."); has {
 		sibling += "." + domain
@@ -51,9 +29,9 @@ func routesName(c *route.Config, name string) bool {
 	return slices.Contains(c.Hosts(), name)
 }
 
-// dashboardNames returns the names of `skep access enable` and of its certificate file, sorted and in lower case.
+// DashboardNames returns the names of `skep access enable` and of its certificate file, sorted and in lower case.
 // It leaves out wildcards, which usually cover the names of services too.
-func dashboardNames(v store.View) (names []string) {
+func DashboardNames(v store.View) (names []string) {
 	c := v.Cluster()
 	if c == nil || c.Remote.Port == 0 {
 		return nil

@@ -1,4 +1,4 @@
-package control
+package gateways
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -47,8 +48,8 @@ func rootDenied(key string) error {
 }
 
 // read answers a gateway. Package dispatch has checked that its node may ask.
-func (a gateway) read(_ context.Context, r cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
-	v := a.Store.View()
+func (a *API) read(_ context.Context, r cluster.StorageRequest) (files []cluster.GatewayFile, err error) {
+	v := a.calls.Store.View()
 	if r.Op == cluster.StorageGet {
 		if !readable(r.Key) {
 			return nil, rootDenied(r.Key)
@@ -68,21 +69,21 @@ func (a gateway) read(_ context.Context, r cluster.StorageRequest) (files []clus
 }
 
 // write changes a file or a lock for a gateway. It returns no files.
-func (a gateway) write(ctx context.Context, r cluster.StorageRequest) ([]cluster.GatewayFile, error) {
+func (a *API) write(ctx context.Context, r cluster.StorageRequest) ([]cluster.GatewayFile, error) {
 	for {
-		changes, err := storageChanges(a.Store.View(), r, time.Now())
+		changes, err := storageChanges(a.calls.Store.View(), r, time.Now())
 		if err != nil {
 			return nil, err
 		}
 		if len(changes) == 0 { // the state may be that of a manager that does not lead any more
-			if a.Raft.VerifyLeader(ctx) != nil {
+			if a.raft.VerifyLeader(ctx) != nil {
 				return nil, errs.ErrNotLeader
 			}
 			return nil, nil
 		}
-		err = a.Raft.Propose(ctx, changes...)
+		err = a.raft.Propose(ctx, changes...)
 		if raced := errors.Is(err, errs.ErrStale) || errdefs.IsAlreadyExists(err); !raced || ctx.Err() != nil {
-			return nil, dockerError(err)
+			return nil, calls.DockerError(err)
 		}
 	}
 }
@@ -159,9 +160,9 @@ func acquireLock(v store.View, name, holder string, now time.Time) (changes []st
 }
 
 // deleteFiles deletes files of the gateway, in entries of a limited size.
-func (a gateway) deleteFiles(ctx context.Context, files []*cluster.GatewayFile) error {
+func (a *API) deleteFiles(ctx context.Context, files []*cluster.GatewayFile) error {
 	for part := range slices.Chunk(files, 500) {
-		err := a.edit(ctx, func(v store.View) (changes []store.Change, _ error) {
+		err := a.calls.Edit(ctx, func(v store.View) (changes []store.Change, _ error) {
 			for _, f := range part {
 				if f = store.GatewayFiles.Get(v, f.ID); f != nil {
 					changes = append(changes, store.GatewayFiles.Delete(f))

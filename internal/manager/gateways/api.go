@@ -1,0 +1,29 @@
+// Package gateways is the managers' part of the gateway: its status, the problems of routes, and the storage that
+// all gateways share. Package control checks the services, and store.View.Routes compiles their labels.
+package gateways
+
+import "github.com/skep-dev/skep/internal/manager/calls"
+
+// API implements the calls about the gateway on one manager. An exported method asks the leader if necessary, and an
+// unexported one does the work there. All are safe for concurrent use.
+type API struct {
+	calls *calls.Table
+	raft  calls.Raft
+}
+
+// New adds the calls about the gateway to the table of a manager.
+func New(t *calls.Table, raft calls.Raft) *API {
+	return calls.Add(t, func(t *calls.Table) *API {
+		a := &API{t, raft}
+		calls.Register(t, "gateway", calls.ReadsObserved, a.status)
+		calls.Register(t, "gateway.ca", calls.Reads, a.authority)
+		calls.Register(t, "gateway.retry", calls.Writes, a.retry)
+		calls.Register(t, "gateway.purge", calls.Writes, a.purge)
+		calls.Register(t, "gateway.read", calls.LeaderOnly, a.read)
+		calls.Register(t, "gateway.write", calls.Writes, a.write)
+		return a
+	})
+}
+
+// none is an empty request or answer.
+type none struct{}

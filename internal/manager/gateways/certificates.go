@@ -1,0 +1,100 @@
+package gateways
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// ownCertificate is a certificate from a secret.
+type ownCertificate struct {
+	secret string
+	leaf   *x509.Certificate
+}
+
+// ownCertificates returns the certificates in secrets, the one that expires last first.
+func ownCertificates(v store.View) (all []ownCertificate) {
+	for _, s := range store.Secrets.List(v) {
+		if !s.GatewayCertificate() {
+			continue
+		}
+		if pair, err := tls.X509KeyPair(s.Spec.Data, s.Spec.Data); err == nil {
+			all = append(all, ownCertificate{s.Spec.Name, pair.Leaf})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b ownCertificate) int { return b.leaf.NotAfter.Compare(a.leaf.NotAfter) })
+	return all
+}
+
+// certificateOf returns what the gateways have recorded about the certificate of a host name. They record nothing
+// about names for which only a secret can have one.
+func certificateOf(v store.View, host string, own []ownCertificate) *cluster.CertificateStatus {
+	if f := store.GatewayFiles.Get(v, status.Key(host)); f != nil {
+		if s, err := status.Parse(f.Data); err == nil && len(f.Data) > 0 {
+			return &cluster.CertificateStatus{Issuer: s.Issuer, Secret: s.Secret, Expires: s.Expires, Error: s.Error, NextAttempt: s.NextAttempt}
+		}
+	}
+	for _, c := range own {
+		if c.leaf.VerifyHostname(host) == nil {
+			return &cluster.CertificateStatus{Issuer: c.leaf.Issuer.CommonName, Secret: c.secret, Expires: c.leaf.NotAfter}
+		}
+	}
+	return &cluster.CertificateStatus{}
+}
+
+// CA returns the root certificate of the swarm's local authority in PEM.
+func (a *API) CA(ctx context.Context) (string, error) {
+	return calls.Ask(ctx, a.calls, "gateway.ca", none{}, a.authority)
+}
+
+func (a *API) authority(context.Context, none) (string, error) {
+	f := store.GatewayFiles.Get(a.calls.Store.View(), status.RootKey)
+	if f == nil {
+		return "", errs.NotFoundf("the local authority does not exist yet: " +
+			"it is created for the first service with --http-tls local while the gateway is enabled")
+	}
+	return string(f.Data), nil
+}
+
+// RetryCertificates ends the wait after failed orders, for the given host names or, without any, for all. It
+// returns the names that were waiting.
+func (a *API) RetryCertificates(ctx context.Context, names []string) ([]string, error) {
+	return calls.Ask(ctx, a.calls, "gateway.retry", names, a.retry)
+}
+
+func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
+	retried := []string{}
+	for _, f := range filesBelow(a.calls.Store.View(), status.Prefix) {
+		name := strings.TrimPrefix(f.ID, status.Prefix)
+		if s, err := status.Parse(f.Data); err != nil || s.Error == "" || len(names) > 0 && !slices.Contains(names, name) {
+			continue
+		}
+		if _, err := a.write(ctx, cluster.StorageRequest{Op: cluster.StoragePut, Key: f.ID}); err != nil {
+			return nil, err
+		}
+		retried = append(retried, name)
+	}
+	return retried, nil
+}
+
+// RemoveCertificates deletes the files of a gateway that is disabled: certificates, accounts and the local authority.
+func (a *API) RemoveCertificates(ctx context.Context) error {
+	_, err := calls.Ask(ctx, a.calls, "gateway.purge", none{}, a.purge)
+	return err
+}
+
+func (a *API) purge(ctx context.Context, _ none) (none, error) {
+	v := a.calls.Store.View()
+	if v.Gateway() != nil {
+		return none{}, errs.Conflictf("the gateway uses its certificates: run `skep gateway disable` first")
+	}
+	return none{}, a.deleteFiles(ctx, store.GatewayFiles.List(v))
+}

@@ -1,0 +1,107 @@
+package gateways
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// Status returns the state of the gateways, and the services with routes.
+func (a *API) Status(ctx context.Context) (cluster.GatewayStatus, error) {
+	return calls.Ask(ctx, a.calls, "gateway", none{}, a.status)
+}
+
+func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
+	v := a.calls.Store.View()
+	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}}
+	if g := v.Gateway(); g != nil {
+		out.Enabled = true
+		out.Settings, _ = cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
+		for _, n := range v.Nodes() {
+			out.Nodes = append(out.Nodes, gatewayOn(v, g, n))
+		}
+	}
+	if n := v.Ingress(); n != nil {
+		out.Addresses, out.UsedAddresses = Addresses(v, n)
+	}
+	own, review := ownCertificates(v), newRouteReview(v)
+	for _, s := range v.Services() {
+		if route.Relevant(s.Spec.Labels) {
+			out.Services = append(out.Services, routedService(v, s, own, review))
+		}
+	}
+	slices.SortFunc(out.Nodes, func(a, b cluster.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(out.Services, func(a, b cluster.RoutedService) int { return cmp.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+// gatewayOn returns the state of the gateway g on a node.
+func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.GatewayNode {
+	out := cluster.GatewayNode{ID: n.ID, State: cluster.GatewayAbsent}
+	if n.Description != nil {
+		out.Name = n.Description.Hostname
+	}
+	constraints, _ := cluster.ParseConstraints(cluster.ConstraintsOf(g.Spec))
+	switch {
+	case n.Down():
+		out.Message = "the node is down"
+		return out
+	case !cluster.MatchAll(constraints, n):
+		out.Message = "the node does not meet the constraints"
+		return out
+	case n.SupportedFormat < store.FormatThird && n.Description != nil:
+		out.Message = "the node runs an older skep"
+		return out
+	}
+	out.State = cluster.GatewayStarting
+	outdated := slot.NewOutdated(g, v)
+	for _, t := range v.TasksOn(n.ID) {
+		switch {
+		case t.ServiceID != g.ID || outdated.Has(t):
+		case t.Status.Serving && t.Active():
+			return cluster.GatewayNode{ID: n.ID, Name: out.Name, State: cluster.GatewayRunning}
+		case t.EndedByItself():
+			out.State, out.Message = cluster.GatewayFailed, t.Status.Err
+		case t.Active() && out.State != cluster.GatewayFailed:
+			out.Message = t.Status.Err
+		}
+	}
+	return out
+}
+
+func routedService(v store.View, s *cluster.Service, own []ownCertificate, review *routeReview) cluster.RoutedService {
+	c, ingress := route.Parse(s.Spec.Name, s.Spec.Labels), v.Ingress()
+	out := cluster.RoutedService{
+		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Problems: review.problems(s.Spec, c), Unattached: Unattached(v, s, ingress),
+		Idle: cluster.IdleTime(labels.Parse(s.Spec.Labels)) > 0 && scaledToZero(s.Spec),
+	}
+	for _, t := range v.TasksOf(s.ID) {
+		if ingress != nil && t.Active() && t.Status.Serving && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {
+			out.Serving++
+		}
+	}
+	for _, url := range c.URLs() {
+		u := cluster.RoutedURL{URL: url}
+		if rest, secure := strings.CutPrefix(url, "https://"); secure {
+			host, _, _ := strings.Cut(rest, "/")
+			u.Certificate = certificateOf(v, host, own)
+		}
+		out.URLs = append(out.URLs, u)
+	}
+	return out
+}
+
+func scaledToZero(spec *swarm.ServiceSpec) bool {
+	r := spec.Mode.Replicated
+	return r == nil || r.Replicas == nil || *r.Replicas == 0
+}

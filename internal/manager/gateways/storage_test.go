@@ -1,0 +1,52 @@
+package gateways
+
+import (
+	"testing"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+func TestGatewayStorage(t *testing.T) {
+	s, start := newState(t), time.Now()
+	accepted := func(err error) bool { return err == nil }
+	for i, c := range []struct {
+		after time.Duration
+		req   cluster.StorageRequest
+		want  func(error) bool
+	}{
+		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{20 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "a"}, accepted},
+		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageUnlock, Key: "x", Holder: "b"}, accepted},
+		{40 * time.Second, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, errdefs.IsConflict},
+		{time.Minute, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "b"}, accepted},
+		{-time.Hour, cluster.StorageRequest{Op: cluster.StorageLock, Key: "x", Holder: "c"}, accepted}, // a leader with another clock
+		{0, cluster.StorageRequest{Op: cluster.StorageLock, Key: "y", Holder: "c"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1", Data: []byte("1")}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/2", Data: make([]byte, feed.MaxFile)}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "a/1"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "b"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StorageDelete, Key: "missing"}, accepted},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut, Key: "c", Data: make([]byte, feed.MaxFile+1)}, errdefs.IsInvalidArgument},
+		{0, cluster.StorageRequest{Op: cluster.StoragePut}, errdefs.IsInvalidArgument},
+	} {
+		changes, err := storageChanges(s.View(), c.req, start.Add(c.after))
+		if !c.want(err) {
+			t.Fatalf("request %d, %s %s: %v", i, c.req.Op, c.req.Key, err)
+		}
+		if len(changes) > 0 {
+			s.apply(changes...)
+		}
+	}
+	v := s.View()
+	if locks := store.GatewayLocks.List(v); len(locks) != 1 {
+		t.Errorf("%d locks: the one that has expired was not deleted", len(locks))
+	}
+	if files := filesBelow(v, "a/"); len(files) != 2 || files[0].Version <= files[1].Version {
+		t.Errorf("%d files below a/, or the last write has not the highest version", len(files))
+	}
+}
