@@ -52,7 +52,7 @@ var packages = []importRule{
 	{"eventbus", []string{"filters"}, "it delivers events that other packages make"},
 	{"cronspec", nil, "it computes times, whatever happens at them"},
 	{"labels", nil, "it has the names of labels, not the objects that have them"},
-	{"route", nil, "it parses the labels of one service; the gateway serves the routes"},
+	{"route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
 	{"gateway", []string{"limits", "version"}, "it is a program of its own, which uses the socket of its node only"},
 	{"embedded", nil, "it holds the files that a build embeds"},
 	{"logmerge", nil, "it merges lines by time; other packages read the logs"},

@@ -39,7 +39,8 @@ func runGateway(ctx context.Context) error {
 		return err
 	}
 	serving := proxy.Config{
-		Source: daemon, Certificates: certificates, HTTP: fmt.Sprintf(":%d", settings.HTTPPort), HTTPS: fmt.Sprintf(":%d", settings.HTTPSPort),
+		Source: daemon, Leader: daemon, Certificates: certificates, Name: cluster.GatewayService, Routing: settings.RouteSettings(),
+		HTTP: fmt.Sprintf(":%d", settings.HTTPPort), HTTPS: fmt.Sprintf(":%d", settings.HTTPSPort),
 		Metrics: settings.Metrics, TrustedProxies: settings.TrustedProxies, Log: log.With("component", "proxy"),
 	}
 	if settings.AccessLog {

@@ -1,9 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/netip"
-	"net/url"
 	"strings"
 	"time"
 
@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 const (
@@ -37,15 +38,23 @@ func (t *WantedTask) IsGateway() bool {
 
 // GatewaySettings are the options of `skep gateway enable`.
 type GatewaySettings struct {
+	// Format is GatewayFormat, or zero if skep 1.0.0 has written the settings.
+	Format              int `json:",omitempty"`
 	HTTPPort, HTTPSPort uint16
-	// Directory is the URL of the ACME authority. If it is empty, no certificates are ordered.
-	Directory string `json:",omitempty"`
-	Email     string `json:",omitempty"`
-	// DirectoryCA verifies the authority, in PEM. If it is empty, the CAs of the host do.
-	DirectoryCA    string         `json:",omitempty"`
+	CertificateSettings
+	Routing        route.Settings `json:",omitzero"`
 	TrustedProxies []netip.Prefix `json:",omitempty"`
 	Metrics        string         `json:",omitempty"` // [HOST]:PORT
 	AccessLog      bool           `json:",omitempty"`
+}
+
+// GatewayFormat is the format of the settings that this version writes.
+const GatewayFormat = 1
+
+// RouteSettings returns the settings for route.Compile.
+func (s GatewaySettings) RouteSettings() route.Settings {
+	s.Routing.CA = s.authority()
+	return s.Routing
 }
 
 // GatewaySettingsOf returns the settings in the environment of a gateway.
@@ -74,12 +83,6 @@ func (s GatewaySettings) Validate() error {
 	if s.HTTPPort == 0 || s.HTTPSPort == 0 || s.HTTPPort == s.HTTPSPort {
 		return errs.Invalidf("the gateway needs two different ports, not %d and %d", s.HTTPPort, s.HTTPSPort)
 	}
-	if u, err := url.Parse(s.Directory); s.Directory != "" && (err != nil || u.Scheme != "https" || u.Host == "") {
-		return errs.Invalidf("the ACME directory must be a URL that begins with https://, not %.255q", s.Directory)
-	}
-	if s.Email != "" && (!strings.Contains(s.Email, "@") || strings.ContainsAny(s.Email, " \n")) {
-		return errs.Invalidf("%.255q is not an e-mail address", s.Email)
-	}
 	at := s.Metrics
 	if strings.HasPrefix(at, ":") {
 		at = "0.0.0.0" + at
@@ -87,7 +90,7 @@ func (s GatewaySettings) Validate() error {
 	if a, err := netip.ParseAddrPort(at); at != "" && (err != nil || a.Port() == 0 || a.Port() == s.HTTPPort || a.Port() == s.HTTPSPort) {
 		return errs.Invalidf("the address for metrics must be [IP]:PORT with a port of its own, not %.255q", s.Metrics)
 	}
-	return nil
+	return cmp.Or(s.CertificateSettings.validate(), s.Routing.Validate())
 }
 
 // Ports returns the ports at which the gateway serves clients. The UDP port is for HTTP/3.
@@ -106,10 +109,12 @@ type WantedGateway struct {
 	StorageVersion uint64
 }
 
-// Route is a service whose labels the gateway reads.
+// Route is a service that the gateway needs.
 type Route struct {
-	Name     string
-	Created  time.Time
+	Name    string
+	Created time.Time
+	// Compiled is an encoded route.Service. Leaders of 1.0.0 do not send it, and only their gateways read Labels and Port.
+	Compiled []byte
 	Labels   map[string]string
 	Port     uint16 // see DefaultHTTPPort
 	Backends []Backend
@@ -166,6 +171,8 @@ const (
 	StorageDelete StorageOp = "delete"
 	StorageLock   StorageOp = "lock"
 	StorageUnlock StorageOp = "unlock"
+	// StorageCall runs the leader's call GatewayCalls+Key with a GatewayCall. Its answer is the data of one file.
+	StorageCall StorageOp = "call"
 )
 
 // Reads reports whether the operation changes nothing.
@@ -178,6 +185,15 @@ type StorageRequest struct {
 	Data   []byte `json:",omitempty"`
 	After  uint64 `json:",omitempty"` // a list has only files with a higher version
 	Holder string `json:",omitempty"`
+}
+
+// GatewayCalls begins the names of the leader's calls that gateways may run.
+const GatewayCalls = "gateway.call."
+
+// GatewayCall is the request of such a call.
+type GatewayCall[T any] struct {
+	Node string // id of the gateway's node, from its certificate
+	Body T
 }
 
 // GatewayStatus is the answer of GET /skep/gateway.
@@ -218,21 +234,14 @@ type RoutedService struct {
 	Unattached int `json:",omitempty"`
 	// Idle means that the service has no replicas until the next request.
 	Idle bool `json:",omitempty"`
-	// Problems has the labels that are not understood.
+	// Problems says what is not served as the labels ask.
 	Problems []string `json:",omitempty"`
+	// Unsafe says what is served only because skep 1.0.0 did.
+	Unsafe []string `json:",omitempty"`
 }
 
 // RoutedURL is an address of a service.
 type RoutedURL struct {
 	URL         string
 	Certificate *CertificateStatus `json:",omitempty"` // nil for plain HTTP
-}
-
-// CertificateStatus describes the certificate for a host name. If Expires is zero, there is none yet.
-type CertificateStatus struct {
-	Issuer      string    `json:",omitempty"`
-	Secret      string    `json:",omitempty"` // name of the secret that has it
-	Expires     time.Time `json:",omitzero"`
-	Error       string    `json:",omitempty"` // of the last order, if it failed
-	NextAttempt time.Time `json:",omitzero"`
 }

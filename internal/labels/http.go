@@ -3,6 +3,7 @@ package labels
 import (
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/docker/go-units"
@@ -37,6 +38,21 @@ func ValidHost(name string) bool {
 		}
 	}
 	return len(name) <= 253
+}
+
+// PublicHost reports whether a name is below a top-level domain that can exist in the public DNS.
+func PublicHost(name string) bool {
+	i := strings.LastIndexByte(name, '.')
+	tld := name[i+1:]
+	private := []string{"localhost", "local", "internal", "test", "example", "invalid", "arpa", "lan", "home", "corp"}
+	return i >= 0 && !slices.Contains(private, tld) && strings.Trim(tld, "0123456789") != ""
+}
+
+// PublicAuthority reports whether the host of a directory belongs to a well-known public authority. Any other
+// may be private, so it gets orders for all names.
+func PublicAuthority(hostname string) bool {
+	domains := []string{"letsencrypt.org", "zerossl.com", "pki.goog", "buypass.com", "buypass.no", "ssl.com", "actalis.com"}
+	return slices.ContainsFunc(domains, func(d string) bool { return strings.HasSuffix("."+hostname, "."+d) })
 }
 
 func hostPath(s string) (HostPath, bool) {

@@ -31,9 +31,11 @@ type Options struct {
 	HookPre          []string
 	HookTimeout      time.Duration
 	HTTPHost         []HostPath
+	HTTPLogin        []string
 	HTTPMaxBody      int64 // bytes
 	HTTPPort         int
-	HTTPRate         int    // requests per second of one client
+	HTTPRate         int // requests per second of one client
+	HTTPRawPath      bool
 	HTTPScheme       string // SchemeHTTP, SchemeHTTPS, SchemeH2C
 	HTTPSources      []netip.Prefix
 	HTTPSticky       bool

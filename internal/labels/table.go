@@ -159,6 +159,14 @@ var table = []Label{
 		Flag:    "http-rate", Usage: "Requests per second that the gateway of a node accepts from one client",
 	},
 	{
+		Name: HTTPRawPath, On: []Noun{Service}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.HTTPRawPath, v, boolean) },
+		Values:  "`true`, `false`",
+		Default: "`false`",
+		Help:    "Gives the tasks the path as the client sent it, with empty segments and encoded slashes.",
+		Flag:    "http-raw-path", Usage: "Pass on the path of a request as it was sent (true)",
+	},
+	{
 		Name: HTTPScheme, On: []Noun{Service}, Example: "h2c",
 		parse: func(o *Options, v string) error {
 			return set(&o.HTTPScheme, v, oneOf(SchemeHTTP, SchemeHTTPS, SchemeH2C))

@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,8 +33,26 @@ func (c Catalog) Add(service *Config) {
 	}
 }
 
+// asGateway returns the configuration of the gateway's own service. Its middlewares are shared, and each is also found
+// as NAME@file unless a label has that name.
+func (c Config) asGateway() *Config {
+	c.gateway, c.Sharing, c.Middlewares = true, labels.Sharing{Shared: true}, maps.Clone(c.Middlewares)
+	for name, definition := range maps.Clone(c.Middlewares) {
+		if _, has := c.Middlewares[name+"@file"]; !has && !strings.Contains(name, "@") {
+			c.Middlewares[name+"@file"] = definition
+		}
+	}
+	return &c
+}
+
 // Find returns the service whose definition of a middleware the routers of user get, or nil.
 func (c Catalog) Find(user *Config, name string) (best *Config) {
+	if strings.Contains(name, "@") { // of another provider than labels
+		if i := slices.IndexFunc(c[name], func(definer *Config) bool { return definer.gateway }); i >= 0 {
+			return c[name][i]
+		}
+		return nil
+	}
 	if _, own := user.Middlewares[name]; own {
 		return user
 	}
@@ -48,7 +67,7 @@ func (c Catalog) Find(user *Config, name string) (best *Config) {
 
 // Sharable reports whether a service that is not private defines a middleware.
 func (c Catalog) Sharable(name string) bool {
-	return slices.ContainsFunc(c[name], func(definer *Config) bool { return !definer.Sharing.Private() })
+	return !strings.Contains(name, "@") && slices.ContainsFunc(c[name], func(definer *Config) bool { return !definer.Sharing.Private() })
 }
 
 // precedence orders the definitions of a middleware. Among equals the oldest counts.
@@ -114,7 +133,7 @@ func (c Catalog) Resolve(user *Config, names []string) ([]Middleware, error) {
 	add = func(user *Config, names []string) error {
 		for _, name := range names {
 			definer := c.Find(user, name)
-			if definer == nil || strings.Contains(name, "@") {
+			if definer == nil {
 				return &Unresolved{Name: name}
 			}
 			if steps++; steps > maxSteps {

@@ -63,6 +63,21 @@ type (
 	Invalid struct{}
 )
 
+// kinds has the middlewares that a Route can have. Their type names and fields are the format of Encode.
+var kinds = []Middleware{
+	&RedirectScheme{}, &RedirectRegex{}, &BasicAuth{}, &StripPrefix{}, &AddPrefix{}, &Headers{}, &AllowList{}, &RateLimit{},
+	&MaxBody{}, &Compress{}, &Login{},
+}
+
+// Guards reports whether a middleware can keep a request from the tasks.
+func Guards(m Middleware) bool {
+	switch m.(type) {
+	case *Compress, *Headers, *StripPrefix, *AddPrefix, *RedirectScheme:
+		return false
+	}
+	return true
+}
+
 // parseMiddleware converts the labels of a middleware. Only kinds and options that are known to protect nothing
 // are ignored.
 func parseMiddleware(s *section) (definition []Middleware) {
@@ -103,7 +118,7 @@ func parseKind(kind string, s *section) Middleware {
 		s.require("sourcerange")
 		return &AllowList{read(s, "sourcerange", nil, func(v string) ([]netip.Prefix, error) { return prefixes(splitList(v)) })}
 	case "chain":
-		return &Chain{s.names("middlewares", usersRefuse)}
+		return &Chain{s.names("middlewares")}
 	case "headers":
 		return parseHeaders(s)
 	case "ratelimit":

@@ -1,5 +1,5 @@
-// Package route converts the labels of a service to the routes that the gateway serves. It reads the labels
-// skep.http.… and those of Traefik 2 and 3, and lists the ones that it does not understand.
+// Package route converts labels to the routes that the gateway serves. Parse reads the labels skep.http.… and those of
+// Traefik 2 and 3 of one service. Compile adds the gateway's settings and what services use of each other.
 package route
 
 import (
@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -29,23 +28,29 @@ const (
 	middlewarePrefix = "traefik.http.middlewares."
 )
 
-// Config is what the labels of a service ask for.
+// Config is what the labels of a service ask for, whatever the settings of the gateway are.
 type Config struct {
+	Name    string // of the service
 	Routers []Router
 	// Unserved are the host names in the rules of routers that are not served.
 	Unserved []string
 	// Limits run before the middlewares of each router.
 	Limits []Middleware
-	// Middlewares are those that the service defines, by name.
+	// Middlewares and Upstreams are those that the service defines, by name. An upstream is nil if it is not valid.
 	Middlewares map[string][]Middleware
+	Upstreams   map[string]*Upstream
 	// Stack and Sharing decide which middlewares of other services it finds, and which services find its own.
 	Stack   string
 	Sharing labels.Sharing
 	// Problems are sorted by label.
 	Problems []Problem
+
+	labels  map[string]string
+	options *labels.Options
+	gateway bool // it has the gateway's own labels, where NAME@file is found
 }
 
-// Router sends the requests that match a rule to the tasks of its service.
+// Router sends the requests that match a rule to the tasks of a service.
 type Router struct {
 	Name string
 	Rule *Rule
@@ -53,44 +58,27 @@ type Router struct {
 	Priority int64
 	// Claim is the entry of skep.http.host that the router serves. It is zero for Traefik's routers.
 	Claim labels.HostPath
-	// HTTP and HTTPS are the ports on which the router is served. A Claim with both redirects HTTP to HTTPS.
-	HTTP, HTTPS bool
-	// Issuer is labels.TLSACME or labels.TLSLocal. If it is empty, no certificates are issued for Domains.
+	// EntryPoints are sorted and in lower case. If there are none, the router has all.
+	EntryPoints []string
+	// Issuer is labels.TLSACME or labels.TLSLocal for a router that asks for TLS, and otherwise empty.
 	Issuer  string
 	Domains []string
-	// Unordered are the entries of tls.domains for which no certificate can be ordered, such as wildcards.
+	// Unordered are the entries of tls.domains that are no host names, such as wildcards.
 	Unordered []string
+	// Choice is the label skep.http.tls, which overrides Issuer.
+	Choice string
+	// TLSOptions is the name of Traefik's options for TLS, or "".
+	TLSOptions string
 	// Middlewares are names, in the order in which they run. See Catalog.Resolve.
 	Middlewares []string
-	// Upstream is nil for a router that only runs its middlewares. Routers may share one.
+	// Service is the name of a service of Traefik's, or "". Other services of the swarm may define it too.
+	Service string
+	// Upstream is nil for a router that only runs its middlewares, and if only others define Service.
 	Upstream *Upstream
 	// Refuse means that the requests get status 503 because of one of the Problems.
 	Refuse bool
-}
 
-// Upstream says how requests reach the tasks.
-type Upstream struct {
-	// If Port is zero, the default port of the service is used.
-	Port   uint16
-	Scheme string // labels.SchemeHTTP, SchemeHTTPS or SchemeH2C
-	// RewriteHost replaces the Host header with the address of the task.
-	RewriteHost bool
-	Sticky      Cookie
-	Health      HealthCheck
-}
-
-// Cookie binds a client to a task. If Name is empty, there is none.
-type Cookie struct {
-	Name, Path, Domain string
-	SameSite           string // "none", "lax", "strict" or ""
-	Secure, HTTPOnly   bool
-	MaxAge             int // seconds
-}
-
-// HealthCheck is a request that a task must answer with a status from 200 to 399. If Path is empty, there is none.
-type HealthCheck struct {
-	Path, Host        string
-	Interval, Timeout time.Duration
+	label string // one of its labels, for problems
 }
 
 // Problem is a label that is not understood or not valid.
@@ -111,10 +99,11 @@ const (
 	allRefuse     = "all routers of the service answer with status 503"
 )
 
-// Wanted reports whether a service asks for routes. As in Traefik, one with traefik.enable=true and no router is
-// served under its own name.
+// Wanted reports whether the gateway may send requests to a service. As in Traefik, one with traefik.enable=true and
+// no router is served under its own name. One with only a port can be the address of a forwardauth.
 func Wanted(all map[string]string) bool {
-	if _, has := all[labels.HTTPHost]; has {
+	_, named := all[labels.HTTPHost]
+	if _, hasPort := all[labels.HTTPPort]; named || hasPort {
 		return true
 	}
 	enabled, set := traefikEnabled(all)
@@ -154,7 +143,12 @@ func traefikEnabled(all map[string]string) (enabled, set bool) {
 // wantsDefaultRouter reports whether no label defines a router of any kind. Those of Traefik 1 count as routers,
 // because they may ask for a password.
 func wantsDefaultRouter(all map[string]string) bool {
-	return !slices.ContainsFunc([]string{labels.HTTPHost, routerPrefix, "traefik.tcp.", "traefik.udp.", "traefik.frontend."},
+	for name := range all {
+		if hasPrefixFold(name, traefikPrefix) && strings.Contains(strings.ToLower(name), ".frontend.") && !hasPrefixFold(name, "traefik.http.") {
+			return false
+		}
+	}
+	return !slices.ContainsFunc([]string{labels.HTTPHost, routerPrefix, "traefik.tcp.", "traefik.udp."},
 		func(prefix string) bool { return hasPrefix(all, prefix) })
 }
 
@@ -173,15 +167,11 @@ func hasPrefixFold(s, prefix string) bool {
 
 // Parse converts the labels of a service. What it cannot convert is in Problems.
 func Parse(service string, all map[string]string) *Config {
-	p := &parser{service: service, options: labels.Parse(all)}
+	p := &parser{Config: Config{Name: service, labels: all, options: labels.Parse(all)}}
 	p.Stack, p.Sharing = all[stackLabel], p.options.Middlewares
 	p.parseOwn(all)
 	p.parseTraefik(all)
-	for name := range all {
-		if rest, is := strings.CutPrefix(name, "caddy"); is && (rest == "" || rest[0] == '.' || rest[0] == '_') {
-			p.problem(name, "the gateway does not read Caddy's labels (use "+labels.HTTPHost+")", ignored)
-		}
-	}
+	p.noteCaddy()
 	for i := range p.Routers {
 		p.Routers[i].Refuse = p.Routers[i].Refuse || p.refuseAll
 	}
@@ -191,8 +181,6 @@ func Parse(service string, all map[string]string) *Config {
 
 type parser struct {
 	Config
-	service   string
-	options   *labels.Options
 	refuseAll bool
 	regexps   budget
 }
@@ -211,7 +199,7 @@ func (p *parser) parseOwn(all map[string]string) {
 	for name := range all {
 		if err := o.Err(name); err != nil && strings.HasPrefix(name, ownPrefix) {
 			effect := ignored
-			if name == labels.HTTPSources {
+			if name == labels.HTTPSources || name == labels.HTTPLogin {
 				effect = allRefuse
 			}
 			p.problem(name, err.Error(), effect)
@@ -226,26 +214,20 @@ func (p *parser) parseOwn(all map[string]string) {
 	if o.HTTPMaxBody > 0 {
 		p.Limits = append(p.Limits, &MaxBody{Bytes: o.HTTPMaxBody})
 	}
+	if login := p.parseLogin(); login != nil {
+		p.Limits = append(p.Limits, login)
+	}
 	upstream := p.defaultUpstream()
 	for _, claim := range o.HTTPHost {
 		r := Router{
 			Name: claim.String(), Rule: claimRule(claim), Priority: claimPriority + int64(min(len(claim.Path), maxValue)),
-			Claim: claim, HTTP: true, Upstream: upstream,
+			Claim: claim, Upstream: upstream, Domains: []string{claim.Host}, label: labels.HTTPHost,
 		}
 		if o.HTTPTLS != labels.TLSOff {
-			r.HTTPS, r.Issuer, r.Domains = true, cmp.Or(o.HTTPTLS, labels.TLSACME), []string{claim.Host}
+			r.Issuer = cmp.Or(o.HTTPTLS, labels.TLSACME)
 		}
 		p.Routers = append(p.Routers, r)
 	}
-}
-
-// defaultUpstream returns what the labels skep.http.… say about the tasks.
-func (p *parser) defaultUpstream() *Upstream {
-	u := &Upstream{Port: uint16(p.options.HTTPPort), Scheme: cmp.Or(p.options.HTTPScheme, labels.SchemeHTTP)}
-	if p.options.HTTPSticky {
-		u.Sticky = Cookie{Name: stickyName(p.service), Path: "/", HTTPOnly: true, SameSite: "lax"}
-	}
-	return u
 }
 
 // hostName joins the letters and digits of a name with hyphens, as Traefik does for its default rule.
@@ -284,25 +266,22 @@ func (c *Config) Domains() (names []string) {
 	return slices.Compact(names)
 }
 
-// URLs returns the addresses of the service for display, sorted. It prefers HTTPS where a certificate is issued,
-// and leaves out rules that name no host.
-func (c *Config) URLs() (urls []string) {
-	secure := map[string]bool{}
+// Ports returns the sorted ports of the tasks to which the gateway may connect. usual is that of DefaultHTTPPort.
+func (c *Config) Ports(usual uint16) (ports []uint16) {
+	if c.options.HTTPPort != 0 {
+		ports = append(ports, uint16(c.options.HTTPPort))
+	}
+	upstreams := slices.Collect(maps.Values(c.Upstreams))
 	for _, r := range c.Routers {
-		for _, place := range r.Rule.places() {
-			if s := place.String(); place.Host != "" && !r.Refuse {
-				secure[s] = secure[s] || r.HTTPS && (r.Issuer != "" || !r.HTTP)
-			}
+		upstreams = append(upstreams, r.Upstream)
+	}
+	for _, u := range upstreams {
+		if u != nil {
+			ports = append(ports, cmp.Or(u.Port, usual))
 		}
 	}
-	for _, place := range slices.Sorted(maps.Keys(secure)) {
-		if secure[place] {
-			urls = append(urls, "https://"+place)
-		} else {
-			urls = append(urls, "http://"+place)
-		}
-	}
-	return urls
+	slices.Sort(ports)
+	return slices.Compact(ports)
 }
 
 // Undefined returns the sorted names of the middlewares that the service uses and does not define. Routers that
@@ -320,7 +299,7 @@ func (c *Config) Undefined() (names []string) {
 	}
 	names = slices.DeleteFunc(names, func(name string) bool {
 		_, defined := c.Middlewares[name]
-		return defined || strings.Contains(name, "@") // other providers are in Problems
+		return defined || strings.Contains(name, "@") // only the gateway has those of files
 	})
 	slices.Sort(names)
 	return slices.Compact(names)

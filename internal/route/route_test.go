@@ -25,23 +25,43 @@ func parseLines(text string) map[string]string {
 	return all
 }
 
-func resolve(c *Config, r Router) ([]Middleware, error) {
-	return Catalog{}.Resolve(c, r.Middlewares)
+// compile returns the routes of the last of some services, after Encode and Decode. They are the oldest first, and
+// have the names and ids s0, s1 and so on. One with the label skep.gateway is the gateway.
+func compile(t *testing.T, settings Settings, services ...string) *Service {
+	t.Helper()
+	var sources []Source
+	for i, text := range services {
+		all, name := parseLines(text), fmt.Sprint("s", i)
+		sources = append(sources, Source{ID: name, Config: Parse(name, all), Gateway: all[labels.Gateway] != ""})
+	}
+	compiled := Compile(settings, sources)[sources[len(sources)-1].ID]
+	s, err := Decode(compiled.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Problems, s.Unsafe, s.Restricted = compiled.Problems, compiled.Unsafe, compiled.Restricted
+	return s
 }
 
-// summary describes the routers as NAME:PORTS:ISSUER:TASK-PORT, or NAME:refuses.
-func summary(c *Config) string {
+// summary describes the routes as NAME:PORTS:ISSUER:TASK-PORT, or NAME:refuses.
+func summary(s *Service) string {
 	var all []string
-	for _, r := range c.Routers {
-		if _, err := resolve(c, r); r.Refuse || err != nil {
+	for _, r := range s.Routes {
+		if r.Refuse {
 			all = append(all, r.Name+":refuses")
 			continue
 		}
-		ports, port := map[[2]bool]string{{true, false}: "80", {false, true}: "443", {true, true}: "both"}[[2]bool{r.HTTP, r.HTTPS}], "none"
-		if r.Upstream != nil {
-			port = fmt.Sprint(r.Upstream.Port)
+		ports, port, issuer := map[[2]bool]string{{true, false}: "80", {false, true}: "443", {true, true}: "both"}[[2]bool{r.HTTP, r.HTTPS}], "none", ""
+		if r.ToHTTPS {
+			ports = "redirect"
 		}
-		all = append(all, strings.Join([]string{r.Name, ports, r.Issuer, port}, ":"))
+		if len(r.Targets) > 0 {
+			port = fmt.Sprint(r.Targets[0].Upstream.Port)
+		}
+		if hosts, _ := r.Rule.Hosts(); len(hosts) > 0 && r.HTTPS {
+			issuer = s.Certificates[hosts[0]]
+		}
+		all = append(all, strings.Join([]string{r.Name, ports, issuer, port}, ":"))
 	}
 	return strings.Join(all, " ")
 }
@@ -49,7 +69,6 @@ func summary(c *Config) string {
 func TestWantedAndRelevant(t *testing.T) {
 	for text, want := range map[string][2]bool{
 		"skep.http.host=a.test":                                    {true, true},
-		"skep.http.port=80":                                        {false, false},
 		"Traefik.HTTP.Routers.a.Rule=Host('a')":                    {true, true},
 		"r.a.rule=Host('a')\ntraefik.enable=false":                 {false, false},
 		"traefik.enable=true\ns.a.loadbalancer.server.port=80":     {true, true},
@@ -73,8 +92,8 @@ func TestWantedAndRelevant(t *testing.T) {
 
 func TestCommonFormsHaveNoProblems(t *testing.T) {
 	for _, c := range []struct{ name, labels, routers, urls string }{
-		{"own labels", "skep.http.host=a.test,b.test/api\nskep.http.port=81", "a.test:both:acme:81 b.test/api:both:acme:81", "https://a.test https://b.test/api"},
-		{"own labels without TLS", "skep.http.host=a.test\nskep.http.tls=off", "a.test:80::0", "http://a.test"},
+		{"own labels", "skep.http.host=a.test,b.test/api\nskep.http.port=81", "a.test:redirect:acme:81 b.test/api:redirect:acme:81", "https://a.test https://b.test/api"},
+		{"own labels without TLS", "skep.http.host=a.test\nskep.http.tls=off", "a.test:80::80", "http://a.test"},
 		{"a router for each port", `traefik.enable=true
 			traefik.docker.network=edge
 			traefik.constraint-label=edge
@@ -88,23 +107,23 @@ func TestCommonFormsHaveNoProblems(t *testing.T) {
 			r.safe.tls.certResolver=le
 			s.shop.loadbalancer.server.port=3000`, "plain:80::3000 safe:443:acme:3000", "https://a.test"},
 		{"TLS at the entry point", "r.a.rule=(Host('a.test') || Host('b.test')) && PathPrefix('/api/')\nr.a.entrypoints=websecure",
-			"a:443:acme:0", "https://a.test/api https://b.test/api"},
-		{"TLS without a resolver", "r.a.rule=Host('a.test')\nr.a.tls=true", "a:443:local:0", "https://a.test"},
-		{"no entry point", "r.a.rule=Host('a.test','b.test')", "a:both::0", "http://a.test http://b.test"},
+			"a:443:acme:80", "https://a.test/api https://b.test/api"},
+		{"TLS without a resolver", "r.a.rule=Host('a.test')\nr.a.tls=true", "a:443:local:80", "https://a.test"},
+		{"no entry point", "r.a.rule=Host('a.test','b.test')", "a:both::80", "http://a.test http://b.test"},
 		{"redirect of all hosts", `r.all.rule=hostregexp('{any:.+}')
 			r.all.entrypoints=web
 			r.all.service=noop@internal
 			r.all.middlewares=up
-			m.up.redirectscheme.scheme=https`, "all:80::none", ""},
+			m.up.redirectscheme.scheme=https`, "all:80::none", "http://~^(?:.+)$"},
 		{"two ports", `r.a.rule=Host('a.test')
 			r.a.service=ui
 			r.b.rule=Host('b.test')
 			r.b.service=API@docker
 			s.ui.loadbalancer.server.port=1
 			s.api.loadbalancer.server.port=2`, "a:both::1 b:both::2", "http://a.test http://b.test"},
-		{"only a port", "traefik.enable=true\ns.x.loadbalancer.server.port=81", "shop-web:both::81", "http://shop-web"},
+		{"only a port", "traefik.enable=true\ns.x.loadbalancer.server.port=81", "s0:both::81", "http://s0"},
 	} {
-		config := Parse("shop_web", parseLines(c.labels))
+		config := compile(t, Settings{}, c.labels)
 		if got, urls := summary(config), strings.Join(config.URLs(), " "); got != c.routers || urls != c.urls || config.Problems != nil {
 			t.Errorf("%s: routers %q, URLs %q, problems %v", c.name, got, urls, config.Problems)
 		}
@@ -113,7 +132,7 @@ func TestCommonFormsHaveNoProblems(t *testing.T) {
 
 func TestProblemsAreNamedAndProtectionsFailClosed(t *testing.T) {
 	const base = "r.a.rule=Host('a.test')\nr.a.middlewares=m\nm.m.compress=true\n"
-	const served, refuses = "a:both::0", "a:refuses"
+	const served, refuses = "a:both::80", "a:refuses"
 	for _, c := range []struct{ label, routers string }{
 		{"m.m.forwardauth.address=http://auth", refuses},
 		{"m.m.plugin.guard.on=true", refuses},
@@ -122,9 +141,6 @@ func TestProblemsAreNamedAndProtectionsFailClosed(t *testing.T) {
 		{"m.m.ipallowlist.sourcerange=10.0.0.0/33", refuses},
 		{"m.m.headers.allowedhosts=a.test", refuses},
 		{"m.m.headers.customrequestheaders.Content-Length=1", refuses},
-		{"m.m.chain.middlewares=auth@file", refuses},
-		{"r.a.middlewares=auth@file", refuses},
-		{"r.a.tls.options=mutual@file", refuses},
 		{"r.a.middleware=auth", refuses},
 		{"r.a.rule=Host('a.test') && Query('a','b')", refuses},
 		{"r.a.service=other", refuses},
@@ -134,19 +150,17 @@ func TestProblemsAreNamedAndProtectionsFailClosed(t *testing.T) {
 		{"TRAEFIK.http.routers.a.rule=Host('b.test')", refuses},
 		{"r.b.rule=Host('')", served},
 		{"r.b.rule=Query('a','b')", served},
-		{"r.a.entrypoints=intranet", ""},
 		{"r.a.service=api@internal", ""},
 		{"traefik.enable=perhaps", ""},
 		{"m.m.retry.attempts=3", served},
-		{"r.a.tls.domains[0].main=*.a.test", "a:443:local:0"},
 		{"traefik.tcp.routers.db.rule=HostSNI('*')", served},
 		{"traefik.port=80", served},
 		{"caddy_0.reverse_proxy={{upstreams 80}}", served},
 	} {
-		config := Parse("web", parseLines(base+c.label))
+		config := compile(t, Settings{}, base+c.label)
 		first, _, _ := strings.Cut(c.label, "\n")
 		for name := range parseLines(first) {
-			if !slices.ContainsFunc(config.Problems, func(p Problem) bool { return strings.EqualFold(p.Label, name) }) {
+			if !slices.ContainsFunc(config.Problems, func(p string) bool { return strings.Contains(strings.ToLower(p), strings.ToLower(name)) }) {
 				t.Errorf("%s: not among the problems %v", c.label, config.Problems)
 			}
 		}
@@ -198,7 +212,7 @@ func TestLimitsRefuse(t *testing.T) {
 		"long value": "r.a.rule=Host('a')\nm.m.addprefix.prefix=/" + strings.Repeat("a", maxValue),
 		"routers":    routers.String(),
 	} {
-		if got := summary(Parse("web", parseLines(text))); !strings.HasSuffix(got, ":refuses") || strings.Contains(got, "both") {
+		if got := summary(compile(t, Settings{}, text)); !strings.HasSuffix(got, ":refuses") || strings.Contains(got, "both") {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

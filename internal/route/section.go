@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -64,6 +65,20 @@ func (s *section) ignore(reason string, prefixes ...string) {
 			s.p.problem(l.name, reason, ignored)
 			delete(s.labels, key)
 		}
+	}
+}
+
+// dismiss removes the labels that begin with one of the prefixes, and reports them as one problem.
+func (s *section) dismiss(reason, effect string, prefixes ...string) {
+	first := ""
+	for key, l := range s.labels {
+		if slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) }) {
+			first = min(cmp.Or(first, l.name), l.name)
+			delete(s.labels, key)
+		}
+	}
+	if first != "" {
+		s.p.problem(first, reason, effect)
 	}
 }
 
@@ -168,15 +183,12 @@ func (s *section) regexp(key string) *regexp.Regexp {
 
 func (s *section) list(key string) []string { return splitList(s.text(key, "")) }
 
-// names reads a list of middlewares. The names keep the suffix of a provider other than Docker's, so that they
-// are never found.
-func (s *section) names(key, effect string) []string {
+// names reads a list of middlewares. The names keep the suffix of a provider other than Docker's.
+func (s *section) names(key string) []string {
 	l, _ := s.take(key)
 	names := splitList(l.value)
 	for i, name := range names {
-		if names[i] = localName(name); strings.Contains(names[i], "@") {
-			s.p.problem(l.name, fmt.Sprintf("the middleware %q is not defined by labels", name), effect)
-		}
+		names[i] = localName(name)
 	}
 	return names
 }

@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -22,12 +21,14 @@ func (p *parser) parseTraefik(all map[string]string) {
 		return
 	}
 	top.effect = ignored
-	// The gateway reaches the tasks directly, whichever networks they are in. Many stack files choose one of
-	// several Traefiks by constraint-label.
+	// The gateway reaches the tasks directly, whichever networks they are in. Compile reads constraint-label.
 	for _, key := range []string{"docker.network", "swarm.network", "docker.lbswarm", "swarm.lbswarm", "constraint-label"} {
 		top.take(traefikPrefix + key)
 	}
-	top.ignore("the gateway routes HTTP only (publish the port instead)", "traefik.tcp.", "traefik.udp.")
+	for _, protocol := range []string{"traefik.tcp.", "traefik.udp."} {
+		top.dismiss("the gateway routes HTTP only", "publish the port of the service instead", protocol)
+	}
+	p.noteTraefik1(top)
 
 	p.Middlewares = map[string][]Middleware{}
 	for name, s := range top.split(middlewarePrefix, usersRefuse) {
@@ -35,9 +36,9 @@ func (p *parser) parseTraefik(all map[string]string) {
 			p.Middlewares[name] = []Middleware{&Invalid{}}
 		}
 	}
-	upstreams := map[string]*Upstream{}
+	p.Upstreams = map[string]*Upstream{}
 	for name, s := range top.split(servicePrefix, usersRefuse) {
-		upstreams[name] = p.parseUpstream(name, s)
+		p.Upstreams[name] = p.parseUpstream(name, s)
 	}
 	count := 0
 	for name, s := range top.split(routerPrefix, routerRefuses) {
@@ -45,10 +46,10 @@ func (p *parser) parseTraefik(all map[string]string) {
 			p.problem(s.first, fmt.Sprintf("the service has more than %d routers", maxRouters), allRefuse)
 			break
 		}
-		p.parseRouter(name, s, upstreams)
+		p.parseRouter(name, s)
 	}
 	if set && wantsDefaultRouter(all) {
-		p.parseRouter(hostName(p.service), &section{p: p, first: "traefik.enable", effect: routerRefuses}, upstreams)
+		p.parseRouter(hostName(p.Name), &section{p: p, first: "traefik.enable", effect: routerRefuses})
 	}
 	top.close()
 }
@@ -76,57 +77,11 @@ func (p *parser) traefikLabels(all map[string]string) (top *section, whole bool)
 	return top, whole
 }
 
-// parseUpstream converts a service of Traefik's. It returns nil if requests cannot be sent to it.
-func (p *parser) parseUpstream(name string, s *section) *Upstream {
-	const lb = "loadbalancer."
-	u := p.defaultUpstream()
-	u.Port = uint16(s.number(lb+"server.port", int64(u.Port), 1, math.MaxUint16))
-	u.Scheme = s.word(lb+"server.scheme", u.Scheme, labels.SchemeHTTP, labels.SchemeHTTPS, labels.SchemeH2C)
-	if l, has := s.take(lb + "server.url"); has {
-		s.fail(l.name, "the gateway sends requests to tasks only")
-	}
-	failed := s.failed
-
-	s.effect = ignored
-	u.RewriteHost = !s.boolean(lb+"passhostheader", true)
-	for _, sticky := range s.split(lb+"sticky", ignored) {
-		u.Sticky = parseCookie(name, sticky)
-	}
-	u.Health = HealthCheck{
-		Path: s.path(lb + "healthcheck.path"), Host: s.text(lb+"healthcheck.hostname", ""),
-		Interval: s.duration(lb+"healthcheck.interval", 30*time.Second), Timeout: s.duration(lb+"healthcheck.timeout", 5*time.Second),
-	}
-	s.take(lb + "responseforwarding.flushinterval") // responses are never held back
-	s.close()
-	if failed {
-		return nil
-	}
-	return u
-}
-
-func parseCookie(service string, s *section) Cookie {
-	defer s.close()
-	on := s.boolean("", true) && s.boolean("cookie", true)
-	c := Cookie{
-		Name:     cmp.Or(read(s, "cookie.name", "", token), stickyName(service)),
-		Path:     cmp.Or(s.path("cookie.path"), "/"),
-		Domain:   s.text("cookie.domain", ""),
-		SameSite: s.word("cookie.samesite", "", "none", "lax", "strict"),
-		Secure:   s.boolean("cookie.secure", false),
-		HTTPOnly: s.boolean("cookie.httponly", false),
-		MaxAge:   int(s.number("cookie.maxage", 0, math.MinInt32, math.MaxInt32)),
-	}
-	if !on {
-		return Cookie{}
-	}
-	return c
-}
-
-func (p *parser) parseRouter(name string, s *section, upstreams map[string]*Upstream) {
-	r := Router{Name: name, Middlewares: s.names("middlewares", routerRefuses)}
+func (p *parser) parseRouter(name string, s *section) {
+	r := Router{Name: name, Middlewares: s.names("middlewares"), label: s.first}
 	rule, has := s.take("rule")
 	if !has {
-		rule = label{s.first, "Host(`" + hostName(p.service) + "`)"}
+		rule = label{s.first, "Host(`" + hostName(p.Name) + "`)"}
 	}
 	var err error
 	switch r.Rule, err = p.regexps.parseRule(rule.value); {
@@ -142,12 +97,21 @@ func (p *parser) parseRouter(name string, s *section, upstreams map[string]*Upst
 	}
 	s.word("rulesyntax", "", "v2", "v3", "default") // the two are told apart by their form
 	r.Priority = cmp.Or(s.number("priority", 0, math.MinInt64, claimPriority-1), int64(len(rule.value)))
-	served := p.chooseUpstream(&r, s, upstreams)
-	p.parsePorts(&r, s)
+	served := p.chooseUpstream(&r, s)
+	entries, _ := s.take("entrypoints")
+	r.EntryPoints = slices.Compact(slices.Sorted(slices.Values(splitList(strings.ToLower(entries.value)))))
+	if r.Rule != nil {
+		r.Domains, _ = r.Rule.Hosts()
+	}
+	for _, tls := range s.split("tls", routerRefuses) {
+		parseTLS(&r, tls)
+		s.failed = s.failed || tls.failed
+	}
+	r.Choice = p.options.HTTPTLS
 	s.ignore(unsupported, "observability.")
 	s.close()
 	r.Refuse = r.Refuse || s.failed
-	if served && r.Rule != nil && (r.HTTP || r.HTTPS) {
+	if served && r.Rule != nil {
 		p.Routers = append(p.Routers, r)
 	} else if r.Rule != nil {
 		hosts, _ := r.Rule.Hosts()
@@ -162,99 +126,61 @@ func namesHosts(r *Rule) bool {
 	return only
 }
 
-// chooseUpstream sets the Upstream of a router, and reports whether the router is served.
-func (p *parser) chooseUpstream(r *Router, s *section, upstreams map[string]*Upstream) bool {
+// chooseUpstream sets the Service and the Upstream of a router, and reports whether the router is served.
+func (p *parser) chooseUpstream(r *Router, s *section) bool {
 	l, named := s.take("service")
 	name := localName(l.value)
-	if !named && len(upstreams) == 1 {
-		name = slices.Collect(maps.Keys(upstreams))[0]
+	if !named && len(p.Upstreams) == 1 {
+		name = slices.Collect(maps.Keys(p.Upstreams))[0]
 	}
-	switch u, defined := upstreams[name]; {
+	switch u, defined := p.Upstreams[name]; {
 	case defined:
-		r.Upstream, r.Refuse = u, u == nil
+		r.Service, r.Upstream, r.Refuse = name, u, u == nil
 	case name == "noop@internal":
 	case strings.HasSuffix(name, "@internal"):
 		p.problem(l.name, fmt.Sprintf("%q is a part of Traefik", l.value), notServed)
 		return false
-	case len(upstreams) == 0 && (!named || hostName(name) == hostName(p.service)):
+	case len(p.Upstreams) == 0 && (!named || hostName(name) == hostName(p.Name)):
 		r.Upstream = p.defaultUpstream()
+	case strings.Contains(name, "@"):
+		s.fail(l.name, fmt.Sprintf("the gateway sends requests to tasks only, not to %q (define a service with %sNAME.loadbalancer.server.port)",
+			l.value, servicePrefix))
 	case named:
-		s.fail(l.name, fmt.Sprintf("the labels of this service do not define %q", l.value))
+		r.Service, r.label = name, l.name
 	default:
 		s.fail(s.first, "the labels define several services, and the router names none")
 	}
 	return true
 }
 
-// parsePorts reads the entry points and the TLS options of a router.
-func (p *parser) parsePorts(r *Router, s *section) {
-	l, _ := s.take("entrypoints")
-	entries := splitList(strings.ToLower(l.value))
-	for _, entry := range entries {
-		switch entry {
-		case "web", "http":
-			r.HTTP = true
-		case "websecure", "https":
-			r.HTTPS = true
-		default:
-			p.problem(l.name, fmt.Sprintf("the entry point %q is none of web, http, websecure and https", entry), notServed+" there")
-		}
-	}
-	if r.HTTPS {
-		r.Issuer = labels.TLSACME // Traefik's entry point usually has the resolver
-	}
-	if len(entries) == 0 {
-		r.HTTP, r.HTTPS = true, true
-	}
-	if r.Rule != nil {
-		r.Domains, _ = r.Rule.Hosts()
-	}
-	for _, tls := range s.split("tls", routerRefuses) {
-		parseTLS(r, tls)
-		s.failed = s.failed || tls.failed
-	}
-	if r.HTTP && r.Issuer != "" && !r.HTTPS {
-		p.problem(l.name, "port 80 has no TLS", notServed)
-		r.HTTP = false
-	}
-	switch own := p.options.HTTPTLS; {
-	case own == labels.TLSOff || !r.HTTPS:
-		r.Issuer = ""
-	case own != "":
-		r.Issuer = own
-	}
-}
-
 func parseTLS(r *Router, s *section) {
 	defer s.close() // other options may ask for client certificates
-	if l := s.labels["options"]; localName(l.value) == "default" {
-		s.take("options")
+	if l, has := s.take("options"); has {
+		r.TLSOptions = strings.TrimSuffix(localName(l.value), "@file")
 	}
 	if s.labels[""].value == "" {
 		s.take("")
 	}
 	on, resolver := s.boolean("", true), s.text("certresolver", "")
-	for key, l := range s.labels {
+	for key := range s.labels {
 		if !strings.HasPrefix(key, "domains[") || !strings.HasSuffix(key, "].main") && !strings.HasSuffix(key, "].sans") {
 			continue
 		}
 		for _, name := range s.list(key) {
-			if name = strings.ToLower(name); labels.ValidHost(name) {
+			if name = strings.TrimSuffix(strings.ToLower(name), "."); labels.ValidHost(name) {
 				r.Domains = append(r.Domains, name)
 			} else {
-				r.Unordered = append(r.Unordered, strings.TrimSuffix(name, "."))
-				s.p.problem(l.name, fmt.Sprintf("no certificate can be ordered for %q", name), "each host of the rule gets its own")
+				r.Unordered = append(r.Unordered, name)
 			}
 		}
 	}
 	slices.Sort(r.Unordered)
 	slices.Sort(r.Domains)
 	r.Domains = slices.Compact(r.Domains)
-	if !on {
-		return
-	}
-	r.HTTP, r.Issuer = r.HTTP && !r.HTTPS, labels.TLSLocal
-	if resolver != "" {
+	switch {
+	case on && resolver != "":
 		r.Issuer = labels.TLSACME
+	case on:
+		r.Issuer = labels.TLSLocal
 	}
 }

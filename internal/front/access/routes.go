@@ -118,8 +118,8 @@ func (id *Identity) checkRules(had, wants *route.Config) error {
 // hasRouter reports whether a service has a router that gets all the requests of r, with the same certificate.
 func hasRouter(c *route.Config, r route.Router) bool {
 	return slices.ContainsFunc(c.Routers, func(o route.Router) bool {
-		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && (r.Issuer == o.Issuer || r.Issuer == "") &&
-			o.Priority >= r.Priority && (o.HTTP || !r.HTTP) && (o.HTTPS || !r.HTTPS) &&
+		return o.Rule.String() == r.Rule.String() && o.Claim == r.Claim && r.Issuer == o.Issuer && r.Choice == o.Choice && o.Priority >= r.Priority &&
+			(len(o.EntryPoints) == 0 || len(r.EntryPoints) > 0 && len(namesBeyond(slices.Clone(r.EntryPoints), o.EntryPoints)) == 0) &&
 			(o.Refuse || !r.Refuse) // a matcher that is no longer understood matches everything
 	})
 }

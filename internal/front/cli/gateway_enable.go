@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -22,15 +19,14 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 const (
 	gatewayImage = cluster.GatewayImage + ":latest"
-	letsEncrypt  = "https://acme-v02.api.letsencrypt.org/directory"
 	// gatewayStall is how long enable waits while no further gateway starts.
 	gatewayStall = 2 * time.Minute
 	gatewayPoll  = 200 * time.Millisecond
-	maxCA        = 64 << 10
 )
 
 const gatewayEnableHelp = `Start the gateway on every node, and wait until it runs. If it is enabled already,
@@ -43,8 +39,7 @@ unless --acme-directory or --no-acme says something else.`
 // gatewayOptions are the flags of `skep gateway enable`.
 type gatewayOptions struct {
 	cluster.GatewaySettings
-	caFile               string
-	noACME               bool
+	certificates         certificateOptions
 	proxies, constraints []string
 }
 
@@ -54,19 +49,14 @@ func gatewayEnableCommand(docker command.Cli) *cobra.Command {
 		Use: "enable [OPTIONS]", Short: "Start the gateway on every node, or change its options", Long: gatewayEnableHelp, Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.enable(cmd.Context(), docker, cmd.Flags()) },
 	}
+	o.certificates.add(cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.Email, "email", "", "Address at which the authority can reach you")
-	f.StringVar(&o.Directory, "acme-directory", letsEncrypt, "URL of the authority that issues certificates")
-	f.StringVar(&o.caFile, "acme-ca", "", "File with the CA that verifies the authority, if the hosts do not trust it")
-	f.BoolVar(&o.noACME, "no-acme", false, "Order no certificates; use only secrets and the local authority")
 	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
 	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
 	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Networks of load balancers whose X-Forwarded headers are believed")
 	f.StringVar(&o.Metrics, "metrics", "", "Address at which each gateway serves Prometheus metrics (e.g., 127.0.0.1:9180)")
 	f.BoolVar(&o.AccessLog, "access-log", false, "Log each request; see: skep service logs "+cluster.GatewayService)
 	f.StringArrayVar(&o.constraints, "constraint", nil, `Run the gateway only on nodes that meet this constraint; "" removes them`)
-	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-directory")
-	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-ca")
 	return cmd
 }
 
@@ -76,8 +66,13 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 		return err
 	}
 	settings := o.GatewaySettings
+	settings.Directory, settings.Routing = letsEncrypt, route.Defaults()
 	if before.Enabled {
 		settings = before.Settings
+	}
+	settings.Format = cluster.GatewayFormat
+	if err := o.certificates.apply(ctx, docker, &settings.CertificateSettings, flags); err != nil {
+		return err
 	}
 	if err := o.apply(&settings, flags); err != nil {
 		return err
@@ -121,29 +116,13 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 // apply changes the settings for which flags were given.
 func (o *gatewayOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
 	for name, set := range map[string]func(){
-		"email": func() { s.Email = o.Email }, "metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
+		"metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
 		"http-port": func() { s.HTTPPort = o.HTTPPort }, "https-port": func() { s.HTTPSPort = o.HTTPSPort },
-		"acme-directory": func() { s.Directory = o.Directory }, "acme-ca": func() { s.DirectoryCA = "" },
 		"trusted-proxies": func() { s.TrustedProxies = nil },
 	} {
 		if flags.Changed(name) {
 			set()
 		}
-	}
-	if o.noACME {
-		s.Directory, s.DirectoryCA = "", ""
-	} else if flags.Changed("no-acme") && s.Directory == "" {
-		s.Directory = letsEncrypt
-	}
-	if o.caFile != "" {
-		pem, err := os.ReadFile(o.caFile)
-		if err != nil {
-			return err
-		}
-		if len(pem) > maxCA || !x509.NewCertPool().AppendCertsFromPEM(pem) || bytes.Contains(pem, []byte("PRIVATE KEY")) {
-			return fmt.Errorf("--acme-ca: %s must have certificates in PEM, no key, and at most %d KB", o.caFile, maxCA>>10)
-		}
-		s.DirectoryCA = string(pem)
 	}
 	for _, text := range o.proxies {
 		network, err := netip.ParsePrefix(text)

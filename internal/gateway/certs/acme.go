@@ -22,6 +22,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 const (
@@ -57,7 +58,7 @@ func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
 	return &acmeAuthority{
 		storage: files,
 		id:      hex.EncodeToString(sum[:6]),
-		public:  publicAuthority(u.Hostname()),
+		public:  labels.PublicAuthority(u.Hostname()),
 		issuer: certmagic.NewACMEIssuer(&certmagic.Config{Storage: files, Logger: log}, certmagic.ACMEIssuer{
 			CA:                      cfg.Directory,
 			TestCA:                  cfg.Directory, // or certmagic would fill in a staging directory

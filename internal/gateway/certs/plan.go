@@ -1,7 +1,6 @@
 package certs
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -94,7 +93,7 @@ func (h host) obstacle() string {
 		return ""
 	case h.directory == "":
 		return "the gateway has no ACME directory: configure one, " + localHint
-	case h.publicOnly && !publicName(h.name):
+	case h.publicOnly && !labels.PublicHost(h.name):
 		return "a public certificate authority cannot certify this name: " + localHint
 	}
 	return ""
@@ -116,7 +115,7 @@ func (h host) describe(now time.Time) status.Status {
 func (h host) failed(err error, now time.Time, first time.Duration) status.Status {
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
-	if !publicName(h.name) {
+	if !labels.PublicHost(h.name) {
 		s.Error += "; for a private name, " + localHint
 	}
 	wait := min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)
@@ -151,19 +150,4 @@ func shorten(message string) string {
 		message = message[:limit] + "…"
 	}
 	return strings.ToValidUTF8(message, "")
-}
-
-// publicName reports whether a name is below a top-level domain that can exist in the public DNS.
-func publicName(name string) bool {
-	i := strings.LastIndexByte(name, '.')
-	tld := name[i+1:]
-	private := []string{"localhost", "local", "internal", "test", "example", "invalid", "arpa", "lan", "home", "corp"}
-	return i >= 0 && !slices.Contains(private, tld) && strings.Trim(tld, "0123456789") != ""
-}
-
-// publicAuthority reports whether the host of a directory belongs to a well-known public authority. Any other
-// may be private, so it gets orders for all names.
-func publicAuthority(hostname string) bool {
-	domains := []string{"letsencrypt.org", "zerossl.com", "pki.goog", "buypass.com", "buypass.no", "ssl.com", "actalis.com"}
-	return slices.ContainsFunc(domains, func(d string) bool { return strings.HasSuffix("."+hostname, "."+d) })
 }

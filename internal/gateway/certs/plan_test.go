@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 func acmeHost(name string) host {
@@ -55,7 +56,7 @@ func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
 			t.Errorf("%s after the report: action %d", name, act)
 		}
 	}
-	if !publicName(shop) || !publicAuthority("acme-v02.api.letsencrypt.org") || publicAuthority("myssl.com") {
+	if !labels.PublicHost(shop) || !labels.PublicAuthority("acme-v02.api.letsencrypt.org") || labels.PublicAuthority("myssl.com") {
 		t.Error("public names or authorities are not recognised")
 	}
 }

@@ -26,6 +26,7 @@ const (
 	PathLoad    = "/skep/gateway/load"    // POST a list of Loads
 	PathFiles   = "/skep/gateway/files"   // GET key, after: a list of Files
 	PathFile    = "/skep/gateway/file"    // GET, PUT the data, DELETE key
+	PathCall    = "/skep/gateway/call"    // POST key: the name of a call of the leader
 	PathLock    = "/skep/gateway/lock"    // PUT, DELETE key, holder
 )
 
@@ -127,6 +128,15 @@ func (c *Client) Lock(ctx context.Context, name, holder string) error {
 // Unlock implements Storage.
 func (c *Client) Unlock(ctx context.Context, name, holder string) error {
 	return c.call(ctx, http.MethodDelete, PathLock, url.Values{"key": {name}, "holder": {holder}}, nil, nil)
+}
+
+// Call implements Leader.
+func (c *Client) Call(ctx context.Context, name string, request, answer any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	return c.call(ctx, http.MethodPost, PathCall, url.Values{"key": {name}}, body, answer)
 }
 
 // call sends a request and decodes the answer into out, unless that is nil.

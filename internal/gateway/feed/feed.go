@@ -30,8 +30,9 @@ type Service struct {
 	ID, Name string
 	// Created decides between services that claim the same requests: the older one gets them.
 	Created time.Time
-	// Labels are the labels of the service that package route reads.
-	Labels map[string]string
+	// Compiled is an encoded route.Service. If it is empty, the leader is of 1.0.0, and the gateway compiles Labels.
+	Compiled []byte `json:",omitempty"`
+	Labels   map[string]string
 	// Port is the port of the tasks if the labels name none.
 	Port uint16
 	// Backends are the tasks that serve.
@@ -69,6 +70,13 @@ type Source interface {
 	// Report passes on the load of counted services. It is called once a second while they have any, and at once
 	// when a request finds no backend.
 	Report(ctx context.Context, load []Load) error
+}
+
+// Leader runs the calls that package gateways registers below cluster.GatewayCalls.
+type Leader interface {
+	// Call sends a request of at most MaxFile bytes, and decodes the answer unless that is nil. A call must end within
+	// three seconds, and may be repeated. Errors are those of Storage.
+	Call(ctx context.Context, name string, request, answer any) error
 }
 
 // File is an entry of the Storage.

@@ -21,6 +21,7 @@ type exchange struct {
 	w      http.ResponseWriter
 	began  time.Time
 	router *router
+	pool   *pool // of the router's, the one for this request
 
 	secure  bool         // the client uses HTTPS, to the gateway or to a trusted proxy
 	upgrade string       // the protocol that the client asks for
@@ -56,7 +57,7 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		x.fail(http.StatusNotFound)
 	case m.toHTTPS:
 		x.redirect(x.url("https", g.ports.https), true)
-	case x.router.Refuse || x.router.unresolved:
+	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
 		x.fail(http.StatusServiceUnavailable)
 	default:
 		x.serve()
@@ -70,7 +71,7 @@ func (x *exchange) serve() {
 			return
 		}
 	}
-	if x.router.pool == nil {
+	if len(x.router.pools) == 0 {
 		x.fail(http.StatusNotFound)
 		return
 	}
@@ -82,7 +83,8 @@ func (x *exchange) serve() {
 		}
 		x.body = nil
 	}
-	s := x.router.service
+	x.pool = x.choosePool()
+	s := x.pool.service
 	s.began.Add(1)
 	s.open.Add(1)
 	defer s.open.Add(-1)

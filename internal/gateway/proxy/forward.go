@@ -18,7 +18,7 @@ const maxRepeats = 2
 
 // forward sends the request to a task and its response to the client. While no task accepts it, it waits.
 func (x *exchange) forward() {
-	p := x.router.pool
+	p := x.pool
 	w := waiter{x: x}
 	defer w.leave()
 	for repeats := 0; ; {
@@ -35,6 +35,9 @@ func (x *exchange) forward() {
 		if b == nil || b.avoided() {
 			if !w.wait(m) {
 				return
+			}
+			if len(x.router.pools) > 1 { // another service may have a task
+				p = x.choosePool()
 			}
 			if b == nil {
 				continue
@@ -174,7 +177,7 @@ func (w *waiter) wait(m *members) bool {
 		x.fail(http.StatusServiceUnavailable)
 		return false
 	}
-	if len(m.backends) > 0 {
+	if len(m.backends) > 0 || len(x.router.pools) > 1 {
 		w.step = min(max(firstStep, w.step*3/2), longestStep)
 		left = min(left, w.step)
 	}
@@ -192,7 +195,7 @@ func (w *waiter) wait(m *members) bool {
 func (w *waiter) enter() bool {
 	g := w.x.g
 	w.counted = true
-	all, own := g.waiting.Add(1), w.x.router.service.waiting.Add(1)
+	all, own := g.waiting.Add(1), w.x.pool.service.waiting.Add(1)
 	if own == 1 {
 		signal(g.reportNow)
 	}
@@ -203,6 +206,6 @@ func (w *waiter) leave() {
 	if w.counted {
 		w.counted = false
 		w.x.g.waiting.Add(-1)
-		w.x.router.service.waiting.Add(-1)
+		w.x.pool.service.waiting.Add(-1)
 	}
 }

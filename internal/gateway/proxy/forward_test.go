@@ -35,7 +35,7 @@ func TestRequestWakesAServiceAndWaitsUntilItListens(t *testing.T) {
 
 // backends returns those of the first router.
 func (f *fixture) backends() []*backend {
-	return f.g.table.Load().byHost["a.test"][0].pool.members.Load().backends
+	return f.g.table.Load().byHost["a.test"][0].pools[0].members.Load().backends
 }
 
 func TestWaitingIsBoundedInTime(t *testing.T) {

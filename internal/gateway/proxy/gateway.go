@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 // DrainTime is how long Run lets open requests continue after its context has ended.
@@ -37,7 +38,11 @@ type Certificates interface {
 // Config is the configuration of a Gateway.
 type Config struct {
 	Source       feed.Source
+	Leader       feed.Leader
 	Certificates Certificates
+	// Name is that of the gateway's service. With Routing, it is needed only while the leader is of 1.0.0.
+	Name    string
+	Routing route.Settings
 	// HTTP and HTTPS are the addresses to listen on. HTTP/3 uses the UDP port of HTTPS.
 	HTTP, HTTPS string
 	// Metrics is the address for Prometheus. If it is empty, metrics are not served.

@@ -58,6 +58,8 @@ func newStep(m route.Middleware) step {
 				x.body.reader = http.MaxBytesReader(nil, x.body.reader, m.Bytes)
 			}
 		}
+	case *route.Login:
+		return newLogin(m)
 	case *route.Compress:
 		return func(x *exchange) { x.compress = m }
 	}

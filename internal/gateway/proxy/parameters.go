@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"net/url"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -41,7 +42,7 @@ func (x *exchange) choose(t *table) (match, bool) {
 // lookUp returns the router for x.Path.
 func (x *exchange) lookUp(t *table) match {
 	r := t.find(&x.Request, x.TLS != nil)
-	if x.TLS == nil && (r == nil || r.Claim.Host != "" && r.HTTPS) {
+	if x.TLS == nil && (r == nil || r.ToHTTPS) {
 		return match{t.find(&x.Request, true), !x.secure}
 	}
 	return match{router: r}
@@ -72,23 +73,11 @@ func (m match) protectsLike(other match) bool {
 		return !m.forwards()
 	}
 	return !slices.ContainsFunc(other.router.guards, func(g route.Middleware) bool {
-		return !slices.Contains(m.router.guards, g)
+		return !slices.ContainsFunc(m.router.guards, func(own route.Middleware) bool { return reflect.DeepEqual(own, g) })
 	})
 }
 
 // forwards reports whether a request can reach a task.
 func (m match) forwards() bool {
-	return !m.toHTTPS && !m.router.Refuse && !m.router.unresolved && m.router.pool != nil
-}
-
-// guardsIn returns the middlewares that can keep a request from the tasks.
-func guardsIn(middlewares []route.Middleware) (guards []route.Middleware) {
-	for _, m := range middlewares {
-		switch m.(type) {
-		case *route.Compress, *route.Headers, *route.StripPrefix, *route.AddPrefix, *route.RedirectScheme:
-		default:
-			guards = append(guards, m)
-		}
-	}
-	return guards
+	return !m.toHTTPS && !m.router.Refuse && len(m.router.pools) > 0
 }

@@ -3,6 +3,7 @@ package proxy
 import (
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -12,6 +13,7 @@ import (
 
 // pool balances the requests for an upstream over the tasks of its service.
 type pool struct {
+	service  *service
 	upstream route.Upstream
 	log      *slog.Logger
 	members  atomic.Pointer[members]
@@ -27,8 +29,8 @@ type members struct {
 	successors map[string]*pool
 }
 
-func newPool(upstream route.Upstream, log *slog.Logger) *pool {
-	p := &pool{upstream: upstream, log: log}
+func newPool(s *service, upstream route.Upstream, log *slog.Logger) *pool {
+	p := &pool{service: s, upstream: upstream, log: log}
 	p.members.Store(&members{replaced: make(chan struct{})})
 	return p
 }
@@ -89,4 +91,30 @@ func (p *pool) pick(m *members, cookie string) *backend {
 		}
 	}
 	return fallback
+}
+
+// choosePool returns the pool for a request: the one with the task of its sticky cookie, or else the pool of the next
+// usable task among all. If there is none, it returns the first.
+func (x *exchange) choosePool() *pool {
+	pools := x.router.pools
+	if len(pools) == 1 {
+		return pools[0]
+	}
+	var usable []*pool // one entry for each task
+	for _, p := range pools {
+		cookie := x.stickyValue(&p.upstream.Sticky)
+		for _, b := range p.members.Load().backends {
+			switch {
+			case b.unhealthy.Load() || b.avoided():
+			case b.cookie == cookie:
+				return p
+			default:
+				usable = append(usable, p)
+			}
+		}
+	}
+	if turn := int(x.router.turn.Add(1) & math.MaxInt32); len(usable) > 0 {
+		return usable[turn%len(usable)]
+	}
+	return pools[0]
 }

@@ -1,9 +1,8 @@
 package proxy
 
 import (
-	"cmp"
+	"bytes"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -23,65 +22,65 @@ type service struct {
 	reported uint64 // of began; owned by Gateway.report
 
 	// The updater owns the rest.
-	spec    feed.Service
-	config  *route.Config
-	limits  []step
-	routers []*router // one for each of config.Routers
-	pools   map[route.Upstream]*pool
-	retired []*backend // by the current update
+	spec     feed.Service
+	compiled *route.Service
+	encoded  []byte // compiled, as it came
+	name     string // with which compiled was applied
+	limits   []step
+	routers  []*router // one for each of compiled.Routes
+	pools    map[route.Upstream]*pool
+	retired  []*backend // by the current update
 }
 
-// router is a route.Router with its state. It does not change.
+// router is a route.Route with its state. It does not change.
 type router struct {
-	*route.Router
+	*route.Route
 	service     *service
 	serviceName string
 	hosts       []string
 	anyHost     bool
-	middlewares []route.Middleware
 	guards      []route.Middleware // those of the limits and middlewares that can refuse a request
-	unresolved  bool               // a middleware is missing or not understood
 	steps       []step
-	pool        *pool // nil if there is no Upstream
+	pools       []*pool // of its targets
+	turn        *atomic.Uint32
 }
 
-// configure applies a new spec, and reports whether the table has to be rebuilt.
-func (s *service) configure(spec feed.Service, log *slog.Logger) bool {
-	changed := s.config == nil || spec.Name != s.spec.Name || spec.Port != s.spec.Port || !maps.Equal(spec.Labels, s.spec.Labels)
-	s.spec = spec
-	s.counted.Store(spec.Counted)
-	if !changed {
-		for _, p := range s.pools {
-			s.retired = append(s.retired, p.setBackends(spec.Backends)...)
-		}
+// configure applies the routes of a service, and reports whether the table has to be rebuilt.
+func (s *service) configure(encoded []byte, log *slog.Logger) bool {
+	if s.compiled != nil && bytes.Equal(encoded, s.encoded) && s.name == s.spec.Name {
 		return false
 	}
-	s.config = route.Parse(spec.Name, spec.Labels)
-	for _, p := range s.config.Problems {
-		log.Warn("label not applied", "service", spec.Name, "label", p.Label, "err", p.Reason, "effect", p.Effect)
+	compiled, err := route.Decode(encoded)
+	if err != nil {
+		log.Warn("routes answer with status 503: run `skep gateway enable` to replace this gateway", "service", s.spec.Name, "err", err)
 	}
-	s.limits = newSteps(s.config.Limits)
-	s.replacePools(log.With("service", spec.Name))
-	s.routers = make([]*router, len(s.config.Routers))
+	s.compiled, s.encoded, s.name, s.limits = compiled, encoded, s.spec.Name, newSteps(compiled.Limits)
+	s.replacePools(log.With("service", s.spec.Name))
+	s.routers = make([]*router, len(compiled.Routes))
 	return true
+}
+
+// setBackends gives all pools the tasks of the spec.
+func (s *service) setBackends() {
+	for _, p := range s.pools {
+		s.retired = append(s.retired, p.setBackends(s.spec.Backends)...)
+	}
 }
 
 // replacePools gives each upstream a pool. Those of unchanged upstreams keep their connections.
 func (s *service) replacePools(log *slog.Logger) {
 	old, byRouter := s.pools, map[string]*pool{}
 	s.pools = map[route.Upstream]*pool{}
-	for _, r := range s.config.Routers {
-		if r.Upstream == nil {
-			continue
+	for _, upstream := range s.compiled.Upstreams {
+		if s.pools[upstream] = old[upstream]; old[upstream] == nil {
+			s.pools[upstream] = newPool(s, upstream, log)
+			s.pools[upstream].setBackends(s.spec.Backends)
 		}
-		key := s.upstream(r.Upstream)
-		if s.pools[key] == nil {
-			if s.pools[key] = old[key]; old[key] == nil {
-				s.pools[key] = newPool(key, log)
-			}
-			s.retired = append(s.retired, s.pools[key].setBackends(s.spec.Backends)...)
+	}
+	for _, r := range s.compiled.Routes {
+		if len(r.Targets) > 0 && r.Targets[0].Service == s.id {
+			byRouter[r.Name] = s.pools[r.Targets[0].Upstream]
 		}
-		byRouter[r.Name] = s.pools[key]
 	}
 	for key, p := range old {
 		if s.pools[key] == nil {
@@ -90,33 +89,27 @@ func (s *service) replacePools(log *slog.Logger) {
 	}
 }
 
-// upstream fills in the default port.
-func (s *service) upstream(u *route.Upstream) route.Upstream {
-	complete := *u
-	complete.Port = cmp.Or(u.Port, s.spec.Port, 80)
-	return complete
-}
-
-// link creates the routers that are new or whose middlewares have changed.
-func (s *service) link(catalog route.Catalog, log *slog.Logger) {
+// link creates the routers that are new, and gives all the present pools of their targets.
+func (s *service) link(pools map[route.Target]*pool) {
 	for i, old := range s.routers {
-		r := &s.config.Routers[i]
-		middlewares, err := catalog.Resolve(s.config, r.Middlewares)
-		if old != nil && old.unresolved == (err != nil) && slices.Equal(old.middlewares, middlewares) {
-			continue
+		r, linked := &s.compiled.Routes[i], router{}
+		if old != nil {
+			linked = *old
+		} else {
+			hosts, only := r.Rule.Hosts()
+			guards := slices.DeleteFunc(slices.Concat(s.compiled.Limits, r.Middlewares), func(m route.Middleware) bool { return !route.Guards(m) })
+			linked = router{
+				Route: r, service: s, serviceName: s.name, hosts: hosts, anyHost: !only, guards: guards,
+				steps: slices.Concat(s.limits, newSteps(r.Middlewares)), turn: new(atomic.Uint32),
+			}
 		}
-		if err != nil {
-			log.Warn("router answers with status 503", "service", s.spec.Name, "router", r.Name, "err", err)
+		linked.pools = nil
+		for _, target := range r.Targets {
+			if p := pools[target]; p != nil {
+				linked.pools = append(linked.pools, p)
+			}
 		}
-		hosts, only := r.Rule.Hosts()
-		s.routers[i] = &router{
-			Router: r, service: s, serviceName: s.spec.Name, hosts: hosts, anyHost: !only,
-			middlewares: middlewares, unresolved: err != nil, steps: slices.Concat(s.limits, newSteps(middlewares)),
-			guards: guardsIn(slices.Concat(s.config.Limits, middlewares)),
-		}
-		if r.Upstream != nil {
-			s.routers[i].pool = s.pools[s.upstream(r.Upstream)]
-		}
+		s.routers[i] = &linked
 	}
 }
 

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/skep-dev/skep/internal/route"
@@ -16,6 +17,7 @@ type table struct {
 	anyHost  []ranked // routers that match hosts which they do not name
 	// traefik has the routers from Traefik's labels, by their service.
 	traefik map[*service][]ranked
+	pools   map[route.Target]*pool
 }
 
 // ranked is a router and its position among all routers.
@@ -27,27 +29,32 @@ type ranked struct {
 // newTable returns the table for services that are sorted by age, and the issuers of certificates by host name.
 func newTable(services []*service) (*table, map[string]string) {
 	t := &table{services: services, byHost: make(map[string][]ranked, len(services)), traefik: map[*service][]ranked{}}
-	var routers []*router
+	t.pools = map[route.Target]*pool{}
 	for _, s := range services {
+		for upstream, p := range s.pools {
+			t.pools[route.Target{Service: s.id, Upstream: upstream}] = p
+		}
+	}
+	var routers []*router
+	issuers := make(map[string]string, len(services))
+	for _, s := range services {
+		s.link(t.pools)
+		maps.Copy(issuers, s.compiled.Certificates)
 		t.names, routers = append(t.names, s.spec.Name), append(routers, s.routers...)
 	}
 	slices.SortStableFunc(routers, func(a, b *router) int { return cmp.Compare(b.Priority, a.Priority) })
-	issuers := make(map[string]string, len(services))
 	for rank, r := range routers {
-		if r.anyHost {
+		switch {
+		case r.OnlyClaimed:
+		case r.anyHost:
 			t.anyHost = append(t.anyHost, ranked{r, rank})
-		} else {
+		default:
 			for _, host := range r.hosts {
 				t.byHost[host] = append(t.byHost[host], ranked{r, rank})
 			}
 		}
 		if r.Claim.Host == "" {
 			t.traefik[r.service] = append(t.traefik[r.service], ranked{r, rank})
-		}
-		for _, host := range r.Domains {
-			if r.Issuer != "" && issuers[host] == "" {
-				issuers[host] = r.Issuer
-			}
 		}
 	}
 	return t, issuers
@@ -56,7 +63,7 @@ func newTable(services []*service) (*table, map[string]string) {
 // find returns the router for a request on the port for HTTP or HTTPS, or nil.
 func (t *table) find(req *route.Request, https bool) *router {
 	best := first(t.byHost[req.Hostname], req, https)
-	if other := first(t.anyHost, req, https); other.router != nil && (best.router == nil || other.rank < best.rank) {
+	if other := first(t.anyHost, req, https); other.router != nil && (best.router == nil || other.before(best, https)) {
 		best = other
 	}
 	// A claim excludes other services only. The routers of its own service may protect some of its paths.
@@ -66,11 +73,23 @@ func (t *table) find(req *route.Request, https bool) *router {
 	return best.router
 }
 
-func first(routers []ranked, req *route.Request, https bool) ranked {
+// before reports whether r gets a request that both routers match.
+func (r ranked) before(other ranked, https bool) bool {
+	if https && r.Yields != other.Yields {
+		return other.Yields
+	}
+	return r.rank < other.rank
+}
+
+func first(routers []ranked, req *route.Request, https bool) (yielding ranked) {
 	for _, r := range routers {
-		if (https && r.HTTPS || !https && r.HTTP) && r.Rule.Match(req) {
+		switch {
+		case https && !r.HTTPS || !https && !r.HTTP || r.Yields && yielding.router != nil || !r.Rule.Match(req):
+		case https && r.Yields:
+			yielding = r
+		default:
 			return r
 		}
 	}
-	return ranked{}
+	return yielding
 }

@@ -75,16 +75,26 @@ func (u *updater) apply(update feed.Update) {
 			gone[id] = s
 		}
 	}
-	rebuild := update.Complete
+	rebuild, relabelled := update.Complete, false
 	for _, spec := range update.Services {
 		delete(gone, spec.ID)
 		if u.services[spec.ID] == nil {
 			u.services[spec.ID] = &service{id: spec.ID}
 		}
-		rebuild = u.services[spec.ID].configure(spec, u.g.log) || rebuild
+		s := u.services[spec.ID]
+		relabelled = relabelled || spec.Port != s.spec.Port || spec.Name != s.spec.Name || !maps.Equal(spec.Labels, s.spec.Labels)
+		s.spec = spec
+		s.counted.Store(spec.Counted)
+		s.setBackends()
+		if len(spec.Compiled) > 0 {
+			rebuild = s.configure(spec.Compiled, u.g.log) || rebuild
+		}
 	}
 	for id := range gone {
 		delete(u.services, id)
+	}
+	if relabelled || update.Complete || len(gone) > 0 {
+		rebuild = u.compileLabels() || rebuild
 	}
 	if update.Certificates != nil {
 		u.g.config.Certificates.SetOwn(*update.Certificates)
@@ -97,8 +107,7 @@ func (u *updater) apply(update feed.Update) {
 	}
 
 	done := removal{version: update.Version, deadline: time.Now().Add(removalTime)}
-	for _, spec := range update.Services {
-		s := u.services[spec.ID]
+	for _, s := range u.services {
 		done.backends, s.retired = append(done.backends, s.retired...), nil
 	}
 	for _, s := range gone {
@@ -115,19 +124,32 @@ func (u *updater) apply(update feed.Update) {
 	signal(u.wake)
 }
 
-// rebuild replaces the table. Routers whose labels and middlewares have not changed are kept, with their state.
-func (u *updater) rebuild() {
-	services := slices.SortedFunc(maps.Values(u.services), func(a, b *service) int {
+// byAge returns the services, the oldest first.
+func (u *updater) byAge() []*service {
+	return slices.SortedFunc(maps.Values(u.services), func(a, b *service) int {
 		return cmp.Or(a.spec.Created.Compare(b.spec.Created), strings.Compare(a.id, b.id))
 	})
-	catalog := route.Catalog{}
-	for _, s := range services {
-		catalog.Add(s.config)
+}
+
+// compileLabels does what a leader of 1.0.0 has not done, and reports whether the table has to be rebuilt.
+func (u *updater) compileLabels() (changed bool) {
+	var sources []route.Source
+	for _, s := range u.byAge() {
+		if len(s.spec.Compiled) == 0 {
+			sources = append(sources, route.Source{
+				ID: s.id, Config: route.Parse(s.spec.Name, s.spec.Labels), Port: s.spec.Port, Gateway: s.spec.Name == u.g.config.Name,
+			})
+		}
 	}
-	for _, s := range services {
-		s.link(catalog, u.g.log)
+	for id, compiled := range route.Compile(u.g.config.Routing, sources) {
+		changed = u.services[id].configure(compiled.Encode(), u.g.log) || changed
 	}
-	t, names := newTable(services)
+	return changed
+}
+
+// rebuild replaces the table. The routers of services whose routes have not changed keep their state.
+func (u *updater) rebuild() {
+	t, names := newTable(u.byAge())
 	u.g.table.Store(t)
 	if u.names == nil || !maps.Equal(names, u.names) {
 		u.names = names

@@ -18,7 +18,7 @@ func asGateway(httpPort int) edit {
 	return func(s *swarm.ServiceSpec) {
 		s.Name, s.Labels, s.Mode = cluster.GatewayService, map[string]string{"skep.gateway": "true"}, swarm.ServiceMode{Global: &swarm.GlobalService{}}
 		s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
-		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "skep/gateway:latest", Env: []string{fmt.Sprintf(`SKEP_GATEWAY={"HTTPPort":%d,"HTTPSPort":443}`, httpPort)}}
+		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "skep/gateway:latest", Env: []string{fmt.Sprintf(`SKEP_GATEWAY={"HTTPPort":%d,"HTTPSPort":443,"Routing":{"Expose":"all","HTTPS":"preferred"}}`, httpPort)}}
 	}
 }
 
@@ -62,7 +62,7 @@ func TestRulesForHostNamesAndScaling(t *testing.T) {
 		{"host names", old, []edit{named}, "newer skep"},
 		{"host names", now, []edit{withLabels("skep.http.host", "example.com")}, ""},
 		{"host names", now, []edit{withLabels("skep.http.host", "Example.com/shop/")}, "example.com/shop is already in use by service 'shop'"},
-		{"host names", now, []edit{withLabels("skep.http.port", "80")}, "skep.http.port has no effect without skep.http.host"},
+		{"host names", now, []edit{withLabels("skep.http.rate", "80")}, "skep.http.rate has no effect without skep.http.host"},
 		{"host names", now, []edit{named, job}, "a job cannot have a host name"},
 		{"host names", now, []edit{named, inNetworks(swarm.NetworkAttachmentConfig{Target: "host"})}, "cannot reach tasks in the network host"},
 		{"host names", now, []edit{withPorts(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 443, PublishMode: "host"})}, "port 443/udp is already in use by the gateway"},

@@ -22,9 +22,10 @@ func (d *draft) checkRoutes() {
 	d.checkGatewayPortsFree()
 	d.checkDashboardNames()
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
+		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
-			if strings.HasPrefix(name, "skep.http.") {
-				d.add(invalid("the label %s has no effect without %s (--host): set that one too, or remove this one", name, labels.HTTPHost))
+			if strings.HasPrefix(name, "skep.http.") && !routed && name != labels.HTTPPort { // which a forwardauth may need
+				d.add(invalid("the label %s has no effect without %s (--host) or a router of Traefik: set one, or remove this label", name, labels.HTTPHost))
 			}
 		}
 		return
@@ -129,6 +130,12 @@ func (d *draft) checkGateway() {
 	}
 	settings, err := cluster.GatewaySettingsIn(&d.spec.TaskTemplate)
 	d.add(err)
+	if d.self != nil {
+		if old, _ := cluster.GatewaySettingsIn(&d.self.Spec.TaskTemplate); settings.Format < old.Format {
+			d.add(invalid("these settings of the gateway lack those of a newer skep, and could serve what is hidden now: " +
+				"use `skep gateway enable` of the managers' version"))
+		}
+	}
 	if d.v.Format() < store.FormatThird {
 		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
 	}

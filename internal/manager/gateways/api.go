@@ -21,6 +21,9 @@ func New(t *calls.Table, raft calls.Raft) *API {
 		calls.Register(t, "gateway.purge", calls.Writes, a.purge)
 		calls.Register(t, "gateway.read", calls.LeaderOnly, a.read)
 		calls.Register(t, "gateway.write", calls.Writes, a.write)
+		a.registerBackends(t)
+		a.registerCertificates(t)
+		a.registerLogin(t)
 		return a
 	})
 }

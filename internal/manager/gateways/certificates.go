@@ -98,3 +98,5 @@ func (a *API) purge(ctx context.Context, _ none) (none, error) {
 	}
 	return none{}, a.deleteFiles(ctx, store.GatewayFiles.List(v))
 }
+
+func (a *API) registerCertificates(*calls.Table) {}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -34,10 +35,14 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	if n := v.Ingress(); n != nil {
 		out.Addresses, out.UsedAddresses = Addresses(v, n)
 	}
-	own, review := ownCertificates(v), newRouteReview(v)
+	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
-		if route.Relevant(s.Spec.Labels) {
-			out.Services = append(out.Services, routedService(v, s, own, review))
+		compiled := cmp.Or(routes[s.ID], &route.Service{})
+		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), a.backendProblems(v, s))
+		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
+			routed := routedService(v, s, compiled, own)
+			routed.Problems = problems
+			out.Services = append(out.Services, routed)
 		}
 	}
 	slices.SortFunc(out.Nodes, func(a, b cluster.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
@@ -79,10 +84,10 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 	return out
 }
 
-func routedService(v store.View, s *cluster.Service, own []ownCertificate, review *routeReview) cluster.RoutedService {
-	c, ingress := route.Parse(s.Spec.Name, s.Spec.Labels), v.Ingress()
+func routedService(v store.View, s *cluster.Service, compiled *route.Service, own []ownCertificate) cluster.RoutedService {
+	ingress := v.Ingress()
 	out := cluster.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Problems: review.problems(s.Spec, c), Unattached: Unattached(v, s, ingress),
+		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: compiled.Unsafe, Unattached: Unattached(v, s, ingress),
 		Idle: cluster.IdleTime(labels.Parse(s.Spec.Labels)) > 0 && scaledToZero(s.Spec),
 	}
 	for _, t := range v.TasksOf(s.ID) {
@@ -90,7 +95,7 @@ func routedService(v store.View, s *cluster.Service, own []ownCertificate, revie
 			out.Serving++
 		}
 	}
-	for _, url := range c.URLs() {
+	for _, url := range compiled.URLs() {
 		u := cluster.RoutedURL{URL: url}
 		if rest, secure := strings.CutPrefix(url, "https://"); secure {
 			host, _, _ := strings.Cut(rest, "/")

@@ -8,15 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
 )
 
 // maxIssued limits the certificates of one pass.
@@ -24,7 +20,6 @@ const maxIssued = 200
 
 // planner remembers what it has parsed, because each write of a gateway causes a pass. Its zero value is ready.
 type planner struct {
-	routes  cache[swarm.ServiceSpec, []string]
 	secrets cache[cluster.Secret, []string]
 	periods cache[cluster.GatewayFile, period]
 	root    *cluster.GatewayFile // against which periods were checked
@@ -66,10 +61,9 @@ func (p *planner) plan(v store.View, now time.Time) (todo reconcile.Todo, err er
 
 // names returns the sorted host names that routes ask the local CA for, without those that a secret covers.
 func (p *planner) names(v store.View) (names []string) {
-	p.routes.turn()
 	p.secrets.turn()
-	for _, s := range v.Services() {
-		names = append(names, p.routes.get(s.Spec, routedNames)...)
+	for _, s := range v.Routes() {
+		names = append(names, s.Local...)
 	}
 	if len(names) == 0 {
 		return nil
@@ -85,19 +79,6 @@ func (p *planner) names(v store.View) (names []string) {
 		_, parent, below := strings.Cut(name, ".")
 		return covered[name] || below && covered["*."+parent]
 	})
-}
-
-// routedNames returns the host names that a service asks the local CA for. Wildcards are not among them.
-func routedNames(spec *swarm.ServiceSpec) (names []string) {
-	if !route.Relevant(spec.Labels) || cluster.Job(spec) {
-		return nil
-	}
-	for _, r := range route.Parse(spec.Name, spec.Labels).Routers {
-		if r.Issuer == labels.TLSLocal {
-			names = append(names, r.Domains...)
-		}
-	}
-	return slices.DeleteFunc(names, func(name string) bool { return !labels.ValidHost(name) })
 }
 
 // secretNames returns the host names and wildcards for which the gateway serves a secret.

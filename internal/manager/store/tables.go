@@ -92,6 +92,8 @@ type tables struct {
 	// The tasks and nodes above have observed statuses. These tables have the logged ones.
 	loggedTaskStatuses index[loggedStatus[cluster.Status]]
 	loggedNodeStatuses index[loggedStatus[cluster.NodeStatus]]
+
+	routes *routeCache // shared by all versions
 }
 
 func newTables(rows []Row) *tables {
@@ -109,6 +111,8 @@ func newTables(rows []Row) *tables {
 
 		loggedTaskStatuses: newLoggedStatuses[cluster.Status](),
 		loggedNodeStatuses: newLoggedStatuses[cluster.NodeStatus](),
+
+		routes: &routeCache{},
 	}
 	for _, r := range rows {
 		t.byKind[r.kind()] = r.empty()

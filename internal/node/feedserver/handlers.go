@@ -37,6 +37,7 @@ func (h *handlers) mux() http.Handler {
 		"GET " + feed.PathFile:     h.storage(cluster.StorageGet),
 		"PUT " + feed.PathFile:     h.storage(cluster.StoragePut),
 		"DELETE " + feed.PathFile:  h.storage(cluster.StorageDelete),
+		"POST " + feed.PathCall:    h.storage(cluster.StorageCall),
 		"PUT " + feed.PathLock:     h.storage(cluster.StorageLock),
 		"DELETE " + feed.PathLock:  h.storage(cluster.StorageUnlock),
 	} {
@@ -105,6 +106,9 @@ func (h *handlers) storage(op cluster.StorageOp) func(http.ResponseWriter, *http
 			return err
 		}
 		stored, err := h.cfg.Storage(r.Context(), req)
+		if err == nil && op == cluster.StorageCall && len(stored) == 1 {
+			_, err = w.Write(stored[0].Data)
+		}
 		if err != nil || !op.Reads() {
 			return err
 		}

@@ -188,7 +188,7 @@ func (r *routes) next(w *watcher) feed.Update {
 			u.Removed = append(u.Removed, id)
 			continue
 		}
-		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
+		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
 		for _, b := range s.Backends {
 			service.Backends = append(service.Backends, feed.Backend(b))
 		}

@@ -1,7 +1,6 @@
 package assign
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -51,9 +50,10 @@ func (w *planning) gateway() {
 	if !routes {
 		return
 	}
+	compiled := w.v.Routes()
 	for _, s := range w.v.Services() {
-		if route.Relevant(s.Spec.Labels) && !cluster.Job(s.Spec) {
-			w.route(set, s, ingress)
+		if compiled[s.ID] != nil && route.Relevant(s.Spec.Labels) {
+			w.route(set, s, compiled[s.ID], ingress)
 		}
 	}
 	for _, s := range store.Secrets.List(w.v) {
@@ -65,7 +65,7 @@ func (w *planning) gateway() {
 }
 
 // route adds a service with its serving tasks. ingress may be nil.
-func (w *planning) route(set *itemSet, s *cluster.Service, ingress *cluster.Network) {
+func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
 	var backends []cluster.Backend
 	var ids strings.Builder
 	for _, t := range w.v.TasksOf(s.ID) {
@@ -74,22 +74,23 @@ func (w *planning) route(set *itemSet, s *cluster.Service, ingress *cluster.Netw
 			ids.WriteString(t.ID)
 		}
 	}
-	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String()}, w.body(func() any {
+	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled}, w.body(func() any {
 		o := labels.Parse(s.Spec.Labels)
-		return &cluster.Route{
-			Name: s.Spec.Name, Created: s.CreatedAt, Labels: route.GatewayLabels(s.Spec.Labels), Port: cluster.DefaultHTTPPort(s.Spec),
+		r := &cluster.Route{
+			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
 			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
 		}
+		if !compiled.Restricted { // a gateway of 1.0.0 runs on after an upgrade
+			r.Labels = route.GatewayLabels(s.Spec.Labels)
+		}
+		return r
 	}))
 }
 
 // routedPorts returns the ports to which the gateway sends the requests of a service.
 func routedPorts(spec *swarm.ServiceSpec) (ports []uint32) {
-	for _, r := range route.Parse(spec.Name, spec.Labels).Routers {
-		if r.Upstream != nil {
-			ports = append(ports, uint32(cmp.Or(r.Upstream.Port, cluster.DefaultHTTPPort(spec))))
-		}
+	for _, port := range route.Parse(spec.Name, spec.Labels).Ports(cluster.DefaultHTTPPort(spec)) {
+		ports = append(ports, uint32(port))
 	}
-	slices.Sort(ports)
-	return slices.Compact(ports)
+	return ports
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 // The inputs of an item are the values that it is computed from. put compares them with those of the last
@@ -62,4 +63,5 @@ type gatewayInputs struct {
 type routeInputs struct {
 	service  uint64 // version of the service's spec
 	backends string // ids of the serving tasks, whose addresses never change
+	compiled *route.Service
 }

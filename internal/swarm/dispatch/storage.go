@@ -21,7 +21,7 @@ const (
 	storageAttempt = 4 * time.Second
 )
 
-// storageReply contains the answer of package control. Errors are a value, so that the caller does not try other
+// storageReply contains the answer of package gateways. Errors are a value, so that the caller does not try other
 // managers.
 type storageReply struct {
 	Redirect string              `cbor:",omitempty"`
@@ -55,7 +55,7 @@ func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files
 	return files, json.Unmarshal(rep.Files, &files)
 }
 
-// storage passes the call of a node with a gateway to package control.
+// storage passes the call of a node with a gateway to package gateways.
 func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *cluster.StorageRequest) (*storageReply, error) {
 	_, leader, err := s.leadingSoon(ctx)
 	if err != nil || leader != "" {
@@ -64,17 +64,28 @@ func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *clu
 	if !assign.RunsGateway(s.Store.View(), caller.NodeID) {
 		return &storageReply{Err: clusterport.ToWire(errs.Deniedf("node %s runs no gateway", caller.NodeID))}, nil
 	}
-	body, err := json.Marshal(in)
-	if err != nil {
-		return nil, err
-	}
-	method := "gateway.write"
-	if in.Op.Reads() {
-		method = "gateway.read"
-	}
-	files, err := s.Control(ctx, method, body)
+	files, err := s.askControl(ctx, caller.NodeID, in)
 	if errors.Is(err, errs.ErrNotLeader) || errdefs.IsUnavailable(err) {
 		return nil, ErrNoLeader // the caller tries the next one
 	}
 	return &storageReply{Files: files, Err: clusterport.ToWire(err)}, nil
+}
+
+// askControl returns the files that answer a request of a node's gateway, in JSON.
+func (s *Server) askControl(ctx context.Context, node string, in *cluster.StorageRequest) ([]byte, error) {
+	method, request := "gateway.write", any(in)
+	if in.Op.Reads() {
+		method = "gateway.read"
+	} else if in.Op == cluster.StorageCall {
+		method, request = cluster.GatewayCalls+in.Key, cluster.GatewayCall[json.RawMessage]{Node: node, Body: in.Data}
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, errs.Invalidf("%v", err)
+	}
+	answer, err := s.Control(ctx, method, body)
+	if err != nil || in.Op != cluster.StorageCall {
+		return answer, err
+	}
+	return json.Marshal([]cluster.GatewayFile{{Data: answer}})
 }
