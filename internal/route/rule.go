@@ -16,7 +16,9 @@ type Request struct {
 	*http.Request
 	Hostname string // in lower case, without port and trailing dot
 	Path     string // decoded and cleaned
-	Client   netip.Addr
+	// Peer is the other end of the connection, or the address that the PROXY protocol names. Client is the same, or the
+	// address that was found behind trusted proxies.
+	Peer, Client netip.Addr
 }
 
 type operator int
