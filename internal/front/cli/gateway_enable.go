@@ -40,6 +40,7 @@ unless --acme-directory or --no-acme says something else.`
 type gatewayOptions struct {
 	cluster.GatewaySettings
 	certificates         certificateOptions
+	routing              routingOptions
 	proxies, constraints []string
 }
 
@@ -51,6 +52,7 @@ func gatewayEnableCommand(docker command.Cli) *cobra.Command {
 	}
 	o.certificates.add(cmd)
 	f := cmd.Flags()
+	o.routing.add(f)
 	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
 	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
 	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Networks of load balancers whose X-Forwarded headers are believed")
@@ -124,6 +126,7 @@ func (o *gatewayOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet)
 			set()
 		}
 	}
+	o.routing.apply(&s.Routing, flags)
 	for _, text := range o.proxies {
 		network, err := netip.ParsePrefix(text)
 		if addr, notAddr := netip.ParseAddr(text); notAddr == nil {
