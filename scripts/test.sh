@@ -122,6 +122,7 @@ prepare() {
 	stage programs submake build
 	stage images submake images
 	stage clients scripts/build-clients.sh
+	stage 'programs of conda-forge' scripts/conda-programs.sh
 }
 
 # set_up installs Debian's packages. It also links the parts of .cache that take minutes to build, and do not change

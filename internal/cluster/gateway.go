@@ -236,6 +236,8 @@ type RoutedService struct {
 	Idle bool `json:",omitempty"`
 	// Problems says what is not served as the labels ask.
 	Problems []string `json:",omitempty"`
+	// Failing means that requests get an error because of one of the Problems.
+	Failing bool `json:",omitempty"`
 	// Unsafe says what is served only because skep 1.0.0 did.
 	Unsafe []string `json:",omitempty"`
 }

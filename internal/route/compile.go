@@ -3,7 +3,6 @@ package route
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -241,32 +240,4 @@ func (c *compilation) explain(e *Unresolved) string {
 	}
 	return fmt.Sprintf("until a service defines it (one of Traefik's own service goes to the gateway: skep service update --label-add %s%s.…=… skep-gateway)",
 		middlewarePrefix, e.Name)
-}
-
-// URLs returns the addresses of the service for display, sorted. It prefers HTTPS where a certificate is issued. A
-// HostRegexp stands as ~EXPRESSION, and other rules without a host are left out.
-func (s *Service) URLs() (urls []string) {
-	secure := map[string]bool{}
-	for _, r := range s.Routes {
-		if r.Refuse || r.OnlyClaimed {
-			continue
-		}
-		for _, place := range r.Rule.places() {
-			if place.Host != "" {
-				secure[place.String()] = secure[place.String()] || r.HTTPS && (s.Certificates[place.Host] != "" || !r.HTTP)
-			}
-		}
-		for _, pattern := range r.Rule.Patterns() {
-			place := "~" + strings.TrimPrefix(pattern.String(), "(?i)")
-			secure[place] = secure[place] || r.HTTPS && (r.ToHTTPS || !r.HTTP)
-		}
-	}
-	for _, place := range slices.Sorted(maps.Keys(secure)) {
-		if secure[place] {
-			urls = append(urls, "https://"+place)
-		} else {
-			urls = append(urls, "http://"+place)
-		}
-	}
-	return urls
 }

@@ -24,6 +24,8 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 	f.do("manager1", "gateway enable --no-acme")
 	f.do("manager1", "service create -d --no-resolve-image --name wiki --constraint node.role==manager "+
 		"--host wiki.internal --http-tls local skep/whoami")
+	f.do("manager1", "service create -d --no-resolve-image --name plain --constraint node.role==manager "+
+		"--label traefik.http.routers.a.rule=Host(`plain.internal`) --label traefik.constraint-label=inner skep/whoami")
 	f.prints("manager1", "gateway ca", "BEGIN CERTIFICATE")
 	root := f.do("manager1", "gateway ca")
 	first := f.certificate("worker1", "wiki.internal", root)
@@ -44,6 +46,8 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 		if !f.certificate("worker1", "wiki.internal", root).Equal(first) {
 			f.t.Error("wiki.internal has another certificate")
 		}
+		f.served("worker1", "http://plain.internal/", nil, http.StatusOK)
+		f.prints("manager1", "gateway status", "Gateways of skep 1.0.0 may still run")
 		f.do("manager1", "service update -d --host-add second.internal wiki")
 		f.certificate("worker1", "second.internal", root)
 		f.renewLocal("worker1", "wiki.internal", root)
@@ -56,6 +60,13 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 		f.certificate("worker1", "third.internal", root)
 		f.renewLocal("worker1", "wiki.internal", root)
 		f.checkRootIsGuarded("worker1", root)
+	})
+	f.step("a site of 1.0.0 is served until the gateway is told otherwise", func(f *fleet) {
+		f.served("worker1", "http://plain.internal/", nil, http.StatusOK)
+		f.prints("manager1", "gateway status", "Service plain: unsafe: it is served on every node", "is served without TLS")
+		f.prints("manager1", "doctor", "service plain: it is served on every node")
+		f.says("Service plain: its routers are not served", "manager1", "gateway enable --expose enabled")
+		f.served("worker1", "http://plain.internal/", nil, http.StatusNotFound)
 	})
 	f.step("the root is replaced after the loss of a worker", func(f *fleet) {
 		known := f.certificate("manager1", "wiki.internal", root)

@@ -169,6 +169,7 @@ func retryFailedOrder(f *fleet, ca *authority) {
 	ca.names.Store("late.example.com", func() netip.Addr { return netip.Addr{} })
 	f.do("manager1", "service update -d --host-add late.example.com shop")
 	f.prints("manager1", "gateway status", "https://late.example.com: no new certificate", "next attempt in 14m")
+	f.refused(2, "no new certificate", "manager1", "gateway status")
 	ca.names.Delete("late.example.com")
 	f.says("late.example.com", "manager1", "gateway retry")
 	f.served("manager2", "https://late.example.com/", ca.Issued, http.StatusOK)

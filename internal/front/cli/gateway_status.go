@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -15,11 +16,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the gateways, and the URLs of services with their certificates", Args: dockercli.NoArgs,
+		Long: "Show the gateways, and the URLs of services with their certificates.\n\n" +
+			"It exits with 2 if a gateway, a certificate or the routes of a service fail.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			status, err := gatewayStatus(cmd.Context(), docker)
 			if err != nil {
@@ -29,9 +33,38 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 				return errNoGateway
 			}
 			printGateway(docker.Out(), status, time.Now())
+			if failing(status) {
+				return dockercli.StatusError{StatusCode: 2}
+			}
 			return nil
 		},
 	}
+}
+
+// failing reports whether a gateway has failed, a certificate cannot be renewed, or requests get errors.
+func failing(status cluster.GatewayStatus) bool {
+	return slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayFailed }) ||
+		slices.ContainsFunc(status.Services, func(s cluster.RoutedService) bool {
+			return s.Failing || slices.ContainsFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate != nil && u.Certificate.Error != "" })
+		})
+}
+
+// describeRouting returns the settings for Traefik's labels as the flags of `gateway enable`.
+func describeRouting(s route.Settings) string {
+	var flags []string
+	for _, f := range []struct {
+		name   string
+		values []string
+	}{
+		{"expose", []string{s.Expose}}, {"serve-label", s.Constraints}, {"https", []string{s.HTTPS}}, {"default-tls", []string{s.Issuer}},
+		{"http-entrypoints", s.Plain.Names}, {"https-entrypoints", s.Secure.Names}, {"http-middlewares", s.Plain.Middlewares},
+		{"https-middlewares", s.Secure.Middlewares}, {"ignore-tls-options", s.TLSOptions},
+	} {
+		if value := strings.Join(f.values, ","); value != "" {
+			flags = append(flags, "--"+f.name+" "+value)
+		}
+	}
+	return cmp.Or(strings.Join(flags, " "), "as in skep 1.0.0")
 }
 
 func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
@@ -49,6 +82,10 @@ func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
 	}
 	fmt.Fprintf(out, "Gateway:      running on %d of %d nodes, ports %d and %d\n", running, len(status.Nodes), s.HTTPPort, s.HTTPSPort)
 	fmt.Fprintf(out, "Certificates: %s\n", cmp.Or(s.Directory, "from secrets and the local authority only"))
+	fmt.Fprintf(out, "Routers:      %s\n", printable(describeRouting(s.Routing)))
+	if s.Format < cluster.GatewayFormat {
+		notes = append(notes, "Gateways of skep 1.0.0 may still run, which can skip the password of a router with TLS: replace them with `skep gateway enable`")
+	}
 	fmt.Fprintf(out, "Addresses:    %d of %d in the ingress network are in use; each task with routes takes one\n\n", status.UsedAddresses, status.Addresses)
 	if len(status.Services) == 0 {
 		fmt.Fprintln(out, "No service has a host name yet. Give one to a service with: skep service update --host-add shop.example.com SERVICE")
@@ -90,6 +127,9 @@ func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (note
 		for _, p := range s.Problems {
 			notes = append(notes, fmt.Sprintf("Service %s: %s", s.Name, p))
 		}
+		for _, p := range s.Unsafe {
+			notes = append(notes, fmt.Sprintf("Service %s: unsafe: %s", s.Name, p))
+		}
 	}
 	return notes
 }
@@ -115,7 +155,7 @@ func withPort(url string, s cluster.GatewaySettings) string {
 	if scheme == "https" {
 		port, usual = s.HTTPSPort, 443
 	}
-	if port == usual {
+	if port == usual || strings.HasPrefix(rest, "~") { // a HostRegexp
 		return url
 	}
 	host, _, _ := strings.Cut(rest, "/")

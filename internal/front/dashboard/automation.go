@@ -56,7 +56,7 @@ func shortDuration(d time.Duration) string {
 
 // routes returns the addresses at which the gateway serves a service, and the labels that it does not understand.
 func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic) {
-	if !route.Wanted(svc.Spec.Labels) {
+	if c := svc.Spec.TaskTemplate.ContainerSpec; !route.Meant(svc.Spec.Labels) && (c == nil || !route.Meant(c.Labels)) {
 		return nil
 	}
 	gateway, err := cached(ctx, s, "gateway", func(ctx context.Context) (g cluster.GatewayStatus, err error) {
@@ -74,6 +74,10 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 			continue
 		}
 		for _, u := range routed.URLs {
+			if _, pattern, is := strings.Cut(u.URL, "://~"); is {
+				all = append(all, automatic{Name: "Host names", Text: pattern})
+				continue
+			}
 			line := automatic{Name: "Address", URL: u.URL}
 			if c := u.Certificate; c != nil && c.Expires.IsZero() {
 				line.Text, line.Bad = "no certificate yet: "+cmp.Or(c.Error, "it is being ordered"), c.Error != ""
@@ -83,7 +87,10 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 			all = append(all, line)
 		}
 		for _, problem := range routed.Problems {
-			all = append(all, automatic{Name: "Not understood", Text: problem, Bad: true})
+			all = append(all, automatic{Name: "Problem", Text: problem, Bad: true})
+		}
+		for _, problem := range routed.Unsafe {
+			all = append(all, automatic{Name: "Unsafe", Text: problem, Bad: true})
 		}
 	}
 	return all

@@ -70,6 +70,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 			byKind[kind][s.Spec.Name] = detail
 		}
 	}
+	byKind[health.Routes], byKind[health.UnsafeRoutes] = routes(v)
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])
 	}

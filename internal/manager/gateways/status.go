@@ -3,6 +3,7 @@ package gateways
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -38,10 +39,11 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		compiled := cmp.Or(routes[s.ID], &route.Service{})
-		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), a.backendProblems(v, s))
+		unreachable := a.backendProblems(v, s)
+		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), unreachable)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			routed := routedService(v, s, compiled, own)
-			routed.Problems = problems
+			routed.Problems, routed.Failing = problems, len(unreachable) > 0 || compiled.Refusal() != ""
 			out.Services = append(out.Services, routed)
 		}
 	}
@@ -99,11 +101,30 @@ func routedService(v store.View, s *cluster.Service, compiled *route.Service, ow
 		u := cluster.RoutedURL{URL: url}
 		if rest, secure := strings.CutPrefix(url, "https://"); secure {
 			host, _, _ := strings.Cut(rest, "/")
+			if pattern, is := strings.CutPrefix(rest, "~"); is {
+				host = wildcardFor(pattern, own)
+			}
 			u.Certificate = certificateOf(v, host, own)
 		}
 		out.URLs = append(out.URLs, u)
 	}
 	return out
+}
+
+// wildcardFor returns a name that a HostRegexp matches and a wildcard in a secret covers, or "".
+func wildcardFor(expression string, own []ownCertificate) string {
+	pattern, err := regexp.Compile(expression)
+	if err != nil {
+		return ""
+	}
+	for _, c := range own {
+		for _, name := range c.leaf.DNSNames {
+			if domain, is := strings.CutPrefix(name, "*"); is && pattern.MatchString("a"+domain) {
+				return "a" + domain
+			}
+		}
+	}
+	return ""
 }
 
 func scaledToZero(spec *swarm.ServiceSpec) bool {

@@ -11,6 +11,10 @@ import (
 var (
 	// Replicas means that a replica has no node, or that its tasks fail. The detail says which, and why.
 	Replicas = Kind{"service-replicas", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
+	// Routes means that the gateway refuses requests because of the service's labels.
+	Routes = Kind{"service-routes", slog.LevelWarn, aboutService + "%[2]s"}
+	// UnsafeRoutes means that the gateway serves the service as 1.0.0 did, which a new gateway would not.
+	UnsafeRoutes = Kind{"service-routes-unsafe", slog.LevelWarn, aboutService + "%[2]s"}
 	// Update means that the last update was paused or rolled back after a failure.
 	Update = Kind{"service-update", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
@@ -27,7 +31,9 @@ var (
 const aboutService = "service %[1]s: "
 
 // ServiceKinds returns the kinds of conditions of services.
-func ServiceKinds() []Kind { return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale} }
+func ServiceKinds() []Kind {
+	return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale, Routes, UnsafeRoutes}
+}
 
 // ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
 // name is empty.
