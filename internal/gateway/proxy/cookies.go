@@ -47,3 +47,6 @@ func isDashboardCookie(pair string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(pair, "= \t"), "=")
 	return route.DashboardCookie(strings.TrimSpace(name))
 }
+
+// removeCredentials removes from the header of a request what no task may get from a client.
+func removeCredentials(h http.Header) { removeDashboardCookies(h) }

@@ -9,3 +9,6 @@ import (
 func newLogin(*route.Login) step {
 	return func(x *exchange) { x.fail(http.StatusServiceUnavailable) }
 }
+
+// serveLogin answers the requests for the gateway's own paths, and reports whether the request was one.
+func (x *exchange) serveLogin() bool { return false }
