@@ -30,6 +30,7 @@ type Cookie struct {
 // HealthCheck is a request that a task must answer with a status from 200 to 399. If Path is empty, there is none.
 type HealthCheck struct {
 	Path, Host        string
+	Port              uint16 // 0 for that of the requests
 	Interval, Timeout time.Duration
 }
 
