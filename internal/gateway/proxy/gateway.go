@@ -85,6 +85,7 @@ type Gateway struct {
 	waiting     atomic.Int64
 	reportNow   chan struct{}
 	unrouted    stats
+	sessions    sessions
 }
 
 // New returns a Gateway.

@@ -46,7 +46,7 @@ func (x *exchange) normalize() int {
 	x.Hostname = strings.ToLower(strings.TrimSuffix(x.Hostname, "."))
 	x.removeHopHeaders()
 	x.setForwarded()
-	removeDashboardCookies(x.Header)
+	removeCredentials(x.Header)
 	return 0
 }
 
