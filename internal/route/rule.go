@@ -19,6 +19,8 @@ type Request struct {
 	// Peer is the other end of the connection, or the address that the PROXY protocol names. Client is the same, or the
 	// address that was found behind trusted proxies.
 	Peer, Client netip.Addr
+	// ForwardedFor has the lines of X-Forwarded-For as a trusted proxy sent them. It is nil for other peers.
+	ForwardedFor []string
 }
 
 type operator int

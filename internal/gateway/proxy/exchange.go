@@ -27,6 +27,9 @@ type exchange struct {
 	upgrade string       // the protocol that the client asks for
 	body    *requestBody // nil if there is none, or if it is in payload
 	payload []byte       // a short body
+	cookies []string     // the lines of Cookie as the client sent them, for the login
+
+	restorePath func() // nil unless the task may get the path as it was sent
 
 	// Middlewares set these.
 	user     string
@@ -38,14 +41,17 @@ type exchange struct {
 }
 
 func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now()}
+	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"]}
 	defer x.finish()
 	if status := x.normalize(); status != 0 {
 		x.fail(status)
 		return
 	}
-	if r.TLS == nil && strings.HasPrefix(x.Path, "/.well-known/acme-challenge/") && g.config.Certificates.HandleChallenge(w, r) {
+	if strings.HasPrefix(x.Path, "/.well-known/acme-challenge/") && g.config.Certificates.HandleChallenge(w, r) {
 		x.status = http.StatusOK
+		return
+	}
+	if x.serveLogin() {
 		return
 	}
 	m, unambiguous := x.choose(g.table.Load())
@@ -70,6 +76,9 @@ func (x *exchange) serve() {
 		if step(x); x.status != 0 {
 			return
 		}
+	}
+	if x.restorePath != nil {
+		x.restorePath()
 	}
 	if len(x.router.pools) == 0 {
 		x.fail(http.StatusNotFound)
