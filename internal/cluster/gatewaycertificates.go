@@ -43,3 +43,17 @@ type CertificateStatus struct {
 	Error       string    `json:",omitempty"` // of the last order, if it failed
 	NextAttempt time.Time `json:",omitzero"`
 }
+
+// CertificateImport is the body of POST /skep/gateway/certificates.
+type CertificateImport struct {
+	Certificates []string // each a chain and its key in PEM
+}
+
+// MaxImport is the number of certificates that a CertificateImport can have.
+const MaxImport = 16
+
+// ImportedCertificates is the answer to a CertificateImport.
+type ImportedCertificates struct {
+	Names   []string `json:",omitempty"` // host names and wildcards whose certificates were stored
+	Skipped []string `json:",omitempty"` // the others, each with the reason
+}

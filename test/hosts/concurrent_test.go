@@ -70,6 +70,7 @@ var elsewhere = map[string]string{
 	"POST /containers/{id}/attach":                     "a stream of its client's own",
 	"POST /skep/images/pushed":                         "it changes nothing but when images are looked up: TestRegistry",
 	"POST /skep/gateway/retry":                         "it only ends waits: TestGateway",
+	"POST /skep/gateway/certificates":                  "the certificate that expires last wins: TestImportKeepsTheLaterCertificate",
 	"DELETE /skep/gateway/certificates":                "it is idempotent: TestGateway",
 	"POST /skep/containers/{id}/connect":               "a stream of its client's own",
 	"POST /swarm/join":                                 "needs another host: TestNodes",

@@ -153,6 +153,7 @@ var rights = map[string]Right{
 	"GET /skep/gateway":                 {read, OnList},
 	"GET /skep/gateway/ca":              {read, NoObject},
 	"POST /skep/gateway/retry":          {operate, Whole},
+	"POST /skep/gateway/certificates":   {admin, Whole},
 	"DELETE /skep/gateway/certificates": {admin, Whole},
 
 	"GET /secrets":              {read, OnList},

@@ -39,7 +39,7 @@ func gatewayCommand(docker command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return disableGateway(cmd.Context(), docker, purge) },
 	}
 	disable.Flags().BoolVar(&purge, "remove-certificates", false, "Also delete the certificates, the ACME account and the local authority")
-	cmd.AddCommand(gatewayEnableCommand(docker), disable, gatewayStatusCommand(docker),
+	cmd.AddCommand(gatewayEnableCommand(docker), disable, gatewayStatusCommand(docker), gatewayImportCommand(docker),
 		&cobra.Command{
 			Use: "ca", Short: "Print the root certificate of the local authority", Args: dockercli.NoArgs,
 			Long: "Print the certificate that clients must trust for services with --http-tls local.",

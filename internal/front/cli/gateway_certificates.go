@@ -3,10 +3,16 @@ package cli
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"slices"
 
+	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -61,4 +67,61 @@ func (o *certificateOptions) apply(_ context.Context, _ command.Cli, s *cluster.
 		s.DirectoryCA = string(pem)
 	}
 	return nil
+}
+
+func gatewayImportCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use: "import FILE...", Short: "Take over certificates from another ACME client", Args: dockercli.RequiresMinArgs(1),
+		Long: "Store certificates, which the gateway serves until they are due and then orders itself. Each file has a\nchain and its key in PEM. The gateway need not be enabled yet.",
+		RunE: func(cmd *cobra.Command, files []string) (err error) {
+			pems := make([][]byte, len(files))
+			for i, file := range files {
+				if pems[i], err = os.ReadFile(file); err != nil {
+					return err
+				}
+				if _, err := tls.X509KeyPair(pems[i], pems[i]); err != nil {
+					return fmt.Errorf("%s must have a certificate chain and its key in PEM: %w", file, err)
+				}
+			}
+			names, err := importCertificates(cmd.Context(), docker, pems)
+			for _, name := range names {
+				fmt.Fprintln(docker.Out(), name)
+			}
+			if err == nil && len(names) == 0 {
+				return errors.New("no certificate was imported")
+			}
+			return err
+		},
+	}
+}
+
+// importCertificates stores certificates, each a chain and its key in PEM, and returns their sorted host names and
+// wildcards. It warns about those that are skipped because they have expired or a later one is stored.
+func importCertificates(ctx context.Context, docker command.Cli, pems [][]byte) (names []string, err error) {
+	for part := range slices.Chunk(pems, cluster.MaxImport) {
+		var req cluster.CertificateImport
+		for _, pem := range part {
+			req.Certificates = append(req.Certificates, string(pem))
+		}
+		data, err := json.Marshal(req)
+		if err != nil {
+			return names, err
+		}
+		body, err := call(ctx, docker, "POST", "/skep/gateway/certificates", nil, bytes.NewReader(data))
+		if err != nil {
+			return names, err
+		}
+		var imported cluster.ImportedCertificates
+		err = json.NewDecoder(io.LimitReader(body, maxJobs)).Decode(&imported)
+		body.Close()
+		if err != nil {
+			return names, fmt.Errorf("the daemon's answer: %w", err)
+		}
+		for _, reason := range imported.Skipped {
+			fmt.Fprintln(docker.Err(), "Not imported:", reason)
+		}
+		names = append(names, imported.Names...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }

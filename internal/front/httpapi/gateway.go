@@ -13,6 +13,7 @@ type Gateway interface {
 	Status(ctx context.Context) (cluster.GatewayStatus, error)
 	CA(ctx context.Context) (pem string, err error)
 	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
+	ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error)
 	RemoveCertificates(ctx context.Context) error
 }
 
@@ -24,6 +25,7 @@ func (h *gatewayHandlers) routes() []route {
 		{"GET /skep/gateway", reads, slow, 0, h.status},
 		{"GET /skep/gateway/ca", reads, quick, 0, h.authority},
 		{"POST /skep/gateway/retry", writes, slow, 0, h.retry},
+		{"POST /skep/gateway/certificates", writes, slow, huge, h.importCertificates},
 		{"DELETE /skep/gateway/certificates", writes, slow, 0, h.removeCertificates},
 	}
 }
@@ -62,6 +64,22 @@ func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, access.Public{Value: map[string][]string{"Names": names}})
+}
+
+func (h *gatewayHandlers) importCertificates(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	var req cluster.CertificateImport
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	imported, err := c.ImportCertificates(r.Context(), req)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: imported})
 }
 
 func (h *gatewayHandlers) removeCertificates(w http.ResponseWriter, r *http.Request) error {

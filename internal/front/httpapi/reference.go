@@ -42,6 +42,7 @@ var notes = map[string]string{
 	"GET /skep/gateway":                 "skep only. Returns the gateway's settings, its state on each node, and the URLs of services with their certificates, as `skep gateway status` does.",
 	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local authority.",
 	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all.",
+	"POST /skep/gateway/certificates":   "skep only. Stores certificates that another ACME client has ordered, which the gateway then serves and renews.",
 	"DELETE /skep/gateway/certificates": "skep only. Deletes the certificates, accounts and local authority of a gateway that is disabled.",
 	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",
 	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",

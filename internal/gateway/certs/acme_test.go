@@ -174,7 +174,7 @@ func TestWaitSurvivesRestartsUntilTheStatusIsRemoved(t *testing.T) {
 			s.noDNS.Store(true)
 			first := s.start()
 			manageShop(first)
-			if _, err := first.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); err == nil || !strings.Contains(err.Error(), "could not resolve") {
+			if _, err := first.await(shop, &tls.ClientHelloInfo{}); err == nil || !strings.Contains(err.Error(), "could not resolve") {
 				t.Fatalf("the handshake ends with %v, want the reason of the authority", err)
 			}
 			first.stop()

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -20,6 +21,8 @@ var validToken = regexp.MustCompile(`^[A-Za-z0-9_-]{22,256}$`)
 type challenge struct {
 	Token            string `json:"token"`
 	KeyAuthorization string `json:"keyAuthorization"`
+
+	seen time.Time
 }
 
 // HandleChallenge answers the HTTP-01 challenge of an order that any node has placed, and reports whether it

@@ -12,16 +12,15 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
+	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -54,6 +53,7 @@ type timing struct {
 	renewLock   time.Duration // shorter than challenge, so that an outage that fails a challenge is noticed
 	challenge   time.Duration // that a challenge request waits for the storage
 	handshake   time.Duration // that a handshake waits for the first certificate of its name
+	validation  time.Duration // that it waits after the challenge for its name was published
 	backoff     time.Duration // after the first failed order
 	recheck     time.Duration // between checks for deleted statuses of failed orders
 	unreachable time.Duration // that other nodes get to order before the authority is reported as unreachable
@@ -67,6 +67,7 @@ func defaultTiming() timing {
 		renewLock:   5 * time.Second,
 		challenge:   8 * time.Second,
 		handshake:   8 * time.Second,
+		validation:  4 * time.Second,
 		backoff:     15 * time.Minute,
 		recheck:     5 * time.Second,
 		unreachable: 30 * time.Second,
@@ -84,10 +85,13 @@ type Manager struct {
 	acme      *acmeAuthority // nil without a directory
 	changed   *signal        // after a change of the fields below or of the mirror
 
-	mu     sync.RWMutex      // the maps are replaced, never modified
-	names  map[string]string // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
-	queued [acmeQueues + 1][]string
-	own    ownCertificates
+	placeholder func() (*tls.Certificate, error)
+
+	mu        sync.RWMutex      // the maps are replaced, never modified
+	names     map[string]string // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
+	queued    [acmeQueues + 1][]string
+	own       ownCertificates
+	addresses []string // the names that are IP addresses, sorted
 }
 
 // New returns a Manager. It does no I/O.
@@ -98,7 +102,7 @@ func newManager(cfg Config, t timing) (*Manager, error) {
 		return nil, errs.Invalidf("certificates need a storage and the name of the node")
 	}
 	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("component", "certs", "node", cfg.Node)
-	m := &Manager{log: log, timing: t, directory: cfg.Directory, changed: &signal{}}
+	m := &Manager{log: log, timing: t, directory: cfg.Directory, changed: &signal{}, placeholder: sync.OnceValues(newPlaceholder)}
 	m.storage = &storage{shared: cfg.Storage, node: cfg.Node, timing: t}
 	m.mirror = newMirror(m.storage, log, m.changed)
 	if cfg.Directory != "" {
@@ -142,16 +146,21 @@ func (m *Manager) Manage(names map[string]string) {
 	}
 	valid := make(map[string]string, len(names))
 	var queued [acmeQueues + 1][]string
+	var addresses []string
 	for name, source := range names {
-		if !labels.ValidHost(name) || source != labels.TLSACME && source != labels.TLSLocal {
+		if !labels.ValidHost(strings.TrimPrefix(name, "*.")) || source != labels.TLSACME && source != labels.TLSLocal {
 			continue
 		}
 		valid[name] = source
 		i := queueOf(name, source)
 		queued[i] = append(queued[i], name)
+		if net.ParseIP(name) != nil {
+			addresses = append(addresses, name)
+		}
 	}
+	slices.Sort(addresses)
 	m.mu.Lock()
-	m.names, m.queued = valid, queued
+	m.names, m.queued, m.addresses = valid, queued, addresses
 	m.mu.Unlock()
 	m.changed.notify()
 }
@@ -175,56 +184,6 @@ func (m *Manager) SetOwn(secrets []feed.Certificate) {
 // StorageChanged announces the highest version in the storage. It never blocks.
 func (m *Manager) StorageChanged(version uint64) { m.mirror.announce(version) }
 
-// GetCertificate implements tls.Config.GetCertificate from memory. If the first order for the name is under way,
-// it waits some seconds. An unknown name fails the handshake, because a default certificate would only teach
-// users to accept warnings.
-func (m *Manager) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	name := strings.ToLower(strings.TrimSuffix(hello.ServerName, "."))
-	cert, err := m.certificate(name, hello)
-	if !errors.Is(err, errPending) {
-		return cert, err
-	}
-	ctx, cancel := context.WithTimeout(cmp.Or(hello.Context(), context.Background()), m.timing.handshake)
-	defer cancel()
-	for {
-		changed := m.changed.next()
-		if cert, err = m.certificate(name, hello); !errors.Is(err, errPending) {
-			return cert, err
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
-}
-
-var errPending = errors.New("the certificate has not been issued yet")
-
-func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	m.mu.RLock()
-	own, source := m.own, m.names[name]
-	m.mu.RUnlock()
-	now := time.Now()
-	if c := own.find(name, hello, now); c != nil {
-		return &c.Certificate, nil
-	}
-	if source == "" {
-		return nil, errs.NotFoundf("host %q: no service has this name with TLS", name)
-	}
-	if c := m.mirror.best(name, m.authorityID(source), now); c != nil {
-		return &c.Certificate, nil
-	}
-	h, _ := m.host(name, now)
-	if reason := h.obstacle(); reason != "" {
-		return nil, fmt.Errorf("host %q: %s", name, reason)
-	}
-	if h.statusApplies() && h.status.Error != "" {
-		return nil, fmt.Errorf("host %q: %s", name, h.status.Error)
-	}
-	return nil, fmt.Errorf("host %q: %w", name, errPending)
-}
-
 // authorityID returns the folder of the certificates from a source. Each ACME directory has its own, so that
 // nodes with different directories do not replace each other's certificates during an update of the gateway.
 func (m *Manager) authorityID(source string) string {
@@ -232,21 +191,4 @@ func (m *Manager) authorityID(source string) string {
 		return source
 	}
 	return m.acme.id
-}
-
-// host returns what is known about a name, and whether the name is managed.
-func (m *Manager) host(name string, now time.Time) (host, bool) {
-	m.mu.RLock()
-	own, source := m.own, m.names[name]
-	m.mu.RUnlock()
-	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
-	if source == labels.TLSACME {
-		h.source, h.directory = status.SourceACME, m.directory
-		h.publicOnly = m.acme != nil && m.acme.public
-	}
-	m.mirror.fill(&h)
-	if c := own.find(name, nil, now); c != nil {
-		h.source, h.directory, h.cert, h.renewAt = status.SourceSecret, "", c, time.Time{}
-	}
-	return h, source != ""
 }

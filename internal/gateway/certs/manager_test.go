@@ -156,7 +156,7 @@ func TestStatusSaysThatThereIsNoDirectory(t *testing.T) {
 	n := s.start(func(c *Config) { c.Directory = "" })
 	manageShop(n)
 	eventually(t, "the status has a hint", func() bool { return strings.Contains(s.status(shop).Error, "skep.http.tls=local") })
-	if _, err := n.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); err == nil || errors.Is(err, errPending) {
+	if _, err := n.certificate(shop, nil); err == nil || errors.Is(err, errPending) {
 		t.Errorf("the handshake ends with %v", err)
 	}
 }
@@ -169,8 +169,8 @@ func TestHandshakeWaitsABoundedTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.Manage(map[string]string{shop: labels.TLSLocal})
-	if _, err := m.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); !errors.Is(err, errPending) {
-		t.Errorf("the handshake ends with %v", err)
+	if c, err := m.GetCertificate(&tls.ClientHelloInfo{ServerName: shop}); err != nil || len(c.Leaf.DNSNames) > 0 {
+		t.Errorf("the handshake gets no placeholder: %v", err)
 	}
 }
 

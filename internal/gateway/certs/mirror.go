@@ -232,7 +232,7 @@ func (m *mirror) apply(key string, file feed.File) (err error) {
 		s, err = status.Parse(file.Data)
 		set = func() { m.statuses[name] = storedStatus{s, file.Modified} }
 	case challengePrefix:
-		var c challenge
+		c := challenge{seen: time.Now()}
 		err = json.Unmarshal(file.Data, &c)
 		set = func() { m.challenges[name] = c }
 	default:
@@ -309,21 +309,11 @@ func (m *mirror) add(name string, c *certificate) {
 	m.changed.notify()
 }
 
-// best returns the certificate to serve for a name, or nil. One from another authority is served until that of
-// the given authority is issued, so that a change of the authority interrupts nothing.
-func (m *mirror) best(name, authority string, now time.Time) *certificate {
+// stored returns the certificates of a name and those of the wildcard that covers it, from all authorities.
+func (m *mirror) stored(name string) (exact, wildcards []*certificate) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	var best *certificate
-	for _, c := range m.certs[name] {
-		switch wanted, valid := c.authority == authority, !c.expired(now); {
-		case wanted && valid:
-			return c
-		case (wanted || valid) && (best == nil || c.Leaf.NotAfter.After(best.Leaf.NotAfter)):
-			best = c
-		}
-	}
-	return best
+	return slices.Clone(m.certs[name]), slices.Clone(m.certs[wildcardOf(name)])
 }
 
 // fill sets the fields of h that come from the storage, given its name and authority.
@@ -351,4 +341,11 @@ func (m *mirror) keyAuthorization(name, token string) string {
 		return c.KeyAuthorization
 	}
 	return ""
+}
+
+// challengeTime returns when this node learned of the last challenge for a name, or zero.
+func (m *mirror) challengeTime(name string) time.Time {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.challenges[name].seen
 }

@@ -25,6 +25,8 @@ type host struct {
 	authority  string
 	directory  string
 	publicOnly bool // the directory certifies public names only
+	// awaitsWildcard means that the first order of a wildcard that covers the name is under way.
+	awaitsWildcard bool
 
 	cert           *certificate // nil if there is none from source
 	renewAt        time.Time
@@ -46,7 +48,7 @@ func (h host) plan(now time.Time) (action, time.Time) {
 	switch {
 	case h.source == status.SourceSecret:
 		next = h.cert.Leaf.NotAfter
-	case h.obstacle() != "":
+	case h.obstacle() != "" || h.awaitsWildcard:
 	case h.cert == nil || !now.Before(h.renewAt):
 		if at := h.nextAttempt(); now.Before(at) {
 			return actionNone, at

@@ -187,7 +187,7 @@ type swarm struct {
 func newSwarm(t *testing.T, validity time.Duration) *swarm {
 	s := &swarm{t: t, storage: newMemory(), timing: defaultTiming()}
 	s.timing.retry, s.timing.list, s.timing.recheck = 200*time.Millisecond, 10*time.Millisecond, 100*time.Millisecond
-	s.timing.handshake = time.Minute
+	s.timing.handshake, s.timing.validation = time.Minute, time.Minute
 	port := listen(t)
 	server := &http.Server{Handler: s}
 	go func() { _ = server.Serve(port) }()

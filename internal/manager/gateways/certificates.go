@@ -99,4 +99,6 @@ func (a *API) purge(ctx context.Context, _ none) (none, error) {
 	return none{}, a.deleteFiles(ctx, store.GatewayFiles.List(v))
 }
 
-func (a *API) registerCertificates(*calls.Table) {}
+func (a *API) registerCertificates(t *calls.Table) {
+	calls.Register(t, "gateway.import", calls.Writes, a.importCertificates)
+}

@@ -32,6 +32,9 @@ type Certificate struct {
 // CertificateKey returns the key of the Certificate of a host name. The id of the local authority is SourceLocal.
 func CertificateKey(authority, name string) string { return CertificatePrefix + authority + "/" + name }
 
+// Imported is the id of the authority of certificates that another ACME client has ordered.
+const Imported = "imported"
+
 // Sources of a certificate.
 const (
 	SourceACME   = "acme"

@@ -1,0 +1,205 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+var errPending = errors.New("the certificate has not been issued yet")
+
+// GetCertificate implements tls.Config.GetCertificate from memory. A client that sends no name, or one that has no
+// certificate yet, gets a placeholder: load balancers and CAs that follow a redirect accept any. An unknown name fails
+// the handshake.
+func (m *Manager) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	name := strings.ToLower(strings.TrimSuffix(hello.ServerName, "."))
+	if name == "" {
+		if name = m.addressOf(hello.Conn); name == "" {
+			return m.placeholder()
+		}
+	}
+	cert, err := m.certificate(name, hello)
+	if errors.Is(err, errPending) {
+		cert, err = m.await(name, hello)
+	}
+	if _, unknown := errors.AsType[unknownName](err); err != nil && !unknown {
+		return m.placeholder()
+	}
+	return cert, err
+}
+
+// unknownName is the error for a name that the gateway does not serve with TLS.
+type unknownName struct{ error }
+
+// addressOf returns the managed IP address that a client without SNI has probably dialled, or "". Behind NAT that is
+// not the address of the connection.
+func (m *Manager) addressOf(conn net.Conn) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if len(m.addresses) == 0 {
+		return ""
+	}
+	if conn != nil {
+		local, _ := netip.ParseAddrPort(conn.LocalAddr().String())
+		if name := local.Addr().Unmap().String(); m.names[name] != "" {
+			return name
+		}
+	}
+	return m.addresses[0]
+}
+
+// await waits some seconds for the first certificate of a name. It gives up sooner once the CA validates the name,
+// because the handshake may be the CA's own.
+func (m *Manager) await(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	ctx, cancel := context.WithTimeout(cmp.Or(hello.Context(), context.Background()), m.timing.handshake)
+	defer cancel()
+	for {
+		changed := m.changed.next()
+		cert, err := m.certificate(name, hello)
+		if !errors.Is(err, errPending) {
+			return cert, err
+		}
+		var validating <-chan time.Time
+		if since := m.mirror.challengeTime(name); !since.IsZero() {
+			validating = time.After(time.Until(since.Add(m.timing.validation)))
+		}
+		select {
+		case <-changed:
+		case <-validating:
+			return nil, err
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+// certificate returns the certificate to serve for a name, or why there is none.
+func (m *Manager) certificate(name string, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	m.mu.RLock()
+	own := m.own
+	m.mu.RUnlock()
+	now := time.Now()
+	if c := own.find(name, hello, now); c != nil {
+		return &c.Certificate, nil
+	}
+	h, managed := m.host(name, now)
+	if managed && h.cert != nil && !h.cert.expired(now) {
+		return &h.cert.Certificate, nil
+	}
+	exact, wildcards := m.mirror.stored(name)
+	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
+		return c.authority != status.SourceLocal && (managed || c.authority == status.Imported || slices.Contains(wildcards, c))
+	})
+	if managed { // a change of the authority interrupts nothing
+		c = cmp.Or(c, latest(now, exact, func(*certificate) bool { return true }), h.cert)
+	}
+	switch {
+	case c != nil:
+		return &c.Certificate, nil
+	case !managed:
+		return nil, unknownName{errs.NotFoundf("host %q: no service has this name with TLS", name)}
+	case h.obstacle() != "":
+		return nil, fmt.Errorf("host %q: %s", name, h.obstacle())
+	case h.statusApplies() && h.status.Error != "":
+		return nil, fmt.Errorf("host %q: %s", name, h.status.Error)
+	}
+	return nil, fmt.Errorf("host %q: %w", name, errPending)
+}
+
+// latest returns the certificate that expires last among those that are valid and accepted, or nil.
+func latest(now time.Time, certs []*certificate, accept func(*certificate) bool) (best *certificate) {
+	for _, c := range certs {
+		if !c.expired(now) && accept(c) && (best == nil || c.Leaf.NotAfter.After(best.Leaf.NotAfter)) {
+			best = c
+		}
+	}
+	return best
+}
+
+// wildcardOf returns the wildcard that covers a name, or "".
+func wildcardOf(name string) string {
+	if first, parent, ok := strings.Cut(name, "."); ok && first != "*" {
+		return "*." + parent
+	}
+	return ""
+}
+
+// host returns what is known about a name, and whether the name is managed.
+func (m *Manager) host(name string, now time.Time) (host, bool) {
+	m.mu.RLock()
+	own, source, wildcardSource := m.own, m.names[name], m.names[wildcardOf(name)]
+	m.mu.RUnlock()
+	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
+	if source == labels.TLSACME {
+		h.source, h.directory = status.SourceACME, m.directory
+		h.publicOnly = m.acme != nil && m.acme.public
+	}
+	m.mirror.fill(&h)
+	if c := own.find(name, nil, now); c != nil {
+		h.source, h.directory, h.cert, h.renewAt = status.SourceSecret, "", c, time.Time{}
+		return h, source != ""
+	}
+	exact, wildcards := m.mirror.stored(name)
+	h.substitute(exact, wildcards, wildcardSource == labels.TLSACME, now)
+	if wildcardSource == labels.TLSACME && source == labels.TLSACME {
+		w, _ := m.host(wildcardOf(name), now)
+		h.awaitsWildcard = w.obstacle() == "" && (w.cert == nil || w.cert.expired(now)) && (!w.statusApplies() || w.status.Error == "")
+	}
+	return h, source != ""
+}
+
+// substitute lets an imported certificate or a wildcard stand in for the name's own. They are preferred to a local
+// certificate, and put off an order until they are due themselves.
+func (h *host) substitute(exact, wildcards []*certificate, wildcardManaged bool, now time.Time) {
+	local := h.source == status.SourceLocal
+	if !local && h.cert != nil && now.Before(h.renewAt) {
+		return
+	}
+	c := latest(now, slices.Concat(exact, wildcards), func(c *certificate) bool {
+		wildcard := c.authority != status.SourceLocal && slices.Contains(wildcards, c)
+		return c.authority == status.Imported || wildcard && (local || c.authority == h.authority)
+	})
+	switch {
+	case c == nil:
+	case local:
+		h.cert, h.renewAt = c, c.Leaf.NotAfter
+	case h.cert == nil || c.Leaf.NotAfter.After(h.cert.Leaf.NotAfter):
+		h.cert, h.renewAt = c, c.renewAt
+		if wildcardManaged && slices.Contains(wildcards, c) { // only if the wildcard's own renewal keeps failing
+			h.renewAt = c.renewAt.Add(c.Leaf.NotAfter.Sub(c.renewAt) / 2)
+		}
+	}
+}
+
+// newPlaceholder returns a self-signed certificate for no name.
+func newPlaceholder() (*tls.Certificate, error) {
+	key, err := newKey()
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "skep gateway: no certificate for this name"},
+		NotBefore: time.Now().AddDate(0, 0, -1), NotAfter: time.Now().AddDate(10, 0, 0),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		return nil, err
+	}
+	leaf, err := x509.ParseCertificate(der)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
+}
