@@ -59,9 +59,13 @@ if [ "${1:-}" = test ]; then
 	want ufw ufw
 	want dbus dbus-daemon
 	want firewalld firewalld
+	want knot /usr/sbin/knotd
 	# The tests run it in namespaces of their own; this machine is to keep its firewall.
 	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then
 		systemctl mask firewalld.service
+	fi
+	if [ -d /run/systemd/system ] && [ ! -e /usr/sbin/knotd ]; then # they also start their own name server
+		systemctl mask knot.service
 	fi
 fi
 if [ "${1:-}" = vm ]; then

@@ -53,6 +53,8 @@ type Route struct {
 	// OnlyClaimed limits the route to requests that a Claim of its service gets.
 	OnlyClaimed bool         `json:",omitempty"`
 	Middlewares []Middleware `json:"-"`
+	// RawPath keeps the path as it was sent for the tasks.
+	RawPath bool `json:",omitempty"`
 	// Targets share the requests. If there are none, the route only runs its middlewares.
 	Targets []Target `json:",omitempty"`
 	// Refuse means that the requests get status 503.
@@ -157,7 +159,7 @@ func (u *unit) problem(format string, args ...any) {
 
 // compileRouter adds the routes of a router: none, one, or one for each port if these have different middlewares.
 func (c *compilation) compileRouter(u *unit, r Router) {
-	route := Route{Name: r.Name, Rule: r.Rule, Priority: r.Priority, Claim: r.Claim, Refuse: r.Refuse}
+	route := Route{Name: r.Name, Rule: r.Rule, Priority: r.Priority, Claim: r.Claim, Refuse: r.Refuse, RawPath: u.Config.options.HTTPRawPath}
 	if route.OnlyClaimed = u.hidden && r.Claim.Host == ""; route.OnlyClaimed && len(u.Config.options.HTTPHost) == 0 {
 		return
 	}
@@ -179,6 +181,7 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	add := func(route Route, port Port) {
 		first, ok := c.resolve(u, c.gateway, port.Middlewares)
 		route.Middlewares, route.Refuse = slices.Concat(first, own), route.Refuse || !ok
+		route.Middlewares = c.keepPlain(u, route)
 		u.out.Routes = append(u.out.Routes, route)
 	}
 	plain, secure := c.settings.Plain, c.settings.Secure

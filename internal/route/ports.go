@@ -30,6 +30,8 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 		return false
 	case route.HTTP && route.HTTPS:
 		c.chooseForBoth(u, r, middlewares, route)
+	case mode == HTTPSExplicit: // Traefik's entry point has no TLS, so the router got no TLS connections there
+		route.Yields = route.HTTPS && (redirects || !slices.ContainsFunc(middlewares, Guards))
 	}
 	return route.HTTP || route.HTTPS
 }

@@ -277,7 +277,7 @@ func (c *Config) Ports(usual uint16) (ports []uint16) {
 	}
 	for _, u := range upstreams {
 		if u != nil {
-			ports = append(ports, cmp.Or(u.Port, usual))
+			ports = append(ports, cmp.Or(u.Port, usual), cmp.Or(u.Health.Port, u.Port, usual))
 		}
 	}
 	slices.Sort(ports)

@@ -29,9 +29,13 @@ type Settings struct {
 	// TLSOptions are the names of Traefik's options for TLS that routers may have, besides "default". The gateway does not
 	// apply them, so they must not be for client certificates.
 	TLSOptions []string `json:",omitempty"`
+	// AllowLists is TestPeer or TestClient: the address that ipallowlist and ClientIP test. If it is empty, they test the client.
+	AllowLists string `json:",omitempty"`
 
 	// CA follows from other settings of the gateway.
 	CA Authority `json:"-"`
+	// Services are the names of all services, also of those that are no Source.
+	Services []string `json:"-"`
 }
 
 // Port has what Traefik's entry points of one port have.
@@ -55,6 +59,12 @@ const (
 	ExposeAll     = "all"
 )
 
+// Values of Settings.AllowLists. They differ behind a trusted proxy, which is the peer.
+const (
+	TestPeer   = "peer"
+	TestClient = "client"
+)
+
 // AnyConstraint in Settings.Constraints serves services whatever their labels are.
 const AnyConstraint = "any"
 
@@ -69,7 +79,9 @@ const (
 )
 
 // Defaults returns the settings of a new gateway.
-func Defaults() Settings { return Settings{Expose: ExposeEnabled, HTTPS: HTTPSPreferred} }
+func Defaults() Settings {
+	return Settings{Expose: ExposeEnabled, HTTPS: HTTPSPreferred, AllowLists: TestPeer}
+}
 
 // EntryPoints returns the names of the entry points for HTTP and for HTTPS.
 func (s *Settings) EntryPoints() (plain, secure []string) {
@@ -107,6 +119,7 @@ func (s *Settings) Validate() error {
 	return cmp.Or(
 		oneOf("the services to expose", s.Expose, ExposeEnabled, ExposeAll),
 		oneOf("the use of HTTPS", s.HTTPS, HTTPSAlways, HTTPSPreferred, HTTPSOptional, HTTPSExplicit),
+		oneOf("the address that allow lists test", s.AllowLists, TestPeer, TestClient),
 		oneOf("the default source of certificates", s.Issuer, labels.TLSACME, labels.TLSLocal))
 }
 

@@ -17,9 +17,10 @@ func (c *compilation) targets(u *unit, r Router) (all []Target, ok bool) {
 	}
 	for _, other := range c.definers[r.Service] {
 		upstream := other.Config.Upstreams[r.Service]
+		usable := other.Config.Sharing.Shared || related(u.Config, other.Config) || u.Gateway && !other.Config.Sharing.Private()
 		switch {
 		case other == u || upstream == nil:
-		case r.Upstream == nil && (other.Config.Sharing.Shared || related(u.Config, other.Config)) && keepsLimits(u.Config, other.Config),
+		case r.Upstream == nil && usable && keepsLimits(u.Config, other.Config),
 			r.Upstream != nil && related(u.Config, other.Config) && keepsLimits(u.Config, other.Config) && other.Config.joins(r):
 			all = append(all, other.target(*upstream))
 		case r.Upstream != nil && other.Config.joins(r) && slices.ContainsFunc(other.Config.Routers, func(o Router) bool { return sameRule(o, r) }):

@@ -58,7 +58,7 @@ func describeRouting(s route.Settings) string {
 	}{
 		{"expose", []string{s.Expose}}, {"serve-label", s.Constraints}, {"https", []string{s.HTTPS}}, {"default-tls", []string{s.Issuer}},
 		{"http-entrypoints", s.Plain.Names}, {"https-entrypoints", s.Secure.Names}, {"http-middlewares", s.Plain.Middlewares},
-		{"https-middlewares", s.Secure.Middlewares}, {"ignore-tls-options", s.TLSOptions},
+		{"https-middlewares", s.Secure.Middlewares}, {"ignore-tls-options", s.TLSOptions}, {"allow-lists", []string{s.AllowLists}},
 	} {
 		if value := strings.Join(f.values, ","); value != "" {
 			flags = append(flags, "--"+f.name+" "+value)

@@ -91,7 +91,7 @@ func TestWarningsNameTheMiddlewaresThatTheGatewayDoesNotFind(t *testing.T) {
 		"zoo":   editedSpec(withLabels(prefix+"zoo.compress", "true", "skep.middlewares", "private:zoo")),
 		"job":   editedSpec(withLabels(prefix+"job.compress", "true"), job),
 		"edge": editedSpec(withLabels("skep.middlewares", "shared", prefix+"retry.retry.attempts", "2", prefix+"chain.chain.middlewares", "key",
-			prefix+"broken.chain.middlewares", "gone", prefix+"sso.forwardauth.address", "http://sso")),
+			prefix+"broken.chain.middlewares", "gone", prefix+"sso.digestauth.users", "a:b:c")),
 	} {
 		spec.Name = name
 		s.propose(t, store.Services.Create(&cluster.Service{ID: name, Spec: spec}))

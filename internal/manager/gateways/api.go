@@ -7,14 +7,15 @@ import "github.com/skep-dev/skep/internal/manager/calls"
 // API implements the calls about the gateway on one manager. An exported method asks the leader if necessary, and an
 // unexported one does the work there. All are safe for concurrent use.
 type API struct {
-	calls *calls.Table
-	raft  calls.Raft
+	calls   *calls.Table
+	raft    calls.Raft
+	outages outages
 }
 
 // New adds the calls about the gateway to the table of a manager.
 func New(t *calls.Table, raft calls.Raft) *API {
 	return calls.Add(t, func(t *calls.Table) *API {
-		a := &API{t, raft}
+		a := &API{calls: t, raft: raft}
 		calls.Register(t, "gateway", calls.ReadsObserved, a.status)
 		calls.Register(t, "gateway.ca", calls.Reads, a.authority)
 		calls.Register(t, "gateway.retry", calls.Writes, a.retry)

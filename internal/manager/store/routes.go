@@ -67,6 +67,10 @@ func (v View) RoutesOf(spec *swarm.ServiceSpec) *route.Service {
 func (v View) compile(services []*cluster.Service, known map[*swarm.ServiceSpec]*route.Config) (
 	map[string]*route.Service, map[*swarm.ServiceSpec]*route.Config,
 ) {
+	names := make([]string, len(services))
+	for i, s := range services {
+		names[i] = s.Spec.Name
+	}
 	services = slices.DeleteFunc(slices.Clone(services), func(s *cluster.Service) bool {
 		return known[s.Spec] == nil && (cluster.Job(s.Spec) || !route.Meant(s.Spec.Labels))
 	})
@@ -88,5 +92,6 @@ func (v View) compile(services []*cluster.Service, known map[*swarm.ServiceSpec]
 		stored, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // package control has checked them
 		settings = stored.RouteSettings()
 	}
+	settings.Services = names
 	return route.Compile(settings, sources), configs
 }
