@@ -47,7 +47,7 @@ type Config struct {
 	HTTP, HTTPS string
 	// Metrics is the address for Prometheus. If it is empty, metrics are not served.
 	Metrics string
-	// TrustedProxies are the clients whose headers X-Forwarded-… and Forwarded are kept.
+	// TrustedProxies are the peers that may name the client, by X-Forwarded-For or by the PROXY protocol.
 	TrustedProxies []netip.Prefix
 	// AccessLog gets a line for each request, unless it is nil.
 	AccessLog io.Writer
@@ -61,7 +61,7 @@ type bounds struct {
 	allWaiting  int64
 	connections int64         // of clients, for TCP and for QUIC each
 	stall       time.Duration // in a body of known length
-	header      time.Duration // for the TLS handshake and for the header of a request
+	header      time.Duration // for each of the PROXY protocol, the TLS handshake and the header of a request
 	idle        time.Duration // of a client's connection
 	handshakes  time.Duration // for TCP handshakes to complete before a listener closes
 	lastCall    time.Duration // for the last request of a kept connection in a drain

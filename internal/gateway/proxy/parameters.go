@@ -16,13 +16,23 @@ type match struct {
 	toHTTPS bool
 }
 
-// choose returns the router for a request. Servers differ in how they read semicolons and backslashes in a path, so
-// if the readings have different routers, it returns one that has the protections of all. It reports false if none has.
+// choose returns the router for a request, and decides which path the task gets. It reports false if the request
+// can be read in ways that have different protections.
 func (x *exchange) choose(t *table) (match, bool) {
-	literal, path := x.lookUp(t), x.Path
-	if literal.router == nil || strings.IndexByte(path, ';') < 0 && strings.IndexByte(path, '\\') < 0 {
-		return literal, true
+	m, unambiguous := x.lookUp(t), true
+	if m.router != nil && (hasParameters(x.Path) || hasEncodedSlash(x.URL.RawPath)) {
+		m, unambiguous = x.strictest(t, m)
 	}
+	if m.router != nil {
+		x.keepSentPath(t, m)
+	}
+	return m, unambiguous
+}
+
+// strictest returns a router that has the protections of all readings of the path, and reports false if none has.
+// Servers differ in how they read semicolons, backslashes and encoded slashes.
+func (x *exchange) strictest(t *table, literal match) (match, bool) {
+	path := x.Path
 	var all []match
 	for _, reading := range readings(x.URL) {
 		x.Path = reading
@@ -42,21 +52,57 @@ func (x *exchange) choose(t *table) (match, bool) {
 // lookUp returns the router for x.Path.
 func (x *exchange) lookUp(t *table) match {
 	r := t.find(&x.Request, x.TLS != nil)
-	if x.TLS == nil && (r == nil || r.ToHTTPS) {
+	switch {
+	case x.TLS != nil:
+		return match{r, r != nil && r.ToHTTPS && !x.secure}
+	case r == nil || r.ToHTTPS:
 		return match{t.find(&x.Request, true), !x.secure}
+	case x.secure:
+		if secure := t.find(&x.Request, true); secure != nil && secure.replaces(r) {
+			return match{router: secure}
+		}
 	}
 	return match{router: r}
 }
 
+// replaces reports whether r, a router for HTTPS, gets a request instead of the router for HTTP when a trusted proxy
+// has ended TLS. A redirect to HTTPS does nothing then, so its router would let the request pass r's protections.
+func (r *router) replaces(plain *router) bool {
+	if plain.Refuse || r.anyHost && !plain.anyHost && r.service != plain.service {
+		return false
+	}
+	own, other := match{router: r}, match{router: plain}
+	if slices.ContainsFunc(plain.Middlewares, redirectsToHTTPS) {
+		return !other.forwards() || own.protectsLike(other) || !other.protectsLike(own)
+	}
+	return own.forwards() && own.protectsLike(other) && !other.protectsLike(own)
+}
+
+func redirectsToHTTPS(m route.Middleware) bool {
+	switch m := m.(type) {
+	case *route.RedirectScheme:
+		return m.Scheme == "https"
+	case *route.RedirectRegex:
+		return strings.HasPrefix(m.Replacement, "https")
+	}
+	return false
+}
+
 // readings returns the decoded paths that a server may take u for. Tomcat drops the parameters of segments before it
-// decodes the path, others do so afterwards, and Windows takes backslashes for slashes.
-func readings(u *url.URL) [3]string {
-	early, _ := url.PathUnescape(withoutParameters(u.EscapedPath())) // EscapedPath is valid
-	return [...]string{
-		cleanPath(early),
+// decodes the path, others do so afterwards, and Windows takes backslashes for slashes. Many do not split at %2F.
+func readings(u *url.URL) []string {
+	early := withoutParameters(u.EscapedPath())
+	return []string{
+		cleanPath(unescape(early)),
 		cleanPath(withoutParameters(u.Path)),
 		cleanPath(withoutParameters(strings.ReplaceAll(u.Path, `\`, "/"))),
+		cleanPath(unescapeExceptSlashes(u.EscapedPath())),
+		cleanPath(unescapeExceptSlashes(early)),
 	}
+}
+
+func hasParameters(path string) bool {
+	return strings.IndexByte(path, ';') >= 0 || strings.IndexByte(path, '\\') >= 0
 }
 
 func withoutParameters(path string) string {

@@ -4,9 +4,6 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
-	"net/url"
-	"path"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,8 +15,11 @@ import (
 // normalize turns the client's request into the one for the task, so that rules, middlewares and the task all see
 // the same. It returns the status for a request that is refused, and otherwise 0.
 func (x *exchange) normalize() int {
-	peer, _ := netip.ParseAddrPort(x.RemoteAddr)
-	x.Client, x.secure = peer.Addr().Unmap().WithZone(""), x.TLS != nil
+	x.Peer = netip.IPv4Unspecified() // a header of the PROXY protocol may name a Unix socket
+	if peer, err := netip.ParseAddrPort(x.RemoteAddr); err == nil {
+		x.Peer = peer.Addr().Unmap().WithZone("")
+	}
+	x.Client, x.secure = x.Peer, x.TLS != nil
 	// HTTP/3 does not say whether a request without a length has a body.
 	if x.ContentLength > 0 || x.ContentLength < 0 && (x.ProtoMajor < 3 || !isSafe(x.Method)) {
 		x.body = &requestBody{reader: x.Body}
@@ -54,51 +54,6 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
-// cleanURL removes dot segments and empty segments from the path of u, and returns the decoded path for rules. It
-// fails for a path in which some servers would still find a parent directory.
-func cleanURL(u *url.URL) (string, bool) {
-	clean := cleanPath(u.Path)
-	if clean != u.Path {
-		// Encoded slashes stay as they are unless they hide a dot segment.
-		raw := cleanPath(u.EscapedPath())
-		decoded, _ := url.PathUnescape(raw)
-		if u.Path, u.RawPath = decoded, raw; hasDotSegment(decoded) {
-			u.Path, u.RawPath = clean, ""
-		} else {
-			clean = cleanPath(decoded)
-		}
-	}
-	return clean, !hasDotSegment(clean)
-}
-
-// cleanPath is path.Clean for an absolute path, and keeps a trailing slash.
-func cleanPath(p string) string {
-	if !strings.HasPrefix(p, "/") {
-		p = "/" + p
-	}
-	clean := path.Clean(p)
-	if clean == "/" || !strings.HasSuffix(p, "/") {
-		return clean
-	}
-	if len(p) == len(clean)+1 {
-		return p
-	}
-	return clean + "/"
-}
-
-// hasDotSegment also finds segments between backslashes, as Windows does, and with parameters, as Tomcat does.
-func hasDotSegment(p string) bool {
-	if !strings.Contains(p, "/.") && !strings.Contains(p, `\.`) {
-		return false
-	}
-	for segment := range strings.FieldsFuncSeq(p, func(r rune) bool { return r == '/' || r == '\\' }) {
-		if name, _, _ := strings.Cut(segment, ";"); name == "." || name == ".." {
-			return true
-		}
-	}
-	return false
-}
-
 func (x *exchange) removeHopHeaders() {
 	h := x.Header
 	// An upgrade to h2c would be a tunnel for requests that no router has seen.
@@ -120,8 +75,12 @@ func (x *exchange) removeHopHeaders() {
 func removeHopHeaders(h http.Header) {
 	for _, value := range h["Connection"] {
 		for name := range strings.SplitSeq(value, ",") {
-			if name != "keep-alive" { // the usual value, which would be converted for nothing
-				h.Del(strings.TrimSpace(name))
+			if name == "keep-alive" { // the usual value, which would be converted for nothing
+				continue
+			}
+			// A proxy may pass on the client's Connection. Without X-Forwarded-For, it would count as the client.
+			if name = http.CanonicalHeaderKey(strings.TrimSpace(name)); !isForwarded(name) {
+				delete(h, name)
 			}
 		}
 	}
@@ -131,59 +90,6 @@ func removeHopHeaders(h http.Header) {
 			delete(h, name)
 		}
 	}
-}
-
-// setForwarded sets the headers that describe the client. Those of a trusted proxy are kept or extended, and
-// give the address and the scheme of the client.
-func (x *exchange) setForwarded() {
-	h, peer := x.Header, x.Client.String()
-	trusted := contains(x.g.config.TrustedProxies, x.Client)
-	for name := range h {
-		// CGI and its successors do not tell underscores from hyphens.
-		if name[0] == 'X' && strings.Contains(name, "_") && isForwarded(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))) ||
-			!trusted && isForwarded(name) {
-			delete(h, name)
-		}
-	}
-	node, port := peer, x.g.ports.http
-	if x.Client.Is6() {
-		node = `"[` + peer + `]"`
-	}
-	if x.secure {
-		port = x.g.ports.https
-	}
-	values := []string{peer, "for=" + node + `;host="` + x.Host + `";proto=` + x.scheme(), peer, x.scheme(), x.Host, port}
-	if trusted {
-		x.followProxies()
-		values[0] = strings.Join(append(h["X-Forwarded-For"], values[0]), ", ")
-		values[1] = strings.Join(append(h["Forwarded"], values[1]), ", ")
-		values[2] = x.Client.String()
-	}
-	for i, name := range [...]string{"X-Forwarded-For", "Forwarded", "X-Real-Ip", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Forwarded-Port"} {
-		if !trusted || i < 3 || h[name] == nil {
-			h[name] = values[i : i+1 : i+1]
-		}
-	}
-}
-
-func isForwarded(name string) bool {
-	return strings.HasPrefix(name, "X-Forwarded-") || name == "Forwarded" || name == "X-Real-Ip"
-}
-
-// followProxies takes the last address in X-Forwarded-For that is not a trusted proxy for the client's.
-func (x *exchange) followProxies() {
-	for _, hop := range slices.Backward(strings.Split(strings.Join(x.Header["X-Forwarded-For"], ","), ",")) {
-		addr, err := netip.ParseAddr(strings.TrimSpace(hop))
-		if err != nil || !contains(x.g.config.TrustedProxies, x.Client) {
-			break
-		}
-		x.Client = addr.Unmap().WithZone("")
-	}
-	x.secure = x.secure || x.Header.Get("X-Forwarded-Proto") == "https"
-}
-
-func contains(networks []netip.Prefix, addr netip.Addr) bool {
-	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // requestBody lets http.Transport read the body of a request without closing it, so that it can be sent to

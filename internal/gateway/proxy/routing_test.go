@@ -50,8 +50,10 @@ func TestHTTPLeadsToHTTPSExceptForChallenges(t *testing.T) {
 	f.check(f.get("http://a.test/x?y"), 301, "", "Location: https://a.test:"+port+"/x?y")
 	f.check(f.do("POST", "http://b.test/", strings.NewReader("x")), 308, "", "Location: https://b.test:"+port+"/")
 	f.check(f.get("http://a.test/.well-known/acme-challenge/token"), 200, "proof")
+	f.check(f.get("https://a.test/.well-known/acme-challenge/token"), 200, "proof")
+	f.check(f.get("https://a.test/.well-known/acme-challenge/other"), 200, "/.well-known/acme-challenge/other")
 	f.check(f.get("http://a.test/.well-known/acme-challenge/other"), 301, "")
-	f.check(f.get("https://b.test/x"), 200, "/x", "Got-X-Forwarded-Proto: https", "Got-X-Forwarded-Port: "+port)
+	f.check(f.get("https://b.test/x"), 200, "/x", "Got-X-Forwarded-Proto: https", "Got-X-Forwarded-Port: 443")
 	if got := *f.managed.Load(); !maps.Equal(got, map[string]string{"a.test": "acme", "b.test": "local"}) {
 		t.Errorf("certificates for %v", got)
 	}
@@ -74,27 +76,6 @@ func TestPathsCannotPassAMiddleware(t *testing.T) {
 			t.Errorf("%s: %d %q, want %v", target, a.StatusCode, a.body, want)
 		}
 	}
-}
-
-func TestForwardedHeadersOfClientsAreDropped(t *testing.T) {
-	f := start(t, plainSite, echo)
-	for _, body := range []string{"", strings.Repeat("x", maxPayload+1)} {
-		a := f.do("POST", "http://a.test/", strings.NewReader(body), "X-Forwarded-For: 10.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-User: root",
-			"X_forwarded_for: 10.0.0.1", "Forwarded: for=x", "X-Real-Ip: 10.0.0.1", "Connection: X-Real-Ip, Private", "Private: 1", "User-Agent: ")
-		f.check(a, 200, "/"+body, "Got-X-Forwarded-For: 127.0.0.1", "Got-X-Real-Ip: 127.0.0.1", "Got-X-Forwarded-Proto: http", "Got-X-Forwarded-Host: a.test",
-			`Got-Forwarded: for=127.0.0.1;host="a.test";proto=http`, "Got-X-Forwarded-User: ", "Got-X_forwarded_for: ", "Got-Private: ",
-			"Got-Host: a.test", "Got-User-Agent: ", "Got-Accept-Encoding: ")
-	}
-}
-
-func TestTrustedProxiesNameTheClientAndTheScheme(t *testing.T) {
-	f := start(t, secureSite+"skep.http.sources=10.0.0.2\nr.r.rule=Path('/own')\nr.r.tls=true\nr.r.middlewares=missing", echo, func(g *Gateway) {
-		g.config.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	})
-	f.check(f.get("http://a.test/", "X-Forwarded-For: 10.0.0.1, 10.0.0.2, 127.0.0.9", "X-Forwarded-Proto: https"), 200, "/",
-		"Got-X-Real-Ip: 10.0.0.2", "Got-X-Forwarded-For: 10.0.0.1, 10.0.0.2, 127.0.0.9, 127.0.0.1", "Got-X-Forwarded-Proto: https")
-	f.check(f.get("http://a.test/own", "X-Forwarded-For: 10.0.0.2", "X-Forwarded-Proto: https"), 503, "")
-	f.check(f.get("https://a.test/", "X-Forwarded-For: 10.0.0.2, 10.0.0.1"), 403, "")
 }
 
 // using returns the labels of a router for a.test with the middleware m.

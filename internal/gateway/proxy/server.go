@@ -55,8 +55,8 @@ func (g *Gateway) serve(ctx context.Context) error {
 		})
 	}
 	tlsConfig := server.TLSConfig.Clone()
-	start(server, listeners[0])
-	start(server, tls.NewListener(listeners[1], tlsConfig))
+	start(server, proxyListener{listeners[0], g.config.TrustedProxies, g.bounds.header})
+	start(server, tls.NewListener(proxyListener{listeners[1], g.config.TrustedProxies, g.bounds.header}, tlsConfig))
 	if g.config.Metrics != "" {
 		mux := http.NewServeMux()
 		mux.HandleFunc("GET /metrics", g.serveMetrics)

@@ -1,0 +1,165 @@
+package proxy
+
+import (
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// cleanURL removes dot segments and empty segments from the path of u, and returns the decoded path for rules. It
+// fails for a path in which some servers would still find a parent directory.
+func cleanURL(u *url.URL) (string, bool) {
+	clean := cleanPath(u.Path)
+	if clean != u.Path {
+		// Encoded slashes stay as they are unless they hide a dot segment.
+		raw := cleanPath(u.EscapedPath())
+		decoded, _ := url.PathUnescape(raw)
+		if u.Path, u.RawPath = decoded, raw; hasDotSegment(decoded) {
+			u.Path, u.RawPath = clean, ""
+		} else {
+			clean = cleanPath(decoded)
+		}
+	}
+	return clean, !hasDotSegment(clean)
+}
+
+// cleanPath is path.Clean for an absolute path, and keeps a trailing slash.
+func cleanPath(p string) string {
+	if !strings.HasPrefix(p, "/") {
+		p = "/" + p
+	}
+	clean := path.Clean(p)
+	if clean == "/" || !strings.HasSuffix(p, "/") {
+		return clean
+	}
+	if len(p) == len(clean)+1 {
+		return p
+	}
+	return clean + "/"
+}
+
+// hasDotSegment also finds segments between backslashes, as Windows does, and with parameters, as Tomcat does.
+func hasDotSegment(p string) bool {
+	if !strings.Contains(p, "/.") && !strings.Contains(p, `\.`) {
+		return false
+	}
+	for segment := range strings.FieldsFuncSeq(p, func(r rune) bool { return r == '/' || r == '\\' }) {
+		if name, _, _ := strings.Cut(segment, ";"); name == "." || name == ".." {
+			return true
+		}
+	}
+	return false
+}
+
+// sentPath returns the encoded path as the client sent it, without its empty segments unless raw is set. It returns ""
+// if cleaning has at most removed what RFC 3986 allows any recipient to remove.
+func (x *exchange) sentPath(raw bool) string {
+	if target, _, _ := strings.Cut(x.RequestURI, "?"); !hasEncodedSlash(target) && (!raw || !strings.Contains(target, "//")) {
+		return ""
+	}
+	u, err := url.ParseRequestURI(x.RequestURI)
+	if err != nil {
+		return ""
+	}
+	sent := u.EscapedPath()
+	for segment := range strings.SplitSeq(sent, "/") {
+		if name := unescape(segment); name == "." || name == ".." {
+			return ""
+		}
+	}
+	if !raw {
+		sent = cleanPath(sent)
+	}
+	if sent == x.URL.EscapedPath() {
+		return ""
+	}
+	return sent
+}
+
+// keepSentPath lets the task get the path as it was sent, although rules and middlewares see the cleaned one. Servers
+// differ in what they make of it, so the task gets the cleaned path unless each reading has the router m.
+func (x *exchange) keepSentPath(t *table, m match) {
+	sent := x.sentPath(false)
+	if sent == "" {
+		return
+	}
+	// Middlewares may change head, which is the same in both paths. The tail must not lead out of it.
+	cleaned := x.URL.EscapedPath()
+	head := commonSegments(sent, cleaned)
+	tail, cleanedTail := sent[len(head):], cleaned[len(head):]
+	dots := hasDotSegment(unescape(tail))
+	if strings.HasPrefix(path.Clean("."+unescape(tail))+"/", "../") || dots && hasParameters(unescape(sent)) {
+		return
+	}
+	defer func(own string) { x.Path = own }(x.Path)
+	for _, x.Path = range sentReadings(head, tail) {
+		if x.lookUp(t) != m {
+			return
+		}
+	}
+	x.restorePath = func() {
+		prefix, intact := strings.CutSuffix(x.URL.EscapedPath(), cleanedTail)
+		restored := prefix + tail
+		ambiguous := dots || strings.HasPrefix(restored, "//")
+		if intact && !(ambiguous && slices.ContainsFunc(m.router.Middlewares, decidesByPath)) {
+			x.URL.Path, x.URL.RawPath = unescape(restored), restored
+		}
+	}
+}
+
+// commonSegments returns the longest prefix of two absolute paths that is followed by a slash in both.
+func commonSegments(a, b string) string {
+	end := 0
+	for i := 0; i < min(len(a), len(b)) && a[i] == b[i]; i++ {
+		if a[i] == '/' {
+			end = i
+		}
+	}
+	return a[:end]
+}
+
+// sentReadings returns the decoded paths that a server may take the encoded path head+tail for. It may or may not
+// merge slashes, decode slashes and resolve dot segments, and a parser of URLs takes what follows // for a host.
+func sentReadings(head, tail string) (all []string) {
+	forms := []string{head + tail, cleanPath(head + tail)}
+	if strings.HasPrefix(tail, "//") {
+		_, rest, _ := strings.Cut(strings.TrimLeft(tail, "/"), "/")
+		forms = append(forms, head+"/"+rest, cleanPath(head+"/"+rest))
+	}
+	for _, form := range forms {
+		u := &url.URL{Path: unescape(form)}
+		resolved := new(url.URL).ResolveReference(u).Path
+		all = append(all, unescapeExceptSlashes(form), u.Path, cleanPath(u.Path), resolved, cleanPath(resolved))
+		if hasParameters(u.Path) {
+			all = append(all, readings(u)...)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// decidesByPath reports whether a middleware may treat a request differently because of its path.
+func decidesByPath(m route.Middleware) bool {
+	switch m.(type) {
+	case *route.AllowList, *route.BasicAuth, *route.RateLimit, *route.MaxBody:
+		return false
+	case *route.Compress, *route.Headers, *route.StripPrefix, *route.AddPrefix, *route.RedirectScheme:
+		return false
+	}
+	return true
+}
+
+func hasEncodedSlash(p string) bool { return strings.Contains(p, "%2F") || strings.Contains(p, "%2f") }
+
+// unescape decodes a path that net/url has accepted.
+func unescape(p string) string {
+	decoded, _ := url.PathUnescape(p)
+	return decoded
+}
+
+func unescapeExceptSlashes(p string) string {
+	return unescape(strings.ReplaceAll(strings.ReplaceAll(p, "%2F", "%252F"), "%2f", "%252F"))
+}
