@@ -93,7 +93,7 @@ var packages = []importRule{
 	{"gossip", []string{"limits"}, "it detects failures and carries no other state"},
 	{"calls", []string{"store", "raftlog"}, "it decides which manager answers a call, whatever the call does"},
 	{"grants", []string{"calls", "cluster", "store", "pki"}, "it stores rights and the audit log; access enforces the rights"},
-	{"gateways", []string{"calls", "cluster", "gateway", "store", "slot"}, "it reports on the gateway and stores its files; control checks the services"},
+	{"gateways", []string{"calls", "cluster", "gateway", "grants", "store", "slot"}, "it reports on the gateway and stores its files; control checks the services"},
 	{"control", []string{"confine", "calls", "gateways", "cluster", "filters", "store", "slot", "raftlog", "pki"}, "it handles what users ask for, not where tasks run nor how managers communicate"},
 	{"assign", []string{"cluster", "store"}, "it computes from the state what a node needs; dispatch has the sessions"},
 	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
