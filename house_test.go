@@ -81,7 +81,7 @@ var packages = []importRule{
 	{"hooks", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one reads logs by a function"},
 	{"autoscale", []string{"cluster", "store", "slot", "reconcile", "traffic"}, "a control loop is a plan over the store; this one also gets what tasks use"},
 	{"follow", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store; this one asks registries by an interface"},
-	{"conditions", []string{"cluster", "store", "slot", "reconcile"}, "it reads the store on every manager, and writes only to the board of its host"},
+	{"conditions", []string{"cluster", "gateway", "store", "slot", "reconcile"}, "it reads the store on every manager, and writes only to the board of its host"},
 	{"gc", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
 	{"ipfailover", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one asks hosts by an interface"},
 	{"carotation", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store"},
