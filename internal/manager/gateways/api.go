@@ -2,11 +2,18 @@
 // all gateways share. Package control checks the services, and store.View.Routes compiles their labels.
 package gateways
 
-import "github.com/skep-dev/skep/internal/manager/calls"
+import (
+	"context"
+
+	"github.com/skep-dev/skep/internal/manager/calls"
+)
 
 // API implements the calls about the gateway on one manager. An exported method asks the leader if necessary, and an
 // unexported one does the work there. All are safe for concurrent use.
 type API struct {
+	// Tail returns the last lines of a task's log, or "". It may be nil, and is set before the first call.
+	Tail func(ctx context.Context, task string) string
+
 	calls   *calls.Table
 	raft    calls.Raft
 	outages outages
