@@ -6,9 +6,10 @@ import (
 	"math"
 	"net/netip"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 // Middleware is a pointer to one of the types below. It does not change after Parse.
@@ -38,17 +39,29 @@ type (
 	StripPrefix struct{ Prefixes []string }
 	// AddPrefix puts a prefix before the path.
 	AddPrefix struct{ Prefix string }
-	// Headers sets headers, by their names in lower case. An empty value removes one.
-	Headers struct {
-		Request, Response map[string]string
-		HSTS              string // Strict-Transport-Security, for HTTPS only
+	// StripPrefixRegex removes the first match with which the path begins.
+	StripPrefixRegex struct{ Patterns []*regexp.Regexp }
+	// ReplacePath replaces the matches in the encoded path. If Regex is nil, it replaces the whole path.
+	ReplacePath struct {
+		Regex       *regexp.Regexp
+		Replacement string
 	}
-	// AllowList refuses clients outside of Sources.
-	AllowList struct{ Sources []netip.Prefix }
-	// RateLimit is a token bucket for each client.
+	// AllowList refuses addresses outside of Sources.
+	AllowList struct {
+		Sources  []netip.Prefix
+		Strategy IPStrategy `json:",omitzero"`
+		Status   int        `json:",omitempty"` // 0 for 403
+	}
+	// RateLimit is a token bucket for each group of requests.
 	RateLimit struct {
 		PerSecond float64
 		Burst     int
+		By        Criterion `json:",omitzero"`
+	}
+	// InFlightLimit bounds the open requests of each group.
+	InFlightLimit struct {
+		Amount int
+		By     Criterion
 	}
 	// MaxBody refuses larger bodies of requests.
 	MaxBody struct{ Bytes int64 }
@@ -66,13 +79,14 @@ type (
 // kinds has the middlewares that a Route can have. Their type names and fields are the format of Encode.
 var kinds = []Middleware{
 	&RedirectScheme{}, &RedirectRegex{}, &BasicAuth{}, &StripPrefix{}, &AddPrefix{}, &Headers{}, &AllowList{}, &RateLimit{},
-	&MaxBody{}, &Compress{}, &Login{},
+	&MaxBody{}, &Compress{}, &Login{}, &StripPrefixRegex{}, &ReplacePath{}, &InFlightLimit{}, &CORS{}, &AllowedHosts{},
+	&SSLRedirect{}, &ForwardAuth{},
 }
 
 // Guards reports whether a middleware can keep a request from the tasks.
 func Guards(m Middleware) bool {
 	switch m.(type) {
-	case *Compress, *Headers, *StripPrefix, *AddPrefix, *RedirectScheme:
+	case *Compress, *Headers, *StripPrefix, *StripPrefixRegex, *AddPrefix, *ReplacePath, *RedirectScheme, *SSLRedirect, *CORS:
 		return false
 	}
 	return true
@@ -81,18 +95,37 @@ func Guards(m Middleware) bool {
 // parseMiddleware converts the labels of a middleware. Only kinds and options that are known to protect nothing
 // are ignored.
 func parseMiddleware(s *section) (definition []Middleware) {
-	s.ignore(unsupported, "retry.", "errors.", "circuitbreaker.", "inflightreq.", "contenttype")
+	s.ignore(unsupported, "retry.", "errors.", "circuitbreaker.", "contenttype")
+	for _, r := range replacements {
+		s.refuse(unsupported+": "+r.advice, r.option)
+	}
+	if s.failed {
+		definition = append(definition, &Invalid{})
+	}
 	for kind, options := range s.split("", usersRefuse) {
-		m := parseKind(kind, options)
-		options.close()
-		if options.failed && options.effect != ignored {
-			m = &Invalid{}
+		var parts []Middleware
+		if kind == "headers" {
+			parts = parseHeaders(options)
+		} else if m := parseKind(kind, options); m != nil {
+			parts = append(parts, m)
 		}
-		if m != nil {
-			definition = append(definition, m)
+		if options.close(); options.failed && options.effect != ignored {
+			parts = []Middleware{&Invalid{}}
 		}
+		definition = append(definition, parts...)
 	}
 	return definition
+}
+
+// replacements says what to write instead of options that may protect and are not supported.
+var replacements = []struct{ option, advice string }{
+	{"basicauth.usersfile", "the gateway reads no files, so write the lines of the file into basicauth.users, with commas between them"},
+	{"digestauth.", "use basicauth over HTTPS"},
+	{"plugin.", "the gateway runs no plugins; for signing in, use forwardauth or the label " + labels.HTTPLogin},
+	{"passtlsclientcert.", "the gateway does not ask for client certificates; publish a port of the service instead"},
+	{"ratelimit.redis.", "each node counts by itself, so remove the label and divide the average by the number of nodes"},
+	{"forwardauth.tls.cert", "the gateway has no client certificate; make the server a service that publishes no port"},
+	{"forwardauth.tls.key", "the gateway has no client certificate; make the server a service that publishes no port"},
 }
 
 // parseKind returns nil for a middleware that does nothing.
@@ -114,18 +147,32 @@ func parseKind(kind string, s *section) Middleware {
 	case "addprefix":
 		s.require("prefix")
 		return &AddPrefix{s.path("prefix")}
+	case "stripprefixregex":
+		s.require("regex")
+		return &StripPrefixRegex{s.regexps("regex")}
+	case "replacepath":
+		s.require("path")
+		return &ReplacePath{Replacement: s.text("path", "")}
+	case "replacepathregex":
+		return &ReplacePath{s.regexp("regex"), s.text("replacement", "")}
 	case "ipallowlist", "ipwhitelist":
 		s.require("sourcerange")
-		return &AllowList{read(s, "sourcerange", nil, func(v string) ([]netip.Prefix, error) { return prefixes(splitList(v)) })}
+		strategy := parseIPStrategy(s, "ipstrategy.")
+		strategy.Peer = !strategy.Forwarded()
+		return &AllowList{s.networks("sourcerange"), strategy, int(s.number("rejectstatuscode", 0, 200, 599))}
 	case "chain":
 		return &Chain{s.names("middlewares")}
-	case "headers":
-		return parseHeaders(s)
+	case "forwardauth":
+		return parseForwardAuth(s)
 	case "ratelimit":
-		s.ignore("the limit is by client address", "sourcecriterion.")
-		average, period := s.number("average", 0, 0, math.MaxInt32), s.duration("period", time.Second)
+		average, period, by := s.number("average", 0, 0, math.MaxInt32), s.duration("period", time.Second), parseCriterion(s, Criterion{})
 		if burst := s.number("burst", 1, 0, math.MaxInt32); average > 0 {
-			return &RateLimit{float64(average) / period.Seconds(), int(max(burst, 1))}
+			return &RateLimit{float64(average) / period.Seconds(), int(max(burst, 1)), by}
+		}
+	case "inflightreq":
+		s.effect = ignored // as in skep 1.0.0, whose sites must stay served
+		if amount, by := s.number("amount", 0, 1, math.MaxInt32), parseCriterion(s, Criterion{Host: true}); amount > 0 {
+			return &InFlightLimit{int(amount), by}
 		}
 	case "buffering":
 		s.ignore("the gateway does not buffer", "mem", "maxresponsebodybytes", "retryexpression")
@@ -139,54 +186,6 @@ func parseKind(kind string, s *section) Middleware {
 		}
 	}
 	return nil
-}
-
-func parseHeaders(s *section) *Headers {
-	h := &Headers{Request: map[string]string{}, Response: map[string]string{}}
-	for _, o := range []struct{ key, header, value string }{
-		{"framedeny", "x-frame-options", "DENY"},
-		{"contenttypenosniff", "x-content-type-options", "nosniff"},
-		{"browserxssfilter", "x-xss-protection", "1; mode=block"},
-	} {
-		if s.boolean(o.key, false) {
-			h.Response[o.header] = o.value
-		}
-	}
-	for key, header := range map[string]string{
-		"customframeoptionsvalue": "x-frame-options", "custombrowserxssvalue": "x-xss-protection",
-		"contentsecuritypolicy": "content-security-policy", "contentsecuritypolicyreportonly": "content-security-policy-report-only",
-		"referrerpolicy": "referrer-policy", "permissionspolicy": "permissions-policy", "featurepolicy": "feature-policy",
-	} {
-		if value := s.text(key, ""); value != "" {
-			h.Response[header] = value
-		}
-	}
-	seconds := s.number("stsseconds", 0, 0, math.MaxInt64)
-	hsts := "max-age=" + strconv.FormatInt(seconds, 10)
-	if s.boolean("stsincludesubdomains", false) {
-		hsts += "; includeSubDomains"
-	}
-	if s.boolean("stspreload", false) {
-		hsts += "; preload"
-	}
-	if always := s.boolean("forcestsheader", false); seconds > 0 && always {
-		h.Response["strict-transport-security"] = hsts
-	} else if seconds > 0 {
-		h.HSTS = hsts
-	}
-	for key, l := range s.labels {
-		kind, name, _ := strings.Cut(key, ".")
-		into := map[string]map[string]string{"customrequestheaders": h.Request, "customresponseheaders": h.Response}[kind]
-		if into == nil {
-			continue
-		}
-		if _, err := token(name); err != nil || name == "content-length" || name == "transfer-encoding" {
-			s.fail(l.name, fmt.Sprintf("the header %q cannot be set", name))
-		}
-		into[name] = s.text(key, "")
-	}
-	s.ignore(unsupported, "accesscontrol", "addvaryheader", "ssl", "hostsproxyheaders", "isdevelopment", "publickey")
-	return h
 }
 
 // users parses a list of NAME:HASH. Its errors do not contain the hashes.

@@ -21,6 +21,16 @@ type Request struct {
 	Peer, Client netip.Addr
 	// ForwardedFor has the lines of X-Forwarded-For as a trusted proxy sent them. It is nil for other peers.
 	ForwardedFor []string
+	// TestPeer is set if Settings.AllowLists has that value.
+	TestPeer bool
+}
+
+// Listed returns the address that ClientIP tests, and ipallowlist without an ipstrategy.
+func (r *Request) Listed() netip.Addr {
+	if r.TestPeer {
+		return r.Peer
+	}
+	return r.Client
 }
 
 type operator int

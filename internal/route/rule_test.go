@@ -9,12 +9,12 @@ import (
 )
 
 func request(host, path string) *Request {
-	r := httptest.NewRequest("GET", "/", nil)
+	r := httptest.NewRequest("GET", "/?page=1&page=a+b;debug&bad=%zz", nil)
 	r.Header.Set("X-Stage", "beta")
 	return &Request{Request: r, Hostname: host, Path: path, Client: netip.MustParseAddr("10.1.2.3")}
 }
 
-// ruleCases say whether a rule matches GET www.a.test/api/12.
+// ruleCases say whether a rule matches GET www.a.test/api/12, with the query of request.
 var ruleCases = map[string]bool{
 	"Host(`WWW.a.test.`)":                             true,
 	"Host(`a.test`)":                                  false,
@@ -33,6 +33,15 @@ var ruleCases = map[string]bool{
 	"Headers(`x-stage`, `beta`)":                      true,
 	"HeaderRegexp(`X-Stage`, `^b`)":                   true,
 	"ClientIP(`10.0.0.0/8`) && !ClientIP(`::1`)":      true,
+	"Query(`page`, `a b`)":                            true,
+	"Query(`page`, `a`)":                              false,
+	"Query(`debug`)":                                  true,
+	"Query(`page`)":                                   false,
+	"Query(`page=1`, `debug=`)":                       true,
+	"Query(`page=1`, `other=`)":                       false,
+	"Query(`page={n:[0-9]+}`)":                        true,
+	"QueryRegexp(`page`, `^a`)":                       true,
+	"QueryRegexp(`bad`, `.*`)":                        false,
 	"Method(`GET`) || Path(`/`) && Path(`/x`)":        true,
 	"( Method(`GET`) || Path(`/`) ) && Path(`/x`)":    false,
 	"!(Host(`b.test`) || Path(`/x`))&&!!Path(`/{a}`)": false,
@@ -48,7 +57,7 @@ func TestRulesMatch(t *testing.T) {
 }
 
 func TestUnknownMatchersMatchAllThatCouldBeMeant(t *testing.T) {
-	for _, text := range []string{"Host(`a`) && Query(`x`)", "Host(`a`) && !Query(`x`)", "Host(`a`) && PathRegexp(`(`)"} {
+	for _, text := range []string{"Host(`a`) && Cookie(`x`)", "Host(`a`) && !Query(`x`, `y`, `z`)", "Host(`a`) && PathRegexp(`(`)"} {
 		rule, err := ParseRule(text)
 		if err == nil || !rule.Match(request("a", "/")) || rule.Match(request("b", "/")) {
 			t.Errorf("%s: error %v", text, err)
@@ -68,12 +77,13 @@ func TestInvalidRules(t *testing.T) {
 	}
 }
 
-// FuzzParseRule also checks what the gateway's index relies on: a rule matches no host but those of Hosts.
+// FuzzParseRule also checks what gateways rely on: a rule matches no host but those of Hosts, and its text is the same rule.
 func FuzzParseRule(f *testing.F) {
 	for text := range ruleCases {
-		f.Add(text, "www.a.test", "/api/12")
+		f.Add(text, "www.a.test", "/api/12", "page=1;debug")
+		f.Add("Host(`a.test`) && !("+text+") || Cookie(`a`)", "a.test", "/", "%zz=&")
 	}
-	f.Fuzz(func(t *testing.T, text, host, path string) {
+	f.Fuzz(func(t *testing.T, text, host, path, query string) {
 		rule, err := ParseRule(text)
 		if rule == nil {
 			if err == nil {
@@ -81,7 +91,12 @@ func FuzzParseRule(f *testing.F) {
 			}
 			return
 		}
-		if hosts, only := rule.Hosts(); rule.Match(request(host, path)) && only && !slices.Contains(hosts, host) {
+		req := request(host, path)
+		req.URL.RawQuery = query
+		if again, _ := ParseRule(rule.String()); again == nil || again.Match(req) != rule.Match(req) {
+			t.Errorf("%q is another rule", rule)
+		}
+		if hosts, only := rule.Hosts(); rule.Match(req) && only && !slices.Contains(hosts, host) {
 			t.Errorf("matches %q, which is not in %q", host, hosts)
 		}
 	})

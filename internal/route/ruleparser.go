@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"net/url"
 	"regexp"
 	"regexp/syntax"
 	"slices"
@@ -143,10 +144,12 @@ func (b *budget) matcher(name string, args []string) (*Rule, error) {
 	switch name {
 	case "header", "headers", "headerregexp", "headersregexp":
 		return b.headerMatcher(strings.HasSuffix(name, "regexp"), args)
+	case "query", "queryregexp":
+		return b.queryMatcher(name == "queryregexp", args)
 	case "clientip":
 		sources, err := prefixes(args)
 		return &Rule{test: func(r *Request) bool {
-			return slices.ContainsFunc(sources, func(p netip.Prefix) bool { return p.Contains(r.Client) })
+			return slices.ContainsFunc(sources, func(p netip.Prefix) bool { return p.Contains(r.Listed()) })
 		}}, err
 	}
 	rule := &Rule{op: or}
@@ -211,6 +214,48 @@ func (b *budget) headerMatcher(isRegexp bool, args []string) (*Rule, error) {
 	}
 	re, err := b.compile(pattern)
 	return &Rule{test: func(r *Request) bool { return slices.ContainsFunc(r.Header.Values(args[0]), re.MatchString) }}, err
+}
+
+// queryMatcher takes a key and a value, which is empty if it is missing. Traefik 2 has any number of KEY=VALUE instead.
+func (b *budget) queryMatcher(isRegexp bool, args []string) (*Rule, error) {
+	if !isRegexp && !slices.ContainsFunc(args, func(arg string) bool { return !strings.Contains(arg, "=") }) {
+		rule := &Rule{op: and}
+		for _, arg := range args {
+			key, value, _ := strings.Cut(arg, "=")
+			pattern, _ := expandTemplate(cmp.Or(value, "{any}"), `(?s:.*)`)
+			operand, err := b.queryMatcher(true, []string{key, pattern + "$"})
+			if err != nil {
+				return nil, err
+			}
+			rule.operands = append(rule.operands, operand)
+		}
+		return rule, nil
+	}
+	if len(args) > 2 {
+		return nil, errors.New("a key and at most one value are needed")
+	}
+	pattern := "^$"
+	if len(args) == 2 {
+		if pattern = args[1]; !isRegexp {
+			pattern = "^" + regexp.QuoteMeta(pattern) + "$"
+		}
+	}
+	re, err := b.compile(pattern)
+	return &Rule{test: func(r *Request) bool { return hasParameter(r.URL.RawQuery, args[0], re) }}, err
+}
+
+// hasParameter reports whether a query has a matching value for a key. Semicolons separate too, as they do for some servers.
+func hasParameter(query, key string, value *regexp.Regexp) bool {
+	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' || r == ';' }) {
+		k, v, _ := strings.Cut(pair, "=")
+		if k, err := url.QueryUnescape(k); err != nil || k != key {
+			continue
+		}
+		if v, err := url.QueryUnescape(v); err == nil && value.MatchString(v) {
+			return true
+		}
+	}
+	return false
 }
 
 // expandTemplate converts text with the variables of Traefik 2, {name} and {name:pattern}, to a regular expression

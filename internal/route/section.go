@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
@@ -66,6 +67,22 @@ func (s *section) ignore(reason string, prefixes ...string) {
 			delete(s.labels, key)
 		}
 	}
+}
+
+// refuse fails the section for the labels that begin with prefix, and reports them as one problem.
+func (s *section) refuse(reason, prefix string) {
+	before := len(s.labels)
+	s.dismiss(reason, s.effect, prefix)
+	s.failed = s.failed || len(s.labels) < before
+}
+
+// tolerate runs read, whose problems have another effect and do not fail the section. It reports whether there were none.
+func (s *section) tolerate(effect string, read func()) bool {
+	usual, failed := s.effect, s.failed
+	defer func() { s.effect, s.failed = usual, failed }()
+	s.effect, s.failed = effect, false
+	read()
+	return !s.failed
 }
 
 // dismiss removes the labels that begin with one of the prefixes, and reports them as one problem.
@@ -179,6 +196,47 @@ func (s *section) path(key string) string {
 func (s *section) regexp(key string) *regexp.Regexp {
 	s.require(key)
 	return read(s, key, nil, s.p.regexps.compile)
+}
+
+// regexps reads a list of regular expressions. A comma in a repetition such as {1,3} does not separate them.
+func (s *section) regexps(key string) []*regexp.Regexp {
+	return read(s, key, nil, func(list string) (all []*regexp.Regexp, err error) {
+		for _, pattern := range patternInList.FindAllString(list, -1) {
+			if pattern = strings.TrimSpace(pattern); pattern == "" {
+				continue
+			}
+			re, err := s.p.regexps.compile(pattern)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, re)
+		}
+		return all, nil
+	})
+}
+
+var patternInList = regexp.MustCompile(`(\{\d+,\d*\}|[^,])+`)
+
+func (s *section) networks(key string) []netip.Prefix {
+	return read(s, key, nil, func(v string) ([]netip.Prefix, error) { return prefixes(splitList(v)) })
+}
+
+// table reads the labels PREFIX NAME as headers, by their names in lower case. It returns nil if there are none.
+func (s *section) table(prefix string) (headers map[string]string) {
+	for key, l := range s.labels {
+		name, is := strings.CutPrefix(key, prefix)
+		if !is {
+			continue
+		}
+		if value := s.text(key, ""); !settable(name) {
+			s.fail(l.name, fmt.Sprintf("%q is not a valid header", name))
+		} else if headers == nil {
+			headers = map[string]string{name: value}
+		} else {
+			headers[name] = value
+		}
+	}
+	return headers
 }
 
 func (s *section) list(key string) []string { return splitList(s.text(key, "")) }

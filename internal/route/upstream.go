@@ -2,7 +2,10 @@ package route
 
 import (
 	"cmp"
+	"maps"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/labels"
@@ -27,11 +30,23 @@ type Cookie struct {
 	MaxAge             int // seconds
 }
 
-// HealthCheck is a request that a task must answer with a status from 200 to 399. If Path is empty, there is none.
+// HealthCheck is a request that a task must answer. If Path is empty, there is none.
 type HealthCheck struct {
 	Path, Host        string
-	Port              uint16 // 0 for that of the requests
 	Interval, Timeout time.Duration
+	// If Port or Scheme is zero, that of the requests is used. If Method is empty, it is GET.
+	Port           uint16 `json:",omitempty"`
+	Scheme, Method string `json:",omitempty"`
+	// Headers has sorted lines NAME:VALUE, because an Upstream is a key of maps.
+	Headers string `json:",omitempty"`
+	// If Status is zero, all below 400 pass. A redirect is not followed, and passes too unless ExactStatus is set.
+	Status      int  `json:",omitempty"`
+	ExactStatus bool `json:",omitempty"`
+}
+
+// Passes reports whether a task that answers with the status is healthy.
+func (h *HealthCheck) Passes(status int) bool {
+	return status == h.Status || h.Status == 0 && status < 400 || status/100 == 3 && !h.ExactStatus
 }
 
 // defaultUpstream returns what the labels skep.http.… say about the tasks.
@@ -59,9 +74,8 @@ func (p *parser) parseUpstream(name string, s *section) *Upstream {
 	for _, sticky := range s.split(lb+"sticky", ignored) {
 		u.Sticky = parseCookie(name, sticky)
 	}
-	u.Health = HealthCheck{
-		Path: s.path(lb + "healthcheck.path"), Host: s.text(lb+"healthcheck.hostname", ""),
-		Interval: s.duration(lb+"healthcheck.interval", 30*time.Second), Timeout: s.duration(lb+"healthcheck.timeout", 5*time.Second),
+	for _, check := range s.split(lb+"healthcheck", ignored) {
+		u.Health = parseHealthCheck(check)
 	}
 	s.take(lb + "responseforwarding.flushinterval") // responses are never held back
 	s.close()
@@ -69,6 +83,30 @@ func (p *parser) parseUpstream(name string, s *section) *Upstream {
 		return nil
 	}
 	return u
+}
+
+// parseHealthCheck returns no check if it could ask the wrong thing, since that would take all tasks out of service.
+func parseHealthCheck(s *section) HealthCheck {
+	defer s.close()
+	h := HealthCheck{
+		Path: s.path("path"), Host: s.text("hostname", ""),
+		Interval: s.duration("interval", 30*time.Second), Timeout: s.duration("timeout", 5*time.Second),
+		ExactStatus: !s.boolean("followredirects", true),
+	}
+	valid := s.tolerate("the health check is not run", func() {
+		s.word("mode", "", "http")
+		h.Port, h.Status = uint16(s.number("port", 0, 0, math.MaxUint16)), int(s.number("status", 0, 0, 599))
+		h.Scheme = s.word("scheme", "", labels.SchemeHTTP, labels.SchemeHTTPS, labels.SchemeH2C)
+		h.Method = strings.ToUpper(read(s, "method", "", token))
+		headers := s.table("headers.")
+		for _, name := range slices.Sorted(maps.Keys(headers)) {
+			h.Headers += name + ":" + headers[name] + "\n"
+		}
+	})
+	if !valid || h.Path == "" {
+		return HealthCheck{}
+	}
+	return h
 }
 
 func parseCookie(service string, s *section) Cookie {

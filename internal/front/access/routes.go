@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/netip"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -300,8 +298,8 @@ func definitions(spec *swarm.ServiceSpec) map[string]string {
 	return subset
 }
 
-// checkHostOptions refuses new options of middlewares that name a file or a local address of the proxy's host. The
-// gateway does not act on them, but a Traefik in its place does.
+// checkHostOptions refuses new options of middlewares that name a file, or an address other than a service. Gateways call
+// such an address from the network of each host, and a Traefik in their place reads the files.
 func (id *Identity) checkHostOptions(old, spec *swarm.ServiceSpec) error {
 	if id.Role == cluster.RoleAdmin {
 		return nil
@@ -316,26 +314,11 @@ func (id *Identity) checkHostOptions(old, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
-var (
-	fileOption = regexp.MustCompile(`\.(usersfile|tls\.(ca|cert|key))$`)
-	// numericHost matches the other spellings of IPv4 addresses that resolvers accept, such as 127.1 and 0x7f000001.
-	numericHost = regexp.MustCompile(`(^|\.)([0-9]+|0x[0-9a-f]*)$`)
-)
+var fileOption = regexp.MustCompile(`\.(usersfile|tls\.(ca|cert|key))$`)
 
 func reachesHost(option, value string) bool {
 	if fileOption.MatchString(option) {
 		return !strings.HasPrefix(value, "-----BEGIN ")
 	}
-	if !strings.HasSuffix(option, ".forwardauth.address") {
-		return false
-	}
-	u, err := url.Parse(value)
-	if err != nil {
-		return true
-	}
-	host := strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
-	if a, err := netip.ParseAddr(host); err == nil {
-		return !a.Unmap().IsGlobalUnicast() // which includes private addresses
-	}
-	return host == "" || strings.HasSuffix("."+host, ".localhost") || numericHost.MatchString(host)
+	return strings.HasSuffix(option, ".forwardauth.address") && route.AuthService(value) == ""
 }

@@ -197,9 +197,11 @@ func TestMiddlewaresCannotReachAHost(t *testing.T) {
 		{"boss", "", "m.a.basicauth.usersfile=/etc/users", private},
 		{"shop", "m.a.basicauth.usersfile=/etc/users", "m.a.basicauth.usersfile=/etc/users host=a.test", private},
 		{"shop", "", address + "shop_auth:9091/verify", private},
-		{"shop", "", address + "10.0.1.5", private},
+		{"shop", "", address + "tasks.auth", private},
+		{"op", "", address + "auth.example.com", refused},
 	}
-	for _, host := range []string{"127.0.0.1:80", "LocalHost.", "[::1]", "[::ffff:127.0.0.1]", "169.254.0.1", "[fe80::1]", "0.0.0.0", ":80", "127.1"} {
+	for _, host := range []string{"127.0.0.1:80", "LocalHost.", "[::1]", "[::ffff:127.0.0.1]", "169.254.0.1", "[fe80::1]", "0.0.0.0", ":80", "127.1",
+		"10.0.1.5", "auth.example.com", "auth.", "tasks.example.com", "localhost", "2130706433", "auth@10.0.1.5"} {
 		cases = append(cases, routeCase{"shop", "", address + host, refused})
 	}
 	checkRouteCases(t, cases)

@@ -7,11 +7,13 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/base64"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"unicode"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -50,13 +52,25 @@ func (a *basicAuth) check(x *exchange) {
 		x.Header.Del("Authorization")
 	}
 	if a.UserHeader != "" {
-		for name := range x.Header {
-			if strings.EqualFold(strings.ReplaceAll(name, "_", "-"), a.UserHeader) {
-				delete(x.Header, name)
-			}
-		}
+		x.removeHeaders(func(name string) bool { return name == hyphenated(a.UserHeader) })
 		x.Header.Set(a.UserHeader, user)
 	}
+}
+
+// removeHeaders removes the headers whose hyphenated names match, and the trailers, which some servers merge with headers.
+func (x *exchange) removeHeaders(matches func(name string) bool) {
+	maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return matches(hyphenated(name)) })
+	x.Trailer = nil
+}
+
+// hyphenated returns the canonical name with hyphens for all punctuation, which CGI and its successors do not tell apart.
+func hyphenated(name string) string {
+	return http.CanonicalHeaderKey(strings.Map(func(r rune) rune {
+		if unicode.IsLetter(r) || unicode.IsDigit(r) {
+			return r
+		}
+		return '-'
+	}, name))
 }
 
 func (a *basicAuth) verify(x *exchange, user, password string) bool {

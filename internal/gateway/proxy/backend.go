@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -41,6 +42,7 @@ type backend struct {
 	upstream *route.Upstream
 	address  string
 	cookie   string // the same on all nodes
+	added    time.Time
 	log      *slog.Logger
 
 	direct    connPool
@@ -49,7 +51,10 @@ type backend struct {
 
 	open       atomic.Int64
 	avoidUntil atomic.Int64 // in Unix nanoseconds; 0 after a success
+	reached    atomic.Bool  // it has accepted a connection at some time
+	refused    atomic.Bool  // its last failure was a refused connection
 	unhealthy  atomic.Bool
+	checkErr   atomic.Pointer[string] // of the last health check that failed
 	retired    atomic.Bool
 	stopChecks context.CancelFunc
 	finish     func()        // closes the connections and drained, once
@@ -60,7 +65,7 @@ func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *
 	sum := sha256.Sum256([]byte(task.Task))
 	b := &backend{
 		task: task, upstream: upstream, address: netip.AddrPortFrom(task.Addr, upstream.Port).String(),
-		cookie: hex.EncodeToString(sum[:8]), log: log, drained: make(chan struct{}), stopChecks: func() {},
+		cookie: hex.EncodeToString(sum[:8]), added: time.Now(), log: log, drained: make(chan struct{}), stopChecks: func() {},
 	}
 	b.direct.address = b.address
 	b.transport, b.h2c = b.newTransport(), b.newTransport()
@@ -81,8 +86,8 @@ func newBackend(task feed.Backend, upstream *route.Upstream, log *slog.Logger) *
 
 func (b *backend) newTransport() *http.Transport {
 	return &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dial(ctx, b.address, time.Minute) // a task may be slow to read a body
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return dial(ctx, address, time.Minute) // a task may be slow to read a body
 		},
 		Protocols:              new(http.Protocols),
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // no certificate names the address of a task
@@ -160,6 +165,9 @@ func (b *backend) avoided() bool {
 // observe notes the result of a request. A backend that cannot be reached is avoided for a while.
 func (b *backend) observe(err error) {
 	if err == nil {
+		if !b.reached.Load() {
+			b.reached.Store(true)
+		}
 		if b.avoidUntil.Load() != 0 && b.avoidUntil.Swap(0) != 0 {
 			b.log.Info("task is reachable", "task", b.task.Task)
 		}
@@ -174,6 +182,7 @@ func (b *backend) observe(err error) {
 	default:
 		return
 	}
+	b.refused.Store(duration == avoidRefused)
 	if b.avoidUntil.Swap(time.Now().Add(duration).UnixNano()) == 0 {
 		b.log.Warn("task is not reachable", "task", b.task.Task, "err", err)
 	}
@@ -193,6 +202,9 @@ func (b *backend) send(req *http.Request, h2c bool) (*http.Response, error) {
 func (b *backend) checkHealth(ctx context.Context) {
 	for alive := true; alive; alive = pause(ctx, b.healthInterval()) {
 		err := b.probe(ctx)
+		if err != nil {
+			b.checkErr.Store(new(err.Error()))
+		}
 		if ctx.Err() != nil || b.unhealthy.Swap(err != nil) == (err != nil) {
 			continue
 		}
@@ -213,19 +225,32 @@ func (b *backend) healthInterval() time.Duration {
 }
 
 func (b *backend) probe(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, b.upstream.Health.Timeout)
+	check := &b.upstream.Health
+	ctx, cancel := context.WithTimeout(ctx, check.Timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.address+b.upstream.Health.Path, nil)
+	req, err := http.NewRequestWithContext(ctx, check.Method, "http://"+b.address+check.Path, nil)
 	if err != nil {
 		return err
 	}
-	req.Host, req.Close = b.upstream.Health.Host, true
-	resp, err := b.send(req, b.upstream.Scheme == labels.SchemeH2C)
+	for line := range strings.Lines(check.Headers) {
+		name, value, _ := strings.Cut(line, ":")
+		req.Header.Set(name, strings.TrimSpace(value))
+	}
+	req.Host, req.Close = cmp.Or(check.Host, req.Header.Get("Host")), true
+	req.URL.Host = netip.AddrPortFrom(b.task.Addr, cmp.Or(check.Port, b.upstream.Port)).String()
+	transport := b.transport
+	switch cmp.Or(check.Scheme, b.upstream.Scheme) {
+	case labels.SchemeHTTPS:
+		req.URL.Scheme = "https"
+	case labels.SchemeH2C:
+		transport = b.h2c
+	}
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return err
 	}
 	resp.Body.Close()
-	if resp.StatusCode >= 400 {
+	if !check.Passes(resp.StatusCode) {
 		return fmt.Errorf("status %d", resp.StatusCode)
 	}
 	return nil

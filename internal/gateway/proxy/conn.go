@@ -27,6 +27,7 @@ type outgoing struct {
 	*http.Request
 	host    string
 	payload []byte
+	client  interface{ sendHints(http.Header) }
 }
 
 // connPool sends requests with a short body or none over kept HTTP/1.1 connections, in the goroutine of the
@@ -172,6 +173,9 @@ func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 			return nil, err
 		}
 		if resp.StatusCode < http.StatusOK && resp.StatusCode != http.StatusSwitchingProtocols {
+			if resp.StatusCode == http.StatusEarlyHints {
+				req.client.sendHints(resp.Header)
+			}
 			continue // informational responses count towards the limit
 		}
 		c.limit.N = math.MaxInt64

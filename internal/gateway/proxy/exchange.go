@@ -33,7 +33,8 @@ type exchange struct {
 
 	// Middlewares set these.
 	user     string
-	headers  []*route.Headers
+	edits    []edit   // run in reverse order
+	releases []func() // run when the request has ended
 	compress *route.Compress
 
 	status int
@@ -42,6 +43,7 @@ type exchange struct {
 
 func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"]}
+	x.TestPeer = g.config.Routing.AllowLists == route.TestPeer
 	defer x.finish()
 	if status := x.normalize(); status != 0 {
 		x.fail(status)
@@ -104,6 +106,9 @@ func (x *exchange) finish() {
 	if x.body != nil {
 		x.body.end()
 	}
+	for _, release := range x.releases {
+		release()
+	}
 	took, stats := time.Since(x.began), &x.g.unrouted
 	if x.router != nil {
 		stats = &x.router.service.stats
@@ -134,11 +139,8 @@ func (x *exchange) writeHeader(status int) {
 }
 
 func (x *exchange) applyResponseHeaders(h http.Header) {
-	for _, m := range slices.Backward(x.headers) {
-		setHeaders(h, m.Response)
-		if m.HSTS != "" && x.secure {
-			h.Set("Strict-Transport-Security", m.HSTS)
-		}
+	for _, edit := range slices.Backward(x.edits) {
+		edit(x, h)
 	}
 	removeDashboardSetCookies(h) // last, because middlewares and sticky sessions set cookies too
 }
@@ -155,6 +157,12 @@ func (x *exchange) fail(status int) {
 	x.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	x.writeHeader(status)
 	io.WriteString(x, cmp.Or(http.StatusText(status), "Client Closed Request")+"\n")
+}
+
+// failBecause is fail with an explanation, which anybody may read.
+func (x *exchange) failBecause(status int, reason string) {
+	x.fail(status)
+	io.WriteString(x, reason+"\n")
 }
 
 // redirect answers with a status that keeps the method.

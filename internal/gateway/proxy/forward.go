@@ -19,7 +19,7 @@ const maxRepeats = 2
 // forward sends the request to a task and its response to the client. While no task accepts it, it waits.
 func (x *exchange) forward() {
 	p := x.pool
-	w := waiter{x: x}
+	w := waiter{x: x, service: p.service}
 	defer w.leave()
 	for repeats := 0; ; {
 		m := p.members.Load()
@@ -61,7 +61,11 @@ func (x *exchange) forward() {
 			continue
 		default:
 			x.g.log.Debug("request failed", "service", x.router.serviceName, "task", b.task.Task, "err", err)
-			x.fail(x.statusOf(unsent))
+			if status := x.statusOf(unsent); status == http.StatusServiceUnavailable {
+				x.failBecause(status, m.reason())
+			} else {
+				x.fail(status)
+			}
 		}
 		return
 	}
@@ -109,7 +113,7 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 		host = b.address
 	}
 	if b.upstream.Scheme == labels.SchemeHTTP && x.body == nil && x.upgrade == "" && !isGRPC(x.Header) {
-		return b.direct.roundTrip(outgoing{x.Request.Request, host, x.payload})
+		return b.direct.roundTrip(outgoing{x.Request.Request, host, x.payload, x})
 	}
 	req := (&http.Request{
 		Method: x.Method, Host: host, Header: x.Header.Clone(), Trailer: x.Trailer,
@@ -127,7 +131,11 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 		req.Header["Connection"], req.Header["Upgrade"] = []string{"Upgrade"}, []string{x.upgrade}
 		return b.send(req, false)
 	}
-	return b.send(req, b.upstream.Scheme == labels.SchemeH2C || isGRPC(x.Header))
+	h2c := b.upstream.Scheme == labels.SchemeH2C || isGRPC(x.Header)
+	if x.body == nil {
+		return x.sendWithHints(b, req, h2c)
+	}
+	return b.send(req, h2c)
 }
 
 // isGRPC is false for gRPC-Web, which works over HTTP/1.1.
@@ -157,6 +165,7 @@ func (x *exchange) stickyCookie(sticky *route.Cookie, value string) string {
 // waiter is the state of a request that waits for a task.
 type waiter struct {
 	x       *exchange
+	service *service
 	counted bool
 	step    time.Duration
 }
@@ -172,9 +181,9 @@ const (
 func (w *waiter) wait(m *members) bool {
 	x, g := w.x, w.x.g
 	left := g.bounds.wait - time.Since(x.began)
-	if !w.counted && !w.enter() || left <= 0 {
+	if !w.counted && !w.enter() || left <= 0 || len(x.router.pools) <= 1 && m.hopeless(2*g.bounds.wait) {
 		x.w.Header().Set("Retry-After", "5")
-		x.fail(http.StatusServiceUnavailable)
+		x.failBecause(http.StatusServiceUnavailable, m.reason())
 		return false
 	}
 	if len(m.backends) > 0 || len(x.router.pools) > 1 {
@@ -195,7 +204,7 @@ func (w *waiter) wait(m *members) bool {
 func (w *waiter) enter() bool {
 	g := w.x.g
 	w.counted = true
-	all, own := g.waiting.Add(1), w.x.pool.service.waiting.Add(1)
+	all, own := g.waiting.Add(1), w.service.waiting.Add(1)
 	if own == 1 {
 		signal(g.reportNow)
 	}
@@ -206,6 +215,6 @@ func (w *waiter) leave() {
 	if w.counted {
 		w.counted = false
 		w.x.g.waiting.Add(-1)
-		w.x.pool.service.waiting.Add(-1)
+		w.service.waiting.Add(-1)
 	}
 }

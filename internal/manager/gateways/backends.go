@@ -1,15 +1,97 @@
 package gateways
 
 import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/route"
 )
 
-func (a *API) registerBackends(*calls.Table) {}
+// outages holds the last report of each gateway. Only the leader's memory has them, because gateways repeat them.
+type outages struct {
+	mu     sync.Mutex
+	byNode map[string]outageReport
+}
 
-// backendProblems returns why gateways cannot send requests to the tasks of a service.
-func (a *API) backendProblems(store.View, *cluster.Service) []string { return nil }
+type outageReport struct {
+	expires time.Time
+	all     []feed.Outage
+}
 
-// outages holds what the gateways have reported.
-type outages struct{}
+func (a *API) registerBackends(t *calls.Table) {
+	calls.Register(t, cluster.GatewayCalls+feed.CallOutages, calls.LeaderOnly,
+		func(_ context.Context, call cluster.GatewayCall[[]feed.Outage]) (none, error) {
+			return none{}, a.outages.put(call.Node, call.Body, time.Now())
+		})
+}
+
+func (o *outages) put(node string, all []feed.Outage, now time.Time) error {
+	if len(all) > feed.MaxOutages {
+		return errs.Invalidf("a gateway may report at most %d outages", feed.MaxOutages)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byNode == nil {
+		o.byNode = map[string]outageReport{}
+	}
+	o.byNode[node] = outageReport{now.Add(feed.OutageTime), all}
+	maps.DeleteFunc(o.byNode, func(_ string, r outageReport) bool { return len(r.all) == 0 || now.After(r.expires) })
+	return nil
+}
+
+// of returns the outages of a service by the ids of the nodes that report them.
+func (o *outages) of(service string, now time.Time) map[string][]feed.Outage {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	found := map[string][]feed.Outage{}
+	for node, report := range o.byNode {
+		for _, outage := range report.all {
+			if outage.Service == service && !now.After(report.expires) {
+				found[node] = append(found[node], outage)
+			}
+		}
+	}
+	return found
+}
+
+// backendProblems returns why gateways cannot send requests to the tasks of a service, once for each port. It skips
+// the reports that a change of the service has overtaken.
+func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
+	byNode, byPort := a.outages.of(s.ID, time.Now()), map[uint16]string{}
+	for _, id := range slices.Sorted(maps.Keys(byNode)) {
+		node, compiled := v.Node(id), v.Routes()[s.ID]
+		if node == nil || node.Description == nil || compiled == nil {
+			continue
+		}
+		for _, o := range byNode[id] {
+			used := slices.ContainsFunc(compiled.Upstreams, func(u route.Upstream) bool { return u.Port == o.Port })
+			running := slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.ID == o.Task && t.Active() })
+			if used && running && byPort[o.Port] == "" {
+				byPort[o.Port] = describeOutage(o, node.Description.Hostname)
+			}
+		}
+	}
+	return slices.Sorted(maps.Values(byPort))
+}
+
+func describeOutage(o feed.Outage, node string) string {
+	switch {
+	case o.Check != "":
+		return fmt.Sprintf("its tasks get no requests on port %d, because they fail the gateway's health check on node %s: %.*q",
+			o.Port, node, feed.MaxCheckError, o.Check)
+	case o.Refused:
+		return fmt.Sprintf("its tasks refuse connections on port %d: unless they are still starting, name their port with --http-port "+
+			"(label %s or loadbalancer.server.port), and have them listen on 0.0.0.0", o.Port, labels.HTTPPort)
+	}
+	return fmt.Sprintf("its tasks do not answer the gateway of node %s on port %d: check the network between the nodes with `skep doctor`", node, o.Port)
+}

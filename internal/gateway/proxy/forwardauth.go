@@ -1,0 +1,217 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/skep-dev/skep/internal/route"
+)
+
+const (
+	// maxAuthConnections bounds the connections of a router to one server. It also ends the loop of a server that is behind
+	// its own middleware.
+	maxAuthConnections = 512
+	// maxDrained is how much of an unwanted body is read to keep its connection.
+	maxDrained = 64 << 10
+)
+
+// forwardAuth asks a server about each request.
+type forwardAuth struct {
+	*route.ForwardAuth
+	url       *url.URL
+	transport *http.Transport
+	taken     map[string]bool // the hyphenated ResponseHeaders
+	failing   atomic.Bool
+}
+
+func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
+	a := &forwardAuth{ForwardAuth: m, url: &url.URL{}, taken: map[string]bool{}}
+	if u, err := url.Parse(m.Address); err == nil { // otherwise each request fails
+		a.url = u
+	}
+	for _, name := range m.ResponseHeaders {
+		a.taken[hyphenated(name)] = true
+	}
+	config := &tls.Config{ServerName: a.url.Hostname(), InsecureSkipVerify: m.SkipVerify}
+	if m.CA != "" {
+		config.RootCAs = x509.NewCertPool()
+		config.RootCAs.AppendCertsFromPEM([]byte(m.CA))
+	}
+	a.transport = &http.Transport{
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			if m.Target.Service != "" {
+				return dial(ctx, address, 8*time.Second)
+			}
+			return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, address) // a name server may be slow
+		},
+		TLSClientConfig: config, TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true, MaxResponseHeaderBytes: maxResponseHeader,
+		MaxConnsPerHost: maxAuthConnections, MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: backendIdle,
+	}
+	return a
+}
+
+func (a *forwardAuth) check(x *exchange) {
+	var err error
+	if a.Target.Service == "" {
+		err = a.ask(x, a.url.Host)
+	} else {
+		err = a.askService(x)
+	}
+	if err == nil {
+		a.failing.Store(false)
+		return
+	}
+	if x.Context().Err() != nil {
+		x.fail(statusClientGone)
+		return
+	}
+	if !a.failing.Swap(true) {
+		x.g.log.Warn("the server of a forwardauth does not answer", "service", x.router.serviceName, "host", a.url.Host, "err", err)
+	}
+	x.failBecause(http.StatusBadGateway, "The server that checks requests for this site does not answer.")
+}
+
+// askService asks a task of the Target, and waits for one as other requests do.
+func (a *forwardAuth) askService(x *exchange) error {
+	p := x.g.table.Load().pools[a.Target]
+	if p == nil {
+		return errors.New("the gateway does not know the service")
+	}
+	p.service.began.Add(1)
+	p.service.open.Add(1)
+	defer p.service.open.Add(-1)
+	w := waiter{x: x, service: p.service}
+	defer w.leave()
+	for {
+		m := p.members.Load()
+		if m.closed {
+			return errors.New("the service is gone")
+		}
+		b := p.pick(m, "")
+		if (b == nil || b.avoided()) && !w.wait(m) {
+			return nil
+		}
+		if b == nil || !b.acquire() {
+			continue
+		}
+		err := func() error {
+			defer b.release()
+			return a.ask(x, b.address)
+		}()
+		if x.Context().Err() == nil {
+			b.observe(err)
+		}
+		if _, unsent := errors.AsType[dialError](err); !unsent || x.Context().Err() != nil || time.Since(x.began) > 2*x.g.bounds.wait {
+			return err
+		}
+	}
+}
+
+// ask asks the server at an address, and then admits or answers the request. If it returns an error, the client has got nothing.
+func (a *forwardAuth) ask(x *exchange, address string) error {
+	ctx, cancel := context.WithTimeout(x.Context(), x.g.bounds.wait)
+	defer cancel()
+	req := &http.Request{Method: http.MethodGet, URL: new(*a.url), Host: a.url.Host, Header: a.requestHeader(x)}
+	if req.URL.Host = address; a.KeepMethod {
+		req.Method = x.Method
+	}
+	resp, err := a.transport.RoundTrip(req.WithContext(ctx))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	switch status := resp.StatusCode; {
+	case status/100 == 2:
+		a.admit(x, resp.Header)
+		io.CopyN(io.Discard, resp.Body, maxDrained) // after an error the connection is closed
+	case status == http.StatusUnauthorized && a.SignInURL != "":
+		x.w.Header().Set("Location", a.SignInURL)
+		x.fail(http.StatusFound)
+	case status < http.StatusOK || resp.ContentLength > a.MaxResponse:
+		return fmt.Errorf("status %d with a body of %d bytes", status, resp.ContentLength)
+	default:
+		if to := resp.Header.Get("Location"); to != "" && !a.KeepLocation {
+			if resolved, err := a.url.Parse(to); err == nil {
+				resp.Header.Set("Location", resolved.String())
+			}
+		}
+		resp.Body = http.MaxBytesReader(nil, resp.Body, a.MaxResponse)
+		x.respond(resp)
+	}
+	return nil
+}
+
+// requestHeader returns the header for the server. The method and the URI are always the request's own, because proxies
+// pass on what a client claims about them.
+func (a *forwardAuth) requestHeader(x *exchange) http.Header {
+	h := x.Header.Clone()
+	maps.DeleteFunc(h, func(name string, _ []string) bool {
+		if isForwarded(name) {
+			return !a.TrustForwarded && name != "X-Forwarded-Port" && name != "X-Real-Ip"
+		}
+		listed := slices.ContainsFunc(a.RequestHeaders, func(wanted string) bool { return strings.EqualFold(wanted, name) })
+		return name == "Te" || len(a.RequestHeaders) > 0 && !listed
+	})
+	h["X-Forwarded-Method"], h["X-Forwarded-Uri"] = []string{x.Method}, []string{x.URL.RequestURI()}
+	for _, field := range [...][2]string{
+		{"X-Forwarded-For", x.Client.String()}, {"X-Forwarded-Proto", x.scheme()}, {"X-Forwarded-Host", x.Host},
+		{"User-Agent", ""}, // or net/http sends its own
+	} {
+		if h[field[0]] == nil {
+			h[field[0]] = []string{field[1]}
+		}
+	}
+	return h
+}
+
+// admit passes on the headers and cookies of the server's response.
+func (a *forwardAuth) admit(x *exchange, h http.Header) {
+	removeHopHeaders(h)
+	for _, name := range [...]string{"Content-Length", "Expect", "Host"} {
+		delete(h, name)
+	}
+	if len(a.taken) > 0 || a.ResponsePattern != nil {
+		maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return a.takes(name) })
+		x.removeHeaders(a.takes)
+	}
+	for name, values := range h {
+		if a.takes(name) {
+			x.Header[name] = values
+		}
+	}
+	if user := h.Get(a.UserHeader); user != "" {
+		x.user = user
+	}
+	names := map[string]bool{}
+	cookies := slices.DeleteFunc(slices.Clone(h["Set-Cookie"]), func(line string) bool { return !slices.Contains(a.Cookies, setCookieName(line)) })
+	for _, line := range cookies {
+		names[setCookieName(line)] = true
+	}
+	if len(cookies) > 0 {
+		x.edits = append(x.edits, func(_ *exchange, h http.Header) {
+			h["Set-Cookie"] = append(slices.DeleteFunc(h["Set-Cookie"], func(line string) bool { return names[setCookieName(line)] }), cookies...)
+		})
+	}
+}
+
+// takes reports whether tasks get a header from the server.
+func (a *forwardAuth) takes(name string) bool {
+	return a.taken[hyphenated(name)] || a.ResponsePattern != nil && a.ResponsePattern.MatchString(name)
+}
+
+func setCookieName(line string) string {
+	name, _, _ := strings.Cut(line, "=")
+	return strings.TrimSpace(name)
+}

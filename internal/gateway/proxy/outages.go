@@ -1,0 +1,147 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+const (
+	outageInterval = 5 * time.Second
+	// A round tries maxTried tasks of a pool, and maxTrying pools at a time.
+	maxTried, maxTrying = 3, 32
+)
+
+// reportOutages tells the leader about the ports at which no task works, until ctx ends.
+func (g *Gateway) reportOutages(ctx context.Context) {
+	for reported := false; g.config.Leader != nil && pause(ctx, outageInterval); {
+		outages := g.findOutages(ctx)
+		if len(outages) == 0 && !reported {
+			continue
+		}
+		reported = len(outages) > 0
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		if err := g.config.Leader.Call(call, feed.CallOutages, outages, nil); err != nil {
+			g.log.Debug("outages not reported", "err", err)
+		}
+		cancel()
+	}
+}
+
+// findOutages connects to the pools that are not known to work. A pool that works costs one connection in all.
+func (g *Gateway) findOutages(ctx context.Context) (outages []feed.Outage) {
+	ctx, cancel := context.WithTimeout(ctx, feed.OutageTime/2)
+	defer cancel()
+	var mu sync.Mutex
+	var group sync.WaitGroup
+	t, trying := g.table.Load(), make(chan struct{}, maxTrying)
+	unused := unusedPools(t)
+	for target, p := range t.pools {
+		backends := p.members.Load().backends
+		if slices.ContainsFunc(backends, (*backend).works) || unused[p] && !slices.ContainsFunc(backends, (*backend).fails) {
+			continue
+		}
+		trying <- struct{}{}
+		group.Go(func() {
+			defer func() { <-trying }()
+			b := failingBackend(ctx, backends, g.bounds.wait/6)
+			mu.Lock()
+			defer mu.Unlock()
+			if b != nil && len(outages) < feed.MaxOutages {
+				outages = append(outages, b.outage(target.Service))
+			}
+		})
+	}
+	group.Wait()
+	return outages
+}
+
+// unusedPools tells for the pools of routers whether perhaps no request gets there. Traefik needs a port even for a router that
+// only redirects, so people make one up.
+func unusedPools(t *table) map[*pool]bool {
+	unused := map[*pool]bool{}
+	note := func(routers []ranked) {
+		for _, r := range routers {
+			answers := r.Refuse || slices.ContainsFunc(r.Middlewares, func(m route.Middleware) bool {
+				_, regex := m.(*route.RedirectRegex)
+				_, scheme := m.(*route.RedirectScheme)
+				return regex || scheme && !r.HTTPS
+			})
+			for _, p := range r.pools {
+				before, seen := unused[p]
+				unused[p] = answers && (before || !seen)
+			}
+		}
+	}
+	note(t.anyHost)
+	for _, routers := range t.byHost {
+		note(routers)
+	}
+	return unused
+}
+
+// failingBackend tries some backends that have at least the given age. It returns one of them if none works.
+func failingBackend(ctx context.Context, backends []*backend, age time.Duration) (failing *backend) {
+	tried := 0
+	for _, b := range backends {
+		if time.Since(b.added) < age || tried == maxTried {
+			continue
+		}
+		if tried++; !b.unhealthy.Load() {
+			conn, err := dial(ctx, b.address, dialTimeout)
+			if err == nil {
+				conn.Close()
+			} else if ctx.Err() != nil {
+				break
+			}
+			b.observe(err)
+		}
+		if !b.fails() {
+			return nil
+		}
+		failing = b
+	}
+	return failing
+}
+
+func (b *backend) works() bool { return b.reached.Load() && !b.fails() }
+
+// fails reports whether the last health check or the last connection has failed.
+func (b *backend) fails() bool { return b.unhealthy.Load() || b.avoidUntil.Load() != 0 }
+
+func (b *backend) outage(service string) feed.Outage {
+	o := feed.Outage{Service: service, Task: b.task.Task, Port: b.upstream.Port}
+	if err := b.checkErr.Load(); err != nil && b.unhealthy.Load() {
+		o.Check = (*err)[:min(len(*err), feed.MaxCheckError)]
+	} else {
+		o.Refused = b.refused.Load()
+	}
+	return o
+}
+
+// hopeless reports whether all tasks fail, have never worked, and have had the given time to start.
+func (m *members) hopeless(start time.Duration) bool {
+	return len(m.backends) > 0 && !slices.ContainsFunc(m.backends, func(b *backend) bool {
+		return b.reached.Load() || !b.fails() || time.Since(b.added) < start
+	})
+}
+
+// reason tells a client why no task has taken its request.
+func (m *members) reason() string {
+	const advice = " An operator finds more with `skep gateway status`."
+	i := slices.IndexFunc(m.backends, (*backend).fails)
+	switch {
+	case len(m.backends) == 0:
+		return "The service has no running task." + advice
+	case i < 0:
+		return "Too many requests are waiting for the service."
+	case m.backends[i].unhealthy.Load():
+		return "The service fails its health check." + advice
+	}
+	return fmt.Sprintf("The service accepts no connections on port %d: it is still starting, or listens on another port.", m.backends[i].upstream.Port) + advice
+}
