@@ -21,7 +21,10 @@ for program in $programs; do
 	name=${program%=*} root=$out/root
 	install -d -m 755 "$root"
 	install -d -m 1777 "$root/tmp"
-	install -m 755 "$out/bin/$name" "$root" # linked statically
+	install -m 755 "$out/bin/$name" "$root"
+	for loader in /lib64/ld-linux-*.so.* /lib/ld-linux-*.so.*; do # they need no library, but name the loader
+		[ ! -e "$loader" ] || install -D -m 755 "$loader" "$root$loader"
+	done
 	scripts/pack-image.sh "$root" "$out/images/$name.tar" 2026-01-01T00:00:00Z "$(dpkg --print-architecture)" \
 		'{"Entrypoint":["/'"$name"'"],"Env":["PATH=/"]}' "$name:latest" "$name:v${program#*=}"
 	rm -r "$root"
