@@ -82,7 +82,7 @@ func (x *exchange) sentPath(raw bool) string {
 // keepSentPath lets the task get the path as it was sent, although rules and middlewares see the cleaned one. Servers
 // differ in what they make of it, so the task gets the cleaned path unless each reading has the router m.
 func (x *exchange) keepSentPath(t *table, m match) {
-	sent := x.sentPath(false)
+	sent := x.sentPath(m.router.RawPath)
 	if sent == "" {
 		return
 	}

@@ -38,12 +38,24 @@ func TestTasksGetEncodedSlashesAsTheyWereSent(t *testing.T) {
 	})
 }
 
+func TestRawPathKeepsEmptySegments(t *testing.T) {
+	f := start(t, partlyProtected+"skep.http.raw-path=true", echo)
+	f.checkTargets("a.test", map[string]any{
+		"/https://x.test/y": "/https://x.test/y", "//a///b//?c": "//a///b//?c", "/a//b%2F..%2Fc": "/a//b%2F..%2Fc", "/a//b;c": "/a//b;c",
+		"http://a.test/a//b": "/a//b", "http://a.test": "/", "/a//b/../c": "/a/c", "/a//b/%2e%2e/c": "/a/c",
+	})
+	f.checkTargets("strip.test", map[string]any{"/app/a//b": "/a//b", "/app//b": "//b", "/app/a%2F..%2Fb": "/a%2F..%2Fb"})
+	f.checkTargets("add.test", map[string]any{"/a//b": "/public/a//b", "/a%2F..%2Fb": "/public/a%2F..%2Fb"})
+	f.checkTargets("regex.test", map[string]any{"/a//b": "/a//b"})
+	f.check(f.get("https://a.test/a//b"), 200, "/a//b")
+}
+
 func TestPathsAsTheyWereSentCannotPassAProtection(t *testing.T) {
 	f := start(t, partlyProtected+"skep.http.raw-path=true", echo)
 	f.checkTargets("a.test", map[string]any{
 		"//admin/x": 403, "/x%2F..%2Fadmin/": 403, "/app//admin/": 403, "/x%2F..;%2Fadmin/": 400,
 		// Each of these is below /admin/ for some server.
-		"/admin/x%2F..%2F..%2Fb": "/b", "//admin/..%2Fb": "/b", "//host/admin/x": "/host/admin/x",
+		"/admin/x%2F..%2F..%2Fb": "/b", "//admin/..%2Fb": "/b", "/x%2F..%2Fadmin//..%2Fb": "/b", "//host/admin/x": "/host/admin/x",
 		"//host/admin;a/x": "/host/admin;a/x", "/x/;%2F..%2Fadmin/": "/x/admin/", "/users/a%2F..%2F..%2Fb/keys": "/b/keys",
 		"/..%2F..%2Fetc/passwd": "/etc/passwd",
 	})
