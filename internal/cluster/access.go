@@ -26,6 +26,8 @@ const (
 	RoleAdmin   Role = "admin"   // everything
 	// RoleWebhook may only report pushed images, so that its token can stand in a URL. Only RoleOperate and RoleAdmin include it.
 	RoleWebhook Role = "webhook"
+	// RoleNone has no access to the API and the dashboard. It is for users who only sign in to services.
+	RoleNone Role = "none"
 )
 
 // Roles lists the roles of users in ascending order.
@@ -62,10 +64,10 @@ const maxSelectors = 100
 // Validate returns an error if the rights are not valid.
 func (r ClientRights) Validate() error {
 	selectors := len(r.Stacks) + len(r.Labels) + len(r.HostPaths) + len(r.HostNames) + len(r.Devices)
-	switch all := append(Roles(), RoleWebhook); {
+	switch all := append(Roles(), RoleWebhook, RoleNone); {
 	case !slices.Contains(all, r.Role):
 		return errs.Invalidf("unknown role %q: use one of %s", r.Role, strings.Trim(fmt.Sprint(all), "[]"))
-	case r.Role == RoleWebhook && selectors > 0:
+	case (r.Role == RoleWebhook || r.Role == RoleNone) && selectors > 0:
 		return errs.Invalidf("the role %s takes no stacks, labels, paths, host names or devices", r.Role)
 	case selectors > maxSelectors:
 		return errs.Invalidf("an access has at most %d stacks, labels, paths, host names and devices", maxSelectors)

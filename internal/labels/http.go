@@ -1,12 +1,16 @@
 package labels
 
 import (
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/docker/go-units"
+	"golang.org/x/net/idna"
 )
 
 // Protocols between the gateway and tasks.
@@ -55,10 +59,62 @@ func PublicAuthority(hostname string) bool {
 	return slices.ContainsFunc(domains, func(d string) bool { return strings.HasSuffix("."+hostname, "."+d) })
 }
 
-func hostPath(s string) (HostPath, bool) {
+func hostPaths(s string) (all []HostPath, err error) {
+	entries, err := list(func(entry string) (string, bool) { return entry, true })(s)
+	for _, entry := range entries {
+		h, err := ParseHostPath(entry)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, h)
+	}
+	return all, err
+}
+
+// ParseHostPath parses NAME or NAME/PATH. It converts an international name to its ASCII form.
+func ParseHostPath(s string) (HostPath, error) {
 	host, below, _ := strings.Cut(s, "/")
 	h := HostPath{Host: strings.ToLower(strings.TrimSuffix(host, ".")), Path: strings.TrimSuffix("/"+below, "/")}
-	return h, ValidHost(h.Host) && (h.Path == "" || h.Path == path.Clean(h.Path) && !strings.ContainsAny(h.Path, " ?#%"))
+	if len(host) <= maxInternationalHost && strings.ContainsFunc(host, func(r rune) bool { return r > unicode.MaxASCII }) {
+		if ascii, err := idna.Lookup.ToASCII(host); err == nil {
+			h.Host = strings.TrimSuffix(ascii, ".")
+		}
+	}
+	name, port, _ := strings.Cut(host, ":")
+	switch domain, wildcard := strings.CutPrefix(h.Host, "*."); {
+	case strings.Contains(s, "://"):
+		return h, fmt.Errorf("write the host name %.255q without a scheme", s)
+	case IsPort(port):
+		return h, fmt.Errorf("a host name has no port: write %.255s, and put the port of the tasks in --http-port %s (%s)", name, port, HTTPPort)
+	case wildcard && ValidHost(domain):
+		return h, fmt.Errorf("%s is a wildcard, and each of these names belongs to one service and has its own certificate: list the names, "+
+			"or use the labels traefik.enable=true and traefik.http.routers.NAME.rule=HostRegexp(`^[^.]+\\.%s$`)", h.Host, regexp.QuoteMeta(domain))
+	case !ValidHost(h.Host) || h.Path != "" && (h.Path != path.Clean(h.Path) || strings.ContainsAny(h.Path, " ?#%")):
+		return h, badValue(s)
+	}
+	return h, nil
+}
+
+// maxInternationalHost bounds the bytes of a name that is converted.
+const maxInternationalHost = 4 * 253
+
+// IsPort reports whether s is the number of a port.
+func IsPort(s string) bool {
+	_, err := strconv.ParseUint(s, 10, 16)
+	return err == nil
+}
+
+// LoginGroup begins the entries of the label HTTPLogin that are groups of the OpenID provider.
+const LoginGroup = "group:"
+
+// GrantName matches the names of grants.
+var GrantName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.+-]{0,62}$`)
+
+func loginEntry(s string) (string, bool) {
+	if group, is := strings.CutPrefix(s, LoginGroup); is {
+		return s, group != "" && len(group) <= 255 && group == strings.TrimSpace(group) && !strings.ContainsFunc(group, unicode.IsControl)
+	}
+	return s, GrantName.MatchString(s)
 }
 
 // Sharing says which services find the middlewares of a service. The zero value means all that are not private.

@@ -31,8 +31,8 @@ type Options struct {
 	HookPre          []string
 	HookTimeout      time.Duration
 	HTTPHost         []HostPath
-	HTTPLogin        []string
-	HTTPMaxBody      int64 // bytes
+	HTTPLogin        []string // names of grants, and groups after LoginGroup
+	HTTPMaxBody      int64    // bytes
 	HTTPPort         int
 	HTTPRate         int // requests per second of one client
 	HTTPRawPath      bool

@@ -128,11 +128,19 @@ var table = []Label{
 	},
 	{
 		Name: HTTPHost, On: []Noun{Service}, Example: "shop.example.com",
-		parse:   func(o *Options, v string) error { return set(&o.HTTPHost, v, list(hostPath)) },
+		parse:   func(o *Options, v string) error { return set(&o.HTTPHost, v, hostPaths) },
 		Values:  "List of `NAME` or `NAME/PATH`",
 		Default: "The gateway does not serve the service",
 		Help:    "Has the gateway send requests for these host names to the service, on ports 80 and 443 of every node. With a path, only requests below it.",
 		Flag:    "host",
+	},
+	{
+		Name: HTTPLogin, On: []Noun{Service}, Example: "alice,group:staff",
+		parse:   func(o *Options, v string) error { return set(&o.HTTPLogin, v, list(loginEntry)) },
+		Values:  "List of users (`skep access create`), and of `group:NAME` for groups of the OpenID provider",
+		Default: "No sign-in",
+		Help:    "Has the gateway admit only these users, after they have signed in. Tasks get the user in the header `X-Skep-User`.",
+		Flag:    "http-login", Usage: "Users and groups that the gateway admits after they have signed in (e.g., alice,group:staff)",
 	},
 	{
 		Name: HTTPMaxBody, On: []Noun{Service}, Example: "10m",

@@ -11,6 +11,10 @@ func DashboardCookie(name string) bool {
 	return name == "skep-session" || name == "skep-sign-in" || name == "skep-token"
 }
 
+// LoginCookie is the name of the cookie with a browser's verifier. The cookie with its session of a service has a hyphen
+// and the id of the service in addition. With this prefix, browsers let no other host name set them.
+const LoginCookie = "__Host-skep-login"
+
 // stickyName returns the default name of a service's sticky cookie.
 func stickyName(service string) string {
 	name := "skep-" + hostName(service)

@@ -34,7 +34,7 @@ type rights struct {
 
 func (r *rights) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&r.Role, "role", "", `What the client may do: "read", "logs", "operate", "admin" or "webhook"`)
+	f.StringVar(&r.Role, "role", "", `What the client may do: "read", "logs", "operate", "admin", "webhook" or "none"`)
 	f.StringSliceVar(&r.Stacks, "stack", nil, "Only for objects of this stack")
 	f.StringArrayVar(&r.Labels, "label", nil, "Only for objects with this label (KEY=VALUE)")
 	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Path of the hosts that containers may mount although the role is not admin")
@@ -86,7 +86,8 @@ func accessCommand(docker command.Cli) *cobra.Command {
 Clients of the daemon's own socket may do everything. Other clients get a role:
 "read" (lists and descriptions, without environment variables), "logs" (the
 output of containers as well), "operate" (changes that give no access to a host)
-or "admin", for the whole swarm or for stacks and labels.`,
+or "admin", for the whole swarm or for stacks and labels. A user with the role
+"none" can only sign in to services (skep service create --http-login).`,
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()), DisableFlagsInUseLine: true,
 	}
 	for _, c := range []*cobra.Command{

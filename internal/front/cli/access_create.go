@@ -75,8 +75,11 @@ dashboard. It has no certificate and no token.`,
 			if cmd.Flags().Changed("group") && g.Group == "" {
 				return errors.New("--group: the name is empty")
 			}
+			if g.Role == "none" && (to.dir != "" || to.host != "") {
+				return errors.New("--dir and --host: a user with the role none has only a password (skep access password)")
+			}
 			to.webhook = g.Role == "webhook"
-			to.noContext = to.noContext || g.Group != "" || to.webhook
+			to.noContext = to.noContext || g.Group != "" || to.webhook || g.Role == "none"
 			if err := to.check(cli, g.Name); err != nil {
 				return err
 			}
@@ -86,6 +89,10 @@ dashboard. It has no certificate and no token.`,
 			var c credentials
 			if err := callJSON(cmd.Context(), cli, "POST", "/skep/access/create", g, &c); err != nil {
 				return err
+			}
+			if g.Role == "none" { // its token and certificate open nothing
+				fmt.Fprintln(cli.Out(), c.Name)
+				return nil
 			}
 			return to.save(cli, &c)
 		},

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 
 	dockercli "github.com/docker/cli/cli"
@@ -16,9 +17,9 @@ import (
 func accessPasswordCommand(docker command.Cli) *cobra.Command {
 	var stdin, remove bool
 	cmd := &cobra.Command{
-		Use: "password [OPTIONS] NAME", Short: "Set the password with which a user signs in to the dashboard",
-		Long: `Set the password with which a user signs in to the dashboard. It has at least 10
-characters. Browsers that are signed in with this name are signed out.`,
+		Use: "password [OPTIONS] NAME", Short: "Set the password with which a user signs in to the dashboard and to services",
+		Long: `Set the password with which a user signs in to the dashboard and to services. It has
+at least 10 characters. Browsers that are signed in with this name are signed out.`,
 		Example: "skep access create oncall --role operate --no-context\nskep access password oncall",
 		Args:    dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -71,7 +72,7 @@ type provider struct {
 
 func accessOIDCCommand(docker command.Cli) *cobra.Command {
 	var p provider
-	var secretStdin, remove bool
+	var secretStdin, onlyScopes, remove bool
 	var caFile string
 	cmd := &cobra.Command{
 		Use: "oidc [OPTIONS]", Short: "Let users sign in to the dashboard through an OpenID Connect provider",
@@ -90,6 +91,10 @@ Users get the role of their groups: see "skep access create --group".`,
 					return err
 				}
 			}
+			if !onlyScopes {
+				p.Scopes = append(p.Scopes, "profile", "email")
+			}
+			p.Scopes = slices.Compact(slices.Sorted(slices.Values(p.Scopes)))
 			if caFile != "" {
 				ca, err := os.ReadFile(caFile)
 				if err != nil {
@@ -115,13 +120,14 @@ Users get the role of their groups: see "skep access create --group".`,
 	f.StringVar(&p.Issuer, "issuer", "", "URL of the provider")
 	f.StringVar(&p.ClientID, "client-id", "", "ID that the dashboard has at the provider")
 	f.BoolVar(&secretStdin, "client-secret-stdin", false, "Take the client secret from stdin (a public client has none)")
-	f.StringSliceVar(&p.Scopes, "scope", []string{"profile", "email"}, `Scopes to request besides "openid"; some providers need "groups"`)
+	f.StringSliceVar(&p.Scopes, "scope", nil, `Scope to request besides "openid", "profile" and "email"; some providers need "groups"`)
+	f.BoolVar(&onlyScopes, "no-default-scopes", false, `Do not request the scopes "profile" and "email"`)
 	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user (dots select members of objects)`)
 	f.StringVar(&caFile, "ca", "", "File with the CA certificate of the provider (default: the CAs of each manager)")
 	f.BoolVar(&remove, "remove", false, "Remove the provider and sign its users out")
 	cmd.MarkFlagsOneRequired("issuer", "remove")
 	cmd.MarkFlagsRequiredTogether("issuer", "client-id")
-	for _, name := range []string{"issuer", "client-secret-stdin", "scope", "groups-claim", "ca"} {
+	for _, name := range []string{"issuer", "client-secret-stdin", "scope", "no-default-scopes", "groups-claim", "ca"} {
 		cmd.MarkFlagsMutuallyExclusive("remove", name)
 	}
 	return cmd

@@ -46,7 +46,7 @@ name one that had all names. The last one is removed only with --whole-swarm or
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar((*string)(&change.Role), "role", "", `What the client may do: "read", "logs", "operate", "admin" or "webhook"`)
+	f.StringVar((*string)(&change.Role), "role", "", `What the client may do: "read", "logs", "operate", "admin", "webhook" or "none"`)
 	f.StringSliceVar(&change.Add.Stacks, "stack-add", nil, "Add a stack")
 	f.StringSliceVar(&change.Remove.Stacks, "stack-rm", nil, "Remove a stack")
 	f.StringArrayVar(&change.Add.Labels, "label-add", nil, "Add a label (KEY=VALUE)")

@@ -28,14 +28,35 @@ func (h *hostFlag) Set(value string) error {
 	if strings.Contains(value, "://") {
 		return fmt.Errorf("write the host name without a scheme")
 	}
-	if strings.ContainsAny(value, ":=") {
+	names := strings.Split(value, ",")
+	if strings.ContainsAny(value, ":=") && !slices.ContainsFunc(names, hasPort) {
 		return h.Value.Set(value)
 	}
-	h.names = append(h.names, strings.Split(value, ",")...)
+	for _, name := range names {
+		if _, err := labels.ParseHostPath(strings.TrimSpace(name)); err != nil && hasPort(name) { // managers refuse the rest
+			return err
+		}
+		h.names = append(h.names, canonicalHost(name))
+	}
 	if h.both {
 		return h.Value.Set(value)
 	}
 	return nil
+}
+
+// hasPort reports whether an entry is NAME:PORT, with or without a path.
+func hasPort(entry string) bool {
+	host, _, _ := strings.Cut(entry, "/")
+	_, port, _ := strings.Cut(host, ":")
+	return labels.IsPort(port)
+}
+
+// canonicalHost returns a valid entry in the form that all versions of managers accept, and any other as it is.
+func canonicalHost(entry string) string {
+	if h, err := labels.ParseHostPath(strings.TrimSpace(entry)); err == nil {
+		return h.String()
+	}
+	return entry
 }
 
 // takeHostNames makes the flags of `service create` and `service update` accept host names.
@@ -73,7 +94,7 @@ func takeHostNames(docker *command.DockerCli, service *cobra.Command) {
 // setHostNames changes the host names in the label of a service.
 func setHostNames(s *swarm.ServiceSpec, add, remove []string) {
 	has := func(list []string, name string) bool {
-		return slices.ContainsFunc(list, func(other string) bool { return strings.EqualFold(other, name) })
+		return slices.ContainsFunc(list, func(other string) bool { return strings.EqualFold(canonicalHost(other), canonicalHost(name)) })
 	}
 	var names []string
 	for name := range strings.SplitSeq(s.Labels[labels.HTTPHost], ",") {

@@ -2,8 +2,12 @@ package dashboard
 
 import (
 	"bytes"
+	"cmp"
 	"net/http"
+	"net/url"
 	"strings"
+
+	"github.com/skep-dev/skep/internal/route"
 )
 
 const (
@@ -21,9 +25,17 @@ type Sessions interface {
 	// Provider returns the name of the OpenID provider, or "" if there is none.
 	Provider() string
 	// ProviderURL returns the provider's page at which a browser signs in, and from which it returns to redirect.
-	ProviderURL(w http.ResponseWriter, r *http.Request, redirect string) (string, error)
+	// service is nil for the dashboard. ProviderService returns it when the browser is back.
+	ProviderURL(w http.ResponseWriter, r *http.Request, redirect string, service url.Values) (string, error)
+	ProviderService(r *http.Request) url.Values
 	SignInByProvider(w http.ResponseWriter, r *http.Request, redirect string) error
 	SignOut(w http.ResponseWriter)
+
+	// These sign a browser in to a service behind the gateway, and not to the dashboard. service has the parameters of
+	// route.LoginPage. ServiceHost checks them, and the others return the URL at which the browser goes on.
+	ServiceHost(service url.Values) (string, error)
+	ServiceByPassword(r *http.Request, service url.Values, name, password string) (string, error)
+	ServiceByProvider(w http.ResponseWriter, r *http.Request, service url.Values, redirect string) (string, error)
 }
 
 // signInRoutes adds the pages for browsers without a session.
@@ -33,12 +45,18 @@ func (h *Handler) signInRoutes() {
 		h.redirectOrShow(w, r, Path, h.signInByForm(w, r))
 	})
 	h.mux.HandleFunc("GET "+providerPath, func(w http.ResponseWriter, r *http.Request) {
-		page, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath)
+		page, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath, nil)
 		h.redirectOrShow(w, r, page, err)
 	})
 	h.mux.HandleFunc("GET "+callbackPath, func(w http.ResponseWriter, r *http.Request) {
+		if service := h.Sessions.ProviderService(r); service != nil {
+			to, err := h.Sessions.ServiceByProvider(w, r, service, "https://"+r.Host+callbackPath)
+			h.continueToService(w, r, service, to, err)
+			return
+		}
 		h.redirectOrShow(w, r, Path, h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
 	})
+	h.serviceSignInRoutes()
 	h.mux.HandleFunc("POST "+signOutPath, func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
@@ -46,6 +64,44 @@ func (h *Handler) signInRoutes() {
 		}
 		h.Sessions.SignOut(w)
 		http.Redirect(w, r, signInPath, http.StatusSeeOther)
+	})
+}
+
+// serviceSignInRoutes adds the pages to which the gateway sends the users of a service with a login.
+func (h *Handler) serviceSignInRoutes() {
+	h.mux.HandleFunc("GET "+route.LoginPage, func(w http.ResponseWriter, r *http.Request) { h.showServiceSignIn(w, r, r.URL.Query(), nil) })
+	h.mux.HandleFunc("POST "+route.LoginPage, func(w http.ResponseWriter, r *http.Request) {
+		r.Body = http.MaxBytesReader(w, r.Body, maxSignIn)
+		if err := h.origin.Check(r); err != nil {
+			http.Error(w, err.Error(), http.StatusForbidden)
+			return
+		}
+		to, err := h.Sessions.ServiceByPassword(r, r.URL.Query(), strings.TrimSpace(r.PostFormValue("name")), r.PostFormValue("password"))
+		h.continueToService(w, r, r.URL.Query(), to, err)
+	})
+	h.mux.HandleFunc("GET "+route.LoginPage+"/provider", func(w http.ResponseWriter, r *http.Request) {
+		to, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath, r.URL.Query())
+		h.continueToService(w, r, r.URL.Query(), to, err)
+	})
+}
+
+// continueToService is redirectOrShow for the form of a service.
+func (h *Handler) continueToService(w http.ResponseWriter, r *http.Request, service url.Values, to string, err error) {
+	if err != nil {
+		h.showServiceSignIn(w, r, service, err)
+		return
+	}
+	http.Redirect(w, r, to, http.StatusSeeOther)
+}
+
+// showServiceSignIn shows the form of a service. If users cannot sign in to it, it shows only the reason.
+func (h *Handler) showServiceSignIn(w http.ResponseWriter, r *http.Request, service url.Values, failed error) {
+	host, err := h.Sessions.ServiceHost(service)
+	query := "?" + service.Encode()
+	// Browsers apply form-action to all redirects after a form, and the service may redirect anywhere.
+	w.Header().Set("Content-Security-Policy", strings.Replace(policy, "form-action 'self'; ", "", 1))
+	h.showForm(w, r, cmp.Or(err, failed), signInView{
+		Host: host, Closed: err != nil, Action: route.LoginPage + query, ProviderPage: route.LoginPage + "/provider" + query,
 	})
 }
 
@@ -75,11 +131,21 @@ type signInView struct {
 	Name     string // as it was typed
 	ByToken  bool   // the last attempt was with a token
 	Provider string
+
+	Action, ProviderPage string // URLs
+	Host                 string // of the service; empty for the dashboard
+	Closed               bool   // there is nothing to sign in to
 }
 
-// showSignIn shows the form, with the error of the last attempt.
+// showSignIn shows the form of the dashboard.
 func (h *Handler) showSignIn(w http.ResponseWriter, r *http.Request, failed error) {
-	form, code := signInView{Name: r.PostForm.Get("name"), ByToken: r.PostForm.Has("token"), Provider: h.Sessions.Provider()}, http.StatusOK
+	h.showForm(w, r, failed, signInView{Action: signInPath, ProviderPage: providerPath, ByToken: r.PostForm.Has("token")})
+}
+
+// showForm shows a form, with the error of the last attempt.
+func (h *Handler) showForm(w http.ResponseWriter, r *http.Request, failed error, form signInView) {
+	form.Name, form.Provider = r.PostForm.Get("name"), h.Sessions.Provider()
+	code := http.StatusOK
 	if failed != nil {
 		form.Error, code = message(failed), status(failed)
 	}

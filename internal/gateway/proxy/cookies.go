@@ -4,11 +4,12 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/skep-dev/skep/internal/route"
 )
 
-// removeDashboardCookies removes the cookies of the dashboard from the header of a request.
+// removeDashboardCookies removes the cookies of the dashboard and of logins from the header of a request.
 func removeDashboardCookies(h http.Header) {
 	lines := h["Cookie"]
 	if !slices.ContainsFunc(lines, hasDashboardCookie) {
@@ -34,7 +35,7 @@ func hasDashboardCookie(line string) bool {
 	return false
 }
 
-// removeDashboardSetCookies removes the lines of a response's header that would set a cookie of the dashboard.
+// removeDashboardSetCookies removes the lines of a response's header that would set a cookie of the dashboard or of a login.
 func removeDashboardSetCookies(h http.Header) {
 	if lines := h["Set-Cookie"]; len(lines) > 0 {
 		h["Set-Cookie"] = slices.DeleteFunc(lines, isDashboardCookie)
@@ -45,8 +46,30 @@ func removeDashboardSetCookies(h http.Header) {
 // =NAME=VALUE counts as well.
 func isDashboardCookie(pair string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(pair, "= \t"), "=")
-	return route.DashboardCookie(strings.TrimSpace(name))
+	return route.DashboardCookie(strings.TrimSpace(name)) || strings.HasPrefix(name, route.LoginCookie)
 }
 
 // removeCredentials removes from the header of a request what no task may get from a client.
-func removeCredentials(h http.Header) { removeDashboardCookies(h) }
+func removeCredentials(h http.Header) {
+	removeDashboardCookies(h)
+	for name := range h {
+		if isUserHeader(name) {
+			delete(h, name)
+		}
+	}
+}
+
+// isUserHeader reports whether a task may take a header for one that describes the user. CGI and its successors replace
+// hyphens, and some also dots and other signs, with underscores.
+func isUserHeader(name string) bool {
+	if len(name) < len(headerUser) || !strings.EqualFold(name[2:6], "skep") {
+		return false
+	}
+	name = http.CanonicalHeaderKey(strings.Map(func(r rune) rune {
+		if unicode.IsLetter(r) || unicode.IsDigit(r) {
+			return r
+		}
+		return '-'
+	}, name))
+	return name == headerUser || name == headerName || name == headerGroups
+}

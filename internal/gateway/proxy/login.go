@@ -1,14 +1,230 @@
 package proxy
 
 import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
 	"net/http"
+	"net/url"
+	"strings"
+	"time"
 
 	"github.com/skep-dev/skep/internal/route"
 )
 
-func newLogin(*route.Login) step {
-	return func(x *exchange) { x.fail(http.StatusServiceUnavailable) }
+// The headers that describe the user to a task.
+const (
+	headerUser   = "X-Skep-User"
+	headerName   = "X-Skep-Name"
+	headerGroups = "X-Skep-Groups"
+)
+
+const (
+	verifierTime = time.Hour // that a user has to sign in
+	maxCookie    = 4096
+	maxReturn    = 2500 // bytes of the escaped path and query to which a browser returns
+	maxHostname  = 253
+)
+
+// newLogin returns the step that admits only requests with a session.
+func newLogin(m *route.Login) step {
+	origins := http.NewCrossOriginProtection()
+	return func(x *exchange) {
+		if !x.secure {
+			x.demandHTTPS()
+			return
+		}
+		id := x.router.service.id
+		key := sessionKey{m, route.SessionCheck{
+			Service: id, Host: x.Hostname[:min(len(x.Hostname), maxHostname+1)], Session: x.loginCookie(route.LoginCookie + "-" + id),
+		}}
+		answer, err := x.g.sessions.check(x.g.config.Leader, key, x.Client)
+		switch {
+		case err != nil:
+			x.failLogin(err)
+		case answer.User.ID == "" && answer.Page == "":
+			x.explain(http.StatusServiceUnavailable, answer.Problem)
+		case answer.User.ID == "":
+			x.sendToSignIn(answer.Page)
+		case x.crossOrigin(origins):
+			x.explain(http.StatusForbidden, "a page of another host name may not send this request")
+		default:
+			x.user = answer.User.ID
+			x.Header[headerUser], x.Header[headerName] = []string{answer.User.ID}, []string{answer.User.Name}
+			if groups := answer.User.Groups; len(groups) > 0 {
+				x.Header[headerGroups] = []string{strings.Join(groups, ",")}
+			}
+			x.endWithSession(key)
+			x.Trailer = nil // some servers add them to the header
+		}
+	}
 }
 
-// serveLogin answers the requests for the gateway's own paths, and reports whether the request was one.
-func (x *exchange) serveLogin() bool { return false }
+// demandHTTPS answers a request over plain HTTP, for which browsers keep no session.
+func (x *exchange) demandHTTPS() {
+	if x.g.table.Load().find(&x.Request, true) == nil {
+		x.explain(http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
+		return
+	}
+	x.redirect(x.url("https", x.g.ports.https), false)
+}
+
+// crossOrigin reports whether a page of another origin sends a change or opens a WebSocket. Browsers add the cookie if
+// that page is in the same domain, as other services often are.
+func (x *exchange) crossOrigin(origins *http.CrossOriginProtection) bool {
+	r := x.Request.Request
+	if x.upgrade != "" {
+		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
+	}
+	return origins.Check(r) != nil
+}
+
+// endWithSession cancels the request, or closes its tunnel, when the session is no longer valid.
+func (x *exchange) endWithSession(key sessionKey) {
+	g, client := x.g, x.Client
+	ctx, cancel := context.WithCancel(x.Context())
+	tunnel, closeTunnel := ctx, cancel
+	if server, has := ctx.Value(serverContext{}).(context.Context); has && x.upgrade != "" {
+		tunnel, closeTunnel = context.WithCancel(server)
+	}
+	x.Request.Request = x.WithContext(context.WithValue(ctx, serverContext{}, tunnel))
+	go func() {
+		defer cancel()
+		defer closeTunnel()
+		for pause(ctx, watchInterval) {
+			if answer, err := g.sessions.check(g.config.Leader, key, client); answer.User.ID == "" && !errors.Is(err, errTooManyCalls) {
+				return
+			}
+		}
+	}()
+}
+
+// isPageLoad reports whether a browser will show the answer as its page, and so can follow a redirect to a form.
+func (x *exchange) isPageLoad() bool {
+	if dest := x.Header.Get("Sec-Fetch-Dest"); dest != "" {
+		// A service worker that passes a navigation on changes its destination to empty.
+		return x.Method == http.MethodGet && x.Header.Get("Sec-Fetch-Mode") == "navigate" && (dest == "document" || dest == "empty")
+	}
+	return x.Method == http.MethodGet && strings.Contains(x.Header.Get("Accept"), "text/html")
+}
+
+// sendToSignIn answers a request without a session.
+func (x *exchange) sendToSignIn(page string) {
+	if !x.isPageLoad() {
+		x.w.Header().Set("Www-Authenticate", "Cookie")
+		x.explain(http.StatusUnauthorized, "open this address in a browser to sign in")
+		return
+	}
+	verifier := x.loginCookie(route.LoginCookie) // other tabs may be signing in with it
+	if verifier == "" {
+		verifier = rand.Text()
+	}
+	to := x.RequestURI
+	if !strings.HasPrefix(to, "/") || len(url.QueryEscape(to)) > maxReturn {
+		to = x.router.Claim.Path + "/"
+	}
+	query := url.Values{"service": {x.router.service.id}, "url": {"https://" + x.Host + to}, "challenge": {route.Challenge(verifier)}}
+	x.setLoginCookie(route.LoginCookie, verifier, verifierTime)
+	x.w.Header().Set("Location", page+"?"+query.Encode())
+	x.answerWithCookies(http.StatusFound, "")
+}
+
+// serveLogin answers the requests for the gateway's own paths, and reports whether the request was one. They have no
+// route, so that no task gets a code.
+func (x *exchange) serveLogin() bool {
+	switch {
+	case x.Path != route.SignInPath && x.Path != route.SignOutPath:
+		return false
+	case x.Method != http.MethodGet || x.body != nil:
+		x.w.Header().Set("Allow", http.MethodGet)
+		x.fail(http.StatusMethodNotAllowed)
+	case x.Path == route.SignInPath:
+		x.signIn()
+	default:
+		x.signOut()
+	}
+	return true
+}
+
+// signIn exchanges the code from the dashboard for a session.
+func (x *exchange) signIn() {
+	query := x.URL.Query()
+	code := route.CodeRedemption{Host: x.Hostname, Code: query.Get("code"), Verifier: x.loginCookie(route.LoginCookie)}
+	if code.Code == "" || len(code.Code) > maxCookie || len(code.Host) > maxHostname {
+		x.fail(http.StatusBadRequest)
+		return
+	}
+	answer, err := x.g.sessions.redeem(x.g.config.Leader, code, x.Client)
+	if err != nil {
+		x.failLogin(err)
+		return
+	}
+	if answer.Session == "" {
+		x.explain(http.StatusForbidden, answer.Problem+": allow cookies, and open the address of the service again")
+		return
+	}
+	x.user = answer.User.ID
+	x.setLoginCookie(route.LoginCookie+"-"+answer.Service, answer.Session, answer.Remaining)
+	x.w.Header().Set("Location", "https://"+x.Host+"/"+strings.TrimPrefix(query.Get("to"), "/"))
+	x.answerWithCookies(http.StatusSeeOther, "")
+}
+
+// signOut removes the sessions that a browser has at this host name.
+func (x *exchange) signOut() {
+	if site := x.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" {
+		x.explain(http.StatusForbidden, "a page of another host name may not sign you out")
+		return
+	}
+	for _, c := range (&http.Request{Header: http.Header{"Cookie": x.cookies}}).Cookies() {
+		if strings.HasPrefix(c.Name, route.LoginCookie) {
+			x.setLoginCookie(c.Name, "", -time.Second)
+		}
+	}
+	x.answerWithCookies(http.StatusOK, "You have signed out.\n")
+}
+
+// loginCookie returns the value of a cookie that normalize has removed, or "".
+func (x *exchange) loginCookie(name string) string {
+	c, err := (&http.Request{Header: http.Header{"Cookie": x.cookies}}).Cookie(name)
+	if err != nil || len(c.Value) > maxCookie {
+		return ""
+	}
+	return c.Value
+}
+
+// setLoginCookie sets a cookie, or removes it if age is negative. Browsers would not send a strict one after a link
+// from another site.
+func (x *exchange) setLoginCookie(name, value string, age time.Duration) {
+	http.SetCookie(x.w, &http.Cookie{
+		Name: name, Value: value, Path: "/", MaxAge: int(age.Seconds()), Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode,
+	})
+}
+
+// answerWithCookies answers without writeHeader, which would remove the cookies of the login.
+func (x *exchange) answerWithCookies(status int, text string) {
+	h := x.w.Header()
+	h.Set("Content-Type", "text/plain; charset=utf-8")
+	h.Set("Cache-Control", "no-store")
+	x.status = status
+	x.w.WriteHeader(status)
+	io.WriteString(x, text)
+}
+
+// explain is fail with a reason.
+func (x *exchange) explain(status int, reason string) {
+	x.w.Header().Set("Cache-Control", "no-store")
+	x.w.Header().Set("X-Content-Type-Options", "nosniff")
+	x.fail(status)
+	io.WriteString(x, reason+"\n")
+}
+
+// failLogin answers a request about which the leader could not be asked.
+func (x *exchange) failLogin(err error) {
+	status := http.StatusServiceUnavailable
+	if errors.Is(err, errTooManyCalls) {
+		status = http.StatusTooManyRequests
+	}
+	x.w.Header().Set("Retry-After", "5")
+	x.explain(status, "your sign-in cannot be checked: "+err.Error())
+}

@@ -3,13 +3,16 @@ package control
 import (
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
 )
 
 // nounOf maps the names of nouns to those in package labels.
 var nounOf = map[string]labels.Noun{"secret": labels.Secret, "config": labels.Config}
 
-// checkOwnLabels refuses unknown labels that start with "skep.". An update may keep existing ones.
+// checkOwnLabels refuses unknown labels that start with "skep.", and a login that another manager would not know. An
+// update may keep existing ones.
 func (d *draft) checkOwnLabels() {
 	var before swarm.ServiceSpec
 	if d.self != nil {
@@ -20,6 +23,9 @@ func (d *draft) checkOwnLabels() {
 	}
 	if err := labels.Check(labels.Task, containerLabels(d.spec), containerLabels(&before)); err != nil {
 		d.add(invalid("%v", err))
+	}
+	if _, has := d.spec.Labels[labels.HTTPLogin]; has && d.v.Format() < store.FormatFourth {
+		d.add(errs.Unavailablef("the label %s (--http-login) needs a newer skep on every manager: an older one would admit all clients", labels.HTTPLogin))
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
@@ -121,15 +121,13 @@ func needsUpgrade(err error, feature string) error {
 	return err
 }
 
-var accessName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.+-]{0,62}$`)
-
 // put creates a grant, or replaces the secrets of one that has been read.
 func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	v := a.calls.Store.View()
 	if err := grantable(v); err != nil {
 		return none{}, err
 	}
-	if !accessName.MatchString(g.Name) {
+	if !labels.GrantName.MatchString(g.Name) {
 		return none{}, errs.Invalidf("invalid name %.63q: up to 63 letters, digits and _.+- are allowed, and the first must be a letter or digit", g.Name)
 	}
 	if err := cmp.Or(g.Validate(), checkGroupRole(&g)); err != nil {
@@ -156,8 +154,11 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
 }
 
-// checkGroupRole refuses the role that is only for a token in a URL, since a group has none.
+// checkGroupRole refuses the roles that are only for a token in a URL or for a password, since a group has neither.
 func checkGroupRole(g *cluster.Grant) error {
+	if g.Group != "" && g.Role == cluster.RoleNone {
+		return errs.Invalidf("a group needs no access to sign in to a service: give the service --http-login %s%.255s", labels.LoginGroup, g.Group)
+	}
 	if g.Group != "" && g.Role == cluster.RoleWebhook {
 		return errs.Invalidf("the role %s is not for a group of users", g.Role)
 	}

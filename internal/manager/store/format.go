@@ -22,9 +22,12 @@ const (
 	// one would start a job at once. Grants, audit records and the files and locks of the
 	// gateway are objects since then.
 	FormatThird = 11
+	// FormatFourth has the label skep.http.login. An earlier leader would have gateways of 1.0.0
+	// serve such a service to all clients.
+	FormatFourth = 12
 
 	// Format is the newest format that this version supports.
-	Format = FormatThird
+	Format = FormatFourth
 )
 
 // Format returns the format of the state.

@@ -30,7 +30,7 @@ func NewClient(name string, now, until time.Time) (cert, key, der []byte, err er
 		return nil, nil, nil, err
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: name, OrganizationalUnit: []string{"skep-access"}},
+		SerialNumber: serial, Subject: ClientName(name),
 		NotBefore: now.Add(-backdate), NotAfter: until,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
@@ -79,4 +79,9 @@ func (r *Root) ServerCertificate(names []string, crossSigned []byte, now time.Ti
 	}
 	out.Leaf, err = x509.ParseCertificate(der)
 	return out, err
+}
+
+// ClientName returns the subject and issuer of a certificate from NewClient.
+func ClientName(name string) pkix.Name {
+	return pkix.Name{CommonName: name, OrganizationalUnit: []string{"skep-access"}}
 }

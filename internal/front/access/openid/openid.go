@@ -8,8 +8,11 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -33,6 +36,7 @@ type Provider struct {
 	client     *http.Client
 	endpoints  *oidc.Provider
 	discovered time.Time
+	styles     []oauth2.AuthStyle // in which the token endpoint may want the client's secret
 }
 
 // Discover validates the settings of a provider and asks it for its endpoints.
@@ -54,7 +58,23 @@ func Discover(ctx context.Context, settings *cluster.OIDC) (*Provider, error) {
 	if err != nil {
 		return nil, errs.Unavailablef("OpenID provider %s: %.500s", settings.Issuer, err)
 	}
-	return &Provider{settings, client, endpoints, time.Now()}, nil
+	var metadata struct {
+		Methods []string `json:"token_endpoint_auth_methods_supported"`
+	}
+	_ = endpoints.Claims(&metadata) // without a list, both styles are tried
+	return &Provider{settings, client, endpoints, time.Now(), authStyles(metadata.Methods, settings.ClientSecret)}, nil
+}
+
+// authStyles returns the styles to try, in order. A provider that has both may still allow a client only one.
+func authStyles(methods []string, secret string) []oauth2.AuthStyle {
+	basic, post := slices.Contains(methods, "client_secret_basic"), slices.Contains(methods, "client_secret_post")
+	switch {
+	case secret == "" || post && !basic:
+		return []oauth2.AuthStyle{oauth2.AuthStyleInParams}
+	case basic && !post:
+		return []oauth2.AuthStyle{oauth2.AuthStyleInHeader}
+	}
+	return []oauth2.AuthStyle{oauth2.AuthStyleInHeader, oauth2.AuthStyleInParams}
 }
 
 // Cache remembers the last provider for a minute, so that clients that are not signed in cannot flood it with
@@ -106,6 +126,7 @@ func (p *Provider) URL(a Attempt, redirect string) string {
 type User struct {
 	Subject string // its permanent id
 	Name    string
+	Email   string // empty unless the provider has verified it
 	Groups  []string
 }
 
@@ -118,7 +139,7 @@ func (p *Provider) User(ctx context.Context, a Attempt, redirect string, query u
 		return User{}, errs.Deniedf("the OpenID provider has refused the sign-in: %.300s", cmp.Or(query.Get("error_description"), code))
 	}
 	ctx = oidc.ClientContext(ctx, p.client)
-	token, err := p.oauth(redirect).Exchange(ctx, query.Get("code"), oauth2.VerifierOption(a.Verifier))
+	token, err := p.exchange(ctx, a, redirect, query.Get("code"))
 	if err != nil {
 		return User{}, errs.Deniedf("the OpenID provider has issued no token: %.300s", err)
 	}
@@ -134,18 +155,58 @@ func (p *Provider) User(ctx context.Context, a Attempt, redirect string, query u
 	if err := id.Claims(&c); err != nil {
 		return User{}, errs.Deniedf("the ID token of the OpenID provider: %.300s", err)
 	}
-	// Many providers put groups and names only into the answer of their userinfo endpoint.
-	if c.list(p.settings.GroupsClaim) == nil && p.endpoints.UserInfoEndpoint() != "" {
-		info, err := p.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
-		if err == nil && info.Subject == id.Subject {
-			err = info.Claims(&c)
-		}
-		if err != nil {
-			return User{}, errs.Unavailablef("the userinfo of the OpenID provider: %.300s", err)
-		}
+	if err := p.addUserInfo(ctx, token, id.Subject, c); err != nil {
+		return User{}, errs.Unavailablef("the userinfo of the OpenID provider: %.300s", err)
 	}
 	groups, err := c.groups(p.settings.GroupsClaim)
-	return User{id.Subject, cmp.Or(c.text("preferred_username"), c.text("email"), id.Subject), groups}, err
+	return User{id.Subject, cmp.Or(c.text("preferred_username"), c.text("email"), id.Subject), c.verifiedEmail(), groups}, err
+}
+
+// exchange asks for the tokens of a code. It tries another style only after the provider has refused the client,
+// because any other error has used up the code.
+func (p *Provider) exchange(ctx context.Context, a Attempt, redirect, code string) (*oauth2.Token, error) {
+	conf := p.oauth(redirect)
+	var refused error
+	for _, conf.Endpoint.AuthStyle = range p.styles {
+		token, err := conf.Exchange(ctx, code, oauth2.VerifierOption(a.Verifier))
+		e, answered := errors.AsType[*oauth2.RetrieveError](err)
+		if !answered || e.Response.StatusCode != http.StatusUnauthorized && !slices.Contains(clientErrors, e.ErrorCode) {
+			return token, err
+		}
+		refused = cmp.Or(refused, err)
+	}
+	return nil, refused
+}
+
+// clientErrors are the errors of RFC 6749 with which providers refuse the style of a secret.
+var clientErrors = []string{"invalid_client", "unauthorized_client", "invalid_request"}
+
+// addUserInfo adds what the claims of an ID token lack. Many providers put groups, names and email_verified only into
+// the answer of their userinfo endpoint.
+func (p *Provider) addUserInfo(ctx context.Context, token *oauth2.Token, subject string, c claims) error {
+	hasGroups, unverified := c.list(p.settings.GroupsClaim) != nil, c["email_verified"] == nil
+	if hasGroups && !unverified || p.endpoints.UserInfoEndpoint() == "" {
+		return nil
+	}
+	var more claims
+	info, err := p.endpoints.UserInfo(ctx, oauth2.StaticTokenSource(token))
+	if err == nil && info.Subject == subject {
+		err = info.Claims(&more)
+	}
+	if err != nil && (!hasGroups || p.settings.GroupsClaim == "email") {
+		return err
+	}
+	if email := more.text("email"); email != "" && (unverified || email != c.text("email")) { // the two belong together
+		c["email"], c["email_verified"] = email, more["email_verified"]
+	} else if unverified {
+		c["email_verified"] = more["email_verified"]
+	}
+	if !hasGroups {
+		delete(more, "email")
+		delete(more, "email_verified")
+		maps.Copy(c, more)
+	}
+	return nil
 }
 
 type claims map[string]any
@@ -155,9 +216,17 @@ func (c claims) text(name string) string {
 	return s
 }
 
+// verifiedEmail returns the address if the provider has verified it. Cognito says so with a string.
+func (c claims) verifiedEmail() string {
+	if c["email_verified"] != true && c.text("email_verified") != "true" {
+		return ""
+	}
+	return c.text("email")
+}
+
 // groups returns the groups in a claim.
 func (c claims) groups(name string) ([]string, error) {
-	if name == "email" && c["email_verified"] != true {
+	if name == "email" && c.verifiedEmail() == "" {
 		return nil, errs.Deniedf("the OpenID provider has not verified the address %.100s", c.text("email"))
 	}
 	groups := c.list(name)

@@ -2,6 +2,8 @@ package remote
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/asn1"
 	"fmt"
 	"os"
 	"slices"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
@@ -79,4 +82,26 @@ func (c *certificate) load(r cluster.RemoteAPI, settings string, at time.Time) e
 	}
 	c.looked = at
 	return nil
+}
+
+// maxIssuers keeps the request for a client certificate below the 32 KB that Java accepts.
+const maxIssuers = 400
+
+// askForCertificates returns conf with a request for the client certificates of the grants. It names their issuers,
+// because a browser would otherwise have its user choose among all certificates that it has.
+func askForCertificates(conf *tls.Config, v store.View) *tls.Config {
+	all := slices.DeleteFunc(slices.Clone(store.Grants.List(v)), func(g *cluster.Grant) bool { return g.Group != "" || g.Role == cluster.RoleNone })
+	if len(all) == 0 {
+		return conf
+	}
+	conf = conf.Clone()
+	conf.ClientAuth = tls.RequestClientCert // byCertificate checks it
+	if len(all) <= maxIssuers {
+		conf.ClientCAs = x509.NewCertPool()
+		for _, g := range all {
+			name, _ := asn1.Marshal(pki.ClientName(g.ID).ToRDNSequence()) // it has only strings
+			conf.ClientCAs.AddCert(&x509.Certificate{Raw: name, RawSubject: name})
+		}
+	}
+	return conf
 }

@@ -45,7 +45,7 @@ func (c *client) currentKey(v store.View, now time.Time) []byte {
 	h := sha256.New()
 	for _, id := range c.Grants {
 		g := store.Grants.Get(v, id)
-		if g == nil || g.Expired(now) || (g.Group != "") != (c.User != "") {
+		if g == nil || g.Expired(now) || g.Role == cluster.RoleNone || (g.Group != "") != (c.User != "") {
 			return nil
 		}
 		fmt.Fprintf(h, "%d %x\n", grants.SessionVersion(g), g.TokenHash)

@@ -117,8 +117,15 @@ func (s *Server) open(port uint16) error {
 		return err
 	}
 	conf := &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, ClientAuth: tls.RequestClientCert,
+		MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.certificate.current.Load(), nil },
+	}
+	conf.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		st, err := s.State()
+		if err != nil {
+			return nil, err
+		}
+		return askForCertificates(conf, st.View()), nil
 	}
 	s.port = port
 	s.member = s.Group.Add(l, access.Peer{Remote: true}, func(c net.Conn) net.Conn { return tls.Server(c, conf) })

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errhttp"
@@ -26,22 +27,30 @@ var (
 	errNoProvider    = errs.NotFoundf("this swarm has no OpenID provider")
 )
 
-// signIn starts the session of the client that find returns, and records the attempt in the audit log. find may add
-// to the record. refused is the error for a client whose access has ended.
+// signIn starts the session of the client that find returns. refused is the error for a client whose access has ended.
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request, refused error, find func(store.View, *cluster.Audited) (*client, error)) error {
+	return s.audited(r, func(v store.View, record *cluster.Audited) error {
+		c, err := find(v, record)
+		if err != nil {
+			return err
+		}
+		if !startSession(w, v, c, time.Now()) {
+			return refused
+		}
+		record.Client = c.identity(v).Name
+		return nil
+	})
+}
+
+// audited runs an attempt to sign in, and records it in the audit log. attempt may add to the record.
+func (s *Server) audited(r *http.Request, attempt func(store.View, *cluster.Audited) error) error {
 	st, err := s.State()
 	if err != nil {
 		return err
 	}
-	v := st.View()
 	record := cluster.Audited{From: r.RemoteAddr, Method: r.Method, Path: r.URL.Path, Status: http.StatusSeeOther}
-	c, err := find(v, &record)
-	if err == nil && !startSession(w, v, c, time.Now()) {
-		err = refused
-	}
-	switch {
+	switch err = attempt(st.View(), &record); {
 	case err == nil:
-		record.Client = c.identity(v).Name
 	case errdefs.IsUnauthorized(err), errdefs.IsPermissionDenied(err):
 		record.Status, record.Error = errhttp.ToHTTP(err), fmt.Sprintf("%.300s", err)
 	default:
@@ -62,26 +71,37 @@ func (s *Server) SignInByToken(w http.ResponseWriter, r *http.Request, token str
 	})
 }
 
-// SignInByPassword starts the session of a browser. An unknown name takes as long as a wrong password and has the
-// same error.
+// SignInByPassword starts the session of a browser.
 func (s *Server) SignInByPassword(w http.ResponseWriter, r *http.Request, name, password string) error {
 	return s.signIn(w, r, errWrongPassword, func(v store.View, record *cluster.Audited) (*client, error) {
-		end, err := s.attempts.begin(r, passwordCheck)
+		g, err := s.checkPassword(r, v, record, name, password)
 		if err != nil {
 			return nil, err
 		}
-		g := store.Grants.Named(v, name)
-		known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
-		if known {
-			hash, record.Object = g.PasswordHash, name // an unknown name may be a password in the wrong field
-		}
-		right := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known
-		end(right)
-		if !right {
-			return nil, errWrongPassword
+		if g.Role == cluster.RoleNone {
+			return nil, errs.Deniedf("%s has no role in this swarm: open the address of a service to sign in there", g.Name)
 		}
 		return &client{Grants: []string{g.ID}}, nil
 	})
+}
+
+// checkPassword returns the grant of a user. An unknown name takes as long as a wrong password and has the same error.
+func (s *Server) checkPassword(r *http.Request, v store.View, record *cluster.Audited, name, password string) (*cluster.Grant, error) {
+	end, err := s.attempts.begin(r, passwordCheck)
+	if err != nil {
+		return nil, err
+	}
+	g := store.Grants.Named(v, name)
+	known, hash := g != nil && g.PasswordHash != nil, fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
+	if known {
+		hash, record.Object = g.PasswordHash, name // an unknown name may be a password in the wrong field
+	}
+	right := bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil && known && !g.Expired(time.Now())
+	end(right)
+	if !right {
+		return nil, errWrongPassword
+	}
+	return g, nil
 }
 
 func providerOf(v store.View) *cluster.OIDC {
@@ -130,41 +150,71 @@ func (s *Server) withProvider(r *http.Request, v store.View, f func(*openid.Prov
 }
 
 // ProviderURL returns the page of the OpenID provider at which a browser signs in. The provider then sends it to
-// redirect, whose handler calls SignInByProvider.
-func (s *Server) ProviderURL(w http.ResponseWriter, r *http.Request, redirect string) (page string, err error) {
+// redirect, whose handler calls SignInByProvider, or ServiceByProvider if service is not nil.
+func (s *Server) ProviderURL(w http.ResponseWriter, r *http.Request, redirect string, service url.Values) (page string, err error) {
 	st, err := s.State()
 	if err != nil {
 		return "", err
 	}
+	if service != nil {
+		if _, err := parseDestination(st.View(), service); err != nil {
+			return "", err
+		}
+	}
 	err = s.withProvider(r, st.View(), func(p *openid.Provider) error {
 		a := openid.NewAttempt()
-		setCookie(w, attemptCookie, a.State+"."+a.Nonce+"."+a.Verifier, attemptTime)
+		setCookie(w, attemptCookie, strings.TrimSuffix(a.State+"."+a.Nonce+"."+a.Verifier+"."+service.Encode(), "."), attemptTime)
 		page = p.URL(a, redirect)
 		return nil
 	})
 	return page, err
 }
 
+// readAttempt returns what ProviderURL has stored in a browser.
+func readAttempt(r *http.Request) (a openid.Attempt, service url.Values) {
+	cookie, err := r.Cookie(attemptCookie)
+	if err != nil {
+		return a, nil
+	}
+	parts := strings.SplitN(cookie.Value, ".", 4)
+	if len(parts) == 4 {
+		service, _ = url.ParseQuery(parts[3]) // ServiceHost checks it
+	}
+	if len(parts) >= 3 {
+		a = openid.Attempt{State: parts[0], Nonce: parts[1], Verifier: parts[2]}
+	}
+	return a, service
+}
+
+// ProviderService returns the service that ProviderURL was called with, or nil.
+func (s *Server) ProviderService(r *http.Request) url.Values {
+	_, service := readAttempt(r)
+	return service
+}
+
+// providerUser returns the user of a browser that returns from the OpenID provider.
+func (s *Server) providerUser(w http.ResponseWriter, r *http.Request, v store.View, record *cluster.Audited, redirect string) (u openid.User, err error) {
+	a, _ := readAttempt(r)
+	setCookie(w, attemptCookie, "", -time.Second)
+	err = s.withProvider(r, v, func(p *openid.Provider) (err error) {
+		u, err = p.User(r.Context(), a, redirect, r.URL.Query())
+		return err
+	})
+	record.Object = fmt.Sprintf("%.255s", u.Subject) // users can often change their name
+	u.Name = fmt.Sprintf("%.100s", strings.Join(strings.FieldsFunc(u.Name, isBlank), " "))
+	return u, err
+}
+
+func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
+
 // SignInByProvider starts the session of a browser that returns from the OpenID provider.
 func (s *Server) SignInByProvider(w http.ResponseWriter, r *http.Request, redirect string) error {
-	var a openid.Attempt
-	if cookie, err := r.Cookie(attemptCookie); err == nil {
-		if parts := strings.Split(cookie.Value, "."); len(parts) == 3 {
-			a = openid.Attempt{State: parts[0], Nonce: parts[1], Verifier: parts[2]}
-		}
-	}
-	setCookie(w, attemptCookie, "", -time.Second)
 	return s.signIn(w, r, errs.Deniedf("the access of your group has ended"), func(v store.View, record *cluster.Audited) (*client, error) {
-		var u openid.User
-		err := s.withProvider(r, v, func(p *openid.Provider) (err error) {
-			u, err = p.User(r.Context(), a, redirect, r.URL.Query())
-			return err
-		})
+		u, err := s.providerUser(w, r, v, record, redirect)
 		if err != nil {
 			return nil, err
 		}
-		record.Object = fmt.Sprintf("%.255s", u.Subject) // users can often change their name
-		c := &client{User: fmt.Sprintf("%.100s", strings.Join(strings.Fields(u.Name), " ")), Grants: grantsOf(v, u.Groups, time.Now())}
+		c := &client{User: u.Name, Grants: grantsOf(v, u.Groups, time.Now())}
 		if len(c.Grants) == 0 {
 			return nil, errs.Deniedf("%s is in no group that has access to this swarm (groups: %.1000s)", c.User, cmp.Or(strings.Join(u.Groups, ", "), "none"))
 		}
