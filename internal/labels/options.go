@@ -14,66 +14,67 @@ import (
 // Options are the parsed labels of an object. There is one field for each label, which has its zero value if the
 // label is not set or not valid.
 type Options struct {
-	Affinity         bool
-	Allow            []string // AllowPrivileged, AllowDevices, AllowHost
-	Author           string   // see cluster.AuthorOf
-	AuthorRevision   string   // id of a config
-	Devices          DeviceList
-	EnvTemplates     bool
-	Fence            time.Duration
-	Follow           time.Duration // time between two checks
-	FollowAge        time.Duration
-	FollowWindow     Window
-	Gateway          bool
-	GatewayCert      bool
-	HookOf           string   // id of a service
-	HookPost         []string // command and arguments
-	HookPre          []string
-	HookTimeout      time.Duration
-	HTTPHost         []HostPath
-	HTTPLogin        []string // names of grants, and groups after LoginGroup
-	HTTPMaxBody      int64    // bytes
-	HTTPPort         int
-	HTTPRate         int // requests per second of one client
-	HTTPRawPath      bool
-	HTTPScheme       string // SchemeHTTP, SchemeHTTPS, SchemeH2C
-	HTTPSources      []netip.Prefix
-	HTTPSticky       bool
-	HTTPTLS          string // TLSACME, TLSLocal, TLSOff
-	IP               []netip.Addr
-	IPC              bool
-	LabelTemplates   bool
-	Middlewares      Sharing
-	PID              bool
-	Privileged       bool
-	PublishAddress   []PublishedAt
-	PublishFloat     []netip.Prefix
-	PublishProxy     uint8          // version of the PROXY protocol
-	PublishSources   []netip.Prefix // sorted, none contains another
-	Rebalance        int
-	Registry         []string // HOST:PORT
-	RegistryCA       string
-	RestartBackoff   time.Duration
-	RestartUnhealthy bool
-	Scale            Range   // of replicas
-	ScaleCPU         float64 // share of the reservation that tasks use on average
-	ScaleIdle        time.Duration
-	ScaleMemory      float64
-	ScaleRequests    int    // per second and task
-	Schedule         string // valid for package cronspec
-	ScheduleLate     time.Duration
-	ScheduleOverlap  string // OverlapForbid, OverlapReplace, OverlapAllow
-	SchedulePaused   bool
-	ScheduleZone     string
-	SecretEnv        []SecretVar
-	StackOutcome     string // OutcomeFailed, OutcomeUnfinished
-	StackRevision    int
-	StackSum         string
-	UTS              bool
-	Underlay         bool // WireGuard
-	UnreadyGrace     time.Duration
-	Weight           *Share
-	Whoami           string
+	Affinity           bool
+	Allow              []string // AllowPrivileged, AllowDevices, AllowHost
+	Author             string   // see cluster.AuthorOf
+	AuthorRevision     string   // id of a config
+	Devices            DeviceList
+	EnvTemplates       bool
+	Fence              time.Duration
+	Follow             time.Duration // time between two checks
+	FollowAge          time.Duration
+	FollowWindow       Window
+	Gateway            bool
+	GatewayCert        bool
+	GatewayCredentials bool
+	HookOf             string   // id of a service
+	HookPost           []string // command and arguments
+	HookPre            []string
+	HookTimeout        time.Duration
+	HTTPHost           []HostPath
+	HTTPLogin          []string // names of grants, and groups after LoginGroup
+	HTTPMaxBody        int64    // bytes
+	HTTPPort           int
+	HTTPRate           int // requests per second of one client
+	HTTPRawPath        bool
+	HTTPScheme         string // SchemeHTTP, SchemeHTTPS, SchemeH2C
+	HTTPSources        []netip.Prefix
+	HTTPSticky         bool
+	HTTPTLS            string // TLSACME, TLSLocal, TLSOff
+	IP                 []netip.Addr
+	IPC                bool
+	LabelTemplates     bool
+	Middlewares        Sharing
+	PID                bool
+	Privileged         bool
+	PublishAddress     []PublishedAt
+	PublishFloat       []netip.Prefix
+	PublishProxy       uint8          // version of the PROXY protocol
+	PublishSources     []netip.Prefix // sorted, none contains another
+	Rebalance          int
+	Registry           []string // HOST:PORT
+	RegistryCA         string
+	RestartBackoff     time.Duration
+	RestartUnhealthy   bool
+	Scale              Range   // of replicas
+	ScaleCPU           float64 // share of the reservation that tasks use on average
+	ScaleIdle          time.Duration
+	ScaleMemory        float64
+	ScaleRequests      int    // per second and task
+	Schedule           string // valid for package cronspec
+	ScheduleLate       time.Duration
+	ScheduleOverlap    string // OverlapForbid, OverlapReplace, OverlapAllow
+	SchedulePaused     bool
+	ScheduleZone       string
+	SecretEnv          []SecretVar
+	StackOutcome       string // OutcomeFailed, OutcomeUnfinished
+	StackRevision      int
+	StackSum           string
+	UTS                bool
+	Underlay           bool // WireGuard
+	UnreadyGrace       time.Duration
+	Weight             *Share
+	Whoami             string
 
 	invalid map[string]error // by label
 }

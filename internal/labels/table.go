@@ -95,6 +95,13 @@ var table = []Label{
 		Help:    "Has the gateway use the certificate in the secret for its names: PEM blocks with the chain and the key.",
 	},
 	{
+		Name: GatewayCredentials, On: []Noun{Secret}, Example: "true",
+		parse:   func(o *Options, v string) error { return set(&o.GatewayCredentials, v, boolean) },
+		Values:  "`true`, `false`",
+		Default: "An ordinary secret",
+		Help:    "Allows the secret as `--dns-secret` or `--acme-eab-secret` of `skep gateway enable`, which sets the label. Only admins can mount it.",
+	},
+	{
 		Name: HookOf, On: []Noun{Service}, Example: "ID",
 		parse:   func(o *Options, v string) error { return set(&o.HookOf, v, text) },
 		Values:  "Id of a service",
