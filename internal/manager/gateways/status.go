@@ -39,11 +39,11 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		compiled := cmp.Or(routes[s.ID], &route.Service{})
-		unreachable := a.backendProblems(v, s)
-		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), unreachable)
+		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec))
+		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			routed := routedService(v, s, compiled, own)
-			routed.Problems, routed.Failing = problems, len(unreachable) > 0 || compiled.Refusal() != ""
+			routed.Problems, routed.Failing = problems, len(failures) > 0 || compiled.Refusal() != ""
 			out.Services = append(out.Services, routed)
 		}
 	}
