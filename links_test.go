@@ -13,7 +13,7 @@ func TestOnlyTheGatewayLinksItsLibraries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, library := range []string{"github.com/caddyserver/certmagic", "github.com/quic-go/"} {
+	for _, library := range []string{"github.com/mholt/acmez", "github.com/quic-go/"} {
 		if strings.Contains(string(out), library) {
 			t.Errorf("the daemon or the command line links %s", library)
 		}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -9,15 +10,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
+	"strings"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
 )
 
 const (
@@ -28,33 +33,71 @@ const (
 // certificateOptions are the flags of `skep gateway enable` about certificates.
 type certificateOptions struct {
 	cluster.CertificateSettings
-	caFile string
-	noACME bool
+	caFile, provider string
+	noACME           bool
 }
 
 func (o *certificateOptions) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.Email, "email", "", "Address at which the authority can reach you")
+	f.StringVar(&o.Email, "email", "", "Contact address of the ACME account; expect no warnings about expiry there")
 	f.StringVar(&o.Directory, "acme-directory", letsEncrypt, "URL of the authority that issues certificates")
 	f.StringVar(&o.caFile, "acme-ca", "", "File with the CA that verifies the authority, if the hosts do not trust it")
+	f.StringVar(&o.Profile, "acme-profile", "", "Kind of certificates to order (e.g., shortlived)")
+	f.StringVar(&o.EABKeyID, "acme-eab-id", "", "Key id for external account binding")
+	f.StringVar(&o.EABSecret, "acme-eab-secret", "", "Secret with the HMAC key for external account binding")
 	f.BoolVar(&o.noACME, "no-acme", false, "Order no certificates; use only secrets and the local authority")
-	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-directory")
-	cmd.MarkFlagsMutuallyExclusive("no-acme", "acme-ca")
+	f.StringVar(&o.provider, "dns", "", `Use the DNS challenge: "rfc2136", "cloudflare" or an image that sets the records; "" turns it off`)
+	f.StringVar(&o.DNS.Secret, "dns-secret", "", "Secret with the credentials of the DNS provider")
+	f.StringVar(&o.DNS.Server, "dns-server", "", "Name server that takes the updates of rfc2136 (HOST[:PORT])")
+	f.StringSliceVar(&o.DNS.Resolvers, "dns-resolver", nil, "Name servers for checking the records, instead of the node's (HOST[:PORT])")
+	f.StringSliceVar(&o.DNS.Zones, "dns-zone", nil, "Use the DNS challenge only for these domains and the names below them")
+	f.DurationVar(&o.DNS.Timeout, "dns-timeout", cluster.DNSSettings{}.Wait(), "Time for a record to reach the name servers")
+	f.StringSliceVar(&o.DNS.Wildcards, "wildcard", nil, "Order these wildcards (*.DOMAIN) in place of the names that they cover")
+	for _, name := range []string{"acme-directory", "acme-ca", "acme-profile", "acme-eab-id", "dns"} {
+		cmd.MarkFlagsMutuallyExclusive("no-acme", name)
+	}
+}
+
+// applyDNS changes the provider. The server and the secret are those of one provider, and do not pass to the next.
+func (o *certificateOptions) applyDNS(s *cluster.DNSSettings) {
+	provider, image := o.provider, ""
+	switch provider {
+	case "":
+		*s = cluster.DNSSettings{}
+	case cluster.DNSRFC2136, cluster.DNSCloudflare:
+	default:
+		provider, image = cluster.DNSImage, o.provider
+	}
+	if provider != s.Provider {
+		s.Server, s.Secret = "", ""
+	}
+	s.Provider, s.Image = provider, image
 }
 
 // apply changes the settings for which flags were given.
-func (o *certificateOptions) apply(_ context.Context, _ command.Cli, s *cluster.CertificateSettings, flags *pflag.FlagSet) error {
+func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *cluster.CertificateSettings, flags *pflag.FlagSet) error {
+	if flags.Changed("dns") {
+		o.applyDNS(&s.DNS)
+	}
+	if flags.Changed("acme-directory") && o.Directory != s.Directory { // an external account belongs to one authority
+		s.EABKeyID, s.EABSecret = "", ""
+	}
+	if o.noACME {
+		*s = cluster.CertificateSettings{Email: s.Email}
+	} else if flags.Changed("no-acme") && s.Directory == "" {
+		s.Directory = letsEncrypt
+	}
 	for name, set := range map[string]func(){
 		"email": func() { s.Email = o.Email }, "acme-directory": func() { s.Directory = o.Directory }, "acme-ca": func() { s.DirectoryCA = "" },
+		"acme-profile": func() { s.Profile = o.Profile }, "acme-eab-id": func() { s.EABKeyID = o.EABKeyID },
+		"acme-eab-secret": func() { s.EABSecret = o.EABSecret }, "dns-secret": func() { s.DNS.Secret = o.DNS.Secret },
+		"dns-server": func() { s.DNS.Server = o.DNS.Server }, "dns-resolver": func() { s.DNS.Resolvers = o.DNS.Resolvers },
+		"dns-zone": func() { s.DNS.Zones = domainNames(o.DNS.Zones) }, "wildcard": func() { s.DNS.Wildcards = domainNames(o.DNS.Wildcards) },
+		"dns-timeout": func() { s.DNS.Timeout = o.DNS.Timeout },
 	} {
 		if flags.Changed(name) {
 			set()
 		}
-	}
-	if o.noACME {
-		s.Directory, s.DirectoryCA = "", ""
-	} else if flags.Changed("no-acme") && s.Directory == "" {
-		s.Directory = letsEncrypt
 	}
 	if o.caFile != "" {
 		pem, err := os.ReadFile(o.caFile)
@@ -66,7 +109,59 @@ func (o *certificateOptions) apply(_ context.Context, _ command.Cli, s *cluster.
 		}
 		s.DirectoryCA = string(pem)
 	}
+	return markCredentials(ctx, docker.Client(), s.Secrets())
+}
+
+func domainNames(given []string) (names []string) {
+	for _, name := range given {
+		names = append(names, strings.ToLower(strings.TrimSuffix(name, ".")))
+	}
+	return names
+}
+
+// markCredentials gives secrets the label with which only admins can mount or change them.
+func markCredentials(ctx context.Context, api client.APIClient, names []string) error {
+	for _, name := range names {
+		found, err := api.SecretInspect(ctx, name, client.SecretInspectOptions{})
+		if err != nil {
+			return err
+		}
+		s := found.Secret
+		if s.Spec.Name != name {
+			return fmt.Errorf("give the secret %s by its name, %s", name, s.Spec.Name)
+		}
+		foreign := cluster.AuthorOf(s.Spec.Labels).Limited() || s.Spec.Labels[cluster.LabelStack] != "" // the manager refuses these
+		if foreign || s.Spec.Labels[labels.GatewayCredentials] == "true" {
+			continue
+		}
+		s.Spec.Labels = maps.Collect(maps.All(s.Spec.Labels))
+		s.Spec.Labels[labels.GatewayCredentials] = "true"
+		if _, err := api.SecretUpdate(ctx, s.ID, client.SecretUpdateOptions{Version: s.Version, Spec: s.Spec}); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// printCertificates prints the lines of `gateway status` about orders.
+func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
+	fmt.Fprintf(out, "Certificates: %s\n", printable(cmp.Or(s.Directory, "from secrets and the local authority only")))
+	if o.Account != "" {
+		fmt.Fprintf(out, "Account:      %s\n", printable(o.Account))
+	}
+	if s.DNS.Provider != "" {
+		fmt.Fprintf(out, "DNS:          %s, for %s\n", printable(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
+	}
+	for _, w := range o.Wildcards {
+		text, expires := describeCertificate(&w.Certificate)
+		if expires != "" {
+			text += ", expires " + expires
+		}
+		if w.Certificate.Error != "" {
+			text += ": no new certificate: " + w.Certificate.Error + "; then run: skep gateway retry"
+		}
+		fmt.Fprintf(out, "Wildcard:     %s\n", printable(w.Name+": "+text))
+	}
 }
 
 func gatewayImportCommand(docker command.Cli) *cobra.Command {

@@ -3,103 +3,95 @@ package certs
 import (
 	"context"
 	"crypto/ecdsa"
-	"crypto/rand"
-	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
-	"sync"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/caddyserver/certmagic"
+	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
-	"go.uber.org/zap"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/labels"
 )
 
 const (
-	orderTimeout = 5 * time.Minute
-	pollTimeout  = 90 * time.Second // for the authority to validate, and again to issue
-	probeTimeout = 10 * time.Second
-	probeCache   = time.Minute
+	orderTimeout   = 5 * time.Minute  // without the time for DNS
+	pollTimeout    = 90 * time.Second // for the authority to validate, and again to issue
+	requestTimeout = 30 * time.Second
+	probeTimeout   = 10 * time.Second
+	probeCache     = time.Minute
+	maxResponse    = 1 << 20
+	// maxRetryAfter is the longest window of Let's Encrypt's rate limits.
+	maxRetryAfter = 7 * 24 * time.Hour
 )
 
-// acmeAuthority orders certificates with certmagic's issuer. It uses neither certmagic's cache nor its
-// maintenance, which retry and poll on each node separately.
+// acmeAuthority orders certificates from one ACME directory.
 type acmeAuthority struct {
-	id      string
-	public  bool
-	issuer  *certmagic.ACMEIssuer
-	storage *issuerStorage
-	client  *http.Client
-	reached atomic.Pointer[time.Time] // the last successful probe
+	cfg       Config
+	id        string
+	public    bool
+	storage   *storage
+	transport *http.Transport
+	reached   atomic.Pointer[time.Time] // the last successful probe
+	// accountLock excludes the other queues of this node, which have the same holder name.
+	accountLock chan struct{}
 }
 
-// removeRateLimit turns off certmagic's limit of one order a second, with which 2,000 names would take half an hour.
-// The queues bound the orders of the swarm, and an authority that refuses one causes a wait.
-var removeRateLimit = sync.OnceFunc(func() { certmagic.RateLimitEvents, certmagic.RateLimitEventsWindow = 0, 0 })
-
 func newACMEAuthority(cfg Config, s *storage) (*acmeAuthority, error) {
-	removeRateLimit()
 	u, err := url.Parse(cfg.Directory)
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 		return nil, errs.Invalidf("ACME directory %q: must be an https:// URL", cfg.Directory)
 	}
-	sum := sha256.Sum256([]byte(cfg.Directory))
-	log, files := zap.NewNop(), newIssuerStorage(s)
 	return &acmeAuthority{
-		storage: files,
-		id:      hex.EncodeToString(sum[:6]),
-		public:  labels.PublicAuthority(u.Hostname()),
-		issuer: certmagic.NewACMEIssuer(&certmagic.Config{Storage: files, Logger: log}, certmagic.ACMEIssuer{
-			CA:                      cfg.Directory,
-			TestCA:                  cfg.Directory, // or certmagic would fill in a staging directory
-			Email:                   cfg.Email,
-			Agreed:                  true,
-			TrustedRoots:            cfg.Roots,
-			DisableTLSALPNChallenge: true,
-			ListenHost:              "127.0.0.1",
-			CertObtainTimeout:       pollTimeout,
-			Logger:                  log,
-		}),
-		client: &http.Client{Timeout: probeTimeout, Transport: &http.Transport{
-			Proxy:             http.ProxyFromEnvironment,
-			TLSClientConfig:   &tls.Config{RootCAs: cfg.Roots},
-			DisableKeepAlives: true,
-		}},
+		cfg: cfg, id: status.AuthorityID(cfg.Directory), public: labels.PublicAuthority(u.Hostname()), storage: s, accountLock: make(chan struct{}, 1),
+		transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: cfg.Roots}, ForceAttemptHTTP2: true, IdleConnTimeout: 30 * time.Second,
+		},
 	}, nil
 }
 
-// start prepares the issuer. Certmagic opens its own listener for challenges unless its port accepts connections,
-// so it is given a loopback port that does; the gateway answers with HandleChallenge.
-func (a *acmeAuthority) start(ctx context.Context) (stop func(), err error) {
-	a.storage.running = ctx
-	if a.issuer.Email != "" {
-		// PreCheck selects the account of the address.
-		if err := a.issuer.PreCheck(ctx, nil, false); err != nil {
-			return nil, err
-		}
-	}
-	listener, err := net.Listen("tcp", net.JoinHostPort(a.issuer.ListenHost, "0"))
+// retryRecorder bounds the responses for one goroutine, and notes the header Retry-After of the last refusal, which the
+// library drops.
+type retryRecorder struct {
+	next  http.RoundTripper
+	after time.Duration
+}
+
+func (r *retryRecorder) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := r.next.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
-	a.issuer.AltHTTPPort = listener.Addr().(*net.TCPAddr).Port
-	server := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Second}
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = server.Serve(listener) })
-	return func() {
-		server.Close()
-		wg.Wait()
-	}, nil
+	if resp.StatusCode >= http.StatusBadRequest {
+		r.after = 0
+		if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusServiceUnavailable {
+			r.after = parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
+		}
+	}
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
+	return resp, nil
+}
+
+// parseRetryAfter returns the wait that a header asks for, or zero.
+func parseRetryAfter(value string, now time.Time) (wait time.Duration) {
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
+		wait = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(value); err == nil {
+		wait = at.Sub(now)
+	}
+	return min(max(wait, 0), maxRetryAfter)
+}
+
+func (a *acmeAuthority) newClient(r *retryRecorder) *acme.Client {
+	r.next = a.transport
+	return &acme.Client{Directory: a.cfg.Directory, UserAgent: "skep", PollTimeout: pollTimeout, HTTPClient: &http.Client{Transport: r, Timeout: requestTimeout}}
 }
 
 // probe checks that this node can reach the directory, so that one that cannot does not take a lock.
@@ -107,47 +99,107 @@ func (a *acmeAuthority) probe(ctx context.Context) error {
 	if at := a.reached.Load(); at != nil && time.Since(*at) < probeCache {
 		return nil
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.issuer.CA, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.cfg.Directory, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := a.client.Do(req)
+	resp, err := (&http.Client{Transport: a.transport, Timeout: probeTimeout}).Do(req)
 	if err != nil {
 		return err
 	}
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers with %s", a.issuer.CA, resp.Status)
+		return fmt.Errorf("%s answers with %s", a.cfg.Directory, resp.Status)
 	}
 	a.reached.Store(new(time.Now()))
 	return nil
 }
 
-// order places one order and returns the chain in PEM.
-func (a *acmeAuthority) order(ctx context.Context, name string, key *ecdsa.PrivateKey) ([]byte, error) {
-	var template x509.CertificateRequest
-	template.DNSNames, template.IPAddresses = alternativeNames(name)
-	der, err := x509.CreateCertificateRequest(rand.Reader, &template, key)
+// refusal is the error for an order that the authority has refused.
+type refusal struct {
+	problem    acme.Problem
+	retryAfter time.Duration // zero unless the authority has named a wait
+}
+
+func (r refusal) Error() string {
+	text := fmt.Sprintf("the certificate authority refused: %s (%s)", r.problem.Detail, r.problem.Type)
+	if r.problem.Type == acme.ProblemTypeRateLimited {
+		text += "; this is a rate limit: many new names of one domain need a wildcard (skep gateway enable --wildcard)"
+	}
+	return text
+}
+
+// order places one order and returns the chain in PEM. If dns is nil, it uses the HTTP challenge.
+func (a *acmeAuthority) order(ctx context.Context, h host, key *ecdsa.PrivateKey, dns *dnsSolver) ([]byte, error) {
+	csr, err := acmez.NewCSR(key, []string{h.name})
 	if err != nil {
 		return nil, err
 	}
-	csr, err := x509.ParseCertificateRequest(der)
+	params, err := acmez.OrderParametersFromCSR(acme.Account{}, csr)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	params.Profile = a.cfg.Profile
+	recorder, timeout := &retryRecorder{}, orderTimeout
+	client := &acmez.Client{Client: a.newClient(recorder), ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeHTTP01: httpSolver{a.storage, ctx}}}
+	if dns != nil {
+		client.ChallengeSolvers = map[string]acmez.Solver{acme.ChallengeTypeDNS01: dns}
+		timeout += 3 * dns.timeout // two jobs and the propagation
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	issued, err := a.issuer.Issue(ctx, csr)
+	chain, err := a.obtain(ctx, client, params, h)
 	if err == nil {
-		return issued.Certificate, nil
+		return chain, nil
+	}
+	if failure, ok := errors.AsType[dnsError](err); ok {
+		return nil, failure
 	}
 	if problem, ok := errors.AsType[acme.Problem](err); ok && problem.Detail != "" {
-		return nil, fmt.Errorf("the certificate authority refused: %s (%s)", problem.Detail, problem.Type)
+		return nil, refusal{problem, recorder.after}
+	}
+	if recorder.after > 0 {
+		return nil, refusal{acme.Problem{Detail: err.Error(), Type: "Retry-After"}, recorder.after}
 	}
 	if isNetworkError(err) {
 		a.reached.Store(nil)
 	}
 	return nil, err
+}
+
+// obtain runs an order. It repeats it without what the authority does not know: the account or the replaced certificate.
+func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params acmez.OrderParameters, h host) ([]byte, error) {
+	directory, err := client.GetDirectory(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if directory.RenewalInfo != "" && h.ownsCertificate() {
+		params.Replaces = h.cert.Leaf // RFC 9773, which exempts the order from Let's Encrypt's rate limits
+	}
+	for lost := ""; ; {
+		if params.Account, err = a.account(ctx, client.Client, lost); err != nil {
+			return nil, err
+		}
+		chains, err := client.ObtainCertificate(ctx, params)
+		problem, refused := errors.AsType[acme.Problem](err)
+		switch {
+		case err == nil && len(chains) == 0:
+			return nil, errors.New("the certificate authority sent no certificate")
+		case err == nil:
+			return chains[0].ChainPEM, nil
+		case problem.Type == acme.ProblemTypeAccountDoesNotExist && lost == "":
+			lost = params.Account.Location
+		case refused && params.Replaces != nil && problem.Type != acme.ProblemTypeRateLimited && strings.HasPrefix(err.Error(), "creating new order"):
+			params.Replaces = nil
+		default:
+			return nil, err
+		}
+	}
+}
+
+func isProblem(err error, kind string) bool {
+	problem, ok := errors.AsType[acme.Problem](err)
+	return ok && problem.Type == kind
 }
 
 // isNetworkError reports whether a request to the authority got no response.
@@ -158,12 +210,5 @@ func isNetworkError(err error) bool {
 
 // renewalWindow returns when the authority wants c to be renewed (RFC 9773).
 func (a *acmeAuthority) renewalWindow(ctx context.Context, c *certificate) (acme.RenewalInfo, error) {
-	return a.issuer.GetRenewalInfo(ctx, certmagic.Certificate{Certificate: c.Certificate})
-}
-
-func alternativeNames(name string) ([]string, []net.IP) {
-	if ip := net.ParseIP(name); ip != nil {
-		return nil, []net.IP{ip}
-	}
-	return []string{name}, nil
+	return a.newClient(&retryRecorder{}).GetRenewalInfo(ctx, c.Leaf)
 }

@@ -91,7 +91,7 @@ func TestUnknownTokensShareListings(t *testing.T) {
 	for _, token := range []string{"", "short", "../" + status.RootPrivateKey, strings.Repeat("a", 1000)} {
 		request(token)
 	}
-	if lists, gets := s.storage.count("list"), s.storage.count("get"); lists > 50 || gets > 0 {
+	if lists, gets := s.storage.count("list"), s.storage.count("get"); lists > 50 || gets > 1 { // the one is for the account
 		t.Errorf("1000 requests caused %d listings and %d reads", lists, gets)
 	}
 }
@@ -274,12 +274,9 @@ func TestAccountThatTheAuthorityHasLostIsReplaced(t *testing.T) {
 	n := s.start()
 	manageShop(n)
 	s.waitIssued(shop)
-	for _, key := range s.storage.keys("acme/") {
-		data := strings.ReplaceAll(string(s.storage.file(key).Data), "/my-account/", "/my-account/lost")
-		if err := s.storage.Put(t.Context(), key, []byte(data)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	lost := s.account()
+	lost.URL += "lost"
+	put(t, s.storage, status.AccountKey(n.acme.id), lost)
 	manage(labels.TLSACME, []string{"blog.example.com"}, n)
 	s.waitIssued("blog.example.com")
 	if s.ca.Accounts() < 2 {
@@ -379,7 +376,7 @@ func TestManyNames(t *testing.T) {
 		}
 		t.Logf("%d names on 3 nodes: %s, calls %v, %d entries listed, %d files of %d bytes",
 			count, time.Since(start).Round(time.Millisecond), s.storage.calls, s.storage.listed, len(s.storage.files), size)
-		if n := s.ca.Accounts(); n != 1 || mostParallel > acmeQueues {
+		if n := s.ca.Accounts(); n != 1 || mostParallel > status.Queues {
 			t.Errorf("%d accounts, %d parallel orders", n, mostParallel)
 		}
 		if limit := len(nodes) * s.storage.calls["put"]; s.storage.listed > limit {

@@ -61,7 +61,7 @@ func newCertificate(h host, key *ecdsa.PrivateKey, chain []byte, now time.Time) 
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := c.Leaf.VerifyHostname(h.name); err != nil {
+	if err := c.Leaf.VerifyHostname(strings.Replace(h.name, "*", "any", 1)); err != nil {
 		return nil, nil, err
 	}
 	if c.expired(now) {

@@ -17,7 +17,7 @@ const challengePath = "/.well-known/acme-challenge/"
 // validToken matches base64url of at least the 128 bits that RFC 8555 requires.
 var validToken = regexp.MustCompile(`^[A-Za-z0-9_-]{22,256}$`)
 
-// challenge is the part of certmagic's challenge file that answers an HTTP-01 request.
+// challenge is the file that answers an HTTP-01 request.
 type challenge struct {
 	Token            string `json:"token"`
 	KeyAuthorization string `json:"keyAuthorization"`

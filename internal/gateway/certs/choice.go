@@ -146,7 +146,7 @@ func (m *Manager) host(name string, now time.Time) (host, bool) {
 	h := host{name: name, source: status.SourceLocal, authority: m.authorityID(source)}
 	if source == labels.TLSACME {
 		h.source, h.directory = status.SourceACME, m.directory
-		h.publicOnly = m.acme != nil && m.acme.public
+		h.publicOnly = m.acme != nil && m.acme.public && !(m.acme.cfg.Profile != "" && publicAddress(name))
 	}
 	m.mirror.fill(&h)
 	if c := own.find(name, nil, now); c != nil {
@@ -160,6 +160,12 @@ func (m *Manager) host(name string, now time.Time) (host, bool) {
 		h.awaitsWildcard = w.obstacle() == "" && (w.cert == nil || w.cert.expired(now)) && (!w.statusApplies() || w.status.Error == "")
 	}
 	return h, source != ""
+}
+
+// publicAddress reports whether a name is an IP address on the internet, which some profiles certify.
+func publicAddress(name string) bool {
+	addr, _ := netip.ParseAddr(name)
+	return addr.IsGlobalUnicast() && !addr.IsPrivate()
 }
 
 // substitute lets an imported certificate or a wildcard stand in for the name's own. They are preferred to a local

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
@@ -49,8 +50,6 @@ type step struct {
 func newQueue(m *Manager, index int) *queue {
 	return &queue{m: m, index: index, reported: map[string]report{}}
 }
-
-func (q *queue) lockName() string { return fmt.Sprintf("queue-%d", q.index) }
 
 func (q *queue) run(ctx context.Context) {
 	for ctx.Err() == nil {
@@ -113,7 +112,7 @@ func (q *queue) work(ctx context.Context, steps []step) time.Duration {
 	if unreachable != nil && !slices.ContainsFunc(steps, reports) {
 		return q.unreachablePause()
 	}
-	l, err := q.m.storage.tryLock(ctx, q.lockName())
+	l, err := q.m.storage.tryLock(ctx, status.QueueLock(q.index))
 	if err != nil {
 		q.lockPause = min(max(2*q.lockPause, q.m.timing.retry), 8*q.m.timing.retry)
 		return q.lockPause
@@ -182,7 +181,7 @@ func (q *queue) batch(ctx context.Context, l *lock, steps []step) error {
 // issue obtains and stores a certificate, or records the failure. It returns an error if it did neither.
 func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	outages := q.m.storage.outages.Load()
-	cert, file, err := q.obtain(ctx, h)
+	cert, file, err := q.obtain(ctx, &h)
 	if isNetworkError(err) && q.m.storage.outages.Load() == outages {
 		q.noteUnreachable(ctx, err)
 		q.reportAll(ctx, []step{{h, actionIssue}}, err)
@@ -206,20 +205,46 @@ func (q *queue) issue(ctx context.Context, l *lock, h host) error {
 	}
 	s := h.failed(err, time.Now(), q.m.timing.backoff)
 	q.m.log.Error("certificate order failed", "host", h.name, "failures", s.Failures, "next", s.NextAttempt, "err", err)
-	return q.write(ctx, s)
+	r, _ := errors.AsType[refusal](err)
+	err = q.write(ctx, s)
+	// A limit of the account, such as Let's Encrypt's 300 orders in three hours, would refuse the next names too.
+	sleep(ctx, min(r.retryAfter, 5*q.m.timing.retry))
+	return err
 }
 
-// obtain returns a new certificate with a new key, and its file.
-func (q *queue) obtain(ctx context.Context, h host) (*certificate, []byte, error) {
+// obtain returns a new certificate with a new key, and its file. It notes the kind of challenge in h.
+func (q *queue) obtain(ctx context.Context, h *host) (*certificate, []byte, error) {
+	dns, err := q.chooseChallenge(ctx, h)
+	if err != nil {
+		return nil, nil, err
+	}
 	key, err := newKey()
 	if err != nil {
 		return nil, nil, err
 	}
-	chain, err := q.m.acme.order(ctx, h.name, key)
+	chain, err := q.m.acme.order(ctx, *h, key, dns)
 	if err != nil {
 		return nil, nil, err
 	}
-	return newCertificate(h, key, chain, time.Now())
+	return newCertificate(*h, key, chain, time.Now())
+}
+
+// chooseChallenge returns the solver for the DNS challenge of a name, or nil for the HTTP challenge.
+func (q *queue) chooseChallenge(ctx context.Context, h *host) (*dnsSolver, error) {
+	dns := status.DNS{Reason: "the gateway has no --dns"}
+	if h.byDNS = q.m.acme.cfg.DNS; h.byDNS {
+		if err := q.m.storage.ask(ctx, status.CallDNS, status.Request{Name: h.name}, &dns); err != nil {
+			return nil, dnsError{err}
+		}
+		if dns.Provider != "" {
+			return q.m.newDNSSolver(h.name, dns)
+		}
+		h.byDNS, h.notByDNS = false, dns.Reason
+	}
+	if strings.HasPrefix(h.name, "*.") {
+		return nil, dnsError{fmt.Errorf("a wildcard needs it, but %s", dns.Reason)}
+	}
+	return nil, nil
 }
 
 func (q *queue) write(ctx context.Context, s status.Status) error {

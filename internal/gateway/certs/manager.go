@@ -9,7 +9,6 @@ package certs
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
@@ -21,25 +20,33 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// All nodes must agree on the queue of a name, so these numbers are part of the format of the storage.
-const (
-	acmeQueues = 8
-	localQueue = acmeQueues // the index of the queue of the local authority
-)
+// localQueue is the index of the queue of the local authority.
+const localQueue = status.Queues
 
 // Config configures a Manager.
 type Config struct {
 	Storage feed.Storage
+	// Leader is needed only with DNS or Binding.
+	Leader feed.Leader
 	// Node names this process in locks and logs. It must be unique in the swarm.
 	Node string
 	// Directory is the URL of the ACME directory. If it is empty, no certificates are ordered.
 	Directory string
 	// Email is the contact address of the ACME account. It may be empty.
 	Email string
+	// Profile is the kind of certificate to order. If it is empty, the authority chooses.
+	Profile string
+	// Binding is the key id of an external account, whose key the leader has.
+	Binding string
+	// DNS means that the leader is asked before each order whether to use the DNS challenge.
+	DNS bool
+	// Wildcards are ordered although no route has them.
+	Wildcards []string
 	// Roots verify the TLS certificate of Directory. If Roots is nil, those of the system are used.
 	Roots *x509.CertPool
 	// If Log is nil, nothing is logged.
@@ -80,6 +87,7 @@ type Manager struct {
 	log       *slog.Logger
 	timing    timing
 	directory string
+	wildcards []string
 	storage   *storage
 	mirror    *mirror
 	acme      *acmeAuthority // nil without a directory
@@ -89,7 +97,7 @@ type Manager struct {
 
 	mu        sync.RWMutex      // the maps are replaced, never modified
 	names     map[string]string // host name → labels.TLSACME or labels.TLSLocal; nil before Manage
-	queued    [acmeQueues + 1][]string
+	queued    [localQueue + 1][]string
 	own       ownCertificates
 	addresses []string // the names that are IP addresses, sorted
 }
@@ -102,8 +110,8 @@ func newManager(cfg Config, t timing) (*Manager, error) {
 		return nil, errs.Invalidf("certificates need a storage and the name of the node")
 	}
 	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("component", "certs", "node", cfg.Node)
-	m := &Manager{log: log, timing: t, directory: cfg.Directory, changed: &signal{}, placeholder: sync.OnceValues(newPlaceholder)}
-	m.storage = &storage{shared: cfg.Storage, node: cfg.Node, timing: t}
+	m := &Manager{log: log, timing: t, directory: cfg.Directory, wildcards: cfg.Wildcards, changed: &signal{}, placeholder: sync.OnceValues(newPlaceholder)}
+	m.storage = &storage{shared: cfg.Storage, leader: cfg.Leader, node: cfg.Node, timing: t}
 	m.mirror = newMirror(m.storage, log, m.changed)
 	if cfg.Directory != "" {
 		var err error
@@ -116,13 +124,6 @@ func newManager(cfg Config, t timing) (*Manager, error) {
 
 // Run loads the certificates from the storage, and obtains and renews them until ctx ends. It returns nil then.
 func (m *Manager) Run(ctx context.Context) error {
-	if m.acme != nil {
-		stop, err := m.acme.start(ctx)
-		if err != nil {
-			return err
-		}
-		defer stop()
-	}
 	var wg sync.WaitGroup
 	wg.Go(func() { m.mirror.run(ctx) })
 	if m.mirror.refresh(ctx) == nil {
@@ -130,6 +131,12 @@ func (m *Manager) Run(ctx context.Context) error {
 			wg.Go(func() { newQueue(m, i).run(ctx) })
 		}
 		wg.Go(func() { m.runSweeps(ctx) })
+		if m.acme != nil {
+			defer m.acme.transport.CloseIdleConnections()
+			if err := m.acme.syncAccount(ctx); err != nil && ctx.Err() == nil {
+				m.log.Warn("ACME account is not updated; the next order tries again", "err", err)
+			}
+		}
 	}
 	wg.Wait()
 	return nil
@@ -138,6 +145,10 @@ func (m *Manager) Run(ctx context.Context) error {
 // Manage replaces the host names that need certificates; the values are labels.TLSACME or labels.TLSLocal.
 // If an update also changes the certificates from secrets, call SetOwn first, or their names may be ordered.
 func (m *Manager) Manage(names map[string]string) {
+	names = maps.Collect(maps.All(names))
+	for _, name := range m.wildcards {
+		names[name] = labels.TLSACME
+	}
 	m.mu.RLock()
 	same := m.names != nil && maps.Equal(m.names, names)
 	m.mu.RUnlock()
@@ -145,7 +156,7 @@ func (m *Manager) Manage(names map[string]string) {
 		return
 	}
 	valid := make(map[string]string, len(names))
-	var queued [acmeQueues + 1][]string
+	var queued [localQueue + 1][]string
 	var addresses []string
 	for name, source := range names {
 		if !labels.ValidHost(strings.TrimPrefix(name, "*.")) || source != labels.TLSACME && source != labels.TLSLocal {
@@ -169,7 +180,7 @@ func queueOf(name, source string) int {
 	if source == labels.TLSLocal {
 		return localQueue
 	}
-	return int(sha256.Sum256([]byte(name))[0] % acmeQueues)
+	return status.QueueOf(name)
 }
 
 // SetOwn replaces the certificates from secrets. They take precedence, and the names they cover are not ordered.

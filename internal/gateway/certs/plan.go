@@ -1,8 +1,12 @@
 package certs
 
 import (
+	"errors"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/labels"
@@ -32,6 +36,15 @@ type host struct {
 	renewAt        time.Time
 	status         status.Status
 	statusModified time.Time
+
+	// byDNS means that the last order used the DNS challenge. If the gateway has one, notByDNS says why it did not.
+	byDNS    bool
+	notByDNS string
+}
+
+// ownsCertificate reports whether cert was ordered for this name from the present authority.
+func (h host) ownsCertificate() bool {
+	return h.cert != nil && h.cert.authority == h.authority && (len(h.cert.Leaf.DNSNames) == 0 || slices.Contains(h.cert.Leaf.DNSNames, h.name))
 }
 
 type action int
@@ -113,26 +126,34 @@ func (h host) describe(now time.Time) status.Status {
 	return s
 }
 
-// failed returns the status after a failed order. The wait begins at first and doubles with each failure.
+// failed returns the status after a failed order. The wait begins at first and doubles with each failure, unless the
+// authority names one. That is how its rate limits are kept, which it counts for all clients of a domain together.
 func (h host) failed(err error, now time.Time, first time.Duration) status.Status {
 	s := h.describe(now)
 	s.Error, s.Failures = shorten(err.Error()), h.failures()+1
-	if !labels.PublicHost(h.name) {
-		s.Error += "; for a private name, " + localHint
+	if _, ofDNS := errors.AsType[dnsError](err); !ofDNS && !h.byDNS {
+		if h.notByDNS != "" {
+			s.Error += "; the DNS challenge was not used, because " + h.notByDNS
+		} else if !labels.PublicHost(h.name) {
+			s.Error += "; for a private name, use the DNS challenge (skep gateway enable --dns), " + localHint
+		}
 	}
-	wait := min(first<<min(max(s.Failures-1, 0), 20), maxBackoff)
-	if s.Failures == 1 && notListening(err) {
+	backoff := func(first time.Duration) time.Duration { return min(first<<min(max(s.Failures-1, 0), 20), maxBackoff) }
+	wait := backoff(first)
+	switch r, _ := errors.AsType[refusal](err); {
+	case r.retryAfter > 0:
+		wait = max(r.retryAfter, backoff(time.Second))
+	case s.Failures == 1 && !h.byDNS && notListening(r.problem):
 		wait = min(wait, startPause)
 	}
 	s.NextAttempt = now.Add(wait).UTC()
 	return s
 }
 
-// notListening reports whether the authority's connection for the challenge was refused or timed out. Authorities
-// say so only in the text of the problem.
-func notListening(err error) bool {
-	text := strings.ToLower(err.Error())
-	return strings.Contains(text, "connection refused") || strings.Contains(text, "timeout")
+// notListening reports whether the authority's connection for the HTTP challenge was refused or timed out.
+func notListening(p acme.Problem) bool {
+	text := strings.ToLower(p.Detail)
+	return p.Type == acme.ProblemTypeConnection && (strings.Contains(text, "connection refused") || strings.Contains(text, "timeout"))
 }
 
 // unreachable returns the status of a name that no node could order.

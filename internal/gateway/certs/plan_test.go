@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mholt/acmez/v3/acme"
+
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -64,9 +66,27 @@ func TestPrivateNamesAreOrderedFromPrivateAuthoritiesOnly(t *testing.T) {
 func TestAnOrderIsRepeatedSoonIfANodeDidNotListenYet(t *testing.T) {
 	h, now := host{name: "a.example.com", source: status.SourceACME}, time.Now()
 	for _, want := range []time.Duration{startPause, 30 * time.Minute} {
-		h.status = h.failed(errors.New("dial tcp 192.0.2.1:80: connect: connection refused"), now, 15*time.Minute)
+		h.status = h.failed(refusal{problem: acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}}, now, 15*time.Minute)
 		if got := h.status.NextAttempt.Sub(now); got != want {
 			t.Errorf("wait after failure %d: %v, want %v", h.status.Failures, got, want)
+		}
+	}
+}
+
+func TestOnlyAConnectionOrTheAuthorityShortensTheFirstWait(t *testing.T) {
+	now := time.Now()
+	for _, tc := range []struct {
+		err  error
+		want time.Duration
+	}{
+		{refusal{problem: acme.Problem{Type: acme.ProblemTypeDNS, Detail: "timeout"}}, 15 * time.Minute},
+		{dnsError{errors.New("i/o timeout")}, 15 * time.Minute},
+		{refusal{retryAfter: parseRetryAfter("5", now)}, 5 * time.Second},
+		{refusal{retryAfter: parseRetryAfter("Fri, 31 Dec 2100 23:59:59 GMT", now)}, maxRetryAfter},
+		{refusal{retryAfter: parseRetryAfter("-1", now)}, 15 * time.Minute},
+	} {
+		if got := acmeHost(shop).failed(tc.err, now, 15*time.Minute).NextAttempt.Sub(now); got != tc.want {
+			t.Errorf("wait after %#v: %v, want %v", tc.err, got, tc.want)
 		}
 	}
 }

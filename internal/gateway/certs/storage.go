@@ -8,10 +8,11 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
 	"github.com/skep-dev/skep/internal/gateway/feed"
 )
 
-// Keys in the storage, besides those of package status and those of certmagic's account below "acme/".
+// Keys in the storage, besides those of package status.
 const (
 	challengePrefix = "challenges/" // + host name
 	renewalPrefix   = "renewals/"   // + host name
@@ -27,6 +28,7 @@ const (
 // storage limits the duration of calls to a feed.Storage and counts its outages.
 type storage struct {
 	shared feed.Storage
+	leader feed.Leader
 	node   string
 	timing timing
 	// outages increases with each failed call. An order that fails while it increases causes no back-off.
@@ -71,6 +73,21 @@ func (s *storage) put(ctx context.Context, key string, data []byte) error {
 
 func (s *storage) delete(ctx context.Context, key string) error {
 	return s.call(ctx, func(ctx context.Context) error { return s.shared.Delete(ctx, key) })
+}
+
+// ask runs a call of the leader as the holder of a lock. It waits for the end of an outage, but no other error counts as
+// one, so that it reaches the status.
+func (s *storage) ask(ctx context.Context, name string, request status.Request, answer any) (err error) {
+	request.Holder = s.node
+	_ = s.retry(ctx, func(ctx context.Context) error {
+		return s.call(ctx, func(ctx context.Context) error {
+			if err = s.leader.Call(ctx, name, request, answer); errdefs.IsUnavailable(err) || ctx.Err() != nil {
+				return err
+			}
+			return nil
+		})
+	})
+	return err
 }
 
 // retry repeats f during an outage until ctx ends. The end of ctx does not cancel f, so that a gateway that

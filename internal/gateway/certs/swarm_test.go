@@ -184,7 +184,7 @@ type swarm struct {
 	requests int
 }
 
-func newSwarm(t *testing.T, validity time.Duration) *swarm {
+func newSwarm(t *testing.T, validity time.Duration, options ...func(*acmetest.Config)) *swarm {
 	s := &swarm{t: t, storage: newMemory(), timing: defaultTiming()}
 	s.timing.retry, s.timing.list, s.timing.recheck = 200*time.Millisecond, 10*time.Millisecond, 100*time.Millisecond
 	s.timing.handshake, s.timing.validation = time.Minute, time.Minute
@@ -192,7 +192,7 @@ func newSwarm(t *testing.T, validity time.Duration) *swarm {
 	server := &http.Server{Handler: s}
 	go func() { _ = server.Serve(port) }()
 	t.Cleanup(func() { server.Close() })
-	s.ca = acmetest.Start(t, acmetest.Config{
+	cfg := acmetest.Config{
 		Listener: listen(t), HTTPPort: port.Addr().(*net.TCPAddr).Port, Validity: validity,
 		Resolve: func(string) netip.Addr {
 			if s.noDNS.Load() {
@@ -200,7 +200,11 @@ func newSwarm(t *testing.T, validity time.Duration) *swarm {
 			}
 			return netip.MustParseAddr("127.0.0.1")
 		},
-	})
+	}
+	for _, option := range options {
+		option(&cfg)
+	}
+	s.ca = acmetest.Start(t, cfg)
 	return s
 }
 

@@ -109,7 +109,7 @@ func (m *Manager) isGarbage(f feed.File, now time.Time) bool {
 func (m *Manager) checkRenewals(ctx context.Context, names []string) error {
 	for _, name := range names {
 		h, _ := m.host(name, time.Now())
-		if h.directory == "" || h.cert == nil || h.cert.authority != h.authority || time.Now().After(h.renewAt) {
+		if h.directory == "" || !h.ownsCertificate() || time.Now().After(h.renewAt) {
 			continue
 		}
 		if err := m.acme.probe(ctx); err != nil {

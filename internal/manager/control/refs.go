@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -206,6 +207,9 @@ func checkUnused[T any](v store.View, n *store.Noun[T], o *T) error {
 		if uses(s.Spec) || s.Hook.Before() && uses(s.Hook.Next) {
 			users = append(users, s.Spec.Name)
 		}
+	}
+	if n.Kind == store.KindSecret && gateways.UsesSecret(v, is.Name) {
+		users = append(users, cluster.GatewayService)
 	}
 	slices.Sort(users)
 	if len(users) == 0 && n.Kind == store.KindSecret {

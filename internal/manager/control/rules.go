@@ -344,7 +344,10 @@ var serviceRules = []rule{
 	{"free ports", (*draft).checkPortConflicts},
 	{"ingress network", (*draft).checkIngress},
 	{"host names", (*draft).checkRoutes},
-	{"gateway", (*draft).checkGateway},
+	{"gateway", func(d *draft) {
+		d.checkGateway()
+		d.checkGatewaySecrets()
+	}},
 
 	// The next rules are for updates.
 	{"same name", func(d *draft) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
@@ -48,6 +50,25 @@ func certificateOf(v store.View, host string, own []ownCertificate) *cluster.Cer
 		}
 	}
 	return &cluster.CertificateStatus{}
+}
+
+// certificateOverview returns the account, and the wildcards that the gateway orders.
+func certificateOverview(v store.View, own []ownCertificate) (out cluster.CertificateOverview) {
+	s := certificateSettings(v)
+	var account status.Account
+	if f := store.GatewayFiles.Get(v, status.AccountKey(status.AuthorityID(s.Directory))); f != nil && json.Unmarshal(f.Data, &account) == nil {
+		out.Account = account.URL
+	}
+	names := s.DNS.Wildcards
+	for _, compiled := range v.Routes() {
+		names = slices.AppendSeq(names, maps.Keys(compiled.Certificates))
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "*.") })
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		out.Wildcards = append(out.Wildcards, cluster.WildcardStatus{Name: name, Certificate: *certificateOf(v, name, own)})
+	}
+	return out
 }
 
 // CA returns the root certificate of the swarm's local authority in PEM.
@@ -101,4 +122,7 @@ func (a *API) purge(ctx context.Context, _ none) (none, error) {
 
 func (a *API) registerCertificates(t *calls.Table) {
 	calls.Register(t, "gateway.import", calls.Writes, a.importCertificates)
+	calls.Register(t, cluster.GatewayCalls+status.CallBinding, calls.LeaderOnly, a.binding)
+	calls.Register(t, cluster.GatewayCalls+status.CallDNS, calls.LeaderOnly, a.dns)
+	calls.Register(t, cluster.GatewayCalls+status.CallDNSJob, calls.Writes, a.dnsJob)
 }

@@ -73,6 +73,9 @@ func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *clu
 
 // askControl returns the files that answer a request of a node's gateway, in JSON.
 func (s *Server) askControl(ctx context.Context, node string, in *cluster.StorageRequest) ([]byte, error) {
+	if in.Holder != "" {
+		in.Holder = cluster.LockHolder(node, in.Holder)
+	}
 	method, request := "gateway.write", any(in)
 	if in.Op.Reads() {
 		method = "gateway.read"

@@ -199,6 +199,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Identity, mgr.control.Measured = m.id, mgr.server.Usage
 	mgr.control.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
+	mgr.gateways.Tail = m.cfg.Tail
 	return mgr, nil
 }
 

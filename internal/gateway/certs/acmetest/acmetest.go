@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
 	"encoding/pem"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"path"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -40,6 +42,14 @@ type Config struct {
 	// Resolve returns the IPv4 address of a host name, or the zero Addr if it has none. It is called concurrently,
 	// once for each of the three requests of a validation. No other resolver is used.
 	Resolve func(name string) netip.Addr
+	// NameServer is the address of a server that has the TXT records for DNS challenges.
+	NameServer string
+	// Profiles are lifetimes by the name of their profile. If there are any, orders must name one.
+	Profiles map[string]time.Duration
+	// ExternalAccounts are keys in base64url by their ids. If there are any, an account needs one.
+	ExternalAccounts map[string]string
+	// NewOrder answers the requests for a new order in place of Pebble, unless it is nil.
+	NewOrder func(http.ResponseWriter)
 	// Log receives Pebble's log. If it is nil, the log is discarded.
 	Log io.Writer
 }
@@ -75,15 +85,23 @@ func Start(t testing.TB, cfg Config) *Server {
 	logger := log.New(cfg.Log, "pebble: ", log.Lmicroseconds)
 	s := &Server{Directory: "https://" + cfg.Listener.Addr().String() + wfe.DirectoryPath, store: db.NewMemoryStore()}
 	profiles := map[string]ca.Profile{"default": {ValidityPeriod: uint64(cfg.Validity / time.Second)}}
+	for name, validity := range cfg.Profiles {
+		profiles[name] = ca.Profile{ValidityPeriod: uint64(validity / time.Second)}
+	}
+	for id, key := range cfg.ExternalAccounts {
+		if err := s.store.AddExternalAccountKeyByID(id, key); err != nil {
+			t.Fatal(err)
+		}
+	}
 	authority := ca.New(logger, s.store, "", "ecdsa", 0, 1, profiles)
-	validator := va.New(logger, cfg.HTTPPort, 0, false, startDNS(t, cfg.Resolve), s.store)
-	front := wfe.New(logger, s.store, validator, authority, []string{"acme.test"}, false, false, 0, 0)
+	validator := va.New(logger, cfg.HTTPPort, 0, false, startDNS(t, cfg), s.store)
+	front := wfe.New(logger, s.store, validator, authority, []string{"acme.test"}, false, len(cfg.ExternalAccounts) > 0, 0, 0)
 
 	cert := selfSigned(t, cfg.Listener.Addr().(*net.TCPAddr).IP)
 	s.Roots, s.RootsPEM = trust(cert.Certificate[0])
 	s.Issued, s.IssuedPEM = trust(authority.GetRootCert(0).DER)
 	s.server = &http.Server{
-		Handler:           s.count(front.Handler()),
+		Handler:           s.count(front.Handler(), cfg.NewOrder),
 		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{cert}},
 		ErrorLog:          logger,
 		ReadHeaderTimeout: time.Minute,
@@ -109,11 +127,23 @@ func (s *Server) RequestRenewal(cert *x509.Certificate) error {
 	return s.store.SetARIResponse(cert.SerialNumber, response)
 }
 
-func (s *Server) count(next http.Handler) http.Handler {
+// Contacts returns the contacts of the account with a URL.
+func (s *Server) Contacts(url string) []string { return s.store.GetAccountByID(path.Base(url)).Contact }
+
+// Replaces reports whether the order of a certificate has named an earlier one.
+func (s *Server) Replaces(cert *x509.Certificate) bool {
+	order, err := s.store.GetOrderByIssuedSerial(hex.EncodeToString(cert.SerialNumber.Bytes()))
+	return err == nil && order.Replaces != ""
+}
+
+func (s *Server) count(next http.Handler, newOrder func(http.ResponseWriter)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/order-plz":
-			s.orders.Add(1)
+			if s.orders.Add(1); newOrder != nil {
+				newOrder(w)
+				return
+			}
 		case "/sign-me-up":
 			s.accounts.Add(1)
 		}
@@ -121,8 +151,8 @@ func (s *Server) count(next http.Handler) http.Handler {
 	})
 }
 
-// startDNS serves resolve over TCP on loopback and returns the address.
-func startDNS(t testing.TB, resolve func(string) netip.Addr) string {
+// startDNS serves cfg.Resolve and cfg.NameServer over TCP on loopback and returns the address.
+func startDNS(t testing.TB, cfg Config) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -130,10 +160,13 @@ func startDNS(t testing.TB, resolve func(string) netip.Addr) string {
 	server := &dns.Server{Listener: listener, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
 		reply := new(dns.Msg).SetReply(query)
 		for _, q := range query.Question {
+			if q.Qtype == dns.TypeTXT && cfg.NameServer != "" {
+				reply.Answer = lookup(cfg.NameServer, q.Name, q.Qtype)
+			}
 			if q.Qtype != dns.TypeA {
 				continue
 			}
-			if addr := resolve(strings.TrimSuffix(q.Name, ".")); addr.Is4() {
+			if addr := cfg.Resolve(strings.TrimSuffix(q.Name, ".")); addr.Is4() {
 				header := dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}
 				reply.Answer = append(reply.Answer, &dns.A{Hdr: header, A: addr.AsSlice()})
 			}

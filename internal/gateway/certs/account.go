@@ -1,0 +1,202 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/mholt/acmez/v3/acme"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+)
+
+// account returns the swarm's account at the authority. It registers one if there is none or the authority has lost the
+// one at the URL lost, and tells the authority a new address.
+func (a *acmeAuthority) account(ctx context.Context, client *acme.Client, lost string) (acme.Account, error) {
+	usable := func(s status.Account) bool {
+		return s.URL != "" && s.URL != lost && (a.cfg.Binding == "" || a.cfg.Binding == s.Binding)
+	}
+	// The library cannot send an empty list of contacts, so the authority keeps the last address.
+	informed := func(s status.Account) bool { return a.cfg.Email == "" || strings.EqualFold(s.Email, a.cfg.Email) }
+	stored, err := a.loadAccount(ctx)
+	if err != nil || usable(stored) && informed(stored) {
+		return signer(stored), err
+	}
+	unlock, err := a.lockAccount(ctx)
+	if err != nil {
+		return acme.Account{}, err
+	}
+	defer unlock()
+	if stored, err = a.loadAccount(ctx); err == nil && stored.URL == "" {
+		stored, err = a.formerAccount(ctx)
+	}
+	if err == nil && usable(stored) && !informed(stored) {
+		update := signer(stored)
+		update.Contact, stored.Email = a.contact(), a.cfg.Email
+		if _, err = client.UpdateAccount(ctx, update); isProblem(err, acme.ProblemTypeAccountDoesNotExist) {
+			stored, err = status.Account{}, nil
+		}
+	}
+	if err == nil && !usable(stored) {
+		stored, err = a.register(ctx, client)
+	}
+	if err != nil {
+		return acme.Account{}, err
+	}
+	data, err := json.Marshal(stored)
+	if err != nil {
+		return acme.Account{}, err
+	}
+	return signer(stored), a.storage.retry(ctx, func(ctx context.Context) error { return a.storage.put(ctx, status.AccountKey(a.id), data) })
+}
+
+// syncAccount applies changed settings to an existing account, which would otherwise wait for the next order.
+func (a *acmeAuthority) syncAccount(ctx context.Context) error {
+	stored, err := a.loadAccount(ctx)
+	if err == nil && stored.URL == "" {
+		stored, err = a.formerAccount(ctx)
+	}
+	if err == nil && stored.URL != "" {
+		_, err = a.account(ctx, a.newClient(&retryRecorder{}), "")
+	}
+	return err
+}
+
+func (a *acmeAuthority) contact() []string {
+	if a.cfg.Email == "" {
+		return nil
+	}
+	return []string{"mailto:" + a.cfg.Email}
+}
+
+func signer(s status.Account) acme.Account {
+	key, _ := x509.ParseECPrivateKey(s.Key) // it was checked when it was loaded
+	return acme.Account{Status: acme.StatusValid, Location: s.URL, PrivateKey: key}
+}
+
+func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s status.Account, err error) {
+	key, err := newKey()
+	if err != nil {
+		return s, err
+	}
+	directory, err := client.GetDirectory(ctx)
+	if err != nil {
+		return s, err
+	}
+	account := acme.Account{Contact: a.contact(), TermsOfServiceAgreed: true, PrivateKey: key}
+	if a.cfg.Binding != "" {
+		var b status.Binding
+		if err := a.storage.ask(ctx, status.CallBinding, status.Request{}, &b); err != nil {
+			return s, err
+		}
+		if b.Directory != a.cfg.Directory || b.KeyID != a.cfg.Binding {
+			a.storage.outages.Add(1) // the gateway that replaces this one shall not wait
+			return s, errors.New("the settings of the gateway have changed")
+		}
+		if err := account.SetExternalAccountBinding(ctx, client, acme.EAB{KeyID: b.KeyID, MACKey: b.Key}); err != nil {
+			return s, err
+		}
+	} else if directory.Meta != nil && directory.Meta.ExternalAccountRequired {
+		return s, errors.New("the certificate authority requires an external account: run `skep gateway enable --acme-eab-id ID --acme-eab-secret SECRET`")
+	}
+	if account, err = client.NewAccount(ctx, account); err != nil {
+		return s, fmt.Errorf("new account: %w", err)
+	}
+	der, err := x509.MarshalECPrivateKey(key)
+	return status.Account{URL: account.Location, Key: der, Email: a.cfg.Email, Binding: a.cfg.Binding}, err
+}
+
+// lockAccount waits for the lock of the account.
+func (a *acmeAuthority) lockAccount(ctx context.Context) (unlock func(), err error) {
+	select {
+	case a.accountLock <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	for {
+		if l, err := a.storage.tryLock(ctx, status.AccountLock); err == nil {
+			return func() {
+				l.release(ctx)
+				<-a.accountLock
+			}, nil
+		}
+		if !sleep(ctx, a.storage.timing.retry/4) {
+			<-a.accountLock
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// loadAccount returns the stored account. It is zero if the file is missing or damaged.
+func (a *acmeAuthority) loadAccount(ctx context.Context) (s status.Account, err error) {
+	data, err := a.load(ctx, status.AccountKey(a.id))
+	if err != nil || json.Unmarshal(data, &s) != nil {
+		return status.Account{}, err
+	}
+	if _, err := x509.ParseECPrivateKey(s.Key); err != nil {
+		return status.Account{}, nil
+	}
+	return s, nil
+}
+
+// load returns the data of a file, or nil if there is none.
+func (a *acmeAuthority) load(ctx context.Context, key string) ([]byte, error) {
+	var file feed.File
+	err := a.storage.retry(ctx, func(ctx context.Context) (err error) {
+		file, err = a.storage.get(ctx, key)
+		return err
+	})
+	if errdefs.IsNotFound(err) {
+		return nil, nil
+	}
+	return file.Data, err
+}
+
+var (
+	formerAccountKey = regexp.MustCompile(`^acme/([^/]+)/users/[^/]+/[^/]+\.json$`)
+	punctuation      = regexp.MustCompile(`^https://|\?.*|[^a-z0-9]`)
+)
+
+// formerAccount returns the account that skep 1.0.0 has registered, or the zero Account. That version had one for each
+// address, in acme/DIRECTORY/users/ADDRESS/USER.json and .key.
+func (a *acmeAuthority) formerAccount(ctx context.Context) (found status.Account, err error) {
+	var files []feed.File
+	err = a.storage.retry(ctx, func(ctx context.Context) (err error) {
+		files, err = a.storage.list(ctx, "acme/", 0)
+		return err
+	})
+	slices.SortFunc(files, func(a, b feed.File) int { return cmp.Compare(b.Version, a.Version) })
+	plain := func(s string) string { return punctuation.ReplaceAllString(strings.ToLower(s), "") }
+	for _, f := range files {
+		if m := formerAccountKey.FindStringSubmatch(f.Key); m == nil || plain(m[1]) != plain(a.cfg.Directory) {
+			continue
+		}
+		data, err := a.load(ctx, f.Key)
+		key, keyErr := a.load(ctx, strings.TrimSuffix(f.Key, ".json")+".key")
+		if err := cmp.Or(err, keyErr); err != nil {
+			return found, err
+		}
+		var account acme.Account
+		block, _ := pem.Decode(key)
+		if json.Unmarshal(data, &account) != nil || block == nil {
+			continue
+		}
+		if _, err := x509.ParseECPrivateKey(block.Bytes); err != nil {
+			continue
+		}
+		email := strings.TrimPrefix(strings.Join(account.Contact, ","), "mailto:")
+		if found.URL == "" || strings.EqualFold(email, a.cfg.Email) {
+			found = status.Account{URL: account.Location, Key: block.Bytes, Email: email}
+		}
+	}
+	return found, err
+}

@@ -1,0 +1,177 @@
+package gateways
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
+	"github.com/skep-dev/skep/internal/gateway/certs/status"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// maxCredentials bounds a secret that is sent to a gateway.
+const maxCredentials = 4096
+
+type lockedCall = cluster.GatewayCall[status.Request]
+
+// certificateSettings returns the settings of the gateway. They are zero if there is none.
+func certificateSettings(v store.View) (s cluster.CertificateSettings) {
+	if g := v.Gateway(); g != nil {
+		all, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
+		s = all.CertificateSettings
+	}
+	return s
+}
+
+// UsesSecret reports whether the settings of the gateway name a secret.
+func UsesSecret(v store.View, name string) bool {
+	return slices.Contains(certificateSettings(v).Secrets(), name)
+}
+
+// CheckCredentials returns an error unless the gateway can use the secrets that its settings name.
+func CheckCredentials(v store.View, s cluster.CertificateSettings) error {
+	if s.EABSecret != "" {
+		if _, err := bindingKey(v, s); err != nil {
+			return err
+		}
+	}
+	_, err := dnsCredentials(v, s.DNS)
+	return err
+}
+
+// credentials returns a secret that only admins can have written or mounted.
+func credentials(v store.View, name string) (*cluster.Secret, error) {
+	all := store.Secrets.List(v)
+	i := slices.IndexFunc(all, func(s *cluster.Secret) bool { return s.Spec.Name == name })
+	if i < 0 {
+		return nil, errs.Invalidf("the gateway's secret %s does not exist", name)
+	}
+	switch spec := all[i].Spec; {
+	case spec.Driver != nil || spec.Templating != nil:
+		return nil, errs.Invalidf("the gateway's secret %s can have no driver and no templates", name)
+	case cluster.AuthorOf(spec.Labels).Limited() || spec.Labels[cluster.LabelStack] != "":
+		return nil, errs.Invalidf("the gateway's secret %s belongs to a stack, or to a client that is no admin: create one with `skep secret create`", name)
+	case !labels.Parse(spec.Labels).GatewayCredentials:
+		return nil, errs.Invalidf("the gateway's secret %s lacks the label %s=true: run `skep gateway enable`, which sets it", name, labels.GatewayCredentials)
+	}
+	return all[i], nil
+}
+
+func bindingKey(v store.View, s cluster.CertificateSettings) (string, error) {
+	secret, err := credentials(v, s.EABSecret)
+	if err != nil {
+		return "", err
+	}
+	key := strings.NewReplacer("+", "-", "/", "_", "=", "").Replace(strings.TrimSpace(string(secret.Spec.Data)))
+	if _, err := base64.RawURLEncoding.DecodeString(key); err != nil || key == "" || len(key) > maxCredentials {
+		return "", errs.Invalidf("secret %s must have the HMAC key of the external account in base64, and nothing else", s.EABSecret)
+	}
+	return key, nil
+}
+
+// dnsCredentials returns what a gateway needs to call the provider itself.
+func dnsCredentials(v store.View, s cluster.DNSSettings) (string, error) {
+	if s.Secret == "" {
+		return "", nil
+	}
+	secret, err := credentials(v, s.Secret)
+	if err != nil || s.Provider == status.ProviderImage {
+		return "", err
+	}
+	text := string(secret.Spec.Data)
+	switch {
+	case len(text) > maxCredentials:
+		err = fmt.Errorf("it has more than %d bytes", maxCredentials)
+	case s.Provider == status.ProviderRFC2136:
+		_, err = dns01.NewRFC2136(s.Server, text)
+	default:
+		_, err = dns01.NewCloudflare(s.Server, text)
+	}
+	if err != nil {
+		return "", errs.Invalidf("secret %s: %v", s.Secret, err)
+	}
+	return text, nil
+}
+
+// checkHolder returns a conflict unless the caller holds a lock.
+func checkHolder(v store.View, c lockedCall, name string) error {
+	if l := store.GatewayLocks.Get(v, name); l == nil || l.Holder != cluster.LockHolder(c.Node, c.Body.Holder) || time.Now().After(l.Expires) {
+		return errs.Conflictf("node %s does not hold the lock %s", c.Node, name)
+	}
+	return nil
+}
+
+func (a *API) binding(_ context.Context, c lockedCall) (b status.Binding, err error) {
+	v := a.calls.Store.View()
+	s := certificateSettings(v)
+	if err := checkHolder(v, c, status.AccountLock); err != nil || s.EABSecret == "" {
+		return b, err
+	}
+	key, err := bindingKey(v, s)
+	return status.Binding{Directory: s.Directory, KeyID: s.EABKeyID, Key: key}, err
+}
+
+func (a *API) dns(_ context.Context, c lockedCall) (out status.DNS, err error) {
+	v, name := a.calls.Store.View(), c.Body.Name
+	if err := checkHolder(v, c, status.QueueLock(status.QueueOf(name))); err != nil {
+		return out, err
+	}
+	s := certificateSettings(v).DNS
+	if out.Reason = dnsObstacle(v, s, name); out.Reason != "" {
+		return out, nil
+	}
+	text, err := dnsCredentials(v, s)
+	return status.DNS{Provider: s.Provider, Server: s.Server, Credentials: text, Resolvers: s.Resolvers, Timeout: s.Wait()}, err
+}
+
+// dnsObstacle returns why the credentials for DNS are not used for a name, or "".
+func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
+	if _, err := netip.ParseAddr(name); err == nil {
+		return "the name is an address"
+	}
+	switch {
+	case s.Provider == "":
+		return "the gateway has no --dns"
+	case !s.Covers(name):
+		return "the name is in no --dns-zone of the gateway"
+	case slices.Contains(s.Wildcards, name):
+		return ""
+	}
+	reason := "no service has the name"
+	for id, compiled := range v.Routes() {
+		if compiled.Certificates[name] != labels.TLSACME {
+			continue
+		}
+		if mayProve(v, v.Service(id).Spec.Labels, name) {
+			return ""
+		}
+		reason = "a limited client has written the service, and its grant does not list the name (skep access update --host-name-add)"
+	}
+	return reason
+}
+
+// mayProve reports whether the writer of a service has a right to a name. A limited client may take any name that is
+// free, but the DNS challenge would also certify those of the zone that point elsewhere.
+func mayProve(v store.View, of map[string]string, name string) bool {
+	lists := func(r cluster.ClientRights) bool {
+		return r.Owns(of) && slices.ContainsFunc(r.HostNames, func(granted string) bool {
+			granted = strings.ToLower(strings.TrimSuffix(granted, "."))
+			return name == granted || strings.HasPrefix(granted, "*.") && strings.HasSuffix(name, granted[1:])
+		})
+	}
+	author := cluster.AuthorOf(of)
+	if !author.Scoped() && !strings.HasPrefix(of[labels.Middlewares], labels.MiddlewaresPrivate) || author.Scoped() && lists(author.ClientRights) {
+		return true
+	}
+	return slices.ContainsFunc(store.Grants.List(v), func(g *cluster.Grant) bool {
+		return g.Scoped() && g.Role.Includes(cluster.RoleOperate) && !g.Expired(time.Now()) && lists(g.ClientRights)
+	})
+}

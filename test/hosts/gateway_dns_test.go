@@ -1,0 +1,105 @@
+package hosts
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
+	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
+)
+
+// TestGatewayOrdersByDNS orders certificates with an external account from a CA that cannot reach the swarm.
+func TestGatewayOrdersByDNS(t *testing.T) {
+	t.Parallel()
+	const eabKey = "a2V5IG9mIHRoZSBleHRlcm5hbCBhY2NvdW50LCBmb3IgdGVzdHM"
+	f := newFleet(t, "m1")
+	f.swarm([]string{"m1"}, nil)
+	own, dir := f.ownAddr("m1"), t.TempDir()
+	knot := acmetest.StartKnot(t, own, map[string]string{"a.test": ""})
+	l, err := net.Listen("tcp", net.JoinHostPort(own, "0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca := acmetest.Start(t, acmetest.Config{
+		Listener: l, NameServer: knot, ExternalAccounts: map[string]string{"kid": eabKey}, Resolve: func(string) netip.Addr { return netip.Addr{} },
+	})
+	file := func(name, text string) string {
+		writeFile(t, filepath.Join(dir, name), text)
+		return filepath.Join(dir, name)
+	}
+	for name, text := range map[string]string{"eab": eabKey + "\n", "tsig": acmetest.TSIGKey, "token": "TOKEN=very-secret"} {
+		f.do("m1", "secret create "+name, file(name, text))
+	}
+	enable := "gateway enable --acme-directory " + ca.Directory + " --acme-ca " + file("ca.pem", string(ca.RootsPEM)) +
+		" --acme-eab-id kid --acme-eab-secret eab --dns rfc2136 --wildcard *.apps.a.test --dns-server " + knot + " --dns-resolver " + knot
+	f.refused(1, "a TSIG key must be", "m1", enable+" --dns-secret token")
+	f.do("m1", enable+" --dns-secret tsig")
+	f.do("m1", "service create -d --no-resolve-image --name web --host web.apps.a.test skep/whoami")
+	if leaf := f.served("m1", "https://web.apps.a.test/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0]; leaf.DNSNames[0] != "*.apps.a.test" {
+		t.Errorf("the certificate is for %q", leaf.DNSNames)
+	}
+	f.prints("m1", "gateway status", "/my-account/", "*.apps.a.test: Pebble")
+	f.refused(1, "in use by the following service: skep-gateway", "m1", "secret rm tsig")
+
+	var accepts atomic.Bool
+	f.load("busybox", "m1")
+	file("set", "#!/bin/sh\ncat /run/secrets/dns; echo\nexec wget -q -O- --post-data \"$* $(cat /run/secrets/dns)\" "+startDNSProvider(t, own, knot, &accepts)+"\n")
+	file("Dockerfile", "FROM busybox\nCOPY set /set\nENTRYPOINT [\"sh\", \"/set\"]\n")
+	f.do("m1", "image build -q -t localhost/dns:1", dir)
+	f.do("m1", "gateway enable --dns localhost/dns:1 --dns-secret token")
+	f.do("m1", "service update -d --no-resolve-image --host-add private.a.test web")
+	f.prints("m1", "gateway status", `the job "present" has failed`, "TOKEN=***", "403")
+	for _, command := range []string{"info", "doctor"} {
+		f.prints("m1", command, "service web: no new certificate for private.a.test")
+	}
+	for _, name := range []string{"", "private.a.test"} {
+		conn, err := tls.Dial("tcp", f.ip("m1")+":443", &tls.Config{ServerName: name, InsecureSkipVerify: true})
+		if err != nil {
+			t.Fatalf("handshake for %q: %v", name, err)
+		}
+		conn.Close()
+	}
+	accepts.Store(true)
+	f.do("m1", "gateway retry")
+	f.served("m1", "https://private.a.test/", ca.Issued, http.StatusOK)
+	if services := f.do("m1", "service ls"); strings.Contains(services, "skep-dns") || acmetest.TXTRecords(knot, "_acme-challenge.private.a.test") > 0 {
+		t.Errorf("a job or a record is left:\n%s", services)
+	}
+}
+
+// startDNSProvider returns the URL of an API that takes "ACTION FQDN VALUE CREDENTIALS" and changes the records of knot.
+func startDNSProvider(t *testing.T, ip, knot string, accepts *atomic.Bool) string {
+	zone, err := dns01.NewRFC2136(knot, acmetest.TSIGKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		args, change := strings.Fields(string(body)), zone.CleanUp
+		if !accepts.Load() || len(args) != 4 || args[3] != "TOKEN=very-secret" {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		if args[0] == "present" {
+			change = zone.Present
+		}
+		if err := change(r.Context(), args[1], args[2]); err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		}
+	}))
+	server.Listener.Close()
+	if server.Listener, err = net.Listen("tcp", net.JoinHostPort(ip, "0")); err != nil {
+		t.Fatal(err)
+	}
+	server.Start()
+	t.Cleanup(server.Close)
+	return server.URL
+}
