@@ -24,7 +24,7 @@ type Loop struct {
 // Run sets and clears conditions until ctx ends.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.Health.DropServices()
-	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode)
+	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile)
 	defer stop()
 	memo, failing := reconcile.NewMemo(), map[string]details{}
 	for {
@@ -71,8 +71,10 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		}
 	}
 	byKind[health.Routes], byKind[health.UnsafeRoutes] = routes(v)
+	expiring, next := expiringSecrets(now, v)
+	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])
 	}
-	return again
+	return reconcile.Sooner(again, next)
 }

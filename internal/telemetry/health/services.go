@@ -15,6 +15,10 @@ var (
 	Routes = Kind{"service-routes", slog.LevelWarn, aboutService + "%[2]s"}
 	// UnsafeRoutes means that the gateway serves the service as 1.0.0 did, which a new gateway would not.
 	UnsafeRoutes = Kind{"service-routes-unsafe", slog.LevelWarn, aboutService + "%[2]s"}
+	// Certificate means that the last order for a host name of the service has failed. The detail is the name and the reason.
+	Certificate = Kind{"service-certificate", slog.LevelWarn, aboutService + "no new certificate for %[2]s; see 'skep gateway status'"}
+	// CertificateExpires is about the gateway's service. The detail names the secrets whose certificates end soon.
+	CertificateExpires = Kind{"service-certificate-expires", slog.LevelWarn, aboutService + "%[2]s: add a secret with a new one, or remove it"}
 	// Update means that the last update was paused or rolled back after a failure.
 	Update = Kind{"service-update", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
@@ -32,7 +36,7 @@ const aboutService = "service %[1]s: "
 
 // ServiceKinds returns the kinds of conditions of services.
 func ServiceKinds() []Kind {
-	return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale, Routes, UnsafeRoutes}
+	return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale, Routes, UnsafeRoutes, Certificate, CertificateExpires}
 }
 
 // ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
