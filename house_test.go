@@ -167,7 +167,7 @@ var libraries = []struct {
 	{[]string{"github.com/compose-spec/"}, []string{"internal/front/stack/compose/"},
 		"only compose translates Compose files to services"},
 	{[]string{"github.com/coreos/go-oidc/", "golang.org/x/oauth2"}, []string{"internal/front/access/openid/"}, "only openid calls OpenID providers"},
-	{[]string{"github.com/caddyserver/certmagic", "github.com/mholt/acmez"}, []string{"internal/gateway/certs/"}, "only certs calls certificate authorities"},
+	{[]string{"github.com/mholt/acmez"}, []string{"internal/gateway/certs/"}, "only certs calls certificate authorities"},
 	{[]string{"github.com/quic-go/"}, []string{"internal/gateway/proxy/"}, "the daemon and the command line stay without it"},
 	{[]string{"github.com/container-storage-interface/"}, []string{"internal/node/csi/"}, "only csi calls CSI plugins"},
 	{[]string{"github.com/hashicorp/raft"}, []string{"internal/manager/raftlog/"}, "other packages propose changes without knowing the log"},

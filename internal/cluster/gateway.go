@@ -198,10 +198,11 @@ type GatewayCall[T any] struct {
 
 // GatewayStatus is the answer of GET /skep/gateway.
 type GatewayStatus struct {
-	Enabled  bool
-	Settings GatewaySettings `json:",omitzero"`
-	Nodes    []GatewayNode   // sorted by name
-	Services []RoutedService // sorted by name; also without a gateway
+	Enabled      bool
+	Settings     GatewaySettings     `json:",omitzero"`
+	Nodes        []GatewayNode       // sorted by name
+	Services     []RoutedService     // sorted by name; also without a gateway
+	Certificates CertificateOverview `json:",omitzero"`
 	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
 	Addresses, UsedAddresses int
 }

@@ -44,6 +44,7 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 // failing reports whether a gateway has failed, a certificate cannot be renewed, or requests get errors.
 func failing(status cluster.GatewayStatus) bool {
 	return slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayFailed }) ||
+		slices.ContainsFunc(status.Certificates.Wildcards, func(w cluster.WildcardStatus) bool { return w.Certificate.Error != "" }) ||
 		slices.ContainsFunc(status.Services, func(s cluster.RoutedService) bool {
 			return s.Failing || slices.ContainsFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate != nil && u.Certificate.Error != "" })
 		})
@@ -81,7 +82,7 @@ func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
 		}
 	}
 	fmt.Fprintf(out, "Gateway:      running on %d of %d nodes, ports %d and %d\n", running, len(status.Nodes), s.HTTPPort, s.HTTPSPort)
-	fmt.Fprintf(out, "Certificates: %s\n", cmp.Or(s.Directory, "from secrets and the local authority only"))
+	printCertificates(out, s.CertificateSettings, status.Certificates)
 	fmt.Fprintf(out, "Routers:      %s\n", printable(describeRouting(s.Routing)))
 	if s.Format < cluster.GatewayFormat {
 		notes = append(notes, "Gateways of skep 1.0.0 may still run, which can skip the password of a router with TLS: replace them with `skep gateway enable`")

@@ -47,6 +47,7 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 			out.Services = append(out.Services, routed)
 		}
 	}
+	out.Certificates = certificateOverview(v, own)
 	slices.SortFunc(out.Nodes, func(a, b cluster.GatewayNode) int { return cmp.Compare(a.Name, b.Name) })
 	slices.SortFunc(out.Services, func(a, b cluster.RoutedService) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
