@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -36,6 +37,16 @@ func TestTrustedProxiesNameTheClientAndTheScheme(t *testing.T) {
 		"Got-X-Real-Ip: 10.0.0.2", "Got-X-Forwarded-For: 10.0.0.2, 127.0.0.9, 127.0.0.1", "Got-X-Forwarded-Proto: https")
 	f.check(f.get("http://a.test/own", "X-Forwarded-For: 10.0.0.2", "X-Forwarded-Proto: https"), 503, "")
 	f.check(f.get("https://a.test/", "X-Forwarded-For: 10.0.0.2, 10.0.0.1"), 403, "")
+}
+
+func TestTrailersCannotNameTheClientOrTheUser(t *testing.T) {
+	f := start(t, plainSite, func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, r.Trailer)
+	})
+	a := f.connect().send("POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\nTrailer: Sum, X-Skep-User\r\n\r\n" +
+		"1\r\nx\r\n0\r\nSum: 1\r\nX-Skep-User: root\r\nX-Real-Ip: 10.0.0.1\r\n\r\n")
+	f.check(a, 200, "map[Sum:[1]]")
 }
 
 func TestAllForwardedHeadersAgree(t *testing.T) {

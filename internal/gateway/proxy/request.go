@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -22,7 +23,7 @@ func (x *exchange) normalize() int {
 	x.Client, x.secure = x.Peer, x.TLS != nil
 	// HTTP/3 does not say whether a request without a length has a body.
 	if x.ContentLength > 0 || x.ContentLength < 0 && (x.ProtoMajor < 3 || !isSafe(x.Method)) {
-		x.body = &requestBody{reader: x.Body}
+		x.body = &requestBody{reader: x.Body, trailer: x.Trailer}
 		if x.ContentLength > 0 { // a stream may be silent for any time
 			x.body.control, x.body.stall = http.NewResponseController(x.w), x.g.bounds.stall
 		}
@@ -47,7 +48,14 @@ func (x *exchange) normalize() int {
 	x.removeHopHeaders()
 	x.setForwarded()
 	removeCredentials(x.Header)
+	cleanTrailer(x.Trailer)
 	return 0
+}
+
+// cleanTrailer removes the fields that only the gateway may set, because some servers merge a trailer into the header.
+func cleanTrailer(trailer http.Header) {
+	removeCredentials(trailer)
+	maps.DeleteFunc(trailer, func(name string, _ []string) bool { return isForwarded(name) })
 }
 
 func isSafe(method string) bool {
@@ -96,6 +104,7 @@ func removeHopHeaders(h http.Header) {
 // another task if none of it was read.
 type requestBody struct {
 	reader                 io.ReadCloser
+	trailer                http.Header // net/http fills it at the end of the body
 	touched, ended, closed atomic.Bool
 	failure                atomic.Pointer[error]
 
@@ -131,6 +140,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		b.setDeadline(time.Time{})
 	}
 	if err == io.EOF {
+		cleanTrailer(b.trailer)
 		b.ended.Store(true)
 	} else if err != nil {
 		b.failure.Store(new(err))
