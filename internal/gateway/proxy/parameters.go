@@ -82,6 +82,8 @@ func redirectsToHTTPS(m route.Middleware) bool {
 	switch m := m.(type) {
 	case *route.RedirectScheme:
 		return m.Scheme == "https"
+	case *route.SSLRedirect:
+		return true
 	case *route.RedirectRegex:
 		return strings.HasPrefix(m.Replacement, "https")
 	}

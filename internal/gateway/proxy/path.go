@@ -144,9 +144,8 @@ func sentReadings(head, tail string) (all []string) {
 // decidesByPath reports whether a middleware may treat a request differently because of its path.
 func decidesByPath(m route.Middleware) bool {
 	switch m.(type) {
-	case *route.AllowList, *route.BasicAuth, *route.RateLimit, *route.MaxBody, *route.AllowedHosts, *route.InFlightLimit:
-		return false
-	case *route.Compress, *route.Headers, *route.StripPrefix, *route.AddPrefix, *route.RedirectScheme, *route.CORS:
+	case *route.AllowList, *route.BasicAuth, *route.RateLimit, *route.MaxBody, *route.AllowedHosts, *route.InFlightLimit,
+		*route.Compress, *route.Headers, *route.StripPrefix, *route.AddPrefix, *route.RedirectScheme, *route.CORS, *route.SSLRedirect:
 		return false
 	}
 	return true
