@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func (b *bench) measureProxies(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tools, traefik := filepath.Join(b.work, "proxies"), filepath.Join(b.work, "traefik", "bin", "traefik")
+	tools, traefik := filepath.Join(b.work, "proxies"), cmp.Or(os.Getenv("TRAEFIK"), filepath.Join(b.work, "traefik", "bin", "traefik"))
 	nginx := []string{filepath.Join(tools, "nginx"), "-p", dir, "-e", "stderr", "-c"}
 	backend := &httpProxy{port: backendPort, command: append(slices.Clone(nginx), "backend.conf")}
 	proxies := []*httpProxy{
@@ -65,7 +66,7 @@ func (b *bench) measureProxies(ctx context.Context) error {
 		{suffix: "-haproxy", port: 8020, command: []string{filepath.Join(tools, "haproxy"), "-db", "-f", "haproxy.cfg"}},
 		{suffix: "-nginx", port: 8030, command: append(slices.Clone(nginx), "nginx.conf")},
 	}
-	if _, err := os.Stat(traefik); err == nil {
+	if _, err := os.Stat(traefik); err == nil || os.Getenv("TRAEFIK") != "" {
 		proxies = append(proxies, &httpProxy{suffix: "-traefik", port: 8040, command: []string{traefik, "--configfile=traefik.yml"}})
 	} else {
 		fmt.Fprintln(os.Stderr, "Traefik is not measured: it is installed with micromamba, which is missing")
@@ -88,10 +89,14 @@ func (b *bench) measureProxies(ctx context.Context) error {
 	}
 	for range b.m.runs {
 		for _, load := range []string{"kept", "short", "tls-kept", "tls-short"} {
+			cpu := map[string]float64{}
 			for _, p := range proxies {
-				if err := b.loadProxy(ctx, p, load, dir); err != nil {
+				if cpu[p.suffix], err = b.loadProxy(ctx, p, load, dir); err != nil {
 					return fmt.Errorf("%s%s: %w", load, p.suffix, err)
 				}
+			}
+			if traefik, measured := cpu["-traefik"]; measured { // within one run, so that other load affects both alike
+				b.record(b.ours, "gateway-"+load+"-cpu-to-traefik", "", cpu[""]/traefik)
 			}
 		}
 		slices.Reverse(proxies)
@@ -158,26 +163,29 @@ func (b *bench) wrk(ctx context.Context, p *httpProxy, load, dir string) (string
 	return output(wrk, wrk.Run)
 }
 
-// loadProxy records the figures of one proxy under one kind of load.
-func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) error {
+// loadProxy records the figures of one proxy under one kind of load, and returns its CPU time for a request.
+func (b *bench) loadProxy(ctx context.Context, p *httpProxy, load, dir string) (float64, error) {
 	before, err := p.cpu()
 	if err != nil {
-		return err
+		return 0, err
 	}
 	out, err := b.wrk(ctx, p, load, dir)
 	after, cpuErr := p.cpu()
 	if err := errors.Join(err, cpuErr); err != nil {
-		return err
+		return 0, err
 	}
-	var requests, micros, failed, median, slowest float64
+	var requests, bytes, micros, failed, median, slowest float64
 	_, report, _ := strings.Cut(out, "report:")
-	if _, err := fmt.Sscan(report, &requests, &micros, &failed, &median, &slowest); err != nil || failed > 0 || requests == 0 {
-		return fmt.Errorf("requests have failed:\n%s", out)
+	if _, err := fmt.Sscan(report, &requests, &bytes, &micros, &failed, &median, &slowest); err != nil || failed > 0 || requests == 0 {
+		return 0, fmt.Errorf("requests have failed:\n%s", out)
 	}
-	name := "gateway-" + load
+	if bytes < requests*bodySize { // wrk takes a redirect for a success
+		return 0, fmt.Errorf("the responses are not the backend's:\n%s", out)
+	}
+	name, cpu := "gateway-"+load, (after-before)*1e6/requests
 	b.record(b.ours, name+"-requests"+p.suffix, "1/s", requests/micros*1e6)
-	b.record(b.ours, name+"-cpu"+p.suffix, "CPU µs", (after-before)*1e6/requests)
+	b.record(b.ours, name+"-cpu"+p.suffix, "CPU µs", cpu)
 	b.record(b.ours, name+"-median"+p.suffix, "ms", median/1000)
 	b.record(b.ours, name+"-p99"+p.suffix, "ms", slowest/1000)
-	return nil
+	return cpu, nil
 }

@@ -18,11 +18,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/gateway/proxy"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 const (
 	backendPort = 8000
 	gatewayPort = 8010
+	bodySize    = 1000
 	// serveGatewayCommand is the argument with which the bench runs itself as the gateway.
 	serveGatewayCommand = "serve-gateway"
 )
@@ -41,7 +43,7 @@ func writeProxyFiles(dir string) error {
 	}
 	for name, text := range map[string]string{
 		"site.pem":     certificate,
-		"backend.conf": nginxPreamble + `server { listen 127.0.0.1:8000; return 200 "` + strings.Repeat("x", 1000) + `"; } }`,
+		"backend.conf": nginxPreamble + `server { listen 127.0.0.1:8000; return 200 "` + strings.Repeat("x", bodySize) + `"; } }`,
 		"nginx.conf": nginxPreamble + `upstream backend { server 127.0.0.1:8000; keepalive 64; keepalive_requests 100000000; }
 	server {
 		listen 127.0.0.1:8030; listen 127.0.0.1:8031 ssl; server_name localhost;
@@ -84,7 +86,7 @@ tls: {certificates: [{certFile: site.pem, keyFile: site.pem}]}
 		"openssl.cnf": "openssl_conf = main\n[main]\nssl_conf = ssl\n[ssl]\nsystem_default = client\n[client]\nGroups = X25519\n",
 		"report.lua": `function done(s, latency)
 	local e = s.errors
-	print("report:", s.requests, s.duration, e.connect + e.status + e.timeout, latency:percentile(50), latency:percentile(99))
+	print("report:", s.requests, s.bytes, s.duration, e.connect + e.status + e.timeout, latency:percentile(50), latency:percentile(99))
 end
 `,
 	} {
@@ -119,7 +121,7 @@ func serveGateway() error {
 	}
 	fixed := fixedFeed{&certificate}
 	return proxy.New(proxy.Config{
-		Source: fixed, Certificates: fixed,
+		Source: fixed, Certificates: fixed, Routing: route.Defaults(),
 		HTTP: fmt.Sprint("127.0.0.1:", gatewayPort), HTTPS: fmt.Sprint("127.0.0.1:", gatewayPort+1),
 	}).Run(context.Background())
 }
@@ -130,7 +132,14 @@ type fixedFeed struct{ certificate *tls.Certificate }
 func (fixedFeed) Watch(ctx context.Context, apply func(feed.Update)) error {
 	apply(feed.Update{Version: 1, Complete: true, Services: []feed.Service{{
 		ID: "back", Name: "back", Port: backendPort,
-		Labels:   map[string]string{"traefik.http.routers.back.rule": "Host(`localhost`)"},
+		Labels: map[string]string{ // the routers of routes.yml
+			"traefik.enable":                          "true",
+			"traefik.http.routers.plain.rule":         "Host(`localhost`)",
+			"traefik.http.routers.plain.entrypoints":  "web",
+			"traefik.http.routers.secure.rule":        "Host(`localhost`)",
+			"traefik.http.routers.secure.entrypoints": "websecure",
+			"traefik.http.routers.secure.tls":         "true",
+		},
 		Backends: []feed.Backend{{Task: "one", Addr: netip.MustParseAddr("127.0.0.1")}},
 	}}})
 	<-ctx.Done()

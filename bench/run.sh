@@ -10,6 +10,7 @@
 #   PEER=FILE    measure beside another build of skep instead of Docker
 #   DOCKER=FILE  measure the command line (cli, commands) beside this docker command,
 #                without the peer
+#   TRAEFIK=FILE measure the gateway beside this Traefik, by its absolute path
 #   RUNS=N       instead of the measurement's own number of runs
 #   DISKS=DIR    where the hosts' disks lie (/var/lib); /dev/shm for a machine whose
 #                own disk is busy
@@ -56,7 +57,7 @@ fi
 if [ -z "$name" ] || [ "$name" = gateway ]; then
 	bench/peer.sh "$work/proxies" proxies
 	# Debian has no Traefik.
-	if [ ! -x "$work/traefik/bin/traefik" ] && command -v micromamba >/dev/null; then
+	if [[ -z ${TRAEFIK:-} && ! -x $work/traefik/bin/traefik ]] && command -v micromamba >/dev/null; then
 		micromamba create -q -y -p "$work/traefik" -c conda-forge traefik=3.7.1 >&2
 	fi
 fi

@@ -92,6 +92,9 @@ var lines = []line{
 	{text: "The same", name: "gateway", figures: []string{"gateway-tls-kept-cpu"}, beside: "HAProxy", other: "gateway-tls-kept-cpu-haproxy"},
 	{text: "CPU time of a request with its own TLS connection", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "Traefik", other: "gateway-tls-short-cpu-traefik"},
 	{text: "The same", name: "gateway", figures: []string{"gateway-tls-short-cpu"}, beside: "HAProxy", other: "gateway-tls-short-cpu-haproxy"},
+	{text: "CPU time to Traefik's: kept connections, with TLS, new connections, with TLS", name: "gateway", figures: []string{
+		"gateway-kept-cpu-to-traefik", "gateway-tls-kept-cpu-to-traefik", "gateway-short-cpu-to-traefik", "gateway-tls-short-cpu-to-traefik",
+	}},
 }
 
 // runsInTable are the runs of each measurement for the table. All together take about 35 minutes.
