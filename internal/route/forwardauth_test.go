@@ -23,6 +23,7 @@ func TestForwardAuthFindsItsService(t *testing.T) {
 		{"its own without labels", "auth:4180", "", services{"shop_auth": "", "sso_auth": port}, "!service shop_auth: add the label skep.http.port=4180"},
 		{"another without labels", "auth", "", services{"sso_auth": ""}, "!service sso_auth: add the label skep.http.port=80"},
 		{"another port", "auth:81", "", services{"auth": port}, "!skep.http.port=4180, not 81"},
+		{"behind a login", "auth:4180", "", services{"auth": port + "\nskep.http.host=b.test\nskep.http.login=ann"}, "!would bypass"},
 		{"a limited client's, by its stack", "zoo_auth:4180", "", services{"zoo_auth": port + zoo}, "zoo_auth"},
 		{"a limited client's in another's place", "auth:4180", "", services{"auth": port + zoo, "sso_auth": port}, "!a limited client"},
 		{"a limited client's for a shared one", "auth:4180", "\nskep.middlewares=shared", services{"shop_auth": port + shop}, "!a limited client"},

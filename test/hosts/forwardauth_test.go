@@ -1,0 +1,54 @@
+package hosts
+
+import (
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"strings"
+	"testing"
+)
+
+// TestForwardAuth puts the real oauth2-proxy, as a service on another node, before a site. It also finds a wrong port in the status.
+func TestForwardAuth(t *testing.T) {
+	t.Parallel()
+	condaProgram(t, "oauth2-proxy")
+	f := newFleet(t, "manager1", "worker1")
+	f.swarm([]string{"manager1"}, []string{"worker1"})
+	f.loadConda("oauth2-proxy", "manager1")
+	f.do("manager1", "gateway enable --no-acme --https explicit --access-log")
+	f.do("manager1", "service create -d --name wrong --host wrong.test --http-tls off --http-port 3000 skep/whoami")
+
+	f.do("manager1", "stack deploy -d --resolve-image never -c testdata/forwardauth-stack.yml team")
+	f.prints("manager1", "gateway status", "port 4180 of the service team_auth: add the label skep.http.port=4180")
+	f.served("worker1", "http://wiki.test/", nil, http.StatusServiceUnavailable)
+	f.do("manager1", "service update -d --no-resolve-image --label-add skep.http.port=4180 team_auth")
+	if a := f.served("worker1", "http://wiki.test/", nil, http.StatusForbidden); !strings.Contains(a.body, "/oauth2/sign_in") {
+		t.Errorf("no form to sign in:\n%s", a.body)
+	}
+	f.served("worker1", "http://ann:wrong@wiki.test/", nil, http.StatusForbidden)
+	if err := fromTask(f.served("worker1", "http://ann:test@wiki.test/", nil, http.StatusOK), nil); err != nil {
+		t.Error(err)
+	}
+	f.prints("manager1", "service logs skep-gateway", " - ann [")
+
+	f.do("manager1", "service update -d --no-resolve-image --host-add wiki.test/oauth2 --http-tls off team_auth")
+	f.served("worker1", "http://wiki.test/oauth2/sign_in", nil, http.StatusOK)
+	browser := webClient(f.ip("worker1"), nil, false, false)
+	browser.Jar, _ = cookiejar.New(nil)
+	browser.CheckRedirect = nil
+	resp, err := browser.PostForm("http://wiki.test/oauth2/sign_in", url.Values{"username": {"ann"}, "password": {"test"}, "rd": {"/"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if err := fromTask(webRequest(browser, http.MethodGet, "http://wiki.test/")); err != nil {
+		t.Errorf("with the session: %v", err)
+	}
+
+	f.prints("manager1", "gateway status", "Service wrong: its tasks refuse connections on port 3000")
+	f.do("manager1", "service update -d --http-port 80 wrong")
+	f.served("worker1", "http://wrong.test/", nil, http.StatusOK)
+	if status := f.try("manager1", "gateway status"); strings.Contains(status.out+status.err, "port 3000") {
+		t.Errorf("the problem stays:\n%s%s", status.out, status.err)
+	}
+}
