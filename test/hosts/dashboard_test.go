@@ -72,13 +72,8 @@ func TestDashboardSignIn(t *testing.T) {
 			return ""
 		})
 	}
-	dir := t.TempDir()
-	if r := f.exec(nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=provider", "-addext", "subjectAltName=IP:"+host,
-		"-out", filepath.Join(dir, "cert.pem"), "-keyout", filepath.Join(dir, "key.pem")); r.exit != 0 {
-		t.Fatal(r.err)
-	}
 	// The commands go to m2, because the browser uses it next: it has applied a change when it answers.
-	f.browse("signin.js", "MANAGERS="+f.ip("m1")+" "+f.ip("m2"), "TOKEN="+token, "HOST="+host, "TLS="+dir,
+	f.browse("signin.js", "MANAGERS="+f.ip("m1")+" "+f.ip("m2"), "TOKEN="+token, "HOST="+host, "TLS="+f.providerCertificate(host),
 		"DOCKER_HOST=unix://"+filepath.Join(f.root, "m2", "skep.sock"))
 	f.eventually("the audit log has the users and their address", func() string {
 		log := f.do("m1", "access log")
@@ -92,6 +87,16 @@ func TestDashboardSignIn(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// providerCertificate returns a directory with the certificate and key for testdata/dashboard/provider.js.
+func (f *fleet) providerCertificate(addr string) string {
+	dir := f.t.TempDir()
+	if r := f.exec(nil, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=provider", "-addext", "subjectAltName=IP:"+addr,
+		"-out", filepath.Join(dir, "cert.pem"), "-keyout", filepath.Join(dir, "key.pem")); r.exit != 0 {
+		f.t.Fatal(r.err)
+	}
+	return dir
 }
 
 // dashboard runs `skep dashboard` until the test ends, and returns its link.

@@ -33,6 +33,7 @@ async function run(steps) {
       '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-first-run',
       // With ignoreHTTPSErrors alone, each new connection first fails its handshake, and the request starts again.
       '--ignore-certificate-errors',
+      ...process.env.NAMES ? ['--no-proxy-server', `--host-resolver-rules=${process.env.NAMES}`] : [],
     ],
   });
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });

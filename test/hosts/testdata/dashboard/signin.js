@@ -1,42 +1,11 @@
 // How users sign in to the page of a manager. MANAGERS are the addresses of two, and TOKEN is that of the access
-// "watch". The script serves an OpenID provider at the address HOST, with the certificate in the directory TLS. SKEP
-// is the command line, which reaches a manager.
+// "watch". provider.js has the other variables.
 const assert = require('node:assert');
-const { execFile } = require('node:child_process');
-const { once } = require('node:events');
-const { readFileSync } = require('node:fs');
-const { createServer } = require('node:https');
-const { pathToFileURL } = require('node:url');
-const { promisify } = require('node:util');
 const { accessible, run } = require('./browser.js');
+const { serveProvider, skep } = require('./provider.js');
 
-const { MANAGERS, TOKEN, HOST, TLS, SKEP } = /** @type {Record<string, string>} */ (process.env);
+const { MANAGERS, TOKEN, HOST, TLS } = /** @type {Record<string, string>} */ (process.env);
 const [first, second] = MANAGERS.split(' ').map((addr) => `https://${addr}:2376`);
-
-/** Runs a command and returns its output. @param {string} line @param {string} [input] */
-async function skep(line, input = '') {
-  const running = promisify(execFile)(SKEP, line.split(' '));
-  running.child.stdin?.on('error', () => {}).end(input); // most commands do not read it
-  return (await running).stdout;
-}
-
-/** Starts oidc-provider, which is certified by the OpenID Foundation, and returns its URL. */
-async function serveProvider() {
-  const { default: Provider } = await import(pathToFileURL(require.resolve('oidc-provider')).href);
-  const server = createServer({ cert: readFileSync(`${TLS}/cert.pem`), key: readFileSync(`${TLS}/key.pem`) });
-  await once(server.listen(0, HOST).unref(), 'listening');
-  const issuer = `https://${HOST}:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}`;
-  /** @type {Record<string, string[]>} */
-  const groups = { developer: ['staff', 'shop'], visitor: ['guests'] };
-  const provider = new Provider(issuer, {
-    clients: [{ client_id: 'skep', client_secret: 'the secret', redirect_uris: [`${second}/ui/sign-in/callback`] }],
-    claims: { profile: ['preferred_username', 'groups'] },
-    findAccount: (/** @type {unknown} */ _, /** @type {string} */ id) => (
-      { accountId: id, claims: () => ({ sub: id, preferred_username: id, groups: groups[id] }) }),
-  });
-  server.on('request', provider.callback());
-  return issuer;
-}
 
 run((page) => {
   const alert = (/** @type {string | RegExp} */ text) => page.getByRole('alert').getByText(text).waitFor();
@@ -107,7 +76,7 @@ run((page) => {
     },
 
     async 'groups of the provider have roles'() {
-      const settings = `access oidc --issuer ${await serveProvider()} --client-id skep --client-secret-stdin`;
+      const settings = `access oidc --issuer ${await serveProvider(second)} --client-id skep --client-secret-stdin`;
       await assert.rejects(skep(settings, 'the secret'), /certificate signed by unknown authority/);
       assert((await skep(`${settings} --ca ${TLS}/cert.pem`, 'the secret')).includes(`${second}/ui/sign-in/callback`));
       await skep('access create all-staff --group staff --role read');
