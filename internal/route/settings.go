@@ -42,6 +42,8 @@ type Settings struct {
 type Port struct {
 	// Names are in lower case. If there are none, the usual ones count.
 	Names []string `json:",omitempty"`
+	// Direct means that no proxy is trusted on this port.
+	Direct bool `json:",omitempty"`
 	// Middlewares run before those of each router.
 	Middlewares []string `json:",omitempty"`
 }
