@@ -1,9 +1,12 @@
 package proxy
 
 import (
+	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -95,6 +98,27 @@ func TestPagesOfOtherHostsCannotUseASession(t *testing.T) {
 	f.check(f.do("POST", "https://a.test/", nil, sessionCookie, "Sec-Fetch-Site: same-site"), 403, "")
 	for origin, status := range map[string]int{"a.test": 200, "b.a.test": 403} {
 		f.check(f.get("http://a.test/", sessionCookie, "X-Forwarded-Proto: https", "Connection: Upgrade", "Upgrade: websocket", "Origin: https://"+origin), status, "/")
+	}
+}
+
+func TestATunnelPassesALogin(t *testing.T) {
+	f := start(t, loginSite, func(w http.ResponseWriter, r *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		sent, _ := io.ReadAll(conn)
+		io.WriteString(conn, string(sent)+r.Header.Get(headerUser))
+	}, withOneUser)
+	conn := must(tls.Dial("tcp", "127.0.0.1:"+f.g.ports.https, &tls.Config{InsecureSkipVerify: true}))
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(10 * time.Second))
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+sessionCookie+"\r\n\r\n")
+	reader := bufio.NewReader(conn)
+	f.check(readAnswer(http.ReadResponse(reader, nil)), 101, "")
+	io.WriteString(conn, "hello ")
+	conn.CloseWrite()
+	if got, err := io.ReadAll(reader); string(got) != "hello alice" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 
