@@ -16,7 +16,7 @@ const maxHops = 32
 // setForwarded finds the client and the URL that it has asked for, and writes all headers that describe them anew.
 // Applications differ in which header they prefer, so none may contradict another.
 func (x *exchange) setForwarded() {
-	h, trusted := x.Header, contains(x.g.config.TrustedProxies, x.Peer)
+	h, trusted := x.Header, contains(x.g.trustedOn(x.TLS != nil), x.Peer)
 	for name := range h {
 		// CGI and its successors do not tell underscores from hyphens.
 		if name[0] == 'X' && strings.Contains(name, "_") && isForwarded(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))) ||
@@ -44,6 +44,14 @@ func (x *exchange) setForwarded() {
 	for i, name := range [...]string{"X-Forwarded-For", "Forwarded", "X-Real-Ip", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Forwarded-Port"} {
 		h[name] = values[i : i+1 : i+1]
 	}
+}
+
+// trustedOn returns the trusted proxies of the port for HTTPS, or of that for HTTP.
+func (g *Gateway) trustedOn(https bool) []netip.Prefix {
+	if https && g.config.Routing.Secure.Direct || !https && g.config.Routing.Plain.Direct {
+		return nil
+	}
+	return g.config.TrustedProxies
 }
 
 func isForwarded(name string) bool {

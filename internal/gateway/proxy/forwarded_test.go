@@ -126,6 +126,13 @@ func TestHTTPThatAProxyHasEncryptedIsRedirected(t *testing.T) {
 	f.check(f.get("https://a.test/", "X-Forwarded-Proto: http"), 301, "")
 }
 
+func TestProxiesMayBeTrustedOnOnePortOnly(t *testing.T) {
+	f := start(t, secureSite, echo, trusting("127.0.0.0/8"), func(g *Gateway) { g.config.Routing.Plain.Direct = true })
+	f.check(f.get("http://a.test/", "X-Forwarded-Proto: https"), 301, "")
+	f.check(f.connect().send(proxyHeader(1, "192.0.2.1")+rawGet), 400, "")
+	f.check(f.get("https://a.test/", "X-Forwarded-For: 192.0.2.1"), 200, "/", "Got-X-Real-Ip: 192.0.2.1")
+}
+
 func FuzzForwardedHeaders(f *testing.F) {
 	f.Add("6.6.6.6, 192.0.2.1:80, 10.0.0.2", "https, http", "b.test:444", "80")
 	f.Add("[2001:db8::1%eth0]:1,[::ffff:10.0.0.2]", "wss", "[::1]", "8443")

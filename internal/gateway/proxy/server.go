@@ -55,8 +55,8 @@ func (g *Gateway) serve(ctx context.Context) error {
 		})
 	}
 	tlsConfig := server.TLSConfig.Clone()
-	start(server, proxyListener{listeners[0], g.config.TrustedProxies, g.bounds.header})
-	start(server, tls.NewListener(proxyListener{listeners[1], g.config.TrustedProxies, g.bounds.header}, tlsConfig))
+	start(server, proxyListener{listeners[0], g.trustedOn(false), g.bounds.header})
+	start(server, tls.NewListener(proxyListener{listeners[1], g.trustedOn(true), g.bounds.header}, tlsConfig))
 	if g.config.Metrics != "" {
 		mux := http.NewServeMux()
 		mux.HandleFunc("GET /metrics", g.serveMetrics)
