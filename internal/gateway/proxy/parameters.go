@@ -12,7 +12,7 @@ import (
 // match is the router for a request.
 type match struct {
 	router *router // nil if there is none
-	// toHTTPS means that the request came without TLS, and is redirected to HTTPS.
+	// toHTTPS means that the request came without TLS, and is redirected to HTTPS. It may have no router.
 	toHTTPS bool
 }
 
@@ -23,7 +23,12 @@ func (x *exchange) choose(t *table) (match, bool) {
 	if m.router != nil && (hasParameters(x.Path) || hasEncodedSlash(x.URL.RawPath)) {
 		m, unambiguous = x.strictest(t, m)
 	}
-	if m.router != nil {
+	switch mode := x.g.config.Routing.HTTPS; {
+	case m.router == nil:
+		m.toHTTPS = m.toHTTPS && mode == route.HTTPSAlways && x.Hostname != ""
+	case m.toHTTPS && mode == route.HTTPSExplicit && !m.router.ToHTTPS:
+		m = match{} // as in Traefik, a router that is only on HTTPS does not answer on HTTP
+	default:
 		x.keepSentPath(t, m)
 	}
 	return m, unambiguous

@@ -1,6 +1,10 @@
 package proxy
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/skep-dev/skep/internal/route"
+)
 
 func TestPathParametersCannotPassAMiddleware(t *testing.T) {
 	f := start(t, `r.open.rule=Host('a.test')
@@ -42,4 +46,14 @@ func TestPathParametersCannotPassTheLimitsOfAnotherService(t *testing.T) {
 	f.set(f.service("admin", "skep.http.host=a.test/admin\nskep.http.tls=off\nskep.http.sources=10.0.0.0/8", f.task(echo)))
 	f.check(f.get("http://a.test/admin;a"), 403, "")
 	f.check(f.get("http://a.test/cart;a"), 200, "/cart;a")
+}
+
+func TestExplicitHTTPSRedirectsOnlyWhatAsksForIt(t *testing.T) {
+	f := start(t, secureSite+"r.b.rule=Host('b.test')\nr.b.tls=true\nr.c.rule=Host('b.test') && PathRegexp('\\.css$')", echo,
+		trusting("127.0.0.0/8"), func(g *Gateway) { g.config.Routing.HTTPS = route.HTTPSExplicit })
+	f.check(f.get("http://a.test/"), 301, "")
+	f.check(f.get("http://b.test/"), 404, "")
+	f.check(f.get("http://b.test/a.css"), 200, "/a.css")
+	f.check(f.get("http://b.test/admin;.css"), 404, "")
+	f.check(f.get("http://b.test/", "X-Forwarded-Proto: https"), 200, "/")
 }
