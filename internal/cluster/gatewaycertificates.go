@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distribution/reference"
-
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/route"
@@ -107,7 +105,7 @@ func (s DNSSettings) validateProvider() error {
 			return errs.Invalidf("--dns cloudflare needs --dns-secret with an API token; --dns-server must be empty or the https:// URL of the API")
 		}
 	case DNSImage:
-		if _, err := reference.ParseNormalizedNamed(s.Image); err != nil || !strings.ContainsAny(s.Image, "/:") {
+		if !strings.ContainsAny(s.Image, "/:") {
 			return errs.Invalidf("--dns: %.255q is neither rfc2136, cloudflare nor an image with a tag or a repository", s.Image)
 		}
 		if s.Server != "" {

@@ -1,7 +1,12 @@
 package hosts
 
 import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"io"
 	"net"
 	"net/http"
@@ -11,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
 	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
@@ -41,8 +47,14 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 	enable := "gateway enable --acme-directory " + ca.Directory + " --acme-ca " + file("ca.pem", string(ca.RootsPEM)) +
 		" --acme-eab-id kid --acme-eab-secret eab --dns rfc2136 --wildcard *.apps.a.test --dns-server " + knot + " --dns-resolver " + knot
 	f.refused(1, "a TSIG key must be", "m1", enable+" --dns-secret token")
+	cert, key := certificateOfAnotherClient(t, "old.a.test")
+	f.says("old.a.test", "m1", "gateway import", file("old.pem", cert+key))
 	f.do("m1", enable+" --dns-secret tsig")
-	f.do("m1", "service create -d --no-resolve-image --name web --host web.apps.a.test skep/whoami")
+	f.do("m1", "service create -d --no-resolve-image --name web --host web.apps.a.test --host old.a.test skep/whoami")
+	f.do("m1", "service create -d --no-resolve-image --name address --http-tls local --host "+f.ip("m1")+" skep/whoami")
+	f.certificate("m1", "old.a.test", cert)
+	f.prints("m1", "gateway ca", "BEGIN CERTIFICATE")
+	f.certificate("m1", f.ip("m1"), f.do("m1", "gateway ca")) // without SNI
 	if leaf := f.served("m1", "https://web.apps.a.test/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0]; leaf.DNSNames[0] != "*.apps.a.test" {
 		t.Errorf("the certificate is for %q", leaf.DNSNames)
 	}
@@ -60,19 +72,29 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 	for _, command := range []string{"info", "doctor"} {
 		f.prints("m1", command, "service web: no new certificate for private.a.test")
 	}
-	for _, name := range []string{"", "private.a.test"} {
-		conn, err := tls.Dial("tcp", f.ip("m1")+":443", &tls.Config{ServerName: name, InsecureSkipVerify: true})
-		if err != nil {
-			t.Fatalf("handshake for %q: %v", name, err)
-		}
-		conn.Close()
+	conn, err := tls.Dial("tcp", f.ip("m1")+":443", &tls.Config{ServerName: "private.a.test", InsecureSkipVerify: true})
+	if err != nil {
+		t.Fatalf("a name without a certificate gets no placeholder: %v", err)
 	}
+	conn.Close()
 	accepts.Store(true)
 	f.do("m1", "gateway retry")
 	f.served("m1", "https://private.a.test/", ca.Issued, http.StatusOK)
 	if services := f.do("m1", "service ls"); strings.Contains(services, "skep-dns") || acmetest.TXTRecords(knot, "_acme-challenge.private.a.test") > 0 {
 		t.Errorf("a job or a record is left:\n%s", services)
 	}
+}
+
+// certificateOfAnotherClient returns a self-signed certificate and its key in PEM.
+func certificateOfAnotherClient(t *testing.T, name string) (cert, key string) {
+	public, private, _ := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{DNSNames: []string{name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}
+	certDER, err1 := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	keyDER, err2 := x509.MarshalPKCS8PrivateKey(private)
+	if err := cmp.Or(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})), string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 }
 
 // startDNSProvider returns the URL of an API that takes "ACTION FQDN VALUE CREDENTIALS" and changes the records of knot.

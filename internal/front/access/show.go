@@ -90,6 +90,9 @@ func (r view) showList(ctx context.Context, answer any) any {
 	case []control.Job:
 		return only(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
 	case cluster.GatewayStatus:
+		if r.id.Scoped() { // the errors of wildcards may quote a provider
+			v.Certificates = cluster.CertificateOverview{}
+		}
 		v.Services = only(v.Services, func(s *cluster.RoutedService) bool { return r.id.Owns(r.serviceLabels(ctx)[s.ID]) })
 		return v
 	case []swarm.Secret:

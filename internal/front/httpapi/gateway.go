@@ -67,12 +67,12 @@ func (h *gatewayHandlers) retry(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (h *gatewayHandlers) importCertificates(w http.ResponseWriter, r *http.Request) error {
-	c, err := h.control()
-	if err != nil {
-		return err
-	}
 	var req cluster.CertificateImport
 	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	c, err := h.control()
+	if err != nil {
 		return err
 	}
 	imported, err := c.ImportCertificates(r.Context(), req)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distribution/reference"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
@@ -36,8 +38,11 @@ func UsesSecret(v store.View, name string) bool {
 	return slices.Contains(certificateSettings(v).Secrets(), name)
 }
 
-// CheckCredentials returns an error unless the gateway can use the secrets that its settings name.
+// CheckCredentials returns an error unless the gateway can use the secrets and the image that its settings name.
 func CheckCredentials(v store.View, s cluster.CertificateSettings) error {
+	if _, err := reference.ParseNormalizedNamed(s.DNS.Image); err != nil && s.DNS.Image != "" {
+		return errs.Invalidf("--dns: image %.255q: %v", s.DNS.Image, err)
+	}
 	if s.EABSecret != "" {
 		if _, err := bindingKey(v, s); err != nil {
 			return err
