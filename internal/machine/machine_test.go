@@ -330,6 +330,7 @@ else
 fi
 mkdir -p $group
 sleep 1000000 >/dev/null 2>&1 &
+until grep -qx sleep /proc/$!/comm; do :; done # if it were frozen before, it would keep our output open
 echo $! >$group/cgroup.procs
 echo $frozen >$group/$file
 until grep -q -e FROZEN -e 'frozen 1' $group/$is; do :; done`, f.cgroup(m)}, nil, &out, &out)
