@@ -61,10 +61,10 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !unambiguous:
 		x.fail(http.StatusBadRequest)
-	case x.router == nil:
-		x.fail(http.StatusNotFound)
 	case m.toHTTPS:
 		x.redirect(x.url("https", g.ports.https), true)
+	case x.router == nil:
+		x.fail(http.StatusNotFound)
 	case x.router.Refuse || len(x.router.pools) == 0 && len(x.router.Targets) > 0:
 		x.fail(http.StatusServiceUnavailable)
 	default:
@@ -83,7 +83,7 @@ func (x *exchange) serve() {
 		x.restorePath()
 	}
 	if len(x.router.pools) == 0 {
-		x.fail(http.StatusNotFound)
+		x.fail(http.StatusTeapot) // as Traefik's noop@internal
 		return
 	}
 	if x.ContentLength > 0 && x.ContentLength <= maxPayload {
@@ -190,6 +190,9 @@ func (x *exchange) scheme() string {
 // url returns the URL that the client asked for, with another scheme and port.
 func (x *exchange) url(scheme, port string) string {
 	host := x.Hostname
+	if len(x.Host) >= len(host) && strings.EqualFold(x.Host[:len(host)], host) {
+		host = x.Host[:len(host)]
+	}
 	if scheme == "https" && port != "443" || scheme == "http" && port != "80" {
 		host += ":" + port
 	}

@@ -27,7 +27,7 @@ func TestPathParametersCannotPassAMiddleware(t *testing.T) {
 			"/;a/admin": 403, "/admin;a": 403, "/admin;a/b": 403, "/;/;/admin": 403, "/x;a/admin": 403, "/x/;a/admin": 403,
 			"/x/;/../admin": 403, "/%3Ba/admin": 403, "/admin%3ba": 403, "/;a%2Fb/admin": 403, "/;a/%61dmin": 403,
 			"/admin;jsessionid=1": 403, `/\admin`: 403, "/x%5Cadmin": 403, "/y/..;/admin": 400, "/y/%2e%2e%3B/admin": 400,
-			"/hidden;a": 404, "/cart;jsessionid=1?a": "/cart;jsessionid=1?a", "/login;jsessionid=1": "/login;jsessionid=1",
+			"/hidden;a": 418, "/cart;jsessionid=1?a": "/cart;jsessionid=1?a", "/login;jsessionid=1": "/login;jsessionid=1",
 			"/;jsessionid=1": "/;jsessionid=1", "/list;back=%2Fadmin": "/list;back=%2Fadmin",
 		},
 		"b.test": {"/admin;.css": 403, "/a.css;b.php": 403, "/slow;a": 400, "/v;1/a.css": "/v;1/a.css"},
