@@ -93,6 +93,8 @@ Users get the role of their groups: see "skep access create --group".`,
 			}
 			if !onlyScopes {
 				p.Scopes = append(p.Scopes, "profile", "email")
+			} else if !cmd.Flags().Changed("scope") {
+				p.Scopes = nil
 			}
 			p.Scopes = slices.Compact(slices.Sorted(slices.Values(p.Scopes)))
 			if caFile != "" {
@@ -120,7 +122,7 @@ Users get the role of their groups: see "skep access create --group".`,
 	f.StringVar(&p.Issuer, "issuer", "", "URL of the provider")
 	f.StringVar(&p.ClientID, "client-id", "", "ID that the dashboard has at the provider")
 	f.BoolVar(&secretStdin, "client-secret-stdin", false, "Take the client secret from stdin (a public client has none)")
-	f.StringSliceVar(&p.Scopes, "scope", nil, `Scope to request besides "openid", "profile" and "email"; some providers need "groups"`)
+	f.StringSliceVar(&p.Scopes, "scope", []string{"profile", "email"}, `Scopes to request besides "openid" and the default ones; some providers need "groups"`)
 	f.BoolVar(&onlyScopes, "no-default-scopes", false, `Do not request the scopes "profile" and "email"`)
 	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user (dots select members of objects)`)
 	f.StringVar(&caFile, "ca", "", "File with the CA certificate of the provider (default: the CAs of each manager)")
