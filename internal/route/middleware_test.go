@@ -34,7 +34,9 @@ func TestSSLRedirectWaitsForTheSettingsOfAnUpgradedGateway(t *testing.T) {
 
 func TestHealthCheckIsRunAsWrittenOrNotAtAll(t *testing.T) {
 	const prefix = "\ns.s.loadbalancer.healthcheck."
-	parse := func(option string) *Config { return Parse("web", parseLines(site+"r.a.tls=true"+prefix+"path=/up"+prefix+option)) }
+	parse := func(option string) *Config {
+		return Parse("web", parseLines(site+"r.a.tls=true"+prefix+"path=/up"+prefix+option))
+	}
 	if ports := parse("port=81").Ports(80); !slices.Equal(ports, []uint16{80, 81}) {
 		t.Errorf("ports %v", ports)
 	}

@@ -132,7 +132,7 @@ func TestASessionOutlastsTheLeaderForALimitedTime(t *testing.T) {
 			answer, _ := s.check(leader, aliceAtWeb, netip.IPv6Loopback())
 			return answer.User.ID != ""
 		}
-		if !admitted() || !admitted() || leader.calls.Load() != 1 {
+		if first, second := admitted(), admitted(); !first || !second || leader.calls.Load() != 1 {
 			t.Fatalf("%d calls", leader.calls.Load())
 		}
 		leader.away.Store(true)
