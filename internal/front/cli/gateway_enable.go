@@ -34,13 +34,17 @@ change the given options, keep the others, and replace the gateways one by one w
 those of the installed version of skep. No request is lost.
 
 Certificates are ordered from Let's Encrypt, whose terms of service you thereby accept,
-unless --acme-directory or --no-acme says something else.`
+unless --acme-directory or --no-acme says something else.
+
+If a Traefik service has the ports, show what the gateway would serve in its place.
+With --take-over, take its ports, settings, CA and certificates.`
 
 // gatewayOptions are the flags of `skep gateway enable`.
 type gatewayOptions struct {
 	cluster.GatewaySettings
 	certificates         certificateOptions
 	routing              routingOptions
+	takeover             takeoverOptions
 	proxies, constraints []string
 }
 
@@ -53,6 +57,7 @@ func gatewayEnableCommand(docker command.Cli) *cobra.Command {
 	o.certificates.add(cmd)
 	f := cmd.Flags()
 	o.routing.add(f)
+	o.takeover.add(f)
 	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
 	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
 	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Networks of load balancers whose X-Forwarded headers are believed")
@@ -63,6 +68,9 @@ func gatewayEnableCommand(docker command.Cli) *cobra.Command {
 }
 
 func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *pflag.FlagSet) error {
+	if err := o.routing.readFiles(docker.Err(), flags); err != nil {
+		return err
+	}
 	before, err := gatewayStatus(ctx, docker)
 	if err != nil {
 		return err
@@ -73,12 +81,32 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 		settings = before.Settings
 	}
 	settings.Format = cluster.GatewayFormat
-	if err := o.certificates.apply(ctx, docker, &settings.CertificateSettings, flags); err != nil {
+	if done, err := o.takeOver(ctx, docker, flags, settings); done {
 		return err
 	}
-	if err := o.apply(&settings, flags); err != nil {
+	if err := o.configure(ctx, docker, &settings, flags); err != nil {
 		return err
 	}
+	if err := o.write(ctx, docker, before.Enabled, settings, flags, func(spec *swarm.ServiceSpec) { o.routing.applyLabels(spec.Labels) }); err != nil {
+		return err
+	}
+	for _, s := range before.Services {
+		if s.Unattached > 0 && !before.Enabled {
+			fmt.Fprintf(docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
+		}
+	}
+	after, err := awaitGateways(ctx, docker, 0)
+	if err != nil {
+		return err
+	}
+	printGateway(docker.Out(), after, time.Now())
+	return nil
+}
+
+// write creates the gateway's service, or updates it if it exists. change comes last.
+func (o *gatewayOptions) write(ctx context.Context, docker command.Cli, exists bool, settings cluster.GatewaySettings, flags *pflag.FlagSet,
+	change func(*swarm.ServiceSpec),
+) error {
 	env, err := json.Marshal(settings)
 	if err != nil {
 		return err
@@ -91,35 +119,36 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: slices.DeleteFunc(o.constraints, func(c string) bool { return c == "" })}
 		}
 		spec.TaskTemplate.ForceUpdate++
+		change(spec)
 	}
-	if before.Enabled {
+	if exists {
 		_, err = updateService(ctx, docker, cluster.GatewayService, configure)
-	} else {
-		spec := gatewaySpec()
-		configure(&spec)
-		_, err = docker.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
-	}
-	if err != nil {
 		return err
 	}
-	for _, s := range before.Services {
-		if s.Unattached > 0 && !before.Enabled {
-			fmt.Fprintf(docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
-		}
-	}
-	after, err := awaitGateways(ctx, docker)
-	if err != nil {
-		return err
-	}
-	printGateway(docker.Out(), after, time.Now())
-	return nil
+	spec := gatewaySpec()
+	configure(&spec)
+	_, err = docker.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	return err
 }
 
-// apply changes the settings for which flags were given.
-func (o *gatewayOptions) apply(s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
+// applyPorts changes the ports for which flags were given.
+func (o *gatewayOptions) applyPorts(s *cluster.GatewaySettings, flags *pflag.FlagSet) {
+	if flags.Changed("http-port") {
+		s.HTTPPort = o.HTTPPort
+	}
+	if flags.Changed("https-port") {
+		s.HTTPSPort = o.HTTPSPort
+	}
+}
+
+// configure changes the settings for which flags were given.
+func (o *gatewayOptions) configure(ctx context.Context, docker command.Cli, s *cluster.GatewaySettings, flags *pflag.FlagSet) error {
+	if err := o.certificates.apply(ctx, docker, &s.CertificateSettings, flags); err != nil {
+		return err
+	}
+	o.applyPorts(s, flags)
 	for name, set := range map[string]func(){
 		"metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
-		"http-port": func() { s.HTTPPort = o.HTTPPort }, "https-port": func() { s.HTTPSPort = o.HTTPSPort },
 		"trusted-proxies": func() { s.TrustedProxies = nil },
 	} {
 		if flags.Changed(name) {
@@ -159,9 +188,9 @@ func gatewaySpec() swarm.ServiceSpec {
 	}
 }
 
-// awaitGateways waits until the gateway runs on all nodes that can have one.
-func awaitGateways(ctx context.Context, docker command.Cli) (cluster.GatewayStatus, error) {
-	progress, most := time.Now(), 0
+// awaitGateways waits until the gateway runs on all nodes that can have one. Within grace, one that fails may restart.
+func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration) (cluster.GatewayStatus, error) {
+	progress, most, strict := time.Now(), 0, time.Now().Add(grace)
 	for {
 		status, err := gatewayStatus(ctx, docker)
 		if err != nil {
@@ -175,6 +204,9 @@ func awaitGateways(ctx context.Context, docker command.Cli) (cluster.GatewayStat
 			case cluster.GatewayStarting:
 				starting = strings.TrimSuffix(n.Name+": "+n.Message, ": ")
 			case cluster.GatewayFailed:
+				if starting = n.Name; time.Now().Before(strict) {
+					continue
+				}
 				return status, fmt.Errorf("the gateway fails on node %s: %s", n.Name, gatewayFailure(ctx, docker.Client(), n))
 			}
 		}

@@ -1,17 +1,26 @@
 package cli
 
 import (
+	"fmt"
+	"io"
+	"maps"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/cli/traefik"
+	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/route"
 )
 
 // routingOptions are the flags of `skep gateway enable` that stand for Traefik's static configuration.
 type routingOptions struct {
 	route.Settings
+	files   []string
+	dynamic *traefik.Setup // of the files; nil without the flag
 }
 
 func (o *routingOptions) add(f *pflag.FlagSet) {
@@ -25,6 +34,8 @@ func (o *routingOptions) add(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Secure.Names, "https-entrypoints", secure, "Names of Traefik's entry points that stand for the HTTPS port")
 	f.StringSliceVar(&o.Plain.Middlewares, "http-middlewares", nil, "Middlewares that run first for each router on the HTTP port")
 	f.StringSliceVar(&o.Secure.Middlewares, "https-middlewares", nil, "Middlewares that run first for each router on the HTTPS port")
+	f.StringVar(&o.AllowLists, "allow-lists", defaults.AllowLists, `Address that ipallowlist and ClientIP test: the "peer", or the "client" behind trusted proxies`)
+	f.StringArrayVar(&o.files, "middlewares", nil, `File with Traefik's dynamic configuration, for middlewares NAME@file; "" removes them`)
 	f.StringSliceVar(&o.TLSOptions, "ignore-tls-options", nil, "Serve routers with these TLS options of Traefik's, without applying the options")
 }
 
@@ -34,6 +45,7 @@ func (o *routingOptions) apply(s *route.Settings, flags *pflag.FlagSet) {
 		"expose":             func() { s.Expose = o.Expose },
 		"serve-label":        func() { s.Constraints = o.Constraints },
 		"https":              func() { s.HTTPS = o.HTTPS },
+		"allow-lists":        func() { s.AllowLists = o.AllowLists },
 		"default-tls":        func() { s.Issuer = o.Issuer },
 		"http-entrypoints":   func() { s.Plain.Names = traefikNames(o.Plain.Names) },
 		"https-entrypoints":  func() { s.Secure.Names = traefikNames(o.Secure.Names) },
@@ -45,6 +57,81 @@ func (o *routingOptions) apply(s *route.Settings, flags *pflag.FlagSet) {
 			set()
 		}
 	}
+	if o.dynamic != nil && !flags.Changed("ignore-tls-options") {
+		s.TLSOptions = o.dynamic.Settings.TLSOptions
+	}
+}
+
+// readFiles converts the files of --middlewares, and warns about what the gateway does not take from them.
+func (o *routingOptions) readFiles(warnings io.Writer, flags *pflag.FlagSet) (err error) {
+	if !flags.Changed("middlewares") {
+		return nil
+	}
+	o.dynamic, err = traefik.ReadDynamic(slices.DeleteFunc(o.files, func(name string) bool { return name == "" }), readBounded)
+	if err != nil {
+		return fmt.Errorf("--middlewares: %w", err)
+	}
+	for _, r := range o.dynamic.Refusals {
+		if r.Flag == "" {
+			return fmt.Errorf("--middlewares: %s: keep Traefik, or remove them from the file", printable(r.Reason))
+		} else if !flags.Changed(r.Flag) {
+			return fmt.Errorf("--middlewares: %s: accept that with --%s default", printable(r.Reason), r.Flag)
+		}
+	}
+	notes := slices.Concat(o.dynamic.Lost, o.dynamic.Notes)
+	for _, c := range o.dynamic.Certificates {
+		notes = append(notes, fmt.Sprintf("the certificate of %s is left out: cat CHAIN KEY | skep secret create --label %s=true NAME -", c.File, labels.GatewayCert))
+	}
+	for _, note := range notes {
+		fmt.Fprintln(warnings, "--middlewares:", printable(note))
+	}
+	return nil
+}
+
+func readBounded(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, traefik.MaxFile+1))
+	if len(data) > traefik.MaxFile {
+		return nil, fmt.Errorf("%s has more than %d KB", name, traefik.MaxFile>>10)
+	}
+	return data, err
+}
+
+// applyLabels replaces the labels of the gateway's service that came from files, if files were given.
+func (o *routingOptions) applyLabels(gateway map[string]string) {
+	if o.dynamic != nil {
+		maps.DeleteFunc(gateway, func(name, _ string) bool { return traefik.FromFile(name) })
+		maps.Copy(gateway, o.dynamic.Labels)
+	}
+}
+
+// routingFlags returns the flags that stand for the settings which come from Traefik.
+func routingFlags(s cluster.GatewaySettings) (flags []string) {
+	add := func(name string, values ...string) {
+		if value := strings.Join(values, ","); value != "" {
+			flags = append(flags, "--"+name+" "+value)
+		}
+	}
+	r := s.Routing
+	add("expose", r.Expose)
+	add("serve-label", r.Constraints...)
+	add("https", r.HTTPS)
+	add("default-tls", r.Issuer)
+	add("http-entrypoints", r.Plain.Names...)
+	add("https-entrypoints", r.Secure.Names...)
+	add("http-middlewares", r.Plain.Middlewares...)
+	add("https-middlewares", r.Secure.Middlewares...)
+	add("ignore-tls-options", r.TLSOptions...)
+	var proxies []string
+	for _, network := range s.TrustedProxies {
+		proxies = append(proxies, network.String())
+	}
+	add("trusted-proxies", proxies...)
+	return flags
 }
 
 // traefikNames returns names as package route compares them: in lower case, and without the suffixes of some providers.

@@ -98,22 +98,24 @@ func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {
 // checkGatewayPortsFree refuses to publish a port at which the gateway listens.
 func (d *draft) checkGatewayPortsFree() {
 	g := d.v.Gateway()
-	if g == nil {
+	if g == nil || cluster.AwaitedService(g.Spec) == d.spec.Name && d.spec.Name != "" {
 		return
 	}
 	settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
 	if p, shared := sharedPort(settings, portsOf(d.spec)); shared {
-		d.addConflict(invalid("port %s is already in use by the gateway: give the service a host name instead (--host), "+
-			"or run `skep gateway disable` to leave the port and the routes to this service", cluster.PortName(p)))
+		advice := "give the service a host name instead (--host), or run `skep gateway disable` to leave the port and the routes to this service"
+		if cluster.RunsTraefik(d.spec) {
+			advice = "it does Traefik's work and reads the same labels. Either remove Traefik or this port from the stack file, " +
+				"or run `skep gateway disable` and deploy again; `skep gateway enable --take-over` can then bring Traefik's settings along"
+		}
+		d.addConflict(invalid("port %s is already in use by the gateway: %s", cluster.PortName(p), advice))
 	}
 }
 
 // sharedPort returns a published port that the gateway needs.
 func sharedPort(settings cluster.GatewaySettings, published []swarm.PortConfig) (swarm.PortConfig, bool) {
-	for _, p := range settings.Ports() {
-		if slices.ContainsFunc(published, func(q swarm.PortConfig) bool { return q.PublishedPort == p.PublishedPort && q.Protocol == p.Protocol }) {
-			return p, true
-		}
+	if i := slices.IndexFunc(published, settings.Needs); i >= 0 {
+		return published[i], true
 	}
 	return swarm.PortConfig{}, false
 }
@@ -141,7 +143,7 @@ func (d *draft) checkGateway() {
 	}
 	for _, s := range d.v.Services() {
 		written, _ := s.Written()
-		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(written))); shared {
+		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(written))); shared && s.Spec.Name != cluster.AwaitedService(d.spec) {
 			d.addConflict(invalid("port %s is published by service '%s' (%s), so skep leaves the routes to it: "+
 				"remove that service or its port, or choose other ports (--http-port, --https-port)", cluster.PortName(p), s.Spec.Name, s.ID))
 		}

@@ -16,7 +16,7 @@ import (
 // change in place. A nil Memo skips nothing.
 type Memo struct {
 	cluster  *cluster.Cluster
-	gateway  bool // it is enabled
+	gateway  string // see Begin
 	nodes    map[string]*cluster.Node
 	changed  map[string]bool // nodes that have changed since the last pass
 	tasks    Changes
@@ -57,7 +57,10 @@ func (m *Memo) Begin(v store.View) {
 	m.touch(gone)
 	m.followNodes(v)
 	m.followVolumes(v)
-	gateway := v.Gateway() != nil
+	gateway := "" // or its name, with that of the service that it waits for
+	if g := v.Gateway(); g != nil {
+		gateway = g.Spec.Name + " " + cluster.AwaitedService(g.Spec)
+	}
 	m.every = v.Cluster() != m.cluster || gateway != m.gateway
 	m.cluster, m.gateway = v.Cluster(), gateway
 }

@@ -28,9 +28,9 @@ func (v View) Ingress() *cluster.Network {
 }
 
 // RoutedIn returns the network in which the gateway reaches the tasks of a service. It returns nil if there is no
-// gateway or the service is not Routable.
+// gateway or the service is not Routable. A proxy whose ports the gateway waits for is not restarted for it.
 func (v View) RoutedIn(spec *swarm.ServiceSpec) *cluster.Network {
-	if v.Gateway() == nil || !v.Routable(spec) {
+	if g := v.Gateway(); g == nil || !v.Routable(spec) || cluster.AwaitedService(g.Spec) == spec.Name {
 		return nil
 	}
 	return v.Ingress()

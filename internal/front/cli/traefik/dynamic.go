@@ -312,3 +312,17 @@ func redirects(gateway *route.Config, names string, wide bool) bool {
 	}
 	return false
 }
+
+// Merge adds labels to those of the gateway's service. A router or middleware replaces all labels of the one with its name.
+func Merge(gateway, labels map[string]string) {
+	object := func(label string) string {
+		parts := strings.SplitN(strings.ToLower(label), ".", 5)
+		return strings.Join(parts[:min(len(parts), 4)], ".")
+	}
+	replaced := map[string]bool{}
+	for label := range labels {
+		replaced[object(label)] = true
+	}
+	maps.DeleteFunc(gateway, func(label, _ string) bool { return replaced[object(label)] })
+	maps.Copy(gateway, labels)
+}

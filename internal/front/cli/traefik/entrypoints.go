@@ -57,6 +57,11 @@ func (r *reader) readEntryPoints(static options) {
 	if r.plain == nil && r.secure == nil {
 		r.refuse("", "Traefik has no entry point on port %d or %d: name its ports with --http-port and --https-port", r.HTTPPort, r.HTTPSPort)
 	}
+	for _, name := range []string{labels.PublishAddress, labels.PublishSources} {
+		if _, has := r.spec.Labels[name]; has {
+			r.refuse("", "the label %s limits who reaches Traefik's ports, and the gateway answers everyone: use ipallowlist or a firewall instead", name)
+		}
+	}
 	r.Settings.Plain, r.Settings.Secure = r.readPort(r.plain, noEntryPoint), r.readPort(r.secure, noEntryPoint+"-secure")
 	r.chooseHTTPS(all)
 	for _, e := range all {

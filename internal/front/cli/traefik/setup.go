@@ -13,6 +13,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/route"
 )
 
@@ -61,6 +62,9 @@ type Setup struct {
 	plain, secure   *entryPoint // nil if Traefik does not have the port
 }
 
+// HasPorts reports whether Traefik has an entry point on a port of the gateway.
+func (s *Setup) HasPorts() bool { return s.plain != nil || s.secure != nil }
+
 // Refusal is a protection of Traefik's that the gateway would not give.
 type Refusal struct {
 	Reason string
@@ -75,18 +79,7 @@ type Certificate struct {
 }
 
 // Is reports whether a service runs Traefik.
-func Is(spec *swarm.ServiceSpec) bool {
-	c := spec.TaskTemplate.ContainerSpec
-	if c == nil {
-		return false
-	}
-	image, _, _ := strings.Cut(c.Image, "@")
-	image, _, _ = strings.Cut(path.Base(image), ":")
-	return image == "traefik" || len(c.Command) > 0 && path.Base(c.Command[0]) == "traefik" || slices.ContainsFunc(c.Args, func(arg string) bool {
-		arg = strings.ToLower(arg)
-		return strings.HasPrefix(arg, "--providers.swarm") || strings.HasPrefix(arg, "--providers.docker")
-	})
-}
+func Is(spec *swarm.ServiceSpec) bool { return cluster.RunsTraefik(spec) }
 
 // reader is the state of Read and ReadFile.
 type reader struct {

@@ -1,0 +1,223 @@
+package cli
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/cli/traefik"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// takenOver is a constraint that no node meets. It stops a global service.
+const takenOver = "node.id==taken-over-by-" + cluster.GatewayService
+
+// How long Traefik's tasks may take to stop, and nodes to release the ports afterwards.
+const (
+	stopGrace = 30 * time.Second
+	portGrace = 8 * time.Second
+)
+
+// run carries out the takeover. All that takes long comes first, while Traefik still serves and the gateway waits.
+func (t *takeover) run(ctx context.Context) error {
+	out, name := t.docker.Out(), t.from.Spec.Name
+	if err := t.storeCertificates(ctx); err != nil {
+		return err
+	}
+	err := t.write(ctx, t.docker, t.gateway != nil, t.settings, t.flags, func(spec *swarm.ServiceSpec) {
+		traefik.Merge(spec.Labels, t.setup.Labels)
+		t.routing.applyLabels(spec.Labels)
+		if nodes := t.nodes(); len(nodes) > 0 {
+			spec.TaskTemplate.Placement = &swarm.Placement{Constraints: nodes}
+		}
+		setAwaited(spec, name)
+	})
+	if err != nil {
+		return err
+	}
+	if err := t.awaitServices(ctx); err != nil {
+		return fmt.Errorf("%w\nTraefik still serves. Run this again to go on, or `skep gateway disable` to give up", err)
+	}
+	// From here on nothing serves the ports, so an interrupt must not end the command.
+	ctx = context.WithoutCancel(ctx)
+	fmt.Fprintf(out, "Taking ports %d and %d from service %s.\n", t.settings.HTTPPort, t.settings.HTTPSPort, name)
+	tasks, err := runningTasks(ctx, t.docker.Client(), t.from.ID)
+	if err != nil {
+		return err
+	}
+	if _, err := updateService(ctx, t.docker, t.from.ID, t.release); err != nil {
+		return fmt.Errorf("service %s: %w\nRun this again to go on", name, err)
+	}
+	if t.from.onOwnNodes() {
+		t.awaitEnd(ctx, tasks)
+	}
+	return t.resume(ctx, name)
+}
+
+// setAwaited sets the service for whose ports a gateway waits, or lets it start if name is empty.
+func setAwaited(gateway *swarm.ServiceSpec, name string) {
+	placement := swarm.Placement{}
+	if p := gateway.TaskTemplate.Placement; p != nil {
+		placement = *p
+	}
+	placement.Constraints = slices.DeleteFunc(slices.Clone(placement.Constraints), func(c string) bool { return strings.HasPrefix(c, cluster.AwaitConstraint) })
+	if name != "" {
+		placement.Constraints = append(placement.Constraints, cluster.AwaitConstraint+name)
+	}
+	gateway.TaskTemplate.Placement = &placement
+}
+
+func (t *takeover) storeCertificates(ctx context.Context) error {
+	names, err := importCertificates(ctx, t.docker, t.stored)
+	if err != nil {
+		return err
+	} else if len(names) > 0 {
+		fmt.Fprintf(t.docker.Out(), "Imported the certificates of %s.\n", printable(strings.Join(names, ", ")))
+	}
+	for _, pem := range t.own {
+		spec := swarm.SecretSpec{Data: pem, Annotations: swarm.Annotations{
+			Name: fmt.Sprintf("traefik-certificate-%.4x", sha256.Sum256(pem)), Labels: map[string]string{labels.GatewayCert: "true"},
+		}}
+		if _, err := t.docker.Client().SecretCreate(ctx, client.SecretCreateOptions{Spec: spec}); err == nil {
+			fmt.Fprintf(t.docker.Out(), "Created the secret %s.\n", spec.Name)
+		} else if !errdefs.IsAlreadyExists(err) && !errdefs.IsConflict(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitServices waits until each service that ran has a task which the gateway can reach.
+func (t *takeover) awaitServices(ctx context.Context) error {
+	ran, announced := map[string]bool{}, map[string]bool{}
+	for _, s := range t.services {
+		ran[s.ID] = s.ID != t.from.ID && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks > 0
+	}
+	for progress, fewest := time.Now(), len(ran); ; {
+		status, err := gatewayStatus(ctx, t.docker)
+		if err != nil {
+			return err
+		}
+		var pending []string
+		for _, s := range status.Services {
+			if s.Unattached > 0 && s.ID != t.from.ID && !announced[s.ID] {
+				fmt.Fprintf(t.docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
+				announced[s.ID] = true
+			}
+			if ran[s.ID] && s.Serving == 0 && !s.Idle && (announced[s.ID] || t.serves(s.Name)) {
+				pending = append(pending, s.Name)
+			}
+		}
+		switch stalled := time.Since(progress) > gatewayStall; {
+		case len(pending) == 0 || stalled && t.takeover.force:
+			return nil
+		case len(pending) < fewest:
+			progress, fewest = time.Now(), len(pending)
+		case stalled:
+			return fmt.Errorf("the gateway reaches no task of %s; see: skep service ps %s (--force goes on without)", strings.Join(pending, ", "), pending[0])
+		}
+		select {
+		case <-time.After(gatewayPoll):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// serves reports whether the gateway would send requests to a service.
+func (t *takeover) serves(service string) bool {
+	return slices.ContainsFunc(t.preview.Rows, func(r traefik.Row) bool {
+		return r.Service == service && (r.HTTP == traefik.Served || r.HTTPS == traefik.Served)
+	})
+}
+
+// release takes the gateway's ports from Traefik, and stops it unless it has others. It is one update, which a rollback undoes.
+func (t *takeover) release(spec *swarm.ServiceSpec) {
+	if spec.EndpointSpec != nil {
+		spec.EndpointSpec.Ports = slices.DeleteFunc(spec.EndpointSpec.Ports, t.settings.Needs)
+	}
+	if t.from.onOwnNodes() || !t.keepsRunning() {
+		spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStopFirst, FailureAction: swarm.UpdateFailureActionContinue} // all at once
+	}
+	if t.keepsRunning() {
+		return
+	}
+	maps.DeleteFunc(spec.Labels, func(name, _ string) bool { return strings.EqualFold(name, "traefik.enable") })
+	spec.Labels["traefik.enable"] = "false" // the gateway has its routers and middlewares now
+	if r := spec.Mode.Replicated; r != nil {
+		r.Replicas = new(uint64(0))
+	} else if p := spec.TaskTemplate.Placement; p != nil {
+		p.Constraints = append(p.Constraints, takenOver)
+	} else {
+		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{takenOver}}
+	}
+}
+
+// awaitEnd waits for a while until none of Traefik's tasks from before runs. The gateway reports a port that stays in use.
+func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
+	for end := time.Now().Add(stopGrace); time.Now().Before(end); time.Sleep(gatewayPoll / 4) {
+		now, err := runningTasks(ctx, t.docker.Client(), t.from.ID)
+		if err == nil && !slices.ContainsFunc(now, func(a swarm.Task) bool {
+			return slices.ContainsFunc(before, func(b swarm.Task) bool { return a.ID == b.ID })
+		}) {
+			return
+		}
+	}
+}
+
+// resume starts a gateway that waits for the ports which a service has released. If it does not start, the service
+// gets them back.
+func (t *takeover) resume(ctx context.Context, name string) error {
+	ctx = context.WithoutCancel(ctx)
+	_, err := updateService(ctx, t.docker, cluster.GatewayService, func(spec *swarm.ServiceSpec) { setAwaited(spec, "") })
+	var status cluster.GatewayStatus
+	if err == nil {
+		status, err = awaitGateways(ctx, t.docker, portGrace)
+	}
+	if err == nil && !slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayRunning }) {
+		err = errors.New("no node can run the gateway")
+	}
+	back := fmt.Sprintf("skep gateway disable && skep service rollback %s", name)
+	if err != nil {
+		if failure := t.goBack(ctx, name); failure != nil {
+			return fmt.Errorf("%w\nService %s did not get its ports back (%v): run `%s`", err, name, failure, back)
+		}
+		return fmt.Errorf("%w\nThe takeover is undone, and service %s has its ports again", err, name)
+	}
+	fmt.Fprintln(t.docker.Out())
+	printGateway(t.docker.Out(), status, time.Now())
+	fmt.Fprintf(t.docker.Out(), "\nThe gateway has taken over. To go back: %s\nTo stay, remove Traefik or its ports from its stack file.\n", back)
+	return nil
+}
+
+// goBack restores the gateway as it was before the takeover, and the spec of Traefik.
+func (t *takeover) goBack(ctx context.Context, name string) error {
+	api := t.docker.Client()
+	s, err := api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
+	if err != nil {
+		return err
+	}
+	if s.Service.PreviousSpec == nil {
+		return errors.New("it has no previous spec")
+	}
+	if g := t.gateway; g != nil && cluster.AwaitedService(&g.Spec) == "" {
+		_, err = updateService(ctx, t.docker, g.ID, func(spec *swarm.ServiceSpec) { *spec = g.Spec })
+	} else {
+		_, err = api.ServiceRemove(ctx, cluster.GatewayService, client.ServiceRemoveOptions{})
+	}
+	if err != nil {
+		return err
+	}
+	_, err = api.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{Version: s.Service.Version, Spec: s.Service.Spec, Rollback: "previous"})
+	return err
+}

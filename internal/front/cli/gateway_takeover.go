@@ -1,0 +1,347 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/cli/traefik"
+)
+
+// takeoverOptions are the flags of `skep gateway enable` about a running Traefik.
+type takeoverOptions struct {
+	service               string
+	wanted, force, dryRun bool
+}
+
+func (o *takeoverOptions) add(f *pflag.FlagSet) {
+	f.BoolVar(&o.wanted, "take-over", false, "Take the ports, settings and certificates of a running Traefik service")
+	f.StringVar(&o.service, "traefik", "", "Traefik service to take over from, if there are several")
+	f.BoolVar(&o.force, "force", false, "Take over although the gateway does not serve the same as Traefik")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Print what a takeover would do, and change nothing")
+}
+
+func (o *takeoverOptions) asked() bool { return o.wanted || o.dryRun || o.service != "" }
+
+// takeover replaces a Traefik service with the gateway.
+type takeover struct {
+	*gatewayOptions
+	docker   command.Cli
+	flags    *pflag.FlagSet
+	settings cluster.GatewaySettings
+	services []swarm.Service // oldest first
+	gateway  *swarm.Service  // before the takeover, or nil
+	from     traefikService
+	hostID   string // of the network host
+
+	setup   *traefik.Setup
+	preview *traefik.Preview
+	stored  [][]byte // the certificates of ACME resolvers
+	own     [][]byte // those of the file provider
+}
+
+// takeOver does the work of `skep gateway enable` if a Traefik has the ports, and reports whether that was so.
+func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags *pflag.FlagSet, settings cluster.GatewaySettings) (bool, error) {
+	t := &takeover{gatewayOptions: o, docker: docker, flags: flags, settings: settings}
+	if err := t.look(ctx); err != nil {
+		return true, err
+	}
+	awaited := ""
+	if t.gateway != nil {
+		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.takeover.asked() {
+			return false, nil
+		}
+	}
+	if awaited == "" { // a gateway that was tried on other ports moves
+		t.settings.HTTPPort, t.settings.HTTPSPort = o.HTTPPort, o.HTTPSPort
+	}
+	t.applyPorts(&t.settings, flags)
+	found, err := t.choose(cmp.Or(o.takeover.service, awaited), awaited)
+	switch {
+	case err != nil:
+		return true, err
+	case !found && awaited != "" && o.takeover.wanted && !o.takeover.dryRun:
+		return true, t.resume(ctx, awaited)
+	case !found && awaited != "":
+		return true, fmt.Errorf("the takeover from service %s was interrupted, and nothing serves its ports: run `skep gateway enable --take-over`", awaited)
+	case !found:
+		return t.withoutTraefik()
+	}
+	if err := t.read(ctx); err != nil {
+		return true, fmt.Errorf("service %s has the gateway's ports, and its configuration cannot be read: %w\n"+
+			"Nothing was changed. Correct that, or remove the service and give its settings as flags", t.from.Spec.Name, err)
+	}
+	if !t.setup.HasPorts() && t.from.hostNetwork {
+		return t.withoutTraefik()
+	}
+	if err := t.plan(ctx); err != nil {
+		return true, err
+	}
+	t.print(docker.Out())
+	if err := t.check(); err != nil || o.takeover.dryRun {
+		return true, err
+	}
+	if !o.takeover.wanted {
+		return true, errors.New("nothing was changed: to let the gateway take Traefik's place, run this again with --take-over")
+	}
+	return true, t.run(ctx)
+}
+
+func (t *takeover) withoutTraefik() (bool, error) {
+	if t.takeover.dryRun || t.takeover.asked() && t.gateway == nil {
+		return true, fmt.Errorf("no Traefik service has port %d or %d, so there is nothing to take over: "+
+			"name its ports with --http-port and --https-port, or run `skep gateway enable` alone", t.settings.HTTPPort, t.settings.HTTPSPort)
+	}
+	for _, other := range findTraefiks(t.services, t.hostID) {
+		if t.gateway == nil && !other.stopped() {
+			fmt.Fprintf(t.docker.Err(), "Service %s runs Traefik on other ports. The gateway serves the same labels, without Traefik's settings.\n", other.Spec.Name)
+		}
+	}
+	return false, nil
+}
+
+// look reads the services.
+func (t *takeover) look(ctx context.Context) error {
+	api := t.docker.Client()
+	list, err := api.ServiceList(ctx, client.ServiceListOptions{Status: true})
+	if err != nil {
+		return err
+	}
+	t.services = slices.SortedFunc(slices.Values(list.Items), func(a, b swarm.Service) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	if i := slices.IndexFunc(t.services, func(s swarm.Service) bool { return cluster.IsGateway(&s.Spec) }); i >= 0 {
+		t.gateway = &t.services[i]
+	}
+	if host, err := api.NetworkInspect(ctx, "host", client.NetworkInspectOptions{Scope: "swarm"}); err == nil {
+		t.hostID = host.Network.ID
+	}
+	return nil
+}
+
+// choose finds the Traefik that has the gateway's ports. name may be empty.
+func (t *takeover) choose(name, awaited string) (found bool, err error) {
+	all := findTraefiks(t.services, t.hostID)
+	if name != "" {
+		if all = slices.DeleteFunc(all, func(s traefikService) bool { return s.Spec.Name != name && s.ID != name }); len(all) == 0 && name != awaited {
+			return false, fmt.Errorf("--traefik: no service %s runs Traefik", name)
+		}
+	}
+	all = slices.DeleteFunc(all, func(s traefikService) bool { return s.stopped() && !s.holds(t.settings) })
+	switch {
+	case !slices.ContainsFunc(all, func(s traefikService) bool { return s.holds(t.settings) }):
+		return false, nil
+	case len(all) > 1:
+		var names []string
+		for _, s := range all {
+			names = append(names, s.Spec.Name)
+		}
+		return false, fmt.Errorf("several services run Traefik (%s): name the one on ports %d and %d with --traefik SERVICE",
+			strings.Join(names, ", "), t.settings.HTTPPort, t.settings.HTTPSPort)
+	}
+	t.from = all[0]
+	return true, nil
+}
+
+// maxStores bounds the tasks whose acme.json is read. Those of a volume differ from node to node.
+const maxStores = 10
+
+// read converts Traefik's configuration, and reads its certificates.
+func (t *takeover) read(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, gatewayStall)
+	defer cancel()
+	api := t.docker.Client()
+	tasks, err := runningTasks(ctx, api, t.from.ID)
+	if err != nil {
+		return err
+	} else if len(tasks) == 0 {
+		return errors.New("none of its tasks runs")
+	}
+	slices.SortFunc(tasks, func(a, b swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) })
+	if t.setup, err = t.from.read(ctx, api, tasks[0], t.settings); err != nil {
+		return err
+	}
+	used := t.setup.Resolver(t.specs())
+	for _, r := range t.setup.Resolvers {
+		if r.Staging() && r != used {
+			continue
+		}
+		for _, task := range tasks[:min(len(tasks), maxStores)] {
+			data, err := containerFiles{api, task.ID}.read(ctx, r.Storage)
+			if err == nil {
+				err = t.addStored(r, data)
+			}
+			if lost := fmt.Sprintf("the certificates of the resolver %s do not come along: %v", r.Name, err); err != nil &&
+				!errors.Is(err, fs.ErrNotExist) && !slices.Contains(t.setup.Lost, lost) {
+				t.setup.Lost = append(t.setup.Lost, lost)
+			}
+		}
+	}
+	for _, c := range t.setup.Certificates {
+		if pair, err := tls.X509KeyPair(c.PEM, c.PEM); err != nil || len(pair.Leaf.DNSNames) == 0 || time.Now().After(pair.Leaf.NotAfter) {
+			t.note("the certificate of %s is left out, because it is damaged, has expired or has no DNS names", c.File)
+		} else {
+			t.own = append(t.own, c.PEM)
+		}
+	}
+	return nil
+}
+
+func (t *takeover) addStored(r *traefik.Resolver, data []byte) error {
+	pems, damaged, err := r.StoredCertificates(data)
+	if damaged > 0 {
+		t.note("%d damaged certificates in %s are left out", damaged, r.Storage)
+	}
+	for _, pem := range pems {
+		if !slices.ContainsFunc(t.stored, func(other []byte) bool { return slices.Equal(other, pem) }) {
+			t.stored = append(t.stored, pem)
+		}
+	}
+	return err
+}
+
+func (t *takeover) note(format string, args ...any) {
+	t.setup.Notes = append(t.setup.Notes, fmt.Sprintf(format, args...))
+}
+
+func (t *takeover) specs() (specs []*swarm.ServiceSpec) {
+	for i := range t.services {
+		specs = append(specs, &t.services[i].Spec)
+	}
+	return specs
+}
+
+// plan computes the gateway's settings and labels, and what it would serve. Flags come before Traefik's configuration.
+func (t *takeover) plan(ctx context.Context) error {
+	s, resolver := &t.settings, t.setup.Resolver(t.specs())
+	s.Routing, s.AccessLog = t.setup.Settings, s.AccessLog || t.setup.AccessLog
+	if len(t.setup.TrustedProxies) > 0 {
+		s.TrustedProxies = t.setup.TrustedProxies
+	}
+	if t.gateway == nil || s.Directory == "" {
+		s.Directory = ""
+		if resolver != nil {
+			s.Directory, s.Email, s.DirectoryCA = resolver.Directory, resolver.Email, resolver.CA
+		}
+	}
+	if t.flags.Changed("acme-directory") && resolver != nil && resolver.Staging() && t.certificates.Directory != resolver.Directory {
+		t.stored = nil // they would be served until they are due
+	}
+	if err := t.configure(ctx, t.docker, s, t.flags); err != nil {
+		return err
+	}
+	t.planCertificates(resolver)
+	all := map[string]string{}
+	if t.gateway != nil {
+		maps.Copy(all, t.gateway.Spec.Labels)
+	}
+	traefik.Merge(all, t.setup.Labels)
+	t.routing.applyLabels(all)
+	t.preview = t.setup.Preview(traefik.Swarm{Services: t.specs(), Settings: s.RouteSettings(), Labels: all, HostNetwork: t.hostID})
+	return s.Validate()
+}
+
+// planCertificates reports how renewals would differ from Traefik's. resolver may be nil.
+func (t *takeover) planCertificates(resolver *traefik.Resolver) {
+	s := &t.settings
+	for _, r := range t.setup.Resolvers {
+		if resolver != nil && r.Directory != s.Directory && r != resolver {
+			t.note("the gateway has one CA, so it does not order from %s (resolver %s)", r.Directory, r.Name)
+		}
+	}
+	if resolver == nil || s.Directory != resolver.Directory {
+		return
+	}
+	if resolver.DNSProvider != "" && !s.RouteSettings().CA.Wildcards {
+		t.setup.Lost = append(t.setup.Lost, fmt.Sprintf("Traefik renews certificates by the DNS challenge (%s), and the gateway would use HTTP, "+
+			"which fails for wildcards and private names: add --dns and --dns-secret", resolver.DNSProvider))
+	}
+	if resolver.AccountBinding && !t.flags.Changed("acme-eab-id") {
+		t.setup.Lost = append(t.setup.Lost, "the CA needs an external account for renewals: add --acme-eab-id and --acme-eab-secret")
+	}
+}
+
+// keepsRunning reports whether Traefik stays for its other ports.
+func (t *takeover) keepsRunning() bool { return len(t.setup.Remaining) > 0 && !t.from.hostNetwork }
+
+// nodes returns the constraints of Traefik that the gateway gets, so that no other nodes begin to answer.
+func (t *takeover) nodes() []string {
+	if t.flags.Changed("constraint") || !t.from.onOwnNodes() {
+		return nil
+	}
+	return cluster.ConstraintsOf(&t.from.Spec)
+}
+
+// refusals returns the refusals that no flag has settled.
+func (t *takeover) refusals() (reasons []string) {
+	for _, r := range t.setup.Refusals {
+		if r.Flag == "" {
+			reasons = append(reasons, r.Reason)
+		} else if !t.flags.Changed(r.Flag) {
+			reasons = append(reasons, r.Reason+": decide with --"+r.Flag)
+		}
+	}
+	return reasons
+}
+
+// check returns an error if the gateway must not take over.
+func (t *takeover) check() error {
+	switch {
+	case len(t.refusals()) > 0:
+		return errors.New("nothing was changed: the gateway would serve with less protection than Traefik")
+	case len(t.setup.Lost)+len(t.preview.Lost)+len(t.preview.Opened) > 0 && !t.takeover.force:
+		return errors.New("nothing was changed: the gateway would not serve the same as Traefik; correct that, or use --take-over --force")
+	}
+	return nil
+}
+
+func (t *takeover) print(out io.Writer) {
+	s := t.settings
+	fmt.Fprintf(out, "Traefik:      service %s, configured by %s\n", t.from.Spec.Name, printable(t.setup.Origin))
+	fmt.Fprintf(out, "Settings:     %s\n", printable(strings.Join(routingFlags(s), " ")))
+	if nodes := t.nodes(); len(nodes) > 0 {
+		fmt.Fprintf(out, "Nodes:        those with %s, as for Traefik; --constraint '' selects all\n", printable(strings.Join(nodes, " and ")))
+	}
+	fmt.Fprintf(out, "Certificates: %d come along; new ones are from %s\n\n", len(t.stored)+len(t.own), printable(cmp.Or(s.Directory, "the local authority only")))
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "HOST\tSERVICE\tROUTER\tHTTP\tHTTPS\tCERTIFICATE\tMIDDLEWARES")
+	for _, r := range t.preview.Rows {
+		cells := []string{r.Host, r.Service, r.Router, r.HTTP, r.HTTPS, r.Issuer, strings.Join(r.Middlewares, ",")}
+		for i, cell := range cells {
+			cells[i] = cmp.Or(printable(cell), "-")
+		}
+		fmt.Fprintln(w, strings.Join(cells, "\t"))
+	}
+	w.Flush()
+	if t.keepsRunning() {
+		t.note("Traefik keeps running for its entry points on other ports: %s", strings.Join(t.setup.Remaining, ", "))
+	}
+	printList(out, "Notes", t.setup.Notes)
+	printList(out, "Problems", t.preview.Problems)
+	printList(out, "Served by Traefik, but not by the gateway", slices.Concat(t.setup.Lost, t.preview.Lost))
+	printList(out, "Served by the gateway, but not by Traefik", t.preview.Opened)
+	printList(out, "Protections that the gateway cannot give", t.refusals())
+	fmt.Fprintln(out)
+}
+
+func printList(out io.Writer, title string, items []string) {
+	if len(items) > 0 {
+		fmt.Fprintf(out, "\n%s:\n", title)
+	}
+	for _, item := range items {
+		fmt.Fprintln(out, "  "+printable(item))
+	}
+}
