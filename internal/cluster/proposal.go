@@ -16,6 +16,9 @@ type Proposal struct {
 	Secrets  []swarm.SecretSpec      `json:",omitempty"`
 	Configs  []swarm.ConfigSpec      `json:",omitempty"`
 	Services []ProposedService       `json:",omitempty"`
+	// Handover lets services of a stack share host names between the changes, but not after them. The client then writes
+	// the services with the parameter handover.
+	Handover bool `json:",omitempty"`
 }
 
 // ProposedService is a new service, or an update if ID is set.

@@ -116,6 +116,8 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 	}
 	f.refused(1, "Either remove Traefik or this port from the stack file", "m2", deploy)
 
+	swapHostNames(f)
+
 	// This is the state if the command is killed after it has stopped Traefik.
 	f.do("m2", "service update -d --constraint-add node.id==waits-for-edge_traefik skep-gateway")
 	f.refused(1, "was interrupted", "m2", "gateway enable")
@@ -125,4 +127,38 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 	f.do("m2", "gateway disable")
 	f.do("m2", "service rollback -d edge_traefik")
 	servedBy("traefik")
+}
+
+// swapHostNames deploys a stack twice, with the host names of its services exchanged. The first service uses a middleware
+// of the second.
+func swapHostNames(f *fleet) {
+	const stack = `
+services:
+  a:
+    image: skep/whoami
+    deploy:
+      labels: {skep.http.host: %s, skep.http.tls: "off", traefik.enable: "true", traefik.http.routers.a.rule: Host("r.test"),
+        traefik.http.routers.a.middlewares: "zip,absent"}
+  b:
+    image: skep/whoami
+    deploy:
+      labels: {skep.http.host: %s, skep.http.tls: "off", traefik.enable: "true", traefik.http.middlewares.zip.compress: "true"}
+`
+	file := filepath.Join(f.t.TempDir(), "stack.yml")
+	deploy := func(a, b string) result {
+		writeFile(f.t, file, fmt.Sprintf(stack, a, b))
+		return f.try("m2", "stack deploy -d --resolve-image never -c "+file+" swap")
+	}
+	for _, names := range [][2]string{{"1.test", "2.test"}, {"2.test", "1.test"}} {
+		if r := deploy(names[0], names[1]); r.exit != 0 || strings.Contains(r.err, "middleware zip") || strings.Count(r.err, "middleware absent") != 1 {
+			f.t.Errorf("a deploy with %v: %v", names, r)
+		}
+	}
+	if r := deploy("1.test", "1.test"); r.exit != 1 || !strings.Contains(r.err, "already in use") {
+		f.t.Errorf("a deploy with one name for both: %v", r)
+	}
+	if host := f.do("m2", `service inspect swap_a`); !strings.Contains(host, `"skep.http.host": "2.test"`) {
+		f.t.Errorf("the refused deploy has changed a service: %s", host)
+	}
+	f.do("m2", "service rm swap_a swap_b")
 }

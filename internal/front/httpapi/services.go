@@ -86,7 +86,7 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	resp, err := c.CreateService(r.Context(), spec, ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader)})
+	resp, err := c.CreateService(r.Context(), spec, ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"})
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),
-		ExactVersion: rightsOf(r).ExactVersion(),
+		ExactVersion: rightsOf(r).ExactVersion(), Handover: q.Get("handover") == "true",
 	}
 	switch opts.AuthFrom {
 	case "", "spec", "previous-spec":

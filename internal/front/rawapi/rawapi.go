@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -25,8 +26,9 @@ const MaxMessage = 64 << 10
 
 // Sender sends requests to the daemon of a client over connections that it keeps for a while.
 type Sender struct {
-	api  client.APIClient
-	http http.Client
+	api    client.APIClient
+	http   http.Client
+	header http.Header
 }
 
 // idle is the time for which a Sender keeps a connection.
@@ -37,7 +39,7 @@ func New(api client.APIClient) *Sender { return newSender(api, true) }
 
 func newSender(api client.APIClient, keep bool) *Sender {
 	dial := api.Dialer()
-	return &Sender{api, http.Client{Transport: &http.Transport{
+	return &Sender{api: api, http: http.Client{Transport: &http.Transport{
 		DisableKeepAlives: !keep, IdleConnTimeout: idle,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 	}}}
@@ -48,6 +50,13 @@ func Do(ctx context.Context, api client.APIClient, method, path string, query ur
 	return newSender(api, false).Do(ctx, method, path, query, body)
 }
 
+// DoWithHeader is Do for a request with further headers.
+func DoWithHeader(ctx context.Context, api client.APIClient, method, path string, query url.Values, header http.Header, body io.Reader) (io.ReadCloser, error) {
+	s := newSender(api, false)
+	s.header = header
+	return s.Do(ctx, method, path, query, body)
+}
+
 // Do sends a request and returns the answer.
 func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
 	api := s.api
@@ -56,6 +65,7 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	if err != nil {
 		return nil, err
 	}
+	maps.Copy(req.Header, s.header)
 	if _, inMemory := body.(*bytes.Reader); inMemory { // others are archives
 		req.Header.Set("Content-Type", "application/json")
 	}

@@ -37,6 +37,8 @@ type applier struct {
 
 	secrets, configs map[string]string             // ids by name
 	undos            []func(context.Context) error // remove the created objects
+	postponed        []string                      // see warnAbout
+	handover         bool                          // see Plan
 	asked            bool                          // see Plan
 	lastTry          bool                          // the last try: a temporary error also ends the deployment
 }
@@ -59,7 +61,8 @@ func newApplier(have *State) *applier {
 }
 
 func (a *applier) apply(ctx context.Context, plan *Plan) error {
-	a.asked = plan.asked
+	a.asked, a.handover = plan.asked, plan.handover
+	defer a.warnOfRoutes(ctx, plan)
 	for _, s := range plan.Steps {
 		if s.Warning != "" {
 			a.warn([]string{fmt.Sprintf("%s %s: %s", s.Kind, s.Name, s.Warning)})
@@ -166,12 +169,17 @@ func (a *applier) create(ctx context.Context, s Step) error {
 	if err != nil {
 		return err
 	}
-	r, err := a.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: a.spec(s.Service), EncodedRegistryAuth: auth})
+	var r client.ServiceCreateResult
+	if a.handover && s.takesName {
+		r.ID, r.Warnings, err = a.handOver(ctx, s, auth)
+	} else {
+		r, err = a.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: a.spec(s.Service), EncodedRegistryAuth: auth})
+	}
 	a.addUndo(err, func(ctx context.Context) error {
 		_, err := a.api.ServiceRemove(ctx, r.ID, client.ServiceRemoveOptions{})
 		return err
 	})
-	a.warn(r.Warnings)
+	a.warnAbout(s, r.Warnings)
 	return err
 }
 
@@ -221,14 +229,19 @@ func (a *applier) update(ctx context.Context, s Step) error {
 	if err != nil {
 		return err
 	}
-	r, err := a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: a.spec(s.Service), EncodedRegistryAuth: auth})
+	var r client.ServiceUpdateResult
+	if a.handover && s.takesName {
+		_, r.Warnings, err = a.handOver(ctx, s, auth)
+	} else {
+		r, err = a.api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: a.spec(s.Service), EncodedRegistryAuth: auth})
+	}
 	if err != nil && strings.Contains(err.Error(), "update out of sequence") {
 		err = fmt.Errorf("it has been changed since the plan was made: deploy again (%w)", err)
 	}
 	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && a.asked && s.imageChanges() && !strings.Contains(image, "@") {
 		a.warn([]string{unpinned(image)})
 	}
-	a.warn(r.Warnings)
+	a.warnAbout(s, r.Warnings)
 	return err
 }
 

@@ -38,6 +38,7 @@ func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current
 		if p.limit == "" || len(proposal.Removed) == 0 {
 			return nil
 		}
+		proposal.Handover = false
 		// Only this request checks removals against the rights of the revision's author.
 		if body, err = json.Marshal(cluster.Proposal{Revision: p.limit, Removed: proposal.Removed}); err != nil {
 			return err
@@ -50,6 +51,7 @@ func (p *Plan) check(ctx context.Context, docker command.Cli, call Call, current
 	if err != nil {
 		return err
 	}
+	p.handover = proposal.Handover
 	return answer.Close()
 }
 
@@ -63,6 +65,7 @@ func (p *Plan) proposal(current *State) (out cluster.Proposal) {
 			out.Removed = append(out.Removed, s.ID)
 		case s.Kind == KindService && (s.Verb != Keep || s.claimed):
 			out.Services = append(out.Services, cluster.ProposedService{ID: s.ID, Spec: a.spec(s.Service)})
+			out.Handover = out.Handover || s.takesName
 		case s.Verb != Create: // only new objects of the other kinds are checked
 		case s.Kind == KindNetwork:
 			out.Networks = append(out.Networks, *s.Network)

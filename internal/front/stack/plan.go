@@ -58,7 +58,8 @@ type Step struct {
 	Service  *compose.Service
 	Revision *Revision
 
-	claimed bool // the service is a label client's; the managers say whether this client may keep it
+	claimed   bool // the service is a label client's; the managers say whether this client may keep it
+	takesName bool // see takesHostName
 }
 
 // Plan has the steps that change the swarm to the wanted stack, in their order.
@@ -70,6 +71,7 @@ type Plan struct {
 	from     string // id of the revision that it goes back to, if a limited client has written that
 	limit    string // see limitTo
 	asked    bool   // registries were asked for the digests of changed images
+	handover bool   // the managers have found that no two services share a host name in the end
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -200,7 +202,7 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 		at := slices.IndexFunc(have.Services, func(s swarm.Service) bool { return s.Spec.Name == want.Spec.Name })
 		if at < 0 {
 			changed[want.Name] = true
-			p.add(Step{Verb: Create, Kind: KindService, Name: want.Spec.Name, Service: want, Warning: warning})
+			p.add(Step{Verb: Create, Kind: KindService, Name: want.Spec.Name, Service: want, Warning: warning, takesName: takesHostName(&want.Spec, have)})
 			continue
 		}
 		h := have.Services[at]
@@ -234,7 +236,7 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 			after = append(after, h.Spec)
 			next := *want
 			next.Spec.TaskTemplate.ForceUpdate = force
-			s.Service = &next
+			s.Service, s.takesName = &next, takesHostName(&next.Spec, have)
 		} else if h.PreviousSpec != nil {
 			after = append(after, *h.PreviousSpec)
 		}

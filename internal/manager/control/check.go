@@ -51,14 +51,17 @@ func (a *API) check(_ context.Context, p cluster.Proposal) (none, error) {
 		}
 	}
 	for _, s := range p.Services {
-		if err := trial.checkService(ctx, s); err != nil {
+		if err := trial.checkService(ctx, s, ServiceOptions{Handover: p.Handover}); err != nil {
 			return none{}, fmt.Errorf("service %s: %w", s.Spec.Name, err)
 		}
+	}
+	if p.Handover {
+		return none{}, checkHandedOver(fork.View(), p.Services)
 	}
 	return none{}, nil
 }
 
-func (a *API) checkService(ctx context.Context, s cluster.ProposedService) error {
+func (a *API) checkService(ctx context.Context, s cluster.ProposedService, opts ServiceOptions) error {
 	v := a.Store.View()
 	s.Spec.TaskTemplate.ContainerSpec = resolveNames(v, s.Spec.TaskTemplate.ContainerSpec)
 	if slices.ContainsFunc(s.Spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
@@ -69,14 +72,14 @@ func (a *API) checkService(ctx context.Context, s cluster.ProposedService) error
 		delete(s.Spec.Labels, labels.IP)
 	}
 	if s.ID == "" {
-		_, err := a.services.create(ctx, createService{Spec: s.Spec})
+		_, err := a.services.create(ctx, createService{Spec: s.Spec, Opts: opts})
 		return err
 	}
 	now, err := findService(v, s.ID)
 	if err != nil {
 		return err
 	}
-	_, err = a.services.update(ctx, updateService{Ref: s.ID, Version: now.Version, Spec: s.Spec})
+	_, err = a.services.update(ctx, updateService{Ref: s.ID, Version: now.Version, Spec: s.Spec, Opts: opts})
 	return err
 }
 

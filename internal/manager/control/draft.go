@@ -26,6 +26,8 @@ type draft struct {
 	alone bool
 	// restored means that the spec is the previous one of self, which a rollback restores.
 	restored bool
+	// handover is ServiceOptions.Handover.
+	handover bool
 }
 
 // settle validates the spec and brings it into the form in which it is stored.

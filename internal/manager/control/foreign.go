@@ -29,8 +29,16 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 				"for another time zone begin it with CRON_TZ=ZONE", spec.Name))
 		}
 	}
-	f := slot.FollowOf(spec)
+	if c := spec.TaskTemplate.ContainerSpec; c != nil && slot.ScheduleOf(spec) == nil {
+		if s := slot.ScheduleOf(&swarm.ServiceSpec{Annotations: swarm.Annotations{Labels: c.Labels}}); s != nil && s.Cronjob {
+			all = append(all, fmt.Sprintf("%s does not run on its schedule, because the labels swarm.cronjob.… are on its containers: "+
+				"move them from labels to deploy.labels (--label instead of --container-label)", spec.Name))
+		}
+	}
+	f, err := slot.ParseFollow(spec)
 	switch {
+	case err != nil:
+		all = append(all, fmt.Sprintf("skep does not follow the image of %s, because of %v", spec.Name, err))
 	case f == nil || f.Program == "" || leftTo(f.Program, "image updates"):
 	case cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !f.Jobs:
 	case len(f.Ignored) > 0:

@@ -2,6 +2,7 @@ package control
 
 import (
 	"crypto/tls"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -73,7 +74,7 @@ func (d *draft) checkClaims() {
 		return
 	}
 	for _, s := range d.v.Services() {
-		if d.self != nil && s.ID == d.self.ID {
+		if d.self != nil && s.ID == d.self.ID || d.handover && d.mayTakeFrom(s) {
 			continue
 		}
 		claims := claimsOf(s.Spec)
@@ -82,10 +83,41 @@ func (d *draft) checkClaims() {
 		}
 		for _, claim := range claims {
 			if mine[claim] {
-				d.addConflict(invalid("the host name %s is already in use by service '%s' (%s)", claim, s.Spec.Name, s.ID))
+				d.addConflict(claimConflict(claim, s))
 			}
 		}
 	}
+}
+
+func claimConflict(claim labels.HostPath, s *cluster.Service) error {
+	return invalid("the host name %s is already in use by service '%s' (%s)", claim, s.Spec.Name, s.ID)
+}
+
+// mayTakeFrom reports whether a service is in the same stack, and the client may write it too. A client that has only a
+// label in the stack may not.
+func (d *draft) mayTakeFrom(s *cluster.Service) bool {
+	stack, own := d.spec.Labels[cluster.LabelStack], d.options().Middlewares
+	return stack != "" && s.Spec.Labels[cluster.LabelStack] == stack &&
+		(!own.Private() || own.Group == stack || own.Group == labels.Parse(s.Spec.Labels).Middlewares.Group)
+}
+
+// checkHandedOver refuses a state in which a proposed service shares a host name. Specs that wait for a hook count.
+func checkHandedOver(v store.View, proposed []cluster.ProposedService) error {
+	owners := map[labels.HostPath][]*cluster.Service{}
+	for _, s := range v.Services() {
+		written, _ := s.Written()
+		for _, claim := range claimsOf(written) {
+			owners[claim] = append(owners[claim], s)
+		}
+	}
+	for _, p := range proposed {
+		for _, claim := range claimsOf(&p.Spec) {
+			if i := slices.IndexFunc(owners[claim], func(s *cluster.Service) bool { return s.Spec.Name != p.Spec.Name }); i >= 0 {
+				return fmt.Errorf("service %s: %w", p.Spec.Name, claimConflict(claim, owners[claim][i]))
+			}
+		}
+	}
+	return nil
 }
 
 func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {

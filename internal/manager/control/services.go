@@ -25,6 +25,7 @@ type ServiceOptions struct {
 	AuthFrom     string // "spec" or "previous-spec": whose credentials to use if there are none
 	Rollback     string // "previous" restores the previous spec and ignores the new one
 	ExactVersion bool   // the update fails after any change of the service, not only of its spec
+	Handover     bool   // the service may take host names that another one of its stack gives up next
 }
 
 type listServices struct {
@@ -145,7 +146,7 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 	if spec.Name == "" {
 		spec.Name = randomName(v)
 	}
-	if err := (draft{Rules: a.Rules, v: v, spec: &spec}).settle(); err != nil {
+	if err := (draft{Rules: a.Rules, v: v, spec: &spec, handover: r.Opts.Handover}).settle(); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
 	scaledReplicas(&spec, nil)
@@ -247,7 +248,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 	if spec.Name == "" {
 		spec.Name = n.Spec.Name
 	}
-	if err := (draft{Rules: rules, v: v, spec: &spec, self: n}).settle(); err != nil {
+	if err := (draft{Rules: rules, v: v, spec: &spec, self: n, handover: r.Opts.Handover}).settle(); err != nil {
 		return err
 	}
 	if stale(r.Version, n.SpecVersion, n.Version) {

@@ -1,8 +1,10 @@
 package slot
 
 import (
+	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,16 +58,24 @@ type Follow struct {
 // FollowOf returns how a service follows its image, or nil if it does not. The other programs update all services
 // by default; skep only updates those that have one of their labels.
 func FollowOf(spec *swarm.ServiceSpec) *Follow {
+	if f, err := ParseFollow(spec); err == nil {
+		return f
+	}
+	return nil
+}
+
+// ParseFollow is FollowOf with the reason why a service that asks for updates gets none.
+func ParseFollow(spec *swarm.ServiceSpec) (*Follow, error) {
 	if spec.Labels[labels.Follow] != "" {
 		o := labels.Parse(spec.Labels)
 		if o.Follow == 0 {
-			return nil // only a newer release understands it
+			return nil, nil // only a newer release understands it
 		}
-		return &Follow{Every: o.Follow, Age: o.FollowAge, Window: o.FollowWindow}
+		return &Follow{Every: o.Follow, Age: o.FollowAge, Window: o.FollowWindow}, nil
 	}
 	all := updaterLabels(spec)
 	if len(all) == 0 {
-		return nil
+		return nil, nil
 	}
 	is := func(name string, want bool) bool {
 		value, err := strconv.ParseBool(all[name])
@@ -73,7 +83,7 @@ func FollowOf(spec *swarm.ServiceSpec) *Follow {
 	}
 	if is(gantryExcluded, true) || is(shepherdEnable, false) || is(shepherdAutodeploy, false) ||
 		is(watchtowerEnable, false) || is(watchtowerMonitorOnly, true) || is(watchtowerNoPull, true) {
-		return nil
+		return nil, nil
 	}
 	f := &Follow{Every: labels.DefaultFollow, Jobs: is(gantryJobs, true)}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -92,15 +102,15 @@ func FollowOf(spec *swarm.ServiceSpec) *Follow {
 	case is(watchtowerEnable, true):
 		f.Program = "watchtower"
 	default:
-		return nil
+		return nil, nil
 	}
 	if text, set := all[watchtowerCooldown]; set {
 		var ok bool
 		if f.Age, ok = cooldown(text); !ok {
-			f.Ignored = append(f.Ignored, watchtowerCooldown)
+			return nil, fmt.Errorf("the label %s: %.64q is not a duration such as 90m, 1d12h, 2w or 1M", watchtowerCooldown, text)
 		}
 	}
-	return f
+	return f, nil
 }
 
 // updaterLabels returns the labels for programs that update images. Those of watchtower may be on the container.
@@ -122,16 +132,28 @@ func updaterLabels(spec *swarm.ServiceSpec) (all map[string]string) {
 	return all
 }
 
-// cooldown parses a duration of Go, or a number of days or weeks such as "3d".
-func cooldown(text string) (time.Duration, bool) {
-	for suffix, unit := range map[string]time.Duration{"d": 24 * time.Hour, "w": 7 * 24 * time.Hour} {
-		if number, found := strings.CutSuffix(text, suffix); found {
-			n, err := strconv.ParseUint(number, 10, 8)
-			return time.Duration(n) * unit, err == nil
+// cooldownPart matches a number with its unit at the beginning of a duration.
+var cooldownPart = regexp.MustCompile(`^([0-9.]+)([a-zA-Zµ]+)`)
+
+// cooldown parses a duration of Go that may also have days (d), weeks (w) and months of 30 days (M), such as "1d12h".
+func cooldown(text string) (sum time.Duration, ok bool) {
+	const day, longest = 24 * time.Hour, 100 * 365 * 24 * time.Hour
+	for text = strings.TrimSpace(text); text != "" && text != "0"; {
+		part := cooldownPart.FindStringSubmatch(text)
+		if part == nil {
+			return 0, false
 		}
+		n, err := strconv.ParseFloat(part[1], 64)
+		unit := map[string]time.Duration{"d": day, "w": 7 * day, "M": 30 * day}[part[2]]
+		if unit == 0 {
+			unit, _ = time.ParseDuration("1" + part[2])
+		}
+		if err != nil || unit == 0 || n*float64(unit) > float64(longest-sum) {
+			return 0, false
+		}
+		sum, text = sum+time.Duration(n*float64(unit)), text[len(part[0]):]
 	}
-	d, err := time.ParseDuration(text)
-	return d, err == nil
+	return sum, true
 }
 
 // DigestOf returns the digest of the image in a spec, or "".

@@ -34,7 +34,12 @@ func TestLabelsOfOtherUpdaters(t *testing.T) {
 		{"swarmpit.service.deployment.autoredeploy=true", "", &Follow{Every: every, Program: "swarmpit"}},
 		{"swarmpit.service.deployment.autoredeploy=false", "", nil},
 		{"", "WT.enable=true WT.cooldown-delay=3d", &Follow{Every: every, Program: "watchtower", Age: 72 * time.Hour}},
-		{"WT.enable=true WT.cooldown-delay=soon", "", &Follow{Every: every, Program: "watchtower", Ignored: []string{watchtowerCooldown}}},
+		{"WT.enable=true WT.cooldown-delay=1d12h", "", &Follow{Every: every, Program: "watchtower", Age: 36 * time.Hour}},
+		{"WT.enable=true WT.cooldown-delay=1M1.5m", "", &Follow{Every: every, Program: "watchtower", Age: 720*time.Hour + 90*time.Second}},
+		{"WT.enable=true WT.cooldown-delay=0", "", &Follow{Every: every, Program: "watchtower"}},
+		{"WT.enable=true WT.cooldown-delay=soon", "", nil},
+		{"WT.enable=true WT.cooldown-delay=-1h", "", nil},
+		{"WT.enable=true WT.cooldown-delay=99999999w", "", nil},
 		{"WT.enable=true", "WT.monitor-only=true", nil},
 		{"", "WT.stop-signal=SIGHUP", nil},
 	} {

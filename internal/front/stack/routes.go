@@ -1,0 +1,105 @@
+package stack
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/rawapi"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/route"
+)
+
+// maxAnswer bounds the answers about routes.
+const maxAnswer = 16 << 20
+
+// takesHostName reports whether a spec has a host name that another service of the stack has until now.
+func takesHostName(want *swarm.ServiceSpec, have *State) bool {
+	wanted := labels.Parse(want.Labels).HTTPHost
+	return len(wanted) > 0 && slices.ContainsFunc(have.Services, func(s swarm.Service) bool {
+		return s.Spec.Name != want.Name && s.Spec.Labels[labels.HTTPHost] != "" &&
+			slices.ContainsFunc(labels.Parse(s.Spec.Labels).HTTPHost, func(claim labels.HostPath) bool { return slices.Contains(wanted, claim) })
+	})
+}
+
+// handOver creates or updates a service whose host names another one gives up later in the deployment. Docker's client
+// cannot send the parameter for that.
+func (a *applier) handOver(ctx context.Context, s Step, auth string) (id string, warnings []string, err error) {
+	path, query := "/services/create", url.Values{"handover": {"true"}}
+	if s.Verb == Update {
+		path = "/services/" + s.ID + "/update"
+		query.Set("version", strconv.FormatUint(s.Version.Index, 10))
+	}
+	spec, err := json.Marshal(a.spec(s.Service))
+	if err != nil {
+		return "", nil, err
+	}
+	body, err := rawapi.DoWithHeader(ctx, a.api, "POST", path, query, http.Header{registry.AuthHeader: {auth}}, bytes.NewReader(spec))
+	if err != nil {
+		return "", nil, err
+	}
+	defer body.Close()
+	var answer swarm.ServiceCreateResponse
+	err = json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&answer)
+	return answer.ID, answer.Warnings, err
+}
+
+// unserved matches the warnings about routers that refuse requests. Another service of the deployment may define what
+// they lack, or stop defining it.
+var unserved = regexp.MustCompile(`answers? with status 503`)
+
+// warnAbout prints the warnings about a service, except those that warnOfRoutes prints if they remain.
+func (a *applier) warnAbout(s Step, warnings []string) {
+	for _, w := range warnings {
+		if unserved.MatchString(w) && s.Service.Spec.Labels[labels.HookPre] == "" { // whose spec comes into force later
+			a.postponed = append(a.postponed, w)
+		} else {
+			a.warn([]string{w})
+		}
+	}
+}
+
+// warnOfRoutes prints which routers of the stack refuse requests after the deployment.
+func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
+	var routed []string
+	for _, s := range plan.Steps {
+		if s.Service != nil && route.Meant(s.Service.Spec.Labels) && s.Service.Spec.Labels[labels.HookPre] == "" {
+			routed = append(routed, s.Name)
+		}
+	}
+	if len(routed) > 0 {
+		if status, err := a.gatewayStatus(ctx); err == nil && status.Enabled {
+			a.postponed = nil
+			for _, s := range status.Services {
+				for _, problem := range s.Problems {
+					if slices.Contains(routed, s.Name) && unserved.MatchString(problem) {
+						a.postponed = append(a.postponed, fmt.Sprintf("service %s: %s", s.Name, problem))
+					}
+				}
+			}
+		}
+	}
+	a.warn(a.postponed)
+	a.postponed = nil
+}
+
+func (a *applier) gatewayStatus(ctx context.Context) (status cluster.GatewayStatus, err error) {
+	body, err := rawapi.Do(ctx, a.api, "GET", "/skep/gateway", nil, nil)
+	if err != nil {
+		return status, err
+	}
+	defer body.Close()
+	err = json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(&status)
+	return status, err
+}
