@@ -231,14 +231,14 @@ func (t *takeover) plan(ctx context.Context) error {
 	if len(t.setup.TrustedProxies) > 0 {
 		s.TrustedProxies = t.setup.TrustedProxies
 	}
-	if t.gateway == nil || s.Directory == "" {
+	switch {
+	case t.gateway != nil && cluster.AwaitedService(&t.gateway.Spec) != "": // the interrupted takeover has chosen
+	case resolver != nil && t.flags.Changed("acme-directory") && t.certificates.Directory != resolver.Directory:
+		s.Email = cmp.Or(s.Email, resolver.Email)
+	case resolver != nil:
+		s.Directory, s.Email, s.DirectoryCA, s.Profile = resolver.Directory, resolver.Email, resolver.CA, resolver.Profile
+	case t.gateway == nil:
 		s.Directory = ""
-		if resolver != nil {
-			s.Directory, s.Email, s.DirectoryCA = resolver.Directory, resolver.Email, resolver.CA
-		}
-	}
-	if t.flags.Changed("acme-directory") && resolver != nil && resolver.Staging() && t.certificates.Directory != resolver.Directory {
-		t.stored = nil // they would be served until they are due
 	}
 	if err := t.configure(ctx, t.docker, s, t.flags); err != nil {
 		return err
@@ -257,6 +257,12 @@ func (t *takeover) plan(ctx context.Context) error {
 // planCertificates reports how renewals would differ from Traefik's. resolver may be nil.
 func (t *takeover) planCertificates(resolver *traefik.Resolver) {
 	s := &t.settings
+	if resolver != nil && resolver.Staging() && s.Directory != resolver.Directory {
+		t.stored = nil // they would be served until they are due
+	}
+	if s.DNS.Provider != "" && !t.flags.Changed("wildcard") {
+		s.DNS.Wildcards = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.DNS.Wildcards, t.setup.Wildcards))))
+	}
 	for _, r := range t.setup.Resolvers {
 		if resolver != nil && r.Directory != s.Directory && r != resolver {
 			t.note("the gateway has one CA, so it does not order from %s (resolver %s)", r.Directory, r.Name)
@@ -265,11 +271,11 @@ func (t *takeover) planCertificates(resolver *traefik.Resolver) {
 	if resolver == nil || s.Directory != resolver.Directory {
 		return
 	}
-	if resolver.DNSProvider != "" && !s.RouteSettings().CA.Wildcards {
+	if resolver.DNSProvider != "" && s.DNS.Provider == "" {
 		t.setup.Lost = append(t.setup.Lost, fmt.Sprintf("Traefik renews certificates by the DNS challenge (%s), and the gateway would use HTTP, "+
 			"which fails for wildcards and private names: add --dns and --dns-secret", resolver.DNSProvider))
 	}
-	if resolver.AccountBinding && !t.flags.Changed("acme-eab-id") {
+	if resolver.AccountBinding && s.EABKeyID == "" {
 		t.setup.Lost = append(t.setup.Lost, "the CA needs an external account for renewals: add --acme-eab-id and --acme-eab-secret")
 	}
 }

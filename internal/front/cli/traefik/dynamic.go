@@ -105,6 +105,9 @@ func (r *reader) readDynamic(file string) error {
 	if err != nil {
 		return err
 	}
+	if len(o) == 0 {
+		r.note("the file %s defines nothing", file)
+	}
 	for name, m := range o.sections("http.middlewares") {
 		qualify(m, "chain.middlewares")
 		r.addMiddleware(name+fromFile, m)
