@@ -149,7 +149,7 @@ func (o *gatewayOptions) configure(ctx context.Context, docker command.Cli, s *c
 	o.applyPorts(s, flags)
 	for name, set := range map[string]func(){
 		"metrics": func() { s.Metrics = o.Metrics }, "access-log": func() { s.AccessLog = o.AccessLog },
-		"trusted-proxies": func() { s.TrustedProxies = nil },
+		"trusted-proxies": func() { s.TrustedProxies, s.Routing.Plain.Direct, s.Routing.Secure.Direct = nil, false, false },
 	} {
 		if flags.Changed(name) {
 			set()

@@ -63,6 +63,9 @@ func (r *reader) readEntryPoints(static options) {
 		}
 	}
 	r.Settings.Plain, r.Settings.Secure = r.readPort(r.plain, noEntryPoint), r.readPort(r.secure, noEntryPoint+"-secure")
+	if len(r.TrustedProxies) == 0 {
+		r.Settings.Plain.Direct, r.Settings.Secure.Direct = false, false
+	}
 	r.chooseHTTPS(all)
 	for _, e := range all {
 		if e == r.plain || e == r.secure {
@@ -102,9 +105,9 @@ func (r *reader) parseEntryPoint(name string, o options) *entryPoint {
 // readPort converts what entry points for HTTP and HTTPS have in common. e may be nil.
 func (r *reader) readPort(e *entryPoint, otherwise string) route.Port {
 	if e == nil {
-		return route.Port{Names: []string{otherwise}}
+		return route.Port{Names: []string{otherwise}, Direct: true}
 	}
-	port := route.Port{Names: []string{e.name}}
+	port := route.Port{Names: []string{e.name}, Direct: true}
 	for _, name := range e.options.list("http.middlewares") {
 		port.Middlewares = append(port.Middlewares, localName(name))
 	}
@@ -119,7 +122,7 @@ func (r *reader) readPort(e *entryPoint, otherwise string) route.Port {
 			}
 			if err != nil {
 				r.note("the entry point %s trusts %q, which is neither an address nor a network", e.name, text)
-			} else if !slices.Contains(r.TrustedProxies, trusted.Masked()) {
+			} else if port.Direct = false; !slices.Contains(r.TrustedProxies, trusted.Masked()) {
 				r.TrustedProxies = append(r.TrustedProxies, trusted.Masked())
 			}
 		}

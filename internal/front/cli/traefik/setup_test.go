@@ -162,6 +162,7 @@ func TestProtectionsCarryOver(t *testing.T) {
 	if want := []netip.Prefix{netip.MustParsePrefix("10.1.0.1/32"), netip.MustParsePrefix("10.2.0.0/16")}; !slices.Equal(s.TrustedProxies, want) {
 		t.Errorf("trusted proxies: %v", s.TrustedProxies)
 	}
+	same(t, "ports without trust", []bool{s.Settings.Plain.Direct, s.Settings.Secure.Direct}, []bool{false, true})
 	mentions(t, s.Notes, "believes every client")
 	mentions(t, s.Notes, "entrypoints.web.http.maxheaderbytes")
 	same(t, "refusals", s.Refusals, []Refusal(nil))
