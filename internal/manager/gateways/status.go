@@ -64,6 +64,9 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 	case n.Down():
 		out.Message = "the node is down"
 		return out
+	case cluster.AwaitedService(g.Spec) != "":
+		out.Message = "the takeover from service " + cluster.AwaitedService(g.Spec) + " is not complete: run `skep gateway enable --take-over`"
+		return out
 	case !cluster.MatchAll(constraints, n):
 		out.Message = "the node does not meet the constraints"
 		return out
