@@ -135,15 +135,12 @@ var traefikDifferences = []difference{
 	{"?version=2", "< Set-Cookie", "task=[0-9a-f]{16}; Path=/; HttpOnly", "Each proxy has its own names for tasks."},
 
 	{"lost.test", "status", "503", "Dropping a router whose middleware is missing could hand its requests to one without protection."},
-	{"noop.test", "status", "404", "A router without a service has no page; Traefik says 418."},
 	{"closed.test", "status", "503", "The request waits for a task that accepts it; Traefik says 502 at once."},
 	{"tunnel.test", "status", ".*tls: .*", "The gateway routes HTTP only, and the deploy says so."},
 	{"/%7Ea", "path", `/%7Ea%20b;c=d\?e;f`, "The task gets what was sent; Traefik decodes %7E, and turns a query's ; into &."},
 	{"/a%2F..%2Fprivate", "status", "401", "A task may read it as /private, which has a password."},
 	{"strip.test/app", "path", "/v1/", "stripprefix leaves / of a whole path, as in Traefik 2."},
 
-	{"balanced GET http://plain.test/", "status", "404", "With --https always, only names that are served on HTTPS are redirected."},
-	{"balanced GET http://unknown.test/", "status", "404", "The same."},
 	{"balanced GET http://bare.test/ | X-Forwarded-Proto", "status", "200", "The load balancer has ended TLS; Traefik then says 418."},
 	{"X-Forwarded-For: 192.0.2.1, 203.0.113.7", "> X-Forwarded-For", `203.0.113.7, [\d.]+`, "Entries before the client may be forged."},
 	{"balanced GET https://excluded.test/", "> X-Forwarded-For", `198.51.100.1, [\d.]+`, "The same."},

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -19,9 +20,13 @@ const releaseWithSigningGateways = "7109e262d7439a319f34f31b7c498a83b7383e9b"
 // worker, to the loss of the worker.
 func TestLocalCAStaysOnManagers(t *testing.T) {
 	t.Parallel()
-	f, replace := fleetOf(t, release(t, releaseWithSigningGateways), []string{"manager1", "worker1"})
+	old := release(t, releaseWithSigningGateways)
+	f, replace := fleetOf(t, old, []string{"manager1", "worker1"})
 	f.swarm([]string{"manager1"}, []string{"worker1"})
-	f.do("manager1", "gateway enable --no-acme")
+	host := "DOCKER_HOST=unix://" + filepath.Join(f.root, "manager1", "skep.sock")
+	if r := f.exec([]string{host}, old, "gateway", "enable", "--no-acme"); r.exit != 0 { // the client writes the settings
+		t.Fatalf("%+v", r)
+	}
 	f.do("manager1", "service create -d --no-resolve-image --name wiki --constraint node.role==manager "+
 		"--host wiki.internal --http-tls local skep/whoami")
 	f.do("manager1", "service create -d --no-resolve-image --name plain --constraint node.role==manager "+

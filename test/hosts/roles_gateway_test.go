@@ -19,7 +19,7 @@ func TestRoutesOfLimitedClients(t *testing.T) {
 	f.do("m1", createRouted+"bank_web "+routerLabel+"web.rule=Host(`bank.test`) "+routerLabel+"web.middlewares=sso "+
 		routerLabel+"tenants.rule=HostRegexp(`{name}.tenants.bank.test`) skep/whoami")
 	t.Run("host names without a gateway", func(t *testing.T) { refuseHostNamesOfOthers(f.in(t)) })
-	f.do("m1", "gateway enable --no-acme")
+	f.do("m1", "gateway enable --no-acme --expose all --https explicit")
 	t.Run("middlewares", func(t *testing.T) { separateMiddlewares(f.in(t)) })
 }
 
