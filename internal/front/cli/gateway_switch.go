@@ -165,11 +165,18 @@ func (t *takeover) release(spec *swarm.ServiceSpec) {
 
 // awaitEnd waits for a while until none of Traefik's tasks from before runs. The gateway reports a port that stays in use.
 func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
-	for end := time.Now().Add(stopGrace); time.Now().Before(end); time.Sleep(gatewayPoll / 4) {
+	ctx, cancel := context.WithTimeout(ctx, stopGrace)
+	defer cancel()
+	for {
 		now, err := runningTasks(ctx, t.docker.Client(), t.from.ID)
 		if err == nil && !slices.ContainsFunc(now, func(a swarm.Task) bool {
 			return slices.ContainsFunc(before, func(b swarm.Task) bool { return a.ID == b.ID })
 		}) {
+			return
+		}
+		select {
+		case <-time.After(gatewayPoll / 4):
+		case <-ctx.Done():
 			return
 		}
 	}
