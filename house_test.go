@@ -285,7 +285,7 @@ func TestImports(t *testing.T) {
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
 				t.Errorf("%s must not import %s: %s. The list is in house_test.go", pkg, i, packages[at].why)
 			}
-			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commands" {
+			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commands" && from != to {
 				t.Errorf("%s imports %s, which only programs and tests may import", pkg, i)
 			}
 		}
