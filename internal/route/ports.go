@@ -16,7 +16,7 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 		return true
 	}
 	route.HTTP, route.HTTPS = c.entryPoints(u, r)
-	redirects, own := redirectsToHTTPS(middlewares), r.Choice
+	redirects, own := slices.ContainsFunc(middlewares, redirectsAll), r.Choice
 	switch mode := c.settings.HTTPS; {
 	case r.Issuer != "" && route.HTTP && !route.HTTPS:
 		u.problem("router %s is not served, because it asks for TLS on the port for HTTP: give it an entry point for HTTPS", r.Name)
@@ -31,14 +31,14 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 	case route.HTTP && route.HTTPS:
 		c.chooseForBoth(u, r, middlewares, route)
 	case mode == HTTPSExplicit: // Traefik's entry point has no TLS, so the router got no TLS connections there
-		route.Yields = route.HTTPS && (redirects || !slices.ContainsFunc(middlewares, Guards))
+		route.Yields = route.HTTPS && (onlyRedirects(middlewares) || !slices.ContainsFunc(middlewares, Guards))
 	}
 	return route.HTTP || route.HTTPS
 }
 
 // chooseForBoth applies Settings.HTTPS to a router that is on both ports and has no label for TLS.
 func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware, route *Route) {
-	mode, redirects := c.settings.HTTPS, redirectsToHTTPS(middlewares)
+	mode := c.settings.HTTPS
 	twin := slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Issuer != "" && sameRule(o, r) })
 	switch own := r.Choice; {
 	case own == labels.TLSOff:
@@ -49,11 +49,11 @@ func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware,
 	// In Traefik it gets TLS connections only if the entry point has TLS. Where that is not known, a router that
 	// protects keeps its priority, so that neither reading loses a password.
 	guards := slices.ContainsFunc(middlewares, Guards)
-	route.Yields = redirects || twin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
+	route.Yields = onlyRedirects(middlewares) || twin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
 	route.ToHTTPS = mode == HTTPSAlways || mode == HTTPSPreferred
 	// A claim of the service may have HTTPS, and the router may protect one of its paths.
 	route.HTTPS = mode != HTTPSExplicit || len(u.Config.options.HTTPHost) > 0
-	if mode == "" && !redirects {
+	if mode == "" && !slices.ContainsFunc(middlewares, redirectsAll) {
 		u.out.Unsafe = append(u.out.Unsafe, fmt.Sprintf("router %s is served without TLS, because it does not say otherwise: "+
 			"choose with `skep gateway enable --https preferred|explicit`", r.Name))
 	}
@@ -61,10 +61,31 @@ func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware,
 
 func sameRule(a, b Router) bool { return a.Claim == b.Claim && a.Rule.String() == b.Rule.String() }
 
-func redirectsToHTTPS(middlewares []Middleware) bool {
-	return slices.ContainsFunc(middlewares, func(m Middleware) bool {
-		redirect, is := m.(*RedirectScheme)
-		return is && redirect.Scheme == "https"
+// RedirectsToHTTPS reports whether a middleware may redirect HTTP to HTTPS.
+func RedirectsToHTTPS(m Middleware) bool {
+	switch m := m.(type) {
+	case *SSLRedirect:
+		return true
+	case *RedirectRegex:
+		return strings.HasPrefix(m.Replacement, "https")
+	}
+	return redirectsAll(m)
+}
+
+// redirectsAll reports whether a middleware redirects each request on HTTP to HTTPS, whatever the settings are.
+func redirectsAll(m Middleware) bool {
+	redirect, is := m.(*RedirectScheme)
+	return is && redirect.Scheme == "https"
+}
+
+// onlyRedirects reports whether middlewares redirect to HTTPS and do not check who the client is.
+func onlyRedirects(middlewares []Middleware) bool {
+	return slices.ContainsFunc(middlewares, RedirectsToHTTPS) && !slices.ContainsFunc(middlewares, func(m Middleware) bool {
+		switch m.(type) {
+		case *BasicAuth, *AllowList, *ForwardAuth:
+			return true
+		}
+		return false
 	})
 }
 

@@ -77,22 +77,10 @@ func (r *router) replaces(plain *router) bool {
 		return false
 	}
 	own, other := match{router: r}, match{router: plain}
-	if slices.ContainsFunc(plain.Middlewares, redirectsToHTTPS) {
+	if slices.ContainsFunc(plain.Middlewares, route.RedirectsToHTTPS) {
 		return !other.forwards() || own.protectsLike(other) || !other.protectsLike(own)
 	}
 	return own.forwards() && own.protectsLike(other) && !other.protectsLike(own)
-}
-
-func redirectsToHTTPS(m route.Middleware) bool {
-	switch m := m.(type) {
-	case *route.RedirectScheme:
-		return m.Scheme == "https"
-	case *route.SSLRedirect:
-		return true
-	case *route.RedirectRegex:
-		return strings.HasPrefix(m.Replacement, "https")
-	}
-	return false
 }
 
 // readings returns the decoded paths that a server may take u for. Tomcat drops the parameters of segments before it

@@ -39,3 +39,21 @@ func TestServicesWithTheSameRouterShareItsRequests(t *testing.T) {
 	f.check(f.get("http://a.test/"), 200, "second")
 	f.check(f.get("http://a.test/"), 200, "second")
 }
+
+func TestARedirectDoesNotDecideWhetherHTTPSHasAPassword(t *testing.T) {
+	f := start(t, password+`m.up.redirectscheme.scheme=https
+		m.regex.redirectregex.regex=^http://(.*)
+		m.regex.redirectregex.replacement=https://$1
+		r.a.rule=Host('a.test')
+		r.a.tls=true
+		r.a-admin.rule=Host('a.test') && PathPrefix('/admin')
+		r.a-admin.middlewares=up,auth
+		r.b.rule=Host('b.test') && PathPrefix('/')
+		r.b.middlewares=regex
+		r.b-secure.rule=Host('b.test')
+		r.b-secure.tls=true
+		r.b-secure.middlewares=auth`, echo)
+	f.check(f.get("https://a.test/"), 200, "/")
+	f.check(f.get("https://a.test/admin"), 401, "")
+	f.check(f.get("https://b.test/"), 401, "")
+}
