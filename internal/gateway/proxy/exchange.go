@@ -161,6 +161,8 @@ func (x *exchange) fail(status int) {
 
 // failBecause is fail with an explanation, which anybody may read.
 func (x *exchange) failBecause(status int, reason string) {
+	x.w.Header().Set("Cache-Control", "no-store")
+	x.w.Header().Set("X-Content-Type-Options", "nosniff")
 	x.fail(status)
 	io.WriteString(x, reason+"\n")
 }

@@ -44,11 +44,11 @@ func newLogin(m *route.Login) step {
 		case err != nil:
 			x.failLogin(err)
 		case answer.User.ID == "" && answer.Page == "":
-			x.explain(http.StatusServiceUnavailable, answer.Problem)
+			x.failBecause(http.StatusServiceUnavailable, answer.Problem)
 		case answer.User.ID == "":
 			x.sendToSignIn(answer.Page)
 		case x.crossOrigin(origins):
-			x.explain(http.StatusForbidden, "a page of another host name may not send this request")
+			x.failBecause(http.StatusForbidden, "a page of another host name may not send this request")
 		default:
 			x.user = answer.User.ID
 			x.Header[headerUser], x.Header[headerName] = []string{answer.User.ID}, []string{answer.User.Name}
@@ -64,7 +64,7 @@ func newLogin(m *route.Login) step {
 // demandHTTPS answers a request over plain HTTP, for which browsers keep no session.
 func (x *exchange) demandHTTPS() {
 	if x.g.table.Load().find(&x.Request, true) == nil {
-		x.explain(http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
+		x.failBecause(http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
 		return
 	}
 	x.redirect(x.url("https", x.g.ports.https), false)
@@ -113,7 +113,7 @@ func (x *exchange) isPageLoad() bool {
 func (x *exchange) sendToSignIn(page string) {
 	if !x.isPageLoad() {
 		x.w.Header().Set("Www-Authenticate", "Cookie")
-		x.explain(http.StatusUnauthorized, "open this address in a browser to sign in")
+		x.failBecause(http.StatusUnauthorized, "open this address in a browser to sign in")
 		return
 	}
 	verifier := x.loginCookie(route.LoginCookie) // other tabs may be signing in with it
@@ -161,7 +161,7 @@ func (x *exchange) signIn() {
 		return
 	}
 	if answer.Session == "" {
-		x.explain(http.StatusForbidden, answer.Problem+": allow cookies, and open the address of the service again")
+		x.failBecause(http.StatusForbidden, answer.Problem+": allow cookies, and open the address of the service again")
 		return
 	}
 	x.user = answer.User.ID
@@ -173,7 +173,7 @@ func (x *exchange) signIn() {
 // signOut removes the sessions that a browser has at this host name.
 func (x *exchange) signOut() {
 	if site := x.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" {
-		x.explain(http.StatusForbidden, "a page of another host name may not sign you out")
+		x.failBecause(http.StatusForbidden, "a page of another host name may not sign you out")
 		return
 	}
 	for _, c := range (&http.Request{Header: http.Header{"Cookie": x.cookies}}).Cookies() {
@@ -211,14 +211,6 @@ func (x *exchange) answerWithCookies(status int, text string) {
 	io.WriteString(x, text)
 }
 
-// explain is fail with a reason.
-func (x *exchange) explain(status int, reason string) {
-	x.w.Header().Set("Cache-Control", "no-store")
-	x.w.Header().Set("X-Content-Type-Options", "nosniff")
-	x.fail(status)
-	io.WriteString(x, reason+"\n")
-}
-
 // failLogin answers a request about which the leader could not be asked.
 func (x *exchange) failLogin(err error) {
 	status := http.StatusServiceUnavailable
@@ -226,5 +218,5 @@ func (x *exchange) failLogin(err error) {
 		status = http.StatusTooManyRequests
 	}
 	x.w.Header().Set("Retry-After", "5")
-	x.explain(status, "your sign-in cannot be checked: "+err.Error())
+	x.failBecause(status, "your sign-in cannot be checked: "+err.Error())
 }

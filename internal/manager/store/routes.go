@@ -50,6 +50,9 @@ func (v View) RoutesOf(spec *swarm.ServiceSpec) *route.Service {
 	if !route.Meant(spec.Labels) {
 		return nil
 	}
+	if s := v.ServiceByName(spec.Name); s != nil && s.Spec == spec {
+		return v.Routes()[s.ID]
+	}
 	written, services := &cluster.Service{ID: "new", Spec: spec}, slices.Clone(v.Services())
 	if i := slices.IndexFunc(services, func(s *cluster.Service) bool { return s.Spec.Name == spec.Name }); i >= 0 {
 		written.ID, written.CreatedAt, services[i] = services[i].ID, services[i].CreatedAt, written
