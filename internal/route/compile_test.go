@@ -152,11 +152,12 @@ func TestServicesThatShareRequests(t *testing.T) {
 }
 
 func TestOtherDialectsGetOneLine(t *testing.T) {
+	const write = "; the service is not served: write skep.http.host="
 	for text, want := range map[string]string{
-		enabled + "traefik.port=80\ntraefik.frontend.rule=Host:a.test\ntraefik.frontend.auth.basic=x": "Traefik 1; the service is not served: write skep.http.host=a.test",
-		enabled + "traefik.ui.port=80\ntraefik.ui.frontend.rule=Path:/":                               "Traefik 1; the service is not served: write skep.http.host=NAME",
+		enabled + "traefik.port=80\ntraefik.frontend.rule=Host:a.test\ntraefik.frontend.auth.basic=x": "Traefik 1" + write + "a.test",
+		enabled + "traefik.ui.port=80\ntraefik.ui.frontend.rule=Path:/":                               "Traefik 1" + write + "NAME",
 		site + "traefik.port=80\ntraefik.backend=a":                                                   "Traefik 1; its labels are ignored",
-		"caddy=a.test\ncaddy.reverse_proxy={{upstreams 80}}":                                          "Caddy; the service is not served: write skep.http.host=a.test",
+		"caddy=a.test\ncaddy.reverse_proxy={{upstreams 80}}":                                          "Caddy" + write + "a.test",
 		enabled + "traefik.tcp.routers.a.rule=HostSNI('*')\ntraefik.tcp.routers.a.service=a":          "HTTP only; publish the port",
 	} {
 		s := compile(t, Defaults(), text)

@@ -92,7 +92,8 @@ func TestWantedAndRelevant(t *testing.T) {
 
 func TestCommonFormsHaveNoProblems(t *testing.T) {
 	for _, c := range []struct{ name, labels, routers, urls string }{
-		{"own labels", "skep.http.host=a.test,b.test/api\nskep.http.port=81", "a.test:redirect:acme:81 b.test/api:redirect:acme:81", "https://a.test https://b.test/api"},
+		{"own labels", "skep.http.host=a.test,b.test/api\nskep.http.port=81", "a.test:redirect:acme:81 b.test/api:redirect:acme:81",
+			"https://a.test https://b.test/api"},
 		{"own labels without TLS", "skep.http.host=a.test\nskep.http.tls=off", "a.test:80::80", "http://a.test"},
 		{"a router for each port", `traefik.enable=true
 			traefik.docker.network=edge

@@ -29,7 +29,8 @@ func (c *compilation) targets(u *unit, r Router) (all []Target, ok bool) {
 		}
 	}
 	if len(all) == 0 {
-		u.problem("%s", Problem{r.label, fmt.Sprintf("no service of the stack defines %q (%s%[1]s.loadbalancer.server.port)", r.Service, servicePrefix), routerRefuses})
+		reason := fmt.Sprintf("no service of the stack defines %q (%s%[1]s.loadbalancer.server.port)", r.Service, servicePrefix)
+		u.problem("%s", Problem{r.label, reason, routerRefuses})
 	}
 	return all, len(all) > 0
 }

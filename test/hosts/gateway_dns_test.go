@@ -63,7 +63,8 @@ func TestGatewayOrdersByDNS(t *testing.T) {
 
 	var accepts atomic.Bool
 	f.load("busybox", "m1")
-	file("set", "#!/bin/sh\ncat /run/secrets/dns; echo\nexec wget -q -O- --post-data \"$* $(cat /run/secrets/dns)\" "+startDNSProvider(t, own, knot, &accepts)+"\n")
+	file("set", "#!/bin/sh\ncat /run/secrets/dns; echo\nexec wget -q -O- --post-data \"$* $(cat /run/secrets/dns)\" "+
+		startDNSProvider(t, own, knot, &accepts)+"\n")
 	file("Dockerfile", "FROM busybox\nCOPY set /set\nENTRYPOINT [\"sh\", \"/set\"]\n")
 	f.do("m1", "image build -q -t localhost/dns:1", dir)
 	f.do("m1", "gateway enable --dns localhost/dns:1 --dns-secret token")

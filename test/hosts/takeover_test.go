@@ -111,7 +111,8 @@ func TestGatewayTakesOverFromTraefik(t *testing.T) {
 
 	t.Log(f.do("m2", "gateway enable --take-over"))
 	servedBy("skep")
-	if a, err := webRequest(webClient(f.ip("m1"), nil, false, false), http.MethodGet, "http://inner.example.com/"); err != nil || a.StatusCode != http.StatusFound {
+	if a, err := webRequest(webClient(f.ip("m1"), nil, false, false), http.MethodGet, "http://inner.example.com/"); err != nil ||
+		a.StatusCode != http.StatusFound {
 		t.Errorf("the router of an entry point that was not published: %v, %v", a.body, err)
 	}
 	f.refused(1, "Either remove Traefik or this port from the stack file", "m2", deploy)

@@ -167,7 +167,8 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 func gatewayImportCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "import FILE...", Short: "Take over certificates from another ACME client", Args: dockercli.RequiresMinArgs(1),
-		Long: "Store certificates, which the gateway serves until they are due and then orders itself. Each file has a\nchain and its key in PEM. The gateway need not be enabled yet.",
+		Long: "Store certificates, which the gateway serves until they are due and then orders itself. Each file has a\n" +
+			"chain and its key in PEM. The gateway need not be enabled yet.",
 		RunE: func(cmd *cobra.Command, files []string) (err error) {
 			pems := make([][]byte, len(files))
 			for i, file := range files {

@@ -34,7 +34,8 @@ func (o *routingOptions) add(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Secure.Names, "https-entrypoints", secure, "Names of Traefik's entry points that stand for the HTTPS port")
 	f.StringSliceVar(&o.Plain.Middlewares, "http-middlewares", nil, "Middlewares that run first for each router on the HTTP port")
 	f.StringSliceVar(&o.Secure.Middlewares, "https-middlewares", nil, "Middlewares that run first for each router on the HTTPS port")
-	f.StringVar(&o.AllowLists, "allow-lists", defaults.AllowLists, `Address that ipallowlist and ClientIP test: the "peer", or the "client" behind trusted proxies`)
+	f.StringVar(&o.AllowLists, "allow-lists", defaults.AllowLists,
+		`Address that ipallowlist and ClientIP test: the "peer", or the "client" behind trusted proxies`)
 	f.StringArrayVar(&o.files, "middlewares", nil, `File with Traefik's dynamic configuration, for middlewares NAME@file; "" removes them`)
 	f.StringSliceVar(&o.TLSOptions, "ignore-tls-options", nil, "Serve routers with these TLS options of Traefik's, without applying the options")
 }

@@ -224,7 +224,11 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 	for _, m := range e.events {
 		told.Publish(m.Type, m.Action, m.Actor)
 	}
-	s := &Server{Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway, Log: slog.New(slog.DiscardHandler)}
+	s := &Server{
+		Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{},
+		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway,
+		Log: slog.New(slog.DiscardHandler),
+	}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)
 	c, err := client.New(client.WithHost("tcp://" + srv.Listener.Addr().String()))

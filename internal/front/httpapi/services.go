@@ -86,7 +86,8 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	resp, err := c.CreateService(r.Context(), spec, ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"})
+	opts := ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"}
+	resp, err := c.CreateService(r.Context(), spec, opts)
 	if err != nil {
 		return err
 	}

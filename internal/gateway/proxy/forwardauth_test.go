@@ -61,7 +61,8 @@ func TestForwardAuthOptionsForTheServer(t *testing.T) {
 	f := startAuth(t, echo, "trustforwardheader=true", "authrequestheaders=want", "preserverequestmethod=true", "preservelocationheader=true",
 		"authsigninurl=https://sso.test/")
 	f.check(f.do("PUT", "http://a.test/x", nil, "Want: 403", "Cookie: a=b", "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Uri: /public"), 403, "",
-		"Saw-Request: PUT auth:"+f.taskPort()+"/verify?a=1", "Saw-Cookie: ", "Saw-X-Forwarded-For: 192.0.2.1, 127.0.0.1", "Saw-X-Forwarded-Uri: /x", "Location: /sign-in")
+		"Saw-Request: PUT auth:"+f.taskPort()+"/verify?a=1", "Saw-Cookie: ", "Saw-X-Forwarded-For: 192.0.2.1, 127.0.0.1",
+		"Saw-X-Forwarded-Uri: /x", "Location: /sign-in")
 	f.check(f.get("http://a.test/", "Want: 401"), 302, "", "Location: https://sso.test/")
 }
 

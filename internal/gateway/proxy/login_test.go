@@ -97,7 +97,8 @@ func TestPagesOfOtherHostsCannotUseASession(t *testing.T) {
 	f.check(f.do("POST", "https://a.test/", nil, sessionCookie, "Sec-Fetch-Site: same-origin"), 200, "/")
 	f.check(f.do("POST", "https://a.test/", nil, sessionCookie, "Sec-Fetch-Site: same-site"), 403, "")
 	for origin, status := range map[string]int{"a.test": 200, "b.a.test": 403} {
-		f.check(f.get("http://a.test/", sessionCookie, "X-Forwarded-Proto: https", "Connection: Upgrade", "Upgrade: websocket", "Origin: https://"+origin), status, "/")
+		f.check(f.get("http://a.test/", sessionCookie, "X-Forwarded-Proto: https", "Connection: Upgrade",
+			"Upgrade: websocket", "Origin: https://"+origin), status, "/")
 	}
 }
 

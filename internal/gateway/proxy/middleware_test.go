@@ -115,7 +115,8 @@ func TestIPStrategyReadsOnlyWhatTrustedProxiesSent(t *testing.T) {
 				{"excludedips=10.0.0.0/8", "192.0.2.1, unknown, 10.0.0.1", false},
 				{"excludedips=192.0.2.0/24", "192.0.2.1", false},
 			} {
-				f.set(f.service("web", using("ipallowlist.sourcerange=192.0.2.1,127.0.0.1", "ipallowlist.rejectstatuscode=404", "ipallowlist.ipstrategy."+c.strategy), task))
+				f.set(f.service("web", using("ipallowlist.sourcerange=192.0.2.1,127.0.0.1", "ipallowlist.rejectstatuscode=404",
+					"ipallowlist.ipstrategy."+c.strategy), task))
 				want := map[bool]int{true: 200, false: 404}[c.passes && name == "trusted"]
 				if got := f.get("http://a.test/", "X-Forwarded-For: "+c.forwarded).StatusCode; got != want {
 					t.Errorf("%+v: status %d", c, got)

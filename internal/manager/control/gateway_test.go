@@ -18,7 +18,8 @@ func asGateway(httpPort int) edit {
 	return func(s *swarm.ServiceSpec) {
 		s.Name, s.Labels, s.Mode = cluster.GatewayService, map[string]string{"skep.gateway": "true"}, swarm.ServiceMode{Global: &swarm.GlobalService{}}
 		s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
-		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "skep/gateway:latest", Env: []string{fmt.Sprintf(`SKEP_GATEWAY={"HTTPPort":%d,"HTTPSPort":443,"Routing":{"Expose":"all","HTTPS":"preferred"}}`, httpPort)}}
+		env := fmt.Sprintf(`SKEP_GATEWAY={"HTTPPort":%d,"HTTPSPort":443,"Routing":{"Expose":"all","HTTPS":"preferred"}}`, httpPort)
+		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "skep/gateway:latest", Env: []string{env}}
 	}
 }
 
@@ -102,7 +103,8 @@ func TestWarningsAboutRoutesAndScalers(t *testing.T) {
 		{with, withLabels("swarm.autoscaler", "true"), "swarm.autoscaler: use skep.scale=MIN..MAX"},
 	} {
 		spec := editedSpec(c.edit)
-		if got := strings.Join(append(gateways.Warnings(c.v, spec), scaleWarnings(c.v, spec)...), "\n"); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		got := strings.Join(append(gateways.Warnings(c.v, spec), scaleWarnings(c.v, spec)...), "\n")
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%v: got %q, want %q", spec.Labels, got, c.want)
 		}
 	}

@@ -26,7 +26,8 @@ func withDNS(t *testing.T, dns cluster.DNSSettings) (*state, *API) {
 	spec := &swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key", Labels: map[string]string{labels.GatewayCredentials: "true"}}, Data: []byte("token")}
 	s.apply(store.Secrets.Create(&cluster.Secret{ID: "key", Spec: spec}))
 	dns.Secret = "key"
-	env, _ := json.Marshal(cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443, CertificateSettings: cluster.CertificateSettings{Directory: "https://ca.test", DNS: dns}})
+	certificates := cluster.CertificateSettings{Directory: "https://ca.test", DNS: dns}
+	env, _ := json.Marshal(cluster.GatewaySettings{HTTPPort: 80, HTTPSPort: 443, CertificateSettings: certificates})
 	s.addLabelled(cluster.GatewayService, map[string]string{labels.Gateway: "true"}, cluster.GatewayEnv+"="+string(env))
 	for i := range status.Queues {
 		s.apply(store.GatewayLocks.Create(&cluster.GatewayLock{ID: status.QueueLock(i), Holder: cluster.LockHolder("n1", "g"), Expires: time.Now().Add(time.Hour)}))

@@ -26,7 +26,8 @@ type destination struct {
 // parseDestination checks the parameters of route.LoginPage. Anyone can write them, so the URL must lead to the gateway.
 func parseDestination(v store.View, query url.Values) (destination, error) {
 	page, err := url.Parse(query.Get("url"))
-	if err != nil || page.Scheme != "https" || page.User != nil || len(query.Get("challenge")) != len(route.Challenge("")) || len(query.Encode()) > maxDestination {
+	if err != nil || page.Scheme != "https" || page.User != nil ||
+		len(query.Get("challenge")) != len(route.Challenge("")) || len(query.Encode()) > maxDestination {
 		return destination{}, errs.Invalidf("this link is not valid: open the address of the service again")
 	}
 	d := destination{query.Get("service"), strings.ToLower(strings.TrimSuffix(page.Hostname(), ".")), query.Get("challenge"), page}

@@ -204,7 +204,9 @@ func TestResolverIsTheOneThatRoutersUse(t *testing.T) {
 }
 
 func TestIsFindsTraefikOnly(t *testing.T) {
-	for image, want := range map[string]bool{"traefik": true, "hub.test:5000/library/traefik:v2@sha256:1": true, "traefik/whoami": false, "a/traefik-certs": false} {
+	for image, want := range map[string]bool{
+		"traefik": true, "hub.test:5000/library/traefik:v2@sha256:1": true, "traefik/whoami": false, "a/traefik-certs": false,
+	} {
 		spec := service("s")
 		spec.TaskTemplate.ContainerSpec.Image = image
 		same(t, image, Is(spec), want)

@@ -77,7 +77,8 @@ run((page) => {
     },
 
     async 'a group of the provider needs no access to the swarm'() {
-      await skep(`access oidc --issuer ${await serveProvider(dashboard)} --client-id skep --client-secret-stdin --ca ${TLS}/cert.pem --scope offline_access`, 'the secret');
+      await skep(`access oidc --issuer ${await serveProvider(dashboard)} --client-id skep --client-secret-stdin ` +
+        `--ca ${TLS}/cert.pem --scope offline_access`, 'the secret');
       await byProvider('visitor');
       await alert('visitor may not open wiki.example.test');
       await byProvider('developer');
