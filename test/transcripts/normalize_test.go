@@ -104,7 +104,7 @@ var anyName = regexp.MustCompile(`<[a-z][a-z0-9 :]*>`)
 
 // normal replaces the values that differ between runs by placeholders.
 func (n *names) normal(text string) string {
-	text = strings.ReplaceAll(text, "\r\n", "\n")
+	text = dropProgress(strings.ReplaceAll(text, "\r\n", "\n"))
 	for _, r := range rules {
 		text = replaceGroup(r.pattern, text, func(v string) string {
 			if !r.numbered {
@@ -165,12 +165,17 @@ var (
 	progress = regexp.MustCompile(`^(overall progress: |job progress: |active tasks: |\d+/\d+: |verify: Waiting |rollback: )`)
 	overall  = regexp.MustCompile(`^(overall progress|active tasks): `)
 	// onNode matches a row of service ps, from which the node name is removed.
-	onNode = regexp.MustCompile(`^(\S+   (?:\\_ )?\S+\.\S+   \S+   )(?:manager|worker)\d   `)
+	onNode = regexp.MustCompile(`(?m)^(\S+   (?:\\_ )?\S+\.\S+   \S+   )(?:manager|worker)\d   `)
 )
 
-// squeeze separates columns by three spaces, because their widths depend on the content. Of
-// progress output it keeps only the final state.
+// squeeze separates columns by three spaces, because their widths depend on the content.
 func squeeze(text string) string {
+	return onNode.ReplaceAllString(columns.ReplaceAllString(text, "$1   "), "$1<node>   ")
+}
+
+// dropProgress keeps only the final state of progress output. The other lines depend on timing, so IDs in them must
+// not get a number.
+func dropProgress(text string) string {
 	var out []string
 	lines := strings.Split(text, "\n")
 	last := -1
@@ -180,10 +185,9 @@ func squeeze(text string) string {
 		}
 	}
 	for i, l := range lines {
-		if i != last && progress.MatchString(l) {
-			continue
+		if i == last || !progress.MatchString(l) {
+			out = append(out, l)
 		}
-		out = append(out, onNode.ReplaceAllString(columns.ReplaceAllString(l, "$1   "), "$1<node>   "))
 	}
 	return strings.Join(out, "\n")
 }
@@ -193,6 +197,7 @@ func TestNames(t *testing.T) {
 	for _, c := range []struct{ in, want string }{
 		{"0e9c98wgll05xzmr6tcdcqben\n", "<id1>\n"},
 		{"0e9c98wgll05   web       replicated   3/3\n", "<id1:12>   web   replicated   3/3\n"},
+		{"1/3: waits for task web.1.k2v0f3ziw0n5cu1yd8qmh7ab4 on worker1 to stop\n", ""}, // takes no number
 		{"uy253g4e7kdieuqp4gttj63vu\n0e9c98wgll05xzmr6tcdcqben", "<id2>\n<id1>"},
 		{"10.9.0.1:2377 10.9.0.11:2377", "<manager1>:2377 <worker1>:2377"},
 		{"Ready v1-dirty\n", "Ready <version>\n"},
