@@ -561,3 +561,18 @@ func TestDamagedCache(t *testing.T) {
 		t.Errorf("the cache had %d leases before it was damaged, and has %d", before, after)
 	}
 }
+
+func TestClassicCacheFromNeedsALocalImage(t *testing.T) {
+	r := newRig(t)
+	const missing = "127.0.0.1:1/missing"
+	for _, c := range []struct {
+		from   []string
+		cached bool
+	}{{nil, false}, {nil, true}, {[]string{missing, "127.0.0.1:1/app"}, true}, {[]string{missing}, false}} {
+		body := pack(t, map[string]string{"Dockerfile": "FROM busybox\nRUN echo $((6*7))"})
+		out, err := r.classic(Request{Tags: []string{"127.0.0.1:1/app"}, CacheFrom: c.from, Body: body})
+		if err != nil || strings.Contains(out, "\n42\n") == c.cached {
+			t.Errorf("with %v, cached should be %t: %v\n%s", c.from, c.cached, err, out)
+		}
+	}
+}

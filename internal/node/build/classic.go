@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -40,6 +41,11 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 		quiet := &held{say: progress}
 		progress = quiet.take
 		defer func() { quiet.end(err) }()
+	}
+	// Docker's classic builder takes its cache only from the named images, and does not pull them.
+	present := func(ref string) bool { return b.cfg.Images.ShortID(ctx, ref) != "" }
+	if len(r.CacheFrom) > 0 && !slices.ContainsFunc(r.CacheFrom, present) {
+		r.NoCache, r.CacheFrom = true, nil
 	}
 	opt, err := b.solveOpt(&r)
 	if err != nil {
