@@ -26,7 +26,7 @@ func (r *rollout) evaluate() progress {
 	var f progress
 	for _, pl := range r.places {
 		newTasks := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool {
-			return t.SpecVersion != r.svc.SpecVersion || t.Desired == cluster.StateRemove || r.outdated.Has(t) || t.LostWithHost()
+			return !r.ofThisUpdate(t) || t.Desired == cluster.StateRemove || r.outdated.Has(t) || t.LostWithHost()
 		})
 		if len(newTasks) == 0 {
 			if r.underway(pl) {
@@ -38,6 +38,11 @@ func (r *rollout) evaluate() progress {
 		r.evaluatePlace(&f, newTasks)
 	}
 	return f
+}
+
+// ofThisUpdate reports whether a task has the current spec, or another that was written since the previous one.
+func (r *rollout) ofThisUpdate(t *cluster.Task) bool {
+	return t.SpecVersion == r.svc.SpecVersion || r.svc.PrevVersion != 0 && t.SpecVersion > r.svc.PrevVersion
 }
 
 // underway reports whether a place waits for a new task that was created before the last change of

@@ -87,3 +87,26 @@ func TestTimeWithoutALeaderDoesNotFailAnUpdate(t *testing.T) {
 		t.Errorf("a task that never serves is not rolled back: %+v", g.svc().Update)
 	}
 }
+
+func TestAChangeDuringAnUpdateKeepsTheTargetOfItsRollback(t *testing.T) {
+	for replicas := 1; replicas <= 2; replicas++ {
+		g := rollingBackStage(t, replicas)
+		good := g.svc().Spec
+		g.update()
+		g.pass()
+		for _, value := range []string{"a", "b"} {
+			g.service(func(s *cluster.Service) {
+				spec := *s.Spec
+				spec.Labels = map[string]string{"team": value}
+				slot.Update(s, &spec, "", g.now)
+			})
+			g.service(func(s *cluster.Service) { s.Allocated = s.SpecVersion })
+			g.pass()
+		}
+		g.end("new1", cluster.StateFailed)
+		g.pass()
+		if s := g.svc(); state(s) != swarm.UpdateStateRollbackStarted || s.Spec.TaskTemplate.ForceUpdate != good.TaskTemplate.ForceUpdate {
+			t.Errorf("%d replicas have not returned to the good spec: %+v", replicas, s.Update)
+		}
+	}
+}

@@ -42,9 +42,22 @@ func Release(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.
 	case h.Before():
 		s.Hook = h.Cancel()
 	}
+	if joinsUpdate(s, spec) {
+		s.Spec, s.RegistryAuth = spec, auth
+		return
+	}
 	s.Previous, s.PreviousAuth = pinned(s, spec), s.RegistryAuth
 	s.Spec, s.RegistryAuth, s.Update = spec, auth, nil
 	wakeForUpdate(s, now)
+}
+
+// joinsUpdate reports whether a spec that replaces no task arrives during an update that may still be rolled back.
+// As an update of its own, it would make the unproven spec the target of that rollback.
+func joinsUpdate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
+	return s.Update != nil && s.Update.State == swarm.UpdateStateUpdating && s.Previous != nil &&
+		FailureAction(s, s.Spec) == swarm.UpdateFailureActionRollback &&
+		FailureAction(s, spec) == swarm.UpdateFailureActionRollback &&
+		compareSpecs(spec, s.Spec) == specSame && compareSpecs(s.Spec, s.Previous) != specSame
 }
 
 // pinned returns the spec to which a rollback from next returns. If next has a followed image, a tag without a digest
