@@ -187,3 +187,20 @@ func drainWithoutAnotherNode(f *fleet) {
 	f.endsWith(wait, 1, "no longer drained")
 	f.endsWith(repeated, 1, "no longer drained")
 }
+
+func TestDrainReportsAMovedTaskThatCrashes(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1", "w1")
+	f.swarm([]string{"m1"}, []string{"w1"})
+	f.load("busybox", "m1", "w1")
+	f.do("m1", "tag busybox:1 localhost:5999/box")
+	f.do("w1", "tag busybox:1 localhost:5999/box")
+	f.do("m1", "node update --availability pause m1")
+	script := filepath.Join(t.TempDir(), "script")
+	writeFile(t, script, `[ "$NODE" = w1 ] && exec sleep 1d; sleep 0.7; exit 3`)
+	f.do("m1", "config create script "+script)
+	f.do("m1", createQuick+"--restart-delay 2s --name app --config script -e NODE={{.Node.Hostname}} localhost:5999/box sh /script")
+	f.running("m1", "app", 1)
+	f.do("m1", "node update --availability active m1")
+	f.ends(2, "non-zero exit (3)", "node update --availability drain --wait w1")
+}

@@ -47,6 +47,9 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 // lookAgain is the time between two requests for the progress of a drain.
 const lookAgain = 500 * time.Millisecond
 
+// drainSteady is how long the moved tasks must run before a drain is done. A task that crashes runs for a moment too.
+const drainSteady = 5 * time.Second
+
 // drain waits until a node is drained.
 type drain struct {
 	api      client.APIClient
@@ -55,7 +58,7 @@ type drain struct {
 	node     string
 	repeated bool                          // the node was drained already, so its tasks may have ended
 	had      map[string]bool               // services that had tasks on the node
-	watches  map[string]stack.ServiceWatch // of those that lack tasks, by id
+	watches  map[string]stack.ServiceWatch // of those that have lacked tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -92,6 +95,7 @@ func (d *drain) here(ctx context.Context) (up int, err error) {
 // wait returns when no task of a service runs on the node, and each service that had tasks there has all its
 // tasks again. It returns an error if a service will not get them, or if the node is no longer drained.
 func (d *drain) wait(ctx context.Context) error {
+	var complete time.Time // since when nothing is left
 	for {
 		left, err := d.left(ctx)
 		if stack.Failed(err) {
@@ -100,10 +104,15 @@ func (d *drain) wait(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if left == "" {
+		switch {
+		case left != "":
+			complete = time.Time{}
+		case complete.IsZero() && len(d.had) > 0:
+			complete = time.Now()
+		case time.Since(complete) >= drainSteady:
 			return nil
 		}
-		if left != d.told {
+		if left != "" && left != d.told {
 			fmt.Fprintln(d.out, left)
 			d.told = left
 		}
@@ -153,10 +162,13 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	}
 	lacks := map[string]string{}
 	for _, s := range services.Items {
-		if d.had[s.ID] && s.ServiceStatus != nil && lacksTasks(s) {
-			if lacks[s.Spec.Name], err = d.lack(ctx, s); err != nil {
-				return "", err
-			}
+		if !d.had[s.ID] || s.ServiceStatus == nil {
+			continue
+		}
+		if lack, err := d.lack(ctx, s); err != nil {
+			return "", err
+		} else if lack != "" {
+			lacks[s.Spec.Name] = lack
 		}
 	}
 	if len(lacks) == 0 {
@@ -179,15 +191,21 @@ func lacksTasks(s swarm.Service) bool {
 	return st.RunningTasks < wanted
 }
 
-// lack describes a service that lacks tasks.
+// lack describes a service that lacks tasks, or whose replica has yet to outlive a crash. It returns "" for others.
 func (d *drain) lack(ctx context.Context, s swarm.Service) (string, error) {
-	if _, known := d.watches[s.ID]; !known {
+	_, watched := d.watches[s.ID]
+	if !lacksTasks(s) && (!watched || s.Spec.Mode.Replicated == nil) {
+		return "", nil
+	}
+	if !watched {
 		d.watches[s.ID] = stack.WatchService(d.api, s)
 	}
 	s.UpdateStatus = nil // only its tasks count
 	trouble, err := d.watches[s.ID].Check(ctx, s)
 	if trouble != "" {
 		trouble = "; one " + trouble
+	} else if !lacksTasks(s) {
+		return "", err
 	}
 	return fmt.Sprintf("%s (%d of %d tasks run%s)", s.Spec.Name, s.ServiceStatus.RunningTasks, s.ServiceStatus.DesiredTasks, trouble), err
 }
