@@ -11,8 +11,11 @@ func NotRolledBack(failure string, reason error) string {
 	if _, desc, found := strings.Cut(why, " desc = "); found { // Docker's errors begin with a gRPC code
 		why = desc
 	}
-	return strings.TrimSuffix(first+"; it cannot be rolled back: "+why+"\n"+log, "\n")
+	return strings.TrimSuffix(first+NoRollback+why+"\n"+log, "\n")
 }
+
+// NoRollback precedes the reason that NotRolledBack adds.
+const NoRollback = "; it cannot be rolled back: "
 
 // WaitsForAllocation begins the message of an update whose ports or addresses cannot be assigned. The reason follows.
 const WaitsForAllocation = "waiting for its ports and addresses: "

@@ -1,6 +1,7 @@
 package conditions
 
 import (
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -42,6 +43,10 @@ func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail st
 	}
 	if last != nil {
 		detail += ": " + reason(last)
+	}
+	if _, why, refused := strings.Cut(u.Message, cluster.NoRollback); refused {
+		why, _, _ = strings.Cut(why, "\n") // lines of a log may follow
+		detail += cluster.NoRollback + why
 	}
 	return detail, again
 }
