@@ -357,6 +357,7 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 		if plan, have, err = f.replan(ctx, planNow); err != nil {
 			return err
 		}
+		plan.resumed = true
 	}
 }
 
@@ -412,7 +413,7 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 		result = applied
 		return nil
 	}
-	if err := w.awaitServing(ctx, servicesOf(plan), plan.Changes(), show); err != nil {
+	if err := w.awaitServing(ctx, servicesOf(plan), plan.Changes() || plan.resumed, show); err != nil {
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), errTimeout) {
 			fmt.Fprintf(docker.Err(), "The stack goes on in the background. 'skep stack ps %s' shows how far it is.\n", plan.Stack.Name)
 		}
@@ -434,7 +435,7 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 }
 
 func unchanged(p *Plan) string {
-	if p.Changes() {
+	if p.Changes() || p.resumed {
 		return ""
 	}
 	return "; nothing had to change"

@@ -72,6 +72,7 @@ type Plan struct {
 	limit    string // see limitTo
 	asked    bool   // registries were asked for the digests of changed images
 	handover bool   // the managers have found that no two services share a host name in the end
+	resumed  bool   // an earlier try of the same deployment may have made changes
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
