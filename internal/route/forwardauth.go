@@ -177,28 +177,21 @@ func (c *compilation) findAuthServer(definer *Config, name string) (*unit, error
 		return nil, fmt.Errorf("a limited client has written the service %s: if it is the right one, write its full name STACK_NAME or share it (%s=%s)",
 			cmp.Or(own, full).Config.Name, labels.Middlewares, labels.MiddlewaresShared)
 	}
-	return c.findInAnyStack(name)
+	return nil, c.missingAuthServer(name)
 }
 
-// findInAnyStack returns the only service STACK_name that is not private. It prefers those that the gateway reaches.
-func (c *compilation) findInAnyStack(name string) (*unit, error) {
-	inStack := func(service string) bool { return strings.HasSuffix(strings.ToLower(service), "_"+name) }
-	var found []string
-	for _, u := range c.units {
-		if inStack(u.Config.Name) && !u.Config.Sharing.Private() && Wanted(u.Config.labels) {
-			found = append(found, u.Config.Name)
-		}
+// missingAuthServer returns the error for a name that no service has. A service STACK_name is only suggested: an
+// unrelated one would answer 200, and so admit all clients.
+func (c *compilation) missingAuthServer(name string) error {
+	similar := slices.DeleteFunc(slices.Clone(c.settings.Services), func(s string) bool {
+		return !strings.HasSuffix(strings.ToLower(s), "_"+name) || c.unitNamed(s).Config.Sharing.Private()
+	})
+	if len(similar) == 0 {
+		return fmt.Errorf("there is no service %s: deploy it, or write its full name (network aliases do not count)", name)
 	}
-	if len(found) == 0 {
-		found = slices.DeleteFunc(slices.Clone(c.settings.Services), func(s string) bool { return !inStack(s) || c.unitNamed(s).Config.Sharing.Private() })
-	}
-	switch slices.Sort(found); len(found) {
-	case 0:
-		return nil, fmt.Errorf("there is no service %s: deploy it, or write its full name (network aliases do not count)", name)
-	case 1:
-		return c.unitNamed(found[0]), nil
-	}
-	return nil, fmt.Errorf("%s may be the service %s or %s: write the full name", name, found[0], found[1])
+	slices.Sort(similar)
+	return fmt.Errorf("there is no service %s: for one of another stack write the full name, such as %s",
+		name, strings.Join(similar[:min(len(similar), 3)], " or "))
 }
 
 // unitNamed returns the service with a name, or nil. For one without labels for the gateway, it returns a unit that has only the name.

@@ -17,6 +17,9 @@ func request(host, path string) *Request {
 // ruleCases say whether a rule matches GET www.a.test/api/12, with the query of request.
 var ruleCases = map[string]bool{
 	"Host(`WWW.a.test.`)":                             true,
+	"Host(`*.A.test`)":                                true,
+	"Host(`*.test`)":                                  false,
+	"Host(`*.www.a.test`)":                            false,
 	"Host(`a.test`)":                                  false,
 	"host(\"b.test\", `www.a.test`)":                  true,
 	"HostRegexp(`^.+\\.a\\.test$`)":                   true,
@@ -100,4 +103,11 @@ func FuzzParseRule(f *testing.F) {
 			t.Errorf("matches %q, which is not in %q", host, hosts)
 		}
 	})
+}
+
+func TestMiddlewaresOnARouterWithoutARuleAreReported(t *testing.T) {
+	c := Parse("web", parseLines(site+"r.typo.middlewares=staff"))
+	if len(c.Problems) != 1 || !strings.Contains(c.Problems[0].String(), "router typo has no rule") {
+		t.Errorf("problems: %v", c.Problems)
+	}
 }

@@ -167,6 +167,9 @@ func (b *budget) simpleMatcher(name, arg string) (*Rule, error) {
 	switch name {
 	case "host", "hostheader":
 		host := strings.ToLower(strings.TrimSuffix(arg, "."))
+		if domain, wildcard := strings.CutPrefix(host, "*."); wildcard && labels.ValidHost(domain) {
+			return b.simpleMatcher("hostregexp", `^[^.]+\.`+regexp.QuoteMeta(domain)+"$")
+		}
 		if !labels.ValidHost(strings.ReplaceAll(host, "_", "x")) {
 			return nil, fmt.Errorf("%q is not a host name", arg)
 		}

@@ -82,6 +82,9 @@ func (p *parser) parseRouter(name string, s *section) {
 	rule, has := s.take("rule")
 	if !has {
 		rule = label{s.first, "Host(`" + hostName(p.Name) + "`)"}
+		if len(r.Middlewares) > 0 {
+			p.problem(s.first, fmt.Sprintf("router %s has no rule (is its name mistyped?)", name), "its middlewares apply only to "+rule.value)
+		}
 	}
 	var err error
 	switch r.Rule, err = p.regexps.parseRule(rule.value); {

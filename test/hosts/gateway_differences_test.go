@@ -48,6 +48,8 @@ var directProbes = []probe{
 	{401, "GET http://plain.test/private | X-Beta: 1"},
 	{200, "GET http://acme.tenants.test/"},
 	{404, "GET http://a.b.tenants.test/"},
+	{200, "GET http://a.wild.test/"},
+	{404, "GET http://a.b.wild.test/"},
 	{200, "GET http://store.test/"},
 	{200, "GET http://plain.test/hints"},
 

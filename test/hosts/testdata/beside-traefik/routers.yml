@@ -77,7 +77,7 @@ services:
         traefik.http.routers.rules.entrypoints: web
         traefik.http.routers.rules.priority: 30
         traefik.http.routers.rules.service: checked
-        traefik.http.routers.tenants.rule: HostRegexp(`^[a-z]+\.tenants\.test$$`)
+        traefik.http.routers.tenants.rule: HostRegexp(`^[a-z]+\.tenants\.test$$`) || Host(`*.wild.test`)
         traefik.http.routers.tenants.entrypoints: web
         traefik.http.routers.tenants.service: checked
         traefik.http.routers.closed.rule: Host(`closed.test`)
