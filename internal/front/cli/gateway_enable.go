@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/cli/traefik"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/route"
 )
@@ -87,6 +90,9 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 	if err := o.configure(ctx, docker, &settings, flags); err != nil {
 		return err
 	}
+	if err := o.checkServedRoutes(ctx, docker, before.Settings, settings); err != nil {
+		return err
+	}
 	if err := o.write(ctx, docker, before.Enabled, settings, flags, func(spec *swarm.ServiceSpec) { o.routing.applyLabels(spec.Labels) }); err != nil {
 		return err
 	}
@@ -100,6 +106,23 @@ func (o *gatewayOptions) enable(ctx context.Context, docker command.Cli, flags *
 		return err
 	}
 	printGateway(docker.Out(), after, time.Now())
+	return nil
+}
+
+// checkServedRoutes returns an error if routes that are served now would refuse their requests with new settings.
+func (o *gatewayOptions) checkServedRoutes(ctx context.Context, docker command.Cli, old, next cluster.GatewaySettings) error {
+	t := &takeover{docker: docker}
+	if err := t.look(ctx); err != nil || t.gateway == nil || o.takeover.force {
+		return err
+	}
+	before := traefik.Swarm{Services: t.specs(), Settings: old.RouteSettings(), Labels: t.gateway.Spec.Labels, HostNetwork: t.hostID}
+	after := before
+	after.Settings, after.Labels = next.RouteSettings(), maps.Clone(before.Labels)
+	o.routing.applyLabels(after.Labels)
+	if reasons := after.NewRefusals(before); len(reasons) > 0 {
+		printList(docker.Err(), "Served now, but not with these settings", reasons)
+		return errors.New("nothing was changed: correct that, or use --force")
+	}
 	return nil
 }
 
@@ -213,6 +236,8 @@ func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration)
 		switch {
 		case !status.Enabled:
 			return status, errNoGateway
+		case starting == "" && running == 0:
+			return status, errors.New("no node can run the gateway, so no host name is served; see: skep gateway status")
 		case starting == "":
 			return status, nil
 		case running > most:

@@ -41,9 +41,10 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 	}
 }
 
-// failing reports whether a gateway has failed, a certificate cannot be renewed, or requests get errors.
+// failing reports whether a gateway has failed, no node has one, a certificate cannot be renewed, or requests get errors.
 func failing(status cluster.GatewayStatus) bool {
 	return slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayFailed }) ||
+		!slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State != cluster.GatewayAbsent }) ||
 		slices.ContainsFunc(status.Certificates.Wildcards, func(w cluster.WildcardStatus) bool { return w.Certificate.Error != "" }) ||
 		slices.ContainsFunc(status.Services, func(s cluster.RoutedService) bool {
 			return s.Failing || slices.ContainsFunc(s.URLs, func(u cluster.RoutedURL) bool { return u.Certificate != nil && u.Certificate.Error != "" })

@@ -182,17 +182,28 @@ func (t *takeover) awaitEnd(ctx context.Context, before []swarm.Task) {
 	}
 }
 
+// awaitRelease waits for a while until the leader has taken the gateway's ports from the endpoint of a service. Until
+// then it refuses to start the gateway.
+func (t *takeover) awaitRelease(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(ctx, portGrace)
+	defer cancel()
+	for {
+		s, err := t.docker.Client().ServiceInspect(ctx, name, client.ServiceInspectOptions{})
+		if err != nil || !slices.ContainsFunc(s.Service.Endpoint.Ports, t.settings.Needs) || sleep(ctx, gatewayPoll/4) != nil {
+			return
+		}
+	}
+}
+
 // resume starts a gateway that waits for the ports which a service has released. If it does not start, the service
 // gets them back.
 func (t *takeover) resume(ctx context.Context, name string) error {
 	ctx = context.WithoutCancel(ctx)
+	t.awaitRelease(ctx, name)
 	_, err := updateService(ctx, t.docker, cluster.GatewayService, func(spec *swarm.ServiceSpec) { setAwaited(spec, "") })
 	var status cluster.GatewayStatus
 	if err == nil {
 		status, err = awaitGateways(ctx, t.docker, portGrace)
-	}
-	if err == nil && !slices.ContainsFunc(status.Nodes, func(n cluster.GatewayNode) bool { return n.State == cluster.GatewayRunning }) {
-		err = errors.New("no node can run the gateway")
 	}
 	back := fmt.Sprintf("skep gateway disable && skep service rollback %s", name)
 	if err != nil {

@@ -32,7 +32,7 @@ type takeoverOptions struct {
 func (o *takeoverOptions) add(f *pflag.FlagSet) {
 	f.BoolVar(&o.wanted, "take-over", false, "Take the ports, settings and certificates of a running Traefik service")
 	f.StringVar(&o.service, "traefik", "", "Traefik service to take over from, if there are several")
-	f.BoolVar(&o.force, "force", false, "Take over although the gateway does not serve the same as Traefik")
+	f.BoolVar(&o.force, "force", false, "Go on although the gateway would not serve the same as Traefik, or as before")
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print what a takeover would do, and change nothing")
 }
 
@@ -248,6 +248,7 @@ func (t *takeover) plan(ctx context.Context) error {
 	if t.gateway != nil {
 		maps.Copy(all, t.gateway.Spec.Labels)
 	}
+	t.setup.NameAuthServers(t.specs())
 	traefik.Merge(all, t.setup.Labels)
 	t.routing.applyLabels(all)
 	t.preview = t.setup.Preview(traefik.Swarm{Services: t.specs(), Settings: s.RouteSettings(), Labels: all, HostNetwork: t.hostID})
@@ -267,6 +268,9 @@ func (t *takeover) planCertificates(resolver *traefik.Resolver) {
 		if resolver != nil && r.Directory != s.Directory && r != resolver {
 			t.note("the gateway has one CA, so it does not order from %s (resolver %s)", r.Directory, r.Name)
 		}
+	}
+	if s.EABKeyID != "" && len(t.stored) > 0 {
+		t.note("the CA checks the external account only with the first order: try it with a new host name before certificates are due")
 	}
 	if resolver == nil || s.Directory != resolver.Directory {
 		return

@@ -51,42 +51,20 @@ func (s stream) String() string {
 	return fmt.Sprintf("the %s router %s is not served, because the gateway routes HTTP only", strings.ToUpper(s.protocol), s.name)
 }
 
-// Swarm is the state for a Preview.
-type Swarm struct {
-	// Services are sorted by age, the oldest first. Traefik's own is left out of the preview, and so is a gateway.
-	Services []*swarm.ServiceSpec
-	// Settings and Labels are those that the gateway would have.
-	Settings route.Settings
-	Labels   map[string]string
-	// HostNetwork is the id of the network host, which specs may have instead of its name.
-	HostNetwork string
-}
-
 // Preview compiles the routes of a swarm and compares them with what Traefik serves.
 func (s *Setup) Preview(state Swarm) *Preview {
-	var sources []route.Source
-	specs := map[string]*swarm.ServiceSpec{}
+	specs, p := map[string]*swarm.ServiceSpec{}, &Preview{}
 	for _, spec := range state.Services {
-		if spec.Name == s.spec.Name || cluster.IsGateway(spec) || cluster.Job(spec) || !route.Meant(spec.Labels) {
-			continue
-		}
 		specs[spec.Name] = spec
-		sources = append(sources, route.Source{
-			ID: spec.Name, Config: route.Parse(spec.Name, spec.Labels), Port: cluster.DefaultHTTPPort(spec),
-			Unreachable: slices.ContainsFunc(spec.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool {
-				return n.Target == "host" || n.Target == "none" || n.Target == state.HostNetwork
-			}),
-		})
 	}
-	sources = append(sources, route.Source{ID: cluster.GatewayService, Config: route.Parse(cluster.GatewayService, state.Labels), Gateway: true})
-	compiled, p := route.Compile(state.Settings, sources), &Preview{}
+	sources, compiled := state.compile(s.spec.Name)
 	for _, source := range sources {
 		service, all := compiled[source.ID], state.Labels
 		p.addRows(source, service)
 		for _, problem := range service.Problems {
 			p.Problems = append(p.Problems, fmt.Sprintf("service %s: %s", source.ID, problem))
 		}
-		if spec := specs[source.ID]; spec != nil {
+		if spec := specs[source.ID]; !source.Gateway {
 			all = spec.Labels
 			if reason := s.hides(spec); reason != "" {
 				if slices.ContainsFunc(service.Routes, func(r route.Route) bool { return r.Claim.Host == "" && !r.Refuse && !r.OnlyClaimed }) {
@@ -129,6 +107,10 @@ func (p *Preview) addRows(source route.Source, service *route.Service) {
 				row.HTTP = result
 			}
 		}
+		if _, only := router.Rule.Hosts(); !only && row.HTTPS == Served && !source.Gateway {
+			p.Problems = append(p.Problems, fmt.Sprintf("service %s: router %s also matches names that are in no Host(…), and their "+
+				"handshakes fail unless a certificate covers them (tls.domains, --wildcard or a secret)", source.ID, router.Name))
+		}
 		for _, host := range hostsOf(router) {
 			if row.Host, row.Issuer = host, ""; row.HTTPS != "" {
 				row.Issuer = service.Certificates[host]
@@ -150,13 +132,16 @@ func (s *Setup) hides(spec *swarm.ServiceSpec) string {
 	if !s.visible(spec.Labels) {
 		return "Traefik ignores its labels"
 	}
-	shared := slices.ContainsFunc(spec.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool {
-		return slices.ContainsFunc(s.spec.TaskTemplate.Networks, func(m swarm.NetworkAttachmentConfig) bool { return m.Target == n.Target })
-	})
-	if !shared && !s.hostNetwork && !(cluster.IngressPorts(spec) && cluster.IngressPorts(s.spec)) {
+	if !s.sharesNetwork(spec) && !s.hostNetwork && !(cluster.IngressPorts(spec) && cluster.IngressPorts(s.spec)) {
 		return "Traefik cannot reach it, because they have no network in common"
 	}
 	return ""
+}
+
+func (s *Setup) sharesNetwork(spec *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc(spec.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool {
+		return slices.ContainsFunc(s.spec.TaskTemplate.Networks, func(m swarm.NetworkAttachmentConfig) bool { return m.Target == n.Target })
+	})
 }
 
 // ends reports whether a takeover ends the service of one of some entry points. No names stand for all.

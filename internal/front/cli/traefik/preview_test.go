@@ -53,3 +53,25 @@ tcp: {routers: {db: {entryPoints: [websecure]}, mqtt: {entryPoints: [inner]}}}`}
 	}
 	mentions(t, p.Opened, "service apart would be served, although Traefik cannot reach it")
 }
+
+func TestForwardAuthGetsTheFullNameOfItsServer(t *testing.T) {
+	s := read(t, proxy(usual+"--providers.file.filename=/d.yml"),
+		files{"/d.yml": `http: {middlewares: {sso: {forwardAuth: {address: "http://auth:81/verify"}}}}`})
+	server, apart := service("edge_auth"), service("zoo_auth")
+	server.Labels = map[string]string{"com.docker.stack.namespace": "edge"}
+	apart.Labels, apart.TaskTemplate.Networks = map[string]string{"com.docker.stack.namespace": "zoo"}, nil
+	s.NameAuthServers([]*swarm.ServiceSpec{server, apart})
+	p, _ := preview(s, server, apart, service("app", "T.routers.app.rule=Host(`a.test`)", "T.routers.app.middlewares=sso@file"))
+	mentions(t, p.Problems, "service edge_auth: add the label skep.http.port=81")
+}
+
+func TestPreviewWarnsOfNamesWithoutACertificate(t *testing.T) {
+	p, _ := preview(read(t, proxy(usual), nil), service("app", "T.routers.app.rule=Host(`*.a.test`)", "T.routers.app.tls=true"))
+	mentions(t, p.Problems, "handshakes fail unless a certificate covers them")
+}
+
+func TestAnInvalidEmailAddressIsLeftOut(t *testing.T) {
+	s := read(t, proxy(usual+"--certificatesresolvers.ca.acme.email=${EMAIL}"), nil)
+	mentions(t, s.Notes, "give one with --email")
+	same(t, "address", s.Resolvers[0].Email, "")
+}

@@ -43,6 +43,10 @@ func (r *reader) readResolvers(static options) {
 			Name: name, Directory: cmp.Or(acme.take("caserver"), defaultDirectory), Email: acme.take("email"), Profile: acme.take("profile"),
 			Storage: r.abs(cmp.Or(acme.take("storage"), "acme.json")), AccountBinding: acme.section("eab") != nil,
 		}
+		if resolver.Email != "" && !strings.Contains(resolver.Email, "@") {
+			r.note("the resolver %s has the e-mail address %q, which is not valid: give one with --email", name, resolver.Email)
+			resolver.Email = ""
+		}
 		http, alpn, dns := acme.section("httpchallenge"), acme.section("tlschallenge"), acme.section("dnschallenge")
 		if dns != nil && http == nil && alpn == nil {
 			resolver.DNSProvider = cmp.Or(dns["provider"], "unknown")
