@@ -51,4 +51,28 @@ func TestForwardAuth(t *testing.T) {
 	if status := f.try("manager1", "gateway status"); strings.Contains(status.out+status.err, "port 3000") {
 		t.Errorf("the problem stays:\n%s%s", status.out, status.err)
 	}
+	t.Run("settings that break routes", func(t *testing.T) {
+		f.in(t).refused(1, "nothing was changed", "manager1", "gateway enable --http-middlewares typo@file")
+	})
+	t.Run("a server that is down", func(t *testing.T) { authServerDown(f.in(t)) })
+	t.Run("a login without a dashboard", func(t *testing.T) {
+		f := f.in(t)
+		f.do("manager1", "service update -d --label-add skep.http.login=ann wrong")
+		f.prints("manager1", "info", "its login answers with status 503")
+	})
+	t.Run("no node for the gateway", func(t *testing.T) {
+		f := f.in(t)
+		f.do("manager1", "service rm wrong team_auth team_wiki")
+		f.refused(1, "no node can run the gateway", "manager1", "gateway enable --constraint node.labels.edge==yes")
+		f.refused(2, "0 of 2 nodes", "manager1", "gateway status")
+		f.prints("manager1", "info", "no host name is served")
+	})
+}
+
+func authServerDown(f *fleet) {
+	f.do("manager1", "service create -d --name down -l traefik.enable=true -l traefik.http.routers.down.middlewares=down "+
+		"-l traefik.http.middlewares.down.forwardauth.address=http://127.0.0.1:9/ skep/whoami")
+	f.served("worker1", "http://down/", nil, http.StatusBadGateway)
+	f.prints("manager1", "gateway status", "Service down: its requests get status 502")
+	f.do("manager1", "service rm down")
 }

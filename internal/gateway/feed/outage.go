@@ -18,6 +18,8 @@ type Outage struct {
 	Refused bool `json:",omitempty"`
 	// Check is the error of the health check, in at most MaxCheckError bytes.
 	Check string `json:",omitempty"`
+	// Auth means that the server of a forwardauth, which is no service, has failed instead. Task and Port are then zero.
+	Auth bool `json:",omitempty"`
 }
 
 // MaxCheckError bounds Outage.Check.

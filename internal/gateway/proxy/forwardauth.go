@@ -77,6 +77,9 @@ func (a *forwardAuth) check(x *exchange) {
 		x.fail(statusClientGone)
 		return
 	}
+	if a.Target.Service == "" {
+		x.router.service.failedAuth.Store(a)
+	}
 	if !a.failing.Swap(true) {
 		x.g.log.Warn("the server of a forwardauth does not answer", "service", x.router.serviceName, "host", a.url.Host, "err", err)
 	}

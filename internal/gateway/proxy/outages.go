@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -52,12 +53,26 @@ func (g *Gateway) findOutages(ctx context.Context) (outages []feed.Outage) {
 			b := failingBackend(ctx, backends, g.bounds.wait/6)
 			mu.Lock()
 			defer mu.Unlock()
-			if b != nil && len(outages) < feed.MaxOutages {
+			if b != nil {
 				outages = append(outages, b.outage(target.Service))
 			}
 		})
 	}
 	group.Wait()
+	outages = append(outages, authOutages(t)...)
+	return outages[:min(len(outages), feed.MaxOutages)]
+}
+
+// authOutages returns the services with a forwardauth whose last call to a server outside the swarm has failed.
+func authOutages(t *table) (outages []feed.Outage) {
+	for _, routers := range append(slices.Collect(maps.Values(t.byHost)), t.anyHost) {
+		for _, r := range routers {
+			o := feed.Outage{Service: r.service.id, Auth: true}
+			if a := r.service.failedAuth.Load(); a != nil && a.failing.Load() && !slices.Contains(outages, o) {
+				outages = append(outages, o)
+			}
+		}
+	}
 	return outages
 }
 

@@ -30,6 +30,8 @@ type service struct {
 	routers  []*router // one for each of compiled.Routes
 	pools    map[route.Upstream]*pool
 	retired  []*backend // by the current update
+
+	failedAuth atomic.Pointer[forwardAuth] // the last one whose server outside the swarm has failed
 }
 
 // router is a route.Route with its state. It does not change.
@@ -50,6 +52,7 @@ func (s *service) configure(encoded []byte, log *slog.Logger) bool {
 	if s.compiled != nil && bytes.Equal(encoded, s.encoded) && s.name == s.spec.Name {
 		return false
 	}
+	s.failedAuth.Store(nil)
 	compiled, err := route.Decode(encoded)
 	if err != nil {
 		log.Warn("routes answer with status 503: run `skep gateway enable` to replace this gateway", "service", s.spec.Name, "err", err)

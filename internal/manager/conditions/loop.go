@@ -24,7 +24,7 @@ type Loop struct {
 // Run sets and clears conditions until ctx ends.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.Health.DropServices()
-	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile)
+	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster)
 	defer stop()
 	memo, failing := reconcile.NewMemo(), map[string]details{}
 	for {

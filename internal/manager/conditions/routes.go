@@ -1,6 +1,12 @@
 package conditions
 
-import "github.com/skep-dev/skep/internal/manager/store"
+import (
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
 
 // routes returns why the routes of services refuse requests, and why they are unsafe, by the names of the services.
 // These depend on other services too, so each pass asks for all.
@@ -10,13 +16,22 @@ func routes(v store.View) (refusing, unsafe map[string]string) {
 		return refusing, unsafe
 	}
 	for id, compiled := range v.Routes() {
-		name := v.Service(id).Spec.Name
+		spec := v.Service(id).Spec
+		name := spec.Name
+		if c := v.Cluster(); c != nil && c.Remote.Port == 0 && spec.Labels[labels.HTTPLogin] != "" {
+			refusing[name] = "its login answers with status 503 until you run `skep access enable --name NAME`"
+		}
 		if reason := compiled.Refusal(); reason != "" {
 			refusing[name] = reason
 		}
 		if len(compiled.Unsafe) > 0 {
 			unsafe[name] = compiled.Unsafe[0]
 		}
+	}
+	constraints, _ := cluster.ParseConstraints(cluster.ConstraintsOf(v.Gateway().Spec)) // checked when they were written
+	fits := func(n *cluster.Node) bool { return !n.Down() && cluster.MatchAll(constraints, n) }
+	if len(constraints) > 0 && cluster.AwaitedService(v.Gateway().Spec) == "" && !slices.ContainsFunc(v.Nodes(), fits) {
+		refusing[cluster.GatewayService] = "no host name is served, because no node that is up meets its constraints"
 	}
 	return refusing, unsafe
 }

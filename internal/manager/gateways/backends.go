@@ -76,7 +76,7 @@ func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 		for _, o := range byNode[id] {
 			used := slices.ContainsFunc(compiled.Upstreams, func(u route.Upstream) bool { return u.Port == o.Port })
 			running := slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.ID == o.Task && t.Active() })
-			if used && running && byPort[o.Port] == "" {
+			if (o.Auth || used && running) && byPort[o.Port] == "" {
 				byPort[o.Port] = describeOutage(o, node.Description.Hostname)
 			}
 		}
@@ -86,6 +86,9 @@ func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 
 func describeOutage(o feed.Outage, node string) string {
 	switch {
+	case o.Auth:
+		return fmt.Sprintf("its requests get status 502, because the last call of node %s to the server of its forwardauth has failed: "+
+			"see `skep service logs %s`", node, cluster.GatewayService)
 	case o.Check != "":
 		return fmt.Sprintf("its tasks get no requests on port %d, because they fail the gateway's health check on node %s: %.*q",
 			o.Port, node, feed.MaxCheckError, o.Check)
