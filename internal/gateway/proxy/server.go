@@ -55,8 +55,8 @@ func (g *Gateway) serve(ctx context.Context) error {
 		})
 	}
 	tlsConfig := server.TLSConfig.Clone()
-	start(server, proxyListener{listeners[0], g.trustedOn(false), g.bounds.header})
-	start(server, tls.NewListener(proxyListener{listeners[1], g.trustedOn(true), g.bounds.header}, tlsConfig))
+	start(server, g.newProxyListener(listeners[0], false))
+	start(server, tls.NewListener(g.newProxyListener(listeners[1], true), tlsConfig))
 	if g.config.Metrics != "" {
 		mux := http.NewServeMux()
 		mux.HandleFunc("GET /metrics", g.serveMetrics)
