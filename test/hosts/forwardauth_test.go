@@ -46,6 +46,14 @@ func TestForwardAuth(t *testing.T) {
 	}
 
 	f.prints("manager1", "gateway status", "Service wrong: its tasks refuse connections on port 3000")
+	t.Run("outages in info", func(t *testing.T) { f.in(t).prints("manager1", "info", "refuse connections on port 3000") })
+	t.Run("untrusted balancer", func(t *testing.T) {
+		c := &comparison{addr: f.ip("worker1")}
+		if _, err := c.exchange(probe{request: "GET https://wiki.test/ | Proxy: 203.0.113.7"}, "80", "443"); err == nil {
+			t.Error("its header is accepted")
+		}
+		f.in(t).prints("manager1", "service logs skep-gateway", "add it to --trusted-proxies")
+	})
 	f.do("manager1", "service update -d --http-port 80 wrong")
 	f.served("worker1", "http://wrong.test/", nil, http.StatusOK)
 	if status := f.try("manager1", "gateway status"); strings.Contains(status.out+status.err, "port 3000") {

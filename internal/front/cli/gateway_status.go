@@ -114,6 +114,9 @@ func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (note
 		}
 		for _, u := range s.URLs {
 			issuer, expires := describeCertificate(u.Certificate)
+			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // a pattern has no certificate of its own
+				issuer = "depends on the name"
+			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", printable(withPort(u.URL, status.Settings)), s.Name, tasks, printable(issuer), expires)
 			if c := u.Certificate; c != nil && c.Error != "" {
 				note := fmt.Sprintf("%s: no new certificate: %s", u.URL, c.Error)

@@ -2,6 +2,7 @@ package conditions
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -13,12 +14,17 @@ import (
 // gather is the time between two passes at least, so that many changes are handled together.
 const gather = time.Second
 
+// outagePoll is the time between two passes at most while there is a gateway, since its outages are not in the store.
+const outagePoll = 10 * time.Second
+
 // Loop keeps the conditions of services on a manager's board.
 type Loop struct {
 	Store *store.Store
 	// Complete returns an error while the store lacks entries of this manager's log, as after a start.
 	Complete func() error
 	Health   *health.Board
+	// Outages returns what gateways have reported to this manager, by the names of services. It may be nil.
+	Outages func(store.View) map[string]string
 }
 
 // Run sets and clears conditions until ctx ends.
@@ -71,6 +77,10 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		}
 	}
 	byKind[health.Routes], byKind[health.UnsafeRoutes] = routes(v)
+	if l.Outages != nil && v.Gateway() != nil {
+		maps.Copy(byKind[health.Routes], l.Outages(v))
+		again = reconcile.Sooner(again, now.Add(outagePoll))
+	}
 	expiring, next := expiringSecrets(now, v)
 	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
 	for _, kind := range health.ServiceKinds() {

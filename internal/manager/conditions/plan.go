@@ -2,7 +2,8 @@
 // manager runs it.
 //
 // It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
-// records in the service what only the leader can know, such as the error of a registry.
+// records in the service what only the leader can know, such as the error of a registry. The exception is what
+// gateways report, which they repeat to each leader.
 package conditions
 
 import (

@@ -64,6 +64,18 @@ func (o *outages) of(service string, now time.Time) map[string][]feed.Outage {
 	return found
 }
 
+// Outages returns a problem for each service that gateways cannot serve, by its name. Only the leader knows any.
+func (a *API) Outages(v store.View) map[string]string {
+	found := map[string]string{}
+	for id := range v.Routes() {
+		s := v.Service(id)
+		if problems := a.backendProblems(v, s); len(problems) > 0 {
+			found[s.Spec.Name] = problems[0]
+		}
+	}
+	return found
+}
+
 // backendProblems returns why gateways cannot send requests to the tasks of a service, once for each port. It skips
 // the reports that a change of the service has overtaken.
 func (a *API) backendProblems(v store.View, s *cluster.Service) []string {

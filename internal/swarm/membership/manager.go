@@ -365,7 +365,7 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error { return mgr.reportFormerManagers(ctx) })
 	g.Go(func() error { return mgr.reportReplaced(ctx) })
 	g.Go(func() error {
-		return (&conditions.Loop{Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health}).Run(ctx)
+		return (&conditions.Loop{Store: mgr.store, Complete: mgr.raft.Complete, Health: m.cfg.Health, Outages: mgr.gateways.Outages}).Run(ctx)
 	})
 	g.Go(func() error {
 		select {

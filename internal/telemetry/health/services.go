@@ -11,7 +11,7 @@ import (
 var (
 	// Replicas means that a replica has no node, or that its tasks fail. The detail says which, and why.
 	Replicas = Kind{"service-replicas", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
-	// Routes means that the gateway refuses requests because of the service's labels.
+	// Routes means that the gateway cannot serve a route of the service.
 	Routes = Kind{"service-routes", slog.LevelWarn, aboutService + "%[2]s"}
 	// UnsafeRoutes means that the gateway serves the service as 1.0.0 did, which a new gateway would not.
 	UnsafeRoutes = Kind{"service-routes-unsafe", slog.LevelWarn, aboutService + "%[2]s"}
