@@ -50,9 +50,10 @@ deps: ## Install the packages a build needs, if they are missing
 	@scripts/deps.sh
 
 .PHONY: runtime
-runtime: deps ## Build the runtime parts that are embedded: shim, runc, whoami, registry, gateway, licences
+runtime: deps ## Build the runtime parts that are embedded: shim, runc, restic, whoami, registry, gateway, licences
 	@scripts/toolchain.sh check
 	@scripts/build-runtime.sh
+	@scripts/build-restic.sh
 	@scripts/build-whoami.sh
 	@scripts/build-servers.sh
 	@scripts/build-licenses.sh

@@ -13,7 +13,7 @@ license: Apache-2.0
 description: |
   Container engine and swarm
   Runs containers, builds images and joins hosts to a swarm, with the commands,
-  files and API of Docker. runc and all else that it needs is inside.
+  files and API of Docker. runc, restic and all else that it needs is inside.
 
 contents:
   - src: root
@@ -32,6 +32,7 @@ overrides:
       - ca-certificates
       - apparmor
       - procps
+      - openssh-client # restic runs ssh for SFTP
     scripts:
       postinstall: deb/postinst
       preremove: deb/prerm
@@ -52,6 +53,7 @@ overrides:
     recommends:
       - ca-certificates
       - procps-ng
+      - openssh-clients
     scripts:
       preinstall: rpm/pre
       postinstall: rpm/post

@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 embed=internal/licenses/bin
-key=$(cat go.mod third_party/runc/go.mod scripts/build-licenses.sh internal/licenses/collect/*.go internal/front/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
+key=$(cat go.mod third_party/*/go.mod scripts/build-licenses.sh internal/licenses/collect/*.go internal/front/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
 if [ -s "$embed/licenses.gz" ] && [ "$(cat "$embed/key" 2>/dev/null)" = "$key" ]; then
 	exit 0
 fi
@@ -23,6 +23,8 @@ modules() {
 		grep -v "	$PWD/"
 	(cd third_party/runc && GOARCH=$1 CGO_ENABLED=1 go list -deps -tags 'seccomp urfave_cli_no_docs netgo osusergo' \
 		-f "{{if .Module}}$fields{{end}}" github.com/opencontainers/runc)
+	GOARCH=$1 CGO_ENABLED=0 go -C third_party/restic list -deps -tags disable_grpc_modules \
+		-f "{{if .Module}}$fields{{end}}" github.com/restic/restic/cmd/restic
 }
 
 # The texts are the same in programs for all architectures.

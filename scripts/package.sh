@@ -84,9 +84,11 @@ image() {
 
 # contents: what the programs are linked from, by the module lists in themselves.
 contents() {
-	local runc
+	local runc restic
 	runc=$(sed -n 's|^.*github.com/opencontainers/runc \(v[^ ]*\).*|\1|p' third_party/runc/go.mod)
-	"$tools/sbom" "$version" "${programs[@]}" "bin/runtime/$arch/runc=$runc" bin/runtime/"$arch"/{shim,logger} >"$name.cdx.json"
+	restic=$(sed -n 's|^.*github.com/restic/restic \(v[^ ]*\).*|\1|p' third_party/restic/go.mod)
+	"$tools/sbom" "$version" "${programs[@]}" "bin/runtime/$arch/runc=$runc" "bin/runtime/$arch/restic=$restic" \
+		bin/runtime/"$arch"/{shim,logger} >"$name.cdx.json"
 }
 
 jobs=()

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Known vulnerabilities that this program can reach. The database comes as a Go
+# Known vulnerabilities that skep and the restic inside it can reach. The database comes as a Go
 # module, so the module proxy is all that is needed; what it says is as old as that.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -13,4 +13,10 @@ mkdir -p "$db"
 	ln -sfn "$db/${data##*@}" "$db/db"
 )
 echo "database of $(readlink "$db/db" | sed 's/.*-\(20[0-9]\{6\}\).*/\1/')"
-go run golang.org/x/vuln/cmd/govulncheck@latest -db "file://$db/db" "$@" ./cmd/skep ./cmd/client
+check() { go run golang.org/x/vuln/cmd/govulncheck@latest -db "file://$db/db" "$@"; }
+status=0
+echo "skep:"
+check "$@" ./cmd/skep ./cmd/client || status=$?
+echo "restic:"
+check -C third_party/restic -tags disable_grpc_modules "$@" github.com/restic/restic/cmd/restic || status=$?
+exit "$status"

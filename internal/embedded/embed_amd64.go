@@ -9,4 +9,6 @@ var (
 	whoami embed.FS
 	//go:embed all:amd64/servers
 	servers embed.FS
+	//go:embed all:amd64/restic
+	restic embed.FS
 )

@@ -9,4 +9,6 @@ var (
 	whoami embed.FS
 	//go:embed all:arm64/servers
 	servers embed.FS
+	//go:embed all:arm64/restic
+	restic embed.FS
 )

@@ -5,4 +5,4 @@ package embedded
 import "embed"
 
 // Nothing is built for other architectures: skep's command line works there, its daemon does not.
-var programs, whoami, servers embed.FS
+var programs, whoami, servers, restic embed.FS

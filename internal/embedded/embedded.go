@@ -1,7 +1,7 @@
 // Package embedded holds the programs and images that ship inside skep: runc, the shim, its
-// logger, containers' init, and the images skep/whoami, skep/registry and skep/gateway. There is a
-// directory for each architecture, which scripts/build-runtime.sh, build-whoami.sh and
-// build-servers.sh fill, and a program embeds only the one of the architecture that it is compiled
+// logger, containers' init, restic, and the images skep/whoami, skep/registry and skep/gateway. There
+// is a directory for each architecture, which scripts/build-runtime.sh, build-restic.sh, build-whoami.sh
+// and build-servers.sh fill, and a program embeds only the one of the architecture that it is compiled
 // for. The package never unpacks them.
 package embedded
 
@@ -19,6 +19,10 @@ import (
 // Runtime returns what containers are run with: runc.gz, shim.gz, logger.gz, init.gz and
 // init.version. It is empty in a program that was built without them.
 func Runtime() fs.FS { return directory(programs, "runtime") }
+
+// Restic returns restic.gz, the program that stores backups. It is empty in a program that was built
+// without it.
+func Restic() fs.FS { return directory(restic, "restic") }
 
 // Whoami returns whoami.tar.gz, the image skep/whoami, and its version, or nothing.
 func Whoami() fs.FS { return directory(whoami, "whoami") }

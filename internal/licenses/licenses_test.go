@@ -29,7 +29,10 @@ func TestEveryLinkedModuleHasItsLicence(t *testing.T) {
 			t.Errorf("no licence of %s %s", m.Path, m.Version)
 		}
 	}
-	for _, name := range []string{"skep", "Go", "github.com/opencontainers/runc v", "github.com/olareg/olareg v", "tini (Debian)"} {
+	for _, name := range []string{
+		"skep", "Go", "github.com/opencontainers/runc v", "github.com/olareg/olareg v", "tini (Debian)",
+		"github.com/restic/restic v", "github.com/restic/chunker v",
+	} {
 		if !strings.Contains(out.String(), "\n"+name) {
 			t.Errorf("no licence of %s", name)
 		}

@@ -1,7 +1,8 @@
 // Package runtime provides the programs that containers run with: runc, the shim, its logger and containers'
 // init. scripts/build-runtime.sh builds them from pinned modules (the init is Debian's tini) and compresses
 // them for embedding, and this package unpacks them to disk. A build that lacks them, such as one by `go
-// install`, uses the host's runc, and skep itself for the others. The package runs no containers; engine does.
+// install`, uses the host's runc, and skep itself for the others. It also unpacks restic, which stores backups.
+// The package runs no containers; engine does.
 package runtime
 
 import (

@@ -1,0 +1,22 @@
+#!/bin/sh
+# Builds restic from the module that third_party/restic pins into bin/runtime/ARCH, and puts it,
+# compressed, into internal/embedded/ARCH/restic, where the skep binary embeds it from. $GOARCH
+# chooses the architecture. What is already there for the same sources is left alone.
+# `make runtime` calls this.
+set -eu
+cd "$(dirname "$0")/.."
+arch=$(go env GOARCH)
+out=$PWD/bin/runtime/$arch/restic
+embed=internal/embedded/$arch/restic
+key=$(cat third_party/restic/go.mod third_party/restic/go.sum scripts/build-restic.sh | sha256sum | cut -c1-12)-$(go env GOVERSION)
+if [ -s "$embed/restic.gz" ] && [ -x "$out" ] && [ "$(cat "$out.key" 2>/dev/null)" = "$key" ]; then
+	exit 0
+fi
+echo "building restic" >&2
+# The tag leaves out gRPC modules of Google's storage client that restic does not use. Without
+# restic's tag selfupdate, the program has no command that replaces it.
+CGO_ENABLED=0 go -C third_party/restic build -trimpath -buildvcs=false -tags disable_grpc_modules \
+	-ldflags '-s -w -buildid=' -o "$out" github.com/restic/restic/cmd/restic
+gzip -9 -n -c "$out" >"$out.gz" # not in $embed, all of whose files a build embeds
+mv "$out.gz" "$embed/restic.gz"
+printf '%s' "$key" >"$out.key"
