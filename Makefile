@@ -8,7 +8,7 @@ COMMIT  ?= $(shell git describe --always --dirty --exclude '*' 2>/dev/null || ec
 BUILT   ?= $(shell git show -s --format=%cI 2>/dev/null)
 BUILDKIT := $(shell sed -n 's|^\tgithub.com/moby/buildkit ||p' go.mod)
 LDFLAGS := -s -w -X github.com/skep-dev/skep/internal/version.number=$(VERSION) -X github.com/skep-dev/skep/internal/version.commit=$(COMMIT) -X github.com/skep-dev/skep/internal/version.built=$(BUILT) -X github.com/moby/buildkit/version.Version=$(BUILDKIT)
-IMAGES  ?= nginx busybox redis-7.0 redis-8.0 cron haproxy mysql php registry visualizer wordpress
+IMAGES  ?= nginx busybox redis-7.0 redis-8.0 cron haproxy mysql php postgres sqlite registry visualizer wordpress
 FLEET   ?= /var/lib/skep-machines
 # Programs are built into $(OUT): bin, or bin/ARCH if $GOARCH is not this machine's architecture.
 OUT     ?= bin$(if $(filter-out $(shell go env GOHOSTARCH),$(GOARCH)),/$(GOARCH))

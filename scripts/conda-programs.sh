@@ -1,10 +1,11 @@
 #!/bin/sh
-# Installs conda-forge's builds of programs that the tests run and Debian lacks into .cache/clients/conda, each also as
+# Installs conda-forge's builds of programs that the tests run and Debian lacks into .cache/clients/conda, some also as
 # an image in images/NAME.tar. Without micromamba it does nothing, and the tests that need them are skipped.
 # `make test` calls this.
 set -eu
 cd "$(dirname "$0")/.."
-programs="traefik=3.7.1 oauth2-proxy=7.15.1"
+images="traefik=3.7.1 oauth2-proxy=7.15.1"
+programs="$images seaweedfs=4.18" # its bin/weed is the S3 server for backups
 out=$(realpath -m .cache/clients/conda)
 key=$(cat scripts/conda-programs.sh scripts/pack-image.sh | sha256sum)
 [ "$(cat "$out/key" 2>/dev/null)" != "$key" ] || exit 0
@@ -17,7 +18,7 @@ rm -rf "$out"
 # shellcheck disable=SC2086 # a word for each program
 micromamba create -y -q -p "$out" --override-channels -c conda-forge $programs >&2
 
-for program in $programs; do
+for program in $images; do
 	name=${program%=*} root=$out/root
 	install -d -m 755 "$root"
 	install -d -m 1777 "$root/tmp"

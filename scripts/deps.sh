@@ -60,6 +60,12 @@ if [ "${1:-}" = test ]; then
 	want dbus dbus-daemon
 	want firewalld firewalld
 	want knot /usr/sbin/knotd
+	want openssh-server /usr/sbin/sshd
+	want openssh-sftp-server /usr/lib/openssh/sftp-server
+	want openssh-client ssh
+	want xfsprogs /sbin/mkfs.xfs
+	want rsync rsync
+	want attr getfattr
 	# The tests run it in namespaces of their own; this machine is to keep its firewall.
 	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then
 		systemctl mask firewalld.service
@@ -85,6 +91,14 @@ if [ "${INSTALL:-}" = no ] || [ "$(id -u)" != 0 ]; then
 	exit 1
 fi
 echo "Installing:$need"
+case "$need " in
+*" openssh-server "*) # the tests start their own sshd; this machine is not to accept logins because of them
+	echo "The system's sshd stays off. To use it, remove /etc/ssh/sshd_not_to_be_run and unmask ssh.service."
+	mkdir -p /etc/ssh /etc/systemd/system
+	: >/etc/ssh/sshd_not_to_be_run                   # for any init
+	ln -sf /dev/null /etc/systemd/system/ssh.service # masks it, also where systemd is not running
+	;;
+esac
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq
 # shellcheck disable=SC2086
