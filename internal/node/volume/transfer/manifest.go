@@ -1,0 +1,125 @@
+package transfer
+
+import (
+	"math"
+	"math/rand/v2"
+
+	"golang.org/x/sys/unix"
+)
+
+// A manifest has a hash seed, an entry for each name in the order of the walk, and an entry of depth 0 as its end.
+// The entry of a regular file is followed by its blocks and a block of length 0.
+
+// entry describes a name in the destination, and the status that its source had before it was read.
+type entry struct {
+	depth   int // 1 for the names in the root directory
+	name    string
+	typ     uint16 // S_IFREG and so on, or hardLink
+	target  string // of a symbolic or hard link
+	device  int64  // of a device node
+	version version
+	reread  bool // the source can change without getting another version
+}
+
+// hardLink is the type of all names of an inode but the first. Only the first name may update an inode of the
+// destination in place, so it is never used for two files that are no longer linked.
+const hardLink = 1
+
+// version is what shows that a file changed. Times are in nanoseconds.
+type version struct{ inode, ctime, mtime, size int64 }
+
+// block describes a range of a file in the destination. The blocks of a file have no gaps.
+type block struct {
+	kind           blockKind
+	offset, length int64
+	hash           uint64 // of a dataBlock
+}
+
+type blockKind int64
+
+const (
+	dataBlock blockKind = iota
+	holeBlock
+	clonedBlock // data that was not read
+)
+
+func (e *encoder) entry(n entry) {
+	reread, v := int64(0), n.version
+	if n.reread {
+		reread = 1
+	}
+	e.ints(int64(n.depth), int64(n.typ), n.device, v.inode, v.ctime, v.mtime, v.size, reread)
+	e.string(n.name)
+	e.string(n.target)
+}
+
+func (e *encoder) block(b block) {
+	e.ints(b.length, int64(b.kind), int64(b.hash))
+}
+
+// manifestReader reads a manifest in step with a walk. If in is nil, the manifest is empty.
+type manifestReader struct {
+	in      *decoder
+	entry   entry
+	pending bool  // entry has not been taken yet
+	block   block // the current block of entry, or one of length 0 after the last
+}
+
+// seed reads the hash seed, which comes first.
+func (m *manifestReader) seed() uint64 {
+	if m.in == nil {
+		return rand.Uint64()
+	}
+	return uint64(m.in.int())
+}
+
+// peek returns the next entry of the directory whose names have the given depth, or nil at its end. It skips what
+// is left of the previous entry.
+func (m *manifestReader) peek(depth int) *entry {
+	for m.in != nil && (!m.pending || m.entry.depth > depth) {
+		for m.block.length > 0 {
+			m.nextBlock()
+		}
+		d := m.in
+		m.pending, m.block, m.entry = true, block{}, entry{
+			depth: int(d.upTo(maxDepth)), typ: uint16(d.int()), device: d.int(),
+			version: version{d.int(), d.int(), d.int(), d.int()}, reread: d.int() != 0,
+			name: d.string(maxName), target: d.string(maxPath),
+		}
+		if m.entry.typ == unix.S_IFREG {
+			m.nextBlock()
+		}
+	}
+	if m.entry.depth != depth {
+		return nil
+	}
+	return &m.entry
+}
+
+// take returns the entry that peek returned. Its blocks can be read until the next call of peek.
+func (m *manifestReader) take() entry {
+	m.pending = false
+	return m.entry
+}
+
+func (m *manifestReader) nextBlock() {
+	m.block = block{
+		offset: m.block.offset + m.block.length,
+		length: m.in.upTo(math.MaxInt64), kind: blockKind(m.in.int()), hash: uint64(m.in.int()),
+	}
+}
+
+// has reports whether the entry that was taken has b. Calls must be in the order of offsets.
+func (m *manifestReader) has(b block) bool {
+	for m.block.length > 0 && m.block.offset < b.offset {
+		m.nextBlock()
+	}
+	return m.block == b
+}
+
+func (m *manifestReader) err() error {
+	if m.in == nil {
+		return nil
+	}
+	return m.in.err
+}

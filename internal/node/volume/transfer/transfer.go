@@ -1,0 +1,158 @@
+// Package transfer copies the directory tree of a volume incrementally, over a one-way stream or locally.
+//
+// A walker compares the source with a manifest, which describes what the previous pass left in the destination,
+// and turns the differences into operations. A destination applies them, directly or after they crossed a stream.
+// Files are matched by path, so a renamed file is copied again. Access times and inode flags are not copied.
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/skep-dev/skep/internal/node/engine/rootfs"
+)
+
+const (
+	// sourceTarget and destTarget are the paths of the two trees in the view.
+	sourceTarget = "/source"
+	destTarget   = "/dest"
+
+	// maxDepth limits the nesting of directories, each of which takes a descriptor.
+	maxDepth = 2048
+
+	// minAge is how old a ctime must be to show all later changes. It covers the kernel's coarse clock, and
+	// direct writes, which set the ctime when they are submitted.
+	minAge = time.Second
+)
+
+// Pass is one pass over a tree. After a pass that failed, its manifest and its destination must be discarded.
+type Pass struct {
+	Point  string // an empty directory for the mounts of a rootfs.View
+	Source string // the directory to read; a running container may change it at any time
+	// Before is the manifest file that the previous complete pass to the same destination wrote. If it is
+	// empty, the destination must be empty. After is where this pass writes its own.
+	Before, After string
+	// Still means that nothing writes to Source during this pass (its containers are frozen or stopped), and
+	// that the pass must be as short as possible.
+	Still bool
+}
+
+// Stats describes a tree and what a pass copied of it.
+type Stats struct {
+	Files   int64 // names in the whole tree, of all types
+	Size    int64 // bytes of data in the whole tree, without holes and further hard links
+	Changed int64 // bytes of data sent or written; reflinks do not count
+}
+
+// Send writes the changes since Before to w, for Receive. It does not wait for a blocked Write when it fails or
+// ctx ends, so the caller must then close w.
+func (p Pass) Send(ctx context.Context, w io.Writer) (Stats, error) {
+	return p.send(ctx, w, minAge)
+}
+
+func (p Pass) send(ctx context.Context, w io.Writer, minAge time.Duration) (Stats, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	out := newEncoder(ctx, w, streamFormat)
+	stats, err := p.run(ctx, &walker{emit: out.operation, minAge: minAge}, (*walker).walk)
+	if err != nil {
+		return stats, err
+	}
+	return stats, out.close()
+}
+
+// Copy applies the changes since Before to the existing directory dest, with reflinks where the file system has
+// them. It does not sync.
+func (p Pass) Copy(ctx context.Context, dest string) (Stats, error) {
+	return p.copy(ctx, dest, minAge)
+}
+
+func (p Pass) copy(ctx context.Context, dest string, minAge time.Duration) (Stats, error) {
+	return p.run(ctx, &walker{minAge: minAge}, func(w *walker) error {
+		d, err := openDestination(ctx)
+		if err != nil {
+			return err
+		}
+		defer d.close()
+		w.emit, w.cloner = d.apply, d
+		return w.walk()
+	}, destBind(dest))
+}
+
+// run gives w its manifests and calls walk in a view of the source and the further binds.
+func (p Pass) run(ctx context.Context, w *walker, walk func(*walker) error, binds ...rootfs.Bind) (Stats, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w.ctx, w.still, w.before = ctx, p.Still, &manifestReader{}
+	if p.Before != "" {
+		f, err := os.Open(p.Before)
+		if err != nil {
+			return Stats{}, err
+		}
+		defer f.Close()
+		w.before.in = newDecoder(ctx, f, manifestFormat)
+	}
+	// After gets a new inode, since it may be the same file as Before.
+	if err := os.Remove(p.After); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Stats{}, err
+	}
+	after, err := os.OpenFile(p.After, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return Stats{}, err
+	}
+	defer after.Close()
+	w.after = newEncoder(ctx, after, manifestFormat)
+
+	binds = append(binds, rootfs.Bind{Source: p.Source, Target: sourceTarget, ReadOnly: true})
+	if err := rootfs.Within(p.Point, func() error { return walk(w) }, binds...); err != nil {
+		return w.stats, err
+	}
+	if err := w.after.close(); err != nil {
+		return w.stats, err
+	}
+	return w.stats, after.Close()
+}
+
+// Receive applies one pass to the existing directory dest, which no container uses; it reads nothing after that
+// pass and does not sync. It does not wait for a blocked Read when it fails or ctx ends, so the caller must then
+// close r.
+func Receive(ctx context.Context, point, dest string, r io.Reader) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in := newDecoder(ctx, r, streamFormat)
+	return rootfs.Within(point, func() error {
+		d, err := openDestination(ctx)
+		if err != nil {
+			return err
+		}
+		defer d.close()
+		d.writeBack = true
+		for len(d.dirs) > 0 {
+			op, err := in.operation()
+			if err != nil {
+				return err
+			}
+			if err := d.apply(op); err != nil {
+				return err
+			}
+		}
+		return in.close()
+	}, destBind(dest))
+}
+
+func destBind(dest string) rootfs.Bind {
+	return rootfs.Bind{Source: dest, Target: destTarget, NonRecursive: true}
+}
+
+// fileError adds the path of a file in the tree to an error, shortened if it is very long.
+func fileError(path string, err error) error {
+	if len(path) > 400 {
+		path = path[:200] + "..." + path[len(path)-200:]
+	}
+	return fmt.Errorf("file %q: %w", "/"+path, err)
+}

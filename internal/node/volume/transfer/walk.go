@@ -1,0 +1,323 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// errVanished means that a name no longer leads to the file whose status was read.
+var errVanished = errors.New("changed during the pass")
+
+// walker compares the source with the previous manifest, emits the differences and writes the next manifest.
+type walker struct {
+	ctx    context.Context
+	still  bool
+	minAge time.Duration
+	before *manifestReader
+	after  *encoder
+	emit   func(operation) error
+	cloner *destination // nil without reflinks
+
+	root       unix.Statx_t
+	tracksMmap bool // a mapped write to a clean page updates the ctime
+	seed       uint64
+	buf        []byte
+	path       []string // of the current file, also after an error
+	entered    int      // how many directories of path the destination has entered
+	links      map[inode]firstLink
+	stats      Stats
+}
+
+type inode struct{ device, number uint64 }
+
+// firstLink is the first name of an inode that has several.
+type firstLink struct {
+	path    string
+	created bool // its inode in the destination is new, so that the other names must be linked again
+}
+
+// file is a name of the source.
+type file struct {
+	dir  int
+	name string
+	stat unix.Statx_t
+	old  entry // zero if the destination does not have the name
+}
+
+func (w *walker) walk() error {
+	root, err := open(unix.AT_FDCWD, sourceTarget, unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(root)
+	var fs unix.Statfs_t
+	if err := unix.Fstatfs(root, &fs); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	switch uint32(fs.Type) {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC:
+		w.tracksMmap = true
+	}
+	if w.root, err = stat(root, ""); err != nil {
+		return err
+	}
+	w.seed, w.buf, w.links = w.before.seed(), make([]byte, readSize), map[inode]firstLink{}
+	w.after.ints(int64(w.seed))
+	if err := w.children(root, w.root); err != nil {
+		return fileError(strings.Join(w.path, "/"), err)
+	}
+	w.after.entry(entry{})
+	return w.before.err()
+}
+
+// enter makes the destination enter the first depth directories of path. Until then, directories without changes
+// cost no operation.
+func (w *walker) enter(depth int) error {
+	for ; w.entered < depth; w.entered++ {
+		if err := w.emit(operation{code: opEnter, name: w.path[w.entered]}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// change emits an operation on the current file.
+func (w *walker) change(op operation) error {
+	if err := w.enter(len(w.path) - 1); err != nil {
+		return err
+	}
+	op.name = w.path[len(w.path)-1]
+	return w.emit(op)
+}
+
+// replace emits an operation that creates f, after one that removes what the destination has there.
+func (w *walker) replace(f *file, op operation) error {
+	if f.old.typ != 0 {
+		if err := w.change(operation{code: opRemove}); err != nil {
+			return err
+		}
+	}
+	return w.change(op)
+}
+
+// children merges the names in the current directory with those in the manifest.
+func (w *walker) children(dir int, st unix.Statx_t) error {
+	names, err := readNames(w.ctx, dir, w.buf)
+	if err != nil {
+		return err
+	}
+	depth := len(w.path)
+	for {
+		old := w.before.peek(depth + 1)
+		if err := cmp.Or(w.ctx.Err(), w.before.err(), w.after.err); err != nil {
+			return err
+		}
+		if old == nil && len(names) == 0 {
+			break
+		}
+		if old != nil && (len(names) == 0 || old.name < names[0]) {
+			w.path = append(w.path, w.before.take().name)
+			err = w.change(operation{code: opRemove})
+		} else {
+			f := file{dir: dir, name: names[0]}
+			if old != nil && old.name == f.name {
+				f.old = w.before.take()
+			}
+			w.path, names = append(w.path, f.name), names[1:]
+			err = w.child(&f)
+		}
+		if err != nil {
+			return err
+		}
+		w.path = w.path[:depth]
+	}
+	if w.entered < depth {
+		return nil
+	}
+	a, err := w.attrs(dir, ".", st)
+	if err != nil {
+		return err
+	}
+	w.entered--
+	return w.emit(operation{code: opLeave, attrs: a})
+}
+
+// child handles a name that was listed. If its file vanished, the name is missing until the next pass.
+func (w *walker) child(f *file) error {
+	err := w.visit(f)
+	if err == nil {
+		w.stats.Files++
+	}
+	if w.still || !errors.Is(err, errVanished) {
+		return err
+	}
+	if f.old.typ == 0 {
+		return nil
+	}
+	return w.change(operation{code: opRemove})
+}
+
+// vanished marks the errors that a container can cause by removing, replacing or leasing a file.
+func vanished(err error) error {
+	var errno unix.Errno
+	errors.As(err, &errno)
+	switch errno {
+	case unix.ENOENT, unix.ENOTDIR, unix.ELOOP, unix.ENXIO, unix.EACCES, unix.EINVAL, unix.ESTALE, unix.EWOULDBLOCK:
+		return fmt.Errorf("%w: %w", errVanished, err)
+	}
+	return err
+}
+
+// visit handles a file of any type. It returns errVanished only before it has emitted or recorded anything.
+func (w *walker) visit(f *file) (err error) {
+	if len(w.path) > maxDepth {
+		return errs.Invalidf("directories are nested more than %d deep", maxDepth)
+	}
+	if f.stat, err = stat(f.dir, f.name); err != nil {
+		return vanished(err)
+	}
+	if w.isMountPoint(f.stat) {
+		return errs.Invalidf("it is a mount point; unmount it first")
+	}
+	if fileType(f.stat.Mode) == unix.S_IFDIR {
+		return w.directory(f)
+	}
+	id := inode{device(f.stat), f.stat.Ino}
+	if first, ok := w.links[id]; ok && f.stat.Nlink > 1 {
+		w.after.entry(entry{depth: len(w.path), name: f.name, typ: hardLink, target: first.path})
+		if f.old.typ == hardLink && f.old.target == first.path && !first.created {
+			return nil
+		}
+		return w.replace(f, operation{code: opLink, target: first.path})
+	}
+	e := w.entry(f)
+	created := f.old.typ != e.typ
+	switch {
+	case f.old.describes(e):
+		err = w.unchanged(f.old)
+	case e.typ == unix.S_IFREG:
+		err = w.regular(f, e)
+	default:
+		created, err = w.special(f, e)
+	}
+	if err == nil && f.stat.Nlink > 1 {
+		w.links[id] = firstLink{strings.Join(w.path, "/"), created}
+	}
+	return err
+}
+
+func device(st unix.Statx_t) uint64 { return unix.Mkdev(st.Dev_major, st.Dev_minor) }
+
+func (w *walker) isMountPoint(st unix.Statx_t) bool {
+	if st.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT == 0 { // before Linux 5.8
+		return device(st) != device(w.root)
+	}
+	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+}
+
+// entry returns the entry for a file of which only the status has been read. A change from now on, also during
+// the reading, gives the file another version unless its ctime is recent.
+func (w *walker) entry(f *file) entry {
+	st, ctime, minAge := &f.stat, timeOf(f.stat.Ctime), w.minAge
+	if st.Ctime.Nsec == 0 { // the file system may store whole seconds
+		minAge += time.Second
+	}
+	return entry{
+		depth: len(w.path), name: f.name, typ: fileType(st.Mode), device: int64(unix.Mkdev(st.Rdev_major, st.Rdev_minor)),
+		version: version{int64(st.Ino), ctime.UnixNano(), timeOf(st.Mtime).UnixNano(), int64(st.Size)},
+		reread:  time.Since(ctime) < minAge,
+	}
+}
+
+// describes reports whether the file of the new entry is known to be the one that e was made of.
+func (e entry) describes(now entry) bool {
+	return e.typ == now.typ && e.version == now.version && !e.reread
+}
+
+// unchanged copies an entry with its blocks to the next manifest.
+func (w *walker) unchanged(old entry) error {
+	w.after.entry(old)
+	if old.typ == unix.S_IFREG {
+		for ; w.before.block.length > 0 && w.ctx.Err() == nil; w.before.nextBlock() {
+			w.record(w.before.block)
+		}
+		w.after.block(block{})
+	}
+	return w.ctx.Err()
+}
+
+func (w *walker) attrs(dir int, name string, st unix.Statx_t) (attrs, error) {
+	xattrs, err := readXattrs(dir, name, w.buf)
+	return attrs{mode: st.Mode, uid: st.Uid, gid: st.Gid, mtime: st.Mtime, xattrs: xattrs}, err
+}
+
+// open opens the file whose status was read.
+func (f *file) open(flags int) (int, error) {
+	fd, err := open(f.dir, f.name, flags)
+	if err != nil {
+		return -1, vanished(err)
+	}
+	st, err := stat(fd, "")
+	if err == nil && (st.Ino != f.stat.Ino || device(st) != device(f.stat) || fileType(st.Mode) != fileType(f.stat.Mode)) {
+		err = errVanished
+	}
+	if err != nil {
+		_ = unix.Close(fd)
+		return -1, err
+	}
+	return fd, nil
+}
+
+func (w *walker) directory(f *file) error {
+	e := w.entry(f)
+	fd, err := f.open(unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	w.after.entry(e)
+	if f.old.typ != unix.S_IFDIR {
+		if err := w.replace(f, operation{code: opMkdir}); err != nil {
+			return err
+		}
+	}
+	if !f.old.describes(e) {
+		if err := w.enter(len(w.path)); err != nil {
+			return err
+		}
+	}
+	return w.children(fd, f.stat)
+}
+
+// special handles a symbolic link, FIFO, socket or device node that may have changed.
+func (w *walker) special(f *file, e entry) (created bool, err error) {
+	a, err := w.attrs(f.dir, f.name, f.stat)
+	if err != nil {
+		return false, vanished(err)
+	}
+	op := operation{code: opMknod, offset: e.device, attrs: attrs{mode: e.typ}}
+	if e.typ == unix.S_IFLNK {
+		n, err := unix.Readlinkat(f.dir, f.name, w.buf)
+		if err != nil {
+			return false, vanished(os.NewSyscallError("readlink", err))
+		}
+		e.target = string(w.buf[:n])
+		op = operation{code: opSymlink, target: e.target}
+	}
+	w.after.entry(e)
+	if created = f.old.typ != e.typ || f.old.target != e.target || f.old.device != e.device; created {
+		if err := w.replace(f, op); err != nil {
+			return false, err
+		}
+	}
+	return created, w.change(operation{code: opSetAttrs, attrs: a})
+}
