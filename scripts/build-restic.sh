@@ -9,7 +9,7 @@ arch=$(go env GOARCH)
 out=$PWD/bin/runtime/$arch/restic
 embed=internal/embedded/$arch/restic
 key=$(cat third_party/restic/go.mod third_party/restic/go.sum scripts/build-restic.sh | sha256sum | cut -c1-12)-$(go env GOVERSION)
-if [ -s "$embed/restic.gz" ] && [ -x "$out" ] && [ "$(cat "$out.key" 2>/dev/null)" = "$key" ]; then
+if [ -s "$embed/restic.xz" ] && [ -x "$out" ] && [ "$(cat "$out.key" 2>/dev/null)" = "$key" ]; then
 	exit 0
 fi
 echo "building restic" >&2
@@ -17,6 +17,9 @@ echo "building restic" >&2
 # restic's tag selfupdate, the program has no command that replaces it.
 CGO_ENABLED=0 go -C third_party/restic build -trimpath -buildvcs=false -tags disable_grpc_modules \
 	-ldflags '-s -w -buildid=' -o "$out" github.com/restic/restic/cmd/restic
-gzip -9 -n -c "$out" >"$out.gz" # not in $embed, all of whose files a build embeds
-mv "$out.gz" "$embed/restic.gz"
+filter= # the daemon's xz reader has no filter for arm64
+[ "$arch" != amd64 ] || filter=--x86
+xz -T1 $filter --lzma2=preset=6,dict=16MiB -c "$out" >"$out.xz" # not in $embed, all of whose files a build embeds
+gzip -1 -c "$out" | tail -c 8 >"$embed/restic.sum"              # the program's CRC-32 and size
+mv "$out.xz" "$embed/restic.xz"
 printf '%s' "$key" >"$out.key"

@@ -20,8 +20,8 @@ import (
 // init.version. It is empty in a program that was built without them.
 func Runtime() fs.FS { return directory(programs, "runtime") }
 
-// Restic returns restic.gz, the program that stores backups. It is empty in a program that was built
-// without it.
+// Restic returns restic.xz, the program that stores backups, and restic.sum, its checksum and size as at
+// the end of a gzip file. It is empty in a program that was built without them.
 func Restic() fs.FS { return directory(restic, "restic") }
 
 // Whoami returns whoami.tar.gz, the image skep/whoami, and its version, or nothing.

@@ -43,7 +43,7 @@ func TestProgramsAreForTheirArchitecture(t *testing.T) {
 
 // TestAProgramEmbedsItsOwnArchitecture compares what this test itself embeds.
 func TestAProgramEmbedsItsOwnArchitecture(t *testing.T) {
-	for name, files := range map[string]fs.FS{"runc.gz": Runtime(), "restic.gz": Restic(), "whoami.tar.gz": Whoami()} {
+	for name, files := range map[string]fs.FS{"runc.gz": Runtime(), "whoami.tar.gz": Whoami()} {
 		if _, err := fs.Stat(files, name); errors.Is(err, fs.ErrNotExist) {
 			t.Skipf("SKIPPED: this was built without %s: make runtime", name)
 		}

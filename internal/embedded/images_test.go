@@ -8,22 +8,38 @@ import (
 	"github.com/xi2/xz"
 )
 
+func TestResticIsStaticAndForThisArchitecture(t *testing.T) {
+	packed, err := Restic().Open("restic.xz")
+	if err != nil {
+		t.Skipf("SKIPPED: %v: make runtime", err)
+	}
+	defer packed.Close()
+	if !check(t, "restic", unxz(t, packed), runtime.GOARCH, machines[runtime.GOARCH]) {
+		t.Error("restic.xz has no program")
+	}
+}
+
 func TestImagesWithASharedLayerAreCompleteArchives(t *testing.T) {
 	for _, name := range []string{Registry, Gateway} {
 		archive, _, err := Image(name)
 		if err != nil {
 			t.Skipf("SKIPPED: %v", err)
 		}
-		r, err := xz.NewReader(archive, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tar, err := io.ReadAll(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !check(t, name+".tar", tar, runtime.GOARCH, machines[runtime.GOARCH]) {
+		if !check(t, name+".tar", unxz(t, archive), runtime.GOARCH, machines[runtime.GOARCH]) {
 			t.Errorf("%s has no program", name)
 		}
 	}
+}
+
+func unxz(t *testing.T, packed io.Reader) []byte {
+	t.Helper()
+	r, err := xz.NewReader(packed, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, err := io.ReadAll(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
 }

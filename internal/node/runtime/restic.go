@@ -22,8 +22,7 @@ func UnpackRestic(dir string) (path string, err error) {
 }
 
 func unpackResticFrom(files fs.FS, dir string) (string, error) {
-	const source = resticFile + ".gz"
-	end, err := gzipEnd(files, source)
+	end, err := fs.ReadFile(files, "restic.sum")
 	if errors.Is(err, fs.ErrNotExist) {
 		return findRestic()
 	}
@@ -38,7 +37,7 @@ func unpackResticFrom(files fs.FS, dir string) (string, error) {
 	if err := Sweep(dir, []string{path}); err != nil {
 		return "", fmt.Errorf("remove other versions of restic: %w", err)
 	}
-	restic := program{file: resticFile, packed: files, source: source, end: end}
+	restic := program{file: resticFile, packed: files, source: "restic.xz", end: end}
 	if err := restic.write(path); err != nil {
 		return "", fmt.Errorf("unpack %s: %w", path, err)
 	}

@@ -1,9 +1,6 @@
 package runtime
 
 import (
-	"bytes"
-	"compress/gzip"
-	"errors"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -17,34 +14,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/embedded"
 )
-
-// packedRestic returns the files of a build whose restic has the given content.
-func packedRestic(t *testing.T, content string) fs.FS {
-	t.Helper()
-	var packed bytes.Buffer
-	w := gzip.NewWriter(&packed)
-	_, err := w.Write([]byte(content))
-	if err := errors.Join(err, w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return fstest.MapFS{"restic.gz": {Data: packed.Bytes()}}
-}
-
-func TestUnpackResticLeavesOnlyItsOwnVersion(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "restic")
-	for _, content := range []string{"old", "new", "new"} {
-		path, err := unpackResticFrom(packedRestic(t, content), dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := os.ReadFile(path); err != nil || string(got) != content {
-			t.Errorf("%s has %q (%v), want %q", path, got, err, content)
-		}
-		if left, err := filepath.Glob(filepath.Join(dir, "*", "*")); err != nil || !slices.Equal(left, []string{path}) {
-			t.Errorf("left: %q (%v), want only %s", left, err, path)
-		}
-	}
-}
 
 func TestABuildWithoutResticUsesTheHosts(t *testing.T) {
 	bin := t.TempDir()
@@ -62,14 +31,33 @@ func TestABuildWithoutResticUsesTheHosts(t *testing.T) {
 	}
 }
 
-func TestEmbeddedResticIsThePinnedOne(t *testing.T) {
-	if _, err := fs.Stat(embedded.Restic(), "restic.gz"); err != nil {
+// TestUnpackRestic checks that the pinned restic is written once, and that other versions are removed.
+func TestUnpackRestic(t *testing.T) {
+	if _, err := fs.Stat(embedded.Restic(), "restic.xz"); err != nil {
 		t.Skipf("SKIPPED: %v: run scripts/build-restic.sh first", err)
 	}
-	path, err := UnpackRestic(t.TempDir())
+	dir := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dir, "old", "restic"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	path, err := UnpackRestic(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+	if left, err := filepath.Glob(filepath.Join(dir, "*", "*")); err != nil || !slices.Equal(left, []string{path}) {
+		t.Errorf("left: %q (%v), want only %s", left, err, path)
+	}
+	first, err := os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := UnpackRestic(dir); err != nil {
+		t.Fatal(err)
+	}
+	if st, err := os.Stat(path); err != nil || !os.SameFile(st, first) {
+		t.Errorf("an intact program was replaced: %v", err)
+	}
+
 	out, err := exec.Command(path, "version").Output()
 	words := strings.Fields(string(out)) // restic VERSION compiled with ...
 	if err != nil || len(words) < 2 {

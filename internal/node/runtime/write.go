@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/xi2/xz"
 )
 
 // write writes the program atomically and syncs it, because a partial file after a power failure would prevent
@@ -53,7 +55,12 @@ func (p program) open() (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	content, err := gzip.NewReader(packed)
+	var content io.Reader
+	if filepath.Ext(p.source) == ".xz" {
+		content, err = xz.NewReader(packed, 0)
+	} else {
+		content, err = gzip.NewReader(packed)
+	}
 	if err != nil {
 		return nil, errors.Join(err, packed.Close())
 	}
