@@ -47,21 +47,19 @@ func (d *destination) apply(op operation) error {
 	if err := d.ctx.Err(); err != nil {
 		return err
 	}
-	if onFile := op.code >= opWrite; onFile != (d.file >= 0) {
+	if op.code.needsFile() != (d.file >= 0) {
 		return fmt.Errorf("%w: operation %d is out of order", errDamaged, op.code)
-	} else if !onFile {
+	}
+	if d.file < 0 {
 		d.name = op.name
 	}
-	err := d.reserve(op.cost())
-	if err == nil && d.file >= 0 {
-		err = d.applyToFile(op)
-	} else if err == nil {
-		err = d.applyToDir(d.dirs[len(d.dirs)-1], op)
+	if err := d.reserve(op.cost()); err != nil {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("destination: %w", fileError(strings.Join(append(d.path, d.name), "/"), err))
+	if d.file >= 0 {
+		return d.applyToFile(op)
 	}
-	return nil
+	return d.applyToDir(d.dirs[len(d.dirs)-1], op)
 }
 
 func (d *destination) applyToDir(dir int, op operation) (err error) {

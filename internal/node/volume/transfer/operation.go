@@ -41,8 +41,9 @@ type operation struct {
 	data           []byte // valid until the next operation
 }
 
-func (c opcode) hasName() bool  { return c <= opSetAttrs }
-func (c opcode) hasAttrs() bool { return c == opMknod || c == opSetAttrs || c == opLeave }
+func (c opcode) hasName() bool   { return c <= opSetAttrs }
+func (c opcode) needsFile() bool { return c >= opWrite }
+func (c opcode) hasAttrs() bool  { return c == opMknod || c == opSetAttrs || c == opLeave }
 
 // operation writes op. Data is split so that none crosses the end of a frame, which lets the receiver write it
 // without a copy.

@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
@@ -138,7 +139,7 @@ func Receive(ctx context.Context, point, dest string, r io.Reader) error {
 				return err
 			}
 			if err := d.apply(op); err != nil {
-				return err
+				return fileError(append(d.path, d.name), err)
 			}
 		}
 		return in.close()
@@ -150,7 +151,8 @@ func destBind(dest string) rootfs.Bind {
 }
 
 // fileError adds the path of a file in the tree to an error, shortened if it is very long.
-func fileError(path string, err error) error {
+func fileError(names []string, err error) error {
+	path := strings.Join(names, "/")
 	if len(path) > 400 {
 		path = path[:200] + "..." + path[len(path)-200:]
 	}

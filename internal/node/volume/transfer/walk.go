@@ -73,7 +73,7 @@ func (w *walker) walk() error {
 	w.seed, w.buf, w.links = w.before.seed(), make([]byte, readSize), map[inode]firstLink{}
 	w.after.ints(int64(w.seed))
 	if err := w.children(root, w.root); err != nil {
-		return fileError(strings.Join(w.path, "/"), err)
+		return fileError(w.path, err)
 	}
 	w.after.entry(entry{})
 	return w.before.err()
