@@ -56,6 +56,20 @@ func TestAStillPassCopiesEverything(t *testing.T) {
 	}, "send", "copy", "send xfs", "copy xfs", "copy btrfs")
 }
 
+func TestHardLinksFollowTheirFirstName(t *testing.T) {
+	eachPair(t, func(p *pair) {
+		a, b := p.at("a"), p.at("b")
+		check(p, os.Symlink("target", a), os.Link(a, b))
+		p.finish()
+		// Both names get a new inode.
+		check(p, os.Remove(a), os.Remove(b), writeAt(a, 0, []byte("old")), os.Link(a, b))
+		p.finish()
+		// Only the first name does.
+		check(p, os.Remove(a), writeAt(a, 0, []byte("new")))
+		p.finish()
+	}, "send")
+}
+
 // mutate makes a random change below root. Many changes fail, for example because of the file's type.
 func mutate(r *rand.Rand, root string) {
 	paths, dirs := []string{}, []string{root}
