@@ -50,6 +50,8 @@ type Cluster struct {
 	OIDC *OIDC `json:",omitempty"`
 	// AuditFor is how long records of the audit log are kept. Zero is the default.
 	AuditFor time.Duration `json:",omitempty"`
+	// Recovery is nil unless the swarm is being restored from a backup target.
+	Recovery *Recovery `json:",omitempty"`
 	// SpecVersion is the Version of a user's last update, if managers have changed other fields
 	// since then. If it is zero, it is the same as Version. See UserVersion.
 	SpecVersion uint64 `json:",omitempty"`

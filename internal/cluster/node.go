@@ -35,3 +35,14 @@ func ParseAvailability(a swarm.NodeAvailability) (swarm.NodeAvailability, error)
 func (n *Node) Ready() bool {
 	return n != nil && n.Status.State == swarm.NodeStateReady && !n.Draining() && !n.Paused()
 }
+
+// Hostname returns the host name of a node, or its id if it has none yet.
+func (n *Node) Hostname() string {
+	if n.Description == nil || n.Description.Hostname == "" {
+		return n.ID
+	}
+	return n.Description.Hostname
+}
+
+// Up reports whether the node has a session, whatever its availability is. n may be nil.
+func (n *Node) Up() bool { return n != nil && n.Status.State == swarm.NodeStateReady }

@@ -118,7 +118,8 @@ func clip(s string) string {
 // Middlewares itself.
 var allowedLabels = []string{
 	labels.Affinity, labels.Author, labels.Fence, labels.Follow, labels.FollowAge, labels.FollowWindow,
-	labels.HookPost, labels.HookPre, labels.HookTimeout,
+	labels.Backup, labels.BackupCommand, labels.BackupKeep, labels.BackupMethod, labels.BackupPause, labels.BackupTarget,
+	labels.HookPost, labels.HookPre, labels.HookTimeout, labels.KeepData,
 	labels.HTTPHost, labels.HTTPMaxBody, labels.HTTPPort, labels.HTTPRate, labels.HTTPScheme, labels.HTTPSources,
 	labels.HTTPSticky, labels.HTTPTLS, labels.IP, labels.LabelTemplates, labels.Middlewares,
 	labels.PublishAddress, labels.PublishProxy, labels.PublishSources, labels.Rebalance, labels.RestartBackoff,

@@ -172,3 +172,13 @@ func SameRegistry(a, b string) bool {
 	y, failed := reference.ParseNormalizedNamed(b)
 	return a == b || err == nil && failed == nil && reference.Domain(x) == reference.Domain(y)
 }
+
+// SeesVolume reports whether the volume of any node is in a client's part of the swarm. r is nil for all rights.
+func SeesVolume(r *cluster.ClientRights, name string, of map[string]string) bool {
+	return r == nil || OwnsVolume(r, &volume.Volume{Name: name, Labels: of})
+}
+
+// MayHandle reports whether a client may move or restore such a volume.
+func MayHandle(r *cluster.ClientRights, name string, of map[string]string) bool {
+	return r == nil || SeesVolume(r, name, of) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
+}

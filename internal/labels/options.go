@@ -18,6 +18,12 @@ type Options struct {
 	Allow              []string // AllowPrivileged, AllowDevices, AllowHost
 	Author             string   // see cluster.AuthorOf
 	AuthorRevision     string   // id of a config
+	Backup             string   // valid for package cronspec
+	BackupCommand      []string
+	BackupKeep         Retention
+	BackupMethod       string // BackupFreeze, BackupStop
+	BackupPause        time.Duration
+	BackupTarget       string
 	Devices            DeviceList
 	EnvTemplates       bool
 	Fence              time.Duration
@@ -43,6 +49,7 @@ type Options struct {
 	HTTPTLS            string // TLSACME, TLSLocal, TLSOff
 	IP                 []netip.Addr
 	IPC                bool
+	KeepData           *bool
 	LabelTemplates     bool
 	Middlewares        Sharing
 	PID                bool

@@ -52,7 +52,8 @@ type Summary struct {
 }
 
 // nouns has the rows that every store has. Objects come after those that they refer to.
-var nouns = []Row{Nodes, Networks, Secrets, Configs, Volumes, Services, Grants, Audits, GatewayFiles, GatewayLocks}
+var nouns = []Row{Nodes, Networks, Secrets, Configs, Volumes, Services, Grants, Audits, GatewayFiles, GatewayLocks,
+	LocalVolumes, Transfers, BackupTargets, Backups}
 
 // Rows of the table of nouns.
 var (

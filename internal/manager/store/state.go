@@ -29,7 +29,7 @@ type watcher struct {
 }
 
 // kindSet is a bit set of kinds.
-type kindSet uint16
+type kindSet uint32
 
 func (k kindSet) with(kind Kind) kindSet { return k | 1<<kind }
 

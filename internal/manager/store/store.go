@@ -30,7 +30,12 @@ const (
 	KindGatewayFile Kind = 11 // since FormatThird
 	KindGatewayLock Kind = 12 // since FormatThird
 
-	kindLimit = 16 // all kinds are below it
+	KindLocalVolume  Kind = 13 // since FormatFifth, as are the next three
+	KindTransfer     Kind = 14
+	KindBackupTarget Kind = 15
+	KindBackup       Kind = 16
+
+	kindLimit = 32 // all kinds are below it
 )
 
 // Op is the operation of a Change.

@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/template"
+)
+
+// NamedVolumes returns the mounts of a spec whose data is a named volume on the node's disk, as far as the spec tells.
+func NamedVolumes(spec *swarm.ServiceSpec) (all []mount.Mount) {
+	if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
+		return nil
+	}
+	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
+		if m.Type != mount.TypeVolume || m.Source == "" {
+			continue
+		}
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil &&
+			(len(o.DriverConfig.Options) > 0 || !slices.Contains([]string{"", "local", "default"}, o.DriverConfig.Name)) {
+			continue
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// VolumeName expands the source of a mount for a task. n may be nil. It returns "" if the name depends on a node that is
+// not known, or is no name of a volume.
+func VolumeName(source string, s *Service, t *Task, n *Node) string {
+	if !strings.Contains(source, "{{") {
+		return source
+	}
+	const unknown = "\x00"
+	var data template.Task
+	data.Service.ID, data.Service.Name, data.Service.Labels = s.ID, s.Spec.Name, s.Spec.Labels
+	data.Node.ID, data.Node.Hostname, data.Task.ID, data.Task.Name = unknown, unknown, unknown, unknown
+	data.Node.Platform.Architecture, data.Node.Platform.OS = unknown, unknown
+	if n != nil && n.Description != nil {
+		data.Node.ID, data.Node.Hostname, data.Task.ID, data.Task.Name = n.ID, n.Description.Hostname, t.ID, t.Name(s.Spec.Name)
+		data.Node.Platform.Architecture, data.Node.Platform.OS = n.Description.Platform.Architecture, n.Description.Platform.OS
+	}
+	if data.Task.Slot = data.Node.ID; t.Number() > 0 {
+		data.Task.Slot = strconv.Itoa(t.Number())
+	}
+	parsed, err := template.ForTask(source)
+	if err != nil {
+		return ""
+	}
+	name, err := parsed.Expand(&data)
+	if err != nil || !ValidVolumeName(name) {
+		return ""
+	}
+	return name
+}
+
+var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
+
+// ValidVolumeName reports whether a local volume can have a name.
+func ValidVolumeName(name string) bool { return len(name) <= 255 && volumeName.MatchString(name) }

@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+)
+
+// Transfer gives volumes that belong together new data on one node: a move or a restore. Package schedule selects and
+// checks the node, and package placement does the rest.
+type Transfer struct {
+	ID string
+	Meta
+	Source  TransferSource
+	Volumes []TransferVolume
+	Backup  string `json:",omitempty"` // id, for FromBackup
+	// From is the node that has the data so far, and may be empty. To is empty until the scheduler has selected it,
+	// preferably the node with the host name Prefer.
+	From, To string
+	Prefer   string `json:",omitempty"`
+	// Services are the ids of the services whose tasks must be able to run on To.
+	Services []string `json:",omitempty"`
+	// Automatic means that a drain or a constraint has caused it.
+	Automatic bool `json:",omitempty"`
+
+	Phase TransferPhase
+	Since time.Time // start of the phase
+	// Err is why it has failed, or why the current phase does not end.
+	Err string `json:",omitempty"`
+	// SetAside has the new names of the volumes that To had under the same names.
+	SetAside []string `json:",omitempty"`
+	// Chores are left to do on nodes. A node that is down does them when it returns.
+	Chores []Chore `json:",omitempty"`
+}
+
+// TransferSource says where the data of a Transfer comes from.
+type TransferSource string
+
+// Sources.
+const (
+	FromNode     TransferSource = "node"
+	FromBackup   TransferSource = "backup"
+	FromEmpty    TransferSource = "empty"
+	FromExisting TransferSource = "existing" // the copy that To has
+)
+
+// TransferVolume is a volume of a Transfer.
+type TransferVolume struct {
+	Name     string
+	Original string            `json:",omitempty"` // its name in the backup
+	Labels   map[string]string `json:",omitempty"`
+}
+
+// TransferPhase is the state of a Transfer. Until Installing, a failure leaves everything as it was. From then on To is
+// the volumes' Home, and the transfer only goes forward.
+type TransferPhase string
+
+// Phases, in their order.
+const (
+	TransferRequested  TransferPhase = "requested"
+	TransferCopying    TransferPhase = "copying"    // while the tasks run
+	TransferStopping   TransferPhase = "stopping"   // the tasks stop, and the rest is copied
+	TransferInstalling TransferPhase = "installing" // the copy takes the place of the volume
+	TransferStarting   TransferPhase = "starting"   // the source is kept until the tasks serve
+	TransferDone       TransferPhase = "done"
+	TransferFailed     TransferPhase = "failed"
+)
+
+// Chore is what a node must do with a volume after a Transfer.
+type Chore struct {
+	NodeID string
+	Op     ChoreOp
+	Volume string
+	Copy   string `json:",omitempty"` // VolumeCopy.ID; a volume with another one is left alone
+}
+
+// ChoreOp is the kind of a Chore.
+type ChoreOp string
+
+// Kinds of chores.
+const (
+	ChoreCancel   ChoreOp = "cancel"    // undo what a failed transfer has prepared
+	ChoreDrop     ChoreOp = "drop"      // delete the source of a move
+	ChoreSetAside ChoreOp = "set-aside" // rename a copy that has been replaced
+)
+
+// Ended reports whether the transfer is done or has failed.
+func (t *Transfer) Ended() bool { return t.Phase == TransferDone || t.Phase == TransferFailed }
+
+// Busy reports whether the data is not in its place yet.
+func (t *Transfer) Busy() bool { return !t.Ended() && t.Phase != TransferStarting }
+
+// Names returns the names of the volumes.
+func (t *Transfer) Names() (names []string) {
+	for _, v := range t.Volumes {
+		names = append(names, v.Name)
+	}
+	return names
+}
+
+// Has reports whether one of the volumes is part of the transfer.
+func (t *Transfer) Has(names ...string) bool {
+	return slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return slices.Contains(names, v.Name) })
+}
+
+// In returns a copy of the transfer that enters a phase.
+func (t *Transfer) In(phase TransferPhase, now time.Time) *Transfer {
+	c := *t
+	c.Phase, c.Since, c.Err = phase, now.UTC(), ""
+	return &c
+}
+
+// Fail returns a copy of the transfer that has failed, with the chores that undo it. It is for phases before Installing.
+func (t *Transfer) Fail(reason string, now time.Time) *Transfer {
+	c := t.In(TransferFailed, now)
+	c.Err = reason
+	if t.Phase == TransferRequested {
+		return c
+	}
+	c.Chores = slices.Clone(t.Chores)
+	for _, node := range slices.Compact([]string{t.From, t.To}) {
+		for _, name := range t.Names() {
+			if node != "" {
+				c.Chores = append(c.Chores, Chore{NodeID: node, Op: ChoreCancel, Volume: name})
+			}
+		}
+	}
+	return c
+}
+
+// MoveRequest is the body of POST /skep/volumes/{name}/move.
+type MoveRequest struct {
+	Node   string         // name or id; if it is empty, the scheduler selects one
+	Source TransferSource `json:",omitempty"` // FromNode if it is empty; not FromBackup
+}
+
+// TransferStatus is a Transfer as the API shows it.
+type TransferStatus struct {
+	ID        string
+	Source    TransferSource
+	Volumes   []TransferVolume
+	FromID    string
+	From, To  string // host names
+	Automatic bool
+	Phase     TransferPhase
+	Err       string
+	SetAside  []string
+	// Copied and Total are bytes. Total is 0 while it is unknown.
+	Copied, Total int64
+}
+
+// These begin the message of an update that waits for a move. The reason follows the second.
+const (
+	WaitsForMove = "waiting for its data to move"
+	DataCannotGo = "waiting for its data, which cannot move: "
+)

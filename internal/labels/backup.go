@@ -1,0 +1,61 @@
+package labels
+
+import (
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Values of BackupMethod.
+const (
+	BackupFreeze = "freeze"
+	BackupStop   = "stop"
+)
+
+// DefaultKeep is the default of BackupKeep, and DefaultPause that of BackupPause.
+const (
+	DefaultKeep  = "last=10,daily=7,weekly=4,monthly=6"
+	DefaultPause = 30 * time.Second
+)
+
+// Retention is the number of backups to keep, by the periods of restic's options --keep-….
+type Retention map[string]int
+
+// Retention returns BackupKeep, or its default.
+func (o *Options) Retention() Retention {
+	if o.BackupKeep != nil {
+		return o.BackupKeep
+	}
+	keep, _ := retention(DefaultKeep) // it is valid
+	return keep
+}
+
+func retention(s string) (Retention, error) {
+	keep := Retention{}
+	for entry := range strings.SplitSeq(s, ",") {
+		period, count, _ := strings.Cut(strings.TrimSpace(entry), "=")
+		_, unknown := oneOf("last", "hourly", "daily", "weekly", "monthly", "yearly")(period)
+		n, err := strconv.Atoi(count)
+		if unknown != nil || err != nil || n < 1 || n > 1000 || keep[period] != 0 {
+			return nil, badValue(entry)
+		}
+		keep[period] = n
+	}
+	return keep, nil
+}
+
+func pause(s string) (time.Duration, error) {
+	d, err := time.ParseDuration(s)
+	if err != nil || d < 100*time.Millisecond || d > 10*time.Minute {
+		return 0, badValue(s)
+	}
+	return d, nil
+}
+
+func optionalBoolean(s string) (*bool, error) {
+	b, err := boolean(s)
+	if err != nil {
+		return nil, err
+	}
+	return &b, nil
+}

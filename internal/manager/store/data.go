@@ -1,0 +1,108 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// Rows of the table of nouns for the data of volumes. They have no events.
+var (
+	LocalVolumes = &Noun[cluster.LocalVolume]{
+		Kind: KindLocalVolume, Name: "local volume", Taken: "volume %s already exists",
+		Head:      func(o *cluster.LocalVolume) Head { return Head{ID: o.Name, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.LocalVolume, t *Summary) { t.Gone = true },
+	}
+	Transfers = &Noun[cluster.Transfer]{
+		Kind: KindTransfer, Name: "transfer", Taken: "transfer %s already exists",
+		Head:      func(o *cluster.Transfer) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.Transfer, t *Summary) { t.Gone = true },
+	}
+	BackupTargets = &Noun[cluster.BackupTarget]{
+		Kind: KindBackupTarget, Name: "backup target", Taken: "backup target %s already exists",
+		Head:      func(o *cluster.BackupTarget) Head { return Head{o.ID, o.Name, &o.Meta} },
+		Summarize: func(_ *cluster.BackupTarget, t *Summary) { t.Gone = true },
+	}
+	Backups = &Noun[cluster.Backup]{
+		Kind: KindBackup, Name: "backup", Taken: "backup %s already exists",
+		Head:      func(o *cluster.Backup) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.Backup, t *Summary) { t.Gone = true },
+	}
+)
+
+// LocalVolume returns what the swarm knows of the nodes' volumes of a name, or nil.
+func (t *tables) LocalVolume(name string) *cluster.LocalVolume { return LocalVolumes.in(t).get(name) }
+
+// EditVolume returns a copy of a volume's record, or a new one, to be written with PutVolume.
+func (t *tables) EditVolume(name string) *cluster.LocalVolume {
+	if o := t.LocalVolume(name); o != nil {
+		c := *o
+		c.Copies = slices.Clone(c.Copies)
+		return &c
+	}
+	return &cluster.LocalVolume{Name: name}
+}
+
+// PutVolume writes the result of EditVolume.
+func PutVolume(o *cluster.LocalVolume) Change {
+	if o.Version == 0 {
+		return LocalVolumes.Create(o)
+	}
+	return LocalVolumes.Update(o)
+}
+
+// HoldVolumes returns the writes that hold volumes. free is false if another transfer or backup holds one of them.
+func (t *tables) HoldVolumes(names []string, hold *cluster.Hold) (changes []Change, free bool) {
+	for _, name := range names {
+		o := t.EditVolume(name)
+		if o.Hold != nil && o.Hold.By != hold.By {
+			return nil, false
+		}
+		o.Hold = hold
+		changes = append(changes, PutVolume(o))
+	}
+	return changes, true
+}
+
+// ReleaseVolumes returns the writes that end the holds of a transfer or a backup.
+func (t *tables) ReleaseVolumes(names []string, by string) (changes []Change) {
+	for _, name := range names {
+		if o := t.EditVolume(name); o.Hold != nil && o.Hold.By == by {
+			o.Hold = nil
+			changes = append(changes, PutVolume(o))
+		}
+	}
+	return changes
+}
+
+// Target returns the backup target of a name, or nil. If the name is empty, it returns the oldest one.
+func (t *tables) Target(name string) (target *cluster.BackupTarget) {
+	if name != "" {
+		return BackupTargets.in(t).named(name)
+	}
+	for _, o := range BackupTargets.in(t).list() {
+		if target == nil || o.CreatedAt.Before(target.CreatedAt) {
+			target = o
+		}
+	}
+	return target
+}
+
+// LastBackup returns the newest complete backup of a volume, or nil.
+func (t *tables) LastBackup(volume string) (last *cluster.Backup) {
+	has := func(v cluster.TransferVolume) bool { return v.Name == volume }
+	for _, b := range Backups.in(t).list() {
+		if b.State == cluster.BackupDone && slices.ContainsFunc(b.Volumes, has) && (last == nil || b.Started.After(last.Started)) {
+			last = b
+		}
+	}
+	return last
+}
+
+// Recovery returns the state of a restore of the whole swarm, or nil.
+func (t *tables) Recovery() *cluster.Recovery {
+	if t.cluster == nil {
+		return nil
+	}
+	return t.cluster.Recovery
+}
