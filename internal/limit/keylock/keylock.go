@@ -25,6 +25,16 @@ func (t Mutex) LockContext(ctx context.Context) error {
 // Lock locks t.
 func (t Mutex) Lock() { t <- struct{}{} }
 
+// TryLock locks the mutex if it is free, and reports whether it was.
+func (t Mutex) TryLock() bool {
+	select {
+	case t <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
 // Unlock unlocks t.
 func (t Mutex) Unlock() { <-t }
 

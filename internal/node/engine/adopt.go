@@ -287,6 +287,11 @@ func (r *run) setState(st *taskapi.StateResponse) {
 			rec.State.Pid, rec.State.Status = int(st.Pid), status
 		})
 	}
+	if g := c.deps.bundles.Cgroup(rec); status == container.StateRunning && g.Frozen() { // the last daemon was killed in Freeze
+		if err := g.Thaw(); err != nil {
+			c.log().Error("container still frozen after a backup, restart it", "err", err)
+		}
+	}
 	if paused { // the last daemon crashed during a commit
 		if err := c.resume(c.deps.ctx); err != nil {
 			c.log().Error("container still paused after its commit, unpause it", "err", err)

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/skep-dev/skep/internal/limit/keylock"
@@ -18,6 +19,8 @@ type Container struct {
 	op     keylock.Mutex  // see lock
 	copies copySessions   // the clients that read or write its files
 	forced forcedRemovals // those that wait for the lock
+
+	freezes atomic.Uint64 // counts the starts and the ends of Engine.Freeze, so that it is odd meanwhile
 
 	run        *run          // the current or last one; nil before the first
 	changed    chan struct{} // closed and replaced at each exit and at the removal

@@ -94,14 +94,17 @@ func (h healthCheck) loop() {
 		case <-d.ctx.Done():
 			return
 		}
-		if c.View().State.Status != container.StateRunning {
+		freezes := c.freezes.Load()
+		if c.View().State.Status != container.StateRunning || freezes%2 == 1 {
 			continue // it is paused
 		}
 		result := h.probe(rec)
 		if isClosed(h.run.released) || d.ctx.Err() != nil {
 			return
 		}
-		h.handle(result)
+		if c.freezes.Load() == freezes { // otherwise the freeze may have caused the result
+			h.handle(result)
+		}
 	}
 }
 

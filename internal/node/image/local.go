@@ -32,6 +32,19 @@ func (e *entry) keptTag(ctx context.Context, only string) reference.Named {
 	return nil
 }
 
+// LocalID returns the id of an image if a tag of it was built, loaded or set on this host, and otherwise "".
+func LocalID(ctx context.Context, s *Store, ref string) (string, error) {
+	named, err := reference.ParseDockerRef(ref)
+	if err != nil || !isTagged(named) {
+		return "", nil // it has a digest, or is an id
+	}
+	f, err := s.index.findWithAllNames(s.space(ctx), named.String())
+	if err != nil || f.keptTag(KeepLocal(ctx), named.String()) == nil {
+		return "", err
+	}
+	return f.id.String(), nil
+}
+
 // checkRemove returns an error if ctx protects what was found.
 func (f found) checkRemove(ctx context.Context) error {
 	only := ""

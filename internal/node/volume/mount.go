@@ -62,6 +62,9 @@ func (s *Store) Mount(ctx context.Context, name, holder string) (path string, er
 	if err != nil {
 		return "", err
 	}
+	if r.sealed() {
+		return "", errs.Unavailablef("volume %s on this node must not be used: %s", name, r.Sealed.Reason)
+	}
 	if r.Driver != "" {
 		path, err = s.mountPluginVolume(ctx, r, holder)
 	} else {

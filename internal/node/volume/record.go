@@ -28,6 +28,10 @@ type record struct {
 	Labels  map[string]string
 	Options map[string]string
 
+	// ID is set if the data has come from another node or from a backup; see record.id.
+	ID     string `json:",omitempty"`
+	Sealed *seal  `json:",omitempty"`
+
 	// The remaining fields are set only for a plugin's volume.
 
 	Driver string `json:",omitempty"`

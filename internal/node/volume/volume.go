@@ -63,13 +63,16 @@ type Store struct {
 	mu    sync.Mutex
 	using map[string]map[string]bool // volume to the holders it is mounted for; guarded by mu
 	busy  keylock.Keyed              // locked by name while a volume changes
+
+	renaming sync.RWMutex  // held while a volume takes the place of another, so that Report sees one of them
+	changed  chan struct{} // capacity 1
 }
 
 // New opens the volumes under cfg.Root and finishes interrupted removals.
 func New(cfg Config) (*Store, error) {
 	s := &Store{
 		root: cfg.Root, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish, health: cfg.Health, log: cfg.Log,
-		using: map[string]map[string]bool{},
+		using: map[string]map[string]bool{}, changed: make(chan struct{}, 1),
 	}
 	if s.holders == nil {
 		s.holders = func(string) []string { return nil }
@@ -202,6 +205,12 @@ func withLabel(labels map[string]string, key string) map[string]string {
 }
 
 func (s *Store) event(action events.Action, r record, more map[string]string) {
+	if _, anonymous := r.Labels[Anonymous]; !anonymous {
+		select {
+		case s.changed <- struct{}{}:
+		default:
+		}
+	}
 	attrs := map[string]string{"driver": r.driver()}
 	for k, v := range more {
 		attrs[k] = v

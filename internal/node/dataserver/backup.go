@@ -1,0 +1,132 @@
+package dataserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+// backupStep does one step of a cluster.Backup.
+func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply datacall.Reply, err error) {
+	if err := s.backingUp.LockContext(ctx); err != nil {
+		return reply, err
+	}
+	defer s.backingUp.Unlock()
+	var names []string
+	for _, v := range req.Volumes {
+		names = append(names, v.Name)
+	}
+	var stored restic.Summary
+	switch req.Op {
+	case datacall.Stage:
+		s.frozenFor, err = "", s.stage(ctx, names)
+	case datacall.Freeze:
+		s.frozenFor = ""
+		if reply.Pause, err = s.freeze(ctx, names, req.Pause); err == nil {
+			s.frozenFor = req.Backup
+		}
+	case datacall.Upload:
+		if s.frozenFor != req.Backup {
+			return reply, errors.New("the still copy is gone: its daemon has restarted")
+		}
+		stored, err = s.Restic.Open(req.Repository).Backup(ctx, req.Tags, s.stills.Dir(), names)
+	case datacall.Dump:
+		stored, reply.Output, err = s.dump(ctx, req)
+	default:
+		err = unknown(req.Op)
+	}
+	if err != nil && req.Op == datacall.Stage { // the disk may be full
+		for _, name := range names {
+			err = errors.Join(err, s.stills.Remove(name))
+		}
+	}
+	reply.Snapshot, reply.Size, reply.Changed = stored.Snapshot, stored.Size, stored.Added
+	return reply, err
+}
+
+// update brings the still copies up to date, and returns the bytes that have changed.
+func (s *Server) update(ctx context.Context, names []string, frozen bool) (changed int64, err error) {
+	for _, name := range names {
+		data, err := s.Volumes.Data(name)
+		if err != nil {
+			return 0, err
+		}
+		stats, err := s.stills.Update(ctx, name, data.Path, frozen)
+		if err != nil {
+			return 0, fmt.Errorf("the still copy of volume %s: %w", name, err)
+		}
+		if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || after.SealedBy != "" {
+			return 0, fmt.Errorf("volume %s was removed or replaced during the copy", name)
+		}
+		changed += stats.Changed
+	}
+	return changed, nil
+}
+
+// stage copies volumes while they are in use. A second pass catches up with what has changed during a long first one.
+func (s *Server) stage(ctx context.Context, names []string) error {
+	changed, err := s.update(ctx, names, false)
+	if err == nil && changed > 64<<20 {
+		_, err = s.update(ctx, names, false)
+	}
+	return err
+}
+
+// freeze completes the still copies. All are made in one freeze, since a database may have its log in a second volume.
+func (s *Server) freeze(ctx context.Context, names []string, limit time.Duration) (pause time.Duration, err error) {
+	for range 3 { // a container may start meanwhile
+		pause, err = s.Engine.Freeze(ctx, names, limit, func(ctx context.Context) error {
+			_, err := s.update(ctx, names, true)
+			return err
+		})
+		if !errdefs.IsUnavailable(err) {
+			break
+		}
+	}
+	if errors.Is(err, engine.ErrFrozenTooLong) {
+		err = fmt.Errorf("the changes could not be copied within a freeze of %s: raise %s, or use %s", limit, labels.BackupPause, labels.BackupCommand)
+	}
+	return pause, err
+}
+
+// dump stores the output of a command. If the command fails, output is the end of its standard error.
+func (s *Server) dump(ctx context.Context, req datacall.Request) (stored restic.Summary, output string, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	failure := make(chan string, 1)
+	stored, err = s.Restic.Open(req.Repository).BackupStream(ctx, req.Tags, datacall.DumpFile, func(w io.Writer) error {
+		id, err := s.Engine.ExecCreate(ctx, req.Container, container.ExecCreateRequest{Cmd: req.Command, AttachStdout: true, AttachStderr: true})
+		if err != nil {
+			return err
+		}
+		stderr := &restic.Tail{Limit: 1000}
+		if err := s.Engine.ExecStart(ctx, id, false, nil, engine.Streams{Stdout: w, Stderr: stderr}, nil); err != nil || ctx.Err() != nil {
+			return errors.Join(err, ctx.Err())
+		}
+		switch x, err := s.Engine.ExecInspect(ctx, id); {
+		case err != nil:
+			return err
+		case x.Running || x.ExitCode == nil:
+			return errors.New("the dump command was interrupted")
+		case *x.ExitCode != 0:
+			failure <- string(stderr.Data)
+			return fmt.Errorf("the dump command has exited with %d", *x.ExitCode)
+		}
+		return nil
+	})
+	select {
+	case output = <-failure:
+	default:
+	}
+	return stored, output, err
+}

@@ -1,0 +1,51 @@
+package dataserver
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/pkg/authconfig"
+	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/api/types/registry"
+
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/node/image"
+)
+
+func noProgress(jsonstream.Message) {}
+
+// imageStep does a request about an image.
+func (s *Server) imageStep(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
+	switch req.Op {
+	case datacall.Pull:
+		err = s.pull(ctx, req.Image, req.Auth)
+	case datacall.Identify:
+		reply.ImageID, err = image.LocalID(ctx, s.Images, req.Image)
+	case datacall.SaveImage:
+		err = s.Images.Save(ctx, []string{req.Image}, out)
+	case datacall.LoadImage:
+		err = s.Images.Load(ctx, in, noProgress)
+	default:
+		err = unknown(req.Op)
+	}
+	return reply, err
+}
+
+// pull pulls an image that is missing.
+func (s *Server) pull(ctx context.Context, ref, header string) (err error) {
+	if _, err := s.Images.Resolve(ctx, ref); !errdefs.IsNotFound(err) {
+		return err
+	}
+	var auth *registry.AuthConfig
+	if header != "" {
+		if auth, err = authconfig.Decode(header); err != nil {
+			return err
+		}
+	}
+	if err := s.Images.Pull(image.KeepLocal(ctx), ref, nil, auth, noProgress); err != nil { // the service may be a limited client's
+		return fmt.Errorf("it lacks the image %s: %w", ref, err)
+	}
+	return nil
+}

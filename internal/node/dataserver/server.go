@@ -1,0 +1,130 @@
+// Package dataserver does a node's part of moves, backups and restores, as managers ask through package datacall. It
+// decides nothing, and keeps no credentials. It also tells the leader which volumes the node has.
+package dataserver
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"sync"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/disk/faultfs"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/still"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+// Config configures a Server.
+type Config struct {
+	// VolumeRoot is that of Volumes. RunDir is cleared by a reboot.
+	VolumeRoot, RunDir string
+	Volumes            *volume.Store
+	Engine             *engine.Engine
+	Images             *image.Store
+	Restic             *restic.Runner
+	Log                *slog.Logger
+}
+
+// Server answers the calls of managers.
+type Server struct {
+	Config
+	point string // see transfer.Pass
+
+	conns     chan net.Conn
+	stopped   chan struct{}
+	connected chan struct{} // capacity 1
+	transfers keylock.Keyed // a step of a former leader ends before that of the next one begins
+
+	backingUp keylock.Mutex // guards stills and frozenFor; one restic at a time also limits the memory
+	stills    still.Copies
+	sweeps    sync.WaitGroup
+	frozenFor string // the backup for which the still copies are complete
+}
+
+// New returns a Server. It does no I/O.
+func New(cfg Config) *Server {
+	point := filepath.Join(cfg.RunDir, "view")
+	return &Server{
+		Config: cfg, point: point, conns: make(chan net.Conn), stopped: make(chan struct{}), connected: make(chan struct{}, 1),
+		backingUp: keylock.NewMutex(),
+		stills:    still.Copies{Root: filepath.Join(cfg.VolumeRoot, ".still"), RunDir: filepath.Join(cfg.RunDir, "still"), Point: point},
+	}
+}
+
+// Accept takes a connection of a manager.
+func (s *Server) Accept(conn net.Conn) {
+	select {
+	case s.conns <- conn:
+	case <-s.stopped:
+		conn.Close()
+	}
+}
+
+// Run answers calls and reports the volumes until ctx ends.
+func (s *Server) Run(ctx context.Context, report Report) error {
+	defer close(s.stopped)
+	if err := os.MkdirAll(s.point, 0o700); err != nil {
+		s.Log.Error("moves and backups of volumes will fail", "err", err)
+	}
+	defer s.sweeps.Wait()
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	calls.Go(func() { s.report(ctx, report) })
+	for {
+		select {
+		case conn := <-s.conns:
+			calls.Go(func() { datacall.Serve(ctx, conn, s.handle) })
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+var validID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+
+func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
+	for _, v := range req.Volumes {
+		if !cluster.ValidVolumeName(v.Name) || v.Original != "" && !cluster.ValidVolumeName(v.Original) {
+			return reply, errs.Invalidf("%q is no name of a volume", v.Name)
+		}
+	}
+	switch {
+	case validID.MatchString(req.Transfer) && len(req.Volumes) > 0:
+		reply, err = s.transferStep(ctx, req, in, out)
+	case validID.MatchString(req.Backup):
+		reply, err = s.backupStep(ctx, req)
+	case req.Op == datacall.Sizes:
+		reply.Sizes, err = s.sizes(ctx, req.Volumes)
+	case req.Op == datacall.Find:
+		err = restic.Find(req.Repository)
+	default:
+		reply, err = s.imageStep(ctx, req, in, out)
+	}
+	reply.Code = restic.Code(err)
+	return reply, err
+}
+
+func unknown(op datacall.Op) error {
+	return fmt.Errorf("unknown request %q: does it run an older skep?", op)
+}
+
+func (s *Server) sizes(ctx context.Context, volumes []cluster.TransferVolume) (map[string]int64, error) {
+	sizes := map[string]int64{}
+	for _, v := range volumes {
+		if data, err := s.Volumes.Data(v.Name); err == nil && ctx.Err() == nil {
+			sizes[v.Name] = faultfs.TreeSize(data.Path)
+		}
+	}
+	return sizes, ctx.Err()
+}

@@ -1,0 +1,198 @@
+package dataserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/node/volume/transfer"
+)
+
+// transferStep does one step of a cluster.Transfer.
+func (s *Server) transferStep(ctx context.Context, req datacall.Request, in io.Reader, out io.Writer) (reply datacall.Reply, err error) {
+	unlock, err := s.transfers.Lock(ctx, req.Transfer)
+	if err != nil {
+		return reply, err
+	}
+	defer unlock()
+	switch req.Op {
+	case datacall.Send:
+		return s.send(ctx, req, out)
+	case datacall.Receive:
+		return reply, s.receive(ctx, req, in)
+	case datacall.Fetch:
+		return reply, s.fetch(ctx, req, out)
+	}
+	for _, v := range req.Volumes {
+		if err := s.volumeStep(ctx, req, v); err != nil {
+			return reply, err
+		}
+		if req.Op != datacall.Install {
+			continue
+		}
+		if _, err := s.Volumes.Data(volume.AsideName(v.Name, req.Suffix)); err == nil {
+			reply.SetAside = append(reply.SetAside, volume.AsideName(v.Name, req.Suffix))
+		}
+	}
+	switch req.Op {
+	case datacall.Install, datacall.Cancel, datacall.Drop, datacall.SetAside:
+		err = os.RemoveAll(s.Volumes.TransferDir(req.Transfer))
+	}
+	return reply, err
+}
+
+// volumeStep does a step for one of its volumes.
+func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster.TransferVolume) error {
+	switch req.Op {
+	case datacall.Empty:
+		return s.makeIncoming(v.Name, req.Transfer)
+	case datacall.Seal:
+		return whenUnmounted(ctx, func() error { return s.Volumes.Seal(ctx, v.Name, req.Transfer, req.Reason) })
+	case datacall.Prepare:
+		return s.Volumes.Prepare(v.Name, req.Transfer, v.Labels)
+	case datacall.Install:
+		return s.Volumes.Install(ctx, v.Name, req.Transfer, req.Suffix)
+	case datacall.Reuse:
+		if _, err := s.Volumes.Data(v.Name); err != nil {
+			return err
+		}
+		return s.Volumes.Unseal(ctx, v.Name, "")
+	case datacall.Cancel:
+		if _, err := s.Volumes.Data(v.Name); errdefs.IsConflict(err) {
+			return nil // such a volume cannot have been sealed
+		}
+		return s.Volumes.Unseal(ctx, v.Name, req.Transfer)
+	case datacall.Drop:
+		return s.Volumes.Drop(ctx, v.Name, req.Transfer)
+	case datacall.SetAside:
+		return whenUnmounted(ctx, func() error { return s.Volumes.SetAside(ctx, v.Name, req.Copy, req.Suffix) })
+	}
+	return unknown(req.Op)
+}
+
+// whenUnmounted repeats do for a while if a volume is in use, since a task is reported as ended before that is over.
+func whenUnmounted(ctx context.Context, do func() error) error {
+	for end := time.Now().Add(3 * time.Second); ; {
+		if err := do(); !errdefs.IsUnavailable(err) || time.Now().After(end) {
+			return err
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (s *Server) send(ctx context.Context, req datacall.Request, out io.Writer) (datacall.Reply, error) {
+	name := req.Volumes[0].Name
+	data, err := s.Volumes.Data(name)
+	if err != nil {
+		return datacall.Reply{}, err
+	}
+	dir := filepath.Join(s.Volumes.TransferDir(req.Transfer), "manifests", name)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return datacall.Reply{}, err
+	}
+	pass := transfer.Pass{Point: s.point, Source: data.Path, After: filepath.Join(dir, strconv.Itoa(req.Pass)), Still: req.Still}
+	if req.Pass > 0 {
+		pass.Before = filepath.Join(dir, strconv.Itoa(req.Pass-1))
+		defer os.Remove(pass.Before)
+	}
+	stats, err := pass.Send(ctx, out)
+	if err != nil {
+		return datacall.Reply{}, fmt.Errorf("volume %s: %w", name, err)
+	}
+	if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || req.Still && (data.SealedBy != req.Transfer || after.SealedBy != req.Transfer) {
+		return datacall.Reply{}, fmt.Errorf("volume %s was removed or used during the copy", name)
+	}
+	return datacall.Reply{Labels: data.Labels, Size: stats.Size, Changed: stats.Changed}, nil
+}
+
+// makeIncoming makes an empty directory for the data of a volume.
+func (s *Server) makeIncoming(name, id string) error {
+	dir := s.Volumes.Incoming(name, id)
+	return errors.Join(os.RemoveAll(filepath.Dir(dir)), os.MkdirAll(filepath.Dir(dir), 0o700), os.Mkdir(dir, 0o755))
+}
+
+func (s *Server) receive(ctx context.Context, req datacall.Request, in io.Reader) error {
+	name := req.Volumes[0].Name
+	if req.Pass == 0 {
+		if err := s.makeIncoming(name, req.Transfer); err != nil {
+			return err
+		}
+	}
+	if err := transfer.Receive(ctx, s.point, s.Volumes.Incoming(name, req.Transfer), in); err != nil {
+		return fmt.Errorf("volume %s: %w", name, err)
+	}
+	if !req.Still { // the final sync, for which the service waits, then has little to do
+		return syncFS(s.VolumeRoot)
+	}
+	return nil
+}
+
+func syncFS(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
+}
+
+// fetch restores volumes of a snapshot as the incoming data of a transfer.
+func (s *Server) fetch(ctx context.Context, req datacall.Request, out io.Writer) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	dir := filepath.Join(s.Volumes.TransferDir(req.Transfer), "restored")
+	if err := errors.Join(os.RemoveAll(s.Volumes.TransferDir(req.Transfer)), os.MkdirAll(dir, 0o700)); err != nil {
+		return err
+	}
+	var names []string
+	for _, v := range req.Volumes {
+		names = append(names, v.Original)
+	}
+	err := s.Restic.Open(req.Repository).Restore(ctx, req.Snapshot, names, dir, func(bytes int64) {
+		fmt.Fprint(out, bytes)
+		if err := checkRoom(dir); err != nil {
+			cancel(err)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, v := range req.Volumes {
+		from, to := filepath.Join(dir, v.Original), s.Volumes.Incoming(v.Name, req.Transfer)
+		if st, err := os.Lstat(from); err != nil || !st.IsDir() { // as a link, it would give a container the host's files
+			return fmt.Errorf("the backup has no volume %s", v.Original)
+		}
+		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.Rename(from, to)); err != nil {
+			return err
+		}
+	}
+	return syncFS(dir)
+}
+
+// checkRoom returns an error if a disk, which running services share, is nearly full.
+func checkRoom(dir string) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	if free := st.Bavail * uint64(st.Bsize); free < min(st.Blocks*uint64(st.Bsize)/20, 1<<30) {
+		return fmt.Errorf("the disk has only %s left", units.BytesSize(float64(free)))
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/engine/cgroup"
+)
+
+// ErrFrozenTooLong is the error of a Freeze whose time is up.
+var ErrFrozenTooLong = errors.New("the time limit of the freeze has passed")
+
+// writerState changes if a container has had a chance to write.
+type writerState struct {
+	run    *run
+	paused bool
+}
+
+// Freeze calls do while no container can write to the volumes, and returns for how long containers were frozen. They
+// thaw after limit even if do has not returned, and when the daemon dies. Their state stays "running", and their health
+// checks do not count. If a container has started meanwhile, Freeze returns errdefs.ErrUnavailable.
+func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Duration, do func(context.Context) error) (time.Duration, error) {
+	before, err := e.writers(ctx, volumes)
+	if err != nil {
+		return 0, err
+	}
+	var running []*Container
+	for c := range before {
+		if c.View().State.Status == container.StateRunning {
+			running = append(running, c)
+		}
+	}
+	var pause time.Duration
+	if len(running) == 0 {
+		err = do(ctx)
+	} else {
+		pause, err = whileFrozen(ctx, running, limit, do)
+	}
+	if err != nil {
+		return pause, err
+	}
+	after, err := e.writers(ctx, volumes)
+	maps.DeleteFunc(after, func(c *Container, state writerState) bool { return state == before[c] })
+	if err == nil && len(after) > 0 {
+		err = errs.Unavailablef("a container has started during the copy")
+	}
+	return pause, err
+}
+
+// writers returns the containers that may write to one of the volumes. It waits for those that are starting or stopping.
+func (e *Engine) writers(ctx context.Context, volumes []string) (map[*Container]writerState, error) {
+	all := map[*Container]writerState{}
+	writes := func(m container.MountPoint) bool {
+		return m.Type == mount.TypeVolume && m.RW && slices.Contains(volumes, m.Name)
+	}
+	for _, c := range e.all() {
+		if !slices.ContainsFunc(c.View().MountPoints(), writes) {
+			continue
+		}
+		err := c.locked(ctx, func() error {
+			all[c] = writerState{c.lastRun(), c.View().State.Status == container.StatePaused}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func whileFrozen(ctx context.Context, all []*Container, limit time.Duration, do func(context.Context) error) (time.Duration, error) {
+	var groups []cgroup.Cgroup
+	for _, c := range all {
+		groups = append(groups, c.deps.bundles.Cgroup(c.View()))
+	}
+	stopGuard, err := cgroup.ThawAtExit(groups)
+	if err != nil {
+		return 0, err
+	}
+	defer stopGuard()
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, ErrFrozenTooLong)
+	defer cancel()
+	began := time.Now()
+	thaw := sync.OnceValues(func() (time.Duration, error) {
+		var failed error
+		for i, c := range all {
+			failed = errors.Join(failed, groups[i].Thaw())
+			c.freezes.Add(1)
+		}
+		return time.Since(began), failed
+	})
+	for i, c := range all {
+		if c.freezes.Add(1); err == nil {
+			err = groups[i].Freeze(ctx)
+		}
+	}
+	if err == nil {
+		stop := context.AfterFunc(ctx, func() { _, _ = thaw() }) // do may hang in the kernel
+		if err = do(ctx); !stop() {
+			err = context.Cause(ctx)
+		}
+	}
+	pause, failed := thaw()
+	if failed != nil {
+		return pause, fmt.Errorf("%w: restart it", failed)
+	}
+	return pause, err
+}

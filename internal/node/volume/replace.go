@@ -1,0 +1,253 @@
+package volume
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// The methods in this file are the steps by which a volume leaves this host or gets other data. transfer is the id of
+// a cluster.Transfer. Each step can be repeated after a power cut.
+
+// seal keeps containers from mounting a volume.
+type seal struct {
+	Transfer string
+	Name     string // a volume that has been renamed is not sealed any more
+	Reason   string
+}
+
+func (r record) sealed() bool { return r.Sealed != nil && r.Sealed.Name == r.Name }
+
+func (r record) sealedBy(transfer string) bool { return r.sealed() && r.Sealed.Transfer == transfer }
+
+// id tells the volume from others that this host has had under its name.
+func (r record) id() string {
+	if r.ID != "" {
+		return r.ID
+	}
+	return strconv.FormatInt(r.Created.UnixNano(), 36)
+}
+
+// Changed signals that Report may have changed. Signals are coalesced, and there must be only one reader.
+func (s *Store) Changed() <-chan struct{} { return s.changed }
+
+// Report lists the named volumes for the swarm.
+func (s *Store) Report() (list []cluster.ReportedVolume, err error) {
+	s.renaming.RLock()
+	all, warnings, err := s.all()
+	s.renaming.RUnlock()
+	if err == nil && len(warnings) > 0 { // the swarm would take that volume for deleted
+		err = errors.New(warnings[0])
+	}
+	for _, r := range all {
+		if _, anonymous := r.Labels[Anonymous]; !anonymous && validName.MatchString(r.Name) {
+			list = append(list, cluster.ReportedVolume{Name: r.Name, ID: r.id(), Labels: cluster.OwnerLabels(r.Labels), External: !r.onDisk()})
+		}
+	}
+	return list, err
+}
+
+// Data describes a volume whose data is on this host's disk.
+type Data struct {
+	Path     string // a container may change what is below it
+	ID       string
+	Labels   map[string]string
+	SealedBy string // a transfer, or ""
+}
+
+// Data returns the data of a volume.
+func (s *Store) Data(name string) (Data, error) {
+	r, err := s.readLocal(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Data{}, errs.NotFoundf("it has no volume %s", name)
+	}
+	d := Data{Path: s.data(name), ID: r.id(), Labels: r.Labels}
+	if r.sealed() {
+		d.SealedBy = r.Sealed.Transfer
+	}
+	return d, err
+}
+
+func (s *Store) readLocal(name string) (record, error) {
+	if err := checkName(name); err != nil {
+		return record{}, err
+	}
+	r, err := s.read(name)
+	if err == nil && !r.onDisk() {
+		err = errs.Conflictf("its volume %s has a plugin or mount options, so its data is not on the node's disk", name)
+	}
+	return r, err
+}
+
+// edit calls do with the lock and the record of a volume. It does nothing if there is no such volume.
+func (s *Store) edit(ctx context.Context, name string, do func(record) error) error {
+	unlock, err := s.busy.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	r, err := s.readLocal(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return do(r)
+}
+
+// checkUnmounted returns errdefs.ErrUnavailable if a container has the volume mounted.
+func (s *Store) checkUnmounted(name string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id := range s.using[name] {
+		return errs.Unavailablef("volume %s is in use by the container %.12s: stop it", name, id)
+	}
+	return nil
+}
+
+// Seal keeps containers from mounting a volume, if this host has it. They get reason in the error.
+func (s *Store) Seal(ctx context.Context, name, transfer, reason string) error {
+	return s.edit(ctx, name, func(r record) error {
+		if err := s.checkUnmounted(name); err != nil {
+			return err
+		}
+		r.Sealed = &seal{Transfer: transfer, Name: name, Reason: reason}
+		return s.save(r)
+	})
+}
+
+// Unseal undoes the Seal of a transfer. If transfer is empty, it undoes any.
+func (s *Store) Unseal(ctx context.Context, name, transfer string) error {
+	return s.edit(ctx, name, func(r record) error {
+		if !r.sealed() || transfer != "" && !r.sealedBy(transfer) {
+			return nil
+		}
+		r.Sealed = nil
+		return s.save(r)
+	})
+}
+
+// Drop deletes a volume if a transfer has sealed it, even if ended containers refer to it.
+func (s *Store) Drop(ctx context.Context, name, transfer string) error {
+	return s.edit(ctx, name, func(r record) error {
+		if !r.sealedBy(transfer) {
+			return nil
+		}
+		if err := s.checkMounts(name); err != nil {
+			return err
+		}
+		defer s.event(events.ActionDestroy, r, nil)
+		return s.removeDir(r)
+	})
+}
+
+// AsideName returns the name of a volume after it has been set aside.
+func AsideName(name, suffix string) string {
+	return name[:min(len(name), maxName-len(suffix))] + suffix
+}
+
+// SetAside renames a volume to its AsideName, if it has the id.
+func (s *Store) SetAside(ctx context.Context, name, id, suffix string) error {
+	return s.edit(ctx, name, func(r record) error {
+		if r.id() != id {
+			return nil
+		}
+		defer s.event(events.ActionDestroy, r, nil)
+		return s.setAside(r, suffix)
+	})
+}
+
+// setAside renames a volume, or deletes it if it is empty. The caller holds its lock.
+func (s *Store) setAside(r record, suffix string) error {
+	if err := s.checkUnmounted(r.Name); err != nil {
+		return err
+	}
+	if dir, err := os.Open(s.data(r.Name)); err == nil {
+		_, err = dir.Readdirnames(1)
+		if dir.Close(); errors.Is(err, io.EOF) {
+			return s.removeDir(r)
+		}
+	}
+	if err := unix.Renameat2(unix.AT_FDCWD, s.dir(r.Name), unix.AT_FDCWD, s.dir(AsideName(r.Name, suffix)), unix.RENAME_NOREPLACE); err != nil {
+		return &os.LinkError{Op: "rename", Old: r.Name, New: AsideName(r.Name, suffix), Err: err}
+	}
+	return atomicfile.SyncDir(s.root)
+}
+
+// TransferDir returns the directory for the files of a transfer. No container can reach it.
+func (s *Store) TransferDir(transfer string) string {
+	return filepath.Join(s.root, ".transfers", transfer)
+}
+
+func (s *Store) incomingDir(name, transfer string) string {
+	return filepath.Join(s.TransferDir(transfer), "volumes", name)
+}
+
+// Incoming returns the directory in which a transfer puts the data of a volume.
+func (s *Store) Incoming(name, transfer string) string {
+	return filepath.Join(s.incomingDir(name, transfer), "_data")
+}
+
+// Prepare makes a volume of the data in Incoming, and writes it to disk.
+func (s *Store) Prepare(name, transfer string, labels map[string]string) error {
+	data, err := os.Open(s.Incoming(name, transfer))
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	if err := unix.Syncfs(int(data.Fd())); err != nil {
+		return os.NewSyscallError("syncfs", err)
+	}
+	raw, err := json.MarshalIndent(record{Name: name, ID: transfer, Created: time.Now(), Labels: labels}, "", "  ")
+	if err != nil {
+		return err
+	}
+	dir := s.incomingDir(name, transfer)
+	return errors.Join(os.Chmod(dir, 0o701), atomicfile.Save(filepath.Join(dir, recordFile), raw))
+}
+
+// Install puts a prepared volume in its place. One that this host has under its name is set aside.
+func (s *Store) Install(ctx context.Context, name, transfer, suffix string) error {
+	unlock, err := s.busy.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	old, err := s.readLocal(name)
+	exists := err == nil
+	switch {
+	case exists && old.ID == transfer:
+		return nil
+	case !exists && !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(s.incomingDir(name, transfer), recordFile)); err != nil {
+		return errs.NotFoundf("the copy of volume %s is gone: %v", name, err)
+	}
+	defer s.event(events.ActionCreate, record{Name: name}, nil)
+	s.renaming.Lock()
+	defer s.renaming.Unlock()
+	if exists {
+		if err := s.setAside(old, suffix); err != nil {
+			return err
+		}
+	}
+	if err := os.Rename(s.incomingDir(name, transfer), s.dir(name)); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(s.root)
+}

@@ -1,0 +1,82 @@
+// Package still keeps the copies of volumes that backups read. A copy stays between two backups, so that the next
+// one only copies what has changed.
+package still
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/skep-dev/skep/internal/node/volume/transfer"
+)
+
+// Copies are the still copies of a host. They are not safe for concurrent use.
+type Copies struct {
+	// Root is on the file system of the volumes.
+	Root string
+	// RunDir is cleared by a reboot. A copy is only trusted while it has a mark there, since it is never synced.
+	RunDir string
+	// Point is an empty directory; see transfer.Pass.
+	Point string
+}
+
+// Dir returns the directory that has a copy under the name of each volume.
+func (c *Copies) Dir() string { return filepath.Join(c.Root, "volumes") }
+
+// files returns the paths of a volume's copy, of its manifest and of its mark.
+func (c *Copies) files(name string) (copy, manifest, mark string) {
+	key := fmt.Sprintf("%x", sha256.Sum256([]byte(name)))
+	return filepath.Join(c.Dir(), name), filepath.Join(c.Root, key), filepath.Join(c.RunDir, key)
+}
+
+// Update brings the copy of a volume up to date. frozen means that nothing writes to source meanwhile.
+func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (transfer.Stats, error) {
+	dest, manifest, mark := c.files(name)
+	pass := transfer.Pass{Point: c.Point, Source: source, Before: manifest, After: manifest + ".new", Still: frozen}
+	if os.Remove(mark) != nil {
+		pass.Before = ""
+		if err := errors.Join(c.Remove(name), os.MkdirAll(dest, 0o700), os.MkdirAll(c.RunDir, 0o700)); err != nil {
+			return transfer.Stats{}, err
+		}
+	}
+	stats, err := pass.Copy(ctx, dest)
+	if err != nil {
+		return stats, err
+	}
+	if err := os.Rename(pass.After, manifest); err != nil {
+		return stats, err
+	}
+	return stats, os.WriteFile(mark, nil, 0o600)
+}
+
+// Remove deletes the copy of a volume.
+func (c *Copies) Remove(name string) (err error) {
+	dest, manifest, mark := c.files(name)
+	for _, path := range []string{mark, manifest, manifest + ".new", dest} {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	return err
+}
+
+// unused is how long a copy is kept without a backup. It covers a weekly schedule.
+const unused = 8 * 24 * time.Hour
+
+// Sweep deletes the copies that are incomplete or unused, and those of volumes that do not exist.
+func (c *Copies) Sweep(exists func(name string) bool) error {
+	entries, err := os.ReadDir(c.Dir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		_, _, mark := c.files(e.Name())
+		if st, missing := os.Stat(mark); missing != nil || time.Since(st.ModTime()) > unused || !exists(e.Name()) {
+			err = errors.Join(err, c.Remove(e.Name()))
+		}
+	}
+	return err
+}
