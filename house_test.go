@@ -27,7 +27,7 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
-	"hooks", "follow", "autoscale", "localca", "conditions"}
+	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup"}
 
 type importRule struct {
 	name string
@@ -70,7 +70,7 @@ var packages = []importRule{
 	{"filters", nil, "it parses filters; the packages that list objects apply them"},
 	{"runtime", nil, "the shim and the logger are programs of their own that must stay small"},
 	{"store", []string{"cluster"}, "it holds the objects; other packages decide how they change"},
-	{"slot", []string{"cluster"}, "it interprets specs and tasks, wherever they are stored"},
+	{"slot", []string{"cluster", "confine"}, "it interprets specs and tasks, wherever they are stored"},
 	{"reconcile", []string{"cluster", "store"}, "it drives the loops, whatever they do"},
 	{"services", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
 	{"rollout", []string{"cluster", "store", "slot", "reconcile"}, "a control loop is a plan over the store"},
@@ -87,6 +87,13 @@ var packages = []importRule{
 	{"carotation", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store"},
 	{"localca", []string{"cluster", "store", "reconcile", "gateway"}, "a control loop is a plan over the store; this one writes files that gateways read"},
 	{"volumes", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one calls CSI plugins by an interface"},
+	{"placement", []string{"cluster", "store", "slot", "reconcile", "datacall"}, "a control loop is a plan over the store; this one has nodes copy volumes"},
+	{"backup", []string{"cluster", "store", "slot", "reconcile", "datacall", "restic"}, "a control loop is a plan over the store; this one runs restic"},
+	{"data", []string{"calls", "cluster", "confine", "store", "slot", "reconcile", "placement", "backup", "datacall", "restic"},
+		"it writes requests for moves and backups, which the loops carry out"},
+	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
+	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
+	{"dataserver", []string{"cluster", "datacall", "restic", "engine", "image", "volume"}, "it does the steps that managers ask for"},
 	{"leader", nil, "it starts and stops loops, whatever they do"},
 	{"raftlog", []string{"store", "atomicfile", "boltfile"}, "it replicates entries and does not interpret them"},
 	{"pki", []string{"atomicfile"}, "it issues and checks certificates; other packages decide who may join"},
@@ -101,12 +108,12 @@ var packages = []importRule{
 	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
 	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "limits", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
 	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control",
-		"gateways", "grants", "dispatch", "leader", "atomicfile"}, loops...),
+		"gateways", "grants", "data", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
 	{"image", []string{"filters"}, "it stores the images of one host"},
 	{"build", []string{"boltfile", "image", "network"}, "it makes images and does not run containers of users"},
-	{"volume", []string{"atomicfile", "filters", "hostinfo"}, "it stores the volumes of one host"},
+	{"volume", []string{"atomicfile", "cluster", "engine", "filters", "hostinfo"}, "it stores the volumes of one host; of engine it uses the views"},
 	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},
 	{"csi", []string{"cluster", "atomicfile"}, "it calls plugins as it is told to"},
 	{"engine", []string{"confine", "eventbus", "cluster", "history", "traffic", "atomicfile", "boltfile", "filters", "runtime", "image", "network", "hostinfo"}, "it runs containers and does not know the swarm"},
@@ -118,7 +125,7 @@ var packages = []importRule{
 	{"networks", nil, "it lists the networks of host and swarm by interfaces"},
 	{"doctor", []string{"cluster", "control", "hostinfo"}, "it checks and changes nothing"},
 	{"access", []string{"confine", "control", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
-	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "limits", "filters", "engine", "image", "hostinfo", "control", "grants", "networks", "servicelogs"}, "it translates requests and answers; the membership in a swarm is behind an interface"},
+	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "limits", "filters", "engine", "image", "hostinfo", "control", "data", "grants", "networks", "servicelogs"}, "it translates requests and answers; the membership in a swarm is behind an interface"},
 	{"metrics", []string{"cluster", "store", "control", "engine"}, "it reads what other packages have"},
 	{"rawapi", nil, "it sends requests and does not know the routes"},
 	{"loglines", nil, "it splits the logs that other packages request"},
@@ -143,7 +150,7 @@ var indirect = []struct {
 	why    string
 }{
 	{loops, loops, "loops share the store only, so that each can be planned, tested and restarted alone"},
-	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "swarm/"}, "a loop is a plan over the store"},
+	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "swarm/"}, "a loop is a plan over the store"},
 	{[]string{"node/"}, []string{"manager/", "swarm/", "front/"}, "a node acts on what it is told and never reads the replicated state"},
 	{[]string{"manager/", "swarm/"}, []string{"node/", "front/"}, "a manager must work without an engine"},
 	{[]string{"httpapi"}, []string{"membership", "dispatch", "gossip", "agent", "leader"}, "the API uses interfaces, so that it also serves a daemon without a swarm"},

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
+	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
@@ -42,6 +43,7 @@ type components struct {
 	usage    *history.Recorder
 	traffic  *traffic.Node
 	gateway  *feedserver.Server
+	data     *dataserver.Server
 	events   *eventbus.Bus
 	engine   *engine.Engine
 	images   *image.Store
@@ -135,6 +137,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		Dir: filepath.Join(c.ExecRoot, "gateway"), Images: r.images, Storage: r.link.Storage, Traffic: r.traffic, Log: log.With("component", "gateway"),
 	})
 	r.closers = append(r.closers, r.gateway.Close)
+	r.data = newDataServer(c, r, log.With("component", "data"))
 	r.usage = history.NewRecorder(r.engine.Counters)
 	r.builds = build.New(build.Config{
 		Root: filepath.Join(c.DataRoot, "build"), Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,

@@ -181,6 +181,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		return nil
 	})
 	group.Go(func() error { return node.Run(inSwarm) })
+	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
 	group.Go(func() error { return swarmEvents(node, parts).Run(ctx) })
 	if os.Getenv("GOGC") == "" {
 		group.Go(func() error { return gctune.Tune(ctx) })
@@ -191,7 +192,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
 		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
-		Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
+		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 	}
 	limited := newClients(c, &host, node, parts, log)
 	if err := limited.serve(ctx, group, &l.now, api); err != nil {

@@ -20,6 +20,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/doctor"
 	"github.com/skep-dev/skep/internal/front/httpapi"
@@ -70,7 +71,9 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			servicelogs.Kind:      servicelogs.Serve(r.engine),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
 		},
-		Accept:           map[string]func(net.Conn){kindAPI: managers.Add},
+		Accept:           map[string]func(net.Conn){kindAPI: managers.Add, datacall.Kind: r.data.Accept},
+		Restic:           r.data.Restic,
+		Connected:        r.data.Connected,
 		Plugins:          r.host.Plugins,
 		Volumes:          kept,
 		Registry:         remoteDigest(r.images),

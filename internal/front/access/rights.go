@@ -31,6 +31,7 @@ const (
 	OnVolume
 	OnSecret
 	OnConfig
+	OnData  // the volumes and backups of all nodes, which the leader checks; see Request.Rights
 	OnImage // images belong to no stack: those of the client's containers
 )
 
@@ -155,6 +156,23 @@ var rights = map[string]Right{
 	"POST /skep/gateway/retry":          {operate, Whole},
 	"POST /skep/gateway/certificates":   {admin, Whole},
 	"DELETE /skep/gateway/certificates": {admin, Whole},
+
+	"GET /skep/volumes":                  {read, OnList},
+	"POST /skep/volumes/{name}/move":     {operate, OnData},
+	"GET /skep/transfers":                {read, OnList},
+	"GET /skep/backups":                  {read, OnList},
+	"POST /skep/services/{id}/backup":    {operate, OnService},
+	"POST /skep/backups/{id}/restore":    {operate, OnData},
+	"GET /skep/backups/{id}/dump":        {operate, OnData},
+	"POST /skep/backups/run":             {operate, Whole},
+	"POST /skep/backups/check":           {operate, Whole},
+	"POST /skep/backups/prune":           {admin, Whole},
+	"GET /skep/backup-targets":           {admin, Whole},
+	"POST /skep/backup-targets":          {admin, Whole},
+	"DELETE /skep/backup-targets/{name}": {admin, Whole},
+	"GET /skep/recovery":                 {admin, Whole},
+	"POST /skep/recovery":                {admin, Whole},
+	"POST /skep/recovery/start":          {admin, Whole},
 
 	"GET /secrets":              {read, OnList},
 	"GET /secrets/{id}":         {read, OnSecret},

@@ -45,7 +45,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
-		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job:
+		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, cluster.TransferStatus:
 		// They describe the object that has been checked.
 	case container.PruneReport, image.PruneReport, network.PruneReport, volume.PruneReport, []image.DeleteResponse,
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
@@ -115,7 +115,7 @@ func (r view) showList(ctx context.Context, answer any) any {
 			return slices.ContainsFunc(mine, func(c container.Summary) bool { return c.ImageID == i.ID })
 		})
 	}
-	return nil
+	return r.showData(answer)
 }
 
 // only returns a new list with the objects that are the client's.

@@ -21,9 +21,9 @@ import (
 // The functions in this file tell two parts of a spec from the rest: the program, which is what its tasks run, and the pacing,
 // which is how many there are, when they run and how they are replaced. A new field or label belongs to neither.
 
-// programLabels begin the labels that decide which image or command runs, or which requests it gets.
+// programLabels begin the labels that decide which image or command runs, which requests it gets, or what happens to its data.
 var programLabels = []string{
-	labels.Follow, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
+	labels.Backup, labels.KeepData, labels.Follow, labels.HookPre, labels.HookPost, labels.SecretEnv, labels.Weight,
 	"gantry.", "shepherd.", "com.centurylinklabs.watchtower.", "swarmpit.",
 }
 

@@ -62,6 +62,8 @@ func nameOf(r *http.Request, v any) string {
 		return v.Name
 	case *network.CreateRequest:
 		return v.Name
+	case *cluster.TargetRequest:
+		return v.Name
 	case *cluster.Grant:
 		return v.Name + " " + v.Flags()
 	case *sockets.Socket:

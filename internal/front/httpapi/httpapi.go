@@ -56,6 +56,8 @@ type Server struct {
 	Control func() (Control, error)
 	// Gateway returns the calls about the gateway, or an error if this node is not a manager.
 	Gateway func() (Gateway, error)
+	// Data returns the calls about the volumes of all nodes and their backups, or an error if this node is not a manager.
+	Data func() (Data, error)
 	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.
 	Grants  func() (Grants, error)
 	Logs    TaskLogs

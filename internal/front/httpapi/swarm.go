@@ -24,6 +24,7 @@ type Member interface {
 	Backup(ctx context.Context, w io.Writer) error
 	// Restore creates a swarm from a backup. It uses only the addresses in req.
 	Restore(ctx context.Context, r io.Reader, req swarm.InitRequest) (nodeID string, err error)
+	Recover(ctx context.Context, req cluster.RecoveryRequest) (cluster.RecoveryPlan, error)
 }
 
 // UpdateFlags says which tokens and keys are rotated with an update of the swarm.
@@ -55,6 +56,7 @@ func (h *swarmHandlers) routes() []route {
 		{"POST /swarm/unlock", writes, slow, tiny, h.unlock},
 		{"POST /swarm/backup", reads, streaming, 0, h.backup},
 		{"POST /swarm/restore", writes, streaming, 0, h.restore},
+		{"POST /skep/recovery", writes, slow, spec, h.recover},
 		{"POST /swarm/check", reads, slow, huge, h.check},
 	}
 }
@@ -168,6 +170,22 @@ func (h *swarmHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return writeJSON(w, r, http.StatusOK, id)
+}
+
+// recover creates a swarm from a backup target.
+func (h *swarmHandlers) recover(w http.ResponseWriter, r *http.Request) error {
+	var req cluster.RecoveryRequest
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	if err := h.checkListen(r, req.ListenAddr); err != nil {
+		return err
+	}
+	plan, err := h.member.Recover(r.Context(), req)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, http.StatusOK, plan)
 }
 
 // check validates networks, secrets, configs and services and creates none of them.

@@ -95,9 +95,10 @@ func (s *Server) clusterRoutes() []route {
 	services := serviceHandlers{func() (Services, error) { return s.Control() }, s.Logs}
 	jobs := jobHandlers{func() (Jobs, error) { return s.Control() }}
 	gateway := gatewayHandlers{s.Gateway}
+	data := dataHandlers{s.Data}
 	tasks := taskHandlers{func() (Tasks, error) { return s.Control() }, s.Logs}
 	return slices.Concat(
-		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), tasks.routes(),
+		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
 		secretRoutes(func() (Secrets, error) { return s.Control() }),
 		configRoutes(func() (Configs, error) { return s.Control() }),
 	)

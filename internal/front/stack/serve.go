@@ -95,9 +95,10 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 			}
 		case swarm.UpdateStateUpdating:
 			st.Probation = maxMonitor // the swarm may still pause it or roll it back
-			if cluster.HookUnplaced(u.Message) || strings.HasPrefix(u.Message, cluster.WaitsForAllocation) {
+			if cluster.HookUnplaced(u.Message) || strings.HasPrefix(u.Message, cluster.WaitsForAllocation) ||
+				strings.HasPrefix(u.Message, cluster.DataCannotGo) {
 				st.Why, st.GiveUpAfter, st.FailedTask = "is "+u.Message, pendingTimeout, nil
-			} else if cluster.HookWaits(u.Message) {
+			} else if cluster.HookWaits(u.Message) || u.Message == cluster.WaitsForMove {
 				st.Why = "is " + u.Message
 			}
 		case swarm.UpdateStateRollbackStarted:
@@ -168,6 +169,8 @@ func (st *serviceStatus) place(s swarm.Service, tasks []swarm.Task, failures int
 	switch {
 	case last >= 0 && failures >= maxFailures:
 		st.setWhy(tasks[last], fmt.Sprintf("has ended %d times: %s", failures, reason(tasks[last])), immediately)
+	case t.Status.State == swarm.TaskStatePending && strings.HasPrefix(t.Status.Err, cluster.WaitsFor): // for its volumes
+		st.setWhy(t, t.Status.Err, 0)
 	case (t.Status.State == swarm.TaskStatePending || t.Status.State == swarm.TaskStateNew) && t.Status.Err != "": // it waits for a node, or for a subnet
 		st.setWhy(t, "waits: "+t.Status.Err, pendingTimeout)
 	case last >= 0 && t.DesiredState == swarm.TaskStateReady && restartDelay(s) >= defaultTimeout:

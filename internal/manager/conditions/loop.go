@@ -25,13 +25,17 @@ type Loop struct {
 	Health   *health.Board
 	// Outages returns what gateways have reported to this manager, by the names of services. It may be nil.
 	Outages func(store.View) map[string]string
+
+	withData reconcile.ServiceSet
 }
 
 // Run sets and clears conditions until ctx ends.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.Health.DropServices()
-	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster)
+	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster,
+		store.KindLocalVolume, store.KindTransfer, store.KindBackupTarget, store.KindBackup)
 	defer stop()
+	l.withData = reconcile.ServiceSet{Has: hasData}
 	memo, failing := reconcile.NewMemo(), map[string]details{}
 	for {
 		var due <-chan time.Time
@@ -83,6 +87,19 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	}
 	expiring, next := expiringSecrets(now, v)
 	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
+	for _, s := range l.withData.In(v) {
+		detail, at := backups(now, v, s)
+		for kind, detail := range (details{health.Data: data(v, s), health.Backup: detail}) {
+			if detail != "" {
+				byKind[kind][s.Spec.Name] = detail
+			}
+		}
+		again = reconcile.Sooner(again, at)
+	}
+	ofTargets, at := swarmBackups(now, v)
+	l.Health.Replace(health.SwarmBackup, ofTargets)
+	l.Health.Replace(health.Recovery, recovery(v))
+	again = reconcile.Sooner(again, at)
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])
 	}

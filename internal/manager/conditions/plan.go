@@ -1,5 +1,5 @@
-// Package conditions reports the services whose replicas, update, schedule, followed image, hook or scaling fail. Every
-// manager runs it.
+// Package conditions reports the services whose replicas, update, schedule, followed image, hook, scaling, data or backups
+// fail. Every manager runs it.
 //
 // It reads only the replicated state, so all managers show the same and a change of the leader loses nothing. A loop
 // records in the service what only the leader can know, such as the error of a registry. The exception is what

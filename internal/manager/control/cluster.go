@@ -131,6 +131,9 @@ func (a swarmObject) updated(ctx context.Context, v store.View, r updateSwarm) (
 	if (merged.EncryptionConfig.AutoLockManagers || len(merged.CAConfig.ExternalCAs) > 0) && v.Format() < store.FormatSecond {
 		return nil, errs.Unavailablef("autolock and external CAs need a newer skep on every manager")
 	}
+	if merged.Labels[labels.KeepData] != c.Spec.Labels[labels.KeepData] && v.Format() < store.FormatFifth {
+		return nil, errs.Unavailablef("--keep-data needs a newer skep on every manager")
+	}
 	merged.CAConfig.ExternalCAs = signFor(c.RootCA.Cert, merged.CAConfig.ExternalCAs)
 	root, err := a.nextRoot(ctx, merged.CAConfig)
 	if err != nil {
@@ -224,6 +227,7 @@ func mergeSpec(cur, by swarm.Spec) swarm.Spec {
 func specViolations(s swarm.Spec) (found violations) {
 	_, err := cluster.Underlay(&s)
 	found.add(err)
+	found.add(labels.Parse(s.Labels).Err(labels.KeepData))
 	if p := s.Dispatcher.HeartbeatPeriod; p < 0 {
 		found.add(invalid("heartbeat time period cannot be a negative duration"))
 	} else if p > time.Hour {
@@ -385,4 +389,13 @@ func Restored(v store.View, place string, f Founding, now time.Time) []store.Cha
 		Manager: &cluster.Manager{RaftID: f.NodeID, Addr: f.Addr},
 		Status:  cluster.NodeStatus{State: swarm.NodeStateUnknown},
 	}))
+}
+
+// ForgetNodes returns the changes that remove all nodes of a lost swarm, and notes them in c.
+func ForgetNodes(v store.View, c *cluster.Cluster, now time.Time) (changes []store.Change) {
+	for _, n := range v.Nodes() {
+		forgetNode(c, n, now)
+		changes = append(changes, store.Nodes.Delete(n))
+	}
+	return changes
 }

@@ -104,6 +104,7 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 		}
 	}
 	showAutomation(&out, v, s)
+	showMove(&out, v, s)
 	return out
 }
 

@@ -27,6 +27,7 @@ func (d *draft) checkOwnLabels() {
 	if _, has := d.spec.Labels[labels.HTTPLogin]; has && d.v.Format() < store.FormatFourth {
 		d.add(errs.Unavailablef("the label %s (--http-login) needs a newer skep on every manager: an older one would admit all clients", labels.HTTPLogin))
 	}
+	d.checkDataLabels()
 }
 
 func containerLabels(s *swarm.ServiceSpec) map[string]string {

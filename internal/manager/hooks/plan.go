@@ -125,7 +125,7 @@ func jobSpec(id string, of *swarm.ServiceSpec, command []string) *swarm.ServiceS
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
 	}
 	spec.Labels = map[string]string{labels.HookOf: id} // with the label of the stack, a deploy would remove it
-	for _, name := range []string{labels.SecretEnv, labels.Author} {
+	for _, name := range []string{labels.SecretEnv, labels.Author, labels.KeepData} {
 		if value := of.Labels[name]; value != "" {
 			spec.Labels[name] = value
 		}

@@ -22,6 +22,7 @@ type Memo struct {
 	tasks    Changes
 	services ServiceChanges
 	volumes  []*cluster.Volume
+	local    []*cluster.LocalVolume
 	gone     []*cluster.Task // deleted since the last pass
 	// touched has the services to check in this pass, unless all are checked.
 	touched map[string]bool
@@ -112,6 +113,20 @@ func (m *Memo) followVolumes(v store.View) {
 	for _, o := range slices.Concat(changed, gone) {
 		for _, p := range o.Published {
 			m.touch(v.TasksOn(p.NodeID))
+		}
+	}
+	local := store.LocalVolumes.List(v)
+	written, _ := store.Diff(m.local, local, func(o *cluster.LocalVolume) string { return o.Name })
+	m.local = local
+	for _, o := range written {
+		nodes := []string{o.Home}
+		if o.Hold != nil {
+			nodes = o.Hold.Nodes
+		}
+		for _, id := range nodes {
+			if id != "" {
+				m.touch(v.TasksOn(id))
+			}
 		}
 	}
 }
@@ -205,7 +220,7 @@ func (m *Memo) due(now time.Time, v store.View) []*cluster.Service {
 // because it no longer meets their constraints or an update has waited for it.
 func mayLeaveNode(svc *cluster.Service) bool {
 	r := cluster.ReservationsOf(svc.Spec)
-	return svc.Update != nil || svc.Previous != nil || len(cluster.ConstraintsOf(svc.Spec)) > 0 || r.NanoCPUs > 0 || r.MemoryBytes > 0 || len(r.GenericResources) > 0
+	return len(cluster.NamedVolumes(svc.Spec)) > 0 || svc.Update != nil || svc.Previous != nil || len(cluster.ConstraintsOf(svc.Spec)) > 0 || r.NanoCPUs > 0 || r.MemoryBytes > 0 || len(r.GenericResources) > 0
 }
 
 // looksAtAllNodes reports whether nodes without a task of the service matter to it: if it is

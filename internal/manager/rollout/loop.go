@@ -24,7 +24,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	seen, memo := NewMemory(time.Now()), reconcile.NewMemo()
 	return reconcile.Loop{
 		Name: "rollout", Store: l.Store, Log: l.Log,
-		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode},
+		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindLocalVolume},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()

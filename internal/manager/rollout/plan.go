@@ -216,12 +216,15 @@ func (r *rollout) policy(t *cluster.Task) slot.Restart {
 	return slot.RestartOf(nil)
 }
 
-// frozen reports whether a task must not be replaced now: the state of its node is unknown, or
-// users have paused the node.
+// frozen reports whether a task must not be replaced now: the state of its node is unknown, users
+// have paused the node, or its data has yet to move.
 func (r *rollout) frozen(t *cluster.Task) bool {
 	n := r.v.Node(t.NodeID)
 	if n == nil {
 		return t.NodeID != "" // package services moves it
+	}
+	if slot.AwaitsMove(r.v, t) {
+		return true
 	}
 	return n.Status.State != swarm.NodeStateReady || (n.Draining() || t.Slot == 0 && n.Paused()) && !cluster.IsGateway(r.svc.Spec)
 }

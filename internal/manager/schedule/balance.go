@@ -150,7 +150,7 @@ func (b *balancer) move(s *balance) []store.Change {
 	}
 	movers := map[*host]*cluster.Task{}
 	for _, t := range s.steady {
-		if b.settled(t.CreatedAt, settling) {
+		if b.settled(t.CreatedAt, settling) && !slices.ContainsFunc(slot.Uses(b.v, t), func(u slot.Use) bool { return u.Own || u.Keep }) {
 			movers[b.hosts[t.NodeID]] = t
 		}
 	}

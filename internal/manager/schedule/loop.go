@@ -22,7 +22,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	counts := newLedger()
 	return reconcile.Loop{
 		Name: "schedule", Store: l.Store, Log: l.Log,
-		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume},
+		Kinds: []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume,
+			store.KindLocalVolume, store.KindTransfer, store.KindCluster},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()

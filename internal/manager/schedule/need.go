@@ -29,6 +29,7 @@ type requirements struct {
 	maxReplicas int
 	spread      []string // descriptors of the spread preferences
 	volumes     []mount.Mount
+	named       bool // the tasks have named volumes on their node
 	anyNode     bool // drained and paused nodes can run the tasks too
 	refs        int
 }
@@ -60,6 +61,7 @@ func needOf(spec *swarm.ServiceSpec) *requirements {
 		n.reads = store.FormatSecond // older nodes would publish the ports at all addresses and to all clients
 	}
 	n.volumes = cluster.VolumeMounts(spec.TaskTemplate.ContainerSpec)
+	n.named = len(cluster.NamedVolumes(spec)) > 0
 	n.plugins = pluginsOf(&spec.TaskTemplate)
 	rights, err := cluster.RightsOf(&spec.TaskTemplate)
 	n.gates, n.unreadable = rights.Permissions(), n.unreadable || err != nil
@@ -126,6 +128,7 @@ const (
 	platform
 	forbidden
 	older
+	olderData // only for transfers
 	portTaken
 	replicas
 	volumes

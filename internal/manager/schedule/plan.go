@@ -3,7 +3,8 @@
 // label labels.Rebalance it also moves tasks to better nodes. The leader runs it.
 //
 // It writes the node and the state ASSIGNED of tasks, the reason why a task waits, the end of
-// waiting tasks that are no longer wanted, and the replacements of tasks that move.
+// waiting tasks that are no longer wanted, the replacements of tasks that move, the first home of
+// volumes and the node of transfers.
 package schedule
 
 import (
@@ -16,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -45,6 +47,10 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 		case t.Desired > cluster.StateRunning:
 			todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StateShutdown, Message: obsolete}))
 		case t.Status.State != cluster.StatePending:
+		case v.Recovery() != nil:
+			if t.Status.Err != recovering {
+				todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: recovering}))
+			}
 		case t.NodeID != "":
 			preassigned = append(preassigned, t)
 		default:
@@ -57,7 +63,7 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	}
 	byAge(preassigned)
 	slices.SortFunc(todo, func(a, b []store.Change) int { return strings.Compare(a[0].ID, b[0].ID) })
-	p := &planner{ledger: l, v: v, todo: todo, scratch: newScratch(waitingIn(groups))}
+	p := &planner{ledger: l, now: now, v: v, todo: todo, claimed: map[string]string{}, scratch: newScratch(waitingIn(groups))}
 	p.todo = slices.Grow(p.todo, p.left)
 	l.tentative = slices.Grow(l.tentative, p.left)
 	for _, t := range preassigned {
@@ -69,6 +75,7 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	for _, g := range p.unplaced { // last, so that the amounts of free resources are final
 		p.explainAll(g)
 	}
+	p.placeTransfers()
 	return p.todo
 }
 
@@ -101,8 +108,11 @@ func byAge(tasks []*cluster.Task) {
 
 type planner struct {
 	*ledger
+	now  time.Time
 	v    store.View
 	todo reconcile.Todo
+	// claimed has the homes that this pass has given to volumes, by name.
+	claimed map[string]string
 	// unplaced has the tasks that found no node. One that was created for a node is a group of its own.
 	unplaced []group
 	scratch
@@ -155,6 +165,12 @@ func (p *planner) confirm(t *cluster.Task) {
 	}
 	of := version{t.ServiceID, t.SpecVersion}
 	n := p.need(of, p.v)
+	if n.named {
+		if why := p.held(slot.Uses(p.v, t)); why != "" {
+			p.explain(t, why, n)
+			return
+		}
+	}
 	if n.obstacleOn(h, p.running(t.ServiceID, h)) != none {
 		p.unplaced = append(p.unplaced, group{of, []*cluster.Task{t}})
 		return
@@ -183,18 +199,24 @@ func (l *ledger) assume(h *host, of version, n *requirements) {
 // other tasks says why.
 func (p *planner) place(g *group) {
 	n := p.need(g.of, p.v)
-	var hosts []*host
-	if len(n.spread) > 0 {
-		hosts = p.spreadEvenly(g.of, n, len(g.tasks))
-	} else {
-		hosts = p.leastLoaded(g.of, n, len(g.tasks))
+	if n.named {
+		g.tasks = p.placeWithData(g, n)
 	}
+	hosts := p.selectHosts(g.of, n, len(g.tasks))
 	for i, h := range hosts {
 		p.todo = append(p.todo, p.assign(g.tasks[i], h, n))
 	}
 	if left := g.tasks[len(hosts):]; len(left) > 0 {
 		p.unplaced = append(p.unplaced, group{g.of, left})
 	}
+}
+
+// selectHosts selects hosts for up to count tasks, and adds the tasks to the ledger.
+func (p *planner) selectHosts(of version, n *requirements, count int) []*host {
+	if len(n.spread) > 0 {
+		return p.spreadEvenly(of, n, count)
+	}
+	return p.leastLoaded(of, n, count)
 }
 
 // explainAll writes why the tasks of a group wait: Docker's text, and then which resources are short.
@@ -235,19 +257,21 @@ func (p *planner) explain(t *cluster.Task, why string, n *requirements) {
 func (p *planner) fitsInstead(t *cluster.Task, n *requirements) bool {
 	for _, o := range p.v.TasksAt(t.ServiceID, t.Key()) {
 		k := p.tasks[o.ID]
-		if o.ID == t.ID || k == nil || !k.active {
-			continue
-		}
-		was := *k
-		p.drop(k)
-		fits := n.obstacleOn(was.host, p.running(t.ServiceID, was.host)) == none
-		*k = was
-		p.add(k)
-		if fits {
+		if o.ID != t.ID && k != nil && k.active && p.fitsWithout(k, t, n) {
 			return true
 		}
 	}
 	return false
+}
+
+// fitsWithout reports whether a task would fit on the host of k, if k had ended.
+func (p *planner) fitsWithout(k *taskUsage, t *cluster.Task, n *requirements) bool {
+	was := *k
+	p.drop(k)
+	fits := n.obstacleOn(was.host, p.running(t.ServiceID, was.host)) == none
+	*k = was
+	p.add(k)
+	return fits
 }
 
 // leastLoaded selects hosts for up to count tasks: those with the fewest tasks of the service, then
@@ -345,6 +369,7 @@ var reasons = [obstacles][2]string{
 	platform:    {"unsupported platform on 1 node", "unsupported platform on %d nodes"},
 	forbidden:   {"1 node does not allow it (" + labels.Allow + ")", "%d nodes do not allow it (" + labels.Allow + ")"},
 	older:       {"1 node runs an older skep, which would publish ports at every address", "%d nodes run an older skep, which would publish ports at every address"},
+	olderData:   {"1 node runs an older skep", "%d nodes run an older skep"},
 	portTaken:   {"host-mode port already in use on 1 node", "host-mode port already in use on %d nodes"},
 	replicas:    {"max replicas per node limit exceed", "max replicas per node limit exceed"},
 	volumes:     {"cannot fulfill requested CSI volume mounts on 1 node", "cannot fulfill requested CSI volume mounts on %d nodes"},

@@ -22,7 +22,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	memo := reconcile.NewMemo()
 	return reconcile.Loop{
 		Name: "services", Store: l.Store, Log: l.Log,
-		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume},
+		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume, store.KindLocalVolume, store.KindCluster},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			todo, again := Plan(now, l.Store.View(), memo)

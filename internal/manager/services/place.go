@@ -16,7 +16,7 @@ type verdict int
 const (
 	fine     verdict = iota
 	ended            // it has ended
-	stranded         // its node is down, removed or drained, or has rebooted, so it must be replaced
+	stranded         // its node is down, removed, drained or has rebooted, or its volume is held, so it must be replaced
 	leaving          // its node is drained, but it stays until its replacement serves
 	misfit           // its node does not meet the requirements any more
 )
@@ -30,8 +30,10 @@ func (s *servicePlan) judge(t *cluster.Task) verdict {
 	switch {
 	case t.Status.State.Terminal():
 		return ended
-	case placed && n.Down():
+	case placed && n.Down(), slot.Held(s.v, t):
 		return stranded
+	case placed && slot.AwaitsMove(s.v, t):
+		return fine
 	case placed && n.Draining() && t.Status.State == cluster.StateRunning && s.startFirst():
 		return leaving
 	case placed && n.Draining():

@@ -48,11 +48,15 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
+	return mgr.writeState(ctx, w)
+}
+
+func (mgr *manager) writeState(ctx context.Context, w io.Writer) error {
 	state, err := mgr.control.Backup(ctx)
 	if err != nil {
 		return err
 	}
-	b, err := json.Marshal(note{Node: n.NodeID(), Made: time.Now().UTC()})
+	b, err := json.Marshal(note{Node: mgr.m.id.Peer().NodeID, Made: time.Now().UTC()})
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/data"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
@@ -40,6 +41,15 @@ func (n *Node) Gateways() (*gateways.API, error) {
 		return nil, err
 	}
 	return mgr.gateways, nil
+}
+
+// Data returns the calls about the data of volumes. Its errors are those of Control.
+func (n *Node) Data() (*data.API, error) {
+	mgr, err := n.manager()
+	if err != nil {
+		return nil, err
+	}
+	return mgr.data, nil
 }
 
 // Info returns the Swarm section of GET /info. It never blocks.

@@ -22,10 +22,12 @@ import (
 	"github.com/skep-dev/skep/internal/limit/limits"
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/autoscale"
+	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/carotation"
 	"github.com/skep-dev/skep/internal/manager/conditions"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/cron"
+	"github.com/skep-dev/skep/internal/manager/data"
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/gc"
@@ -35,6 +37,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/leader"
 	"github.com/skep-dev/skep/internal/manager/lease"
 	"github.com/skep-dev/skep/internal/manager/localca"
+	"github.com/skep-dev/skep/internal/manager/placement"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/rollout"
 	"github.com/skep-dev/skep/internal/manager/schedule"
@@ -66,17 +69,19 @@ type manager struct {
 	m *member
 	// founding means that this manager creates the swarm. It is not set if the manager was demoted
 	// and promoted later.
-	founding bool
-	store    *store.Store
-	raft     *raftlog.Log
-	keys     *raftlog.Keys // of Raft
-	opened   chan struct{} // closed when raft is set
-	port     *clusterport.Port
-	server   *dispatch.Server
-	control  *control.API
-	grants   *grants.API
-	gateways *gateways.API
-	load     *autoscale.Load
+	founding  bool
+	store     *store.Store
+	raft      *raftlog.Log
+	keys      *raftlog.Keys // of Raft
+	opened    chan struct{} // closed when raft is set
+	port      *clusterport.Port
+	server    *dispatch.Server
+	control   *control.API
+	grants    *grants.API
+	gateways  *gateways.API
+	data      *data.API
+	placement *placement.Loop
+	load      *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
 	// replacedBy receives the manager that announces to have replaced this swarm; capacity 1.
@@ -200,6 +205,8 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	mgr.gateways.Tail = m.cfg.Tail
+	mgr.placement = &placement.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
+	mgr.data = data.New(mgr.control.Calls, data.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.placement.Progress})
 	return mgr, nil
 }
 
@@ -397,6 +404,8 @@ func (mgr *manager) loops() []leader.Loop {
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
+		mgr.placement.Run,
+		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect, Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
 		(&carotation.Loop{Store: st, Propose: propose, Issuer: pki.PublicKey, Token: newToken, GossipKey: mgr.server.GossipKey, Log: log}).Run,
 		(&localca.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&roles{store: st, raft: mgr.raft, log: log}).Run,

@@ -230,6 +230,9 @@ func (m *member) connected(err error) {
 	m.setErr(err)
 	replace(m.sessionErr, err)
 	m.agent.Connected(err == nil)
+	if err == nil && m.cfg.Connected != nil {
+		m.cfg.Connected()
+	}
 }
 
 // replace replaces the unread value in a channel of capacity 1.

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/restic"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
@@ -66,6 +67,10 @@ type Config struct {
 	Registry follow.Registry
 	// Tail reads the logs of commands around updates that have failed. Optional.
 	Tail hooks.Tail
+	// Restic runs restic for the backups of the swarm. Without it, the swarm must have no backup target.
+	Restic *restic.Runner
+	// Connected is called when a session has begun. It must not block. Optional.
+	Connected func()
 	// CheckTask returns the errors with which every node would reject a task. Optional.
 	CheckTask func(*api.TaskSpec) []error
 	// Founded is signalled when this node has created a swarm and its state can be read, before
@@ -326,6 +331,14 @@ func (n *Node) Storage(ctx context.Context, req cluster.StorageRequest) ([]clust
 		return nil, errNoSwarm
 	}
 	return m.client.Storage(ctx, req)
+}
+
+// ReportVolumes tells the leader which named volumes this node has. Outside of a swarm it does nothing.
+func (n *Node) ReportVolumes(ctx context.Context, volumes []cluster.ReportedVolume) error {
+	if m := n.cur.Load(); m != nil {
+		return m.client.ReportVolumes(ctx, volumes)
+	}
+	return nil
 }
 
 // Detach releases the address of such a container. Idempotent.

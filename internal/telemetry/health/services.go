@@ -29,6 +29,18 @@ var (
 	Hook = Kind{"service-hook", slog.LevelWarn, aboutService + "%[2]s; the next update or deploy tries again"}
 	// Scale means that the running tasks cannot follow the load. The detail is the reason.
 	Scale = Kind{"service-scale", slog.LevelWarn, aboutService + "it cannot scale with the load: %[2]s"}
+	// Data means that a task runs without its data, or that its data cannot move.
+	Data = Kind{"service-data", slog.LevelWarn, aboutService + "%[2]s"}
+	// Backup means that the backups of the service fail, are overdue or are damaged.
+	Backup = Kind{"service-backup", slog.LevelWarn, aboutService + "%[2]s; see 'skep backup ls %[1]s'"}
+)
+
+// The kinds of conditions of the swarm, which every manager has too.
+var (
+	// SwarmBackup is about a backup target. The detail is as for Backup.
+	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, "the swarm's state in the backup target %[1]s: %[2]s; see 'skep backup ls --all'"}
+	// Recovery is about a swarm that is being restored.
+	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
 
 // aboutService begins the text of each of these kinds. ServiceOf relies on it.
@@ -36,7 +48,7 @@ const aboutService = "service %[1]s: "
 
 // ServiceKinds returns the kinds of conditions of services.
 func ServiceKinds() []Kind {
-	return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale, Routes, UnsafeRoutes, Certificate, CertificateExpires}
+	return []Kind{Replicas, Update, Schedule, Follow, Hook, Scale, Routes, UnsafeRoutes, Certificate, CertificateExpires, Data, Backup}
 }
 
 // ServiceOf returns the service that a warning of `info` is about, and the rest of its text. For other warnings the
@@ -49,11 +61,13 @@ func ServiceOf(warning string) (name, text string) {
 	return name, text
 }
 
-// DropServices removes the conditions of services when this host stops being a manager. It logs nothing, since they have
+// DropServices removes the conditions of services and of the swarm when this host stops being a manager. It logs nothing, since they have
 // not ended.
 func (b *Board) DropServices() {
 	b.change(func() []transition {
-		maps.DeleteFunc(b.all, func(k key, _ Condition) bool { return slices.Contains(ServiceKinds(), k.kind) })
+		maps.DeleteFunc(b.all, func(k key, _ Condition) bool {
+			return slices.Contains(ServiceKinds(), k.kind) || k.kind == SwarmBackup || k.kind == Recovery
+		})
 		return nil
 	})
 }

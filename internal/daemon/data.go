@@ -1,0 +1,50 @@
+package daemon
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/skep-dev/skep/internal/front/httpapi"
+	"github.com/skep-dev/skep/internal/node/dataserver"
+	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/restic"
+	"github.com/skep-dev/skep/internal/swarm/membership"
+)
+
+// newDataServer returns this host's part of moves and backups. restic is unpacked when it is first needed.
+func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Server {
+	var (
+		mu      sync.Mutex
+		program string
+	)
+	runner := &restic.Runner{
+		CacheDir: filepath.Join(c.DataRoot, "backup", "cache"), RunDir: filepath.Join(c.ExecRoot, "data", "restic"),
+		Program: func() (_ string, err error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if program == "" {
+				program, err = runtime.UnpackRestic(filepath.Join(c.DataRoot, "backup", "program"))
+			}
+			return program, err
+		},
+	}
+	if err := os.RemoveAll(runner.RunDir); err != nil {
+		log.Warn("cannot delete the keys of an interrupted backup", "err", err)
+	}
+	return dataserver.New(dataserver.Config{
+		VolumeRoot: filepath.Join(c.DataRoot, "volumes"), RunDir: filepath.Join(c.ExecRoot, "data"),
+		Volumes: r.volumes, Engine: r.engine, Images: r.images, Restic: runner, Log: log,
+	})
+}
+
+// swarmData returns a function that returns the calls about volumes and backups, if node is a manager.
+func swarmData(node *membership.Node) func() (httpapi.Data, error) {
+	return func() (httpapi.Data, error) {
+		if _, err := started(node); err != nil {
+			return nil, err
+		}
+		return node.Data()
+	}
+}

@@ -1,0 +1,39 @@
+package access
+
+import (
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+)
+
+// Rights returns the rights of a limited client for the checks that only the leader can make, or nil; see OnData.
+func (r *Request) Rights() *cluster.ClientRights {
+	if r.id == nil {
+		return nil
+	}
+	return &r.id.ClientRights
+}
+
+// showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
+func (r view) showData(answer any) any {
+	mine := func(name string, labels map[string]string) bool {
+		return confine.SeesVolume(&r.id.ClientRights, name, labels)
+	}
+	switch v := answer.(type) {
+	case []cluster.NodeVolume:
+		return only(v, func(x *cluster.NodeVolume) bool { return mine(x.Name, x.Labels) })
+	case []cluster.TransferStatus:
+		return only(v, func(t *cluster.TransferStatus) bool {
+			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !mine(x.Name, x.Labels) })
+		})
+	case []cluster.Backup:
+		return each(only(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {
+			if !r.id.Role.Includes(cluster.RoleLogs) {
+				b.Output = ""
+			}
+			return b
+		})
+	}
+	return nil
+}

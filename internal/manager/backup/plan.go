@@ -1,0 +1,301 @@
+// Package backup makes the backups of services, of the swarm's state and of images that no registry has. It checks and
+// prunes their repositories, and brings a lost swarm back from them. The leader runs it.
+//
+// Each run is a cluster.Backup. The plan requests those that are due, and starts them so that a repository and a node
+// have one at a time. They then run beside it; see run.go.
+package backup
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+const (
+	// retryFailed is how long after a failure a scheduled run is repeated, unless its next time comes first.
+	retryFailed = time.Hour
+	// minInterval is the time between two runs of a schedule that would be faster.
+	minInterval = time.Minute
+	pruneEvery  = "@every 24h"
+	// checkPercent is the part of the data that a scheduled check reads.
+	checkPercent = 10
+	// Of the runs without a snapshot, the last keepRuns of each series stay, for keepFor.
+	keepRuns = 3
+	keepFor  = 35 * 24 * time.Hour
+)
+
+// Wanted reports whether a service has backups.
+func Wanted(s *cluster.Service) bool { return s.Spec.Labels[labels.Backup] != "" }
+
+// Plan returns the writes and the time of the next check. services are those that are Wanted.
+func Plan(now time.Time, v store.View, services []*cluster.Service, newID func() string) (reconcile.Todo, time.Time) {
+	if v.Recovery() != nil {
+		return nil, time.Time{}
+	}
+	p := &planner{now: now, v: v, all: store.Backups.List(v), newID: newID}
+	for _, s := range services {
+		batch := slot.LastBatch(p.all, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
+		if target := TargetOf(v, s); target != nil && !target.ReadOnly && p.due(s.Spec.Labels[labels.Backup], s.CreatedAt, batch) {
+			p.request(OfService(v, s, target)...)
+		}
+	}
+	for _, target := range store.BackupTargets.List(v) {
+		if !target.ReadOnly {
+			p.maintain(target)
+		}
+	}
+	p.start()
+	p.forget()
+	return p.todo, p.again
+}
+
+type planner struct {
+	now   time.Time
+	v     store.View
+	all   []*cluster.Backup
+	newID func() string
+	todo  reconcile.Todo
+	again time.Time
+}
+
+// due reports whether a schedule needs another run after its last batch, or after since. Missed times lead to one run.
+func (p *planner) due(schedule string, since time.Time, batch []*cluster.Backup) bool {
+	if slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() }) {
+		return false
+	}
+	if len(batch) > 0 && batch[0].Requested.After(since) {
+		since = batch[0].Requested
+	}
+	if since.Sub(p.now) > reconcile.ClockSkew { // a clock was wrong
+		since = p.now.Add(-time.Second)
+	}
+	at := slot.NextBackup(schedule, since)
+	if len(batch) > 0 && !at.IsZero() && at.Sub(since) < minInterval && slot.NextBackup(schedule, at).Sub(at) < minInterval {
+		at = since.Add(minInterval)
+	}
+	if failed := slot.Failure(batch); failed != nil && !at.IsZero() {
+		at = reconcile.Sooner(at, failed.Ended.Add(retryFailed))
+	}
+	if at.After(p.now) {
+		p.again = reconcile.Sooner(p.again, at)
+	}
+	return !at.IsZero() && !at.After(p.now)
+}
+
+func (p *planner) request(runs ...*cluster.Backup) { p.todo.Add(Request(runs, p.now, p.newID)...) }
+
+// Request gives runs their ids, and returns the writes that add them as one batch.
+func Request(runs []*cluster.Backup, now time.Time, newID func() string) (changes []store.Change) {
+	for _, b := range runs {
+		b.ID, b.State, b.Requested = newID(), cluster.BackupPending, now.UTC()
+		changes = append(changes, store.Backups.Create(b))
+	}
+	return changes
+}
+
+// TargetOf returns the target of a service, or nil.
+func TargetOf(v store.View, s *cluster.Service) *cluster.BackupTarget {
+	return v.Target(s.Spec.Labels[labels.BackupTarget])
+}
+
+// OfService returns the runs that back up a service: one for each set of its volumes on a node. A run without a node fails.
+func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (runs []*cluster.Backup) {
+	like := cluster.Backup{
+		Kind: cluster.BackupVolumes, Target: target.Name, Repository: cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels),
+		Service: s.Spec.Name, Labels: cluster.OwnerLabels(s.Spec.Labels),
+	}
+	if s.Spec.Labels[labels.BackupCommand] != "" {
+		like.Kind = cluster.BackupDump
+	}
+	for _, t := range replicas(v, s) {
+		b := like
+		b.Slot, b.NodeID = slotOf(v, t), t.NodeID
+		if b.Kind == cluster.BackupVolumes {
+			b.NodeID, b.Volumes = volumesOf(v, s, t)
+		}
+		same := func(x *cluster.Backup) bool {
+			return x.NodeID == b.NodeID && slices.EqualFunc(x.Volumes, b.Volumes, func(a, b cluster.TransferVolume) bool { return a.Name == b.Name })
+		}
+		if b.Kind == cluster.BackupDump || !slices.ContainsFunc(runs, same) {
+			runs = append(runs, &b)
+		}
+	}
+	return runs
+}
+
+// replicas returns the current task of each replica. A service without tasks has one that stands for its first replica.
+func replicas(v store.View, s *cluster.Service) (tasks []*cluster.Task) {
+	for _, pl := range slot.Places(v.TasksOf(s.ID)) {
+		t := pl.Tasks[len(pl.Tasks)-1]
+		if i := slices.IndexFunc(pl.Wanted(), (*cluster.Task).MayBeAlive); i >= 0 {
+			t = pl.Wanted()[i]
+		}
+		if t.Desired != cluster.StateRemove {
+			tasks = append(tasks, t)
+		}
+	}
+	if len(tasks) == 0 {
+		return []*cluster.Task{{ServiceID: s.ID, SpecVersion: s.SpecVersion, Slot: 1}}
+	}
+	return tasks
+}
+
+func slotOf(v store.View, t *cluster.Task) string {
+	if t.Slot == 0 {
+		return slot.NodeName(v, nil, t.NodeID)
+	}
+	return strconv.Itoa(t.Slot)
+}
+
+// volumesOf returns the node with the data of a replica, and the service's own volumes there.
+func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string, volumes []cluster.TransferVolume) {
+	uses := slot.Uses(v, t)
+	nodeID = t.NodeID
+	if t.Slot > 0 && !t.MayBeAlive() && len(uses) > 0 {
+		nodeID = cmp.Or(slot.Home(v, uses[0].Volume), nodeID)
+	}
+	for _, u := range uses {
+		switch c := u.Volume.CopyOn(nodeID); {
+		case c == nil && !t.MayBeAlive(), !slot.Owns(s, u.Name, c):
+		case c == nil: // it has yet to be reported
+			volumes = append(volumes, cluster.TransferVolume{Name: u.Name})
+		default:
+			volumes = append(volumes, cluster.TransferVolume{Name: u.Name, Labels: c.Labels})
+		}
+	}
+	slices.SortFunc(volumes, func(a, b cluster.TransferVolume) int { return cmp.Compare(a.Name, b.Name) })
+	return nodeID, volumes
+}
+
+// maintain requests the backups of the swarm's state, and the checks and prunes of a target.
+func (p *planner) maintain(target *cluster.BackupTarget) {
+	last := func(kind cluster.BackupKind, repository string) []*cluster.Backup {
+		return slot.LastBatch(p.all, func(b *cluster.Backup) bool {
+			return b.Kind == kind && b.Target == target.Name && b.Repository == repository
+		})
+	}
+	// The state lists the backups of services, so it follows each of them.
+	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
+	outdated := len(state) == 0 || state[0].State == cluster.BackupDone && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
+		return b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
+	})
+	if outdated || p.due(target.Schedule, target.CreatedAt, state) {
+		p.request(&cluster.Backup{Kind: cluster.BackupSwarm, Target: target.Name, Repository: cluster.SwarmRepository})
+	}
+	for _, repository := range Repositories(p.all, target.Name) {
+		if p.due(pruneEvery, target.CreatedAt, last(cluster.BackupPrune, repository)) {
+			p.request(&cluster.Backup{Kind: cluster.BackupPrune, Target: target.Name, Repository: repository})
+		}
+		if p.due(target.Check, target.CreatedAt, last(cluster.BackupCheck, repository)) {
+			p.request(&cluster.Backup{Kind: cluster.BackupCheck, Target: target.Name, Repository: repository, Percent: checkPercent})
+		}
+	}
+}
+
+// Repositories returns those of a target that have snapshots, sorted.
+func Repositories(all []*cluster.Backup, target string) []string {
+	found := map[string]bool{}
+	for _, b := range all {
+		if b.Target == target && b.Snapshot != "" {
+			found[b.Repository] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+// needs returns what a run has for itself: its repository, and the host on which restic runs.
+func needs(b *cluster.Backup) [2]string {
+	host := b.NodeID
+	if b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune {
+		host = "maintenance"
+	}
+	return [2]string{b.Target + "/" + b.Repository, cmp.Or(host, b.ID)}
+}
+
+// start starts the runs that wait, the oldest first.
+func (p *planner) start() {
+	taken := map[string]bool{}
+	var waiting []*cluster.Backup
+	for _, b := range p.all {
+		if n := needs(b); b.State == cluster.BackupRunning {
+			taken[n[0]], taken[n[1]] = true, true
+		} else if b.State == cluster.BackupPending {
+			waiting = append(waiting, b)
+		}
+	}
+	slices.SortStableFunc(waiting, func(a, b *cluster.Backup) int { return a.Requested.Compare(b.Requested) })
+	for _, old := range waiting {
+		b := *old
+		why := p.locate(&b)
+		switch n := needs(&b); {
+		case why == "" && !taken[n[0]] && !taken[n[1]] && !p.awaitsServices(&b):
+			taken[n[0]], taken[n[1]] = true, true
+			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
+		case why != old.Err:
+			b.Err = why
+		default:
+			continue
+		}
+		p.todo.Add(store.Backups.Update(&b))
+	}
+}
+
+// locate finds the node and the volumes of a run again, since they may have moved. It returns what the run waits for.
+func (p *planner) locate(b *cluster.Backup) (why string) {
+	if s, target := p.v.ServiceByName(b.Service), p.v.Target(b.Target); s != nil && target != nil && b.OfService() {
+		for _, now := range OfService(p.v, s, target) {
+			if now.Slot == b.Slot && now.Kind == b.Kind && now.Repository == b.Repository {
+				b.NodeID, b.Volumes = now.NodeID, now.Volumes
+			}
+		}
+	}
+	if n := p.v.Node(b.NodeID); n != nil {
+		if b.Node = n.Hostname(); !n.Up() && !n.Down() {
+			return cluster.WaitsFor + "node " + b.Node
+		}
+	}
+	for _, t := range store.Transfers.List(p.v) {
+		from := store.Backups.Get(p.v, t.Backup)
+		reads := b.Kind == cluster.BackupPrune && from != nil && from.Repository == b.Repository
+		if t.Busy() && (reads || slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return t.Has(x.Name) })) {
+			return cluster.WaitsFor + "the move or restore of " + slot.Volumes(t.Names())
+		}
+	}
+	return ""
+}
+
+// awaitsServices reports whether a backup of the state should follow backups of services that are under way.
+func (p *planner) awaitsServices(state *cluster.Backup) bool {
+	return state.Kind == cluster.BackupSwarm && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
+		return b.OfService() && b.Target == state.Target && !b.Over() && b.Err == "" && !b.Requested.After(state.Requested)
+	})
+}
+
+// forget deletes old runs without a snapshot, and those of removed targets.
+func (p *planner) forget() {
+	type series struct {
+		kind                              cluster.BackupKind
+		target, repository, service, slot string
+	}
+	newer := map[series]int{}
+	byAge := slices.SortedStableFunc(slices.Values(p.all), func(a, b *cluster.Backup) int { return b.Requested.Compare(a.Requested) })
+	for _, b := range byAge {
+		switch of := (series{b.Kind, b.Target, b.Repository, b.Service, b.Slot}); {
+		case p.v.Target(b.Target) == nil && b.Over():
+			p.todo.Add(store.Backups.Delete(b))
+		case b.Over() && b.Snapshot == "":
+			if newer[of]++; newer[of] > keepRuns || newer[of] > 1 && p.now.Sub(b.Ended) > keepFor ||
+				b.OfService() && p.v.ServiceByName(b.Service) == nil && p.now.Sub(b.Ended) > time.Hour {
+				p.todo.Add(store.Backups.Delete(b))
+			}
+		}
+	}
+}

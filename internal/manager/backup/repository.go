@@ -1,0 +1,142 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+// keepUnusedImage is how long the backup of an image stays after it was made, if no service has the image.
+const keepUnusedImage = 35 * 24 * time.Hour
+
+// check checks a repository, and that it has every snapshot that is listed.
+func (r *run) check(ctx context.Context) error {
+	missing, err := r.sync(ctx, r.repo, r.target)
+	if err != nil {
+		return err
+	}
+	if err := r.repo.Check(ctx, r.b.Percent); err != nil {
+		return err
+	}
+	if missing > 0 {
+		return fmt.Errorf("%d backups have disappeared from the repository, and are not listed any more", missing)
+	}
+	return nil
+}
+
+// prune applies the retention of the services that have the label. The backups of other services stay.
+func (r *run) prune(ctx context.Context) error {
+	v := r.Store.View()
+	ours := "swarm=" + v.Cluster().ID
+	keep := map[string]labels.Retention{}
+	var unused []string
+	if r.b.Repository == cluster.SwarmRepository {
+		keep[ours+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
+		keep[ours+",kind=image"] = labels.Retention{"last": 2}
+		for _, b := range store.Backups.List(v) {
+			has := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
+			if b.Kind == cluster.BackupImage && b.Target == r.b.Target && time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
+				unused = append(unused, b.Snapshot)
+			}
+		}
+	}
+	for _, s := range v.Services() {
+		if Wanted(s) && cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) == r.b.Repository {
+			keep[ours+",service="+s.Spec.Name] = labels.Parse(s.Spec.Labels).Retention()
+		}
+	}
+	err := r.unlocked(ctx, func() error {
+		for _, tags := range slices.Sorted(maps.Keys(keep)) {
+			if err := r.repo.Retain(ctx, tags, keep[tags]); err != nil {
+				return err
+			}
+		}
+		if len(unused) == 0 {
+			return nil
+		}
+		return r.repo.Forget(ctx, unused...)
+	})
+	if _, failed := r.sync(ctx, r.repo, r.target); err == nil {
+		err = failed
+	}
+	if err != nil {
+		return err
+	}
+	return r.unlocked(ctx, func() error { return r.repo.Prune(ctx) })
+}
+
+// sync makes the list of backups that of the repository's snapshots, and returns how many were missing there.
+func (l *Loop) sync(ctx context.Context, repo *restic.Repo, target *cluster.BackupTarget) (missing int, err error) {
+	snapshots, err := repo.Snapshots(ctx)
+	if err != nil {
+		return 0, err
+	}
+	unlisted := map[string]bool{}
+	for _, s := range snapshots {
+		unlisted[s.ID] = true
+	}
+	v := l.Store.View()
+	var todo reconcile.Todo
+	for _, b := range store.Backups.List(v) {
+		if b.Target == target.Name && b.Repository == repo.Path && b.Snapshot != "" && !unlisted[b.Snapshot] {
+			todo.Add(store.Backups.Delete(b))
+		}
+		delete(unlisted, b.Snapshot)
+	}
+	missing = len(todo)
+	for _, s := range snapshots {
+		if b := backupOf(v, &s, repo.Path); unlisted[s.ID] && b != nil {
+			b.ID, b.Target = l.NewID(), target.Name
+			todo.Add(store.Backups.Create(b))
+		}
+	}
+	return missing, reconcile.Apply(ctx, l.Propose, todo)
+}
+
+// backupOf returns the entry for a snapshot that is not listed: one of an interrupted run, or of an earlier swarm. It
+// returns nil unless the snapshot fits a service of the repository, since every node of a stack can write any tags.
+func backupOf(v store.View, s *restic.Snapshot, repository string) *cluster.Backup {
+	tag := func(key string) string { return strings.Join(s.Tag(key), ",") }
+	b := &cluster.Backup{
+		Kind: cluster.BackupKind(tag("kind")), Repository: repository, State: cluster.BackupDone, Snapshot: s.ID, Size: s.Summary.Size,
+		Added: s.Summary.Added, Requested: s.Time.UTC(), Started: s.Time.UTC(), Ended: s.Time.UTC(), Service: tag("service"), Slot: tag("slot"),
+	}
+	if s.Time.After(time.Now()) || len(b.Slot) > 255 {
+		return nil
+	}
+	if repository == cluster.SwarmRepository && b.Kind == cluster.BackupSwarm && tag("swarm") == v.Cluster().ID {
+		return b
+	}
+	service := v.ServiceByName(b.Service)
+	if service == nil || !b.OfService() || cluster.RepositoryOf(b.Service, service.Spec.Labels) != repository {
+		return nil
+	}
+	b.Labels = cluster.OwnerLabels(service.Spec.Labels)
+	t := &cluster.Task{ServiceID: service.ID, SpecVersion: service.SpecVersion}
+	t.Slot, _ = strconv.Atoi(b.Slot) // a global service has a host name
+	for _, name := range s.Tag("volume") {
+		if !slot.UsesAny(v, t, name) || !slot.Owns(service, name, nil) {
+			return nil
+		}
+		volume := cluster.TransferVolume{Name: name, Labels: map[string]string{}}
+		if stack := b.Labels[cluster.LabelStack]; stack != "" && cluster.StackOf(name, stack) != "" {
+			volume.Labels[cluster.LabelStack] = stack
+		}
+		b.Volumes = append(b.Volumes, volume)
+	}
+	if (b.Kind == cluster.BackupVolumes) != (len(b.Volumes) > 0) {
+		return nil
+	}
+	return b
+}

@@ -1,0 +1,236 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+// run is one run on the leader. It writes its results to b.
+type run struct {
+	*Loop
+	b      cluster.Backup
+	target *cluster.BackupTarget
+	repo   *restic.Repo
+}
+
+func (r *run) do(ctx context.Context) (err error) {
+	if r.target == nil {
+		return errors.New("its target has been removed")
+	}
+	if r.target.ReadOnly && r.b.Kind != cluster.BackupCheck {
+		return errors.New("its target is read-only")
+	}
+	defer func() {
+		if err != nil {
+			r.keys.Delete(r.target.ID + r.b.Repository)
+		}
+	}()
+	if r.repo, err = r.open(ctx, r.target, r.b.Repository); err != nil {
+		return err
+	}
+	switch r.b.Kind {
+	case cluster.BackupVolumes, cluster.BackupDump:
+		return r.backUpService(ctx)
+	case cluster.BackupSwarm:
+		return r.backUpSwarm(ctx)
+	case cluster.BackupCheck:
+		return r.check(ctx)
+	case cluster.BackupPrune:
+		return r.prune(ctx)
+	}
+	return fmt.Errorf("runs of the kind %q need a newer skep on the leader", r.b.Kind)
+}
+
+// open returns a repository that works, which it creates if it is that of a new stack.
+func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path string) (*restic.Repo, error) {
+	repo := l.Restic.Open(target.Repository(path))
+	if key, known := l.keys.Load(target.ID + path); known || path == cluster.SwarmRepository {
+		repo.KeyID, _ = key.(string)
+		return repo, nil
+	}
+	err := repo.FindKey(ctx)
+	if err != nil && target.ReadOnly {
+		return nil, err
+	}
+	// The passphrase is the first key, so that plain restic opens whatever has been stored.
+	owner := l.Restic.Open(repo.Repository)
+	owner.Password = target.Passphrase
+	if restic.Code(err) == restic.CodeNoRepository {
+		if slices.Contains(Repositories(store.Backups.List(l.Store.View()), target.Name), path) {
+			return nil, fmt.Errorf("the repository %s is missing in the target %s. If it is lost, remove the target and add it again", path, target.Name)
+		}
+		if _, err := l.Restic.Open(target.Repository(cluster.SwarmRepository)).ID(ctx); err != nil { // a share may not be mounted
+			return nil, err
+		}
+		if err := owner.Init(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if code := restic.Code(err); code == restic.CodeNoRepository || code == restic.CodeWrongPassword {
+		if err = owner.AddKey(ctx, repo.Password); err == nil {
+			err = repo.FindKey(ctx)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	l.keys.Store(target.ID+path, repo.KeyID)
+	return repo, nil
+}
+
+var lockHolder = regexp.MustCompile(`locked (?:exclusively )?by PID \d+ on (\S+) by`)
+
+// unlocked calls do, and again without the locks that power cuts have left. The swarm uses a repository for one run at
+// a time, so a lock of one of its nodes is such a one. Those of other hosts count for half an hour.
+func (r *run) unlocked(ctx context.Context, do func() error) error {
+	err := do()
+	if restic.Code(err) != restic.CodeLocked {
+		return err
+	}
+	holder := lockHolder.FindStringSubmatch(err.Error())
+	ours := holder != nil && slices.ContainsFunc(r.Store.View().Nodes(), func(n *cluster.Node) bool { return n.Hostname() == holder[1] })
+	if err := r.repo.Unlock(ctx, ours); err != nil {
+		return err
+	}
+	return do()
+}
+
+// tags returns the tags of the snapshot of a run. Retention and increments go by equal tags.
+func tags(v store.View, b *cluster.Backup) []string {
+	all := []string{"swarm=" + v.Cluster().ID, "kind=" + string(b.Kind)}
+	if b.OfService() {
+		all = append(all, "service="+b.Service, "slot="+strings.ReplaceAll(b.Slot, ",", "_"))
+	}
+	for _, volume := range b.Volumes {
+		all = append(all, "volume="+volume.Name)
+	}
+	if b.Image != "" {
+		all = append(all, "image="+b.Image)
+	}
+	return all
+}
+
+// call runs a step on the node of the backup.
+func (r *run) call(ctx context.Context, req datacall.Request) (datacall.Reply, error) {
+	req.Backup, req.Volumes = r.b.ID, r.b.Volumes
+	reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.b.NodeID), req, nil, nil)
+	if err != nil && reply.Code != 0 {
+		err = &restic.Error{Code: reply.Code, Text: err.Error()}
+	}
+	return reply, err
+}
+
+var snapshotID = regexp.MustCompile(`^[0-9a-f]{64}$`)
+
+func (r *run) backUpService(ctx context.Context) (err error) {
+	v := r.Store.View()
+	s, n := v.ServiceByName(r.b.Service), v.Node(r.b.NodeID)
+	switch {
+	case s == nil || cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) != r.b.Repository:
+		return errors.New("the service has been removed")
+	case r.b.NodeID == "" && r.b.Kind == cluster.BackupDump:
+		return errNoTask
+	case r.b.Kind == cluster.BackupVolumes && len(r.b.Volumes) == 0:
+		return errors.New("no node has a volume that belongs to the service")
+	case n.Down():
+		return fmt.Errorf("node %s is down", cmp.Or(r.b.Node, r.b.NodeID))
+	case n.SupportedFormat < store.FormatFifth:
+		return fmt.Errorf("node %s runs an older skep", r.b.Node)
+	}
+	o := labels.Parse(s.Spec.Labels)
+	req := datacall.Request{Op: datacall.Upload, Repository: r.repo.Repository, Tags: tags(v, &r.b)}
+	if r.b.Kind == cluster.BackupDump {
+		req.Op, req.Command = datacall.Dump, o.BackupCommand
+		req.Container, err = r.container(v, s)
+	} else {
+		err = r.makeStill(ctx, o)
+	}
+	if err != nil {
+		return err
+	}
+	return r.unlocked(ctx, func() error {
+		reply, err := r.call(ctx, req)
+		if err == nil && !snapshotID.MatchString(reply.Snapshot) {
+			return fmt.Errorf("node %s has named no snapshot", r.b.Node)
+		}
+		r.b.Snapshot, r.b.Size, r.b.Added, r.b.Output = reply.Snapshot, reply.Size, reply.Changed, datacall.Clip(reply.Output)
+		return err
+	})
+}
+
+var errNoTask = errors.New("the dump command needs a task that runs")
+
+// container returns that of the replica whose dump is made. A limited client's command does not run in an outdated
+// task, which may have more rights.
+func (r *run) container(v store.View, s *cluster.Service) (string, error) {
+	for _, t := range replicas(v, s) {
+		if slotOf(v, t) != r.b.Slot || t.NodeID != r.b.NodeID || t.Status.State != cluster.StateRunning {
+			continue
+		}
+		if a := cluster.AuthorOf(s.Spec.Labels); (a.Limited() || a.Scoped()) && slot.NewOutdated(s, v).Has(t) {
+			return "", errors.New("the dump command waits for the update of the task")
+		}
+		return t.Status.ContainerID, nil
+	}
+	return "", errNoTask
+}
+
+// makeStill has the node copy the volumes, the last changes while their tasks are frozen or stopped.
+func (r *run) makeStill(ctx context.Context, o *labels.Options) (err error) {
+	if _, err := r.call(ctx, datacall.Request{Op: datacall.Stage}); err != nil {
+		return err
+	}
+	began := time.Now()
+	if o.BackupMethod == labels.BackupStop {
+		defer func() {
+			err = cmp.Or(err, r.release(ctx))
+			r.b.Pause = time.Since(began)
+		}()
+		if err := r.stopTasks(ctx); err != nil {
+			return err
+		}
+	}
+	reply, err := r.call(ctx, datacall.Request{Op: datacall.Freeze, Pause: cmp.Or(o.BackupPause, labels.DefaultPause)})
+	r.b.Pause = reply.Pause
+	return err
+}
+
+func (r *run) names() []string { return (&cluster.Transfer{Volumes: r.b.Volumes}).Names() }
+
+func (r *run) stopTasks(ctx context.Context) error {
+	hold := &cluster.Hold{By: r.b.ID, Nodes: []string{r.b.NodeID}, Reason: "is being copied for a backup"}
+	for free := false; ; {
+		err := r.edit(ctx, func(v store.View) (changes []store.Change) {
+			changes, free = v.HoldVolumes(r.names(), hold)
+			return changes
+		})
+		if err != nil {
+			return err
+		}
+		if free {
+			break
+		}
+		reconcile.Sleep(ctx, time.Second) // until the other transfer or backup has done with them
+	}
+	return reconcile.Await(ctx, r.Store, func(v store.View) (bool, error) {
+		return slot.Stopped(v, hold.Nodes, r.names()), nil
+	}, store.KindTask, store.KindNode)
+}
+
+func (r *run) release(ctx context.Context) error {
+	return r.edit(ctx, func(v store.View) []store.Change { return v.ReleaseVolumes(r.names(), r.b.ID) })
+}

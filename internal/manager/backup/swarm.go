@@ -1,0 +1,150 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+// The names of the only files in the snapshots of the state and of an image.
+const (
+	StateFile = "state"
+	imageFile = "image.tar"
+)
+
+// backUpSwarm stores the images that no registry has, and then the state, which lists them. The state is stored even
+// if an image cannot be.
+func (r *run) backUpSwarm(ctx context.Context) error {
+	var failed error
+	v := r.Store.View()
+	holders := imageHolders(v)
+	for _, image := range slices.Sorted(maps.Keys(holders)) {
+		if err := r.backUpImage(ctx, image, holders[image]); err != nil && failed == nil {
+			failed = fmt.Errorf("image %s: %w", image, err)
+		}
+	}
+	stored, err := r.stream(ctx, &r.b, StateFile, func(w io.Writer) error { return r.WriteState(ctx, w) })
+	r.b.Snapshot, r.b.Size, r.b.Added = stored.Snapshot, stored.Size, stored.Added
+	if err != nil {
+		return err
+	}
+	return failed
+}
+
+func (r *run) stream(ctx context.Context, b *cluster.Backup, file string, write func(io.Writer) error) (stored restic.Summary, err error) {
+	err = r.unlocked(ctx, func() (err error) {
+		stored, err = r.repo.BackupStream(ctx, tags(r.Store.View(), b), file, write)
+		return err
+	})
+	return stored, err
+}
+
+// imageOf returns the image of a service, or "" if skep brings it along.
+func imageOf(s *cluster.Service) string {
+	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && !cluster.IsGateway(s.Spec) && c.Image != "skep/whoami" && c.Image != "skep/whoami:latest" {
+		return c.Image
+	}
+	return ""
+}
+
+// imageHolders returns the nodes to ask for each image of the services: first those on which it has run, then the managers.
+func imageHolders(v store.View) map[string][]*cluster.Node {
+	holders := map[string][]*cluster.Node{}
+	add := func(image string, n *cluster.Node) {
+		if image != "" && n.Up() && n.SupportedFormat >= store.FormatFifth && !slices.Contains(holders[image], n) {
+			holders[image] = append(holders[image], n)
+		}
+	}
+	for _, s := range v.Services() {
+		for _, t := range v.TasksOf(s.ID) {
+			if t.Active() && t.Status.ContainerID != "" {
+				add(imageOf(s), v.Node(t.NodeID))
+			}
+		}
+	}
+	for _, s := range v.Services() {
+		for _, t := range v.TasksOf(s.ID) {
+			add(imageOf(s), v.Node(t.NodeID))
+		}
+		for _, n := range v.Nodes() {
+			if n.Manager != nil {
+				add(imageOf(s), n)
+			}
+		}
+	}
+	return holders
+}
+
+// lastImage returns the newest backup of an image, or nil.
+func lastImage(v store.View, target, image string) (last *cluster.Backup) {
+	for _, b := range store.Backups.List(v) {
+		if b.Kind == cluster.BackupImage && b.Target == target && b.Image == image && (last == nil || b.Started.After(last.Started)) {
+			last = b
+		}
+	}
+	return last
+}
+
+// backUpImage stores an image of the first node that has it, unless it is from a registry or has been stored. It passes
+// through the leader, since nodes do not get the password of this repository.
+func (r *run) backUpImage(ctx context.Context, image string, nodes []*cluster.Node) error {
+	for _, n := range nodes {
+		found, err := r.Nodes.Call(ctx, n, datacall.Request{Op: datacall.Identify, Image: image}, nil, nil)
+		if err != nil {
+			continue
+		}
+		if last := lastImage(r.Store.View(), r.target.Name, image); found.ImageID == "" || last != nil && last.ImageID == datacall.Clip(found.ImageID) {
+			return nil
+		}
+		b := &cluster.Backup{
+			ID: r.NewID(), Kind: cluster.BackupImage, Target: r.target.Name, Repository: cluster.SwarmRepository, Node: n.Hostname(),
+			Image: image, ImageID: datacall.Clip(found.ImageID), State: cluster.BackupDone, Requested: r.b.Requested, Started: time.Now().UTC(),
+		}
+		stored, err := r.stream(ctx, b, imageFile, func(w io.Writer) error {
+			_, err := r.Nodes.Call(ctx, n, datacall.Request{Op: datacall.SaveImage, Image: image}, nil, w)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		b.Snapshot, b.Size, b.Added, b.Ended = stored.Snapshot, stored.Size, stored.Added, time.Now().UTC()
+		return r.edit(ctx, func(v store.View) []store.Change {
+			if store.Backups.Get(v, b.ID) != nil {
+				return nil
+			}
+			return []store.Change{store.Backups.Create(b)}
+		})
+	}
+	return nil // no node has it, so its service fails for that reason
+}
+
+// loadImage gives a node an image from its backup.
+func (l *Loop) loadImage(ctx context.Context, repo *restic.Repo, b *cluster.Backup, n *cluster.Node) error {
+	if found, err := l.Nodes.Call(ctx, n, datacall.Request{Op: datacall.Identify, Image: b.Image}, nil, nil); err == nil && found.ImageID == b.ImageID {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in, out := io.Pipe()
+	dumped := make(chan error, 1)
+	go func() {
+		err := repo.Dump(ctx, b.Snapshot, imageFile, out)
+		dumped <- err
+		out.CloseWithError(err)
+	}()
+	_, err := l.Nodes.Call(ctx, n, datacall.Request{Op: datacall.LoadImage}, in, nil)
+	cancel()
+	in.Close()
+	if failed := <-dumped; err != nil && restic.Code(failed) != 0 {
+		return failed
+	}
+	return err
+}

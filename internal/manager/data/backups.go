@@ -1,0 +1,200 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/backup"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Backups lists the backups and the last runs without one, the oldest first.
+func (a *API) Backups(ctx context.Context) ([]cluster.Backup, error) {
+	return calls.Ask(ctx, a.calls, "backups", none{}, a.backups)
+}
+
+func (a *API) backups(context.Context, none) ([]cluster.Backup, error) {
+	list := values(store.Backups.List(a.calls.Store.View()))
+	slices.SortStableFunc(list, func(a, b cluster.Backup) int { return a.Time().Compare(b.Time()) })
+	return list, nil
+}
+
+func values(all []*cluster.Backup) []cluster.Backup {
+	list := make([]cluster.Backup, len(all))
+	for i, b := range all {
+		list[i] = *b
+	}
+	return list
+}
+
+// findBackup returns the client's backup of a service whose id begins with ref, if it is of the kind.
+func findBackup(v store.View, ref string, kind cluster.BackupKind, rights *cluster.ClientRights) (*cluster.Backup, error) {
+	found := slices.DeleteFunc(slices.Clone(store.Backups.List(v)), func(b *cluster.Backup) bool {
+		return !strings.HasPrefix(b.ID, ref) || !b.OfService() || rights != nil && !rights.Owns(b.Labels)
+	})
+	switch {
+	case len(found) == 0:
+		return nil, errs.NotFoundf("backup %.255s not found", ref)
+	case len(found) > 1:
+		return nil, errs.Invalidf("backup %.255s is ambiguous (%d matches found)", ref, len(found))
+	case found[0].Snapshot == "":
+		return nil, errs.Conflictf("backup %.255s has no data: it is %s", ref, found[0].State)
+	case found[0].Kind != kind && kind == cluster.BackupDump:
+		return nil, errs.Invalidf("backup %.255s has volumes: use 'skep backup restore'", ref)
+	case found[0].Kind != kind:
+		return nil, errs.Invalidf("backup %.255s is the output of a command: 'skep backup dump %.12s' prints it", ref, found[0].ID)
+	case v.Target(found[0].Target) == nil:
+		return nil, errs.NotFoundf("the target %s has been removed", found[0].Target)
+	}
+	return found[0], nil
+}
+
+// Dump writes the backup that a command has made. This manager reads it from the target.
+func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights, w io.Writer) error {
+	if _, err := a.calls.Follow(ctx, time.Second); err != nil {
+		return err
+	}
+	v := a.calls.Store.View()
+	b, err := findBackup(v, id, cluster.BackupDump, rights)
+	if err != nil {
+		return err
+	}
+	if err := a.dumping.LockContext(ctx); err != nil {
+		return err
+	}
+	defer a.dumping.Unlock()
+	return a.Restic.Open(v.Target(b.Target).Repository(b.Repository)).Dump(ctx, b.Snapshot, datacall.DumpFile, w)
+}
+
+// RunRequest asks for runs outside of their schedule.
+type RunRequest struct {
+	// Kind is BackupVolumes for Service, whether it has volumes or a dump. BackupSwarm includes all services.
+	Kind    cluster.BackupKind
+	Service string // name or id
+	Percent int    // of the data that a check reads
+}
+
+// maxBackups is how many backups a service may have before more can be requested.
+const maxBackups = 2000
+
+// Run requests runs, and returns them. One that still waits is returned instead of a second one.
+func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
+	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
+}
+
+func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err error) {
+	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		runs, err := runsOf(v, r)
+		if err != nil {
+			return nil, err
+		}
+		var added []*cluster.Backup
+		for i, b := range runs {
+			waits := func(x *cluster.Backup) bool {
+				return x.State == cluster.BackupPending && x.Kind == b.Kind && x.Target == b.Target && x.Repository == b.Repository &&
+					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && b.Kind != cluster.BackupSwarm
+			}
+			if at := slices.IndexFunc(store.Backups.List(v), waits); at >= 0 {
+				runs[i] = store.Backups.List(v)[at]
+			} else {
+				added = append(added, b)
+			}
+		}
+		changes := backup.Request(added, time.Now(), ident.New)
+		if list = values(runs); len(changes) == 0 {
+			return nil, errWaiting
+		}
+		return changes, nil
+	})
+	if errors.Is(err, errWaiting) {
+		err = nil
+	}
+	return list, err
+}
+
+var errWaiting = errors.New("all runs wait already")
+
+func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
+	switch {
+	case v.Recovery() != nil:
+		return nil, errRecovering
+	case v.Target("") == nil:
+		return nil, errs.Conflictf("the swarm has no backup target: an admin adds one with 'skep backup target add'")
+	case r.Kind == cluster.BackupVolumes:
+		s := v.Service(r.Service)
+		if s == nil {
+			s = v.ServiceByName(r.Service)
+		}
+		if s == nil {
+			return nil, errs.NotFoundf("service %.255s not found", r.Service)
+		}
+		return runsOfService(v, s)
+	}
+	for _, s := range v.Services() {
+		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
+			of, err := runsOfService(v, s)
+			if err != nil {
+				return nil, err
+			}
+			runs = append(runs, of...)
+		}
+	}
+	for _, target := range store.BackupTargets.List(v) {
+		paths := []string{cluster.SwarmRepository}
+		if r.Kind != cluster.BackupSwarm {
+			paths = repositories(v, target, r.Kind == cluster.BackupCheck)
+		}
+		for _, path := range paths {
+			if !target.ReadOnly || r.Kind == cluster.BackupCheck {
+				runs = append(runs, &cluster.Backup{Kind: r.Kind, Target: target.Name, Repository: path, Percent: r.Percent})
+			}
+		}
+	}
+	if len(runs) == 0 {
+		return nil, errs.Conflictf("there is nothing to do: the targets are read-only, or have no backups yet")
+	}
+	return runs, nil
+}
+
+func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) {
+	target, count := backup.TargetOf(v, s), 0
+	for _, b := range store.Backups.List(v) {
+		if b.Service == s.Spec.Name {
+			count++
+		}
+	}
+	switch {
+	case !backup.Wanted(s):
+		return nil, errs.Invalidf("service %s has no backups: give it the label %s, or use 'skep service update --backup'", s.Spec.Name, labels.Backup)
+	case target == nil:
+		return nil, errs.NotFoundf("service %s: backup target %.255s not found", s.Spec.Name, s.Spec.Labels[labels.BackupTarget])
+	case target.ReadOnly:
+		return nil, errs.Conflictf("service %s: the backup target %s is read-only", s.Spec.Name, target.Name)
+	case count >= maxBackups:
+		return nil, errs.Conflictf("service %s has %d backups: wait for the daily prune, or have an admin run 'skep backup prune'", s.Spec.Name, count)
+	}
+	return backup.OfService(v, s, target), nil
+}
+
+// repositories returns those of a target that have snapshots. With wanted it adds those of all services with backups,
+// in which an earlier swarm may have left some.
+func repositories(v store.View, target *cluster.BackupTarget, wanted bool) []string {
+	all := backup.Repositories(store.Backups.List(v), target.Name)
+	for _, s := range v.Services() {
+		if wanted && backup.Wanted(s) && backup.TargetOf(v, s) == target {
+			all = append(all, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}

@@ -1,0 +1,230 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/placement"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Transfers lists the moves and restores of the last day, the oldest first.
+func (a *API) Transfers(ctx context.Context) ([]cluster.TransferStatus, error) {
+	return calls.Ask(ctx, a.calls, "data.transfers", none{}, a.transfers)
+}
+
+func (a *API) transfers(context.Context, none) ([]cluster.TransferStatus, error) {
+	v, list := a.calls.Store.View(), []cluster.TransferStatus{}
+	byAge := func(a, b *cluster.Transfer) int { return a.CreatedAt.Compare(b.CreatedAt) }
+	for _, t := range slices.SortedStableFunc(slices.Values(store.Transfers.List(v)), byAge) {
+		list = append(list, a.status(v, t))
+	}
+	return list, nil
+}
+
+func (a *API) status(v store.View, t *cluster.Transfer) cluster.TransferStatus {
+	o := v.LocalVolume(t.Volumes[0].Name)
+	s := cluster.TransferStatus{
+		ID: t.ID, Source: t.Source, Volumes: t.Volumes, FromID: t.From, From: slot.NodeName(v, o, t.From), To: slot.NodeName(v, o, t.To),
+		Automatic: t.Automatic, Phase: t.Phase, Err: t.Err, SetAside: t.SetAside,
+	}
+	s.Copied, s.Total = a.Progress(t.ID)
+	return s
+}
+
+type moveReq struct {
+	cluster.MoveRequest
+	Volume string
+	Rights *cluster.ClientRights
+}
+
+// Move begins to move a volume, with the others that its tasks need. A move to the node that has the volume ends one
+// that is still copying.
+func (a *API) Move(ctx context.Context, volume string, req cluster.MoveRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error) {
+	return calls.Ask(ctx, a.calls, "data.move", moveReq{req, volume, rights}, a.move)
+}
+
+func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatus, err error) {
+	r.Source = cmp.Or(r.Source, cluster.FromNode)
+	if r.Source != cluster.FromNode && r.Source != cluster.FromEmpty && r.Source != cluster.FromExisting {
+		return status, errs.Invalidf("the source of a move is %s, %s or %s", cluster.FromNode, cluster.FromEmpty, cluster.FromExisting)
+	}
+	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		t, err := planMove(v, r)
+		if err != nil {
+			return nil, err
+		}
+		if status = a.status(v, t); t.Source != cluster.FromNode || t.From != t.To {
+			return begin(v, t, r.Rights)
+		}
+		for _, old := range store.Transfers.List(v) {
+			if old.Has(r.Volume) && old.Source == cluster.FromNode && old.Phase == cluster.TransferCopying && !old.Automatic {
+				status = a.status(v, old.In(cluster.TransferDone, time.Now()))
+				status.To = status.From
+				return []store.Change{store.Transfers.Update(old.Fail("it was cancelled", time.Now()))}, nil
+			}
+		}
+		return nil, errs.Conflictf("volume %s is on node %s already", r.Volume, status.To)
+	})
+	return status, err
+}
+
+// planMove returns the transfer for a request.
+func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
+	o := v.LocalVolume(r.Volume)
+	mine := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels) }
+	if o == nil || !slices.ContainsFunc(o.Copies, mine) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil)) {
+		return nil, errs.NotFoundf("no node has a volume %.255s; see 'skep volume ls --nodes'", r.Volume)
+	}
+	if o.External() {
+		return nil, errs.Invalidf("volume %s has a plugin or mount options, so its data is on no node's disk", o.Name)
+	}
+	t := placement.Together(v, withVolumes(v), slot.Home(v, o), []string{o.Name})
+	t.ID, t.Source = ident.New(), r.Source
+	if r.Node != "" || r.Source == cluster.FromExisting {
+		n, err := findNode(v, r.Node)
+		if err != nil {
+			return nil, err
+		}
+		t.To = n.ID
+	}
+	switch from := v.Node(t.From); {
+	case r.Source == cluster.FromExisting:
+		for i, volume := range t.Volumes {
+			c := v.LocalVolume(volume.Name).CopyOn(t.To)
+			if c == nil {
+				return nil, errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name)
+			}
+			t.Volumes[i].Labels = c.Labels
+		}
+	case r.Source == cluster.FromEmpty:
+	case t.From == "":
+		return nil, errs.Conflictf("%d nodes have a volume %s, each with its own data: choose the one that counts with "+
+			"'skep volume move --existing %[2]s NODE'", len(o.Copies), o.Name)
+	case from.Down():
+		return nil, errs.Conflictf("volume %s is on node %s, which is lost. Bring it back, restore a backup with 'skep backup restore', "+
+			"or start empty with 'skep volume move --empty %[1]s NODE'", o.Name, slot.NodeName(v, o, t.From))
+	}
+	return t.In(cluster.TransferRequested, time.Now()), nil
+}
+
+// begin returns the writes that add a transfer, if the client may touch its volumes and no other transfer has them.
+func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (changes []store.Change, err error) {
+	if v.Recovery() != nil {
+		return nil, errRecovering
+	}
+	for _, volume := range t.Volumes {
+		o := v.EditVolume(volume.Name)
+		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels) }
+		if !confine.MayHandle(rights, volume.Name, volume.Labels) || slices.ContainsFunc(o.Copies, foreign) {
+			return nil, errs.Deniedf("this also concerns the volume %s, which is not the client's on all nodes. An admin can do it instead", volume.Name)
+		}
+	}
+	for _, old := range store.Transfers.List(v) {
+		switch {
+		case !old.Busy() || !old.Has(t.Names()...):
+		case old.Phase == cluster.TransferInstalling && v.Node(old.To).Down() && t.Source != cluster.FromNode:
+			next := old.Fail("its node was lost, and another transfer has replaced it", time.Now())
+			next.Chores = slices.Clone(old.Chores) // its source stays sealed unless it is chosen again
+			for _, name := range old.Names() {
+				next.Chores = append(next.Chores, cluster.Chore{NodeID: old.To, Op: cluster.ChoreSetAside, Volume: name, Copy: old.ID})
+			}
+			changes = append(changes, store.Transfers.Update(next))
+		case old.Phase == cluster.TransferRequested && old.Automatic:
+			changes = append(changes, store.Transfers.Delete(old))
+		default:
+			return nil, errs.Conflictf("a move or restore of %s is under way (%s)", slot.Volumes(old.Names()), old.Phase)
+		}
+	}
+	return append(changes, store.Transfers.Create(t)), nil
+}
+
+type restoreReq struct {
+	cluster.RestoreRequest
+	Backup string
+	Rights *cluster.ClientRights
+}
+
+// Restore begins to restore the volumes of a backup.
+func (a *API) Restore(ctx context.Context, id string, req cluster.RestoreRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error) {
+	return calls.Ask(ctx, a.calls, "backup.restore", restoreReq{req, id, rights}, a.restore)
+}
+
+func (a *API) restore(ctx context.Context, r restoreReq) (status cluster.TransferStatus, err error) {
+	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+		b, err := findBackup(v, r.Backup, cluster.BackupVolumes, r.Rights)
+		if err != nil {
+			return nil, err
+		}
+		t, err := planRestore(v, b, r)
+		if err != nil {
+			return nil, err
+		}
+		status = a.status(v, t)
+		return begin(v, t, r.Rights)
+	})
+	return status, err
+}
+
+// planRestore returns the transfer for a request.
+func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transfer, error) {
+	t := &cluster.Transfer{ID: ident.New(), Source: cluster.FromBackup, Backup: b.ID, Prefer: b.Node}
+	for _, volume := range b.Volumes {
+		if volume.Original = volume.Name; r.Volume != "" && r.Volume != volume.Name {
+			continue
+		}
+		if !confine.MayHandle(r.Rights, volume.Name, volume.Labels) {
+			return nil, errs.Deniedf("the backup has the volume %s, which is not the client's. An admin can restore it instead", volume.Name)
+		}
+		t.Volumes = append(t.Volumes, volume)
+	}
+	if r.Node != "" {
+		n, err := findNode(v, r.Node)
+		if err != nil {
+			return nil, err
+		}
+		t.To = n.ID
+	}
+	switch {
+	case len(t.Volumes) == 0:
+		return nil, errs.NotFoundf("the backup has no volume %.255s", r.Volume)
+	case r.As == "":
+		err := inPlace(v, b, t)
+		return t.In(cluster.TransferRequested, time.Now()), err
+	case len(t.Volumes) > 1:
+		return nil, errs.Invalidf("the backup has the %s: choose one with --volume", slot.Volumes(t.Names()))
+	case !cluster.ValidVolumeName(r.As):
+		return nil, errs.Invalidf("%.255q is no valid name of a volume", r.As)
+	case r.Rights != nil && r.Rights.Scoped() && !(&cluster.ClientRights{Stacks: r.Rights.Spaces(b.Labels)}).SurelyNames(r.As):
+		return nil, errs.Deniedf("the name of the new volume must be STACK_NAME, with the client's stack and no further _")
+	case v.LocalVolume(r.As) != nil:
+		return nil, errs.Conflictf("the swarm has a volume %s already", r.As)
+	}
+	t.Volumes[0].Name = r.As
+	return t.In(cluster.TransferRequested, time.Now()), nil
+}
+
+// inPlace makes a restore replace the volumes that tasks use. It stays on their node, unless that is lost or the user
+// has named another.
+func inPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
+	o := v.LocalVolume(t.Volumes[0].Name)
+	if t.From = slot.Home(v, o); t.From == "" && o.CopyOn(b.NodeID) != nil {
+		t.From = b.NodeID
+	}
+	with := placement.Together(v, withVolumes(v), t.From, t.Names())
+	if t.Services = with.Services; t.To == "" && !v.Node(t.From).Down() {
+		t.To = t.From
+	}
+	if t.To != t.From && !v.Node(t.From).Down() && len(with.Volumes) > len(t.Volumes) {
+		return errs.Conflictf("the %s must stay together: restore in place, then use 'skep volume move'", slot.Volumes(with.Names()))
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package data
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/placement"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// report stores the volumes of a node. Package dispatch calls it on the leader.
+func (a *API) report(ctx context.Context, r cluster.VolumeReport) (none, error) {
+	v := a.calls.Store.View()
+	n := v.Node(r.NodeID)
+	if n == nil {
+		return none{}, errs.NotFoundf("node %s not found", r.NodeID)
+	}
+	if err := checkFormat(v); err != nil {
+		return none{}, err
+	}
+	return none{}, reconcile.Apply(ctx, a.calls.Propose, placement.Record(v, n, r.Volumes))
+}
+
+// Volumes lists the named volumes on the disks of all nodes, without their sizes.
+func (a *API) Volumes(ctx context.Context) ([]cluster.NodeVolume, error) {
+	return calls.Ask(ctx, a.calls, "data.volumes", none{}, a.volumes)
+}
+
+func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
+	v := a.calls.Store.View()
+	users, onDrain := map[[2]string][]string{}, map[[2]string]string{} // by volume and node
+	for _, s := range withVolumes(v) {
+		for _, t := range v.TasksOf(s.ID) {
+			for _, u := range slot.Uses(v, t) {
+				at := [2]string{u.Name, t.NodeID}
+				if !t.Active() || slices.Contains(users[at], s.Spec.Name) {
+					continue
+				}
+				if users[at] = append(users[at], s.Spec.Name); u.Keep {
+					onDrain[at] = cluster.DrainMoves
+				} else if u.Own && labels.Parse(s.Spec.Labels).KeepData == nil {
+					onDrain[at] = cmp.Or(onDrain[at], cluster.DrainLeaves)
+				}
+			}
+		}
+	}
+	list := []cluster.NodeVolume{}
+	for _, o := range store.LocalVolumes.List(v) {
+		for _, c := range o.Copies {
+			if c.External {
+				continue
+			}
+			row := cluster.NodeVolume{
+				Name: o.Name, NodeID: c.NodeID, Node: slot.NodeName(v, o, c.NodeID), Labels: c.Labels, Size: -1,
+				Services: users[[2]string{o.Name, c.NodeID}], OnDrain: onDrain[[2]string{o.Name, c.NodeID}], Note: note(v, o, c.NodeID),
+			}
+			home := slot.Home(v, o) == c.NodeID
+			if row.Kept = o.Kept && home; len(row.Services) == 0 && home && o.Service != "" {
+				row.Services = []string{o.Service}
+			}
+			if b := v.LastBackup(o.Name); b != nil && (b.NodeID == c.NodeID || home && (o.Left == "" || o.Left != b.NodeID)) {
+				row.LastBackup = b.Started
+			} else if home {
+				row.LastBackup = lastDump(v, o.Service)
+			}
+			list = append(list, row)
+		}
+	}
+	slices.SortFunc(list, func(a, b cluster.NodeVolume) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
+	})
+	return list, nil
+}
+
+func lastDump(v store.View, service string) (last time.Time) {
+	for _, b := range store.Backups.List(v) {
+		if b.Kind == cluster.BackupDump && b.Service == service && b.Snapshot != "" && b.Started.After(last) {
+			last = b.Started
+		}
+	}
+	return last
+}
+
+// note says what is special about the copy of a volume on a node.
+func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
+	for _, t := range store.Transfers.List(v) {
+		outdated := func(c cluster.Chore) bool {
+			return c.NodeID == nodeID && c.Volume == o.Name && c.Op != cluster.ChoreCancel
+		}
+		switch {
+		case !t.Has(o.Name):
+		case slices.ContainsFunc(t.Chores, outdated), t.From == nodeID && t.To != nodeID && (t.Phase == cluster.TransferInstalling || t.Phase == cluster.TransferStarting):
+			return "outdated"
+		case t.Busy() && t.From == nodeID && t.Source == cluster.FromBackup:
+			return "being restored"
+		case t.Busy() && t.From == nodeID:
+			return "moving"
+		}
+	}
+	switch n := v.Node(nodeID); {
+	case n == nil:
+		return "node was removed"
+	case n.Down():
+		return "node is down"
+	case o.Left == nodeID:
+		return "left behind"
+	}
+	return ""
+}
+
+// sizeTimeout is how long a node may take to measure its volumes.
+const sizeTimeout = 20 * time.Second
+
+// AddSizes asks the nodes for the sizes of volumes.
+func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
+	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
+	defer cancel()
+	rows := map[string][]*cluster.NodeVolume{}
+	for i := range list {
+		rows[list[i].NodeID] = append(rows[list[i].NodeID], &list[i])
+	}
+	var asking errgroup.Group
+	asking.SetLimit(32)
+	for id, rows := range rows {
+		req := datacall.Request{Op: datacall.Sizes}
+		for _, row := range rows {
+			req.Volumes = append(req.Volumes, cluster.TransferVolume{Name: row.Name})
+		}
+		n := a.calls.Store.View().Node(id)
+		if n.Down() {
+			continue
+		}
+		asking.Go(func() error {
+			reply, _ := a.Nodes.Call(ctx, n, req, nil, nil) // the sizes stay unknown
+			for _, row := range rows {
+				if size, known := reply.Sizes[row.Name]; known {
+					row.Size = size
+				}
+			}
+			return nil
+		})
+	}
+	_ = asking.Wait()
+}

@@ -1,0 +1,117 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Passes are repeated while the tasks run, until one has less than smallPass bytes or is not half of the one before.
+const (
+	maxPasses = 5
+	smallPass = 16 << 20
+)
+
+func (r *run) copyWhileRunning(ctx context.Context) error {
+	var sizing sync.WaitGroup
+	defer sizing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	sizes := datacall.Request{Op: datacall.Sizes, Volumes: slices.Clone(r.t.Volumes)}
+	from := r.Store.View().Node(r.t.From)
+	sizing.Go(func() {
+		reply, _ := r.Nodes.Call(ctx, from, sizes, nil, nil) // the size is only for display
+		for _, size := range reply.Sizes {
+			r.progress.total.Add(size)
+		}
+	})
+	for before := int64(math.MaxInt64); r.passes < maxPasses; {
+		changed, err := r.pass(ctx, false)
+		if err != nil || changed < smallPass || changed > before/2 {
+			return err
+		}
+		before = changed
+	}
+	return nil
+}
+
+// pass copies what has changed in all volumes since the last pass, and returns the number of bytes.
+func (r *run) pass(ctx context.Context, still bool) (changed int64, err error) {
+	t := *r.t
+	t.Volumes = slices.Clone(t.Volumes)
+	for i := range t.Volumes {
+		reply, err := r.relay(ctx, datacall.Request{Transfer: t.ID, Volumes: t.Volumes[i : i+1], Pass: r.passes, Still: still})
+		if err != nil {
+			return 0, err
+		}
+		changed += reply.Changed
+		if reply.Labels[cluster.LabelStack] != t.Volumes[i].Labels[cluster.LabelStack] {
+			return 0, fmt.Errorf("volume %s has been replaced by that of another stack", t.Volumes[i].Name)
+		}
+		t.Volumes[i].Labels = reply.Labels // all of them, of which the state has only some
+	}
+	r.t = &t
+	r.passes++
+	return changed, nil
+}
+
+// relay passes one volume's stream from node to node. Nodes open no port, so it goes through the leader.
+func (r *run) relay(ctx context.Context, req datacall.Request) (datacall.Reply, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	v, send, receive := r.Store.View(), req, req
+	send.Op, receive.Op = datacall.Send, datacall.Receive
+	in, out := io.Pipe()
+	defer context.AfterFunc(ctx, func() { in.CloseWithError(context.Cause(ctx)) })()
+	var receiving sync.WaitGroup
+	receiving.Go(func() {
+		if _, err := r.Nodes.Call(ctx, v.Node(r.t.To), receive, in, nil); err != nil {
+			cancel(err)
+		}
+		in.Close()
+	})
+	reply, err := r.Nodes.Call(ctx, v.Node(r.t.From), send, nil, writerFunc(func(p []byte) (int, error) {
+		r.progress.copied.Add(int64(len(p)))
+		return out.Write(p)
+	}))
+	if err != nil {
+		cancel(err)
+	}
+	out.CloseWithError(err)
+	receiving.Wait()
+	return reply, context.Cause(ctx)
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// fetch has the node restore the volumes of a backup, and verify them.
+func (r *run) fetch(ctx context.Context) error {
+	v := r.Store.View()
+	b := store.Backups.Get(v, r.t.Backup)
+	if b == nil || v.Target(b.Target) == nil {
+		return errors.New("the backup or its target has been removed")
+	}
+	if len(r.t.Volumes) == len(b.Volumes) {
+		r.progress.total.Store(b.Size)
+	}
+	req := datacall.Request{
+		Op: datacall.Fetch, Transfer: r.t.ID, Volumes: r.t.Volumes, Snapshot: b.Snapshot, Repository: v.Target(b.Target).Repository(b.Repository),
+	}
+	_, err := r.Nodes.Call(ctx, v.Node(r.t.To), req, nil, writerFunc(func(p []byte) (int, error) {
+		copied, err := strconv.ParseInt(string(p), 10, 64)
+		r.progress.copied.Store(copied)
+		return len(p), err
+	}))
+	return err
+}

@@ -1,0 +1,313 @@
+// Package placement keeps track of where the data of volumes is, and brings it to another node: when a service that
+// keeps its data must leave one, on request, and from a backup. The leader runs it.
+//
+// The plan writes the home of volumes, begins the moves that drains and constraints need, and ends transfers. The steps
+// between take long, and run beside it; see steps.go.
+package placement
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+const (
+	// steady is how long the tasks must serve after a move until its source is deleted.
+	steady = 5 * time.Second
+	// A move that has failed is tried again after retryMove, or after retrySearch if it has found no node.
+	retryMove, retrySearch = time.Minute, 10 * time.Second
+	// keepEnded is how long clients can read an ended transfer.
+	keepEnded = 24 * time.Hour
+)
+
+// Plan returns the writes and the time of the next check. services are those with named volumes. It leaves the ids of new
+// transfers to newID.
+func Plan(now time.Time, v store.View, services []*cluster.Service, newID func() string) (reconcile.Todo, time.Time) {
+	if v.Format() < store.FormatFifth || v.Recovery() != nil {
+		return nil, time.Time{}
+	}
+	p := &planner{now: now, v: v, services: services, newID: newID, written: map[string]bool{}}
+	for _, s := range services {
+		for _, t := range v.TasksOf(s.ID) {
+			p.recordUse(s, t)
+		}
+	}
+	for _, o := range store.LocalVolumes.List(v) {
+		p.tidy(o)
+	}
+	for _, t := range store.Transfers.List(v) {
+		p.follow(t)
+	}
+	if len(p.todo) == 0 { // moves are planned from settled records
+		p.beginMoves()
+	}
+	return p.todo, p.again
+}
+
+type planner struct {
+	now      time.Time
+	v        store.View
+	services []*cluster.Service
+	newID    func() string
+	written  map[string]bool // the volumes that this pass has written
+	todo     reconcile.Todo
+	again    time.Time
+}
+
+func (p *planner) put(o *cluster.LocalVolume) {
+	p.written[o.Name] = true
+	p.todo.Add(store.PutVolume(o))
+}
+
+// passed reports whether a wait is over. If it is not, there is another pass at its end.
+func (p *planner) passed(from time.Time, wait time.Duration) bool {
+	end := reconcile.After(from, wait, p.now)
+	if end.After(p.now) {
+		p.again = reconcile.Sooner(p.again, end)
+	}
+	return !end.After(p.now)
+}
+
+// recordUse makes the node of a task the home of its own volumes, once it has them.
+func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
+	if !t.Active() || !t.MayBeAlive() || p.v.Node(t.NodeID).Down() {
+		return
+	}
+	for _, u := range slot.Uses(p.v, t) {
+		old, c := u.Volume, u.Volume.CopyOn(t.NodeID)
+		if c == nil || !u.Own && !u.Keep || old.Hold != nil || p.written[u.Name] || !slot.Owns(s, u.Name, c) {
+			continue
+		}
+		o := *old
+		switch home := slot.Home(p.v, old); {
+		case home == "" || home == t.NodeID:
+			// Of several services with the volume, one that keeps its data counts.
+			if other := p.v.ServiceByName(o.Service); o.Service != s.Spec.Name && other != nil && (o.Kept || !u.Keep) && p.usedOn(t.NodeID, u.Name, other.ID) {
+				o.Home = t.NodeID
+				break
+			}
+			o.Home, o.Service, o.Kept = t.NodeID, s.Spec.Name, u.Keep
+		case u.Keep, o.Kept && o.Service != s.Spec.Name, p.usedOn(home, u.Name, ""):
+			continue
+		default: // it has started without its data
+			o.Home, o.Left, o.Service, o.Kept = t.NodeID, home, s.Spec.Name, false
+		}
+		if o.Home != old.Home || o.Service != old.Service || o.Kept != old.Kept {
+			p.put(&o)
+		}
+	}
+}
+
+// usedOn reports whether a task that should run on a node has a volume. If serviceID is not empty, only its tasks count.
+func (p *planner) usedOn(nodeID, name, serviceID string) bool {
+	return !p.v.Node(nodeID).Down() && slices.ContainsFunc(p.v.TasksOn(nodeID), func(t *cluster.Task) bool {
+		return t.Active() && (serviceID == "" || t.ServiceID == serviceID) && slot.UsesAny(p.v, t, name)
+	})
+}
+
+// tidy ends a hold whose work has ended, and forgets what is gone. The copy on a removed home stays, since that host may
+// join again.
+func (p *planner) tidy(old *cluster.LocalVolume) {
+	if p.written[old.Name] {
+		return
+	}
+	o := p.v.EditVolume(old.Name)
+	o.Copies = slices.DeleteFunc(o.Copies, func(c cluster.VolumeCopy) bool { return c.NodeID != o.Home && p.v.Node(c.NodeID) == nil })
+	if o.CopyOn(o.Left) == nil || o.Left == o.Home {
+		o.Left = ""
+	}
+	if o.Hold != nil && !p.holds(o.Hold.By) {
+		o.Hold = nil
+	}
+	switch {
+	case len(o.Copies) == 0 && o.Hold == nil && !o.Awaited && (o.Home == "" || slot.Home(p.v, o) == ""):
+		p.todo.Add(store.LocalVolumes.Delete(old))
+	case len(o.Copies) != len(old.Copies) || o.Left != old.Left || o.Hold != old.Hold:
+		p.put(o)
+	}
+}
+
+// holds reports whether a transfer or a backup may still need its hold.
+func (p *planner) holds(id string) bool {
+	if t := store.Transfers.Get(p.v, id); t != nil {
+		return t.Phase == cluster.TransferStopping || t.Phase == cluster.TransferInstalling
+	}
+	b := store.Backups.Get(p.v, id)
+	return b != nil && b.State == cluster.BackupRunning
+}
+
+// follow ends a transfer whose services are healthy or which has no reason any more, and deletes an old one.
+func (p *planner) follow(t *cluster.Transfer) {
+	removed := func(c cluster.Chore) bool { return p.v.Node(c.NodeID) == nil }
+	switch {
+	case slices.ContainsFunc(t.Chores, removed):
+		c := *t
+		c.Chores = slices.DeleteFunc(slices.Clone(t.Chores), removed)
+		p.todo.Add(store.Transfers.Update(&c))
+	case t.Phase == cluster.TransferStarting:
+		p.awaitHealth(t)
+	case t.Phase == cluster.TransferCopying && t.Automatic && p.v.Node(t.From).Up() && !p.mustMove(t):
+		p.todo.Add(store.Transfers.Update(t.Fail("the service no longer has to leave the node", p.now)))
+	case !t.Ended() || len(t.Chores) > 0:
+	case t.Automatic && t.Phase == cluster.TransferFailed && !p.mustMove(t), p.passed(t.Since, keepEnded):
+		p.todo.Add(store.Transfers.Delete(t))
+	}
+}
+
+// mustMove reports whether the reason for an automatic move still holds.
+func (p *planner) mustMove(move *cluster.Transfer) bool {
+	for _, id := range move.Services {
+		for _, t := range p.v.TasksOf(id) {
+			if !t.Active() {
+				continue
+			}
+			if from, names := slot.Leaving(p.v, t); from == move.From && move.Has(names...) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// awaitHealth ends a transfer when the tasks with its volumes serve. The source of a move is deleted then.
+func (p *planner) awaitHealth(t *cluster.Transfer) {
+	healthy, trouble := true, ""
+	for _, id := range t.Services {
+		for _, pl := range slot.Places(p.v.TasksOf(id)) {
+			if !slot.UsesAny(p.v, pl.Tasks[len(pl.Tasks)-1], t.Names()...) {
+				continue
+			}
+			ok, why := p.placeServes(pl, t.Since)
+			healthy, trouble = healthy && ok, cmp.Or(trouble, why)
+		}
+	}
+	switch {
+	case healthy:
+		p.todo.Add(store.Transfers.Update(finish(t, cluster.ChoreDrop, p.v, p.now)))
+	case trouble != t.Err:
+		c := *t
+		c.Err = trouble
+		p.todo.Add(store.Transfers.Update(&c))
+	}
+}
+
+// placeServes reports whether a replica has been healthy for long enough. why is set if its tasks since a time keep failing.
+func (p *planner) placeServes(pl slot.Place, since time.Time) (ok bool, why string) {
+	last := pl.Tasks[len(pl.Tasks)-1]
+	failures := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool {
+		return t.UpdatedAt.Before(since) || t.Status.State != cluster.StateFailed && t.Status.State != cluster.StateRejected
+	})
+	switch wanted := len(pl.Wanted()) > 0; {
+	case last.Status.Serving:
+		return p.passed(last.Status.At, steady), ""
+	case len(failures) >= 3 || len(failures) > 0 && !wanted:
+		return false, "the task fails: " + failures[len(failures)-1].Status.Err
+	case last.Status.State == cluster.StatePending && last.Status.Err != "" && p.passed(since, 30*time.Second):
+		return false, "the task waits: " + last.Status.Err
+	default:
+		return !wanted, ""
+	}
+}
+
+// finish returns a transfer that is done, with the chores for the source of a move.
+func finish(t *cluster.Transfer, op cluster.ChoreOp, v store.View, now time.Time) *cluster.Transfer {
+	done := t.In(cluster.TransferDone, now)
+	if t.Source == cluster.FromNode {
+		done.Chores = slices.Concat(t.Chores, chores(v, op, t.From, t.Names()))
+	}
+	return done
+}
+
+// chores returns a chore for each of the volumes that a node has.
+func chores(v store.View, op cluster.ChoreOp, nodeID string, names []string) (all []cluster.Chore) {
+	for _, name := range names {
+		if c := v.LocalVolume(name).CopyOn(nodeID); c != nil {
+			all = append(all, cluster.Chore{NodeID: nodeID, Op: op, Volume: name, Copy: c.ID})
+		}
+	}
+	return all
+}
+
+// beginMoves requests a move for the volumes of each task that cannot run where they are.
+func (p *planner) beginMoves() {
+	for _, s := range p.services {
+		for _, t := range p.v.TasksOf(s.ID) {
+			if !t.Active() {
+				continue
+			}
+			from, names := slot.Leaving(p.v, t)
+			if from == "" || p.written[names[0]] {
+				continue
+			}
+			move := Together(p.v, p.services, from, names)
+			for _, name := range move.Names() {
+				p.written[name] = true
+			}
+			if writes, due := p.supersede(move); due {
+				move.ID, move.Source, move.Automatic = p.newID(), cluster.FromNode, true
+				p.todo.Add(append(writes, store.Transfers.Create(move.In(cluster.TransferRequested, p.now)))...)
+			}
+		}
+	}
+}
+
+// supersede reports whether a move may begin, and returns the writes that delete the failed attempts.
+func (p *planner) supersede(move *cluster.Transfer) (writes []store.Change, due bool) {
+	for _, t := range store.Transfers.List(p.v) {
+		wait := retryMove
+		if t.To == "" {
+			wait = retrySearch
+		}
+		switch {
+		case !t.Has(move.Names()...):
+		case t.Busy():
+			return nil, false
+		case !t.Automatic || t.Phase != cluster.TransferFailed:
+		case !p.passed(t.Since, wait):
+			return nil, false
+		case len(t.Chores) == 0:
+			writes = append(writes, store.Transfers.Delete(t))
+		}
+	}
+	return writes, true
+}
+
+// Together returns a transfer of volumes from a node, with the other volumes there that their tasks need, and with the
+// services of these tasks. services are those with named volumes.
+func Together(v store.View, services []*cluster.Service, from string, names []string) *cluster.Transfer {
+	move := &cluster.Transfer{From: from}
+	names = slices.Clone(names)
+	for known := 0; known < len(names); {
+		known = len(names)
+		for _, s := range services {
+			for _, t := range v.TasksOf(s.ID) {
+				if !t.Active() || t.Slot == 0 || t.NodeID != "" && t.NodeID != from || !slot.UsesAny(v, t, names...) {
+					continue
+				}
+				for _, u := range slot.Uses(v, t) {
+					if (u.Own || u.Keep) && !slices.Contains(move.Services, s.ID) {
+						move.Services = append(move.Services, s.ID)
+					}
+					if c := u.Volume.CopyOn(from); (u.Own || u.Keep) && c != nil && slot.Home(v, u.Volume) == from &&
+						slot.Owns(s, u.Name, c) && !slices.Contains(names, u.Name) {
+						names = append(names, u.Name)
+					}
+				}
+			}
+		}
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		volume := cluster.TransferVolume{Name: name}
+		if c := v.LocalVolume(name).CopyOn(from); c != nil {
+			volume.Labels = c.Labels
+		}
+		move.Volumes = append(move.Volumes, volume)
+	}
+	return move
+}

@@ -1,0 +1,48 @@
+package membership
+
+import (
+	"context"
+	"io"
+	"time"
+
+	api "github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/data"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Recover creates a swarm from the state in a backup target, with this host as its only node. The swarm places no task
+// until data.API.StartRecovery. With DryRun it only returns the plan.
+func (n *Node) Recover(ctx context.Context, req cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
+	if err := n.checkNoSwarm(); err != nil && !req.DryRun {
+		return plan, err
+	}
+	lost, err := data.FindSwarm(ctx, n.cfg.Restic, req)
+	if err != nil {
+		return plan, err
+	}
+	in, out := io.Pipe()
+	defer in.Close()
+	go func() { out.CloseWithError(lost.Write(ctx, out)) }() // ends with in
+	st, of, err := readBackup(in)
+	if err != nil {
+		return plan, err
+	}
+	v, now := st.View(), time.Now()
+	c := *v.Cluster()
+	plan, changes, err := lost.Begin(v, &c)
+	if err != nil || req.DryRun {
+		return plan, err
+	}
+	changes = append(changes, control.ForgetNodes(v, &c, now)...)
+	if err := st.Apply(v.Index()+1, store.Entry{At: now, Changes: append(changes, store.PutCluster(&c))}); err != nil {
+		return plan, errs.Invalidf("the backup cannot be restored: %v", err)
+	}
+	return plan, n.do(ctx, func(run context.Context) error {
+		_, err := n.restore(run, st, of, api.InitRequest{ListenAddr: req.ListenAddr, AdvertiseAddr: req.AdvertiseAddr, DataPathAddr: req.DataPathAddr})
+		return err
+	})
+}
