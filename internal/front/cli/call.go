@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/url"
+	"strings"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -14,14 +15,19 @@ import (
 // Call sends a request for which docker's client has no method, and returns the answer.
 type Call = func(ctx context.Context, docker command.Cli, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error)
 
-// call sends a request for which docker's client has no method.
+// call sends a request for which docker's client has no method. If query is nil, path may end with one.
 func call(ctx context.Context, docker command.Cli, method, path string, query url.Values, body io.Reader) (io.ReadCloser, error) {
+	if rest, raw, found := strings.Cut(path, "?"); found && query == nil {
+		query, _ = url.ParseQuery(raw) // the daemon refuses what is left of an invalid one
+		path = rest
+	}
 	return rawapi.Do(ctx, docker.Client(), method, path, query, body)
 }
 
 // ownCommands returns the commands that docker does not have.
 func ownCommands(docker *command.DockerCli) []*cobra.Command {
-	return []*cobra.Command{doctorCommand(docker), jobCommand(docker), gatewayCommand(docker), taskCommand(docker), portForwardCommand(docker), accessCommand(docker)}
+	return []*cobra.Command{doctorCommand(docker), jobCommand(docker), gatewayCommand(docker), taskCommand(docker), portForwardCommand(docker), accessCommand(docker),
+		backupsCommand(docker)}
 }
 
 // extendGroups adds skep's flags and commands to those of docker's groups that were created.
@@ -32,7 +38,11 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	if swarm := child(root, "swarm"); swarm != nil {
 		takesUnderlay(docker, child(swarm, "init"))
+		takesKeepData(docker, child(swarm, "update"))
 		needsTokens(docker, child(swarm, "join-token"))
+	}
+	if volume := child(root, "volume"); volume != nil {
+		listsNodes(docker, child(volume, "ls"))
 	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)
@@ -44,6 +54,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	for group, make := range map[string][]func(command.Cli) *cobra.Command{
 		"network": {networkDoctorCommand},
+		"volume":  {volumeMoveCommand},
 		"swarm":   {backupCommand, restoreCommand},
 	} {
 		if g := child(root, group); g != nil {

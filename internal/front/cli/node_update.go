@@ -18,7 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack"
 )
 
-// drainWaits adds the flag --wait to docker's `node update`.
+// drainWaits adds the flag --wait to docker's `node update`, and says what a drain does with volumes.
 func drainWaits(docker command.Cli, update *cobra.Command) {
 	wait := update.Flags().Bool("wait", false, "With --availability drain: wait until the node's tasks run elsewhere")
 	run := update.RunE
@@ -30,10 +30,13 @@ func drainWaits(docker command.Cli, update *cobra.Command) {
 		if *wait && drains != string(swarm.NodeAvailabilityDrain) {
 			return fmt.Errorf("--wait goes with --availability drain")
 		}
+		if drains == string(swarm.NodeAvailabilityDrain) {
+			warnOfData(cmd.Context(), docker, args[0])
+		}
 		if !*wait {
 			return run(cmd, args)
 		}
-		d := &drain{api: docker.Client(), out: docker.Err(), had: map[string]bool{}, watches: map[string]stack.ServiceWatch{}}
+		d := &drain{docker: docker, api: docker.Client(), out: docker.Err(), had: map[string]bool{}, watches: map[string]stack.ServiceWatch{}}
 		if err := d.begin(cmd.Context(), args[0]); err != nil {
 			return err
 		}
@@ -52,10 +55,12 @@ const drainSteady = 5 * time.Second
 
 // drain waits until a node is drained.
 type drain struct {
+	docker   command.Cli // for requests that api does not have; may be nil
 	api      client.APIClient
 	out      io.Writer // gets a line whenever the progress changes
 	told     string
 	node     string
+	stuck    time.Time                     // since when a move from the node fails
 	repeated bool                          // the node was drained already, so its tasks may have ended
 	had      map[string]bool               // services that had tasks on the node
 	watches  map[string]stack.ServiceWatch // of those that have lacked tasks, by id
@@ -149,6 +154,11 @@ func (d *drain) left(ctx context.Context) (string, error) {
 	up, err := d.here(ctx)
 	if err != nil {
 		return "", err
+	}
+	if d.docker != nil {
+		if moving, err := d.moves(ctx); moving != "" || err != nil {
+			return moving, err
+		}
 	}
 	if up > 0 && n.Node.Status.State != swarm.NodeStateDown { // a node that is down does not report that they have ended
 		return fmt.Sprintf("waiting for %d tasks to leave the node", up), nil

@@ -30,7 +30,7 @@ func addLabelFlags(service *cobra.Command) {
 				usage += `; "" removes it`
 			}
 			cmd.Flags().String(f.Flag, "", usage)
-			if f.Name == labels.Follow { // --follow alone
+			if f.Name == labels.Follow || f.Name == labels.KeepData { // the flag alone
 				cmd.Flags().Lookup(f.Flag).NoOptDefVal = "true"
 			}
 		}

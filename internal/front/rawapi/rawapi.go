@@ -96,6 +96,8 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	switch {
 	case unknown || resp.StatusCode == http.StatusNotImplemented:
 		return nil, errs.NotImplementedf("%s", message)
+	case resp.StatusCode == http.StatusNotFound:
+		return nil, errs.NotFoundf("%s", message)
 	case resp.StatusCode == http.StatusForbidden:
 		return nil, errs.Deniedf("%s", message)
 	case resp.StatusCode == http.StatusServiceUnavailable:

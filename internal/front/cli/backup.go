@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// backupsCommand returns `skep backup`, a group that docker does not have.
+func backupsCommand(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "backup", Short: "Back up volumes and the swarm, and restore them",
+		Long: "Back up volumes and the swarm, and restore them. Add a target, and give services the label skep.backup\n" +
+			"with a schedule. restic does the storing.",
+		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()), DisableFlagsInUseLine: true,
+	}
+	var detach, quick bool
+	run := &cobra.Command{
+		Use: "run [OPTIONS] [SERVICE]", Short: "Back up a service now, or all services and the swarm", Args: dockercli.RequiresMaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := "/skep/backups/run"
+			if len(args) > 0 {
+				path = "/skep/services/" + args[0] + "/backup"
+			}
+			return startRuns(cmd.Context(), docker, path, detach)
+		},
+	}
+	check := &cobra.Command{
+		Use: "check [OPTIONS]", Short: "Read all backups, and say whether they are whole", Args: dockercli.NoArgs,
+		Long: "Read all backups, and say whether they are whole. It also lists the backups that an earlier swarm has left in a\n" +
+			"target for the present services.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return startRuns(cmd.Context(), docker, fmt.Sprint("/skep/backups/check?quick=", quick), detach)
+		},
+	}
+	check.Flags().BoolVar(&quick, "quick", false, "Check only the structure, without reading the data")
+	prune := &cobra.Command{
+		Use: "prune [OPTIONS]", Short: "Delete now the backups that retention does not keep", Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return startRuns(cmd.Context(), docker, "/skep/backups/prune", detach)
+		},
+	}
+	for _, c := range []*cobra.Command{run, check, prune} {
+		c.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the result")
+	}
+	cmd.AddCommand(run, check, prune, backupListCommand(docker), backupRestoreCommand(docker), backupDumpCommand(docker), backupTargetCommand(docker))
+	for _, c := range cmd.Commands() {
+		c.DisableFlagsInUseLine, c.ValidArgsFunction = true, cobra.NoFileCompletions
+	}
+	return cmd
+}
+
+func getBackups(ctx context.Context, docker command.Cli) (all []cluster.Backup, err error) {
+	err = getJSON(ctx, docker, "/skep/backups", &all)
+	return all, err
+}
+
+// subject says what a run is about.
+func subject(b cluster.Backup) string {
+	switch {
+	case b.Kind == cluster.BackupSwarm:
+		return "the swarm's state"
+	case b.Kind == cluster.BackupImage:
+		return "image " + b.Image
+	case !b.OfService():
+		return string(b.Kind) + " of " + b.Target + "/" + b.Repository
+	case b.Slot != "1":
+		return b.Service + "." + b.Slot
+	}
+	return b.Service
+}
+
+// startRuns requests runs, and prints their results.
+func startRuns(ctx context.Context, docker command.Cli, path string, detach bool) error {
+	var open []cluster.Backup
+	if err := callJSON(ctx, docker, "POST", path, nil, &open); err != nil || detach {
+		return err
+	}
+	var failed error
+	waits := map[string]string{}
+	err := poll(ctx, func() (bool, error) {
+		all, err := getBackups(ctx, docker)
+		if err != nil {
+			return false, err
+		}
+		open = slices.DeleteFunc(open, func(asked cluster.Backup) bool {
+			b := cluster.Backup{State: cluster.BackupFailed, Err: "it is not listed any more"}
+			if i := slices.IndexFunc(all, func(b cluster.Backup) bool { return b.ID == asked.ID }); i >= 0 {
+				b = all[i]
+			}
+			switch {
+			case b.State == cluster.BackupFailed:
+				failed = errors.Join(failed, errors.New(plain(strings.TrimSuffix(subject(asked)+": "+b.Err+": "+b.Output, ": "))))
+			case b.State == cluster.BackupDone:
+				fmt.Fprintln(docker.Out(), plain(subject(b)+": "+summary(b)))
+			case b.Err != waits[b.ID] && b.Err != "":
+				fmt.Fprintln(docker.Err(), plain(subject(b)+": "+b.Err))
+				waits[b.ID] = b.Err
+			}
+			return b.Over()
+		})
+		return len(open) == 0, nil
+	})
+	return errors.Join(failed, err)
+}
+
+// summary describes a run that is done.
+func summary(b cluster.Backup) string {
+	if b.Snapshot == "" {
+		return "done"
+	}
+	text := fmt.Sprintf("backup %.12s of %s, %s added", b.ID, humanSize(b.Size), humanSize(b.Added))
+	if b.Pause > 0 {
+		text += ", paused for " + short(b.Pause)
+	}
+	return text
+}
+
+func backupListCommand(docker command.Cli) *cobra.Command {
+	var everything bool
+	var format string
+	cmd := &cobra.Command{
+		Use: "ls [OPTIONS] [SERVICE]", Aliases: []string{"list"}, Short: "List backups, and the last runs that have failed", Args: dockercli.RequiresMaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if format != "" && format != "json" {
+				return errors.New("the only --format is json")
+			}
+			all, err := getBackups(cmd.Context(), docker)
+			if err != nil {
+				return err
+			}
+			all = slices.DeleteFunc(all, func(b cluster.Backup) bool {
+				return !b.OfService() && !everything || len(args) > 0 && b.Service != args[0]
+			})
+			if format != "" {
+				return printLines(docker.Out(), all)
+			}
+			return printBackups(docker.Out(), all)
+		},
+	}
+	cmd.Flags().BoolVarP(&everything, "all", "a", false, "Also list the swarm's state, images, checks and prunes")
+	cmd.Flags().StringVar(&format, "format", "", "Print a line of JSON for each backup (json)")
+	return cmd
+}
+
+func printBackups(out io.Writer, all []cluster.Backup) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "ID\tOF\tVOLUMES\tTIME (UTC)\tSIZE\tTARGET\tSNAPSHOT\tSTATE")
+	for _, b := range all {
+		size, volumes, state := "-", cmp.Or(volumeNames(b.Volumes), "-"), strings.TrimSuffix(string(b.State)+": "+b.Err, ": ")
+		if b.Snapshot != "" {
+			size = humanSize(b.Size)
+		}
+		if b.Kind == cluster.BackupDump {
+			volumes = "(dump)"
+		}
+		fmt.Fprintf(w, "%.12s\t%s\t%s\t%s\t%s\t%s\t%.8s\t%s\n", b.ID, subject(b), volumes, b.Time().UTC().Format(time.DateTime), size, b.Target,
+			cmp.Or(b.Snapshot, "-"), state)
+	}
+	return w.Flush()
+}
+
+func backupDumpCommand(docker command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use: "dump ID", Short: "Print a backup that a dump command has made", Args: dockercli.ExactArgs(1),
+		Long: "Print a backup that the command in the label skep.backup.command has made. If the exit code is not 0, the\noutput is incomplete.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if docker.Out().IsTerminal() {
+				return errors.New("a dump may not be text: redirect the output to a file")
+			}
+			body, err := call(cmd.Context(), docker, "GET", "/skep/backups/"+args[0]+"/dump", nil, nil)
+			if err != nil {
+				return err
+			}
+			defer body.Close()
+			if _, err := io.Copy(docker.Out(), body); err != nil {
+				return fmt.Errorf("the dump is not whole: %w", err)
+			}
+			return nil
+		},
+	}
+}

@@ -1,0 +1,199 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// recovery is `skep backup restore --all`.
+type recovery struct {
+	docker command.Cli
+	target targetFlags
+	req    cluster.RecoveryRequest
+	nodes  int
+	yes    bool
+}
+
+func (r *recovery) addFlags(f *pflag.FlagSet) {
+	r.target.add(f)
+	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: restic's id of the state (default: the newest)")
+	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --all: only list what would be restored")
+	f.BoolVarP(&r.yes, "yes", "y", false, "With --all: do not ask for confirmation")
+	f.IntVar(&r.nodes, "nodes", 0, "With --all: go on when the swarm has this many nodes (default: as many as it had)")
+	f.StringVar(&r.req.ListenAddr, "listen-addr", "0.0.0.0:2377", "With --all: listen address (format: \"<ip|interface>[:port]\")")
+	f.StringVar(&r.req.AdvertiseAddr, "advertise-addr", "", "With --all: advertised address (format: \"<ip|interface>[:port]\")")
+	f.StringVar(&r.req.DataPathAddr, "data-path-addr", "", "With --all: address or interface for data path traffic")
+}
+
+func (r *recovery) run(ctx context.Context, args []string) error {
+	if r.nodes < 0 {
+		return errors.New("--nodes must be 1 or more")
+	}
+	var plan cluster.RecoveryPlan
+	info, err := r.docker.Client().Info(ctx, client.InfoOptions{})
+	switch inSwarm := info.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive; {
+	case err != nil:
+		return err
+	case inSwarm && (!r.req.DryRun || len(args) == 0):
+		if err := getJSON(ctx, r.docker, "/skep/recovery", &plan); err != nil {
+			return fmt.Errorf("--all needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
+		}
+		printPlan(r.docker.Out(), plan)
+	case len(args) == 0:
+		return errors.New("--all needs the URL of the target")
+	default:
+		if plan, err = r.createSwarm(ctx, args[0]); err != nil {
+			return err
+		}
+	}
+	if r.req.DryRun {
+		return nil
+	}
+	if err := r.awaitNodes(ctx, plan); err != nil {
+		return err
+	}
+	return r.restoreData(ctx)
+}
+
+// createSwarm lists what the target has and, unless this is a dry run, makes this host the manager of that swarm.
+func (r *recovery) createSwarm(ctx context.Context, url string) (plan cluster.RecoveryPlan, err error) {
+	req := r.req
+	req.DryRun, req.ReadOnly = true, r.target.readOnly
+	if req.TargetAccess, req.Passphrase, err = r.target.read(r.docker, url, false); err != nil {
+		return plan, err
+	}
+	if err := callJSON(ctx, r.docker, "POST", "/skep/recovery", req, &plan); err != nil {
+		return plan, err
+	}
+	if printPlan(r.docker.Out(), plan); r.req.DryRun {
+		return plan, nil
+	}
+	if !r.yes {
+		if !r.docker.In().IsTerminal() {
+			return plan, errors.New("nothing was changed: there is no terminal to confirm this, so use --yes")
+		}
+		fmt.Fprint(r.docker.Err(), "Restore this? If the old swarm still runs, use --read-only. [y/N] ")
+		if answer, _ := bufio.NewReader(r.docker.In()).ReadString('\n'); !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+			return plan, errors.New("nothing was changed")
+		}
+	}
+	req.DryRun, req.Snapshot = false, plan.Snapshot
+	return plan, callJSON(ctx, r.docker, "POST", "/skep/recovery", req, nil)
+}
+
+func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
+	out = plainWriter{out}
+	var nodes []string
+	for _, n := range plan.Nodes {
+		if nodes = append(nodes, n.Hostname); n.Manager {
+			nodes[len(nodes)-1] += " (manager)"
+		}
+	}
+	if !plan.Made.IsZero() {
+		fmt.Fprintf(out, "State:     of %s, snapshot %.8s\n", plan.Made.UTC().Format(cluster.BackupTime), plan.Snapshot)
+	}
+	fmt.Fprintf(out, "Objects:   %d services, %d secrets and %d configs, with networks, certificates and access\n", plan.Services, plan.Secrets, plan.Configs)
+	for _, x := range []struct {
+		what string
+		list []string
+	}{{"Stacks:", plan.Stacks}, {"Nodes:", nodes}, {"Images:", plan.Images}} {
+		if len(x.list) > 0 {
+			fmt.Fprintf(out, "%-10s %s\n", x.what, strings.Join(x.list, ", "))
+		}
+	}
+	for _, b := range plan.Backups {
+		if made := b.Started.UTC().Format(cluster.BackupTime); b.Kind == cluster.BackupDump {
+			fmt.Fprintf(out, "Dump:      %s starts empty; load its dump of %s with 'skep backup dump %.12s'\n", subject(b), made, b.ID)
+		} else {
+			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n", volumeNames(b.Volumes), subject(b), humanSize(b.Size), made)
+		}
+	}
+	if len(plan.Lost) > 0 {
+		fmt.Fprintf(out, "No backup: %s\n", strings.Join(plan.Lost, ", "))
+	}
+}
+
+// awaitNodes says how the other hosts join, and waits for them.
+func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) error {
+	api, want, told := r.docker.Client(), r.nodes, -1
+	if want == 0 {
+		want = len(plan.Nodes)
+	}
+	err := poll(ctx, func() (bool, error) {
+		nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+		if err != nil {
+			return false, err
+		}
+		ready := slices.DeleteFunc(slices.Clone(nodes.Items), func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateReady })
+		if len(ready) >= want || len(ready) == told || len(ready) == 0 {
+			return len(ready) >= want, nil
+		}
+		if told < 0 {
+			s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+			leader := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
+			if err != nil || leader < 0 {
+				return false, err
+			}
+			fmt.Fprintf(r.docker.Out(), "\nJoin the other hosts now, under their former host names:\n  manager: skep swarm join --token %s %s\n"+
+				"  worker:  skep swarm join --token %s %[2]s\nWith fewer hosts, press Ctrl-C and run 'skep backup restore --all --nodes NUMBER'.\n\n",
+				s.Swarm.JoinTokens.Manager, nodes.Items[leader].ManagerStatus.Addr, s.Swarm.JoinTokens.Worker)
+		}
+		told = len(ready)
+		fmt.Fprintf(r.docker.Err(), "%d of %d nodes are there\n", told, want)
+		return false, nil
+	})
+	if ctx.Err() != nil {
+		return errors.New("the swarm waits, and runs nothing: 'skep backup restore --all' goes on with it")
+	}
+	return err
+}
+
+// restoreData lets the swarm restore images and volumes, and waits for that.
+func (r *recovery) restoreData(ctx context.Context) error {
+	if err := callJSON(ctx, r.docker, "POST", "/skep/recovery/start", nil, nil); err != nil {
+		return err
+	}
+	fmt.Fprintln(r.docker.Err(), "restoring labels and images")
+	err := poll(ctx, func() (bool, error) {
+		var now cluster.RecoveryPlan
+		err := getJSON(ctx, r.docker, "/skep/recovery", &now)
+		if err == nil && now.Err != "" {
+			err = errors.New(plain(now.Err) + ". Then run 'skep backup restore --all' again")
+		} else if errdefs.IsNotFound(err) {
+			return true, nil
+		}
+		return false, err
+	})
+	var all []cluster.TransferStatus
+	if err == nil {
+		err = getJSON(ctx, r.docker, "/skep/transfers", &all)
+	}
+	var ids []string
+	for _, t := range all {
+		ids = append(ids, t.ID)
+	}
+	if err == nil {
+		err = awaitTransfers(ctx, r.docker, ids)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(r.docker.Out(), "The swarm is restored. 'skep service ls' shows its services as they start.")
+	if s, err := r.docker.Client().SwarmInspect(ctx, client.SwarmInspectOptions{}); err == nil && s.Swarm.Spec.EncryptionConfig.AutoLockManagers {
+		fmt.Fprintln(r.docker.Out(), "Its managers are locked after a restart: note the key that 'skep swarm unlock-key' prints.")
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+const restoreHelp = `Restore the newest backup of a service, or the backup with an id. It is fetched and verified while the tasks
+run. Then they stop, and start with the restored volumes. What these had before is kept under another name.
+If the node with the volumes is lost, they are restored on another.
+
+With --all, bring a whole swarm back from the target URL, on a host that is in no swarm. It lists what it
+will do first, and waits for the other hosts to join. After an interruption, run it again without URL.
+
+The exit code is 1 if a restore fails, and 2 if the data is restored but a task fails.`
+
+// backupRestoreCommand returns `skep backup restore`.
+func backupRestoreCommand(docker command.Cli) *cobra.Command {
+	var (
+		all, detach bool
+		before      string
+		req         cluster.RestoreRequest
+		whole       recovery
+	)
+	one, every := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
+	one.StringVar(&before, "time", "", `Take the last backup up to this time in UTC ("2026-03-01 12:00"), or of this age ("24h")`)
+	one.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
+	one.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
+	one.StringVar(&req.As, "as", "", "Make a new volume of this name, and leave the service alone")
+	one.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
+	whole.addFlags(every)
+	cmd := &cobra.Command{
+		Use: "restore [OPTIONS] SERVICE|ID | --all [URL]", Short: "Restore the volumes of a service, or a whole swarm", Long: restoreHelp,
+		Args: dockercli.RequiresMaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			others, verb := every, "needs"
+			if all {
+				others, verb = one, "cannot be used with"
+			}
+			others.VisitAll(func(f *pflag.Flag) {
+				if f.Changed {
+					err = fmt.Errorf("--%s %s --all", f.Name, verb)
+				}
+			})
+			switch {
+			case err != nil:
+				return err
+			case all:
+				whole.docker = docker
+				return whole.run(cmd.Context(), args)
+			case len(args) == 0 || args[0] == "":
+				return errors.New("name a service or the id of a backup; see 'skep backup ls'")
+			}
+			return restoreService(cmd.Context(), docker, args[0], before, req, detach)
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "Restore the whole swarm")
+	cmd.Flags().AddFlagSet(one)
+	cmd.Flags().AddFlagSet(every)
+	return cmd
+}
+
+func restoreService(ctx context.Context, docker command.Cli, ref, before string, req cluster.RestoreRequest, detach bool) error {
+	until, err := parseUntil(before, time.Now())
+	if err != nil {
+		return err
+	}
+	all, err := getBackups(ctx, docker)
+	if err != nil {
+		return err
+	}
+	chosen, err := chooseBackups(all, ref, req.Volume, until)
+	if err != nil {
+		return err
+	}
+	if len(chosen) > 1 && req.As+req.Node != "" {
+		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", ref, len(chosen))
+	}
+	var ids []string
+	var refused error
+	for _, b := range chosen {
+		var t cluster.TransferStatus
+		if err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t); err != nil {
+			refused = errors.Join(refused, err)
+			continue
+		}
+		fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", plain(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
+		ids = append(ids, t.ID)
+	}
+	if detach || len(ids) == 0 {
+		return refused
+	}
+	return errors.Join(refused, awaitTransfers(ctx, docker, ids))
+}
+
+// parseUntil parses --time. The result is the end of the day, minute or second that it names, or zero if it is empty.
+func parseUntil(text string, now time.Time) (time.Time, error) {
+	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
+		return now.Add(-age), nil
+	}
+	for layout, unit := range map[string]time.Duration{
+		time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute, time.DateTime: time.Second, time.RFC3339: time.Second,
+	} {
+		if t, err := time.Parse(layout, strings.TrimSuffix(text, " UTC")); err == nil {
+			return t.Add(unit - 1), nil
+		}
+	}
+	if text != "" {
+		return time.Time{}, fmt.Errorf(`--time %q is neither a time such as "2026-03-01 12:00" nor an age such as 24h`, text)
+	}
+	return time.Time{}, nil
+}
+
+// chooseBackups returns the newest backup of each replica of a service up to a time, or the one with an id. all has the
+// oldest first. If volume is not empty, only backups with it count.
+func chooseBackups(all []cluster.Backup, ref, volume string, until time.Time) (chosen []cluster.Backup, err error) {
+	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return b.Service == ref }) {
+		chosen = slices.DeleteFunc(all, func(b cluster.Backup) bool { return !b.OfService() || len(ref) < 4 || !strings.HasPrefix(b.ID, ref) })
+		switch {
+		case len(chosen) != 1:
+			return nil, fmt.Errorf("%s is neither a service with backups nor the id of one; see 'skep backup ls'", ref)
+		case !until.IsZero():
+			return nil, errors.New("--time goes with a service, not with the id of a backup")
+		}
+		return chosen, nil
+	}
+	for _, b := range slices.Backward(all) {
+		// Replicas that share a name may have changed their nodes, so a node counts once too.
+		covered := func(x cluster.Backup) bool {
+			return x.Slot == b.Slot || x.NodeID == b.NodeID && volumeNames(x.Volumes) == volumeNames(b.Volumes)
+		}
+		if b.Service == ref && b.Snapshot != "" && (until.IsZero() || !b.Started.After(until)) && !slices.ContainsFunc(chosen, covered) &&
+			(volume == "" || (&cluster.Transfer{Volumes: b.Volumes}).Has(volume)) {
+			chosen = append(chosen, b)
+		}
+	}
+	if len(chosen) == 0 {
+		return nil, fmt.Errorf("%s has no such backup; see 'skep backup ls %[1]s'", ref)
+	}
+	return chosen, nil
+}

@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// targetFlags are the flags with the credentials of a target.
+type targetFlags struct {
+	access                                cluster.TargetAccess
+	secretKey, caCert, sshKey, passphrase string // files
+	readOnly                              bool
+}
+
+func (t *targetFlags) add(f *pflag.FlagSet) {
+	f.StringVar(&t.passphrase, "passphrase-file", "", "Read the passphrase of the backups from a file")
+	f.StringVar(&t.access.AccessKey, "access-key", "", "S3: id of the access key")
+	f.StringVar(&t.secretKey, "secret-key-file", "", "S3: file with the secret key")
+	f.StringVar(&t.access.Region, "region", "", "S3: region of the bucket, if the server needs it")
+	f.StringVar(&t.caCert, "ca-cert", "", "S3: file with the certificate of a private CA")
+	f.StringVar(&t.sshKey, "ssh-key", "", "SFTP: file with a private key without a passphrase")
+	f.StringVar(&t.access.HostKey, "host-key", "", "SFTP: public key of the server (default: the one that it shows first)")
+	f.BoolVar(&t.readOnly, "read-only", false, "Only restore from the target, since another swarm writes to it")
+}
+
+// read returns the access to a target and its passphrase. anew asks twice for that.
+func (t *targetFlags) read(docker command.Cli, url string, anew bool) (access cluster.TargetAccess, word string, err error) {
+	access = t.access
+	access.URL = url
+	for _, x := range []struct {
+		file string
+		to   *string
+	}{{t.secretKey, &access.SecretKey}, {t.caCert, &access.CACert}, {t.sshKey, &access.SSHKey}, {t.passphrase, &word}} {
+		if x.file == "" {
+			continue
+		}
+		if *x.to, err = readCredential(x.file); err != nil {
+			return access, "", err
+		}
+	}
+	if word == "" && !docker.In().IsTerminal() {
+		return access, "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file")
+	} else if word == "" {
+		word, err = passphrase(docker, "", anew)
+	}
+	return access, word, err
+}
+
+// readCredential reads a file as restic reads one with a password: without a byte order mark and the space around.
+func readCredential(file string) (string, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	raw, err := io.ReadAll(io.LimitReader(f, maxCredential+1))
+	text := strings.TrimSpace(strings.TrimPrefix(string(raw), "\ufeff"))
+	switch {
+	case err != nil:
+		return "", err
+	case text == "" || len(raw) > maxCredential:
+		return "", fmt.Errorf("%s is empty, or longer than %d bytes", file, maxCredential)
+	case strings.ToValidUTF8(text, "") != text || strings.ContainsRune(text, 0):
+		return "", fmt.Errorf("%s is not text in UTF-8", file)
+	}
+	return text, nil
+}
+
+const maxCredential = 32 << 10
+
+const targetHelp = `Add a place for backups, or change the credentials and schedules of one. URL is one of:
+
+  s3:https://HOST/BUCKET[/PREFIX]
+  sftp:USER@HOST:/PATH or sftp://USER@HOST:PORT//PATH
+  /PATH, a share that is mounted on all nodes
+
+The target is tried first. The swarm's state and the images that no registry has are stored there from now
+on. Keep the passphrase and the credentials outside of the swarm: nothing can be restored without them.`
+
+// backupTargetCommand returns `skep backup target`.
+func backupTargetCommand(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{Use: "target", Short: "Manage the places where backups are stored", Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
+	var flags targetFlags
+	var req cluster.TargetRequest
+	add := &cobra.Command{
+		Use: "add [OPTIONS] NAME URL", Short: "Add a target, or change one", Long: targetHelp, Args: dockercli.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			req.Name, req.ReadOnly = args[0], flags.readOnly
+			if req.TargetAccess, req.Passphrase, err = flags.read(docker, args[1], true); err != nil {
+				return err
+			}
+			var t cluster.TargetStatus
+			if err := callJSON(cmd.Context(), docker, "POST", "/skep/backup-targets", req, &t); err != nil {
+				return err
+			}
+			if t.HostKey != "" && req.HostKey == "" {
+				fmt.Fprintln(docker.Err(), plain("The server's key is "+t.HostKey+". No other is accepted from now on."))
+			}
+			fmt.Fprintln(docker.Out(), t.Name)
+			return nil
+		},
+	}
+	flags.add(add.Flags())
+	add.Flags().StringVar(&req.Schedule, "schedule", "@hourly", "When the swarm's state is backed up, besides after each backup of a service")
+	add.Flags().StringVar(&req.Check, "check", "@weekly", `When the backups are checked and a tenth of their data is read, or "never"`)
+	cmd.AddCommand(add,
+		&cobra.Command{
+			Use: "ls", Aliases: []string{"list"}, Short: "List the targets", Args: dockercli.NoArgs,
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				var all []cluster.TargetStatus
+				if err := getJSON(cmd.Context(), docker, "/skep/backup-targets", &all); err != nil {
+					return err
+				}
+				return printTargets(docker.Out(), all)
+			},
+		},
+		&cobra.Command{
+			Use: "rm NAME", Aliases: []string{"remove"}, Short: "Forget a target; its backups stay there", Args: dockercli.ExactArgs(1),
+			RunE: func(cmd *cobra.Command, args []string) error {
+				err := callJSON(cmd.Context(), docker, "DELETE", "/skep/backup-targets/"+args[0], nil, nil)
+				if err == nil {
+					fmt.Fprintln(docker.Out(), args[0])
+				}
+				return err
+			},
+		},
+	)
+	for _, c := range cmd.Commands() {
+		c.DisableFlagsInUseLine, c.ValidArgsFunction = true, cobra.NoFileCompletions
+	}
+	return cmd
+}
+
+func printTargets(out io.Writer, all []cluster.TargetStatus) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "NAME\tURL\tSTATE SCHEDULE\tCHECK")
+	for _, t := range all {
+		if t.Default {
+			t.Name += " (default)"
+		}
+		if t.ReadOnly {
+			t.Schedule, t.Check = "read-only", "-"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", t.Name, t.URL, t.Schedule, t.Check)
+	}
+	return w.Flush()
+}

@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// listsNodes adds the flag --nodes to docker's `volume ls`.
+func listsNodes(docker command.Cli, ls *cobra.Command) {
+	nodes := ls.Flags().Bool("nodes", false, "List the named volumes of all nodes, with their sizes, services and last backups")
+	run := ls.RunE
+	ls.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*nodes {
+			return run(cmd, args)
+		}
+		format, _ := cmd.Flags().GetString("format")
+		if f := cmd.Flags(); f.Changed("filter") || f.Changed("quiet") || f.Changed("cluster") || format != "" && format != "json" {
+			return errors.New("--nodes takes no other option than --format json")
+		}
+		var all []cluster.NodeVolume
+		if err := getJSON(cmd.Context(), docker, "/skep/volumes?size=1", &all); err != nil {
+			return err
+		}
+		if format != "" {
+			return printLines(docker.Out(), all)
+		}
+		return printVolumes(docker.Out(), all, time.Now())
+	}
+}
+
+// printLines prints a line of JSON for each element.
+func printLines[T any](out io.Writer, all []T) error {
+	for _, x := range all {
+		if err := json.NewEncoder(out).Encode(x); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func printVolumes(out io.Writer, all []cluster.NodeVolume, now time.Time) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "VOLUME NAME\tNODE\tSIZE\tSERVICE\tLAST BACKUP\tNOTE")
+	for _, v := range all {
+		size, backup := "-", "never"
+		if v.Size >= 0 {
+			size = humanSize(v.Size)
+		}
+		if !v.LastBackup.IsZero() {
+			backup = strings.ToLower(units.HumanDuration(now.Sub(v.LastBackup))) + " ago"
+		}
+		if v.Kept {
+			v.Note = cmp.Or(v.Note, "stays with its service")
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", v.Name, v.Node, size, cmp.Or(strings.Join(v.Services, ", "), "-"), backup, v.Note)
+	}
+	return w.Flush()
+}
+
+func humanSize(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
