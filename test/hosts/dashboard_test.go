@@ -28,6 +28,10 @@ func TestDashboard(t *testing.T) {
 	} {
 		f.do("m1", "service create -d -q --no-resolve-image --stop-grace-period 0s "+line, "sh", "-c", "n=0; while :; do n=$((n+1)); echo line $n; sleep 1; done")
 	}
+	f.do("m1", "service create -d -q --no-resolve-image --stop-grace-period 0s --name ledger --constraint node.hostname==w1 "+
+		"--mount src=ledger_of_all_orders_and_invoices_since_the_shop_was_opened,dst=/data busybox sh -c",
+		"head -c 2097152 /dev/urandom >/data/orders; exec sleep 1000")
+	f.running("m1", "ledger", 1)
 	f.running("m1", "talk", 2)
 	f.running("m1", "everywhere", 3)
 	f.do("m1", "run -d --name plain busybox sh -c", "echo '<b>not bold</b>'; exec sleep 1000")

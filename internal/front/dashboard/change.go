@@ -23,6 +23,7 @@ type change struct {
 	Differences []stack.Change
 	Steps       []step // of a stack
 	Notes       []string
+	Warning     string // stands out from the notes
 	Button      string // that makes the change
 	Danger      bool   // it cannot be undone
 	Said        string // when it is made

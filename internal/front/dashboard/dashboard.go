@@ -89,7 +89,7 @@ func (h *Handler) routes() {
 		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
-		"events": showEvents, "search": find,
+		"volumes": showVolumes, "events": showEvents, "search": find,
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.page(p))
 	}

@@ -22,6 +22,7 @@ type daemon struct {
 	answers map[string]string
 	changes []string // method, path and body
 	events  chan string
+	sizes   chan string // if it is set, requests for the sizes of volumes wait for their answers on it
 }
 
 // swarmOfTwo has a service that lacks a task.
@@ -62,6 +63,14 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
+	}
+	if d.sizes != nil && path == "/skep/volumes" && r.FormValue("size") != "" {
+		select {
+		case answer := <-d.sizes:
+			io.WriteString(w, answer)
+		case <-r.Context().Done():
+		}
+		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

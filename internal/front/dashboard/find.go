@@ -25,7 +25,7 @@ func find(ctx context.Context, v *visit) (*view, error) {
 		}{
 			{"Services", v.serviceLinks}, {"Stacks", v.stackLinks}, {"Nodes", v.nodeLinks}, {"Tasks", v.taskLinks},
 			{"Networks", v.tableLinks("networks", readNetworks)}, {"Secrets", v.tableLinks("secrets", readSecrets)}, {"Configs", v.tableLinks("configs", readConfigs)},
-			{"Containers of this host", v.tableLinks("containers", readContainers)}, {"Volumes of this host", v.tableLinks("volumes", readVolumes)},
+			{"Containers of this host", v.tableLinks("containers", readContainers)}, {"Volumes", v.volumeLinks},
 			{"Images of this host", v.tableLinks("images", readImages)},
 		} {
 			links, err := kind.read(ctx)

@@ -47,16 +47,22 @@ func listPage(section string, t table, read func(context.Context, *visit) ([]tab
 		}
 		shown := t
 		shown.Query, shown.Total = v.FormValue("q"), len(rows)
-		for _, r := range rows {
-			if len(shown.Rows) < maxRows && matches(shown.Query, append([]string{r.Name, r.ID}, r.Cells...)...) {
-				shown.Rows = append(shown.Rows, r)
-			}
-		}
+		shown.Rows = filterRows(rows, shown.Query)
 		return &view{
 			Title: t.Title, Section: section, Template: "table", Data: shown,
 			Search: search{Action: Path + section, Label: "Filter " + strings.ToLower(t.Title), Value: shown.Query, Live: true},
 		}, nil
 	}
+}
+
+// filterRows returns the rows that match a query, maxRows at most.
+func filterRows(rows []tableRow, query string) (out []tableRow) {
+	for _, r := range rows {
+		if len(out) < maxRows && matches(query, append([]string{r.Name, r.ID}, r.Cells...)...) {
+			out = append(out, r)
+		}
+	}
+	return out
 }
 
 // table returns the rows of a table, by name.

@@ -16,10 +16,10 @@ var menu = []section{
 	{Name: "tasks", Title: "Tasks", Key: "t"},
 	{Name: "events", Title: "Events", Key: "e"},
 	{Name: "networks", Title: "Networks", Key: "w", First: "Resources"},
+	{Name: "volumes", Title: "Volumes", Key: "v"},
 	{Name: "secrets", Title: "Secrets", Key: "r"},
 	{Name: "configs", Title: "Configs", Key: "f"},
 	{Name: "containers", Title: "Containers", Key: "c", First: "On this manager"},
-	{Name: "volumes", Title: "Volumes", Key: "v"},
 	{Name: "images", Title: "Images", Key: "i"},
 }
 
@@ -32,6 +32,5 @@ var lists = map[string]struct {
 	"secrets":    {table{Title: "Secrets", About: "What they hold is never shown.", Columns: []string{"Services"}, Empty: "No secrets."}, readSecrets},
 	"configs":    {table{Title: "Configs", About: "What they hold is not shown.", Columns: []string{"Services"}, Empty: "No configs."}, readConfigs},
 	"containers": {table{Title: "Containers", About: "on the manager that answers", Columns: []string{"State", "Image"}, Empty: "No containers."}, readContainers},
-	"volumes":    {table{Title: "Volumes", About: "on the manager that answers", Columns: []string{"Driver", "Scope", "Path"}, Empty: "No volumes."}, readVolumes},
 	"images":     {table{Title: "Images", About: "on the manager that answers", Columns: []string{"ID", "Size"}, Empty: "No images."}, readImages},
 }

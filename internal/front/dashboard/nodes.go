@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 )
 
@@ -75,6 +76,7 @@ type nodeView struct {
 	Manager          bool
 	Down             bool
 	Left             int // tasks that still run on a drained node
+	DrainWarning     string
 	Labels           string
 	Platform         string
 }
@@ -92,6 +94,9 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 		nodeRow: v.node(ctx, n), Availability: n.Spec.Availability, Manager: n.Spec.Role == swarm.NodeRoleManager, Down: n.Status.State != swarm.NodeStateReady,
 		Labels:   strings.Join(labelLines(n.Spec.Labels), "\n"),
 		Platform: n.Description.Platform.OS + "/" + n.Description.Platform.Architecture,
+	}
+	if n.Spec.Availability == swarm.NodeAvailabilityActive {
+		shown.DrainWarning = v.drainWarning(ctx, n.ID)
 	}
 	for _, t := range tasks {
 		if t.Running || t.Current && t.Mark == busy {
@@ -160,6 +165,10 @@ func setAvailability(ctx context.Context, v *visit) (*change, error) {
 			c.Title, c.Button, c.Said = "Drain "+name, "Drain", name+" is being drained"
 			c.Commands = same("node", "update", "--availability", "drain", "--wait", name)
 			c.Notes = []string{"Its tasks move to other nodes. The page of the node shows when the last one has left."}
+			if volumes := v.drainedVolumes(ctx, v.PathValue("id"), cluster.DrainMoves); volumes != "" {
+				c.Notes = append(c.Notes, "These volumes move with their services: "+volumes+".")
+			}
+			c.Warning = v.drainWarning(ctx, v.PathValue("id"))
 		case swarm.NodeAvailabilityPause:
 			c.Title, c.Button, c.Said = "Pause "+name, "Pause", name+" gets no new tasks"
 			c.Notes = []string{"Its tasks stay, and it gets no new ones."}

@@ -2,10 +2,12 @@ package dashboard
 
 import (
 	"context"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -17,6 +19,7 @@ type serviceView struct {
 	Update    *swarm.UpdateStatus
 	Current   []taskRow // tasks that are meant to run
 	Earlier   []taskRow
+	Volumes   []nodeVolumeRow
 	Automatic []automatic
 	Settings  []stack.Change
 	Edit      editable
@@ -80,6 +83,8 @@ func showService(ctx context.Context, v *visit) (*view, error) {
 			shown.Earlier = append(shown.Earlier, t)
 		}
 	}
+	volumes, _ := v.nodeVolumes(ctx) // the page of volumes shows the error
+	shown.Volumes = v.volumeRows(ctx, volumes, nil, func(o cluster.NodeVolume) bool { return slices.Contains(o.Services, shown.FullName()) })
 	return page, nil
 }
 

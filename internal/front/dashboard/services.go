@@ -112,6 +112,9 @@ func (s *source) rowOf(svc swarm.Service, tasks []swarm.Task, condition, host st
 	if lacks(svc) {
 		row.Why, now = stack.Progress(svc, tasks)
 	}
+	if strings.HasPrefix(row.Why, cluster.WaitsFor) || row.Why == "is "+cluster.WaitsForMove { // nothing has failed
+		row.Why, now = "", row.Why
+	}
 	row.Why = cmp.Or(condition, row.Why)
 	if u := svc.UpdateStatus; row.Why == "" && u != nil && u.State == swarm.UpdateStatePaused && strings.HasPrefix(u.Message, "job failed") {
 		row.Why = u.Message

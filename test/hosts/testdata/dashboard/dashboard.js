@@ -119,6 +119,17 @@ const steps = {
     }
   },
 
+  async 'a volume on a worker has its size, and leads to its service and its node'() {
+    await open('/ui/volumes');
+    const row = page.locator('tr', { hasText: 'ledger_of_all' });
+    await row.getByRole('cell', { name: /^2(\.\d+)? MiB$/ }).waitFor();
+    await accessible(page, 'volumes');
+    await row.getByRole('link', { name: 'ledger' }).click();
+    await page.getByRole('heading', { name: 'ledger' }).waitFor();
+    await row.getByRole('link', { name: 'w1' }).click();
+    await sees(/^A drain leaves .* ledger_of_all/);
+  },
+
   async 'a stack is deployed, changed, rolled back and removed'() {
     const file = (/** @type {number} */ n) => `# two of a kind\nservices:\n  web:\n    image: localhost:5999/busybox\n    command: sleep infinity\n    stop_grace_period: 0s\n    deploy: {replicas: ${n}}\n`;
     await open('/ui/deploy');
@@ -178,7 +189,7 @@ const steps = {
     await open('/ui/tasks?q=talk');
     const task = await page.locator('main th a').first().getAttribute('href');
     const service = '/ui/services/talk';
-    paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`, '/ui/nodes/w1', `${task}`, `${task}/logs`);
+    paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`, '/ui/services/ledger', '/ui/nodes/w1', `${task}`, `${task}/logs`);
     for (const path of paths) {
       await open(path);
       const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);

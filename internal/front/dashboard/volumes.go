@@ -1,0 +1,167 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+const (
+	sizesEvery  = time.Minute     // each node walks its volumes for them
+	volumesTime = 2 * time.Second // that a page waits for the list, which only the leader has
+)
+
+// nodeVolumeRow is a volume on one node in a list.
+type nodeVolumeRow struct {
+	ID, Name   string
+	Node       link   // without a URL if the node was removed
+	Services   []link // likewise
+	Size       string // empty if it is unknown
+	LastBackup time.Time
+	Note       string
+}
+
+// nodeVolumes returns the named volumes of all nodes, without their sizes. A daemon that lacks the route has none.
+func (s *source) nodeVolumes(ctx context.Context) ([]cluster.NodeVolume, error) {
+	ctx, cancel := context.WithTimeout(ctx, volumesTime)
+	defer cancel()
+	return cached(ctx, s, "node volumes", func(ctx context.Context) (all []cluster.NodeVolume, err error) {
+		err = s.get(ctx, "/skep/volumes", nil, &all)
+		if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+			return nil, nil
+		}
+		return all, err
+	})
+}
+
+// volumeID returns the ID of the row of a volume on a node.
+func volumeID(o cluster.NodeVolume) string { return "volume-" + o.NodeID + "-" + o.Name }
+
+// volumeSizes returns the last known sizes by volumeID. It does not wait for the nodes.
+func (s *source) volumeSizes() map[string]string {
+	return later(s, "volume sizes", sizesEvery, func(ctx context.Context) (map[string]string, error) {
+		var all []cluster.NodeVolume
+		err := s.get(ctx, "/skep/volumes", url.Values{"size": {"1"}}, &all)
+		sizes := map[string]string{}
+		for _, o := range all {
+			if o.Size >= 0 {
+				sizes[volumeID(o)] = bytesText(o.Size)
+			}
+		}
+		return sizes, err
+	})
+}
+
+// volumeRows describes the volumes for which match returns true, maxRows at most. sizes may be nil.
+func (s *source) volumeRows(ctx context.Context, all []cluster.NodeVolume, sizes map[string]string,
+	match func(cluster.NodeVolume) bool) (rows []nodeVolumeRow) {
+	n, _ := s.names(ctx) // after an error there are no links
+	serviceURLs := map[string]string{}
+	for id, name := range n.services {
+		serviceURLs[name] = Path + "services/" + id
+	}
+	for _, o := range all {
+		if o.Kept {
+			o.Note = cmp.Or(o.Note, "stays with its service")
+		}
+		if len(rows) == maxRows || !match(o) {
+			continue
+		}
+		id := volumeID(o)
+		row := nodeVolumeRow{ID: id, Name: o.Name, Node: link{Text: o.Node}, Size: sizes[id], LastBackup: o.LastBackup, Note: o.Note}
+		if _, exists := n.nodes[o.NodeID]; exists {
+			row.Node.URL = Path + "nodes/" + o.NodeID
+		}
+		for _, name := range o.Services {
+			row.Services = append(row.Services, link{name, serviceURLs[name]})
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// volumeList is the page of all volumes.
+type volumeList struct {
+	Rows  []nodeVolumeRow
+	Other table // what only the manager that answers lists: cluster volumes, anonymous ones and those of plugins
+	Total int
+	More  bool // there may be more rows than are shown
+	Query string
+	Err   string // why the volumes of the nodes are unknown
+}
+
+func showVolumes(ctx context.Context, v *visit) (*view, error) {
+	other, err := v.table(ctx, "volumes", readVolumes)
+	if err != nil {
+		return nil, err
+	}
+	list := volumeList{Query: v.FormValue("q"), Other: table{Columns: []string{"Driver", "Scope", "Path"}}}
+	info, _ := v.info(ctx) // after an error the manager's volumes are in both tables
+	all, err := v.nodeVolumes(ctx)
+	if err != nil && info.Swarm.ControlAvailable {
+		list.Err = message(err)
+	}
+	if len(all) > 0 {
+		list.Rows = v.volumeRows(ctx, all, v.volumeSizes(), func(o cluster.NodeVolume) bool {
+			return matches(list.Query, o.Name, o.Node, o.Note, strings.Join(o.Services, " "))
+		})
+	}
+	listed := map[string]bool{}
+	for _, o := range all {
+		listed[o.Name] = listed[o.Name] || o.NodeID == info.Swarm.NodeID
+	}
+	other = slices.DeleteFunc(slices.Clone(other), func(r tableRow) bool { return listed[r.Name] })
+	list.Other.Rows = filterRows(other, list.Query)
+	list.Total, list.More = len(all)+len(other), max(len(list.Rows), len(list.Other.Rows)) == maxRows
+	return &view{
+		Title: "Volumes", Section: "volumes", Template: "volumes", Data: list,
+		Search: search{Action: Path + "volumes", Label: "Filter volumes", Value: list.Query, Live: true},
+	}, nil
+}
+
+// volumeLinks returns a link for each name that the page of volumes lists.
+func (v *visit) volumeLinks(ctx context.Context) (out []link, err error) {
+	rows, err := v.table(ctx, "volumes", readVolumes)
+	all, _ := v.nodeVolumes(ctx) // the page of volumes shows the error
+	var volumes []string
+	for _, r := range rows {
+		volumes = append(volumes, r.Name)
+	}
+	for _, o := range all {
+		volumes = append(volumes, o.Name)
+	}
+	slices.SortFunc(volumes, compareNatural)
+	for _, name := range slices.Compact(volumes) {
+		out = append(out, link{name, Path + "volumes?q=" + url.QueryEscape(name)})
+	}
+	return out, err
+}
+
+// drainedVolumes lists the volumes of a node whose OnDrain has the given value, each with its services.
+func (s *source) drainedVolumes(ctx context.Context, nodeID, onDrain string) string {
+	all, _ := s.nodeVolumes(ctx) // a drain does not depend on the list
+	var volumes []string
+	for _, o := range all {
+		if o.NodeID == nodeID && o.OnDrain == onDrain {
+			volumes = append(volumes, o.Name+" ("+joinNames(o.Services)+")")
+		}
+	}
+	return strings.Join(volumes, ", ")
+}
+
+// drainWarning says which data a drain would leave on a node. It returns "" if there is none.
+func (s *source) drainWarning(ctx context.Context, nodeID string) string {
+	volumes := s.drainedVolumes(ctx, nodeID, cluster.DrainLeaves)
+	if volumes == "" {
+		return ""
+	}
+	return "A drain leaves the data of these volumes behind, and their services start elsewhere without it: " + volumes +
+		". 'skep service update --keep-data' before the drain takes the data along."
+}
