@@ -88,7 +88,7 @@ const hostAlias = "target"
 func (r *Repo) access(dir string) (args, env []string, err error) {
 	args = []string{"--repo", r.URL + "/" + r.Path, "--cache-dir", r.runner.CacheDir, "--cleanup-cache", "--stuck-request-timeout", "1m"}
 	env = []string{
-		"HOME=" + dir, "TMPDIR=" + r.runner.CacheDir, "GOMEMLIMIT=512MiB", "RESTIC_PROGRESS_FPS=2",
+		"HOME=" + dir, "TMPDIR=" + r.runner.CacheDir, "GOMEMLIMIT=512MiB",
 		"RESTIC_PASSWORD=" + r.Password, "RESTIC_KEY_HINT=" + r.KeyID,
 		"AWS_ACCESS_KEY_ID=" + r.AccessKey, "AWS_SECRET_ACCESS_KEY=" + r.SecretKey, "AWS_DEFAULT_REGION=" + r.Region,
 	}

@@ -152,6 +152,7 @@ func (r *Repo) backup(ctx context.Context, tags []string, c command) (Summary, e
 // with the bytes so far. It takes no lock, so that it works with a full target.
 func (r *Repo) Restore(ctx context.Context, snapshot string, names []string, dir string, progress func(int64)) error {
 	c := command{args: []string{"restore", snapshot, "--target", dir, "--sparse", "--verify", "--no-lock", "--json"}}
+	c.env = []string{"RESTIC_PROGRESS_FPS=4"}
 	for _, name := range names {
 		c.args = append(c.args, "--include", "/"+name)
 	}

@@ -22,6 +22,7 @@ import (
 // command is one run of restic.
 type command struct {
 	args   []string
+	env    []string
 	dir    string
 	write  func(io.Writer) error // writes its standard input; may be nil
 	stdout io.Writer
@@ -60,7 +61,7 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	defer cancel(nil)
 	log := &errorLog{limit: cmp.Or(c.retries, 6), giveUp: cancel, retries: map[string]int{}}
 	cmd := exec.CommandContext(ctx, program, append(args, c.args...)...)
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = env, c.dir, c.stdout, &lines{each: log.add}
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = append(env, c.env...), c.dir, c.stdout, &lines{each: log.add}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, endTimeout
 	err = execute(ctx, cancel, cmd, c)
 	r.learnHostKey(dir)

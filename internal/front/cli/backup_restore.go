@@ -87,21 +87,21 @@ func restoreService(ctx context.Context, docker command.Cli, ref, before string,
 	if len(chosen) > 1 && req.As+req.Node != "" {
 		return fmt.Errorf("%s has backups of %d replicas: for --as and --node, name one by its id", ref, len(chosen))
 	}
-	var ids []string
-	var refused error
-	for _, b := range chosen {
+	var failed error
+	for i, b := range chosen { // in turn, since replicas may have one name for their volumes
 		var t cluster.TransferStatus
-		if err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t); err != nil {
-			refused = errors.Join(refused, err)
-			continue
+		err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t)
+		if err == nil {
+			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", plain(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
 		}
-		fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", plain(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
-		ids = append(ids, t.ID)
+		if err == nil && (!detach || i < len(chosen)-1) {
+			err = awaitTransfers(ctx, docker, []string{t.ID})
+		}
+		if failed = errors.Join(failed, err); ctx.Err() != nil {
+			break
+		}
 	}
-	if detach || len(ids) == 0 {
-		return refused
-	}
-	return errors.Join(refused, awaitTransfers(ctx, docker, ids))
+	return failed
 }
 
 // parseUntil parses --time. The result is the end of the day, minute or second that it names, or zero if it is empty.
@@ -136,9 +136,9 @@ func chooseBackups(all []cluster.Backup, ref, volume string, until time.Time) (c
 		return chosen, nil
 	}
 	for _, b := range slices.Backward(all) {
-		// Replicas that share a name may have changed their nodes, so a node counts once too.
+		// Replicas that share a name may have changed their nodes, so only their last request counts.
 		covered := func(x cluster.Backup) bool {
-			return x.Slot == b.Slot || x.NodeID == b.NodeID && volumeNames(x.Volumes) == volumeNames(b.Volumes)
+			return x.Slot == b.Slot || !x.Requested.Equal(b.Requested) && volumeNames(x.Volumes) == volumeNames(b.Volumes)
 		}
 		if b.Service == ref && b.Snapshot != "" && (until.IsZero() || !b.Started.After(until)) && !slices.ContainsFunc(chosen, covered) &&
 			(volume == "" || (&cluster.Transfer{Volumes: b.Volumes}).Has(volume)) {

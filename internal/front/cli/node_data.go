@@ -28,8 +28,8 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 		case v.OnDrain == cluster.DrainMoves:
 			fmt.Fprintln(docker.Err(), plain("Volume "+v.Name+" moves with "+services+", which runs here until the data is copied."))
 		case v.OnDrain == cluster.DrainLeaves:
-			fmt.Fprintln(docker.Err(), plain("WARNING: "+services+" will start on another node without the data of its volume "+v.Name+
-				", which stays on "+v.Node+". 'skep service update --keep-data' before a drain takes the data along."))
+			fmt.Fprintln(docker.Err(), plain("WARNING: "+services+" will be without the data of its volume "+v.Name+
+				" on any other node: that stays on "+v.Node+". 'skep service update --keep-data' before a drain takes the data along."))
 		}
 	}
 }

@@ -90,7 +90,7 @@ func (l *Loop) drive(ctx context.Context, id string) {
 	r := &run{Loop: l, b: *started, target: v.Target(started.Target)}
 	r.b.State = cluster.BackupDone
 	if err := r.do(ctx); err != nil {
-		r.b.State, r.b.Err, r.b.Snapshot = cluster.BackupFailed, datacall.Clip(err.Error()), ""
+		r.b.State, r.b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
 	}
 	r.b.Ended = time.Now().UTC()
 	// If the cause of a failure is that this manager has stopped leading, the write fails, and the next one tries again.

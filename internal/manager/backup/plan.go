@@ -41,8 +41,9 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, newID func()
 		return nil, time.Time{}
 	}
 	p := &planner{now: now, v: v, all: store.Backups.List(v), newID: newID}
+	p.past = slices.DeleteFunc(slices.Clone(p.all), func(b *cluster.Backup) bool { return b.Over() && b.Requested.Sub(now) > reconcile.ClockSkew })
 	for _, s := range services {
-		batch := slot.LastBatch(p.all, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
+		batch := slot.LastBatch(p.past, func(b *cluster.Backup) bool { return b.OfService() && b.Service == s.Spec.Name })
 		if target := TargetOf(v, s); target != nil && !target.ReadOnly && p.due(s.Spec.Labels[labels.Backup], s.CreatedAt, batch) {
 			p.request(OfService(v, s, target)...)
 		}
@@ -61,6 +62,7 @@ type planner struct {
 	now   time.Time
 	v     store.View
 	all   []*cluster.Backup
+	past  []*cluster.Backup // without those that a wrong clock has put into the future
 	newID func() string
 	todo  reconcile.Todo
 	again time.Time
@@ -71,11 +73,11 @@ func (p *planner) due(schedule string, since time.Time, batch []*cluster.Backup)
 	if slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() }) {
 		return false
 	}
+	if since.Sub(p.now) > reconcile.ClockSkew { // a clock was wrong
+		since = p.now.AddDate(-1, 0, 0)
+	}
 	if len(batch) > 0 && batch[0].Requested.After(since) {
 		since = batch[0].Requested
-	}
-	if since.Sub(p.now) > reconcile.ClockSkew { // a clock was wrong
-		since = p.now.Add(-time.Second)
 	}
 	at := slot.NextBackup(schedule, since)
 	if len(batch) > 0 && !at.IsZero() && at.Sub(since) < minInterval && slot.NextBackup(schedule, at).Sub(at) < minInterval {
@@ -178,7 +180,7 @@ func volumesOf(v store.View, s *cluster.Service, t *cluster.Task) (nodeID string
 // maintain requests the backups of the swarm's state, and the checks and prunes of a target.
 func (p *planner) maintain(target *cluster.BackupTarget) {
 	last := func(kind cluster.BackupKind, repository string) []*cluster.Backup {
-		return slot.LastBatch(p.all, func(b *cluster.Backup) bool {
+		return slot.LastBatch(p.past, func(b *cluster.Backup) bool {
 			return b.Kind == kind && b.Target == target.Name && b.Repository == repository
 		})
 	}

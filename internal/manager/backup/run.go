@@ -167,7 +167,9 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		if err == nil && !snapshotID.MatchString(reply.Snapshot) {
 			return fmt.Errorf("node %s has named no snapshot", r.b.Node)
 		}
-		r.b.Snapshot, r.b.Size, r.b.Added, r.b.Output = reply.Snapshot, reply.Size, reply.Changed, datacall.Clip(reply.Output)
+		if r.b.Output = datacall.Clip(reply.Output); err == nil {
+			r.b.Snapshot, r.b.Size, r.b.Added = reply.Snapshot, reply.Size, reply.Changed
+		}
 		return err
 	})
 }

@@ -32,10 +32,10 @@ func (r *run) backUpSwarm(ctx context.Context) error {
 		}
 	}
 	stored, err := r.stream(ctx, &r.b, StateFile, func(w io.Writer) error { return r.WriteState(ctx, w) })
-	r.b.Snapshot, r.b.Size, r.b.Added = stored.Snapshot, stored.Size, stored.Added
 	if err != nil {
 		return err
 	}
+	r.b.Snapshot, r.b.Size, r.b.Added = stored.Snapshot, stored.Size, stored.Added
 	return failed
 }
 

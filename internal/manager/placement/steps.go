@@ -69,6 +69,11 @@ func (r *run) write(ctx context.Context, f func(store.View, *cluster.Transfer) (
 
 // fail ends the transfer. If the cause is that this manager has stopped leading, the write fails, and the next one goes on.
 func (r *run) fail(ctx context.Context, cause error) error {
+	if r.t.Phase == cluster.TransferStopping && r.Store.View().Node(r.t.From).Up() { // before the tasks meet the seal
+		soon, cancel := context.WithTimeout(ctx, 10*time.Second)
+		_, _ = r.call(soon, r.t.From, datacall.Request{Op: datacall.Cancel}) // a chore repeats it
+		cancel()
+	}
 	err := r.write(ctx, func(v store.View, t *cluster.Transfer) (*cluster.Transfer, []store.Change, error) {
 		return t.Fail(cause.Error(), time.Now()), v.ReleaseVolumes(t.Names(), t.ID), nil
 	})
@@ -214,8 +219,12 @@ func (r *run) copyRest(ctx context.Context) error {
 		}
 	}
 	switch r.t.Source {
-	case cluster.FromExisting:
-		return nil
+	case cluster.FromExisting: // an earlier transfer may have deleted it before the seal
+		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: datacall.Sizes, Volumes: r.t.Volumes}, nil, nil)
+		if err == nil && len(reply.Sizes) < len(r.t.Volumes) {
+			err = fmt.Errorf("node %s has no %s any more", slot.NodeName(r.Store.View(), nil, r.t.To), slot.Volumes(r.t.Names()))
+		}
+		return err
 	case cluster.FromNode:
 		if _, err := r.pass(ctx, true); err != nil {
 			return err

@@ -27,6 +27,7 @@ type seal struct {
 	Transfer string
 	Name     string // a volume that has been renamed is not sealed any more
 	Reason   string
+	Before   *seal `json:",omitempty"` // of an earlier transfer; it holds again if this one is undone
 }
 
 func (r record) sealed() bool { return r.Sealed != nil && r.Sealed.Name == r.Name }
@@ -125,7 +126,13 @@ func (s *Store) Seal(ctx context.Context, name, transfer, reason string) error {
 		if err := s.checkUnmounted(name); err != nil {
 			return err
 		}
-		r.Sealed = &seal{Transfer: transfer, Name: name, Reason: reason}
+		next := &seal{Transfer: transfer, Name: name, Reason: reason}
+		if r.sealedBy(transfer) {
+			next.Before = r.Sealed.Before
+		} else if r.sealed() {
+			next.Before = r.Sealed
+		}
+		r.Sealed = next
 		return s.save(r)
 	})
 }
@@ -136,7 +143,9 @@ func (s *Store) Unseal(ctx context.Context, name, transfer string) error {
 		if !r.sealed() || transfer != "" && !r.sealedBy(transfer) {
 			return nil
 		}
-		r.Sealed = nil
+		if r.Sealed = r.Sealed.Before; transfer == "" {
+			r.Sealed = nil
+		}
 		return s.save(r)
 	})
 }
