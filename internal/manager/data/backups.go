@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -61,8 +62,8 @@ func findBackup(v store.View, ref string, kind cluster.BackupKind, rights *clust
 
 // Dump writes the backup that a command has made. This manager reads it from the target.
 func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights, w io.Writer) error {
-	if _, err := a.calls.Follow(ctx, time.Second); err != nil {
-		return err
+	if follows, err := a.calls.Follow(ctx, time.Second); !follows {
+		return cmp.Or(err, errs.Unavailablef("this manager is behind the leader: try again, or ask another manager"))
 	}
 	v := a.calls.Store.View()
 	b, err := findBackup(v, id, cluster.BackupDump, rights)
