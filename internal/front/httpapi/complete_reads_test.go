@@ -26,6 +26,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/data"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
@@ -41,6 +42,7 @@ type reader struct {
 	api     *control.API
 	grants  *grants.API
 	gateway *gateways.API
+	data    *data.API
 	store   *store.Store
 	has     int  // entries of the log
 	needs   int  // entries that there were when it joined
@@ -137,6 +139,7 @@ func newReader(leader *reader, entries *[][]byte) *reader {
 	m := &reader{store: store.New(), leader: leader, entries: entries}
 	m.api = control.New(m.store, m, m, slog.New(slog.DiscardHandler))
 	m.grants, m.gateway = grants.New(m.api.Calls), gateways.New(m.api.Calls, m)
+	m.data = data.New(m.api.Calls, data.Config{Progress: func(string) (int64, int64) { return 0, 0 }})
 	return m
 }
 
@@ -177,6 +180,7 @@ func (m *reader) server() *Server {
 	return &Server{
 		Events: eventbus.New(), Volumes: bareHost{}, Member: readingMember{m: m}, Control: state, Logs: m, Log: slog.New(slog.DiscardHandler),
 		Gateway: func() (Gateway, error) { return m.gateway, m.start },
+		Data:    func() (Data, error) { return m.data, m.start },
 		Grants:  func() (Grants, error) { return m.grants, m.start },
 		Networks: &networks.Networks{Host: bareNetworks{}, SwarmInfo: m.Info, Swarm: func() (networks.Swarm, error) {
 			if m.start != nil {
@@ -338,7 +342,8 @@ func fill(t *testing.T, m *reader) map[string]string {
 		use := &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}
 		vol, err := m.api.CreateVolume(ctx, volume.CreateRequest{Name: name("vol").Name, Driver: "csi", ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
-		newest["volumes"] = vol.Name
+		newest["volumes"], newest["backups"] = vol.Name, name("b").Name
+		ok(m.Propose(ctx, store.Backups.Create(&cluster.Backup{ID: newest["backups"], Kind: cluster.BackupDump, State: cluster.BackupFailed})))
 	}
 	return newest
 }

@@ -227,7 +227,7 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 	s := &Server{
 		Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{},
 		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway,
-		Log: slog.New(slog.DiscardHandler),
+		Data: noData, Log: slog.New(slog.DiscardHandler),
 	}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)
@@ -258,6 +258,10 @@ func (noMember) Unlock(context.Context, string) error {
 	return errs.Unavailablef("This node is not part of a swarm")
 }
 
+func (noMember) Recover(context.Context, cluster.RecoveryRequest) (cluster.RecoveryPlan, error) {
+	return cluster.RecoveryPlan{}, errNotManager()
+}
+
 func (noMember) Backup(context.Context, io.Writer) error { return errNotManager() }
 func (noMember) Restore(_ context.Context, r io.Reader, _ swarm.InitRequest) (string, error) {
 	_, err := io.Copy(io.Discard, r)
@@ -279,6 +283,7 @@ func (noMember) Usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, e
 	return cluster.Usage{Step: 10, Nodes: []cluster.NodeUsage{{ID: strings.Join(q.Nodes, " ")}}}, nil
 }
 
+func noData() (Data, error)       { return nil, errNotManager() }
 func noControl() (Control, error) { return nil, errNotManager() }
 func noGateway() (Gateway, error) { return nil, errNotManager() }
 func noGrants() (Grants, error)   { return nil, errNotManager() }

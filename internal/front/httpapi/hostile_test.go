@@ -95,7 +95,7 @@ func newAttack(t *testing.T) *attack {
 	e.waits = make(chan engine.WaitResult)
 	e.attach = func(_ context.Context, o engine.AttachOptions) error { return talk(o.Streams, o.Ready) }
 	e.exec = func(_ bool, _ *[2]uint, st engine.Streams, ready func()) error { return talk(st, ready) }
-	s := &Server{Engine: e, Images: &busyImages{}, Builds: &fakeBuilds{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Control: noControl, Log: slog.New(slog.DiscardHandler)}
+	s := &Server{Engine: e, Images: &busyImages{}, Builds: &fakeBuilds{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Control: noControl, Data: noData, Log: slog.New(slog.DiscardHandler)}
 	a := &attack{t: t, addr: filepath.Join(t.TempDir(), "s"), rows: s.routes()}
 	l, err := net.Listen("unix", a.addr)
 	if err != nil {
@@ -159,7 +159,8 @@ func stretched(rt route, more int) map[string][]string {
 	said := len(path) + len("Content-Type"+"application/json"+"Content-Length"+"0"+"X-Registry-Auth")
 	auth := "X-Registry-Auth: " + strings.Repeat("a", maxHead-said+more) + "\r\n"
 	all[fmt.Sprintf("headers are %d bytes long, more than %d", maxHead+1, maxHead)] = []string{head(method, path, 0, auth)}
-	if rt.class == listing && !strings.HasPrefix(path, "/info") && !strings.HasPrefix(path, "/system") {
+	unfiltered := path == "/skep/transfers" || path == "/skep/backups" || strings.HasPrefix(path, "/info") || strings.HasPrefix(path, "/system")
+	if rt.class == listing && !unfiltered {
 		few := `?filters={"label":[""` + strings.Repeat(`,""`, maxFilters-2+more) + `]}`
 		all[fmt.Sprintf("%d values are more than %d", maxFilters+1, maxFilters)] = []string{head(method, path+few, 0, "")}
 	}

@@ -151,7 +151,14 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		_, err = m.api.CreateService(ctx, job, control.ServiceOptions{})
 		ok(err)
 		ok(m.Propose(ctx, store.CreateTask(&cluster.Task{ID: stack + "-task", ServiceID: made.ID, SpecVersion: m.store.View().Service(made.ID).SpecVersion, Slot: 1, Desired: cluster.StateRunning})))
+		name := stack + "-data"
+		volumes := []cluster.TransferVolume{{Name: name, Labels: stackLabel(stack)}}
+		ok(m.Propose(ctx,
+			store.PutVolume(&cluster.LocalVolume{Name: name, Copies: []cluster.VolumeCopy{{NodeID: "m1", Labels: stackLabel(stack)}}}),
+			store.Transfers.Create(&cluster.Transfer{ID: name, Volumes: volumes, Phase: cluster.TransferDone}),
+			store.Backups.Create(&cluster.Backup{ID: name, Kind: cluster.BackupVolumes, Target: "s3", Labels: stackLabel(stack), Volumes: volumes, Snapshot: "s"})))
 	}
+	ok(m.Propose(ctx, store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3", Passphrase: "hunter2"})))
 	m.full = errors.New("no writes")
 	s, host := m.server(), &hostOfTwo{}
 	s.Engine, s.Images, s.Volumes, s.Doctor = host, imagesOfTwo{}, volumesOfTwo{}, noMember{}
@@ -160,28 +167,31 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 
 // bodies are valid requests. LABELS is replaced by those of a stack.
 var bodies = map[string]string{
-	"POST /containers/create":        `{"Image":"a","Labels":LABELS}`,
-	"POST /containers/{id}/exec":     `{"Cmd":["a"]}`,
-	"POST /containers/{id}/update":   `{}`,
-	"POST /networks/create":          `{"Name":"n","Driver":"overlay","Labels":LABELS}`,
-	"POST /networks/{id}/connect":    `{"Container":"own-container"}`,
-	"POST /networks/{id}/disconnect": `{"Container":"own-container"}`,
-	"POST /volumes/create":           `{"Name":"v","Labels":LABELS}`,
-	"PUT /volumes/{name}":            `{"Spec":{}}`,
-	"POST /services/create":          `{"Name":"s","Labels":LABELS,"TaskTemplate":{"ContainerSpec":{"Image":"a"}}}`,
-	"POST /services/{id}/update":     `{"Name":"own-service","Labels":LABELS,"TaskTemplate":{"ContainerSpec":{"Image":"a"}}}`,
-	"POST /secrets/create":           `{"Name":"s","Data":"eA==","Labels":LABELS}`,
-	"POST /secrets/{id}/update":      `{"Name":"own-secret","Labels":LABELS}`,
-	"POST /configs/create":           `{"Name":"s","Data":"eA==","Labels":LABELS}`,
-	"POST /configs/{id}/update":      `{"Name":"own-config","Labels":LABELS}`,
-	"POST /swarm/check":              `{"Networks":[{"Name":"n","Driver":"overlay","Labels":LABELS}]}`,
-	"POST /auth":                     `{}`,
+	"POST /containers/create":         `{"Image":"a","Labels":LABELS}`,
+	"POST /containers/{id}/exec":      `{"Cmd":["a"]}`,
+	"POST /containers/{id}/update":    `{}`,
+	"POST /networks/create":           `{"Name":"n","Driver":"overlay","Labels":LABELS}`,
+	"POST /networks/{id}/connect":     `{"Container":"own-container"}`,
+	"POST /networks/{id}/disconnect":  `{"Container":"own-container"}`,
+	"POST /volumes/create":            `{"Name":"v","Labels":LABELS}`,
+	"PUT /volumes/{name}":             `{"Spec":{}}`,
+	"POST /services/create":           `{"Name":"s","Labels":LABELS,"TaskTemplate":{"ContainerSpec":{"Image":"a"}}}`,
+	"POST /services/{id}/update":      `{"Name":"own-service","Labels":LABELS,"TaskTemplate":{"ContainerSpec":{"Image":"a"}}}`,
+	"POST /secrets/create":            `{"Name":"s","Data":"eA==","Labels":LABELS}`,
+	"POST /secrets/{id}/update":       `{"Name":"own-secret","Labels":LABELS}`,
+	"POST /configs/create":            `{"Name":"s","Data":"eA==","Labels":LABELS}`,
+	"POST /configs/{id}/update":       `{"Name":"own-config","Labels":LABELS}`,
+	"POST /swarm/check":               `{"Networks":[{"Name":"n","Driver":"overlay","Labels":LABELS}]}`,
+	"POST /skep/volumes/{name}/move":  `{}`,
+	"POST /skep/backups/{id}/restore": `{}`,
+	"POST /auth":                      `{}`,
 }
 
 // objects are the names of the objects in paths, without the stack.
 var objects = map[access.Target]string{
 	access.OnContainer: "container", access.InsideContainer: "container", access.OnExec: "exec", access.OnService: "service", access.OnTask: "task",
 	access.OnNetwork: "network", access.OnVolume: "volume", access.OnSecret: "secret", access.OnConfig: "config", access.OnImage: "image",
+	access.OnData: "data",
 }
 
 // requestFor returns a request for a route, about an object of a stack.

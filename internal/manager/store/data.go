@@ -31,11 +31,13 @@ var (
 )
 
 // LocalVolume returns what the swarm knows of the nodes' volumes of a name, or nil.
-func (t *tables) LocalVolume(name string) *cluster.LocalVolume { return LocalVolumes.in(t).get(name) }
+func (v View) LocalVolume(name string) *cluster.LocalVolume {
+	return LocalVolumes.in(v.tables).get(name)
+}
 
 // EditVolume returns a copy of a volume's record, or a new one, to be written with PutVolume.
-func (t *tables) EditVolume(name string) *cluster.LocalVolume {
-	if o := t.LocalVolume(name); o != nil {
+func (v View) EditVolume(name string) *cluster.LocalVolume {
+	if o := v.LocalVolume(name); o != nil {
 		c := *o
 		c.Copies = slices.Clone(c.Copies)
 		return &c
@@ -52,9 +54,9 @@ func PutVolume(o *cluster.LocalVolume) Change {
 }
 
 // HoldVolumes returns the writes that hold volumes. free is false if another transfer or backup holds one of them.
-func (t *tables) HoldVolumes(names []string, hold *cluster.Hold) (changes []Change, free bool) {
+func (v View) HoldVolumes(names []string, hold *cluster.Hold) (changes []Change, free bool) {
 	for _, name := range names {
-		o := t.EditVolume(name)
+		o := v.EditVolume(name)
 		if o.Hold != nil && o.Hold.By != hold.By {
 			return nil, false
 		}
@@ -65,9 +67,9 @@ func (t *tables) HoldVolumes(names []string, hold *cluster.Hold) (changes []Chan
 }
 
 // ReleaseVolumes returns the writes that end the holds of a transfer or a backup.
-func (t *tables) ReleaseVolumes(names []string, by string) (changes []Change) {
+func (v View) ReleaseVolumes(names []string, by string) (changes []Change) {
 	for _, name := range names {
-		if o := t.EditVolume(name); o.Hold != nil && o.Hold.By == by {
+		if o := v.EditVolume(name); o.Hold != nil && o.Hold.By == by {
 			o.Hold = nil
 			changes = append(changes, PutVolume(o))
 		}
@@ -76,11 +78,11 @@ func (t *tables) ReleaseVolumes(names []string, by string) (changes []Change) {
 }
 
 // Target returns the backup target of a name, or nil. If the name is empty, it returns the oldest one.
-func (t *tables) Target(name string) (target *cluster.BackupTarget) {
+func (v View) Target(name string) (target *cluster.BackupTarget) {
 	if name != "" {
-		return BackupTargets.in(t).named(name)
+		return BackupTargets.in(v.tables).named(name)
 	}
-	for _, o := range BackupTargets.in(t).list() {
+	for _, o := range BackupTargets.in(v.tables).list() {
 		if target == nil || o.CreatedAt.Before(target.CreatedAt) {
 			target = o
 		}
@@ -89,9 +91,9 @@ func (t *tables) Target(name string) (target *cluster.BackupTarget) {
 }
 
 // LastBackup returns the newest complete backup of a volume, or nil.
-func (t *tables) LastBackup(volume string) (last *cluster.Backup) {
-	has := func(v cluster.TransferVolume) bool { return v.Name == volume }
-	for _, b := range Backups.in(t).list() {
+func (v View) LastBackup(volume string) (last *cluster.Backup) {
+	has := func(x cluster.TransferVolume) bool { return x.Name == volume }
+	for _, b := range Backups.in(v.tables).list() {
 		if b.State == cluster.BackupDone && slices.ContainsFunc(b.Volumes, has) && (last == nil || b.Started.After(last.Started)) {
 			last = b
 		}
@@ -100,9 +102,9 @@ func (t *tables) LastBackup(volume string) (last *cluster.Backup) {
 }
 
 // Recovery returns the state of a restore of the whole swarm, or nil.
-func (t *tables) Recovery() *cluster.Recovery {
-	if t.cluster == nil {
+func (v View) Recovery() *cluster.Recovery {
+	if v.cluster == nil {
 		return nil
 	}
-	return t.cluster.Recovery
+	return v.cluster.Recovery
 }

@@ -132,7 +132,7 @@ func TestUnpreservableDataIsRefused(t *testing.T) {
 	l := atFormat(t, 0)
 	for what, c := range map[string]Change{
 		"an operation": {Op: 9, Kind: KindTask, ID: "t"},
-		"a noun":       {Op: OpDelete, Kind: 14, ID: "x"},
+		"a noun":       {Op: OpDelete, Kind: kindLimit - 1, ID: "x"},
 		"a format":     PutCluster(&cluster.Cluster{ID: "c", Format: Format + 1}),
 	} {
 		b, err := l.Encode(Entry{Changes: []Change{c}})

@@ -29,7 +29,7 @@ type writerState struct {
 // thaw after limit even if do has not returned, and when the daemon dies. Their state stays "running", and their health
 // checks do not count. If a container has started meanwhile, Freeze returns errdefs.ErrUnavailable.
 func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Duration, do func(context.Context) error) (time.Duration, error) {
-	before, err := e.writers(ctx, volumes)
+	before, err := writers(ctx, e.all(), volumes)
 	if err != nil {
 		return 0, err
 	}
@@ -48,7 +48,7 @@ func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Durati
 	if err != nil {
 		return pause, err
 	}
-	after, err := e.writers(ctx, volumes)
+	after, err := writers(ctx, e.all(), volumes)
 	maps.DeleteFunc(after, func(c *Container, state writerState) bool { return state == before[c] })
 	if err == nil && len(after) > 0 {
 		err = errs.Unavailablef("a container has started during the copy")
@@ -57,12 +57,12 @@ func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Durati
 }
 
 // writers returns the containers that may write to one of the volumes. It waits for those that are starting or stopping.
-func (e *Engine) writers(ctx context.Context, volumes []string) (map[*Container]writerState, error) {
+func writers(ctx context.Context, containers []*Container, volumes []string) (map[*Container]writerState, error) {
 	all := map[*Container]writerState{}
 	writes := func(m container.MountPoint) bool {
 		return m.Type == mount.TypeVolume && m.RW && slices.Contains(volumes, m.Name)
 	}
-	for _, c := range e.all() {
+	for _, c := range containers {
 		if !slices.ContainsFunc(c.View().MountPoints(), writes) {
 			continue
 		}

@@ -27,8 +27,8 @@ func Rows() (out []Row) {
 		"Attach": func() any { return new(AttachRequest) }, "Detach": func() any { return new(detachRequest) }, "Leave": func() any { return new(leaveRequest) },
 		"Secret": func() any { return new(secretRequest) }, "Halt": func() any { return new(leaveRequest) },
 		"Join": func() any { return new(JoinRequest) }, "Forward": func() any { return new(forwardRequest) }, "Watch": func() any { return new(watchRequest) },
-		"Replaced": func() any { return new(replacedRequest) },
-		"Connect":  func() any { return new(watchRequest) }, "Storage": func() any { return new(cluster.StorageRequest) },
+		"Replaced": func() any { return new(replacedRequest) }, "Volumes": func() any { return new(cluster.VolumeReport) },
+		"Connect": func() any { return new(watchRequest) }, "Storage": func() any { return new(cluster.StorageRequest) },
 	}
 	for _, c := range (*Server)(nil).table() {
 		out = append(out, Row{c.Name, int(c.Access), c.Message, c.Field, c.Count, c.Streams(), messages[c.Name]})
