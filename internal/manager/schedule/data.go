@@ -36,7 +36,7 @@ func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task
 			p.explain(t, why, n)
 		case h != nil:
 			p.assume(h, g.of, n)
-			p.todo.Add(append(p.assign(t, h, n), p.claim(h, uses)...)...)
+			p.assignAndClaim(t, h, n, uses)
 		default:
 			rest = append(rest, t)
 		}
@@ -52,11 +52,14 @@ func (p *planner) held(uses []slot.Use) string {
 		case u.Volume.Hold != nil:
 			return cluster.WaitsFor + "volume " + u.Name + ", which " + u.Volume.Hold.Reason
 		case u.Volume.Awaited:
-			if t := p.transferOf(u.Name); t != nil && t.Phase == cluster.TransferFailed {
-				return fmt.Sprintf("its volume %s could not be restored: %s. Try again with 'skep backup restore', or start empty "+
-					"with 'skep volume move --empty %[1]s NODE'", u.Name, t.Err)
+			reason := "no restore is under way" // a failed transfer is deleted after a day
+			if t := p.transferOf(u.Name); t != nil && t.Busy() {
+				return cluster.WaitsFor + "volume " + u.Name + ", which is being restored"
+			} else if t != nil {
+				reason = cmp.Or(t.Err, reason)
 			}
-			return cluster.WaitsFor + "volume " + u.Name + ", which is being restored"
+			return fmt.Sprintf("its volume %s could not be restored: %s. Try again with 'skep backup restore', or start empty "+
+				"with 'skep volume move --empty %[1]s NODE'", u.Name, reason)
 		}
 	}
 	return ""
@@ -68,7 +71,7 @@ func (p *planner) pinned(of version, n *requirements, uses []slot.Use) (h *host,
 	var first slot.Use
 	home := ""
 	for _, u := range uses {
-		at := cmp.Or(p.claimed[u.Name], slot.Home(p.v, u.Volume))
+		at := cmp.Or(p.claims[u.Name].nodeID, slot.Home(p.v, u.Volume))
 		switch {
 		case !u.Keep:
 		case at == "" && u.Volume != nil && len(u.Volume.Copies) > 1:
@@ -131,19 +134,37 @@ func (p *planner) placeFirst(of version, n *requirements, t *cluster.Task, uses 
 		p.unplaced = append(p.unplaced, group{of, []*cluster.Task{t}})
 		return
 	}
-	p.todo.Add(append(p.assign(t, hosts[0], n), p.claim(hosts[0], uses)...)...)
+	p.assignAndClaim(t, hosts[0], n, uses)
 }
 
-// claim returns the writes that make a host the home of the kept volumes that have none. They are in the entry that
-// assigns the task, so that no other task starts with such a volume elsewhere.
-func (p *planner) claim(h *host, uses []slot.Use) (writes []store.Change) {
+// claim is the home that a pass has given to a volume, and the index of the group of writes that does so.
+type claim struct {
+	nodeID string
+	group  int
+}
+
+// assignAndClaim assigns a task, and makes its host the home of the kept volumes that have none. The home and all tasks
+// that follow it are one group of writes, so that a conflict cannot let a task start with such a volume elsewhere.
+func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses []slot.Use) {
+	writes, group := p.assign(t, h, n), len(p.todo)
 	for _, u := range uses {
-		if o := p.v.EditVolume(u.Name); u.Keep && p.claimed[u.Name] == "" && o.Home != h.node.ID {
-			o.Home, o.Kept, p.claimed[u.Name] = h.node.ID, true, h.node.ID
+		if c, found := p.claims[u.Name]; found && u.Keep {
+			group = c.group
+		}
+	}
+	for _, u := range uses {
+		if _, found := p.claims[u.Name]; found || !u.Keep {
+			continue
+		}
+		if o := p.v.EditVolume(u.Name); o.Home != h.node.ID || slot.Home(p.v, o) == "" {
+			o.Home, o.Kept, p.claims[u.Name] = h.node.ID, true, claim{h.node.ID, group}
 			writes = append(writes, store.PutVolume(o))
 		}
 	}
-	return writes
+	if group == len(p.todo) {
+		p.todo.Add()
+	}
+	p.todo[group] = append(p.todo[group], writes...)
 }
 
 // preferred returns a node that has a volume of the task and can run it, or nil. It returns a reason instead if that

@@ -63,7 +63,7 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	}
 	byAge(preassigned)
 	slices.SortFunc(todo, func(a, b []store.Change) int { return strings.Compare(a[0].ID, b[0].ID) })
-	p := &planner{ledger: l, now: now, v: v, todo: todo, claimed: map[string]string{}, scratch: newScratch(waitingIn(groups))}
+	p := &planner{ledger: l, now: now, v: v, todo: todo, claims: map[string]claim{}, scratch: newScratch(waitingIn(groups))}
 	p.todo = slices.Grow(p.todo, p.left)
 	l.tentative = slices.Grow(l.tentative, p.left)
 	for _, t := range preassigned {
@@ -111,8 +111,8 @@ type planner struct {
 	now  time.Time
 	v    store.View
 	todo reconcile.Todo
-	// claimed has the homes that this pass has given to volumes, by name.
-	claimed map[string]string
+	// claims has the homes that this pass has given to volumes, by name.
+	claims map[string]claim
 	// unplaced has the tasks that found no node. One that was created for a node is a group of its own.
 	unplaced []group
 	scratch

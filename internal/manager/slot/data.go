@@ -104,6 +104,9 @@ func Home(v DataView, o *cluster.LocalVolume) string {
 			return o.Home
 		}
 	}
+	if len(o.Copies) == 1 {
+		return o.Copies[0].NodeID
+	}
 	return ""
 }
 
