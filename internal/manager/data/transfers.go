@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -65,8 +66,14 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 		if status = a.status(v, t); t.Source != cluster.FromNode || t.From != t.To {
 			return begin(v, t, r.Rights)
 		}
+		if err := checkRights(v, t, r.Rights); err != nil {
+			return nil, err
+		}
 		for _, old := range store.Transfers.List(v) {
 			if old.Has(r.Volume) && old.Source == cluster.FromNode && old.Phase == cluster.TransferCopying && !old.Automatic {
+				if err := checkRights(v, old, r.Rights); err != nil {
+					return nil, err
+				}
 				status = a.status(v, old.In(cluster.TransferDone, time.Now()))
 				status.To = status.From
 				return []store.Change{store.Transfers.Update(old.Fail("it was cancelled", time.Now()))}, nil
@@ -116,35 +123,64 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	return t.In(cluster.TransferRequested, time.Now()), nil
 }
 
+// checkRights returns an error unless a client may touch the volumes of a transfer on all nodes.
+func checkRights(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) error {
+	for _, volume := range t.Volumes {
+		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels) }
+		if !confine.MayHandle(rights, volume.Name, volume.Labels) || slices.ContainsFunc(v.EditVolume(volume.Name).Copies, foreign) {
+			return errs.Deniedf("this also concerns the volume %s, which is not the client's on all nodes. An admin can do it instead", volume.Name)
+		}
+	}
+	return nil
+}
+
 // begin returns the writes that add a transfer, if the client may touch its volumes and no other transfer has them.
 func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (changes []store.Change, err error) {
 	if v.Recovery() != nil {
 		return nil, errRecovering
 	}
-	for _, volume := range t.Volumes {
-		o := v.EditVolume(volume.Name)
-		foreign := func(c cluster.VolumeCopy) bool { return !confine.MayHandle(rights, volume.Name, c.Labels) }
-		if !confine.MayHandle(rights, volume.Name, volume.Labels) || slices.ContainsFunc(o.Copies, foreign) {
-			return nil, errs.Deniedf("this also concerns the volume %s, which is not the client's on all nodes. An admin can do it instead", volume.Name)
-		}
+	if err := checkRights(v, t, rights); err != nil {
+		return nil, err
 	}
+	awaited := map[string]bool{}
 	for _, old := range store.Transfers.List(v) {
-		switch {
-		case !old.Busy() || !old.Has(t.Names()...):
-		case old.Phase == cluster.TransferInstalling && v.Node(old.To).Down() && t.Source != cluster.FromNode:
-			next := old.Fail("its node was lost, and another transfer has replaced it", time.Now())
-			next.Chores = slices.Clone(old.Chores) // its source stays sealed unless it is chosen again
+		if !old.Busy() || !old.Has(t.Names()...) {
+			continue
+		}
+		if err := checkRights(v, old, rights); err != nil {
+			return nil, err
+		}
+		switch stuck := old.Phase == cluster.TransferInstalling && (v.Node(old.To).Down() || old.Err != ""); {
+		case stuck && t.Source != cluster.FromNode:
+			changes = append(changes, store.Transfers.Update(abandon(old, t)))
 			for _, name := range old.Names() {
-				next.Chores = append(next.Chores, cluster.Chore{NodeID: old.To, Op: cluster.ChoreSetAside, Volume: name, Copy: old.ID})
+				awaited[name] = true
 			}
-			changes = append(changes, store.Transfers.Update(next))
 		case old.Phase == cluster.TransferRequested && old.Automatic:
 			changes = append(changes, store.Transfers.Delete(old))
 		default:
 			return nil, errs.Conflictf("a move or restore of %s is under way (%s)", slot.Volumes(old.Names()), old.Phase)
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(awaited)) { // their home may have no data, so tasks wait even if t fails
+		o := v.EditVolume(name)
+		o.Awaited = true
+		changes = append(changes, store.PutVolume(o))
+	}
 	return append(changes, store.Transfers.Create(t)), nil
+}
+
+// abandon returns the end of a transfer that cannot install its volumes. What it has installed is set aside, unless the
+// next transfer chooses that. Its source stays sealed unless it is chosen again.
+func abandon(old, next *cluster.Transfer) *cluster.Transfer {
+	failed := old.Fail("its node has not put the data in place, and another transfer has replaced it", time.Now())
+	failed.Chores = slices.Clone(old.Chores)
+	for _, name := range old.Names() {
+		if next.Source != cluster.FromExisting || next.To != old.To {
+			failed.Chores = append(failed.Chores, cluster.Chore{NodeID: old.To, Op: cluster.ChoreSetAside, Volume: name, Copy: old.ID})
+		}
+	}
+	return failed
 }
 
 type restoreReq struct {
@@ -212,11 +248,19 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 	return t.In(cluster.TransferRequested, time.Now()), nil
 }
 
+// perNode reports whether the replicas of a service have different volumes of one name, each on its node.
+func perNode(v store.View, service, name string) bool {
+	s := v.ServiceByName(service)
+	return s != nil && slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool {
+		return slices.ContainsFunc(slot.Uses(v, t), func(u slot.Use) bool { return u.Name == name && !u.Own && !u.Keep })
+	})
+}
+
 // inPlace makes a restore replace the volumes that tasks use. It stays on their node, unless that is lost or the user
 // has named another.
 func inPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
 	o := v.LocalVolume(t.Volumes[0].Name)
-	if t.From = slot.Home(v, o); t.From == "" && o.CopyOn(b.NodeID) != nil {
+	if t.From = slot.Home(v, o); o.CopyOn(b.NodeID) != nil && (t.From == "" || perNode(v, b.Service, o.Name)) {
 		t.From = b.NodeID
 	}
 	with := placement.Together(v, withVolumes(v), t.From, t.Names())
