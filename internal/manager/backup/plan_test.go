@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/data/datatest"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/restic"
+)
+
+const nightly = labels.Backup + "=0 3 * * *"
+
+// stage is a swarm with a target. Its clock begins at midnight.
+type stage struct {
+	*datatest.Swarm
+	t *testing.T
+}
+
+func simulate(t *testing.T, play func(stage)) {
+	synctest.Test(t, func(t *testing.T) {
+		g := stage{datatest.New(t, "a", "b"), t}
+		g.Write(store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3"}))
+		play(g)
+	})
+}
+
+// after lets time pass, and returns the runs that are running then. One pass requests a run, and the next starts it.
+func (g stage) after(d time.Duration) []*cluster.Backup {
+	g.t.Helper()
+	time.Sleep(d)
+	g.Settle(2, func() (reconcile.Todo, time.Time) { return Plan(time.Now(), g.View(), g.View().Services(), g.NewID) })
+	return slices.DeleteFunc(slices.Clone(store.Backups.List(g.View())), func(b *cluster.Backup) bool { return b.State != cluster.BackupRunning })
+}
+
+func (g stage) end(b cluster.Backup, state cluster.BackupState) {
+	time.Sleep(time.Millisecond)
+	if b.State, b.Ended = state, time.Now(); state == cluster.BackupDone && b.Kind != cluster.BackupPrune {
+		b.Snapshot = b.ID
+	}
+	g.Write(store.Backups.Update(&b))
+}
+
+// want lets time pass, ends the runs that start, and compares their services or kinds. Those of services end in a state.
+func (g stage) want(d time.Duration, state cluster.BackupState, want string) {
+	g.t.Helper()
+	var got []string
+	for runs := g.after(d); len(runs) > 0 && len(got) < 10; runs = g.after(time.Millisecond) {
+		got = append(got, cmp.Or(runs[0].Service, string(runs[0].Kind)))
+		if runs[0].OfService() {
+			g.end(*runs[0], state)
+		} else {
+			g.end(*runs[0], cluster.BackupDone)
+		}
+	}
+	if strings.Join(got, " ") != want {
+		g.t.Errorf("at %s: runs %q, want %q", time.Now().UTC().Format(time.Stamp), got, want)
+	}
+}
+
+func TestBackupsFollowTheirScheduleAndAreRepeatedAfterAFailure(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.want(0, "", "swarm")
+		g.want(179*time.Minute, "", "")
+		g.want(time.Minute, cluster.BackupFailed, "db")
+		g.want(59*time.Minute, "", "")
+		g.want(time.Minute, cluster.BackupDone, "db swarm") // the state lists the backups
+		g.want(12*time.Hour, "", "")
+		g.want(72*time.Hour, cluster.BackupDone, "db prune prune swarm") // once for all missed times
+	})
+}
+
+func TestARunThatOutlastsThreeLeadersFails(t *testing.T) {
+	simulate(t, func(g stage) {
+		for range maxAttempts {
+			if len(g.after(0)) != 1 {
+				g.t.Fatal("the run does not start again")
+			}
+			g.Write(Interrupted(g.View(), time.Now())...)
+		}
+		g.want(0, "", "")
+	})
+}
+
+func TestARepositoryAndANodeHaveOneRunAtATime(t *testing.T) {
+	for seed := range uint64(20) {
+		simulate(t, func(g stage) {
+			r, ended := rand.New(rand.NewPCG(seed, 0)), map[string]bool{}
+			for i := range 6 {
+				g.AddDatabase(fmt.Sprintf("stack%d_db%d", r.IntN(3), i), []string{"a", "b"}[r.IntN(2)], labels.Backup+"=0 */6 * * *")
+			}
+			for range 100 {
+				runs := g.after(time.Duration(r.IntN(60)) * time.Minute)
+				for i, b := range runs {
+					if slices.ContainsFunc(runs[:i], func(x *cluster.Backup) bool {
+						return x.Repository == b.Repository || x.NodeID == b.NodeID && x.NodeID != ""
+					}) {
+						g.t.Fatalf("seed %d: two runs have the repository %s or the node %s", seed, b.Repository, b.NodeID)
+					}
+					if r.IntN(3) > 0 {
+						g.end(*b, []cluster.BackupState{cluster.BackupDone, cluster.BackupFailed}[r.IntN(5)/4])
+						ended[b.Service] = true
+					}
+				}
+			}
+			if len(ended) != 7 { // with the swarm itself
+				g.t.Errorf("seed %d: only %v had runs", seed, ended)
+			}
+		})
+	}
+}
+
+func TestARecoveryRestoresTheNewestBackupOfEachLostVolume(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.AddDatabase("survivor", "b", nightly)
+		g.AddDatabase("cache", "a")
+		for _, state := range []cluster.BackupState{cluster.BackupDone, cluster.BackupDone, cluster.BackupFailed} {
+			for runs := g.after(24 * time.Hour); len(runs) > 0; runs = g.after(0) {
+				g.end(*runs[0], state)
+			}
+		}
+		g.Write(store.Nodes.Delete(g.View().Node("a")))
+		if plan := PlanRecovery(g.View()); len(plan.Backups) != 2 || !slices.Equal(plan.Lost, []string{"cachedata"}) {
+			g.t.Errorf("the plan has %d backups, and loses %v", len(plan.Backups), plan.Lost)
+		}
+		g.Write(Restores(g.View(), time.Now(), g.NewID)...)
+		v := g.View()
+		if all := store.Transfers.List(v); len(all) != 1 || all[0].Backup != v.LastBackup("dbdata").ID || all[0].Prefer != "a" {
+			g.t.Errorf("%d restores, want one of the last complete backup of db", len(all))
+		}
+		if !v.LocalVolume("dbdata").Awaited || v.LocalVolume("survivordata").Awaited {
+			g.t.Error("tasks must wait for the volumes that are restored, and for no others")
+		}
+	})
+}
+
+func TestASnapshotWithForgedTagsIsNotListed(t *testing.T) {
+	s := datatest.New(t, "a")
+	s.AddDatabase("bank_db", "a")
+	author := cluster.Author{Name: "ann", ClientRights: cluster.ClientRights{Role: cluster.RoleOperate, Stacks: []string{"shop"}}}
+	s.AddService("shop_db", 1, []string{"shop_data", "lent"}, labels.Author+"="+author.Label())
+	const genuine = "kind=volumes service=shop_db slot=1 volume=shop_data"
+	listed := func(tags string, age time.Duration) bool {
+		return backupOf(s.View(), &restic.Snapshot{ID: "x", Time: time.Now().Add(-age), Tags: strings.Fields(tags)}, "stacks/shop") != nil
+	}
+	if !listed(genuine, time.Hour) || listed(genuine, -time.Hour) {
+		t.Error("a snapshot with the right tags must be listed, unless it is from the future")
+	}
+	for _, tags := range []string{
+		"kind=volumes service=bank_db slot=1 volume=bank_dbdata", "kind=dump service=bank_db slot=1", "kind=dump service=shop_gone slot=1",
+		genuine + " volume=bank_dbdata", genuine + " volume=shop_other", genuine + " volume=lent", genuine + " service=bank_db",
+		"kind=volumes service=shop_db slot=1", "kind=swarm swarm=swarm", "kind=image service=shop_db image=db",
+	} {
+		if listed(tags, time.Hour) {
+			t.Errorf("%s is listed", tags)
+		}
+	}
+}
+
+func TestARunFromTheFutureDoesNotDisturbTheSchedule(t *testing.T) {
+	simulate(t, func(g stage) {
+		g.AddDatabase("db", "a", nightly)
+		g.want(0, "", "swarm")
+		g.Write(store.Backups.Create(&cluster.Backup{
+			ID: "early", Kind: cluster.BackupVolumes, Target: "s3", Service: "db", State: cluster.BackupDone, Requested: time.Now().AddDate(1, 0, 0),
+		}))
+		g.want(3*time.Hour, cluster.BackupDone, "db swarm")
+	})
+}

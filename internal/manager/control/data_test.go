@@ -1,0 +1,59 @@
+package control
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/manager/data/datatest"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
+	bind := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Mounts[0] = mount.Mount{Type: mount.TypeBind, Source: "/srv", Target: "/srv"}
+	}
+	nfs := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Mounts[0].VolumeOptions = &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "nfs"}}}
+	}
+	global := func(s *swarm.ServiceSpec) { s.Mode.Global = &swarm.GlobalService{} }
+	for _, c := range []struct {
+		labels string
+		change func(*swarm.ServiceSpec)
+		older  bool
+		want   string // part of the error, or "" for none
+	}{
+		{labels: "keep-data=true backup=@daily backup.method=stop"},
+		{labels: "keep-data=false", change: bind, older: true},
+		{labels: "backup=@daily backup.command=dump", change: bind},
+		{labels: "backup=@daily", change: global},
+		{labels: "keep-data=true", older: true, want: "a newer skep on every manager"},
+		{labels: "backup=@daily", older: true, want: "a newer skep on every manager"},
+		{labels: "keep-data=true", change: bind, want: "needs a named volume"},
+		{labels: "backup=@daily", change: nfs, want: "needs a named volume"},
+		{labels: "keep-data=true", change: global, want: "is for replicated services"},
+		{labels: "backup=@daily backup.command=dump backup.method=stop", want: "copies no volume"},
+		{labels: "backup=@daily backup.method=stop backup.pause=5s", want: "limits a freeze"},
+		{labels: "backup.keep=last=3", want: "needs the label skep.backup"},
+		{labels: "backup=@daily backup.keep=last=0", want: "skep.backup.keep"},
+	} {
+		spec, format := webSpec("db"), uint32(store.Format)
+		spec.Labels, spec.TaskTemplate.ContainerSpec = map[string]string{}, datatest.Mounts("data")
+		for label := range strings.FieldsSeq(c.labels) {
+			key, value, _ := strings.Cut(label, "=")
+			spec.Labels["skep."+key] = value
+		}
+		if c.change != nil {
+			c.change(&spec)
+		}
+		if c.older {
+			format = store.FormatFourth
+		}
+		_, err := swarmIn(t, format).apis["m1"].CreateService(t.Context(), spec, ServiceOptions{})
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: error %v, want %q", c.labels, err, c.want)
+		}
+	}
+}
