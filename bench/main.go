@@ -59,6 +59,7 @@ func measurements() []measurement {
 		{"update", "requests lost in a rolling update, a scale-down and a drain under load", 3, update},
 		{"serving", "a service's creation until its first page, and an update until the next version's", 7, serving},
 		{"restart", "the API's silence while the daemon restarts", 7, restart},
+		{"data", "a volume of 1 GB: a move beside rsync, its downtime and memory, and backups beside plain restic", 3, data},
 		{"ipvs", "virtual addresses and published ports, with one service and with many; needs IPVS: make test-vm PART=ipvs", 3, ipvs},
 		{"update-ipvs", "requests lost while a service changes, beside Docker; likewise", 3, updateIPVS},
 	}

@@ -1,5 +1,5 @@
 // Command bench runs inside containers and hosts as the other end of a measurement: a web server, a registry,
-// a sink and a source of bytes, or a client that waits for a DNS name.
+// a sink and a source of bytes, a client that waits for a DNS name, or a service that changes its volume.
 package main
 
 import (
@@ -51,8 +51,10 @@ func run(args []string) error {
 		return ask(args[1], args[2], true)
 	case len(args) == 2 && args[0] == "resolve":
 		return resolve(args[1])
+	case len(args) == 3 && args[0] == "rewrite":
+		return rewrite(args[1], args[2])
 	}
-	return errors.New("usage: bench serve | check [PORT] | registry DIR | sink | stream ADDR STREAMS SECONDS | ask ADDR SECONDS | converse ADDR SECONDS | resolve NAME")
+	return errors.New("usage: bench serve | check [PORT] | registry DIR | sink | stream ADDR STREAMS SECONDS | ask ADDR SECONDS | converse ADDR SECONDS | resolve NAME | rewrite DIR INTERVAL")
 }
 
 // serve serves HTTP on port 80 and shuts down gracefully on SIGTERM.
