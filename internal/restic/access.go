@@ -116,7 +116,20 @@ func (r *Repo) access(dir string) (args, env []string, err error) {
 		write("key", r.SSHKey), write("known_hosts", known), hostAlias, checking) +
 		"GlobalKnownHostsFile /dev/null\nIdentitiesOnly yes\nBatchMode yes\nUpdateHostKeys no\nLogLevel ERROR\n" +
 		"ConnectTimeout 15\nServerAliveInterval 15\n"
-	return append(args, "-o", "sftp.args=-F '"+write("ssh_config", config)+"'"), env, err
+	return append(args, "-o", "sftp.args=-F '"+write("ssh_config", config)+"' -E '"+write(sshLog, "")+"'"), env, err
+}
+
+// sshLog is the file with the errors of ssh. restic may exit before it has passed them on.
+const sshLog = "ssh.log"
+
+// sshError returns why ssh has failed, or "".
+func sshError(dir string) string {
+	log, _ := os.ReadFile(filepath.Join(dir, sshLog)) // other targets have none
+	text := strings.TrimSpace(string(log))
+	if strings.Contains(text, "Host key verification failed") { // ssh's own advice is about files that users do not have
+		return "the server has another key than the target's: if it was changed on purpose, add the target again with --host-key"
+	}
+	return text[strings.LastIndexByte(text, '\n')+1:]
 }
 
 // learnHostKey sets HostKey to the one that ssh has met, if there was none.

@@ -217,13 +217,21 @@ func (r *Repo) Prune(ctx context.Context) error {
 	return r.run(ctx, command{args: []string{"prune", "--quiet"}})
 }
 
+// ErrDamaged is the error of a check that has found damage.
+var ErrDamaged = errors.New("the repository is damaged")
+
 // Check checks the structure of the repository, and reads a random part of the data.
 func (r *Repo) Check(ctx context.Context, percent int) error {
 	args := []string{"check", "--quiet", "--no-lock"}
 	if percent > 0 {
 		args = append(args, fmt.Sprintf("--read-data-subset=%d%%", percent))
 	}
-	return r.run(ctx, command{args: args})
+	err := r.run(ctx, command{args: args})
+	if err != nil && strings.Contains(err.Error(), "repository contains errors") {
+		cause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "restic: "), "; ")
+		return fmt.Errorf("%w (%.200s)", ErrDamaged, cause)
+	}
+	return err
 }
 
 // Unlock removes the locks that have not been renewed for half an hour, or all.

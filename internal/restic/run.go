@@ -76,6 +76,9 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	case !exited:
 		return fmt.Errorf("restic: %w", err)
 	}
+	if text := sshError(dir); text != "" && exit.ExitCode() == 1 {
+		return &Error{exit.ExitCode(), text}
+	}
 	return &Error{exit.ExitCode(), "restic: " + r.redact(cmp.Or(log.text(), exit.Error()))}
 }
 
@@ -177,10 +180,13 @@ func (l *errorLog) add(line []byte) {
 	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "Fatal: ")), " ")
 	if request, rest, found := strings.Cut(text, " returned error, retrying after "); found {
 		_, l.retried, _ = strings.Cut(rest, ": ")
+		if strings.Contains(l.retried, "specified bucket does not exist") { // init creates it
+			l.giveUp(&Error{CodeNoRepository, "there is no repository"})
+		}
 		if l.retries[request]++; l.retries[request] >= l.limit || len(l.retries) > 10_000 {
 			l.giveUp(errors.New("the target keeps failing"))
 		}
-	} else if text != "" && !strings.Contains(text, "@@@") && !slices.Contains(l.first, text) {
+	} else if text != "" && !slices.Contains(l.first, text) {
 		if l.last = text; len(l.first) < 2 {
 			l.first, l.last = append(l.first, text), ""
 		}
