@@ -34,7 +34,7 @@ const (
 
 const (
 	headSize = 5
-	maxData  = 128<<10 - headSize // fills the messages of the connection
+	maxData  = 127 << 10 // with its head, four messages of the connection
 	maxJSON  = 2 << 20
 	maxText  = 1000
 

@@ -11,8 +11,9 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
-// maxData is the size of the largest frame of a connection.
-const maxData = 32 << 10
+// maxData is the size of the largest frame of a connection. With its encoding it fits into 32 KB, above which gRPC clears
+// a buffer of 1 MB for each message.
+const maxData = 32<<10 - 32
 
 // messages is the part of a gRPC stream that a connection uses.
 type messages interface {
