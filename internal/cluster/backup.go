@@ -102,6 +102,9 @@ type Backup struct {
 	Err    string `json:",omitempty"`
 	Output string `json:",omitempty"`
 
+	// Damaged means that this check or the one before has found damage, and none has read all data without since.
+	Damaged bool `json:",omitempty"`
+
 	Snapshot string        `json:",omitempty"` // restic's id
 	Size     int64         `json:",omitempty"` // bytes in the snapshot
 	Added    int64         `json:",omitempty"` // bytes by which the repository has grown
@@ -229,7 +232,7 @@ type RecoveryPlan struct {
 	Stacks                     []string
 	Services, Secrets, Configs int
 	Images                     []string
-	// Backups has the newest backup of each replica, and Lost the volumes of services that are in none.
+	// Backups has the newest backup of each replica, and Lost the volumes and images that are in none.
 	Backups []Backup
 	Lost    []string
 }

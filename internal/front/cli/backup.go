@@ -76,7 +76,7 @@ func subject(b cluster.Backup) string {
 		return "image " + b.Image
 	case !b.OfService():
 		return string(b.Kind) + " of " + b.Target + "/" + b.Repository
-	case b.Slot != "1":
+	case b.Slot != "1" && b.Slot != "":
 		return b.Service + "." + b.Slot
 	}
 	return b.Service
@@ -96,7 +96,7 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 			return false, err
 		}
 		open = slices.DeleteFunc(open, func(asked cluster.Backup) bool {
-			b := cluster.Backup{State: cluster.BackupFailed, Err: "it is not listed any more"}
+			b := cluster.Backup{State: cluster.BackupFailed, Err: cmp.Or(asked.Err, "it is not listed any more")}
 			if i := slices.IndexFunc(all, func(b cluster.Backup) bool { return b.ID == asked.ID }); i >= 0 {
 				b = all[i]
 			}

@@ -49,6 +49,9 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 		return err
 	case inSwarm && (!r.req.DryRun || len(args) == 0):
 		if err := getJSON(ctx, r.docker, "/skep/recovery", &plan); err != nil {
+			if ids, _ := r.restores(ctx, true); len(ids) > 0 && !r.req.DryRun { // the swarm is doing the last step
+				return awaitTransfers(ctx, r.docker, ids)
+			}
 			return fmt.Errorf("--all needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
 		}
 		printPlan(r.docker.Out(), plan)
@@ -122,7 +125,7 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 		}
 	}
 	if len(plan.Lost) > 0 {
-		fmt.Fprintf(out, "No backup: %s\n", strings.Join(plan.Lost, ", "))
+		fmt.Fprintf(out, "No backup: %s (as of that state; later backups of volumes are found and restored)\n", strings.Join(plan.Lost, ", "))
 	}
 }
 
@@ -177,13 +180,9 @@ func (r *recovery) restoreData(ctx context.Context) error {
 		}
 		return false, err
 	})
-	var all []cluster.TransferStatus
-	if err == nil {
-		err = getJSON(ctx, r.docker, "/skep/transfers", &all)
-	}
 	var ids []string
-	for _, t := range all {
-		ids = append(ids, t.ID)
+	if err == nil {
+		ids, err = r.restores(ctx, false)
 	}
 	if err == nil {
 		err = awaitTransfers(ctx, r.docker, ids)
@@ -196,4 +195,16 @@ func (r *recovery) restoreData(ctx context.Context) error {
 		fmt.Fprintln(r.docker.Out(), "Its managers are locked after a restart: note the key that 'skep swarm unlock-key' prints.")
 	}
 	return nil
+}
+
+// restores returns the ids of the restores of volumes, or of those that have not ended.
+func (r *recovery) restores(ctx context.Context, open bool) (ids []string, err error) {
+	var all []cluster.TransferStatus
+	err = getJSON(ctx, r.docker, "/skep/transfers", &all)
+	for _, t := range all {
+		if t.Source == cluster.FromBackup && (!open || t.Phase != cluster.TransferDone && t.Phase != cluster.TransferFailed) {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids, err
 }

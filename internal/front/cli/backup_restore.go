@@ -146,7 +146,14 @@ func chooseBackups(all []cluster.Backup, ref, volume string, until time.Time) (c
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("%s has no such backup; see 'skep backup ls %[1]s'", ref)
+		which := "complete backup"
+		if volume != "" {
+			which += " of a volume " + volume
+		}
+		if !until.IsZero() {
+			which += " up to " + until.UTC().Format(cluster.BackupTime)
+		}
+		return nil, fmt.Errorf("%s has no %s; see 'skep backup ls %[1]s'", ref, which)
 	}
 	return chosen, nil
 }

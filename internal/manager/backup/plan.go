@@ -186,7 +186,7 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 	}
 	// The state lists the backups of services, so it follows each of them.
 	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
-	outdated := len(state) == 0 || state[0].State == cluster.BackupDone && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
+	outdated := len(state) == 0 || state[0].Snapshot != "" && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
 		return b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
 	})
 	if outdated || p.due(target.Schedule, target.CreatedAt, state) {
@@ -211,6 +211,19 @@ func Repositories(all []*cluster.Backup, target string) []string {
 		}
 	}
 	return slices.Sorted(maps.Keys(found))
+}
+
+// PossibleRepositories is Repositories with that of the state, and those of all services with backups. These may have
+// snapshots that the state does not list.
+func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
+	all := append(Repositories(store.Backups.List(v), target.Name), cluster.SwarmRepository)
+	for _, s := range v.Services() {
+		if Wanted(s) && TargetOf(v, s) == target {
+			all = append(all, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // needs returns what a run has for itself: its repository, and the host on which restic runs.
@@ -290,7 +303,7 @@ func (p *planner) forget() {
 	newer := map[series]int{}
 	byAge := slices.SortedStableFunc(slices.Values(p.all), func(a, b *cluster.Backup) int { return b.Requested.Compare(a.Requested) })
 	for _, b := range byAge {
-		switch of := (series{b.Kind, b.Target, b.Repository, b.Service, b.Slot}); {
+		switch of := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot}); {
 		case p.v.Target(b.Target) == nil && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
 		case b.Over() && b.Snapshot == "":

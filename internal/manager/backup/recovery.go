@@ -45,6 +45,11 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 	for _, b := range images(v) {
 		plan.Images = append(plan.Images, b.Image)
 	}
+	for _, b := range store.Backups.List(v) {
+		if b.Kind == cluster.BackupImage && b.State == cluster.BackupFailed && !slices.Contains(plan.Images, b.Image) {
+			lost["image "+b.Image] = true
+		}
+	}
 	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lost))
 	return plan
 }
@@ -126,7 +131,7 @@ func (l *Loop) prepareNodes(ctx context.Context) error {
 	if target == nil {
 		return fmt.Errorf("the target %s has been removed: add it again", v.Recovery().Target)
 	}
-	for _, path := range Repositories(store.Backups.List(v), target.Name) { // there may be backups that are newer than the state
+	for _, path := range PossibleRepositories(v, target) { // there may be backups that are newer than the state
 		if _, err := l.sync(ctx, l.Restic.Open(target.Repository(path)), target); err != nil {
 			l.Log.Warn("cannot list the backups of a repository", "repository", path, "err", err) // its restores will tell
 		}

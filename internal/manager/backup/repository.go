@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,15 +21,26 @@ import (
 // keepUnusedImage is how long the backup of an image stays after it was made, if no service has the image.
 const keepUnusedImage = 35 * 24 * time.Hour
 
-// check checks a repository, and that it has every snapshot that is listed.
+// check checks a repository, and that it has every snapshot that is listed. After damage it reads all data, since a part
+// says nothing about that.
 func (r *run) check(ctx context.Context) error {
+	last := slot.LastBatch(store.Backups.List(r.Store.View()), func(b *cluster.Backup) bool {
+		return b.Kind == cluster.BackupCheck && b.Target == r.b.Target && b.Repository == r.b.Repository && b.Over()
+	})
+	if r.b.Damaged = len(last) > 0 && last[0].Damaged; r.b.Damaged {
+		r.b.Percent = 100
+	}
 	missing, err := r.sync(ctx, r.repo, r.target)
 	if err != nil {
 		return err
 	}
-	if err := r.repo.Check(ctx, r.b.Percent); err != nil {
+	if err := r.repo.Check(ctx, r.b.Percent); errors.Is(err, restic.ErrDamaged) {
+		r.b.Damaged = true
+		return fmt.Errorf("%w. New backups may share the damaged data: add another target, or repair this one with restic", err)
+	} else if err != nil {
 		return err
 	}
+	r.b.Damaged = false
 	if missing > 0 {
 		return fmt.Errorf("%d backups have disappeared from the repository, and are not listed any more", missing)
 	}
@@ -46,7 +58,7 @@ func (r *run) prune(ctx context.Context) error {
 		keep[ours+",kind=image"] = labels.Retention{"last": 2}
 		for _, b := range store.Backups.List(v) {
 			has := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
-			if b.Kind == cluster.BackupImage && b.Target == r.b.Target && time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
+			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target && time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
 				unused = append(unused, b.Snapshot)
 			}
 		}

@@ -152,6 +152,9 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		return fmt.Errorf("node %s runs an older skep", r.b.Node)
 	}
 	o := labels.Parse(s.Spec.Labels)
+	if err := r.checkData(v, s, o); err != nil {
+		return err
+	}
 	req := datacall.Request{Op: datacall.Upload, Repository: r.repo.Repository, Tags: tags(v, &r.b)}
 	if r.b.Kind == cluster.BackupDump {
 		req.Op, req.Command = datacall.Dump, o.BackupCommand
@@ -172,6 +175,22 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		}
 		return err
 	})
+}
+
+// checkData returns an error if the replica has started without its data. Its backups would push out those of the data.
+func (r *run) checkData(v store.View, s *cluster.Service, o *labels.Options) error {
+	for _, t := range replicas(v, s) {
+		if slotOf(v, t) != r.b.Slot || o.KeepData != nil && !*o.KeepData {
+			continue
+		}
+		for _, u := range slot.Uses(v, t) {
+			if u.Own && u.Volume != nil && u.Volume.Left != "" {
+				return fmt.Errorf("its volume %s has left data behind on node %s: choose the copy that counts with "+
+					"'skep volume move --existing %[1]s NODE'", u.Name, slot.NodeName(v, u.Volume, u.Volume.Left))
+			}
+		}
+	}
+	return nil
 }
 
 var errNoTask = errors.New("the dump command needs a task that runs")

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -86,7 +87,7 @@ func imageHolders(v store.View) map[string][]*cluster.Node {
 // lastImage returns the newest backup of an image, or nil.
 func lastImage(v store.View, target, image string) (last *cluster.Backup) {
 	for _, b := range store.Backups.List(v) {
-		if b.Kind == cluster.BackupImage && b.Target == target && b.Image == image && (last == nil || b.Started.After(last.Started)) {
+		if b.Kind == cluster.BackupImage && b.Target == target && b.Image == image && b.Snapshot != "" && (last == nil || b.Started.After(last.Started)) {
 			last = b
 		}
 	}
@@ -112,16 +113,17 @@ func (r *run) backUpImage(ctx context.Context, image string, nodes []*cluster.No
 			_, err := r.Nodes.Call(ctx, n, datacall.Request{Op: datacall.SaveImage, Image: image}, nil, w)
 			return err
 		})
-		if err != nil {
-			return err
+		if b.Ended = time.Now().UTC(); err != nil { // recorded, so that a restore can say which image it lacks
+			b.State, b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
+		} else {
+			b.Snapshot, b.Size, b.Added = stored.Snapshot, stored.Size, stored.Added
 		}
-		b.Snapshot, b.Size, b.Added, b.Ended = stored.Snapshot, stored.Size, stored.Added, time.Now().UTC()
-		return r.edit(ctx, func(v store.View) []store.Change {
+		return cmp.Or(err, r.edit(ctx, func(v store.View) []store.Change {
 			if store.Backups.Get(v, b.ID) != nil {
 				return nil
 			}
 			return []store.Change{store.Backups.Create(b)}
-		})
+		}))
 	}
 	return nil // no node has it, so its service fails for that reason
 }

@@ -88,7 +88,8 @@ type RunRequest struct {
 // maxBackups is how many backups a service may have before more can be requested.
 const maxBackups = 2000
 
-// Run requests runs, and returns them. One that still waits is returned instead of a second one.
+// Run requests runs, and returns them. One that still waits is returned instead of a second one. Of all services, one
+// that cannot have a run is returned as failed, without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
 	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
 }
@@ -101,6 +102,9 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 		}
 		var added []*cluster.Backup
 		for i, b := range runs {
+			if b.Over() { // it was refused
+				continue
+			}
 			waits := func(x *cluster.Backup) bool {
 				return x.State == cluster.BackupPending && x.Kind == b.Kind && x.Target == b.Target && x.Repository == b.Repository &&
 					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && b.Kind != cluster.BackupSwarm
@@ -144,16 +148,18 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	for _, s := range v.Services() {
 		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
 			of, err := runsOfService(v, s)
-			if err != nil {
-				return nil, err
+			if err != nil { // the others go on
+				of = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
 			}
 			runs = append(runs, of...)
 		}
 	}
 	for _, target := range store.BackupTargets.List(v) {
 		paths := []string{cluster.SwarmRepository}
-		if r.Kind != cluster.BackupSwarm {
-			paths = repositories(v, target, r.Kind == cluster.BackupCheck)
+		if r.Kind == cluster.BackupCheck {
+			paths = backup.PossibleRepositories(v, target)
+		} else if r.Kind == cluster.BackupPrune {
+			paths = backup.Repositories(store.Backups.List(v), target.Name)
 		}
 		for _, path := range paths {
 			if !target.ReadOnly || r.Kind == cluster.BackupCheck {
@@ -178,24 +184,11 @@ func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) 
 	case !backup.Wanted(s):
 		return nil, errs.Invalidf("service %s has no backups: give it the label %s, or use 'skep service update --backup'", s.Spec.Name, labels.Backup)
 	case target == nil:
-		return nil, errs.NotFoundf("service %s: backup target %.255s not found", s.Spec.Name, s.Spec.Labels[labels.BackupTarget])
+		return nil, errs.NotFoundf("backup target %.255s not found", s.Spec.Labels[labels.BackupTarget])
 	case target.ReadOnly:
-		return nil, errs.Conflictf("service %s: the backup target %s is read-only", s.Spec.Name, target.Name)
+		return nil, errs.Conflictf("the backup target %s is read-only", target.Name)
 	case count >= maxBackups:
 		return nil, errs.Conflictf("service %s has %d backups: wait for the daily prune, or have an admin run 'skep backup prune'", s.Spec.Name, count)
 	}
 	return backup.OfService(v, s, target), nil
-}
-
-// repositories returns those of a target that have snapshots. With wanted it adds those of all services with backups,
-// in which an earlier swarm may have left some.
-func repositories(v store.View, target *cluster.BackupTarget, wanted bool) []string {
-	all := backup.Repositories(store.Backups.List(v), target.Name)
-	for _, s := range v.Services() {
-		if wanted && backup.Wanted(s) && backup.TargetOf(v, s) == target {
-			all = append(all, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))
-		}
-	}
-	slices.Sort(all)
-	return slices.Compact(all)
 }

@@ -38,13 +38,18 @@ var (
 // The kinds of conditions of the swarm, which every manager has too.
 var (
 	// SwarmBackup is about a backup target. The detail is as for Backup.
-	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, "the swarm's state in the backup target %[1]s: %[2]s; see 'skep backup ls --all'"}
+	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, aboutTarget + "%[1]s: %[2]s; see 'skep backup ls --all'"}
 	// Recovery is about a swarm that is being restored.
 	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
 
 // aboutService begins the text of each of these kinds. ServiceOf relies on it.
 const aboutService = "service %[1]s: "
+
+const aboutTarget = "the swarm's state in the backup target "
+
+// IsSwarmBackup reports whether a warning of `info` is of the kind SwarmBackup, which may name the images of any stack.
+func IsSwarmBackup(warning string) bool { return strings.HasPrefix(warning, "WARNING: "+aboutTarget) }
 
 // ServiceKinds returns the kinds of conditions of services.
 func ServiceKinds() []Kind {
