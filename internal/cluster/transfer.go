@@ -46,7 +46,7 @@ const (
 // TransferVolume is a volume of a Transfer.
 type TransferVolume struct {
 	Name     string
-	Original string            `json:",omitempty"` // its name in the backup
+	Original string            `json:",omitempty"` // its name in the backup, or after it was set aside
 	Labels   map[string]string `json:",omitempty"`
 }
 
@@ -82,6 +82,17 @@ const (
 	ChoreDrop     ChoreOp = "drop"      // delete the source of a move
 	ChoreSetAside ChoreOp = "set-aside" // rename a copy that has been replaced
 )
+
+// AsideMark begins the end of the name of a volume that a transfer has set aside.
+const AsideMark = ".replaced-"
+
+// Reinstalls reports whether the transfer goes back to volumes that were set aside.
+func (t *Transfer) Reinstalls() bool { return t.Source == FromExisting && t.Volumes[0].Original != "" }
+
+// Needs reports whether the transfer has a volume, also under the name with which that was set aside.
+func (t *Transfer) Needs(name string) bool {
+	return t.Has(name) || t.Reinstalls() && slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return v.Original == name })
+}
 
 // Ended reports whether the transfer is done or has failed.
 func (t *Transfer) Ended() bool { return t.Phase == TransferDone || t.Phase == TransferFailed }

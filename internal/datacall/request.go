@@ -11,17 +11,18 @@ type Op string
 
 // The steps of a transfer. Each needs Transfer and Volumes.
 const (
-	Send     Op = "send"      // writes one pass over the only volume; with Still it must be sealed
-	Receive  Op = "receive"   // reads that
-	Fetch    Op = "fetch"     // restores Snapshot, and writes the number of bytes now and then
-	Empty    Op = "empty"     // makes empty directories
-	Seal     Op = "seal"      // keeps containers from mounting the volumes, because of Reason
-	Prepare  Op = "prepare"   // writes what has arrived to disk
-	Install  Op = "install"   // puts it in place
-	Reuse    Op = "reuse"     // unseals the volumes, whichever transfer has sealed them
-	Cancel   Op = "cancel"    // unseals them, and deletes the files of the transfer
-	Drop     Op = "drop"      // deletes them if the transfer has sealed them
-	SetAside Op = "set-aside" // renames the only volume if it has the id Copy
+	Send      Op = "send"      // writes one pass over the only volume; with Still it must be sealed
+	Receive   Op = "receive"   // reads that
+	Fetch     Op = "fetch"     // restores Snapshot, and writes the number of bytes now and then
+	Empty     Op = "empty"     // makes empty directories
+	Seal      Op = "seal"      // keeps containers from mounting the volumes, because of Reason
+	Prepare   Op = "prepare"   // writes what has arrived to disk
+	Install   Op = "install"   // puts it in place
+	Reinstall Op = "reinstall" // gives volumes that were set aside their names back
+	Reuse     Op = "reuse"     // unseals the volumes, whichever transfer has sealed them
+	Cancel    Op = "cancel"    // unseals them, and deletes the files of the transfer
+	Drop      Op = "drop"      // deletes them if the transfer has sealed them
+	SetAside  Op = "set-aside" // renames the only volume if it has the id Copy
 )
 
 // The steps of a backup.
@@ -35,6 +36,7 @@ const (
 // Other requests.
 const (
 	Sizes     Op = "sizes"      // of Volumes
+	Remove    Op = "remove"     // the only volume, unless a container refers to it
 	Find      Op = "find"       // fails unless Repository, a path, is there
 	Pull      Op = "pull"       // Image, unless the node has it
 	Identify  Op = "identify"   // returns the id of Image if it has not come from a registry

@@ -158,6 +158,7 @@ var rights = map[string]Right{
 	"DELETE /skep/gateway/certificates": {admin, Whole},
 
 	"GET /skep/volumes":                  {read, OnList},
+	"DELETE /skep/volumes/{name}":        {operate, OnData},
 	"POST /skep/volumes/{name}/move":     {operate, OnData},
 	"GET /skep/transfers":                {read, OnList},
 	"GET /skep/backups":                  {read, OnList},

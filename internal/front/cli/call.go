@@ -43,6 +43,7 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	}
 	if volume := child(root, "volume"); volume != nil {
 		listsNodes(docker, child(volume, "ls"))
+		removesOnNodes(docker, child(volume, "rm"))
 	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)

@@ -52,7 +52,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 		},
 	}
 	cmd.Flags().BoolVar(&empty, "empty", false, "Copy nothing, and start with an empty volume on NODE")
-	cmd.Flags().BoolVar(&existing, "existing", false, "Copy nothing, and use the volume that NODE has")
+	cmd.Flags().BoolVar(&existing, "existing", false, "Copy nothing, and use the volume that NODE has; NAME.replaced-TIME becomes NAME again")
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the move")
 	return cmd
 }
@@ -155,14 +155,17 @@ func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (fail
 // outcome prints the result of a transfer, or returns its error, if there is no more to wait for. troubled is for how
 // long it has had an error.
 func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duration) (over bool, err error) {
-	names := volumeNames(t.Volumes)
+	names, is := volumeNames(t.Volumes), " is "
+	if len(t.Volumes) > 1 {
+		is = " are "
+	}
 	switch {
 	case t.Phase == cluster.TransferFailed:
-		return true, errors.New(plain(names + ": " + t.Err + ". Nothing was changed"))
+		return true, errors.New(plain(names + ": " + t.Err + ". The data is as it was"))
 	case t.Phase == cluster.TransferInstalling && troubled > stuckTime:
-		err = dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: plain(names + " is copied, but not in place yet, which is tried again: " + t.Err)}
+		err = dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: plain(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
 	case t.Phase == cluster.TransferStarting && t.Err != "":
-		text := names + " is on " + t.To + ", but " + t.Err
+		text := names + is + "on " + t.To + ", but " + t.Err
 		if t.Source == cluster.FromNode {
 			text += fmt.Sprintf("\n%s keeps the data as it was. To go back: skep volume move --existing %s %[1]s", t.From, t.Volumes[0].Name)
 		}
@@ -170,10 +173,10 @@ func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duratio
 	case t.Phase != cluster.TransferDone:
 		return false, nil
 	default:
-		fmt.Fprintln(docker.Out(), plain(names+" is on "+t.To+"."))
+		fmt.Fprintln(docker.Out(), plain(names+is+"on "+t.To+"."))
 	}
 	for _, name := range t.SetAside {
-		fmt.Fprintln(docker.Out(), plain("What "+t.To+" had under that name is now its volume "+name+". Remove it there when you no longer need it."))
+		fmt.Fprintln(docker.Out(), plain("What "+t.To+" had under that name is now its volume "+name+".\nWhen you no longer need it: skep volume rm --node "+t.To+" "+name))
 	}
 	if t.Source != cluster.FromNode && t.From != "" && t.From != t.To {
 		fmt.Fprintln(docker.Out(), plain("The former data on "+t.From+" is kept under a name that ends in .replaced-TIME."))

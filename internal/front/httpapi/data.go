@@ -14,6 +14,7 @@ type Data interface {
 	Volumes(ctx context.Context) ([]cluster.NodeVolume, error)
 	AddSizes(ctx context.Context, list []cluster.NodeVolume)
 	Move(ctx context.Context, volume string, req cluster.MoveRequest, rights *cluster.ClientRights) (cluster.TransferStatus, error)
+	RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error
 	Transfers(ctx context.Context) ([]cluster.TransferStatus, error)
 
 	Targets(ctx context.Context) ([]cluster.TargetStatus, error)
@@ -34,6 +35,7 @@ func (h *dataHandlers) routes() []route {
 	return []route{
 		{"GET /skep/volumes", reads, slow, 0, h.volumes},
 		{"POST /skep/volumes/{name}/move", writes, slow, tiny, h.move},
+		{"DELETE /skep/volumes/{name}", writes, slow, 0, h.removeVolume},
 		{"GET /skep/transfers", reads, listing, 0, dataHandler(h, Data.Transfers)},
 		{"GET /skep/backups", reads, listing, 0, dataHandler(h, Data.Backups)},
 		{"POST /skep/services/{id}/backup", writes, slow, 0, h.run(cluster.BackupVolumes)},
@@ -91,6 +93,14 @@ func (h *dataHandlers) move(w http.ResponseWriter, r *http.Request) error {
 	return dataHandler(h, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
 		return c.Move(ctx, r.PathValue("name"), req, rightsOf(r).Rights())
 	})(w, r)
+}
+
+func (h *dataHandlers) removeVolume(w http.ResponseWriter, r *http.Request) error {
+	c, err := h.control()
+	if err != nil {
+		return err
+	}
+	return noContent(w, c.RemoveVolume(r.Context(), r.PathValue("name"), r.URL.Query().Get("node"), rightsOf(r).Rights()))
 }
 
 func (h *dataHandlers) run(kind cluster.BackupKind) handler {

@@ -202,6 +202,8 @@ func requestFor(pattern string, on access.Target, stack string) *http.Request {
 	}
 	if strings.HasSuffix(path, "/logs") {
 		path += "?stdout=1"
+	} else if method == "DELETE" && on == access.OnData {
+		path += "?node=m1"
 	} else if method != "GET" {
 		path += "?version=1"
 	}

@@ -3,6 +3,7 @@ package conditions
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -41,12 +42,19 @@ func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 			}
 			end := reconcile.After(t.CreatedAt, patience, now)
 			if !end.After(now) {
-				return "a replica waits: " + t.Status.Err, again
+				return "a replica waits" + waitsWhy(t.Status.Err), again
 			}
 			again = reconcile.Sooner(again, end)
 		}
 	}
 	return "", again
+}
+
+func waitsWhy(err string) string {
+	if what, found := strings.CutPrefix(err, cluster.WaitsFor); found {
+		return " for " + what
+	}
+	return ": " + err
 }
 
 // failing returns how the tasks of a place fail, and when that is over if the running one lasts.

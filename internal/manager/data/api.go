@@ -43,6 +43,7 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "data.report", calls.Writes, a.report)
 		calls.Register(t, "data.volumes", calls.ReadsObserved, a.volumes)
 		calls.Register(t, "data.move", calls.Writes, a.move)
+		calls.Register(t, "data.remove", calls.Writes, a.removeVolume)
 		calls.Register(t, "data.transfers", calls.ReadsObserved, a.transfers)
 		calls.Register(t, "backup.targets", calls.Reads, a.targets)
 		calls.Register(t, "backup.target.put", calls.Writes, a.putTarget)
@@ -85,6 +86,9 @@ func withVolumes(v store.View) []*cluster.Service {
 
 // findNode returns the node with an id, a host name or the beginning of an id. Of those with one name, one that is up counts.
 func findNode(v store.View, ref string) (*cluster.Node, error) {
+	if ref == "" {
+		return nil, errs.Invalidf("a node must be named")
+	}
 	for _, matches := range []func(*cluster.Node) bool{
 		func(n *cluster.Node) bool { return n.ID == ref },
 		func(n *cluster.Node) bool { return n.Hostname() == ref && n.Up() },

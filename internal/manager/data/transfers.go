@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -94,6 +95,10 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	if o.External() {
 		return nil, errs.Invalidf("volume %s has a plugin or mount options, so its data is on no node's disk", o.Name)
 	}
+	suffix := ""
+	if at := strings.LastIndex(o.Name, cluster.AsideMark); at > 0 && r.Source == cluster.FromExisting { // go back to it
+		o, suffix = v.EditVolume(o.Name[:at]), o.Name[at:]
+	}
 	t := placement.Together(v, withVolumes(v), slot.Home(v, o), []string{o.Name})
 	t.ID, t.Source = ident.New(), r.Source
 	if r.Node != "" || r.Source == cluster.FromExisting {
@@ -105,12 +110,17 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	}
 	switch from := v.Node(t.From); {
 	case r.Source == cluster.FromExisting:
+		t.Volumes = slices.DeleteFunc(t.Volumes, func(x cluster.TransferVolume) bool { // a restore may have replaced only some
+			return suffix != "" && t.From == t.To && x.Name != o.Name && v.LocalVolume(x.Name+suffix).CopyOn(t.To) == nil
+		})
 		for i, volume := range t.Volumes {
-			c := v.LocalVolume(volume.Name).CopyOn(t.To)
-			if c == nil {
-				return nil, errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name)
+			c := v.LocalVolume(volume.Name + suffix).CopyOn(t.To)
+			if c == nil || c.External {
+				return nil, errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name+suffix)
 			}
-			t.Volumes[i].Labels = c.Labels
+			if t.Volumes[i].Labels = c.Labels; suffix != "" {
+				t.Volumes[i].Original = volume.Name + suffix
+			}
 		}
 	case r.Source == cluster.FromEmpty:
 	case t.From == "":

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
@@ -109,6 +110,8 @@ func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
 		}
 	}
 	switch n := v.Node(nodeID); {
+	case o.Awaited && o.Home == nodeID:
+		return "waits for its restore"
 	case n == nil:
 		return "node was removed"
 	case n.Down():
@@ -117,6 +120,34 @@ func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
 		return "left behind"
 	}
 	return ""
+}
+
+type removeReq struct {
+	Volume, Node string
+	Rights       *cluster.ClientRights
+}
+
+// RemoveVolume has a node remove one of its volumes. The node refuses if a container refers to it.
+func (a *API) RemoveVolume(ctx context.Context, volume, node string, rights *cluster.ClientRights) error {
+	_, err := calls.Ask(ctx, a.calls, "data.remove", removeReq{volume, node, rights}, a.removeVolume)
+	return err
+}
+
+func (a *API) removeVolume(ctx context.Context, r removeReq) (none, error) {
+	v := a.calls.Store.View()
+	n, err := findNode(v, r.Node)
+	if err != nil {
+		return none{}, err
+	}
+	o := v.LocalVolume(r.Volume)
+	switch c := o.CopyOn(n.ID); {
+	case c == nil || c.External || !confine.MayHandle(r.Rights, r.Volume, c.Labels):
+		return none{}, errs.NotFoundf("node %s has no volume %.255s; see 'skep volume ls --nodes'", n.Hostname(), r.Volume)
+	case o.Hold != nil || slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool { return t.Busy() && t.Needs(o.Name) }):
+		return none{}, errs.Conflictf("a move, restore or backup of volume %s is under way", o.Name)
+	}
+	_, err = a.Nodes.Call(ctx, n, datacall.Request{Op: datacall.Remove, Volumes: []cluster.TransferVolume{{Name: o.Name}}}, nil, nil)
+	return none{}, err
 }
 
 // sizeTimeout is how long a node may take to measure its volumes.

@@ -75,7 +75,7 @@ func (l *Loop) work(v store.View) map[string]func(context.Context) {
 
 // suffix ends the names of the volumes that a transfer sets aside.
 func suffix(t *cluster.Transfer) string {
-	return fmt.Sprintf(".replaced-%s-%.4s", t.CreatedAt.UTC().Format("20060102-150405"), t.ID)
+	return fmt.Sprintf("%s%s-%.4s", cluster.AsideMark, t.CreatedAt.UTC().Format("20060102-150405"), t.ID)
 }
 
 var choreOps = map[cluster.ChoreOp]datacall.Op{

@@ -80,6 +80,9 @@ func (p *planner) recordUse(s *cluster.Service, t *cluster.Task) {
 	}
 	for _, u := range slot.Uses(p.v, t) {
 		old, c := u.Volume, u.Volume.CopyOn(t.NodeID)
+		if old == nil && u.Keep && t.Status.State == cluster.StateRunning && !p.written[u.Name] && slot.Owns(s, u.Name, nil) { // an old node reports none
+			p.put(&cluster.LocalVolume{Name: u.Name, Home: t.NodeID, Service: s.Spec.Name, Kept: true})
+		}
 		if c == nil || !u.Own && !u.Keep || old.Hold != nil || p.written[u.Name] || !slot.Owns(s, u.Name, c) {
 			continue
 		}
@@ -174,21 +177,24 @@ func (p *planner) mustMove(move *cluster.Transfer) bool {
 	return false
 }
 
-// awaitHealth ends a transfer when the tasks with its volumes serve. The source of a move is deleted then.
+// awaitHealth ends a transfer when the tasks with its volumes serve. The source of a move is deleted then. It is set
+// aside if its services have been removed or scaled down before that.
 func (p *planner) awaitHealth(t *cluster.Transfer) {
-	healthy, trouble := true, ""
+	healthy, trouble, proven := true, "", len(t.Services) == 0
 	for _, id := range t.Services {
 		for _, pl := range slot.Places(p.v.TasksOf(id)) {
 			if !slot.UsesAny(p.v, pl.Tasks[len(pl.Tasks)-1], t.Names()...) {
 				continue
 			}
 			ok, why := p.placeServes(pl, t.Since)
-			healthy, trouble = healthy && ok, cmp.Or(trouble, why)
+			healthy, trouble, proven = healthy && ok, cmp.Or(trouble, why), proven || len(pl.Wanted()) > 0
 		}
 	}
 	switch {
-	case healthy:
+	case healthy && proven:
 		p.todo.Add(store.Transfers.Update(finish(t, cluster.ChoreDrop, p.v, p.now)))
+	case healthy:
+		p.todo.Add(store.Transfers.Update(finish(t, cluster.ChoreSetAside, p.v, p.now)))
 	case trouble != t.Err:
 		c := *t
 		c.Err = trouble

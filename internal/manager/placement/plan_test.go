@@ -126,3 +126,24 @@ func TestPlanningAgainYieldsNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestTheSourceOfAMoveStaysIfItsServiceHasNeverServed(t *testing.T) {
+	s := datatest.New(t, "a", "b")
+	s.Write(store.PutVolume(datatest.Volume("data", "b", "a", "b")), store.Transfers.Create(&cluster.Transfer{
+		ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferStarting, Since: time.Now(),
+		Services: []string{"removed"}, Volumes: []cluster.TransferVolume{{Name: "data"}},
+	}))
+	settle(s)
+	if got := store.Transfers.Get(s.View(), "x").Chores; len(got) != 1 || got[0].Op != cluster.ChoreSetAside {
+		t.Errorf("chores %+v, want one that sets the source aside", got)
+	}
+}
+
+func TestANodeThatReportsNoVolumesKeepsItsTask(t *testing.T) {
+	s := datatest.New(t, "a", "b")
+	s.AddService("db", 1, []string{"data"}, keepData)
+	s.Start("db", 1, "a", cluster.StateRunning)
+	if settle(s); s.View().EditVolume("data").Home != "a" {
+		t.Errorf("the volume is %+v, want it at home on a", s.View().LocalVolume("data"))
+	}
+}

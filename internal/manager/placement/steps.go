@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,7 +133,7 @@ func (r *run) check(ctx context.Context) error {
 	v := r.Store.View()
 	for _, volume := range r.t.Volumes {
 		switch c := v.LocalVolume(volume.Name).CopyOn(r.t.To); {
-		case c == nil && r.t.Source == cluster.FromExisting:
+		case c == nil && r.t.Source == cluster.FromExisting && !r.t.Reinstalls():
 			return fmt.Errorf("node %s has no volume %s", slot.NodeName(v, nil, r.t.To), volume.Name)
 		case c == nil:
 		case c.External:
@@ -141,7 +142,7 @@ func (r *run) check(ctx context.Context) error {
 			return fmt.Errorf("node %s has a volume %s of another stack: remove it", c.Hostname, volume.Name)
 		}
 	}
-	if r.t.Source != cluster.FromNode {
+	if r.t.From == r.t.To || !v.Node(r.t.From).Up() { // the tasks lose nothing by it
 		return nil
 	}
 	for _, id := range r.t.Services {
@@ -169,7 +170,9 @@ func (r *run) copy(ctx context.Context) (err error) {
 }
 
 // stays reports whether the transfer only confirms the copy that tasks use.
-func (r *run) stays() bool { return r.t.Source == cluster.FromExisting && r.t.From == r.t.To }
+func (r *run) stays() bool {
+	return r.t.Source == cluster.FromExisting && r.t.From == r.t.To && !r.t.Reinstalls()
+}
 
 // stopTasks holds the volumes, and waits until their tasks have stopped.
 func (r *run) stopTasks(ctx context.Context) error {
@@ -220,7 +223,11 @@ func (r *run) copyRest(ctx context.Context) error {
 	}
 	switch r.t.Source {
 	case cluster.FromExisting: // an earlier transfer may have deleted it before the seal
-		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: datacall.Sizes, Volumes: r.t.Volumes}, nil, nil)
+		req := datacall.Request{Op: datacall.Sizes}
+		for _, volume := range r.t.Volumes {
+			req.Volumes = append(req.Volumes, cluster.TransferVolume{Name: cmp.Or(volume.Original, volume.Name)})
+		}
+		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), req, nil, nil)
 		if err == nil && len(reply.Sizes) < len(r.t.Volumes) {
 			err = fmt.Errorf("node %s has no %s any more", slot.NodeName(r.Store.View(), nil, r.t.To), slot.Volumes(r.t.Names()))
 		}
@@ -277,11 +284,13 @@ func settleEarlier(v store.View, t *cluster.Transfer) (changes []store.Change) {
 // install puts the volumes in place, and lets the tasks start. After an error it is called again.
 func (r *run) install(ctx context.Context) error {
 	op := datacall.Install
-	if r.t.Source == cluster.FromExisting {
+	if r.t.Reinstalls() {
+		op = datacall.Reinstall
+	} else if r.t.Source == cluster.FromExisting {
 		op = datacall.Reuse
 	}
 	reply, err := r.call(ctx, r.t.To, datacall.Request{Op: op})
-	if err == nil && op == datacall.Install {
+	if err == nil && op != datacall.Reuse {
 		err = r.awaitReport(ctx)
 	}
 	if err != nil && err.Error() == r.t.Err {

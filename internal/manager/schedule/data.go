@@ -18,6 +18,9 @@ const recovering = "the swarm is being restored: 'skep backup restore --all' goe
 
 // placeWithData places the tasks of a group whose volumes decide their node, or says why they wait. It returns the others.
 func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task) {
+	if p.v.Service(g.of.service) == nil { // its tasks are about to be deleted, and would make empty volumes
+		return nil
+	}
 	for _, t := range g.tasks {
 		uses := slot.Uses(p.v, t)
 		h, why := (*host)(nil), p.held(uses)

@@ -94,6 +94,17 @@ func TestTheReasonForALostNodeNamesTheLastBackup(t *testing.T) {
 	}
 }
 
+func TestTheWaitingTaskOfARemovedServiceIsNotPlaced(t *testing.T) {
+	g := dataStage(t, datatest.Volume("data", "gone", "gone"))
+	g.service("db", withData(1, true))
+	g.pending("db", 1)
+	g.schedule()
+	g.apply(store.Services.Delete(g.s.View().Service("db")))
+	g.node("new")
+	g.schedule()
+	g.want("db", map[string]int{})
+}
+
 func TestReplicasThatShareANameStaySpread(t *testing.T) {
 	g := dataStage(t, datatest.Volume("data", "", "c"))
 	g.service("db", withData(2, false))

@@ -106,6 +106,8 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 		reply, err = s.backupStep(ctx, req)
 	case req.Op == datacall.Sizes:
 		reply.Sizes, err = s.sizes(ctx, req.Volumes)
+	case req.Op == datacall.Remove && len(req.Volumes) == 1:
+		err = s.Volumes.Remove(ctx, req.Volumes[0].Name, false)
 	case req.Op == datacall.Find:
 		err = restic.Find(req.Repository)
 	default:

@@ -39,7 +39,7 @@ func (s *Server) transferStep(ctx context.Context, req datacall.Request, in io.R
 		if err := s.volumeStep(ctx, req, v); err != nil {
 			return reply, err
 		}
-		if req.Op != datacall.Install {
+		if req.Op != datacall.Install && req.Op != datacall.Reinstall {
 			continue
 		}
 		if _, err := s.Volumes.Data(volume.AsideName(v.Name, req.Suffix)); err == nil {
@@ -64,6 +64,8 @@ func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster
 		return s.Volumes.Prepare(v.Name, req.Transfer, v.Labels)
 	case datacall.Install:
 		return s.Volumes.Install(ctx, v.Name, req.Transfer, req.Suffix)
+	case datacall.Reinstall:
+		return s.Volumes.Reinstall(ctx, v.Original, v.Name, req.Transfer, req.Suffix)
 	case datacall.Reuse:
 		if _, err := s.Volumes.Data(v.Name); err != nil {
 			return err

@@ -231,6 +231,30 @@ func (s *Store) Prepare(name, transfer string, labels map[string]string) error {
 
 // Install puts a prepared volume in its place. One that this host has under its name is set aside.
 func (s *Store) Install(ctx context.Context, name, transfer, suffix string) error {
+	return s.replace(ctx, name, transfer, suffix, s.incomingDir(name, transfer))
+}
+
+// Reinstall is Install for a volume that has been set aside.
+func (s *Store) Reinstall(ctx context.Context, aside, name, transfer, suffix string) error {
+	done := false
+	err := s.edit(ctx, aside, func(r record) error {
+		r.ID, r.Sealed, done = transfer, nil, true
+		if err := s.checkUnmounted(aside); err != nil {
+			return err
+		}
+		if err := s.save(r); err != nil {
+			return err
+		}
+		return s.replace(ctx, name, transfer, suffix, s.dir(aside))
+	})
+	if done || err != nil {
+		return err
+	}
+	return s.replace(ctx, name, transfer, suffix, s.dir(aside)) // it has been renamed already, or this fails
+}
+
+// replace renames the directory of a volume whose id is that of the transfer.
+func (s *Store) replace(ctx context.Context, name, transfer, suffix, dir string) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -244,7 +268,7 @@ func (s *Store) Install(ctx context.Context, name, transfer, suffix string) erro
 	case !exists && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	if _, err := os.Stat(filepath.Join(s.incomingDir(name, transfer), recordFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, recordFile)); err != nil {
 		return errs.NotFoundf("the copy of volume %s is gone: %v", name, err)
 	}
 	defer s.event(events.ActionCreate, record{Name: name}, nil)
@@ -255,7 +279,7 @@ func (s *Store) Install(ctx context.Context, name, transfer, suffix string) erro
 			return err
 		}
 	}
-	if err := os.Rename(s.incomingDir(name, transfer), s.dir(name)); err != nil {
+	if err := os.Rename(dir, s.dir(name)); err != nil {
 		return err
 	}
 	return atomicfile.SyncDir(s.root)
