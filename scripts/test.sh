@@ -199,6 +199,11 @@ reference_application() {
 	SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestLedger' ./test/hosts
 }
 
+# data takes databases through twenty backups and moves, and cuts the power at every step.
+data() {
+	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|PowerCutsLoseNoData)$' ./test/hosts
+}
+
 case $1 in
 quick)
 	stage format scripts/lint.sh format
@@ -231,6 +236,7 @@ long)
 	watch_machine
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
+	stage data data
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
 	;;
 esac
