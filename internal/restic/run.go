@@ -10,8 +10,10 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -48,6 +50,7 @@ func (r *Repo) run(ctx context.Context, c command) error {
 	if err := errors.Join(os.MkdirAll(r.runner.RunDir, 0o700), os.MkdirAll(r.runner.CacheDir, 0o700)); err != nil {
 		return err
 	}
+	r.runner.mendCaches()
 	dir, err := os.MkdirTemp(r.runner.RunDir, "")
 	if err != nil {
 		return err
@@ -80,6 +83,19 @@ func (r *Repo) run(ctx context.Context, c command) error {
 		return &Error{exit.ExitCode(), text}
 	}
 	return &Error{exit.ExitCode(), "restic: " + r.redact(cmp.Or(log.text(), exit.Error()))}
+}
+
+// mendCaches deletes the version files that a power cut or a full disk has left without a number, since restic refuses to
+// run with one. It verifies all other files of a cache itself.
+func (r *Runner) mendCaches() {
+	caches, _ := os.ReadDir(r.CacheDir)
+	for _, cache := range caches {
+		path := filepath.Join(r.CacheDir, cache.Name(), "version")
+		text, _ := os.ReadFile(path)
+		if _, err := strconv.Atoi(string(text)); err != nil {
+			_ = os.Remove(path) // restic reports it if it stays
+		}
+	}
 }
 
 // execute runs a command until it ends. Its input only ends if all of it has been written, since restic would store

@@ -57,6 +57,12 @@ func TestBadBackupTargets(t *testing.T) {
 		t.Errorf("requests that waited together have made %d backups", n)
 	}
 
+	// A power cut can leave the files of restic's cache empty.
+	for _, command := range []string{"backup run", "backup restore --as early db", "backup prune"} {
+		f.inside("m1", "find "+f.data("m1")+"/backup/cache -type f -exec truncate -s 0 {} +")
+		f.do("m1", command)
+	}
+
 	// Full: earlier backups can still be restored.
 	f.do("m1", "exec db.1 sh -c", "head -c 40000000 /dev/urandom >/data/large")
 	f.refused(1, "no space left on device", "m1", "backup run db")
