@@ -86,8 +86,11 @@ const (
 // AsideMark begins the end of the name of a volume that a transfer has set aside.
 const AsideMark = ".replaced-"
 
-// Reinstalls reports whether the transfer goes back to volumes that were set aside.
-func (t *Transfer) Reinstalls() bool { return t.Source == FromExisting && t.Volumes[0].Original != "" }
+// Reinstalls reports whether the transfer goes back to volumes that were set aside. One of them without an Original was
+// empty then, and becomes so again.
+func (t *Transfer) Reinstalls() bool {
+	return t.Source == FromExisting && slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return v.Original != "" })
+}
 
 // Needs reports whether the transfer has a volume, also under the name with which that was set aside.
 func (t *Transfer) Needs(name string) bool {

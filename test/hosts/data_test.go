@@ -151,7 +151,7 @@ func waitsForItsData(f *fleet) {
 	f.eventually("the old copy is set aside", func() string { return f.do("w1", "volume ls -q --filter name=^shop_data$") })
 	aside := f.do("w1", "volume ls -q --filter name=^shop_data.replaced")
 	f.eventually("the swarm knows of it", func() string {
-		if out := f.do("m1", "volume ls --nodes"); !strings.Contains(out, aside) || !strings.Contains(out, strings.Replace(aside, "data", "log", 1)) {
+		if out := f.do("m1", "volume ls --nodes"); !strings.Contains(out, aside) {
 			return out
 		}
 		return ""
@@ -159,7 +159,7 @@ func waitsForItsData(f *fleet) {
 	f.do("m1", "volume move --existing "+aside+" w1")
 	f.do("m1", "exec shop_db.1 grep -q newer /data/late")
 	f.do("m1", "volume move shop_data w2")
-	old := strings.Fields(f.do("w2", "volume ls -q --filter name=^shop_log.replaced"))[0]
+	old := strings.Fields(f.do("w2", "volume ls -q --filter name=^shop_data.replaced"))[0]
 	f.refused(1, "volume is in use", "m1", "volume rm --node w2 shop_log")
 	f.do("m1", "volume rm --node w2 "+old)
 	f.refused(1, "no such volume", "w2", "volume inspect "+old)

@@ -115,6 +115,9 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 		})
 		for i, volume := range t.Volumes {
 			c := v.LocalVolume(volume.Name + suffix).CopyOn(t.To)
+			if c == nil && suffix != "" && volume.Name != o.Name { // an empty volume is not set aside
+				continue
+			}
 			if c == nil || c.External {
 				return nil, errs.NotFoundf("node %s has no volume %s", slot.NodeName(v, o, t.To), volume.Name+suffix)
 			}

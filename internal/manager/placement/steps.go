@@ -165,8 +165,26 @@ func (r *run) copy(ctx context.Context) (err error) {
 		err = r.fetch(ctx)
 	case cluster.FromEmpty:
 		_, err = r.call(ctx, r.t.To, datacall.Request{Op: datacall.Empty})
+	case cluster.FromExisting:
+		for _, op := range []datacall.Op{datacall.Empty, datacall.Prepare} {
+			if _, empty := r.existing(); err == nil && len(empty) > 0 {
+				_, err = r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: op, Transfer: r.t.ID, Volumes: empty}, nil, nil)
+			}
+		}
 	}
 	return err
+}
+
+// existing divides the volumes into those that the node must have, under their present names, and those that begin empty.
+func (r *run) existing() (there, empty []cluster.TransferVolume) {
+	for _, volume := range r.t.Volumes {
+		if volume.Original == "" && r.t.Reinstalls() {
+			empty = append(empty, volume)
+		} else {
+			there = append(there, cluster.TransferVolume{Name: cmp.Or(volume.Original, volume.Name)})
+		}
+	}
+	return there, empty
 }
 
 // stays reports whether the transfer only confirms the copy that tasks use.
@@ -223,12 +241,9 @@ func (r *run) copyRest(ctx context.Context) error {
 	}
 	switch r.t.Source {
 	case cluster.FromExisting: // an earlier transfer may have deleted it before the seal
-		req := datacall.Request{Op: datacall.Sizes}
-		for _, volume := range r.t.Volumes {
-			req.Volumes = append(req.Volumes, cluster.TransferVolume{Name: cmp.Or(volume.Original, volume.Name)})
-		}
-		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), req, nil, nil)
-		if err == nil && len(reply.Sizes) < len(r.t.Volumes) {
+		there, _ := r.existing()
+		reply, err := r.Nodes.Call(ctx, r.Store.View().Node(r.t.To), datacall.Request{Op: datacall.Sizes, Volumes: there}, nil, nil)
+		if err == nil && len(reply.Sizes) < len(there) {
 			err = fmt.Errorf("node %s has no %s any more", slot.NodeName(r.Store.View(), nil, r.t.To), slot.Volumes(r.t.Names()))
 		}
 		return err

@@ -62,10 +62,11 @@ func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster
 		return whenUnmounted(ctx, func() error { return s.Volumes.Seal(ctx, v.Name, req.Transfer, req.Reason) })
 	case datacall.Prepare:
 		return s.Volumes.Prepare(v.Name, req.Transfer, v.Labels)
-	case datacall.Install:
+	case datacall.Install, datacall.Reinstall:
+		if req.Op == datacall.Reinstall && v.Original != "" {
+			return s.Volumes.Reinstall(ctx, v.Original, v.Name, req.Transfer, req.Suffix)
+		}
 		return s.Volumes.Install(ctx, v.Name, req.Transfer, req.Suffix)
-	case datacall.Reinstall:
-		return s.Volumes.Reinstall(ctx, v.Original, v.Name, req.Transfer, req.Suffix)
 	case datacall.Reuse:
 		if _, err := s.Volumes.Data(v.Name); err != nil {
 			return err
