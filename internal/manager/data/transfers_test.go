@@ -78,8 +78,8 @@ func TestALimitedClientReachesOnlyTheDataOfItsStack(t *testing.T) {
 		"restore a lent volume":                 {restore("lent", "", ""), denied},
 		"restore that one under its own name":   {restore("lent", "bank_files", "shop_new"), denied},
 		"restore its part of that backup":       {restore("lent", "shop_appdata", ""), allowed},
-		"remove another's volume": {func(a *API) error { return a.RemoveVolume(ctx, "bank_files", "a", shop) }, hidden},
-		"remove one that is moving": {func(a *API) error { return a.RemoveVolume(ctx, "shop_twin", "b", shop) }, errdefs.IsConflict},
+		"remove another's volume":               {func(a *API) error { return a.RemoveVolume(ctx, "bank_files", "a", shop) }, hidden},
+		"remove one that is moving":             {func(a *API) error { return a.RemoveVolume(ctx, "shop_twin", "b", shop) }, errdefs.IsConflict},
 		"read another's dump":                   {func(a *API) error { return a.Dump(ctx, "dump", shop, io.Discard) }, hidden},
 	} {
 		l := newLeader(t)
