@@ -22,12 +22,18 @@ func (f *fleet) browse(script string, env ...string) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", filepath.Join("testdata", "dashboard", script))
 	cmd.Env = slices.Concat(os.Environ(), env, []string{"SKEP=" + skepBin(), "SKEP_MACHINES=" + f.root, "NODE_PATH=" + built("node/node_modules")})
+	f.runBrowser(cmd)
+}
+
+// runBrowser runs a browser, or a program that starts one, and returns its output.
+func (f *fleet) runBrowser(cmd *exec.Cmd) string {
+	f.t.Helper()
+	var out []byte
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with the goroutine, and its filter with it
 		err := denyNetlink()
 		if err == nil {
-			var out []byte
 			out, err = cmd.CombinedOutput()
 			f.t.Logf("%s", out)
 		}
@@ -36,6 +42,7 @@ func (f *fleet) browse(script string, env ...string) {
 	if err := <-done; err != nil {
 		f.t.Fatal(err)
 	}
+	return string(out)
 }
 
 // denyNetlink refuses netlink sockets to this thread and its children. Chromium ends its requests with ERR_NETWORK_CHANGED

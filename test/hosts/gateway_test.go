@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"cmp"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -126,11 +127,14 @@ func askWithRealClients(f *fleet, ca *authority) {
 		f.t.Skip("SKIPPED: chromium is not installed")
 	}
 	key := sha256.Sum256(f.served("manager2", "https://shop.example.com/", ca.Issued, http.StatusOK).TLS.PeerCertificates[0].RawSubjectPublicKeyInfo)
-	r := f.exec(nil, "chromium", "--headless", "--no-sandbox", "--no-proxy-server", "--disable-background-networking", "--user-data-dir="+dir,
-		"--host-resolver-rules=MAP shop.example.com "+addr+", MAP * ~NOTFOUND", "--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(key[:]),
-		"--dump-dom", "https://shop.example.com/")
-	if !strings.Contains(r.out, "Service: shop") {
-		f.t.Errorf("Chromium: %+v", r)
+	ctx, cancel := context.WithTimeout(f.t.Context(), cmdTimeout)
+	defer cancel()
+	page := f.runBrowser(exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--no-proxy-server", "--disable-background-networking",
+		"--user-data-dir="+dir, "--host-resolver-rules=MAP shop.example.com "+addr+", MAP * ~NOTFOUND",
+		"--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(key[:]),
+		"--dump-dom", "https://shop.example.com/"))
+	if !strings.Contains(page, "Service: shop") {
+		f.t.Error("Chromium does not show the page of the service")
 	}
 }
 
