@@ -68,7 +68,10 @@ var lines = []line{
 	{text: "A volume of 1 GB"},
 	{text: "Moved to another worker, until its service runs there", name: "data", figures: []string{"data-move"}},
 	{text: "The service is away in a move while 1 % of the files change", name: "data", figures: []string{"data-away"}},
-	{text: "Peak memory in a move: leader, source, destination", name: "data", figures: []string{"data-memory-leader", "data-memory-source", "data-memory-destination"}},
+	{
+		text: "Peak memory in a move: leader, source, destination", name: "data",
+		figures: []string{"data-memory-leader", "data-memory-source", "data-memory-destination"},
+	},
 	{text: "First backup", name: "data", figures: []string{"data-backup-first"}},
 	{text: "Next backup, after 1 % of the files have changed", name: "data", figures: []string{"data-backup-incremental"}},
 

@@ -6,7 +6,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 embed=internal/licenses/bin
-key=$(cat go.mod third_party/*/go.mod scripts/build-licenses.sh internal/licenses/collect/*.go internal/front/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
+key=$(cat go.mod third_party/*/go.mod scripts/build-licenses.sh internal/licenses/collect/*.go \
+	internal/front/dashboard/libraries/LICENSE.* LICENSE | sha256sum | cut -c1-12)-$(go env GOVERSION)
 if [ -s "$embed/licenses.gz" ] && [ "$(cat "$embed/key" 2>/dev/null)" = "$key" ]; then
 	exit 0
 fi

@@ -54,7 +54,8 @@ func run(args []string) error {
 	case len(args) == 3 && args[0] == "rewrite":
 		return rewrite(args[1], args[2])
 	}
-	return errors.New("usage: bench serve | check [PORT] | registry DIR | sink | stream ADDR STREAMS SECONDS | ask ADDR SECONDS | converse ADDR SECONDS | resolve NAME | rewrite DIR INTERVAL")
+	return errors.New("usage: bench serve | check [PORT] | registry DIR | sink | stream ADDR STREAMS SECONDS | " +
+		"ask ADDR SECONDS | converse ADDR SECONDS | resolve NAME | rewrite DIR INTERVAL")
 }
 
 // serve serves HTTP on port 80 and shuts down gracefully on SIGTERM.

@@ -80,7 +80,9 @@ func TestAnOversizedFrameIsRefusedBeforeItIsRead(t *testing.T) {
 
 // FuzzFrames checks that no peer causes a panic, or an error that is not one short line.
 func FuzzFrames(f *testing.F) {
-	for _, seed := range []string{request, answer, frame(frameJSON, `{"Err":"\u001b[2J\n`+strings.Repeat("ä", maxText)+`"}`), frame('?', ""), "j\x00\x20\x00\x01"} {
+	for _, seed := range []string{
+		request, answer, frame(frameJSON, `{"Err":"\u001b[2J\n`+strings.Repeat("ä", maxText)+`"}`), frame('?', ""), "j\x00\x20\x00\x01",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -17,11 +17,13 @@ func TestNoURLCanBecomeAnOptionOrAnotherBackend(t *testing.T) {
 		t.Fatal(err)
 	}
 	for valid, urls := range map[bool][]string{
-		true: {"/srv/backups/", "s3:https://s3.example.com/bucket/a/b", "s3:http://[::1]:8333/bucket", "sftp:ann@host:backups", "sftp://ann@host:2222//srv/backups"},
+		true: {"/srv/backups/", "s3:https://s3.example.com/bucket/a/b", "s3:http://[::1]:8333/bucket",
+			"sftp:ann@host:backups", "sftp://ann@host:2222//srv/backups"},
 		false: {
 			"sftp:-oProxyCommand=id@host:x", "sftp:-F@host:x", "sftp:ann@-J:x", "sftp://-F@host/x", "sftp://ann@-J/x", "sftp://ann@host:-1/x",
 			"sftp://ann@%2dJ/x", "sftp:ann@host -J other:x", "sftp:ann@host:x\n", "sftp:ann@$(id):x", "sftp://ann:secret@host/x", "sftp:host:x",
-			"s3:https://key:secret@host/bucket", "s3:https://host", "rclone:remote:x", "rest:http://host/x", "--repo=/x", "backups", "/srv/../etc", "/a\nb", "/", "",
+			"s3:https://key:secret@host/bucket", "s3:https://host", "rclone:remote:x", "rest:http://host/x", "--repo=/x",
+			"backups", "/srv/../etc", "/a\nb", "/", "",
 		},
 	} {
 		for _, url := range urls {

@@ -25,7 +25,8 @@ type database struct {
 
 var databases = []database{
 	{
-		name: "postgres", create: "--mount src=postgres,dst=/var/lib/postgresql/data postgres start-postgres -c shared_buffers=4MB -c max_wal_size=32MB -c min_wal_size=32MB",
+		name: "postgres", create: "--mount src=postgres,dst=/var/lib/postgresql/data postgres start-postgres " +
+			"-c shared_buffers=4MB -c max_wal_size=32MB -c min_wal_size=32MB",
 		client: []string{"psql", "-h", "127.0.0.1", "-qAt", "-v", "ON_ERROR_STOP=1"},
 		check:  []string{"sh", "-c", "pg_amcheck --install-missing --heapallindexed postgres && echo sound"}, sound: "sound",
 	},

@@ -48,7 +48,8 @@ func TestBadBackupTargets(t *testing.T) {
 		f.do("m1", "backup run --detach db")
 	}
 	f.eventually("restic waits for the target", func() string {
-		return f.inside("m1", "grep -qs -e --no-scan /proc/[0-9]*/cmdline --exclude /proc/$$/cmdline && ls "+f.data("m1")+"/volumes/.still/volumes/data/good >/dev/null || echo not yet")
+		return f.inside("m1", "grep -qs -e --no-scan /proc/[0-9]*/cmdline --exclude /proc/$$/cmdline && ls "+
+			f.data("m1")+"/volumes/.still/volumes/data/good >/dev/null || echo not yet")
 	})
 	f.do("m1", "exec db.1 true")
 	f.inside("nas", "kill -CONT "+sshd)
@@ -108,7 +109,8 @@ func TestBackupMethods(t *testing.T) {
 }
 
 func dumps(f *fleet) {
-	f.do("m1", "service create --detach --name dumped --backup-keep last=1 --backup", append([]string{"@every 2s", "--backup-command", "sh -c 'sleep 2; echo rows'"}, strings.Fields(volumeHolder)...)...)
+	f.do("m1", "service create --detach --name dumped --backup-keep last=1 --backup",
+		append([]string{"@every 2s", "--backup-command", "sh -c 'sleep 2; echo rows'"}, strings.Fields(volumeHolder)...)...)
 	f.running("m1", "dumped", 1)
 	f.eventually("the schedule makes a run", func() string {
 		if out := f.do("m1", "backup ls dumped"); !strings.Contains(out, "(dump)") {
@@ -148,7 +150,8 @@ func stopsForBackups(f *fleet) {
 // limitsFreezes changes so many files that no copy of them fits into the limit.
 func limitsFreezes(f *fleet) {
 	f.do("m1", "service create --detach --no-resolve-image --init --name busy --backup @yearly --backup-pause 100ms --mount src=busy,dst=/data busybox sh -c",
-		"for i in 1 2 3 4 5 6 7 8; do seq 2000 | (cd /data; mkdir $i; cd $i; xargs touch); done; touch /data/ready; while :; do find /data -exec touch -c {} +; sleep 0.3; done")
+		"for i in 1 2 3 4 5 6 7 8; do seq 2000 | (cd /data; mkdir $i; cd $i; xargs touch); done; touch /data/ready; "+
+			"while :; do find /data -exec touch -c {} +; sleep 0.3; done")
 	f.running("m1", "busy", 1)
 	f.eventually("the files are there", func() string { return f.try("m1", "exec busy.1 ls /data/ready").err })
 	f.refused(1, "could not be copied within a freeze of 100ms", "m1", "backup run busy")
@@ -217,7 +220,8 @@ func TestLoseEveryServer(t *testing.T) {
 	f.do("m1", "service update --detach --keep-data --backup @yearly --constraint-add node.labels.disk==fast ledger_db")
 	f.do("m1", "service create --detach --no-resolve-image --name unsaved --keep-data --mount src=unsaved,dst=/data skep/whoami")
 	f.addS3("m1", s3)
-	f.refused(1, "signature", "m1", "backup target add"+f.passphraseFlag()+" --access-key the-access-key --secret-key-file "+f.secretFile("wrong")+" s3 "+s3.url)
+	f.refused(1, "signature", "m1", "backup target add"+f.passphraseFlag()+
+		" --access-key the-access-key --secret-key-file "+f.secretFile("wrong")+" s3 "+s3.url)
 	l.waitServing(f, hosts...)
 	end := l.write(f, hosts...)
 	f.soon("rows are written", func() bool { l.mu.Lock(); defer l.mu.Unlock(); return len(l.acknowledged) >= 20 })
@@ -241,7 +245,8 @@ func TestLoseEveryServer(t *testing.T) {
 
 	// The first run is interrupted while it waits for the other hosts, and so is its host.
 	f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "m1", "skep.sock")}, "sh", "-c",
-		skepBin()+" "+restore+" --yes >$0 2>&1 & until grep -q '1 of 3' $0; do kill -0 $! || exit; sleep 0.1; done; kill $!", filepath.Join(t.TempDir(), "output"))
+		skepBin()+" "+restore+" --yes >$0 2>&1 & until grep -q '1 of 3' $0; do kill -0 $! || exit; sleep 0.1; done; kill $!",
+		filepath.Join(t.TempDir(), "output"))
 	f.restartDaemon("m1", "KILL")
 	f.warns("m1", true, "the swarm is being restored")
 	if tasks := f.do("m1", "ps -q"); tasks != "" {

@@ -163,7 +163,8 @@ func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duratio
 	case t.Phase == cluster.TransferFailed:
 		return true, errors.New(plain(names + ": " + t.Err + ". The data is as it was"))
 	case t.Phase == cluster.TransferInstalling && troubled > stuckTime:
-		err = dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: plain(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
+		err = dockercli.StatusError{StatusCode: stack.ExitNotServing,
+			Status: plain(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
 	case t.Phase == cluster.TransferStarting && t.Err != "":
 		text := names + is + "on " + t.To + ", but " + t.Err
 		if t.Source == cluster.FromNode {
@@ -176,7 +177,8 @@ func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duratio
 		fmt.Fprintln(docker.Out(), plain(names+is+"on "+t.To+"."))
 	}
 	for _, name := range t.SetAside {
-		fmt.Fprintln(docker.Out(), plain("What "+t.To+" had under that name is now its volume "+name+".\nWhen you no longer need it: skep volume rm --node "+t.To+" "+name))
+		fmt.Fprintln(docker.Out(), plain("What "+t.To+" had under that name is now its volume "+name+
+			".\nWhen you no longer need it: skep volume rm --node "+t.To+" "+name))
 	}
 	if t.Source != cluster.FromNode && t.From != "" && t.From != t.To {
 		fmt.Fprintln(docker.Out(), plain("The former data on "+t.From+" is kept under a name that ends in .replaced-TIME."))

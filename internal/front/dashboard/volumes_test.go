@@ -85,7 +85,8 @@ func TestADrainNamesTheDataThatItLeavesBehind(t *testing.T) {
 
 func TestConditionsOfDataAreShown(t *testing.T) {
 	d := swarmOfTwo()
-	d.answers["/info"] = `{"Name":"manager1","Warnings":["WARNING: service shop_web: it runs without its data","WARNING: service shop_web: its backup is overdue",
+	d.answers["/info"] = `{"Name":"manager1","Warnings":["WARNING: service shop_web: it runs without its data",
+"WARNING: service shop_web: its backup is overdue",
 		"WARNING: the swarm's state in the backup target s3: it is damaged","WARNING: the swarm is being restored: 2 volumes are left"]}`
 	_, page := open(t, d).get("/ui/services")
 	contains(t, page, "1 service needs attention", "it runs without its data; its backup is overdue", "3 problems", "backup target s3", "is being restored")

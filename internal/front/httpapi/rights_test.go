@@ -156,7 +156,8 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		ok(m.Propose(ctx,
 			store.PutVolume(&cluster.LocalVolume{Name: name, Copies: []cluster.VolumeCopy{{NodeID: "m1", Labels: stackLabel(stack)}}}),
 			store.Transfers.Create(&cluster.Transfer{ID: name, Volumes: volumes, Phase: cluster.TransferDone}),
-			store.Backups.Create(&cluster.Backup{ID: name, Kind: cluster.BackupVolumes, Target: "s3", Labels: stackLabel(stack), Volumes: volumes, Snapshot: "s"})))
+			store.Backups.Create(&cluster.Backup{ID: name, Kind: cluster.BackupVolumes, Target: "s3",
+				Labels: stackLabel(stack), Volumes: volumes, Snapshot: "s"})))
 	}
 	ok(m.Propose(ctx, store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3", Passphrase: "hunter2"})))
 	m.full = errors.New("no writes")

@@ -90,7 +90,8 @@ func images(v store.View) (all []*cluster.Backup) {
 	for _, s := range v.Services() {
 		for _, target := range store.BackupTargets.List(v) {
 			b := lastImage(v, target.Name, imageOf(s))
-			if b != nil && !slices.ContainsFunc(all, func(x *cluster.Backup) bool { return x.Image == b.Image }) && (v.Recovery() == nil || v.Recovery().Target == target.Name) {
+			if b != nil && !slices.ContainsFunc(all, func(x *cluster.Backup) bool { return x.Image == b.Image }) &&
+				(v.Recovery() == nil || v.Recovery().Target == target.Name) {
 				all = append(all, b)
 			}
 		}

@@ -58,7 +58,8 @@ func (r *run) prune(ctx context.Context) error {
 		keep[ours+",kind=image"] = labels.Retention{"last": 2}
 		for _, b := range store.Backups.List(v) {
 			has := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
-			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target && time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
+			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target &&
+				time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
 				unused = append(unused, b.Snapshot)
 			}
 		}

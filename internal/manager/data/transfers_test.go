@@ -91,7 +91,8 @@ func TestALimitedClientReachesOnlyTheDataOfItsStack(t *testing.T) {
 		twin.Copies[0].Labels = bank
 		l.Write(store.PutVolume(twin), store.PutVolume(datatest.Volume("shop_appdata", "a", "a")), store.PutVolume(datatest.Volume("bank_files", "a", "a")),
 			store.Transfers.Create(&cluster.Transfer{
-				ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferCopying, Volumes: []cluster.TransferVolume{{Name: twin.Name, Labels: bank}},
+				ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferCopying,
+				Volumes: []cluster.TransferVolume{{Name: twin.Name, Labels: bank}},
 			}))
 		l.addBackup("own", "shop_db", "a", "shop_dbdata")
 		l.addBackup("foreign", "bank_db", "a", "bank_dbdata")
@@ -131,7 +132,8 @@ func TestOnlyATransferThatIsStuckCanBeReplaced(t *testing.T) {
 		l := newLeader(t)
 		l.SetNode("b", c.state, swarm.NodeAvailabilityActive)
 		l.Write(store.PutVolume(datatest.Volume("data", "b", "a", "b")), store.Transfers.Create(&cluster.Transfer{
-			ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferInstalling, Err: c.err, Volumes: []cluster.TransferVolume{{Name: "data"}},
+			ID: "x", Source: cluster.FromNode, From: "a", To: "b", Phase: cluster.TransferInstalling, Err: c.err,
+			Volumes: []cluster.TransferVolume{{Name: "data"}},
 		}))
 		_, err := l.api.Move(t.Context(), "data", cluster.MoveRequest{Node: c.choice, Source: cluster.FromExisting}, nil)
 		old, awaited := store.Transfers.Get(l.View(), "x"), l.View().LocalVolume("data").Awaited

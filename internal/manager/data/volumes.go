@@ -101,7 +101,8 @@ func note(v store.View, o *cluster.LocalVolume, nodeID string) string {
 		}
 		switch {
 		case !t.Has(o.Name):
-		case slices.ContainsFunc(t.Chores, outdated), t.From == nodeID && t.To != nodeID && (t.Phase == cluster.TransferInstalling || t.Phase == cluster.TransferStarting):
+		case slices.ContainsFunc(t.Chores, outdated),
+			t.From == nodeID && t.To != nodeID && (t.Phase == cluster.TransferInstalling || t.Phase == cluster.TransferStarting):
 			return "outdated"
 		case t.Busy() && t.From == nodeID && t.Source == cluster.FromBackup:
 			return "being restored"

@@ -147,7 +147,8 @@ func (w *world) run(d time.Duration) {
 
 func (w *world) begin(id string, source cluster.TransferSource, from, to string) {
 	w.Write(store.Transfers.Create(&cluster.Transfer{
-		ID: id, Source: source, From: from, To: to, Services: []string{"db"}, Volumes: []cluster.TransferVolume{{Name: "dbdata"}}, Phase: cluster.TransferCopying,
+		ID: id, Source: source, From: from, To: to, Services: []string{"db"},
+		Volumes: []cluster.TransferVolume{{Name: "dbdata"}}, Phase: cluster.TransferCopying,
 	}))
 }
 

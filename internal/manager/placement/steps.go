@@ -318,7 +318,8 @@ func (r *run) install(ctx context.Context) error {
 			return &next, nil, nil
 		}
 		next := t.In(cluster.TransferStarting, time.Now())
-		next.SetAside = slices.DeleteFunc(reply.SetAside[:min(len(reply.SetAside), len(t.Volumes))], func(name string) bool { return !cluster.ValidVolumeName(name) })
+		next.SetAside = slices.DeleteFunc(reply.SetAside[:min(len(reply.SetAside), len(t.Volumes))],
+			func(name string) bool { return !cluster.ValidVolumeName(name) })
 		return next, v.ReleaseVolumes(t.Names(), t.ID), nil
 	})
 	if err == nil && written == nil {

@@ -136,8 +136,10 @@ func (s *Swarm) Start(service string, slot int, node string, state cluster.State
 			changes = append(changes, store.SetStatus(old.ID, cluster.Status{State: cluster.StateShutdown, At: time.Now()}))
 		}
 	}
-	t := &cluster.Task{ID: s.NewID(), ServiceID: service, SpecVersion: s.View().Service(service).SpecVersion, Slot: slot, NodeID: node, Desired: cluster.StateRunning}
-	s.Write(append(changes, store.CreateTask(t), store.SetStatus(t.ID, cluster.Status{State: state, At: time.Now(), Serving: state == cluster.StateRunning}))...)
+	t := &cluster.Task{ID: s.NewID(), ServiceID: service, SpecVersion: s.View().Service(service).SpecVersion,
+		Slot: slot, NodeID: node, Desired: cluster.StateRunning}
+	s.Write(append(changes, store.CreateTask(t),
+		store.SetStatus(t.ID, cluster.Status{State: state, At: time.Now(), Serving: state == cluster.StateRunning}))...)
 }
 
 // AddDatabase adds a service whose only task runs on a node, with the volume NAMEdata there.

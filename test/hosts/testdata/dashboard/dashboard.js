@@ -189,7 +189,8 @@ const steps = {
     await open('/ui/tasks?q=talk');
     const task = await page.locator('main th a').first().getAttribute('href');
     const service = '/ui/services/talk';
-    paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`, '/ui/services/ledger', '/ui/nodes/w1', `${task}`, `${task}/logs`);
+    paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`,
+      '/ui/services/ledger', '/ui/nodes/w1', `${task}`, `${task}/logs`);
     for (const path of paths) {
       await open(path);
       const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
