@@ -47,7 +47,7 @@ func (s *Server) transferStep(ctx context.Context, req datacall.Request, in io.R
 		}
 	}
 	switch req.Op {
-	case datacall.Install, datacall.Cancel, datacall.Drop, datacall.SetAside:
+	case datacall.Install, datacall.Reinstall, datacall.Cancel, datacall.Drop, datacall.SetAside:
 		err = os.RemoveAll(s.Volumes.TransferDir(req.Transfer))
 	}
 	return reply, err
