@@ -140,7 +140,7 @@ func (h *Handler) signedIn(serve func(http.ResponseWriter, *http.Request, *visit
 	return func(w http.ResponseWriter, r *http.Request) {
 		session, err := h.Authenticate(r)
 		if err != nil {
-			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet {
+			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet && !wantsStream(r) {
 				http.Redirect(w, r, signInPath, http.StatusSeeOther)
 				return
 			}

@@ -65,7 +65,7 @@ type frame struct {
 // anew whenever it changes.
 func (h *Handler) page(p page) http.HandlerFunc {
 	return h.signedIn(func(w http.ResponseWriter, r *http.Request, v *visit) {
-		if r.Header.Get("Accept") == "text/event-stream" {
+		if wantsStream(r) {
 			h.follow(w, v, p)
 			return
 		}
@@ -225,6 +225,9 @@ type stream struct {
 	rc   *http.ResponseController
 	last time.Time
 }
+
+// wantsStream reports whether a request is from a script that follows a page or a log.
+func wantsStream(r *http.Request) bool { return r.Header.Get("Accept") == "text/event-stream" }
 
 func newStream(w http.ResponseWriter) *stream {
 	w.Header().Set("Content-Type", "text/event-stream")

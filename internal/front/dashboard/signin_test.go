@@ -88,4 +88,9 @@ func TestSignIn(t *testing.T) {
 	if code, _ := b.get("/ui/services"); code != http.StatusSeeOther {
 		t.Errorf("signed out: status %d", code)
 	}
+	stream, _ := http.NewRequest(http.MethodGet, b.url+"/ui/services", nil)
+	stream.Header.Set("Accept", "text/event-stream")
+	if code, _ := b.read(b.Do(stream)); code != http.StatusUnauthorized {
+		t.Errorf("the stream of a page that was left open: status %d", code)
+	}
 }

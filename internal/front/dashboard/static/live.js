@@ -57,7 +57,10 @@ function open() {
 	url.searchParams.set("seen", seen ?? "");
 	source = new EventSource(url);
 	source.onopen = () => (state.textContent = "");
-	source.onerror = () => (state.textContent = "No connection, trying again");
+	source.onerror = () => {
+		const refused = source?.readyState === EventSource.CLOSED; // for example, the session has ended
+		state.textContent = refused ? "No longer updated: reload the page" : "No connection, trying again";
+	};
 	source.onmessage = (e) => {
 		const got = JSON.parse(e.data);
 		seen = e.lastEventId;
