@@ -226,6 +226,9 @@ func (inv Invocation) root(docker *command.DockerCli) (*cobra.Command, *cliflags
 			if err := applyMaxConcurrent(cmd, docker); err != nil {
 				return err
 			}
+			if err := pinNewImage(cmd, docker); err != nil {
+				return err
+			}
 			if err := acceptTaskIDs(cmd, docker); err != nil {
 				return err
 			}
