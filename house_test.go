@@ -27,7 +27,7 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
-	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup"}
+	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images"}
 
 type importRule struct {
 	name string
@@ -91,6 +91,7 @@ var packages = []importRule{
 	{"backup", []string{"cluster", "store", "slot", "reconcile", "datacall", "restic"}, "a control loop is a plan over the store; this one runs restic"},
 	{"data", []string{"calls", "cluster", "confine", "store", "slot", "reconcile", "placement", "backup", "datacall", "restic"},
 		"it writes requests for moves and backups, which the loops carry out"},
+	{"images", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one asks nodes which images they have"},
 	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
 	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
 	{"dataserver", []string{"cluster", "datacall", "restic", "engine", "image", "volume"}, "it does the steps that managers ask for"},
@@ -111,7 +112,7 @@ var packages = []importRule{
 		"gateways", "grants", "data", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
-	{"image", []string{"filters"}, "it stores the images of one host"},
+	{"image", []string{"cluster", "filters", "limits"}, "it stores the images of one host, and asks the leader through a function"},
 	{"build", []string{"boltfile", "image", "network"}, "it makes images and does not run containers of users"},
 	{"volume", []string{"atomicfile", "cluster", "engine", "filters", "hostinfo"}, "it stores the volumes of one host; of engine it uses the views"},
 	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},

@@ -24,6 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/feedserver"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/network/pool"
 	"github.com/skep-dev/skep/internal/node/runtime"
@@ -47,6 +48,7 @@ type components struct {
 	events   *eventbus.Bus
 	engine   *engine.Engine
 	images   *image.Store
+	share    *share.Service
 	builds   *build.Builder
 	volumes  *volume.Store
 	networks *network.Manager
@@ -106,7 +108,12 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	}
 	r.images = image.New(image.Config{
 		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
-		Insecure: c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image}, Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages, Measured: r.measured, Log: log.With("component", "image"),
+		IngestDir: conf.Layers.IngestDir,
+		Needed:    func(ctx context.Context, refs []string) ([]string, error) { return r.share.Needed(ctx, refs) },
+		Insecure:  c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image}, Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages, Measured: r.measured, Log: log.With("component", "image"),
+	})
+	r.share = share.New(share.Config{
+		Images: r.images, Ask: r.link.AskAboutImages, Dial: r.link.DialPeer, Log: log.With("component", "image"),
 	})
 	conf.Records.MigrateImages(func(config, name string) (string, ocispec.Descriptor, error) {
 		return r.images.OfConfig(ctx, config, name)

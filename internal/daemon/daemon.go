@@ -182,6 +182,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	})
 	group.Go(func() error { return node.Run(inSwarm) })
 	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
+	group.Go(func() error { return parts.share.Run(ctx) })
 	group.Go(func() error { return swarmEvents(node, parts).Run(ctx) })
 	if os.Getenv("GOGC") == "" {
 		group.Go(func() error { return gctune.Tune(ctx) })
@@ -190,7 +191,8 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
-		Pooled: parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
+		SwarmImages: parts.share,
+		Pooled:      parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 	}

@@ -35,7 +35,7 @@ func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Serve
 	}
 	return dataserver.New(dataserver.Config{
 		VolumeRoot: filepath.Join(c.DataRoot, "volumes"), RunDir: filepath.Join(c.ExecRoot, "data"),
-		Volumes: r.volumes, Engine: r.engine, Images: r.images, Restic: runner, Log: log,
+		Volumes: r.volumes, Engine: r.engine, Images: r.images, Pull: r.share.Pull, Restic: runner, Log: log,
 	})
 }
 

@@ -191,7 +191,7 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 		return nil, err
 	}
 	if group != rootAlone {
-		if err := share(path, group, log); err != nil {
+		if err := shareSocket(path, group, log); err != nil {
 			l.Close()
 			return nil, err
 		}
@@ -217,8 +217,8 @@ func vacate(path string) error {
 	return nil
 }
 
-// share gives a group access to a socket.
-func share(path, group string, log *slog.Logger) error {
+// shareSocket gives a group access to a socket.
+func shareSocket(path, group string, log *slog.Logger) error {
 	gid, err := groupID(group)
 	if err != nil {
 		if group != "docker" {

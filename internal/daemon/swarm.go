@@ -52,7 +52,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		NewAgent: func(nodeID string) membership.Agent {
 			a := agent.New(agent.Config{
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
-				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images}, Network: r.networks,
+				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull}, Network: r.networks,
 				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			r.agent.Store(a)
@@ -67,11 +67,13 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		DataPath:    r.networks.DataPath,
 		HostSubnets: r.networks.HostSubnets,
 		Streams: map[string]dispatch.StreamHandler{
+			cluster.KindImages:    r.share.Answer,
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:      servicelogs.Serve(r.engine),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
 		},
 		Accept:           map[string]func(net.Conn){kindAPI: managers.Add, datacall.Kind: r.data.Accept},
+		AcceptPeer:       r.share.Accept,
 		Restic:           r.data.Restic,
 		Connected:        r.data.Connected,
 		Plugins:          r.host.Plugins,
@@ -177,6 +179,20 @@ func (l *link) Storage(ctx context.Context, req cluster.StorageRequest) ([]clust
 		return nil, errs.Unavailablef("the swarm is not open yet")
 	}
 	return n.Storage(ctx, req)
+}
+
+// AskAboutImages sends a question about images to the leader.
+func (l *link) AskAboutImages(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+	n := l.node.Load()
+	if n == nil {
+		return cluster.ImageAnswer{}, errs.Unavailablef("the swarm is not open yet")
+	}
+	return n.AskAboutImages(ctx, q)
+}
+
+// DialPeer connects to a node that the leader has named, so the swarm is open.
+func (l *link) DialPeer(ctx context.Context, to cluster.ImagePeer) (net.Conn, error) {
+	return l.node.Load().DialPeer(ctx, to)
 }
 
 // Detach implements network.Swarm.

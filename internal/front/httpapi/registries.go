@@ -19,8 +19,20 @@ type Registries interface {
 	Search(ctx context.Context, term string, limit int, auth *registry.AuthConfig) ([]registry.SearchResult, error)
 }
 
+// SwarmImages has the images that nodes share. *share.Service implements it.
+type SwarmImages interface {
+	// Digest is Registries.Digest, but also finds these images.
+	Digest(ctx context.Context, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error)
+	// Rebuilt returns a pinned reference with the digest that its tag has now.
+	Rebuilt(ctx context.Context, ref string) string
+}
+
 // registryHandlers serves requests that a registry answers.
-type registryHandlers struct{ registries Registries }
+type registryHandlers struct {
+	registries Registries
+	swarm      SwarmImages // may be nil
+	isManager  func() bool
+}
 
 func (h *registryHandlers) routes() []route {
 	return []route{
@@ -33,7 +45,11 @@ func (h *registryHandlers) routes() []route {
 func (h *registryHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := withLookupLimit(r.Context(), maxLookup)
 	defer cancel()
-	d, err := h.registries.Digest(ctx, r.PathValue("name"), authHeader(r))
+	digest := h.registries.Digest
+	if h.swarm != nil && h.isManager() {
+		digest = h.swarm.Digest
+	}
+	d, err := digest(ctx, r.PathValue("name"), authHeader(r))
 	if err != nil {
 		if r.Context().Err() == nil && ctx.Err() != nil {
 			return context.Cause(ctx)

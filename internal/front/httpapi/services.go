@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
@@ -33,6 +34,7 @@ type Services interface {
 type serviceHandlers struct {
 	control func() (Services, error)
 	logs    TaskLogs
+	images  SwarmImages // may be nil
 }
 
 func (h *serviceHandlers) routes() []route {
@@ -123,12 +125,27 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	h.takeRebuilt(r.Context(), c, r.PathValue("id"), &spec)
 	resp, err := c.UpdateService(r.Context(), r.PathValue("id"), version, spec, opts)
 	if err != nil {
 		return err
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 	return writeJSON(w, r, http.StatusOK, resp)
+}
+
+// takeRebuilt gives a forced update the image that was last built or loaded under the service's tag. Clients do not
+// resolve the tag again for such an update.
+func (h *serviceHandlers) takeRebuilt(ctx context.Context, c Services, id string, spec *swarm.ServiceSpec) {
+	next := spec.TaskTemplate
+	if h.images == nil || next.ForceUpdate == 0 || next.ContainerSpec == nil || !strings.Contains(next.ContainerSpec.Image, "@") {
+		return
+	}
+	s, err := c.Service(ctx, id, false)
+	old := s.Spec.TaskTemplate
+	if err == nil && next.ForceUpdate > old.ForceUpdate && old.ContainerSpec != nil && old.ContainerSpec.Image == next.ContainerSpec.Image {
+		next.ContainerSpec.Image = h.images.Rebuilt(ctx, next.ContainerSpec.Image)
+	}
 }
 
 func (h *serviceHandlers) readLogs(w http.ResponseWriter, r *http.Request) error {

@@ -67,7 +67,7 @@ func (s *Server) hostRoutes() []route {
 	debug := debugHandlers{&s.Host}
 	plugins := pluginHandlers{&s.Host}
 	images := imageHandlers{s.Images}
-	registries := registryHandlers{s.Images}
+	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
 	builds := buildHandlers{s.Builds, s.Log}
 	volumes := volumeHandlers{s.Volumes, func() (ClusterVolumes, error) { return s.Control() }, s.memberInfo}
 	networks := networkHandlers{s.Networks, s.Engine}
@@ -92,7 +92,7 @@ func (s *Server) containerRoutes() []route {
 func (s *Server) clusterRoutes() []route {
 	swarm := swarmHandlers{s.Member, func() (Cluster, error) { return s.Control() }}
 	nodes := nodeHandlers{func() (Nodes, error) { return s.Control() }}
-	services := serviceHandlers{func() (Services, error) { return s.Control() }, s.Logs}
+	services := serviceHandlers{func() (Services, error) { return s.Control() }, s.Logs, s.SwarmImages}
 	jobs := jobHandlers{func() (Jobs, error) { return s.Control() }}
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
@@ -103,3 +103,5 @@ func (s *Server) clusterRoutes() []route {
 		configRoutes(func() (Configs, error) { return s.Control() }),
 	)
 }
+
+func isManager(_ Control, err error) bool { return err == nil }

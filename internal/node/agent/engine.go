@@ -19,6 +19,8 @@ type Host struct {
 	Engine *engine.Engine
 	Events *eventbus.Bus // the engine's
 	Images *image.Store
+	// Fetch gets an image from another node or from its registry.
+	Fetch func(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error
 }
 
 var _ Runtime = Host{}
@@ -26,12 +28,12 @@ var _ Runtime = Host{}
 // Image implements Runtime.
 func (h Host) Image(ctx context.Context, ref string) (Image, error) {
 	img, err := h.Images.Resolve(ctx, ref)
-	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels}, err
+	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels, Shared: img.Shared}, err
 }
 
 // Pull implements Runtime.
 func (h Host) Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress func(jsonstream.Message)) error {
-	return h.Images.Pull(ctx, ref, nil, auth, progress)
+	return h.Fetch(ctx, ref, auth, progress)
 }
 
 // Create implements Runtime.

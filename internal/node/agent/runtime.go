@@ -17,7 +17,7 @@ import (
 type Runtime interface {
 	// Image returns an image that is present on this host.
 	Image(ctx context.Context, ref string) (Image, error)
-	// Pull fetches an image from its registry, with the credentials if there are any.
+	// Pull fetches an image from another node or from its registry, with the credentials if there are any.
 	Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress func(jsonstream.Message)) error
 	// Create creates a container. If the name is in use, it returns errdefs.ErrConflict.
 	Create(ctx context.Context, req engine.CreateRequest) (id string, err error)
@@ -37,6 +37,7 @@ type Runtime interface {
 type Image struct {
 	Env    []string
 	Labels map[string]string
+	Shared bool // the name has come from another node
 }
 
 // Container is the part of a container's state that the agent uses.

@@ -235,14 +235,14 @@ func (r *stepRun) networks() (map[string]*cluster.WantedNetwork, error) {
 // pullStallTimeout is how long a pull may make no progress before it is canceled.
 const pullStallTimeout = 5 * time.Minute
 
-// image returns an image that the task needs, and pulls it if it is missing. An image that is present is
-// pulled again only with registry credentials: see docs/design/images-and-builds.md.
+// image returns an image that the task needs, and pulls it if it is missing. A tag that is present is pulled again
+// only with registry credentials, or if it is another node's: see docs/design/images-and-builds.md.
 func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	img, missing := r.a.cfg.Runtime.Image(ctx, ref)
 	switch {
 	case missing != nil && !errdefs.IsNotFound(missing):
 		return img, missing
-	case missing == nil && (r.task.RegistryAuth == "" || strings.Contains(ref, "@")):
+	case missing == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")):
 		return img, nil
 	case r.task.RegistryAuth == redactedAuth:
 		return img, errs.Unavailablef("pulling %s waits until a manager sends the registry credentials", ref)

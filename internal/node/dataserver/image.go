@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/node/image"
 )
@@ -24,7 +26,7 @@ func (s *Server) imageStep(ctx context.Context, req datacall.Request, in io.Read
 	case datacall.Identify:
 		reply.ImageID, err = image.LocalID(ctx, s.Images, req.Image)
 	case datacall.SaveImage:
-		err = s.Images.Save(ctx, []string{req.Image}, out)
+		err = s.Images.Save(ctx, []string{s.savedName(ctx, req.Image)}, out)
 	case datacall.LoadImage:
 		err = s.Images.Load(ctx, in, noProgress)
 	default:
@@ -44,8 +46,21 @@ func (s *Server) pull(ctx context.Context, ref, header string) (err error) {
 			return err
 		}
 	}
-	if err := s.Images.Pull(image.KeepLocal(ctx), ref, nil, auth, noProgress); err != nil { // the service may be a limited client's
+	if err := s.Pull(image.KeepLocal(ctx), ref, auth, noProgress); err != nil { // the service may be a limited client's
 		return fmt.Errorf("it lacks the image %s: %w", ref, err)
 	}
 	return nil
+}
+
+// savedName returns the name under which an image is saved. For a reference with a digest, that is its tag if this still
+// means the image, and otherwise its id.
+func (s *Server) savedName(ctx context.Context, ref string) string {
+	tag, digest, pinned := strings.Cut(ref, "@")
+	if tag = cluster.FullImageRef(tag); !pinned {
+		return ref
+	}
+	if id, err := s.Images.ID(ctx, tag); err == nil && id == digest {
+		return tag
+	}
+	return digest
 }

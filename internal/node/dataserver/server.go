@@ -13,6 +13,8 @@ import (
 	"regexp"
 	"sync"
 
+	"github.com/moby/moby/api/types/registry"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/disk/faultfs"
@@ -32,8 +34,10 @@ type Config struct {
 	Volumes            *volume.Store
 	Engine             *engine.Engine
 	Images             *image.Store
-	Restic             *restic.Runner
-	Log                *slog.Logger
+	// Pull gets the image of a task.
+	Pull   func(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error
+	Restic *restic.Runner
+	Log    *slog.Logger
 }
 
 // Server answers the calls of managers.

@@ -5,6 +5,7 @@ package image
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"sync"
 
@@ -41,6 +42,11 @@ type Config struct {
 	Downloads int
 	// Keep has the names of images that are shipped with the daemon. Prune does not remove them.
 	Keep []string
+	// Needed returns those of the digests and tags that the swarm needs. Prune does not remove their images, unless a
+	// registry has them.
+	Needed func(ctx context.Context, refs []string) ([]string, error)
+	// IngestDir has the blobs that the content store is writing. It is empty for a containerd of its own.
+	IngestDir string
 	// Publish is called for each event of an image.
 	Publish func(typ events.Type, action events.Action, actor events.Actor)
 	// InUse returns a container with the image, if possible a running one, or "".
@@ -69,6 +75,8 @@ type Store struct {
 	snapshotter string
 	downloads   int
 	bundled     []string
+	needed      func(context.Context, []string) ([]string, error)
+	ingestDir   string
 	publish     func(events.Type, events.Action, events.Actor)
 	inUse       func(string) (string, bool)
 	users       func() map[string][]string
@@ -86,6 +94,7 @@ func New(cfg Config) *Store {
 	s := &Store{
 		client: cfg.Client, ns: cfg.Namespace, snapshotter: cfg.Snapshotter,
 		bundled: cfg.Keep, publish: cfg.Publish, inUse: cfg.InUse, users: cfg.Users, log: cfg.Log, measured: cfg.Measured,
+		needed: cfg.Needed, ingestDir: cfg.IngestDir,
 		nameLock: keylock.NewMutex(), fetching: map[digest.Digest]chan struct{}{},
 	}
 	if s.downloads = cfg.Downloads; s.downloads == 0 {
@@ -127,6 +136,8 @@ type Image struct {
 	Manifest ocispec.Descriptor
 	// RepoDigest is name@sha256:…, or "" if the image was found by its id.
 	RepoDigest string
+	// Shared means that the name has come from another node, where it may mean another image by now.
+	Shared bool
 }
 
 // Progress receives the messages for the client during a pull, push or load. Calls are not

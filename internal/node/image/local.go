@@ -24,22 +24,25 @@ func KeepLocal(ctx context.Context) context.Context {
 // which pulls and pushes record. If only is not empty, other tags do not count.
 func (e *entry) keptTag(ctx context.Context, only string) reference.Named {
 	for _, t := range e.tags {
-		pulled := slices.ContainsFunc(e.digests, func(d reference.Canonical) bool { return d.Name() == t.Name() })
-		if ctx.Value(keepsLocal{}) != nil && !pulled && (only == "" || t.String() == only) {
+		if ctx.Value(keepsLocal{}) != nil && !e.pulled(t) && (only == "" || t.String() == only) {
 			return t
 		}
 	}
 	return nil
 }
 
-// LocalID returns the id of an image if a tag of it was built, loaded or set on this host, and otherwise "".
+// LocalID returns the id of an image that has not come from its registry, and otherwise "".
 func LocalID(ctx context.Context, s *Store, ref string) (string, error) {
 	named, err := reference.ParseDockerRef(ref)
-	if err != nil || !isTagged(named) {
-		return "", nil // it has a digest, or is an id
+	if err != nil {
+		return "", nil // it is an id
 	}
-	f, err := s.index.findWithAllNames(s.space(ctx), named.String())
-	if err != nil || f.keptTag(KeepLocal(ctx), named.String()) == nil {
+	name := named.String()
+	if d, pinned := named.(reference.Digested); pinned { // it may have lost its name
+		name = d.Digest().String()
+	}
+	f, err := s.index.findWithAllNames(s.space(ctx), name)
+	if err != nil || f.pulled(named) {
 		return "", err
 	}
 	return f.id.String(), nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
@@ -74,21 +75,28 @@ func (s *Store) setName(ctx context.Context, name string, target ocispec.Descrip
 
 // setNameLocked is setName for callers that hold nameLock.
 func (s *Store) setNameLocked(ctx context.Context, name string, target ocispec.Descriptor) error {
+	return s.setRecord(ctx, images.Image{Name: name, Target: target})
+}
+
+// setRecord creates or replaces a record. The caller holds nameLock.
+func (s *Store) setRecord(ctx context.Context, rec images.Image) error {
 	is := s.client.ImageService()
-	target.Annotations = nil
-	old, err := is.Get(ctx, name)
+	rec.Target.Annotations = nil
+	old, err := is.Get(ctx, rec.Name)
 	switch {
 	case errdefs.IsNotFound(err):
-		_, err = is.Create(ctx, images.Image{Name: name, Target: target})
-	case err == nil && old.Target.Digest != target.Digest:
+		_, err = is.Create(ctx, rec)
+	case err == nil && old.Target.Digest != rec.Target.Digest:
 		if err = s.keepUnnamed(ctx, old); err == nil {
-			_, err = is.Update(ctx, images.Image{Name: name, Target: target}, "target")
+			_, err = is.Update(ctx, rec, "target", "labels")
 		}
+	case err == nil && (isShared(old) || !strings.Contains(rec.Name, "@")): // the newest tag among the managers counts
+		_, err = is.Update(ctx, rec, "labels")
 	}
 	if err != nil {
 		return err
 	}
-	return ignoreNotFound(is.Delete(ctx, danglingPrefix+target.Digest.String()))
+	return ignoreNotFound(is.Delete(ctx, danglingPrefix+rec.Target.Digest.String()))
 }
 
 // setNameless creates a dangling record for an image that has no name.

@@ -179,7 +179,9 @@ func platformError(err error, p *ocispec.Platform) error {
 }
 
 // fetch pulls and unpacks name@digest and stores it under that name. It reports whether anything was missing.
-func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc ocispec.Descriptor, matcher platforms.MatchComparer, progress Progress) (fresh bool, err error) {
+func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc ocispec.Descriptor, matcher platforms.MatchComparer,
+	progress Progress, more ...containerd.RemoteOpt,
+) (fresh bool, err error) {
 	if rec, err := s.client.ImageService().Get(ctx, name); err == nil {
 		ok, _, _, missing, err := images.Check(ctx, s.client.ContentStore(), desc, matcher)
 		if err == nil && ok && len(missing) == 0 {
@@ -191,13 +193,12 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 		}
 	}
 	defer s.index.invalidate(desc.Digest) // the cache only has what was pulled for another platform
-	t := &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{},
-		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
+	t := newPullProgress(s, progress)
 	stop := watch(ctx, t.report)
-	_, err = s.client.Pull(ctx, name, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
+	_, err = s.client.Pull(ctx, name, append(more, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
 		containerd.WithPullUnpack, containerd.WithPullSnapshotter(s.snapshotter),
 		containerd.WithUnpackOpts([]containerd.UnpackOpt{containerd.WithUnpackFetchAllContent()}),
-		containerd.WithMaxConcurrentDownloads(s.downloads), containerd.WithImageHandlerWrapper(t.wrap))
+		containerd.WithMaxConcurrentDownloads(s.downloads), containerd.WithImageHandlerWrapper(t.wrap))...)
 	stop()
 	if err == nil {
 		t.reportDone()
@@ -215,6 +216,11 @@ type pullProgress struct {
 	layers        []ocispec.Descriptor
 	initialStatus map[digest.Digest]string // the first status to report of a layer
 	lastStatus    map[digest.Digest]string // the last reported status
+}
+
+func newPullProgress(s *Store, progress Progress) *pullProgress {
+	return &pullProgress{store: s, progress: progress, initialStatus: map[digest.Digest]string{},
+		lastStatus: map[digest.Digest]string{}, offsets: map[digest.Digest]int64{}}
 }
 
 // wrap records the layers when the manifest is read.

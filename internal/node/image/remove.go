@@ -178,7 +178,7 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 		}
 	}
 	unused := func(e *entry) bool {
-		if !all && len(e.refs()) > 0 || !goes(e.config.Config.Labels, e.created().Unix()) || e.keptTag(ctx, "") != nil {
+		if !all && !e.dangling() || !goes(e.config.Config.Labels, e.created().Unix()) || e.keptTag(ctx, "") != nil {
 			return false
 		}
 		if slices.ContainsFunc(e.refs(), func(n reference.Named) bool { return slices.Contains(s.bundled, reference.FamiliarString(n)) }) {
@@ -189,8 +189,10 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 	}
 	report := image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
 	var errs []error
-	for _, e := range sorted(entries) {
-		if !unused(e) {
+	candidates := slices.DeleteFunc(sorted(entries), func(e *entry) bool { return !unused(e) })
+	needed := s.neededBySwarm(ctx, candidates)
+	for _, e := range candidates {
+		if needed[e.id] {
 			continue
 		}
 		lines, err := s.deleteIfUnused(ctx, e.id, unused)
@@ -244,4 +246,9 @@ func single(refs []reference.Named) bool {
 		}
 	}
 	return tags <= 1
+}
+
+// dangling reports whether an image has no names but those that it got for tasks.
+func (e *entry) dangling() bool {
+	return len(e.tags) == 0 && !slices.ContainsFunc(e.digests, func(d reference.Canonical) bool { return e.pulled(d) })
 }

@@ -52,6 +52,8 @@ type Config struct {
 	OnReplaced func(by Manager)
 	// Load is used on the leader. It may be nil.
 	Load Load
+	// Images answers the question of a node about images. It may be nil.
+	Images func(ctx context.Context, caller string, q cluster.ImageQuery) (cluster.ImageAnswer, error)
 	// Plugins reads secrets from plugins. If it is nil, there are no plugins.
 	Plugins  Plugins
 	Dial     clusterport.Dialer

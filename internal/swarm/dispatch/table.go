@@ -27,6 +27,8 @@ func (s *Server) table() []*clusterport.Call {
 		{Name: "Storage", Access: clusterport.Nodes, Message: 80 * kb, Field: 64 * kb, Pace: bulk, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.storage)},
 		{Name: "Volumes", Access: clusterport.Nodes, Message: 2048 * kb, Field: 4 * kb, Count: cluster.MaxReportedVolumes,
 			Pace: seldom, Within: 30 * time.Second, Writes: true, Do: clusterport.Unary(s.volumes)},
+		{Name: "Images", Access: clusterport.Nodes, Message: 128 * kb, Field: kb, Count: cluster.MaxImageRefs, Pace: often,
+			Within: 30 * time.Second, Do: clusterport.Unary(s.images)},
 		{Name: "Leave", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.leave)},
 		{Name: "Halt", Access: clusterport.Nodes, Message: kb, Field: 64, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.halt)},
 		{Name: "Join", Access: clusterport.Managers, Message: kb, Field: 253, Pace: seldom, Within: time.Minute, Writes: true, Do: clusterport.Unary(s.join)},

@@ -45,6 +45,8 @@ type Config struct {
 	Port uint16
 	// Peers returns the addresses of the managers.
 	Peers func() []netip.Addr
+	// TLS takes over the connections to the port that begin a TLS handshake, and returns after it. It may be nil.
+	TLS func(net.Conn)
 	// Transport replaces the network in tests. It may be nil.
 	Transport memberlist.Transport
 	Log       *slog.Logger
@@ -202,7 +204,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	}
 	conf := g.config(ring)
 	if conf.Transport == nil {
-		t, err := newTransport(conf.BindAddr, conf.BindPort, conf.Logger)
+		t, err := newTransport(conf.BindAddr, conf.BindPort, g.cfg.TLS, conf.Logger)
 		if err != nil {
 			return fmt.Errorf("gossip: %w", err)
 		}

@@ -249,7 +249,7 @@ func TestKeyLength(t *testing.T) {
 
 // TestShutdownWithPendingStreams: Shutdown returns although nothing reads the streams.
 func TestShutdownWithPendingStreams(t *testing.T) {
-	tr, err := newTransport("127.46.9.3", 17946, log.New(io.Discard, "", 0))
+	tr, err := newTransport("127.46.9.3", 17946, nil, log.New(io.Discard, "", 0))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,12 @@ const (
 	maxStream  = 4 << 20 // state of about 10,000 nodes
 )
 
+// tlsHandshake is the first byte of a TLS connection. No message of the library begins with it.
+const (
+	tlsHandshake  = 22
+	firstByteTime = 10 * time.Second
+)
+
 // receiveBuffer is the wanted size of the kernel's buffer for packets.
 const receiveBuffer = 2 << 20
 
@@ -31,6 +37,7 @@ const receiveBuffer = 2 << 20
 type transport struct {
 	tcp     net.Listener
 	udp     *net.UDPConn
+	tls     func(net.Conn) // see Config.TLS
 	log     *log.Logger
 	places  limits.ConnLimit
 	packets chan *memberlist.Packet
@@ -40,7 +47,7 @@ type transport struct {
 	once    sync.Once
 }
 
-func newTransport(addr string, port int, log *log.Logger) (*transport, error) {
+func newTransport(addr string, port int, tls func(net.Conn), log *log.Logger) (*transport, error) {
 	ip := net.ParseIP(addr)
 	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: ip, Port: port})
 	if err != nil {
@@ -53,7 +60,7 @@ func newTransport(addr string, port int, log *log.Logger) (*transport, error) {
 	if err := udp.SetReadBuffer(receiveBuffer); err != nil {
 		log.Printf("packets may be lost under load: %v", err)
 	}
-	t := &transport{tcp: tcp, udp: udp, log: log, places: limits.ConnLimit{Max: maxStreams},
+	t := &transport{tcp: tcp, udp: udp, tls: tls, log: log, places: limits.ConnLimit{Max: maxStreams},
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{})}
 	t.work.Go(t.receive)
 	t.work.Go(t.accept)
@@ -90,14 +97,31 @@ func (t *transport) accept() {
 			}
 			continue
 		}
-		s := &stream{Conn: c, rest: io.LimitedReader{R: c, N: maxStream}}
-		s.leave, _ = t.places.Acquire(limits.From(c).String(), false, func() { c.Close() })
-		select {
-		case t.streams <- s:
-		case <-t.done:
-			s.Close()
-			return
-		}
+		leave, _ := t.places.Acquire(limits.From(c).String(), false, func() { c.Close() })
+		go t.route(c, leave) // ends within firstByteTime and a handshake
+	}
+}
+
+// route passes on a connection according to its first byte.
+func (t *transport) route(c net.Conn, leave func()) {
+	first := make([]byte, 1)
+	_ = c.SetReadDeadline(time.Now().Add(firstByteTime))
+	_, err := io.ReadFull(c, first)
+	all := io.MultiReader(bytes.NewReader(first), c)
+	s := &stream{Conn: c, rest: io.LimitReader(all, maxStream), leave: leave}
+	if err != nil || c.SetReadDeadline(time.Time{}) != nil {
+		s.Close()
+		return
+	}
+	if first[0] == tlsHandshake && t.tls != nil {
+		defer leave()
+		t.tls(&stream{Conn: c, rest: all, leave: func() {}})
+		return
+	}
+	select {
+	case t.streams <- s:
+	case <-t.done:
+		s.Close()
 	}
 }
 
@@ -149,10 +173,10 @@ func (t *transport) Shutdown() (err error) {
 	return err
 }
 
-// stream is a connection with a limit on the bytes that are read.
+// stream is a connection whose first byte has been read.
 type stream struct {
 	net.Conn
-	rest  io.LimitedReader
+	rest  io.Reader
 	leave func()
 }
 

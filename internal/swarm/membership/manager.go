@@ -33,6 +33,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/gc"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/hooks"
+	"github.com/skep-dev/skep/internal/manager/images"
 	"github.com/skep-dev/skep/internal/manager/ipfailover"
 	"github.com/skep-dev/skep/internal/manager/leader"
 	"github.com/skep-dev/skep/internal/manager/lease"
@@ -81,6 +82,7 @@ type manager struct {
 	gateways  *gateways.API
 	data      *data.API
 	placement *placement.Loop
+	images    *images.Tracker
 	load      *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
@@ -185,6 +187,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr := &manager{m: m, founding: m.boot != nil && !m.boot.done.Load(), store: store.New(), opened: make(chan struct{}), nothing: make(chan error)}
 	mgr.replacedBy = make(chan dispatch.Manager, 1)
 	mgr.load = autoscale.NewLoad(mgr.store)
+	mgr.images = &images.Tracker{Store: mgr.store, Ask: mgr.askForImages, Health: m.cfg.Health, Log: m.cfg.Log}
 	mgr.port = clusterport.New(lis, m.id, clusterport.Guard{Raft: mgr.allowRaft, Known: mgr.known()}, m.cfg.Log)
 	if err := mgr.openLog(st); err != nil {
 		return nil, errors.Join(err, lis.Close())
@@ -195,6 +198,7 @@ func (m *member) newManager() (*manager, error) {
 			return mgr.control.Handle(ctx, name, body)
 		},
 		OnReplaced: func(by dispatch.Manager) { replace(mgr.replacedBy, by) },
+		Images:     mgr.images.Answer,
 		Suspects:   m.gossip, Probe: m.probe, Load: mgr.load, Plugins: m.cfg.Plugins, Dial: m.cfg.Dial, Measured: m.cfg.Measured, Log: m.cfg.Log,
 	})
 	if err != nil {
@@ -405,6 +409,7 @@ func (mgr *manager) loops() []leader.Loop {
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,
 		mgr.placement.Run,
+		mgr.images.Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
 			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
 		(&carotation.Loop{Store: st, Propose: propose, Issuer: pki.PublicKey, Token: newToken, GossipKey: mgr.server.GossipKey, Log: log}).Run,

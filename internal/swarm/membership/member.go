@@ -82,7 +82,7 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 		at = st.Tunnel
 	}
 	m.gossip = gossip.New(gossip.Config{
-		NodeID: st.NodeID, Addr: at, Transport: n.cfg.Gossip, Log: n.cfg.Log,
+		NodeID: st.NodeID, Addr: at, TLS: m.acceptPeer, Transport: n.cfg.Gossip, Log: n.cfg.Log,
 		Peers: func() []netip.Addr { return m.agent.withDeadHost(m.managerAddrs()) },
 	})
 	m.agent = newDeadHostFilter(n.cfg.NewAgent(st.NodeID), m.gossip, m.cfg)

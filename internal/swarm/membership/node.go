@@ -59,6 +59,8 @@ type Config struct {
 	Streams map[string]dispatch.StreamHandler
 	// Accept takes over connections from managers, by kind. Optional.
 	Accept map[string]func(net.Conn)
+	// AcceptPeer takes over a connection from any other node. Optional.
+	AcceptPeer func(conn net.Conn, nodeID string)
 	// Plugins calls secret plugins. Optional.
 	Plugins dispatch.Plugins
 	// Volumes calls CSI plugins for cluster volumes. Optional.

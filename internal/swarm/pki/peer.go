@@ -18,6 +18,9 @@ const (
 	ProtoRaft = "skep-raft"
 )
 
+// ProtoPeer is the ALPN protocol between any two nodes.
+const ProtoPeer = "skep-peer"
+
 // Peer is a node as described by its certificate.
 type Peer struct {
 	NodeID    string
@@ -135,6 +138,21 @@ func (id *Identity) RaftTLS(allow func(Peer) error) *tls.Config {
 		}
 		p.Expired = false
 		return checkManager(p, id.Peer().ClusterID, "")
+	}
+	return cfg
+}
+
+// PeerTLS returns the configuration for either end of a connection between any two nodes. If nodeID is empty, every
+// node of the swarm is accepted.
+func (id *Identity) PeerTLS(nodeID string) *tls.Config {
+	cfg := id.ClientTLS(ProtoPeer, "")
+	cfg.ClientAuth, cfg.SessionTicketsDisabled, cfg.GetCertificate = tls.RequireAnyClientCert, true, id.ServerTLS().GetCertificate
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
+		p, err := id.PeerOf(cs)
+		if err == nil && (p.Expired || p.ClusterID != id.Peer().ClusterID || nodeID != "" && p.NodeID != nodeID) {
+			return errs.Deniedf("the certificate of %q has expired, or is not that of the expected node", p.NodeID)
+		}
+		return err
 	}
 	return cfg
 }

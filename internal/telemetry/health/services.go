@@ -43,13 +43,20 @@ var (
 	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
 
+// ImageCopy is about an image that no registry has. The detail is why it is on one node only. Only the leader has it.
+var ImageCopy = Kind{"image-copy", slog.LevelWarn, aboutImage + "%[1]s, so it is lost with that node: %[2]s"}
+
+const aboutImage = "only one node has the image "
+
 // aboutService begins the text of each of these kinds. ServiceOf relies on it.
 const aboutService = "service %[1]s: "
 
 const aboutTarget = "the swarm's state in the backup target "
 
-// IsSwarmBackup reports whether a warning of `info` is of the kind SwarmBackup, which may name the images of any stack.
-func IsSwarmBackup(warning string) bool { return strings.HasPrefix(warning, "WARNING: "+aboutTarget) }
+// NamesImages reports whether a warning of `info` is of a kind that may name the images of any stack.
+func NamesImages(warning string) bool {
+	return strings.HasPrefix(warning, "WARNING: "+aboutTarget) || strings.HasPrefix(warning, "WARNING: "+aboutImage)
+}
 
 // ServiceKinds returns the kinds of conditions of services.
 func ServiceKinds() []Kind {

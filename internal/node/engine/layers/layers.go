@@ -63,6 +63,8 @@ type Store struct {
 	// Snapshotter is the name of the snapshotter for new layers.
 	Snapshotter string
 	Namespace   string
+	// IngestDir has the blobs that are being written. It is empty for an existing containerd.
+	IngestDir string
 
 	db      *metadata.DB
 	snaps   map[string]snapshots.Snapshotter
@@ -117,6 +119,7 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
+	s.IngestDir = filepath.Join(cfg.Root, "content", "ingest")
 	blobs := boundedContent{kept, cfg.Root}
 	if err := s.openSnapshotters(cfg.Root); err != nil {
 		return err

@@ -1,0 +1,95 @@
+package cluster
+
+import (
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindImages is the kind of the streams by which the leader sends an ImageRequest to a node.
+const KindImages = "images"
+
+// MaxImageRefs limits the references in one ImageRequest or ImageQuery.
+const MaxImageRefs = 100
+
+// ImageRequest is a request of the leader to a node. The answer is a list of HeldImage in JSON.
+type ImageRequest struct {
+	// Refs are the images to look for.
+	Refs []string
+	// If Copy is not empty, the node first fetches the only image for this platform from other nodes.
+	Copy string `cbor:",omitempty"`
+}
+
+// HeldImage is an image in the store of a node.
+type HeldImage struct {
+	Ref       string // as it was asked for
+	Digest    string
+	MediaType string
+	Size      int64    // of the index or manifest
+	Platforms []string // whose layers the node has
+	// Local means that the node has neither pulled it from the repository of Ref nor pushed it there.
+	Local bool
+	// Tagged is when the tag was set, in Unix nanoseconds. It is 0 if Ref has a digest.
+	Tagged int64
+}
+
+// ImageOp is what a node asks the leader about images.
+type ImageOp string
+
+// The questions of an ImageQuery.
+const (
+	ImageSource ImageOp = "source" // from which node the caller can fetch Ref for Platform, other than those in Avoid
+	ImageAccess ImageOp = "access" // whether Node may fetch the image whose digest is Ref
+	ImageNeeded ImageOp = "needed" // which of Refs, digests or tags, services or their rollbacks need
+	ImageFind   ImageOp = "find"   // which image Ref is; for managers
+)
+
+// ImageQuery is a question of a node to the leader.
+type ImageQuery struct {
+	Op       ImageOp
+	Ref      string   `cbor:",omitempty"`
+	Platform string   `cbor:",omitempty"`
+	Avoid    []string `cbor:",omitempty"`
+	Node     string   `cbor:",omitempty"`
+	Refs     []string `cbor:",omitempty"`
+}
+
+// ImageAnswer is the answer to an ImageQuery. If no node has the image, it is zero.
+type ImageAnswer struct {
+	Image  HeldImage
+	Source ImagePeer
+	Refs   []string `cbor:",omitempty"`
+}
+
+// ImagePeer is a node that serves images.
+type ImagePeer struct{ NodeID, Hostname, Addr string }
+
+// ImagesOf returns the images that the tasks of a spec need, in their full form. spec may be nil.
+func ImagesOf(spec *swarm.ServiceSpec) (refs []string) {
+	if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
+		return nil
+	}
+	c := spec.TaskTemplate.ContainerSpec
+	add := func(image string) {
+		if ref := FullImageRef(image); ref != "" {
+			refs = append(refs, ref)
+		}
+	}
+	add(c.Image)
+	for _, m := range c.Mounts {
+		if m.Type == mount.TypeImage {
+			add(m.Source)
+		}
+	}
+	return refs
+}
+
+// FullImageRef returns a reference with its registry and either a digest or a tag. It returns "" for an id or an
+// invalid reference.
+func FullImageRef(image string) string {
+	named, err := reference.ParseDockerRef(image)
+	if err != nil || reference.FamiliarName(named) == "sha256" {
+		return ""
+	}
+	return named.String()
+}

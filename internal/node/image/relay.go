@@ -1,0 +1,119 @@
+package image
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/errdefs"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+const (
+	// arrivalGrace is how long a request waits for a fetch to begin. The leader names a node as a source as soon as that
+	// has asked for the image itself.
+	arrivalGrace = 2 * time.Second
+	relayPoll    = 10 * time.Millisecond
+	relayBuffer  = 256 << 10
+)
+
+// CopyBlob writes a blob of an image from an offset. While the image is being fetched, it writes the bytes as they arrive,
+// before their digest is checked. If the image has no such blob, the error is errdefs.ErrNotFound.
+func (s *Store) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Digest, offset int64) error {
+	ctx = s.space(ctx)
+	buf := make([]byte, relayBuffer)
+	belongs := false
+	for began := time.Now(); ; {
+		arriving := s.isFetching(id) // before the store is read, so that the end of a fetch is not missed
+		belongs = belongs || (arriving || s.hasRecord(ctx, id)) && s.blobs.refersTo(ctx, id, blob)
+		var partial int64
+		if belongs {
+			whole, err := s.client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: blob})
+			if err == nil {
+				defer whole.Close()
+				_, err = io.CopyBuffer(w, io.NewSectionReader(whole, offset, max(whole.Size()-offset, 0)), buf)
+				return err
+			}
+			if !errdefs.IsNotFound(err) {
+				return err
+			}
+			if partial, err = s.copyPartial(w, blob, offset, buf); err != nil {
+				return err
+			}
+		}
+		if offset += partial; partial > 0 {
+			continue
+		}
+		if !arriving && time.Since(began) > arrivalGrace {
+			return errs.NotFoundf("it does not have %s", blob)
+		}
+		select {
+		case <-time.After(relayPoll):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (s *Store) isFetching(id digest.Digest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fetching[id] != nil
+}
+
+func (s *Store) hasRecord(ctx context.Context, id digest.Digest) bool {
+	records, err := s.client.ImageService().List(ctx, "target.digest=="+id.String())
+	return err == nil && len(records) > 0
+}
+
+// copyPartial writes what has arrived of a blob. containerd has no call for that, so it reads the files of the local
+// content store: a directory for each write, with its reference in "ref" and its bytes in "data".
+func (s *Store) copyPartial(w io.Writer, blob digest.Digest, offset int64, buf []byte) (int64, error) {
+	writes, _ := os.ReadDir(s.ingestDir) // without them, the blob is sent when it is complete
+	for _, dir := range writes {
+		ref, err := os.ReadFile(filepath.Join(s.ingestDir, dir.Name(), "ref"))
+		if err != nil || !strings.HasSuffix(string(ref), "-"+blob.String()) {
+			continue
+		}
+		data, err := os.Open(filepath.Join(s.ingestDir, dir.Name(), "data"))
+		if err != nil {
+			continue // it has been committed
+		}
+		n, err := io.CopyBuffer(w, io.NewSectionReader(data, offset, 1<<62), buf)
+		if data.Close(); n > 0 || err != nil {
+			return n, err
+		}
+	}
+	return 0, nil
+}
+
+// refersTo reports whether a blob is part of an image, as far as its index and manifests are present.
+func (b blobs) refersTo(ctx context.Context, id, blob digest.Digest) bool {
+	todo := []digest.Digest{id}
+	for read := 0; len(todo) > 0 && read <= maxParts; read++ {
+		if slices.Contains(todo, blob) {
+			return true
+		}
+		var doc document
+		raw, err := content.ReadBlob(ctx, b.limited(), ocispec.Descriptor{Digest: todo[0]})
+		if todo = todo[1:]; err != nil || json.Unmarshal(raw, &doc) != nil {
+			continue
+		}
+		if slices.ContainsFunc(append(doc.Layers, doc.Config), func(d ocispec.Descriptor) bool { return d.Digest == blob }) {
+			return true
+		}
+		for _, m := range doc.Manifests[:min(len(doc.Manifests), maxParts)] {
+			todo = append(todo, m.Digest)
+		}
+	}
+	return false
+}

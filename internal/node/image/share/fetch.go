@@ -1,0 +1,169 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/node/image"
+)
+
+const (
+	// registryPatience is the time that a registry has for an image that another node has.
+	registryPatience = 5 * time.Second
+	// maxRounds limits how often all sources are tried. The pause between two rounds doubles.
+	maxRounds  = 4
+	firstPause = time.Second
+)
+
+var errSlow = errors.New("the registry is slow")
+
+// Pull gets the image of a task: from this host's own store, from another node or from its registry.
+func (s *Service) Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error {
+	fromRegistry := func(ctx context.Context) error { return s.Images.Pull(ctx, ref, nil, auth, progress) }
+	f := fetch{Service: s, ref: cluster.FullImageRef(ref), progress: progress}
+	if f.ref == "" || cluster.IsShipped(f.ref) {
+		return fromRegistry(ctx)
+	}
+	named, _ := reference.ParseNormalizedNamed(f.ref) // FullImageRef has checked it
+	byDigest, pinned := named.(reference.Canonical)
+	if pinned {
+		if adopted, err := s.Images.Adopt(ctx, byDigest); adopted || err != nil {
+			return err
+		}
+	} else if own, err := s.held(ctx, f.ref); len(own) > 0 || err != nil { // only the registry may replace this host's tag
+		return fromRegistry(ctx)
+	}
+
+	found := f.source(ctx, nil)
+	if found.Image.Local && !registryFirst(f.ref) {
+		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
+	}
+	limited := ctx
+	if pinned && found.Source.NodeID != "" { // a tag may mean a newer image than the other nodes have
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeoutCause(ctx, registryPatience, errSlow)
+		defer cancel()
+	}
+	err := fromRegistry(limited)
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return err
+	case limited.Err() != nil:
+		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
+	}
+	found = f.source(ctx, nil)
+	switch {
+	case found.Image.Digest == "" && pinned:
+		return fmt.Errorf("%w; no node that is up has the image either", err)
+	case found.Image.Digest == "" || !found.Image.Local && refused(err):
+		return err
+	}
+	if peersErr := f.fromPeers(ctx, found); peersErr != nil {
+		return fmt.Errorf("%w; %w", err, peersErr)
+	}
+	return nil
+}
+
+// refused reports whether a registry has answered that the client does not get an image. Other nodes do not help then.
+func refused(err error) bool {
+	return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err)
+}
+
+// fetch gets one image from other nodes.
+type fetch struct {
+	*Service
+	ref      string            // in its full form
+	platform *ocispec.Platform // nil for this host's
+	progress image.Progress    // may be nil
+}
+
+// orRegistry tries the registry if the other nodes have failed with err, since they may have lied about the image.
+func (f fetch) orRegistry(ctx context.Context, err error, fromRegistry func(context.Context) error) error {
+	if err == nil || ctx.Err() != nil || fromRegistry(ctx) == nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// source asks the leader for a source. If it does not answer, the result is zero.
+func (f fetch) source(ctx context.Context, avoid []string) cluster.ImageAnswer {
+	q := cluster.ImageQuery{Op: cluster.ImageSource, Ref: f.ref, Platform: platforms.Format(platforms.DefaultSpec()), Avoid: avoid}
+	if f.platform != nil {
+		q.Platform = platforms.Format(*f.platform)
+	}
+	answer, err := f.ask(ctx, q)
+	if err != nil {
+		f.Log.Debug("the leader names no source for an image", "image", f.ref, "err", err)
+	}
+	return answer
+}
+
+// fromPeers fetches the image, from the source in first and then from others.
+func (f fetch) fromPeers(ctx context.Context, first cluster.ImageAnswer) error {
+	named, err := reference.ParseNormalizedNamed(f.ref)
+	switch {
+	case err != nil:
+		return err
+	case first.Image.Digest == "":
+		return errors.New("no node that is up has the image")
+	case first.Source.NodeID == "":
+		return fmt.Errorf("other nodes have the image only for %s", strings.Join(first.Image.Platforms, ", "))
+	}
+	id := digest.Digest(first.Image.Digest)
+	img := image.Shared{Name: named, Digest: id, Local: first.Image.Local, Platform: f.platform}
+	return f.Images.Receive(ctx, img, f.progress, func(try func(image.BlobSource) error) error {
+		return f.trySources(ctx, first, try)
+	})
+}
+
+// trySources calls try for one source after another, until it succeeds or all have failed maxRounds times.
+func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try func(image.BlobSource) error) (err error) {
+	id := next.Image.Digest
+	for failures := 0; ; next = f.source(ctx, nil) {
+		var avoid []string
+		for ; next.Source.NodeID != "" && next.Image.Digest == id && len(avoid) < cluster.MaxImageRefs; next = f.source(ctx, avoid) {
+			from := f.newPeer(next.Source, digest.Digest(id))
+			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil {
+				return err
+			}
+			if from.cutMidway.Load() { // the next attempt has less to do
+				failures = 0
+			}
+			avoid = append(avoid, next.Source.NodeID)
+		}
+		if failures++; failures == maxRounds {
+			return err
+		}
+		select {
+		case <-time.After(firstPause << (failures - 1)):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// tryPeer is one attempt.
+func (f fetch) tryPeer(from *peer, try func(image.BlobSource) error) error {
+	defer from.transport.CloseIdleConnections()
+	if f.progress != nil {
+		f.progress(jsonstream.Message{Status: "Pulling from node " + from.Hostname})
+	}
+	if err := try(from.open); err != nil {
+		f.Log.Warn("cannot fetch an image from another node", "image", f.ref, "node", from.NodeID, "err", err)
+		return fmt.Errorf("fetching it from node %s: %v", from.Hostname, err)
+	}
+	f.Log.Info("image fetched from another node", "image", f.ref, "node", from.NodeID)
+	return nil
+}

@@ -1,0 +1,86 @@
+package share
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+const (
+	maxMessage  = 300     // bytes of an error that are read
+	minProgress = 1 << 20 // bytes of a layer before a cut; containerd writes less only at the end
+)
+
+// peer reads the blobs of one image from another node.
+type peer struct {
+	cluster.ImagePeer
+	image     digest.Digest
+	transport *http.Transport
+	cutMidway atomic.Bool // a connection was lost after it had brought a part of a layer
+}
+
+func (s *Service) newPeer(node cluster.ImagePeer, image digest.Digest) *peer {
+	return &peer{ImagePeer: node, image: image, transport: &http.Transport{
+		DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			conn, err := s.Dial(ctx, node)
+			if err != nil {
+				return nil, err
+			}
+			return stallConn{conn}, nil
+		},
+	}}
+}
+
+// open implements image.BlobSource.
+func (p *peer) open(ctx context.Context, blob digest.Digest, offset int64) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://node/%s/%s/%d", p.image, blob, offset), nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := p.transport.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxMessage))
+		return nil, fmt.Errorf("it answers %q", text)
+	}
+	if blob == p.image { // it is not resumed
+		return resp.Body, nil
+	}
+	return &blobBody{ReadCloser: resp.Body, ctx: ctx, peer: p}, nil
+}
+
+// blobBody sets cutMidway.
+type blobBody struct {
+	io.ReadCloser
+	ctx  context.Context
+	peer *peer
+	read int64
+}
+
+func (b *blobBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.read += int64(n); err != nil && err != io.EOF && b.ctx.Err() == nil && b.read > minProgress {
+		b.peer.cutMidway.Store(true)
+	}
+	return n, err
+}
+
+// stallConn ends reads that get nothing for stallTime.
+type stallConn struct{ net.Conn }
+
+func (c stallConn) Read(p []byte) (int, error) {
+	_ = c.SetReadDeadline(time.Now().Add(stallTime))
+	return c.Conn.Read(p)
+}

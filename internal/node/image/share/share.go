@@ -1,0 +1,106 @@
+// Package share moves images between the nodes of a swarm, so that services need no registry. The leader says where to
+// fetch an image and who may; see package manager/images. The bytes go from node to node, as HTTP over the swarm's TLS.
+package share
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/node/image"
+)
+
+// askTime limits a question to the leader, including an election and the leader's questions to other nodes.
+const askTime = 10 * time.Second
+
+// Config configures a Service.
+type Config struct {
+	Images *image.Store
+	// Ask sends a question to the leader. Outside of a swarm the answer is zero.
+	Ask func(context.Context, cluster.ImageQuery) (cluster.ImageAnswer, error)
+	// Dial connects to Accept of another node.
+	Dial func(context.Context, cluster.ImagePeer) (net.Conn, error)
+	Log  *slog.Logger
+}
+
+// Service is this node's part in sharing images.
+type Service struct {
+	Config
+	listener *listener
+	conns    limits.ConnLimit
+}
+
+// New returns a Service. Run serves other nodes.
+func New(cfg Config) *Service {
+	return &Service{Config: cfg, listener: newListener(), conns: limits.ConnLimit{Max: maxConns, PerClient: maxConnsOfNode}}
+}
+
+func (s *Service) ask(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	return s.Ask(ctx, q)
+}
+
+// Answer answers a cluster.ImageRequest of the leader.
+func (s *Service) Answer(ctx context.Context, decode func(any) error, send func([]byte) error) error {
+	var req cluster.ImageRequest
+	if err := decode(&req); err != nil {
+		return err
+	}
+	if req.Copy != "" {
+		platform, err := platforms.Parse(req.Copy)
+		if err != nil || len(req.Refs) != 1 {
+			return errs.Invalidf("a copy needs one image and its platform")
+		}
+		f := fetch{Service: s, ref: req.Refs[0], platform: &platform}
+		if err := f.fromPeers(ctx, f.source(ctx, nil)); err != nil {
+			return err
+		}
+	}
+	held, err := s.held(ctx, req.Refs...)
+	if err != nil {
+		return err
+	}
+	raw, err := json.Marshal(held)
+	if err != nil {
+		return err
+	}
+	return send(raw)
+}
+
+// held returns those of the images that this host has.
+func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.HeldImage, err error) {
+	all, err := s.Images.Holdings(ctx, refs)
+	for _, h := range all {
+		held := cluster.HeldImage{
+			Ref: h.Ref, Digest: h.Target.Digest.String(), MediaType: h.Target.MediaType, Size: h.Target.Size,
+			Platforms: h.Platforms, Local: h.Local,
+		}
+		if !h.Tagged.IsZero() {
+			held.Tagged = h.Tagged.UnixNano()
+		}
+		list = append(list, held)
+	}
+	return list, err
+}
+
+// Needed implements image.Config.Needed.
+func (s *Service) Needed(ctx context.Context, refs []string) (needed []string, err error) {
+	for some := range slices.Chunk(refs, cluster.MaxImageRefs) {
+		answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageNeeded, Refs: some})
+		if err != nil && !errdefs.IsNotImplemented(err) { // a leader of 1.0.0 shares no images
+			return nil, err
+		}
+		needed = append(needed, answer.Refs...)
+	}
+	return needed, nil
+}

@@ -1,0 +1,202 @@
+package image
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	containerd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/platforms"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/events"
+	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// labelShared marks a record that neither a user nor a registry has made: it is there for a task, whose image has come
+// from another node.
+const labelShared = "skep.shared"
+
+func isShared(r images.Image) bool { return r.Labels[labelShared] != "" }
+
+// pulled reports whether the image has been pulled from a repository, or pushed to it.
+func (e *entry) pulled(repository reference.Named) bool {
+	return slices.ContainsFunc(e.records, func(r images.Image) bool {
+		return strings.HasPrefix(r.Name, repository.Name()+"@") && !isShared(r)
+	})
+}
+
+// Holding describes an image of this host for other nodes.
+type Holding struct {
+	Ref       string
+	Target    ocispec.Descriptor
+	Platforms []string  // whose layers are all present
+	Local     bool      // it has not been pulled from the repository of Ref, nor pushed there
+	Tagged    time.Time // zero if Ref has a digest
+}
+
+// Holdings returns those of the images that this host has. A digest is found under any name. Tags that have come from
+// other nodes, and the images that ship with the daemon, do not count.
+func (s *Store) Holdings(ctx context.Context, refs []string) (held []Holding, err error) {
+	all, err := s.index.entries(s.space(ctx))
+	if err != nil {
+		return nil, err
+	}
+	tags := map[string]images.Image{}
+	for _, e := range all {
+		for _, r := range e.records {
+			if !isShared(r) {
+				tags[r.Name] = r
+			}
+		}
+	}
+	for _, ref := range refs {
+		named, err := reference.ParseDockerRef(ref)
+		if err != nil || slices.Contains(s.bundled, reference.FamiliarName(named)+":latest") {
+			continue
+		}
+		tag := tags[named.String()]
+		id, h := tag.Target.Digest, Holding{Ref: ref, Tagged: tag.UpdatedAt}
+		if d, pinned := named.(reference.Digested); pinned {
+			id, h.Tagged = d.Digest(), time.Time{}
+		}
+		e := all[id]
+		if e == nil {
+			continue
+		}
+		h.Target, h.Local = e.target, !e.pulled(named)
+		for _, p := range e.parts {
+			if p.complete && !p.isAttestation() {
+				h.Platforms = append(h.Platforms, platforms.Format(*p.desc.Platform))
+			}
+		}
+		if len(h.Platforms) > 0 {
+			held = append(held, h)
+		}
+	}
+	return held, nil
+}
+
+// Adopt makes an image that this host has under another name, or under none, available by a reference with its digest.
+// It reports whether the host has it.
+func (s *Store) Adopt(ctx context.Context, ref reference.Canonical) (bool, error) {
+	ctx = s.space(ctx)
+	if err := s.nameLock.LockContext(ctx); err != nil {
+		return false, err
+	}
+	defer s.nameLock.Unlock()
+	all, err := s.index.entries(ctx)
+	e := all[ref.Digest()]
+	if e == nil || !e.complete || !platforms.Default().Match(*e.desc.Platform) || e.pulled(ref) {
+		return false, err
+	}
+	return true, s.setRecord(ctx, images.Image{Name: ref.Name() + "@" + e.id.String(), Target: e.target, Labels: sharedLabels()})
+}
+
+func sharedLabels() map[string]string { return map[string]string{labelShared: "true"} }
+
+// Shared is an image that other nodes have.
+type Shared struct {
+	Name   reference.Named // with the digest, or with the tag that the image gets
+	Digest digest.Digest
+	Local  bool // see Holding
+	// Platform is nil for this host's. Only then are the layers unpacked.
+	Platform *ocispec.Platform
+}
+
+// Receive fetches an image from other nodes. Until it returns, CopyBlob passes on what has arrived. It calls attempts,
+// which calls try for one source after another; each continues where the last one has stopped.
+func (s *Store) Receive(ctx context.Context, img Shared, progress Progress, attempts func(try func(BlobSource) error) error) error {
+	ctx = s.space(ctx)
+	if err := img.Digest.Validate(); err != nil {
+		return errs.Invalidf("digest %q: %v", img.Digest, err)
+	}
+	if err := checkReplace(ctx, s, img.Name, img.Digest); err != nil {
+		return err
+	}
+	progress, stop := serialize(progress)
+	defer stop()
+	release, err := s.lockTarget(ctx, img.Digest, progress)
+	if err != nil {
+		return err
+	}
+	defer release()
+	ctx, done, err := s.client.WithLease(ctx) // keeps partial layers between the attempts
+	if err != nil {
+		return err
+	}
+	defer done(context.WithoutCancel(ctx))
+	var target ocispec.Descriptor
+	err = attempts(func(from BlobSource) (err error) {
+		if target, err = fetchTarget(ctx, from, img.Digest); err != nil {
+			return err
+		}
+		return s.receive(ctx, img, sourceResolver{from: from, target: target}, progress)
+	})
+	if err != nil {
+		return err
+	}
+	if isTagged(img.Name) {
+		if err := s.nameLock.LockContext(ctx); err != nil {
+			return err
+		}
+		defer s.nameLock.Unlock()
+		if err := s.setRecord(ctx, images.Image{Name: img.Name.String(), Target: target, Labels: sharedLabels()}); err != nil {
+			return err
+		}
+	}
+	s.event(events.ActionPull, reference.FamiliarString(img.Name), reference.FamiliarName(img.Name), nil)
+	return nil
+}
+
+// receive is one attempt of Receive.
+func (s *Store) receive(ctx context.Context, img Shared, from sourceResolver, progress Progress) error {
+	name := img.Name.Name() + "@" + img.Digest.String()
+	var opts []containerd.RemoteOpt
+	if img.Local {
+		opts = append(opts, containerd.WithPullLabels(sharedLabels()))
+	}
+	if img.Platform == nil {
+		_, err := s.fetch(ctx, from, name, from.target, platforms.Default(), progress, opts...)
+		return err
+	}
+	defer s.index.invalidate(img.Digest)
+	_, err := s.client.Fetch(ctx, name, append(opts, containerd.WithResolver(from),
+		containerd.WithPlatformMatcher(platforms.OnlyStrict(*img.Platform)), containerd.WithMaxConcurrentDownloads(s.downloads),
+		containerd.WithImageHandlerWrapper(newPullProgress(s, nil).wrap))...)
+	return err
+}
+
+// neededBySwarm returns those of the images that the swarm needs and cannot pull again. If the swarm does not answer, these
+// are all that no registry is known to have.
+func (s *Store) neededBySwarm(ctx context.Context, unused []*entry) map[digest.Digest]bool {
+	var refs []string
+	ids := map[string]digest.Digest{}
+	for _, e := range unused {
+		names := e.refs()
+		if s.needed == nil || len(names) > 0 && !slices.ContainsFunc(names, func(n reference.Named) bool { return !e.pulled(n) }) {
+			continue
+		}
+		refs, ids[e.id.String()] = append(refs, e.id.String()), e.id
+		for _, t := range e.tags {
+			refs, ids[t.String()] = append(refs, t.String()), e.id
+		}
+	}
+	if len(refs) == 0 {
+		return nil
+	}
+	needed, err := s.needed(ctx, refs)
+	if err != nil {
+		s.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
+		needed = refs
+	}
+	keep := map[digest.Digest]bool{}
+	for _, ref := range needed {
+		keep[ids[ref]] = true
+	}
+	return keep
+}

@@ -1,0 +1,68 @@
+package membership
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"strconv"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/swarm/clusterport"
+	"github.com/skep-dev/skep/internal/swarm/gossip"
+)
+
+// Any two nodes can connect to each other with TLS, at the port of gossip, which is open between them anyway.
+
+// acceptPeer completes the handshake of another node's connection and passes it on.
+func (m *member) acceptPeer(raw net.Conn) {
+	ctx, cancel := context.WithTimeout(context.Background(), clusterport.HandshakeTimeout)
+	defer cancel()
+	conn := tls.Server(raw, m.id.PeerTLS(""))
+	if m.cfg.AcceptPeer == nil || conn.HandshakeContext(ctx) != nil {
+		raw.Close()
+		return
+	}
+	peer, _ := m.id.PeerOf(conn.ConnectionState()) // the handshake has checked it
+	m.cfg.AcceptPeer(conn, peer.NodeID)
+}
+
+// DialPeer connects to Config.AcceptPeer of another node.
+func (n *Node) DialPeer(ctx context.Context, to cluster.ImagePeer) (net.Conn, error) {
+	m := n.cur.Load()
+	if m == nil {
+		return nil, errNoSwarm
+	}
+	ctx, cancel := context.WithTimeout(ctx, clusterport.HandshakeTimeout)
+	defer cancel()
+	raw, err := n.cfg.Dial(ctx, net.JoinHostPort(to.Addr, strconv.Itoa(gossip.Port)))
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(raw, m.id.PeerTLS(to.NodeID))
+	if err := conn.HandshakeContext(ctx); err != nil {
+		raw.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// AskAboutImages sends a question about images to the leader. Outside of a swarm the answer is zero.
+func (n *Node) AskAboutImages(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
+	if m := n.cur.Load(); m != nil {
+		return m.client.AskAboutImages(ctx, q)
+	}
+	if n.locked.Load() != nil || n.resuming() {
+		return cluster.ImageAnswer{}, ErrStarting
+	}
+	return cluster.ImageAnswer{}, nil
+}
+
+// askForImages implements images.Tracker.Ask.
+func (mgr *manager) askForImages(ctx context.Context, nodeID string, req cluster.ImageRequest) ([]byte, error) {
+	frames, err := mgr.server.Open(ctx, nodeID, cluster.KindImages, req)
+	if err != nil {
+		return nil, err
+	}
+	defer frames.Close()
+	return frames.Next()
+}
