@@ -9,6 +9,9 @@ import (
 // KindImages is the kind of the streams by which the leader sends an ImageRequest to a node.
 const KindImages = "images"
 
+// BuildNodeHeader has the id of the node to which a manager forwards the requests of a build.
+const BuildNodeHeader = "Skep-Build-Node"
+
 // MaxImageRefs limits the references in one ImageRequest or ImageQuery.
 const MaxImageRefs = 100
 

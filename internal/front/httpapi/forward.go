@@ -51,19 +51,47 @@ func (s *Server) onAllNodes(routes []route) []route {
 	if s.TaskNodes == nil {
 		return routes
 	}
-	f := &forwarder{nodes: s.TaskNodes, engine: s.Engine, execs: &s.execs, log: s.Log, transport: &http.Transport{
-		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHead,
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			node, _, _ := net.SplitHostPort(addr)
-			return s.TaskNodes.Connect(ctx, node)
-		},
-	}}
+	f := s.newForwarder()
 	for i, rt := range routes {
 		if strings.Contains(rt.pattern, "{id}") {
 			routes[i].serve = f.handler(rt)
 		}
 	}
 	return routes
+}
+
+// onBuildNodes makes the routes of BuildKit's clients serve the node that a request names.
+func (s *Server) onBuildNodes(routes []route) []route {
+	if s.TaskNodes == nil {
+		return routes
+	}
+	f := s.newForwarder()
+	for i, rt := range routes {
+		if !ofBuildKit(rt) {
+			continue
+		}
+		routes[i].serve = func(w http.ResponseWriter, r *http.Request) error {
+			node := r.Header.Get(cluster.BuildNodeHeader)
+			if node == "" {
+				return rt.serve(w, r)
+			}
+			_, path, _ := strings.Cut(rt.pattern, " ")
+			return f.hijack(w, r, destination{node: node}, &url.URL{Scheme: "http", Host: "skep", Path: path})
+		}
+	}
+	return routes
+}
+
+func ofBuildKit(rt route) bool { return rt.pattern == "POST /grpc" || rt.pattern == "POST /session" }
+
+func (s *Server) newForwarder() *forwarder {
+	return &forwarder{nodes: s.TaskNodes, engine: s.Engine, execs: &s.execs, log: s.Log, transport: &http.Transport{
+		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHead,
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			node, _, _ := net.SplitHostPort(addr)
+			return s.TaskNodes.Connect(ctx, node)
+		},
+	}}
 }
 
 // handler returns the handler of a route. Requests about containers and execs of this host go to rt.serve.

@@ -14,6 +14,8 @@ var (
 	requestHeaders = []string{
 		"Accept", "Connection", "Content-Type", "Origin", "Upgrade", "User-Agent",
 		"Sec-Websocket-Key", "Sec-Websocket-Protocol", "Sec-Websocket-Version",
+		"X-Docker-Expose-Session-Grpc-Method", "X-Docker-Expose-Session-Name", "X-Docker-Expose-Session-Sharedkey",
+		"X-Docker-Expose-Session-Uuid",
 	}
 	answerHeaders = []string{
 		"Connection", "Content-Length", "Content-Type", "Upgrade", "X-Docker-Container-Path-Stat",

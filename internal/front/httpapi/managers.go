@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 
@@ -14,7 +15,7 @@ import (
 // This file is the node's side of requests that managers forward; see forward.go.
 
 // ManagerListener is a listener for the connections of managers. Requests on them reach the containers of
-// tasks and nothing else.
+// tasks and BuildKit, and nothing else.
 type ManagerListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -86,7 +87,8 @@ func clientOf(r *http.Request) (*access.Identity, error) {
 
 // taskRoutes returns the routes for managers.
 func (s *Server) taskRoutes() []route {
-	var all []route
+	builds := buildHandlers{s.Builds, s.Log}
+	all := slices.DeleteFunc(builds.routes(), func(rt route) bool { return !ofBuildKit(rt) })
 	for _, rt := range s.containerRoutes() {
 		serve := rt.serve
 		check := s.checkTask

@@ -74,7 +74,7 @@ func (s *Server) hostRoutes() []route {
 	return slices.Concat(
 		system.routes(), usage.routes(), events.routes(), doctor.routes(), history.routes(), debug.routes(), plugins.routes(),
 		s.onAllNodes(s.containerRoutes()),
-		images.routes(), registries.routes(), builds.routes(), volumes.routes(), networks.routes(),
+		images.routes(), registries.routes(), s.onBuildNodes(builds.routes()), volumes.routes(), networks.routes(),
 	)
 }
 

@@ -34,6 +34,8 @@ type sourceFlags struct {
 	files   compose.Files // once they are read
 	text    string        // of the only file, if it refers to no others
 
+	builds buildFlags
+
 	revision string // id of the revision that text is from, or ""; see Plan.limitTo
 }
 
@@ -49,6 +51,11 @@ func (f *sourceFlags) add(flags *pflag.FlagSet) {
 func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.strict, "strict", false, "Refuse Compose files with fields that a swarm does not support, instead of warning")
 	flags.StringVar(&f.resolve, "resolve-image", resolveAlways, fmt.Sprintf("Query the registry to resolve image digest and supported platforms (%q, %q, %q)", resolveAlways, resolveChanged, resolveNever))
+}
+
+func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.builds.all, "build", false, "Also build the services that name an image, and those whose source is unchanged")
+	flags.StringVar(&f.builds.node, "build-node", "", "Build on this node, instead of on the manager or another of the tasks' platform")
 }
 
 // load reads the Compose files. It returns as soon as ctx ends, although the reader ignores ctx.
@@ -133,16 +140,20 @@ What is as the Compose files have it already is left alone. The command waits
 until all services serve and all jobs are done; one that others depend on is
 waited for also with --detach.
 
+A service with "build" and no "image" is built on the swarm if its source has
+changed. The nodes get the image from each other, without a registry.
+
 Exit codes: 0 the stack serves, 1 it was refused or could not be changed,
 2 it was changed and does not serve.`
 
-func deployCommand(docker command.Cli, read Reader, call Call) *cobra.Command {
-	src := sourceFlags{call: call, reader: read}
+func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
+	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder}}
 	var run runFlags
 	cmd := &cobra.Command{
 		Use: "deploy [OPTIONS] STACK", Aliases: []string{"up"}, Short: "Deploy a new stack or update an existing stack", Long: deployLong,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			src.builds.dryRun, src.builds.quiet = run.dryRun, run.quiet
 			want, err := src.want(cmd.Context(), docker, args[0])
 			if err != nil {
 				return err
@@ -154,13 +165,14 @@ func deployCommand(docker command.Cli, read Reader, call Call) *cobra.Command {
 	}
 	src.add(cmd.Flags())
 	src.addPinning(cmd.Flags())
+	src.addBuilding(cmd.Flags())
 	run.add(cmd.Flags())
 	cmd.Flags().BoolVar(&run.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	return cmd
 }
 
-func diffCommand(docker command.Cli, read Reader, call Call) *cobra.Command {
-	src := sourceFlags{call: call, reader: read}
+func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
+	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder, dryRun: true}}
 	var prune, exitCode bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] STACK", Short: "Show what a deploy would change",
@@ -180,6 +192,7 @@ func diffCommand(docker command.Cli, read Reader, call Call) *cobra.Command {
 	}
 	src.add(cmd.Flags())
 	src.addPinning(cmd.Flags())
+	src.addBuilding(cmd.Flags())
 	cmd.Flags().BoolVar(&prune, "prune", false, "Prune services and networks that are no longer referenced")
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "Exit with 2 if anything would change")
 	return cmd
@@ -203,8 +216,8 @@ func (f *sourceFlags) compare(ctx context.Context, docker command.Cli, stack str
 
 var stackName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
 
-// want reads the files and returns the wanted stack. It sends no request to the swarm, so that
-// errors in files are reported first.
+// want reads the files, builds their images and returns the wanted stack. Errors in files are reported
+// before any request to the swarm.
 func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string) (*compose.Stack, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
@@ -225,7 +238,10 @@ func (f *sourceFlags) want(ctx context.Context, docker command.Cli, name string)
 	if err != nil {
 		return nil, err
 	}
-	return want, f.ignored(docker.Err(), project)
+	if err := f.ignored(docker.Err(), project); err != nil {
+		return nil, err
+	}
+	return want, f.builds.buildImages(ctx, docker, want)
 }
 
 // plan compares the wanted stack with the present one.
@@ -259,7 +275,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 		return nil, nil, err
 	}
 	plan := NewPlan(now, have, prune)
-	plan.keepFile(f.portable(want, now))
+	plan.keepSource(f.portable(want, now), f.builds.commit)
 	plan.limitTo(f.revision)
 	plan.asked = f.resolve != resolveNever
 	plan.warnOfStorage(ctx, api)
@@ -282,7 +298,13 @@ func (f *sourceFlags) portable(want, now *compose.Stack) string {
 	for i, p := range want.Configs {
 		names[p.Name] = now.Configs[i].Name
 	}
-	text, err := f.files.Portable(want.Name, names)
+	images := map[string]string{}
+	for _, s := range want.Services {
+		if s.Built {
+			images[s.Name] = s.Spec.TaskTemplate.ContainerSpec.Image
+		}
+	}
+	text, err := f.files.Portable(want.Name, names, images)
 	if err != nil { // a file was removed since it was read
 		return ""
 	}
@@ -336,7 +358,8 @@ func (f *runFlags) carryOut(ctx context.Context, docker command.Cli, planNow fun
 		return nil
 	}
 	if f.confirm && plan.Changes() {
-		if err := askConfirmation(ctx, docker); err != nil {
+		fmt.Fprintln(docker.Out())
+		if err := Confirm(ctx, docker); err != nil {
 			return err
 		}
 		was := plan
@@ -448,12 +471,12 @@ func count(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// askConfirmation asks on the terminal. It returns an error if there is none.
-func askConfirmation(ctx context.Context, docker command.Cli) error {
+// Confirm asks on the terminal whether to carry out a plan. It returns an error if there is none.
+func Confirm(ctx context.Context, docker command.Cli) error {
 	if !docker.In().IsTerminal() {
 		return errors.New("--confirm asks on a terminal, and there is none: nothing was changed")
 	}
-	fmt.Fprint(docker.Out(), "\nCarry it out? [y/N] ")
+	fmt.Fprint(docker.Out(), "Carry it out? [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(io.LimitReader(docker.In(), 1<<10)).ReadString('\n')

@@ -40,15 +40,21 @@ func historyCommand(docker command.Cli) *cobra.Command {
 	return cmd
 }
 
-const historyTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Changes}}"
+const (
+	historyTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Changes}}"
+	commitsTable formatter.Format = "table {{.Revision}}\t{{.Deployed}}\t{{.Services}}\t{{.Commit}}\t{{.Changes}}"
+)
 
 func writeHistory(docker command.Cli, all []Revision, format string) error {
 	f := formatter.Format(format)
 	if f == "" || f == formatter.TableFormatKey {
 		f = historyTable
+		if slices.ContainsFunc(all, func(r Revision) bool { return r.Commit != "" }) {
+			f = commitsTable
+		}
 	}
 	head := &revisionLine{HeaderContext: formatter.HeaderContext{Header: formatter.SubHeaderContext{
-		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Changes": "CHANGES",
+		"Revision": "REVISION", "Deployed": "DEPLOYED", "Services": "SERVICES", "Commit": "COMMIT", "Changes": "CHANGES",
 	}}}
 	out := formatter.Context{Output: docker.Out(), Format: f}
 	return out.Write(head, func(line func(formatter.SubContext) error) error {
@@ -80,6 +86,9 @@ func (l *revisionLine) Deployed() string {
 
 // Services returns the number of services.
 func (l *revisionLine) Services() string { return strconv.Itoa(len(l.r.Stack.Services)) }
+
+// Commit returns the git commit of the source that was built.
+func (l *revisionLine) Commit() string { return l.r.Commit }
 
 // Changes returns the description of the changes.
 func (l *revisionLine) Changes() string { return l.r.Summary() }
@@ -138,12 +147,12 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 		return nil, nil, err
 	}
 	plan := NewPlan(r.Stack, have, true)
-	for i, s := range plan.Steps {
+	for _, s := range plan.Steps {
 		switch {
 		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
 			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
 		case s.Revision != nil:
-			plan.Steps[i].Revision.Note, plan.Steps[i].Revision.File = "back to "+strconv.Itoa(r.Number), r.File
+			s.Revision.Note, s.Revision.File, s.Revision.Commit = "back to "+strconv.Itoa(r.Number), r.File, r.Commit
 		}
 	}
 	if r.Author != "" {

@@ -45,7 +45,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 	for _, s := range want.Services {
 		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, serviceNamed(have, s.Spec.Name)
 		unchanged := keepsImage(old, &s.Spec)
-		if found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
+		if s.Built || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
 			continue
 		}
 		p := &resolvedImage{}
@@ -63,6 +63,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		t, old := &s.Spec.TaskTemplate, serviceNamed(have, s.Spec.Name)
 		p := found[t.ContainerSpec.Image]
 		switch {
+		case s.Built:
 		case p != nil && p.known:
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
 		case keepsImage(old, &s.Spec):

@@ -321,11 +321,11 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 	return kept
 }
 
-// keepFile adds the Compose file to the new revision, if there is one.
-func (p *Plan) keepFile(text string) {
+// keepSource adds the Compose file and the git commit to the new revision, if there is one.
+func (p *Plan) keepSource(text, commit string) {
 	for _, s := range p.Steps {
 		if s.Revision != nil {
-			s.Revision.File = text
+			s.Revision.File, s.Revision.Commit = text, commit
 		}
 	}
 }

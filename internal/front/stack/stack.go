@@ -16,11 +16,11 @@ import (
 
 // Extend returns a function that adds skep's commands to docker's group of stack commands, or
 // replaces them. The commands that list stacks, services and tasks stay docker's.
-func Extend(read Reader) func(docker command.Cli, group *cobra.Command, call Call) {
-	return func(docker command.Cli, group *cobra.Command, call Call) { extend(docker, group, read, call) }
+func Extend(read Reader, builder Builder) func(docker command.Cli, group *cobra.Command, call Call) {
+	return func(docker command.Cli, group *cobra.Command, call Call) { extend(docker, group, read, builder, call) }
 }
 
-func extend(docker command.Cli, group *cobra.Command, read Reader, call Call) {
+func extend(docker command.Cli, group *cobra.Command, read Reader, builder Builder, call Call) {
 	names := group.Commands()
 	for _, c := range names {
 		switch c.Name() {
@@ -34,7 +34,9 @@ func extend(docker command.Cli, group *cobra.Command, read Reader, call Call) {
 			complete = c.ValidArgsFunction
 		}
 	}
-	own := []*cobra.Command{deployCommand(docker, read, call), diffCommand(docker, read, call), configCommand(docker, read)}
+	own := []*cobra.Command{
+		deployCommand(docker, read, builder, call), diffCommand(docker, read, builder, call), configCommand(docker, read),
+	}
 	for _, c := range append(own, WithoutFiles(docker, call)...) {
 		c.DisableFlagsInUseLine = true
 		if c.ValidArgsFunction == nil {

@@ -53,6 +53,7 @@ type Revision struct {
 	Note   string // describes its changes
 	Stack  *compose.Stack
 	File   string `json:",omitempty"` // the Compose file; it refers to no others
+	Commit string `json:",omitempty"` // of the source that was built
 
 	ID   string    `json:"-"`
 	Made time.Time `json:"-"`
@@ -144,7 +145,7 @@ func revision(c swarm.Config) (r Revision, err error) {
 		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
 	}
 	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), plain(r.Note)
-	r.labels = c.Spec.Labels
+	r.Commit, r.labels = plain(r.Commit), c.Spec.Labels
 	return r, nil
 }
 

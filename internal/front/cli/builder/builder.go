@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -22,12 +23,14 @@ import (
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/auth/authprovider"
+	"github.com/moby/buildkit/session/secrets/secretsprovider"
 	"github.com/moby/buildkit/session/sshforward/sshprovider"
 	kiterrors "github.com/moby/buildkit/solver/errdefs"
 	"github.com/moby/buildkit/util/progress/progressui"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/filebatch"
 )
 
@@ -42,7 +45,12 @@ type buildOptions struct {
 	shm, memory                                                      opts.MemBytes
 	swap                                                             opts.MemSwapBytes
 	ulimits                                                          *opts.UlimitOpt
+
+	node         string            // that builds instead of the daemon; see httpapi
+	secretValues map[string][]byte // instead of secrets
 }
+
+func defaultProgress() string { return cmp.Or(os.Getenv("BUILDKIT_PROGRESS"), "auto") }
 
 // Command returns `skep build`.
 func Command(docker command.Cli) *cobra.Command {
@@ -70,7 +78,7 @@ func (o *buildOptions) addFlags(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.noCacheOf, "no-cache-filter", nil, "Do not cache specified stages")
 	f.BoolVar(&o.pull, "pull", false, "Always attempt to pull all referenced images")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "Suppress the build output and print image ID on success")
-	f.StringVar(&o.progress, "progress", cmp.Or(os.Getenv("BUILDKIT_PROGRESS"), "auto"), `Set type of progress output ("auto", "plain", "tty", "quiet", "rawjson"). Use plain to show container output`)
+	f.StringVar(&o.progress, "progress", defaultProgress(), `Set type of progress output ("auto", "plain", "tty", "quiet", "rawjson"). Use plain to show container output`)
 	f.StringVar(&o.iidFile, "iidfile", "", "Write the image ID to a file")
 	f.StringVar(&o.network, "network", "default", `Set the networking mode for the "RUN" instructions during build`)
 	f.StringArrayVar(&o.hosts, "add-host", nil, `Add a custom host-to-IP mapping (format: "host:ip")`)
@@ -99,24 +107,45 @@ func (o *buildOptions) addFlags(f *pflag.FlagSet) {
 	}
 }
 
-// run builds the image. It prints the lines of the Dockerfile that caused an error.
+// run builds the image, and writes the files about it.
 func (o *buildOptions) run(ctx context.Context, docker command.Cli, from string) error {
-	opt, done, err := o.solveOpt(docker, from)
-	defer done()
+	result, err := o.build(ctx, docker, from, docker.In())
 	if err != nil {
 		return err
 	}
-	kit, err := dialKit(ctx, docker)
+	id := imageID(result)
+	if o.quiet && id != "" {
+		fmt.Fprintln(docker.Out(), id)
+	}
+	if o.iidFile != "" {
+		if err := os.WriteFile(o.iidFile, []byte(id), 0o666); err != nil {
+			return err
+		}
+	}
+	if o.metadataFile != "" {
+		return os.WriteFile(o.metadataFile, metadata(result), 0o666)
+	}
+	return nil
+}
+
+// build builds the image and returns what the exporters say of it. It prints the lines of the Dockerfile that caused an error.
+func (o *buildOptions) build(ctx context.Context, docker command.Cli, from string, stdin io.ReadCloser) (map[string]string, error) {
+	opt, done, err := o.solveOpt(docker, from, stdin)
+	defer done()
 	if err != nil {
-		return err
+		return nil, err
+	}
+	kit, err := dialKit(ctx, docker, o.node)
+	if err != nil {
+		return nil, err
 	}
 	defer kit.Close()
 	if err := fillGateway(ctx, kit, opt.FrontendAttrs); err != nil {
-		return err
+		return nil, err
 	}
 	show, err := o.display(docker)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	news, shown := make(chan *client.SolveStatus), make(chan error, 1)
 	var warnings []client.VertexWarning
@@ -136,34 +165,33 @@ func (o *buildOptions) run(ctx context.Context, docker command.Cli, from string)
 		for _, s := range kiterrors.Sources(err) {
 			s.Print(docker.Err())
 		}
-		return fmt.Errorf("ERROR: failed to build: %w", err)
+		return nil, fmt.Errorf("ERROR: failed to build: %w", err)
 	}
-	id := cmp.Or(res.ExporterResponse[exptypes.ExporterImageDigestKey], res.ExporterResponse[exptypes.ExporterImageConfigDigestKey])
-	if o.quiet && id != "" {
-		fmt.Fprintln(docker.Out(), id)
-	}
-	if o.iidFile != "" {
-		if err := os.WriteFile(o.iidFile, []byte(id), 0o666); err != nil {
-			return err
-		}
-	}
-	if o.metadataFile != "" {
-		return os.WriteFile(o.metadataFile, metadata(res.ExporterResponse), 0o666)
-	}
-	return nil
+	return res.ExporterResponse, nil
 }
 
-// dialKit connects to BuildKit through the daemon.
-func dialKit(ctx context.Context, docker command.Cli) (*client.Client, error) {
+func imageID(result map[string]string) string {
+	return cmp.Or(result[exptypes.ExporterImageDigestKey], result[exptypes.ExporterImageConfigDigestKey])
+}
+
+// dialKit connects to BuildKit through the daemon. If node is not empty, it is the BuildKit of that node.
+func dialKit(ctx context.Context, docker command.Cli, node string) (*client.Client, error) {
 	api := docker.Client()
+	onNode := func(meta map[string][]string) map[string][]string {
+		all := map[string][]string{}
+		if maps.Copy(all, meta); node != "" {
+			all[cluster.BuildNodeHeader] = []string{node}
+		}
+		return all
+	}
 	return client.New(ctx, "", client.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		conn, err := api.DialHijack(ctx, "/grpc", "h2c", nil)
+		conn, err := api.DialHijack(ctx, "/grpc", "h2c", onNode(nil))
 		if err != nil && strings.HasSuffix(err.Error(), "received 403") { // the client drops the daemon's reason
 			err = fmt.Errorf("building needs the role admin: %w", err)
 		}
 		return conn, err
 	}), client.WithSessionDialer(func(ctx context.Context, proto string, meta map[string][]string) (net.Conn, error) {
-		return api.DialHijack(ctx, "/session", proto, meta)
+		return api.DialHijack(ctx, "/session", proto, onNode(meta))
 	}))
 }
 
@@ -199,7 +227,7 @@ func (o *buildOptions) display(docker command.Cli) (progressui.Display, error) {
 }
 
 // solveOpt converts the flags to BuildKit's options. done removes its temporary files.
-func (o *buildOptions) solveOpt(docker command.Cli, from string) (opt client.SolveOpt, done func(), err error) {
+func (o *buildOptions) solveOpt(docker command.Cli, from string, stdin io.ReadCloser) (opt client.SolveOpt, done func(), err error) {
 	done = func() {}
 	opt = client.SolveOpt{Frontend: "dockerfile.v0", Session: []session.Attachable{
 		filebatch.Credentials(authprovider.LoadAuthConfig(docker.ConfigFile())),
@@ -226,6 +254,9 @@ func (o *buildOptions) solveOpt(docker command.Cli, from string) (opt client.Sol
 		}
 		opt.Session = append(opt.Session, s)
 	}
+	if len(o.secretValues) > 0 {
+		opt.Session = append(opt.Session, secretsprovider.FromMap(o.secretValues))
+	}
 	if len(o.ssh) > 0 {
 		agents, err := buildflags.ParseSSH(o.ssh)
 		if err != nil {
@@ -237,7 +268,7 @@ func (o *buildOptions) solveOpt(docker command.Cli, from string) (opt client.Sol
 		}
 		opt.Session = append(opt.Session, s)
 	}
-	if done, err = o.addContext(&opt, docker.In(), from); err != nil {
+	if done, err = o.addContext(&opt, stdin, from); err != nil {
 		return opt, done, err
 	}
 	files, err := filebatch.NewProvider(opt.LocalMounts)

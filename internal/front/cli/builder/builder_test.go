@@ -27,7 +27,7 @@ func TestTheDaemonFetchesTokens(t *testing.T) {
 	original := config.Dir()
 	t.Cleanup(func() { config.SetDir(original) })
 	config.SetDir(t.TempDir()) // BuildKit's own provider writes a seed there
-	opt, done, err := (&buildOptions{ulimits: opts.NewUlimitOpt(nil)}).solveOpt(offlineCLI{}, "-")
+	opt, done, err := (&buildOptions{ulimits: opts.NewUlimitOpt(nil)}).solveOpt(offlineCLI{}, "-", offlineCLI{}.In())
 	if err != nil {
 		t.Fatal(err)
 	}

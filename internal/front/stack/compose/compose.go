@@ -41,6 +41,11 @@ type Service struct {
 	Name  string // as in the file
 	Spec  swarm.ServiceSpec
 	After []After `json:",omitempty"`
+
+	Build *Build `json:"-"` // nil unless the file says how to build its image
+	// Built means that its image is the result of Build. Source is the checksum of what was built, if there is one.
+	Built  bool   `json:",omitempty"`
+	Source string `json:",omitempty"`
 }
 
 // After is a dependency on another service of the stack.
@@ -68,9 +73,9 @@ type Files interface {
 	YAML() ([]byte, error)
 	// Portable returns them as one Compose file that refers to no others. It has the content of
 	// configs, but secrets as external ones. names has the names that secrets and configs have in
-	// the swarm, by the ones of Stack.
-	Portable(stack string, names map[string]string) ([]byte, error)
-	// Remarks returns the fields that a swarm cannot honour, such as "services.web.build", and
+	// the swarm, by the ones of Stack. It has no builds, but the images of the services that were built.
+	Portable(stack string, names, images map[string]string) ([]byte, error)
+	// Remarks returns the fields that a swarm cannot honour, such as "services.web.devices", and
 	// notes for the user.
 	Remarks() (ignored, notes []string)
 }

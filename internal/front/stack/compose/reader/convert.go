@@ -42,7 +42,7 @@ func (p *Project) Stack(name string) (*compose.Stack, error) {
 	if out.Networks, err = c.networks(); err != nil {
 		return nil, err
 	}
-	if out.Secrets, err = payloads(c, "secret", p.project.Secrets, maxSecret); err != nil {
+	if out.Secrets, err = payloads(c, "secret", c.swarmSecrets(), maxSecret); err != nil {
 		return nil, err
 	}
 	if out.Configs, err = payloads(c, "config", p.project.Configs, maxConfig); err != nil {
@@ -76,13 +76,13 @@ func (c converter) checkSupported() error {
 		if s.Provider != nil {
 			return errs.NotImplementedf("service %s: a provider is no container, and a swarm runs containers only", name)
 		}
-		if s.Image == "" {
-			if s.Build != nil {
-				return errs.Invalidf("invalid image reference for service %s: no image specified; a swarm does not build: build it, push it where all nodes can pull it, and name it under image", name)
-			}
+		switch {
+		case s.Image == "" && s.Build == nil:
 			return errs.Invalidf("invalid image reference for service %s: no image specified", name)
+		case s.Image == "" && c.alone:
+			return errs.Invalidf("service %s: only `skep stack deploy` builds, since the source is on your computer: name an image", name)
 		}
-		if _, err := reference.ParseAnyReference(s.Image); err != nil {
+		if _, err := reference.ParseAnyReference(c.imageName(s)); err != nil {
 			return errs.Invalidf("invalid image reference for service %s: %v", name, err)
 		}
 	}
@@ -186,7 +186,9 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 }
 
 func (p *Project) content(o types.FileObjectConfig, limit int) (data []byte, err error) {
-	switch {
+	switch command, runs := o.Extensions[commandField]; {
+	case runs && o.File+o.Environment+o.Content == "":
+		data, err = p.commandOutput(command, limit)
 	case o.File != "" && p.alone:
 		return nil, refers(o.File)
 	case o.File != "":

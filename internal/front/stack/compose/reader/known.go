@@ -36,6 +36,14 @@ services.*.volumes.*.consistency services.*.volumes.*.bind.create_host_path serv
 services.*.volumes.*.tmpfs.mode services.*.volumes.*.tmpfs.size services.*.volumes.*.image.subpath
 services.*.volumes.*.volume.labels.* services.*.volumes.*.volume.nocopy services.*.volumes.*.volume.subpath
 
+services.*.build.context services.*.build.dockerfile services.*.build.dockerfile_inline services.*.build.target
+services.*.build.args.* services.*.build.labels.* services.*.build.additional_contexts.* services.*.build.extra_hosts.*
+services.*.build.network services.*.build.shm_size services.*.build.ssh.* services.*.build.tags services.*.build.platforms
+services.*.build.cache_from services.*.build.cache_to services.*.build.no_cache services.*.build.no_cache_filter
+services.*.build.pull services.*.build.provenance services.*.build.sbom
+services.*.build.secrets.*.source services.*.build.secrets.*.target
+services.*.build.ulimits.*.hard services.*.build.ulimits.*.soft services.*.build.ulimits.*.single
+
 services.*.deploy.endpoint_mode services.*.deploy.labels.* services.*.deploy.mode services.*.deploy.replicas
 services.*.deploy.placement.constraints services.*.deploy.placement.max_replicas_per_node services.*.deploy.placement.preferences.*.spread
 services.*.deploy.resources.limits.cpus services.*.deploy.resources.limits.memory services.*.deploy.resources.limits.pids
@@ -54,7 +62,7 @@ networks.*.internal networks.*.ipam.config.*.gateway networks.*.ipam.config.*.ip
 networks.*.ipam.config.*.aux_addresses.* networks.*.ipam.driver networks.*.ipam.options.* networks.*.labels.* networks.*.name
 volumes.*.driver volumes.*.driver_opts.* volumes.*.external volumes.*.labels.* volumes.*.name
 secrets.*.driver secrets.*.driver_opts.* secrets.*.environment secrets.*.external secrets.*.file secrets.*.labels.*
-secrets.*.name secrets.*.template_driver secrets.*.x-#value
+secrets.*.name secrets.*.template_driver secrets.*.x-#value secrets.*.x-command
 configs.*.content configs.*.environment configs.*.external configs.*.file configs.*.labels.* configs.*.name configs.*.template_driver
 `)
 

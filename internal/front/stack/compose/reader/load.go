@@ -40,10 +40,11 @@ type Project struct {
 	given   int             // number of given files, without includes
 	literal bool            // variables are not replaced
 	alone   bool            // the files must not refer to other files
-	Ignored []string        // fields that a swarm does not support, such as "services.web.build"
+	Ignored []string        // fields that a swarm does not support, such as "services.web.devices"
 	Notes   []string        // notes for the user
 
 	referred map[string]string // where env files refer to variables, by the variables' names
+	outputs  map[string][]byte // of the commands of secrets that have run
 }
 
 // Read is Load with the signature that the stack commands need.
@@ -63,7 +64,8 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 	if len(src.Files) == 0 {
 		return nil, errors.New("specify a Compose file (with --compose-file)")
 	}
-	p := &Project{named: map[string]bool{}, referred: map[string]string{}, alone: src.Alone}
+	p := &Project{named: map[string]bool{}, referred: map[string]string{}, outputs: map[string][]byte{}, alone: src.Alone}
+	acceptCommands()
 	restore := p.listen()
 	defer restore()
 	details, err := p.details(src)
@@ -154,6 +156,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 	if err != nil {
 		return nil, err
 	}
+	dropCommandDrivers(project)
 	for name, s := range project.Services {
 		s.Ports = p.withoutReplaced(s.Ports)
 		project.Services[name] = s

@@ -63,7 +63,7 @@ func TestPortableFileIsSelfContained(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := p.Portable("app", map[string]string{"app_s": "app_s-2", "app_c": "app_c"})
+	text, err := p.Portable("app", map[string]string{"app_s": "app_s-2", "app_c": "app_c"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

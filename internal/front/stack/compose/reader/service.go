@@ -25,6 +25,8 @@ import (
 const hostNetwork = "host"
 
 func (c converter) service(s types.ServiceConfig) (out compose.Service, err error) {
+	build := c.build(s)
+	s.Image = c.imageName(s)
 	d := types.DeployConfig{}
 	if s.Deploy != nil {
 		d = *s.Deploy
@@ -34,6 +36,7 @@ func (c converter) service(s types.ServiceConfig) (out compose.Service, err erro
 		UpdateConfig: update(d.UpdateConfig), RollbackConfig: update(d.RollbackConfig),
 	}}
 	out.Spec.Labels[compose.LabelImage] = s.Image
+	out.Build = build
 	t := &out.Spec.TaskTemplate
 	if c.awaited(s.Name) || d.Mode == "" && out.Spec.Labels[labels.Schedule] != "" {
 		d.Mode = jobMode(d.Mode)

@@ -2,6 +2,7 @@ package reader
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"strings"
 	"unicode/utf8"
@@ -41,16 +42,16 @@ func (p *Project) YAML() ([]byte, error) {
 }
 
 // Portable implements compose.Files.
-func (p *Project) Portable(stack string, names map[string]string) ([]byte, error) {
+func (p *Project) Portable(stack string, names, images map[string]string) ([]byte, error) {
 	out, project := *p, *p.project
 	out.project, out.named = &project, maps.Clone(p.named)
 	project.Services = maps.Clone(project.Services)
-	for name, s := range project.Services { // their profiles were active
-		s.Profiles = nil
+	for name, s := range project.Services {
+		s.Profiles, s.Build, s.Image = nil, nil, cmp.Or(images[name], s.Image) // its profiles were active
 		project.Services[name] = s
 	}
-	project.Secrets, project.Configs = maps.Clone(project.Secrets), maps.Clone(project.Configs)
 	c := converter{Project: p, stack: stack}
+	project.Secrets, project.Configs = c.swarmSecrets(), maps.Clone(project.Configs)
 	external := func(kind, key, name string) types.FileObjectConfig {
 		out.named[kind+"."+key] = true
 		return types.FileObjectConfig{External: true, Name: names[c.name(kind, key, name, false)]}

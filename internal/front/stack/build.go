@@ -1,0 +1,151 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distribution/reference"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/stack/compose"
+)
+
+// Builder builds the images of services.
+type Builder interface {
+	// Build builds an image and returns its digest. If node is empty, the daemon of docker builds it.
+	Build(ctx context.Context, docker command.Cli, b *compose.Build, node string, quiet bool) (digest string, err error)
+	// Sum returns a checksum of what a build reads on this computer, or "" if it reads more.
+	Sum(ctx context.Context, b *compose.Build) (string, error)
+}
+
+// buildFlags are the flags about builds.
+type buildFlags struct {
+	builder Builder
+	all     bool   // --build
+	node    string // --build-node
+
+	dryRun, quiet bool
+	commit        string // of the first source that was used
+}
+
+// unbuiltTag stands in a plan for the image that a deploy would build.
+const unbuiltTag = ":to-be-built"
+
+// buildImages gives the services that are built their images. A source that a revision has built already is not built again.
+func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *compose.Stack) error {
+	var todo []*compose.Service
+	for i := range want.Services {
+		switch s := &want.Services[i]; {
+		case s.Build == nil:
+		case s.Build.Named && !f.all:
+			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Tags[0])
+		default:
+			todo = append(todo, s)
+		}
+	}
+	if len(todo) == 0 {
+		return nil
+	}
+	api := docker.Client()
+	info, err := api.Info(ctx, client.InfoOptions{})
+	if err != nil {
+		return err
+	}
+	if _, err := clusterID(ctx, api, info.Info.Swarm); err != nil {
+		return err
+	}
+	have, err := read(ctx, api, want.Name)
+	if err != nil {
+		return err
+	}
+	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, s := range todo {
+		site, err := chooseSite(s, nodes.Items, info.Info.Swarm.NodeID, f.node)
+		if err == nil {
+			err = f.buildImage(ctx, docker, s, site, have)
+		}
+		if err != nil {
+			return fmt.Errorf("service %s: %w", s.Name, err)
+		}
+	}
+	f.commit = gitCommit(ctx, todo[0].Build.Context)
+	return nil
+}
+
+func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, have *State) error {
+	named, err := reference.ParseNormalizedNamed(s.Build.Tags[0])
+	if _, pinned := named.(reference.Digested); err != nil || pinned {
+		return errs.Invalidf("a build cannot be named %s", s.Build.Tags[0])
+	}
+	sum, err := f.builder.Sum(ctx, s.Build)
+	if err != nil {
+		return err
+	}
+	if len(site.excluded) > 0 {
+		fmt.Fprintf(docker.Err(), "Service %s is built for %s, and will not run on %s.\n", s.Name, site.arch, strings.Join(site.excluded, ", "))
+	}
+	task := &s.Spec.TaskTemplate
+	task.Placement.Platforms, s.Built = []swarm.Platform{{OS: "linux", Architecture: site.arch}}, true
+	if sum != "" {
+		s.Source = site.arch + ":" + sum
+	}
+	if image := have.builtFrom(s); image != "" && !f.all {
+		if _, err := docker.Client().DistributionInspect(ctx, image, client.DistributionInspectOptions{}); err == nil {
+			task.ContainerSpec.Image = image
+			return nil
+		}
+	}
+	if f.dryRun {
+		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
+		return nil
+	}
+	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
+	digest, err := f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
+	if err != nil {
+		return err
+	}
+	name := reference.FamiliarString(reference.TagNameOnly(named))
+	if !s.Build.Named { // lists show the tag, and no later build takes this one
+		name = fmt.Sprintf("%s:%.12s", reference.FamiliarName(named), strings.TrimPrefix(digest, "sha256:"))
+	}
+	task.ContainerSpec.Image = name + "@" + digest
+	return nil
+}
+
+// builtFrom returns the image that was last built from the source of a service, or "". Revisions of limited clients do not
+// count, since they could claim any image.
+func (s *State) builtFrom(want *compose.Service) string {
+	for _, r := range slices.Backward(s.Revisions) {
+		for _, old := range r.Stack.Services {
+			if r.Author == "" && want.Source != "" && old.Source == want.Source {
+				return old.Spec.TaskTemplate.ContainerSpec.Image
+			}
+		}
+	}
+	return ""
+}
+
+// gitCommit returns the commit that a directory has, with "-dirty" if files differ from it, or "".
+func gitCommit(ctx context.Context, dir string) string {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	commit, err := exec.CommandContext(ctx, "git", "-C", dir, "rev-parse", "--short", "HEAD").Output()
+	if err != nil {
+		return ""
+	}
+	changes, err := exec.CommandContext(ctx, "git", "-C", dir, "--no-optional-locks", "status", "--porcelain", ".").Output()
+	if err != nil || len(changes) > 0 {
+		return strings.TrimSpace(string(commit)) + "-dirty"
+	}
+	return strings.TrimSpace(string(commit))
+}
