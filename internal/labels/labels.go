@@ -77,6 +77,7 @@ const (
 	SecretEnv          = "skep.secret.env"
 	StackOutcome       = "skep.stack.outcome"
 	StackRevision      = "skep.stack.revision"
+	SSH                = "skep.ssh"
 	StackSum           = "skep.stack.sum"
 	UTS                = "skep.uts"
 	Underlay           = "skep.underlay"

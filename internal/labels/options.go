@@ -76,6 +76,7 @@ type Options struct {
 	SecretEnv          []SecretVar
 	StackOutcome       string // OutcomeFailed, OutcomeUnfinished
 	StackRevision      int
+	SSH                string
 	StackSum           string
 	UTS                bool
 	Underlay           bool // WireGuard

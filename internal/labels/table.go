@@ -472,6 +472,13 @@ var table = []Label{
 		Help:    "Gives the tasks the secret with this target as an environment variable as well, without trailing newlines. `inspect` does not show it, and workers do not write it to disk.",
 	},
 	{
+		Name: SSH, On: []Noun{Node}, Example: "ssh://root@a",
+		parse:   func(o *Options, v string) error { return set(&o.SSH, v, text) },
+		Values:  "URL",
+		Default: "The commands need the host as an argument",
+		Help:    "Set by `skep node add`: where that command and `skep swarm upgrade` log in to the node's host.",
+	},
+	{
 		Name: StackOutcome, On: []Noun{Config}, Example: OutcomeFailed,
 		parse: func(o *Options, v string) error {
 			return set(&o.StackOutcome, v, oneOf(OutcomeFailed, OutcomeUnfinished))

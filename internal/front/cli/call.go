@@ -35,11 +35,13 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 	if node := child(root, "node"); node != nil {
 		drainWaits(docker, child(node, "update"))
 		warnsOfCopies(docker, child(node, "ls"))
+		node.AddCommand(nodeAddCommand(docker))
 	}
 	if swarm := child(root, "swarm"); swarm != nil {
 		takesUnderlay(docker, child(swarm, "init"))
 		takesKeepData(docker, child(swarm, "update"))
 		needsTokens(docker, child(swarm, "join-token"))
+		swarm.AddCommand(swarmUpgradeCommand(docker))
 	}
 	if volume := child(root, "volume"); volume != nil {
 		listsNodes(docker, child(volume, "ls"))

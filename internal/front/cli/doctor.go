@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -8,7 +9,10 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/rawapi"
 )
 
 // doctorCommand returns `skep doctor`.
@@ -44,14 +48,9 @@ func examination(docker command.Cli, path string, cmd *cobra.Command) *cobra.Com
 		if format != "table" && format != "json" {
 			return fmt.Errorf("--format: %q is neither table nor json", format)
 		}
-		body, err := call(cmd.Context(), docker, "GET", path, nil, nil)
+		found, err := examine(cmd.Context(), docker.Client(), path)
 		if err != nil {
 			return err
-		}
-		defer body.Close()
-		var found []finding
-		if err := json.NewDecoder(io.LimitReader(body, maxTrace)).Decode(&found); err != nil {
-			return fmt.Errorf("the daemon's answer: %w", err)
 		}
 		bad := 0
 		for _, f := range found {
@@ -68,6 +67,19 @@ func examination(docker command.Cli, path string, cmd *cobra.Command) *cobra.Com
 		return nil
 	}
 	return cmd
+}
+
+// examine returns the findings of a daemon.
+func examine(ctx context.Context, api client.APIClient, path string) (found []finding, err error) {
+	body, err := rawapi.Do(ctx, api, "GET", path, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	if err := json.NewDecoder(io.LimitReader(body, maxTrace)).Decode(&found); err != nil {
+		return nil, fmt.Errorf("the daemon's answer: %w", err)
+	}
+	return found, nil
 }
 
 // finding is a result of the checks, as the API returns it.

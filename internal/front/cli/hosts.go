@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	cliversion "github.com/docker/cli/cli/version"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
+	"github.com/skep-dev/skep/internal/front/stack"
+)
+
+// hostFlags are the flags that `node add` and `swarm upgrade` share.
+type hostFlags struct {
+	packages    hosts.Packages
+	dryRun, yes bool
+}
+
+// errDryRun ends a command after its plan.
+var errDryRun = errors.New("dry run")
+
+func (f *hostFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.packages.From, "packages", "", "Folder or URL with the packages, SHA256SUMS and SHA256SUMS.sig (default: the published release)")
+	flags.StringVar(&f.packages.KeyFile, "key", "", "File with the SSH public key that has signed the packages (default: the key of releases)")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "Check the hosts, print the plan and change nothing")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation on a terminal")
+	cmd.DisableFlagsInUseLine, cmd.ValidArgsFunction = true, cobra.NoFileCompletions
+}
+
+func (f *hostFlags) options(docker *command.DockerCli, args []string) hosts.Options {
+	f.packages.Version = cliversion.Version
+	daemon := docker.DockerEndpoint().Host
+	return hosts.Options{
+		Hosts: args, Packages: f.packages, Out: docker.Out(), Current: docker.Client(),
+		Chosen:  !strings.HasPrefix(daemon, "unix:") && !strings.HasPrefix(daemon, "npipe:"), // such as a stopped Docker Desktop
+		Confirm: func(ctx context.Context) error { return f.confirm(ctx, docker) },
+	}
+}
+
+func (f *hostFlags) confirm(ctx context.Context, docker command.Cli) error {
+	if f.dryRun {
+		return errDryRun
+	}
+	if f.yes || !docker.In().IsTerminal() {
+		return nil
+	}
+	return stack.Confirm(ctx, docker)
+}
+
+// afterPlan returns nil for the end of a dry run.
+func afterPlan(err error) error {
+	if errors.Is(err, errDryRun) {
+		return nil
+	}
+	return err
+}
+
+// borrowFlags adds flags of another command to cmd, which then sets them for both.
+func borrowFlags(cmd, from *cobra.Command, names ...string) (anySet func() bool) {
+	for _, name := range names {
+		cmd.Flags().AddFlag(from.Flags().Lookup(name))
+	}
+	return func() bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
+}
+
+// runOn runs another command against a daemon.
+func runOn(ctx context.Context, docker *command.DockerCli, api client.APIClient, cmd *cobra.Command, args ...string) error {
+	if err := command.WithAPIClient(api)(docker); err != nil {
+		return err
+	}
+	cmd.SetContext(ctx)
+	return cmd.RunE(cmd, args)
+}

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	dockercontext "github.com/docker/cli/cli/context/docker"
+	"github.com/docker/cli/cli/context/store"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
+)
+
+const nodeAddHelp = `Install skep on hosts through ssh, and make them nodes of a swarm: of the one of the
+current context, or else of the first host's, which is created if there is none.
+
+The command logs in as root, or as a user who may use sudo without a password. It
+checks the hosts and prints a plan first. Run it again to complete what is missing.
+It refuses hosts that are in another swarm.
+
+With --email it also enables the gateway, which orders certificates from Let's Encrypt,
+whose terms of service you thereby accept.`
+
+// nodeAddCommand returns `skep node add`.
+func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
+	var (
+		common   hostFlags
+		o        hosts.AddOptions
+		name     string
+		newSwarm bool
+	)
+	cmd := &cobra.Command{
+		Use: "add [OPTIONS] ssh://USER@HOST [ssh://USER@HOST...]", Short: "Install skep on hosts and add them to a swarm",
+		Long: nodeAddHelp, Args: dockercli.RequiresMinArgs(1),
+		Example: "skep node add --email ops@example.com ssh://root@a ssh://root@b ssh://root@c",
+	}
+	common.add(cmd)
+	f := cmd.Flags()
+	f.StringVar((*string)(&o.Role), "role", "", `Role of the hosts that join, "manager" or "worker" (default: managers if that makes three)`)
+	f.StringVar(&o.Advertise, "advertise-addr", "", "Interface or subnet through which the hosts reach each other (default: a private network)")
+	f.StringVar(&o.Underlay, "underlay", "", `Underlay for all traffic between the hosts of a new swarm ("wireguard")`)
+	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: the name of the first host)")
+	f.BoolVar(&newSwarm, "new-swarm", false, "Do not join the swarm of the current context")
+	enable := gatewayEnableCommand(docker)
+	wantsGateway := borrowFlags(cmd, enable, "email", "acme-directory", "acme-ca")
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !slices.Contains([]swarm.NodeRole{"", swarm.NodeRoleManager, swarm.NodeRoleWorker}, o.Role) {
+			return fmt.Errorf("--role: %q is neither manager nor worker", o.Role)
+		}
+		if o.Underlay != "" && o.Underlay != "wireguard" {
+			return fmt.Errorf("--underlay: %q is not wireguard", o.Underlay)
+		}
+		if o.Options = common.options(docker, args); newSwarm {
+			o.Current = nil
+		}
+		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
+			return planContext(docker, cmp.Or(name, hostname), endpoint)
+		}
+		o.Finish = func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error {
+			if err := command.WithAPIClient(manager)(docker); err != nil {
+				return err
+			}
+			status, err := gatewayStatus(ctx, docker)
+			if wantsGateway() && err == nil && !status.Enabled {
+				err = runOn(ctx, docker, manager, enable)
+			}
+			if wantsGateway() && err != nil {
+				return fmt.Errorf("the hosts are in the swarm, but the gateway does not run: %w", err)
+			}
+			return runDoctors(ctx, docker, manager, daemons)
+		}
+		return afterPlan(hosts.Add(cmd.Context(), o))
+	}
+	return cmd
+}
+
+// planContext returns a line about a context, and a function that writes it and makes it the current one.
+func planContext(docker *command.DockerCli, name, endpoint string) (line string, write func() error, err error) {
+	if err := store.ValidateContextName(name); err != nil || name == command.DefaultContextName {
+		return "", nil, fmt.Errorf("a context cannot be named %q: choose another name with --name", name)
+	}
+	old, err := docker.ContextStore().GetMetadata(name)
+	exists := err == nil
+	if at, _ := dockercontext.EndpointFromContext(old); exists && at.Host != endpoint {
+		return "", nil, fmt.Errorf("the context %s leads to %s: choose another name with --name", name, at.Host)
+	} else if !exists && !errdefs.IsNotFound(err) {
+		return "", nil, err
+	}
+	line = fmt.Sprintf("The context %s, for %s, becomes the current one of skep and docker.", name, endpoint)
+	for _, variable := range []string{"DOCKER_HOST", "DOCKER_CONTEXT"} {
+		if os.Getenv(variable) != "" {
+			line += " Unset " + variable + " to use it."
+		}
+	}
+	return line, func() error {
+		if !exists {
+			err := docker.ContextStore().CreateOrUpdate(store.Metadata{
+				Name: name, Metadata: command.DockerContext{Description: "skep swarm"},
+				Endpoints: map[string]any{dockercontext.DockerEndpoint: dockercontext.EndpointMeta{Host: endpoint}},
+			})
+			if err != nil {
+				return err
+			}
+		}
+		docker.ConfigFile().CurrentContext = name
+		return docker.ConfigFile().Save()
+	}, nil
+}
+
+// Nodes that have just joined need a moment until they reach each other.
+const (
+	doctorTries = 3
+	doctorPause = 3 * time.Second
+)
+
+// runDoctors prints the problems of the hosts and of the swarm's networks. It returns an error if something does not work.
+func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClient, daemons map[string]client.APIClient) error {
+	for try := 1; ; try++ {
+		problems, err := examine(ctx, manager, "/doctor/network")
+		for _, name := range slices.Sorted(maps.Keys(daemons)) {
+			found, failed := examine(ctx, daemons[name], "/doctor")
+			for _, f := range found {
+				f.Text = name + ": " + f.Text
+				problems = append(problems, f)
+			}
+			err = errors.Join(err, failed)
+		}
+		if err != nil {
+			return fmt.Errorf("the hosts are in the swarm, but the doctors have not run: %w", err)
+		}
+		problems = slices.DeleteFunc(problems, func(f finding) bool { return f.Level == "ok" })
+		broken := slices.ContainsFunc(problems, func(f finding) bool { return f.Level == "error" })
+		if broken && try < doctorTries {
+			time.Sleep(doctorPause)
+			continue
+		}
+		if err := printFindings(docker.Out(), problems, "table"); err != nil || broken {
+			return errors.Join(err, errors.New("the hosts are in the swarm, but something does not work: mend it, and run the command again"))
+		}
+		fmt.Fprintln(docker.Out(), "The swarm is ready.")
+		return nil
+	}
+}

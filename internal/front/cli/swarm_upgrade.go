@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
+)
+
+const swarmUpgradeHelp = `Upgrade all nodes of the swarm through ssh: a backup, the managers one by one, the
+workers, the gateway. Containers keep running. The command stops at the first failure;
+run it again to go on.
+
+The swarm knows the SSH addresses of the hosts that "skep node add" has added. Name
+the others. The default release is that of this program.
+
+The backup goes to the swarm's backup target. Without one, or with --recipient or
+--passphrase-file, the state of the swarm is written to a file in this directory.`
+
+// swarmUpgradeCommand returns `skep swarm upgrade`.
+func swarmUpgradeCommand(docker *command.DockerCli) *cobra.Command {
+	var (
+		common   hostFlags
+		noBackup bool
+	)
+	cmd := &cobra.Command{Use: "upgrade [OPTIONS] [ssh://USER@HOST...]", Short: "Upgrade skep on all nodes", Long: swarmUpgradeHelp}
+	common.add(cmd)
+	cmd.Flags().BoolVar(&noBackup, "no-backup", false, "Make no backup first")
+	toFile := backupCommand(docker)
+	wantsFile := borrowFlags(cmd, toFile, "recipient", "passphrase-file")
+	cmd.MarkFlagsMutuallyExclusive("no-backup", "recipient", "passphrase-file")
+
+	backup := func(ctx context.Context, manager client.APIClient) error {
+		if err := command.WithAPIClient(manager)(docker); err != nil {
+			return err
+		}
+		var targets []struct{ ReadOnly bool }
+		if err := callJSON(ctx, docker, "GET", "/skep/backup-targets", nil, &targets); err != nil && !errdefs.IsNotImplemented(err) {
+			return err
+		}
+		if !wantsFile() && slices.ContainsFunc(targets, func(t struct{ ReadOnly bool }) bool { return !t.ReadOnly }) {
+			return runOn(ctx, docker, manager, child(backupsCommand(docker), "run"))
+		}
+		file := time.Now().Format("skep-swarm-20060102-150405.age")
+		fmt.Fprintf(docker.Out(), "Writing the state of the swarm to %s\n", file)
+		return runOn(ctx, docker, manager, toFile, file)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		o := hosts.UpgradeOptions{Options: common.options(docker, args), Backup: backup}
+		if noBackup {
+			o.Backup = nil
+		}
+		o.ReplaceGateways = func(ctx context.Context, manager client.APIClient) error {
+			return runOn(ctx, docker, manager, gatewayEnableCommand(docker))
+		}
+		return afterPlan(hosts.Upgrade(cmd.Context(), o))
+	}
+	return cmd
+}

@@ -1,0 +1,297 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// AddOptions are the options of Add.
+type AddOptions struct {
+	Options
+	Role      swarm.NodeRole // of all joining hosts; if it is empty, Add chooses
+	Advertise string         // an interface or a subnet; if it is empty, Add chooses
+	Underlay  string         // of a new swarm
+	// PlanContext returns a line about the context for a manager, and a function that writes it. It is not called if the
+	// swarm is that of the current context.
+	PlanContext func(hostname, endpoint string) (line string, write func() error, err error)
+	// Finish is called when all hosts are in the swarm, with their daemons by their names.
+	Finish func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error
+}
+
+// adder adds hosts to a swarm.
+type adder struct {
+	*session
+	Role                swarm.NodeRole
+	Advertise, Underlay string
+
+	members      []*member // the nodes of the swarm, and then the joining hosts
+	notes        []string
+	writeContext func() error
+}
+
+// Add makes hosts nodes of a swarm, which it creates if there is none. It does only what is missing, so it completes what
+// was interrupted.
+func Add(ctx context.Context, o AddOptions) error {
+	a := &adder{session: &session{Options: o.Options}, Role: o.Role, Advertise: o.Advertise, Underlay: o.Underlay}
+	defer a.close()
+	err := a.open(ctx)
+	if err == nil {
+		err = a.plan(ctx)
+	}
+	if err == nil && (a.manager == nil || a.through != nil) {
+		var line string
+		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
+		a.notes = append(a.notes, line)
+	}
+	if err != nil {
+		return withHint(ctx, err, unchanged)
+	}
+	a.printPlan()
+	if err := a.Confirm(ctx); err != nil {
+		return err
+	}
+	if err := a.openPorts(ctx); err != nil {
+		return err
+	}
+	if err := a.apply(ctx); err != nil {
+		return withHint(ctx, err, "Run the same command again to go on.")
+	}
+	daemons := map[string]client.APIClient{}
+	for _, h := range a.named {
+		daemons[h.String()] = h.api
+	}
+	return o.Finish(ctx, a.manager, daemons)
+}
+
+// endpoint returns the address of a context. Its client runs the host's command docker, which may be Docker's.
+func (h *host) endpoint() string {
+	if h.docker == "other" {
+		return h.url.String() + "/run/skep/skep.sock"
+	}
+	return h.url.String()
+}
+
+func (a *adder) joining() []*member {
+	return slices.DeleteFunc(slices.Clone(a.members), func(m *member) bool { return m.node != nil })
+}
+
+// plan decides what to do, and verifies the packages. It changes nothing.
+func (a *adder) plan(ctx context.Context) error {
+	if a.manager != nil && a.Underlay != "" && a.swarm.Spec.Labels[labels.Underlay] != a.Underlay {
+		return errors.New("--underlay is for a new swarm: one that is there keeps what it has")
+	}
+	if err := a.listMembers(ctx); err != nil {
+		return err
+	}
+	chooseRoles(a.members, a.Role)
+	if err := a.choosePackages(ctx); err != nil {
+		return err
+	}
+	if err := a.chooseAddresses(ctx); err != nil {
+		return err
+	}
+	managers := 0
+	for _, m := range a.members {
+		if m.manager {
+			managers++
+		}
+	}
+	if a.manager == nil {
+		a.notes = append(a.notes, "The new swarm keeps data with its service, and rotates the logs of tasks.")
+		if !isPrivate(a.members[0].addr) && !a.hasUnderlay() {
+			a.notes = append(a.notes, "The addresses are public, and containers talk without encryption. To encrypt all, add --underlay wireguard.")
+		}
+	}
+	if len(a.joining()) > 0 && managers < safeManagers && len(a.members) >= safeManagers {
+		a.notes = append(a.notes, "The swarm needs three managers to survive the loss of one: see `skep node promote`.")
+	}
+	return a.planFirewalls(ctx)
+}
+
+// listMembers checks the named hosts. If some will join, it logs in to the other nodes, whose firewalls must admit them.
+func (a *adder) listMembers(ctx context.Context) error {
+	for i := range a.nodes {
+		m := &member{node: &a.nodes[i]}
+		m.addr, _ = netip.ParseAddr(m.node.Status.Addr)
+		a.members = append(a.members, m)
+	}
+	var failed []error
+	for i, h := range a.named {
+		at := slices.IndexFunc(a.nodes, func(n swarm.Node) bool { return n.ID == h.swarm.NodeID })
+		twin := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
+		switch err := h.checkFree(); {
+		case twin >= 0:
+			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: give each host its own", a.named[twin], h, h.hostname))
+		case at >= 0:
+			a.members[at].host, a.members[at].named = h, true
+		case err != nil:
+			failed = append(failed, fmt.Errorf("%s: %w", h, err))
+		default:
+			a.members = append(a.members, &member{host: h, named: true})
+		}
+	}
+	if len(failed) > 0 || len(a.joining()) == 0 {
+		return errors.Join(failed...)
+	}
+	for _, m := range a.members {
+		if m.host != nil || m.node.Status.State != swarm.NodeStateReady {
+			continue
+		}
+		var err error
+		if m.host, err = a.hostOf(ctx, m.node); err != nil {
+			a.notes = append(a.notes, fmt.Sprintf("The firewall of %s is left as it is: %v", m, err))
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// choosePackages selects and verifies the packages of the hosts without a working daemon.
+func (a *adder) choosePackages(ctx context.Context) error {
+	swarmVersion := ""
+	for _, n := range a.nodes {
+		if n.ManagerStatus != nil && n.ManagerStatus.Leader {
+			swarmVersion = printable(n.Description.Engine.EngineVersion)
+		}
+	}
+	a.Packages.Version = cmp.Or(swarmVersion, a.Packages.Version)
+	for _, m := range a.joining() {
+		if m.version != "" && !m.interrupted {
+			continue
+		}
+		if err := m.checkInstallable(); err != nil {
+			return fmt.Errorf("%s: %w", m, err)
+		}
+		err := a.openRelease(ctx)
+		if err == nil {
+			m.install, err = a.release.packageFor(&m.facts)
+		}
+		if err == nil {
+			err = a.release.fetch(ctx, m.install)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if a.release == nil {
+		return nil
+	}
+	a.notes = append(a.notes, fmt.Sprintf("The packages are signed by %s.", a.release.signer))
+	if swarmVersion != "" && swarmVersion != a.release.version {
+		a.notes = append(a.notes, fmt.Sprintf("The leader runs skep %s: see `skep swarm upgrade`.", swarmVersion))
+	}
+	return nil
+}
+
+func (a *adder) printPlan() {
+	table := tabwriter.NewWriter(a.Out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "HOST\tADDRESS\tROLE\tTO DO")
+	for i, m := range a.members {
+		role := swarm.NodeRoleWorker
+		if m.manager {
+			role = swarm.NodeRoleManager
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", m, m.addr, role, cmp.Or(strings.Join(m.steps(i == 0), ", "), "nothing"))
+	}
+	table.Flush()
+	if notes := slices.DeleteFunc(a.notes, func(n string) bool { return n == "" }); len(notes) > 0 {
+		a.say("\n%s", strings.Join(notes, "\n"))
+	}
+	a.say("")
+}
+
+// apply installs the packages at the same time, and then adds the hosts one by one.
+func (a *adder) apply(ctx context.Context) error {
+	err := each(ctx, a.members, func(m *member) error {
+		if m.install != "" {
+			if err := a.release.install(ctx, m.host, m.install); err != nil {
+				return err
+			}
+			a.say("%s: skep %s is installed", m, m.version)
+		}
+		if m.needsAdmission() {
+			_, err := m.step(ctx, "admit", m.user)
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if a.manager == nil {
+		if err := a.create(ctx, a.members[0]); err != nil {
+			return fmt.Errorf("%s: %w", a.members[0], err)
+		}
+	}
+	if a.writeContext != nil {
+		if err := a.writeContext(); err != nil {
+			return err
+		}
+	}
+	for _, m := range a.members {
+		if !m.named {
+			continue
+		}
+		if err := a.join(ctx, m); err != nil {
+			return fmt.Errorf("%s: %w", m, err)
+		}
+	}
+	return nil
+}
+
+const listenAddr = "0.0.0.0:" + clusterPort
+
+// create creates the swarm. The safe defaults are part of the same request, so that no interruption loses them.
+func (a *adder) create(ctx context.Context, m *member) error {
+	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{labels.KeepData: "true"}}}
+	spec.TaskDefaults.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "10m", "max-file": "3"}}
+	if a.Underlay != "" {
+		spec.Labels[labels.Underlay] = a.Underlay
+	}
+	if _, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), Spec: spec}); err != nil {
+		return err
+	}
+	a.say("%s: the swarm is created", m)
+	a.manager = m.api
+	return errors.Join(m.askDaemon(ctx), a.readSwarm(ctx))
+}
+
+// join has a host join unless it has, and waits until its node is ready.
+func (a *adder) join(ctx context.Context, m *member) error {
+	joins := m.swarm.NodeID == ""
+	if joins {
+		opts := client.SwarmJoinOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), JoinToken: a.swarm.JoinTokens.Worker}
+		if m.manager {
+			opts.JoinToken = a.swarm.JoinTokens.Manager
+		}
+		for _, n := range a.nodes {
+			if _, _, err := net.SplitHostPort(cmp.Or(n.ManagerStatus, &swarm.ManagerStatus{}).Addr); err == nil && checkReady(&n) == nil {
+				opts.RemoteAddrs = append(opts.RemoteAddrs, n.ManagerStatus.Addr)
+			}
+		}
+		if _, err := m.api.SwarmJoin(ctx, opts); err != nil {
+			return err
+		}
+		if err := m.askDaemon(ctx); err != nil {
+			return err
+		}
+	}
+	if err := a.awaitNode(ctx, m.swarm.NodeID, m.host); err != nil {
+		return err
+	}
+	if joins {
+		a.say("%s: has joined", m)
+	}
+	return a.remember(ctx, m.host)
+}

@@ -1,0 +1,128 @@
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+const (
+	minFree    = 1 << 30 // bytes for an installation
+	apiTime    = 30 * time.Second
+	daemonTime = 5 * time.Minute // for a daemon to start, and for its node to be ready
+	pollEvery  = 250 * time.Millisecond
+)
+
+// facts describe a host before anything is changed.
+type facts struct {
+	system, arch, kernel, hostname string
+	free                           int64
+	systemd                        bool
+	packager                       string // "deb", "rpm" or ""
+	installed                      string // the kind of package that skep has come from, or ""
+	interrupted                    bool   // an installation has not ended
+	swarmState, dockerSwarm        bool   // the disk has a membership in a swarm of skep, or of Docker
+	docker                         string // "skep" or "other" if the host has a command docker
+	inGroup                        bool   // the user may use the daemon's socket
+	firewall                       string // "ufw", "firewalld" or ""
+	addresses                      []address
+
+	version string     // of the daemon; "" if it does not answer
+	swarm   swarm.Info // of the daemon
+}
+
+// address is an address of a host.
+type address struct {
+	netip.Addr
+	link      string
+	isDefault bool // the link has a default route
+}
+
+// parseFacts reads the output of the step facts.
+func parseFacts(v values) facts {
+	f := facts{
+		system: v.first("system"), arch: v.first("machine"), kernel: v.first("kernel"), hostname: v.first("hostname"),
+		systemd: v["systemd"] != nil, packager: v.first("packager"), installed: v.first("installed"),
+		interrupted: v["interrupted"] != nil, swarmState: v["swarm"] != nil, dockerSwarm: v["docker-swarm"] != nil,
+		docker: v.first("docker"), inGroup: v["in-group"] != nil, firewall: v.first("firewall"),
+	}
+	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
+		f.arch = name
+	}
+	kilobytes, _ := strconv.ParseInt(v.first("free"), 10, 50)
+	f.free = kilobytes << 10
+	for _, line := range v["address"] {
+		link, prefix, _ := strings.Cut(line, " ")
+		text, _, _ := strings.Cut(prefix, "/")
+		if a, err := netip.ParseAddr(text); err == nil {
+			f.addresses = append(f.addresses, address{a, link, slices.Contains(v["default"], link)})
+		}
+	}
+	return f
+}
+
+// inspect logs in and reads the facts of the host.
+func (h *host) inspect(ctx context.Context) error {
+	if err := h.login(ctx); err != nil {
+		return err
+	}
+	v, err := h.step(ctx, "facts", h.user)
+	if err != nil {
+		return err
+	}
+	if h.facts = parseFacts(v); v["program"] != nil {
+		_ = h.askDaemon(ctx) // without a version, it is installed again
+	}
+	return context.Cause(ctx)
+}
+
+// askDaemon updates what the daemon says of itself.
+func (h *host) askDaemon(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	defer cancel()
+	r, err := h.api.Info(ctx, client.InfoOptions{})
+	if err == nil {
+		h.version, h.swarm = printable(r.Info.ServerVersion), r.Info.Swarm
+	}
+	return err
+}
+
+// checkInstallable returns an error if skep cannot be installed.
+func (f *facts) checkInstallable() error {
+	var major, minor int
+	_, _ = fmt.Sscanf(f.kernel, "%d.%d", &major, &minor)
+	switch {
+	case f.system != "Linux" || major < 5 || major == 5 && minor < 4:
+		return fmt.Errorf("it runs %s %s, and skep needs Linux 5.4 or newer", f.system, f.kernel)
+	case !f.systemd:
+		return errors.New("it does not run systemd: install skep and start its daemon yourself, and then run this again")
+	case f.free < minFree:
+		return fmt.Errorf("/var/lib has %s free, and an installation needs %s", units.BytesSize(float64(f.free)), units.BytesSize(minFree))
+	}
+	return nil
+}
+
+// await calls check until it returns nil, for daemonTime at most. It returns the last error.
+func await(ctx context.Context, check func(context.Context) error) error {
+	for end := time.Now().Add(daemonTime); ; {
+		once, cancel := context.WithTimeout(ctx, apiTime)
+		err := check(once)
+		if cancel(); err == nil || time.Now().After(end) {
+			return err
+		}
+		select {
+		case <-time.After(pollEvery):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}

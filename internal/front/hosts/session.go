@@ -1,0 +1,263 @@
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+// maxParallel is the number of hosts that are worked on at the same time.
+const maxParallel = 8
+
+// Options are what adding and upgrading hosts have in common.
+type Options struct {
+	Hosts    []string
+	Packages Packages
+	// Current is the daemon of the current context, or nil. Chosen means that it is on another computer, and must answer.
+	Current client.APIClient
+	Chosen  bool
+	Out     io.Writer
+	// Confirm is called after the plan was printed. Its error ends the command.
+	Confirm func(context.Context) error
+}
+
+// session has the logins of a command, and the swarm that it works on.
+type session struct {
+	Options
+	named   []*host // by the user
+	others  []*host // by the labels of nodes
+	release *release
+
+	manager client.APIClient // nil if there is no swarm yet
+	through *host            // the manager, unless that is the current context
+	swarm   swarm.Swarm
+	nodes   []swarm.Node
+
+	printing sync.Mutex
+}
+
+// open logs in to the hosts and finds the swarm: that of the current context, or else that of the first host.
+func (s *session) open(ctx context.Context) error {
+	for _, arg := range s.Hosts {
+		h, err := parseHost(arg)
+		if err != nil {
+			return err
+		}
+		s.named = append(s.named, h)
+	}
+	var failed []error
+	for _, h := range s.named { // one by one, since ssh may ask the user
+		if err := h.inspect(ctx); ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if err != nil {
+			failed = append(failed, fmt.Errorf("%s: %w", h, err))
+		}
+	}
+	if len(failed) > 0 {
+		return errors.Join(failed...)
+	}
+	unusable := s.useCurrent(ctx)
+	if s.manager == nil && len(s.named) > 0 && s.named[0].swarm.ControlAvailable {
+		s.through, s.manager = s.named[0], s.named[0].api
+	}
+	if s.manager == nil {
+		return unusable
+	}
+	return s.readSwarm(ctx)
+}
+
+// useCurrent takes the daemon of the current context if it is a manager of skep. It returns an error if that may be in a
+// swarm, but cannot be used.
+func (s *session) useCurrent(ctx context.Context) error {
+	if s.Current == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	defer cancel()
+	version, err := s.Current.ServerVersion(ctx, client.ServerVersionOptions{})
+	if err == nil && !strings.Contains(strings.ToLower(version.Platform.Name), "skep") {
+		return nil
+	}
+	var info client.SystemInfoResult
+	if err == nil {
+		info, err = s.Current.Info(ctx, client.InfoOptions{})
+	}
+	const choose = "name a manager as the first host"
+	switch state := info.Info.Swarm; {
+	case err != nil && s.Chosen:
+		return fmt.Errorf("the daemon of the current context does not answer (%w): %s", err, choose)
+	case state.ControlAvailable:
+		s.manager = s.Current
+	case err == nil && state.LocalNodeState != swarm.LocalNodeStateInactive:
+		return fmt.Errorf("the daemon of the current context is in a swarm, but not a working manager: %s", choose)
+	}
+	return nil
+}
+
+func (s *session) readSwarm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, apiTime)
+	defer cancel()
+	got, err := s.manager.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	if err != nil {
+		return err
+	}
+	if got.Swarm.JoinTokens.Worker == "" { // only admins see them
+		return errs.Deniedf("this needs the role admin")
+	}
+	list, err := s.manager.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return err
+	}
+	s.swarm, s.nodes = got.Swarm, list.Items
+	slices.SortFunc(s.nodes, func(a, b swarm.Node) int { return strings.Compare(nameOf(&a), nameOf(&b)) })
+	return nil
+}
+
+func nameOf(n *swarm.Node) string { return printable(n.Description.Hostname) }
+
+// node returns the node with an id, or nil.
+func (s *session) node(id string) *swarm.Node {
+	if i := slices.IndexFunc(s.nodes, func(n swarm.Node) bool { return n.ID == id }); i >= 0 {
+		return &s.nodes[i]
+	}
+	return nil
+}
+
+// hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
+// answer, it is recognised by its host name.
+func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
+	is := func(h *host) bool {
+		return h.swarm.NodeID == n.ID || h.version == "" && h.swarmState && h.hostname == nameOf(n)
+	}
+	if i := slices.IndexFunc(s.named, is); i >= 0 {
+		return s.named[i], nil
+	}
+	if n.Spec.Labels[labels.SSH] == "" {
+		return nil, errors.New("its SSH address is not known: add it to the command, as ssh://USER@HOST")
+	}
+	h, err := parseHost(n.Spec.Labels[labels.SSH])
+	if err != nil {
+		return nil, err
+	}
+	s.others = append(s.others, h)
+	if err := h.inspect(ctx); err != nil {
+		return nil, err
+	}
+	if !is(h) {
+		return nil, fmt.Errorf("%s is another host: add the right one to the command", h.url)
+	}
+	return h, nil
+}
+
+// remember stores the SSH address of a host in a label of its node.
+func (s *session) remember(ctx context.Context, h *host) error {
+	return await(ctx, func(ctx context.Context) error {
+		got, err := s.manager.NodeInspect(ctx, h.swarm.NodeID, client.NodeInspectOptions{})
+		spec := got.Node.Spec
+		if err != nil || spec.Labels[labels.SSH] == h.url.String() {
+			return err
+		}
+		if spec.Labels == nil {
+			spec.Labels = map[string]string{}
+		}
+		spec.Labels[labels.SSH] = h.url.String()
+		_, err = s.manager.NodeUpdate(ctx, got.Node.ID, client.NodeUpdateOptions{Version: got.Node.Version, Spec: spec})
+		if errdefs.IsInvalidArgument(err) { // a leader of 1.0.0 does not know the label
+			return nil
+		}
+		return err
+	})
+}
+
+// awaitNode waits until a node is ready with the version of its host's daemon.
+func (s *session) awaitNode(ctx context.Context, id string, h *host) error {
+	return await(ctx, func(ctx context.Context) error {
+		got, err := s.manager.NodeInspect(ctx, id, client.NodeInspectOptions{})
+		if err != nil {
+			return err
+		}
+		if got.Node.Description.Engine.EngineVersion != h.version {
+			return errors.New("its daemon has not reached the managers; see `skep doctor` there")
+		}
+		return checkReady(&got.Node)
+	})
+}
+
+// checkReady returns an error unless a node is up and, if it is a manager, takes part in decisions.
+func checkReady(n *swarm.Node) error {
+	if n.Status.State != swarm.NodeStateReady {
+		return fmt.Errorf("node %s is %s", nameOf(n), n.Status.State)
+	}
+	if n.Spec.Role == swarm.NodeRoleManager && (n.ManagerStatus == nil || n.ManagerStatus.Reachability != swarm.ReachabilityReachable) {
+		return fmt.Errorf("manager %s is not reachable", nameOf(n))
+	}
+	return nil
+}
+
+// openRelease reads the signed checksums, once.
+func (s *session) openRelease(ctx context.Context) (err error) {
+	if s.release == nil {
+		s.release, err = s.Packages.open(ctx)
+	}
+	return err
+}
+
+func (s *session) close() {
+	for _, h := range slices.Concat(s.named, s.others) {
+		h.logout()
+	}
+	if s.release != nil {
+		s.release.close()
+	}
+}
+
+// say prints a line. It is safe for concurrent use.
+func (s *session) say(format string, args ...any) {
+	s.printing.Lock()
+	defer s.printing.Unlock()
+	fmt.Fprintf(s.Out, format+"\n", args...)
+}
+
+// each calls f for all items at the same time, and returns all errors with the names of their items.
+func each[T fmt.Stringer](ctx context.Context, items []T, f func(T) error) error {
+	var group errgroup.Group
+	group.SetLimit(maxParallel)
+	failed := make([]error, len(items))
+	for i, item := range items {
+		group.Go(func() error {
+			if err := f(item); err != nil {
+				failed[i] = fmt.Errorf("%s: %w", item, err)
+			}
+			return nil
+		})
+	}
+	if _ = group.Wait(); ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return errors.Join(failed...)
+}
+
+// withHint adds a line to an error, unless the user has interrupted the command.
+func withHint(ctx context.Context, err error, hint string) error {
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return fmt.Errorf("%w\n%s", err, hint)
+}
+
+const unchanged = "Nothing was changed."

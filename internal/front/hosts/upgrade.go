@@ -1,0 +1,216 @@
+package hosts
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"text/tabwriter"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"golang.org/x/mod/semver"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// UpgradeOptions are the options of Upgrade.
+type UpgradeOptions struct {
+	Options
+	// Backup backs the swarm up. It is not called if a manager has the new version already, or if it is nil.
+	Backup func(ctx context.Context, manager client.APIClient) error
+	// ReplaceGateways replaces the gateways by those of the installed version.
+	ReplaceGateways func(ctx context.Context, manager client.APIClient) error
+}
+
+// upgrader upgrades the nodes of a swarm.
+type upgrader struct {
+	*session
+	members   []*member // in the order of their upgrades
+	unlockKey string
+}
+
+// Upgrade installs a release on all nodes, one after another. It stops at the first failure, and skips the nodes that have
+// the release, so it continues what was interrupted.
+func Upgrade(ctx context.Context, o UpgradeOptions) error {
+	u := &upgrader{session: &session{Options: o.Options}}
+	defer u.close()
+	err := u.open(ctx)
+	if err == nil && u.manager == nil {
+		err = errors.New("the current context is not a manager of a swarm: name one as the first host")
+	}
+	if err == nil {
+		err = u.plan(ctx)
+	}
+	if err != nil {
+		return withHint(ctx, err, unchanged)
+	}
+	u.printPlan()
+	if err := u.Confirm(ctx); err != nil {
+		return err
+	}
+	begun := slices.ContainsFunc(u.members, func(m *member) bool {
+		return m.manager && (m.install == "" || m.version == "" || m.interrupted)
+	})
+	if !begun && o.Backup != nil {
+		if err := o.Backup(ctx, u.manager); err != nil {
+			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged)
+		}
+	}
+	err = u.apply(ctx)
+	if err == nil {
+		err = u.replaceGateways(ctx, o.ReplaceGateways)
+	}
+	if err != nil {
+		return withHint(ctx, err, "The upgrade has stopped. Mend that, and run the same command again to go on.")
+	}
+	u.say("All nodes run skep %s.", u.release.version)
+	return nil
+}
+
+// plan logs in to all nodes and verifies their packages. It changes nothing.
+func (u *upgrader) plan(ctx context.Context) error {
+	if err := u.openRelease(ctx); err != nil {
+		return err
+	}
+	var failed []error
+	for i := range u.nodes {
+		m := &member{node: &u.nodes[i], manager: u.nodes[i].Spec.Role == swarm.NodeRoleManager}
+		if err := u.planNode(ctx, m); ctx.Err() != nil {
+			return context.Cause(ctx)
+		} else if err != nil {
+			failed = append(failed, fmt.Errorf("node %s: %w", nameOf(m.node), err))
+		}
+		u.members = append(u.members, m)
+	}
+	for _, h := range u.named {
+		if !slices.ContainsFunc(u.members, func(m *member) bool { return m.host == h }) {
+			failed = append(failed, fmt.Errorf("%s is not a node of this swarm", h))
+		}
+	}
+	if len(failed) > 0 {
+		return errors.Join(failed...)
+	}
+	slices.SortStableFunc(u.members, func(a, b *member) int { return cmp.Compare(a.turn(), b.turn()) })
+	if u.swarm.Spec.EncryptionConfig.AutoLockManagers {
+		got, err := u.manager.SwarmGetUnlockKey(ctx)
+		u.unlockKey = got.Key
+		return err
+	}
+	return nil
+}
+
+func (u *upgrader) planNode(ctx context.Context, m *member) (err error) {
+	if m.host, err = u.hostOf(ctx, m.node); err != nil {
+		if m.node.Status.State != swarm.NodeStateReady {
+			return fmt.Errorf("%w. It is down; if it is gone for good, remove it with `skep node rm`", err)
+		}
+		return err
+	}
+	switch newer := semver.Compare("v"+m.version, "v"+u.release.version); {
+	case newer > 0:
+		return fmt.Errorf("it runs skep %s, and the packages are of the older %s", m.version, u.release.version)
+	case newer == 0 && !m.interrupted:
+		return nil
+	}
+	if err := m.checkInstallable(); err != nil {
+		return err
+	}
+	if m.install, err = u.release.packageFor(&m.facts); err != nil {
+		return err
+	}
+	return u.release.fetch(ctx, m.install)
+}
+
+// turn orders the upgrades: managers that were begun or are not ready, the other followers, the leader, the workers.
+func (m *member) turn() int {
+	switch {
+	case !m.manager:
+		return 3
+	case m.install == "" || checkReady(m.node) != nil:
+		return 0
+	case m.node.ManagerStatus.Leader:
+		return 2
+	}
+	return 1
+}
+
+func (u *upgrader) printPlan() {
+	table := tabwriter.NewWriter(u.Out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "NODE\tROLE\tVERSION\tTO DO")
+	for _, m := range u.members {
+		todo := "nothing"
+		if m.install != "" {
+			todo = "install " + m.install
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", nameOf(m.node), m.node.Spec.Role, cmp.Or(m.version, "no answer"), todo)
+	}
+	table.Flush()
+	u.say("\nThe packages are signed by %s.\n", u.release.signer)
+}
+
+func (u *upgrader) apply(ctx context.Context) error {
+	for _, m := range u.members {
+		if err := u.upgrade(ctx, m); err != nil {
+			return fmt.Errorf("node %s: %w", nameOf(m.node), err)
+		}
+	}
+	return each(ctx, u.named, func(h *host) error { return u.remember(ctx, h) })
+}
+
+// upgrade upgrades a node unless it has the release, and waits until it is ready.
+func (u *upgrader) upgrade(ctx context.Context, m *member) error {
+	if m.install != "" {
+		if err := u.checkOtherManagers(ctx, m); err != nil {
+			return err
+		}
+		if err := u.release.install(ctx, m.host, m.install); err != nil {
+			return err
+		}
+	}
+	err := await(ctx, func(ctx context.Context) error {
+		if err := m.askDaemon(ctx); err != nil || m.swarm.LocalNodeState == swarm.LocalNodeStateActive {
+			return err
+		}
+		if m.swarm.LocalNodeState == swarm.LocalNodeStateLocked {
+			if _, err := m.api.SwarmUnlock(ctx, client.SwarmUnlockOptions{Key: u.unlockKey}); err != nil {
+				return err
+			}
+		}
+		return fmt.Errorf("its part in the swarm is %s %s", m.swarm.LocalNodeState, printable(m.swarm.Error))
+	})
+	if err == nil {
+		err = u.awaitNode(ctx, m.node.ID, m.host)
+	}
+	if err == nil && m.install != "" {
+		u.say("%s: runs skep %s", nameOf(m.node), m.version)
+	}
+	return err
+}
+
+// checkOtherManagers returns an error if the restart of a working manager would leave the swarm with fewer than it has now.
+func (u *upgrader) checkOtherManagers(ctx context.Context, m *member) error {
+	if !m.manager || checkReady(m.node) != nil {
+		return nil
+	}
+	list, err := u.manager.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, n := range list.Items {
+		if err := checkReady(&n); err != nil && n.Spec.Role == swarm.NodeRoleManager && n.ID != m.node.ID {
+			return fmt.Errorf("it is not restarted while %w", err)
+		}
+	}
+	return nil
+}
+
+// replaceGateways calls replace if the swarm has a gateway. It does so in every run, since an earlier one may have ended before.
+func (u *upgrader) replaceGateways(ctx context.Context, replace func(context.Context, client.APIClient) error) error {
+	list, err := u.manager.ServiceList(ctx, client.ServiceListOptions{Filters: make(client.Filters).Add("name", cluster.GatewayService)})
+	if err != nil || !slices.ContainsFunc(list.Items, func(s swarm.Service) bool { return s.Spec.Name == cluster.GatewayService }) {
+		return err
+	}
+	return replace(ctx, u.manager)
+}
