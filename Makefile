@@ -8,11 +8,16 @@ COMMIT  ?= $(shell git describe --always --dirty --exclude '*' 2>/dev/null || ec
 BUILT   ?= $(shell git show -s --format=%cI 2>/dev/null)
 BUILDKIT := $(shell sed -n 's|^\tgithub.com/moby/buildkit ||p' go.mod)
 LDFLAGS := -s -w -X github.com/skep-dev/skep/internal/version.number=$(VERSION) -X github.com/skep-dev/skep/internal/version.commit=$(COMMIT) -X github.com/skep-dev/skep/internal/version.built=$(BUILT) -X github.com/moby/buildkit/version.Version=$(BUILDKIT)
+# SIGNING_KEY is the SSH key that signs packages, with its public half in SIGNING_KEY.pub. The programs then trust that key.
+ifdef SIGNING_KEY
+LDFLAGS += -X github.com/skep-dev/skep/internal/front/hosts.releaseKey=$(or $(word 2,$(file <$(SIGNING_KEY).pub)),$(error $(SIGNING_KEY).pub is no SSH public key))
+endif
 IMAGES  ?= nginx busybox redis-7.0 redis-8.0 cron haproxy mysql php postgres sqlite registry visualizer wordpress
 FLEET   ?= /var/lib/skep-machines
 # Programs are built into $(OUT): bin, or bin/ARCH if $GOARCH is not this machine's architecture.
 OUT     ?= bin$(if $(filter-out $(shell go env GOHOSTARCH),$(GOARCH)),/$(GOARCH))
 ARCHS   ?= amd64 arm64
+DESKTOP ?= darwin_amd64 darwin_arm64 windows_amd64
 DIST    ?= dist
 
 # All targets compile with the same Go and the same settings, so that each finds in Go's cache what
@@ -38,11 +43,13 @@ build: deps runtime ## Build bin/skep, the command line, and bin/skepd, which ha
 	@ls -lh $(OUT)/skep $(OUT)/skepd | awk '{print "built " $$9 ", " $$5}'
 
 .PHONY: packages
-packages: ## Build .deb, .rpm, .tar.gz and the image skep/skep into dist/: ARCHS="amd64 arm64"
-	@DIST=$(DIST) OUT=$(OUT) VERSION=$(VERSION) scripts/packages.sh $(ARCHS)
+packages: ## Build .deb, .rpm, .tar.gz, the image skep/skep and the desktop clients into dist/: ARCHS="amd64 arm64" DESKTOP=…
+	@DIST=$(DIST) OUT=$(OUT) VERSION=$(VERSION) DESKTOP='$(DESKTOP)' LDFLAGS='$(LDFLAGS)' scripts/packages.sh $(ARCHS)
 
 .PHONY: release
-release: vuln ## The packages of a release: fails if the program can reach a known vulnerability
+release: ## The signed packages of a release: SIGNING_KEY=FILE; fails if the program can reach a known vulnerability
+	@[ -n "$(SIGNING_KEY)" ] || { echo "a release is signed: name an SSH key with SIGNING_KEY=FILE" >&2; exit 1; }
+	@$(MAKE) --no-print-directory vuln
 	@$(MAKE) --no-print-directory packages
 
 .PHONY: deps
@@ -98,7 +105,7 @@ sim: runtime ## The control plane on a fake clock, through faults: SEEDS=1000, o
 	@SEED=$(SEED) SEEDS=$(SEEDS) scripts/sim.sh
 
 .PHONY: test-vm
-test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=one), three as a swarm (PART=swarm), two with encrypted networks (PART=crypt), one with Docker beside us (PART=ipvs), Debian 11 with its kernel 5.10 (PART=old), one for arm64 (PART=arm64)
+test-vm: build images ## Stock Debian guests in QEMU, as root: one alone (PART=one), three as a swarm (PART=swarm), two with encrypted networks (PART=crypt), one with Docker beside us (PART=ipvs), Debian 11 with its kernel 5.10 (PART=old), one for arm64 (PART=arm64), three through `node add` (PART=add)
 	@scripts/deps.sh vm
 	@test/vm/$(or $(PART),one).sh
 

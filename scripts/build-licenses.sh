@@ -34,6 +34,9 @@ modules() {
 	printf 'Go\t%s\n' "$(go env GOROOT)/LICENSE"
 	modules amd64
 	modules arm64
+	for system in darwin windows; do
+		GOOS=$system GOARCH=amd64 go list -deps -f "{{if .Module}}$fields{{end}}" ./cmd/desktop | grep -v "	$PWD/"
+	done
 	# runc is linked with the two libraries; tini is the init of --init.
 	for library in xterm uPlot; do # of the dashboard
 		printf '%s\t%s\n' "$library" "$PWD/internal/front/dashboard/libraries/LICENSE.$library"

@@ -34,6 +34,7 @@ esac
 if [ "${1:-}" = packages ]; then
 	want_static busybox-static busybox
 	want binutils ar
+	want openssh-client ssh-keygen
 fi
 if [ "${1:-}" = check ] || [ "${1:-}" = test ]; then
 	want git git
@@ -65,6 +66,7 @@ if [ "${1:-}" = test ]; then
 	want openssh-client ssh
 	want xfsprogs /sbin/mkfs.xfs
 	want rsync rsync
+	want sudo sudo
 	want attr getfattr
 	# The tests run it in namespaces of their own; this machine is to keep its firewall.
 	if [ -d /run/systemd/system ] && ! command -v firewalld >/dev/null 2>&1; then

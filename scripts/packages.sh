@@ -5,6 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 dist=${DIST:-dist} own=$(go env GOHOSTARCH) programs=${OUT:-bin}
+desktop=${DESKTOP:-} ldflags=${LDFLAGS:-}
+unset LDFLAGS # gcc would read it
 export VERSION=${VERSION:-$(cat VERSION)} SKEP=$programs/skep
 
 scripts/deps.sh packages
@@ -29,6 +31,8 @@ for other in "${others[@]}"; do
 	packing+=($!)
 done
 for pid in "${packing[@]}"; do wait "$pid"; done
+# shellcheck disable=SC2086 # a list
+LDFLAGS=$ldflags scripts/package-desktop.sh "$dist" $desktop
 scripts/checksums.sh "$dist" "$VERSION"
 cd "$dist"
 du -h --apparent-size "skep_${VERSION}_"*

@@ -185,12 +185,14 @@ one_test() {
 	fi
 }
 
-# other_builds tests the embedded programs of the other architecture, `go install`, and the upgrades from all releases.
+# other_builds tests the embedded programs of the other architecture, the desktop clients, `go install`, and the upgrades from all releases.
 other_builds() {
 	local other=arm64
 	[ "$(go env GOHOSTARCH)" != arm64 ] || other=amd64
 	submake runtime GOARCH=$other
 	gotest -count=1 ./internal/embedded
+	GOOS=darwin go vet ./cmd/desktop
+	GOOS=windows go vet ./cmd/desktop
 	SKEP_LONG=1 gotest -count=1 -timeout 40m -run '^Test(Upgrade|GoInstall)$' ./test/hosts
 }
 

@@ -7,8 +7,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -16,7 +14,6 @@ import (
 	"github.com/moby/buildkit/session/filesync"
 	"github.com/tonistiigi/fsutil"
 	"github.com/tonistiigi/fsutil/types"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 )
 
@@ -46,18 +43,10 @@ type identifier interface {
 	Identify(path string, s *types.Stat)
 }
 
-// Directory is a directory that outlives the build. It identifies a file by change time and inode.
+// Directory is a directory that outlives the build. It identifies a file by change time and inode, except on Windows.
 type Directory struct {
 	fsutil.FS
 	Root string
-}
-
-// Identify implements identifier.
-func (d Directory) Identify(path string, s *types.Stat) {
-	var st unix.Stat_t
-	if os.FileMode(s.Mode).IsRegular() && unix.Lstat(filepath.Join(d.Root, path), &st) == nil {
-		s.Devmajor, s.Devminor = st.Ctim.Nano(), int64(st.Ino)
-	}
 }
 
 // NewProvider returns a session attachable that serves directories in batches. Their files are owned by root, as

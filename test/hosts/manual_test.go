@@ -15,7 +15,7 @@ import (
 //	```sh                   typed on this host
 //	```sh on=m1 NODE=w1     typed on the machine m1, with w1 for the word NODE
 //	```sh not-typed         left out
-//	```yaml compose.yaml    written to this file
+//	```yaml compose.yaml    written to this file, as is a Dockerfile, and a script with a path
 func TestManual(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "host")
@@ -43,7 +43,7 @@ type block struct {
 	file string // the file to write it to; if empty, the block holds commands
 }
 
-var fence = regexp.MustCompile("(?ms)^```(sh|yaml)\\b *([^\n]*)\n(.*?)^```$")
+var fence = regexp.MustCompile("(?ms)^```(sh|yaml|dockerfile)\\b *([^\n]*)\n(.*?)^```$")
 
 // blocksOf returns the blocks of a page that are run or written to a file.
 func blocksOf(t *testing.T, page string) (all []block) {
@@ -59,7 +59,7 @@ func blocksOf(t *testing.T, page string) (all []block) {
 		for _, word := range about {
 			name, value, set := strings.Cut(word, "=")
 			switch {
-			case language == "yaml":
+			case language != "sh" || strings.Contains(word, "/"):
 				b.file = word
 			case word == "not-typed":
 				typed = false

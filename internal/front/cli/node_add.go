@@ -50,7 +50,7 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 	f.StringVar((*string)(&o.Role), "role", "", `Role of the hosts that join, "manager" or "worker" (default: managers if that makes three)`)
 	f.StringVar(&o.Advertise, "advertise-addr", "", "Interface or subnet through which the hosts reach each other (default: a private network)")
 	f.StringVar(&o.Underlay, "underlay", "", `Underlay for all traffic between the hosts of a new swarm ("wireguard")`)
-	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: the name of the first host)")
+	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")
 	f.BoolVar(&newSwarm, "new-swarm", false, "Do not join the swarm of the current context")
 	enable := gatewayEnableCommand(docker)
 	wantsGateway := borrowFlags(cmd, enable, "email", "acme-directory", "acme-ca")
@@ -66,7 +66,7 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 			o.Current = nil
 		}
 		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
-			return planContext(docker, cmp.Or(name, hostname), endpoint)
+			return planContext(docker, cmp.Or(name, "skep-"+hostname), endpoint)
 		}
 		o.Finish = func(ctx context.Context, manager client.APIClient, daemons map[string]client.APIClient) error {
 			if err := command.WithAPIClient(manager)(docker); err != nil {

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"errors"
+	"os"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -57,6 +59,13 @@ func (inv Invocation) plugin(root *cobra.Command, args []string, docker *command
 	// The plugin selects the daemon itself and does not know the socket of skep.
 	if len(hosts) > 0 {
 		found.Env = append(found.Env, "DOCKER_HOST="+hosts[0])
+	}
+	if runtime.GOOS == "windows" { // it cannot replace a process
+		found.Args = append([]string{found.Path}, inv.Args...)
+		if err := found.Run(); found.ProcessState == nil {
+			return err
+		}
+		os.Exit(found.ProcessState.ExitCode())
 	}
 	return syscall.Exec(found.Path, append([]string{found.Path}, inv.Args...), found.Environ())
 }

@@ -10,10 +10,8 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -63,10 +61,8 @@ func serveLocal(ctx context.Context, docker command.Cli, read stack.Reader, port
 	fmt.Fprintf(docker.Out(), "The dashboard of %s is open until you press Ctrl-C:\n\n    %s\n\n", docker.DockerEndpoint().Host, u.link())
 	if os.Getenv("SSH_CONNECTION") != "" {
 		fmt.Fprintf(docker.Out(), "From another computer, forward the port first: ssh -L %[1]d:127.0.0.1:%[1]d HOST\n", u.port)
-	} else if browse && (os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != "") {
-		open := exec.CommandContext(context.WithoutCancel(ctx), "xdg-open", u.link())
-		open.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Ctrl-C is not for the browser
-		_ = open.Start()                                      // the link is there to be clicked
+	} else if browse {
+		openBrowser(u.link())
 	}
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()

@@ -70,11 +70,8 @@ func parseFacts(v values) facts {
 	return f
 }
 
-// inspect logs in and reads the facts of the host.
+// inspect reads the facts of the host.
 func (h *host) inspect(ctx context.Context) error {
-	if err := h.login(ctx); err != nil {
-		return err
-	}
 	v, err := h.step(ctx, "facts", h.user)
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func (s *session) open(ctx context.Context) error {
 	}
 	var failed []error
 	for _, h := range s.named { // one by one, since ssh may ask the user
-		if err := h.inspect(ctx); ctx.Err() != nil {
+		if err := h.login(ctx); ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if err != nil {
 			failed = append(failed, fmt.Errorf("%s: %w", h, err))
@@ -67,6 +67,9 @@ func (s *session) open(ctx context.Context) error {
 	}
 	if len(failed) > 0 {
 		return errors.Join(failed...)
+	}
+	if err := each(ctx, s.named, func(h *host) error { return h.inspect(ctx) }); err != nil {
+		return err
 	}
 	unusable := s.useCurrent(ctx)
 	if s.manager == nil && len(s.named) > 0 && s.named[0].swarm.ControlAvailable {
@@ -152,7 +155,10 @@ func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 		return nil, err
 	}
 	s.others = append(s.others, h)
-	if err := h.inspect(ctx); err != nil {
+	if err = h.login(ctx); err == nil {
+		err = h.inspect(ctx)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if !is(h) {

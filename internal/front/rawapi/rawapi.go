@@ -5,6 +5,7 @@ package rawapi
 import (
 	"bytes"
 	"context"
+	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/common"
@@ -65,6 +68,9 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	if err != nil {
 		return nil, err
 	}
+	if strings.HasPrefix(api.DaemonHost(), "tcp:") {
+		addCustomHeaders(req.Header)
+	}
 	maps.Copy(req.Header, s.header)
 	if _, inMemory := body.(*bytes.Reader); inMemory { // others are archives
 		req.Header.Set("Content-Type", "application/json")
@@ -104,6 +110,15 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 		return nil, errs.Unavailablef("%s", message)
 	}
 	return nil, errors.New(message)
+}
+
+// addCustomHeaders adds those that docker's client sends because of $DOCKER_CUSTOM_HEADERS, such as a token.
+func addCustomHeaders(to http.Header) {
+	pairs, _ := csv.NewReader(strings.NewReader(os.Getenv("DOCKER_CUSTOM_HEADERS"))).Read() // docker's client reports an error
+	for _, pair := range pairs {
+		name, value, _ := strings.Cut(pair, "=")
+		to.Set(strings.TrimSpace(name), value)
+	}
 }
 
 // noAnswer is the error of a request without an answer. Its kind is errdefs.ErrUnavailable.

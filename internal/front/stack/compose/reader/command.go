@@ -23,8 +23,8 @@ import (
 const (
 	// commandField is the field of a secret with the command that prints its content.
 	commandField = "x-command"
-	// commandDriver is the driver of such a secret while compose-go reads the files, which wants a source that it knows.
-	commandDriver = "skep-command"
+	// commandVariable is the source of such a secret while compose-go reads the files, which wants one that it knows.
+	commandVariable = "=command" // no variable can have this name
 	// commandTime leaves room for a password manager that asks to be unlocked.
 	commandTime = 5 * time.Minute
 )
@@ -33,7 +33,7 @@ const (
 var acceptCommands = sync.OnceFunc(func() {
 	transform.RegisterDefaultValue("secrets.*", func(data any, at tree.Path, _ bool) (any, error) {
 		secret, _ := data.(map[string]any)
-		if _, has := secret[commandField]; !has || secret["driver"] == commandDriver {
+		if _, has := secret[commandField]; !has || secret["environment"] == commandVariable {
 			return data, nil
 		}
 		for _, other := range []string{"file", "environment", "external", "driver"} {
@@ -41,16 +41,16 @@ var acceptCommands = sync.OnceFunc(func() {
 				return nil, fmt.Errorf("%s: %s and %s are mutually exclusive", at, commandField, other)
 			}
 		}
-		secret["driver"] = commandDriver
+		secret["environment"] = commandVariable
 		return secret, nil
 	})
 })
 
-// dropCommandDrivers undoes what acceptCommands has added.
-func dropCommandDrivers(project *types.Project) {
+// dropCommandVariables undoes what acceptCommands has added.
+func dropCommandVariables(project *types.Project) {
 	for key, s := range project.Secrets {
-		if s.Driver == commandDriver {
-			s.Driver = ""
+		if s.Environment == commandVariable {
+			s.Environment = ""
 			project.Secrets[key] = s
 		}
 	}

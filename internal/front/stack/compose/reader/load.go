@@ -156,7 +156,7 @@ func (p *Project) load(ctx context.Context, name string, details types.ConfigDet
 	if err != nil {
 		return nil, err
 	}
-	dropCommandDrivers(project)
+	dropCommandVariables(project)
 	for name, s := range project.Services {
 		s.Ports = p.withoutReplaced(s.Ports)
 		project.Services[name] = s

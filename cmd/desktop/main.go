@@ -1,0 +1,32 @@
+// Command desktop is skep for macOS and Windows: one program with all commands that work on a daemon elsewhere. This
+// package only wires.
+package main
+
+import (
+	"context"
+	"os"
+	"strings"
+
+	_ "github.com/docker/cli/cli/command/stack" // docker's group, which stack.Extend changes
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/front/cli"
+	"github.com/skep-dev/skep/internal/front/cli/builder"
+	"github.com/skep-dev/skep/internal/front/dashboard"
+	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/front/top"
+	"github.com/skep-dev/skep/internal/licenses"
+	"github.com/skep-dev/skep/internal/version"
+)
+
+func main() {
+	build := version.Read()
+	os.Exit(cli.Run(context.Background(), cli.Invocation{
+		Name: cli.NameOf(strings.TrimSuffix(os.Args[0], ".exe")), Args: os.Args[1:],
+		Version: build.Version, Commit: build.Commit, Built: build.Time,
+		Extra:  []func() *cobra.Command{licenses.Command},
+		Stacks: stack.Extend(reader.Read, builder.ForStacks{}),
+		Build:  builder.Command, Dashboard: dashboard.Command(reader.Read), Page: top.Run,
+	}))
+}

@@ -1,0 +1,23 @@
+//go:build unix
+
+package dashboard
+
+import (
+	"os"
+	"os/exec"
+	"runtime"
+	"syscall"
+)
+
+// openBrowser opens a link on the user's desktop, if there is one.
+func openBrowser(link string) {
+	program := "open"
+	if runtime.GOOS != "darwin" {
+		if program = "xdg-open"; os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
+			return
+		}
+	}
+	open := exec.Command(program, link)
+	open.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Ctrl-C is not for the browser
+	_ = open.Start()                                      // the link is there to be clicked
+}

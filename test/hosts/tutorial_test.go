@@ -1,0 +1,205 @@
+package hosts
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// tutorial is the state of a reader of docs/tutorial.md.
+type tutorial struct {
+	blocks   []block // that are left
+	words    *strings.Replacer
+	packages string // flags
+}
+
+// TestTutorial types the tutorial and the guide for CI, against three servers with sshd and without skep.
+func TestTutorial(t *testing.T) {
+	t.Parallel()
+	l := newServers(t, "a", "b", "c")
+	l.inside("c", "ufw allow 22 && ufw --force enable")
+	ca := l.newAuthority("a", 0)
+	r := &tutorial{blocks: blocksOf(t, "docs/tutorial.md")}
+	r.packages, _ = l.publishThis()
+	mirror := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(l.home, "dist"))))
+	defer mirror.Close()
+	l.skep("machine", "create", "nas")
+	url, key := l.startSFTP("nas")
+	r.words = strings.NewReplacer(
+		"node add ", "node add --packages "+mirror.URL+" --key ../release.pub "+ca.flags+" ",
+		"../backup_key", key, "sftp:backup@nas.example.com:/srv/backups", url+t.TempDir(),
+	)
+	writeFile(t, filepath.Join(l.home, "issuer.pem"), string(ca.IssuedPEM))
+	writeFile(t, filepath.Join(l.home, ".curlrc"),
+		fmt.Sprintf("silent\nshow-error\nfail\nnoproxy *\ncacert %s/issuer.pem\nresolve shop.example.com:443:%s\n", l.home, l.ip("a")))
+
+	l.step("refusals", r.refuse)
+	l.step("node add", r.addNodes)
+	l.step("deploy", r.deploy)
+	l.step("CI", deployFromCI)
+	l.step("lost server", r.loseServer)
+}
+
+// next returns the next commands of the tutorial, after it has saved the files before them.
+func (r *tutorial) next(l *laptop) string {
+	for ; r.blocks[0].file != ""; r.blocks = r.blocks[1:] {
+		path := filepath.Join(l.home, "shop", r.blocks[0].file)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			l.t.Fatal(err)
+		}
+		writeFile(l.t, path, r.blocks[0].text)
+	}
+	text := r.blocks[0].text
+	r.blocks = r.blocks[1:]
+	return "cd shop\n" + strings.TrimSpace(r.words.Replace(text))
+}
+
+func (r *tutorial) refuse(l *laptop) {
+	l.sh(`for bad in unsigned forged changed; do cp -rl dist $bad; done
+		rm unsigned/SHA256SUMS.sig
+		sed -i 's/^./0/; 1s/^/\n/' forged/SHA256SUMS
+		for f in changed/*.tar.gz; do rm $f; echo other >$f; done
+		cp ssh_config ssh_config.good`)
+	before := l.traces("a", "b", "c")
+	const all = " ssh://root@a ssh://root@b ssh://root@c"
+	add := "skep node add" + r.packages
+	for _, c := range []struct{ prepare, command, words string }{
+		{"", add + "--key stranger.pub root@a", "is bad: it is made by the key"},
+		{"", add + "--packages unsigned root@a", "the packages are not signed"},
+		{"", add + "--packages forged root@a", "is bad: it is not one of this SHA256SUMS"},
+		{"", add + "--packages changed root@a", "does not have the checksum that was signed"},
+		{"", add + "ssh://root@a ssh://guest@b", "b: guest cannot become root"},
+		{"", add + "ssh://root@a ssh://root@b:23", "Connection refused"},
+		{"", add + "ssh://root@a ssh://deploy@a", "both have the host name a"},
+		{"sed -i 's,/user$,/stranger,' ssh_config", add + all, "Permission denied"},
+		{"sed -i 's,known_hosts$,none,' ssh_config", add + all, "Host key verification failed"},
+		{"ssh root@b iptables -A INPUT -p tcp --dport 2377 -j DROP", add + all, "does not reach port 2377/tcp of b"},
+	} {
+		l.sh(c.prepare)
+		l.fails(c.command, c.words, "Nothing was changed.")
+		l.sh("cp ssh_config.good ssh_config")
+	}
+	l.inside("b", "iptables -F INPUT")
+	l.shows(add+"--dry-run"+all, "open ports in ufw, join")
+	if after := l.traces("a", "b", "c"); after != before {
+		l.t.Errorf("the servers have changed from\n%s\nto\n%s", before, after)
+	}
+}
+
+func (r *tutorial) addNodes(l *laptop) {
+	add := r.next(l)
+	// The connections are lost in the middle of the uploads.
+	l.sh(`cp bin/ssh ssh.good; sed -i '1a case "$*" in *"'"'install_package'"'"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
+	l.fails(add, "has not arrived whole", "Run the same command again")
+	l.sh("cp ssh.good bin/ssh")
+	for _, at := range []string{"is installed", "the swarm is created", "b: has joined", "c: has joined"} {
+		l.interrupt(add, at)
+	}
+	l.shows(add, "The swarm is ready.")
+	l.shows("skep node ls --format '{{.Hostname}} {{.Status}} {{.ManagerStatus}}'", "a Ready Leader\nb Ready Reachable\nc Ready Reachable\n")
+
+	const versions = "skep node inspect -f {{.Version}} a b c; skep service inspect -f {{.Version}} skep-gateway"
+	before := l.traces("a", "b", "c") + l.sh(versions)
+	if out := l.sh(add); strings.Count(out, "nothing\n") != 3 || before != l.traces("a", "b", "c")+l.sh(versions) {
+		l.t.Errorf("a second run has changed something:\n%s", out)
+	}
+}
+
+func (r *tutorial) deploy(l *laptop) {
+	l.load("busybox", "a") // there is no Docker Hub
+	l.load("redis-8.0", "a")
+	l.sh(r.next(l))
+	deploy := r.next(l)
+	l.interrupt(deploy, "Building web on a")
+	l.interrupt(deploy, "Creating service shop_db")
+	l.shows(deploy, "Stack shop serves: 2 services, 4 tasks")
+	l.shows(r.next(l), "Hello, visitor 1\n")
+	l.shows("skep inspect -f {{.HostConfig.LogConfig}} shop_web.1", "max-size:10m")
+
+	first := l.sh("git -C shop rev-parse --short HEAD")
+	l.shows(r.next(l), "Welcome, visitor 2\n", strings.TrimSpace(first)+" ", "web: image")
+	l.sh("for h in a b c; do skep -H ssh://root@$h system prune -af; done")
+	l.shows(deploy, "nothing had to change")
+	l.shows(r.next(l), "Hello, visitor 3\n")
+}
+
+func deployFromCI(l *laptop) {
+	blocks := blocksOf(l.t, "docs/ci.md")
+	typed := strings.NewReplacer("swarm.example.com", l.ip("a"))
+	l.sh(typed.Replace(blocks[0].text))
+	l.sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
+		sed -i 's/^    build: web$/    image: ${IMAGE}\n&\n    environment: [FROM=ci]/' job/compose.yaml`)
+	image := l.sh("skep service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web")
+	job := "export SKEP_TOKEN=$(cat shop-ci/token) IMAGE=" + image + "cd job\n" + strings.TrimSpace(typed.Replace(blocks[1].text))
+	l.shows(job, "Updating service shop_web", "Stack shop serves")
+	l.fails(strings.TrimSuffix(job, "shop")+"bank", "shop-ci")
+	l.fails(strings.Replace(job, "IMAGE="+image, "IMAGE=web\n", 1)+" --build", "building needs the role admin")
+}
+
+func (r *tutorial) loseServer(l *laptop) {
+	if l.tasks("a", "shop_db")[0].node == "a" { // the test's name leads there
+		l.sh("skep volume move shop_data c")
+	}
+	l.shows(r.next(l), "stays with its service")
+	lost := l.running("a", "shop_db", 1)[0].node
+	l.skep("machine", "kill", lost)
+	l.prints("a", "service ps --no-trunc shop_db", "skep backup restore")
+	l.shows(r.next(l), "Down")
+	l.running("a", "shop_web", 3)
+	l.shows(r.next(l), "Hello, visitor 4\n")
+	if len(r.blocks) > 0 {
+		l.t.Errorf("%s was not typed", r.blocks[0].at)
+	}
+}
+
+// TestSwarmUpgrade makes a locked swarm of 1.0.0 through sudo, and upgrades it while a service runs.
+func TestSwarmUpgrade(t *testing.T) {
+	t.Parallel()
+	all := releases(t)
+	old := release(t, all[len(all)-1])
+	l := newServers(t, "a", "b", "c", "d")
+	packages, version := l.publishThis()
+	l.skep("machine", "ssh", "d", "sh", "-c", "ln -s "+skepBin()+" "+skepBin()+"d /usr/local/bin; systemctl restart skep")
+	l.prints("d", "swarm init", "Swarm initialized")
+	for _, name := range []string{"a", "b", "c"} {
+		l.inside(name, old+" install")
+		l.prints(name, "version", "1.0.0")
+	}
+	l.swarm([]string{"a", "b"}, nil)
+	l.do("a", "gateway enable --no-acme")
+	l.do("a", "service create -d --no-resolve-image --name web --mode global skep/whoami")
+	l.fails("skep node add ssh://deploy@a ssh://deploy@c ssh://root@d", "d: it is in another swarm", "Nothing was changed.")
+	l.do("c", "swarm join --token "+l.do("a", "swarm join-token -q worker")+" "+l.ip("a"))
+	l.do("a", "swarm update --autolock")
+	tasks := l.running("a", "web", 3)
+	gateways := l.running("a", "skep-gateway", 3)
+
+	upgrade := "skep swarm upgrade --recipient \"$(cat user.pub)\"" + packages + "ssh://deploy@a ssh://deploy@b"
+	l.fails(upgrade, "node c: its SSH address is not known", "Nothing was changed.")
+	upgrade += " ssh://deploy@c"
+	l.inside("a", ": >/run/skep.broken")
+	l.fails(upgrade, "b: runs skep "+version, "node a: installing", "Job for skep.service failed", "The upgrade has stopped.")
+	l.prints("c", "version -f {{.Server.Version}}", "1.0.0")
+	l.inside("a", "rm /run/skep.broken")
+	l.interrupt(upgrade, "a: runs skep")
+	l.shows(upgrade, "All nodes run skep "+version)
+	l.shows("ls *.age | wc -l", "1\n")
+	l.says(strings.Repeat(version+"\n", 3), "a", "node ls --format {{.EngineVersion}}")
+	if now := l.running("a", "web", 3); !sameTasks(now, tasks) || sameTasks(l.running("a", "skep-gateway", 3), gateways) {
+		l.t.Errorf("the tasks %v have become %v, or the gateways were not replaced", tasks, now)
+	}
+
+	l.do("d", "swarm leave --force")
+	l.shows("skep node add ssh://deploy@a ssh://deploy@d", "d: has joined", "The context skep-a, for ssh://deploy@a")
+	l.shows("skep node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "d Reachable")
+	l.shows("skep swarm upgrade --dry-run"+packages, "nothing")
+}
+
+func sameTasks(a, b []task) bool {
+	return slices.EqualFunc(a, b, func(x, y task) bool { return x.id == y.id })
+}
