@@ -65,6 +65,11 @@ var lines = []line{
 	{text: "CPU time until 100,000 tasks run on 1,000 simulated nodes", name: "scale", figures: []string{"scale-1000-run-cpu"}},
 	{text: "CPU time until 1,000,000 tasks run on 10,000 simulated nodes", name: "scale", figures: []string{"scale-10000-run-cpu"}},
 
+	{text: "Without a registry"},
+	{text: "A changed line until three nodes serve it", name: "deploy", figures: []string{"deploy-changed-line"}},
+	{text: "An image of 100 MB runs on a second node", name: "deploy", figures: []string{"deploy-second-node"}},
+	{text: "The first of ten nodes sends it", name: "deploy", figures: []string{"deploy-first-holder-sends"}},
+
 	{text: "A volume of 1 GB"},
 	{text: "Moved to another worker, until its service runs there", name: "data", figures: []string{"data-move"}},
 	{text: "The service is away in a move while 1 % of the files change", name: "data", figures: []string{"data-away"}},
@@ -110,7 +115,8 @@ var lines = []line{
 // runsInTable are the runs of each measurement for the table. All together take about 40 minutes.
 var runsInTable = map[string]int{
 	"container-start": 11, "pulls": 3, "lists": 5, "builds": 3, "commands": 10, "restart": 5, "replicas": 3, "rest": 3,
-	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3, // and one of the others
+	"serving": 5, "name": 5, "large-lists": 5, "writes": 3, "etcd": 2, "throughput": 3, "dashboard": 3, "gateway": 3, "data": 3,
+	"deploy": 5, // and one of the others
 }
 
 // table runs all measurements of lines and prints them. One that fails is left out of the table.

@@ -1,11 +1,5 @@
 package cluster
 
-import (
-	"github.com/distribution/reference"
-	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
-)
-
 // KindImages is the kind of the streams by which the leader sends an ImageRequest to a node.
 const KindImages = "images"
 
@@ -66,33 +60,3 @@ type ImageAnswer struct {
 
 // ImagePeer is a node that serves images.
 type ImagePeer struct{ NodeID, Hostname, Addr string }
-
-// ImagesOf returns the images that the tasks of a spec need, in their full form. spec may be nil.
-func ImagesOf(spec *swarm.ServiceSpec) (refs []string) {
-	if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
-		return nil
-	}
-	c := spec.TaskTemplate.ContainerSpec
-	add := func(image string) {
-		if ref := FullImageRef(image); ref != "" {
-			refs = append(refs, ref)
-		}
-	}
-	add(c.Image)
-	for _, m := range c.Mounts {
-		if m.Type == mount.TypeImage {
-			add(m.Source)
-		}
-	}
-	return refs
-}
-
-// FullImageRef returns a reference with its registry and either a digest or a tag. It returns "" for an id or an
-// invalid reference.
-func FullImageRef(image string) string {
-	named, err := reference.ParseDockerRef(image)
-	if err != nil || reference.FamiliarName(named) == "sha256" {
-		return ""
-	}
-	return named.String()
-}

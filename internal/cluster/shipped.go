@@ -14,8 +14,3 @@ func OwnBuild(ref string) string {
 	}
 	return ref
 }
-
-// IsShipped reports whether a reference in its full form is that of an image which every node has of its own.
-func IsShipped(ref string) bool {
-	return ref == FullImageRef(ShippedImage) || ref == FullImageRef(GatewayImage)
-}

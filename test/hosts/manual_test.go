@@ -20,7 +20,7 @@ func TestManual(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "host")
 	dir := t.TempDir()
-	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/operations.md"} {
+	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/deploying.md", "docs/operations.md"} {
 		blocks := blocksOf(t, page)
 		if len(blocks) == 0 {
 			t.Errorf("%s has no commands", page)

@@ -166,14 +166,12 @@ func TestSwarmUpgrade(t *testing.T) {
 	packages, version := l.publishThis()
 	l.skep("machine", "ssh", "d", "sh", "-c", "ln -s "+skepBin()+" "+skepBin()+"d /usr/local/bin; systemctl restart skep")
 	l.prints("d", "swarm init", "Swarm initialized")
-	for _, name := range []string{"a", "b", "c"} {
-		l.inside(name, old+" install")
-		l.prints(name, "version", "1.0.0")
-	}
-	l.swarm([]string{"a", "b"}, nil)
+	l.shows("skep node add --role manager"+l.publish("old", "1.0.0", old, old)+"ssh://deploy@a ssh://deploy@b", "The swarm is ready.")
+	l.inside("c", old+" install")
+	l.prints("c", "version", "1.0.0")
 	l.do("a", "gateway enable --no-acme")
 	l.do("a", "service create -d --no-resolve-image --name web --mode global skep/whoami")
-	l.fails("skep node add ssh://deploy@a ssh://deploy@c ssh://root@d", "d: it is in another swarm", "Nothing was changed.")
+	l.fails("skep node add ssh://deploy@c ssh://root@d", "d: it is in another swarm", "Nothing was changed.")
 	l.do("c", "swarm join --token "+l.do("a", "swarm join-token -q worker")+" "+l.ip("a"))
 	l.do("a", "swarm update --autolock")
 	tasks := l.running("a", "web", 3)
@@ -195,7 +193,7 @@ func TestSwarmUpgrade(t *testing.T) {
 	}
 
 	l.do("d", "swarm leave --force")
-	l.shows("skep node add ssh://deploy@a ssh://deploy@d", "d: has joined", "The context skep-a, for ssh://deploy@a")
+	l.shows("skep node add ssh://deploy@d", "d: has joined")
 	l.shows("skep node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "d Reachable")
 	l.shows("skep swarm upgrade --dry-run"+packages, "nothing")
 }

@@ -143,8 +143,12 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 		problems = slices.DeleteFunc(problems, func(f finding) bool { return f.Level == "ok" })
 		broken := slices.ContainsFunc(problems, func(f finding) bool { return f.Level == "error" })
 		if broken && try < doctorTries {
-			time.Sleep(doctorPause)
-			continue
+			select {
+			case <-time.After(doctorPause):
+				continue
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
 		}
 		if err := printFindings(docker.Out(), problems, "table"); err != nil || broken {
 			return errors.Join(err, errors.New("the hosts are in the swarm, but something does not work: mend it, and run the command again"))

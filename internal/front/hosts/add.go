@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+	"golang.org/x/mod/semver"
 
 	"github.com/skep-dev/skep/internal/labels"
 )
@@ -109,7 +109,15 @@ func (a *adder) plan(ctx context.Context) error {
 		}
 	}
 	if a.manager == nil {
-		a.notes = append(a.notes, "The new swarm keeps data with its service, and rotates the logs of tasks.")
+		version := a.members[0].version
+		if a.members[0].install != "" {
+			version = a.release.version
+		}
+		note := "The new swarm keeps data with its service, and rotates the logs of tasks."
+		if !keepsData(version) {
+			note = "skep " + version + " does not keep data with its service. After an upgrade, run `skep swarm update --keep-data`."
+		}
+		a.notes = append(a.notes, note)
 		if !isPrivate(a.members[0].addr) && !a.hasUnderlay() {
 			a.notes = append(a.notes, "The addresses are public, and containers talk without encryption. To encrypt all, add --underlay wireguard.")
 		}
@@ -252,9 +260,15 @@ func (a *adder) apply(ctx context.Context) error {
 
 const listenAddr = "0.0.0.0:" + clusterPort
 
+// keepsData reports whether a version of skep can keep data with its service.
+func keepsData(version string) bool { return semver.Compare("v"+version, "v1.1.0") >= 0 }
+
 // create creates the swarm. The safe defaults are part of the same request, so that no interruption loses them.
 func (a *adder) create(ctx context.Context, m *member) error {
-	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{labels.KeepData: "true"}}}
+	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{}}}
+	if keepsData(m.version) {
+		spec.Labels[labels.KeepData] = "true"
+	}
 	spec.TaskDefaults.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "10m", "max-file": "3"}}
 	if a.Underlay != "" {
 		spec.Labels[labels.Underlay] = a.Underlay
@@ -264,19 +278,22 @@ func (a *adder) create(ctx context.Context, m *member) error {
 	}
 	a.say("%s: the swarm is created", m)
 	a.manager = m.api
-	return errors.Join(m.askDaemon(ctx), a.readSwarm(ctx))
+	return m.askDaemon(ctx)
 }
 
 // join has a host join unless it has, and waits until its node is ready.
 func (a *adder) join(ctx context.Context, m *member) error {
 	joins := m.swarm.NodeID == ""
 	if joins {
+		if err := a.readSwarm(ctx); err != nil { // it has got managers meanwhile
+			return err
+		}
 		opts := client.SwarmJoinOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), JoinToken: a.swarm.JoinTokens.Worker}
 		if m.manager {
 			opts.JoinToken = a.swarm.JoinTokens.Manager
 		}
 		for _, n := range a.nodes {
-			if _, _, err := net.SplitHostPort(cmp.Or(n.ManagerStatus, &swarm.ManagerStatus{}).Addr); err == nil && checkReady(&n) == nil {
+			if n.ManagerStatus != nil && checkReady(&n) == nil {
 				opts.RemoteAddrs = append(opts.RemoteAddrs, n.ManagerStatus.Addr)
 			}
 		}

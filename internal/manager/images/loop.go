@@ -63,7 +63,8 @@ func (t *Tracker) pass(ctx context.Context, v store.View, refs []string) time.Du
 	if len(refs) == 0 {
 		return 0
 	}
-	for _, s := range plan(v.Nodes(), t.survey(ctx, v.Nodes(), refs, passSurvey)) {
+	uses := func(node, ref string) bool { return usesImage(v, node, ref) }
+	for _, s := range plan(v.Nodes(), t.survey(ctx, v.Nodes(), refs, passSurvey), uses) {
 		if err := t.copy(ctx, s); err != nil && ctx.Err() == nil {
 			failed[s.ref] = err.Error()
 		}

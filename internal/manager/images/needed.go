@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -29,10 +30,10 @@ func (n *needs) list(v store.View) []string {
 		}
 	}
 	for _, s := range v.Services() {
-		add(cluster.ImagesOf(s.Spec))
-		add(cluster.ImagesOf(s.Previous))
+		add(imageref.Of(s.Spec))
+		add(imageref.Of(s.Previous))
 		if s.Hook.Before() {
-			add(cluster.ImagesOf(s.Hook.Next))
+			add(imageref.Of(s.Hook.Next))
 		}
 	}
 	n.mu.Lock()
@@ -62,7 +63,7 @@ func revisionImages(data []byte) (refs []string) {
 	}
 	_ = json.Unmarshal(data, &revision) // a config that is no revision needs no images
 	for _, s := range revision.Stack.Services {
-		refs = append(refs, cluster.ImagesOf(s.Spec)...)
+		refs = append(refs, imageref.Of(s.Spec)...)
 	}
 	return refs
 }
@@ -86,14 +87,14 @@ func digestOf(ref string) string {
 // to the node.
 func usesImage(v store.View, nodeID, ref string) bool {
 	for _, t := range v.TasksOn(nodeID) {
-		if of := v.SpecOf(t.ServiceID, t.SpecVersion); t.Active() && of != nil && slices.Contains(cluster.ImagesOf(of.Spec), ref) {
+		if of := v.SpecOf(t.ServiceID, t.SpecVersion); t.Active() && of != nil && slices.Contains(imageref.Of(of.Spec), ref) {
 			return true
 		}
 	}
 	return slices.ContainsFunc(store.Transfers.List(v), func(t *cluster.Transfer) bool {
 		return t.To == nodeID && !t.Ended() && slices.ContainsFunc(t.Services, func(id string) bool {
 			s := v.Service(id)
-			return s != nil && slices.Contains(cluster.ImagesOf(s.Spec), ref)
+			return s != nil && slices.Contains(imageref.Of(s.Spec), ref)
 		})
 	})
 }

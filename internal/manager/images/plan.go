@@ -20,8 +20,9 @@ type shortage struct {
 	candidates    []*cluster.Node // the nodes that could take a copy, the best first
 }
 
-// plan returns the images without a registry that need a further copy. held has the nodes that have answered.
-func plan(nodes []*cluster.Node, held holdings) (short []shortage) {
+// plan returns the images without a registry that need a further copy. held has the nodes that have answered. Nodes for
+// which uses is true come first, since they are fetching the image anyway.
+func plan(nodes []*cluster.Node, held holdings, uses func(nodeID, ref string) bool) (short []shortage) {
 	type key struct{ ref, platform string }
 	holders, local := map[key][]string{}, map[string]bool{}
 	for node, list := range held {
@@ -42,7 +43,9 @@ func plan(nodes []*cluster.Node, held holdings) (short []shortage) {
 			_, answered := held[n.ID]
 			return !answered || slices.Contains(have, n.ID)
 		})
-		slices.SortStableFunc(others, func(a, b *cluster.Node) int { return cmp.Compare(rank(a), rank(b)) })
+		slices.SortStableFunc(others, func(a, b *cluster.Node) int {
+			return cmp.Compare(rank(a, uses(a.ID, k.ref)), rank(b, uses(b.ID, k.ref)))
+		})
 		if len(others) > 0 {
 			short = append(short, shortage{k.ref, k.platform, others})
 		}
@@ -51,14 +54,16 @@ func plan(nodes []*cluster.Node, held holdings) (short []shortage) {
 }
 
 // rank orders the nodes for a copy. Managers stay longest in a swarm, and drained nodes may be about to leave.
-func rank(n *cluster.Node) int {
+func rank(n *cluster.Node, uses bool) int {
 	switch {
-	case n.Manager != nil:
+	case uses:
 		return 0
-	case !n.Draining():
+	case n.Manager != nil:
 		return 1
+	case !n.Draining():
+		return 2
 	}
-	return 2
+	return 3
 }
 
 // newest returns the image whose tag was set last, or zero.

@@ -28,14 +28,14 @@ func TestOnlyImagesWithoutARegistryGetASecondCopy(t *testing.T) {
 		},
 	}
 	var got []string
-	for _, s := range plan(nodes, held) {
+	for _, s := range plan(nodes, held, func(node, ref string) bool { return node == "worker" && ref == "built" }) {
 		line := s.ref + " " + s.platform
 		for _, n := range s.candidates {
 			line += " " + n.ID
 		}
 		got = append(got, line)
 	}
-	want := []string{"both linux/arm64 manager worker drained", "built linux/amd64 manager worker drained"}
+	want := []string{"both linux/arm64 manager worker drained", "built linux/amd64 worker manager drained"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -147,7 +148,7 @@ func (t *Tracker) source(ctx context.Context, caller string, q cluster.ImageQuer
 		if a.Image = t.find(ctx, q.Ref); a.Image.Digest == "" {
 			return a, nil
 		}
-		pinned = cluster.FullImageRef(q.Ref + "@" + a.Image.Digest)
+		pinned = imageref.Full(q.Ref + "@" + a.Image.Digest)
 	}
 	held := t.locate(ctx, pinned)
 	if a.Image.Digest == "" {

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/datacall"
+	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -56,7 +56,7 @@ func (s *Server) pull(ctx context.Context, ref, header string) (err error) {
 // means the image, and otherwise its id.
 func (s *Server) savedName(ctx context.Context, ref string) string {
 	tag, digest, pinned := strings.Cut(ref, "@")
-	if tag = cluster.FullImageRef(tag); !pinned {
+	if tag = imageref.Full(tag); !pinned {
 		return ref
 	}
 	if id, err := s.Images.ID(ctx, tag); err == nil && id == digest {

@@ -45,7 +45,7 @@ func (s *Store) tag(ctx context.Context, ref, name string) (found, error) {
 	if err != nil {
 		return f, err
 	}
-	return f, s.setNameLocked(ctx, name, f.target)
+	return f, s.setRecord(ctx, images.Image{Name: name, Target: f.target})
 }
 
 // parseTarget parses a new name for an image.
@@ -70,11 +70,6 @@ func (s *Store) setName(ctx context.Context, name string, target ocispec.Descrip
 		return err
 	}
 	defer s.nameLock.Unlock()
-	return s.setNameLocked(ctx, name, target)
-}
-
-// setNameLocked is setName for callers that hold nameLock.
-func (s *Store) setNameLocked(ctx context.Context, name string, target ocispec.Descriptor) error {
 	return s.setRecord(ctx, images.Image{Name: name, Target: target})
 }
 

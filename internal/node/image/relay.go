@@ -28,16 +28,16 @@ const (
 
 // CopyBlob writes a blob of an image from an offset. While the image is being fetched, it writes the bytes as they arrive,
 // before their digest is checked. If the image has no such blob, the error is errdefs.ErrNotFound.
-func (s *Store) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Digest, offset int64) error {
-	ctx = s.space(ctx)
+func (x Exchange) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Digest, offset int64) error {
+	ctx = x.store.space(ctx)
 	buf := make([]byte, relayBuffer)
 	belongs := false
 	for began := time.Now(); ; {
-		arriving := s.isFetching(id) // before the store is read, so that the end of a fetch is not missed
-		belongs = belongs || (arriving || s.hasRecord(ctx, id)) && s.blobs.refersTo(ctx, id, blob)
+		arriving := x.isFetching(id) // before the store is read, so that the end of a fetch is not missed
+		belongs = belongs || (arriving || x.hasRecord(ctx, id)) && x.store.blobs.refersTo(ctx, id, blob)
 		var partial int64
 		if belongs {
-			whole, err := s.client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: blob})
+			whole, err := x.store.client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: blob})
 			if err == nil {
 				defer whole.Close()
 				_, err = io.CopyBuffer(w, io.NewSectionReader(whole, offset, max(whole.Size()-offset, 0)), buf)
@@ -46,7 +46,7 @@ func (s *Store) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Diges
 			if !errdefs.IsNotFound(err) {
 				return err
 			}
-			if partial, err = s.copyPartial(w, blob, offset, buf); err != nil {
+			if partial, err = x.copyPartial(w, blob, offset, buf); err != nil {
 				return err
 			}
 		}
@@ -64,27 +64,27 @@ func (s *Store) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Diges
 	}
 }
 
-func (s *Store) isFetching(id digest.Digest) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.fetching[id] != nil
+func (x Exchange) isFetching(id digest.Digest) bool {
+	x.store.mu.Lock()
+	defer x.store.mu.Unlock()
+	return x.store.fetching[id] != nil
 }
 
-func (s *Store) hasRecord(ctx context.Context, id digest.Digest) bool {
-	records, err := s.client.ImageService().List(ctx, "target.digest=="+id.String())
+func (x Exchange) hasRecord(ctx context.Context, id digest.Digest) bool {
+	records, err := x.store.client.ImageService().List(ctx, "target.digest=="+id.String())
 	return err == nil && len(records) > 0
 }
 
 // copyPartial writes what has arrived of a blob. containerd has no call for that, so it reads the files of the local
 // content store: a directory for each write, with its reference in "ref" and its bytes in "data".
-func (s *Store) copyPartial(w io.Writer, blob digest.Digest, offset int64, buf []byte) (int64, error) {
-	writes, _ := os.ReadDir(s.ingestDir) // without them, the blob is sent when it is complete
+func (x Exchange) copyPartial(w io.Writer, blob digest.Digest, offset int64, buf []byte) (int64, error) {
+	writes, _ := os.ReadDir(x.store.ingestDir) // without them, the blob is sent when it is complete
 	for _, dir := range writes {
-		ref, err := os.ReadFile(filepath.Join(s.ingestDir, dir.Name(), "ref"))
+		ref, err := os.ReadFile(filepath.Join(x.store.ingestDir, dir.Name(), "ref"))
 		if err != nil || !strings.HasSuffix(string(ref), "-"+blob.String()) {
 			continue
 		}
-		data, err := os.Open(filepath.Join(s.ingestDir, dir.Name(), "data"))
+		data, err := os.Open(filepath.Join(x.store.ingestDir, dir.Name(), "data"))
 		if err != nil {
 			continue // it has been committed
 		}

@@ -190,7 +190,7 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 	report := image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
 	var errs []error
 	candidates := slices.DeleteFunc(sorted(entries), func(e *entry) bool { return !unused(e) })
-	needed := s.neededBySwarm(ctx, candidates)
+	needed := NewExchange(s).neededBySwarm(ctx, candidates)
 	for _, e := range candidates {
 		if needed[e.id] {
 			continue

@@ -30,6 +30,12 @@ func (e *entry) pulled(repository reference.Named) bool {
 	})
 }
 
+// Exchange is the part of a Store that takes images from other nodes and gives them to others.
+type Exchange struct{ store *Store }
+
+// NewExchange returns the Exchange of a Store.
+func NewExchange(s *Store) Exchange { return Exchange{s} }
+
 // Holding describes an image of this host for other nodes.
 type Holding struct {
 	Ref       string
@@ -41,8 +47,8 @@ type Holding struct {
 
 // Holdings returns those of the images that this host has. A digest is found under any name. Tags that have come from
 // other nodes, and the images that ship with the daemon, do not count.
-func (s *Store) Holdings(ctx context.Context, refs []string) (held []Holding, err error) {
-	all, err := s.index.entries(s.space(ctx))
+func (x Exchange) Holdings(ctx context.Context, refs []string) (held []Holding, err error) {
+	all, err := x.store.index.entries(x.store.space(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +62,7 @@ func (s *Store) Holdings(ctx context.Context, refs []string) (held []Holding, er
 	}
 	for _, ref := range refs {
 		named, err := reference.ParseDockerRef(ref)
-		if err != nil || slices.Contains(s.bundled, reference.FamiliarName(named)+":latest") {
+		if err != nil || slices.Contains(x.store.bundled, reference.FamiliarName(named)+":latest") {
 			continue
 		}
 		tag := tags[named.String()]
@@ -83,18 +89,18 @@ func (s *Store) Holdings(ctx context.Context, refs []string) (held []Holding, er
 
 // Adopt makes an image that this host has under another name, or under none, available by a reference with its digest.
 // It reports whether the host has it.
-func (s *Store) Adopt(ctx context.Context, ref reference.Canonical) (bool, error) {
-	ctx = s.space(ctx)
-	if err := s.nameLock.LockContext(ctx); err != nil {
+func (x Exchange) Adopt(ctx context.Context, ref reference.Canonical) (bool, error) {
+	ctx = x.store.space(ctx)
+	if err := x.store.nameLock.LockContext(ctx); err != nil {
 		return false, err
 	}
-	defer s.nameLock.Unlock()
-	all, err := s.index.entries(ctx)
+	defer x.store.nameLock.Unlock()
+	all, err := x.store.index.entries(ctx)
 	e := all[ref.Digest()]
 	if e == nil || !e.complete || !platforms.Default().Match(*e.desc.Platform) || e.pulled(ref) {
 		return false, err
 	}
-	return true, s.setRecord(ctx, images.Image{Name: ref.Name() + "@" + e.id.String(), Target: e.target, Labels: sharedLabels()})
+	return true, x.store.setRecord(ctx, images.Image{Name: ref.Name() + "@" + e.id.String(), Target: e.target, Labels: sharedLabels()})
 }
 
 func sharedLabels() map[string]string { return map[string]string{labelShared: "true"} }
@@ -110,22 +116,22 @@ type Shared struct {
 
 // Receive fetches an image from other nodes. Until it returns, CopyBlob passes on what has arrived. It calls attempts,
 // which calls try for one source after another; each continues where the last one has stopped.
-func (s *Store) Receive(ctx context.Context, img Shared, progress Progress, attempts func(try func(BlobSource) error) error) error {
-	ctx = s.space(ctx)
+func (x Exchange) Receive(ctx context.Context, img Shared, progress Progress, attempts func(try func(BlobSource) error) error) error {
+	ctx = x.store.space(ctx)
 	if err := img.Digest.Validate(); err != nil {
 		return errs.Invalidf("digest %q: %v", img.Digest, err)
 	}
-	if err := checkReplace(ctx, s, img.Name, img.Digest); err != nil {
+	if err := checkReplace(ctx, x.store, img.Name, img.Digest); err != nil {
 		return err
 	}
 	progress, stop := serialize(progress)
 	defer stop()
-	release, err := s.lockTarget(ctx, img.Digest, progress)
+	release, err := x.store.lockTarget(ctx, img.Digest, progress)
 	if err != nil {
 		return err
 	}
 	defer release()
-	ctx, done, err := s.client.WithLease(ctx) // keeps partial layers between the attempts
+	ctx, done, err := x.store.client.WithLease(ctx) // keeps partial layers between the attempts
 	if err != nil {
 		return err
 	}
@@ -135,50 +141,50 @@ func (s *Store) Receive(ctx context.Context, img Shared, progress Progress, atte
 		if target, err = fetchTarget(ctx, from, img.Digest); err != nil {
 			return err
 		}
-		return s.receive(ctx, img, sourceResolver{from: from, target: target}, progress)
+		return x.receive(ctx, img, sourceResolver{from: from, target: target}, progress)
 	})
 	if err != nil {
 		return err
 	}
 	if isTagged(img.Name) {
-		if err := s.nameLock.LockContext(ctx); err != nil {
+		if err := x.store.nameLock.LockContext(ctx); err != nil {
 			return err
 		}
-		defer s.nameLock.Unlock()
-		if err := s.setRecord(ctx, images.Image{Name: img.Name.String(), Target: target, Labels: sharedLabels()}); err != nil {
+		defer x.store.nameLock.Unlock()
+		if err := x.store.setRecord(ctx, images.Image{Name: img.Name.String(), Target: target, Labels: sharedLabels()}); err != nil {
 			return err
 		}
 	}
-	s.event(events.ActionPull, reference.FamiliarString(img.Name), reference.FamiliarName(img.Name), nil)
+	x.store.event(events.ActionPull, reference.FamiliarString(img.Name), reference.FamiliarName(img.Name), nil)
 	return nil
 }
 
 // receive is one attempt of Receive.
-func (s *Store) receive(ctx context.Context, img Shared, from sourceResolver, progress Progress) error {
+func (x Exchange) receive(ctx context.Context, img Shared, from sourceResolver, progress Progress) error {
 	name := img.Name.Name() + "@" + img.Digest.String()
 	var opts []containerd.RemoteOpt
 	if img.Local {
 		opts = append(opts, containerd.WithPullLabels(sharedLabels()))
 	}
 	if img.Platform == nil {
-		_, err := s.fetch(ctx, from, name, from.target, platforms.Default(), progress, opts...)
+		_, err := x.store.fetch(ctx, from, name, from.target, platforms.Default(), progress, opts...)
 		return err
 	}
-	defer s.index.invalidate(img.Digest)
-	_, err := s.client.Fetch(ctx, name, append(opts, containerd.WithResolver(from),
-		containerd.WithPlatformMatcher(platforms.OnlyStrict(*img.Platform)), containerd.WithMaxConcurrentDownloads(s.downloads),
-		containerd.WithImageHandlerWrapper(newPullProgress(s, nil).wrap))...)
+	defer x.store.index.invalidate(img.Digest)
+	_, err := x.store.client.Fetch(ctx, name, append(opts, containerd.WithResolver(from),
+		containerd.WithPlatformMatcher(platforms.OnlyStrict(*img.Platform)), containerd.WithMaxConcurrentDownloads(x.store.downloads),
+		containerd.WithImageHandlerWrapper(newPullProgress(x.store, nil).wrap))...)
 	return err
 }
 
 // neededBySwarm returns those of the images that the swarm needs and cannot pull again. If the swarm does not answer, these
 // are all that no registry is known to have.
-func (s *Store) neededBySwarm(ctx context.Context, unused []*entry) map[digest.Digest]bool {
+func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest.Digest]bool {
 	var refs []string
 	ids := map[string]digest.Digest{}
 	for _, e := range unused {
 		names := e.refs()
-		if s.needed == nil || len(names) > 0 && !slices.ContainsFunc(names, func(n reference.Named) bool { return !e.pulled(n) }) {
+		if x.store.needed == nil || len(names) > 0 && !slices.ContainsFunc(names, func(n reference.Named) bool { return !e.pulled(n) }) {
 			continue
 		}
 		refs, ids[e.id.String()] = append(refs, e.id.String()), e.id
@@ -189,9 +195,9 @@ func (s *Store) neededBySwarm(ctx context.Context, unused []*entry) map[digest.D
 	if len(refs) == 0 {
 		return nil
 	}
-	needed, err := s.needed(ctx, refs)
+	needed, err := x.store.needed(ctx, refs)
 	if err != nil {
-		s.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
+		x.store.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
 		needed = refs
 	}
 	keep := map[digest.Digest]bool{}

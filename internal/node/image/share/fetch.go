@@ -16,6 +16,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -32,14 +33,14 @@ var errSlow = errors.New("the registry is slow")
 // Pull gets the image of a task: from this host's own store, from another node or from its registry.
 func (s *Service) Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error {
 	fromRegistry := func(ctx context.Context) error { return s.Images.Pull(ctx, ref, nil, auth, progress) }
-	f := fetch{Service: s, ref: cluster.FullImageRef(ref), progress: progress}
-	if f.ref == "" || cluster.IsShipped(f.ref) {
+	f := fetch{Service: s, ref: imageref.Full(ref), progress: progress}
+	if f.ref == "" || imageref.IsShipped(f.ref) {
 		return fromRegistry(ctx)
 	}
-	named, _ := reference.ParseNormalizedNamed(f.ref) // FullImageRef has checked it
+	named, _ := reference.ParseNormalizedNamed(f.ref) // Full has checked it
 	byDigest, pinned := named.(reference.Canonical)
 	if pinned {
-		if adopted, err := s.Images.Adopt(ctx, byDigest); adopted || err != nil {
+		if adopted, err := s.exchange.Adopt(ctx, byDigest); adopted || err != nil {
 			return err
 		}
 	} else if own, err := s.held(ctx, f.ref); len(own) > 0 || err != nil { // only the registry may replace this host's tag
@@ -123,7 +124,7 @@ func (f fetch) fromPeers(ctx context.Context, first cluster.ImageAnswer) error {
 	}
 	id := digest.Digest(first.Image.Digest)
 	img := image.Shared{Name: named, Digest: id, Local: first.Image.Local, Platform: f.platform}
-	return f.Images.Receive(ctx, img, f.progress, func(try func(image.BlobSource) error) error {
+	return f.exchange.Receive(ctx, img, f.progress, func(try func(image.BlobSource) error) error {
 		return f.trySources(ctx, first, try)
 	})
 }

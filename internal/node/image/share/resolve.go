@@ -11,6 +11,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/imageref"
 )
 
 // Digest returns the image that a service of this manager would run: one that was built or loaded on a manager, or else
@@ -43,7 +44,7 @@ func (s *Service) Rebuilt(ctx context.Context, ref string) string {
 
 // findLocal returns an image of the swarm that no registry is known to have, or zero.
 func (s *Service) findLocal(ctx context.Context, ref string) cluster.HeldImage {
-	if ref = cluster.FullImageRef(ref); ref == "" || cluster.IsShipped(ref) {
+	if ref = imageref.Full(ref); ref == "" || imageref.IsShipped(ref) {
 		return cluster.HeldImage{}
 	}
 	answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageFind, Ref: ref})

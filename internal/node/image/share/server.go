@@ -70,7 +70,7 @@ func (s *Service) serveBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out := &flusher{w: w, control: http.NewResponseController(w)}
-	err = s.Images.CopyBlob(r.Context(), out, id, blob, int64(offset))
+	err = s.exchange.CopyBlob(r.Context(), out, id, blob, int64(offset))
 	s.Log.Debug("blob sent", "node", node, "blob", blob, "bytes", out.written, "err", err)
 	switch {
 	case err == nil:

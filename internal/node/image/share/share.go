@@ -35,13 +35,17 @@ type Config struct {
 // Service is this node's part in sharing images.
 type Service struct {
 	Config
+	exchange image.Exchange
 	listener *listener
 	conns    limits.ConnLimit
 }
 
 // New returns a Service. Run serves other nodes.
 func New(cfg Config) *Service {
-	return &Service{Config: cfg, listener: newListener(), conns: limits.ConnLimit{Max: maxConns, PerClient: maxConnsOfNode}}
+	return &Service{
+		Config: cfg, exchange: image.NewExchange(cfg.Images), listener: newListener(),
+		conns: limits.ConnLimit{Max: maxConns, PerClient: maxConnsOfNode},
+	}
 }
 
 func (s *Service) ask(ctx context.Context, q cluster.ImageQuery) (cluster.ImageAnswer, error) {
@@ -79,7 +83,7 @@ func (s *Service) Answer(ctx context.Context, decode func(any) error, send func(
 
 // held returns those of the images that this host has.
 func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.HeldImage, err error) {
-	all, err := s.Images.Holdings(ctx, refs)
+	all, err := s.exchange.Holdings(ctx, refs)
 	for _, h := range all {
 		held := cluster.HeldImage{
 			Ref: h.Ref, Digest: h.Target.Digest.String(), MediaType: h.Target.MediaType, Size: h.Target.Size,

@@ -360,7 +360,7 @@ func TestFieldsThatASwarmCannotHonour(t *testing.T) {
 services:
   a:
     image: busybox
-    build: .
+    build: {context: ., privileged: true}
     container_name: foo
     privileged: true
     links: [b, nobody]
@@ -373,11 +373,10 @@ services:
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "ignored", p.Ignored, strings.Fields("services.a.build services.a.container_name services.a.links services.a.privileged services.b.devices services.b.network_mode services.b.shm_size"))
+	equal(t, "ignored", p.Ignored, strings.Fields("services.a.build.privileged services.a.container_name services.a.links services.a.privileged services.b.devices services.b.network_mode services.b.shm_size"))
 	equal(t, "published at", service(t, s, "a").Spec.Labels["skep.publish.address"], "127.0.0.1:80/tcp")
 	equal(t, "network", service(t, s, "b").Spec.TaskTemplate.Networks[0].Target, "app_default")
 	equal(t, "host", service(t, read1(t, "services: {a: {image: b, network_mode: host}}"), "a").Spec.TaskTemplate.Networks, []swarm.NetworkAttachmentConfig{{Target: "host"}})
-	refused(t, "services: {a: {build: .}}", "no image specified; a swarm does not build")
 	refused(t, "services: {a: {image: b, bogus: 1}}", "services.a Additional property bogus is not allowed")
 	refused(t, "services: {a: {command: ls}}", "invalid image reference for service a: no image specified")
 	refused(t, "services: {a: {image: b, deploy: {replicas: many}}}", `services.a.deploy.replicas has a value of the wrong type: "many"`)

@@ -1,0 +1,205 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+const (
+	sharedSize    = 100_000_000
+	localRegistry = "127.0.0.1:5000"
+	sharingNodes  = 10
+)
+
+// deploy measures the way of an image to the nodes, without a registry and with one.
+func deploy(ctx context.Context, b *bench) error {
+	dir, err := os.MkdirTemp("", "skep-bench-deploy-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if err := b.swarms(ctx, 3, 1); err != nil {
+		return err
+	}
+	for _, s := range b.sides() {
+		if err := s.startRegistries(ctx, filepath.Join(dir, filepath.Base(s.root))); err != nil {
+			return err
+		}
+	}
+	if err := b.changedLines(ctx, dir); err != nil {
+		return err
+	}
+	if err := b.secondNode(ctx, dir); err != nil {
+		return err
+	}
+	if err := b.clear(); err != nil {
+		return err
+	}
+	return b.manyNodes(ctx, dir)
+}
+
+// startRegistries starts Debian's docker-registry at the loopback address of each host, all with one directory. So no
+// daemon needs a setting for it, and its data crosses no network.
+func (s *side) startRegistries(ctx context.Context, dir string) error {
+	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", dir, localRegistry)
+	if err := os.WriteFile(dir+".yml", []byte(config), 0o600); err != nil {
+		return err
+	}
+	for _, h := range s.hosts {
+		if _, err := h.inside("sh", "-c", `setsid docker-registry serve "$0" >/dev/null 2>&1 &`, dir+".yml"); err != nil {
+			return err
+		}
+		if err := await(ctx, "the registry", 50*time.Millisecond, func() (bool, error) {
+			_, err := h.inside("curl", "-fs", "--noproxy", "*", "http://"+localRegistry+"/v2/")
+			return err == nil, nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const pageStack = `
+services:
+  web:
+    %s
+    ports: [{target: 80, published: 8080, mode: host}]
+    deploy: {mode: global}
+`
+
+// changedLines measures from a changed page until all three nodes serve it. skep deploys, and Docker builds, pushes and deploys.
+func (b *bench) changedLines(ctx context.Context, dir string) error {
+	version := 0
+	change := func(s *side) (seconds float64, err error) {
+		version++
+		source, file, page := filepath.Join(dir, "web"), filepath.Join(dir, "compose.yaml"), strconv.Itoa(version)
+		image := localRegistry + "/web:" + page
+		how, commands := "build: web", [][]string{{"stack", "deploy", "--detach", "-c", file, "shop"}}
+		if s.daemon != "" {
+			how, commands = "image: "+image, append([][]string{{"build", "-t", image, source}, {"push", image}}, commands...)
+		}
+		dockerfile := "FROM " + imageName + "\nCOPY index.html /www/\nCMD [\"busybox\", \"httpd\", \"-f\", \"-h\", \"/www\"]\n"
+		if err := errors.Join(os.MkdirAll(source, 0o755), os.WriteFile(file, fmt.Appendf(nil, pageStack, how), 0o644),
+			os.WriteFile(filepath.Join(source, "Dockerfile"), []byte(dockerfile), 0o644),
+			os.WriteFile(filepath.Join(source, "index.html"), []byte(page), 0o644)); err != nil {
+			return 0, err
+		}
+		began := time.Now()
+		for _, args := range commands {
+			if _, err := s.runCLI(ctx, s.hosts[0], args...); err != nil {
+				return 0, err
+			}
+		}
+		for _, h := range s.hosts {
+			if err := h.page(ctx, page); err != nil {
+				return 0, err
+			}
+		}
+		return time.Since(began).Seconds(), nil
+	}
+	for _, s := range b.sides() { // the first deploy creates the service
+		if _, err := change(s); err != nil {
+			return fmt.Errorf("%s: %w", s.name, err)
+		}
+	}
+	return b.each(ctx, func(_ int, s *side) error {
+		seconds, err := change(s)
+		if err == nil {
+			b.record(s, "deploy-changed-line", "s", seconds)
+		}
+		return err
+	})
+}
+
+// buildLarge builds an image with a new layer of sharedSize random bytes on the first host, and returns its pinned name.
+func (s *side) buildLarge(ctx context.Context, dir, name string) (string, error) {
+	text := fmt.Sprintf("FROM %s\nRUN busybox head -c %d /dev/urandom >/data\n", imageName, sharedSize)
+	if err := os.WriteFile(filepath.Join(dir, "web", "Dockerfile"), []byte(text), 0o644); err != nil {
+		return "", err
+	}
+	digest, err := s.runCLI(ctx, s.hosts[0], "build", "-q", "--no-cache", "-t", name, filepath.Join(dir, "web"))
+	if err == nil {
+		_, err = s.hosts[0].inside("sync")
+	}
+	return name + "@" + digest, err
+}
+
+// runImage returns the seconds until a new service has so many tasks, and removes it.
+func (s *side) runImage(ctx context.Context, spec swarm.ServiceSpec, image string, tasks uint64) (float64, error) {
+	spec.TaskTemplate.ContainerSpec.Image = image
+	began := time.Now()
+	id, err := s.hosts[0].create(ctx, spec)
+	if err == nil {
+		err = s.hosts[0].waitRunning(ctx, id, tasks)
+	}
+	seconds := time.Since(began).Seconds()
+	return seconds, errors.Join(err, s.hosts[0].call(ctx, "DELETE", "/services/"+id, nil, nil))
+}
+
+// secondNode measures until a task runs on a node of skep that gets its image from the first, or from a registry.
+func (b *bench) secondNode(ctx context.Context, dir string) error {
+	s, registry := b.ours, &side{name: "registry"}
+	for run := range 2 * b.m.runs {
+		name, from := fmt.Sprint("large", run), s
+		if run%4 == 1 || run%4 == 2 { // each goes first every other time
+			name, from = localRegistry+"/"+name, registry
+		}
+		image, err := s.buildLarge(ctx, dir, name)
+		if err == nil && from == registry {
+			_, err = s.runCLI(ctx, s.hosts[0], "push", name)
+		}
+		if err == nil && from == registry { // or the node would turn to the first one after a while
+			_, err = s.runCLI(ctx, s.hosts[0], "rmi", name)
+		}
+		if err == nil {
+			_, err = s.hosts[0].inside("sync")
+		}
+		if err = errors.Join(err, b.waitIdle(ctx)); err != nil {
+			return err
+		}
+		spec := service(fmt.Sprint("large", run), 1)
+		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==h2"}}
+		seconds, err := s.runImage(ctx, spec, image, 1)
+		if err != nil {
+			return err
+		}
+		b.record(from, "deploy-second-node", "s", seconds)
+	}
+	return nil
+}
+
+// manyNodes counts how often the first of many nodes sends an image that all need.
+func (b *bench) manyNodes(ctx context.Context, dir string) error {
+	s := b.ours
+	if err := s.create(ctx, sharingNodes); err != nil {
+		return err
+	}
+	first := s.hosts[0]
+	if err := errors.Join(first.load(ctx, filepath.Join(b.work, "image.tar")), s.swarm(ctx, 1)); err != nil {
+		return err
+	}
+	image, err := s.buildLarge(ctx, dir, "large")
+	if err != nil {
+		return err
+	}
+	spec := service("large", 0)
+	spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
+	if _, err := s.runImage(ctx, spec, image, sharingNodes); err != nil {
+		return err
+	}
+	text, err := first.inside("cat", "/sys/class/net/eth0/statistics/tx_bytes")
+	if err != nil {
+		return err
+	}
+	sent, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
+	b.record(s, "deploy-first-holder-sends", "times", sent/sharedSize)
+	return err
+}

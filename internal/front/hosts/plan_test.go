@@ -1,0 +1,91 @@
+package hosts
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func TestHostsBecomeManagersOnlyIfThatMakesThree(t *testing.T) {
+	// Capital letters are nodes of the swarm, and the others join.
+	for _, c := range []struct{ given, role, want string }{
+		{"?", "", "m"}, {"??", "", "mw"}, {"?????", "", "mmmww"}, {"M?", "", "Mw"}, {"MW?", "", "MWw"}, {"MM??", "", "MMmw"},
+		{"WM??", "", "WMmm"}, {"MMM?", "", "MMMw"}, {"???", "worker", "mww"}, {"MMM?", "manager", "MMMm"},
+	} {
+		var members []*member
+		for _, letter := range c.given {
+			m := &member{}
+			if letter != '?' {
+				m.node = &swarm.Node{Spec: swarm.NodeSpec{Role: map[rune]swarm.NodeRole{'M': "manager", 'W': "worker"}[letter]}}
+			}
+			members = append(members, m)
+		}
+		chooseRoles(members, swarm.NodeRole(c.role))
+		got := ""
+		for _, m := range members {
+			letter := map[bool]string{true: "m", false: "w"}[m.manager]
+			if m.node != nil {
+				letter = strings.ToUpper(letter)
+			}
+			got += letter
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestAPrivateNetworkIsPreferred(t *testing.T) {
+	addresses := func(lines string) []address {
+		return parseFacts(values{"address": strings.Split(lines, ","), "default": {"eth0"}}).addresses
+	}
+	for _, c := range []struct{ own, other, want string }{
+		{"eth0 203.0.113.1/32,eth0 2001:db8::1/64,enp7s0 10.0.0.2/32,docker0 172.17.0.1/16", "", "[10.0.0.2 203.0.113.1 2001:db8::1]"},
+		{"eth0 203.0.113.1/20,eth0 10.10.0.5/16,eth1 10.116.0.2/20", "", "[10.116.0.2 10.10.0.5 203.0.113.1]"},
+		{"eth0 10.0.2.15/24,eth1 192.168.56.2/24", "eth0 10.0.2.15/24", "[192.168.56.2]"},
+		{"eth0 203.0.113.1/24,tailscale0 100.64.0.1/32,br-1f 172.18.0.1/16", "", "[100.64.0.1 203.0.113.1]"},
+	} {
+		var got []string
+		for _, a := range candidates(addresses(c.own), [][]address{addresses(c.other)}) {
+			got = append(got, a.String())
+		}
+		if fmt.Sprint(got) != c.want {
+			t.Errorf("%s: got %v, want %s", c.own, got, c.want)
+		}
+	}
+}
+
+func TestArgumentsStayTextInTheLoginShell(t *testing.T) {
+	args := []string{"it's", `"$(false)"`, "a b\n`c`; *", "", `\`}
+	out, err := exec.Command("sh", "-c", new(host).commandLine(`printf '%s\0' "$@"`, args...)).Output()
+	if got := strings.Split(strings.TrimSuffix(string(out), "\x00"), "\x00"); err != nil || !slices.Equal(got, args) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+// FuzzParseHost checks that no host becomes an option or a shell word of ssh, and that a stored one is read back alike.
+func FuzzParseHost(f *testing.F) {
+	for _, seed := range []string{
+		"ssh://root@a:22", "a", "me@corp@b", "ssh://[fd00::1]", "-oProxyCommand=x", "ssh://-l@a", "a;b", "ssh://a%20b", "u:p@a", "a/x",
+	} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, arg string) {
+		h, err := parseHost(arg)
+		if err != nil {
+			return
+		}
+		for _, word := range []string{h.url.Hostname(), h.url.User.Username()} {
+			if strings.HasPrefix(word, "-") || strings.ContainsAny(word, " \t\n;$`'\"|&") {
+				t.Errorf("%q has the word %q", arg, word)
+			}
+		}
+		if again, err := parseHost(h.url.String()); err != nil || !slices.Equal(again.sshArgs(), h.sshArgs()) {
+			t.Errorf("%q is stored as %s: %v", arg, h.url, err)
+		}
+	})
+}
