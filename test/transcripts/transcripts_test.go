@@ -102,6 +102,11 @@ func newFleet(t *testing.T) *fleet {
 
 func busybox(t *testing.T) string { return repo(t, ".cache", "images", "busybox.tar") }
 
+// markPulled gives busybox a name with its digest, as a pull does. A service then finds no digest for it, as in the
+// transcripts: skep would pin an image that was only loaded.
+const markPulled = `docker save busybox:1 | tar x &&
+	sed -i "s,library/busybox:1,library/busybox@$(docker image inspect -f '{{.Id}}' busybox:1)," index.json && tar c . | docker load -q`
+
 // need creates the machines that do not exist yet, with busybox on each.
 func (f *fleet) need(t *testing.T, machines []string) {
 	t.Helper()
@@ -115,6 +120,7 @@ func (f *fleet) need(t *testing.T, machines []string) {
 		// DNS lookups fail, so that no registry is reachable, locally or in CI.
 		f.skep(t, "machine", "ssh", m, "sh", "-c", "echo nameserver 127.0.0.1 > /etc/resolv.conf")
 		f.do(t, m, "docker load -q -i "+busybox(t))
+		f.do(t, m, "cd "+t.TempDir()+" && "+markPulled)
 	}
 	if f.ver == "" {
 		// An unused address in the machines' subnet.
