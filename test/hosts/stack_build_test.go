@@ -88,9 +88,10 @@ func TestStackBuilds(t *testing.T) {
 	f.refused(1, "nowhere is not a node", "m1", deploy+" --build-node nowhere")
 	f.says("Building own on w1", "m1", deploy+" --build-node w1")
 	f.runsVersion("app_own", "green two from-vault")
-	if f.try("w1", "image inspect app_own").exit != 0 {
-		t.Error("the worker has not built the image")
+	if cache := f.do("w1", "system df --format {{.Type}}={{.TotalCount}}"); strings.Contains(cache, "Build Cache=0") {
+		t.Errorf("the worker has built nothing: %s", cache)
 	}
+	f.refused(1, "No such image", "m1", "image inspect app_own") // other stacks could guess that name
 
 	f.env = []string{"COLOUR=blue"}
 	f.do("m1", deploy+" --build")

@@ -85,6 +85,7 @@ func (r *tutorial) refuse(l *laptop) {
 		l.sh("cp ssh_config.good ssh_config")
 	}
 	l.inside("b", "iptables -F INPUT")
+	l.fails(add+"--acme-ca release.pub"+all, "must have certificates in PEM")
 	l.shows(add+"--dry-run"+all, "open ports in ufw, join")
 	if after := l.traces("a", "b", "c"); after != before {
 		l.t.Errorf("the servers have changed from\n%s\nto\n%s", before, after)
@@ -195,7 +196,13 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.do("d", "swarm leave --force")
 	l.shows("skep node add ssh://deploy@d", "d: has joined")
 	l.shows("skep node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "d Reachable")
-	l.shows("skep swarm upgrade --dry-run"+packages, "nothing")
+
+	// An upgrade that is interrupted can leave a manager locked.
+	l.inside("d", "systemctl restart skep")
+	l.prints("d", "info", "Swarm: locked")
+	l.fails("skep node add ssh://deploy@d", "it is a manager that is locked")
+	l.shows("skep swarm upgrade"+packages, "No backup is made", "All nodes run skep")
+	l.says("Swarm: active", "d", "info")
 }
 
 func sameTasks(a, b []task) bool {

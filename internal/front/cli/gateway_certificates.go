@@ -100,14 +100,10 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 		}
 	}
 	if o.caFile != "" {
-		pem, err := os.ReadFile(o.caFile)
-		if err != nil {
+		var err error
+		if s.DirectoryCA, err = readDirectoryCA(o.caFile); err != nil {
 			return err
 		}
-		if len(pem) > maxCA || !x509.NewCertPool().AppendCertsFromPEM(pem) || bytes.Contains(pem, []byte("PRIVATE KEY")) {
-			return fmt.Errorf("--acme-ca: %s must have certificates in PEM, no key, and at most %d KB", o.caFile, maxCA>>10)
-		}
-		s.DirectoryCA = string(pem)
 	}
 	return markCredentials(ctx, docker.Client(), s.Secrets())
 }
@@ -220,4 +216,16 @@ func importCertificates(ctx context.Context, docker command.Cli, pems [][]byte) 
 	}
 	slices.Sort(names)
 	return slices.Compact(names), nil
+}
+
+// readDirectoryCA returns the content of the file of --acme-ca.
+func readDirectoryCA(file string) (string, error) {
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return "", err
+	}
+	if len(pem) > maxCA || !x509.NewCertPool().AppendCertsFromPEM(pem) || bytes.Contains(pem, []byte("PRIVATE KEY")) {
+		return "", fmt.Errorf("--acme-ca: %s must have certificates in PEM, no key, and at most %d KB", file, maxCA>>10)
+	}
+	return string(pem), nil
 }

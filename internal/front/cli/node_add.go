@@ -18,8 +18,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/hosts"
+	"github.com/skep-dev/skep/internal/route"
 )
 
 const nodeAddHelp = `Install skep on hosts through ssh, and make them nodes of a swarm: of the one of the
@@ -65,6 +68,12 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 		if o.Options = common.options(docker, args); newSwarm {
 			o.Current = nil
 		}
+		if wantsGateway() {
+			if err := checkGatewayFlags(f); err != nil {
+				return err
+			}
+			o.Also = "The gateway is enabled on ports 80 and 443, unless it is already."
+		}
 		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
 			return planContext(docker, cmp.Or(name, "skep-"+hostname), endpoint)
 		}
@@ -84,6 +93,19 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 		return afterPlan(hosts.Add(cmd.Context(), o))
 	}
 	return cmd
+}
+
+// checkGatewayFlags returns the errors that `gateway enable` would only find when all hosts have joined.
+func checkGatewayFlags(flags *pflag.FlagSet) error {
+	settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
+	settings.Email, _ = flags.GetString("email")
+	settings.Directory, _ = flags.GetString("acme-directory")
+	if file, _ := flags.GetString("acme-ca"); file != "" {
+		if _, err := readDirectoryCA(file); err != nil {
+			return err
+		}
+	}
+	return settings.Validate()
 }
 
 // planContext returns a line about a context, and a function that writes it and makes it the current one.

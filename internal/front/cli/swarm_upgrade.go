@@ -53,6 +53,13 @@ func swarmUpgradeCommand(docker *command.DockerCli) *cobra.Command {
 		return runOn(ctx, docker, manager, toFile, file)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if wantsFile() { // before the plan
+			recipients, _ := cmd.Flags().GetStringArray("recipient")
+			file, _ := cmd.Flags().GetString("passphrase-file")
+			if _, err := sealFor(docker, recipients, file); err != nil {
+				return err
+			}
+		}
 		o := hosts.UpgradeOptions{Options: common.options(docker, args), Backup: backup}
 		if noBackup {
 			o.Backup = nil

@@ -58,6 +58,7 @@ func Add(ctx context.Context, o AddOptions) error {
 	if err != nil {
 		return withHint(ctx, err, unchanged)
 	}
+	a.notes = append(a.notes, o.Also)
 	a.printPlan()
 	if err := a.Confirm(ctx); err != nil {
 		return err
@@ -141,7 +142,8 @@ func (a *adder) listMembers(ctx context.Context) error {
 		twin := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
 		switch err := h.checkFree(); {
 		case twin >= 0:
-			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: give each host its own", a.named[twin], h, h.hostname))
+			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: name each host once, and rename one if they are two",
+				a.named[twin], h, h.hostname))
 		case at >= 0:
 			a.members[at].host, a.members[at].named = h, true
 		case err != nil:

@@ -36,8 +36,10 @@ func (f *facts) checkFree() error {
 	switch {
 	case f.dockerSwarm:
 		return errors.New("it is in a swarm of Docker")
+	case f.swarm.LocalNodeState == swarm.LocalNodeStateLocked:
+		return errors.New("it is a manager that is locked: run `skep swarm unlock` there")
 	case f.version != "" && f.swarm.LocalNodeState != swarm.LocalNodeStateInactive:
-		return errors.New("it is in another swarm, or was removed from this one. To add it, first run `skep swarm leave` there")
+		return errors.New("it is in another swarm, or was removed from this one. If that is over, run `skep swarm leave --force` there")
 	case f.version == "" && f.swarmState:
 		return errors.New("it has the state of a swarm in /var/lib/skep, and no daemon answers: start that, or delete the directory")
 	}
@@ -102,7 +104,7 @@ func selectAddress(own []address, selector string) (netip.Addr, error) {
 	if i := slices.IndexFunc(own, func(a address) bool { return a.link == selector || subnet.Contains(a.Addr) }); i >= 0 {
 		return own[i].Addr, nil
 	}
-	return netip.Addr{}, fmt.Errorf("--advertise-addr: it has no address on an interface or in a subnet %s", selector)
+	return netip.Addr{}, fmt.Errorf("--advertise-addr: %s is none of its interfaces, nor a subnet (such as 10.0.0.0/24) that it is in", selector)
 }
 
 // steps describes what happens to a member. first means that it is the first of the swarm.
@@ -114,6 +116,8 @@ func (m *member) steps(first bool) (steps []string) {
 		steps = append(steps, "open ports in "+m.firewall)
 	}
 	switch {
+	case m.node != nil && m.node.Status.State != swarm.NodeStateReady && !m.named:
+		steps = append(steps, "nothing: it is "+string(m.node.Status.State))
 	case m.node == nil && first:
 		steps = append(steps, "create the swarm")
 	case m.node == nil:
@@ -125,7 +129,7 @@ func (m *member) steps(first bool) (steps []string) {
 	return steps
 }
 
-// needsAdmission reports whether a context for the manager would not reach its daemon yet.
+// needsAdmission reports whether a context for the host would not reach its daemon yet.
 func (m *member) needsAdmission() bool {
-	return m.named && m.manager && (m.docker == "" || m.sudo && !m.inGroup)
+	return m.named && (m.docker == "" || m.sudo && !m.inGroup)
 }

@@ -29,7 +29,7 @@ facts() {
 	[ ! -e /var/lib/docker/swarm/docker-state.json ] || echo docker-swarm=yes
 	if has docker; then
 		case $(readlink -f "$(command -v docker)") in
-		*/skep) echo docker=skep ;;
+		*/skep | */skepd) echo docker=skep ;;
 		*) echo docker=other ;;
 		esac
 	fi
@@ -162,7 +162,12 @@ install_package() {
 # admit USER: lets a Docker context of that user reach the daemon.
 admit() {
 	has docker || ln -s "$(command -v skep)" /usr/local/bin/docker
-	[ "$(id -u "$1")" = 0 ] || usermod -aG "$(stat -c %G $socket)" "$1"
+	[ "$(id -u "$1")" != 0 ] || return 0
+	if [ "$(stat -c %g $socket)" = 0 ]; then
+		echo "only root may use $socket: log in as root, or give the daemon a group with its setting 'group'" >&2
+		exit 1
+	fi
+	usermod -aG "$(stat -c %G $socket)" "$1"
 }
 
 dial() { exec skep --host unix://$socket system dial-stdio; }

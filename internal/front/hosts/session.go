@@ -29,6 +29,8 @@ type Options struct {
 	Current client.APIClient
 	Chosen  bool
 	Out     io.Writer
+	// Also says what else the command will do. It is printed with the plan.
+	Also string
 	// Confirm is called after the plan was printed. Its error ends the command.
 	Confirm func(context.Context) error
 }
@@ -97,10 +99,12 @@ func (s *session) useCurrent(ctx context.Context) error {
 	if err == nil {
 		info, err = s.Current.Info(ctx, client.InfoOptions{})
 	}
-	const choose = "name a manager as the first host"
+	const choose = "name a manager as the first host. For a new swarm, `skep node add` has --new-swarm"
 	switch state := info.Info.Swarm; {
 	case err != nil && s.Chosen:
-		return fmt.Errorf("the daemon of the current context does not answer (%w): %s", err, choose)
+		return fmt.Errorf("%w\nThe daemon of the current context does not answer: %s", err, choose)
+	case state.LocalNodeState == swarm.LocalNodeStateLocked:
+		return errors.New("the manager of the current context is locked: run `skep swarm unlock`, or name another as the first host")
 	case state.ControlAvailable:
 		s.manager = s.Current
 	case err == nil && state.LocalNodeState != swarm.LocalNodeStateInactive:
@@ -139,10 +143,10 @@ func (s *session) node(id string) *swarm.Node {
 }
 
 // hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
-// answer, it is recognised by its host name.
+// answer or is locked, it is recognised by its host name.
 func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 	is := func(h *host) bool {
-		return h.swarm.NodeID == n.ID || h.version == "" && h.swarmState && h.hostname == nameOf(n)
+		return h.swarm.NodeID == n.ID || h.swarm.NodeID == "" && h.swarmState && h.hostname == nameOf(n)
 	}
 	if i := slices.IndexFunc(s.named, is); i >= 0 {
 		return s.named[i], nil

@@ -46,13 +46,19 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 	if err != nil {
 		return withHint(ctx, err, unchanged)
 	}
-	u.printPlan()
-	if err := u.Confirm(ctx); err != nil {
-		return err
-	}
 	begun := slices.ContainsFunc(u.members, func(m *member) bool {
 		return m.manager && (m.install == "" || m.version == "" || m.interrupted)
 	})
+	backup := "A backup is made first."
+	if begun {
+		backup = "No backup is made, since the upgrade has begun or is done."
+	} else if o.Backup == nil {
+		backup = "No backup is made."
+	}
+	u.printPlan(backup)
+	if err := u.Confirm(ctx); err != nil {
+		return err
+	}
 	if !begun && o.Backup != nil {
 		if err := o.Backup(ctx, u.manager); err != nil {
 			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged)
@@ -136,7 +142,7 @@ func (m *member) turn() int {
 	return 1
 }
 
-func (u *upgrader) printPlan() {
+func (u *upgrader) printPlan(backup string) {
 	table := tabwriter.NewWriter(u.Out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "NODE\tROLE\tVERSION\tTO DO")
 	for _, m := range u.members {
@@ -147,7 +153,7 @@ func (u *upgrader) printPlan() {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", nameOf(m.node), m.node.Spec.Role, cmp.Or(m.version, "no answer"), todo)
 	}
 	table.Flush()
-	u.say("\nThe packages are signed by %s.\n", u.release.signer)
+	u.say("\nThe packages are signed by %s.\n%s If the swarm has gateways, they are replaced last.\n", u.release.signer, backup)
 }
 
 func (u *upgrader) apply(ctx context.Context) error {

@@ -45,7 +45,7 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 		switch s := &want.Services[i]; {
 		case s.Build == nil:
 		case s.Build.Named && !f.all:
-			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Tags[0])
+			fmt.Fprintf(docker.Err(), "Service %s runs the image %s. To build it first, add --build.\n", s.Name, s.Build.Image)
 		default:
 			todo = append(todo, s)
 		}
@@ -83,9 +83,9 @@ func (f *buildFlags) buildImages(ctx context.Context, docker command.Cli, want *
 }
 
 func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *compose.Service, site buildSite, have *State) error {
-	named, err := reference.ParseNormalizedNamed(s.Build.Tags[0])
+	named, err := reference.ParseNormalizedNamed(s.Build.Image)
 	if _, pinned := named.(reference.Digested); err != nil || pinned {
-		return errs.Invalidf("a build cannot be named %s", s.Build.Tags[0])
+		return errs.Invalidf("a build cannot be named %s", s.Build.Image)
 	}
 	sum, err := f.builder.Sum(ctx, s.Build)
 	if err != nil {
@@ -109,13 +109,16 @@ func (f *buildFlags) buildImage(ctx context.Context, docker command.Cli, s *comp
 		task.ContainerSpec.Image = reference.FamiliarName(named) + unbuiltTag
 		return nil
 	}
+	if r, err := docker.Client().SwarmInspect(ctx, client.SwarmInspectOptions{}); err == nil && r.Swarm.JoinTokens.Worker == "" {
+		return errs.Deniedf("building needs the role admin: build it elsewhere, push it, and name it under image") // only admins see tokens
+	}
 	fmt.Fprintf(docker.Out(), "Building %s on %s\n", s.Name, site.hostname)
 	digest, err := f.builder.Build(ctx, docker, s.Build, site.nodeID, f.quiet)
 	if err != nil {
 		return err
 	}
 	name := reference.FamiliarString(reference.TagNameOnly(named))
-	if !s.Build.Named { // lists show the tag, and no later build takes this one
+	if !s.Build.Named { // only for lists: no image has this tag
 		name = fmt.Sprintf("%s:%.12s", reference.FamiliarName(named), strings.TrimPrefix(digest, "sha256:"))
 	}
 	task.ContainerSpec.Image = name + "@" + digest

@@ -45,7 +45,7 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	case len(candidates) == 0 && named != "":
 		return site, errs.NotFoundf("--build-node: %s is not a node that is up and has a platform of the tasks", named)
 	case len(candidates) == 0:
-		return site, errs.NotFoundf("no node that is up has the platform that it needs %s", strings.Join(s.Build.Platforms, ", "))
+		return site, errs.NotFoundf("no node that is up has the platform %s", cmp.Or(strings.Join(s.Build.Platforms, " or "), "of its tasks"))
 	}
 	best := slices.MinFunc(candidates, func(a, b swarm.Node) int {
 		return cmp.Or(cmp.Compare(count[archOf(b)], count[archOf(a)]), cmp.Compare(a.Description.Hostname, b.Description.Hostname))

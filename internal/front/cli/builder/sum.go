@@ -39,6 +39,7 @@ func (ForStacks) Sum(ctx context.Context, b *compose.Build) (string, error) {
 	}
 	h := sha256.New()
 	fmt.Fprintf(h, "%q %q %q %q %q %q %q %q %q\n", text, b.Target, b.Network, b.Provenance, b.SBOM, b.Args, b.Labels, b.Hosts, b.Tags)
+	fmt.Fprintln(h, b.Image)
 	if err := sumFiles(ctx, h, b.Context, file+".dockerignore", filepath.Join(b.Context, ".dockerignore")); err != nil {
 		return "", err
 	}

@@ -15,7 +15,8 @@ type Build struct {
 	CacheFrom, CacheTo, NoCacheStages           []string
 	NoCache, Pull                               bool
 
-	Tags      []string // the name of the image first
+	Image     string   // the name of the result in the service
+	Tags      []string // the names that it gets on its node
 	Platforms []string // those that the file allows; empty for all
 	// Named means that the file also names an image, so that the service can be deployed without a build.
 	Named bool

@@ -38,8 +38,11 @@ func (c converter) build(s types.ServiceConfig) *compose.Build {
 		Args: pairs(b.Args.ToMapping()), Labels: pairs(b.Labels), Contexts: pairs(b.AdditionalContexts),
 		Hosts:     slices.Sorted(slices.Values(b.ExtraHosts.AsList("="))),
 		CacheFrom: b.CacheFrom, CacheTo: b.CacheTo, NoCacheStages: b.NoCacheFilter, NoCache: b.NoCache, Pull: b.Pull,
-		Tags: append([]string{c.imageName(s)}, b.Tags...), Platforms: b.Platforms, Named: s.Image != "",
+		Image: c.imageName(s), Tags: b.Tags, Platforms: b.Platforms, Named: s.Image != "",
 		Secrets: map[string]func() ([]byte, error){},
+	}
+	if out.Named { // others get no tag, by which the clients of other stacks could run them
+		out.Tags = append([]string{s.Image}, b.Tags...)
 	}
 	if s.Platform != "" {
 		out.Platforms = []string{s.Platform}
