@@ -50,12 +50,8 @@ func builds(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
 	}
-	if b.peer != nil && b.peer.daemon != "" { // docker looks for its builder in its configuration
-		plugins := filepath.Join(b.peer.root, "config", "cli-plugins")
-		if err := errors.Join(os.MkdirAll(plugins, 0o755), os.RemoveAll(filepath.Join(plugins, "docker-buildx")),
-			os.Symlink(filepath.Join(b.work, "peer", "bin", "docker-buildx"), filepath.Join(plugins, "docker-buildx"))); err != nil {
-			return err
-		}
+	if err := b.linkBuildx(); err != nil {
+		return err
 	}
 	dir := filepath.Join(b.work, "context")
 	defer os.RemoveAll(dir)
@@ -335,4 +331,14 @@ func write(dir, name, content string) error {
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644)
+}
+
+// linkBuildx puts Docker's builder into the configuration of its command line, which looks for it there.
+func (b *bench) linkBuildx() error {
+	if b.peer == nil || b.peer.daemon == "" {
+		return nil
+	}
+	plugins := filepath.Join(b.peer.root, "config", "cli-plugins")
+	return errors.Join(os.MkdirAll(plugins, 0o755), os.RemoveAll(filepath.Join(plugins, "docker-buildx")),
+		os.Symlink(filepath.Join(b.work, "peer", "bin", "docker-buildx"), filepath.Join(plugins, "docker-buildx")))
 }

@@ -26,7 +26,7 @@ func deploy(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if err := b.swarms(ctx, 3, 1); err != nil {
+	if err := errors.Join(b.swarms(ctx, 3, 1), b.linkBuildx()); err != nil {
 		return err
 	}
 	for _, s := range b.sides() {
@@ -49,22 +49,42 @@ func deploy(ctx context.Context, b *bench) error {
 // startRegistries starts Debian's docker-registry at the loopback address of each host, all with one directory. So no
 // daemon needs a setting for it, and its data crosses no network.
 func (s *side) startRegistries(ctx context.Context, dir string) error {
-	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", dir, localRegistry)
-	if err := os.WriteFile(dir+".yml", []byte(config), 0o600); err != nil {
-		return err
-	}
 	for _, h := range s.hosts {
-		if _, err := h.inside("sh", "-c", `setsid docker-registry serve "$0" >/dev/null 2>&1 &`, dir+".yml"); err != nil {
-			return err
-		}
-		if err := await(ctx, "the registry", 50*time.Millisecond, func() (bool, error) {
-			_, err := h.inside("curl", "-fs", "--noproxy", "*", "http://"+localRegistry+"/v2/")
-			return err == nil, nil
-		}); err != nil {
+		if err := h.startRegistry(ctx, dir, localRegistry, "{}"); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// startTLSRegistry starts a registry on the first host that all trust, and returns its address.
+func (s *side) startTLSRegistry(ctx context.Context, dir string) (string, error) {
+	first := s.hosts[0]
+	addr := first.addr + ":5001"
+	if _, err := first.inside("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=registry",
+		"-addext", "subjectAltName=IP:"+first.addr, "-keyout", dir+".key", "-out", dir+".crt"); err != nil {
+		return "", err
+	}
+	for _, h := range s.hosts {
+		if _, err := h.inside("install", "-D", dir+".crt", "/etc/docker/certs.d/"+addr+"/ca.crt"); err != nil {
+			return "", err
+		}
+	}
+	return addr, first.startRegistry(ctx, dir, addr, fmt.Sprintf("{certificate: %s.crt, key: %[1]s.key}", dir))
+}
+
+func (h *host) startRegistry(ctx context.Context, dir, addr, tls string) error {
+	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q, tls: %s}\n", dir, addr, tls)
+	if err := os.WriteFile(dir+".yml", []byte(config), 0o600); err != nil {
+		return err
+	}
+	if _, err := h.inside("sh", "-c", `setsid docker-registry serve "$0" >/dev/null 2>&1 &`, dir+".yml"); err != nil {
+		return err
+	}
+	return await(ctx, "the registry", 50*time.Millisecond, func() (bool, error) {
+		_, err := h.inside("curl", "-s", "--noproxy", "*", "http://"+addr+"/v2/") // any answer
+		return err == nil, nil
+	})
 }
 
 const pageStack = `
@@ -144,36 +164,53 @@ func (s *side) runImage(ctx context.Context, spec swarm.ServiceSpec, image strin
 	return seconds, errors.Join(err, s.hosts[0].call(ctx, "DELETE", "/services/"+id, nil, nil))
 }
 
-// secondNode measures until a task runs on a node of skep that gets its image from the first, or from a registry.
+// secondNode measures until a task runs on a node of skep that gets its image from the first node, from a registry there,
+// or from one at its own loopback address without TLS.
 func (b *bench) secondNode(ctx context.Context, dir string) error {
-	s, registry := b.ours, &side{name: "registry"}
-	for run := range 2 * b.m.runs {
-		name, from := fmt.Sprint("large", run), s
-		if run%4 == 1 || run%4 == 2 { // each goes first every other time
-			name, from = localRegistry+"/"+name, registry
-		}
-		image, err := s.buildLarge(ctx, dir, name)
-		if err == nil && from == registry {
-			_, err = s.runCLI(ctx, s.hosts[0], "push", name)
-		}
-		if err == nil && from == registry { // or the node would turn to the first one after a while
-			_, err = s.runCLI(ctx, s.hosts[0], "rmi", name)
-		}
-		if err == nil {
-			_, err = s.hosts[0].inside("sync")
-		}
-		if err = errors.Join(err, b.waitIdle(ctx)); err != nil {
+	s, first, second := b.ours, b.ours.hosts[0], b.ours.hosts[1]
+	remote, err := s.startTLSRegistry(ctx, filepath.Join(dir, "tls"))
+	if err != nil {
+		return err
+	}
+	image, err := s.buildLarge(ctx, dir, "large")
+	if err != nil {
+		return err
+	}
+	for _, registry := range []string{remote, localRegistry} {
+		if _, err := first.inside("sh", "-c", `"$0" tag large "$1" && "$0" push "$1"`, s.cli, registry+"/large"); err != nil {
 			return err
 		}
-		spec := service(fmt.Sprint("large", run), 1)
-		spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==h2"}}
-		seconds, err := s.runImage(ctx, spec, image, 1)
-		if err != nil {
-			return err
+	}
+	_, digest, _ := strings.Cut(image, "@")
+	spec := service("large", 1)
+	spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==" + second.name}}
+	ways, peer := []string{"", remote + "/", localRegistry + "/"}, &side{name: "registry"}
+	for run := range 3 * b.m.runs { // a run is short, and varies by a fifth
+		seconds := map[string]float64{}
+		for i := range ways {
+			way := ways[(run+i)%len(ways)]
+			if seconds[way], err = s.runImage(ctx, spec, way+image, 1); err != nil {
+				return err
+			}
+			if err := second.forget(ctx, digest); err != nil {
+				return err
+			}
 		}
-		b.record(from, "deploy-second-node", "s", seconds)
+		for figure, way := range map[string]string{"deploy-second-node": ways[1], "deploy-second-node-loopback": ways[2]} {
+			b.record(s, figure, "s", seconds[""])
+			b.record(peer, figure, "s", seconds[way])
+		}
 	}
 	return nil
+}
+
+// forget removes the large image from a host, and waits until its files are gone from the disk.
+func (h *host) forget(ctx context.Context, digest string) error {
+	return await(ctx, "the image removed", 100*time.Millisecond, func() (bool, error) {
+		_ = h.call(ctx, "DELETE", "/images/"+digest, nil, nil) // it is refused while the task's container exists
+		large, err := h.inside("sh", "-c", `sync; find "$0" -size +50M`, h.m.DataRoot())
+		return large == "" && err == nil, nil
+	})
 }
 
 // manyNodes counts how often the first of many nodes sends an image that all need.
