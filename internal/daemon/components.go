@@ -110,7 +110,9 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
 		IngestDir: conf.Layers.IngestDir,
 		Needed:    func(ctx context.Context, refs []string) ([]string, error) { return r.share.Needed(ctx, refs) },
-		Insecure:  c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image}, Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages, Measured: r.measured, Log: log.With("component", "image"),
+		Insecure:  c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image},
+		Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages,
+		Measured: r.measured, Log: log.With("component", "image"),
 	})
 	r.share = share.New(share.Config{
 		Images: r.images, Ask: r.link.AskAboutImages, Dial: r.link.DialPeer, Log: log.With("component", "image"),

@@ -155,7 +155,8 @@ func (l *laptop) publishThis() (flags, version string) {
 // traces returns what the commands could have changed on servers.
 func (l *laptop) traces(servers ...string) (all string) {
 	for _, name := range servers {
-		all += l.inside(name, "ls /usr/local/bin /var/lib /var/lib/skep/swarm 2>&1; grep -s tuple /etc/ufw/user.rules; cat /run/skep.pid /etc/group 2>&1; true")
+		all += l.inside(name, "ls /usr/local/bin /var/lib /var/lib/skep/swarm 2>&1; grep -s tuple /etc/ufw/user.rules; "+
+			"cat /run/skep.pid /etc/group 2>&1; true")
 	}
 	return all
 }

@@ -74,7 +74,8 @@ func TestStackBuilds(t *testing.T) {
 	}
 	f.says("To build it first, add --build", "m1", deploy)
 	f.runsVersion("app_own", "green one from-vault")
-	if got := f.do("m1", "exec app_own.1 wc -c /run/secrets/password") + f.do("m1", "secret ls --format {{.Name}}"); got != "5 /run/secrets/passwordapp_password" {
+	got := f.do("m1", "exec app_own.1 wc -c /run/secrets/password") + f.do("m1", "secret ls --format {{.Name}}")
+	if got != "5 /run/secrets/passwordapp_password" {
 		t.Errorf("the secrets: %s", got)
 	}
 

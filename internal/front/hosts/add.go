@@ -54,6 +54,8 @@ func Add(ctx context.Context, o AddOptions) error {
 		var line string
 		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
 		a.notes = append(a.notes, line)
+	} else {
+		a.notes = append(a.notes, "This is the swarm of the current context, so no context is written.")
 	}
 	if err != nil {
 		return withHint(ctx, err, unchanged)

@@ -134,14 +134,6 @@ func (s *session) readSwarm(ctx context.Context) error {
 
 func nameOf(n *swarm.Node) string { return printable(n.Description.Hostname) }
 
-// node returns the node with an id, or nil.
-func (s *session) node(id string) *swarm.Node {
-	if i := slices.IndexFunc(s.nodes, func(n swarm.Node) bool { return n.ID == id }); i >= 0 {
-		return &s.nodes[i]
-	}
-	return nil
-}
-
 // hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
 // answer or is locked, it is recognised by its host name.
 func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {

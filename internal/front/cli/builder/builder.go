@@ -78,7 +78,8 @@ func (o *buildOptions) addFlags(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.noCacheOf, "no-cache-filter", nil, "Do not cache specified stages")
 	f.BoolVar(&o.pull, "pull", false, "Always attempt to pull all referenced images")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "Suppress the build output and print image ID on success")
-	f.StringVar(&o.progress, "progress", defaultProgress(), `Set type of progress output ("auto", "plain", "tty", "quiet", "rawjson"). Use plain to show container output`)
+	f.StringVar(&o.progress, "progress", defaultProgress(),
+		`Set type of progress output ("auto", "plain", "tty", "quiet", "rawjson"). Use plain to show container output`)
 	f.StringVar(&o.iidFile, "iidfile", "", "Write the image ID to a file")
 	f.StringVar(&o.network, "network", "default", `Set the networking mode for the "RUN" instructions during build`)
 	f.StringArrayVar(&o.hosts, "add-host", nil, `Add a custom host-to-IP mapping (format: "host:ip")`)

@@ -373,7 +373,8 @@ services:
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "ignored", p.Ignored, strings.Fields("services.a.build.privileged services.a.container_name services.a.links services.a.privileged services.b.devices services.b.network_mode services.b.shm_size"))
+	equal(t, "ignored", p.Ignored, strings.Fields(`services.a.build.privileged services.a.container_name services.a.links
+		services.a.privileged services.b.devices services.b.network_mode services.b.shm_size`))
 	equal(t, "published at", service(t, s, "a").Spec.Labels["skep.publish.address"], "127.0.0.1:80/tcp")
 	equal(t, "network", service(t, s, "b").Spec.TaskTemplate.Networks[0].Target, "app_default")
 	equal(t, "host", service(t, read1(t, "services: {a: {image: b, network_mode: host}}"), "a").Spec.TaskTemplate.Networks, []swarm.NetworkAttachmentConfig{{Target: "host"}})
