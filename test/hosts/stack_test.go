@@ -84,7 +84,7 @@ func TestStack(t *testing.T) {
 	}
 
 	f.env = append(f.env, "PAGE=second", "REDIS=8.0")
-	says(f.do("m1", "stack diff -c "+app+" shop"), "redis:7.0 → redis:8.0")
+	says(f.do("m1", "stack diff -c "+app+" shop"), " → redis:8.0@sha256:")
 	says(f.do("m1", "stack deploy -c "+app+" shop"), "Stack shop serves")
 	page("second")
 	says(f.do("m1", "stack history shop"), "cache: image; web: configs./etc/page.conf")
