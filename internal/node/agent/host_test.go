@@ -14,6 +14,8 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -254,4 +256,9 @@ func TestAgentOnAHost(t *testing.T) {
 	if _, err := h.Inspect(ctx, "web.1.plain"); err == nil {
 		t.Error("a forgotten task's container is still there")
 	}
+}
+
+// Pull gets images from their registries, since the host has no other nodes.
+func (h *host) Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress func(jsonstream.Message)) error {
+	return h.Images.Pull(ctx, ref, nil, auth, progress)
 }
