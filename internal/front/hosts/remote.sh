@@ -49,16 +49,19 @@ route() { ip route get "$1" | sed -n 's/.* src \([^ ]*\).*/source=\1/p'; }
 
 # probe ADDRESS/PORT…: prints for each whether a TCP connection is open, refused or gets no answer.
 probe() {
-	has bash || return 0
+	has bash || return 0 # below sshd it reads ~/.bashrc without --norc, which may take seconds
 	for target; do
 		(
-			# shellcheck disable=SC2016 # bash expands it
-			if said=$(timeout 5 bash -c 'exec 3<>"/dev/tcp/$1"' probe "$target" 2>&1); then said=open; fi
-			case $said in
-			open) echo "$target=open" ;;
-			*refused*) echo "$target=refused" ;;
-			*) echo "$target=silent" ;;
-			esac
+			state=silent
+			for seconds in 3 5 10; do # a busy host or network may miss one try
+				# shellcheck disable=SC2016 # bash expands it
+				if said=$(timeout $seconds bash --norc -c 'exec 3<>"/dev/tcp/$1"' probe "$target" 2>&1); then said=open; fi
+				case $said in
+				open) state=open && break ;;
+				*refused*) state=refused && break ;;
+				esac
+			done
+			echo "$target=$state"
 		) &
 	done
 	wait
