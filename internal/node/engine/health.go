@@ -112,8 +112,10 @@ func (h healthCheck) loop() {
 func (h healthCheck) probe(rec record.Record) container.HealthcheckResult {
 	timeout := orDefault(h.config.Timeout, probeTimeout)
 	res := container.HealthcheckResult{Start: time.Now()}
-	ctx, cancel := context.WithTimeout(h.run.c.deps.ctx, timeout)
+	// A deadline would also reach the shim, which may then end the wait before ctx has ended here.
+	ctx, cancel := context.WithCancel(h.run.c.deps.ctx)
 	defer cancel()
+	defer time.AfterFunc(timeout, cancel).Stop()
 	out := &limitedBuffer{left: maxProbeOutput}
 	code, err := h.exec(ctx, rec, out)
 	res.End = time.Now()

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"os"
 
 	"github.com/moby/moby/api/types/container"
 )
@@ -55,10 +56,12 @@ func TestUnhealthyIsRestarted(t *testing.T) {
 func TestTimedOutCheckLeavesNoProcesses(t *testing.T) {
 	r := newRig(t)
 	id := r.run([]string{"sleep", "1000"}, func(q *CreateRequest) {
-		once := "test -e /tmp/ran && exit; sleep 3600 | { touch /tmp/ran; cat; }"
-		q.Request.Config.Healthcheck = &container.HealthConfig{Test: []string{"CMD-SHELL", once}, Interval: 50e6, Timeout: 500e6}
+		hang := "test -e /tmp/done && exit; sleep 3600 | cat"
+		q.Request.Config.Healthcheck = &container.HealthConfig{Test: []string{"CMD-SHELL", hang}, Interval: 1e6, Timeout: 100e6}
 	})
-	eventually(t, "a check after the one that hung", func() bool { return r.inspect(id).State.Health.Status == container.Healthy })
+	eventually(t, "many checks that hang", func() bool { return r.inspect(id).State.Health.FailingStreak >= 20 })
+	r.must(os.WriteFile(fmt.Sprintf("/proc/%d/root/tmp/done", r.inspect(id).State.Pid), nil, 0o644))
+	eventually(t, "a check after those", func() bool { return r.inspect(id).State.Health.Status == container.Healthy })
 	top, err := r.Top(t.Context(), id, "-eo pid,args")
 	r.must(err)
 	if all := fmt.Sprint(top.Processes); strings.Contains(all, " sleep 3600]") || strings.Contains(all, " cat]") || !strings.Contains(all, "sleep 1000") {
