@@ -109,6 +109,12 @@ func (r *tutorial) addNodes(l *laptop) {
 	if out := l.sh(add); strings.Count(out, "nothing\n") != 3 || before != l.traces("a", "b", "c")+l.sh(versions) {
 		l.t.Errorf("a second run has changed something:\n%s", out)
 	}
+	l.fails(add+" --name other", "--name: the hosts would join the swarm of the current context")
+	l.sh(add + " --email second@example.com")
+	l.shows("skep service inspect skep-gateway", "second@example.com")
+	l.sh("skep service update -d --constraint-add node.hostname==none skep-gateway")
+	l.fails(add+" --email second@example.com", "the gateway does not run")
+	l.sh("skep gateway enable --constraint ''")
 }
 
 func (r *tutorial) deploy(l *laptop) {
@@ -185,15 +191,19 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.fails(upgrade, "b: runs skep "+version, "node a: installing", "Job for skep.service failed", "The upgrade has stopped.")
 	l.prints("c", "version -f {{.Server.Version}}", "1.0.0")
 	l.inside("a", "rm /run/skep.broken")
+	l.shows(upgrade+" --dry-run", "A backup is made first")
 	l.interrupt(upgrade, "a: runs skep")
 	l.shows(upgrade, "All nodes run skep "+version)
-	l.shows("ls *.age | wc -l", "1\n")
+	l.shows("ls *.age", "skep-swarm-")
 	l.says(strings.Repeat(version+"\n", 3), "a", "node ls --format {{.EngineVersion}}")
 	if now := l.running("a", "web", 3); !sameTasks(now, tasks) || sameTasks(l.running("a", "skep-gateway", 3), gateways) {
 		l.t.Errorf("the tasks %v have become %v, or the gateways were not replaced", tasks, now)
 	}
 
 	l.do("d", "swarm leave --force")
+	l.inside("d", "hostname c")
+	l.fails("skep node add ssh://deploy@d", "has the host name c already", "Nothing was changed.")
+	l.inside("d", "hostname d")
 	l.shows("skep node add ssh://deploy@d", "d: has joined")
 	l.shows("skep node ls --format '{{.Hostname}} {{.ManagerStatus}}'", "d Reachable")
 
@@ -201,6 +211,10 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.inside("d", "systemctl restart skep")
 	l.prints("d", "info", "Swarm: locked")
 	l.fails("skep node add ssh://deploy@d", "it is a manager that is locked")
+	const certificate = "/var/lib/skep/swarm/certificates/swarm-node.crt"
+	l.inside("d", "mv "+certificate+" /run/own.crt") // a locked host with the same name does not get the key
+	l.fails("skep swarm upgrade"+packages, "is another host")
+	l.inside("d", "mv /run/own.crt "+certificate)
 	l.shows("skep swarm upgrade"+packages, "No backup is made", "All nodes run skep")
 	l.says("Swarm: active", "d", "info")
 }

@@ -68,11 +68,13 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 		if o.Options = common.options(docker, args); newSwarm {
 			o.Current = nil
 		}
+		o.NewContext = name != "" && name != docker.CurrentContext()
 		if wantsGateway() {
-			if err := checkGatewayFlags(f); err != nil {
+			settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
+			if _, err := applyGatewayFlags(f, &settings); err != nil { // before all hosts have joined
 				return err
 			}
-			o.Also = "The gateway is enabled on ports 80 and 443, unless it is already."
+			o.Also = "The gateway is enabled on ports 80 and 443. If it is already, it gets the given options."
 		}
 		o.PlanContext = func(hostname, endpoint string) (string, func() error, error) {
 			return planContext(docker, cmp.Or(name, "skep-"+hostname), endpoint)
@@ -81,12 +83,10 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 			if err := command.WithAPIClient(manager)(docker); err != nil {
 				return err
 			}
-			status, err := gatewayStatus(ctx, docker)
-			if wantsGateway() && err == nil && !status.Enabled {
-				err = runOn(ctx, docker, manager, enable)
-			}
-			if wantsGateway() && err != nil {
-				return fmt.Errorf("the hosts are in the swarm, but the gateway does not run: %w", err)
+			if wantsGateway() {
+				if err := ensureGateway(ctx, docker, manager, enable); err != nil {
+					return fmt.Errorf("the hosts are in the swarm, but the gateway does not run: %w", err)
+				}
 			}
 			return runDoctors(ctx, docker, manager, daemons)
 		}
@@ -95,17 +95,33 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 	return cmd
 }
 
-// checkGatewayFlags returns the errors that `gateway enable` would only find when all hosts have joined.
-func checkGatewayFlags(flags *pflag.FlagSet) error {
-	settings := cluster.GatewaySettings{Format: cluster.GatewayFormat, HTTPPort: 80, HTTPSPort: 443, Routing: route.Defaults()}
-	settings.Email, _ = flags.GetString("email")
-	settings.Directory, _ = flags.GetString("acme-directory")
-	if file, _ := flags.GetString("acme-ca"); file != "" {
-		if _, err := readDirectoryCA(file); err != nil {
-			return err
+// ensureGateway runs `gateway enable` unless that would change no setting, and waits until all gateways run.
+func ensureGateway(ctx context.Context, docker *command.DockerCli, manager client.APIClient, enable *cobra.Command) error {
+	status, err := gatewayStatus(ctx, docker)
+	if err != nil {
+		return err
+	}
+	if changed, _ := applyGatewayFlags(enable.Flags(), &status.Settings); changed || !status.Enabled {
+		return runOn(ctx, docker, manager, enable)
+	}
+	_, err = awaitGateways(ctx, docker, 0)
+	return err
+}
+
+// applyGatewayFlags applies the flags that `node add` borrows from `gateway enable`, and validates the result.
+func applyGatewayFlags(flags *pflag.FlagSet, s *cluster.GatewaySettings) (changed bool, err error) {
+	for name, setting := range map[string]*string{"email": &s.Email, "acme-directory": &s.Directory, "acme-ca": &s.DirectoryCA} {
+		value, _ := flags.GetString(name)
+		if name == "acme-ca" && value != "" {
+			if value, err = readDirectoryCA(value); err != nil {
+				return true, err
+			}
+		}
+		if flags.Changed(name) && value != *setting {
+			*setting, changed = value, true
 		}
 	}
-	return settings.Validate()
+	return changed, s.Validate()
 }
 
 // planContext returns a line about a context, and a function that writes it and makes it the current one.
@@ -145,10 +161,13 @@ func planContext(docker *command.DockerCli, name, endpoint string) (line string,
 const (
 	doctorTries = 3
 	doctorPause = 3 * time.Second
+	doctorTime  = 10 * time.Minute // for all tries
 )
 
 // runDoctors prints the problems of the hosts and of the swarm's networks. It returns an error if something does not work.
 func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClient, daemons map[string]client.APIClient) error {
+	ctx, cancel := context.WithTimeout(ctx, doctorTime)
+	defer cancel()
 	for try := 1; ; try++ {
 		problems, err := examine(ctx, manager, "/doctor/network")
 		for _, name := range slices.Sorted(maps.Keys(daemons)) {

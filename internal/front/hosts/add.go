@@ -23,6 +23,8 @@ type AddOptions struct {
 	Role      swarm.NodeRole // of all joining hosts; if it is empty, Add chooses
 	Advertise string         // an interface or a subnet; if it is empty, Add chooses
 	Underlay  string         // of a new swarm
+	// NewContext means that the user has named a context other than the current one.
+	NewContext bool
 	// PlanContext returns a line about the context for a manager, and a function that writes it. It is not called if the
 	// swarm is that of the current context.
 	PlanContext func(hostname, endpoint string) (line string, write func() error, err error)
@@ -54,6 +56,8 @@ func Add(ctx context.Context, o AddOptions) error {
 		var line string
 		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
 		a.notes = append(a.notes, line)
+	} else if err == nil && o.NewContext {
+		err = errors.New("--name: the hosts would join the swarm of the current context, so no other is written. For a new swarm, add --new-swarm")
 	} else {
 		a.notes = append(a.notes, "This is the swarm of the current context, so no context is written.")
 	}
@@ -142,6 +146,7 @@ func (a *adder) listMembers(ctx context.Context) error {
 	for i, h := range a.named {
 		at := slices.IndexFunc(a.nodes, func(n swarm.Node) bool { return n.ID == h.swarm.NodeID })
 		twin := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
+		namesake := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
 		switch err := h.checkFree(); {
 		case twin >= 0:
 			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: name each host once, and rename one if they are two",
@@ -150,6 +155,8 @@ func (a *adder) listMembers(ctx context.Context) error {
 			a.members[at].host, a.members[at].named = h, true
 		case err != nil:
 			failed = append(failed, fmt.Errorf("%s: %w", h, err))
+		case namesake:
+			failed = append(failed, fmt.Errorf("%s: a node of the swarm has the host name %s already: give this host another", h.url, h.hostname))
 		default:
 			a.members = append(a.members, &member{host: h, named: true})
 		}
@@ -269,6 +276,8 @@ func keepsData(version string) bool { return semver.Compare("v"+version, "v1.1.0
 
 // create creates the swarm. The safe defaults are part of the same request, so that no interruption loses them.
 func (a *adder) create(ctx context.Context, m *member) error {
+	ctx, cancel := context.WithTimeout(ctx, daemonTime)
+	defer cancel()
 	spec := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{}}}
 	if keepsData(m.version) {
 		spec.Labels[labels.KeepData] = "true"
@@ -289,6 +298,8 @@ func (a *adder) create(ctx context.Context, m *member) error {
 func (a *adder) join(ctx context.Context, m *member) error {
 	joins := m.swarm.NodeID == ""
 	if joins {
+		ctx, cancel := context.WithTimeout(ctx, daemonTime)
+		defer cancel()
 		if err := a.readSwarm(ctx); err != nil { // it has got managers meanwhile
 			return err
 		}

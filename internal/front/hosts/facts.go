@@ -2,6 +2,8 @@ package hosts
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -31,6 +33,7 @@ type facts struct {
 	installed                      string // the kind of package that skep has come from, or ""
 	interrupted                    bool   // an installation has not ended
 	swarmState, dockerSwarm        bool   // the disk has a membership in a swarm of skep, or of Docker
+	nodeID                         string // in the certificate on the disk, which a locked or stopped daemon also has
 	docker                         string // "skep" or "other" if the host has a command docker
 	inGroup                        bool   // the user may use the daemon's socket
 	firewall                       string // "ufw", "firewalld" or ""
@@ -57,6 +60,10 @@ func parseFacts(v values) facts {
 	}
 	if name, known := map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[f.arch]; known {
 		f.arch = name
+	}
+	der, _ := base64.StdEncoding.DecodeString(v.first("swarm"))
+	if certificate, err := x509.ParseCertificate(der); err == nil {
+		f.nodeID = certificate.Subject.CommonName
 	}
 	kilobytes, _ := strconv.ParseInt(v.first("free"), 10, 50)
 	f.free = kilobytes << 10

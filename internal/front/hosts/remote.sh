@@ -25,7 +25,9 @@ facts() {
 	fi
 	! has skep || echo program=yes
 	[ ! -e /var/lib/skep-install ] || echo interrupted=yes
-	[ ! -d /var/lib/skep/swarm/certificates ] || echo swarm=yes
+	if [ -d /var/lib/skep/swarm/certificates ]; then # the node's own certificate is the first, and is not secret
+		echo "swarm=$(sed -n '/^-----END/q; /^[^ ]*$/p' /var/lib/skep/swarm/certificates/swarm-node.crt 2>/dev/null | tr -d '\n')"
+	fi
 	[ ! -e /var/lib/docker/swarm/docker-state.json ] || echo docker-swarm=yes
 	if has docker; then
 		case $(readlink -f "$(command -v docker)") in

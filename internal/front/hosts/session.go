@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,11 +136,9 @@ func (s *session) readSwarm(ctx context.Context) error {
 func nameOf(n *swarm.Node) string { return printable(n.Description.Hostname) }
 
 // hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
-// answer or is locked, it is recognised by its host name.
+// answer or is locked, it is recognised by its certificate.
 func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
-	is := func(h *host) bool {
-		return h.swarm.NodeID == n.ID || h.swarm.NodeID == "" && h.swarmState && h.hostname == nameOf(n)
-	}
+	is := func(h *host) bool { return cmp.Or(h.swarm.NodeID, h.nodeID) == n.ID }
 	if i := slices.IndexFunc(s.named, is); i >= 0 {
 		return s.named[i], nil
 	}

@@ -18,7 +18,7 @@ import (
 // UpgradeOptions are the options of Upgrade.
 type UpgradeOptions struct {
 	Options
-	// Backup backs the swarm up. It is not called if a manager has the new version already, or if it is nil.
+	// Backup backs the swarm up. It is not called if all nodes have the release, or if it is nil.
 	Backup func(ctx context.Context, manager client.APIClient) error
 	// ReplaceGateways replaces the gateways by those of the installed version.
 	ReplaceGateways func(ctx context.Context, manager client.APIClient) error
@@ -46,22 +46,17 @@ func Upgrade(ctx context.Context, o UpgradeOptions) error {
 	if err != nil {
 		return withHint(ctx, err, unchanged)
 	}
-	begun := slices.ContainsFunc(u.members, func(m *member) bool {
-		return m.manager && (m.install == "" || m.version == "" || m.interrupted)
-	})
 	backup := "A backup is made first."
-	if begun {
-		backup = "No backup is made, since the upgrade has begun or is done."
-	} else if o.Backup == nil {
-		backup = "No backup is made."
+	if o.Backup == nil || !slices.ContainsFunc(u.members, func(m *member) bool { return m.install != "" }) {
+		o.Backup, backup = nil, "No backup is made."
 	}
 	u.printPlan(backup)
 	if err := u.Confirm(ctx); err != nil {
 		return err
 	}
-	if !begun && o.Backup != nil {
+	if o.Backup != nil {
 		if err := o.Backup(ctx, u.manager); err != nil {
-			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged)
+			return withHint(ctx, fmt.Errorf("the backup: %w", err), unchanged+" To go on without a backup, use --no-backup.")
 		}
 	}
 	err = u.apply(ctx)
