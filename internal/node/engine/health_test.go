@@ -2,10 +2,10 @@ package engine
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
-	"os"
 
 	"github.com/moby/moby/api/types/container"
 )
