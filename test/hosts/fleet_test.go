@@ -82,6 +82,7 @@ func newFleet(t *testing.T, names ...string) *fleet {
 	f := &fleet{t: t, root: fmt.Sprintf("%s%s-%d", fleetPrefix, safe, os.Getpid()), cli: "skep"}
 	f.leftovers(fleetPrefix + safe + "-")
 	f.removeAll()
+	t.TempDir() // the first call orders the removal of all: after that of the machines, which may write there
 	t.Cleanup(func() {
 		if t.Failed() {
 			f.logs()
