@@ -243,7 +243,8 @@ func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration)
 		case running > most:
 			progress, most = time.Now(), running
 		case time.Since(progress) > gatewayStall:
-			return status, fmt.Errorf("the gateway does not run yet on node %s; see: skep service ps %s", starting, cluster.GatewayService)
+			return status, fmt.Errorf("the gateway does not run yet on node %s%s; see: skep service ps %s",
+				starting, gatewayProgress(ctx, docker.Client(), status.Nodes), cluster.GatewayService)
 		}
 		select {
 		case <-time.After(gatewayPoll):
@@ -251,6 +252,22 @@ func awaitGateways(ctx context.Context, docker command.Cli, grace time.Duration)
 			return status, context.Cause(ctx)
 		}
 	}
+}
+
+// gatewayProgress says how far the update of the gateway and its new tasks are, as far as the API answers.
+func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.GatewayNode) (text string) {
+	s, _ := api.ServiceInspect(ctx, cluster.GatewayService, client.ServiceInspectOptions{})
+	if u := s.Service.UpdateStatus; u != nil {
+		text = "; " + u.Message
+	}
+	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("desired-state", "running")})
+	for _, t := range tasks.Items {
+		i := slices.IndexFunc(nodes, func(n cluster.GatewayNode) bool { return n.ID == t.NodeID })
+		if i >= 0 && t.Status.State != swarm.TaskStateRunning {
+			text += fmt.Sprintf("; the task on %s is %s (%s)", nodes[i].Name, t.Status.State, t.Status.Message)
+		}
+	}
+	return printable(text)
 }
 
 // gatewayFailure returns the last line of the gateway that failed last on a node, or else its error.
