@@ -51,12 +51,6 @@ func when(t time.Time) template.HTML {
 	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `">` + t.Format("Jan 2 15:04:05") + ` UTC</time>`) //nolint:gosec // only digits and names of months
 }
 
-// shortImage returns an image's name without its digest and without the registry that is implied.
-func shortImage(name string) string {
-	name, _, _ = strings.Cut(name, "@")
-	return strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
-}
-
 var bare = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
 
 // commandLine returns a command that a shell reads as these words.

@@ -14,6 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/overview"
 )
 
 // table is a list of objects that have no pages of their own.
@@ -29,7 +31,7 @@ type table struct {
 // tableRow is an object in a table.
 type tableRow struct {
 	ID, Name, URL string
-	Mark          mark
+	Mark          overview.Mark
 	Cells         []string // one for each column
 	Links         []link
 	When          time.Time
@@ -207,14 +209,14 @@ func readContainers(ctx context.Context, v *visit) (rows []tableRow, err error) 
 }
 
 func containerRow(c container.Summary) tableRow {
-	row := tableRow{ID: c.ID, Name: c.ID[:min(12, len(c.ID))], Mark: off, When: time.Unix(c.Created, 0), Cells: []string{c.Status, shortImage(c.Image)}}
+	row := tableRow{ID: c.ID, Name: c.ID[:min(12, len(c.ID))], Mark: overview.Off, When: time.Unix(c.Created, 0), Cells: []string{c.Status, overview.ShortImage(c.Image)}}
 	if len(c.Names) > 0 {
 		row.Name = strings.TrimPrefix(c.Names[0], "/")
 	}
 	row.URL = Path + "containers/" + c.ID
 	row.Links = []link{{"Logs", row.URL + "/logs"}}
 	if c.State == container.StateRunning {
-		row.Mark = good
+		row.Mark = overview.Good
 		row.Links = append(row.Links, link{"Terminal", row.URL + "/terminal"})
 	}
 	return row
@@ -229,14 +231,14 @@ func containerTab(tab string) page {
 		}
 		c := r.Container
 		name := strings.TrimPrefix(c.Name, "/")
-		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": off, "State": "", "Image": ""}
+		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": overview.Off, "State": "", "Image": ""}
 		if c.Config != nil {
-			shown["Image"] = shortImage(c.Config.Image)
+			shown["Image"] = overview.ShortImage(c.Config.Image)
 		}
 		if c.State != nil {
 			shown["State"] = c.State.Status
 			if c.State.Running {
-				shown["Mark"] = good
+				shown["Mark"] = overview.Good
 			}
 		}
 		return &view{Title: name, Section: "containers", Template: "container", Data: shown, Search: everything}, nil

@@ -13,41 +13,27 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/overview"
 )
 
 // nodeRow is a node in a list.
 type nodeRow struct {
-	ID, Name string
-	Mark     mark
-	Word     string
-	Why      string
-	Role     string
-	Address  string
-	Engine   string
-	CPUs     int64 // in billionths
-	Memory   int64
-	Usage    *usage
-	Version  uint64
+	overview.Node
+	ID      string
+	Address string
+	Engine  string
+	CPUs    int64 // in billionths
+	Memory  int64
+	Usage   *usage
+	Version uint64
 }
 
 func (s *source) node(ctx context.Context, n swarm.Node) nodeRow {
-	row := nodeRow{
-		ID: n.ID, Name: cmp.Or(n.Description.Hostname, n.ID), Mark: good, Word: string(n.Status.State), Role: string(n.Spec.Role), Address: n.Status.Addr,
+	return nodeRow{
+		Node: overview.NodeOf(n), ID: n.ID, Address: n.Status.Addr,
 		Engine: n.Description.Engine.EngineVersion, CPUs: n.Description.Resources.NanoCPUs, Memory: n.Description.Resources.MemoryBytes,
 		Usage: s.usageNow(ctx).node(n.ID), Version: n.Version.Index,
 	}
-	if n.ManagerStatus != nil && n.ManagerStatus.Leader {
-		row.Role = "leader"
-	}
-	switch p, wrong := nodeProblem(n); {
-	case wrong:
-		row.Mark, row.Why = bad, p.Text+" "+p.Do
-	case n.Status.State != swarm.NodeStateReady:
-		row.Mark = busy
-	case n.Spec.Availability != swarm.NodeAvailabilityActive:
-		row.Mark, row.Word = off, map[swarm.NodeAvailability]string{swarm.NodeAvailabilityDrain: "drained", swarm.NodeAvailabilityPause: "paused"}[n.Spec.Availability]
-	}
-	return row
 }
 
 func showNodes(ctx context.Context, v *visit) (*view, error) {
@@ -99,7 +85,7 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 		shown.DrainWarning = v.drainWarning(ctx, n.ID)
 	}
 	for _, t := range tasks {
-		if t.Running || t.Current && t.Mark == busy {
+		if t.Running || t.Current && t.Mark == overview.Busy {
 			shown.Left++
 		}
 		if t.Current || t.Running {

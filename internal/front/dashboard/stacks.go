@@ -11,18 +11,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/overview"
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
 // stackRow is a stack in a list.
 type stackRow struct {
-	Name            string
-	Mark            mark
-	Word            string
-	Services        int
-	Running, Wanted uint64
-	Updated         time.Time
+	overview.Stack
+	Name    string
+	Updated time.Time
 }
 
 // stacks returns the stacks with the services that each has.
@@ -61,20 +59,11 @@ func showStacks(ctx context.Context, v *visit) (*view, error) {
 		if err != nil {
 			return nil, err
 		}
-		row := stackRow{Name: name, Mark: good, Word: "running", Services: len(of)}
+		row := stackRow{Name: name}
 		for i, s := range services[name] {
-			if s.ServiceStatus != nil {
-				row.Running += s.ServiceStatus.RunningTasks
-				row.Wanted += s.ServiceStatus.DesiredTasks
-			}
+			row.Add(s, of[i].Service)
 			if s.UpdatedAt.After(row.Updated) {
 				row.Updated = s.UpdatedAt
-			}
-			switch {
-			case of[i].Mark == bad:
-				row.Mark, row.Word = bad, "needs attention"
-			case of[i].Mark == busy && row.Mark == good:
-				row.Mark, row.Word = busy, of[i].Word
 			}
 		}
 		if matches(query, row.Name, row.Word) {

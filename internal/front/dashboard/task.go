@@ -21,7 +21,7 @@ func showTasks(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	query := v.FormValue("q")
-	rows := slices.DeleteFunc(slices.Clone(all), func(t taskRow) bool { return !matches(query, t.Name, t.Node, t.State, t.Why, t.Image, t.ID) })
+	rows := slices.DeleteFunc(slices.Clone(all), func(t taskRow) bool { return !matches(query, t.Name, t.Node, t.Word, t.Why, t.Image, t.ID) })
 	found := len(rows)
 	return &view{
 		Title: "Tasks", Section: "tasks", Template: "tasks",
@@ -92,7 +92,7 @@ func (t *taskView) trace(ctx context.Context, v *visit) {
 		Steps   []traceStep
 		Missing string
 	}
-	got, err := cached(ctx, v.source, "trace "+t.ID+t.State, func(ctx context.Context) (a answer, err error) {
+	got, err := cached(ctx, v.source, "trace "+t.ID+t.Word, func(ctx context.Context) (a answer, err error) {
 		return a, v.get(ctx, "/tasks/"+url.PathEscape(t.ID)+"/trace", nil, &a)
 	})
 	if err == nil {

@@ -4,29 +4,24 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/overview"
 )
 
 // taskRow is a task in a list.
 type taskRow struct {
-	ID, Name    string // Name is that of the service with the slot or the node
+	overview.Task
+	ID          string
 	ServiceID   string
 	Node        string
 	NodeID      string
 	ContainerID string
 	Image       string
-	Mark        mark
-	State       string
 	Since       time.Time
-	Why         string
-	Current     bool // it is meant to run
 	Running     bool
 	Usage       *usage
 }
@@ -95,50 +90,14 @@ func (s *source) tasksOf(ctx context.Context, kind, id string) ([]taskRow, error
 func (n names) task(t swarm.Task) taskRow {
 	row := taskRow{
 		ID: t.ID, ServiceID: t.ServiceID, NodeID: t.NodeID, Node: cmp.Or(n.nodes[t.NodeID], t.NodeID),
-		State: string(t.Status.State), Since: t.Status.Timestamp, Why: t.Status.Err, Current: current(t),
-		Running: t.Status.State == swarm.TaskStateRunning,
-	}
-	row.Name = cmp.Or(n.services[t.ServiceID], t.ServiceID, "container")
-	if t.Slot != 0 {
-		row.Name += "." + strconv.Itoa(t.Slot)
-	} else if row.Node != "" {
-		row.Name += "." + row.Node
+		Task:  overview.TaskOf(t, n.services[t.ServiceID], n.nodes[t.NodeID]),
+		Since: t.Status.Timestamp, Running: t.Status.State == swarm.TaskStateRunning,
 	}
 	if c := t.Status.ContainerStatus; c != nil {
 		row.ContainerID = c.ContainerID
 	}
 	if c := t.Spec.ContainerSpec; c != nil {
-		row.Image = shortImage(c.Image)
-	}
-	if row.Why == "" && row.State != string(swarm.TaskStateRunning) && !strings.EqualFold(t.Status.Message, row.State) {
-		row.Why = t.Status.Message
-	}
-	switch t.Status.State {
-	case swarm.TaskStateRunning:
-		row.Mark, row.Why = good, t.Status.Err
-		if !row.Current {
-			row.Mark, row.State = busy, "stopping"
-		}
-	case swarm.TaskStateComplete:
-		row.Mark = good
-	case swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateOrphaned:
-		row.Mark = bad
-	case swarm.TaskStateShutdown, swarm.TaskStateRemove:
-		row.Mark = off
-	default:
-		row.Mark = busy
-		if t.Status.Err != "" && !strings.HasPrefix(t.Status.Err, cluster.WaitsFor) {
-			row.Mark = bad
-		}
+		row.Image = overview.ShortImage(c.Image)
 	}
 	return row
-}
-
-// current reports whether a task is meant to run, or is the last one of a job.
-func current(t swarm.Task) bool {
-	switch t.DesiredState {
-	case swarm.TaskStateShutdown, swarm.TaskStateRemove, swarm.TaskStateOrphaned:
-		return false
-	}
-	return t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected && t.Status.State != swarm.TaskStateShutdown
 }

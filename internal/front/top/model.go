@@ -8,6 +8,8 @@ import (
 
 	tea "charm.land/bubbletea/v2"
 	"github.com/moby/moby/api/types/events"
+
+	"github.com/skep-dev/skep/internal/front/overview"
 )
 
 // kind is what a view shows.
@@ -49,7 +51,7 @@ type model struct {
 	views         []*view // the last one is shown
 	data          *data
 	err           error // of the last attempt to read data
-	findings      []finding
+	findings      []overview.Finding
 	wrong         []row // problems
 	events        []events.Message
 	loading       bool // data is being read
@@ -70,7 +72,7 @@ type (
 		of   scope
 	}
 	happened []events.Message // events
-	examined []finding
+	examined []overview.Finding
 	tick     struct{} // the time for the next regular read
 	rested   struct{} // the end of the pause after a read
 )

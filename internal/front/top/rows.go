@@ -11,10 +11,10 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
-)
 
-// labelStack is the label of a stack's services with its name.
-const labelStack = "com.docker.stack.namespace"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/overview"
+)
 
 // cpu and memory return cells for the use of resources of the object with an id.
 func (d *data) cpu(id string) cell {
@@ -37,33 +37,22 @@ var serviceColumns = []column{{"NAME", false}, {"REPLICAS", true}, {"CPU", true}
 
 // serviceRows returns the services of a stack, or all.
 func (d *data) serviceRows(stack string) (rows []row) {
+	conditions := overview.Conditions(d.info)
 	for _, s := range d.services {
-		if stack != "" && s.Spec.Labels[labelStack] != stack {
+		if stack != "" && s.Spec.Labels[cluster.LabelStack] != stack {
 			continue
 		}
-		why := d.reasons[s.ID]
-		r := row{id: s.ID, name: plain(s.Spec.Name), bad: lacksTasks(s) && why.failed}
-		replicas := cell{text: "-"}
-		if st := s.ServiceStatus; st != nil {
-			replicas = cell{fmt.Sprintf("%d/%d", st.RunningTasks, st.DesiredTasks), float64(st.RunningTasks)}
-		}
-		status := ""
-		if u := s.UpdateStatus; u != nil && u.State != swarm.UpdateStateCompleted && u.State != swarm.UpdateStateRollbackCompleted {
-			status = strings.ReplaceAll(string(u.State), "_", " ")
-			r.bad = r.bad || u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused
-		}
-		if lacksTasks(s) && why.text != "" {
-			status = strings.TrimPrefix(status+": "+why.text, ": ")
-		}
-		img := ""
-		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
-			img = image(c.Image)
-		}
+		st := overview.ServiceOf(s, d.explaining[s.ID], conditions[s.Spec.Name])
+		r := row{id: s.ID, name: plain(s.Spec.Name), bad: st.Mark == overview.Bad}
+		replicas := cell{st.Tasks, float64(cmp.Or(s.ServiceStatus, &swarm.ServiceStatus{}).RunningTasks)}
 		var ports []string
 		for _, p := range s.Endpoint.Ports {
 			ports = append(ports, fmt.Sprintf("%d→%d/%s", p.PublishedPort, p.TargetPort, p.Protocol))
 		}
-		r.cells = []cell{text(r.name), replicas, d.cpu(s.ID), d.memory(s.ID), text(status), text(img), text(strings.Join(ports, " "))}
+		r.cells = []cell{
+			text(r.name), replicas, d.cpu(s.ID), d.memory(s.ID), text(cmp.Or(st.Why, st.Word)), text(st.Image),
+			text(strings.Join(ports, " ")),
+		}
 		rows = append(rows, r)
 	}
 	byName(rows)
@@ -87,7 +76,7 @@ func (d *data) taskRows(now time.Time) (rows []row) {
 	}
 	tasks := slices.Clone(d.tasks)
 	past := func(t swarm.Task) int {
-		if t.DesiredState == swarm.TaskStateRunning || t.DesiredState == swarm.TaskStateReady {
+		if overview.TaskOf(t, "", "").Current {
 			return 0
 		}
 		return 1
@@ -96,19 +85,10 @@ func (d *data) taskRows(now time.Time) (rows []row) {
 		return cmp.Or(past(a)-past(b), strings.Compare(names[a.ServiceID], names[b.ServiceID]), a.Slot-b.Slot, b.CreatedAt.Compare(a.CreatedAt))
 	})
 	for _, t := range tasks {
-		name := cmp.Or(names[t.ServiceID], short(t.ServiceID))
-		if t.Slot > 0 {
-			name = fmt.Sprintf("%s.%d", name, t.Slot)
-		}
-		since := now.Sub(t.Status.Timestamp)
-		why := t.Status.Err
-		if why == "" && past(t) == 0 && t.Status.State != swarm.TaskStateRunning {
-			why = t.Status.Message
-		}
-		rows = append(rows, row{
-			id: t.ID, name: name, bad: past(t) == 0 && t.Status.State != swarm.TaskStateRunning && t.Status.Err != "",
-			cells: []cell{text(name), text(hosts[t.NodeID]), text(string(t.Status.State)), {age(since), -since.Seconds()}, d.cpu(t.ID), d.memory(t.ID), text(why)},
-		})
+		st, since := overview.TaskOf(t, names[t.ServiceID], hosts[t.NodeID]), now.Sub(t.Status.Timestamp)
+		rows = append(rows, row{id: t.ID, name: st.Name, bad: st.Current && st.Mark == overview.Bad, cells: []cell{
+			text(st.Name), text(hosts[t.NodeID]), text(st.Word), {age(since), -since.Seconds()}, d.cpu(t.ID), d.memory(t.ID), text(st.Why),
+		}})
 	}
 	return rows
 }
@@ -117,22 +97,12 @@ var nodeColumns = []column{{"NAME", false}, {"STATUS", false}, {"AVAILABILITY", 
 
 func (d *data) nodeRows() (rows []row) {
 	for _, n := range d.nodes {
-		role := string(n.Spec.Role)
-		if m := n.ManagerStatus; m != nil {
-			role = cmp.Or(map[bool]string{true: "leader"}[m.Leader], role)
-			if m.Reachability != swarm.ReachabilityReachable {
-				role += " (" + string(m.Reachability) + ")"
-			}
-		}
+		st := overview.NodeOf(n)
 		all := n.Description.Resources
 		count, memory := float64(all.NanoCPUs)/1e9, float64(all.MemoryBytes)
-		status := string(n.Status.State)
-		if n.Status.Message != "" && n.Status.State != swarm.NodeStateReady {
-			status += ": " + n.Status.Message
-		}
 		rows = append(rows, row{
-			id: n.ID, name: cmp.Or(n.Description.Hostname, n.ID), bad: n.Status.State != swarm.NodeStateReady,
-			cells: []cell{text(n.Description.Hostname), text(status), text(string(n.Spec.Availability)), text(role), of(d.cpu(n.ID), fmt.Sprintf("%.0f", count)),
+			id: n.ID, name: st.Name, bad: st.Mark == overview.Bad,
+			cells: []cell{text(st.Name), text(st.Word), text(string(n.Spec.Availability)), text(st.Role), of(d.cpu(n.ID), fmt.Sprintf("%.0f", count)),
 				of(d.memory(n.ID), size(memory)), text(n.Status.Addr), text(n.Description.Engine.EngineVersion)},
 		})
 	}
@@ -150,28 +120,24 @@ var stackColumns = []column{{"STACK", false}, {"SERVICES", true}, {"TASKS", true
 
 func (d *data) stackRows() (rows []row) {
 	type sum struct {
-		services, running, desired int
+		overview.Stack
 		amount
-		bad bool
 	}
-	stacks := map[string]sum{}
+	stacks, conditions := map[string]sum{}, overview.Conditions(d.info)
 	for _, s := range d.services {
-		name := s.Spec.Labels[labelStack]
+		name := s.Spec.Labels[cluster.LabelStack]
 		if name == "" {
 			continue
 		}
 		of, used := stacks[name], d.used[s.ID]
-		of.services++
-		of.cpu, of.memory, of.bad = of.cpu+used.cpu, of.memory+used.memory, of.bad || lacksTasks(s) && d.reasons[s.ID].failed
-		if st := s.ServiceStatus; st != nil {
-			of.running, of.desired = of.running+int(st.RunningTasks), of.desired+int(st.DesiredTasks)
-		}
+		of.Add(s, overview.ServiceOf(s, d.explaining[s.ID], conditions[s.Spec.Name]))
+		of.cpu, of.memory = of.cpu+used.cpu, of.memory+used.memory
 		stacks[name] = of
 	}
 	for _, name := range slices.Sorted(maps.Keys(stacks)) {
 		of := stacks[name]
-		rows = append(rows, row{id: name, name: name, bad: of.bad, cells: []cell{
-			text(name), {fmt.Sprint(of.services), float64(of.services)}, {fmt.Sprintf("%d/%d", of.running, of.desired), float64(of.running)},
+		rows = append(rows, row{id: name, name: name, bad: of.Mark == overview.Bad, cells: []cell{
+			text(name), {fmt.Sprint(of.Services), float64(of.Services)}, {fmt.Sprintf("%d/%d", of.Running, of.Wanted), float64(of.Running)},
 			{cores(of.cpu), of.cpu}, {size(of.memory), of.memory},
 		}})
 	}
@@ -194,7 +160,7 @@ func (d *data) containerRows() (rows []row) {
 		}
 		bad := c.State == container.StateRestarting || c.State == container.StateDead || c.Health != nil && c.Health.Status == container.Unhealthy
 		rows = append(rows, row{id: c.ID, name: name, bad: bad, cells: []cell{
-			text(name), text(c.Status), d.cpu(c.ID), d.memory(c.ID), text(image(c.Image)), text(strings.Join(ports, " ")),
+			text(name), text(c.Status), d.cpu(c.ID), d.memory(c.ID), text(overview.ShortImage(c.Image)), text(strings.Join(ports, " ")),
 		}})
 	}
 	byName(rows)
@@ -227,33 +193,23 @@ func eventRows(all []events.Message) (rows []row) {
 
 var problemColumns = []column{{"ABOUT", false}, {"PROBLEM", false}}
 
-// problems returns what is wrong: nodes and services first, then this host. Warnings of `skep doctor` are not
-// bad: they are about what may go wrong.
-func (d *data) problems(findings []finding) (rows []row) {
-	add := func(about, problem string, bad bool) {
-		if !slices.ContainsFunc(rows, func(r row) bool { return r.cells[1].text == plain(problem) }) {
-			rows = append(rows, row{id: about + problem, name: about, bad: bad, cells: []cell{text(about), text(problem)}})
-		}
+// problems returns what is wrong: nodes and services first, then this host.
+func (d *data) problems(findings []overview.Finding) []row {
+	problem := func(about, problem string, bad bool) row {
+		return row{id: about + problem, name: about, bad: bad, cells: []cell{text(about), text(problem)}}
 	}
-	for _, n := range d.nodeRows() {
-		if n.bad {
-			add(n.name, "the node is "+n.cells[1].text, true)
+	var nodes, services, host []row
+	for _, p := range overview.Problems(d.nodes, d.info, findings) {
+		if r := problem(p.Title, strings.TrimSuffix(p.Text+" → "+p.Do, " → "), !p.Advice); p.NodeID != "" {
+			nodes = append(nodes, r)
+		} else {
+			host = append(host, r)
 		}
 	}
 	for _, s := range d.serviceRows("") {
 		if s.bad {
-			add(s.name, strings.TrimSuffix(s.cells[1].text+" tasks run: "+s.cells[4].text, ": "), true)
+			services = append(services, problem(s.name, s.cells[1].text+" tasks: "+s.cells[4].text, true))
 		}
 	}
-	for _, w := range d.info.Warnings {
-		add(d.info.Name, strings.TrimPrefix(w, "WARNING: "), true)
-	}
-	for _, f := range findings {
-		problem := f.Text
-		if f.Do != "" {
-			problem += " → " + f.Do
-		}
-		add(f.About, problem, f.Level == "error")
-	}
-	return rows
+	return slices.Concat(nodes, services, host)
 }

@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -17,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/overview"
 )
 
 // source reads data from the daemon.
@@ -32,35 +31,19 @@ type data struct {
 	nodes      []swarm.Node
 	tasks      []swarm.Task // of the service or node that is shown
 	containers []container.Summary
-	reasons    map[string]reason // why a service does not have all its tasks, by its id
-	used       map[string]amount // by the id of a service, node, task or container
-}
-
-// reason says why a task does not run. failed means that it will not do so without a change.
-type reason struct {
-	text   string
-	failed bool
+	explaining map[string][]swarm.Task // the tasks that explain the status of a service, by its id
+	used       map[string]amount       // by the id of a service, node, task or container
 }
 
 // amount is a use of CPU in cores and of memory in bytes.
 type amount struct{ cpu, memory float64 }
 
-// finding is a result of `skep doctor`.
-type finding struct{ About, Level, Text, Do string }
-
 // scope selects the tasks that are shown, by service or by node.
 type scope struct{ service, node string }
 
-// maxReasons limits for how many services the tasks are read only to explain their state. Errors of ended
-// tasks count for a while.
-const (
-	maxReasons = 50
-	recently   = 5 * time.Minute
-)
-
 // load reads everything that the page shows.
 func (s *source) load(ctx context.Context, of scope) (*data, error) {
-	d := &data{used: map[string]amount{}, reasons: map[string]reason{}}
+	d := &data{used: map[string]amount{}}
 	info, err := s.api.Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return nil, err
@@ -107,41 +90,18 @@ func (s *source) load(ctx context.Context, of scope) (*data, error) {
 	return d, g.Wait()
 }
 
-// explain finds out why services do not have all their tasks.
+// explain reads the tasks that explain the status of services.
 func (s *source) explain(ctx context.Context, d *data) error {
-	filter, n := make(client.Filters), 0
-	for _, svc := range d.services {
-		if st := svc.ServiceStatus; lacksTasks(svc) && st != nil && n < maxReasons {
-			filter.Add("service", svc.ID)
-			n++
-		}
-	}
-	if n == 0 {
+	filter := overview.TaskFilter(d.services)
+	if filter == nil {
 		return nil
 	}
 	list, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: filter})
-	if errdefs.IsNotFound(err) {
+	if errdefs.IsNotFound(err) { // a service was removed
 		return nil
 	}
-	slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.CreatedAt.Compare(a.CreatedAt) })
-	for _, t := range list.Items { // a task that fails again and again has a new one most of the time
-		recent := time.Since(t.Status.Timestamp) < recently || t.DesiredState == swarm.TaskStateRunning
-		if d.reasons[t.ServiceID].text == "" && t.Status.Err != "" && recent {
-			d.reasons[t.ServiceID] = reason{t.Status.Err, true}
-		}
-	}
-	for _, t := range list.Items {
-		if d.reasons[t.ServiceID].text == "" && t.Status.State != swarm.TaskStateRunning {
-			d.reasons[t.ServiceID] = reason{string(t.Status.State), false}
-		}
-	}
+	d.explaining = overview.ByService(list.Items)
 	return err
-}
-
-// lacksTasks reports whether fewer tasks of a service run than should.
-func lacksTasks(s swarm.Service) bool {
-	st, mode := s.ServiceStatus, s.Spec.Mode
-	return st != nil && st.RunningTasks < st.DesiredTasks && mode.ReplicatedJob == nil && mode.GlobalJob == nil
 }
 
 // usage reads the use of resources. Docker's daemon only has that of single containers.
@@ -214,7 +174,7 @@ func (s *source) stats(ctx context.Context, used map[string]amount) error {
 }
 
 // examine returns what the checks of `skep doctor` find. Docker's daemon has none.
-func (s *source) examine(ctx context.Context) (found []finding) {
+func (s *source) examine(ctx context.Context) (found []overview.Finding) {
 	body, err := s.call(ctx, "/doctor")
 	if err != nil {
 		return nil
@@ -223,5 +183,5 @@ func (s *source) examine(ctx context.Context) (found []finding) {
 	if json.NewDecoder(io.LimitReader(body, 1<<20)).Decode(&found) != nil {
 		return nil
 	}
-	return slices.DeleteFunc(found, func(f finding) bool { return f.Level != "error" && f.Level != "warning" })
+	return found
 }

@@ -60,9 +60,3 @@ func age(d time.Duration) string {
 }
 
 func short(id string) string { return id[:min(len(id), 12)] }
-
-// image returns the name of an image without its digest.
-func image(ref string) string {
-	name, _, _ := strings.Cut(ref, "@")
-	return name
-}

@@ -16,6 +16,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // page is a model with a swarm of n services, and the commands that it has run.
@@ -32,7 +34,7 @@ func newPage(t *testing.T, n int) *page {
 		return exec.CommandContext(ctx, "echo", "one\ntwo \x1b[31mred")
 	})
 	d := &data{
-		info: system.Info{Name: "host1", NCPU: 4, MemTotal: 8 << 30, Swarm: swarm.Info{ControlAvailable: true}}, reasons: map[string]reason{}, used: map[string]amount{},
+		info: system.Info{Name: "host1", NCPU: 4, MemTotal: 8 << 30, Swarm: swarm.Info{ControlAvailable: true}}, used: map[string]amount{},
 		nodes: []swarm.Node{{
 			ID: "n1", Spec: swarm.NodeSpec{Availability: swarm.NodeAvailabilityActive, Role: swarm.NodeRoleWorker},
 			Description: swarm.NodeDescription{Hostname: "host1"}, Status: swarm.NodeStatus{State: swarm.NodeStateReady},
@@ -43,14 +45,15 @@ func newPage(t *testing.T, n int) *page {
 		replicas := uint64(3)
 		s := swarm.Service{ID: fmt.Sprint("s", i), ServiceStatus: &swarm.ServiceStatus{RunningTasks: 3, DesiredTasks: 3}}
 		s.Spec.Name, s.Spec.Mode.Replicated = fmt.Sprintf("web%03d", i), &swarm.ReplicatedService{Replicas: &replicas}
-		s.Spec.Labels = map[string]string{labelStack: fmt.Sprint("shop", i%2)}
+		s.Spec.Labels = map[string]string{cluster.LabelStack: fmt.Sprint("shop", i%2)}
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "registry.example.org/team/web:1.2.3@sha256:00"}
 		d.used[s.ID] = amount{cpu: float64(i) / 100, memory: float64(i << 20)}
 		d.services = append(d.services, s)
 	}
 	if n > 5 {
 		d.services[5].ServiceStatus.RunningTasks = 1
-		d.reasons["s5"] = reason{"no suitable node\x1b[2J (insufficient resources on 3 nodes)\n\u202e", true}
+		status := swarm.TaskStatus{State: swarm.TaskStatePending, Err: "no suitable node\x1b[2J (insufficient resources on 3 nodes)\n\u202e"}
+		d.explaining = map[string][]swarm.Task{"s5": {{Slot: 2, Status: status}}}
 	}
 	p.Update(loaded{data: d})
 	return p
@@ -111,7 +114,7 @@ func TestScreensFit(t *testing.T) {
 	}
 	p.Update(tea.WindowSizeMsg{Width: 80, Height: 24})
 	p.keys("1")
-	p.shows("host1 · 1 node · 1000 services", "! web005: 1/3 tasks run: no suitable node[2J (insufficient", "!web005", "0.05", "5.0M", "Problems (1)")
+	p.shows("host1 · 1 node · 1000 services", "! web005: 1/3 tasks: waits: no suitable node[2J (insufficient", "!web005", "0.05", "5.0M", "Problems (1)")
 }
 
 func TestNavigation(t *testing.T) {
@@ -208,4 +211,14 @@ func TestAHostWithoutASwarm(t *testing.T) {
 	p.shows("1 running container", "db", "Up 5 minutes")
 	p.keys("1")
 	p.shows("not a manager of a swarm")
+}
+
+func TestAFailedJobAndAConditionAreProblems(t *testing.T) {
+	p := newPage(t, 2)
+	d := *p.data
+	d.services[0].Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}
+	d.services[0].UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: "job failed: exit 7"}
+	d.info.Warnings = []string{"WARNING: service web001: its backup is overdue"}
+	p.Update(loaded{data: &d})
+	p.shows("! web000: 0/3 tasks: job failed: exit 7", "! web001: 3/3 tasks: its backup is overdue", "Problems (2)")
 }

@@ -1,0 +1,57 @@
+package overview
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// Task is the status of a task. Word is its state.
+type Task struct {
+	Status
+	Name    string // that of the service, with the slot or the node
+	Current bool   // it is meant to run, or is the last one of a job
+}
+
+// TaskOf describes a task. service and node are names, and may be empty.
+func TaskOf(t swarm.Task, service, node string) Task {
+	out := Task{Name: cmp.Or(service, t.ServiceID, "container"), Current: current(t)}
+	if node = cmp.Or(node, t.NodeID); t.Slot != 0 {
+		out.Name += "." + strconv.Itoa(t.Slot)
+	} else if node != "" {
+		out.Name += "." + node
+	}
+	out.Word, out.Why = string(t.Status.State), t.Status.Err
+	if out.Why == "" && t.Status.State != swarm.TaskStateRunning && !strings.EqualFold(t.Status.Message, out.Word) {
+		out.Why = t.Status.Message
+	}
+	switch t.Status.State {
+	case swarm.TaskStateRunning:
+		if out.Mark = Good; !out.Current {
+			out.Mark, out.Word = Busy, "stopping"
+		}
+	case swarm.TaskStateComplete:
+		out.Mark = Good
+	case swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateOrphaned:
+		out.Mark = Bad
+	case swarm.TaskStateShutdown, swarm.TaskStateRemove:
+		out.Mark = Off
+	default:
+		if out.Mark = Busy; t.Status.Err != "" && !strings.HasPrefix(t.Status.Err, cluster.WaitsFor) {
+			out.Mark = Bad
+		}
+	}
+	return out
+}
+
+func current(t swarm.Task) bool {
+	switch t.DesiredState {
+	case swarm.TaskStateShutdown, swarm.TaskStateRemove, swarm.TaskStateOrphaned:
+		return false
+	}
+	return t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected && t.Status.State != swarm.TaskStateShutdown
+}
