@@ -7,3 +7,37 @@ type DiskState struct {
 	// Warning says why the disk will fill although the node has removed what it may. It is empty if all is well.
 	Warning string `json:",omitempty"`
 }
+
+// KindDisk is the kind of stream on which a node answers a DiskQuery with a NodeDisk in JSON.
+const KindDisk = "disk"
+
+// DiskQuery asks a node about its disk.
+type DiskQuery struct {
+	// Details asks for NodeDisk.Details, for which the node reads all directories of its volumes.
+	Details bool
+}
+
+// NodeDisk describes the file system with a node's data. GET /skep/disks returns one for each node. Sizes are in bytes.
+type NodeDisk struct {
+	NodeID   string
+	Hostname string
+	// Err says why the node has not answered. The sizes are zero then, and DiskState is its last report.
+	Err string `json:",omitempty"`
+	DiskState
+	Size int64 // what is used, and Free; blocks that are reserved for root do not count
+	Free int64
+	// Details is nil unless the request has details=1.
+	Details *DiskDetails `json:",omitempty"`
+}
+
+// DiskDetails says what takes the space on a node.
+type DiskDetails struct {
+	Images     int64
+	BuildCache int64 // without the layers of images
+	Containers int64 // what they have written to their own file systems
+	Volumes    int64
+	Logs       int64 // of containers
+	KeptLogs   int64 // of tasks whose containers are gone
+	// Reclaimable is the part of Images and BuildCache that the node removes when the disk is short.
+	Reclaimable int64
+}

@@ -68,6 +68,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		HostSubnets: r.networks.HostSubnets,
 		Streams: map[string]dispatch.StreamHandler{
 			cluster.KindImages:    r.share.Answer,
+			cluster.KindDisk:      serveDisk(c.DataRoot),
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:      servicelogs.Serve(r.engine),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),

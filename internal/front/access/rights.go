@@ -215,6 +215,7 @@ var rights = map[string]Right{
 	"GET /skep/access/log":                  {admin, Whole},
 
 	"GET /skep/usage":             {read, Whole},
+	"GET /skep/disks":             {read, Whole},
 	"GET /system/df":              {read, Whole},
 	"GET /doctor":                 {read, Whole},
 	"GET /doctor/network":         {operate, Whole},

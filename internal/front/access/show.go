@@ -41,7 +41,8 @@ type view struct{ *scope }
 
 func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
-	case Public, system.VersionResponse, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage:
+	case Public, system.VersionResponse, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage,
+		[]cluster.NodeDisk:
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,

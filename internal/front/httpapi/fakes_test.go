@@ -226,7 +226,7 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 	}
 	s := &Server{
 		Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{},
-		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway,
+		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Disks: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway,
 		Data: noData, Log: slog.New(slog.DiscardHandler),
 	}
 	srv := httptest.NewServer(s.Handler())
@@ -281,6 +281,10 @@ func (noMember) ExamineNetwork(context.Context) ([]doctor.Finding, error) { retu
 
 func (noMember) Usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
 	return cluster.Usage{Step: 10, Nodes: []cluster.NodeUsage{{ID: strings.Join(q.Nodes, " ")}}}, nil
+}
+
+func (noMember) Disks(context.Context, cluster.DiskQuery) ([]cluster.NodeDisk, error) {
+	return nil, errNotManager()
 }
 
 func noData() (Data, error)       { return nil, errNotManager() }

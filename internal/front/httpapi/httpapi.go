@@ -65,6 +65,7 @@ type Server struct {
 	Logs    TaskLogs
 	Doctor  Doctor
 	Usage   Usage
+	Disks   Disks
 	Sockets Sockets
 	// Pooled reports whether a subnet lies in the host's address pools and overlaps none of its routes.
 	Pooled func(netip.Prefix) (bool, error)

@@ -1,0 +1,93 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/swarm/dispatch"
+	"github.com/skep-dev/skep/internal/swarm/membership"
+)
+
+// Limits of the questions to nodes about their disks.
+const (
+	diskTime        = 5 * time.Second
+	diskDetailsTime = time.Minute
+	maxDisksAsked   = 64 // at the same time
+)
+
+// swarmDisks implements httpapi.Disks while node is a manager.
+type swarmDisks struct{ node *membership.Node }
+
+// Disks returns the disks of all nodes, sorted by host name.
+func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.NodeDisk, error) {
+	c, err := started(s.node)
+	if err != nil {
+		return nil, err
+	}
+	limit := diskTime
+	if q.Details {
+		limit = diskDetailsTime
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	nodes := c.Store.View().Nodes()
+	all := make([]cluster.NodeDisk, len(nodes))
+	var asks errgroup.Group
+	asks.SetLimit(maxDisksAsked)
+	for i, n := range nodes {
+		asks.Go(func() error {
+			d, err := s.ask(ctx, n, q)
+			if err != nil {
+				d = cluster.NodeDisk{Err: fmt.Sprintf("%.300s", err)}
+			}
+			d.NodeID, d.Hostname, d.DiskState = n.ID, n.Hostname(), n.Disk
+			all[i] = d
+			return nil
+		})
+	}
+	_ = asks.Wait() // no goroutine returns an error
+	slices.SortStableFunc(all, func(a, b cluster.NodeDisk) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	return all, nil
+}
+
+// ask returns the sizes that a node reports.
+func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q cluster.DiskQuery) (d cluster.NodeDisk, err error) {
+	if n.Down() {
+		return d, errors.New("it is down")
+	}
+	raw, err := opener(s).Ask(ctx, n.ID, cluster.KindDisk, q)
+	switch {
+	case errdefs.IsNotImplemented(err):
+		return d, errors.New("it runs an older skep")
+	case err != nil && ctx.Err() != nil:
+		return d, errors.New("it does not answer in time")
+	case err != nil:
+		return d, err
+	}
+	err = json.Unmarshal(raw, &d)
+	return cluster.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details}, err
+}
+
+func serveDisk(dir string) dispatch.StreamHandler {
+	return func(_ context.Context, _ func(any) error, send func([]byte) error) error {
+		var st unix.Statfs_t
+		if err := unix.Statfs(dir, &st); err != nil {
+			return err
+		}
+		raw, err := json.Marshal(cluster.NodeDisk{Size: int64(st.Blocks-st.Bfree+st.Bavail) * st.Bsize, Free: int64(st.Bavail) * st.Bsize})
+		if err != nil {
+			return err
+		}
+		return send(raw)
+	}
+}
