@@ -27,7 +27,7 @@ var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "tel
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
-	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images"}
+	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
 
 type importRule struct {
 	name string
@@ -93,6 +93,8 @@ var packages = []importRule{
 	{"data", []string{"calls", "cluster", "confine", "store", "slot", "reconcile", "placement", "backup", "datacall", "restic"},
 		"it writes requests for moves and backups, which the loops carry out"},
 	{"images", []string{"cluster", "imageref", "store", "reconcile"}, "a control loop is a plan over the store; this one asks nodes which images they have"},
+	{"alert", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one reads conditions and sends messages"},
+	{"alertcalls", []string{"alert", "calls", "cluster", "store"}, "it writes receivers and mutes, and alert sends the messages"},
 	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
 	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
 	{"dataserver", []string{"cluster", "datacall", "restic", "engine", "image", "imageref", "volume"}, "it does the steps that managers ask for"},
@@ -110,7 +112,7 @@ var packages = []importRule{
 	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
 	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "limits", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
 	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control",
-		"gateways", "grants", "data", "restic", "dispatch", "leader", "atomicfile"}, loops...),
+		"gateways", "grants", "data", "alertcalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
 	{"image", []string{"cluster", "filters", "imageref", "limits"}, "it stores the images of one host, and asks the leader through a function"},
@@ -155,7 +157,7 @@ var indirect = []struct {
 	why    string
 }{
 	{loops, loops, "loops share the store only, so that each can be planned, tested and restarted alone"},
-	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "swarm/"}, "a loop is a plan over the store"},
+	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "alertcalls", "swarm/"}, "a loop is a plan over the store"},
 	{[]string{"node/"}, []string{"manager/", "swarm/", "front/"}, "a node acts on what it is told and never reads the replicated state"},
 	{[]string{"manager/", "swarm/"}, []string{"node/", "front/"}, "a manager must work without an engine"},
 	{[]string{"httpapi"}, []string{"membership", "dispatch", "gossip", "agent", "leader"}, "the API uses interfaces, so that it also serves a daemon without a swarm"},

@@ -6,6 +6,12 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
+// Messages in the status of a node that is down on purpose.
+const (
+	NodeLeft   = "left the swarm"
+	NodeHalted = "the host shuts down"
+)
+
 // Down reports whether the node is down, so that its tasks do not run any more. An unknown state
 // is not down.
 func (n *Node) Down() bool { return n == nil || n.Status.State == swarm.NodeStateDown }

@@ -195,7 +195,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Pooled:      parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
-		Disks: swarmDisks{node},
+		Disks: swarmDisks{node}, Alerts: swarmAlerts(node),
 	}
 	limited := newClients(c, &host, node, parts, log)
 	if err := limited.serve(ctx, group, &l.now, api); err != nil {

@@ -16,6 +16,7 @@ import (
 // Names of the labels.
 const (
 	Affinity           = "skep.affinity"
+	AlertAfter         = "skep.alert.after"
 	Allow              = "skep.allow"
 	Author             = "skep.author"
 	AuthorRevision     = "skep.author.revision"

@@ -15,6 +15,7 @@ import (
 // label is not set or not valid.
 type Options struct {
 	Affinity           bool
+	AlertAfter         time.Duration
 	Allow              []string // AllowPrivileged, AllowDevices, AllowHost
 	Author             string   // see cluster.AuthorOf
 	AuthorRevision     string   // id of a config

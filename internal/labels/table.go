@@ -15,6 +15,13 @@ var table = []Label{
 		Flag:    "affinity", Usage: "Send all connections of a client to the same task (source)",
 	},
 	{
+		Name: AlertAfter, On: []Noun{Swarm}, Example: "5m",
+		parse:   func(o *Options, v string) error { return set(&o.AlertAfter, v, duration) },
+		Values:  "Duration, 1s to 24h",
+		Default: "`2m`",
+		Help:    "How long a problem must last before its alert is sent, and be gone before that is resolved. `skep swarm update --alert-after` sets it.",
+	},
+	{
 		Name: Allow, On: []Noun{Engine}, Example: "privileged,devices,host",
 		parse:   func(o *Options, v string) error { return set(&o.Allow, v, permissions) },
 		Values:  "List of `privileged`, `devices` and `host`",

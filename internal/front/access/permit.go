@@ -43,7 +43,7 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	switch v := body.(type) {
 	case *container.ExecStartRequest, *registry.AuthConfig:
 		return nil
-	case *cluster.MoveRequest, *cluster.RestoreRequest: // see OnData
+	case *cluster.MoveRequest, *cluster.RestoreRequest, *cluster.MuteRequest: // see OnData
 		return nil
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil

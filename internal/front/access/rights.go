@@ -31,7 +31,7 @@ const (
 	OnVolume
 	OnSecret
 	OnConfig
-	OnData  // the volumes and backups of all nodes, which the leader checks; see Request.Rights
+	OnData  // the volumes, backups and mutes of all nodes, which the leader checks; see Request.Rights
 	OnImage // images belong to no stack: those of the client's containers
 )
 
@@ -174,6 +174,13 @@ var rights = map[string]Right{
 	"GET /skep/recovery":                 {admin, Whole},
 	"POST /skep/recovery":                {admin, Whole},
 	"POST /skep/recovery/start":          {admin, Whole},
+
+	"GET /skep/alerts":                       {read, OnList},
+	"POST /skep/alerts/mute":                 {operate, OnData},
+	"GET /skep/alert-receivers":              {admin, Whole},
+	"POST /skep/alert-receivers":             {admin, Whole},
+	"POST /skep/alert-receivers/{name}/test": {admin, Whole},
+	"DELETE /skep/alert-receivers/{name}":    {admin, Whole},
 
 	"GET /secrets":              {read, OnList},
 	"GET /secrets/{id}":         {read, OnSecret},

@@ -46,7 +46,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
-		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, cluster.TransferStatus:
+		swarm.ServiceUpdateResponse, []cluster.ScaleStep, control.Job, cluster.TransferStatus, cluster.Mute:
 		// They describe the object that has been checked.
 	case container.PruneReport, image.PruneReport, network.PruneReport, volume.PruneReport, []image.DeleteResponse,
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
@@ -90,6 +90,8 @@ func (r view) showList(ctx context.Context, answer any) any {
 		return each(r.ownTasks(ctx, v), r.hideInTask)
 	case []control.Job:
 		return only(v, func(j *control.Job) bool { return r.id.Owns(r.serviceLabels(ctx)[j.ID]) })
+	case cluster.AlertList:
+		return r.showAlerts(ctx, v)
 	case cluster.GatewayStatus:
 		if r.id.Scoped() { // the errors of wildcards may quote a provider
 			v.Certificates = cluster.CertificateOverview{}

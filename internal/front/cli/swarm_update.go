@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 	"maps"
-	"strconv"
+	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -12,13 +12,21 @@ import (
 	"github.com/skep-dev/skep/internal/labels"
 )
 
-// takesKeepData adds the flag --keep-data to docker's `swarm update`.
-func takesKeepData(docker *command.DockerCli, update *cobra.Command) {
-	keep := update.Flags().Bool("keep-data", false, "Keep the data of services whose replicas have volumes of their own, unless they say otherwise")
+// takesSwarmLabels adds flags to docker's `swarm update` that set labels of the swarm.
+func takesSwarmLabels(docker *command.DockerCli, update *cobra.Command) {
+	f := update.Flags()
+	f.Bool("keep-data", false, "Keep the data of services whose replicas have volumes of their own, unless they say otherwise")
+	f.Duration("alert-after", 2*time.Minute, "How long a problem must last before it is sent, and be gone before it is resolved")
 	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {
-		if cmd.Flags().Changed("keep-data") {
-			if err := command.WithAPIClient(dataKeeper{docker.Client(), *keep})(docker); err != nil {
+		set := map[string]string{}
+		for name, label := range map[string]string{"keep-data": labels.KeepData, "alert-after": labels.AlertAfter} {
+			if f.Changed(name) {
+				set[label] = f.Lookup(name).Value.String()
+			}
+		}
+		if len(set) > 0 {
+			if err := command.WithAPIClient(swarmLabeler{docker.Client(), set})(docker); err != nil {
 				return err
 			}
 		}
@@ -26,16 +34,15 @@ func takesKeepData(docker *command.DockerCli, update *cobra.Command) {
 	}
 }
 
-// dataKeeper is a client that sets the label labels.KeepData of the swarm.
-type dataKeeper struct {
+// swarmLabeler is a client that sets labels of the swarm.
+type swarmLabeler struct {
 	client.APIClient
-	keep bool
+	set map[string]string
 }
 
 // SwarmUpdate implements client.APIClient.
-func (k dataKeeper) SwarmUpdate(ctx context.Context, opts client.SwarmUpdateOptions) (client.SwarmUpdateResult, error) {
-	all := map[string]string{}
-	maps.Copy(all, opts.Spec.Labels)
-	all[labels.KeepData], opts.Spec.Labels = strconv.FormatBool(k.keep), all
-	return k.APIClient.SwarmUpdate(ctx, opts)
+func (l swarmLabeler) SwarmUpdate(ctx context.Context, opts client.SwarmUpdateOptions) (client.SwarmUpdateResult, error) {
+	opts.Spec.Labels = maps.Collect(maps.All(opts.Spec.Labels))
+	maps.Copy(opts.Spec.Labels, l.set)
+	return l.APIClient.SwarmUpdate(ctx, opts)
 }

@@ -64,6 +64,10 @@ func nameOf(r *http.Request, v any) string {
 		return v.Name
 	case *cluster.TargetRequest:
 		return v.Name
+	case *cluster.ReceiverSpec:
+		return v.Name
+	case *cluster.MuteRequest:
+		return strings.TrimSpace(v.Target + " for " + v.For.String())
 	case *cluster.Grant:
 		return v.Name + " " + v.Flags()
 	case *sockets.Socket:

@@ -25,6 +25,8 @@ import (
 	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
+	"github.com/skep-dev/skep/internal/manager/alert"
+	"github.com/skep-dev/skep/internal/manager/alertcalls"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/data"
 	"github.com/skep-dev/skep/internal/manager/gateways"
@@ -43,6 +45,7 @@ type reader struct {
 	grants  *grants.API
 	gateway *gateways.API
 	data    *data.API
+	alerts  *alertcalls.API
 	store   *store.Store
 	has     int  // entries of the log
 	needs   int  // entries that there were when it joined
@@ -140,6 +143,7 @@ func newReader(leader *reader, entries *[][]byte) *reader {
 	m.api = control.New(m.store, m, m, slog.New(slog.DiscardHandler))
 	m.grants, m.gateway = grants.New(m.api.Calls), gateways.New(m.api.Calls, m)
 	m.data = data.New(m.api.Calls, data.Config{Progress: func(string) (int64, int64) { return 0, 0 }})
+	m.alerts = alertcalls.New(m.api.Calls, nil, &alert.Sender{})
 	return m
 }
 
@@ -181,6 +185,7 @@ func (m *reader) server() *Server {
 		Events: eventbus.New(), Volumes: bareHost{}, Member: readingMember{m: m}, Control: state, Logs: m, Log: slog.New(slog.DiscardHandler),
 		Gateway: func() (Gateway, error) { return m.gateway, m.start },
 		Data:    func() (Data, error) { return m.data, m.start },
+		Alerts:  func() (Alerts, error) { return m.alerts, m.start },
 		Grants:  func() (Grants, error) { return m.grants, m.start },
 		Networks: &networks.Networks{Host: bareNetworks{}, SwarmInfo: m.Info, Swarm: func() (networks.Swarm, error) {
 			if m.start != nil {

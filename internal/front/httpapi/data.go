@@ -36,34 +36,19 @@ func (h *dataHandlers) routes() []route {
 		{"GET /skep/volumes", reads, slow, 0, h.volumes},
 		{"POST /skep/volumes/{name}/move", writes, slow, tiny, h.move},
 		{"DELETE /skep/volumes/{name}", writes, slow, 0, h.removeVolume},
-		{"GET /skep/transfers", reads, listing, 0, dataHandler(h, Data.Transfers)},
-		{"GET /skep/backups", reads, listing, 0, dataHandler(h, Data.Backups)},
+		{"GET /skep/transfers", reads, listing, 0, callHandler(h.control, Data.Transfers)},
+		{"GET /skep/backups", reads, listing, 0, callHandler(h.control, Data.Backups)},
 		{"POST /skep/services/{id}/backup", writes, slow, 0, h.run(cluster.BackupVolumes)},
 		{"POST /skep/backups/run", writes, slow, 0, h.run(cluster.BackupSwarm)},
 		{"POST /skep/backups/check", writes, slow, 0, h.run(cluster.BackupCheck)},
 		{"POST /skep/backups/prune", writes, slow, 0, h.run(cluster.BackupPrune)},
 		{"POST /skep/backups/{id}/restore", writes, slow, tiny, h.restore},
 		{"GET /skep/backups/{id}/dump", reads, streaming, 0, h.dump},
-		{"GET /skep/backup-targets", reads, quick, 0, dataHandler(h, Data.Targets)},
+		{"GET /skep/backup-targets", reads, quick, 0, callHandler(h.control, Data.Targets)},
 		{"POST /skep/backup-targets", writes, slow, spec, h.putTarget},
 		{"DELETE /skep/backup-targets/{name}", writes, slow, 0, h.removeTarget},
-		{"GET /skep/recovery", reads, quick, 0, dataHandler(h, Data.Recovery)},
+		{"GET /skep/recovery", reads, quick, 0, callHandler(h.control, Data.Recovery)},
 		{"POST /skep/recovery/start", writes, slow, 0, h.startRecovery},
-	}
-}
-
-// dataHandler returns a handler that answers with the result of a call.
-func dataHandler[T any](h *dataHandlers, call func(Data, context.Context) (T, error)) handler {
-	return func(w http.ResponseWriter, r *http.Request) error {
-		c, err := h.control()
-		if err != nil {
-			return err
-		}
-		result, err := call(c, r.Context())
-		if err != nil {
-			return err
-		}
-		return writeJSON(w, r, http.StatusOK, result)
 	}
 }
 
@@ -90,7 +75,7 @@ func (h *dataHandlers) move(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return dataHandler(h, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
+	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
 		return c.Move(ctx, r.PathValue("name"), req, rightsOf(r).Rights())
 	})(w, r)
 }
@@ -109,7 +94,7 @@ func (h *dataHandlers) run(kind cluster.BackupKind) handler {
 		if kind == cluster.BackupCheck && !boolParam(r.URL.Query(), "quick") {
 			req.Percent = 100
 		}
-		return dataHandler(h, func(c Data, ctx context.Context) ([]cluster.Backup, error) { return c.Run(ctx, req) })(w, r)
+		return callHandler(h.control, func(c Data, ctx context.Context) ([]cluster.Backup, error) { return c.Run(ctx, req) })(w, r)
 	}
 }
 
@@ -118,7 +103,7 @@ func (h *dataHandlers) restore(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return dataHandler(h, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
+	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TransferStatus, error) {
 		return c.Restore(ctx, r.PathValue("id"), req, rightsOf(r).Rights())
 	})(w, r)
 }
@@ -137,7 +122,7 @@ func (h *dataHandlers) putTarget(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	return dataHandler(h, func(c Data, ctx context.Context) (cluster.TargetStatus, error) { return c.PutTarget(ctx, req) })(w, r)
+	return callHandler(h.control, func(c Data, ctx context.Context) (cluster.TargetStatus, error) { return c.PutTarget(ctx, req) })(w, r)
 }
 
 func (h *dataHandlers) removeTarget(w http.ResponseWriter, r *http.Request) error {

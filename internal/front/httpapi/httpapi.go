@@ -58,6 +58,8 @@ type Server struct {
 	Gateway func() (Gateway, error)
 	// Data returns the calls about the volumes of all nodes and their backups, or an error if this node is not a manager.
 	Data func() (Data, error)
+	// Alerts returns the calls about alerts, or an error if this node is not a manager.
+	Alerts func() (Alerts, error)
 	// SwarmImages finds the images that were built or loaded on managers. It may be nil.
 	SwarmImages SwarmImages
 	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.

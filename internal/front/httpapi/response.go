@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"net/http"
 	"sync"
@@ -202,4 +203,19 @@ func (p *progressStream) fail(err *jsonstream.Error) error {
 		jsonstream.Message
 		Error string `json:"error"`
 	}{jsonstream.Message{Error: err}, err.Message})
+}
+
+// callHandler returns a handler that answers with the result of a call of a manager.
+func callHandler[C, T any](control func() (C, error), call func(C, context.Context) (T, error)) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		c, err := control()
+		if err != nil {
+			return err
+		}
+		result, err := call(c, r.Context())
+		if err != nil {
+			return err
+		}
+		return writeJSON(w, r, http.StatusOK, result)
+	}
 }

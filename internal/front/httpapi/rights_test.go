@@ -155,18 +155,21 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		volumes := []cluster.TransferVolume{{Name: name, Labels: stackLabel(stack)}}
 		ok(m.Propose(ctx,
 			store.PutVolume(&cluster.LocalVolume{Name: name, Copies: []cluster.VolumeCopy{{NodeID: "m1", Labels: stackLabel(stack)}}}),
+			store.Alerts.Create(&cluster.Alert{ID: name, Problem: cluster.Problem{Name: stack + "-service", ServiceID: made.ID, Stack: stack}}),
+			store.Mutes.Create(&cluster.Mute{ID: name, Target: "stack/" + stack, Stack: stack, Until: time.Now().Add(time.Hour)}),
 			store.Transfers.Create(&cluster.Transfer{ID: name, Volumes: volumes, Phase: cluster.TransferDone}),
 			store.Backups.Create(&cluster.Backup{ID: name, Kind: cluster.BackupVolumes, Target: "s3",
 				Labels: stackLabel(stack), Volumes: volumes, Snapshot: "s"})))
 	}
 	ok(m.Propose(ctx, store.BackupTargets.Create(&cluster.BackupTarget{ID: "s3", Name: "s3", Passphrase: "hunter2"})))
+	ok(m.Propose(ctx, store.Receivers.Create(&cluster.Receiver{ID: "r", ReceiverSpec: cluster.ReceiverSpec{Name: "r", URL: "https://h/hunter2"}})))
 	m.full = errors.New("no writes")
 	s, host := m.server(), &hostOfTwo{}
 	s.Engine, s.Images, s.Volumes, s.Doctor = host, imagesOfTwo{}, volumesOfTwo{}, noMember{}
 	return s, host
 }
 
-// bodies are valid requests. LABELS is replaced by those of a stack.
+// bodies are valid requests. LABELS is replaced by those of a stack, and STACK by its name.
 var bodies = map[string]string{
 	"POST /containers/create":         `{"Image":"a","Labels":LABELS}`,
 	"POST /containers/{id}/exec":      `{"Cmd":["a"]}`,
@@ -185,6 +188,7 @@ var bodies = map[string]string{
 	"POST /swarm/check":               `{"Networks":[{"Name":"n","Driver":"overlay","Labels":LABELS}]}`,
 	"POST /skep/volumes/{name}/move":  `{}`,
 	"POST /skep/backups/{id}/restore": `{}`,
+	"POST /skep/alerts/mute":          `{"Target":"STACK-service","For":1}`,
 	"POST /auth":                      `{}`,
 }
 
@@ -208,7 +212,7 @@ func requestFor(pattern string, on access.Target, stack string) *http.Request {
 	} else if method != "GET" {
 		path += "?version=1"
 	}
-	body := strings.ReplaceAll(bodies[pattern], "LABELS", fmt.Sprintf(`{%q:%q}`, cluster.LabelStack, stack))
+	body := strings.NewReplacer("LABELS", fmt.Sprintf(`{%q:%q}`, cluster.LabelStack, stack), "STACK", stack).Replace(bodies[pattern])
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
 	return r

@@ -96,11 +96,12 @@ func (s *Server) clusterRoutes() []route {
 	jobs := jobHandlers{func() (Jobs, error) { return s.Control() }}
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
+	alerts := alertHandlers{s.Alerts}
 	disks := diskHandlers{s.Disks}
 	tasks := taskHandlers{func() (Tasks, error) { return s.Control() }, s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
-		disks.routes(),
+		disks.routes(), alerts.routes(),
 		secretRoutes(func() (Secrets, error) { return s.Control() }),
 		configRoutes(func() (Configs, error) { return s.Control() }),
 	)

@@ -33,7 +33,7 @@ type Loop struct {
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.Health.DropServices()
 	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster,
-		store.KindLocalVolume, store.KindTransfer, store.KindBackupTarget, store.KindBackup)
+		store.KindLocalVolume, store.KindTransfer, store.KindBackupTarget, store.KindBackup, store.KindReceiver)
 	defer stop()
 	l.withData = reconcile.ServiceSet{Has: hasData}
 	memo, failing := reconcile.NewMemo(), map[string]details{}
@@ -99,9 +99,21 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	ofTargets, at := swarmBackups(now, v)
 	l.Health.Replace(health.SwarmBackup, ofTargets)
 	l.Health.Replace(health.Recovery, recovery(v))
+	l.Health.Replace(health.Receiver, failingReceivers(v))
 	again = reconcile.Sooner(again, at)
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])
 	}
 	return reconcile.Sooner(again, next)
+}
+
+// failingReceivers returns the receivers of alerts that have not taken their last message, by name.
+func failingReceivers(v store.View) map[string]string {
+	found := map[string]string{}
+	for _, r := range store.Receivers.List(v) {
+		if r.Err != "" {
+			found[r.Name] = "the last message has failed"
+		}
+	}
+	return found
 }

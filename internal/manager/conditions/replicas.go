@@ -2,6 +2,7 @@ package conditions
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -18,11 +19,15 @@ const (
 	shortLife = 5 * time.Minute
 	// instantExit is the same for exit code 0, and includes the restart delay. Longer cycles are taken for intended.
 	instantExit = 10 * time.Second
+	// mediumLife is shortLife for three failures in a row, as of a program that runs out of memory.
+	mediumLife = 30 * time.Minute
+	// slowStart is how long a task may take from its assignment until it runs, besides the start period of its health check.
+	slowStart = 10 * time.Minute
 )
 
-// replicas returns what keeps a replica with the current spec from running: it has no node, or its tasks fail.
+// replicas returns what keeps a replica with the current spec from running: it has no node, does not start, or fails.
 func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
-	if !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return unplaced(t) || t.Seen().EndedByItself() }) {
+	if !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return unplaced(t) || starting(t) || t.Seen().EndedByItself() }) {
 		return "", again
 	}
 	// The tasks of a job that run will make room for those that wait.
@@ -37,17 +42,34 @@ func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 			return detail, again
 		}
 		for _, t := range pl.Wanted() {
-			if !unplaced(t) || queued {
+			var end time.Time
+			switch {
+			case unplaced(t) && !queued:
+				end, detail = reconcile.After(t.CreatedAt, patience, now), "a replica waits"+waitsWhy(t.Status.Err)
+			case starting(t):
+				end, detail = reconcile.After(t.UpdatedAt, startTime(s), now), fmt.Sprintf("a replica has not started within %v", startTime(s))
+			default:
 				continue
 			}
-			end := reconcile.After(t.CreatedAt, patience, now)
 			if !end.After(now) {
-				return "a replica waits" + waitsWhy(t.Status.Err), again
+				return detail, again
 			}
 			again = reconcile.Sooner(again, end)
 		}
 	}
 	return "", again
+}
+
+// starting reports whether a task has a node and may run, but does not yet.
+func starting(t *cluster.Task) bool {
+	return t.Desired == cluster.StateRunning && t.NodeID != "" && t.Status.State >= cluster.StateAssigned && t.Status.State < cluster.StateRunning
+}
+
+func startTime(s *cluster.Service) time.Duration {
+	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.Healthcheck != nil {
+		return slowStart + c.Healthcheck.StartPeriod + c.Healthcheck.Interval
+	}
+	return slowStart
 }
 
 func waitsWhy(err string) string {
@@ -72,7 +94,7 @@ func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, o
 	}
 	next := wanted[len(wanted)-1]
 	switch {
-	case len(ended) >= 2 && crashed(last) && crashed(ended[len(ended)-2]):
+	case allOfLast(ended, 2, crashed), allOfLast(ended, 3, func(t *cluster.Task) bool { return failed(t) && lifetime(t) <= mediumLife }):
 		if next.Status.State == cluster.StateRunning {
 			if over = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !over.After(now) {
 				return "", time.Time{}
@@ -83,6 +105,11 @@ func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, o
 		return "a replica has failed and waits for its restart delay: " + reason(last), over
 	}
 	return "", over
+}
+
+// allOfLast reports whether there are n tasks, and the last n match.
+func allOfLast(tasks []*cluster.Task, n int, match func(*cluster.Task) bool) bool {
+	return len(tasks) >= n && !slices.ContainsFunc(tasks[len(tasks)-n:], func(t *cluster.Task) bool { return !match(t) })
 }
 
 // crashed reports whether a task has ended too early.

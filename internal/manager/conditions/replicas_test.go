@@ -125,3 +125,27 @@ func TestOnlyAnAutomaticRollbackIsShownForADay(t *testing.T) {
 		m.shows("")
 	})
 }
+
+func TestASlowCrashLoopAndAStartThatHangs(t *testing.T) {
+	simulate(t, swarm.ServiceSpec{}, func(m *manager) {
+		task := m.start(cluster.StateRunning, "")
+		for range 3 {
+			m.shows("")
+			task = m.replace(task, 20*time.Minute, cluster.StateFailed)
+		}
+		m.shows("a replica keeps failing")
+		time.Sleep(time.Hour)
+		m.shows("")
+
+		task = m.start(cluster.StateAssigned, "", m.ending(task, cluster.StateShutdown)...)
+		assigned := *m.st.View().Task(task)
+		assigned.NodeID = "n"
+		m.write(store.Nodes.Create(&cluster.Node{ID: "n"}), store.UpdateTask(&assigned))
+		time.Sleep(slowStart - time.Minute)
+		m.shows("")
+		time.Sleep(time.Minute)
+		m.shows("a replica has not started within 10m")
+		m.write(store.SetStatus(task, cluster.Status{State: cluster.StateRunning, At: time.Now()}))
+		m.shows("")
+	})
+}

@@ -228,6 +228,7 @@ func specViolations(s swarm.Spec) (found violations) {
 	_, err := cluster.Underlay(&s)
 	found.add(err)
 	found.add(labels.Parse(s.Labels).Err(labels.KeepData))
+	found.add(labels.Parse(s.Labels).Err(labels.AlertAfter))
 	if p := s.Dispatcher.HeartbeatPeriod; p < 0 {
 		found.add(invalid("heartbeat time period cannot be a negative duration"))
 	} else if p > time.Hour {

@@ -35,6 +35,10 @@ const (
 	KindBackupTarget Kind = 15
 	KindBackup       Kind = 16
 
+	KindReceiver Kind = 17 // since FormatFifth, as are the next two
+	KindAlert    Kind = 18
+	KindMute     Kind = 19
+
 	kindLimit = 32 // all kinds are below it
 )
 

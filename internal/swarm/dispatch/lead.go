@@ -32,8 +32,8 @@ const (
 	leaveTime       = 3 * time.Second  // the same for a node that leaves
 	probeAgain      = time.Second
 	messageDown     = "heartbeat failure"
-	messageLeft     = "left the swarm"
-	messageHalted   = "the host shuts down"
+	messageLeft     = cluster.NodeLeft
+	messageHalted   = cluster.NodeHalted
 	messageLost     = "the host does not answer"
 	planShare       = 4 // planning takes at most 1/planShare of the time
 	firstIdle       = 250 * time.Microsecond

@@ -20,6 +20,9 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/manager/alert"
+	"github.com/skep-dev/skep/internal/manager/alert/send"
+	"github.com/skep-dev/skep/internal/manager/alertcalls"
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/autoscale"
 	"github.com/skep-dev/skep/internal/manager/backup"
@@ -83,6 +86,8 @@ type manager struct {
 	data      *data.API
 	placement *placement.Loop
 	images    *images.Tracker
+	alerts    *alertcalls.API
+	sender    *alert.Sender
 	load      *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
 	nothing chan error
@@ -211,6 +216,8 @@ func (m *member) newManager() (*manager, error) {
 	mgr.gateways.Tail = m.cfg.Tail
 	mgr.placement = &placement.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
 	mgr.data = data.New(mgr.control.Calls, data.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.placement.Progress})
+	mgr.sender = &alert.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
+	mgr.alerts = alertcalls.New(mgr.control.Calls, m.cfg.Health, mgr.sender)
 	return mgr, nil
 }
 
@@ -373,6 +380,7 @@ func (mgr *manager) run(ctx context.Context) error {
 	g.Go(func() error { return mgr.followSpec(ctx) })
 	g.Go(func() error { return mgr.closeDemoted(ctx) })
 	g.Go(func() error { return mgr.reportUnreachable(ctx) })
+	g.Go(func() error { return mgr.alertLeaderless(ctx) })
 	g.Go(func() error { return mgr.reportFormerManagers(ctx) })
 	g.Go(func() error { return mgr.reportReplaced(ctx) })
 	g.Go(func() error {
@@ -412,6 +420,8 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.images.Run,
 		(&backup.Loop{Store: st, Propose: propose, NewID: ident.New, Nodes: mgr.server.Connect,
 			Restic: mgr.m.cfg.Restic, WriteState: mgr.writeState, Log: log}).Run,
+		(&alert.Loop{Store: st, Propose: propose, NewID: ident.New, Health: mgr.m.cfg.Health, Log: log}).Run,
+		(&alert.Deliverer{Store: st, Propose: propose, Sender: mgr.sender, Log: log}).Run,
 		(&carotation.Loop{Store: st, Propose: propose, Issuer: pki.PublicKey, Token: newToken, GossipKey: mgr.server.GossipKey, Log: log}).Run,
 		(&localca.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&roles{store: st, raft: mgr.raft, log: log}).Run,

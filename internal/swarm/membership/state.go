@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
@@ -48,6 +49,8 @@ type state struct {
 	// Refused explains that another host has this node's identity and how to join again. It is
 	// normally empty.
 	Refused string `json:",omitempty"`
+	// Leaderless is the alert of a manager without a leader, until its end has been reported.
+	Leaderless *cluster.Alert `json:",omitempty"`
 }
 
 // maxRuns limits the remembered starts. A daemon cannot restart more often than that before

@@ -39,6 +39,8 @@ var (
 var (
 	// SwarmBackup is about a backup target. The detail is as for Backup.
 	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, aboutTarget + "%[1]s: %[2]s; see 'skep backup ls --all'"}
+	// Receiver is about a receiver of alerts. Its error is for admins only.
+	Receiver = Kind{"alert-receiver", slog.LevelWarn, "alerts do not reach receiver %[1]s: %[2]s; see 'skep alert receivers'"}
 	// Recovery is about a swarm that is being restored.
 	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
@@ -78,7 +80,7 @@ func ServiceOf(warning string) (name, text string) {
 func (b *Board) DropServices() {
 	b.change(func() []transition {
 		maps.DeleteFunc(b.all, func(k key, _ Condition) bool {
-			return slices.Contains(ServiceKinds(), k.kind) || k.kind == SwarmBackup || k.kind == Recovery
+			return slices.Contains(ServiceKinds(), k.kind) || k.kind == SwarmBackup || k.kind == Recovery || k.kind == Receiver
 		})
 		return nil
 	})

@@ -1,0 +1,20 @@
+package access
+
+import (
+	"context"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// showAlerts returns the alerts and mutes of a client's services and stacks, and a mute of the whole swarm.
+func (r view) showAlerts(ctx context.Context, list cluster.AlertList) cluster.AlertList {
+	if !r.id.Scoped() {
+		return list
+	}
+	owns := func(serviceID, stack string) bool {
+		return r.id.Owns(r.serviceLabels(ctx)[serviceID]) || stack != "" && r.id.Owns(map[string]string{cluster.LabelStack: stack})
+	}
+	list.Alerts = only(list.Alerts, func(a *cluster.AlertStatus) bool { return owns(a.ServiceID, a.Stack) })
+	list.Mutes = only(list.Mutes, func(m *cluster.Mute) bool { return m.Target == "" || owns(m.ServiceID, m.Stack) })
+	return list
+}

@@ -1,0 +1,129 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+const alertHelp = `The swarm sends one message when a problem begins and one when it ends: for services that
+lack replicas, failed updates, jobs, backups and certificates, lost nodes and disks that fill.
+
+    skep alert add --type ntfy phone https://ntfy.example.com/swarm`
+
+// alertCommand returns `skep alert`, a group that docker does not have.
+func alertCommand(docker command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "alert", Short: "Show problems, and send them to a webhook, a chat, ntfy or mail", Long: alertHelp,
+		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()),
+		Annotations: map[string]string{"swarm": "manager"}, DisableFlagsInUseLine: true,
+	}
+	cmd.AddCommand(alertListCommand(docker), alertMuteCommand(docker, true), alertMuteCommand(docker, false))
+	cmd.AddCommand(receiverCommands(docker)...)
+	for _, c := range cmd.Commands() {
+		c.DisableFlagsInUseLine, c.ValidArgsFunction = true, cobra.NoFileCompletions
+	}
+	return cmd
+}
+
+func alertListCommand(docker command.Cli) *cobra.Command {
+	var all bool
+	var format string
+	cmd := &cobra.Command{
+		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List what is wrong now", Args: dockercli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if format != "table" && format != "json" {
+				return fmt.Errorf("--format: %q is neither table nor json", format)
+			}
+			var list cluster.AlertList
+			if err := getJSON(cmd.Context(), docker, "/skep/alerts", &list); err != nil {
+				return err
+			}
+			list.Alerts = slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool { return !all && a.State == cluster.AlertResolved })
+			if format == "json" {
+				return json.NewEncoder(docker.Out()).Encode(list)
+			}
+			if list.Receivers == 0 {
+				defer fmt.Fprintln(docker.Err(), "No receiver is told of problems. An admin adds one with: skep alert add")
+			}
+			return printAlerts(docker.Out(), list)
+		},
+	}
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "Also list the alerts that have ended in the last week")
+	cmd.Flags().StringVar(&format, "format", "table", `"table" or "json"`)
+	return cmd
+}
+
+func printAlerts(out io.Writer, list cluster.AlertList) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	if len(list.Alerts) == 0 {
+		fmt.Fprintln(w, "Nothing is wrong.")
+	} else {
+		fmt.Fprintln(w, "STATE\tSINCE\tPROBLEM\tREASON")
+	}
+	for _, a := range list.Alerts {
+		state := string(a.State)
+		if a.State == cluster.AlertResolved {
+			state += " after " + a.Ended.Sub(a.Since).Round(time.Second).String()
+		} else if a.Cause != "" {
+			state += " with node " + a.Cause
+		}
+		fmt.Fprintf(w, "%s\t%s ago\t%s\t%s\n", printable(state), units.HumanDuration(time.Since(a.Since)), printable(a.Title), printable(a.Reason))
+	}
+	for _, m := range list.Mutes {
+		fmt.Fprintln(w, describeMute(m))
+	}
+	return w.Flush()
+}
+
+func describeMute(m cluster.Mute) string {
+	return fmt.Sprintf("Muted until %s: %s", m.Until.Local().Format("2006-01-02 15:04 MST"), printable(cmp.Or(m.Target, "the whole swarm")))
+}
+
+// alertMuteCommand returns `skep alert mute` or `unmute`.
+func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
+	var all bool
+	var duration time.Duration
+	cmd := &cobra.Command{Use: "unmute [OPTIONS] [SERVICE|STACK|NODE...]", Short: "End a mute"}
+	cmd.Flags().BoolVar(&all, "all", false, "The whole swarm, instead of names")
+	if mute {
+		cmd.Use, cmd.Short = "mute [OPTIONS] [SERVICE|STACK|NODE...]", "Send no alerts for a while"
+		cmd.Long = "Send no alerts about services, stacks or nodes for a while. What is still wrong afterwards is sent then."
+		cmd.Flags().DurationVar(&duration, "for", time.Hour, "How long (e.g., 30m or 48h)")
+	}
+	cmd.RunE = func(cmd *cobra.Command, targets []string) (failed error) {
+		switch {
+		case all == (len(targets) > 0) || slices.Contains(targets, ""):
+			return errors.New("name services, stacks or nodes, or use --all")
+		case mute && duration <= 0:
+			return errors.New("--for must be positive")
+		case all:
+			targets = []string{""}
+		}
+		for _, target := range targets {
+			var m cluster.Mute
+			switch err := callJSON(cmd.Context(), docker, "POST", "/skep/alerts/mute", cluster.MuteRequest{Target: target, For: duration}, &m); {
+			case err != nil:
+				failed = errors.Join(failed, err)
+			case mute:
+				fmt.Fprintln(docker.Out(), describeMute(m))
+			default:
+				fmt.Fprintln(docker.Out(), printable(cmp.Or(m.Target, "the whole swarm")))
+			}
+		}
+		return failed
+	}
+	return cmd
+}

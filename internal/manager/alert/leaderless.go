@@ -1,0 +1,128 @@
+package alert
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+const leaderPoll = 5 * time.Second
+
+// Leaderless reports that a manager has no leader. Every manager runs it, since nothing can be written then. Managers
+// without a quorum cannot agree on a speaker either, so each of them sends.
+type Leaderless struct {
+	// HasLeader reports whether this manager knows a leader, and how many managers there are.
+	HasLeader func() (has bool, managers int)
+	// View returns the newest state that this manager has.
+	View func() (store.View, error)
+	// Alert is the one from before a restart, or nil. Save keeps it on this host's disk.
+	Alert  *cluster.Alert
+	Save   func(*cluster.Alert)
+	NewID  func() string
+	Sender *Sender
+	Log    *slog.Logger
+}
+
+// Run watches the leader until ctx ends.
+func (l *Leaderless) Run(ctx context.Context) error {
+	var since, retry time.Time
+	for {
+		select {
+		case <-time.After(leaderPoll):
+		case <-ctx.Done():
+			return nil
+		}
+		has, managers := l.HasLeader()
+		now := time.Now()
+		if has {
+			since = time.Time{}
+		} else if since.IsZero() {
+			since = now
+		}
+		if has && l.Alert == nil || now.Before(retry) {
+			continue
+		}
+		v, err := l.View()
+		if err != nil {
+			l.Log.Warn("cannot read the receivers of alerts, will retry", "err", err)
+			retry = now.Add(time.Minute)
+			continue
+		}
+		delay := delayOf(v)
+		if managers < 3 { // they have no leader while one reboots
+			delay = tolerant.delay(delay)
+		}
+		switch {
+		case !has && now.Sub(since) >= delay:
+			l.begin(v, since, now)
+		case has && l.Alert.Open():
+			l.change(func(a *cluster.Alert) { a.Ended = now })
+		}
+		if l.Alert != nil && !l.deliver(ctx, v, now) {
+			retry = time.Now().Add(time.Minute)
+		}
+	}
+}
+
+// NoLeader returns the problem of a manager without a leader.
+func NoLeader(manager string, since time.Time) cluster.Problem {
+	return cluster.Problem{
+		Kind: kindNoLeader, Name: manager, Since: since, Title: "Manager " + manager + " finds no leader of the swarm",
+		Reason: "more than half of the managers are down or cut off from it. Tasks keep running, but none is replaced",
+		Advice: "Start the other managers, or restore the network between them. If they are gone for good, run " +
+			"'skep swarm init --force-new-cluster' on one that is left.",
+	}
+}
+
+// begin opens the alert unless it is open, and adds the receivers that it lacks.
+func (l *Leaderless) begin(v store.View, since, now time.Time) {
+	if l.Alert == nil {
+		l.Alert = &cluster.Alert{ID: l.NewID(), Problem: NoLeader(l.Sender.Manager, since)}
+	}
+	for _, r := range store.Receivers.List(v) {
+		if (l.Alert.Deliveries[r.ID] == "" || !l.Alert.Open()) && gets(r, &l.Alert.Problem) && !Muted(v, &l.Alert.Problem, now) {
+			l.change(func(a *cluster.Alert) {
+				a.Ended, a.Deliveries[r.ID] = time.Time{}, cmp.Or(a.Deliveries[r.ID], cluster.DeliveryDue)
+			})
+		}
+	}
+}
+
+func (l *Leaderless) change(f func(*cluster.Alert)) {
+	l.Alert = edit(l.Alert)
+	f(l.Alert)
+	l.Save(l.Alert)
+}
+
+// deliver sends the messages that are due to all receivers at the same time, and reports whether all took them.
+func (l *Leaderless) deliver(ctx context.Context, v store.View, now time.Time) (ok bool) {
+	a, receivers := l.Alert, store.Receivers.List(v)
+	failed, left := make([]error, len(receivers)), false
+	var all sync.WaitGroup
+	for i, r := range receivers {
+		if Waits(r, a) {
+			all.Go(func() { failed[i] = l.Sender.tell(ctx, v, r, a) })
+		}
+	}
+	all.Wait()
+	ok = true
+	for i, r := range receivers {
+		if failed[i] != nil {
+			ok = false
+			l.Log.Warn("receiver of alerts fails, will retry", "receiver", r.Name, "err", failed[i])
+		} else if Waits(r, a) {
+			l.change(func(next *cluster.Alert) { advance(next, r.ID, a.Deliveries[r.ID]) })
+		}
+		left = left || Waits(r, l.Alert)
+	}
+	if !a.Open() && (!left || now.Sub(a.Ended) > flapWindow) {
+		l.Alert = nil
+		l.Save(nil)
+	}
+	return ok
+}

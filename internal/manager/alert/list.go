@@ -1,0 +1,59 @@
+package alert
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// List returns the present problems and the stored alerts, given the conditions of this manager.
+func List(now time.Time, v store.View, conditions []health.Condition) cluster.AlertList {
+	list := cluster.AlertList{Alerts: []cluster.AlertStatus{}, Mutes: []cluster.Mute{}}
+	present := map[string]cluster.Problem{}
+	for _, p := range findProblems(v, conditions) {
+		present[p.Key()] = p.Problem
+	}
+	for _, a := range store.Alerts.List(v) {
+		s := cluster.AlertStatus{ID: a.ID, Problem: a.Problem, Ended: a.Ended, State: cluster.AlertRecovering}
+		if p, is := present[a.Key()]; !a.Open() {
+			s.State = cluster.AlertResolved
+		} else if is {
+			s.State, s.Reason = cluster.AlertFiring, p.Reason
+			delete(present, a.Key())
+		}
+		if cause := store.Alerts.Get(v, a.Cause); cause != nil {
+			s.Cause = cause.Name
+		}
+		list.Alerts = append(list.Alerts, s)
+	}
+	for _, p := range present {
+		p.Since = cmp.Or(p.Since, now)
+		list.Alerts = append(list.Alerts, cluster.AlertStatus{Problem: p, State: cluster.AlertPending})
+	}
+	for i, s := range list.Alerts {
+		if (s.State == cluster.AlertFiring || s.State == cluster.AlertPending) && Muted(v, &s.Problem, now) {
+			list.Alerts[i].State = cluster.AlertMuted
+		}
+	}
+	slices.SortFunc(list.Alerts, func(a, b cluster.AlertStatus) int {
+		if a.Ended.IsZero() != b.Ended.IsZero() {
+			return a.Ended.Compare(b.Ended)
+		}
+		return cmp.Or(b.Ended.Compare(a.Ended), a.Since.Compare(b.Since), cmp.Compare(a.Title, b.Title))
+	})
+	for _, m := range store.Mutes.List(v) {
+		if now.Before(m.Until) {
+			list.Mutes = append(list.Mutes, *m)
+		}
+	}
+	for _, r := range store.Receivers.List(v) {
+		if r.Type != cluster.ReceiverHeartbeat {
+			list.Receivers++
+		}
+	}
+	return list
+}

@@ -1,0 +1,213 @@
+package alert
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/reconcile"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+const (
+	// Ended alerts are kept for historyAge, but no more than maxHistory.
+	historyAge = 7 * 24 * time.Hour
+	maxHistory = 200
+	// Each alert that has ended within flapWindow doubles how long the same problem must be gone, up to maxDoublings times.
+	flapWindow   = 6 * time.Hour
+	maxDoublings = 5
+)
+
+// sighting says when a leader has seen a problem. A problem that returns soon is the same one.
+type sighting struct{ first, last time.Time }
+
+// planner opens and ends alerts during one term of a leader.
+type planner struct {
+	began time.Time
+	newID func() string
+	seen  map[string]sighting // by the key of the problem
+}
+
+// pass is one plan.
+type pass struct {
+	*planner
+	now     time.Time
+	v       store.View
+	delay   time.Duration
+	present map[string]bool           // by key
+	open    map[string]*cluster.Alert // by key; copies that the pass may change
+}
+
+// plan returns the writes that bring the alerts up to date with the present problems.
+func (p *planner) plan(now time.Time, v store.View, problems []problem) (todo reconcile.Todo) {
+	if v.Format() < store.FormatFifth || v.Recovery() != nil {
+		return nil
+	}
+	x := &pass{p, now, v, delayOf(v), map[string]bool{}, map[string]*cluster.Alert{}}
+	for _, a := range store.Alerts.List(v) {
+		if a.Open() {
+			x.open[a.Key()] = edit(a)
+		}
+	}
+	x.observe(problems)
+	if now.Sub(p.began) >= x.delay/8 { // a new leader first hears from the nodes
+		x.begin(problems)
+	}
+	var created []store.Change // together, so that the message of a node has its services
+	for _, key := range slices.Sorted(maps.Keys(x.open)) {
+		a := x.open[key]
+		x.update(a)
+		if old := store.Alerts.Get(v, a.ID); old == nil {
+			created = append(created, store.Alerts.Create(a))
+		} else if !a.Open() || a.Cause != old.Cause || !maps.Equal(a.Deliveries, old.Deliveries) {
+			todo.Add(store.Alerts.Update(a))
+		}
+	}
+	for group := range slices.Chunk(created, maxHistory) {
+		todo.Add(group...)
+	}
+	return append(todo, expire(now, v)...)
+}
+
+// edit returns a copy of an alert that can be changed.
+func edit(a *cluster.Alert) *cluster.Alert {
+	c := *a
+	c.Deliveries = maps.Collect(maps.All(a.Deliveries))
+	return &c
+}
+
+// observe records the present problems, and forgets those that have been gone for long enough.
+func (x *pass) observe(problems []problem) {
+	for key, a := range x.open {
+		if _, known := x.seen[key]; !known {
+			x.seen[key] = sighting{a.Since, x.began} // an earlier leader has opened it
+		}
+	}
+	for _, p := range problems {
+		x.present[p.Key()] = true
+	}
+	for key, s := range x.seen {
+		switch a := x.open[key]; {
+		case x.now.Sub(s.last) < x.calm(key):
+		case a == nil:
+			delete(x.seen, key)
+		case !x.present[key]:
+			a.Ended = s.last // the sighting stays until that is written
+		}
+	}
+	for _, p := range problems {
+		first := x.seen[p.Key()].first
+		if first.IsZero() {
+			first = reconcile.Sooner(p.Since, x.now)
+		}
+		x.seen[p.Key()] = sighting{first, x.now}
+	}
+}
+
+// calm returns how long a problem must be gone before it has ended.
+func (x *pass) calm(key string) time.Duration {
+	if x.open[key] == nil {
+		return x.delay
+	}
+	flaps := 0
+	for _, a := range store.Alerts.List(x.v) {
+		if !a.Open() && x.now.Sub(a.Ended) < flapWindow && a.Key() == key {
+			flaps++
+		}
+	}
+	return x.delay << min(flaps, maxDoublings)
+}
+
+// begin opens the alerts of problems that have lasted. The problem of a service that began with the loss of a node waits for
+// that node's alert, and gets it as its cause.
+func (x *pass) begin(problems []problem) {
+	for _, p := range problems { // those of nodes come first
+		key := p.Key()
+		if x.open[key] != nil {
+			continue
+		}
+		due, cause := x.now.Sub(x.seen[key].first) >= p.delay, ""
+		if node := x.lostWith(&p); node != "" {
+			if due = x.open[node] != nil; due {
+				cause = x.open[node].ID
+			}
+		}
+		if due {
+			p.Since = x.seen[key].first
+			x.open[key] = &cluster.Alert{ID: x.newID(), Problem: p.Problem, Cause: cause, Deliveries: map[string]cluster.Delivery{}}
+		}
+	}
+}
+
+// lostWith returns the key of a lost node that may be the cause of a problem and has not been reported yet, or "".
+func (x *pass) lostWith(p *problem) (key string) {
+	if p.ServiceID == "" {
+		return ""
+	}
+	const detection = 30 * time.Second // for which services may fail before their node is found to be down
+	for _, n := range x.v.Nodes() {
+		candidate := (&cluster.Problem{Kind: kindNode, NodeID: n.ID}).Key()
+		s, lost := x.seen[candidate]
+		if !lost || x.seen[p.Key()].first.Before(s.first.Add(-detection)) {
+			continue
+		}
+		switch a := x.open[candidate]; {
+		case a != nil && a.Version == 0: // it is opened in this pass
+			return candidate
+		case a == nil && x.now.Sub(s.first) < tolerant.delay(x.delay)+2*minNodeDelay+x.delay: // not for ever, if the node flaps
+			key = candidate
+		}
+	}
+	return key
+}
+
+// update decides who is told of an open alert.
+func (x *pass) update(a *cluster.Alert) {
+	if cause := store.Alerts.Get(x.v, a.Cause); a.Version > 0 && x.present[a.Key()] && (cause == nil || !cause.Open()) {
+		a.Cause = "" // it outlasts the loss of the node
+	}
+	muted := Muted(x.v, &a.Problem, x.now)
+	maps.DeleteFunc(a.Deliveries, func(id string, d cluster.Delivery) bool {
+		return store.Receivers.Get(x.v, id) == nil || muted && d == cluster.DeliveryDue
+	})
+	for _, r := range store.Receivers.List(x.v) {
+		covered := a.Cause != "" && len(r.Stacks) == 0
+		if a.Deliveries[r.ID] == "" && x.present[a.Key()] && gets(r, &a.Problem) && !covered && !muted {
+			a.Deliveries[r.ID] = cluster.DeliveryDue
+		}
+	}
+}
+
+// gets reports whether a receiver is for a problem.
+func gets(r *cluster.Receiver, p *cluster.Problem) bool {
+	itself := p.Kind == kindReceiver && p.Name == r.Name
+	return r.Type != cluster.ReceiverHeartbeat && !itself && (len(r.Stacks) == 0 || slices.Contains(r.Stacks, p.Stack))
+}
+
+// Muted reports whether a mute holds back the alert of a problem.
+func Muted(v store.View, p *cluster.Problem, now time.Time) bool {
+	return slices.ContainsFunc(store.Mutes.List(v), func(m *cluster.Mute) bool { return m.Covers(p, now) })
+}
+
+// expire deletes mutes that are over and old alerts. Beyond maxHistory, those that all receivers know go first.
+func expire(now time.Time, v store.View) (todo reconcile.Todo) {
+	for _, m := range store.Mutes.List(v) {
+		if !now.Before(m.Until) {
+			todo.Add(store.Mutes.Delete(m))
+		}
+	}
+	ended := slices.DeleteFunc(slices.Clone(store.Alerts.List(v)), (*cluster.Alert).Open)
+	if len(ended) > maxHistory {
+		slices.SortStableFunc(ended, func(a, b *cluster.Alert) int {
+			return cmp.Or(min(len(b.Deliveries), 1)-min(len(a.Deliveries), 1), b.Ended.Compare(a.Ended))
+		})
+	}
+	for i, a := range ended {
+		if i >= maxHistory || now.Sub(a.Ended) > historyAge {
+			todo.Add(store.Alerts.Delete(a))
+		}
+	}
+	return todo
+}

@@ -1,0 +1,196 @@
+// Package alert tells receivers when a problem begins and when it ends.
+//
+// The leader finds problems in the state and among the conditions of its board. One that lasts becomes an alert in the store,
+// together with the receivers that are due. Each delivery is recorded before the next one to that receiver begins, so a new
+// leader repeats at most one message. Only the absence of a leader is reported by the other managers; see Leaderless.
+package alert
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/telemetry/health"
+)
+
+// Kinds of problems that get special treatment. rules has the others.
+const (
+	kindReplicas = "replicas"
+	kindUpdate   = "update"
+	kindHook     = "hook"
+	kindJob      = "job"
+	kindReceiver = "receiver"
+	kindNode     = "node"
+	kindDisk     = "disk"
+	kindNoLeader = "no-leader"
+)
+
+// urgency says how long a problem must last before it is reported.
+type urgency int
+
+const (
+	normal   urgency = iota // the swarm's delay
+	happened                // a failure that has happened, and does not go away by waiting
+	tolerant                // what is often planned or passes by itself, such as a reboot
+)
+
+const (
+	defaultDelay = 2 * time.Minute
+	// minNodeDelay lets the services of a lost node show their conditions, so that its message can name them.
+	minNodeDelay = 45 * time.Second
+	maxReason    = 1000
+)
+
+// delayOf returns how long an ordinary problem must last in a swarm, and how long it must be gone.
+func delayOf(v store.View) time.Duration {
+	if c := v.Cluster(); c != nil && c.Spec != nil && c.Spec.Labels[labels.AlertAfter] != "" {
+		return cmp.Or(labels.Parse(c.Spec.Labels).AlertAfter, defaultDelay)
+	}
+	return defaultDelay
+}
+
+func (u urgency) delay(swarm time.Duration) time.Duration {
+	switch u {
+	case happened:
+		return swarm / 8
+	case tolerant:
+		return 5 * swarm
+	}
+	return swarm
+}
+
+// problem is a problem that is present.
+type problem struct {
+	cluster.Problem
+	delay time.Duration
+}
+
+// rule turns a condition into a problem. In the texts, NAME stands for its subject.
+type rule struct {
+	kind          string
+	urgency       urgency
+	title, advice string
+}
+
+var rules = map[health.Kind]rule{
+	health.Replicas: {kindReplicas, normal, "Service NAME lacks replicas",
+		"See 'skep service ps --no-trunc NAME' and 'skep service logs NAME'."},
+	health.Update: {kindUpdate, happened, "The update of service NAME has failed",
+		"See 'skep service ps --no-trunc NAME', correct the cause and deploy again."},
+	health.Hook: {kindHook, happened, "A command of the update of service NAME has failed", "Correct the cause and deploy again."},
+	health.Schedule: {kindJob, happened, "Job NAME has failed or has not run",
+		"See 'skep job history NAME'. 'skep job run NAME' tries again."},
+	health.Follow: {"follow", tolerant, "Service NAME does not follow its image",
+		"Check the image and the credentials of its registry, and see 'skep service ps --no-trunc NAME'."},
+	health.Scale:  {"scale", tolerant, "Service NAME cannot scale", "See 'skep service ps NAME'. It may need another node."},
+	health.Routes: {"routes", normal, "The gateway cannot serve service NAME", "See 'skep gateway status'."},
+	health.Certificate: {"certificate", tolerant, "Service NAME gets no certificate",
+		"Check the DNS records and ports 80 and 443, and then run 'skep gateway retry'."},
+	health.CertificateExpires: {"certificate-expires", normal, "A certificate of the gateway expires",
+		"Add a secret with a new certificate, or remove the old one."},
+	health.Data: {"data", normal, "Service NAME is not where its data is", "See 'skep volume ls --nodes'."},
+	health.Backup: {"backup", happened, "Service NAME is not backed up",
+		"See 'skep backup ls NAME'. 'skep backup run NAME' tries again."},
+	health.SwarmBackup: {"swarm-backup", happened, "The swarm is not backed up to target NAME",
+		"See 'skep backup ls --all'. 'skep backup run' tries again."},
+	health.Receiver: {kindReceiver, tolerant, "Alerts do not reach receiver NAME",
+		"See 'skep alert receivers', and try it with 'skep alert test NAME'."},
+}
+
+// findProblems returns what is wrong now: nodes first, then the conditions in their order.
+func findProblems(v store.View, conditions []health.Condition) (all []problem) {
+	delay := delayOf(v)
+	for _, n := range v.Nodes() {
+		if p, lost := lostNode(v, n, conditions, delay); lost {
+			all = append(all, p)
+		}
+		if n.Disk.Warning != "" && !departed(n) {
+			all = append(all, problem{delay: delay, Problem: cluster.Problem{
+				Kind: kindDisk, Name: n.Hostname(), NodeID: n.ID, Title: "The disk of node " + n.Hostname() + " is filling",
+				Reason: n.Disk.Warning, Advice: "See 'skep system df --nodes', and remove data or enlarge the disk.",
+			}})
+		}
+	}
+	for _, c := range conditions {
+		r, reported := rules[c.Kind]
+		if !reported {
+			continue
+		}
+		p := cluster.Problem{Name: c.About, Reason: clip(c.Detail, maxReason), Since: c.Since}
+		if slices.Contains(health.ServiceKinds(), c.Kind) {
+			s := store.Services.Named(v, c.About)
+			if s == nil {
+				continue
+			}
+			p.ServiceID, p.Stack = s.ID, s.Spec.Labels[cluster.LabelStack]
+			if c.Kind == health.Replicas && cluster.Job(s.Spec) { // one without a schedule
+				r = rule{kindJob, normal, rules[health.Schedule].title, r.advice}
+			}
+		}
+		p.Kind, p.Title, p.Advice = r.kind, strings.ReplaceAll(r.title, "NAME", c.About), strings.ReplaceAll(r.advice, "NAME", c.About)
+		if c.Kind == health.Replicas && strings.Contains(c.Detail, cluster.WaitsFor+"volume ") { // a move or a backup
+			r.urgency = tolerant
+		}
+		all = append(all, problem{p, r.urgency.delay(delay)})
+	}
+	return all
+}
+
+// departed reports whether a node is down on purpose: it has left, or is a worker that was drained.
+func departed(n *cluster.Node) bool {
+	return n.Down() && (n.Status.Message == cluster.NodeLeft || n.Draining() && n.Manager == nil)
+}
+
+// lostNode returns the problem of a node that is down, or of a manager that takes no part in decisions.
+func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, delay time.Duration) (p problem, lost bool) {
+	at := slices.IndexFunc(conditions, func(c health.Condition) bool {
+		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()
+	})
+	if !n.Down() && at < 0 || departed(n) {
+		return p, false
+	}
+	name := n.Hostname()
+	p.delay, p.Problem = max(delay, minNodeDelay), cluster.Problem{
+		Kind: kindNode, Name: name, NodeID: n.ID, Title: "Node " + name + " is down", Reason: n.Status.Message, Since: n.Status.Since,
+		Advice: "Start the host or its daemon. If it is gone for good, run 'skep node rm --force " + name + "'.",
+	}
+	switch {
+	case !n.Down():
+		p.Reason, p.Since = clip(conditions[at].Detail, maxReason), conditions[at].Since
+	case n.Status.Message == cluster.NodeHalted:
+		p.delay, p.Reason = max(p.delay, tolerant.delay(delay)), "the host was shut down and has not returned"
+	}
+	if n.Manager != nil {
+		p.Title = "Manager " + name + " is down"
+		p.Reason += quorum(v, n)
+		p.Advice = "Start the host or its daemon, and unlock it if the swarm has autolock. If it is gone for good, run " +
+			"'skep node demote " + name + "' and 'skep node rm --force " + name + "', and add another manager."
+	}
+	return p, true
+}
+
+// quorum says how many managers are left without one.
+func quorum(v store.View, lost *cluster.Node) string {
+	managers, up := 0, 0
+	for _, n := range v.Nodes() {
+		if n.Manager != nil {
+			if managers++; !n.Down() && n != lost {
+				up++
+			}
+		}
+	}
+	return fmt.Sprintf("; %d of %d managers are up, and the swarm needs %d", up, managers, managers/2+1)
+}
+
+// clip limits a text to about n bytes.
+func clip(text string, n int) string {
+	if len(text) <= n {
+		return text
+	}
+	return strings.ToValidUTF8(text[:n], "") + "…"
+}

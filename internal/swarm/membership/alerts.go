@@ -1,0 +1,51 @@
+package membership
+
+import (
+	"context"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/alert"
+	"github.com/skep-dev/skep/internal/manager/alertcalls"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// Alerts returns the calls about alerts. Its errors are those of Control.
+func (n *Node) Alerts() (*alertcalls.API, error) {
+	mgr, err := n.manager()
+	if err != nil {
+		return nil, err
+	}
+	return mgr.alerts, nil
+}
+
+// alertLeaderless tells the receivers of alerts when this manager has no leader.
+func (mgr *manager) alertLeaderless(ctx context.Context) error {
+	m := mgr.m
+	st, _, _ := m.snapshot()
+	var onDisk *store.Store // it does not change without a leader
+	return (&alert.Leaderless{
+		HasLeader: func() (bool, int) {
+			leader, _ := mgr.raft.Leader()
+			return leader != "", len(mgr.raft.Members())
+		},
+		View: func() (store.View, error) {
+			if mgr.raft.Complete() == nil {
+				onDisk = nil
+				return mgr.store.View(), nil
+			}
+			if onDisk == nil { // the store is as old as the last snapshot
+				state, err := mgr.raft.OnDisk()
+				if err == nil {
+					onDisk, err = state.Thaw()
+				}
+				if err != nil {
+					return store.View{}, err
+				}
+			}
+			return onDisk.View(), nil
+		},
+		Alert: st.Leaderless, Save: func(a *cluster.Alert) { m.update(func(s *state) { s.Leaderless = a }) },
+		NewID: ident.New, Sender: mgr.sender, Log: m.cfg.Log,
+	}).Run(ctx)
+}
