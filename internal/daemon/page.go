@@ -13,7 +13,6 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
 	"github.com/skep-dev/skep/internal/front/access/remote"
@@ -52,14 +51,7 @@ func (p *pages) authenticate(r *http.Request) (dashboard.Session, error) {
 	}
 	from, _, _ := net.SplitHostPort(r.RemoteAddr)
 	api, err := p.client(r.Context(), access.Peer{Identity: id, From: from})
-	session := dashboard.Session{User: id.Name, API: api}
-	switch {
-	case !id.Role.Includes(cluster.RoleOperate):
-		session.Cannot = "change"
-	case !id.Unrestricted():
-		session.Cannot = "administer"
-	}
-	return session, err
+	return dashboard.Session{User: id.Name, API: api}, err
 }
 
 // client returns an API client that is connected to this daemon within the process. Its requests have the rights of

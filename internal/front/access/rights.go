@@ -219,6 +219,7 @@ var rights = map[string]Right{
 	"POST /skep/access/remote":              {admin, Whole},
 	"POST /skep/access/sockets/create":      {admin, Whole},
 	"DELETE /skep/access/sockets/{name...}": {admin, Whole},
+	"GET /skep/access/self":                 {read, NoObject},
 	"GET /skep/access/log":                  {admin, Whole},
 
 	"GET /skep/usage":             {read, Whole},

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -59,6 +60,7 @@ func (h *accessHandlers) routes() []route {
 		{"POST /skep/access/oidc", writes, slow, spec, h.setOIDC},
 		{"POST /skep/access/sockets/create", writes, slow, spec, h.createSocket},
 		{"DELETE /skep/access/sockets/{name...}", writes, slow, 0, h.removeSocket},
+		{"GET /skep/access/self", reads, quick, 0, h.self},
 		{"GET /skep/access/log", reads, streaming, 0, h.log},
 	}
 }
@@ -85,6 +87,12 @@ func (h *accessHandlers) list(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	return writeJSON(w, r, http.StatusOK, l)
+}
+
+// self answers with the rights of the client, so that it can leave out what it may not use.
+func (h *accessHandlers) self(w http.ResponseWriter, r *http.Request) error {
+	rights := cmp.Or(rightsOf(r).Rights(), &cluster.ClientRights{Role: cluster.RoleAdmin})
+	return writeJSON(w, r, http.StatusOK, access.Public{Value: rights})
 }
 
 func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {

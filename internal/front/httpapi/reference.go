@@ -30,6 +30,7 @@ var notes = map[string]string{
 	"POST /skep/access/remote":              "skep only. Says whether and how managers serve the API on the network.",
 	"POST /skep/access/sockets/create":      "skep only. Creates a unix socket on this host whose clients have limited rights.",
 	"DELETE /skep/access/sockets/{name...}": "skep only.",
+	"GET /skep/access/self":                 "skep only. Returns the role and the limits of the client itself.",
 	"GET /skep/access/log":                  "skep only. Streams the audit log as lines of JSON.",
 	"GET /doctor":                           "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
 	"GET /doctor/network":                   "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
