@@ -227,7 +227,7 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 	s := &Server{
 		Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{},
 		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Disks: noMember{}, Control: noControl, Grants: noGrants, Gateway: noGateway,
-		Data: noData, Log: slog.New(slog.DiscardHandler),
+		Data: noData, Alerts: noAlerts, Log: slog.New(slog.DiscardHandler),
 	}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)
@@ -288,6 +288,7 @@ func (noMember) Disks(context.Context, cluster.DiskQuery) ([]cluster.NodeDisk, e
 }
 
 func noData() (Data, error)       { return nil, errNotManager() }
+func noAlerts() (Alerts, error)   { return nil, errNotManager() }
 func noControl() (Control, error) { return nil, errNotManager() }
 func noGateway() (Gateway, error) { return nil, errNotManager() }
 func noGrants() (Grants, error)   { return nil, errNotManager() }
