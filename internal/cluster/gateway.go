@@ -205,6 +205,8 @@ type GatewayStatus struct {
 	Certificates CertificateOverview `json:",omitzero"`
 	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
 	Addresses, UsedAddresses int
+	// CountsRequests is always set. Leaders without it have no RoutedService.Requests.
+	CountsRequests bool
 }
 
 // GatewayNode is the state of the gateway on a node.
@@ -241,6 +243,8 @@ type RoutedService struct {
 	Failing bool `json:",omitempty"`
 	// Unsafe says what is served only because skep 1.0.0 did.
 	Unsafe []string `json:",omitempty"`
+	// Requests is nil if the service has had none in RequestHistory.
+	Requests *ServiceRequests `json:",omitempty"`
 }
 
 // RoutedURL is an address of a service.

@@ -125,6 +125,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	group.Go(func() { u.acknowledge(background) })
 	group.Go(func() { g.report(background) })
 	group.Go(func() { g.reportOutages(background) })
+	group.Go(func() { g.reportRequests(background) })
 	if g.accessLog != nil {
 		group.Go(func() { g.accessLog.run(background) })
 	}

@@ -8,21 +8,20 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
-)
 
-// bucketLimits are the upper bounds of the histogram of durations, in seconds.
-var bucketLimits = [...]float64{0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30}
+	"github.com/skep-dev/skep/internal/gateway/feed"
+)
 
 // stats counts the requests that have ended.
 type stats struct {
 	classes [5]atomic.Uint64 // 1xx to 5xx
-	buckets [len(bucketLimits) + 1]atomic.Uint64
+	buckets [len(feed.DurationBounds) + 1]atomic.Uint64
 	micros  atomic.Int64
 }
 
 func (s *stats) observe(status int, took time.Duration) {
 	s.classes[min(max(status/100, 1), 5)-1].Add(1)
-	bucket, _ := slices.BinarySearch(bucketLimits[:], took.Seconds())
+	bucket, _ := slices.BinarySearch(feed.DurationBounds[:], took.Seconds())
 	s.buckets[bucket].Add(1)
 	s.micros.Add(took.Microseconds())
 }
@@ -53,8 +52,8 @@ func (g *Gateway) serveMetrics(w http.ResponseWriter, _ *http.Request) {
 		var count uint64
 		for i := range s.stats.buckets {
 			limit := "+Inf"
-			if i < len(bucketLimits) {
-				limit = strconv.FormatFloat(bucketLimits[i], 'f', -1, 64)
+			if i < len(feed.DurationBounds) {
+				limit = strconv.FormatFloat(feed.DurationBounds[i], 'f', -1, 64)
 			}
 			count += s.stats.buckets[i].Load()
 			fmt.Fprintf(out, "%s_bucket{service=%q,le=%q} %d\n", name, service, limit, count)

@@ -19,7 +19,8 @@ type service struct {
 	open    atomic.Int64  // those of them that have not ended
 	waiting atomic.Int64  // those of them that wait for a task
 
-	reported uint64 // of began; owned by Gateway.report
+	reported      uint64        // of began; owned by Gateway.report
+	reportedStats feed.Requests // of stats; owned by Gateway.reportRequests
 
 	// The updater owns the rest.
 	spec     feed.Service

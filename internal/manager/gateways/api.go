@@ -14,9 +14,10 @@ type API struct {
 	// Tail returns the last lines of a task's log, or "". It may be nil, and is set before the first call.
 	Tail func(ctx context.Context, task string) string
 
-	calls   *calls.Table
-	raft    calls.Raft
-	outages outages
+	calls    *calls.Table
+	raft     calls.Raft
+	outages  outages
+	requests requests
 }
 
 // New adds the calls about the gateway to the table of a manager.
@@ -30,6 +31,7 @@ func New(t *calls.Table, raft calls.Raft) *API {
 		calls.Register(t, "gateway.read", calls.LeaderOnly, a.read)
 		calls.Register(t, "gateway.write", calls.Writes, a.write)
 		a.registerBackends(t)
+		a.registerRequests(t)
 		a.registerCertificates(t)
 		a.registerLogin(t)
 		return a

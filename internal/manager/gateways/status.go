@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -25,7 +26,7 @@ func (a *API) Status(ctx context.Context) (cluster.GatewayStatus, error) {
 
 func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	v := a.calls.Store.View()
-	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}}
+	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}, CountsRequests: true}
 	if g := v.Gateway(); g != nil {
 		out.Enabled = true
 		out.Settings, _ = cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
@@ -44,6 +45,7 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			routed := routedService(v, s, compiled, own)
 			routed.Problems, routed.Failing = problems, len(failures) > 0 || compiled.Refusal() != ""
+			routed.Requests = a.requests.of(s.ID, time.Now())
 			out.Services = append(out.Services, routed)
 		}
 	}

@@ -1,0 +1,133 @@
+package gateways
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/manager/calls"
+	"github.com/skep-dev/skep/internal/manager/store"
+)
+
+// requests adds up the reports of the gateways in the leader's memory. A service takes about 100 bytes for each minute
+// of cluster.RequestHistory in which it had a request.
+type requests struct {
+	mu         sync.Mutex
+	byService  map[string][]minute // the oldest first
+	lastReport map[string]uint64   // its ID, by node
+	pruned     time.Time           // the minute of the last pruning
+}
+
+type minute struct {
+	start time.Time
+	feed.Requests
+}
+
+func (a *API) registerRequests(t *calls.Table) {
+	calls.Register(t, cluster.GatewayCalls+feed.CallRequests, calls.LeaderOnly,
+		func(_ context.Context, call cluster.GatewayCall[feed.RequestReport]) (none, error) {
+			return none{}, a.requests.add(a.calls.Store.View(), call.Node, call.Body, time.Now())
+		})
+}
+
+// add counts a report for the present minute. It skips services without routes.
+func (r *requests) add(v store.View, node string, report feed.RequestReport, now time.Time) error {
+	if len(report.Services) > feed.MaxReported {
+		return errs.Invalidf("a gateway may report the requests of at most %d services at once", feed.MaxReported)
+	}
+	routes, start := v.Routes(), now.Truncate(time.Minute)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byService == nil {
+		r.byService, r.lastReport = map[string][]minute{}, map[string]uint64{}
+	}
+	if r.lastReport[node] == report.ID {
+		return nil
+	}
+	r.lastReport[node] = report.ID
+	if !r.pruned.Equal(start) {
+		r.prune(v, start)
+	}
+	for id, added := range report.Services {
+		if routes[id] == nil {
+			continue
+		}
+		minutes := r.byService[id]
+		if len(minutes) == 0 || !minutes[len(minutes)-1].start.Equal(start) {
+			minutes = append(minutes, minute{start: start})
+			r.byService[id] = minutes
+		}
+		sum := &minutes[len(minutes)-1]
+		for i, n := range added.Classes {
+			sum.Classes[i] += n
+		}
+		for i, n := range added.Durations {
+			sum.Durations[i] += n
+		}
+	}
+	return nil
+}
+
+// prune drops old minutes, and the services and nodes that are gone. The caller holds the lock.
+func (r *requests) prune(v store.View, now time.Time) {
+	r.pruned = now
+	maps.DeleteFunc(r.lastReport, func(node string, _ uint64) bool { return v.Node(node) == nil })
+	for id, minutes := range r.byService {
+		r.byService[id] = slices.DeleteFunc(minutes, func(m minute) bool { return !m.within(cluster.RequestHistory, now) })
+		if len(r.byService[id]) == 0 || v.Service(id) == nil {
+			delete(r.byService, id)
+		}
+	}
+}
+
+// within reports whether the minute has begun in the period before now. One that a clock has left in the future has not.
+func (m minute) within(period time.Duration, now time.Time) bool {
+	return !m.start.After(now) && now.Sub(m.start) < period
+}
+
+// of returns the requests of a service, or nil if it has had none.
+func (r *requests) of(service string, now time.Time) *cluster.ServiceRequests {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	minutes := r.byService[service]
+	hour := summarize(minutes, cluster.RequestHistory, now)
+	if hour.Count == 0 {
+		return nil
+	}
+	return &cluster.ServiceRequests{Recent: summarize(minutes, cluster.RecentRequests, now), Hour: hour}
+}
+
+// summarize adds up the minutes of the period before now.
+func summarize(minutes []minute, period time.Duration, now time.Time) (s cluster.RequestSummary) {
+	var histogram [len(feed.DurationBounds) + 1]uint64
+	for _, m := range minutes {
+		if !m.within(period, now) {
+			continue
+		}
+		s.ClientErrors += uint64(m.Classes[3])
+		s.ServerErrors += uint64(m.Classes[4])
+		for i, n := range m.Durations {
+			histogram[i] += uint64(n)
+			s.Count += uint64(n)
+		}
+	}
+	percentile := func(percent uint64) (bound time.Duration) {
+		var below uint64
+		for i, seconds := range feed.DurationBounds {
+			bound = time.Duration(seconds * float64(time.Second))
+			if below += histogram[i]; below*100 >= s.Count*percent {
+				return bound
+			}
+		}
+		return -bound
+	}
+	if s.Count > 0 {
+		s.Median, s.P95, s.P99 = percentile(50), percentile(95), percentile(99)
+	}
+	return s
+}
