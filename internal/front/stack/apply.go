@@ -341,8 +341,12 @@ const maxRevision = 1000<<10 - 1 // the maximum size of a config
 
 func revisionSpec(r *Revision) (swarm.ConfigSpec, error) {
 	data, err := json.Marshal(r)
-	if len(data) > maxRevision { // being able to roll back matters more than keeping the Compose file
-		short := *r
+	short := *r
+	if len(data) > maxRevision { // being able to roll back matters more than keeping the Compose files
+		short.Texts = nil
+		data, err = json.Marshal(&short)
+	}
+	if len(data) > maxRevision {
 		short.File = ""
 		data, err = json.Marshal(&short)
 	}

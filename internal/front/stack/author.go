@@ -44,7 +44,7 @@ func (p *Plan) limitTo(revision string) {
 func (p *Plan) distrust(have *State) {
 	for i, s := range p.Steps {
 		if s.Revision != nil {
-			s.Revision.File = ""
+			s.Revision.File, s.Revision.Texts = "", nil
 		}
 		if s.Verb == Create && s.Service != nil {
 			p.Steps[i].Changes = changes(map[string]string{}, fields(s.Service.Spec, have.NetworkNames))

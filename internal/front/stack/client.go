@@ -61,6 +61,21 @@ func (c Client) Deploy(ctx context.Context, stack, file, revision string, prune 
 	return out.deployment(ctx, func(ctx context.Context) (*Plan, *State, error) { return src.plan(ctx, out, want, prune) })
 }
 
+// SelfContained reports whether a revision has one text that Deploy understands as it was meant. That is not so if the
+// text needs variables, other files or a build.
+func (c Client) SelfContained(ctx context.Context, r Revision) bool {
+	if len(r.Texts) != 1 {
+		return false
+	}
+	src := sourceFlags{Source: compose.Source{Files: []string{"-"}, Alone: true}, reader: c.Read}
+	files, err := src.load(ctx, &output{client: c, in: r.Texts[0].Content}, r.Stack.Name)
+	if err != nil {
+		return false
+	}
+	resolved, err := files.Portable(r.Stack.Name, nil, nil)
+	return err == nil && string(resolved) == r.File
+}
+
 // Rollback plans the return to a revision.
 func (c Client) Rollback(ctx context.Context, stack string, revision int) (*Deployment, error) {
 	out := &output{client: c}

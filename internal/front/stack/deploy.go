@@ -275,7 +275,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 		return nil, nil, err
 	}
 	plan := NewPlan(now, have, prune)
-	plan.keepSource(f.portable(want, now), f.builds.commit)
+	plan.keepSource(f.portable(want, now), f.files.Texts(), f.builds.commit)
 	plan.limitTo(f.revision)
 	plan.asked = f.resolve != resolveNever
 	plan.warnOfStorage(ctx, api)

@@ -240,6 +240,9 @@ type Change struct{ Field, From, To string }
 
 var telling = regexp.MustCompile(`(?i)pass|secret|token|key|credential`)
 
+// urlPassword matches the user and the password of a URL.
+var urlPassword = regexp.MustCompile(`(://[^:/@\s]*:)\S+@`)
+
 // changes returns the fields that differ.
 func changes(from, to map[string]string) (out []Change) {
 	keys := maps.Clone(from)
@@ -253,6 +256,7 @@ func changes(from, to map[string]string) (out []Change) {
 		if strings.HasPrefix(k, "environment.") && telling.MatchString(k) { // plans end up in logs
 			a, b = hidden(a, had), hidden(b, has)
 		}
+		a, b = urlPassword.ReplaceAllString(a, "${1}(hidden)@"), urlPassword.ReplaceAllString(b, "${1}(hidden)@")
 		out = append(out, Change{k, shown(k, a, had), shown(k, b, has)})
 	}
 	return out

@@ -152,9 +152,10 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
 			return nil, nil, errs.NotFoundf("revision %d needs the %s %s, which has been removed: deploy its Compose files again", r.Number, s.Kind, s.Name)
 		case s.Revision != nil:
-			s.Revision.Note, s.Revision.File, s.Revision.Commit = "back to "+strconv.Itoa(r.Number), r.File, r.Commit
+			s.Revision.Note = "back to " + strconv.Itoa(r.Number)
 		}
 	}
+	plan.keepSource(r.File, r.Texts, r.Commit)
 	if r.Author != "" {
 		plan.from = r.ID
 	}

@@ -28,10 +28,7 @@ func Compare(from, to swarm.ServiceSpec, networks map[string]string) []Change {
 	return changes(fields(from, networks), fields(to, networks))
 }
 
-// Settings returns the fields of a service's spec that are set, as Compare does.
-func Settings(spec swarm.ServiceSpec, networks map[string]string) []Change {
-	return changes(map[string]string{}, fields(spec, networks))
+// Settings returns the fields of a service's spec that are set, with the names of Compare. It hides nothing.
+func Settings(spec swarm.ServiceSpec, networks map[string]string) map[string]string {
+	return fields(spec, networks)
 }
-
-// Confidential reports whether the value of a variable of that name is hidden in comparisons.
-func Confidential(name string) bool { return telling.MatchString(name) }

@@ -321,11 +321,14 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 	return kept
 }
 
-// keepSource adds the Compose file and the git commit to the new revision, if there is one.
-func (p *Plan) keepSource(text, commit string) {
+// keepSource adds the Compose files and the git commit to the new revision, if there is one.
+func (p *Plan) keepSource(file string, texts []compose.Text, commit string) {
+	if len(texts) == 1 && texts[0].Content == file {
+		texts = nil
+	}
 	for _, s := range p.Steps {
 		if s.Revision != nil {
-			s.Revision.File, s.Revision.Commit = text, commit
+			s.Revision.File, s.Revision.Texts, s.Revision.Commit = file, texts, commit
 		}
 	}
 }

@@ -61,7 +61,7 @@ func (sw ServiceWatch) LastFailure(ctx context.Context, s swarm.Service) string 
 	if t == nil {
 		return ""
 	}
-	return taskLine(s.Spec.Name, *t, "has ended: "+reason(*t)) + indented(sw.w.tail(ctx, *t))
+	return taskLine(s.Spec.Name, *t, "has ended: "+reason(*t)) + indented(Tail(ctx, sw.w.api, *t))
 }
 
 // lastFailed returns the newest task of any spec that has failed since the service was changed, or nil.

@@ -53,7 +53,9 @@ type Revision struct {
 	Note   string // describes its changes
 	Stack  *compose.Stack
 	File   string `json:",omitempty"` // the Compose file; it refers to no others
-	Commit string `json:",omitempty"` // of the source that was built
+	// Texts are the files from which File was made. It is empty if File is as it was written, and in revisions of 1.0.0.
+	Texts  []compose.Text `json:",omitempty"`
+	Commit string         `json:",omitempty"` // of the source that was built
 
 	ID   string    `json:"-"`
 	Made time.Time `json:"-"`

@@ -217,19 +217,19 @@ func (w *watcher) notReady(ctx context.Context, name string) error {
 		e.old = w.oldRunning(ctx, *s)
 	}
 	if e.FailedTask != nil {
-		e.log = w.tail(ctx, *e.FailedTask)
+		e.log = Tail(ctx, w.api, *e.FailedTask)
 	}
 	return e
 }
 
-// tail returns the last lines of a task's log, or "" if it cannot be read.
-func (w *watcher) tail(ctx context.Context, t swarm.Task) string {
+// Tail returns the last lines of a task's log, or "" if it cannot be read.
+func Tail(ctx context.Context, api client.APIClient, t swarm.Task) string {
 	if t.Status.ContainerStatus == nil || t.Status.ContainerStatus.ContainerID == "" {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	r, err := w.api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: fmt.Sprint(lastLines)})
+	r, err := api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: fmt.Sprint(lastLines)})
 	if err != nil {
 		return ""
 	}

@@ -75,9 +75,17 @@ type Files interface {
 	// configs, but secrets as external ones. names has the names that secrets and configs have in
 	// the swarm, by the ones of Stack. It has no builds, but the images of the services that were built.
 	Portable(stack string, names, images map[string]string) ([]byte, error)
+	// Texts returns the given files as they were written, without those that they include or extend.
+	Texts() []Text
 	// Remarks returns the fields that a swarm cannot honour, such as "services.web.devices", and
 	// notes for the user.
 	Remarks() (ignored, notes []string)
+}
+
+// Text is a Compose file as it was written. Its variables are not replaced.
+type Text struct {
+	Name    string // without the directory; "-" is the standard input
+	Content string
 }
 
 // Source selects Compose files and their variables.

@@ -38,6 +38,7 @@ type Project struct {
 	project *types.Project
 	named   map[string]bool // "networks.x" is set if network x has a name field
 	given   int             // number of given files, without includes
+	texts   []compose.Text  // of the given files
 	literal bool            // variables are not replaced
 	alone   bool            // the files must not refer to other files
 	Ignored []string        // fields that a swarm does not support, such as "services.web.devices"
@@ -59,6 +60,9 @@ func Read(ctx context.Context, name string, src compose.Source) (compose.Files, 
 // Remarks returns Ignored and Notes.
 func (p *Project) Remarks() (ignored, notes []string) { return p.Ignored, p.Notes }
 
+// Texts implements compose.Files.
+func (p *Project) Texts() []compose.Text { return p.texts }
+
 // Load reads the files of a stack.
 func Load(ctx context.Context, name string, src compose.Source) (*Project, error) {
 	if len(src.Files) == 0 {
@@ -76,6 +80,7 @@ func Load(ctx context.Context, name string, src compose.Source) (*Project, error
 		if err := checkAnchors(f.Content); err != nil {
 			return nil, err
 		}
+		p.texts = append(p.texts, compose.Text{Name: filepath.Base(f.Filename), Content: string(f.Content)})
 	}
 	p.given, p.literal = len(details.ConfigFiles), src.Literal
 	if !src.Literal && validates(details) {
