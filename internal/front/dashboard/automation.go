@@ -11,7 +11,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/route"
 )
 
 // automatic is a line about something that the swarm does for a service by itself.
@@ -21,7 +20,7 @@ type automatic struct {
 	Bad        bool
 }
 
-// automation returns a service's host names, schedule, followed image, scaling and hooks.
+// automation returns a service's host names, backups, followed image, scaling and hooks.
 func (s *source) automation(ctx context.Context, svc swarm.Service) (all []automatic) {
 	all = s.routes(ctx, svc)
 	set := svc.Spec.Labels
@@ -37,8 +36,7 @@ func (s *source) automation(ctx context.Context, svc swarm.Service) (all []autom
 			all = append(all, automatic{Name: name, Text: strings.Join(parts, ", ")})
 		}
 	}
-	add("Schedule", labels.Schedule, "%s", labels.ScheduleZone, "%s", labels.SchedulePaused, "paused: %s")
-	add("Schedule", "swarm.cronjob.schedule", "%s")
+	add("Backups", labels.Backup, "%s", labels.BackupTarget, "to %s")
 	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(set).Follow), labels.FollowAge, "used after %s", labels.FollowWindow, "%s")
 	add("Scale", labels.Scale, "%s tasks", labels.ScaleCPU, "at %s CPU", labels.ScaleMemory, "at %s memory",
 		labels.ScaleRequests, "at %s requests a second", labels.ScaleIdle, "none after %s without requests")
@@ -56,24 +54,24 @@ func shortDuration(d time.Duration) string {
 
 // routes returns the addresses at which the gateway serves a service, and the labels that it does not understand.
 func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic) {
-	if c := svc.Spec.TaskTemplate.ContainerSpec; !route.Meant(svc.Spec.Labels) && (c == nil || !route.Meant(c.Labels)) {
+	if !routed(svc) {
 		return nil
 	}
-	gateway, err := cached(ctx, s, "gateway", func(ctx context.Context) (g cluster.GatewayStatus, err error) {
-		err = s.get(ctx, "/skep/gateway", nil, &g)
-		return g, err
-	})
-	if err != nil || !gateway.Enabled { // an earlier version has no such route
+	gateway, err := readDetails[cluster.GatewayStatus](ctx, s, pathGateway)
+	if err != nil {
+		return []automatic{{Name: "Host names", Text: "not known: " + message(err)}}
+	}
+	if !gateway.Enabled {
 		if host := svc.Spec.Labels[labels.HTTPHost]; host != "" {
 			all = append(all, automatic{Name: "Host name", Text: host + " is not served before: skep gateway enable", Bad: true})
 		}
 		return all
 	}
-	for _, routed := range gateway.Services {
-		if routed.ID != svc.ID {
+	for _, service := range gateway.Services {
+		if service.ID != svc.ID {
 			continue
 		}
-		for _, u := range routed.URLs {
+		for _, u := range service.URLs {
 			if _, pattern, is := strings.Cut(u.URL, "://~"); is {
 				all = append(all, automatic{Name: "Host names", Text: pattern})
 				continue
@@ -86,10 +84,15 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 			}
 			all = append(all, line)
 		}
-		for _, problem := range routed.Problems {
+		if service.Requests != nil {
+			hour := requestRow{RequestSummary: service.Requests.Hour}
+			all = append(all, automatic{Name: "Requests", Text: fmt.Sprintf("%d in the last hour, %s with status 5xx, 95 %% in %s",
+				hour.Count, hour.Share(hour.ServerErrors), latencyText(hour.P95))})
+		}
+		for _, problem := range service.Problems {
 			all = append(all, automatic{Name: "Problem", Text: problem, Bad: true})
 		}
-		for _, problem := range routed.Unsafe {
+		for _, problem := range service.Unsafe {
 			all = append(all, automatic{Name: "Unsafe", Text: problem, Bad: true})
 		}
 	}

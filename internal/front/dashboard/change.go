@@ -50,7 +50,7 @@ func (c *change) CanApply() bool { return c.apply != nil }
 
 // stamp names what the user has seen, so that nothing else is made.
 func (c *change) stamp() string {
-	data, _ := json.Marshal([]any{c.Title, c.Commands, c.Differences, c.Steps}) // only texts
+	data, _ := json.Marshal([]any{c.Title, c.Warning, c.Commands, c.Differences, c.Steps}) // only texts
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:12])
 }

@@ -85,11 +85,12 @@ const (
 func (h *Handler) routes() {
 	for pattern, p := range map[string]page{
 		"services": showServices, "services/{id}": showService, "services/{id}/logs": showServiceLogs, "services/{id}/settings": showSettings,
-		"stacks": showStacks, "stacks/{name}": stackTab(""), "stacks/{name}/file": stackTab("file"), "stacks/{name}/history": stackTab("history"),
+		"stacks": showStacks, "stacks/{name}": h.stackTab(""), "stacks/{name}/file": h.stackTab("file"), "stacks/{name}/history": h.stackTab("history"),
 		"deploy": showDeploy, "nodes": showNodes, "nodes/{id}": showNode,
 		"tasks": showTasks, "tasks/{id}": taskTab(""), "tasks/{id}/logs": taskTab("logs"), "tasks/{id}/terminal": taskTab("terminal"),
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
+		"hostnames": showHostNames, "requests": showRequests, "backups": showBackups, "access": showAccess, "audit": showAudit,
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.page(p))
 	}
@@ -100,8 +101,10 @@ func (h *Handler) routes() {
 		"services/{id}/scale": scaleService, "services/{id}/update": updateService, "services/{id}/restart": restartService,
 		"services/{id}/rollback": rollbackService, "services/{id}/remove": removeService,
 		"nodes/{id}/availability": setAvailability, "nodes/{id}/role": setRole, "nodes/{id}/labels": setLabels, "nodes/{id}/remove": removeNode,
-		"nodes-join": showJoin,
-		"deploy":     h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
+		"services/{id}/run": runJob, "services/{id}/pause": pauseJob(true), "services/{id}/resume": pauseJob(false),
+		"services/{id}/backup": backUpService, "backups/run": backUpSwarm, "backups/{id}/restore": restoreBackup,
+		"nodes-join": showJoin, "hostnames/retry": retryCertificate,
+		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
 	} {
 		h.mux.HandleFunc("POST "+Path+pattern, h.change(c))
 	}

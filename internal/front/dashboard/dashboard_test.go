@@ -3,12 +3,14 @@ package dashboard
 import (
 	"bufio"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -268,4 +270,74 @@ func TestAScheduledJobDoesNotRunBeforeItsFirstTime(t *testing.T) {
 	d.answers["/services"] = `[{"ID":"j","Spec":{"Name":"backup","Mode":{"ReplicatedJob":{"TotalCompletions":1}}},"JobStatus":{},"ServiceStatus":{"DesiredTasks":1}}]`
 	_, page := open(t, d).get("/ui/services")
 	contains(t, page, "has not run yet")
+}
+
+func TestTheValuesOfVariablesAreHiddenUntilAskedFor(t *testing.T) {
+	d := swarmOfTwo()
+	d.setWeb("COLOUR=green", "DATABASE_URL=postgres://u:swordfish@db/x")
+	b := open(t, d)
+	_, page := b.get("/ui/services/s1/settings")
+	contains(t, page, "DATABASE_URL=(hidden)", "environment.DATABASE_URL")
+	omits(t, page, "swordfish")
+	_, plan := b.send("/ui/services/s1/update", url.Values{"env": {"DATABASE_URL=sqlite"}})
+	contains(t, plan, "postgres://u:(hidden)@db/x")
+	_, page = b.get("/ui/services/s1/settings?values=1")
+	contains(t, page, "DATABASE_URL=postgres://u:swordfish@db/x", ">hunter2<")
+}
+
+func TestACrashingServiceShowsItsLastLines(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers["/tasks"] = `[{"ID":"t1","ServiceID":"s1","Slot":1,"DesiredState":"shutdown","Spec":{"ContainerSpec":{"TTY":true}},
+		"Status":{"State":"failed","Err":"non-zero exit (3)","ContainerStatus":{"ContainerID":"c1"}}}]`
+	d.answers["/tasks/t1/logs"] = "starting\r\n\x1b[31mno <database>\x1b[0m\r\n"
+	b := open(t, d)
+	for _, path := range []string{"/ui/services", "/ui/services/s1"} {
+		contains(t, b.await(path, "starting\nno &lt;database&gt;<"), "non-zero exit (3)")
+	}
+}
+
+func TestAnOldFailureDoesNotExplainAProblem(t *testing.T) {
+	now := time.Now()
+	task := func(state swarm.TaskState, age time.Duration) swarm.Task {
+		status := swarm.TaskStatus{State: state, Timestamp: now.Add(-age), ContainerStatus: &swarm.ContainerStatus{ContainerID: "c"}}
+		return swarm.Task{Meta: swarm.Meta{CreatedAt: now.Add(-age)}, Status: status}
+	}
+	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
+		if got := lastFailed([]swarm.Task{task(swarm.TaskStateFailed, age), task(swarm.TaskStateRunning, 0)}, now); (got != nil) != want {
+			t.Errorf("a failure %v before a task that runs: got %v", age, got)
+		}
+	}
+}
+
+func TestAnAcknowledgedWarningReturnsWhenItChanges(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers["/info"] = `{"Warnings":["WARNING: 1 manager is left"]}`
+	b := open(t, d)
+	keys := regexp.MustCompile(`data-acknowledge="(\w+)"`).FindAllStringSubmatch(b.await("/ui/services", "3 problems"), -1)
+	if len(keys) != 2 {
+		t.Fatalf("%d problems can be acknowledged, want the two warnings but not the node that is down", len(keys))
+	}
+	b.Jar.(jar)[cookieAcknowledged] = &http.Cookie{Name: cookieAcknowledged, Value: keys[0][1] + "." + keys[1][1]}
+	_, page := b.get("/ui/services")
+	contains(t, page, ">1 problem<", "2 acknowledged warnings")
+	d.set("/info", `{"Warnings":["WARNING: no manager is left"]}`)
+	b.renew()
+	_, page = b.get("/ui/services")
+	contains(t, page, "2 problems", "1 acknowledged warning")
+}
+
+func TestAGraphBeginsWithItsFirstValue(t *testing.T) {
+	d := swarmOfTwo()
+	values := "[" + strings.Repeat("null,", 350) + "1,2,3,4,5,6,7,8,9,10]"
+	d.answers[pathUsage] = `{"From":"2026-01-01T00:00:00Z","Step":10,"Tasks":[{"ID":"t1","CPU":` + values + `,"Memory":` + values + `}]}`
+	_, answer := open(t, d).get("/ui/usage?service=s1")
+	contains(t, answer, `"from":"2026-01-01T00:58:20Z"`, `"cpu":[1,2,`, `"memory":[1,2,`)
+}
+
+func TestSizesHaveThreeDigits(t *testing.T) {
+	for n, want := range map[int64]string{0: "0 B", 1000 << 20: "0.977 GiB", 19084083: "18.2 MiB", math.MaxInt64: "8 EiB"} {
+		if got := bytesText(n); got != want {
+			t.Errorf("bytesText(%d) = %q, want %q", n, got, want)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"encoding/json"
 	"io"
 	"log/slog"
@@ -21,8 +22,16 @@ type daemon struct {
 	mu      sync.Mutex
 	answers map[string]string
 	changes []string // method, path and body
+	reads   []string // paths
 	events  chan string
 	sizes   chan string // if it is set, requests for the sizes of volumes wait for their answers on it
+}
+
+// setWeb replaces a part of the service web.
+func (d *daemon) setWeb(old, new string) {
+	changed := strings.Replace(web, old, new, 1)
+	d.set("/services", "["+changed+"]")
+	d.set("/services/s1", changed)
 }
 
 // swarmOfTwo has a service that lacks a task.
@@ -36,10 +45,12 @@ func swarmOfTwo() *daemon {
 		"/services/s1": web,
 		"/tasks": `[{"ID":"t1","ServiceID":"s1","NodeID":"n1","Slot":1,"DesiredState":"running","Status":{"State":"running","Timestamp":"2026-01-01T00:00:00Z","ContainerStatus":{"ContainerID":"c1"}},"Spec":{"ContainerSpec":{"Image":"nginx:1"}}},
 			{"ID":"t2","ServiceID":"s1","Slot":2,"DesiredState":"running","Status":{"State":"pending","Err":"no suitable node (<b>rack</b> is full)"},"Spec":{"ContainerSpec":{"Image":"nginx:1"}}}]`,
-		"/networks": `[{"Id":"w1","Name":"front","Driver":"overlay","Scope":"swarm"}]`,
-		"/secrets":  `[{"ID":"x1","Spec":{"Name":"key"}}]`,
-		"/configs":  `[{"ID":"f1","Spec":{"Name":"rates","Data":"aHVudGVyMg=="}}]`, // hunter2
-		"/doctor":   `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
+		"/networks":     `[{"Id":"w1","Name":"front","Driver":"overlay","Scope":"swarm"}]`,
+		"/secrets":      `[{"ID":"x1","Spec":{"Name":"key"}}]`,
+		"/configs":      `[{"ID":"f1","Spec":{"Name":"rates","Data":"aHVudGVyMg=="}}]`, // hunter2
+		"/skep/gateway": `{"CountsRequests":true}`, "/skep/access": "{}", "/skep/access/log": "",
+		"/skep/backups": "[]", "/skep/backup-targets": "[]", "/skep/transfers": "[]",
+		"/doctor": `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
 	}}
 }
 
@@ -76,10 +87,11 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer d.mu.Unlock()
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		body, _ := io.ReadAll(r.Body)
-		d.changes = append(d.changes, r.Method+" "+path+" "+string(body))
-		io.WriteString(w, "{}")
+		d.changes = append(d.changes, r.Method+" "+path+" "+string(body)+r.URL.Query().Get("name"))
+		io.WriteString(w, cmp.Or(d.answers[r.Method+" "+path], "{}"))
 		return
 	}
+	d.reads = append(d.reads, path)
 	answer, known := d.answers[path]
 	if !known {
 		w.WriteHeader(http.StatusNotFound)
@@ -188,6 +200,31 @@ func (b *browser) send(path string, form url.Values) (int, string) {
 	req.Header.Set("Origin", b.url)
 	req.Header.Set(headerPart, "1")
 	return b.read(b.Do(req))
+}
+
+// await loads a page until it has a text that is read in the background.
+func (b *browser) await(path, text string) (page string) {
+	b.t.Helper()
+	for tries := 0; !strings.Contains(page, text); tries++ {
+		if tries == 10000 {
+			b.t.Fatalf("no %q in\n%s", text, page)
+		}
+		_, page = b.get(path)
+	}
+	return page
+}
+
+// confirm sends a form, and agrees to the plan. It returns the plan and the answer.
+func (b *browser) confirm(path string, form url.Values) (plan, answer string) {
+	b.t.Helper()
+	_, plan = b.send(path, form)
+	found := stamp.FindStringSubmatch(plan)
+	if found == nil {
+		b.t.Fatalf("no button in\n%s", plan)
+	}
+	form.Set("apply", found[1])
+	_, answer = b.send(path, form)
+	return plan, answer
 }
 
 // spec returns the service that a change has sent.

@@ -25,8 +25,8 @@ func find(ctx context.Context, v *visit) (*view, error) {
 		}{
 			{"Services", v.serviceLinks}, {"Stacks", v.stackLinks}, {"Nodes", v.nodeLinks}, {"Tasks", v.taskLinks},
 			{"Networks", v.tableLinks("networks", readNetworks)}, {"Secrets", v.tableLinks("secrets", readSecrets)}, {"Configs", v.tableLinks("configs", readConfigs)},
-			{"Containers of this host", v.tableLinks("containers", readContainers)}, {"Volumes", v.volumeLinks},
-			{"Images of this host", v.tableLinks("images", readImages)},
+			{"Containers", v.tableLinks("containers", readContainers)}, {"Volumes", v.volumeLinks},
+			{"Images", v.tableLinks("images", readImages)},
 		} {
 			links, err := kind.read(ctx)
 			if err != nil {

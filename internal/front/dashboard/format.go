@@ -10,19 +10,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
-
 	"github.com/skep-dev/skep/internal/errs"
 )
 
 // functions are those of the templates.
 var functions = template.FuncMap{
-	"static": func(name string) string { return Path + "static/" + version() + "/" + name },
-	"icon":   icon,
-	"when":   when,
-	"bytes":  bytesText,
-	"cores":  func(nano int64) string { return fmt.Sprintf("%.4g", float64(nano)/1e9) },
-	"args":   func(all ...any) []any { return all },
+	"static":  func(name string) string { return Path + "static/" + version() + "/" + name },
+	"icon":    icon,
+	"when":    when,
+	"bytes":   bytesText,
+	"latency": latencyText,
+	"volumes": volumeNames,
+	"cores":   func(nano int64) string { return fmt.Sprintf("%.4g", float64(nano)/1e9) },
+	"args":    func(all ...any) []any { return all },
 	"count": func(n any, noun string) string {
 		if fmt.Sprint(n) == "1" {
 			return "1 " + noun
@@ -34,7 +34,11 @@ var functions = template.FuncMap{
 
 // bytesText returns a size with three digits.
 func bytesText(n int64) string {
-	return units.CustomSize("%.3g %s", float64(n), 1024, []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"})
+	size, unit := float64(n), 0
+	for ; size >= 999.5; unit++ { // %.3g would write 1e+03
+		size /= 1024
+	}
+	return fmt.Sprintf("%.3g %s", size, []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}[unit])
 }
 
 // icon returns a symbol of the layout. Text beside it says the same.

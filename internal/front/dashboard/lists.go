@@ -1,15 +1,12 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
@@ -50,10 +47,9 @@ func listPage(section string, t table, read func(context.Context, *visit) ([]tab
 		shown := t
 		shown.Query, shown.Total = v.FormValue("q"), len(rows)
 		shown.Rows = filterRows(rows, shown.Query)
-		return &view{
-			Title: t.Title, Section: section, Template: "table", Data: shown,
-			Search: search{Action: Path + section, Label: "Filter " + strings.ToLower(t.Title), Value: shown.Query, Live: true},
-		}, nil
+		page := listView(section, t.Title, shown.Query, shown)
+		page.Template = "table"
+		return page, nil
 	}
 }
 
@@ -65,6 +61,17 @@ func filterRows(rows []tableRow, query string) (out []tableRow) {
 		}
 	}
 	return out
+}
+
+// firstRows returns the rows that a page lists, and whether there are more.
+func firstRows[T any](all []T) (rows []T, truncated bool) {
+	return all[:min(len(all), maxRows)], len(all) > maxRows
+}
+
+// badFirst orders rows so that those with a problem come first.
+func badFirst(a, b overview.Mark) int {
+	rank := map[overview.Mark]int{overview.Bad: -1}
+	return rank[a] - rank[b]
 }
 
 // table returns the rows of a table, by name.
@@ -180,67 +187,4 @@ func readVolumes(ctx context.Context, v *visit) (rows []tableRow, err error) {
 func volumeRow(o volume.Volume) tableRow {
 	at, _ := time.Parse(time.RFC3339, o.CreatedAt) // plugins may leave it out
 	return tableRow{ID: "volume-" + o.Name, Name: o.Name, When: at, Cells: []string{o.Driver, o.Scope, o.Mountpoint}}
-}
-
-func readImages(ctx context.Context, v *visit) (rows []tableRow, err error) {
-	all, err := v.API.ImageList(ctx, client.ImageListOptions{})
-	for _, i := range all.Items {
-		rows = append(rows, imageRow(i))
-	}
-	return rows, err
-}
-
-func imageRow(i image.Summary) tableRow {
-	id := strings.TrimPrefix(i.ID, "sha256:")
-	row := tableRow{ID: id, Name: strings.Join(i.RepoTags, ", "), When: time.Unix(i.Created, 0), Cells: []string{id[:min(12, len(id))], bytesText(i.Size)}}
-	if row.Name == "" && len(i.RepoDigests) > 0 {
-		row.Name, _, _ = strings.Cut(i.RepoDigests[0], "@")
-	}
-	row.Name = cmp.Or(row.Name, "without a name")
-	return row
-}
-
-func readContainers(ctx context.Context, v *visit) (rows []tableRow, err error) {
-	all, err := v.API.ContainerList(ctx, client.ContainerListOptions{All: true})
-	for _, c := range all.Items {
-		rows = append(rows, containerRow(c))
-	}
-	return rows, err
-}
-
-func containerRow(c container.Summary) tableRow {
-	row := tableRow{ID: c.ID, Name: c.ID[:min(12, len(c.ID))], Mark: overview.Off, When: time.Unix(c.Created, 0), Cells: []string{c.Status, overview.ShortImage(c.Image)}}
-	if len(c.Names) > 0 {
-		row.Name = strings.TrimPrefix(c.Names[0], "/")
-	}
-	row.URL = Path + "containers/" + c.ID
-	row.Links = []link{{"Logs", row.URL + "/logs"}}
-	if c.State == container.StateRunning {
-		row.Mark = overview.Good
-		row.Links = append(row.Links, link{"Terminal", row.URL + "/terminal"})
-	}
-	return row
-}
-
-// containerTab returns a page of a container of the host that answers.
-func containerTab(tab string) page {
-	return func(ctx context.Context, v *visit) (*view, error) {
-		r, err := v.API.ContainerInspect(ctx, v.PathValue("id"), client.ContainerInspectOptions{})
-		if err != nil {
-			return nil, err
-		}
-		c := r.Container
-		name := strings.TrimPrefix(c.Name, "/")
-		shown := map[string]any{"ID": c.ID, "Name": name, "Tab": tab, "Mark": overview.Off, "State": "", "Image": ""}
-		if c.Config != nil {
-			shown["Image"] = overview.ShortImage(c.Config.Image)
-		}
-		if c.State != nil {
-			shown["State"] = c.State.Status
-			if c.State.Running {
-				shown["Mark"] = overview.Good
-			}
-		}
-		return &view{Title: name, Section: "containers", Template: "container", Data: shown, Search: everything}, nil
-	}
 }

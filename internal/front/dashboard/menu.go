@@ -7,6 +7,7 @@ type section struct {
 	Name, Title string
 	Key         string // which opens it after g
 	First       string // heading before the entry
+	Needs       string // one of the words of abilities.Missing, or empty
 }
 
 var menu = []section{
@@ -15,12 +16,17 @@ var menu = []section{
 	{Name: "nodes", Title: "Nodes", Key: "n"},
 	{Name: "tasks", Title: "Tasks", Key: "t"},
 	{Name: "events", Title: "Events", Key: "e"},
+	{Name: "hostnames", Title: "Host names", Key: "h", First: "Gateway"},
+	{Name: "requests", Title: "Requests", Key: "q"},
 	{Name: "networks", Title: "Networks", Key: "w", First: "Resources"},
 	{Name: "volumes", Title: "Volumes", Key: "v"},
+	{Name: "backups", Title: "Backups", Key: "b"},
 	{Name: "secrets", Title: "Secrets", Key: "r"},
 	{Name: "configs", Title: "Configs", Key: "f"},
-	{Name: "containers", Title: "Containers", Key: "c", First: "On this manager"},
+	{Name: "containers", Title: "Containers", Key: "c"},
 	{Name: "images", Title: "Images", Key: "i"},
+	{Name: "access", Title: "Access", Key: "x", First: "Administration", Needs: "administer"},
+	{Name: "audit", Title: "Audit log", Key: "l", Needs: "administer"},
 }
 
 // lists are the sections whose objects have no pages of their own.
@@ -28,9 +34,13 @@ var lists = map[string]struct {
 	table
 	read func(context.Context, *visit) ([]tableRow, error)
 }{
-	"networks":   {table{Title: "Networks", Columns: []string{"Driver", "Scope", "Subnet", "Services"}, Empty: "No networks."}, readNetworks},
-	"secrets":    {table{Title: "Secrets", About: "What they hold is never shown.", Columns: []string{"Services"}, Empty: "No secrets."}, readSecrets},
-	"configs":    {table{Title: "Configs", About: "What they hold is not shown.", Columns: []string{"Services"}, Empty: "No configs."}, readConfigs},
-	"containers": {table{Title: "Containers", About: "on the manager that answers", Columns: []string{"State", "Image"}, Empty: "No containers."}, readContainers},
-	"images":     {table{Title: "Images", About: "on the manager that answers", Columns: []string{"ID", "Size"}, Empty: "No images."}, readImages},
+	"networks": {table{Title: "Networks", Columns: []string{"Driver", "Scope", "Subnet", "Services"}, Empty: "No networks."}, readNetworks},
+	"secrets":  {table{Title: "Secrets", About: "What they hold is never shown.", Columns: []string{"Services"}, Empty: "No secrets."}, readSecrets},
+	"configs":  {table{Title: "Configs", About: "What they hold is not shown.", Columns: []string{"Services"}, Empty: "No configs."}, readConfigs},
+	"containers": {table{
+		Title: "Containers", About: "of this manager, and of the tasks on other nodes", Columns: []string{"Node", "State", "Image"}, Empty: "No containers.",
+	}, readContainers},
+	"images": {table{
+		Title: "Images", About: "of this manager, and of the tasks on other nodes", Columns: []string{"Nodes", "ID", "Size"}, Empty: "No images.",
+	}, readImages},
 }

@@ -25,6 +25,7 @@ type nodeRow struct {
 	CPUs    int64 // in billionths
 	Memory  int64
 	Usage   *usage
+	Disk    *disk // nil if it is not known
 	Version uint64
 }
 
@@ -43,15 +44,14 @@ func showNodes(ctx context.Context, v *visit) (*view, error) {
 	}
 	query := v.FormValue("q")
 	var rows []nodeRow
+	disks := disks(v.source, false)
 	for _, n := range all {
 		if row := v.node(ctx, n); matches(query, row.Name, row.Role, row.Word, row.Address, strings.Join(labelLines(n.Spec.Labels), " ")) {
+			row.Disk = disks.ByNode[n.ID]
 			rows = append(rows, row)
 		}
 	}
-	return &view{
-		Title: "Nodes", Section: "nodes", Template: "nodes", Data: map[string]any{"Rows": rows, "Total": len(all), "Query": query},
-		Search: search{Action: Path + "nodes", Label: "Filter nodes", Value: query, Live: true},
-	}, nil
+	return listView("nodes", "Nodes", query, map[string]any{"Rows": rows, "Total": len(all), "Query": query, "NoDisks": disks.Err}), nil
 }
 
 // nodeView is the page of a node.
@@ -81,6 +81,7 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 		Labels:   strings.Join(labelLines(n.Spec.Labels), "\n"),
 		Platform: n.Description.Platform.OS + "/" + n.Description.Platform.Architecture,
 	}
+	shown.Disk = disks(v.source, true).ByNode[n.ID]
 	if n.Spec.Availability == swarm.NodeAvailabilityActive {
 		shown.DrainWarning = v.drainWarning(ctx, n.ID)
 	}

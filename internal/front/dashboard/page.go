@@ -10,7 +10,10 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
+	"strings"
 	"time"
+
+	"github.com/containerd/errdefs"
 )
 
 // page reads what a page shows. It is called again whenever the swarm changes while a browser has
@@ -46,19 +49,27 @@ type search struct {
 // everything is the search field of pages that have no list.
 var everything = search{Action: Path + "search", Label: "Find anything"}
 
+// listView returns the view of a section whose list the search field filters. Its template has the section's name.
+func listView(section, title, query string, data any) *view {
+	return &view{
+		Title: title, Section: section, Template: section, Data: data,
+		Search: search{Action: Path + section, Label: "Filter " + strings.ToLower(title), Value: query, Live: true},
+	}
+}
+
 // frame is the data of the layout.
 type frame struct {
 	*view
-	Main   template.HTML
-	Sum    string // of Main, so that a browser gets it once
-	Theme  string
-	Token  string
-	User   string
-	Cannot string
-	Host   string
-	Menu   []section
-	Live   bool
-	Out    string // where the session can be ended; empty if it cannot
+	Main  template.HTML
+	Sum   string // of Main, so that a browser gets it once
+	Theme string
+	Token string
+	User  string
+	Can   abilities
+	Host  string
+	Menu  []section
+	Live  bool
+	Out   string // where the session can be ended; empty if it cannot
 }
 
 // page returns the handler of a page. A browser that asks for an event stream gets the main part
@@ -105,13 +116,13 @@ func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) 
 		h.fail(w, v, err)
 		return
 	}
-	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Cannot: v.Cannot, Menu: menu,
+	f := frame{view: shown, Main: template.HTML(html), Sum: sum, Token: v.token, User: v.User, Menu: menu,
 		Live: live} //nolint:gosec // a template wrote it
 	if c, err := v.Cookie("skep-theme"); err == nil && (c.Value == "light" || c.Value == "dark") {
 		f.Theme = c.Value
 	}
 	if v.source != nil {
-		f.Host = v.hostname(v.Context())
+		f.Host, f.Can = v.hostname(v.Context()), v.can(v.Context())
 	}
 	if h.Sessions != nil {
 		f.Out = signOutPath
@@ -140,7 +151,11 @@ func (h *Handler) fail(w http.ResponseWriter, v *visit, err error) {
 }
 
 func errorView(err error, code int) *view {
-	return &view{Title: http.StatusText(code), Template: "error", Data: message(err), Status: code, Search: everything}
+	text := message(err)
+	if errdefs.IsNotImplemented(err) {
+		text = "This page needs a newer skep on the managers: " + text
+	}
+	return &view{Title: http.StatusText(code), Template: "error", Data: text, Status: code, Search: everything}
 }
 
 // message returns the text of an error for users.

@@ -2,45 +2,54 @@ package dashboard
 
 import (
 	"context"
-	"encoding/json"
-	"io"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/front/overview"
 )
 
-const (
-	examineEvery = time.Minute
-	maxAnswer    = 32 << 20 // bytes of an answer for which Docker's client has no method
-)
+const examineEvery = time.Minute
 
-// problems lists what is wrong, the worst first. The manager's own checks run in the background,
-// since they take some seconds.
-func (s *source) problems(ctx context.Context) []overview.Problem {
-	nodes, err := s.nodes(ctx)
-	if err != nil {
-		return []overview.Problem{{Mark: overview.Bad, Title: "The nodes are not known", Text: message(err)}}
-	}
-	info, _ := s.info(ctx) // after an error there are no warnings
-	return overview.Problems(nodes, info, later(s, "doctor", examineEvery, s.examine))
+// cookieAcknowledged has the keys of the warnings that a browser has acknowledged. app.js writes it.
+const cookieAcknowledged = "skep-acknowledged"
+
+// problemRow is a problem in a list.
+type problemRow struct {
+	overview.Problem
+	Key string // by which a warning is acknowledged; it changes with the text. Errors have none.
 }
 
-// examine returns the findings of the manager's own checks. Other engines have none.
-func (s *source) examine(ctx context.Context) (found []overview.Finding, err error) {
-	err = s.get(ctx, "/doctor", nil, &found)
-	return found, err
-}
+// problemList is what is wrong with the swarm or with the manager that answers.
+type problemList struct{ Open, Acknowledged []problemRow }
 
-// get reads an answer for which Docker's client has no method.
-func (s *source) get(ctx context.Context, path string, query map[string][]string, to any) error {
-	body, err := s.raw.Do(ctx, "GET", path, query, nil)
+// problems lists what is wrong. The manager's own checks run in the background, since they take some seconds.
+func problems(ctx context.Context, v *visit) (list problemList) {
+	nodes, err := v.nodes(ctx)
 	if err != nil {
-		return err
+		list.Open = []problemRow{{Problem: overview.Problem{Mark: overview.Bad, Title: "The nodes are not known", Text: message(err)}}}
+		return list
 	}
-	defer body.Close()
-	data, err := io.ReadAll(io.LimitReader(body, maxAnswer)) // to the end, so that the connection can be used again
-	if err != nil {
-		return err
+	info, _ := v.info(ctx) // after an error there are no warnings
+	findings := later(v.source, "doctor", examineEvery, func(ctx context.Context) (found []overview.Finding, err error) {
+		if v.can(ctx).ReadSwarm { // a refusal would be in the audit log
+			err = v.get(ctx, "/doctor", nil, &found)
+		}
+		return found, err
+	})
+	cookie, noCookie := v.Cookie(cookieAcknowledged)
+	for _, p := range overview.Problems(nodes, info, findings) {
+		row := problemRow{Problem: p}
+		if p.Mark != overview.Bad {
+			sum := sha256.Sum256([]byte(p.Title + "\n" + p.Text))
+			row.Key = hex.EncodeToString(sum[:6])
+		}
+		if row.Key != "" && noCookie == nil && strings.Contains(cookie.Value, row.Key) {
+			list.Acknowledged = append(list.Acknowledged, row)
+		} else {
+			list.Open = append(list.Open, row)
+		}
 	}
-	return json.Unmarshal(data, to)
+	return list
 }

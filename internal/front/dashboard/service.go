@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -21,7 +22,8 @@ type serviceView struct {
 	Earlier   []taskRow
 	Volumes   []nodeVolumeRow
 	Automatic []automatic
-	Settings  []stack.Change
+	Settings  map[string]string
+	Values    bool // those of variables are shown
 	Edit      editable
 	Version   uint64
 	CanScale  bool
@@ -106,6 +108,12 @@ func showSettings(ctx context.Context, v *visit) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	shown.Settings, shown.Edit = stack.Settings(svc.Spec, networks), editableOf(svc.Spec)
+	shown.Values = v.FormValue("values") != ""
+	shown.Settings, shown.Edit = stack.Settings(svc.Spec, networks), editableOf(svc.Spec, shown.Values)
+	for field := range shown.Settings {
+		if strings.HasPrefix(field, "environment.") && !shown.Values {
+			shown.Settings[field] = hidden
+		}
+	}
 	return page, nil
 }

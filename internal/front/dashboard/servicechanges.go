@@ -40,12 +40,13 @@ func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceU
 	if err != nil {
 		return nil, err
 	}
-	if o.Rollback == "" {
+	restarts := o.Spec.TaskTemplate.ForceUpdate != svc.Spec.TaskTemplate.ForceUpdate // a counter, which is no setting
+	if o.Rollback == "" && !restarts {
 		c.Differences = stack.Compare(svc.Spec, o.Spec, networks)
-	} else if svc.PreviousSpec != nil {
+	} else if o.Rollback != "" && svc.PreviousSpec != nil {
 		c.Differences = stack.Compare(svc.Spec, *svc.PreviousSpec, networks)
 	}
-	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && c.Button != "Restart" {
+	if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && !restarts {
 		c.Notes = append(c.Notes, fmt.Sprintf("The next deploy of the stack %s sets it back, unless its file says the same.", ns))
 	}
 	o.Version, o.RegistryAuthFrom = svc.Version, swarm.RegistryAuthFromSpec
@@ -85,14 +86,10 @@ func restartService(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 	spec.TaskTemplate.ForceUpdate++
-	c, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
+	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
 		Title: "Restart " + svc.Spec.Name, Button: "Restart", Commands: same("service", "update", "--force", svc.Spec.Name),
 		Notes: []string{"All tasks are replaced, " + pace(spec.UpdateConfig) + "."}, Said: svc.Spec.Name + " is being restarted",
 	})
-	if err == nil {
-		c.Differences = nil // a counter
-	}
-	return c, err
 }
 
 // pace says in which steps an update replaces tasks.
@@ -135,8 +132,7 @@ func removeService(ctx context.Context, v *visit) (*change, error) {
 	}, nil
 }
 
-// hidden stands for the value of a variable that looks like a password. One that is sent back
-// stays as it is.
+// hidden stands for the value of a variable until the user asks for it. One that is sent back stays as it is.
 const hidden = "(hidden)"
 
 // editable is what the form of a service's settings has.
@@ -144,15 +140,15 @@ type editable struct {
 	Image, Env, CPUs, Memory, Constraints, Ports string
 }
 
-// editableOf returns the values for the form.
-func editableOf(spec swarm.ServiceSpec) (e editable) {
+// editableOf returns the content of the form, with or without the values of variables.
+func editableOf(spec swarm.ServiceSpec, values bool) (e editable) {
 	c := spec.TaskTemplate.ContainerSpec
 	if c == nil {
 		return e
 	}
 	e.Image, _, _ = strings.Cut(c.Image, "@")
 	for _, env := range c.Env {
-		if name, value, ok := strings.Cut(env, "="); ok && (stack.Confidential(name) || strings.ContainsAny(value, "\r\n")) {
+		if name, value, ok := strings.Cut(env, "="); ok && (!values || strings.ContainsAny(value, "\r\n")) {
 			env = name + "=" + hidden
 		}
 		e.Env += env + "\n"
@@ -206,7 +202,7 @@ func updateService(ctx context.Context, v *visit) (*change, error) {
 	if c == nil {
 		return nil, errs.Invalidf("the service %s runs no containers", svc.Spec.Name)
 	}
-	now, words := editableOf(spec), []string{"service", "update"}
+	now, words := editableOf(spec, false), []string{"service", "update"}
 	image := strings.TrimSpace(v.PostFormValue("image"))
 	newImage := image != "" && image != now.Image
 	if newImage {

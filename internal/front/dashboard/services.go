@@ -23,6 +23,10 @@ import (
 type serviceRow struct {
 	overview.Service
 	ID, Stack, Name string // the name without that of the stack
+	Addresses       []link // at which the gateway serves it
+	Schedule        string
+	Runs            *job // nil unless the daemon describes it as a job
+	LastLines       lastLines
 	Ports           []port
 	Updated         time.Time
 	Usage           *usage
@@ -30,6 +34,17 @@ type serviceRow struct {
 
 // FullName is the name of the service in the swarm.
 func (r serviceRow) FullName() string { return r.Stack + r.Name }
+
+// maxAddresses is the number of addresses that a row shows.
+const maxAddresses = 3
+
+// FirstAddresses returns the addresses for a list.
+func (r serviceRow) FirstAddresses() []link {
+	if more := len(r.Addresses) - maxAddresses; more > 1 {
+		return append(r.Addresses[:maxAddresses:maxAddresses], link{Text: fmt.Sprintf("%d more", more)})
+	}
+	return r.Addresses
+}
 
 // port is a published port, with its address if a browser may open it.
 type port struct{ Text, URL string }
@@ -82,11 +97,17 @@ func (s *source) rows(ctx context.Context, services []swarm.Service) ([]serviceR
 	}
 	info, _ := s.info(ctx) // after an error there are no conditions
 	host, use, conditions := s.address(ctx), s.usageNow(ctx), overview.Conditions(info)
+	addresses, jobs, withLines := addressesOf(ctx, s, services), jobsOf(ctx, s, services), 0
 	out := make([]serviceRow, len(services))
 	for i, svc := range services {
 		row := serviceRow{
 			Service: overview.ServiceOf(svc, tasks[svc.ID], conditions[svc.Spec.Name]),
 			ID:      svc.ID, Name: svc.Spec.Name, Updated: svc.UpdatedAt, Ports: ports(svc, host), Usage: use.service(svc.ID),
+			Addresses: addresses[svc.ID], Schedule: scheduleOf(svc), Runs: jobs[svc.ID],
+		}
+		if row.Mark == overview.Bad && withLines < maxWithLines {
+			row.LastLines = lastLinesOf(s, svc.ID)
+			withLines++
 		}
 		if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && strings.HasPrefix(row.Name, ns+"_") {
 			row.Stack, row.Name = ns+"_", row.Name[len(ns)+1:]
@@ -102,7 +123,7 @@ const firstServices = 200
 
 // serviceList is the page of all services.
 type serviceList struct {
-	Problems  []overview.Problem
+	Problems  problemList
 	Attention []serviceRow
 	Rows      []serviceRow
 	More      int // rows that are left out
@@ -118,7 +139,7 @@ func showServices(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	query := v.FormValue("q")
-	list := serviceList{Total: len(all), Query: query, Problems: v.problems(ctx)}
+	list := serviceList{Total: len(all), Query: query, Problems: problems(ctx, v)}
 	for _, s := range all {
 		if s.ServiceStatus != nil {
 			list.Running += s.ServiceStatus.RunningTasks
@@ -131,7 +152,7 @@ func showServices(ctx context.Context, v *visit) (*view, error) {
 	for _, r := range rows {
 		list.Usage = list.Usage || r.Usage != nil
 		switch {
-		case !matches(query, r.FullName(), r.Image, r.Why, r.Word):
+		case !matches(query, r.FullName(), r.Image, r.Why, r.Word, fmt.Sprint(r.Addresses)):
 		case r.Mark == overview.Bad:
 			list.Attention = append(list.Attention, r)
 		case len(list.Rows) == firstServices && v.FormValue("all") == "":
@@ -140,10 +161,7 @@ func showServices(ctx context.Context, v *visit) (*view, error) {
 			list.Rows = append(list.Rows, r)
 		}
 	}
-	return &view{
-		Title: "Services", Section: "services", Template: "services", Data: list,
-		Search: search{Action: Path + "services", Label: "Filter services", Value: query, Live: true},
-	}, nil
+	return listView("services", "Services", query, list), nil
 }
 
 // matches reports whether each word of a query is in one of the texts.

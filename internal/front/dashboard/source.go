@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"context"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -14,10 +15,11 @@ import (
 )
 
 const (
-	maxAge   = 5 * time.Second  // of a list, even if no event says that it has changed
-	forget   = 30 * time.Second // after which unused lists are dropped
-	costs    = 25               // a list that took a second to read is used for at least 25
-	tryAgain = 2 * time.Second  // to subscribe to events
+	maxAge      = 5 * time.Second  // of a list, even if no event says that it has changed
+	forget      = 30 * time.Second // after which unused lists are dropped
+	costs       = 25               // a list that took a second to read is used for at least 25
+	unusedCheck = 5 * time.Minute  // after which a value of later is dropped; one in use is renewed sooner
+	tryAgain    = 2 * time.Second  // to subscribe to events
 )
 
 // idleInterval returns the time until work is repeated although no event has asked for it. It is least for cheap
@@ -239,6 +241,7 @@ func later[T any](s *source, key string, every time.Duration, load func(context.
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		maps.DeleteFunc(s.checks, func(_ string, old list) bool { return time.Since(old.read) > unusedCheck })
 		s.checks[key] = list{value: v, read: time.Now(), took: time.Since(began)}
 		s.notify()
 		return v, nil

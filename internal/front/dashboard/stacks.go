@@ -70,10 +70,7 @@ func showStacks(ctx context.Context, v *visit) (*view, error) {
 			rows = append(rows, row)
 		}
 	}
-	return &view{
-		Title: "Stacks", Section: "stacks", Template: "stacks", Data: map[string]any{"Rows": rows, "Total": len(names), "Query": query},
-		Search: search{Action: Path + "stacks", Label: "Filter stacks", Value: query, Live: true},
-	}, nil
+	return listView("stacks", "Stacks", query, map[string]any{"Rows": rows, "Total": len(names), "Query": query}), nil
 }
 
 // stackView is the page of a stack. Its tabs share it.
@@ -83,6 +80,9 @@ type stackView struct {
 	Rows      []serviceRow
 	Usage     bool
 	Revisions []revisionRow
+	Texts     []compose.Text // the files as they were written, if File was made of them
+	Resolved  bool           // the user has asked for the resolved form
+	Editable  bool           // File is shown in the form, instead of Texts
 	File      string
 	Number    int  // of the revision that the file is from
 	Old       bool // it is not the newest
@@ -97,14 +97,14 @@ type revisionRow struct {
 	Newest   bool
 }
 
-func stackTab(tab string) page {
+func (h *Handler) stackTab(tab string) page {
 	return func(ctx context.Context, v *visit) (*view, error) {
 		name := v.PathValue("name")
 		_, services, err := v.stacks(ctx)
 		if err != nil {
 			return nil, err
 		}
-		shown := &stackView{Name: name, Tab: tab}
+		shown := &stackView{Name: name, Tab: tab, Editable: true}
 		if tab == "" {
 			if len(services[name]) == 0 {
 				return nil, errs.NotFoundf("nothing found in stack: %s", name)
@@ -115,7 +115,7 @@ func stackTab(tab string) page {
 			for _, r := range shown.Rows {
 				shown.Usage = shown.Usage || r.Usage != nil
 			}
-		} else if err := shown.history(ctx, v); err != nil {
+		} else if err := shown.history(ctx, v, h.stackClient(v)); err != nil {
 			return nil, err
 		}
 		return &view{Title: name, Section: "stacks", Template: "stack", Data: shown, Search: everything}, nil
@@ -124,9 +124,9 @@ func stackTab(tab string) page {
 
 // history fills in the revisions and the file of one of them: of the newest, unless the request
 // names another.
-func (s *stackView) history(ctx context.Context, v *visit) error {
+func (s *stackView) history(ctx context.Context, v *visit, stacks stack.Client) error {
 	all, err := cached(ctx, v.source, "revisions "+s.Name, func(ctx context.Context) ([]stack.Revision, error) {
-		return stack.Client{API: v.API}.Revisions(ctx, s.Name)
+		return stacks.Revisions(ctx, s.Name)
 	})
 	if err != nil {
 		return err
@@ -136,9 +136,22 @@ func (s *stackView) history(ctx context.Context, v *visit) error {
 		s.Revisions = append(s.Revisions, revisionRow{r, len(r.Stack.Services), i == 0})
 		if r.Number == wanted || wanted == 0 && i == 0 {
 			s.File, s.Number, s.Old, s.Author, s.Revision = r.File, r.Number, i > 0, r.Author, r.ID
+			s.Texts, s.Resolved = r.Texts, v.FormValue("resolved") != ""
+			s.Editable = s.Resolved || len(r.Texts) == 0
+			if s.Tab == "file" && !s.Editable && selfContained(ctx, v, stacks, r) {
+				s.File, s.Editable = r.Texts[0].Content, true
+			}
 		}
 	}
 	return nil
+}
+
+// selfContained reports whether the text of a revision can be deployed as it was written.
+func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.Revision) bool {
+	is, _ := cached(ctx, v.source, "self-contained "+r.ID, func(ctx context.Context) (bool, error) {
+		return stacks.SelfContained(ctx, r), nil
+	})
+	return is
 }
 
 // showDeploy is the page for a new stack.

@@ -27,7 +27,10 @@ type taskRow struct {
 }
 
 // names of the objects that a task refers to, by ID.
-type names struct{ services, nodes map[string]string }
+type names struct {
+	services map[string]swarm.ServiceSpec
+	nodes    map[string]string
+}
 
 func (s *source) names(ctx context.Context) (n names, err error) {
 	services, err := s.services(ctx)
@@ -38,9 +41,9 @@ func (s *source) names(ctx context.Context) (n names, err error) {
 	if err != nil {
 		return n, err
 	}
-	n = names{map[string]string{}, map[string]string{}}
+	n = names{map[string]swarm.ServiceSpec{}, map[string]string{}}
 	for _, s := range services {
-		n.services[s.ID] = s.Spec.Name
+		n.services[s.ID] = s.Spec
 	}
 	for _, node := range nodes {
 		n.nodes[node.ID] = node.Description.Hostname

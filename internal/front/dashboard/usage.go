@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -42,6 +43,9 @@ func (u currentUsage) node(id string) *usage    { return u.nodes[id] }
 // usageNow returns what everything uses. It never waits for the daemon.
 func (s *source) usageNow(context.Context) currentUsage {
 	return later(s, "usage", measured, func(ctx context.Context) (u currentUsage, err error) {
+		if !s.can(ctx).ReadSwarm { // a refusal would be in the audit log
+			return u, nil
+		}
 		var r usageReport
 		if err := s.get(ctx, pathUsage, nil, &r); err != nil {
 			return u, err
@@ -115,8 +119,22 @@ func (h *Handler) usage(w http.ResponseWriter, r *http.Request, v *visit) {
 		out.CPU, out.Memory = add(out.CPU, s.CPU), add(out.Memory, s.Memory)
 		out.Received, out.Sent = add(out.Received, s.Received), add(out.Sent, s.Sent)
 	}
+	out.trim()
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(out) // the browser may have gone
+}
+
+// minPoints is the number of values that a graph spans at least.
+const minPoints = 7
+
+// trim drops the time before the first value, so that the graph of a new service fills its width.
+func (h *history) trim() {
+	first := slices.IndexFunc(h.Memory, func(v *float64) bool { return v != nil })
+	first = max(0, min(first, len(h.Memory)-minPoints))
+	h.From = h.From.Add(time.Duration(first*h.Step) * time.Second)
+	for _, values := range []*[]*float64{&h.CPU, &h.Memory, &h.Received, &h.Sent} {
+		*values = (*values)[min(first, len(*values)):]
+	}
 }
 
 // add adds the values of two series. The sum is unknown where neither is known.

@@ -13,10 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-const (
-	sizesEvery  = time.Minute     // each node walks its volumes for them
-	volumesTime = 2 * time.Second // that a page waits for the list, which only the leader has
-)
+const sizesEvery = time.Minute // each node walks its volumes for them
 
 // nodeVolumeRow is a volume on one node in a list.
 type nodeVolumeRow struct {
@@ -30,7 +27,7 @@ type nodeVolumeRow struct {
 
 // nodeVolumes returns the named volumes of all nodes, without their sizes. A daemon that lacks the route has none.
 func (s *source) nodeVolumes(ctx context.Context) ([]cluster.NodeVolume, error) {
-	ctx, cancel := context.WithTimeout(ctx, volumesTime)
+	ctx, cancel := context.WithTimeout(ctx, detailTime)
 	defer cancel()
 	return cached(ctx, s, "node volumes", func(ctx context.Context) (all []cluster.NodeVolume, err error) {
 		err = s.get(ctx, "/skep/volumes", nil, &all)
@@ -64,8 +61,8 @@ func (s *source) volumeRows(ctx context.Context, all []cluster.NodeVolume, sizes
 	match func(cluster.NodeVolume) bool) (rows []nodeVolumeRow) {
 	n, _ := s.names(ctx) // after an error there are no links
 	serviceURLs := map[string]string{}
-	for id, name := range n.services {
-		serviceURLs[name] = Path + "services/" + id
+	for id, spec := range n.services {
+		serviceURLs[spec.Name] = Path + "services/" + id
 	}
 	for _, o := range all {
 		if o.Kept {
@@ -120,10 +117,7 @@ func showVolumes(ctx context.Context, v *visit) (*view, error) {
 	other = slices.DeleteFunc(slices.Clone(other), func(r tableRow) bool { return listed[r.Name] })
 	list.Other.Rows = filterRows(other, list.Query)
 	list.Total, list.More = len(all)+len(other), max(len(list.Rows), len(list.Other.Rows)) == maxRows
-	return &view{
-		Title: "Volumes", Section: "volumes", Template: "volumes", Data: list,
-		Search: search{Action: Path + "volumes", Label: "Filter volumes", Value: list.Query, Live: true},
-	}, nil
+	return listView("volumes", "Volumes", list.Query, list), nil
 }
 
 // volumeLinks returns a link for each name that the page of volumes lists.

@@ -60,12 +60,7 @@ func TestSizesAreReadOnceAndInTheBackground(t *testing.T) {
 	_, page := b.get("/ui/volumes") // while the nodes have not answered
 	contains(t, page, "uploads")
 	d.sizes <- `[{"Name":"uploads","NodeID":"n1","Size":2097152},{"Name":"thumbs","NodeID":"n2","Size":-1}]`
-	for tries := 0; !strings.Contains(page, "2 MiB"); tries++ {
-		if tries == 10000 {
-			t.Fatalf("no size in\n%s", page)
-		}
-		_, page = b.get("/ui/volumes")
-	}
+	page = b.await("/ui/volumes", "2 MiB")
 	omits(t, page, "-1 B")
 	d.sizes <- "[]"
 	for range 20 {

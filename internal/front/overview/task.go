@@ -14,15 +14,15 @@ import (
 type Task struct {
 	Status
 	Name    string // that of the service, with the slot or the node
-	Current bool   // it is meant to run, or is the last one of a job
+	Current bool
 }
 
-// TaskOf describes a task. service and node are names, and may be empty.
-func TaskOf(t swarm.Task, service, node string) Task {
-	out := Task{Name: cmp.Or(service, t.ServiceID, "container"), Current: current(t)}
+// TaskOf describes a task. service is the spec of its service, and node a name; both may be empty.
+func TaskOf(t swarm.Task, service swarm.ServiceSpec, node string) Task {
+	out := Task{Name: cmp.Or(service.Name, t.ServiceID, "container"), Current: Current(t)}
 	if node = cmp.Or(node, t.NodeID); t.Slot != 0 {
 		out.Name += "." + strconv.Itoa(t.Slot)
-	} else if node != "" {
+	} else if node != "" && service.Mode.ReplicatedJob == nil { // whose first slot is 0
 		out.Name += "." + node
 	}
 	out.Word, out.Why = string(t.Status.State), t.Status.Err
@@ -48,7 +48,8 @@ func TaskOf(t swarm.Task, service, node string) Task {
 	return out
 }
 
-func current(t swarm.Task) bool {
+// Current reports whether a task is meant to run, or is the last one of a job.
+func Current(t swarm.Task) bool {
 	switch t.DesiredState {
 	case swarm.TaskStateShutdown, swarm.TaskStateRemove, swarm.TaskStateOrphaned:
 		return false

@@ -67,25 +67,25 @@ var taskColumns = []column{{"TASK", false}, {"NODE", false}, {"STATE", false}, {
 
 // taskRows returns the loaded tasks, those that should run first.
 func (d *data) taskRows(now time.Time) (rows []row) {
-	names, hosts := map[string]string{}, map[string]string{}
+	specs, hosts := map[string]swarm.ServiceSpec{}, map[string]string{}
 	for _, s := range d.services {
-		names[s.ID] = s.Spec.Name
+		specs[s.ID] = s.Spec
 	}
 	for _, n := range d.nodes {
 		hosts[n.ID] = n.Description.Hostname
 	}
 	tasks := slices.Clone(d.tasks)
 	past := func(t swarm.Task) int {
-		if overview.TaskOf(t, "", "").Current {
+		if overview.Current(t) {
 			return 0
 		}
 		return 1
 	}
 	slices.SortFunc(tasks, func(a, b swarm.Task) int {
-		return cmp.Or(past(a)-past(b), strings.Compare(names[a.ServiceID], names[b.ServiceID]), a.Slot-b.Slot, b.CreatedAt.Compare(a.CreatedAt))
+		return cmp.Or(past(a)-past(b), strings.Compare(specs[a.ServiceID].Name, specs[b.ServiceID].Name), a.Slot-b.Slot, b.CreatedAt.Compare(a.CreatedAt))
 	})
 	for _, t := range tasks {
-		st, since := overview.TaskOf(t, names[t.ServiceID], hosts[t.NodeID]), now.Sub(t.Status.Timestamp)
+		st, since := overview.TaskOf(t, specs[t.ServiceID], hosts[t.NodeID]), now.Sub(t.Status.Timestamp)
 		rows = append(rows, row{id: t.ID, name: st.Name, bad: st.Current && st.Mark == overview.Bad, cells: []cell{
 			text(st.Name), text(hosts[t.NodeID]), text(st.Word), {age(since), -since.Seconds()}, d.cpu(t.ID), d.memory(t.ID), text(st.Why),
 		}})

@@ -1,5 +1,5 @@
 // The script of every page. It follows the swarm, and loads modules for what a page has.
-import { follow, localTimes } from "./live.js";
+import { follow, localTimes, refresh } from "./live.js";
 import { keys } from "./keys.js";
 import { changes, say } from "./changes.js";
 
@@ -30,6 +30,16 @@ document.addEventListener("click", async (e) => {
 	if (!copy) return;
 	await navigator.clipboard.writeText(copy.parentElement?.querySelector("code")?.textContent ?? "");
 	say("Copied");
+});
+
+// The server leaves out the warnings whose keys a cookie has. It holds the last 50.
+document.addEventListener("click", (e) => {
+	const key = /** @type {Element} */ (e.target).closest("[data-acknowledge]")?.getAttribute("data-acknowledge");
+	if (!key) return;
+	const keys = document.cookie.match(/(?:^|; )skep-acknowledged=([^;]+)/)?.[1].split(".") ?? [];
+	const next = keys.includes(key) ? keys.filter((k) => k !== key) : [...keys, key];
+	remember("skep-acknowledged", next.slice(-50).join("."));
+	refresh();
 });
 
 /** Modules by the attribute that asks for them. @type {Record<string, string>} */

@@ -123,14 +123,16 @@ function update(have, want) {
 
 const units = /** @type {const} */ ([["d", 86400], ["h", 3600], ["min", 60], ["s", 1]]);
 
-/** Writes times as how long ago they were. @param {Element} within */
+/** Writes times as how long ago they were, or how far ahead. @param {Element} within */
 export function localTimes(within) {
 	for (const t of within.querySelectorAll("time[datetime]")) {
 		const at = new Date(t.getAttribute("datetime") ?? "");
-		const ago = Math.max(0, (Date.now() - at.getTime()) / 1000);
-		const [unit, size] = units.find(([, size]) => ago >= size) ?? units[3];
-		const rounded = unit === "s" ? Math.floor(ago / 10) * 10 : Math.floor(ago / size);
-		const text = unit === "s" && rounded === 0 ? "just now" : `${rounded} ${unit} ago`;
+		const past = (Date.now() - at.getTime()) / 1000;
+		const distance = Math.abs(past);
+		const [unit, size] = units.find(([, size]) => distance >= size) ?? units[3];
+		const rounded = unit === "s" ? Math.floor(distance / 10) * 10 : Math.floor(distance / size);
+		const span = `${rounded} ${unit}`;
+		const text = rounded === 0 ? "just now" : past < 0 ? `in ${span}` : `${span} ago`;
 		if (t.textContent !== text) t.textContent = text;
 		if (!t.hasAttribute("title")) t.setAttribute("title", exact.format(at));
 	}

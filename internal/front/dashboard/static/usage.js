@@ -2,20 +2,22 @@
 
 /** @typedef {{from: string, step: number, cpu: (number|null)[], memory: (number|null)[], received: (number|null)[], sent: (number|null)[]}} Usage */
 
-const units = ["B", "KB", "MB", "GB", "TB"];
+const units = ["B", "KiB", "MiB", "GiB", "TiB"];
 
-/** @param {number} n */
+/** Returns a size with three digits, as the lists have it. @param {number} n */
 function bytes(n) {
 	let i = 0;
-	for (; n >= 1000 && i < units.length - 1; i++) n /= 1000;
-	return `${n >= 100 || i === 0 ? Math.round(n) : n.toFixed(1)} ${units[i]}`;
+	for (; n >= 1000 && i < units.length - 1; i++) n /= 1024;
+	return `${Number(n.toPrecision(3))} ${units[i]}`;
 }
 
 /** @param {number} n */
 const cores = (n) => (n === 0 ? "0" : n < 0.1 ? n.toFixed(3) : n.toFixed(2));
 
-/** @param {number} seconds */
-const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hour12: false });
+/** Returns the labels of a time axis, with seconds if they are less than a minute apart. @param {number[]} ticks */
+const clock = (ticks) => ticks.map((seconds) => new Date(seconds * 1000).toLocaleTimeString([], {
+	hour: "2-digit", minute: "2-digit", second: ticks[1] - ticks[0] < 60 ? "2-digit" : undefined, hour12: false,
+}));
 
 /** What is drawn. @type {{title: string, text: (n: number) => string, of: (u: Usage) => (number|null)[][]}[]} */
 const graphs = [
@@ -62,7 +64,7 @@ export default async function (element) {
 			{
 				width: figure.clientWidth, height: 110, legend: { show: false }, cursor: { y: false, drag: { setScale: false }, points: { size: 6 } },
 				scales: { y: { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ max) => [0, max > 0 ? max * 1.15 : 1] } },
-				axes: [{ ...axis, size: 22, space: 70, grid: { show: false }, values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(clock) }, { ...axis, size: 52, space: 32, values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(text) }],
+				axes: [{ ...axis, size: 22, space: 70, grid: { show: false }, values: (/** @type {any} */ _, /** @type {number[]} */ all) => clock(all) }, { ...axis, size: 64, space: 32, values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(text) }],
 				series: [{}, { stroke: () => colour("--accent"), width: 1.5, spanGaps: true, fill: () => `${colour("--accent").trim()}18` }, { stroke: () => colour("--dim"), width: 1.5, spanGaps: true }].slice(0, title.startsWith("Received") ? 3 : 2),
 				hooks: { setCursor: [(/** @type {any} */ u) => show(u, u.cursor.idx)] },
 			},

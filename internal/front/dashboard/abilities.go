@@ -1,0 +1,47 @@
+package dashboard
+
+import (
+	"context"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// abilities says what a client may use. They only decide what the page offers and requests: the API enforces rights.
+type abilities struct {
+	Logs, Change           bool // for its own objects
+	ReadSwarm, ChangeSwarm bool // for what belongs to no stack
+	Administer             bool
+}
+
+// can returns the abilities of the client. If the daemon does not tell them, it offers everything.
+func (s *source) can(ctx context.Context) abilities {
+	all := cluster.ClientRights{Role: cluster.RoleAdmin}
+	rights, err := cached(ctx, s, "rights", func(ctx context.Context) (r cluster.ClientRights, err error) {
+		if err = s.get(ctx, "/skep/access/self", nil, &r); errdefs.IsNotImplemented(err) {
+			return all, nil
+		}
+		return r, err
+	})
+	if err != nil {
+		rights = all
+	}
+	whole, change := !rights.Scoped(), rights.Role.Includes(cluster.RoleOperate)
+	return abilities{
+		Logs: rights.Role.Includes(cluster.RoleLogs), Change: change,
+		ReadSwarm: whole, ChangeSwarm: whole && change, Administer: whole && rights.Role == cluster.RoleAdmin,
+	}
+}
+
+// Missing returns the words by which style.css hides links and buttons.
+func (a abilities) Missing() string {
+	var words []string
+	for i, has := range []bool{a.Logs, a.Change, a.ChangeSwarm, a.Administer} {
+		if !has {
+			words = append(words, []string{"logs", "change", "change-swarm", "administer"}[i])
+		}
+	}
+	return strings.Join(words, " ")
+}

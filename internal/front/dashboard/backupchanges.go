@@ -1,0 +1,80 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+func backUpService(ctx context.Context, v *visit) (*change, error) {
+	svc, _, err := v.current(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return runBackups(v, "/skep/services/"+url.PathEscape(svc.ID)+"/backup", &change{
+		Title: "Back up " + svc.Spec.Name, Commands: same("backup", "run", svc.Spec.Name),
+	}), nil
+}
+
+func backUpSwarm(_ context.Context, v *visit) (*change, error) {
+	return runBackups(v, pathBackups+"/run", &change{Title: "Back up all services and the swarm", Commands: same("backup", "run")}), nil
+}
+
+// runBackups completes a change that requests backups. It fails if the manager refuses one of them.
+func runBackups(v *visit, path string, c *change) *change {
+	c.Button, c.Said = "Back up", "The backup is requested"
+	c.Notes = []string{"A task is frozen or stopped while its last changes are copied, as in a scheduled backup."}
+	c.apply = func(ctx context.Context) ([]string, error) {
+		var runs []backupRow
+		err := v.call(ctx, "POST", path, nil, nil, &runs)
+		for _, b := range runs {
+			if b.State == cluster.BackupFailed {
+				err = errors.Join(err, errs.Conflictf("%s: %s", b.Subject(), b.Err))
+			}
+		}
+		return nil, err
+	}
+	return c
+}
+
+func restoreBackup(ctx context.Context, v *visit) (*change, error) {
+	var backups []backupRow
+	if err := v.get(ctx, pathBackups, nil, &backups); err != nil {
+		return nil, err
+	}
+	at := slices.IndexFunc(backups, func(b backupRow) bool { return b.ID == v.PathValue("id") && b.Restorable() })
+	if at < 0 {
+		return nil, errs.NotFoundf("there is no such backup of volumes any more")
+	}
+	b := backups[at]
+	var volumes []cluster.NodeVolume
+	if err := v.get(ctx, "/skep/volumes", nil, &volumes); err != nil {
+		return nil, err
+	}
+	users := []string{b.Service}
+	for _, o := range volumes {
+		if (&cluster.Transfer{Volumes: b.Volumes}).Has(o.Name) {
+			users = append(users, o.Services...)
+		}
+	}
+	slices.Sort(users)
+	return &change{
+		Title: "Restore " + b.Subject(), Button: "Restore", Danger: true, Commands: same("backup", "restore", b.ID),
+		Warning: fmt.Sprintf("This overwrites the data in %s with the backup that was made on %s at %s. "+
+			"The service loses what it has written since.", volumeNames(b.Volumes), b.Node, b.Time().UTC().Format(cluster.BackupTime)),
+		Notes: []string{
+			"The backup is fetched and verified first. Then the tasks that use the data stop, and start with the restored data: those of " +
+				joinNames(slices.Compact(users)) + ".",
+			"The present data is kept under another name until you remove it.",
+		},
+		Said: b.Subject() + " is being restored",
+		apply: func(ctx context.Context) ([]string, error) {
+			return nil, v.call(ctx, "POST", pathBackups+"/"+url.PathEscape(b.ID)+"/restore", nil, cluster.RestoreRequest{}, nil)
+		},
+	}, nil
+}

@@ -1,0 +1,111 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/overview"
+	"github.com/skep-dev/skep/internal/labels"
+)
+
+const pathBackups = "/skep/backups"
+
+// backupRow is a run of restic in a list.
+type backupRow struct{ cluster.Backup }
+
+// Subject says what the run is about.
+func (b backupRow) Subject() string {
+	switch {
+	case b.Kind == cluster.BackupSwarm:
+		return "The swarm's state"
+	case b.Kind == cluster.BackupImage:
+		return "Image " + b.Image
+	case !b.OfService():
+		return string(b.Kind) + " of " + b.Repository
+	case b.Slot != "1" && b.Slot != "":
+		return b.Service + "." + b.Slot
+	}
+	return b.Service
+}
+
+// Mark returns the condition of the run.
+func (b backupRow) Mark() overview.Mark {
+	return cmp.Or(map[cluster.BackupState]overview.Mark{cluster.BackupDone: overview.Good, cluster.BackupFailed: overview.Bad}[b.State], overview.Busy)
+}
+
+// At returns the time of the run.
+func (b backupRow) At() time.Time { return b.Time() }
+
+// Restorable reports whether the run has stored volumes.
+func (b backupRow) Restorable() bool { return b.Kind == cluster.BackupVolumes && b.Snapshot != "" }
+
+// volumeNames lists the names of volumes.
+func volumeNames(volumes []cluster.TransferVolume) string {
+	return strings.Join((&cluster.Transfer{Volumes: volumes}).Names(), ", ")
+}
+
+// scheduledBackup is a service that is backed up.
+type scheduledBackup struct {
+	ID, Name, Schedule string
+	Last               time.Time // of the newest backup that is complete
+}
+
+// backupList is the page of backups.
+type backupList struct {
+	Targets   []cluster.TargetStatus // only for admins
+	NoTarget  bool
+	Restores  []cluster.TransferStatus // the newest first
+	Services  []scheduledBackup
+	Rows      []backupRow // the newest first
+	All       bool        // Rows also has the runs that are of no service and have not failed
+	Query     string
+	Truncated bool
+}
+
+const maxRestores = 5 // that the page shows
+
+func showBackups(ctx context.Context, v *visit) (*view, error) {
+	backups, err := read[[]cluster.Backup](ctx, v.source, pathBackups)
+	if err != nil {
+		return nil, err
+	}
+	transfers, errTransfers := read[[]cluster.TransferStatus](ctx, v.source, "/skep/transfers")
+	services, errServices := v.services(ctx)
+	if err := errors.Join(errTransfers, errServices); err != nil {
+		return nil, err
+	}
+	list := backupList{Query: v.FormValue("q"), All: v.FormValue("all") != ""}
+	if v.can(ctx).Administer {
+		if list.Targets, err = read[[]cluster.TargetStatus](ctx, v.source, "/skep/backup-targets"); err != nil {
+			return nil, err
+		}
+		list.NoTarget = len(list.Targets) == 0
+	}
+	for _, t := range slices.Backward(transfers) {
+		if t.Source == cluster.FromBackup && len(list.Restores) < maxRestores {
+			list.Restores = append(list.Restores, t)
+		}
+	}
+	last := map[string]time.Time{}
+	for _, b := range slices.Backward(backups) {
+		if b.State == cluster.BackupDone && last[b.Service].IsZero() {
+			last[b.Service] = b.Time()
+		}
+		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
+		if listed && matches(list.Query, row.Subject(), volumeNames(b.Volumes), string(b.State), b.Target, b.ID) {
+			list.Rows = append(list.Rows, row)
+		}
+	}
+	for _, s := range services {
+		if schedule := s.Spec.Labels[labels.Backup]; schedule != "" && matches(list.Query, s.Spec.Name) {
+			list.Services = append(list.Services, scheduledBackup{s.ID, s.Spec.Name, schedule, last[s.Spec.Name]})
+		}
+	}
+	list.Rows, list.Truncated = firstRows(list.Rows)
+	return listView("backups", "Backups", list.Query, list), nil
+}

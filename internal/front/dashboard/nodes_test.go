@@ -1,0 +1,27 @@
+package dashboard
+
+import "testing"
+
+func TestNodesHaveTheirDisks(t *testing.T) {
+	d := swarmOfTwo()
+	d.answers["/skep/disks"] = `[{"NodeID":"n1","Size":10737418240,"Free":1073741824,"Warning":"volumes take <8 GiB>","Details":{"Images":3145728}},
+		{"NodeID":"n2","Err":"the node is down"}]`
+	b := open(t, d)
+	contains(t, b.await("/ui/nodes", "9 GiB of 10 GiB"), "volumes take &lt;8 GiB&gt;", "not known")
+	b.await("/ui/nodes/n1", "<dd>3 MiB</dd>")
+}
+
+func TestContainersAndImagesIncludeThoseOfTasksOnOtherNodes(t *testing.T) {
+	d := swarmOfTwo()
+	task := func(id, node, image string) string {
+		return `{"ID":"` + id + `","ServiceID":"s1","NodeID":"` + node + `","Status":{"State":"running"},"Spec":{"ContainerSpec":{"Image":"` + image + `"}}}`
+	}
+	d.answers["/tasks"] = "[" + task("t1", "n1", "nginx") + "," + task("t2", "n2", "nginx@sha256:00") + "," + task("t3", "n2", "redis:7") + "]"
+	d.answers["/containers/json"], d.answers["/images/json"] = "[]", `[{"Id":"sha256:0123","RepoTags":["nginx:latest"]}]`
+	b := open(t, d)
+	_, page := b.get("/ui/containers")
+	contains(t, page, "/ui/tasks/t2/terminal", ">worker1<")
+	omits(t, page, "/ui/tasks/t1")
+	_, page = b.get("/ui/images")
+	contains(t, page, ">manager1, worker1<", ">redis:7<", ">worker1<")
+}
