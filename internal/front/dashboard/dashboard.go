@@ -29,8 +29,6 @@ type Session struct {
 	// API sends the session's requests to a manager. Lists are cached for each client, so sessions
 	// with the same rights should share one.
 	API client.APIClient
-	// Cannot hides the buttons that the API would refuse: "change" all of them, "administer" those for nodes.
-	Cannot string
 }
 
 // Config has the parts that a Handler needs.
@@ -91,6 +89,7 @@ func (h *Handler) routes() {
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
 		"hostnames": showHostNames, "requests": showRequests, "backups": showBackups, "access": showAccess, "audit": showAudit,
+		"alerts": showAlerts,
 	} {
 		h.mux.HandleFunc("GET "+Path+pattern, h.page(p))
 	}
@@ -103,6 +102,7 @@ func (h *Handler) routes() {
 		"nodes/{id}/availability": setAvailability, "nodes/{id}/role": setRole, "nodes/{id}/labels": setLabels, "nodes/{id}/remove": removeNode,
 		"services/{id}/run": runJob, "services/{id}/pause": pauseJob(true), "services/{id}/resume": pauseJob(false),
 		"services/{id}/backup": backUpService, "backups/run": backUpSwarm, "backups/{id}/restore": restoreBackup,
+		"alerts/mute": muteAlerts, "alerts/receivers/{name}/test": testReceiver, "alerts/receivers/{name}/remove": removeReceiver,
 		"nodes-join": showJoin, "hostnames/retry": retryCertificate,
 		"deploy": h.deployStack, "stacks/{name}/deploy": h.deployStack, "stacks/{name}/rollback": h.rollbackStack, "stacks/{name}/remove": h.removeStack,
 	} {

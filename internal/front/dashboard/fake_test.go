@@ -22,7 +22,6 @@ type daemon struct {
 	mu      sync.Mutex
 	answers map[string]string
 	changes []string // method, path and body
-	reads   []string // paths
 	events  chan string
 	sizes   chan string // if it is set, requests for the sizes of volumes wait for their answers on it
 }
@@ -49,7 +48,7 @@ func swarmOfTwo() *daemon {
 		"/secrets":      `[{"ID":"x1","Spec":{"Name":"key"}}]`,
 		"/configs":      `[{"ID":"f1","Spec":{"Name":"rates","Data":"aHVudGVyMg=="}}]`, // hunter2
 		"/skep/gateway": `{"CountsRequests":true}`, "/skep/access": "{}", "/skep/access/log": "",
-		"/skep/backups": "[]", "/skep/backup-targets": "[]", "/skep/transfers": "[]",
+		"/skep/backups": "[]", "/skep/backup-targets": "[]", "/skep/transfers": "[]", "/skep/alerts": "{}", "/skep/alert-receivers": "[]",
 		"/doctor": `[{"About":"clock","Level":"warning","Text":"no time server","Do":"install chrony"}]`,
 	}}
 }
@@ -91,7 +90,6 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, cmp.Or(d.answers[r.Method+" "+path], "{}"))
 		return
 	}
-	d.reads = append(d.reads, path)
 	answer, known := d.answers[path]
 	if !known {
 		w.WriteHeader(http.StatusNotFound)

@@ -16,6 +16,7 @@ var menu = []section{
 	{Name: "nodes", Title: "Nodes", Key: "n"},
 	{Name: "tasks", Title: "Tasks", Key: "t"},
 	{Name: "events", Title: "Events", Key: "e"},
+	{Name: "alerts", Title: "Alerts", Key: "a"},
 	{Name: "hostnames", Title: "Host names", Key: "h", First: "Gateway"},
 	{Name: "requests", Title: "Requests", Key: "q"},
 	{Name: "networks", Title: "Networks", Key: "w", First: "Resources"},
