@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/front/overview"
 	"github.com/skep-dev/skep/internal/front/stack"
 )
 
@@ -20,6 +21,17 @@ const (
 
 // lastLines is the end of the log of a task that has failed.
 type lastLines struct{ Task, Text string }
+
+// addLastLines fills in the last lines of the first services that have a problem.
+func addLastLines(s *source, rows []serviceRow) {
+	left := maxWithLines
+	for i, row := range rows {
+		if row.Mark == overview.Bad && left > 0 {
+			rows[i].LastLines = lastLinesOf(s, row.ID)
+			left--
+		}
+	}
+}
 
 // lastLinesOf returns the last lines of a service that crashes. It does not wait for the node, which may be slow.
 func lastLinesOf(s *source, service string) lastLines {

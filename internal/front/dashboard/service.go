@@ -58,6 +58,7 @@ func serviceTab(ctx context.Context, v *visit, tab string) (*serviceView, *view,
 	if err != nil {
 		return nil, nil, err
 	}
+	addLastLines(v.source, rows)
 	shown := &serviceView{serviceRow: rows[0], Tab: tab, Update: svc.UpdateStatus, Version: svc.Version.Index, Previous: svc.PreviousSpec != nil}
 	shown.Automatic = v.automation(ctx, svc)
 	switch m := svc.Spec.Mode; {

@@ -97,17 +97,13 @@ func (s *source) rows(ctx context.Context, services []swarm.Service) ([]serviceR
 	}
 	info, _ := s.info(ctx) // after an error there are no conditions
 	host, use, conditions := s.address(ctx), s.usageNow(ctx), overview.Conditions(info)
-	addresses, jobs, withLines := addressesOf(ctx, s, services), jobsOf(ctx, s, services), 0
+	addresses, jobs := addressesOf(ctx, s, services), jobsOf(ctx, s, services)
 	out := make([]serviceRow, len(services))
 	for i, svc := range services {
 		row := serviceRow{
 			Service: overview.ServiceOf(svc, tasks[svc.ID], conditions[svc.Spec.Name]),
 			ID:      svc.ID, Name: svc.Spec.Name, Updated: svc.UpdatedAt, Ports: ports(svc, host), Usage: use.service(svc.ID),
 			Addresses: addresses[svc.ID], Schedule: scheduleOf(svc), Runs: jobs[svc.ID],
-		}
-		if row.Mark == overview.Bad && withLines < maxWithLines {
-			row.LastLines = lastLinesOf(s, svc.ID)
-			withLines++
 		}
 		if ns := svc.Spec.Labels[compose.LabelStack]; ns != "" && strings.HasPrefix(row.Name, ns+"_") {
 			row.Stack, row.Name = ns+"_", row.Name[len(ns)+1:]
@@ -161,6 +157,7 @@ func showServices(ctx context.Context, v *visit) (*view, error) {
 			list.Rows = append(list.Rows, r)
 		}
 	}
+	addLastLines(v.source, list.Attention)
 	return listView("services", "Services", query, list), nil
 }
 

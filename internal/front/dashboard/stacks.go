@@ -112,6 +112,7 @@ func (h *Handler) stackTab(tab string) page {
 			if shown.Rows, err = v.rows(ctx, services[name]); err != nil {
 				return nil, err
 			}
+			addLastLines(v.source, shown.Rows)
 			for _, r := range shown.Rows {
 				shown.Usage = shown.Usage || r.Usage != nil
 			}
