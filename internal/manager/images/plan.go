@@ -58,6 +58,8 @@ func rank(n *cluster.Node, uses bool) int {
 	switch {
 	case uses:
 		return 0
+	case n.Disk.Full:
+		return 4
 	case n.Manager != nil:
 		return 1
 	case !n.Draining():

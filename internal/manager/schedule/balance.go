@@ -203,7 +203,7 @@ func (b *balancer) settled(since time.Time, long time.Duration) bool {
 func (b *balancer) targets(s *balance) (out []*host) {
 	of := version{s.svc.ID, s.svc.SpecVersion}
 	for _, h := range b.order {
-		if s.need.obstacleOn(h, b.running(s.svc.ID, h)) == none && len(b.failing[of][h.node.ID]) == 0 &&
+		if s.need.obstacleOn(h, b.running(s.svc.ID, h)) == none && len(b.failing[of][h.node.ID]) == 0 && !h.diskFull() &&
 			b.settled(h.node.Status.Since, h.settling()) {
 			out = append(out, h)
 		}

@@ -281,6 +281,10 @@ func (p *planner) destination(t *cluster.Transfer) (best *host, why string) {
 		case o != none:
 		case h.node.Hostname() == t.Prefer:
 			return h, ""
+		case best != nil && best.diskFull() != h.diskFull():
+			if best.diskFull() {
+				best, bestRank = h, rank
+			}
 		case best == nil || better(rank, bestRank):
 			best, bestRank = h, rank
 		}

@@ -211,13 +211,22 @@ func (p *planner) place(g *group) {
 	}
 }
 
-// selectHosts selects hosts for up to count tasks, and adds the tasks to the ledger.
+// selectHosts selects hosts for up to count tasks, and adds the tasks to the ledger. Hosts whose disks are full only get
+// the tasks that fit nowhere else.
 func (p *planner) selectHosts(of version, n *requirements, count int) []*host {
+	choose := p.leastLoaded
 	if len(n.spread) > 0 {
-		return p.spreadEvenly(of, n, count)
+		choose = p.spreadEvenly
 	}
-	return p.leastLoaded(of, n, count)
+	hosts := choose(of, n, count, false)
+	if len(hosts) < count && slices.ContainsFunc(p.order, (*host).diskFull) {
+		hosts = slices.Clone(hosts) // leastLoaded reuses its result
+		hosts = append(hosts, choose(of, n, count-len(hosts), true)...)
+	}
+	return hosts
 }
+
+func (h *host) diskFull() bool { return h.node.Disk.Full }
 
 // explainAll writes why the tasks of a group wait: Docker's text, and then which resources are short.
 func (p *planner) explainAll(g group) {
@@ -276,8 +285,8 @@ func (p *planner) fitsWithout(k *taskUsage, t *cluster.Task, n *requirements) bo
 
 // leastLoaded selects hosts for up to count tasks: those with the fewest tasks of the service, then
 // those with the fewest tasks in total. Hosts without a task of the service are taken from the
-// heaps of the classes, so that placing a small group does not look at every node.
-func (p *planner) leastLoaded(of version, n *requirements, count int) []*host {
+// heaps of the classes, so that placing a small group does not look at every node. Full disks count only with fullToo.
+func (p *planner) leastLoaded(of version, n *requirements, count int, fullToo bool) []*host {
 	classes := p.fitting(n)
 	out, seen, rest := p.out[:0], p.seen[:0], &p.rest // seen: hosts that were removed from their heaps
 	rest.items = rest.items[:0]
@@ -287,6 +296,9 @@ func (p *planner) leastLoaded(of version, n *requirements, count int) []*host {
 			break
 		}
 		seen = append(seen, h)
+		if h.diskFull() && !fullToo {
+			continue
+		}
 		ofService, failures := p.running(of.service, h), p.failures(of, h)
 		if ofService > 0 || failures > 0 {
 			rest.push(ranked{h, failures, ofService})

@@ -17,12 +17,12 @@ type branch struct {
 }
 
 // spreadEvenly selects hosts for up to count tasks, so that the branches of each level have the
-// same number of tasks. If a branch is full, its siblings get the rest.
-func (p *planner) spreadEvenly(of version, n *requirements, count int) []*host {
+// same number of tasks. If a branch is full, its siblings get the rest. Full disks count only with fullToo.
+func (p *planner) spreadEvenly(of version, n *requirements, count int, fullToo bool) []*host {
 	root := &branch{}
 	for _, h := range p.order {
 		ofService := p.running(of.service, h)
-		if n.obstacleOn(h, ofService) != none {
+		if n.obstacleOn(h, ofService) != none || h.diskFull() && !fullToo {
 			continue
 		}
 		b := root
