@@ -41,3 +41,10 @@ type DiskDetails struct {
 	// Reclaimable is the part of Images and BuildCache that the node removes when the disk is short.
 	Reclaimable int64
 }
+
+// MaxDiskWarning limits the bytes of DiskState.Warning.
+const MaxDiskWarning = 512
+
+// BuildForSwarm is an option of BuildKit's image exporter. It marks the build of a deploy, whose image the node may
+// remove when the swarm no longer needs it.
+const BuildForSwarm = "skep.for-swarm"

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/node/reclaim"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
@@ -52,6 +53,8 @@ type components struct {
 	builds   *build.Builder
 	volumes  *volume.Store
 	networks *network.Manager
+	stores   *reclaim.Stores
+	disk     *reclaim.Reclaimer
 	link     *link
 	agent    atomic.Pointer[agent.Agent] // the one that was created last, or nil
 	starts   chan struct{}               // limits how many containers start at the same time
@@ -106,17 +109,9 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	if conf.Records, err = record.Open(c.DataRoot, r.health, conf.Log); err != nil {
 		return r, err
 	}
-	r.images = image.New(image.Config{
-		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
-		IngestDir: conf.Layers.IngestDir,
-		Needed:    func(ctx context.Context, refs []string) ([]string, error) { return r.share.Needed(ctx, refs) },
-		Insecure:  c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image},
-		Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages,
-		Measured: r.measured, Log: log.With("component", "image"),
-	})
-	r.share = share.New(share.Config{
-		Images: r.images, Ask: r.link.AskAboutImages, Dial: r.link.DialPeer, Log: log.With("component", "image"),
-	})
+	r.openDisk(c, conf.Records, log.With("component", "reclaim"))
+	r.openImages(c, conf, log.With("component", "image"))
+	conf.BeforeRemoval = r.beforeRemoval(conf.Log)
 	conf.Records.MigrateImages(func(config, name string) (string, ocispec.Descriptor, error) {
 		return r.images.OfConfig(ctx, config, name)
 	})
@@ -155,7 +150,24 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
 	})
 	r.closers = append(r.closers, r.builds.Close)
+	r.stores.Engine, r.stores.Volumes, r.stores.Builds = r.engine, r.volumes, r.builds
 	return r, nil
+}
+
+// openImages creates the image store, and the service that shares its images with other nodes.
+func (r *components) openImages(c *Config, conf engine.Config, log *slog.Logger) {
+	r.images = image.New(image.Config{
+		Client: conf.Layers.Client, Namespace: conf.Layers.Namespace, Snapshotter: conf.Layers.Snapshotter,
+		IngestDir: conf.Layers.IngestDir, Built: func(id string) { r.stores.Hold(id); r.disk.Wake() },
+		Needed:   func(ctx context.Context, refs []string) ([]string, error) { return r.share.Needed(ctx, refs) },
+		Insecure: c.Insecure, Mirrors: c.Mirrors, Downloads: c.Downloads, Keep: []string{whoami.Image, feedserver.Image},
+		Publish: r.events.Publish, InUse: conf.Records.UserOfImage, Users: conf.Records.UsersOfImages,
+		Measured: r.measured, Log: log,
+	})
+	r.share = share.New(share.Config{
+		Images: r.images, Ask: r.link.AskAboutImages, Dial: r.link.DialPeer, MakeRoom: r.disk.Fetch, Log: log,
+	})
+	r.stores.Images = r.images
 }
 
 // networks returns the configuration of this host's networks.
@@ -199,7 +211,7 @@ func defaults(c *Config) (spec.Defaults, error) {
 		Network: net,
 		ShmSize: c.ShmSize, IPC: container.IpcMode(c.IPCMode), Cgroupns: container.CgroupnsMode(c.CgroupnsMode),
 		StopTimeout: &c.StopTimeout, Seccomp: profile, NoNewPrivileges: c.NoNewPrivileges, Runtime: c.Runtime,
-		Ulimits: ulimits(c.Ulimits), Init: c.Init,
+		Ulimits: ulimits(c.Ulimits), Init: c.Init, RotateLogs: c.rotatesLogs(),
 	}, err
 }
 

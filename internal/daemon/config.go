@@ -91,6 +91,8 @@ type Config struct {
 	CgroupParent           string
 	LogDriver              string // default log driver
 	LogOpts                map[string]string
+	KeptLogs               int64 // bytes for the logs of former tasks; if negative, they depend on the disk
+	ReclaimThreshold       int   // see reclaim.Config
 	Ulimits                map[string]*units.Ulimit
 	Init                   bool
 	ShmSize                int64
@@ -125,6 +127,7 @@ func Default() Config {
 		Group: "docker", DockerSocket: "auto", DataRoot: DefaultDataRoot, ExecRoot: DefaultExecRoot, ConfigFile: DefaultConfigFile,
 		LogLevel: "info", LogFormat: "text", LogDriver: hostinfo.LogJSONFile, CDIDirs: hostinfo.CDIDirs(), ContainerdNamespace: "skep",
 		Forwarding: true, ICC: true, Masquerade: true, Rules: true, Rules6: true, StopTimeout: 10, ShutdownTimeout: 75, SeccompProfile: "builtin", Runtime: "runc", Downloads: 3,
+		KeptLogs: -1, ReclaimThreshold: 80,
 	}
 }
 
@@ -187,6 +190,9 @@ func (c *Config) validateValues() error {
 		if _, _, err := net.SplitHostPort(c.MetricsAddr); err != nil {
 			return errs.Invalidf("invalid metrics address %q: HOST:PORT is expected", c.MetricsAddr)
 		}
+	}
+	if t := c.ReclaimThreshold; t != 0 && (t < 10 || t > 99) {
+		return errs.Invalidf("invalid --reclaim-threshold: %d (a percentage from 10 to 99, or 0 for never)", t)
 	}
 	if c.Downloads < 0 {
 		return errs.Invalidf("invalid max concurrent downloads: %d", c.Downloads)

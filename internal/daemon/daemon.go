@@ -147,7 +147,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
 	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node,
-		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook}
+		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
 	host.Warnings = func() []string {
 		examiner.ReportOverlaps(ctx)
@@ -183,6 +183,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	group.Go(func() error { return node.Run(inSwarm) })
 	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
 	group.Go(func() error { return parts.share.Run(ctx) })
+	group.Go(func() error { return parts.disk.Run(ctx) })
 	group.Go(func() error { return swarmEvents(node, parts).Run(ctx) })
 	if os.Getenv("GOGC") == "" {
 		group.Go(func() error { return gctune.Tune(ctx) })

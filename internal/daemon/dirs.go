@@ -27,6 +27,9 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 		return nil, err
 	}
 	exposed, err = makeRoots(c, users)
+	if err == nil && format == 0 {
+		err = markIfNew(c.DataRoot)
+	}
 	if err == nil && format != dataFormat {
 		_ = noteFormat(c.DataRoot) // the disk may be full: the next start tries again
 	}

@@ -11,10 +11,8 @@ import (
 
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -76,18 +74,4 @@ func (s swarmDisks) ask(ctx context.Context, n *cluster.Node, q cluster.DiskQuer
 	}
 	err = json.Unmarshal(raw, &d)
 	return cluster.NodeDisk{Size: d.Size, Free: d.Free, Details: d.Details}, err
-}
-
-func serveDisk(dir string) dispatch.StreamHandler {
-	return func(_ context.Context, _ func(any) error, send func([]byte) error) error {
-		var st unix.Statfs_t
-		if err := unix.Statfs(dir, &st); err != nil {
-			return err
-		}
-		raw, err := json.Marshal(cluster.NodeDisk{Size: int64(st.Blocks-st.Bfree+st.Bavail) * st.Bsize, Free: int64(st.Bavail) * st.Bsize})
-		if err != nil {
-			return err
-		}
-		return send(raw)
-	}
 }

@@ -41,6 +41,8 @@ var said = map[string]struct{ flag, file string }{
 	"dns":                          {"10.0.0.1", `["10.0.0.1"]`},
 	"dns-opt":                      {"ndots:1", `["ndots:1"]`},
 	"dns-search":                   {"x.test", `["x.test"]`},
+	"kept-logs-size":               {"5m", `"5m"`},
+	"reclaim-threshold":            {"0", `0`},
 	"docker-socket":                {"never", `"never"`},
 	"exec-root":                    {"/x", `"/x"`},
 	"experimental":                 {"true", `true`},

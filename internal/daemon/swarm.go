@@ -66,11 +66,13 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Underlay:    r.networks.OpenUnderlay,
 		DataPath:    r.networks.DataPath,
 		HostSubnets: r.networks.HostSubnets,
+		Disk:        r.disk.State,
 		Streams: map[string]dispatch.StreamHandler{
 			cluster.KindImages:    r.share.Answer,
-			cluster.KindDisk:      serveDisk(c.DataRoot),
+			cluster.KindDisk:      serveDisk(c.DataRoot, r.stores),
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
-			servicelogs.Kind:      servicelogs.Serve(r.engine),
+			servicelogs.Kind:      servicelogs.Serve(r.engine, r.stores.Logs),
+			servicelogs.KindKept:  servicelogs.ServeKept(r.stores.Logs),
 			servicelogs.KindTrace: servicelogs.ServeTrace(func(task string) []cluster.Step { return r.agent.Load().Steps(task) }),
 		},
 		Accept:           map[string]func(net.Conn){kindAPI: managers.Add, datacall.Kind: r.data.Accept},
@@ -265,7 +267,7 @@ func swarmEvents(node *membership.Node, r *components) *swarmevents.Watcher {
 // taskLogs reads logs of tasks while node is a manager.
 type taskLogs struct{ node *membership.Node }
 
-func (t taskLogs) Logs(ctx context.Context, service, task string, opts engine.LogsOptions, head func(tty bool), yield func(servicelogs.Entry) error) error {
+func (t taskLogs) Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error {
 	c, err := started(t.node)
 	if err != nil {
 		return err
@@ -277,7 +279,7 @@ func (t taskLogs) Logs(ctx context.Context, service, task string, opts engine.Lo
 // tail implements hooks.Tail. Each line begins with "  | ".
 func (t taskLogs) tail(ctx context.Context, task string) string {
 	var lines []string
-	opts := engine.LogsOptions{Stdout: true, Stderr: true, Tail: 10}
+	opts := servicelogs.Options{LogsOptions: engine.LogsOptions{Stdout: true, Stderr: true, Tail: 10}}
 	_ = t.Logs(ctx, "", task, opts, func(bool) {}, func(e servicelogs.Entry) error { // the lines that have arrived are better than none
 		line := strings.Map(func(r rune) rune {
 			if unicode.IsControl(r) {

@@ -156,6 +156,9 @@ func (r *Request) find(req *http.Request, on Target, ref string) (id string, err
 		}
 		return s.ID, err
 	case OnTask:
+		if _, _, former := cluster.ParseFormerTaskRef(ref); former && r.pattern == "GET /tasks/{id}" { // the answer only repeats it
+			return ref, nil
+		}
 		t, err := r.task(ctx, ref)
 		return t.ID, err
 	case OnNetwork:

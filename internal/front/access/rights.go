@@ -146,6 +146,9 @@ var rights = map[string]Right{
 	"GET /tasks/{id}/trace":      {read, OnTask},
 	"GET /tasks/{id}/logs":       {logs, OnTask},
 
+	"GET /skep/services/{id}/logs": {logs, OnService},
+	"GET /skep/tasks/{id}/logs":    {logs, OnTask},
+
 	"POST /skep/images/pushed": {cluster.RoleWebhook, Whole},
 	"GET /skep/jobs":           {read, OnList},
 	"GET /skep/jobs/{id}":      {read, OnService},

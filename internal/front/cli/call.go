@@ -43,12 +43,16 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		needsTokens(docker, child(swarm, "join-token"))
 		swarm.AddCommand(swarmUpgradeCommand(docker))
 	}
+	if system := child(root, "system"); system != nil {
+		showsDisks(docker, child(system, "df"))
+	}
 	if volume := child(root, "volume"); volume != nil {
 		listsNodes(docker, child(volume, "ls"))
 		removesOnNodes(docker, child(volume, "rm"))
 	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)
+		takesGrep(docker, child(service, "logs"))
 		takeHostNames(docker, service)
 		endFailedWaits(docker, service)
 		showScaling(docker, child(service, "ps"))

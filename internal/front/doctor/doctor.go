@@ -47,7 +47,9 @@ type Doctor struct {
 	Health   *health.Board
 	DataRoot string
 	MTU      int // of containers' networks, as configured; 0: the host's
-	Member   interface {
+	// UnlimitedLogs means that the logs of containers without options of their own are not rotated.
+	UnlimitedLogs bool
+	Member        interface {
 		Info(context.Context) swarm.Info
 		Certificate() time.Time
 		Control() (*control.API, error)
@@ -68,8 +70,8 @@ type Doctor struct {
 // timeout is the timeout for all checks together.
 const timeout = 10 * time.Second
 
-// Examine runs all checks in a fixed order. A check without problems has one finding, except that of services,
-// which only managers know.
+// Examine runs all checks in a fixed order. A check without problems has one finding, except those of logs and of
+// services, which only managers know.
 func (d *Doctor) Examine(ctx context.Context) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -82,7 +84,8 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 	}{
 		{"clock", "a time server sets it", []health.Kind{health.ClockJumped, health.ClockDiffers}, clock},
 		{"kernel", "it has what containers and networks need", []health.Kind{health.BadDevice, health.WeakEncryption}, d.kernel},
-		{"disk", "there is room", []health.Kind{health.DiskFull, health.LogRefused, health.Damaged}, d.disk},
+		{"disk", "there is room", []health.Kind{health.DiskFull, health.DiskFilling, health.LogRefused, health.Damaged}, d.disk},
+		{"logs", "", nil, d.logs},
 		{"ports", "they are free, or ours", []health.Kind{health.PortTaken, health.BridgeTaken}, func() []Finding { return d.ports(ctx, info) }},
 		{"mtu", "packets of containers fit", nil, func() []Finding { return d.mtu(info) }},
 		{"firewall", "it lets containers' packets pass", []health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},

@@ -112,6 +112,14 @@ func (d *Doctor) disk() []Finding {
 	return nil
 }
 
+func (d *Doctor) logs() []Finding {
+	if !d.UnlimitedLogs {
+		return nil
+	}
+	return []Finding{{Level: Warning, Text: "the logs of containers are not rotated by default, and can fill the disk",
+		Do: `add "log-opts": {"max-size": "10m", "max-file": "3"} to /etc/skep/daemon.json and restart skep; it applies to new containers`}}
+}
+
 // tunnel is the size of the headers that VXLAN adds to a packet.
 const tunnel = 50
 

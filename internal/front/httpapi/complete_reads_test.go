@@ -33,7 +33,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
@@ -117,7 +116,7 @@ func (m *reader) Info(context.Context) swarm.Info {
 	return swarm.Info{LocalNodeState: swarm.LocalNodeStateActive, ControlAvailable: true}
 }
 
-func (m *reader) Logs(ctx context.Context, service, task string, opts engine.LogsOptions, head func(bool), yield func(servicelogs.Entry) error) error {
+func (m *reader) Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(bool), yield func(servicelogs.Entry) error) error {
 	if m.start != nil {
 		return m.start
 	}

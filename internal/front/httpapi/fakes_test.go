@@ -268,7 +268,7 @@ func (noMember) Restore(_ context.Context, r io.Reader, _ swarm.InitRequest) (st
 	return "", errors.Join(err, errs.Invalidf("the backup cannot be restored"))
 }
 
-func (noMember) Logs(context.Context, string, string, engine.LogsOptions, func(bool), func(servicelogs.Entry) error) error {
+func (noMember) Logs(context.Context, string, string, servicelogs.Options, func(bool), func(servicelogs.Entry) error) error {
 	return errNotManager()
 }
 

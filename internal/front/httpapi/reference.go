@@ -59,6 +59,9 @@ var notes = map[string]string{
 	"POST /plugins/{name...}":                "Answers 501: the daemon does not install or run plugins.",
 	"GET /skep/usage": "skep only. Returns the CPU, memory and network traffic of nodes, tasks and containers in the last hour. " +
 		"See [operations](../operations.md#resource-usage).",
+	"GET /skep/services/{id}/logs": "skep only. Is `GET /services/{id}/logs` with the lines that match the regular expression `grep`. " +
+		"A manager that cannot search answers 404.",
+	"GET /skep/tasks/{id}/logs": "skep only. The same for a task.",
 	"GET /skep/disks": "skep only. Returns the size and free space of each node's disk, or why the node has not answered. " +
 		"`details=1` adds what takes the space, as `skep system df --nodes` does.",
 	"POST /skep/containers/{id}/connect": "skep only. Connects to the TCP port `port` in the container, as `skep port-forward` does.",

@@ -44,6 +44,7 @@ func (h *serviceHandlers) routes() []route {
 		{"GET /services/{id}", reads, quick, 0, h.inspect},
 		{"POST /services/{id}/update", writes, slow, huge, h.update},
 		{"GET /services/{id}/logs", reads, streaming, 0, h.readLogs},
+		{"GET /skep/services/{id}/logs", reads, streaming, 0, h.readLogs},
 		{"DELETE /services/{id}", writes, slow, 0, removeObject(h.control, Services.RemoveService, http.StatusOK)},
 		{"GET /skep/services/{id}/scaling", reads, quick, 0, h.scaling},
 		{"POST /skep/images/pushed", writes, quick, 0, h.imagePushed},

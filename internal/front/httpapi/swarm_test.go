@@ -98,7 +98,7 @@ func (f *fakeSwarm) RemoveNetwork(_ context.Context, ref string) error {
 	return nil
 }
 
-func (f *fakeSwarm) Logs(_ context.Context, service, task string, _ engine.LogsOptions, head func(bool), yield func(servicelogs.Entry) error) error {
+func (f *fakeSwarm) Logs(_ context.Context, service, task string, _ servicelogs.Options, head func(bool), yield func(servicelogs.Entry) error) error {
 	f.called("logs %s%s", service, task)
 	head(false)
 	return yield(servicelogs.Entry{LogEntry: engine.LogEntry{Stream: "stdout", Line: []byte("hi\n"), Attrs: map[string]string{"a": "1", "x": "y z", "com.docker.swarm.task.id": "another"}}, NodeID: "n", ServiceID: "s", TaskID: "t"})

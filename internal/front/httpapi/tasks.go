@@ -26,7 +26,7 @@ type Tasks interface {
 type TaskLogs interface {
 	// Logs reads the logs of the tasks of a service, or of one task: either service or task is set.
 	// head and yield are those of ContainerStreams.Logs.
-	Logs(ctx context.Context, service, task string, opts engine.LogsOptions, head func(tty bool), yield func(servicelogs.Entry) error) error
+	Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error
 	// Trace returns the steps of a task. missing says why those on its node are not included.
 	Trace(ctx context.Context, task string) (steps []cluster.Step, missing, err error)
 }
@@ -40,8 +40,9 @@ type taskHandlers struct {
 func (h *taskHandlers) routes() []route {
 	return []route{
 		{"GET /tasks", reads, listing, 0, h.list},
-		{"GET /tasks/{id}", reads, quick, 0, inspectObject(h.control, Tasks.Task)},
+		{"GET /tasks/{id}", reads, quick, 0, inspectObject(h.control, taskOrFormer)},
 		{"GET /tasks/{id}/logs", reads, streaming, 0, h.readLogs},
+		{"GET /skep/tasks/{id}/logs", reads, streaming, 0, h.readLogs},
 		{"GET /tasks/{id}/trace", reads, slow, 0, h.trace}, // calls a node
 	}
 }
@@ -72,6 +73,18 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	return sendJSON(w, http.StatusOK, append(list, '\n'))
 }
 
+// taskOrFormer returns a task. For a cluster.FormerTaskRef it returns what the reference itself says.
+func taskOrFormer(c Tasks, ctx context.Context, ref string) (swarm.Task, error) {
+	id, slot, former := cluster.ParseFormerTaskRef(ref)
+	if !former {
+		return c.Task(ctx, ref)
+	}
+	return swarm.Task{
+		ID: id, Slot: slot, Spec: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}},
+		DesiredState: swarm.TaskStateRemove, Status: swarm.TaskStatus{State: swarm.TaskStateRemove},
+	}, nil
+}
+
 func (h *taskHandlers) readLogs(w http.ResponseWriter, r *http.Request) error {
 	return streamTaskLogs(h.logs, w, r, "", r.PathValue("id"))
 }
@@ -79,10 +92,13 @@ func (h *taskHandlers) readLogs(w http.ResponseWriter, r *http.Request) error {
 // streamTaskLogs streams the logs of the tasks of a service, or of one task. With details, each line
 // contains the ids of its task, service and node, from which the command line makes the prefix.
 func streamTaskLogs(logs TaskLogs, w http.ResponseWriter, r *http.Request, service, task string) error {
-	details := boolParam(r.URL.Query(), "details")
+	details, grep := boolParam(r.URL.Query(), "details"), r.URL.Query().Get("grep")
 	return streamLogs(w, r, func(opts engine.LogsOptions, head func(tty bool), yield func(engine.LogEntry) error) error {
-		return logs.Logs(r.Context(), service, task, opts, head, func(e servicelogs.Entry) error {
+		return logs.Logs(r.Context(), service, task, servicelogs.Options{LogsOptions: opts, Grep: grep}, head, func(e servicelogs.Entry) error {
 			if details {
+				if e.Former {
+					e.TaskID = cluster.FormerTaskRef(e.TaskID, e.Slot)
+				}
 				// Set last, so that labels and variables of the container cannot replace them.
 				attrs := maps.Clone(e.Attrs)
 				if attrs == nil {

@@ -1,64 +1,114 @@
 package servicelogs
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"sync"
-	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/logmerge"
+	"github.com/skep-dev/skep/internal/node/engine"
 )
 
-// history yields the existing log entries of a service's tasks, ordered by time. With Follow, tasks whose
-// nodes did not answer are read later.
-func (r *reading) history(ctx context.Context, sel map[string]map[string]bool, yield func(Entry) error) error {
-	tasks, err := r.Control.Tasks(ctx, sel)
-	if err != nil {
-		return err
-	}
-	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !hasLog(t) })
+var errCut = errs.Unavailablef("warning: incomplete log stream: the lines that were asked for have more than %d MiB, "+
+	"and the first of them are missing", logmerge.MaxTailBytes>>20)
+
+// taskID matches what a node may name as the task of a kept log. Clients print it.
+var taskID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
+
+// merge yields the entries of several logs by time, or only so many last lines if last is not negative. The logs come
+// in their order where times are equal.
+func merge(ctx context.Context, reads []readFunc, opts engine.LogsOptions, last int, yield func(Entry) error) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var reads sync.WaitGroup
-	sources := make([]logmerge.Source[Entry], len(tasks))
-	last, failures := make([]time.Time, len(tasks)), make([]error, len(tasks))
-	for i, t := range tasks {
+	var all sync.WaitGroup
+	sources, failures := make([]logmerge.Source[Entry], len(reads)), make([]error, len(reads))
+	for i, read := range reads {
 		lines := make(chan logmerge.Line[Entry])
-		sources[i] = logmerge.Source[Entry]{Key: t.ID, Lines: lines}
-		reads.Go(func() {
+		sources[i] = logmerge.Source[Entry]{Key: fmt.Sprintf("%09d", i), Lines: lines}
+		all.Go(func() {
 			defer close(lines)
-			last[i], failures[i] = r.read(ctx, t, r.request(t), func(e Entry) bool {
+			failures[i] = read(ctx, opts, func(e Entry) error {
 				select {
 				case lines <- logmerge.Line[Entry]{Time: e.Time, More: e.Partial, Size: len(e.Line), Value: e}:
-					return true
+					return nil
 				case <-ctx.Done():
-					return false
+					return ctx.Err()
 				}
 			})
 		})
 	}
-	cut, err := logmerge.Merge(sources, r.opts.Tail, yield)
+	cut, err := logmerge.Merge(sources, last, yield)
 	cancel()
-	reads.Wait()
+	all.Wait()
+	if err == nil && cut {
+		err = errCut
+	}
+	return cmp.Or(err, cmp.Or(failures...))
+}
+
+// history yields the existing log entries of a service's tasks, and those that nodes have kept of its former tasks,
+// ordered by time. With Follow, tasks whose nodes did not answer are read later.
+func (r *reading) history(ctx context.Context, service string, yield func(Entry) error) error {
+	tasks, err := r.Control.Tasks(ctx, map[string]map[string]bool{"service": {service: true}})
 	if err != nil {
 		return err
 	}
-	missing := map[string]bool{}
-	for i, t := range tasks {
-		r.until[t.ID] = last[i]
-		if failures[i] != nil {
-			missing[t.NodeID] = true
+	nodes, err := r.Control.Nodes(ctx, nil)
+	if err != nil {
+		return err
+	}
+	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !hasLog(t) })
+	slices.SortFunc(tasks, func(a, b swarm.Task) int { return cmp.Compare(a.ID, b.ID) })
+	var (
+		reads []readFunc
+		mu    sync.Mutex // guards missing, r.until and r.begun
+	)
+	missing, listed := map[string]bool{}, map[string]bool{}
+	for _, t := range tasks {
+		listed[t.ID] = true
+		reads = append(reads, func(ctx context.Context, _ engine.LogsOptions, yield func(Entry) error) error {
+			last, err := r.read(ctx, t, r.request(t), func(e Entry) bool { return yield(e) == nil })
+			mu.Lock()
+			defer mu.Unlock()
+			if r.until[t.ID] = last; err != nil {
+				missing[t.NodeID] = true
+			} else {
+				r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting // its log is complete
+			}
+			return nil
+		})
+	}
+	for _, n := range nodes {
+		if n.Status.State != swarm.NodeStateReady || r.opts.Tail == 0 {
 			continue
 		}
-		r.begun[t.ID] = t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting // its log is complete
+		reads = append(reads, func(ctx context.Context, _ engine.LogsOptions, yield func(Entry) error) error {
+			all := swarm.Task{NodeID: n.ID, ServiceID: service}
+			_, err := r.read(ctx, all, r.request(all), func(e Entry) bool {
+				e.Former = true
+				return listed[e.TaskID] || !taskID.MatchString(e.TaskID) || yield(e) == nil
+			})
+			// A node that is gone may never have had a task of the service, and one of 1.0.0 keeps no logs.
+			if err != nil && !errdefs.IsUnavailable(err) && !errdefs.IsNotImplemented(err) {
+				mu.Lock()
+				defer mu.Unlock()
+				missing[n.ID] = true
+			}
+			return nil
+		})
 	}
-	switch {
-	case r.opts.Follow:
+	switch err := merge(ctx, reads, r.opts.LogsOptions, r.opts.Tail, yield); {
+	case r.opts.Follow && (err == nil || errors.Is(err, errCut)):
 		return nil
-	case cut:
-		return errs.Unavailablef("warning: incomplete log stream: the lines that were asked for have more than %d MiB, and the first of them are missing", logmerge.MaxTailBytes>>20)
+	case err != nil:
+		return err
 	}
 	return incomplete(missing)
 }

@@ -1,10 +1,12 @@
 package servicelogs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,6 +35,7 @@ type Control interface {
 	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
 	Task(ctx context.Context, ref string) (swarm.Task, error)
 	Tasks(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Task, error)
+	Nodes(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Node, error)
 	Steps(ctx context.Context, ref string) ([]cluster.Step, error)
 }
 
@@ -40,6 +43,16 @@ type Control interface {
 type Entry struct {
 	engine.LogEntry
 	NodeID, ServiceID, TaskID string
+	// Former means that the managers no longer have the task. Slot is set then.
+	Former bool
+	Slot   int
+}
+
+// Options select the entries of logs.
+type Options struct {
+	engine.LogsOptions
+	// Grep is a regular expression that lines must match. Tail then counts the matches.
+	Grep string
 }
 
 // Intervals and limits of a Reader.
@@ -61,7 +74,11 @@ type Reader struct {
 // merged log. With Follow, new entries are yielded as they arrive, new tasks are included, and the stream of
 // an unreachable node is resumed where it stopped. Without Follow, the error names the nodes that did not
 // answer.
-func (r *Reader) Logs(ctx context.Context, service, task string, opts engine.LogsOptions, head func(tty bool), yield func(Entry) error) error {
+func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, head func(tty bool), yield func(Entry) error) error {
+	pattern, err := compile(opts.Grep)
+	if err != nil {
+		return err
+	}
 	sel, tty, err := r.find(ctx, service, task)
 	if err != nil {
 		return err
@@ -69,9 +86,9 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts engine.Log
 	head(tty)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	read := &reading{Reader: r, opts: opts, entries: make(chan Entry), begun: map[string]bool{}, until: map[string]time.Time{}}
-	if task == "" {
-		if err := read.history(ctx, sel, yield); err != nil || !opts.Follow {
+	read := &reading{Reader: r, opts: opts, pattern: pattern, entries: make(chan Entry), begun: map[string]bool{}, until: map[string]time.Time{}}
+	for id := range sel["service"] {
+		if err := read.history(ctx, id, yield); err != nil || !opts.Follow {
 			return err
 		}
 	}
@@ -115,7 +132,8 @@ func (r *Reader) find(ctx context.Context, service, task string) (sel map[string
 // send entries and their results.
 type reading struct {
 	*Reader
-	opts    engine.LogsOptions
+	opts    Options
+	pattern *regexp.Regexp // opts.Grep; nil if that is empty
 	entries chan Entry
 	begun   map[string]bool
 	until   map[string]time.Time // by task, the time of the last entry that history has read
@@ -202,7 +220,7 @@ func (r *reading) task(ctx context.Context, t swarm.Task) error {
 	req := r.request(t)
 	req.Follow = r.opts.Follow
 	if last := r.until[t.ID]; !last.IsZero() {
-		req.Since, req.Tail = last.Add(time.Nanosecond), -1
+		req.Since, req.Tail, req.GrepTail = last.Add(time.Nanosecond), -1, 0
 	}
 	_, err := r.read(ctx, t, req, func(e Entry) bool {
 		select {
@@ -223,7 +241,7 @@ func (r *reading) read(ctx context.Context, t swarm.Task, req Request, send func
 		at, err := r.once(ctx, t, req, send)
 		if !at.IsZero() {
 			last, tries = at, 0
-			req.Since, req.Tail = at.Add(time.Nanosecond), -1
+			req.Since, req.Tail, req.GrepTail = at.Add(time.Nanosecond), -1, 0
 		}
 		wait := retryNode
 		if !req.Follow {
@@ -240,22 +258,39 @@ func (r *reading) read(ctx context.Context, t swarm.Task, req Request, send func
 	}
 }
 
-// request returns the request for a task's existing entries.
+// request returns the request for a task's existing entries. A task without an ID stands for the logs that its node has
+// kept of its service.
 func (r *reading) request(t swarm.Task) Request {
-	return Request{Task: t.ID, Stdout: r.opts.Stdout, Stderr: r.opts.Stderr, Tail: r.opts.Tail, Since: r.opts.Since, Until: r.opts.Until}
+	o := r.opts
+	req := Request{Task: t.ID, Service: t.ServiceID, Stdout: o.Stdout, Stderr: o.Stderr, Tail: o.Tail, Since: o.Since, Until: o.Until, Grep: o.Grep}
+	if o.Grep != "" && o.Tail > 0 {
+		req.Tail, req.GrepTail = -1, o.Tail
+	}
+	return req
 }
 
 // once reads one stream until it ends or send returns false, and returns the time of the last entry.
 func (r *reading) once(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
-	frames, err := r.Nodes.Open(ctx, t.NodeID, Kind, req)
+	kind, pattern := Kind, r.pattern // a node of 1.0.0 sends all lines
+	if t.ID == "" {
+		kind, pattern = KindKept, nil
+	}
+	frames, err := r.Nodes.Open(ctx, t.NodeID, kind, req)
 	if err != nil {
 		return last, err
 	}
 	defer frames.Close()
+	matches := matcher{pattern: pattern, yield: func(e Entry) error {
+		if !send(e) {
+			return context.Canceled
+		}
+		return nil
+	}}
 	for {
 		data, err := frames.Next()
 		switch {
 		case errors.Is(err, io.EOF), errdefs.IsNotFound(err):
+			_ = matches.flush() // it only fails if send returns false
 			return last, nil
 		case err != nil:
 			return last, err
@@ -264,8 +299,8 @@ func (r *reading) once(ctx context.Context, t swarm.Task, req Request, send func
 		if err != nil {
 			return last, err
 		}
-		last = e.Time
-		if !send(Entry{LogEntry: e, NodeID: t.NodeID, ServiceID: t.ServiceID, TaskID: t.ID}) {
+		last, e.NodeID, e.ServiceID, e.TaskID = e.Time, t.NodeID, t.ServiceID, cmp.Or(t.ID, e.TaskID)
+		if matches.add(e) != nil {
 			return last, nil
 		}
 	}

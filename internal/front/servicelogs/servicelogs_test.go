@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/keptlog"
 )
 
 // fakeSwarm is a swarm of one service whose nodes are engines in this process.
@@ -26,6 +28,14 @@ type fakeSwarm struct {
 	tasks func() []swarm.Task
 	nodes map[string]*fakeEngine
 	steps map[string][]cluster.Step // the steps that nodes have recorded, by task
+	sent  atomic.Int32              // frames
+}
+
+func (f *fakeSwarm) Nodes(context.Context, map[string]map[string]bool) (all []swarm.Node, _ error) {
+	for id := range f.nodes {
+		all = append(all, swarm.Node{ID: id, Status: swarm.NodeStatus{State: swarm.NodeStateReady}})
+	}
+	return all, nil
 }
 
 func (f *fakeSwarm) Steps(context.Context, string) ([]cluster.Step, error) {
@@ -60,8 +70,14 @@ func (f *fakeSwarm) Tasks(_ context.Context, filters map[string]map[string]bool)
 
 func (f *fakeSwarm) Open(ctx context.Context, node, kind string, req any) (Frames, error) {
 	e := f.nodes[node]
-	if e == nil || kind != Kind && kind != KindTrace {
+	if e == nil {
 		return nil, errs.Unavailablef("node %s is not available", node)
+	}
+	if r := req.(Request); e.old && kind == KindKept {
+		return nil, errs.NotImplementedf("this node cannot answer %q", kind)
+	} else if e.old {
+		r.Grep, r.GrepTail = "", 0
+		req = r
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	fr := &fakeFrames{data: make(chan []byte), err: make(chan error, 1), stop: cancel}
@@ -73,13 +89,21 @@ func (f *fakeSwarm) Open(ctx context.Context, node, kind string, req any) (Frame
 			}
 			return json.Unmarshal(raw, v)
 		}
-		serve := Serve(e)
-		if kind == KindTrace {
+		kept := e.kept
+		if kept == nil {
+			kept = new(keptlog.Store)
+		}
+		serve := Serve(e, kept)
+		switch kind {
+		case KindKept:
+			serve = ServeKept(kept)
+		case KindTrace:
 			serve = ServeTrace(func(task string) []cluster.Step { return f.steps[task] })
 		}
 		err := serve(ctx, decode, func(b []byte) error {
 			select {
 			case fr.data <- b:
+				f.sent.Add(1)
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()
@@ -115,6 +139,8 @@ type fakeEngine struct {
 	fails error  // after the lines, once
 	write func() // called when it fails, if it is set
 	attrs map[string]string
+	kept  *keptlog.Store
+	old   bool          // it runs 1.0.0
 	more  chan struct{} // when it follows: closed when the container ends
 }
 
@@ -162,7 +188,7 @@ func task(id, node string, state swarm.TaskState) swarm.Task {
 func collect(ctx context.Context, f *fakeSwarm, service, task string, opts engine.LogsOptions) ([]string, error) {
 	var got []string
 	r := &Reader{Control: f, Nodes: f}
-	err := r.Logs(ctx, service, task, opts, func(bool) {}, func(e Entry) error {
+	err := r.Logs(ctx, service, task, Options{LogsOptions: opts}, func(bool) {}, func(e Entry) error {
 		got = append(got, fmt.Sprintf("%s@%s %s", e.TaskID, e.NodeID, e.Line))
 		return nil
 	})
@@ -191,7 +217,7 @@ func TestAllTasksOfAService(t *testing.T) {
 	}
 	f.nodes["n1"].attrs = map[string]string{"tier": "front"}
 	r := &Reader{Control: f, Nodes: f}
-	err = r.Logs(t.Context(), "", "t1", engine.LogsOptions{Stdout: true, Tail: -1}, func(bool) {}, func(e Entry) error {
+	err = r.Logs(t.Context(), "", "t1", Options{LogsOptions: engine.LogsOptions{Stdout: true, Tail: -1}}, func(bool) {}, func(e Entry) error {
 		if e.Attrs["tier"] != "front" {
 			t.Errorf("%s: attributes %v", e.Line, e.Attrs)
 		}
@@ -225,7 +251,7 @@ func TestServiceLogIsOrderedByTime(t *testing.T) {
 	for tail, want := range map[int]string{-1: "a0 b0 c0 a1 b1 a2 b2 b3", 3: "a2 b2 b3", 0: ""} {
 		for range 5 {
 			var got []string
-			err := r.Logs(t.Context(), "web", "", engine.LogsOptions{Stdout: true, Tail: tail}, func(bool) {}, func(e Entry) error {
+			err := r.Logs(t.Context(), "web", "", Options{LogsOptions: engine.LogsOptions{Stdout: true, Tail: tail}}, func(bool) {}, func(e Entry) error {
 				got = append(got, string(e.Line))
 				return nil
 			})
@@ -285,7 +311,7 @@ func TestYieldErrorStopsAllReads(t *testing.T) {
 		}
 		enough := errors.New("enough")
 		r := &Reader{Control: f, Nodes: f}
-		err := r.Logs(t.Context(), "web", "", engine.LogsOptions{Stdout: true, Follow: true, Tail: -1}, func(bool) {}, func(Entry) error { return enough })
+		err := r.Logs(t.Context(), "web", "", Options{LogsOptions: engine.LogsOptions{Stdout: true, Follow: true, Tail: -1}}, func(bool) {}, func(Entry) error { return enough })
 		if !errors.Is(err, enough) {
 			t.Errorf("got %v", err)
 		}

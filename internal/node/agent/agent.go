@@ -101,6 +101,7 @@ type Agent struct {
 	configs  map[string]*cluster.Config        // guarded by mu
 	volumes  map[string]*cluster.WantedVolume  // guarded by mu
 	services map[string]map[string]string      // the labels of each task's service, by task ID; guarded by mu
+	images   map[string]string                 // the image of each task, by task ID; guarded by mu
 	provided map[providedKey][]byte            // cached values of plugins' secrets; guarded by mu
 	netErr   error                             // the last error of Network.Apply; guarded by mu
 }
@@ -134,6 +135,7 @@ func New(cfg Config) *Agent {
 		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
 		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]cluster.Item{},
+		images:   map[string]string{},
 		statuses: map[string]cluster.Status{}, services: map[string]map[string]string{}, networks: map[string]*cluster.WantedNetwork{},
 		secrets: map[string]*cluster.Secret{}, configs: map[string]*cluster.Config{}, volumes: map[string]*cluster.WantedVolume{}, provided: map[providedKey][]byte{},
 	}
@@ -376,12 +378,29 @@ func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
 	a.send(id, taskUpdate{task: t})
 }
 
-// track notes what follows from the labels of a task's service.
+// track notes the image of a task, and what follows from the labels of its service.
 func (a *Agent) track(t *cluster.WantedTask) {
 	a.fence.track(t)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.services[t.ID] = t.ServiceLabels
+	if t.Spec != nil && t.Spec.ContainerSpec != nil {
+		a.images[t.ID] = t.Spec.ContainerSpec.Image
+	}
+}
+
+// Tasks returns the IDs of the tasks that have ended, and the images of the others.
+func (a *Agent) Tasks() (ended, images []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, ref := range a.images {
+		if a.statuses[id].State.Terminal() {
+			ended = append(ended, id)
+		} else {
+			images = append(images, ref)
+		}
+	}
+	return ended, images
 }
 
 // ServiceLabels returns the current labels of a task's service, or nil if the task is not on this node. They must not be changed.
@@ -447,6 +466,7 @@ func (a *Agent) forget(id string) {
 	a.mu.Lock()
 	delete(a.statuses, id)
 	delete(a.services, id)
+	delete(a.images, id)
 	a.mu.Unlock()
 	a.trail.end(id)
 	a.signal()

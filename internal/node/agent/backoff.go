@@ -1,13 +1,11 @@
 package agent
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/skep-dev/skep/internal/node/image"
 )
 
 // The backoff after an image could not be stored. It doubles with each failure.
@@ -46,7 +44,7 @@ func (r *pullBackoff) check(ref string, now time.Time) error {
 func (r *pullBackoff) record(ref string, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !isDiskFull(err) {
+	if !image.IsDiskFull(err) {
 		if err == nil {
 			delete(r.pauses, ref)
 		}
@@ -57,11 +55,4 @@ func (r *pullBackoff) record(ref string, err error, now time.Time) {
 	}
 	length := min(longestPause, max(firstPause, 2*r.pauses[ref].length))
 	r.pauses[ref] = pause{length: length, until: now.Add(length), why: err}
-}
-
-// isDiskFull reports whether err is ENOSPC or EDQUOT. It also compares the text, because the image store does
-// not always wrap its errors.
-func isDiskFull(err error) bool {
-	return err != nil && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) ||
-		strings.Contains(err.Error(), unix.ENOSPC.Error()) || strings.Contains(err.Error(), unix.EDQUOT.Error()))
 }

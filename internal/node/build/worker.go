@@ -22,6 +22,7 @@ import (
 	"github.com/moby/buildkit/worker/base"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/node/image"
@@ -79,17 +80,22 @@ func (e imageExporter) Resolve(ctx context.Context, id int, attrs map[string]str
 		return nil, err
 	}
 	all[string(exptypes.OptKeyName)] = strings.Join(names, ",")
+	delete(all, cluster.BuildForSwarm)
 	export, err := e.Exporter.Resolve(ctx, id, all)
-	return imageExport{export, e.images}, err
+	return imageExport{export, e.images, attrs[cluster.BuildForSwarm] == "true"}, err
 }
 
 // imageExport tells the snapshotter which result is being unpacked, and publishes the new image.
 type imageExport struct {
 	exporter.ExporterInstance
-	images Images
+	images   Images
+	forSwarm bool
 }
 
 func (e imageExport) Export(ctx context.Context, from *exporter.Source, info exporter.ExportBuildInfo) (map[string]string, exporter.FinalizeFunc, exporter.DescriptorReference, error) {
+	if e.forSwarm {
+		ctx = image.ForSwarm(ctx)
+	}
 	res, finish, desc, err := e.ExporterInstance.Export(context.WithValue(ctx, exportSourceKey{}, from), from, info)
 	if id := builtImageID(res); err == nil && id != "" {
 		e.images.PublishCreated(id)

@@ -62,6 +62,8 @@ type Config struct {
 	Images   Images
 	Volumes  storage.Volumes    // if nil, containers with volumes are refused
 	Networks endpoints.Networks // if nil, there are only the networks none and host
+	// BeforeRemoval is called for a container that has ended, before its files are removed. It may be nil.
+	BeforeRemoval func(context.Context, record.Record)
 	// LogDriver and LogOpts are the defaults of containers. If empty, the driver is "json-file".
 	LogDriver string
 	LogOpts   map[string]string

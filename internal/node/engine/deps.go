@@ -47,6 +47,7 @@ type deps struct {
 	starts    keylock.Mutex   // the slots for starts that no client waits for
 	forget    func(id string) // removes a container from the engine's index
 	find      func(ref string) (*Container, error)
+	removing  func(context.Context, record.Record) // Config.BeforeRemoval
 }
 
 // errClosing is returned to clients whose command is not finished when the daemon ends.

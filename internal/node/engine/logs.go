@@ -54,12 +54,7 @@ func (c *Container) readLog(ctx context.Context, opts LogsOptions, head func(tty
 			defer stop()
 		}
 	}
-	log, err := stdio.OpenReader(c.deps.records.LogPath(c.ID), opts.Tail)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	err = followLog(ctx, log, wakes, opts, yield)
+	err := readFiles(ctx, c.deps.records.LogPath(c.ID), wakes, opts, yield)
 	if errors.Is(err, errPastUntil) {
 		return nil
 	}
@@ -67,6 +62,24 @@ func (c *Container) readLog(ctx context.Context, opts LogsOptions, head func(tty
 		<-c.exitAfter(ctx, exits) // the client may then ask for the exit code
 	}
 	return err
+}
+
+// ReadLogFiles calls yield for each entry of a log whose container is gone.
+func ReadLogFiles(ctx context.Context, path string, opts LogsOptions, yield func(LogEntry) error) error {
+	if err := readFiles(ctx, path, nil, opts, yield); !errors.Is(err, errPastUntil) {
+		return err
+	}
+	return nil
+}
+
+// readFiles yields the entries of the log at path. If wakes is not nil, it follows the log.
+func readFiles(ctx context.Context, path string, wakes *stdio.Conn, opts LogsOptions, yield func(LogEntry) error) error {
+	log, err := stdio.OpenReader(path, opts.Tail)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	return followLog(ctx, log, wakes, opts, yield)
 }
 
 // replayLog writes the log up to a time to an attached client.

@@ -97,6 +97,9 @@ func (c *Container) remove(ctx context.Context, opts RemoveOptions) error {
 		c.log().Warn("removal not recorded", "err", err)
 	}
 	rec = c.View()
+	if d.removing != nil {
+		d.removing(ctx, rec)
+	}
 	if err := d.erase(ctx, rec, purge); err != nil {
 		_ = c.Update(func(r *record.Record) { r.State.Status, r.State.Error = container.StateDead, err.Error() })
 		return fmt.Errorf("container %s: %w", c.ID[:12], err)

@@ -53,6 +53,9 @@ func (n names) Delete(ctx context.Context, name string, opts ...images.DeleteOpt
 // Update sets a name, which need not exist.
 func (n names) Update(ctx context.Context, img images.Image, _ ...string) (images.Image, error) {
 	ctx = n.s.space(ctx)
+	if ctx.Value(forSwarm{}) != nil && n.s.built != nil {
+		n.s.built(img.Target.Digest.String())
+	}
 	if strings.HasPrefix(img.Name, danglingPrefix) {
 		return img, n.s.setNameless(ctx, img.Target)
 	}

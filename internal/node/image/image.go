@@ -45,6 +45,8 @@ type Config struct {
 	// Needed returns those of the digests and tags that the swarm needs. Prune does not remove their images, unless a
 	// registry has them.
 	Needed func(ctx context.Context, refs []string) ([]string, error)
+	// Built is called with the id of an image that is built for the swarm, before the image gets a name.
+	Built func(id string)
 	// IngestDir has the blobs that the content store is writing. It is empty for a containerd of its own.
 	IngestDir string
 	// Publish is called for each event of an image.
@@ -76,6 +78,7 @@ type Store struct {
 	downloads   int
 	bundled     []string
 	needed      func(context.Context, []string) ([]string, error)
+	built       func(string)
 	ingestDir   string
 	publish     func(events.Type, events.Action, events.Actor)
 	inUse       func(string) (string, bool)
@@ -94,7 +97,7 @@ func New(cfg Config) *Store {
 	s := &Store{
 		client: cfg.Client, ns: cfg.Namespace, snapshotter: cfg.Snapshotter,
 		bundled: cfg.Keep, publish: cfg.Publish, inUse: cfg.InUse, users: cfg.Users, log: cfg.Log, measured: cfg.Measured,
-		needed: cfg.Needed, ingestDir: cfg.IngestDir,
+		needed: cfg.Needed, built: cfg.Built, ingestDir: cfg.IngestDir,
 		nameLock: keylock.NewMutex(), fetching: map[digest.Digest]chan struct{}{},
 	}
 	if s.downloads = cfg.Downloads; s.downloads == 0 {

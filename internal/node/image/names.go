@@ -75,6 +75,9 @@ func (s *Store) setName(ctx context.Context, name string, target ocispec.Descrip
 
 // setRecord creates or replaces a record. The caller holds nameLock.
 func (s *Store) setRecord(ctx context.Context, rec images.Image) error {
+	if err := NewSwarmStore(s).noteOwner(ctx, rec.Target.Digest); err != nil {
+		return err
+	}
 	is := s.client.ImageService()
 	rec.Target.Annotations = nil
 	old, err := is.Get(ctx, rec.Name)
@@ -100,6 +103,9 @@ func (s *Store) setNameless(ctx context.Context, target ocispec.Descriptor) erro
 		return err
 	}
 	defer s.nameLock.Unlock()
+	if err := NewSwarmStore(s).noteOwner(ctx, target.Digest); err != nil {
+		return err
+	}
 	named, err := s.client.ImageService().List(ctx, "target.digest=="+target.Digest.String())
 	if err != nil || len(named) > 0 {
 		return err

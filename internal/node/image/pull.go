@@ -198,7 +198,8 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 	_, err = s.client.Pull(ctx, name, append(more, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
 		containerd.WithPullUnpack, containerd.WithPullSnapshotter(s.snapshotter),
 		containerd.WithUnpackOpts([]containerd.UnpackOpt{containerd.WithUnpackFetchAllContent()}),
-		containerd.WithMaxConcurrentDownloads(s.downloads), containerd.WithImageHandlerWrapper(t.wrap))...)
+		containerd.WithMaxConcurrentDownloads(s.downloads),
+		containerd.WithImageHandlerWrapper(NewSwarmStore(s).notingOwner(desc.Digest, t.wrap)))...)
 	stop()
 	if err == nil {
 		t.reportDone()

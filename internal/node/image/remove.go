@@ -170,13 +170,7 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 	if err != nil {
 		return image.PruneReport{}, err
 	}
-	takes, times := map[digest.Digest]pieces{}, map[string]int{}
-	for id, e := range entries {
-		takes[id] = s.sizes.pieces(ctx, e.meta)
-		for name := range takes[id] {
-			times[name]++
-		}
-	}
+	takes, times := s.sizes.ofAll(ctx, entries)
 	unused := func(e *entry) bool {
 		if !all && !e.dangling() || !goes(e.config.Config.Labels, e.created().Unix()) || e.keptTag(ctx, "") != nil {
 			return false

@@ -8,6 +8,7 @@ import (
 
 	containerd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/events"
@@ -173,7 +174,7 @@ func (x Exchange) receive(ctx context.Context, img Shared, from sourceResolver, 
 	defer x.store.index.invalidate(img.Digest)
 	_, err := x.store.client.Fetch(ctx, name, append(opts, containerd.WithResolver(from),
 		containerd.WithPlatformMatcher(platforms.OnlyStrict(*img.Platform)), containerd.WithMaxConcurrentDownloads(x.store.downloads),
-		containerd.WithImageHandlerWrapper(newPullProgress(x.store, nil).wrap))...)
+		containerd.WithImageHandlerWrapper(NewSwarmStore(x.store).notingOwner(img.Digest, newPullProgress(x.store, nil).wrap)))...)
 	return err
 }
 
@@ -196,7 +197,7 @@ func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest
 		return nil
 	}
 	needed, err := x.store.needed(ctx, refs)
-	if err != nil {
+	if err != nil && !errdefs.IsNotImplemented(err) { // a leader of 1.0.0 shares no images
 		x.store.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
 		needed = refs
 	}

@@ -69,9 +69,33 @@ func (z *sizes) measure(ctx context.Context, ids []digest.Digest, sizes map[dige
 	return true
 }
 
+// forget removes layers from the cache that may no longer be unpacked.
+func (z *sizes) forget(ids []digest.Digest) {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	for _, id := range ids {
+		delete(z.usage, id)
+	}
+}
+
 // pieces has the sizes of all content of an image, compressed and unpacked. The keys are the same
 // for all images with the same content.
 type pieces map[string]int64
+
+// unpackedPrefix begins the keys of unpacked layers.
+const unpackedPrefix = "unpacked "
+
+// ofAll returns the pieces of each image, and how many images have each piece.
+func (z *sizes) ofAll(ctx context.Context, all map[digest.Digest]*entry) (takes map[digest.Digest]pieces, times map[string]int) {
+	takes, times = map[digest.Digest]pieces{}, map[string]int{}
+	for id, e := range all {
+		takes[id] = z.pieces(ctx, e.meta)
+		for name := range takes[id] {
+			times[name]++
+		}
+	}
+	return takes, times
+}
 
 func (z *sizes) pieces(ctx context.Context, m *meta) pieces {
 	all := pieces{}
@@ -80,7 +104,7 @@ func (z *sizes) pieces(ctx context.Context, m *meta) pieces {
 			all[d.String()] = n
 		}
 		for c, n := range z.unpackedSizes(ctx, &m.parts[i]) {
-			all["unpacked "+c.String()] = n
+			all[unpackedPrefix+c.String()] = n
 		}
 	}
 	return all

@@ -61,6 +61,12 @@ func makePrintable(d *swarm.NodeDescription) {
 	}
 }
 
+// fitDisk shortens the warning about a disk to one printable line.
+func fitDisk(d cluster.DiskState) cluster.DiskState {
+	d.Warning = strings.Join(strings.Fields(clip(d.Warning[:min(len(d.Warning), cluster.MaxDiskWarning)])), " ")
+	return d
+}
+
 // truncateStatus shortens a status to what managers accept. If there are too many ports, their
 // names are removed, not the ports.
 func truncateStatus(st *cluster.Status) {

@@ -438,7 +438,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			n.ESP = hello.ESP
 		}
 		if kept {
-			n.PortOffset, n.HostSubnets = uint16(sess.offset.Load()), subnets
+			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
 		}
 		if !n.DataAddr.IsValid() {
 			n.DataAddr = addr
@@ -448,7 +448,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
 		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
-			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status ||
+			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status || n.Disk != old.Disk ||
 			!bytes.Equal(n.ESP, old.ESP) || !slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }

@@ -44,6 +44,8 @@ type Hello struct {
 	PortOffset uint16 `cbor:",omitempty"`
 	// HostSubnets is described in cluster.Node. The leader selects those in the address pools.
 	HostSubnets []netip.Prefix `cbor:",omitempty"`
+	// Disk is described in cluster.Node.
+	Disk cluster.DiskState `cbor:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel cluster.Tunnel
 	// From is the local address of the connection. If the leader sees another address, the node is

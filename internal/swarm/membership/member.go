@@ -188,6 +188,9 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), SupportedFormat: store.Format, Tunnel: tunnel}
 	h.PortOffset, h.ESP = m.cfg.DataPath()
 	h.HostSubnets = m.subnets.get(m.cfg)
+	if m.cfg.Disk != nil {
+		h.Disk = m.cfg.Disk()
+	}
 	if st.Interface != "" { // otherwise the address is forwarded to this host
 		h.From = from
 	}

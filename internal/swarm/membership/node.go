@@ -55,6 +55,8 @@ type Config struct {
 	DataPath func() (portOffset uint16, esp []byte)
 	// HostSubnets returns the addresses and routes of this host; see cluster.Node. Optional.
 	HostSubnets func() ([]netip.Prefix, error)
+	// Disk returns the state of this host's disk. Optional.
+	Disk func() cluster.DiskState
 	// Streams handles requests from managers, by kind ("logs"). Optional.
 	Streams map[string]dispatch.StreamHandler
 	// Accept takes over connections from managers, by kind. Optional.

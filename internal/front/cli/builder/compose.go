@@ -10,6 +10,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/opts"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
@@ -23,7 +24,8 @@ func (ForStacks) Build(ctx context.Context, docker command.Cli, b *compose.Build
 		tags: b.Tags, args: b.Args, labels: b.Labels, hosts: b.Hosts, ssh: b.SSH, contexts: b.Contexts,
 		cacheFrom: b.CacheFrom, cacheTo: b.CacheTo, noCacheOf: b.NoCacheStages, noCache: b.NoCache, pull: b.Pull,
 		ulimits: opts.NewUlimitOpt(nil), progress: defaultProgress(), quiet: quiet,
-		node: node, secretValues: map[string][]byte{},
+		outputs: []string{"type=moby," + cluster.BuildForSwarm + "=true"},
+		node:    node, secretValues: map[string][]byte{},
 	}
 	if b.Inline != "" {
 		if elsewhere.MatchString(b.Context) {

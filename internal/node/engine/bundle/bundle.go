@@ -195,7 +195,7 @@ func StdinPath(rec record.Record) string { return filepath.Join(rec.RunDir, "std
 // the options of its log driver.
 func (b *Builder) Output(rec record.Record) stdio.Spec {
 	s := stdio.Spec{Socket: filepath.Join(rec.RunDir, "o"), Exit: b.Records.File(rec.ID, "exit.json"), MaxFiles: 1}
-	if files, ok := spec.KeepsLog(rec.HostConfig.LogConfig); ok {
+	if files, ok := b.Spec.LogFiles(rec.HostConfig.LogConfig); ok {
 		s.Log = b.Records.LogPath(rec.ID)
 		s.MaxSize, s.MaxFiles, s.Compress = files.MaxSize, files.MaxFiles, files.Compress
 	}

@@ -25,6 +25,8 @@ type Defaults struct {
 	Ulimits []*container.Ulimit
 	// Init runs the command below an init.
 	Init bool
+	// RotateLogs limits the logs of the driver json-file that have no max-size.
+	RotateLogs bool
 }
 
 const (

@@ -159,6 +159,25 @@ func KeepsLog(lc container.LogConfig) (LogFiles, bool) {
 	return f, true
 }
 
+// The limits of Defaults.RotateLogs.
+const (
+	defaultLogSize  = 10_000_000
+	defaultLogFiles = 3
+)
+
+// LogFiles is KeepsLog with Defaults.RotateLogs. That default is not in the container's options, because clients expect
+// to find there what they have asked for.
+func (d Daemon) LogFiles(lc container.LogConfig) (LogFiles, bool) {
+	f, keeps := KeepsLog(lc)
+	if d.Defaults.RotateLogs && lc.Type == hostinfo.LogJSONFile && f.MaxSize == 0 {
+		f.MaxSize = defaultLogSize
+		if lc.Config["max-file"] == "" {
+			f.MaxFiles = defaultLogFiles
+		}
+	}
+	return f, keeps
+}
+
 // cached returns the options of the files that a driver keeps beside sending lines elsewhere.
 func cached(opts map[string]string) map[string]string {
 	out := map[string]string{}

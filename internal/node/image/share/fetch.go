@@ -32,6 +32,10 @@ var errSlow = errors.New("the registry is slow")
 
 // Pull gets the image of a task: from this host's own store, from another node or from its registry.
 func (s *Service) Pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error {
+	return s.MakeRoom(ctx, func() error { return s.pull(image.ForSwarm(ctx), ref, auth, progress) })
+}
+
+func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error {
 	fromRegistry := func(ctx context.Context) error { return s.Images.Pull(ctx, ref, nil, auth, progress) }
 	f := fetch{Service: s, ref: imageref.Full(ref), progress: progress}
 	if f.ref == "" || imageref.IsShipped(f.ref) {
@@ -136,7 +140,7 @@ func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try fun
 		var avoid []string
 		for ; next.Source.NodeID != "" && next.Image.Digest == id && len(avoid) < cluster.MaxImageRefs; next = f.source(ctx, avoid) {
 			from := f.newPeer(next.Source, digest.Digest(id))
-			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil {
+			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil || image.IsDiskFull(err) {
 				return err
 			}
 			if from.cutMidway.Load() { // the next attempt has less to do

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -29,7 +28,9 @@ type Config struct {
 	Ask func(context.Context, cluster.ImageQuery) (cluster.ImageAnswer, error)
 	// Dial connects to Accept of another node.
 	Dial func(context.Context, cluster.ImagePeer) (net.Conn, error)
-	Log  *slog.Logger
+	// MakeRoom calls a function that fetches an image, and sees to the space that it needs.
+	MakeRoom func(ctx context.Context, fetch func() error) error
+	Log      *slog.Logger
 }
 
 // Service is this node's part in sharing images.
@@ -66,7 +67,7 @@ func (s *Service) Answer(ctx context.Context, decode func(any) error, send func(
 			return errs.Invalidf("a copy needs one image and its platform")
 		}
 		f := fetch{Service: s, ref: req.Refs[0], platform: &platform}
-		if err := f.fromPeers(ctx, f.source(ctx, nil)); err != nil {
+		if err := s.MakeRoom(ctx, func() error { return f.fromPeers(image.ForSwarm(ctx), f.source(ctx, nil)) }); err != nil {
 			return err
 		}
 	}
@@ -101,7 +102,7 @@ func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.Held
 func (s *Service) Needed(ctx context.Context, refs []string) (needed []string, err error) {
 	for some := range slices.Chunk(refs, cluster.MaxImageRefs) {
 		answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageNeeded, Refs: some})
-		if err != nil && !errdefs.IsNotImplemented(err) { // a leader of 1.0.0 shares no images
+		if err != nil {
 			return nil, err
 		}
 		needed = append(needed, answer.Refs...)

@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"text/tabwriter"
+
+	dockercli "github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// showsDisks adds the flag --nodes to docker's `system df`.
+func showsDisks(docker command.Cli, df *cobra.Command) {
+	nodes := df.Flags().Bool("nodes", false, "Show what takes the space on each node of the swarm")
+	run := df.RunE
+	df.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*nodes {
+			return run(cmd, args)
+		}
+		format, _ := cmd.Flags().GetString("format")
+		if cmd.Flags().Changed("verbose") || format != "" && format != "json" {
+			return errors.New("--nodes takes no other option than --format json")
+		}
+		var all []cluster.NodeDisk
+		if err := getJSON(cmd.Context(), docker, "/skep/disks?details=1", &all); err != nil {
+			return err
+		}
+		write := printDisks
+		if format != "" {
+			write = printLines
+		}
+		if err := write(docker.Out(), all); err != nil {
+			return err
+		}
+		return warnOfDisks(docker.Err(), all)
+	}
+}
+
+func printDisks(out io.Writer, all []cluster.NodeDisk) error {
+	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(w, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
+	for _, n := range all {
+		row := plain(n.Hostname)
+		if d := n.Details; d == nil {
+			row += "\t-\t-\t-\t-\t-\t-\t-\t-\t-"
+		} else {
+			for _, size := range []int64{n.Size, n.Free, d.Images, d.BuildCache, d.Containers, d.Volumes, d.Logs, d.KeptLogs, d.Reclaimable} {
+				row += "\t" + humanSize(size)
+			}
+		}
+		fmt.Fprintln(w, row)
+	}
+	return w.Flush()
+}
+
+// warnOfDisks prints the warnings of nodes. The exit code is 1 if a node has not answered.
+func warnOfDisks(out io.Writer, all []cluster.NodeDisk) (err error) {
+	for _, n := range all {
+		if n.Warning != "" {
+			fmt.Fprintln(out, plain(fmt.Sprintf("WARNING: node %s: %s", n.Hostname, n.Warning)))
+		}
+		if n.Err != "" {
+			fmt.Fprintln(out, plain(fmt.Sprintf("node %s has not answered: %s", n.Hostname, n.Err)))
+			err = dockercli.StatusError{StatusCode: 1}
+		}
+	}
+	return err
+}

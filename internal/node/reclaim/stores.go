@@ -1,0 +1,184 @@
+package reclaim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/imageref"
+	"github.com/skep-dev/skep/internal/node/build"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/engine/record"
+	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/node/keptlog"
+	"github.com/skep-dev/skep/internal/node/volume"
+)
+
+const (
+	// holdTime is how long a built image waits for its service. A deploy builds all images before it changes a service.
+	holdTime = time.Hour
+	// askPause is the time after a failed question to the leader in which none is asked, since each takes seconds.
+	askPause = 10 * time.Second
+)
+
+// Stores is the Inventory of a real node.
+type Stores struct {
+	Images  *image.Store
+	Builds  *build.Builder
+	Engine  *engine.Engine
+	Records *record.Store
+	Volumes *volume.Store
+	Logs    *keptlog.Store
+	// Needed returns those of the digests and tags that services and their rollbacks need. It asks the leader.
+	Needed func(ctx context.Context, refs []string) ([]string, error)
+	// Tasks returns the ids of this node's tasks that have ended, and the images of the others.
+	Tasks func() (ended, images []string)
+
+	mu        sync.Mutex
+	held      map[string]time.Time // built images that no service has needed yet, by id; guarded by mu
+	askErr    error                // of the last question that has failed; guarded by mu
+	askFailed time.Time            // when; guarded by mu
+}
+
+// needed calls Needed, unless that has just failed.
+func (s *Stores) needed(ctx context.Context, refs []string) ([]string, error) {
+	s.mu.Lock()
+	err, failed := s.askErr, s.askFailed
+	s.mu.Unlock()
+	if len(refs) > 0 && time.Since(failed) < askPause {
+		return nil, err
+	}
+	needed, err := s.Needed(ctx, refs)
+	if err != nil && ctx.Err() == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.askErr, s.askFailed = err, time.Now()
+	}
+	return needed, err
+}
+
+// Hold keeps an image that a deploy has just built until a service needs it, at most for holdTime.
+func (s *Stores) Hold(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.held == nil {
+		s.held = map[string]time.Time{}
+	}
+	s.held[id] = time.Now()
+}
+
+// heldImages returns the ids of the images that Hold keeps.
+func (s *Stores) heldImages() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.held, func(_ string, since time.Time) bool { return time.Since(since) > holdTime })
+	return slices.Sorted(maps.Keys(s.held))
+}
+
+// Refresh releases the held images that a service needs by now.
+func (s *Stores) Refresh(ctx context.Context) {
+	needed, _ := s.needed(ctx, s.heldImages()) // after an error they stay held
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range needed {
+		delete(s.held, id)
+	}
+}
+
+// Items implements Inventory.
+func (s *Stores) Items(ctx context.Context) ([]Item, error) {
+	ended, wanted := s.Tasks()
+	items, imagesErr := s.images(ctx, wanted)
+	cache, cacheErr := s.Builds.DiskUsage(ctx)
+	for _, c := range cache.Items {
+		item := Item{Kind: BuildCache, ID: c.ID, LastUsed: c.CreatedAt}
+		if c.LastUsedAt != nil {
+			item.LastUsed = *c.LastUsedAt
+		}
+		if !c.Shared {
+			item.Size = c.Size
+		}
+		if !c.InUse {
+			items = append(items, item)
+		}
+	}
+	for _, rec := range s.Records.All() {
+		// An anonymous volume would have to go with its container, or stay for ever.
+		if rec.Swarm && rec.State.Status == container.StateExited && slices.Contains(ended, rec.Config.Labels[cluster.LabelTaskID]) &&
+			!slices.ContainsFunc(rec.Mounts, func(m record.Mount) bool { return m.Anonymous }) {
+			items = append(items, Item{Kind: Container, ID: rec.ID, LastUsed: rec.State.Finished})
+		}
+	}
+	for _, l := range s.Logs.List() {
+		items = append(items, Item{Kind: KeptLog, ID: l.TaskID, Size: l.Size, LastUsed: l.Ended})
+	}
+	return items, errors.Join(imagesErr, cacheErr)
+}
+
+// images returns the items among the swarm's images. wanted are the images of tasks that may have no container yet.
+func (s *Stores) images(ctx context.Context, wanted []string) (items []Item, err error) {
+	unused, err := image.NewSwarmStore(s.Images).Unused(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, ref := range wanted {
+		wanted[i] = imageref.Full(ref)
+	}
+	held := s.heldImages() // before the leader is asked, which ends a hold
+	unused = slices.DeleteFunc(unused, func(i image.SwarmImage) bool { return i.Among(held) || i.Among(wanted) })
+	var refs []string
+	for _, i := range unused {
+		refs = append(refs, i.Refs...)
+	}
+	needed, err := s.needed(ctx, refs)
+	if err != nil {
+		err, needed = fmt.Errorf("all images stay, since the leader does not say which are needed: %w", err), refs
+	}
+	for _, i := range unused {
+		if !i.Among(needed) {
+			items = append(items, Item{Kind: Image, ID: i.ID, Size: i.Size, LastUsed: i.LastUsed})
+		} else if i.Unpacked > 0 {
+			items = append(items, Item{Kind: Layers, ID: i.ID, Size: i.Unpacked, LastUsed: i.LastUsed})
+		}
+	}
+	return items, err
+}
+
+// Remove implements Inventory.
+func (s *Stores) Remove(ctx context.Context, items []Item) error {
+	var (
+		errs     []error
+		cacheAge time.Duration
+	)
+	for _, i := range items {
+		var err error
+		switch i.Kind {
+		case Image:
+			err = image.NewSwarmStore(s.Images).Remove(ctx, i.ID, i.LastUsed)
+		case Layers:
+			err = image.NewSwarmStore(s.Images).RemoveLayers(ctx, i.ID)
+		case Container:
+			err = s.Engine.Remove(ctx, i.ID, engine.RemoveOptions{})
+		case KeptLog:
+			err = s.Logs.Remove(i.ID)
+		case BuildCache: // the last one is the newest
+			cacheAge = max(time.Since(i.LastUsed), 1)
+		}
+		if err != nil && !errdefs.IsNotFound(err) {
+			errs = append(errs, fmt.Errorf("%s %s: %w", i.Kind, i.ID, err))
+		}
+	}
+	if cacheAge > 0 { // by age, because a record cannot go before those that are built on it
+		_, err := s.Builds.Prune(ctx, build.PruneOptions{All: true, KeepDuration: cacheAge})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
