@@ -206,6 +206,8 @@ data() {
 	SKEP_LONG=1 gotest -count=1 -timeout 90m -run '^Test(DatabasesSurviveBackupsAndMoves|PowerCutsLoseNoData)$' ./test/hosts
 }
 
+disks() { SKEP_LONG=1 gotest -count=1 -timeout 60m -run '^TestDisksNeverFill$' ./test/hosts; }
+
 case $1 in
 quick)
 	stage format scripts/lint.sh format
@@ -239,6 +241,7 @@ long)
 	stage 'several hosts, -race' racing_swarms
 	stage 'reference application' reference_application
 	stage data data
+	stage disks disks
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
 	;;
 esac

@@ -1,0 +1,201 @@
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// chatter is a command for Compose files that logs 2 MB a second for ever.
+const chatter = `[sh, -c, 'l=$$(printf "%01000d\n" $$(seq 200)); while echo "$$l"; do sleep 0.1; done']`
+
+// TestDisksNeverFill deploys changing images of 50 MB to two nodes with disks of 1 GB. One builds them, and the other
+// fetches them. The images of the stack's ten revisions alone take half of each disk.
+func TestDisksNeverFill(t *testing.T) {
+	t.Parallel()
+	deploys := 12
+	if os.Getenv("SKEP_LONG") != "" {
+		deploys = 200
+	}
+	f := newFleet(t, append(smallDisks(t, skepBin()), "m1", "w1")...)
+	f.swarm([]string{"m1"}, []string{"w1"})
+	f.load("busybox", "m1", "w1")
+	byHand := f.buildApp("by-hand", "one", 1)
+	f.do("m1", "run --rm -v unused:/v busybox sh -c", "echo safe >/v/file")
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "Dockerfile"), `FROM busybox
+COPY version /
+RUN head -c 50000000 /dev/urandom >/payload
+STOPSIGNAL SIGKILL
+`)
+	writeFile(t, filepath.Join(dir, "compose.yaml"), `services:
+  app:
+    build: .
+    command: `+chatter+`
+    deploy: {mode: global, update_config: {monitor: 100ms, parallelism: 0}}
+  chatter:
+    image: busybox
+    command: `+chatter+`
+    stop_signal: SIGKILL
+    deploy: {mode: global}
+`)
+	leastFree := map[string]func() int64{"m1": f.watchFree("m1"), "w1": f.watchFree("w1")}
+	var images []string
+	for i := range deploys {
+		writeFile(t, filepath.Join(dir, "version"), fmt.Sprint(i))
+		f.do("m1", "stack deploy -q -c "+filepath.Join(dir, "compose.yaml")+" shop")
+		_, digest, _ := strings.Cut(f.do("m1", "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_app"), "@")
+		images = append(images, digest)
+	}
+	t.Log("\n" + f.do("m1", "system df --nodes"))
+	runs := func(want int) {
+		t.Helper()
+		for _, task := range f.running("m1", "shop_app", 2) {
+			if got := f.do(task.node, "exec "+task.name+"."+task.id+" cat /version"); got != fmt.Sprint(want) {
+				t.Errorf("%s runs version %s, want %d", task.node, got, want)
+			}
+		}
+	}
+	f.do("m1", "stack rollback shop")
+	runs(deploys - 2)
+	f.do("m1", fmt.Sprintf("stack rollback shop %d", deploys-8)) // the oldest revision
+	runs(deploys - 9)
+	for node, least := range leastFree {
+		free := least()
+		if t.Logf("%s has always had %d MB free", node, free/1e6); free < 20e6 {
+			t.Errorf("the disk of %s was full", node)
+		}
+	}
+	if have := f.imageNodes(images[0], "m1", "w1"); len(have) > 0 {
+		t.Errorf("%v have the first image", have)
+	}
+	if len(f.imageNodes(byHand, "m1")) == 0 || f.do("m1", "run --rm -v unused:/v busybox cat /v/file") != "safe" {
+		t.Error("the user's image or volume is gone")
+	}
+}
+
+// watchFree measures the disk of a machine until the test ends. It returns a function for the fewest free bytes so far.
+func (f *fleet) watchFree(machine string) (least func() int64) {
+	path, result := f.disk(machine), make(chan int64)
+	go func(ctx context.Context) {
+		for free := int64(math.MaxInt64); ctx.Err() == nil; {
+			var st syscall.Statfs_t
+			if syscall.Statfs(path, &st) == nil {
+				free = min(free, int64(st.Bavail)*st.Bsize)
+			}
+			select {
+			case result <- free:
+			case <-time.After(10 * time.Millisecond):
+			}
+		}
+	}(f.t.Context())
+	return func() int64 { return <-result }
+}
+
+// useDisk takes so much of a machine's disk with a file that the given megabytes stay free.
+func (f *fleet) useDisk(machine string, free int) {
+	file := f.data(machine) + "/full"
+	f.inside(machine, fmt.Sprintf("rm -f %s; fallocate -l $(($(df --output=avail -B1 %s | tail -1) - %d000000)) %[1]s", file, f.data(machine), free))
+}
+
+func (f *fleet) diskOf(node string) cluster.NodeDisk {
+	f.t.Helper()
+	var all []cluster.NodeDisk
+	if err := f.call("m1", "GET", "/skep/disks?details=1", nil, &all); err != nil {
+		f.t.Fatal(err)
+	}
+	return all[slices.IndexFunc(all, func(d cluster.NodeDisk) bool { return d.Hostname == node })]
+}
+
+// TestShortDisk fills the disk of a worker with data that the node may not remove.
+func TestShortDisk(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "m1")
+	f.skep("machine", append([]string{"create", "w1"}, smallDisks(t, skepBin())...)...)
+	f.swarm([]string{"m1"}, []string{"w1"})
+	f.load("busybox", "m1", "w1")
+	// leave runs an image on the worker once, and waits until no service needs it.
+	leave := func(name string, megabytes int) (digest string) {
+		digest = f.buildApp(name, name, megabytes)
+		f.do("m1", "service create -d --name "+name+" --constraint node.hostname==w1 "+name)
+		f.running("m1", name, 1)
+		for _, task := range f.tasks("m1", name) {
+			if task.err != "" {
+				t.Errorf("a task of %s has failed: %s", name, task.err)
+			}
+		}
+		f.do("m1", "service rm "+name)
+		f.eventually("the container is removed", func() string { return f.do("w1", "ps -aq") })
+		return digest
+	}
+	has := func(digest string) bool { return len(f.imageNodes(digest, "w1")) > 0 }
+	tagged := leave("tagged", 0)
+	f.do("w1", "tag "+tagged+" mine")
+	old := leave("old", 40)
+	if d := f.diskOf("w1"); !has(old) || d.Details.Reclaimable < 80e6 || d.Details.Images < d.Details.Reclaimable || d.Full {
+		t.Errorf("a disk with room: %+v, %+v", d, d.Details)
+	}
+
+	f.useDisk("w1", 220) // below the threshold, and too little for the next image
+	large := leave("large", 110)
+	if has(old) {
+		t.Error("the old image has not made room")
+	}
+	f.eventually("the large image is removed", func() string { return strings.Join(f.imageNodes(large, "w1"), "") })
+
+	f.useDisk("w1", 170) // the first image of a deploy must wait for the second
+	file := filepath.Join(t.TempDir(), "compose.yaml")
+	writeFile(t, file, `services:
+  a: {build: {dockerfile_inline: "FROM busybox\nRUN touch /a"}, deploy: {replicas: 0}}
+  b: {build: {dockerfile_inline: "FROM busybox\nRUN sleep 2"}, deploy: {replicas: 0}}
+`)
+	f.do("m1", "stack deploy -q --build-node w1 -c "+file+" two")
+	if _, digest, _ := strings.Cut(f.do("m1", "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} two_a"), "@"); !has(digest) {
+		t.Error("an image was removed before its deploy was over")
+	}
+
+	f.inside("w1", "rm "+f.data("w1")+"/full")
+	unneeded := leave("unneeded", 0)
+	f.skep("machine", "stop", "m1")
+	f.useDisk("w1", 50)
+	f.eventually("the worker warns", func() string {
+		if r := f.try("w1", "info"); !strings.Contains(r.err, "% of "+f.data("w1")+" is used") {
+			return r.out + r.err
+		}
+		return ""
+	})
+	if !has(unneeded) {
+		t.Error("an image was removed without a leader")
+	}
+	f.skep("machine", "start", "m1")
+	f.eventually("the leader knows", func() string {
+		if r := f.try("m1", "system df --nodes"); r.exit != 0 || !strings.Contains(r.err, "WARNING: node w1: 95 % of") {
+			return r.out + r.err
+		}
+		return ""
+	})
+	f.do("m1", "service create -d --name spread --replicas 2 skep/whoami")
+	for _, task := range f.running("m1", "spread", 2) {
+		if task.node != "m1" {
+			t.Errorf("the full node has got %s", task.name)
+		}
+	}
+	f.useDisk("w1", 30)
+	f.eventually("the image is removed", func() string { return strings.Join(f.imageNodes(unneeded, "w1"), "") })
+	if !has(tagged) || !has("busybox") {
+		t.Error("an image that a user has tagged or loaded is gone")
+	}
+	f.inside("w1", "rm "+f.data("w1")+"/full")
+	f.eventually("the warning ends", func() string { return f.diskOf("w1").Warning })
+	f.skep("machine", "stop", "w1")
+	f.refused(1, "node w1 has not answered", "m1", "system df --nodes")
+}
