@@ -37,6 +37,7 @@ func measurements() []measurement {
 		{"host-lost", "a worker's power cut until its tasks run elsewhere", 3, hostLost},
 		{"leader-lost", "the leader's power cut until a write succeeds, and until its tasks run elsewhere", 3, leaderLost},
 		{"memory", "an idle daemon, an idle manager, and each task with its shim: anonymous and kernel memory", 3, memory},
+		{"unattended", "the memory of an idle manager with alerts and backups, beside one without: PEER=FILE for an earlier build", 7, unattended},
 		{"scheduler", "the scheduler alone: 100k tasks on 1k nodes, 1M on 10k", 3, scheduler},
 		{"log-per-task", "bytes of Raft log a task, from creation to running", 1, logPerTask},
 		{"throughput", "TCP between containers on two hosts: overlay, through a virtual address, encrypted, beside plain VXLAN", 5, throughput},
