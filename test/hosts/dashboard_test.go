@@ -3,6 +3,7 @@ package hosts
 import (
 	"bufio"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -51,6 +52,35 @@ func TestDashboard(t *testing.T) {
 	if r := f.exec(nil, "curl", "-sSL", "--cookie", "", link); !strings.Contains(r.out, "everywhere") {
 		t.Errorf("through ssh: %s%s", r.out, r.err)
 	}
+	browseUpkeep(f, socket)
+}
+
+// browseUpkeep gives the swarm a gateway, backups, alerts and a limited client, and uses their pages.
+func browseUpkeep(f *fleet, socket string) {
+	const stack, domain = "the-corner-shop", ".a-rather-long-name-for-a-corner-shop.example.com"
+	dir, ca, in := f.t.TempDir(), f.newAuthority("m1", 0), f.newInbox("m1")
+	dns, env, reader := filepath.Join(dir, "dns"), filepath.Join(dir, "env"), filepath.Join(f.root, "m1", "reader.sock")
+	m1 := netip.MustParseAddr(f.ip("m1"))
+	ca.names.Store("late"+domain, func() netip.Addr {
+		if _, err := os.Stat(dns); err != nil {
+			return netip.Addr{}
+		}
+		return m1
+	})
+	f.do("m1", "swarm update --alert-after 5s")
+	f.do("m1", "alert add --no-test on-call "+in.url+"/works/hunter2")
+	f.do("m1", "alert add --no-test --stack "+stack+" --logs broken "+in.url+"/fails/hunter2")
+	f.do("m1", "access socket --role read --stack "+stack+" "+reader)
+	f.do("m1", "gateway enable "+ca.flags)
+	f.addShare("m1")
+	writeFile(f.t, env, "WORD=swordfish")
+	f.do("m1", "stack deploy --detach --resolve-image never --env-file "+env+" -c testdata/dashboard/upkeep.yaml "+stack)
+	f.do("m1", "service create -d -q --no-resolve-image --name neighbour --host neighbour.example.com --constraint node.labels.none==1 busybox")
+	for path, status := range map[string]int{"/": 200, "/missing": 404, "/cgi-bin/fail": 500} {
+		f.served("m1", "https://www"+domain+path, ca.Issued, status)
+	}
+	f.running("m1", stack+"_orders", 1)
+	f.browse("upkeep.js", "PAGE="+f.dashboard("DOCKER_HOST="+socket), "READER="+f.dashboard("DOCKER_HOST=unix://"+reader), "DNS="+dns)
 }
 
 // TestDashboardSignIn signs in to the page that managers serve: by password, by token and through an OpenID provider.

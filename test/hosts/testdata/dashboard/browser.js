@@ -17,7 +17,9 @@ async function accessible(page, what) {
   const serious = violations.filter((/** @type {any} */ v) => ['serious', 'critical'].includes(v.impact));
   assert.deepEqual(serious.map((/** @type {any} */ v) => `${v.id}: ${v.nodes.map((/** @type {any} */ n) => n.html).slice(0, 3)}`), [], what);
   if (process.env.SHOTS) {
-    await page.screenshot({ path: join(process.env.SHOTS, `${page.viewportSize()?.width}-${what.replace(/\W+/g, '-')}.png`) });
+    const dark = await page.evaluate(() => window.matchMedia('(prefers-color-scheme: dark)').matches);
+    const name = `${page.viewportSize()?.width}-${dark ? 'dark' : 'light'}-${what.replace(/\W+/g, '-')}.png`;
+    await page.screenshot({ path: join(process.env.SHOTS, name), fullPage: true });
   }
 }
 

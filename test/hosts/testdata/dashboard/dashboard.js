@@ -3,31 +3,14 @@
 const assert = require('node:assert');
 const { execFileSync } = require('node:child_process');
 const { accessible, run } = require('./browser.js');
+const { base, helpers } = require('./steps.js');
 
 const { PAGE, SKEP } = /** @type {Record<string, string>} */ (process.env);
-const base = new URL(PAGE).origin;
 
 /** @type {import('playwright-core').Page} */
 let page;
-
-/** Opens a page and checks its accessibility. @param {string} path */
-async function open(path) {
-  await page.goto(base + path, { waitUntil: 'load' });
-  await accessible(page, path);
-}
-
-/** Presses a button and agrees to what the dialog shows. @param {string} button @param {RegExp} shows @param {string} [agree] */
-async function change(button, shows, agree = button) {
-  await page.locator('main').getByRole('button', { name: button, exact: true }).first().click();
-  const dialog = page.locator('#dialog');
-  await dialog.getByText(shows).first().waitFor();
-  await accessible(page, `dialog ${agree}`);
-  await dialog.getByRole('button', { name: agree, exact: true }).click();
-  await dialog.waitFor({ state: 'hidden' });
-}
-
-/** Waits for a text on the page, which is not loaded again. @param {string | RegExp} text */
-const sees = (text) => page.locator('main').getByText(text).first().waitFor();
+/** @type {ReturnType<typeof helpers>} */
+let { open, change, sees, fits } = /** @type {any} */ ({});
 
 const steps = {
   async 'a link signs in one browser'() {
@@ -70,10 +53,10 @@ const steps = {
     await change('Scale', /skep service scale talk=3/);
     await sees('talk.3');
     const service = page.url();
-    await open(`${new URL(service).pathname}/settings`);
+    await open(`${new URL(service).pathname}/settings?values=1`);
     await page.getByLabel('Environment').fill('COLOUR=blue');
     await change('Show the difference', /--env-add COLOUR=blue/, 'Update');
-    await sees('blue');
+    await page.locator('.fields').getByText('blue').waitFor();
     await change('Roll back', /skep service rollback talk/);
     await page.locator('.fields').getByText('green').waitFor();
     await change('Restart', /skep service update --force talk/);
@@ -191,11 +174,7 @@ const steps = {
     const service = '/ui/services/talk';
     paths.push('/ui/deploy', '/ui/search?q=talk', service, `${service}/logs`, `${service}/settings`,
       '/ui/services/ledger', '/ui/nodes/w1', `${task}`, `${task}/logs`);
-    for (const path of paths) {
-      await open(path);
-      const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      assert(wide <= 0, `${path} is ${wide} pixels too wide`);
-    }
+    for (const path of paths) await fits(path);
   },
 
   async 'a service and a dead node are removed'() {
@@ -209,4 +188,8 @@ const steps = {
   },
 };
 
-run((p) => { page = p; return steps; });
+run((p) => {
+  page = p;
+  ({ open, change, sees, fits } = helpers(p));
+  return steps;
+});
