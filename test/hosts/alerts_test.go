@@ -163,6 +163,9 @@ func limitsAlerts(f *fleet) {
 		f.t.Errorf("shop sees:\n%s\ncafe sees:\n%s", own, other)
 	}
 	shop.do("alert unmute shop")
+	if r := cafe.try("info"); strings.Contains(r.out+r.err, "receiver") {
+		f.t.Errorf("cafe sees a receiver:\n%s%s", r.out, r.err)
+	}
 	shown := f.do("m1", "alert receivers") + f.do("m1", "alert ls --all --format json") + f.do("m1", "access log") +
 		f.inside("m1", "cat "+filepath.Join(f.root, "m1", "daemon.log"))
 	if !strings.Contains(shown, "answers with 500") || strings.Contains(shown, "hunter2") {

@@ -21,7 +21,7 @@ func (r view) ownWarnings(ctx context.Context, all []string) []string {
 		name, _ := health.ServiceOf(*warning)
 		id := health.PullsOf(*warning)
 		if name == "" && id == "" {
-			return !health.NamesImages(*warning)
+			return !health.NamesOthers(*warning)
 		}
 		services, _ := r.allServices(ctx) // after an error the client owns none
 		return slices.ContainsFunc(services, func(s swarm.Service) bool {

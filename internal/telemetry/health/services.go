@@ -40,7 +40,7 @@ var (
 	// SwarmBackup is about a backup target. The detail is as for Backup.
 	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, aboutTarget + "%[1]s: %[2]s; see 'skep backup ls --all'"}
 	// Receiver is about a receiver of alerts. Its error is for admins only.
-	Receiver = Kind{"alert-receiver", slog.LevelWarn, "alerts do not reach receiver %[1]s: %[2]s; see 'skep alert receivers'"}
+	Receiver = Kind{"alert-receiver", slog.LevelWarn, aboutReceiver + "%[1]s: %[2]s; see 'skep alert receivers'"}
 	// Recovery is about a swarm that is being restored.
 	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
@@ -55,9 +55,13 @@ const aboutService = "service %[1]s: "
 
 const aboutTarget = "the swarm's state in the backup target "
 
-// NamesImages reports whether a warning of `info` is of a kind that may name the images of any stack.
-func NamesImages(warning string) bool {
-	return strings.HasPrefix(warning, "WARNING: "+aboutTarget) || strings.HasPrefix(warning, "WARNING: "+aboutImage)
+const aboutReceiver = "alerts do not reach receiver "
+
+// NamesOthers reports whether a warning of `info` is of a kind that may name the images or receivers of any stack.
+func NamesOthers(warning string) bool {
+	return slices.ContainsFunc([]string{aboutTarget, aboutImage, aboutReceiver}, func(about string) bool {
+		return strings.HasPrefix(warning, "WARNING: "+about)
+	})
 }
 
 // ServiceKinds returns the kinds of conditions of services.
