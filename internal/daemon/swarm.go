@@ -52,7 +52,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		NewAgent: func(nodeID string) membership.Agent {
 			a := agent.New(agent.Config{
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
-				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull}, Network: r.networks,
+				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
 				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			r.agent.Store(a)

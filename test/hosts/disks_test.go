@@ -156,7 +156,7 @@ func TestShortDisk(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "compose.yaml")
 	writeFile(t, file, `services:
   a: {build: {dockerfile_inline: "FROM busybox\nRUN touch /a"}, deploy: {replicas: 0}}
-  b: {build: {dockerfile_inline: "FROM busybox\nRUN sleep 2"}, deploy: {replicas: 0}}
+  b: {build: {dockerfile_inline: "FROM busybox\nRUN sleep 7"}, deploy: {replicas: 0}}
 `)
 	f.do("m1", "stack deploy -q --build-node w1 -c "+file+" two")
 	if _, digest, _ := strings.Cut(f.do("m1", "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} two_a"), "@"); !has(digest) {

@@ -21,6 +21,8 @@ type Host struct {
 	Images *image.Store
 	// Fetch gets an image from another node or from its registry.
 	Fetch func(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error
+	// MakeRoom calls a function that has failed for lack of space, after removing what it may. It may be nil.
+	MakeRoom func(ctx context.Context, retry func() error) error
 }
 
 var _ Runtime = Host{}
@@ -28,6 +30,12 @@ var _ Runtime = Host{}
 // Image implements Runtime.
 func (h Host) Image(ctx context.Context, ref string) (Image, error) {
 	img, err := h.Images.Resolve(ctx, ref)
+	if image.IsDiskFull(err) && h.MakeRoom != nil { // its layers had to be unpacked
+		err = h.MakeRoom(ctx, func() (err error) {
+			img, err = h.Images.Resolve(ctx, ref)
+			return err
+		})
+	}
 	return Image{Env: img.Config.Config.Env, Labels: img.Config.Config.Labels, Shared: img.Shared}, err
 }
 

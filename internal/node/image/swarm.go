@@ -9,7 +9,6 @@ import (
 
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
@@ -166,8 +165,8 @@ func (x SwarmStore) Remove(ctx context.Context, id string, lastUsed time.Time) e
 	return err
 }
 
-// RemoveLayers removes the unpacked layers of an image, as far as nothing else has them. The image stays complete, and
-// Resolve unpacks it again.
+// RemoveLayers leaves the unpacked layers of an image to the garbage collector. The image stays complete, and Resolve
+// unpacks it again.
 func (x SwarmStore) RemoveLayers(ctx context.Context, id string) error {
 	ctx = x.store.space(ctx)
 	f, err := x.store.index.findID(ctx, id)
@@ -178,14 +177,6 @@ func (x SwarmStore) RemoveLayers(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := x.setLabel(ctx, manifest.Config.Digest, "containerd.io/gc.ref.snapshot."+x.store.snapshotter, ""); err != nil {
-		return err
-	}
 	defer x.store.sizes.forget(chains(f.part))
-	all := x.store.client.LeasesService() // deleting a lease is the way to wait for the garbage collector
-	l, err := all.Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Hour))
-	if err != nil {
-		return err
-	}
-	return all.Delete(ctx, l, leases.SynchronousDelete)
+	return x.setLabel(ctx, manifest.Config.Digest, "containerd.io/gc.ref.snapshot."+x.store.snapshotter, "")
 }

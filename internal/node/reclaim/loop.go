@@ -30,6 +30,8 @@ type Inventory interface {
 	// Items returns the items that it could list, even with an error.
 	Items(ctx context.Context) ([]Item, error)
 	Remove(ctx context.Context, items []Item) error
+	// Collect frees the space of layers that nothing refers to, such as those of a failed fetch.
+	Collect(ctx context.Context) error
 	// Refresh is called at each measurement.
 	Refresh(ctx context.Context)
 }
@@ -149,6 +151,9 @@ func (r *Reclaimer) Fetch(ctx context.Context, fetch func() error) error {
 	}
 	if makeRoom(marks{full: r.marks.full}); r.removals.Load() == before { // Run may have made room during the fetch
 		return err
+	}
+	if err := r.cfg.Inventory.Collect(ctx); err != nil {
+		r.cfg.Log.Warn("cannot remove the rest of a failed fetch", "err", err)
 	}
 	return fetch()
 }

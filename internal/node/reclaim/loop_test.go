@@ -48,6 +48,8 @@ func (d *disk) Remove(_ context.Context, items []Item) error {
 	return nil
 }
 
+func (d *disk) Collect(context.Context) error { return nil }
+
 func (d *disk) Refresh(context.Context) {}
 
 func (d *disk) add(data int64, items ...Item) {

@@ -93,6 +93,9 @@ func (s *Stores) Refresh(ctx context.Context) {
 	}
 }
 
+// Collect implements Inventory.
+func (s *Stores) Collect(ctx context.Context) error { return s.Engine.Layers().Collect(ctx) }
+
 // Items implements Inventory.
 func (s *Stores) Items(ctx context.Context) ([]Item, error) {
 	ended, wanted := s.Tasks()
@@ -180,5 +183,5 @@ func (s *Stores) Remove(ctx context.Context, items []Item) error {
 		_, err := s.Builds.Prune(ctx, build.PruneOptions{All: true, KeepDuration: cacheAge})
 		errs = append(errs, err)
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, s.Collect(ctx))...) // the caller measures next
 }
