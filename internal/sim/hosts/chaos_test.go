@@ -17,8 +17,10 @@ import (
 	"github.com/containerd/errdefs"
 	api "github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/manager/store"
 )
 
 var (
@@ -152,6 +154,9 @@ func (g *chaos) checkConverged() {
 	g.settled(5*time.Minute, int(g.want))
 	time.Sleep(time.Minute) // the leader records a daemon's restart 30 s after it
 	Until(g.t, 5*time.Minute, "the change of the gossip key ends", func() bool { return g.API().Store.View().Cluster().Gossip.Idle() })
+	Until(g.t, 20*time.Minute, "the alerts end", func() bool {
+		return !slices.ContainsFunc(store.Alerts.List(g.API().Store.View()), (*cluster.Alert).Open)
+	})
 	index := func() uint64 { return g.API().Store.View().Index() }
 	before := index()
 	time.Sleep(time.Minute)
