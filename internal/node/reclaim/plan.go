@@ -60,6 +60,10 @@ type Item struct {
 	LastUsed time.Time
 }
 
+// spareLogs is the part of a disk up to which the newest kept logs stay. They would free little, and they tell what the
+// full disk has broken.
+const spareLogs = 200
+
 // plan returns the items to remove next, the least recently used first. What costs more to lose is only removed when
 // nothing cheaper is left, and down to a higher mark. Since sizes are estimates, the caller measures and plans again.
 func plan(u Usage, m marks, items []Item) []Item {
@@ -74,6 +78,9 @@ func plan(u Usage, m marks, items []Item) []Item {
 	} {
 		list := slices.DeleteFunc(slices.Clone(items), func(i Item) bool { return !slices.Contains(stage.kinds, i.Kind) })
 		slices.SortFunc(list, func(a, b Item) int { return cmp.Or(a.LastUsed.Compare(b.LastUsed), cmp.Compare(a.ID, b.ID)) })
+		for spare := u.Size / spareLogs; len(list) > 0 && list[0].Kind == KeptLog && list[len(list)-1].Size <= spare; {
+			spare, list = spare-list[len(list)-1].Size, list[:len(list)-1]
+		}
 		excess, n := u.above(stage.goal), 0
 		for ; n < len(list) && excess > 0; n++ {
 			if excess -= list[n].Size; list[n].Kind == Container { // it may have been the last user of an image

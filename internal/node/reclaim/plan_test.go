@@ -32,6 +32,7 @@ func TestWhatCostsLeastGoesFirst(t *testing.T) {
 		{"one container at a time", used(95), 80, all[4:], "x"},
 		{"logs stay until the disk is full", used(89), 80, all[6:], ""},
 		{"the oldest logs", used(91), 80, all[6:], "m"},
+		{"the newest logs stay if they are small", used(100), 80, append(all[6:], item(KeptLog, "o", 3, 4), item(KeptLog, "p", 3, 5)), "mno"},
 		{"only logs without a threshold", used(100), 0, all, "mn"},
 	} {
 		got := ""
