@@ -10,6 +10,7 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -92,6 +93,12 @@ func alertAddCommand(docker command.Cli) *cobra.Command {
 		}
 		if r.Secret != "" {
 			fmt.Fprintf(docker.Out(), "Messages are signed with this secret, which is not shown again: %s\n", r.Secret)
+		}
+		for _, stack := range spec.Stacks {
+			only := client.ServiceListOptions{Filters: client.Filters{}.Add("label", cluster.LabelStack+"="+stack)}
+			if found, err := docker.Client().ServiceList(cmd.Context(), only); err == nil && len(found.Items) == 0 {
+				fmt.Fprintf(docker.Err(), "There is no stack %s yet.\n", printable(stack))
+			}
 		}
 		if noTest {
 			fmt.Fprintln(docker.Out(), r.Name)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 	"time"
@@ -67,7 +68,10 @@ func nameOf(r *http.Request, v any) string {
 	case *cluster.ReceiverSpec:
 		return v.Name
 	case *cluster.MuteRequest:
-		return strings.TrimSpace(v.Target + " for " + v.For.String())
+		if v.For == 0 {
+			return cmp.Or(v.Target, "the whole swarm") + " no longer"
+		}
+		return cmp.Or(v.Target, "the whole swarm") + " for " + v.For.String()
 	case *cluster.Grant:
 		return v.Name + " " + v.Flags()
 	case *sockets.Socket:

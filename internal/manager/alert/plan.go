@@ -18,6 +18,8 @@ const (
 	// Each alert that has ended within flapWindow doubles how long the same problem must be gone, up to maxDoublings times.
 	flapWindow   = 6 * time.Hour
 	maxDoublings = 5
+	// boardLag is how far the conditions may be behind the state.
+	boardLag = 5 * time.Second
 )
 
 // sighting says when a leader has seen a problem. A problem that returns soon is the same one.
@@ -125,7 +127,11 @@ func (x *pass) calm(key string) time.Duration {
 func (x *pass) begin(problems []problem) {
 	for _, p := range problems { // those of nodes come first
 		key := p.Key()
-		if x.open[key] != nil {
+		if a := x.open[key]; a != nil {
+			if p.updateBegan.After(a.Since.Add(boardLag)) && x.now.Sub(p.updateBegan) >= max(p.delay, boardLag) { // the next pass opens another in its place
+				a.Ended, a.Deliveries = x.now, map[string]cluster.Delivery{}
+				x.seen[key] = sighting{x.now, x.now}
+			}
 			continue
 		}
 		due, cause := x.now.Sub(x.seen[key].first) >= p.delay, ""
@@ -150,7 +156,7 @@ func (x *pass) lostWith(p *problem) (key string) {
 	for _, n := range x.v.Nodes() {
 		candidate := (&cluster.Problem{Kind: kindNode, NodeID: n.ID}).Key()
 		s, lost := x.seen[candidate]
-		if !lost || x.seen[p.Key()].first.Before(s.first.Add(-detection)) {
+		if !lost || x.seen[p.Key()].first.Before(s.first.Add(-detection)) || !x.ranOn(n.ID, p, s.first.Add(-detection)) {
 			continue
 		}
 		switch a := x.open[candidate]; {
@@ -161,6 +167,15 @@ func (x *pass) lostWith(p *problem) (key string) {
 		}
 	}
 	return key
+}
+
+// ranOn reports whether the service of a problem, or another of its stack, had a task on a node after a time.
+func (x *pass) ranOn(node string, p *problem, after time.Time) bool {
+	return slices.ContainsFunc(x.v.TasksOn(node), func(t *cluster.Task) bool {
+		s := x.v.Service(t.ServiceID)
+		related := s != nil && (s.ID == p.ServiceID || p.Stack != "" && s.Spec.Labels[cluster.LabelStack] == p.Stack)
+		return related && (!t.Status.State.Terminal() || t.Status.At.After(after))
+	})
 }
 
 // update decides who is told of an open alert.
@@ -174,7 +189,7 @@ func (x *pass) update(a *cluster.Alert) {
 	})
 	for _, r := range store.Receivers.List(x.v) {
 		covered := a.Cause != "" && len(r.Stacks) == 0
-		if a.Deliveries[r.ID] == "" && x.present[a.Key()] && gets(r, &a.Problem) && !covered && !muted {
+		if a.Deliveries[r.ID] == "" && a.Open() && x.present[a.Key()] && gets(r, &a.Problem) && !covered && !muted {
 			a.Deliveries[r.ID] = cluster.DeliveryDue
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -54,20 +56,22 @@ func delayOf(v store.View) time.Duration {
 	return defaultDelay
 }
 
-func (u urgency) delay(swarm time.Duration) time.Duration {
+func (u urgency) delay(usual time.Duration) time.Duration {
 	switch u {
 	case happened:
-		return swarm / 8
+		return usual / 8
 	case tolerant:
-		return 5 * swarm
+		return 5 * usual
 	}
-	return swarm
+	return usual
 }
 
 // problem is a problem that is present.
 type problem struct {
 	cluster.Problem
 	delay time.Duration
+	// updateBegan is set for a failed update. It tells a second failure from the first, which may still be reported.
+	updateBegan time.Time
 }
 
 // rule turns a condition into a problem. In the texts, NAME stands for its subject.
@@ -90,7 +94,7 @@ var rules = map[health.Kind]rule{
 	health.Scale:  {"scale", tolerant, "Service NAME cannot scale", "See 'skep service ps NAME'. It may need another node."},
 	health.Routes: {"routes", normal, "The gateway cannot serve service NAME", "See 'skep gateway status'."},
 	health.Certificate: {"certificate", tolerant, "Service NAME gets no certificate",
-		"Check the DNS records and ports 80 and 443, and then run 'skep gateway retry'."},
+		"See 'skep gateway status'. Correct the cause, often a DNS record or a closed port, and run 'skep gateway retry'."},
 	health.CertificateExpires: {"certificate-expires", normal, "A certificate of the gateway expires",
 		"Add a secret with a new certificate, or remove the old one."},
 	health.Data: {"data", normal, "Service NAME is not where its data is", "See 'skep volume ls --nodes'."},
@@ -121,13 +125,16 @@ func findProblems(v store.View, conditions []health.Condition) (all []problem) {
 		if !reported {
 			continue
 		}
-		p := cluster.Problem{Name: c.About, Reason: clip(c.Detail, maxReason), Since: c.Since}
+		p := problem{Problem: cluster.Problem{Name: c.About, Reason: clip(c.Detail, maxReason), Since: c.Since}}
 		if slices.Contains(health.ServiceKinds(), c.Kind) {
 			s := store.Services.Named(v, c.About)
 			if s == nil {
 				continue
 			}
 			p.ServiceID, p.Stack = s.ID, s.Spec.Labels[cluster.LabelStack]
+			if u := s.Update; (c.Kind == health.Update || c.Kind == health.Hook) && u != nil && u.StartedAt != nil && u.State != swarm.UpdateStateUpdating {
+				p.updateBegan = *u.StartedAt
+			}
 			if c.Kind == health.Replicas && cluster.Job(s.Spec) { // one without a schedule
 				r = rule{kindJob, normal, rules[health.Schedule].title, r.advice}
 			}
@@ -136,7 +143,8 @@ func findProblems(v store.View, conditions []health.Condition) (all []problem) {
 		if c.Kind == health.Replicas && strings.Contains(c.Detail, cluster.WaitsFor+"volume ") { // a move or a backup
 			r.urgency = tolerant
 		}
-		all = append(all, problem{p, r.urgency.delay(delay)})
+		p.delay = r.urgency.delay(delay)
+		all = append(all, p)
 	}
 	return all
 }

@@ -146,3 +146,30 @@ func TestAManagerWithoutALeaderSaysSoAcrossARestart(t *testing.T) {
 		}
 	})
 }
+
+func TestAFailureElsewhereIsNotTakenForTheLossOfANode(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		w.setNode("b", swarm.NodeStateDown, "heartbeat failure")
+		w.crashLoop("web", 10*time.Minute)
+		if m := w.expect("all", "firing node b", "firing replicas web")[0]; m.Affected != nil {
+			t.Errorf("the node's message names %q", m.Affected)
+		}
+	})
+}
+
+func TestEachRollbackIsSent(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		for range 2 {
+			for _, state := range []swarm.UpdateState{swarm.UpdateStateUpdating, swarm.UpdateStateRollbackCompleted} {
+				s := *w.View().Service("web")
+				s.Update = &swarm.UpdateStatus{State: state, StartedAt: new(time.Now())}
+				w.Write(store.Services.Update(&s))
+				time.Sleep(20 * time.Second)
+			}
+			time.Sleep(10 * time.Minute)
+			w.expect("all", "firing update web")
+		}
+		time.Sleep(2 * day)
+		w.expect("all", "resolved update web")
+	})
+}
