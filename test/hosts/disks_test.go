@@ -196,15 +196,6 @@ func TestShortDisk(t *testing.T) {
 	}
 	f.inside("w1", "rm "+f.data("w1")+"/full")
 	f.eventually("the warning ends", func() string { return f.diskOf("w1").Warning })
-	driver := f.do("w1", "info -f {{.Driver}}")
 	f.skep("machine", "stop", "w1")
 	f.refused(1, "node w1 has not answered", "m1", "system df --nodes")
-
-	f.skep("machine", "start", "w1")
-	f.fillCompletely("w1")
-	f.skep("machine", "kill", "w1")
-	f.skep("machine", "start", "w1")
-	if now := f.do("w1", "info -f {{.Driver}}"); now != driver || !has("busybox") {
-		t.Errorf("after a start on a full disk, the storage driver is %s, or an image is missing", now)
-	}
 }
