@@ -94,7 +94,7 @@ func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, o
 	}
 	next := wanted[len(wanted)-1]
 	switch {
-	case allOfLast(ended, 2, crashed), allOfLast(ended, 3, func(t *cluster.Task) bool { return failed(t) && lifetime(t) <= mediumLife }):
+	case allOfLast(ended, 2, crashed), allOfLast(ended, 3, crashedLate):
 		if next.Status.State == cluster.StateRunning {
 			if over = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !over.After(now) {
 				return "", time.Time{}
@@ -115,6 +115,11 @@ func allOfLast(tasks []*cluster.Task, n int, match func(*cluster.Task) bool) boo
 // crashed reports whether a task has ended too early.
 func crashed(t *cluster.Task) bool {
 	return failed(t) && lifetime(t) <= shortLife || t.Status.State == cluster.StateComplete && t.Status.At.Sub(t.CreatedAt) <= instantExit
+}
+
+// crashedLate reports whether a task has failed by itself within mediumLife.
+func crashedLate(t *cluster.Task) bool {
+	return failed(t) && !t.LostWithHost() && lifetime(t) <= mediumLife
 }
 
 // lifetime returns the time from when a task was allowed to start until its end.
