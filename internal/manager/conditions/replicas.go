@@ -114,7 +114,7 @@ func allOfLast(tasks []*cluster.Task, n int, match func(*cluster.Task) bool) boo
 
 // crashed reports whether a task has ended too early.
 func crashed(t *cluster.Task) bool {
-	return failed(t) && lifetime(t) <= shortLife || t.Status.State == cluster.StateComplete && t.Status.At.Sub(t.CreatedAt) <= instantExit
+	return crashedLate(t) && lifetime(t) <= shortLife || t.Status.State == cluster.StateComplete && t.Status.At.Sub(t.CreatedAt) <= instantExit
 }
 
 // crashedLate reports whether a task has failed by itself within mediumLife.
