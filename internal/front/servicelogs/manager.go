@@ -148,7 +148,7 @@ type result struct {
 // all reads the log of every task and, with Follow, of tasks that start later.
 func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error {
 	results := make(chan result)
-	running := 0
+	running, listed := 0, false
 	missing := map[string]bool{}
 	again := time.NewTimer(0)
 	defer again.Stop()
@@ -165,8 +165,9 @@ func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error
 				}
 				r.begun[t.ID] = true
 				running++
-				go func() { results <- result{t.NodeID, r.task(ctx, t)} }()
+				go func(isNew bool) { results <- result{t.NodeID, r.task(ctx, t, isNew)} }(listed)
 			}
+			listed = listed || err == nil
 			if r.opts.Follow {
 				again.Reset(pollInterval)
 			}
@@ -215,10 +216,12 @@ func incomplete(missing map[string]bool) error {
 }
 
 // task reads one task's log to its end. With Follow, it reconnects to the node if necessary, and returns when
-// the task ends.
-func (r *reading) task(ctx context.Context, t swarm.Task) error {
+// the task ends. Tail does not apply to a task that has started since the reading began.
+func (r *reading) task(ctx context.Context, t swarm.Task, isNew bool) error {
 	req := r.request(t)
-	req.Follow = r.opts.Follow
+	if req.Follow = r.opts.Follow; isNew {
+		req.Tail, req.GrepTail = -1, 0
+	}
 	if last := r.until[t.ID]; !last.IsZero() {
 		req.Since, req.Tail, req.GrepTail = last.Add(time.Nanosecond), -1, 0
 	}

@@ -157,7 +157,7 @@ func (f *fakeEngine) Logs(ctx context.Context, ref string, opts engine.LogsOptio
 	head(false)
 	for i, l := range f.lines[ref] {
 		at := time.Unix(int64(i), 0)
-		if at.Before(opts.Since) {
+		if at.Before(opts.Since) || opts.Tail == 0 {
 			continue
 		}
 		if err := yield(engine.LogEntry{Time: at, Stream: "stdout", Line: []byte(l), Attrs: f.attrs}); err != nil {
@@ -298,6 +298,28 @@ func TestFollowTakesUpNewTasksAndNodesThatComeBack(t *testing.T) {
 		defer cancel()
 		got, err := collect(ctx, f, "web", "", engine.LogsOptions{Stdout: true, Follow: true, Tail: -1})
 		if diff := cmp.Diff([]string{"t1@n1 a", "t1@n1 b", "t2@n1 new"}, got); diff != "" || err != nil {
+			t.Error(diff, err)
+		}
+	})
+}
+
+func TestFollowShowsNewTasksWholeWhateverTheTail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		f := &fakeSwarm{
+			tasks: func() []swarm.Task {
+				all := []swarm.Task{task("t1", "n1", swarm.TaskStateRunning), task("t2", "n1", swarm.TaskStatePreparing)}
+				if time.Since(start) > 10*time.Second {
+					all[1].Status.State = swarm.TaskStateFailed
+				}
+				return all
+			},
+			nodes: map[string]*fakeEngine{"n1": {lines: map[string][]string{"t1": {"old"}, "t2": {"panic"}}}},
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		got, err := collect(ctx, f, "web", "", engine.LogsOptions{Stdout: true, Follow: true, Tail: 0})
+		if diff := cmp.Diff([]string{"t2@n1 panic"}, got); diff != "" || err != nil {
 			t.Error(diff, err)
 		}
 	})
