@@ -23,7 +23,7 @@ const (
 	busyRate    = 8 << 20  // bytes allocated per second
 	calmAfter   = 5        // seconds below that rate
 	quietRate   = 1 << 20  // below this rate, memory may be returned to the OS
-	minRelease  = 4 << 20  // bytes allocated between releases; the live heap, if that is larger
+	minRelease  = 2 << 20  // bytes allocated between releases; a third of the live heap, if that is larger
 )
 
 // heap chooses the garbage collector's percentage from one sample per second.
@@ -54,7 +54,7 @@ func (h *heap) next(allocated, live uint64) (percent int, release bool) {
 	case h.calm >= calmAfter:
 		h.percent = idlePercent
 	}
-	if h.quiet < calmAfter || h.released > 0 && allocated-h.released < max(minRelease, live) {
+	if h.quiet < calmAfter || h.released > 0 && allocated-h.released < max(minRelease, live/3) {
 		return h.percent, false
 	}
 	h.released = allocated

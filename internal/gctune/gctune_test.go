@@ -35,19 +35,18 @@ func TestTheHeapGrowsWhileMuchIsAllocated(t *testing.T) {
 		{0, 8 * mb, 100, true},
 		{0, 8 * mb, 100, false},
 		{3 * mb / 2, 2 * mb, 100, false},
-		{3 * mb / 2, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
-		{0, 2 * mb, 100, false}, // 3 MB are below minRelease
-		{mb / 2, 2 * mb, 100, false},
+		{0, 2 * mb, 100, false}, // 1.5 MB are below minRelease
+		{mb / 4, 2 * mb, 100, false},
 		{mb/2 + mb - 1, 2 * mb, 100, false},
 		{mb / 2, 2 * mb, 100, false},
 		{mb / 2, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
 		{0, 2 * mb, 100, false},
-		{0, 32 * mb, 100, false}, // 6 MB are less than the live heap
+		{0, 32 * mb, 100, false}, // 4 MB are less than a third of the live heap
 		{0, 2 * mb, 100, true},
 	} {
 		total += c.rate
