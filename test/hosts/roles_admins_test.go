@@ -404,10 +404,10 @@ func forgedRevisions(f *fleet, _, _ tenant) {
 	}
 
 	page := f.page(filepath.Join(f.root, "m1", "skep.sock"))
-	if text := page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {
+	if text := page.submit("stacks/cafe/file?revision=1&resolved=1", "stacks/cafe/deploy", "file", forged); !strings.Contains(text, "no more rights") {
 		f.t.Errorf("the dashboard deploys the stored file with an admin's rights: %.2000s", text)
 	}
-	page.submit("stacks/cafe/file?revision=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
+	page.submit("stacks/cafe/file?revision=1&resolved=1", "stacks/cafe/deploy", "file", forged, "own", "yes")
 	f.says("/run/hostonly", "m1", "service inspect cafe_app")
 
 	// A plan that is too large to check in advance removes no more than its author could.
