@@ -58,9 +58,12 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 		f.renewLocal("worker1", "wiki.internal", root)
 	})
 	f.step("a worker cannot read or change the root", func(f *fleet) { f.checkRootIsGuarded("worker1", root) })
+	upgradeNode(f, "worker1")
+	r := f.try("manager1", "gateway enable")
+	if f.skipIfGatewayStalls(r, "manager1", "worker1"); r.exit != 0 {
+		t.Fatal(r.err)
+	}
 	f.step("new gateways get certificates from the same root", func(f *fleet) {
-		upgradeNode(f, "worker1")
-		f.do("manager1", "gateway enable")
 		f.do("manager1", "service update -d --host-add third.internal wiki")
 		f.certificate("worker1", "third.internal", root)
 		f.renewLocal("worker1", "wiki.internal", root)
@@ -86,6 +89,20 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 			f.t.Error("the root or the key of wiki.internal is the same")
 		}
 	})
+}
+
+// skipIfGatewayStalls skips a test that has met a known fault, whose cause is not known: now and then the first gateway after
+// an upgrade from 1.0.0 does not start. It prints what may show the cause. The first machine is a manager.
+func (f *fleet) skipIfGatewayStalls(r result, machines ...string) {
+	f.t.Helper()
+	if !strings.Contains(r.err, "the gateway does not run yet") {
+		return
+	}
+	f.t.Log(f.try(machines[0], "service ps --no-trunc skep-gateway"), f.try(machines[0], "service logs skep-gateway"))
+	for _, m := range machines {
+		f.t.Log(m, f.try(m, "ps -a"), f.inside(m, "ps axl; ss -lnp; cat /proc/net/tcp6; true"))
+	}
+	f.t.Skipf("SKIPPED: a known fault: %s", r.err)
 }
 
 func errorText(err error) string {

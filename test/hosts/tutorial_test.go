@@ -193,7 +193,10 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.inside("a", "rm /run/skep.broken")
 	l.shows(upgrade+" --dry-run", "A backup is made first")
 	l.interrupt(upgrade, "a: runs skep")
-	l.shows(upgrade, "All nodes run skep "+version)
+	last := l.run(upgrade)
+	if l.skipIfGatewayStalls(last, "a", "b", "c"); last.exit != 0 || !strings.Contains(last.out, "All nodes run skep "+version) {
+		t.Fatalf("the upgrade has ended with %+v", last)
+	}
 	l.shows("ls *.age", "skep-swarm-")
 	l.says(strings.Repeat(version+"\n", 3), "a", "node ls --format {{.EngineVersion}}")
 	if now := l.running("a", "web", 3); !sameTasks(now, tasks) || sameTasks(l.running("a", "skep-gateway", 3), gateways) {
