@@ -62,8 +62,10 @@ func addFlags(fs *pflag.FlagSet, c *Config) {
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", "", "Parent cgroup of all containers")
 	fs.StringVar(&c.LogDriver, "log-driver", c.LogDriver, "Default log driver of containers")
 	fs.StringToStringVar(&c.LogOpts, "log-opt", nil, "Default log driver options of containers")
-	fs.Var(textOf(&c.KeptLogs, units.RAMInBytes), "kept-logs-size", "Space for the logs of tasks whose containers are removed; 0 keeps none (default: 5% of the disk, at most 1g)")
-	fs.IntVar(&c.ReclaimThreshold, "reclaim-threshold", c.ReclaimThreshold, "Percentage of the disk above which build cache and the swarm's unneeded images are removed; 0 for never")
+	fs.Var(textOf(&c.KeptLogs, units.RAMInBytes), "kept-logs-size",
+		"Space for the logs of tasks whose containers are removed; 0 keeps none (default: 5% of the disk, at most 1g)")
+	fs.IntVar(&c.ReclaimThreshold, "reclaim-threshold", c.ReclaimThreshold,
+		"Percentage of the disk above which build cache and the swarm's unneeded images are removed; 0 for never")
 	fs.Var(&ulimitValue{&c.Ulimits}, "default-ulimit", "Default ulimits of containers (NAME=SOFT[:HARD])")
 	fs.BoolVar(&c.Init, "init", false, "Run an init in containers by default, to forward signals and reap processes")
 	fs.Var(textOf(&c.ShmSize, units.RAMInBytes), "default-shm-size", "Default size of /dev/shm in containers (default 64m)")

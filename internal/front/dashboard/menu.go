@@ -39,7 +39,8 @@ var lists = map[string]struct {
 	"secrets":  {table{Title: "Secrets", About: "What they hold is never shown.", Columns: []string{"Services"}, Empty: "No secrets."}, readSecrets},
 	"configs":  {table{Title: "Configs", About: "What they hold is not shown.", Columns: []string{"Services"}, Empty: "No configs."}, readConfigs},
 	"containers": {table{
-		Title: "Containers", About: "(those of this manager, and of tasks on other nodes)", Columns: []string{"Node", "State", "Image"}, Empty: "No containers.",
+		Title: "Containers", About: "(those of this manager, and of tasks on other nodes)",
+		Columns: []string{"Node", "State", "Image"}, Empty: "No containers.",
 	}, readContainers},
 	"images": {table{
 		Title: "Images", About: "(those of this manager, and of tasks on other nodes)", Columns: []string{"Nodes", "ID", "Size"}, Empty: "No images.",

@@ -333,7 +333,8 @@ func TestYieldErrorStopsAllReads(t *testing.T) {
 		}
 		enough := errors.New("enough")
 		r := &Reader{Control: f, Nodes: f}
-		err := r.Logs(t.Context(), "web", "", Options{LogsOptions: engine.LogsOptions{Stdout: true, Follow: true, Tail: -1}}, func(bool) {}, func(Entry) error { return enough })
+		opts := Options{LogsOptions: engine.LogsOptions{Stdout: true, Follow: true, Tail: -1}}
+		err := r.Logs(t.Context(), "web", "", opts, func(bool) {}, func(Entry) error { return enough })
 		if !errors.Is(err, enough) {
 			t.Errorf("got %v", err)
 		}

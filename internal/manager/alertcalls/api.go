@@ -58,7 +58,8 @@ func (a *API) alerts(context.Context, none) (cluster.AlertList, error) {
 	conditions := a.health.List()
 	list := alert.List(time.Now(), a.calls.Store.View(), conditions)
 	if i := slices.IndexFunc(conditions, func(c health.Condition) bool { return c.Kind == health.NoLeader }); i >= 0 {
-		list.Alerts = slices.Insert(list.Alerts, 0, cluster.AlertStatus{Problem: alert.NoLeader(a.sender.Manager, conditions[i].Since), State: cluster.AlertFiring})
+		problem := alert.NoLeader(a.sender.Manager, conditions[i].Since)
+		list.Alerts = slices.Insert(list.Alerts, 0, cluster.AlertStatus{Problem: problem, State: cluster.AlertFiring})
 	}
 	return list, nil
 }

@@ -20,7 +20,8 @@ func TestOnlyReceiversWithLogsGetThem(t *testing.T) {
 	simulate(t, 1, func(w *world) {
 		w.addReceiver("shop", "shop")
 		w.crashLoop("shop_db", 4*time.Minute)
-		if m := w.expect("all", "firing replicas shop_db")[0]; len(m.Log) != 1 || !strings.HasPrefix(m.Log[0], "panic in t") || !strings.Contains(m.Reason, "exit 3") {
+		m := w.expect("all", "firing replicas shop_db")[0]
+		if len(m.Log) != 1 || !strings.HasPrefix(m.Log[0], "panic in t") || !strings.Contains(m.Reason, "exit 3") {
 			t.Errorf("with logs: %+v", m)
 		}
 		if m := w.expect("shop", "firing replicas shop_db")[0]; m.Log != nil {

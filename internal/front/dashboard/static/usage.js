@@ -66,9 +66,18 @@ export default async function (element) {
 		const plot = new uPlot(
 			{
 				width: figure.clientWidth, height: 110, legend: { show: false }, cursor: { y: false, drag: { setScale: false }, points: { size: 6 } },
-				scales: { y: { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ max) => [0, Math.max(max * 1.15, text === bytes ? 4 : 0.01)] } },
-				axes: [{ ...axis, size: 22, space: 70, grid: { show: false }, values: (/** @type {any} */ _, /** @type {number[]} */ all) => clock(all) }, { ...axis, size: 64, space: 32, incrs: text === bytes ? powersOfTwo : undefined, values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(text) }],
-				series: [{}, { stroke: () => colour("--accent"), width: 1.5, spanGaps: true, points: { show: false }, fill: () => `${colour("--accent").trim()}18` }, { stroke: () => colour("--dim"), width: 1.5, spanGaps: true, points: { show: false } }].slice(0, title.startsWith("Received") ? 3 : 2),
+				scales: { y: { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ max) =>
+					[0, Math.max(max * 1.15, text === bytes ? 4 : 0.01)] } },
+				axes: [
+					{ ...axis, size: 22, space: 70, grid: { show: false }, values: (/** @type {any} */ _, /** @type {number[]} */ all) => clock(all) },
+					{ ...axis, size: 64, space: 32, incrs: text === bytes ? powersOfTwo : undefined,
+						values: (/** @type {any} */ _, /** @type {number[]} */ all) => all.map(text) },
+				],
+				series: [
+					{},
+					{ stroke: () => colour("--accent"), width: 1.5, spanGaps: true, points: { show: false }, fill: () => `${colour("--accent").trim()}18` },
+					{ stroke: () => colour("--dim"), width: 1.5, spanGaps: true, points: { show: false } },
+				].slice(0, title.startsWith("Received") ? 3 : 2),
 				hooks: { setCursor: [(/** @type {any} */ u) => show(u, u.cursor.idx)] },
 			},
 			[[], []],

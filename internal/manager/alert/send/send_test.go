@@ -32,7 +32,8 @@ func TestUsersTextStaysTextInMail(t *testing.T) {
 	}
 	subject, err := new(mime.WordDecoder).DecodeHeader(parsed.Header.Get("Subject"))
 	body, _ := io.ReadAll(quotedprintable.NewReader(parsed.Body))
-	if err != nil || parsed.Header.Get("Bcc") != "" || !strings.Contains(subject, "?utf-8?q?x?=  Bcc: x@") || !strings.Contains(string(body), "Reason: é <!channel>") {
+	if err != nil || parsed.Header.Get("Bcc") != "" || !strings.Contains(subject, "?utf-8?q?x?=  Bcc: x@") ||
+		!strings.Contains(string(body), "Reason: é <!channel>") {
 		t.Errorf("%v: %q\n%q\n%s", err, subject, parsed.Header, body)
 	}
 }
