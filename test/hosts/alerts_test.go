@@ -187,12 +187,19 @@ func TestAlertsByMailAndNtfy(t *testing.T) {
 		"--smtp-tls-cert %[2]s/cert.pem --smtp-tls-key %[2]s/key.pem --smtp-auth-file %[2]s/users", mailpit, dir, ip))
 	env := "env NTFY_PASSWORD=word NTFY_AUTH_DEFAULT_ACCESS=read-only NTFY_AUTH_FILE=" + dir + "/ntfy.db " + ntfy
 	f.background("m1", env+" serve --listen-http "+ip+":8080")
-	f.eventually("ntfy has a user", func() string {
-		if out := f.inside("m1", env+" user add --role admin skep 2>&1; true"); !strings.Contains(out, "added") {
-			return out
-		}
-		return ""
-	})
+	serves := func(url string, words ...string) {
+		t.Helper()
+		f.eventually(url, func() string {
+			out := f.inside("m1", "curl -sS --noproxy '*' '"+url+"' 2>&1; true")
+			if slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(out, w) }) {
+				return fmt.Sprintf("want %q in %s", words, out)
+			}
+			return ""
+		})
+	}
+	// The server exits if another process sets its database up at the same time.
+	serves("http://"+ip+":8080/v1/health", `"healthy":true`)
+	f.inside("m1", env+" user add --role admin skep")
 
 	const addMail = "alert add --logs --from skep@example.com --to ops@example.com "
 	trusting := addMail + "--ca-cert " + dir + "/cert.pem "
@@ -205,16 +212,6 @@ func TestAlertsByMailAndNtfy(t *testing.T) {
 
 	f.do("m1", "swarm update --alert-after 2s")
 	f.do("m1", "service create --name shop_web"+crashing, crash)
-	serves := func(url string, words ...string) {
-		t.Helper()
-		f.eventually(url, func() string {
-			out := f.inside("m1", "curl -sS --noproxy '*' '"+url+"'")
-			if slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(out, w) }) {
-				return fmt.Sprintf("want %q in %s", words, out)
-			}
-			return ""
-		})
-	}
 	mail, topic := "http://"+ip+":8025/api/v1/message/latest", "http://"+ip+":8080/swarm/json?poll=1"
 	serves(mail, `"Subject":"[skep] Problem: Service shop_web lacks replicas"`, "exit (3)", `panic: \u003c!channel\u003e é`)
 	serves(topic, `"title":"Problem: Service shop_web lacks replicas"`, `panic: \u003c!channel\u003e é`)
