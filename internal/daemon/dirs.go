@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/node/reclaim"
 )
 
 // makeDirs creates the daemon's directories and corrects the modes of existing ones. Only root can
@@ -22,6 +23,7 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 		return nil, err
 	}
 	syscall.Umask(0o022) // do not depend on the parent process
+	reclaim.ReleaseReserve(c.DataRoot)
 	users, err := hostinfo.ParseUsers(c.UsernsRemap)
 	if err != nil {
 		return nil, err

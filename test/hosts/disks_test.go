@@ -194,6 +194,10 @@ func TestShortDisk(t *testing.T) {
 	if !has(tagged) || !has("busybox") {
 		t.Error("an image that a user has tagged or loaded is gone")
 	}
+	f.inside("w1", "cat /dev/zero >>"+f.data("w1")+"/full 2>&1; true")
+	f.skep("machine", "kill", "w1")
+	f.skep("machine", "start", "w1")
+	f.prints("w1", "info", "Swarm: active", "Storage Driver: overlayfs")
 	f.inside("w1", "rm "+f.data("w1")+"/full")
 	f.eventually("the warning ends", func() string { return f.diskOf("w1").Warning })
 	f.skep("machine", "stop", "w1")

@@ -3,6 +3,7 @@ package reclaim
 import (
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/docker/go-units"
@@ -68,6 +69,7 @@ func (f *forecast) observe(now time.Time, u Usage) cluster.DiskState {
 	lasts := f.state.Full && (now.Sub(f.fullSince) >= warnAfter || f.state.Warning != "")
 	bytes, inodes := percentUsed(u.Size, u.Free), percentUsed(u.Inodes, u.FreeInodes)
 	free := units.CustomSize("%.1f %s", float64(u.Free), 1000, []string{"bytes", "kB", "MB", "GB", "TB"})
+	free = strings.Replace(free, ".0 bytes", " bytes", 1)
 	switch {
 	case lasts && inodes > bytes && inodes >= f.mark-hysteresis:
 		f.warn("inodes", inodes, fmt.Sprintf("%.0f %% of the inodes of %s are used, and %d are free", inodes, f.dir, u.FreeInodes))

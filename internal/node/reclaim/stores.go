@@ -31,6 +31,7 @@ const (
 
 // Stores is the Inventory of a real node.
 type Stores struct {
+	Dir     string // the data root
 	Images  *image.Store
 	Builds  *build.Builder
 	Engine  *engine.Engine
@@ -83,8 +84,9 @@ func (s *Stores) heldImages() []string {
 	return slices.Sorted(maps.Keys(s.held))
 }
 
-// Refresh releases the held images that a service needs by now.
+// Refresh renews the reserve, and releases the held images that a service needs by now.
 func (s *Stores) Refresh(ctx context.Context) {
+	createReserve(s.Dir)
 	needed, _ := s.needed(ctx, s.heldImages()) // after an error they stay held
 	s.mu.Lock()
 	defer s.mu.Unlock()
