@@ -91,6 +91,9 @@ func TestStack(t *testing.T) {
 	says(f.do("m1", "stack rollback shop"), "Stack shop serves")
 	page("first")
 	says(f.do("m1", "stack logs -n 5 shop cache"), "Ready to accept connections")
+	if got := f.do("m1", "stack logs --grep Ready.to shop cache"); strings.Count(got, "|") != strings.Count(got, "Ready to") || got == "" {
+		t.Errorf("stack logs --grep has printed:\n%s", got)
+	}
 
 	f.takesOverFromDocker(file("taken.yml", `
 services:

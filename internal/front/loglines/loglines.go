@@ -1,4 +1,4 @@
-// Package loglines splits the log streams of the Engine API into lines. The stack commands and the
+// Package loglines searches the log streams of the Engine API and splits them into lines. The stack commands and the
 // dashboard read logs with it.
 package loglines
 

@@ -24,17 +24,19 @@ import (
 
 func logsCommand(docker command.Cli) *cobra.Command {
 	var o client.ServiceLogsOptions
+	var grep string
 	cmd := &cobra.Command{
 		Use: "logs [OPTIONS] STACK [SERVICE...]", Short: "Fetch the logs of a stack's services", Args: dockercli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkName(args[0]); err != nil {
 				return err
 			}
-			return showLogs(cmd.Context(), docker, args[0], args[1:], o)
+			return showLogs(cmd.Context(), docker, args[0], args[1:], grep, o)
 		},
 	}
 	cmd.Flags().BoolVarP(&o.Follow, "follow", "f", false, "Follow log output")
 	cmd.Flags().StringVar(&o.Since, "since", "", `Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
+	cmd.Flags().StringVar(&grep, "grep", "", loglines.GrepUsage)
 	cmd.Flags().BoolVarP(&o.Timestamps, "timestamps", "t", false, "Show timestamps")
 	cmd.Flags().StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the logs")
 	return cmd
@@ -42,8 +44,12 @@ func logsCommand(docker command.Cli) *cobra.Command {
 
 // showLogs prints the logs of the services in chronological order. With --follow, it then prints new lines
 // as they arrive.
-func showLogs(ctx context.Context, docker command.Cli, stack string, only []string, o client.ServiceLogsOptions) error {
-	services, err := pick(ctx, docker.Client(), stack, only)
+func showLogs(ctx context.Context, docker command.Cli, stack string, only []string, grep string, o client.ServiceLogsOptions) error {
+	api := docker.Client()
+	if grep != "" {
+		api = loglines.Searcher{APIClient: api, Pattern: grep}
+	}
+	services, err := pick(ctx, api, stack, only)
 	if err != nil {
 		return err
 	}
@@ -60,7 +66,8 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 	for i, s := range services {
 		c := s.Spec.TaskTemplate.ContainerSpec
 		logs[i] = &log{
-			docker: docker, service: s, name: strings.TrimPrefix(s.Spec.Name, stack+"_"), raw: c != nil && c.TTY, slots: map[string]string{}, until: map[string]time.Time{},
+			docker: docker, api: api, service: s, name: strings.TrimPrefix(s.Spec.Name, stack+"_"), raw: c != nil && c.TTY,
+			slots: map[string]string{}, until: map[string]time.Time{},
 			head: func(who string) string {
 				return paint.in(colours[i%len(colours)], fmt.Sprintf("%-*s |", width, who)) + " "
 			},
@@ -134,6 +141,7 @@ func history(ctx context.Context, logs []*log, o client.ServiceLogsOptions, last
 // log reads the log of one service and attributes each line to its task.
 type log struct {
 	docker  command.Cli
+	api     client.APIClient
 	service swarm.Service
 	name    string
 	head    func(who string) string
@@ -173,7 +181,7 @@ type logLine struct {
 // read calls yield for each line of the service.
 func (l *log) read(ctx context.Context, o client.ServiceLogsOptions, yield func(logLine) error) error {
 	o.ShowStdout, o.ShowStderr, o.Details, o.Timestamps = true, true, !l.raw, true
-	r, err := l.docker.Client().ServiceLogs(ctx, l.service.ID, o)
+	r, err := l.api.ServiceLogs(ctx, l.service.ID, o)
 	if err != nil {
 		return fmt.Errorf("service %s: %w", l.service.Spec.Name, err)
 	}
@@ -204,7 +212,7 @@ func (l logLine) print(ctx context.Context, stamped bool) error {
 func (l *log) slot(ctx context.Context, task string) string {
 	slot, known := l.slots[task]
 	if !known {
-		if r, err := l.docker.Client().TaskInspect(ctx, task, client.TaskInspectOptions{}); err == nil && r.Task.Slot != 0 {
+		if r, err := l.api.TaskInspect(ctx, task, client.TaskInspectOptions{}); err == nil && r.Task.Slot != 0 {
 			slot = "." + strconv.Itoa(r.Task.Slot)
 		}
 		l.slots[task] = slot
