@@ -28,7 +28,7 @@ func TestTheAuditLogHasTheNewestRecordsThatMatch(t *testing.T) {
 	}
 	contains(t, page, "Filter the list")
 	omits(t, page, "intruder")
-	_, page = b.get("/ui/audit?q=403")
+	_, page = b.get("/ui/audit?q=refused")
 	contains(t, page, "&lt;intruder&gt;", "needs the role admin")
 }
 

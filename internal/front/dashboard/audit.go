@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -53,7 +54,11 @@ func readAudit(ctx context.Context, s *source, period, query string) (auditList,
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil {
 			return list, cmp.Or(lines.Err(), err)
 		}
-		if !matches(query, a.Client, a.From, a.Node, a.Method, a.Path, a.Object, a.Error, strconv.Itoa(a.Status)) {
+		status := strconv.Itoa(a.Status)
+		if a.Status >= http.StatusBadRequest {
+			status += " refused"
+		}
+		if !matches(query, a.Client, a.From, a.Node, a.Method, a.Path, a.Object, a.Error, status) {
 			continue
 		}
 		if list.Rows = append(list.Rows, a); len(list.Rows) > maxRows {

@@ -53,6 +53,7 @@ func volumeNames(volumes []cluster.TransferVolume) string {
 type scheduledBackup struct {
 	ID, Name, Schedule string
 	Last               time.Time // of the newest backup that is complete
+	Err                string    // of the newest backup that has failed since
 }
 
 // backupList is the page of backups.
@@ -91,10 +92,12 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 			list.Restores = append(list.Restores, t)
 		}
 	}
-	last := map[string]time.Time{}
+	last, failure := map[string]time.Time{}, map[string]string{}
 	for _, b := range slices.Backward(backups) {
 		if b.State == cluster.BackupDone && last[b.Service].IsZero() {
 			last[b.Service] = b.Time()
+		} else if b.State == cluster.BackupFailed && last[b.Service].IsZero() {
+			failure[b.Service] = cmp.Or(failure[b.Service], b.Err)
 		}
 		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
 		if listed && matches(list.Query, row.Subject(), volumeNames(b.Volumes), string(b.State), b.Target, b.ID) {
@@ -102,8 +105,8 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 		}
 	}
 	for _, s := range services {
-		if schedule := s.Spec.Labels[labels.Backup]; schedule != "" && matches(list.Query, s.Spec.Name) {
-			list.Services = append(list.Services, scheduledBackup{s.ID, s.Spec.Name, schedule, last[s.Spec.Name]})
+		if name, schedule := s.Spec.Name, s.Spec.Labels[labels.Backup]; schedule != "" && matches(list.Query, name) {
+			list.Services = append(list.Services, scheduledBackup{s.ID, name, schedule, last[name], failure[name]})
 		}
 	}
 	list.Rows, list.Truncated = firstRows(list.Rows)

@@ -26,6 +26,7 @@ func TestBackupsShowWhatHasFailed(t *testing.T) {
 	b := open(t, d)
 	_, page := b.get("/ui/backups")
 	contains(t, page, "@hourly", "2 MiB", "/b1/restore", "the &lt;target&gt; is full", "a pack is damaged", "orders has failed: no space")
+	contains(t, page, "The last backup has failed: the &lt;target&gt;")
 	omits(t, page, "/b2/restore", `id="b3"`)
 	d.set("POST /skep/services/s1/backup", `[{"Kind":"volumes","Service":"shop_web","State":"failed","Err":"it has no volumes"}]`)
 	_, answer := b.confirm("/ui/services/s1/backup", url.Values{})
