@@ -158,7 +158,7 @@ func limitsAlerts(f *fleet) {
 	shop.denied("rights for all of it", "alert mute --all")
 	shop.denied("no service, stack or node", "alert mute m1")
 	cafe.denied("no service, stack or node", "alert mute shop")
-	shop.do("alert mute --for 1h shop")
+	shop.do("alert mute --for 2d shop")
 	if own, other := shop.do("alert ls"), cafe.do("alert ls"); !strings.Contains(own, "muted") || other != "Nothing is wrong." {
 		f.t.Errorf("shop sees:\n%s\ncafe sees:\n%s", own, other)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
+	"github.com/xhit/go-str2duration/v2"
 
 	"github.com/skep-dev/skep/internal/cluster"
 )
@@ -95,20 +96,21 @@ func describeMute(m cluster.Mute) string {
 // alertMuteCommand returns `skep alert mute` or `unmute`.
 func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
 	var all bool
-	var duration time.Duration
+	length := "0"
 	cmd := &cobra.Command{Use: "unmute [OPTIONS] [SERVICE|STACK|NODE...]", Short: "End a mute"}
 	cmd.Flags().BoolVar(&all, "all", false, "The whole swarm, instead of names")
 	if mute {
 		cmd.Use, cmd.Short = "mute [OPTIONS] [SERVICE|STACK|NODE...]", "Send no alerts for a while"
 		cmd.Long = "Send no alerts about services, stacks or nodes for a while. What is still wrong afterwards is sent then."
-		cmd.Flags().DurationVar(&duration, "for", time.Hour, "How long (e.g., 30m or 48h)")
+		cmd.Flags().StringVar(&length, "for", "1h", "How long (e.g., 30m, 8h or 2d)")
 	}
 	cmd.RunE = func(cmd *cobra.Command, targets []string) (failed error) {
+		duration, err := str2duration.ParseDuration(length)
 		switch {
 		case all == (len(targets) > 0) || slices.Contains(targets, ""):
 			return errors.New("name services, stacks or nodes, or use --all")
-		case mute && duration <= 0:
-			return errors.New("--for must be positive")
+		case err != nil || mute && duration <= 0:
+			return errors.New("--for must be a positive time, such as 30m, 8h or 2d")
 		case all:
 			targets = []string{""}
 		}

@@ -264,7 +264,7 @@ func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.
 	for _, t := range tasks.Items {
 		i := slices.IndexFunc(nodes, func(n cluster.GatewayNode) bool { return n.ID == t.NodeID })
 		if i >= 0 && t.Status.State != swarm.TaskStateRunning {
-			text += fmt.Sprintf("; the task on %s is %s (%s)", nodes[i].Name, t.Status.State, t.Status.Message)
+			text += fmt.Sprintf("; the task on %s is %s (%s)", nodes[i].Name, t.Status.State, cmp.Or(t.Status.Err, t.Status.Message))
 		}
 	}
 	return printable(text)

@@ -42,7 +42,7 @@ func (a *API) mute(ctx context.Context, req muteCall) (m cluster.Mute, err error
 		next, old := m, store.Mutes.Get(v, m.ID)
 		switch {
 		case req.For == 0 && old == nil:
-			return nil, errs.NotFoundf("%s is not muted", cmp.Or(m.Target, "the whole swarm"))
+			return nil, errs.NotFoundf("%s has no mute of its own; 'skep alert ls' lists the mutes", cmp.Or(m.Target, "the whole swarm"))
 		case req.For == 0:
 			return []store.Change{store.Mutes.Delete(old)}, nil
 		case old != nil:
