@@ -121,6 +121,11 @@ func TestOnlyAnAutomaticRollbackIsShownForADay(t *testing.T) {
 		m.shows("")
 		m.change(func(s *cluster.Service) { slot.RollBack(s, "", time.Now()) })
 		m.shows("its update has failed and was rolled back: exit t")
+		m.change(func(s *cluster.Service) {
+			s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: s.Update.StartedAt, CompletedAt: new(time.Now().Add(1))}
+		})
+		m.replace(m.start(cluster.StateRunning, ""), time.Hour, cluster.StateFailed)
+		m.shows("its update has failed and was rolled back: exit t001")
 		time.Sleep(rollbackAge)
 		m.shows("")
 	})

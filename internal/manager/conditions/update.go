@@ -37,7 +37,10 @@ func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail st
 	}
 	var last *cluster.Task
 	for _, t := range tasks {
-		if t = t.Seen(); failed(t) && t.Status.At.After(u.StartedAt.Add(-shortLife)) && (last == nil || t.CreatedAt.After(last.CreatedAt)) {
+		if t = t.Seen(); u.CompletedAt != nil && t.Status.At.After(*u.CompletedAt) { // it has another cause
+			continue
+		}
+		if failed(t) && t.Status.At.After(u.StartedAt.Add(-shortLife)) && (last == nil || t.CreatedAt.After(last.CreatedAt)) {
 			last = t
 		}
 	}
