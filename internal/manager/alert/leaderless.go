@@ -18,6 +18,8 @@ const leaderPoll = 5 * time.Second
 type Leaderless struct {
 	// HasLeader reports whether this manager knows a leader, and how many managers there are.
 	HasLeader func() (has bool, managers int)
+	// DiskError returns why this manager cannot write its log, or nil.
+	DiskError func() error
 	// View returns the newest state that this manager has.
 	View func() (store.View, error)
 	// Alert is the one from before a restart, or nil. Save keeps it on this host's disk.
@@ -83,6 +85,10 @@ func NoLeader(manager string, since time.Time) cluster.Problem {
 func (l *Leaderless) begin(v store.View, since, now time.Time) {
 	if l.Alert == nil {
 		l.Alert = &cluster.Alert{ID: l.NewID(), Problem: NoLeader(l.Sender.Manager, since)}
+		if err := l.DiskError(); err != nil {
+			l.Alert.Reason = clip("it cannot write to its disk: "+err.Error(), maxReason)
+			l.Alert.Advice = "Delete a file on that host, or enlarge its disk. The manager goes on by itself when it can write."
+		}
 	}
 	for _, r := range store.Receivers.List(v) {
 		if (l.Alert.Deliveries[r.ID] == "" || !l.Alert.Open()) && gets(r, &l.Alert.Problem) && !Muted(v, &l.Alert.Problem, now) {

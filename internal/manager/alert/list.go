@@ -26,7 +26,9 @@ func List(now time.Time, v store.View, conditions []health.Condition) cluster.Al
 			delete(present, a.Key())
 		}
 		if cause := store.Alerts.Get(v, a.Cause); cause != nil {
-			s.Cause = cause.Name
+			if s.Cause = cause.Name; s.State == cluster.AlertFiring && Muted(v, &cause.Problem, now) {
+				s.State = cluster.AlertMuted
+			}
 		}
 		list.Alerts = append(list.Alerts, s)
 	}

@@ -149,7 +149,7 @@ func (x *pass) begin(problems []problem) {
 
 // lostWith returns the key of a lost node that may be the cause of a problem and has not been reported yet, or "".
 func (x *pass) lostWith(p *problem) (key string) {
-	if p.ServiceID == "" {
+	if p.ServiceID == "" || p.Kind == kindUpdate || p.Kind == kindHook { // these stay when the node is back
 		return ""
 	}
 	const detection = 30 * time.Second // for which services may fail before their node is found to be down

@@ -130,7 +130,8 @@ func TestAManagerWithoutALeaderSaysSoAcrossARestart(t *testing.T) {
 			defer cancel()
 			_ = (&alert.Leaderless{
 				HasLeader: func() (bool, int) { return leader, 3 }, View: func() (store.View, error) { return w.View(), nil },
-				Alert: saved, Save: func(a *cluster.Alert) { saved = a }, NewID: w.NewID,
+				DiskError: func() error { return errors.New("no space left") },
+				Alert:     saved, Save: func(a *cluster.Alert) { saved = a }, NewID: w.NewID,
 				Sender: &alert.Sender{Manager: "a", Send: w.receive}, Log: slog.New(slog.DiscardHandler),
 			}).Run(ctx)
 		}
@@ -139,7 +140,9 @@ func TestAManagerWithoutALeaderSaysSoAcrossARestart(t *testing.T) {
 		w.expect("all")
 		run(false, time.Hour)
 		run(false, time.Hour)
-		w.expect("all", "firing no-leader a")
+		if m := w.expect("all", "firing no-leader a")[0]; !strings.Contains(m.Reason, "no space left") {
+			t.Errorf("the reason is %q", m.Reason)
+		}
 		run(true, time.Hour)
 		w.expect("all", "resolved no-leader a")
 		if w.expect("shop"); saved != nil {
@@ -172,5 +175,18 @@ func TestEachRollbackIsSent(t *testing.T) {
 		}
 		time.Sleep(2 * day)
 		w.expect("all", "resolved update web")
+	})
+}
+
+func TestARollbackIsNotTakenForTheLossOfANode(t *testing.T) {
+	simulate(t, 1, func(w *world) {
+		w.replace("web", cluster.StateFailed, "b")
+		s := *w.View().Service("web")
+		s.Update = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, StartedAt: new(time.Now())}
+		w.Write(store.Services.Update(&s))
+		time.Sleep(4 * time.Second)
+		w.setNode("b", swarm.NodeStateDown, "heartbeat failure")
+		time.Sleep(time.Minute)
+		w.expect("all", "firing update web")
 	})
 }

@@ -29,6 +29,7 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 			leader, _ := mgr.raft.Leader()
 			return leader != "", len(mgr.raft.Members())
 		},
+		DiskError: mgr.raft.WriteError,
 		View: func() (store.View, error) {
 			if mgr.raft.Complete() == nil {
 				onDisk = nil
