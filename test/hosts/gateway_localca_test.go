@@ -59,8 +59,7 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 	})
 	f.step("a worker cannot read or change the root", func(f *fleet) { f.checkRootIsGuarded("worker1", root) })
 	upgradeNode(f, "worker1")
-	r := f.try("manager1", "gateway enable")
-	if f.skipIfGatewayStalls(r, "manager1", "worker1"); r.exit != 0 {
+	if r := f.againIfGatewayStalls(func() result { return f.try("manager1", "gateway enable") }, "manager1", "worker1"); r.exit != 0 {
 		t.Fatal(r.err)
 	}
 	f.step("new gateways get certificates from the same root", func(f *fleet) {
@@ -91,18 +90,20 @@ func TestLocalCAStaysOnManagers(t *testing.T) {
 	})
 }
 
-// skipIfGatewayStalls skips a test that has met a known fault, whose cause is not known: now and then the first gateway after
-// an upgrade from 1.0.0 does not start. It prints what may show the cause. The first machine is a manager.
-func (f *fleet) skipIfGatewayStalls(r result, machines ...string) {
+// againIfGatewayStalls runs a command that replaces the gateways of 1.0.0. The first new one very rarely does not start, for
+// an unknown reason. It then prints what may show the cause, and repeats the command once, as the manual says. The first
+// machine is a manager.
+func (f *fleet) againIfGatewayStalls(run func() result, machines ...string) result {
 	f.t.Helper()
+	r := run()
 	if !strings.Contains(r.err, "the gateway does not run yet") {
-		return
+		return r
 	}
-	f.t.Log(f.try(machines[0], "service ps --no-trunc skep-gateway"), f.try(machines[0], "service logs skep-gateway"))
+	f.t.Log(r.err, f.try(machines[0], "service ps --no-trunc skep-gateway"), f.try(machines[0], "service logs skep-gateway"))
 	for _, m := range machines {
 		f.t.Log(m, f.try(m, "ps -a"), f.inside(m, "ps axl; ss -lnp; cat /proc/net/tcp6; true"))
 	}
-	f.t.Skipf("SKIPPED: a known fault: %s", r.err)
+	return run()
 }
 
 func errorText(err error) string {

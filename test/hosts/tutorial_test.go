@@ -193,8 +193,8 @@ func TestSwarmUpgrade(t *testing.T) {
 	l.inside("a", "rm /run/skep.broken")
 	l.shows(upgrade+" --dry-run", "A backup is made first")
 	l.interrupt(upgrade, "a: runs skep")
-	last := l.run(upgrade)
-	if l.skipIfGatewayStalls(last, "a", "b", "c"); last.exit != 0 || !strings.Contains(last.out, "All nodes run skep "+version) {
+	last := l.againIfGatewayStalls(func() result { return l.run(upgrade) }, "a", "b", "c")
+	if last.exit != 0 || !strings.Contains(last.out, "All nodes run skep "+version) {
 		t.Fatalf("the upgrade has ended with %+v", last)
 	}
 	l.shows("ls *.age", "skep-swarm-")

@@ -31,6 +31,11 @@ func (r *stepRun) prepareGateway(ctx context.Context) ([]mount.Mount, error) {
 // awaitGateway waits until a gateway listens or has exited, and returns its container. During an update the old
 // gateway listens on the same ports, so only sockets of this process count.
 func (r *stepRun) awaitGateway(ctx context.Context, c Container) (Container, error) {
+	started := c // a copy, because the worker runs the note while c changes
+	r.note(ctx, func(st *cluster.Status) {
+		r.observe(st, started)
+		st.Message = "starting: it does not listen yet"
+	})
 	settings, err := cluster.GatewaySettingsIn(r.task.Spec)
 	for err == nil && c.running() && !listensItself(c.PID, settings.HTTPPort, settings.HTTPSPort) {
 		select {
