@@ -104,3 +104,9 @@ const (
 	DrainMoves  = "moves"  // the data goes along
 	DrainLeaves = "leaves" // the replica starts elsewhere without it
 )
+
+// BorrowedVolume is the body of POST /skep/borrowed-volumes: a volume whose data stays in a directory of Docker.
+type BorrowedVolume struct {
+	Name, Path string
+	Labels     map[string]string
+}

@@ -135,6 +135,10 @@ var rights = map[string]Right{
 	"DELETE /volumes/{name...}": {operate, OnVolume},
 	"POST /volumes/prune":       {operate, Whole},
 
+	"POST /skep/borrowed-volumes":           {admin, Whole},
+	"DELETE /skep/borrowed-volumes":         {admin, Whole},
+	"POST /skep/borrowed-volumes/take-over": {admin, Whole},
+
 	"GET /services":              {read, OnList},
 	"GET /services/{id}":         {read, OnService},
 	"GET /services/{id}/logs":    {logs, OnService},

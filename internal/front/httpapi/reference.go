@@ -63,6 +63,11 @@ var notes = map[string]string{
 	"GET /skep/services/{id}/logs": "skep only. Is `GET /services/{id}/logs` with the lines that match the regular expression `grep`. " +
 		"A manager that cannot search answers 404.",
 	"GET /skep/tasks/{id}/logs": "skep only. The same for a task.",
+	"POST /skep/borrowed-volumes": "skep only. Creates the volume `Name` with `Labels`, whose data stays in the directory `Path` of the host. " +
+		"`skep migrate` uses these three routes.",
+	"DELETE /skep/borrowed-volumes": "skep only. Removes all such volumes of the host, and leaves their data.",
+	"POST /skep/borrowed-volumes/take-over": "skep only. Renames their directories into the data root, or into the directory `fallback` " +
+		"if they are on another file system. They are ordinary volumes then.",
 	"GET /skep/disks": "skep only. Returns the size and free space of each node's disk, or why the node has not answered. " +
 		"`details=1` adds what takes the space, as `skep system df --nodes` does.",
 	"POST /skep/containers/{id}/connect": "skep only. Connects to the TCP port `port` in the container, as `skep port-forward` does.",

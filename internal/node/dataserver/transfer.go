@@ -1,6 +1,7 @@
 package dataserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,7 +103,7 @@ func whenUnmounted(ctx context.Context, do func() error) error {
 func (s *Server) send(ctx context.Context, req datacall.Request, out io.Writer) (datacall.Reply, error) {
 	name := req.Volumes[0].Name
 	data, err := s.Volumes.Data(name)
-	if err != nil {
+	if err = cmp.Or(err, data.Immovable); err != nil {
 		return datacall.Reply{}, err
 	}
 	dir := filepath.Join(s.Volumes.TransferDir(req.Transfer), "manifests", name)

@@ -105,7 +105,9 @@ func (s *Store) pruneOne(ctx context.Context, name string, prunable func(record)
 	if !prunable(r) {
 		return 0, errs.Conflictf("volume %s has changed since it was listed", name)
 	}
-	size = faultfs.TreeSize(s.data(name))
+	if r.Borrowed == "" {
+		size = faultfs.TreeSize(s.dataOf(r))
+	}
 	return size, s.remove(ctx, r, true)
 }
 
@@ -121,7 +123,7 @@ func (s *Store) Usage(ctx context.Context) (*volume.DiskUsage, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		v, size := s.api(r), faultfs.TreeSize(s.data(r.Name))
+		v, size := s.api(r), faultfs.TreeSize(s.dataOf(r))
 		v.UsageData = &volume.UsageData{Size: size, RefCount: int64(len(s.users(r.Name)))}
 		u.Items = append(u.Items, v)
 		u.TotalSize += size

@@ -78,7 +78,7 @@ func (s *Store) Mount(ctx context.Context, name, holder string) (path string, er
 }
 
 func (s *Store) mountLocal(ctx context.Context, r record) (path string, err error) {
-	path = s.data(r.Name)
+	path = s.dataOf(r)
 	if len(r.Options) == 0 {
 		return path, nil
 	}

@@ -32,6 +32,11 @@ type record struct {
 	ID     string `json:",omitempty"`
 	Sealed *seal  `json:",omitempty"`
 
+	// Borrowed is the directory of another engine that has the data; see borrow.go.
+	Borrowed string `json:",omitempty"`
+	// Path is the directory with the data. If it is empty, that is _data beside the record.
+	Path string `json:",omitempty"`
+
 	// The remaining fields are set only for a plugin's volume.
 
 	Driver string `json:",omitempty"`
@@ -131,7 +136,7 @@ func (s *Store) write(r record) error {
 	if err := os.Chmod(tmp, 0o701); err != nil {
 		return err
 	}
-	if r.Driver == "" {
+	if r.Driver == "" && r.Borrowed == "" {
 		if err := os.Mkdir(filepath.Join(tmp, "_data"), 0o755); err != nil {
 			return err
 		}
@@ -207,7 +212,7 @@ func (s *Store) api(r record) volume.Volume {
 		Labels: r.Labels, Options: r.Options, Status: r.now.Status,
 	}
 	if r.Driver == "" {
-		v.Mountpoint = s.data(r.Name)
+		v.Mountpoint = s.dataOf(r)
 	}
 	created := r.Created
 	if at, err := time.Parse(time.RFC3339, r.now.CreatedAt); err == nil && !at.IsZero() {

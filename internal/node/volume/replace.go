@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,6 +68,8 @@ type Data struct {
 	ID       string
 	Labels   map[string]string
 	SealedBy string // a transfer, or ""
+	// Immovable says why the volume must not leave this host, or is nil.
+	Immovable error
 }
 
 // Data returns the data of a volume.
@@ -75,7 +78,7 @@ func (s *Store) Data(name string) (Data, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return Data{}, errs.NotFoundf("it has no volume %s", name)
 	}
-	d := Data{Path: s.data(name), ID: r.id(), Labels: r.Labels}
+	d := Data{Path: s.dataOf(r), ID: r.id(), Labels: r.Labels, Immovable: r.checkOwned()}
 	if r.sealed() {
 		d.SealedBy = r.Sealed.Transfer
 	}
@@ -123,7 +126,7 @@ func (s *Store) checkUnmounted(name string) error {
 // Seal keeps containers from mounting a volume, if this host has it. They get reason in the error.
 func (s *Store) Seal(ctx context.Context, name, transfer, reason string) error {
 	return s.edit(ctx, name, func(r record) error {
-		if err := s.checkUnmounted(name); err != nil {
+		if err := cmp.Or(r.checkOwned(), s.checkUnmounted(name)); err != nil {
 			return err
 		}
 		next := &seal{Transfer: transfer, Name: name, Reason: reason}
@@ -156,7 +159,7 @@ func (s *Store) Drop(ctx context.Context, name, transfer string) error {
 		if !r.sealedBy(transfer) {
 			return nil
 		}
-		if err := s.checkMounts(name); err != nil {
+		if err := s.checkMounts(r); err != nil {
 			return err
 		}
 		defer s.event(events.ActionDestroy, r, nil)
@@ -182,10 +185,10 @@ func (s *Store) SetAside(ctx context.Context, name, id, suffix string) error {
 
 // setAside renames a volume, or deletes it if it is empty. The caller holds its lock.
 func (s *Store) setAside(r record, suffix string) error {
-	if err := s.checkUnmounted(r.Name); err != nil {
+	if err := cmp.Or(r.checkOwned(), s.checkUnmounted(r.Name)); err != nil {
 		return err
 	}
-	if dir, err := os.Open(s.data(r.Name)); err == nil {
+	if dir, err := os.Open(s.dataOf(r)); err == nil {
 		_, err = dir.Readdirnames(1)
 		if dir.Close(); errors.Is(err, io.EOF) {
 			return s.removeDir(r)

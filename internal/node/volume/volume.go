@@ -311,7 +311,7 @@ func (s *Store) remove(ctx context.Context, r record, force bool) error {
 		if err := unmount(s.data(r.Name)); err != nil {
 			return err
 		}
-		if err := s.checkMounts(r.Name); err != nil {
+		if err := s.checkMounts(r); err != nil {
 			return err
 		}
 	} else if err := s.removePluginVolume(ctx, r); err != nil {
@@ -329,8 +329,11 @@ func (s *Store) remove(ctx context.Context, r record, force bool) error {
 
 // checkMounts returns an error if the host has a mount inside a volume, because removing the volume would
 // delete the mounted files too.
-func (s *Store) checkMounts(name string) error {
-	dir, err := filepath.EvalSymlinks(s.dir(name)) // mountinfo has resolved paths
+func (s *Store) checkMounts(r record) error {
+	dir, err := filepath.EvalSymlinks(cmp.Or(r.Path, s.dir(r.Name))) // mountinfo has resolved paths
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -343,6 +346,9 @@ func (s *Store) checkMounts(name string) error {
 
 // removeDir removes a volume's directory, with its record and any local data.
 func (s *Store) removeDir(r record) error {
+	if err := os.RemoveAll(r.Path); err != nil { // first, since only the record knows this path
+		return err
+	}
 	gone := filepath.Join(s.root, fmt.Sprintf("%s%x", removingPrefix, ident.RandomBytes(8)))
 	err := os.Rename(s.dir(r.Name), gone)
 	if errors.Is(err, fs.ErrNotExist) && r.Driver != "" {

@@ -1,0 +1,138 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/disk/atomicfile"
+	"github.com/skep-dev/skep/internal/errs"
+)
+
+// A borrowed volume has its data in a directory of another engine. The Store mounts that directory, and neither
+// renames nor deletes it before TakeOver.
+
+// dataOf returns the directory with the data of a local volume.
+func (s *Store) dataOf(r record) string {
+	own := cmp.Or(r.Path, s.data(r.Name))
+	if r.Borrowed == "" {
+		return own
+	}
+	if _, err := os.Lstat(own); err == nil { // TakeOver was interrupted after the rename
+		return own
+	}
+	return r.Borrowed
+}
+
+// checkOwned returns an error for a borrowed volume. The other engine would not find its data after a move.
+func (r record) checkOwned() error {
+	if r.Borrowed != "" {
+		return errs.Conflictf("volume %s still belongs to Docker: run 'skep migrate finish' first", r.Name)
+	}
+	return nil
+}
+
+// Borrow creates a borrowed volume, unless it exists.
+func (s *Store) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
+	if err := checkName(v.Name); err != nil {
+		return err
+	}
+	if info, err := os.Stat(v.Path); !validMountpoint(v.Path) || err != nil || !info.IsDir() {
+		return errs.Invalidf("volume %s: %.4096s is not a directory", v.Name, v.Path)
+	}
+	unlock, err := s.busy.Lock(ctx, v.Name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	switch old, err := s.read(v.Name); {
+	case err == nil && old.Borrowed != v.Path:
+		return errs.Conflictf("skep has a volume %s of its own: remove it", v.Name)
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	r := record{Name: v.Name, Created: time.Now(), Labels: v.Labels, Borrowed: v.Path}
+	if err := s.write(r); err != nil {
+		return err
+	}
+	s.event(events.ActionCreate, r, nil)
+	return nil
+}
+
+// Return removes all borrowed volumes, and leaves their data. It fails if a container refers to one.
+func (s *Store) Return(ctx context.Context) error {
+	return s.eachBorrowed(ctx, func(r record) error {
+		if s.dataOf(r) != r.Borrowed {
+			return errs.Conflictf("it has been taken over")
+		}
+		return s.remove(ctx, r, false)
+	})
+}
+
+// TakeOver renames the data of all borrowed volumes into the Store, or below fallback if it is on another file system.
+// Containers keep their mounts.
+func (s *Store) TakeOver(ctx context.Context, fallback string) error {
+	if !validMountpoint(fallback) {
+		return errs.Invalidf("fallback: %.4096q is not an absolute path", fallback)
+	}
+	return s.eachBorrowed(ctx, func(r record) error {
+		if s.dataOf(r) == r.Borrowed {
+			if err := s.renameBorrowed(&r, fallback); err != nil {
+				return err
+			}
+		}
+		err := errors.Join(atomicfile.SyncDir(filepath.Dir(r.Borrowed)), atomicfile.SyncDir(filepath.Dir(s.dataOf(r))))
+		if err != nil {
+			return err
+		}
+		r.Borrowed = ""
+		return s.save(r)
+	})
+}
+
+func (s *Store) renameBorrowed(r *record, fallback string) error {
+	err := os.Rename(r.Borrowed, cmp.Or(r.Path, s.data(r.Name)))
+	if !errors.Is(err, unix.EXDEV) {
+		return err
+	}
+	r.Path = filepath.Join(fallback, r.Name+"."+r.id())
+	if err := os.MkdirAll(fallback, 0o700); err != nil {
+		return err
+	}
+	if err := errors.Join(atomicfile.SyncDir(filepath.Dir(fallback)), s.save(*r)); err != nil {
+		return err
+	}
+	return os.Rename(r.Borrowed, r.Path)
+}
+
+// eachBorrowed calls do with the lock and the record of each borrowed volume.
+func (s *Store) eachBorrowed(ctx context.Context, do func(record) error) error {
+	all, warnings, err := s.all()
+	if len(warnings) > 0 { // that volume may be borrowed
+		err = errors.New(warnings[0])
+	}
+	for _, r := range all {
+		if r.Borrowed == "" {
+			continue
+		}
+		failed := s.edit(ctx, r.Name, func(r record) error {
+			if r.Borrowed == "" {
+				return nil
+			}
+			return do(r)
+		})
+		if failed != nil {
+			err = errors.Join(err, fmt.Errorf("volume %s: %w", r.Name, failed))
+		}
+	}
+	return err
+}
