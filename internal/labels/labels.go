@@ -55,6 +55,7 @@ const (
 	LabelTemplates     = "skep.labels.templates"
 	Middlewares        = "skep.middlewares"
 	PID                = "skep.pid"
+	Pin                = "skep.pin"
 	Privileged         = "skep.privileged"
 	PublishAddress     = "skep.publish.address"
 	PublishFloat       = "skep.publish.float"

@@ -54,6 +54,7 @@ type Options struct {
 	LabelTemplates     bool
 	Middlewares        Sharing
 	PID                bool
+	Pin                map[string]string // ids of nodes by SERVICE.SLOT
 	Privileged         bool
 	PublishAddress     []PublishedAt
 	PublishFloat       []netip.Prefix

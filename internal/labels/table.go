@@ -317,6 +317,14 @@ var table = []Label{
 		Help:    "Runs the tasks in the PID namespace of the host.",
 	},
 	{
+		Name: Pin, On: []Noun{Swarm}, Example: "db.1=x1ngtvw0d7cm4t8r3b6n5q1z7",
+		parse:   func(o *Options, v string) error { return set(&o.Pin, v, pins) },
+		Values:  "List of `SERVICE.SLOT=NODE-ID`",
+		Default: "The scheduler selects the nodes",
+		Help: "Set by `skep migrate run` until all services serve: starts these replicas on these nodes, and on no other. " +
+			"An empty value removes the label.",
+	},
+	{
 		Name: Privileged, On: []Noun{Task}, Example: "true",
 		parse:   func(o *Options, v string) error { return set(&o.Privileged, v, anyCase("true")) },
 		Values:  "`true`",

@@ -272,6 +272,18 @@ func secretVars(s string) (all []SecretVar, err error) {
 	return all, nil
 }
 
+func pins(s string) (map[string]string, error) {
+	nodes := map[string]string{}
+	for pair := range strings.SplitSeq(s, ",") {
+		replica, node, _ := strings.Cut(strings.TrimSpace(pair), "=")
+		if !strings.Contains(replica, ".") || node == "" {
+			return nil, badValue(pair)
+		}
+		nodes[replica] = node
+	}
+	return nodes, nil
+}
+
 // Share is the part of another service's new connections that a service takes.
 type Share struct {
 	Of      string // name of the other service

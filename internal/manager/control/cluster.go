@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"maps"
 	"math"
 	"net/netip"
 	"time"
@@ -116,6 +117,10 @@ func (a swarmObject) updated(ctx context.Context, v store.View, r updateSwarm) (
 	n := *c
 	n.SpecVersion = 0
 	merged := mergeSpec(*c.Spec, r.Spec)
+	if pins, set := merged.Labels[labels.Pin]; set && pins == "" { // an update without labels keeps the last one
+		merged.Labels = maps.Clone(merged.Labels)
+		delete(merged.Labels, labels.Pin)
+	}
 	if err := specViolations(merged).beyond(specViolations(*c.Spec)); err != nil {
 		return nil, err
 	}

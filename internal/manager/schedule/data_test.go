@@ -170,3 +170,22 @@ func TestATransferGoesToANodeThatCanRunItsServices(t *testing.T) {
 		}
 	}
 }
+
+func TestAPinnedReplicaStartsOnItsNodeOrNowhere(t *testing.T) {
+	for node, want := range map[string]string{"c": "c", "b": "keeps it on node b (1 node not available", "gone": "is not in it"} {
+		g := dataStage(t, datatest.Volume("data", "", "a", "b", "c"))
+		b := *g.s.View().Node("b")
+		b.Spec = &swarm.NodeSpec{Availability: swarm.NodeAvailabilityDrain}
+		g.apply(store.Nodes.Update(&b))
+		g.s.ObserveNode("b", b.Status)
+		// The stage has six tasks, so the next gets slot 7.
+		spec := &swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{labels.Pin: "db.1=a,db.7=" + node}}}
+		g.apply(store.PutCluster(&cluster.Cluster{ID: "swarm", Spec: spec}))
+		g.service("db", withData(1, false))
+		id := g.pending("db", 1)[0]
+		g.schedule()
+		if task := g.s.View().Task(id); task.NodeID != want && (task.NodeID != "" || len(want) == 1 || !strings.Contains(task.Status.Err, want)) {
+			t.Errorf("pinned to %s: node %q, reason %q; want %q", node, task.NodeID, task.Status.Err, want)
+		}
+	}
+}

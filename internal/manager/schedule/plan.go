@@ -199,7 +199,7 @@ func (l *ledger) assume(h *host, of version, n *requirements) {
 // other tasks says why.
 func (p *planner) place(g *group) {
 	n := p.need(g.of, p.v)
-	if n.named {
+	if g.tasks = p.placePinned(g, n); n.named {
 		g.tasks = p.placeWithData(g, n)
 	}
 	hosts := p.selectHosts(g.of, n, len(g.tasks))
