@@ -75,21 +75,28 @@ func (a *adder) hasUnderlay() bool {
 
 // firewall runs an action of the step firewall.
 func (a *adder) firewall(ctx context.Context, m *member, action string, peers []netip.Addr) (values, error) {
-	if m.host == nil || m.firewall == "" || len(peers) == 0 {
+	if m.host == nil {
 		return nil, nil
 	}
-	data := cmp.Or(a.swarm.DataPathPort, defaultDataPort)
+	return m.changeFirewall(ctx, action, a.swarm.DataPathPort, a.hasUnderlay(), peers)
+}
+
+func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint32, underlay bool, peers []netip.Addr) (values, error) {
+	if h.firewall == "" || len(peers) == 0 {
+		return nil, nil
+	}
+	data := cmp.Or(dataPort, defaultDataPort)
 	udp := fmt.Sprintf("%d,%d,%d,%s", data, data+1, data+4, gossipPort)
-	if a.hasUnderlay() {
+	if underlay {
 		udp = clusterPort + "," + udp
 	}
-	args := []string{"firewall", m.firewall, action, clusterPort + "," + gossipPort, udp}
+	args := []string{"firewall", h.firewall, action, clusterPort + "," + gossipPort, udp}
 	for _, p := range peers {
 		args = append(args, p.String())
 	}
-	said, err := m.step(ctx, args...)
+	said, err := h.step(ctx, args...)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", m.firewall, err)
+		return nil, fmt.Errorf("%s: %w", h.firewall, err)
 	}
 	return said, nil
 }

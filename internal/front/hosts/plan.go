@@ -35,7 +35,7 @@ func (m *member) String() string {
 func (f *facts) checkFree() error {
 	switch {
 	case f.dockerSwarm:
-		return errors.New("it is in a swarm of Docker")
+		return errors.New("it is in a swarm of Docker: `skep migrate` moves that")
 	case f.swarm.LocalNodeState == swarm.LocalNodeStateLocked:
 		return errors.New("it is a manager that is locked: run `skep swarm unlock` there")
 	case f.version != "" && f.swarm.LocalNodeState != swarm.LocalNodeStateInactive:

@@ -1,0 +1,92 @@
+package hosts
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"net/url"
+	"time"
+
+	"github.com/docker/cli/cli/connhelper/commandconn"
+	"github.com/moby/moby/client"
+)
+
+// Login is a host on which another package runs a script of its own, as root.
+type Login struct{ host *host }
+
+// Open logs in to [ssh://][USER@]HOST[:PORT].
+func Open(ctx context.Context, address string) (*Login, error) {
+	h, err := parseHost(address)
+	if err != nil {
+		return nil, err
+	}
+	if err = h.login(ctx); err == nil {
+		err = h.inspect(ctx)
+	}
+	if err != nil {
+		h.logout()
+		return nil, err
+	}
+	return &Login{h}, nil
+}
+
+// Close logs out.
+func (l *Login) Close() { l.host.logout() }
+
+// URL returns the address of the login.
+func (l *Login) URL() url.URL { return *l.host.url }
+
+// Skep returns a client of skep's daemon, which need not be installed yet.
+func (l *Login) Skep() *client.Client { return l.host.api }
+
+// Version returns the version of skep's daemon, or "" if that does not answer or is half installed.
+func (l *Login) Version() string {
+	if l.host.interrupted {
+		return ""
+	}
+	return l.host.version
+}
+
+// Free returns the free bytes in /var/lib.
+func (l *Login) Free() int64 { return l.host.free }
+
+// CheckInstallable returns an error if skep cannot be installed.
+func (l *Login) CheckInstallable() error { return l.host.checkInstallable() }
+
+// Run runs a script, and returns the lines NAME=VALUE that it prints. stdin may be nil.
+func (l *Login) Run(ctx context.Context, within time.Duration, stdin io.Reader, script string, args ...string) (map[string][]string, error) {
+	return l.host.run(ctx, within, stdin, script, args...)
+}
+
+// Dial starts a script, and returns its standard input and output.
+func (l *Login) Dial(ctx context.Context, script string, args ...string) (net.Conn, error) {
+	return commandconn.New(ctx, "ssh", append(l.host.sshArgs(), l.host.commandLine(script, args...))...)
+}
+
+// OpenPorts opens the swarm's ports for peers in ufw or firewalld. dataPort is the port of VXLAN, or 0 for the default.
+func (l *Login) OpenPorts(ctx context.Context, dataPort uint32, peers []netip.Addr) error {
+	_, err := l.host.changeFirewall(ctx, "open", dataPort, false, peers)
+	return err
+}
+
+// Install verifies the packages for all hosts, and then installs them at the same time.
+func (p Packages) Install(ctx context.Context, on []*Login) error {
+	r, err := p.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer r.close()
+	var members []*member
+	for _, l := range on {
+		m := &member{host: l.host}
+		if m.install, err = r.packageFor(&m.facts); err == nil {
+			err = r.fetch(ctx, m.install)
+		}
+		if err != nil {
+			return err
+		}
+		members = append(members, m)
+	}
+	return each(ctx, members, func(m *member) error { return r.install(ctx, m.host, m.install) })
+}
