@@ -2,13 +2,16 @@
 # peer.sh DIR: unpacks the programs that skep is measured beside, and all that they need, from the
 # packages of Debian 13 into DIR. Nothing is installed, so nothing is started. DIR/dockerd, DIR/docker,
 # DIR/ctr, DIR/etcd and DIR/haproxy start them with their own parts, whatever else the system has.
-# `peer.sh DIR proxies` does the same for DIR/haproxy, DIR/nginx and DIR/wrk.
+# `peer.sh DIR proxies` does the same for DIR/haproxy, DIR/nginx and DIR/wrk, and `peer.sh DIR docker SUITE`
+# for the Docker of a release of Debian alone, which the tests of `skep migrate` use.
 set -euo pipefail
-dir=$1 suite=trixie
+dir=$1 suite=${3:-trixie}
 [ "$(cat "$dir/suite" 2>/dev/null)" != "$suite" ] || exit 0
 
 packages=(docker.io docker-cli docker-buildx etcd-server haproxy) programs=(ctr docker dockerd etcd haproxy)
 [ "${2:-}" != proxies ] || packages=(haproxy nginx wrk) programs=(haproxy nginx wrk)
+[ "${2:-}" != docker ] || packages=(docker.io) programs=(docker dockerd)
+[ "${2:-}/$suite" != docker/trixie ] || packages+=(docker-cli)
 
 echo "Fetching ${packages[*]} from Debian's packages" >&2
 rm -rf "$dir"

@@ -123,6 +123,15 @@ prepare() {
 	stage images submake images
 	stage clients scripts/build-clients.sh
 	stage 'programs of conda-forge' scripts/conda-programs.sh
+	stage "Debian 12's Docker" unpack_docker bookworm
+}
+
+unpack_docker() { bench/peer.sh "$(realpath -m ".cache/clients/docker-$1")" docker "$1"; }
+
+# migration moves the Docker of Debian 12 and of Debian 13, with all interruptions.
+migration() {
+	unpack_docker trixie
+	for suite in bookworm trixie; do SKEP_LONG=1 SKEP_DOCKER=$suite gotest -count=1 -timeout 40m -run '^TestMigrate' ./test/hosts; done
 }
 
 # set_up installs Debian's packages. It also links the parts of .cache that take minutes to build, and do not change
@@ -242,6 +251,7 @@ long)
 	stage 'reference application' reference_application
 	stage data data
 	stage disks disks
+	stage migration migration
 	SKEP_NEMESIS=${TIME:-10m} stage 'one host with -race, other builds, nemesis' beside_nemesis racing_host other_builds
 	;;
 esac

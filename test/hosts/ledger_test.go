@@ -152,6 +152,18 @@ func (l *ledger) losesNoRequest(f *fleet, machines []string, do func()) {
 // job counts them. No client may be writing.
 func (l *ledger) checkRows(f *fleet) {
 	f.t.Helper()
+	l.awaitRows(f)
+	f.do(l.manager, "job run --quiet ledger_nightly")
+	_, report, _ := strings.Cut(f.do(l.manager, "service logs --raw ledger_nightly"), "closed the day with ")
+	var counted int
+	if _, err := fmt.Sscan(report, &counted); err != nil || counted < len(l.acknowledged) || counted > l.last {
+		f.t.Errorf("the nightly job counted %q, want %d to %d rows", report, len(l.acknowledged), l.last)
+	}
+}
+
+// awaitRows waits until the worker has booked every acknowledged row.
+func (l *ledger) awaitRows(f *fleet) {
+	f.t.Helper()
 	f.t.Logf("%d of %d rows were acknowledged", len(l.acknowledged), l.last)
 	if len(l.acknowledged) == 0 {
 		f.t.Fatal("no row was acknowledged")
@@ -167,12 +179,6 @@ func (l *ledger) checkRows(f *fleet) {
 		}
 		return ""
 	})
-	f.do(l.manager, "job run --quiet ledger_nightly")
-	_, report, _ := strings.Cut(f.do(l.manager, "service logs --raw ledger_nightly"), "closed the day with ")
-	var counted int
-	if _, err := fmt.Sscan(report, &counted); err != nil || counted < len(l.acknowledged) || counted > l.last {
-		f.t.Errorf("the nightly job counted %q, want %d to %d rows", report, len(l.acknowledged), l.last)
-	}
 }
 
 // volumeFile returns the path of a file in the database's volume, inside its host.

@@ -27,7 +27,7 @@ func call(ctx context.Context, docker command.Cli, method, path string, query ur
 // ownCommands returns the commands that docker does not have.
 func ownCommands(docker *command.DockerCli) []*cobra.Command {
 	return []*cobra.Command{doctorCommand(docker), jobCommand(docker), gatewayCommand(docker), taskCommand(docker),
-		portForwardCommand(docker), accessCommand(docker), backupsCommand(docker), alertCommand(docker)}
+		portForwardCommand(docker), accessCommand(docker), backupsCommand(docker), alertCommand(docker), migrateCommand(docker)}
 }
 
 // extendGroups adds skep's flags and commands to those of docker's groups that were created.

@@ -15,7 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack"
 )
 
-// hostFlags are the flags that `node add` and `swarm upgrade` share.
+// hostFlags are the flags that `node add`, `swarm upgrade` and `migrate run` share.
 type hostFlags struct {
 	packages    hosts.Packages
 	dryRun, yes bool

@@ -1,0 +1,109 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/client"
+)
+
+// Finish takes the volumes from Docker, which closes the way back, and says what can be deleted.
+func Finish(ctx context.Context, o Options) error {
+	m := newMigration(o)
+	defer m.close()
+	first, err := m.login(ctx, m.Hosts[0])
+	switch {
+	case err != nil:
+	case first.phase == finished && first.facts["inventory"] == nil:
+		m.say("This migration is finished.")
+		return nil
+	case first.phase == "" || first.phase == undone:
+		err = errors.New("this host runs Docker: begin with " + m.command("run"))
+	default:
+		if err = m.load(ctx, first); err == nil && m.reached("", ready, switching, undoing, undone) {
+			err = errors.New("skep does not serve on all hosts: go on with " + m.command("run") + " or " + m.command("undo"))
+		}
+	}
+	if err != nil {
+		return withHint(ctx, err, unchanged)
+	}
+	m.say("skep takes the volumes from Docker. Services go on, and there is no way back.")
+	if err := m.Confirm(ctx); err != nil {
+		return err
+	}
+	if err := m.finish(ctx); err != nil {
+		return withHint(ctx, err, "Run the same command again to go on.")
+	}
+	return nil
+}
+
+func (m *migration) finish(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, switchTime)
+	defer cancel()
+	if err := enter(ctx, m.present(), finishing); err != nil {
+		return err
+	}
+	m.say("The way back is closed.")
+	err := each(m.present(), func(n *node) error {
+		return n.call(ctx, "POST", pathBorrowed+"/take-over", url.Values{"fallback": {path.Join(n.Root, "skep-volumes")}}, nil)
+	})
+	if err != nil {
+		return err
+	}
+	for _, n := range m.present() {
+		needed, err := n.pathsInUse(ctx)
+		if err != nil {
+			return about("node", n.Name, err)
+		}
+		if len(needed) == 0 {
+			m.say("%s: you can purge Docker's packages, and delete %s.", n.Name, n.Root)
+		} else {
+			m.say("%s: you can remove Docker's packages, but do not purge them. In %s, delete all but: %s", n.Name, n.Root, strings.Join(needed, ", "))
+		}
+	}
+	if err := enter(ctx, m.present(), finished); err != nil {
+		return err
+	}
+	if m.isLocked() {
+		_ = os.Remove(m.keyPath()) // another computer may have it
+	}
+	return each(m.managers(), func(n *node) error { _, err := n.step(ctx, "forget"); return err })
+}
+
+// pathsInUse returns the entries of Docker's data root that skep's volumes, containers and plugins use.
+func (n *node) pathsInUse(ctx context.Context) (names []string, err error) {
+	volumes, errVolumes := n.Skep().VolumeList(ctx, client.VolumeListOptions{})
+	containers, errContainers := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
+	plugins, errPlugins := n.Skep().PluginList(ctx, client.PluginListOptions{})
+	use := func(source string) {
+		if below, found := strings.CutPrefix(source, n.Root+"/"); found && below != "" {
+			name, _, _ := strings.Cut(below, "/")
+			names = append(names, name)
+		}
+	}
+	for _, v := range volumes.Items {
+		use(v.Mountpoint)
+		use(v.Options["device"])
+	}
+	for _, c := range containers.Items {
+		for _, m := range c.Mounts {
+			if m.Name == "" { // a container shows the path from which it has mounted a volume
+				use(m.Source)
+			}
+		}
+	}
+	for _, p := range plugins.Items {
+		for _, m := range p.Settings.Mounts {
+			if m.Source != nil {
+				use(*m.Source)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), errors.Join(errVolumes, errContainers, errPlugins)
+}

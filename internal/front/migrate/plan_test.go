@@ -1,0 +1,79 @@
+package migrate
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func decode[T any](t *testing.T, text string) (v T) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &v); err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+func running(slot int) swarm.Task {
+	return swarm.Task{Slot: slot, NodeID: "n1", DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: swarm.TaskStateRunning}}
+}
+
+func TestServicesThatWouldLoseDataOrRunAgain(t *testing.T) {
+	done := swarm.Task{Slot: 1, DesiredState: swarm.TaskStateShutdown, Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}
+	mounting := func(source string) string {
+		return `"Mode":{"Replicated":{}},"TaskTemplate":{"ContainerSpec":{"Mounts":[{"Source":"` + source + `"}]}}`
+	}
+	const once = `"TaskTemplate":{"ContainerSpec":{},"RestartPolicy":{"Condition":"none"}}`
+	for _, c := range []struct {
+		spec            string
+		tasks           []swarm.Task
+		blocks, differs string
+		moved           string // a part of the new spec
+	}{
+		{mounting("v{{.Task.Slot}}"), []swarm.Task{running(2), running(1)}, "", "", ""},
+		{mounting("v{{.Task.Slot}}"), []swarm.Task{running(1), running(3)}, "scale it to 3", "", ""},
+		{mounting("v{{ .Node.ID }}"), []swarm.Task{running(1)}, "after the id", "", ""},
+		{`"Mode":{"Replicated":{"Replicas":1}},` + once, []swarm.Task{done}, "", "gets 0 replicas", `"Replicas":0`},
+		{`"Mode":{"Replicated":{"Replicas":1}},` + once, []swarm.Task{done, running(1)}, "", "begins again", `"Replicas":1`},
+		{`"Mode":{"GlobalJob":{}},` + once, nil, "", "gets the constraint", idleConstraint},
+		{`"Mode":{"Global":{}},"TaskTemplate":{"ContainerSpec":{}}`, []swarm.Task{done}, "", "", `"ForceUpdate"`},
+	} {
+		s := &service{Service: decode[swarm.Service](t, `{"Spec":{`+c.spec+`}}`)}
+		s.setTasks(c.tasks)
+		inv, r := &inventory{Nodes: []*node{{ID: "n1"}}}, &report{}
+		r.reviewService(inv, s)
+		moved, _ := json.Marshal((&creator{inventory: inv}).specFor(s))
+		says := func(list []string, want string) bool {
+			return strings.Contains(strings.Join(list, ""), want) && (want == "") == (len(list) == 0)
+		}
+		if !says(r.blocks, c.blocks) || !says(r.differs, c.differs) || !strings.Contains(string(moved), c.moved) {
+			t.Errorf("%s: %+v, and the spec %s", c.spec, r, moved)
+		}
+	}
+}
+
+func TestThePlanNamesWhatIsLost(t *testing.T) {
+	n := decode[*node](t, `{"Name":"a","Networks":[{"Name":"bridge","IPAM":{"Config":[{"Subnet":"172.17.0.0/16"}]}}],"Containers":[
+		{"Id":"1","Name":"/brief","Config":{},"HostConfig":{"AutoRemove":true}},
+		{"Id":"2","Name":"/app","Config":{"Env":["DB=172.17.0.1:5432"]},"HostConfig":{},"Mounts":[{"Destination":"/v"}]},
+		{"Id":"3","Name":"/fine","Config":{"Env":["DB=172.17.0.12"]},"HostConfig":{}}]}`)
+	n.tasks = decode[[]container.InspectResponse](t, `[{"Config":{"Labels":{"com.docker.swarm.service.name":"db"}},"HostConfig":{},
+		"Mounts":[{"Source":"/full","Destination":"/data"},{"Source":"/empty","Destination":"/other"}]}]`)
+	n.filled = []string{"/full"}
+	changes := decode[[]container.FilesystemChange](t, `[{"Path":"/tmp"},{"Path":"/tmp/a"},{"Path":"/v"},{"Path":"/var"},{"Path":"/var/rows"}]`)
+	n.changes = map[string][]string{"2": writtenFiles(n.Containers[1], changes)}
+	r := &report{}
+	r.reviewContainers(n)
+	want := []string{"service db in /data", "container brief", "1 file that container app has changed outside of volumes, such as /var/rows", "which app uses"}
+	for i, words := range want {
+		if len(r.lost) != len(want) || !strings.Contains(r.lost[i], words) {
+			t.Fatalf("want %q in %q", want, r.lost)
+		}
+	}
+	if r.check(false) == nil || r.check(true) != nil {
+		t.Error("--accept-loss does not decide")
+	}
+}

@@ -1,0 +1,193 @@
+#!/bin/sh
+# remote.sh STEP ARGUMENT…: all that `skep migrate` runs on a host, as root. The client sends this text with each step;
+# values only ever come as arguments or on standard input. No step writes to Docker's data root.
+set -eu
+export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+records=/var/lib/skep-migration
+docker_socket=/run/docker.sock skep_socket=/run/skep/skep.sock rehearsal=/run/skep-rehearsal
+units='docker.socket docker.service'
+
+has() { command -v "$1" >/dev/null 2>&1; }
+skep() { command skep --host unix://$skep_socket "$@"; }
+docker() { command docker --host unix://$docker_socket "$@"; }
+encoded() { [ ! -f "$2" ] || echo "$1=$(base64 <"$2" | tr -d '\n')"; }
+
+# facts: prints NAME=VALUE, and changes nothing.
+facts() {
+	echo "phase=$(cat $records/phase 2>/dev/null)"
+	[ ! -e $records/inventory ] || echo inventory=yes
+	for program in docker ip nsenter unshare flock tar gzip; do
+		(unset -f docker && has $program) || echo "lacks=$program"
+	done
+	! systemctl is-active --quiet docker.service 2>/dev/null || echo unit=yes
+	encoded settings /etc/docker/daemon.json
+	encoded own-settings /etc/skep/daemon.json
+}
+
+# membership ROOT: prints the addresses and the certificate of a node of Docker's swarm.
+membership() {
+	encoded addresses "$1/swarm/docker-state.json"
+	encoded certificate "$1/swarm/certificates/swarm-node.crt"
+}
+
+# filled DIRECTORY…: prints those that are not empty.
+filled() {
+	for dir; do
+		[ -z "$(ls -A "$dir" 2>/dev/null)" ] || echo "filled=$dir"
+	done
+}
+
+# state ROOT: writes a manager's files to standard output. They may change meanwhile; the reader checks what it gets.
+state() { tar -C "$1/swarm" -cf - certificates/swarm-node.key raft | gzip -1; }
+
+dial() { docker system dial-stdio; }
+
+# save NAME: replaces a record by standard input. The client ends it with a line, so a lost connection changes nothing.
+save() {
+	(umask 077 && mkdir -p $records && cat >"$records/$1.$$")
+	[ "$(tail -c 1 "$records/$1.$$" | wc -l)" = 1 ] || { rm "$records/$1.$$" && exit 1; }
+	sync "$records/$1.$$"
+	mv "$records/$1.$$" "$records/$1"
+	sync $records /var/lib
+}
+phase() { echo "$1" | save phase; }
+inventory() { cat $records/inventory; }
+forget() { rm -f $records/inventory*; }
+
+# settings: gives skep the settings on standard input, unless it has some.
+settings() {
+	[ ! -e /etc/skep/daemon.json ] || return 0
+	mkdir -p /etc/skep
+	(umask 077 && cat >/etc/skep/daemon.json.new)
+	mv /etc/skep/daemon.json.new /etc/skep/daemon.json
+	! systemctl is-active --quiet skep.service || systemctl restart skep.service
+}
+
+copy_image() { docker save "$1" | skep load --quiet; }
+
+# copy_plugin NAME ROOTFS: creates a plugin from Docker's files and the configuration on standard input.
+copy_plugin() {
+	dir=$(mktemp -d)
+	trap 'rm -f "$dir/config.json"; rmdir "$dir/rootfs" "$dir"' EXIT
+	mkdir "$dir/rootfs"
+	cat >"$dir/config.json"
+	# shellcheck disable=SC2016 # the inner shell expands them
+	unshare --mount sh -c 'mount --bind -o ro "$2" "$3/rootfs" && skep --host "$4" plugin create "$1" "$3"' sh "$1" "$2" "$dir" unix://$skep_socket
+}
+
+# rehearse: runs a daemon without a network and without a disk, until standard input ends.
+rehearse() {
+	(umask 077 && mkdir -p $rehearsal/root)
+	# shellcheck disable=SC2016 # the inner shell expands them
+	exec flock $rehearsal unshare --net --mount --pid --fork --mount-proc sh -ec '
+		ip link set lo up
+		mount -t tmpfs -o mode=700 tmpfs "$1/root"
+		echo {} >"$1/root/daemon.json"
+		skepd --host "unix://$1/socket" --data-root "$1/root/data" --exec-root "$1/root/run" --pidfile "$1/root/pid" \
+			--config-file "$1/root/daemon.json" --docker-socket never --bridge none --iptables=false >"$1/log" 2>&1 </dev/null &
+		cat >/dev/null' sh $rehearsal
+}
+dial_rehearsal() { command skep --host unix://$rehearsal/socket system dial-stdio; }
+
+# alone: lets the step go on without the client, after any earlier one.
+alone() {
+	trap '' HUP PIPE
+	exec 9>/run/skep-migration.lock
+	flock 9
+}
+
+# stop_docker ROOT PORT LIVE-RESTORE BRIDGE…: stops Docker for good, and removes what it leaves in the host's network.
+stop_docker() {
+	alone
+	root=$1 port=$2 live_restore=$3
+	shift 3
+	phase switching
+	for unit in $units; do # a drop-in, since a unit in /etc cannot be masked
+		file=/etc/systemd/system/$unit.d/skep-migration.conf
+		mkdir -p "${file%/*}"
+		printf '# Written by skep migrate: Docker must not start while skep has its volumes.\n[Unit]\nConditionPathExists=!%s\n' "$file" >"$file"
+		sync "$file" "${file%/*}" /etc/systemd/system
+	done
+	systemctl daemon-reload
+	if [ "$live_restore" = true ] && systemctl is-active --quiet docker.service; then # they would outlive their daemon
+		docker ps --quiet | xargs -r -P 0 -n 1 docker --host unix://$docker_socket stop
+	fi
+	systemctl stop docker.socket 2>/dev/null || true # not every installation has one
+	systemctl stop docker.service
+	await_containers "$root"
+	clear_namespaces
+	for iptables in iptables ip6tables; do
+		! has $iptables || clear_rules $iptables "$port" "$@"
+	done
+	ip xfrm state deleteall reqid 0xd0c4e3 2>/dev/null || true # Docker's number for encrypted networks
+	for bridge; do
+		# One with a port of the host is the operator's.
+		if ports=$(ip -d -o link show master "$bridge" 2>/dev/null) && ! printf %s "$ports" | grep -qv ' veth '; then
+			ip link delete "$bridge"
+		fi
+	done
+	ln -sfn $skep_socket $docker_socket
+}
+
+# await_containers ROOT: fails unless all processes of Docker's containers and plugins end within a minute.
+await_containers() {
+	ids=$(find "$1/containers" "$1/plugins" -maxdepth 1 2>/dev/null | grep -Eo '[0-9a-f]{64}$') || return 0
+	for _ in $(seq 300); do
+		left=$(cat /proc/[0-9]*/cgroup 2>/dev/null | grep -Eo '[0-9a-f]{64}' | sort -u)
+		left=$(printf '%s\n' "$ids" "$left" | sort | uniq -d | cut -c -12 | xargs)
+		[ -n "$left" ] || return 0
+		sleep 0.2
+	done
+	echo "Docker has stopped, but its containers $left still run" >&2
+	exit 1
+}
+
+# clear_namespaces: deletes the devices first. The kernel would do so later, and skep needs their VXLAN ids at once.
+clear_namespaces() {
+	for ns in /run/docker/netns/*; do
+		[ -e "$ns" ] || continue
+		if [ "$(stat -L -c %i "$ns")" != "$(stat -L -c %i /proc/self/ns/net)" ] && [ "${ns##*/}" != default ]; then
+			nsenter --net="$ns" ip -d -o link 2>/dev/null | sed -En 's/^[0-9]+: ([^:@]+).* (vxlan|veth) .*/link delete \1/p' |
+				nsenter --net="$ns" ip -force -batch - 2>/dev/null || true # a deleted veth takes its peer along
+		fi
+		umount "$ns" 2>/dev/null || true
+		rm -f "$ns"
+	done
+}
+
+# clear_rules IPTABLES PORT BRIDGE…: removes Docker's rules, which would redirect published ports and drop VXLAN packets.
+# DOCKER-USER is the operator's.
+clear_rules() {
+	iptables=$1 port=$2
+	shift 2
+	for table in nat filter; do
+		for chain in $($iptables -w -t $table -S 2>/dev/null | sed -n 's/^-N \(DOCKER.*\)/\1/p'); do
+			[ "$chain" = DOCKER-USER ] || $iptables -w -t $table -F "$chain"
+		done
+	done
+	for bridge; do
+		delete_rules nat POSTROUTING "-o $bridge "
+		delete_rules filter FORWARD "-[io] $bridge "
+	done
+	delete_rules filter INPUT "--dport $port .*-m (u32|bpf) "
+	delete_rules mangle OUTPUT "--dport $port .*-m (u32|bpf) "
+}
+
+# delete_rules TABLE CHAIN PATTERN
+delete_rules() {
+	$iptables -w -t "$1" -S "$2" 2>/dev/null | grep -E -- "$3" | sed 's/^-A/-D/' | xargs -r -L 1 "$iptables" -w -t "$1"
+}
+
+start_docker() {
+	alone
+	for unit in $units; do rm -f "/etc/systemd/system/$unit.d/skep-migration.conf"; done
+	sync /etc/systemd/system
+	systemctl daemon-reload
+	systemctl is-active --quiet docker.service || systemctl is-active --quiet docker.socket || rm -f $docker_socket
+	# skep serves this socket if containerd is not in its PATH, and Docker would take it for containerd.
+	! ss -Hxlp src /run/containerd/containerd.sock | grep -q '"skepd"' || rm -f /run/containerd/containerd.sock
+	systemctl start docker.socket 2>/dev/null 9>&- || true
+	systemctl start docker.service 9>&-
+}
+
+"$@"

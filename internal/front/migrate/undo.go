@@ -1,0 +1,242 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// Undo returns to Docker, with the data as it is now.
+func Undo(ctx context.Context, o Options) error {
+	m := newMigration(o)
+	defer m.close()
+	if err := m.planUndo(ctx); err != nil {
+		return withHint(ctx, err, unchanged)
+	}
+	m.say("skep leaves its swarm and removes all its containers. Docker starts with the services that it had, and the data as it is now.")
+	if err := m.Confirm(ctx); err != nil {
+		return err
+	}
+	return m.undo(ctx)
+}
+
+// planUndo returns an error if Docker could not start again.
+func (m *migration) planUndo(ctx context.Context) error {
+	first, err := m.login(ctx, m.Hosts[0])
+	switch {
+	case err != nil:
+		return err
+	case first.phase == "" || first.phase == undone && first.facts["inventory"] == nil:
+		return errors.New("this host runs Docker: there is nothing to undo")
+	case first.phase != finished:
+		err = m.load(ctx, first)
+	}
+	switch {
+	case err != nil:
+		return err
+	case first.phase == finished || m.reached(finishing, finished):
+		return errors.New("there is no way back: `skep migrate finish` has taken volumes from Docker")
+	case m.Swarm != nil && time.Now().After(m.wayBack()):
+		return fmt.Errorf("there is no way back: a certificate of Docker has expired on %s", m.wayBack().Format(day))
+	}
+	if err := m.loadUnlockKey(); err != nil {
+		return err
+	}
+	_, err = m.readState(ctx) // this shows that the key is right
+	return err
+}
+
+// goBack is the undo after a switch that has failed. It leaves out hosts that do not answer, unless their tasks could be
+// writing to volumes that others reach.
+func (m *migration) goBack(ctx context.Context) error {
+	lost := each(m.present(), func(n *node) error {
+		_, err := n.Run(ctx, apiTime, nil, remoteScript, "facts")
+		if err != nil && !m.sharesVolumes() {
+			n.host = nil
+		}
+		return err
+	})
+	if lost != nil && (m.sharesVolumes() || len(m.managers()) == 0) {
+		return withHint(ctx, lost, "Services may be down. Start that host, and go on with "+m.command("run")+" or "+m.command("undo")+
+			". If it is off and stays off, add --without and its name.")
+	}
+	return m.undo(ctx)
+}
+
+// undo returns to Docker, and waits until it serves. Each step can be repeated.
+func (m *migration) undo(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, switchTime+m.Timeout)
+	defer cancel()
+	todo := only(m.present(), func(n *node) bool { return n.phase != undone })
+	w := &watch{inventory: m.inventory, nodes: todo, engine: func(n *node) *client.Client { return n.docker }}
+	if m.Swarm != nil {
+		w.manager = m.managers()[0].docker
+	}
+	var missing error
+	err := m.switchBack(limited, w.manager, todo)
+	if err == nil {
+		m.say("Waiting until Docker serves.")
+		if _, missing = w.await(limited, m.Timeout); missing == nil && m.Swarm != nil {
+			err = m.constrain(limited, w.manager, func(n *node) bool { return n.host == nil })
+			m.reportMoved(limited, w.manager)
+		}
+	}
+	if err == nil {
+		err = m.endUndo(limited, todo)
+	}
+	switch {
+	case err != nil:
+		return withHint(ctx, err, "The way back is not complete, and services may be down. Go on with "+m.command("undo")+".")
+	case missing != nil:
+		return withHint(ctx, missing, "Docker runs on the hosts. Services with one replica and a mount keep a constraint for the node with their data.")
+	}
+	m.say("Docker serves.")
+	return nil
+}
+
+// switchBack removes skep's work from the hosts, and only then starts Docker. manager is nil without a swarm.
+func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo []*node) error {
+	if err := enter(ctx, todo, undoing); err != nil {
+		return err
+	}
+	m.say("Stopping skep's tasks and containers.")
+	m.pauseNodes(ctx)
+	if err := each(todo, func(n *node) error { return m.clearSkep(ctx, n) }); err != nil {
+		return err
+	}
+	m.say("Starting Docker.")
+	if err := each(todo, func(n *node) error { return m.startDocker(ctx, n) }); err != nil {
+		return err
+	}
+	if manager != nil {
+		if err := m.constrain(ctx, manager, func(n *node) bool { return n.host == nil || slices.Contains(todo, n) }); err != nil {
+			return err
+		}
+	}
+	return each(todo, func(n *node) error { return n.restartContainers(ctx) })
+}
+
+// endUndo removes the inventory, unless a host is left to undo.
+func (m *migration) endUndo(ctx context.Context, todo []*node) error {
+	if err := enter(ctx, todo, undone); err != nil {
+		return err
+	}
+	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
+		for _, n := range absent {
+			m.say("%s was left out, and replicas with data there wait for it. When it is back, run %s again.", n.Name, m.command("undo"))
+		}
+		return nil
+	}
+	return each(m.managers(), func(n *node) error { _, err := n.step(ctx, "forget"); return err })
+}
+
+// pauseNodes keeps skep from starting a task elsewhere while its nodes leave. A swarm that does not answer starts none.
+func (m *migration) pauseNodes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	api := m.managers()[0].Skep()
+	list, _ := api.NodeList(ctx, client.NodeListOptions{})
+	_ = inParallel(list.Items, func(n swarm.Node) error {
+		n.Spec.Availability = swarm.NodeAvailabilityPause
+		_, err := api.NodeUpdate(ctx, n.ID, client.NodeUpdateOptions{Version: n.Version, Spec: n.Spec})
+		return err
+	})
+}
+
+// clearSkep returns when skep has no container on a host, and none of Docker's volumes, subnets and ports.
+func (m *migration) clearSkep(ctx context.Context, n *node) error {
+	api := n.Skep()
+	if err := awaitDaemon(ctx, api); err != nil {
+		return err
+	}
+	var errLeave error
+	left := make(chan struct{})
+	go func() { // at the same time, since both wait for processes to end
+		defer close(left)
+		var got client.SystemInfoResult
+		if got, errLeave = api.Info(ctx, client.InfoOptions{}); errLeave == nil && got.Info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive {
+			_, errLeave = api.SwarmLeave(ctx, client.SwarmLeaveOptions{Force: true})
+		}
+	}()
+	err := removeContainers(ctx, api)
+	<-left
+	if err = errors.Join(err, errLeave, removeContainers(ctx, api)); err != nil {
+		return err
+	}
+	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	for _, w := range only(networks.Items, func(w network.Summary) bool { return !isPredefined(w.Name) && !w.ConfigOnly }) {
+		if _, failed := api.NetworkRemove(ctx, w.ID, client.NetworkRemoveOptions{}); !errdefs.IsNotFound(failed) {
+			err = errors.Join(err, about("network", w.Name, failed))
+		}
+	}
+	// The volumes of plugins stay declared, since removing one deletes its data.
+	if err = errors.Join(err, n.call(ctx, "DELETE", pathBorrowed, nil, nil), n.switchPlugins(ctx, false)); err != nil {
+		return err
+	}
+	own, err := api.VolumeList(ctx, client.VolumeListOptions{})
+	var names []string
+	for _, v := range only(own.Items, onDisk) {
+		if !isAnonymous(v.Name) {
+			names = append(names, v.Name)
+		}
+	}
+	if len(names) > 0 {
+		m.say("%s: these volumes were made in skep, and stay there: %s", n.Name, strings.Join(names, ", "))
+	}
+	return err
+}
+
+// removeContainers gives each container its time to stop, and keeps its volumes.
+func removeContainers(ctx context.Context, api *client.Client) error {
+	list, err := api.ContainerList(ctx, client.ContainerListOptions{All: true})
+	if err != nil {
+		return err
+	}
+	return inParallel(list.Items, func(c container.Summary) error {
+		_, err := api.ContainerStop(ctx, c.ID, client.ContainerStopOptions{})
+		if err == nil {
+			_, err = api.ContainerRemove(ctx, c.ID, client.ContainerRemoveOptions{})
+		}
+		if errdefs.IsNotFound(err) || errdefs.IsConflict(err) { // the agent is removing it; a volume that stays in use is not returned
+			return nil
+		}
+		return about("container", c.ID, err)
+	})
+}
+
+// startDocker starts Docker on a host, and unlocks it.
+func (m *migration) startDocker(ctx context.Context, n *node) error {
+	if _, err := n.step(ctx, "start_docker"); err != nil {
+		return err
+	}
+	return await(ctx, stepTime, func(ctx context.Context) error {
+		got, err := n.docker.Info(ctx, client.InfoOptions{})
+		if err == nil && got.Info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked {
+			_, err = n.docker.SwarmUnlock(ctx, client.SwarmUnlockOptions{Key: m.unlockKey})
+		}
+		return err
+	})
+}
+
+// restartContainers starts Docker's containers that ran before the switch. One in an overlay network needs the swarm.
+func (n *node) restartContainers(ctx context.Context) error {
+	for _, c := range only(n.movedContainers(), func(c container.InspectResponse) bool { return c.State.Running }) {
+		err := await(ctx, joinTime, func(ctx context.Context) error {
+			_, err := n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
+			return err
+		})
+		if err != nil {
+			return about("container", nameOf(c), err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,130 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// steadyTime is how long tasks and containers must run to count. One without a health check runs until it crashes.
+const steadyTime = 5 * time.Second
+
+// watch finds out whether an engine serves all that Docker has served.
+type watch struct {
+	*inventory
+	nodes   []*node // whose containers count
+	engine  func(*node) *client.Client
+	manager *client.Client // nil if services do not count
+
+	firstSeen map[string]time.Time // by task, or by start of a container
+	newest    time.Time            // of those that the last check has counted
+}
+
+// await waits until everything serves, and returns since when it does.
+func (w *watch) await(ctx context.Context, timeout time.Duration) (time.Time, error) {
+	w.firstSeen = map[string]time.Time{}
+	err := await(ctx, timeout, func(ctx context.Context) error {
+		w.newest = time.Time{}
+		err := w.checkServices(ctx)
+		for _, n := range w.nodes {
+			err = errors.Join(err, about("node", n.Name, w.checkContainers(ctx, n)))
+		}
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		err = fmt.Errorf("not everything serves after %v:\n%w", timeout, err)
+	}
+	return cmp.Or(w.newest, time.Now()), err
+}
+
+// isSteady records that something runs, and reports whether it has for long enough.
+func (w *watch) isSteady(id string) bool {
+	seen := cmp.Or(w.firstSeen[id], time.Now())
+	w.firstSeen[id] = seen
+	steady := time.Since(seen) >= steadyTime
+	if steady && seen.After(w.newest) {
+		w.newest = seen
+	}
+	return steady
+}
+
+func (w *watch) checkServices(ctx context.Context) error {
+	if w.manager == nil {
+		return nil
+	}
+	services, errServices := w.manager.ServiceList(ctx, client.ServiceListOptions{})
+	tasks, err := w.manager.TaskList(ctx, client.TaskListOptions{})
+	if err = cmp.Or(errServices, err); err != nil {
+		return err
+	}
+	slices.SortFunc(tasks.Items, func(a, b swarm.Task) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	alive, err := w.runningTasks(ctx)
+	if err != nil {
+		return err
+	}
+	ids := map[string]string{}
+	for _, s := range services.Items {
+		ids[s.Spec.Name] = s.ID
+	}
+	for _, s := range w.Services {
+		wanted := len(only(s.Replicas, func(p replica) bool { n := w.node(p.Node); return p.Serves && n != nil && n.host != nil }))
+		running, reason := 0, "they are starting"
+		for _, t := range only(tasks.Items, func(t swarm.Task) bool { return t.ServiceID == ids[s.Spec.Name] }) {
+			if t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning && alive[t.ID] && w.isSteady(t.ID) {
+				running++
+			}
+			reason = cmp.Or(t.Status.Err, reason)
+		}
+		if running < wanted {
+			err = errors.Join(err, fmt.Errorf("service %s: %d of %d tasks run: %s", s.Spec.Name, running, wanted, reason))
+		}
+	}
+	return err
+}
+
+// runningTasks returns the tasks whose containers run. A restarted manager shows those from before until their nodes report.
+func (w *watch) runningTasks(ctx context.Context) (map[string]bool, error) {
+	alive := map[string]bool{}
+	for _, n := range only(w.Nodes, func(n *node) bool { return n.host != nil }) {
+		list, err := w.engine(n).ContainerList(ctx, client.ContainerListOptions{})
+		if err != nil {
+			return nil, about("node", n.Name, err)
+		}
+		for _, c := range list.Items {
+			alive[c.Labels[cluster.LabelTaskID]] = true
+		}
+	}
+	return alive, nil
+}
+
+func (w *watch) checkContainers(ctx context.Context, n *node) (failed error) {
+	for _, before := range n.movedContainers() {
+		if !before.State.Running || before.State.Restarting {
+			continue
+		}
+		got, err := w.engine(n).ContainerInspect(ctx, nameOf(before), client.ContainerInspectOptions{})
+		wasHealthy := before.State.Health != nil && before.State.Health.Status == container.Healthy
+		switch now := got.Container.State; {
+		case err != nil:
+		case now == nil:
+			err = errors.New("it has no state")
+		case !now.Running || now.Restarting:
+			err = fmt.Errorf("it is %s, with exit code %d %s", now.Status, now.ExitCode, now.Error)
+		case wasHealthy && now.Health != nil && now.Health.Status != container.Healthy:
+			err = fmt.Errorf("it is %s", now.Health.Status)
+		case !w.isSteady(got.Container.ID + now.StartedAt):
+			err = errors.New("it has just started")
+		}
+		failed = errors.Join(failed, about("container", nameOf(before), err))
+	}
+	return failed
+}

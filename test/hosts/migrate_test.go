@@ -1,0 +1,220 @@
+package hosts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// dockerSwarm is a swarm of Docker with the managers a and b and the worker c.
+type dockerSwarm struct {
+	*ledger
+	before   map[string]any // its description
+	run      string         // the command that moves it
+	dockerAt string         // the sum of Docker's files after it has stopped
+}
+
+// TestMigrateSwarm moves a locked swarm of Docker with twenty services and three containers to skep, back, and again.
+func TestMigrateSwarm(t *testing.T) {
+	t.Parallel()
+	d := newDockerHosts(t, map[string]any{}, "a", "b", "c")
+	s := &dockerSwarm{ledger: &ledger{manager: "a"}, run: "skep migrate run --accept-loss" + d.packages + "ssh://deploy@a"}
+	d.step("Docker", s.create)
+	d.step("plan", s.plan)
+	d.step("run", s.move)
+	d.step("undo", s.undo)
+	if os.Getenv("SKEP_LONG") != "" {
+		d.step("failure", s.fail)
+		d.step("interruptions", s.interrupt)
+		d.step("lost node", s.loseNode)
+	}
+	d.step("finish", s.finish)
+}
+
+func (s *dockerSwarm) create(d *dockerHosts) {
+	d.on("a", "docker swarm init --autolock --advertise-addr eth0 --default-addr-pool 10.60.0.0/16")
+	for name, role := range map[string]string{"b": "manager", "c": "worker"} {
+		d.on(name, "docker swarm join --token "+d.on("a", "docker swarm join-token -q "+role)+" "+d.ip("a"))
+	}
+	d.loadIn("a", "php")
+	d.loadIn("b", "mysql")
+	registry := d.startRegistry()
+	data := filepath.Join(repo(), "test/hosts/testdata")
+	d.on("a", fmt.Sprintf(`cp -r %s/ledger /run; cd /run/ledger; sed -i '/start_interval/d; 1i version: "3.9"' *.yml
+		RELEASE=1 REPLICAS=1 ORDER=stop-first DB_HOST=b docker stack deploy --resolve-image never -c stack.yml -c on-docker.yml ledger
+		%[1]s/server/docker-services.sh %s`, data, d.registry))
+	d.awaits("a", "docker service ls --format '{{.Name}} {{.Replicas}}' | grep -Ev ' ([0-9])/\\1|completed'", "")
+	// Nothing but its task says where keeper's data is.
+	d.on("a", "docker service update -d --constraint-rm node.hostname==c keeper; docker volume create kept; rm -r "+
+		registry+"/docker/registry/v2/repositories/vanished")
+	d.on("b", "docker volume create kept")
+	d.on("a", "docker exec plain sh -c 'echo hello >/v/index.html; touch /note'; echo last | docker secret create last -")
+	s.writes(d)
+	s.before = d.description()
+}
+
+// writes writes rows, and checks that all earlier ones are there and that each replica is with its data.
+func (s *dockerSwarm) writes(d *dockerHosts) {
+	d.t.Helper()
+	d.eventually("a row is stored", func() string { return errorText(s.writeRow(d.ip("a"))) })
+	s.awaitRows(d.fleet)
+	d.awaits("a", "docker service ps keeper -f desired-state=running --format {{.Node}}", "c")
+	d.awaits("a", "curl -sS --noproxy '*' "+d.ip("a")+":8082", "hello")
+	if both := d.on("a", "find "+d.root+"/*/docker/volumes "+d.root+"/*/lib/docker "+d.root+"/*/data/volumes -name both 2>/dev/null || true"); both != "" {
+		d.t.Errorf("two processes have used %s", both)
+	}
+}
+
+// during sends rows while a command runs, and logs for how long none was stored.
+func (s *dockerSwarm) during(d *dockerHosts, command string, words ...string) {
+	d.t.Helper()
+	end := s.write(d.fleet, "a")
+	d.shows(command, words...)
+	var last time.Time
+	var pause time.Duration
+	answers := end()
+	for _, a := range answers {
+		if at := a.at().Add(time.Duration(a.Took)); a.Err == "" {
+			if !last.IsZero() {
+				pause = max(pause, at.Sub(last))
+			}
+			last = at
+		}
+	}
+	d.t.Logf("no row was stored for %v", pause.Round(100*time.Millisecond))
+	s.writes(d)
+}
+
+func (s *dockerSwarm) plan(d *dockerHosts) {
+	traces := d.traces(d.names...)
+	d.shows("skep migrate plan ssh://deploy@a", "3 nodes", "21 services and 1 stack", "5 secrets", "The way back is open until",
+		"Service once has ended", "The spec of service mesh gets the port 30000", "container plain has changed outside of volumes, such as /note")
+	d.fails("skep migrate plan ssh://deploy@c", "c is not a working manager")
+	d.fails("skep migrate run"+d.packages+"ssh://deploy@a", "add --accept-loss", "Nothing was changed.")
+	d.fails("skep migrate undo ssh://deploy@a", "nothing to undo")
+	if d.traces(d.names...) != traces {
+		d.t.Error("the servers have changed")
+	}
+	d.on("a", "docker service create -d --no-resolve-image --replicas 0 --name odd --stop-signal SIGODD busybox")
+	d.fails(s.run, "skep refuses a part of the swarm", "service odd: ", "Docker still serves")
+	d.on("a", "docker service rm odd")
+	d.compare(s.before, restartedFields)
+}
+
+// movedFields matches the fields whose change the plan names, and those that an engine sets for itself.
+const movedFields = `^services/(once\.Spec\.Mode|mesh\.Spec\.EndpointSpec\.Ports\.\d\.PublishedPort|vanished\..*\.Image$)|skep\.ssh$|vxlanid_list$|` +
+	`^containers/(beside\.Config\.Hostname|(plain|beside)\.HostConfig\.Binds\.0|stopped\.HostConfig\.NetworkMode)$|` + restartedFields
+
+// restartedFields matches those that Docker changes when it restarts.
+const restartedFields = `^networks/lan\.IPAM\.Config\.0\.Gateway$|\.Networks\.back\.IPAMConfig|\.Status\.Addr$`
+
+func (s *dockerSwarm) move(d *dockerHosts) {
+	s.during(d, s.run, "vanished:1@sha256:", "cannot be pulled", "SWMKEY-1-", "skep serves.")
+	s.dockerAt = d.dockersFiles()
+	d.compare(s.before, movedFields)
+	d.awaits("a", "docker exec secrets.1 cat /run/secrets/two | od -An -c | xargs", "s e c r e t 2 n 0 377")
+	d.awaits("c", "curl -sS --noproxy '*' -o /dev/null -w '%{http_code}' "+d.ip("b")+":8081/passwd", "200")
+	d.awaits("c", "cat /var/lib/docker/volumes/once/_data/runs", "run")
+	d.on("a", "docker service update -d --constraint-rm node.hostname==a --constraint-add node.hostname==c private")
+	d.awaits("c", "docker ps --format {{.Image}} | grep -c private", "1")
+	d.refused(1, "still belongs to Docker", "a", "volume move kept b")
+	d.shows(s.run, "skep serves.")
+	d.on("c", "systemctl start docker.service; ! systemctl is-active --quiet docker.service")
+	if d.dockersFiles() != s.dockerAt {
+		d.t.Error("Docker's files have changed")
+	}
+}
+
+func (s *dockerSwarm) undo(d *dockerHosts) {
+	d.fails("skep migrate undo --unlock-key-file user.pub ssh://deploy@a", "the unlock key is missing or wrong", "Nothing was changed.")
+	s.during(d, "skep migrate undo ssh://deploy@a", "Docker serves.")
+	d.compare(s.before, restartedFields)
+	d.awaits("a", "docker version -f '{{.Server.Platform.Name}}' | grep -c skep", "0")
+}
+
+// fail lets a service crash on skep only.
+func (s *dockerSwarm) fail(d *dockerHosts) {
+	d.on("a", "docker service create -q --no-resolve-image --name picky --stop-signal KILL --mount type=bind,src=/run,dst=/host busybox "+
+		"sh -c '[ ! -L /host/docker.sock ] && sleep 1d'")
+	d.fails(s.run+" --timeout 40s", "service picky: 0 of 1 tasks run: task: non-zero exit (1)", "Going back to Docker.", "Docker runs again")
+	d.on("a", "docker service rm picky")
+	s.writes(d)
+	d.compare(s.before, restartedFields)
+}
+
+func (s *dockerSwarm) interrupt(d *dockerHosts) {
+	for _, at := range []string{"Stopping Docker", "The swarm has all nodes"} {
+		d.interrupt(s.run, at)
+		for _, at := range []string{"Stopping skep's", "Starting Docker", "Waiting until Docker"} {
+			d.interrupt("skep migrate undo ssh://deploy@a", at)
+		}
+		d.fails(s.run, "is being undone")
+		d.shows("skep migrate undo ssh://deploy@b", "Docker serves.")
+		s.writes(d)
+	}
+	d.compare(s.before, restartedFields)
+}
+
+// loseNode cuts the power of the worker in a switch, which is undone and then completed without it.
+func (s *dockerSwarm) loseNode(d *dockerHosts) {
+	for _, command := range []string{"skep migrate undo ssh://deploy@a", s.run} {
+		d.interrupt(s.run, "The swarm has all nodes")
+		d.skep("machine", "kill", "c")
+		d.fails(command, "add --without c", "Nothing was changed.")
+		d.shows(command+" --without c", "wait for it")
+		d.awaits("a", "docker service ls -f name=keeper --format {{.Replicas}} | cut -c 1; docker service ps keeper | grep -c ' [ab] '", "0\n0")
+		d.skep("machine", "start", "c")
+		d.sh(command)
+		s.writes(d)
+	}
+	d.sh("skep migrate undo ssh://deploy@a")
+}
+
+func (s *dockerSwarm) finish(d *dockerHosts) {
+	for _, at := range []string{"Images and plugins", "in a rehearsal", "Stopping Docker", "Docker has stopped", "has all nodes", "Waiting until"} {
+		d.interrupt(s.run, at)
+	}
+	d.fails("skep migrate finish ssh://deploy@a", "skep does not serve on all hosts")
+	d.shows(s.run, "skep serves.")
+	d.compare(s.before, movedFields)
+	d.interrupt("skep migrate finish ssh://deploy@a", "The way back is closed")
+	d.fails("skep migrate undo ssh://deploy@a", "there is no way back")
+	s.losesNoRequest(d.fleet, []string{"a"}, func() {
+		d.shows("skep migrate finish ssh://deploy@a", "b: you can purge Docker's packages", "delete all but: skep-volumes")
+	})
+	for _, name := range d.names {
+		d.on(name, "find "+d.dockerRoot(name)+" -mindepth 1 -maxdepth 1 ! -name skep-volumes -exec rm -rf {} +")
+	}
+	d.on("a", "docker service update -q --force ledger_db; docker restart plain")
+	s.writes(d)
+	starts := d.do("a", "exec keeper.1 cat /v/starts")
+	d.do("a", "volume move kept b")
+	if now := d.do("a", "exec keeper.1 cat /v/starts"); !strings.HasPrefix(now, starts) || strings.Count(starts, "\n") < 3 {
+		d.t.Errorf("keeper's file had\n%s\nand has\n%s", starts, now)
+	}
+	d.awaits("c", "ls /var/lib/docker/skep-volumes | grep -c kept", "0")
+}
+
+// TestMigrateHost moves a host outside of a swarm, whose containers outlive their daemon.
+func TestMigrateHost(t *testing.T) {
+	t.Parallel()
+	d := newDockerHosts(t, map[string]any{"live-restore": true, "log-opts": map[string]string{"max-size": "1m"}}, "a")
+	d.on("a", `docker run -d --name db --restart always --stop-signal KILL -v rows:/v -p 8082:80 busybox httpd -f -h /v
+		docker run -d --name client --link db:store --stop-signal KILL busybox sleep 1d
+		docker exec db sh -c 'echo docker >/v/index.html'`)
+	serves := func(want string) {
+		t.Helper()
+		d.awaits("a", "docker exec client wget -qO- store; curl -sS --noproxy '*' "+d.ip("a")+":8082", want+"\n"+want)
+	}
+	before := d.description()
+	d.shows("skep migrate run"+d.packages+"root@a", "the settings live-restore of daemon.json are not copied", "skep serves.")
+	d.compare(before, `\.NetworkMode$`)
+	serves("docker")
+	d.on("a", "docker exec db sh -c 'echo skep >/v/index.html'; docker volume create new")
+	d.shows("skep migrate undo root@a", "these volumes were made in skep, and stay there: new", "Docker serves.")
+	d.compare(before, "^$")
+	serves("skep")
+}
