@@ -182,6 +182,9 @@ func (f flat) list(path string, all []any) {
 			words = append(words, w)
 		}
 	}
+	if name == "extra_hosts" || name == "cap_add" || name == "cap_drop" { // the reader sorts them
+		slices.Sort(words)
+	}
 	if len(words) > 0 {
 		f.out[name] = strings.Join(words, " ")
 	}
@@ -206,7 +209,9 @@ func (f flat) element(list string, i int, o map[string]any) (key, value string) 
 	case "volumes":
 		key = path.Clean(cmp.Or(take("target"), take("name"))) // docker keeps a slash at the end
 	case "secrets", "configs":
-		key = take("file.name")
+		if key = take("file.name"); list == "secrets" {
+			key = strings.TrimPrefix(key, "/run/secrets/") // relative names are there
+		}
 		for _, id := range []string{"secret_id", "config_id"} {
 			take(id)
 		}

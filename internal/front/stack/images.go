@@ -45,7 +45,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 	for _, s := range want.Services {
 		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, serviceNamed(have, s.Spec.Name)
 		unchanged := keepsImage(old, &s.Spec)
-		if s.Built || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
+		if s.Built || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
 			continue
 		}
 		p := &resolvedImage{}
@@ -64,7 +64,7 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 		p := found[t.ContainerSpec.Image]
 		switch {
 		case s.Built:
-		case p != nil && p.known:
+		case p != nil && p.known && !runsDigest(old, t.ContainerSpec.Image):
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
 		case keepsImage(old, &s.Spec):
 			t.ContainerSpec.Image = old.Spec.TaskTemplate.ContainerSpec.Image
@@ -81,6 +81,9 @@ func pinImages(ctx context.Context, api client.APIClient, cfg *configfile.Config
 // keepsImage reports whether a service may keep the digest that it has. One that a limited client has chosen does not get more
 // rights.
 func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
+	if runs(old, want.TaskTemplate.ContainerSpec.Image) {
+		return true
+	}
 	if old == nil || old.Spec.TaskTemplate.ContainerSpec == nil || old.Spec.Labels[compose.LabelImage] != want.Labels[compose.LabelImage] {
 		return false
 	}
@@ -94,6 +97,17 @@ func keepsImage(old *swarm.Service, want *swarm.ServiceSpec) bool {
 	})
 	return !onHost && !newVolume &&
 		len(confine.Tasks(&want.TaskTemplate, &a.ClientRights).Without(confine.Tasks(&old.Spec.TaskTemplate, &a.ClientRights))) == 0
+}
+
+// runs reports whether a service has exactly this image. old may be nil.
+func runs(old *swarm.Service, image string) bool {
+	return old != nil && old.Spec.TaskTemplate.ContainerSpec != nil && old.Spec.TaskTemplate.ContainerSpec.Image == image
+}
+
+// runsDigest reports whether a service has this image, and its digest is given. A registry can add nothing then, but
+// its platforms may differ from the list that Docker has stored.
+func runsDigest(old *swarm.Service, image string) bool {
+	return strings.Contains(image, "@") && runs(old, image)
 }
 
 func serviceNamed(have *State, service string) *swarm.Service {

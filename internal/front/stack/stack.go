@@ -36,6 +36,7 @@ func extend(docker command.Cli, group *cobra.Command, read Reader, builder Build
 	}
 	own := []*cobra.Command{
 		deployCommand(docker, read, builder, call), diffCommand(docker, read, builder, call), configCommand(docker, read),
+		exportCommand(docker, read),
 	}
 	for _, c := range append(own, WithoutFiles(docker, call)...) {
 		c.DisableFlagsInUseLine = true

@@ -72,7 +72,7 @@ func ofStack(name string) client.Filters {
 
 // read returns the objects of a stack from the swarm.
 func read(ctx context.Context, api client.APIClient, stack string) (*State, error) {
-	s := &State{NetworkNames: map[string]string{}}
+	s := &State{}
 	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(stack)})
 	if err != nil {
 		return nil, err
@@ -81,22 +81,8 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	if err := s.readFailed(ctx, api); err != nil {
 		return nil, err
 	}
-	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
-	if err != nil {
+	if err := s.readNetworks(ctx, api, stack); err != nil {
 		return nil, err
-	}
-	for _, n := range networks.Items {
-		s.NetworkNames[n.ID] = n.Name
-		if n.Scope == "swarm" && n.Labels[compose.LabelStack] == stack {
-			s.Networks = append(s.Networks, n)
-		}
-	}
-	for _, id := range unlistedNetworks(s.Services, s.NetworkNames) {
-		n, err := api.NetworkInspect(ctx, id, client.NetworkInspectOptions{Scope: "swarm"})
-		if err != nil && !errdefs.IsNotFound(err) {
-			return nil, err
-		}
-		s.NetworkNames[id] = n.Network.Name
 	}
 	secrets, err := api.SecretList(ctx, client.SecretListOptions{Filters: ofStack(stack)})
 	if err != nil {
@@ -121,6 +107,29 @@ func read(ctx context.Context, api client.APIClient, stack string) (*State, erro
 	}
 	slices.SortFunc(s.Revisions, func(a, b Revision) int { return a.Number - b.Number })
 	return s, nil
+}
+
+// readNetworks reads the networks of a stack, and the names of all that its services may use. stack may be empty.
+func (s *State) readNetworks(ctx context.Context, api client.APIClient, stack string) error {
+	s.NetworkNames = map[string]string{}
+	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, n := range networks.Items {
+		s.NetworkNames[n.ID] = n.Name
+		if stack != "" && n.Scope == "swarm" && n.Labels[compose.LabelStack] == stack {
+			s.Networks = append(s.Networks, n)
+		}
+	}
+	for _, id := range unlistedNetworks(s.Services, s.NetworkNames) {
+		n, err := api.NetworkInspect(ctx, id, client.NetworkInspectOptions{Scope: "swarm"})
+		if err != nil && !errdefs.IsNotFound(err) {
+			return err
+		}
+		s.NetworkNames[id] = n.Network.Name
+	}
+	return nil
 }
 
 // readFailed finds jobs whose last run has failed.

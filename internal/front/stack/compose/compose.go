@@ -5,6 +5,7 @@ package compose
 
 import (
 	"io"
+	"strings"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -15,6 +16,8 @@ const (
 	LabelStack = "com.docker.stack.namespace"
 	// LabelImage is Docker's label on a service. It has the image's name as in the file.
 	LabelImage = "com.docker.stack.image"
+	// Extension is the field of a service, network or config for those of its fields that Docker's schema refuses.
+	Extension = "x-skep"
 )
 
 // Stack is the wanted state of a stack. It refers to other objects by name.
@@ -64,6 +67,9 @@ func Job(spec *swarm.ServiceSpec) bool {
 
 // Scoped returns the name that an object of a stack has in the swarm.
 func Scoped(stack, name string) string { return stack + "_" + name }
+
+// InlineProfile reports whether the value of the security option seccomp is a profile in JSON, and not its path.
+func InlineProfile(value string) bool { return strings.HasPrefix(strings.TrimSpace(value), "{") }
 
 // Files has the merged content of a stack's Compose files.
 type Files interface {

@@ -16,6 +16,7 @@ type model map[string]any
 
 // settle changes fields that are valid in a swarm, but that compose-go would refuse or misread.
 func (p *Project) settle(m model) error {
+	p.mergeExtensions(m)
 	for _, name := range slices.Sorted(maps.Keys(m.section("services"))) {
 		s := m.section("services").section(name)
 		m.unlink(s)

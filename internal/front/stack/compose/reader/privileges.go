@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
 const maxSeccomp = 256 << 10 // maximum size of a seccomp profile, which is stored with the service
@@ -33,7 +34,7 @@ func (c converter) privileges(s types.ServiceConfig) (*swarm.Privileges, error) 
 		case "seccomp":
 			profile, err := c.seccomp(value)
 			if err != nil {
-				return nil, errs.Invalidf("security_opt %q: %v", o, err)
+				return nil, errs.Invalidf("security_opt %.200q: %v", o, err)
 			}
 			out.Seccomp = profile
 		case "apparmor":
@@ -76,13 +77,19 @@ func selinux(to *swarm.SELinuxContext, option string) bool {
 	return true
 }
 
-// seccomp returns the options for a profile: a predefined name, or a path relative to the project.
+// seccomp returns the options for a profile: a predefined name, JSON, or a path relative to the project.
 func (c converter) seccomp(profile string) (*swarm.SeccompOpts, error) {
 	switch profile {
 	case "unconfined":
 		return &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}, nil
 	case "builtin", "":
 		return &swarm.SeccompOpts{Mode: swarm.SeccompModeDefault}, nil
+	}
+	if compose.InlineProfile(profile) {
+		if len(profile) > maxSeccomp {
+			return nil, errs.Invalidf("the profile is larger than %d KiB", maxSeccomp>>10)
+		}
+		return &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte(profile)}, nil
 	}
 	if c.alone {
 		return nil, refers(profile)
