@@ -25,9 +25,9 @@ import (
 
 const exportLong = `Write a Compose file of a stack, or of services, as they run
 
-Deploying the file changes nothing, and Docker 20.10 and newer accept it.
+Deploying the file changes nothing, and Docker 20.10 and newer read it too.
 Secrets are external. The standard error and a comment in the file name what
-it cannot say, what Docker ignores and what another swarm needs first.
+it cannot say, what Docker ignores or refuses, and what another swarm needs.
 
 A name is that of a stack, or else of a service. A service that is in no stack
 cannot join one: a deploy creates a second one, called STACK_SERVICE.`

@@ -74,6 +74,10 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why), ": ")+".")
 		}
 		for _, c := range s.Changes {
+			if joined := compose.Scoped(e.stack, "default"); c.Field == "networks."+joined && c.From == "none" {
+				notes = append(notes, fmt.Sprintf("service %s: the file cannot say that it has no network: it joins %s.", name, joined))
+				continue
+			}
 			notes = append(notes, fmt.Sprintf("%s %s: the file cannot say %s: a deploy changes it from %.200s to %.200s.",
 				s.Kind, name, c.Field, c.From, c.To))
 		}
@@ -112,9 +116,7 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 	}
 	var loose []string
 	for _, s := range services {
-		image := s.Spec.TaskTemplate.ContainerSpec.Image
-		shipped := cluster.OwnBuild(image+"@") == image
-		if !strings.Contains(image, "@") && !shipped && !slices.Contains(loose, image) {
+		if image := s.Spec.TaskTemplate.ContainerSpec.Image; !resolved(s.Spec.TaskTemplate) && !slices.Contains(loose, image) {
 			loose = append(loose, image)
 		}
 		at := slices.IndexFunc(deployed, func(d compose.Service) bool { return d.Spec.Name == s.Spec.Name })
@@ -130,4 +132,13 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 			"since a digest would replace their tasks.", strings.Join(loose, ", ")))
 	}
 	return notes
+}
+
+// resolved reports whether a deploy finds nothing to add to an image. skep's own images get platforms, but no digest.
+func resolved(t swarm.TaskSpec) bool {
+	image := t.ContainerSpec.Image
+	if cluster.OwnBuild(image+"@") == image {
+		return t.Placement != nil && len(t.Placement.Platforms) > 0
+	}
+	return strings.Contains(image, "@")
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -81,7 +80,7 @@ func (r specMaker) file(name string) *swarm.SecretReferenceFileTarget {
 
 func (r specMaker) container() *swarm.ContainerSpec {
 	c := &swarm.ContainerSpec{
-		Image: "busybox:1@sha256:" + strings.Repeat("a", 64), Labels: r.labels(), Command: r.texts(), Args: r.texts(), Hostname: r.text(),
+		Image: pinnedImage, Labels: r.labels(), Command: r.texts(), Args: r.texts(), Hostname: r.text(),
 		Dir: r.text(), User: r.text(), Init: maybe(r, new(maybe(r, true))), StopSignal: oneOf(r, "", "SIGINT", "9"), TTY: maybe(r, true),
 		OpenStdin: maybe(r, true), ReadOnly: maybe(r, true), StopGracePeriod: maybe(r, new(r.duration())), Sysctls: r.pairs(),
 		Hosts: some(r, "192.0.2.1 b", "192.0.2.2 a", "::1 six"), CapabilityAdd: some(r, "CAP_CHOWN", "CAP_NET_ADMIN"), CapabilityDrop: some(r, "CAP_KILL"),

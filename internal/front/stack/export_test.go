@@ -57,9 +57,11 @@ func wantNotes(t *testing.T, notes []string, texts ...string) {
 	}
 }
 
+var pinnedImage = "busybox:1@sha256:" + strings.Repeat("a", 64)
+
 func webSpec(t *testing.T, fields string) swarm.ServiceSpec {
 	t.Helper()
-	return stackOf(t, "services: {web: {image: skep/whoami:latest, "+fields+"}}\nconfigs: {c: {content: x}}").Services[0].Spec
+	return stackOf(t, "services: {web: {image: "+pinnedImage+", "+fields+"}}\nconfigs: {c: {content: x}}").Services[0].Spec
 }
 
 // otherPlatforms is a registry that knows each image.
@@ -83,7 +85,7 @@ func TestTheExportOfDockersServicesChangesNothing(t *testing.T) {
 	e.have.NetworkNames = map[string]string{"whkxhb7ojyt47d3uzdgno3x0q": "app_default", "afi883z4rgy4hzikekiyiobhd": "back"}
 	for _, s := range e.services {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		c.Image += "@sha256:" + strings.Repeat("a", 64)
+		c.Image = pinnedImage
 		c.Hosts = []string{"192.0.2.2 b", "192.0.2.1 a"}
 		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretName: "k", File: &swarm.SecretReferenceFileTarget{Name: "/run/secrets/k"}})
 		s.Spec.TaskTemplate.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}, {OS: "unknown", Architecture: "unknown"}}
@@ -183,6 +185,18 @@ func TestExportedNetworksKeepWhatTheUserHasChosen(t *testing.T) {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
+}
+
+func TestAnExportSaysWhatDiffers(t *testing.T) {
+	spec := webSpec(t, "group_add: [video], deploy: {mode: global-job, labels: {skep.schedule: '@daily'}}")
+	spec.TaskTemplate.ContainerSpec.Image, spec.TaskTemplate.Networks = "skep/whoami:latest", nil
+	e := exportOf(spec)
+	deployed := compose.Service{Name: "web", Spec: spec, Built: true, After: []compose.After{{Service: "db"}}}
+	e.have.Revisions = []Revision{{Stack: &compose.Stack{Services: []compose.Service{deployed}}}}
+	e.have.Services = append(e.have.Services, swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "app_db"}}})
+	_, notes := exported(t, e)
+	wantNotes(t, notes, "--prune removes", "it joins app_default", "lacks depends_on", "lacks build", "--resolve-image never",
+		"Docker ignores group_add, the label skep.schedule.", "Docker 20.10 cannot deploy jobs")
 }
 
 func TestANoteCannotEndItsComment(t *testing.T) {

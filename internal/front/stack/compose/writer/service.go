@@ -37,6 +37,9 @@ func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
 	if len(ignored) > 0 {
 		w.note("service %s: Docker ignores %s.", key, strings.Join(ignored, ", "))
 	}
+	if compose.Job(&spec) {
+		w.note("service %s: Docker 20.10 cannot deploy jobs, and refuses the file.", key)
+	}
 	return present(
 		field{"image", c.Image}, field{"entrypoint", c.Command}, field{"command", c.Args}, field{"working_dir", c.Dir},
 		field{"user", c.User}, field{"hostname", c.Hostname}, field{"environment", w.environment(key, c.Env)},
