@@ -97,7 +97,8 @@ func TestStackExport(t *testing.T) {
 		// The other client creates the same on a new swarm. Docker's is 20.10.
 		f.do("fresh", "secret create shop_token "+original)
 		other := map[string]string{"skep": built("docker-debian"), "docker": skepBin()}[cli]
-		r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "fresh", "skep.sock")}, other, strings.Fields(deployLoaded+file+" shop")...)
+		r := f.exec([]string{"DOCKER_HOST=unix://" + filepath.Join(f.root, "fresh", "skep.sock")}, other,
+			strings.Fields(deployLoaded+file+" shop")...)
 		if r.exit != 0 {
 			text, _ := os.ReadFile(file)
 			t.Fatalf("%s: exit %d\n%s%s\n%s", other, r.exit, r.out, r.err, text)

@@ -56,7 +56,7 @@ func exportCommand(docker command.Cli, read Reader) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&configDir, "save-configs", "", "Write the stack's configs to files in this directory, from which Docker can create them too")
+	cmd.Flags().StringVar(&configDir, "save-configs", "", "Write the stack's configs to files in this directory, so that Docker can create them")
 	return cmd
 }
 
@@ -118,7 +118,8 @@ func selectServices(ctx context.Context, api client.APIClient, names []string) (
 		}
 		of := got.Service.Spec.Labels[compose.LabelStack]
 		if len(all) > 0 && of != stack {
-			return "", nil, errs.Invalidf("the services %s and %s are not in the same stack: export them separately", names[0], name)
+			return "", nil, errs.Invalidf("the services %s and %s are not in the same stack: export them separately",
+				names[0], name)
 		}
 		if stack = of; !slices.ContainsFunc(all, func(s swarm.Service) bool { return s.ID == got.Service.ID }) {
 			all = append(all, got.Service)

@@ -27,7 +27,8 @@ var validValues = map[string]any{
 	"Annotations.Name": "app_other", "Healthcheck.Test": []string{"CMD", "true"}, "Hosts": []string{"192.0.2.1 a"},
 	"Env": []string{"A=b"}, "CapabilityAdd": []string{"CAP_KILL"}, "CapabilityDrop": []string{"CAP_KILL"},
 	"Order": "start-first", "Mounts.Type": "tmpfs", "Mounts.Source": "/other", "Mounts.Target": "/other", "Propagation": "rslave",
-	"Protocol": "udp", "PublishMode": "host", "EndpointSpec.Mode": "dnsrr", "Seccomp.Mode": "unconfined", "AppArmor.Mode": "disabled",
+	"Protocol": "udp", "PublishMode": "host", "EndpointSpec.Mode": "dnsrr", "Seccomp.Mode": "unconfined",
+	"AppArmor.Mode":   "disabled",
 	"MaxFailureRatio": 0.5, "Nameservers": []netip.Addr{netip.IPv6Loopback()},
 }
 
@@ -137,7 +138,10 @@ configs: {c: {external: true}}`).Services[0].Spec)
 			}
 		}
 		text, notes := exported(t, exportOf(spec))
-		if notes = slices.DeleteFunc(notes, func(n string) bool { return !strings.Contains(n, "the file cannot") }); len(notes) > 0 {
+		if notes = slices.DeleteFunc(notes, func(n string) bool {
+			return !strings.Contains(n,
+				"the file cannot")
+		}); len(notes) > 0 {
 			if _, before := exported(t, exportOf(specAround(t, base, path))); slices.Contains(before, notes[0]) {
 				t.Errorf("%s: the note does not depend on the field: %s", name, notes[0])
 			}

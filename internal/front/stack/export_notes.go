@@ -28,7 +28,8 @@ func (e *export) members() (all []swarm.Service, notes []string) {
 			continue
 		case strings.HasPrefix(name, compose.Scoped(e.stack, "")):
 		case serviceNamed(e.have, scoped) != nil:
-			notes = append(notes, fmt.Sprintf("service %s: the file cannot have it, since it has %s under that name.", name, scoped))
+			notes = append(notes, fmt.Sprintf("service %s: the file cannot have it, since it has %s under that name.",
+				name, scoped))
 			continue
 		default:
 			notes = append(notes, fmt.Sprintf("service %[1]s: a service cannot be renamed, so a deploy creates %[2]s beside it, "+
@@ -71,11 +72,13 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 		case s.Verb == Keep || s.Kind == KindRevision:
 		case s.Verb == Remove && e.have.hidden: // a revision may need it
 		case len(s.Changes) == 0:
-			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why), ": ")+".")
+			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb,
+				s.Why), ": ")+".")
 		}
 		for _, c := range s.Changes {
 			if joined := compose.Scoped(e.stack, "default"); c.Field == "networks."+joined && c.From == "none" {
-				notes = append(notes, fmt.Sprintf("service %s: the file cannot say that it has no network: it joins %s.", name, joined))
+				notes = append(notes, fmt.Sprintf("service %s: the file cannot say that it has no network: it joins %s.",
+					name, joined))
 				continue
 			}
 			notes = append(notes, fmt.Sprintf("%s %s: the file cannot say %s: a deploy changes it from %.200s to %.200s.",
@@ -87,7 +90,8 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 
 // plan returns the plan of a deploy that asks no registry.
 func (e *export) plan(ctx context.Context, read Reader, file *writer.File, services []swarm.Service) (*Plan, error) {
-	src := compose.Source{Files: []string{"-"}, Stdin: bytes.NewReader(file.Text), Environ: file.Hidden, Alone: len(file.Configs) == 0}
+	src := compose.Source{Files: []string{"-"}, Stdin: bytes.NewReader(file.Text), Environ: file.Hidden,
+		Alone: len(file.Configs) == 0}
 	files, err := read(ctx, e.stack, src)
 	if err != nil {
 		return nil, err
@@ -121,7 +125,8 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 		}
 		at := slices.IndexFunc(deployed, func(d compose.Service) bool { return d.Spec.Name == s.Spec.Name })
 		if at >= 0 && len(deployed[at].After) > 0 {
-			notes = append(notes, fmt.Sprintf("service %s: the file lacks depends_on, which is no part of a service.", deployed[at].Name))
+			notes = append(notes, fmt.Sprintf("service %s: the file lacks depends_on, which is no part of a service.",
+				deployed[at].Name))
 		}
 		if at >= 0 && deployed[at].Built {
 			notes = append(notes, fmt.Sprintf("service %s: the file lacks build, and names the image that this swarm has built.", deployed[at].Name))

@@ -22,8 +22,10 @@ import (
 
 // awkward are texts that YAML or the replacement of variables could change.
 var awkward = []string{
-	"plain", "$", "$$", "$HOME", "${A:-b}", "${", "yes", "No", "on", "y", "null", "~", "true", "1", "010", "0x1f", "1e3", "1_000", ".inf",
-	"22:22", "2001-01-01", "<<", "=", "a=b", "a:", ": ", " #", "- ", "*a", "&a", "!reset", "%", "@", "`", "|", ">", "{{.Node.ID}}", "[", ",",
+	"plain", "$", "$$", "$HOME", "${A:-b}", "${", "yes", "No", "on", "y", "null", "~", "true", "1", "010", "0x1f", "1e3",
+	"1_000", ".inf",
+	"22:22", "2001-01-01", "<<", "=", "a=b", "a:", ": ", " #", "- ", "*a", "&a", "!reset", "%", "@", "`", "|", ">",
+	"{{.Node.ID}}", "[", ",",
 	"'", `"`, `\`, " ", "\t", "\n", "\n\n", "\r\n", "---", "...", "\x1b[0m", "\u0085", "\u2028", "\ufeff", "é😀", "x-a",
 }
 
@@ -75,32 +77,41 @@ func (r specMaker) update() *swarm.UpdateConfig {
 }
 
 func (r specMaker) file(name string) *swarm.SecretReferenceFileTarget {
-	return &swarm.SecretReferenceFileTarget{Name: name, UID: oneOf(r, "0", "33"), GID: oneOf(r, "0", "010"), Mode: oneOf[os.FileMode](r, 0, 0o400, 0o444)}
+	return &swarm.SecretReferenceFileTarget{Name: name, UID: oneOf(r, "0", "33"), GID: oneOf(r, "0", "010"),
+		Mode: oneOf[os.FileMode](r, 0, 0o400, 0o444)}
 }
 
 func (r specMaker) container() *swarm.ContainerSpec {
 	c := &swarm.ContainerSpec{
 		Image: pinnedImage, Labels: r.labels(), Command: r.texts(), Args: r.texts(), Hostname: r.text(),
-		Dir: r.text(), User: r.text(), Init: maybe(r, new(maybe(r, true))), StopSignal: oneOf(r, "", "SIGINT", "9"), TTY: maybe(r, true),
+		Dir: r.text(), User: r.text(), Init: maybe(r, new(maybe(r, true))), StopSignal: oneOf(r, "", "SIGINT", "9"),
+		TTY:       maybe(r, true),
 		OpenStdin: maybe(r, true), ReadOnly: maybe(r, true), StopGracePeriod: maybe(r, new(r.duration())), Sysctls: r.pairs(),
-		Hosts: some(r, "192.0.2.1 b", "192.0.2.2 a", "::1 six"), CapabilityAdd: some(r, "CAP_CHOWN", "CAP_NET_ADMIN"), CapabilityDrop: some(r, "CAP_KILL"),
-		Ulimits: some(r, &container.Ulimit{Name: "core"}, &container.Ulimit{Name: "nofile", Soft: 5, Hard: -1}),
+		Hosts: some(r, "192.0.2.1 b", "192.0.2.2 a", "::1 six"), CapabilityAdd: some(r, "CAP_CHOWN", "CAP_NET_ADMIN"),
+		CapabilityDrop: some(r, "CAP_KILL"),
+		Ulimits:        some(r, &container.Ulimit{Name: "core"}, &container.Ulimit{Name: "nofile", Soft: 5, Hard: -1}),
 		DNSConfig: maybe(r, &swarm.DNSConfig{
-			Nameservers: append(some(r, netip.MustParseAddr("192.0.2.9")), netip.IPv6Loopback()), Search: some(r, "no", "a.example"),
+			Nameservers: append(some(r, netip.MustParseAddr("192.0.2.9")), netip.IPv6Loopback()),
+			Search:      some(r, "no", "a.example"),
 		}),
 		Healthcheck: maybe(r, &container.HealthConfig{
 			Test:     oneOf(r, []string{"NONE"}, []string{"CMD-SHELL", r.text()}, []string{"CMD", r.text(), r.text()}),
 			Interval: r.duration(), Timeout: r.duration(), StartPeriod: r.duration(), Retries: r.IntN(3),
 		}),
-		Secrets: some(r, &swarm.SecretReference{SecretName: "app_k", File: r.file("k")}, &swarm.SecretReference{SecretName: "k", File: r.file("/k")}),
+		Secrets: some(r, &swarm.SecretReference{SecretName: "app_k", File: r.file("k")},
+			&swarm.SecretReference{SecretName: "k", File: r.file("/k")}),
 		Configs: some(r, &swarm.ConfigReference{ConfigName: "x-c", File: (*swarm.ConfigReferenceFileTarget)(r.file("/etc/c"))}),
 		Mounts: some(r,
-			mount.Mount{Type: "volume", Source: "app_data", Target: "/data", ReadOnly: maybe(r, true), VolumeOptions: &mount.VolumeOptions{
-				NoCopy: maybe(r, true), Labels: r.labels(), DriverConfig: maybe(r, &mount.Driver{Name: "nfs", Options: map[string]string{"o": r.text()}}),
-			}},
-			mount.Mount{Type: "volume", Source: oneOf(r, "data", "d", "app_v{{.Task.Slot}}"), Target: "/other", VolumeOptions: &mount.VolumeOptions{}},
+			mount.Mount{Type: "volume", Source: "app_data", Target: "/data", ReadOnly: maybe(r, true),
+				VolumeOptions: &mount.VolumeOptions{
+					NoCopy: maybe(r, true), Labels: r.labels(), DriverConfig: maybe(r,
+						&mount.Driver{Name: "nfs", Options: map[string]string{"o": r.text()}}),
+				}},
+			mount.Mount{Type: "volume", Source: oneOf(r, "data", "d", "app_v{{.Task.Slot}}"), Target: "/other",
+				VolumeOptions: &mount.VolumeOptions{}},
 			mount.Mount{Type: "volume", Target: "/anonymous"},
-			mount.Mount{Type: "bind", Source: "/a $b", Target: "/b:c", BindOptions: maybe(r, &mount.BindOptions{Propagation: "rslave"})},
+			mount.Mount{Type: "bind", Source: "/a $b", Target: "/b:c",
+				BindOptions: maybe(r, &mount.BindOptions{Propagation: "rslave"})},
 			mount.Mount{Type: "tmpfs", Target: "/tmp", TmpfsOptions: maybe(r, &mount.TmpfsOptions{SizeBytes: 1000})},
 		),
 	}
@@ -116,8 +127,10 @@ func (r specMaker) spec(name string) swarm.ServiceSpec {
 	n, cpus, memory := r.Uint64N(4), 1e6*(1+r.Int64N(64000)), oneOf[int64](r, 64<<20, 1<<30, 123456789)
 	s := swarm.ServiceSpec{
 		Annotations: swarm.Annotations{Name: "app_" + name, Labels: r.labels()},
-		Mode: oneOf(r, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &n}}, swarm.ServiceMode{Global: &swarm.GlobalService{}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &n, TotalCompletions: &n}}, swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}),
+		Mode: oneOf(r, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &n}},
+			swarm.ServiceMode{Global: &swarm.GlobalService{}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &n, TotalCompletions: &n}},
+			swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}),
 		EndpointSpec: &swarm.EndpointSpec{Mode: oneOf(r, swarm.ResolutionModeVIP, swarm.ResolutionModeDNSRR), Ports: some(r,
 			swarm.PortConfig{Protocol: network.TCP, TargetPort: 80, PublishMode: "ingress"},
 			swarm.PortConfig{Protocol: network.TCP, TargetPort: 22, PublishedPort: 22, PublishMode: "ingress"},
@@ -125,7 +138,8 @@ func (r specMaker) spec(name string) swarm.ServiceSpec {
 			swarm.PortConfig{Protocol: network.SCTP, TargetPort: 80, PublishedPort: 8080, PublishMode: "host"},
 		)},
 		TaskTemplate: swarm.TaskSpec{
-			ContainerSpec: r.container(), LogDriver: maybe(r, &swarm.Driver{Name: "local", Options: map[string]string{"tag": r.text()}}),
+			ContainerSpec: r.container(), LogDriver: maybe(r, &swarm.Driver{Name: "local",
+				Options: map[string]string{"tag": r.text()}}),
 			RestartPolicy: maybe(r, &swarm.RestartPolicy{
 				Condition:   oneOf[swarm.RestartPolicyCondition](r, "none", "any"),
 				MaxAttempts: maybe(r, &n), Delay: maybe(r, new(r.duration())), Window: maybe(r, new(r.duration())),
@@ -162,7 +176,8 @@ func (r specMaker) extend(s *swarm.ServiceSpec) {
 			&swarm.SeccompOpts{Mode: "custom", Profile: []byte("{\n\t\"a\": \"$b=c\"\n}\n")}),
 	}
 	c.Mounts = append(c.Mounts, some(r,
-		mount.Mount{Type: "volume", Target: "/sub", VolumeOptions: &mount.VolumeOptions{Subpath: "a", NoCopy: true, Labels: r.pairs()}},
+		mount.Mount{Type: "volume", Target: "/sub", VolumeOptions: &mount.VolumeOptions{Subpath: "a", NoCopy: true,
+			Labels: r.pairs()}},
 		mount.Mount{Type: "tmpfs", Target: "/mode", TmpfsOptions: &mount.TmpfsOptions{Mode: 0o1777}},
 		mount.Mount{Type: "tmpfs", Target: "/exec", ReadOnly: maybe(r, true), TmpfsOptions: &mount.TmpfsOptions{
 			SizeBytes: maybe(r, int64(1<<20)), Mode: maybe(r, os.FileMode(0o700)), Options: [][]string{{"exec"}},

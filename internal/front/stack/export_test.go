@@ -87,8 +87,10 @@ func TestTheExportOfDockersServicesChangesNothing(t *testing.T) {
 		c := s.Spec.TaskTemplate.ContainerSpec
 		c.Image = pinnedImage
 		c.Hosts = []string{"192.0.2.2 b", "192.0.2.1 a"}
-		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretName: "k", File: &swarm.SecretReferenceFileTarget{Name: "/run/secrets/k"}})
-		s.Spec.TaskTemplate.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}, {OS: "unknown", Architecture: "unknown"}}
+		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretName: "k",
+			File: &swarm.SecretReferenceFileTarget{Name: "/run/secrets/k"}})
+		s.Spec.TaskTemplate.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"},
+			{OS: "unknown", Architecture: "unknown"}}
 	}
 	text, notes := exported(t, e)
 	wantNotes(t, notes, "create these first: network back, config app_page, secret k, secret app_token.")
@@ -119,9 +121,10 @@ func TestAServiceWithoutAStackKeepsItsNameAndVolumes(t *testing.T) {
 
 func TestHiddenValuesAreNotExportedAsValues(t *testing.T) {
 	spec := webSpec(t, "environment: {a.b: <hidden>, a_b: <hidden>}")
-	spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: "volume", Source: "share", Target: "/a", VolumeOptions: &mount.VolumeOptions{
-		DriverConfig: &mount.Driver{Options: map[string]string{"o": "password=<hidden>"}},
-	}}}
+	spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: "volume", Source: "share", Target: "/a",
+		VolumeOptions: &mount.VolumeOptions{
+			DriverConfig: &mount.Driver{Options: map[string]string{"o": "password=<hidden>"}},
+		}}}
 	text, notes := exported(t, exportOf(spec))
 	wantNotes(t, notes, "Set these variables to deploy the file: SHARE_O, WEB_A_B, WEB_A_B_.")
 	_, err := reader.Load(t.Context(), "app", compose.Source{Files: []string{"-"}, Stdin: strings.NewReader(text)})
@@ -167,21 +170,25 @@ func TestExportedNetworksKeepWhatTheUserHasChosen(t *testing.T) {
 	}{
 		{has: pool("10.0.1.0/24", "10.0.1.1"), notes: []string{"skips the subnet 10.0.1.0/24"}},
 		{has: pool("192.0.2.0/24", "192.0.2.1"), want: pool("192.0.2.0/24", "")},
-		{pool("10.0.1.0/24", "10.0.1.9"), pool("10.0.1.0/24", "10.0.1.9"), []string{"network app_default: Docker ignores ipam.config."}},
+		{pool("10.0.1.0/24", "10.0.1.9"), pool("10.0.1.0/24", "10.0.1.9"),
+			[]string{"network app_default: Docker ignores ipam.config."}},
 	} {
 		e := exportOf(webSpec(t, ""))
 		n := &e.have.Networks[0]
-		n.IPAM.Config, n.Internal, n.Attachable, n.Labels = c.has, true, true, map[string]string{compose.LabelStack: "app", "a": "b"}
+		n.IPAM.Config, n.Internal, n.Attachable, n.Labels = c.has, true, true,
+			map[string]string{compose.LabelStack: "app", "a": "b"}
 		n.Options = map[string]string{"encrypted": "", "com.docker.network.driver.overlay.vxlanid_list": "4097"}
 		text, notes := exported(t, e)
 		wantNotes(t, notes, c.notes...)
 		want := []network.CreateRequest{{
-			Name: n.Name, Driver: "overlay", Internal: true, Attachable: true, Labels: n.Labels, Options: map[string]string{"encrypted": ""},
+			Name: n.Name, Driver: "overlay", Internal: true, Attachable: true, Labels: n.Labels,
+			Options: map[string]string{"encrypted": ""},
 		}}
 		if c.want != nil {
 			want[0].IPAM = &network.IPAM{Driver: "default", Config: c.want}
 		}
-		if diff := cmp.Diff(want, stackOf(t, text).Networks, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
+		if diff := cmp.Diff(want, stackOf(t, text).Networks, cmpopts.EquateEmpty(),
+			cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}

@@ -34,7 +34,8 @@ func deploy(spec swarm.ServiceSpec) (m mapping) {
 	m.set("resources", resources(cmp.Or(spec.TaskTemplate.Resources, &swarm.ResourceRequirements{})))
 	if p := spec.TaskTemplate.RestartPolicy; p != nil {
 		m.set("restart_policy", present(
-			field{"condition", p.Condition}, field{"delay", p.Delay}, field{"max_attempts", p.MaxAttempts}, field{"window", p.Window},
+			field{"condition", p.Condition}, field{"delay", p.Delay}, field{"max_attempts", p.MaxAttempts},
+			field{"window", p.Window},
 		))
 	}
 	if !compose.Job(&spec) {
@@ -60,7 +61,8 @@ func placement(p *swarm.Placement) mapping {
 			preferences = append(preferences, mapping{{"spread", x.Spread.SpreadDescriptor}})
 		}
 	}
-	return present(field{"constraints", p.Constraints}, field{"preferences", preferences}, field{"max_replicas_per_node", p.MaxReplicas})
+	return present(field{"constraints", p.Constraints}, field{"preferences", preferences},
+		field{"max_replicas_per_node", p.MaxReplicas})
 }
 
 func resources(r *swarm.ResourceRequirements) mapping {
@@ -72,9 +74,11 @@ func resources(r *swarm.ResourceRequirements) mapping {
 		}
 	}
 	return present(
-		field{"limits", present(field{"cpus", cpus(limits.NanoCPUs)}, field{"memory", size(limits.MemoryBytes)}, field{"pids", limits.Pids})},
+		field{"limits", present(field{"cpus", cpus(limits.NanoCPUs)}, field{"memory", size(limits.MemoryBytes)},
+			field{"pids", limits.Pids})},
 		field{"reservations", present(
-			field{"cpus", cpus(reserved.NanoCPUs)}, field{"memory", size(reserved.MemoryBytes)}, field{"generic_resources", generic},
+			field{"cpus", cpus(reserved.NanoCPUs)}, field{"memory", size(reserved.MemoryBytes)},
+			field{"generic_resources", generic},
 		)},
 	)
 }

@@ -150,7 +150,8 @@ func (w *writer) config(name string) string {
 		return w.declare("configs", name, nil)
 	}
 	c := w.Configs[at]
-	fields := present(field{"labels", pairs(userLabels(c.Labels))}, field{"template_driver", cmp.Or(c.Templating, &swarm.Driver{}).Name})
+	fields := present(field{"labels", pairs(userLabels(c.Labels))},
+		field{"template_driver", cmp.Or(c.Templating, &swarm.Driver{}).Name})
 	switch {
 	case w.ConfigDir != "":
 		w.file.Configs[name] = c.Data

@@ -66,7 +66,8 @@ func (w *writer) environment(service string, env []string) any {
 		name, value, has := strings.Cut(e, "=")
 		if all[name] = w.visible(service, name, value); !has {
 			all[name] = nil
-			w.note("service %s: the variable %s has no value, so a deploy takes it from your shell if it is set there.", service, name)
+			w.note("service %s: the variable %s has no value, so a deploy takes it from your shell if it is set there.",
+				service, name)
 		}
 	}
 	return pairs(all)
@@ -84,11 +85,13 @@ func (w *writer) ports(service string, e *swarm.EndpointSpec) (out []any) {
 		}
 		seen = append(seen, p)
 		if p.PublishedPort != 0 && p.PublishMode != swarm.PortConfigPublishModeHost {
-			out = append(out, strings.TrimSuffix(fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort, cmp.Or(p.Protocol, "tcp")), "/tcp"))
+			out = append(out, strings.TrimSuffix(fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort,
+				cmp.Or(p.Protocol, "tcp")), "/tcp"))
 			continue
 		}
 		out = append(out, present(
-			field{"target", p.TargetPort}, field{"published", p.PublishedPort}, field{"protocol", p.Protocol}, field{"mode", p.PublishMode},
+			field{"target", p.TargetPort}, field{"published", p.PublishedPort}, field{"protocol", p.Protocol},
+			field{"mode", p.PublishMode},
 		))
 	}
 	return out
