@@ -56,7 +56,8 @@ func exportCommand(docker command.Cli, read Reader) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&configDir, "save-configs", "", "Write the stack's configs to files in this directory, so that Docker can create them")
+	cmd.Flags().StringVar(&configDir, "save-configs", "",
+		"Write the stack's configs to files in this directory, so that Docker can create them")
 	return cmd
 }
 

@@ -138,10 +138,8 @@ configs: {c: {external: true}}`).Services[0].Spec)
 			}
 		}
 		text, notes := exported(t, exportOf(spec))
-		if notes = slices.DeleteFunc(notes, func(n string) bool {
-			return !strings.Contains(n,
-				"the file cannot")
-		}); len(notes) > 0 {
+		notes = slices.DeleteFunc(notes, func(n string) bool { return !strings.Contains(n, "the file cannot") })
+		if len(notes) > 0 {
 			if _, before := exported(t, exportOf(specAround(t, base, path))); slices.Contains(before, notes[0]) {
 				t.Errorf("%s: the note does not depend on the field: %s", name, notes[0])
 			}

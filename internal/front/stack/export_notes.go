@@ -33,7 +33,8 @@ func (e *export) members() (all []swarm.Service, notes []string) {
 			continue
 		default:
 			notes = append(notes, fmt.Sprintf("service %[1]s: a service cannot be renamed, so a deploy creates %[2]s beside it, "+
-				"with the same volumes and ports. Run 'service rm %[1]s' first. Its networks then resolve %[1]s to the new one.", name, scoped))
+				"with the same volumes and ports. Run 'service rm %[1]s' first. "+
+				"Its networks then resolve %[1]s to the new one.", name, scoped))
 			s.Spec = e.scoped(s.Spec)
 		}
 		all = append(all, s)
@@ -72,8 +73,8 @@ func (e *export) deployNotes(ctx context.Context, read Reader, file *writer.File
 		case s.Verb == Keep || s.Kind == KindRevision:
 		case s.Verb == Remove && e.have.hidden: // a revision may need it
 		case len(s.Changes) == 0:
-			notes = append(notes, strings.TrimSuffix(fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb,
-				s.Why), ": ")+".")
+			note := fmt.Sprintf("%s %s: a deploy will %s it: %s", s.Kind, name, s.Verb, s.Why)
+			notes = append(notes, strings.TrimSuffix(note, ": ")+".")
 		}
 		for _, c := range s.Changes {
 			if joined := compose.Scoped(e.stack, "default"); c.Field == "networks."+joined && c.From == "none" {
@@ -129,7 +130,8 @@ func (e *export) sourceNotes(services []swarm.Service) (notes []string) {
 				deployed[at].Name))
 		}
 		if at >= 0 && deployed[at].Built {
-			notes = append(notes, fmt.Sprintf("service %s: the file lacks build, and names the image that this swarm has built.", deployed[at].Name))
+			notes = append(notes, fmt.Sprintf("service %s: the file lacks build, and names the image that this swarm has built.",
+				deployed[at].Name))
 		}
 	}
 	if len(loose) > 0 {

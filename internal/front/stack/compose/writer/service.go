@@ -85,8 +85,8 @@ func (w *writer) ports(service string, e *swarm.EndpointSpec) (out []any) {
 		}
 		seen = append(seen, p)
 		if p.PublishedPort != 0 && p.PublishMode != swarm.PortConfigPublishModeHost {
-			out = append(out, strings.TrimSuffix(fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort,
-				cmp.Or(p.Protocol, "tcp")), "/tcp"))
+			short := fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort, cmp.Or(p.Protocol, "tcp"))
+			out = append(out, strings.TrimSuffix(short, "/tcp"))
 			continue
 		}
 		out = append(out, present(
