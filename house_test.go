@@ -24,7 +24,7 @@ const module = "github.com/skep-dev/skep/"
 var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv"}
+var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv", "socketfile"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
 	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
@@ -43,6 +43,7 @@ var packages = []importRule{
 	{"ident", nil, "it only makes ids"},
 	{"keylock", nil, "it orders work, whatever the work is"},
 	{"faultfs", nil, "it has helpers for files, whatever they contain"},
+	{"socketfile", nil, "it connects to sockets, whatever listens on them"},
 	{"health", nil, "it stores problems that other packages report"},
 	{"ipam", nil, "it calls address plugins and stores no networks"},
 	{"counters", nil, "it counts what other packages report"},
@@ -95,6 +96,7 @@ var packages = []importRule{
 	{"images", []string{"cluster", "imageref", "store", "reconcile"}, "a control loop is a plan over the store; this one asks nodes which images they have"},
 	{"alert", []string{"cluster", "store", "reconcile"}, "a control loop is a plan over the store; this one reads conditions and sends messages"},
 	{"alertcalls", []string{"alert", "calls", "cluster", "store"}, "it writes receivers and mutes, and alert sends the messages"},
+	{"plugincalls", []string{"calls", "cluster", "store"}, "it writes which plugins all nodes have, and the nodes install them"},
 	{"datacall", []string{"cluster"}, "managers and nodes both speak it, and it does not do the work"},
 	{"restic", []string{"cluster"}, "managers and nodes both run the program, and it decides nothing"},
 	{"dataserver", []string{"cluster", "datacall", "restic", "engine", "image", "imageref", "volume"}, "it does the steps that managers ask for"},
@@ -112,14 +114,15 @@ var packages = []importRule{
 	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
 	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "limits", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
 	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control",
-		"gateways", "grants", "data", "alertcalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
+		"gateways", "grants", "data", "alertcalls", "plugincalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
 	{"image", []string{"cluster", "filters", "imageref", "limits"}, "it stores the images of one host, and asks the leader through a function"},
 	{"build", []string{"boltfile", "cluster", "image", "network"}, "it makes images and does not run containers of users"},
 	{"volume", []string{"atomicfile", "cluster", "engine", "filters", "hostinfo"}, "it stores the volumes of one host; of engine it uses the views"},
 	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},
-	{"csi", []string{"cluster", "atomicfile"}, "it calls plugins as it is told to"},
+	{"csi", []string{"cluster", "atomicfile", "engine", "hostinfo"}, "it calls plugins as it is told to; of engine it uses the pins"},
+	{"plugin", []string{"atomicfile", "cluster", "engine", "hostinfo", "image"}, "it runs managed plugins, and other packages call them"},
 	{"engine", []string{"confine", "eventbus", "cluster", "history", "traffic", "atomicfile", "boltfile", "filters", "runtime", "image", "network", "hostinfo"}, "it runs containers and does not know the swarm"},
 	{"agent", []string{"confine", "eventbus", "cluster", "engine", "image"}, "it gets tasks from a dispatch.Client and does not call managers itself"},
 	{"keptlog", nil, "it keeps files, and does not read them"},
@@ -133,7 +136,7 @@ var packages = []importRule{
 	{"doctor", []string{"cluster", "control", "hostinfo"}, "it checks and changes nothing"},
 	{"access", []string{"confine", "control", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
 	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "limits", "filters", "engine", "image", "hostinfo",
-		"control", "data", "grants", "networks", "servicelogs"},
+		"control", "data", "grants", "networks", "plugin", "servicelogs"},
 		"it translates requests and answers; the membership in a swarm is behind an interface"},
 	{"metrics", []string{"cluster", "store", "control", "engine"}, "it reads what other packages have"},
 	{"rawapi", nil, "it sends requests and does not know the routes"},
@@ -163,7 +166,7 @@ var indirect = []struct {
 	why    string
 }{
 	{loops, loops, "loops share the store only, so that each can be planned, tested and restarted alone"},
-	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "alertcalls", "swarm/"}, "a loop is a plan over the store"},
+	{loops, []string{"raftlog", "leader", "calls", "control", "gateways", "grants", "data", "alertcalls", "plugincalls", "swarm/"}, "a loop is a plan over the store"},
 	{[]string{"node/"}, []string{"manager/", "swarm/", "front/"}, "a node acts on what it is told and never reads the replicated state"},
 	{[]string{"manager/", "swarm/"}, []string{"node/", "front/"}, "a manager must work without an engine"},
 	{[]string{"httpapi"}, []string{"membership", "dispatch", "gossip", "agent", "leader"}, "the API uses interfaces, so that it also serves a daemon without a swarm"},

@@ -74,7 +74,7 @@ func (n *Node) PluginAt(name string) *swarm.NodeCSIInfo {
 		return nil
 	}
 	for i := range n.Description.CSIInfo {
-		if n.Description.CSIInfo[i].PluginName == name {
+		if SamePlugin(n.Description.CSIInfo[i].PluginName, name) {
 			return &n.Description.CSIInfo[i]
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/node/agent"
 	"github.com/skep-dev/skep/internal/node/build"
+	"github.com/skep-dev/skep/internal/node/csi"
 	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
@@ -27,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image/share"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/node/network/pool"
+	"github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/node/reclaim"
 	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/node/volume"
@@ -60,6 +62,12 @@ type components struct {
 	starts   chan struct{}               // limits how many containers start at the same time
 	founded  chan struct{}               // signals swarmevents that this node has created a swarm
 	closers  []func() error
+
+	plugins      *plugin.Store
+	swarmPlugins *plugin.Follower
+	logDriver    string // the default, which may be a plugin
+	csi          *csi.Plugins
+	csiMounts    *csi.Mounts
 }
 
 // warnings returns the host's current problems for `info`. It checks the firewall and devices
@@ -68,6 +76,7 @@ func (r *components) warnings() []string {
 	r.networks.LookAtFirewall()
 	_, bad := r.host.Devices()
 	r.health.Replace(health.BadDevice, bad)
+	r.reportPlugins()
 	return r.health.Warnings()
 }
 
@@ -116,9 +125,13 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 		return r.images.OfConfig(ctx, config, name)
 	})
 	r.volumes, err = volume.New(volume.Config{
-		Root: filepath.Join(c.DataRoot, "volumes"), Holders: conf.Records.UsersOfVolume, Plugins: host.Plugins, Publish: r.events.Publish, Health: r.health, Log: log.With("component", "volume"),
+		Root: filepath.Join(c.DataRoot, "volumes"), RunDir: filepath.Join(c.ExecRoot, "volumes"), Holders: conf.Records.UsersOfVolume,
+		Plugins: host.Plugins, Publish: r.events.Publish, Health: r.health, Log: log.With("component", "volume"),
 	})
 	if err != nil {
+		return r, err
+	}
+	if err := r.openPlugins(ctx, c, conf, log.With("component", "plugin")); err != nil {
 		return r, err
 	}
 	nets := c.networks()

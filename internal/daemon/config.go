@@ -153,7 +153,7 @@ func (c *Config) Validate() error {
 	if err := c.validateTLS(); err != nil {
 		return err
 	}
-	if err := spec.ValidateLog(c.LogDriver, c.LogOpts); err != nil {
+	if err := spec.ValidateDefaultLog(c.LogDriver, c.LogOpts); err != nil {
 		return err
 	}
 	return c.validateRuntimes()

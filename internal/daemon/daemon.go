@@ -177,7 +177,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		if _, err := systemd.SdNotify(false, systemd.SdNotifyStopping); err != nil {
 			log.Warn("cannot notify systemd", "err", err)
 		}
-		halt(l.now.Load(), parts.engine, node, endSwarm, log)
+		halt(l.now.Load(), parts, node, endSwarm, log)
 		return nil
 	})
 	group.Go(func() error { return node.Run(inSwarm) })
@@ -196,7 +196,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Pooled:      parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
-		Disks: swarmDisks{node}, Alerts: swarmAlerts(node),
+		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},
 	}
 	limited := newClients(c, &host, node, parts, log)
 	if err := limited.serve(ctx, group, &l.now, api); err != nil {

@@ -13,7 +13,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/coreos/go-systemd/v22/dbus"
 
-	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/plugin"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 )
 
@@ -67,7 +67,7 @@ func warnOfJobTimeout(within time.Duration, log *slog.Logger) {
 // halt stops the containers if the host is shutting down. Before that, the swarm removes them from
 // load balancing. If only the daemon stops, containers keep running. endSwarm stops the node's part
 // in the swarm.
-func halt(c *Config, e *engine.Engine, node *membership.Node, endSwarm func(), log *slog.Logger) {
+func halt(c *Config, r *components, node *membership.Node, endSwarm func(), log *slog.Logger) {
 	defer endSwarm()
 	if !hostGoesDown(c.ExecRoot, log) {
 		log.Info("daemon is shutting down; containers keep running")
@@ -75,12 +75,13 @@ func halt(c *Config, e *engine.Engine, node *membership.Node, endSwarm func(), l
 	}
 	within := c.haltWithin()
 	log.Info("the host is shutting down: containers are stopped", "within", within)
-	if _, err := systemd.SdNotify(false, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (within+10*time.Second).Microseconds())); err != nil {
+	if _, err := systemd.SdNotify(false, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (within+plugin.StopTimeout+10*time.Second).Microseconds())); err != nil {
 		log.Warn("cannot notify systemd", "err", err)
 	}
 	node.Halt(context.Background())
 	endSwarm()
-	e.Halt(within)
+	r.engine.Halt(within)
+	r.plugins.Halt() // last, since containers need them until they have stopped
 }
 
 func hostGoesDown(execRoot string, log *slog.Logger) bool {

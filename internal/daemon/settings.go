@@ -74,7 +74,7 @@ var settings = []setting{
 	{flag: "config-file"},
 	{flag: "containerd"},
 	{flag: "containerd-namespace"},
-	{flag: "containerd-plugins-namespace", key: "containerd-plugin-namespace", support: idle, why: "plugins run outside the daemon"},
+	{flag: "containerd-plugins-namespace", key: "containerd-plugin-namespace", support: idle, why: "plugins use the namespace of containers"},
 	{flag: "cpu-rt-period", support: ignored, fine: []string{"0"}, why: "real-time CPU time is not distributed among containers"},
 	{flag: "cpu-rt-runtime", support: ignored, fine: []string{"0"}, why: "real-time CPU time is not distributed among containers"},
 	{flag: "cri-containerd", support: ignored, fine: []string{"false"}, bool: true, why: "the built-in containerd has no CRI socket"},

@@ -32,7 +32,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/manager/swarmevents"
 	"github.com/skep-dev/skep/internal/node/agent"
-	"github.com/skep-dev/skep/internal/node/csi"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
@@ -44,8 +43,6 @@ import (
 // swarmNode creates the node, which connects the components to the swarm.
 func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.ManagerListener, log *slog.Logger) *membership.Node {
 	c := l.now.Load()
-	kept := csi.New(csi.Dir)
-	mounts := csi.NewMounts(filepath.Join(c.DataRoot, "csi"), kept)
 	here := func() api.NodeDescription { return host.Describe(host.Version, l.now.Load().labels()) }
 	node := membership.New(membership.Config{
 		Dir: filepath.Join(c.DataRoot, "swarm"), Founded: r.founded,
@@ -53,14 +50,14 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			a := agent.New(agent.Config{
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
-				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: mounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
+				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: r.csiMounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			r.agent.Store(a)
 			return a
 		},
 		Describe: func() api.NodeDescription {
 			d := here()
-			d.CSIInfo = kept.Nodes()
+			d.CSIInfo, d.Engine.Plugins = r.csi.Nodes(), append(d.Engine.Plugins, r.unusablePlugins()...)
 			return describe(d, r.networks.Underlay(), r.health.Details(health.PortTaken))
 		},
 		Underlay:    r.networks.OpenUnderlay,
@@ -70,6 +67,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Streams: map[string]dispatch.StreamHandler{
 			cluster.KindImages:    r.share.Answer,
 			cluster.KindDisk:      serveDisk(c.DataRoot, r.stores),
+			cluster.KindPlugins:   r.servePlugins,
 			doctor.KindProbe:      doctor.ServeProbe(r.networks.Probe),
 			servicelogs.Kind:      servicelogs.Serve(r.engine, r.stores.Logs),
 			servicelogs.KindKept:  servicelogs.ServeKept(r.stores.Logs),
@@ -80,7 +78,8 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 		Restic:           r.data.Restic,
 		Connected:        r.data.Connected,
 		Plugins:          r.host.Plugins,
-		Volumes:          kept,
+		WantPlugins:      r.swarmPlugins.Want,
+		Volumes:          r.csi,
 		Registry:         remoteDigest(r.images),
 		Tail:             func(ctx context.Context, task string) string { return taskLogs{r.link.node.Load()}.tail(ctx, task) },
 		CheckTask:        agent.CheckTask,

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/plugin"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/api/types/volume"
@@ -173,6 +174,20 @@ func (r view) hideInConfig(c swarm.Config) swarm.Config {
 		c.Spec.Data = nil
 	}
 	return c
+}
+
+// hideInPlugin hides the variables and arguments of a plugin, which may have credentials for all stacks' data. A plugin
+// that was created on a host may have them as its defaults.
+func hideInPlugin(p plugin.Plugin) plugin.Plugin {
+	hideAll := func(args []string) []string { return each(args, func(string) string { return hidden }) }
+	p.Settings.Env, p.Settings.Args, p.Config.Args.Value = withoutValues(p.Settings.Env), hideAll(p.Settings.Args), hideAll(p.Config.Args.Value)
+	p.Config.Env = each(p.Config.Env, func(e plugin.Env) plugin.Env {
+		if e.Value != nil {
+			e.Value = new(hidden)
+		}
+		return e
+	})
+	return p
 }
 
 func (r view) hideInUsage(u system.DiskUsage) system.DiskUsage {

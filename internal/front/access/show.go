@@ -41,8 +41,7 @@ type view struct{ *scope }
 
 func (r view) show(ctx context.Context, answer any) (any, error) {
 	switch v := answer.(type) {
-	case Public, system.VersionResponse, []swarm.Node, swarm.Node, plugin.ListResponse, plugin.Plugin, cluster.Usage,
-		[]cluster.NodeDisk:
+	case Public, system.VersionResponse, []swarm.Node, swarm.Node, cluster.Usage, []cluster.NodeDisk:
 		// They describe the host and the swarm.
 	case container.CreateResponse, container.UpdateResponse, container.WaitResponse, container.TopResponse, container.StatsResponse,
 		[]container.FilesystemChange, container.ExecInspectResponse, network.CreateResponse, swarm.ServiceCreateResponse,
@@ -56,6 +55,10 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 	case system.Info:
 		v.Warnings = r.ownWarnings(ctx, v.Warnings)
 		return v, nil
+	case plugin.Plugin:
+		return hideInPlugin(v), nil
+	case plugin.ListResponse:
+		return plugin.ListResponse(each(v, hideInPlugin)), nil
 	case swarm.Swarm:
 		v.JoinTokens = swarm.JoinTokens{}
 		return v, nil

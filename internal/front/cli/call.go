@@ -50,6 +50,9 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		listsNodes(docker, child(volume, "ls"))
 		removesOnNodes(docker, child(volume, "rm"))
 	}
+	if plugin := child(root, "plugin"); plugin != nil {
+		managesAllNodes(docker, plugin)
+	}
 	if service := child(root, "service"); service != nil {
 		addLabelFlags(service)
 		takesGrep(docker, child(service, "logs"))

@@ -25,7 +25,6 @@ func TestTheNearestCommandIsSuggested(t *testing.T) {
 func TestHelpMarksWhatIsRefused(t *testing.T) {
 	for command, want := range map[string]string{
 		"service create": `(?s)--credential-spec .*\(not\s+built\s+yet\)`,
-		"plugin":         `install .*\(not built yet\)`,
 	} {
 		args := append(strings.Fields(command), "--help")
 		if got := typed(t, "skep", map[string]string{"DOCKER_HOST": daemonOf(t, nil)}, args...); !regexp.MustCompile(want).MatchString(got.out) {

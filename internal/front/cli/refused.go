@@ -15,23 +15,12 @@ type Refusal struct {
 // Refused returns everything in docker's command line that the daemon refuses. The tests in test/transcripts
 // compare the list with the daemon.
 func Refused() []Refusal {
-	const (
-		plugins = "The daemon does not run plugins. Run the program of the plugin, or its image as a container, with its socket in `/run/docker/plugins`"
-		windows = "Windows only"
-	)
+	const windows = "Windows only"
 	return []Refusal{
 		{"build --network NAME", "`default`, `host` and `none` work. Other networks need `DOCKER_BUILDKIT=0 docker build`, and `container:NAME` does not work"},
 		{"build --security-opt", "Not built yet"},
 		{"build --squash", "Not built yet"},
 		{"checkpoint", "Not built yet"},
-		{"plugin create", plugins},
-		{"plugin disable", plugins},
-		{"plugin enable", plugins},
-		{"plugin install", plugins},
-		{"plugin push", plugins},
-		{"plugin rm", plugins},
-		{"plugin set", plugins},
-		{"plugin upgrade", plugins},
 		{"run --gpus options=OPTIONS", "Not built yet"},
 		{"run --isolation hyperv", windows},
 		{"run --log-driver awslogs", "Needs the AWS SDK"},

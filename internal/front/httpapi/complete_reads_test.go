@@ -182,10 +182,11 @@ func (m *reader) server() *Server {
 	}
 	return &Server{
 		Events: eventbus.New(), Volumes: bareHost{}, Member: readingMember{m: m}, Control: state, Logs: m, Log: slog.New(slog.DiscardHandler),
-		Gateway: func() (Gateway, error) { return m.gateway, m.start },
-		Data:    func() (Data, error) { return m.data, m.start },
-		Alerts:  func() (Alerts, error) { return m.alerts, m.start },
-		Grants:  func() (Grants, error) { return m.grants, m.start },
+		Gateway:        func() (Gateway, error) { return m.gateway, m.start },
+		Data:           func() (Data, error) { return m.data, m.start },
+		Alerts:         func() (Alerts, error) { return m.alerts, m.start },
+		ManagedPlugins: noPlugins{}, SwarmPlugins: noPlugins{},
+		Grants: func() (Grants, error) { return m.grants, m.start },
 		Networks: &networks.Networks{Host: bareNetworks{}, SwarmInfo: m.Info, Swarm: func() (networks.Swarm, error) {
 			if m.start != nil {
 				return nil, m.start

@@ -228,7 +228,7 @@ func serveAll(t *testing.T, e *fakeEngine, i *fakeImages, b Builder) (*httptest.
 		Host: Host{ID: "h", Version: "1"}, Events: told, Engine: e, Images: i, Builds: b, Networks: &networks.Networks{},
 		Member: noMember{}, Logs: noMember{}, Doctor: noMember{}, Usage: noMember{}, Disks: noMember{},
 		Control: noControl, Grants: noGrants, Gateway: noGateway,
-		Data: noData, Alerts: noAlerts, Log: slog.New(slog.DiscardHandler),
+		Data: noData, Alerts: noAlerts, ManagedPlugins: noPlugins{}, SwarmPlugins: noPlugins{}, Log: slog.New(slog.DiscardHandler),
 	}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)

@@ -96,7 +96,8 @@ func newAttack(t *testing.T) *attack {
 	e.attach = func(_ context.Context, o engine.AttachOptions) error { return talk(o.Streams, o.Ready) }
 	e.exec = func(_ bool, _ *[2]uint, st engine.Streams, ready func()) error { return talk(st, ready) }
 	s := &Server{Engine: e, Images: &busyImages{}, Builds: &fakeBuilds{}, Member: noMember{}, Logs: noMember{}, Doctor: noMember{},
-		Control: noControl, Data: noData, Alerts: noAlerts, Log: slog.New(slog.DiscardHandler)}
+		Control: noControl, Data: noData, Alerts: noAlerts, ManagedPlugins: noPlugins{}, SwarmPlugins: noPlugins{},
+		Log: slog.New(slog.DiscardHandler)}
 	a := &attack{t: t, addr: filepath.Join(t.TempDir(), "s"), rows: s.routes()}
 	l, err := net.Listen("unix", a.addr)
 	if err != nil {

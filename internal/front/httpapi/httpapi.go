@@ -60,6 +60,9 @@ type Server struct {
 	Data func() (Data, error)
 	// Alerts returns the calls about alerts, or an error if this node is not a manager.
 	Alerts func() (Alerts, error)
+	// ManagedPlugins are those of this host, and SwarmPlugins those of all nodes.
+	ManagedPlugins ManagedPlugins
+	SwarmPlugins   SwarmPlugins
 	// SwarmImages finds the images that were built or loaded on managers. It may be nil.
 	SwarmImages SwarmImages
 	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.

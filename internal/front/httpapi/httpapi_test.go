@@ -76,7 +76,6 @@ func TestRequestsThatAreRefused(t *testing.T) {
 		{"GET", "/v1.41/containers/box/archive", "", 400, "bad parameter: 'path' cannot be empty"},
 		{"GET", "/v1.41/containers/none/archive?path=/x", "", 404, "No such container: none"},
 		{"GET", "/v1.41/plugins/x/y/json", "", 404, `plugin "x/y" not found`},
-		{"POST", "/v1.41/plugins/pull", "", 501, "skep does not install or run plugins: run the plugin's program, or its image as a container, and have it put its socket into /run/docker/plugins"},
 		{"GET", "/v1.41/containers/json?filters=x", "", 400, "invalid filter: invalid character 'x' looking for beginning of value"},
 		{"GET", "/v1.41/containers/json?limit=x", "", 400, `invalid value for limit: strconv.Atoi: parsing "x": invalid syntax`},
 		{"GET", "/v1.41/containers/box/logs", "", 400, "Bad parameters: you must choose at least one stream"},

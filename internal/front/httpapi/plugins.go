@@ -14,23 +14,27 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 
-// pluginHandlers serves the plugins on this host. The daemon uses them and does not run them.
-type pluginHandlers struct{ host *Host }
+// pluginHandlers shows the plugins of this host: the managed ones, and those that run beside the daemon.
+type pluginHandlers struct {
+	host    *Host
+	managed ManagedPlugins
+}
 
 func (h *pluginHandlers) routes() []route {
 	return []route{
 		{"GET /plugins", reads, listing, 0, h.list},
-		{"GET /plugins/privileges", reads, quick, 0, refusePlugin}, // the first request of an installation
 		{"GET /plugins/{name...}/json", reads, quick, 0, h.inspect},
-		{"POST /plugins/{name...}", writes, quick, 0, refusePlugin},
-		{"DELETE /plugins/{name...}", writes, quick, 0, refusePlugin},
 	}
 }
 
-// refusePlugin answers 501 and explains how to use a plugin: the user runs it as a program or as a
-// container.
-func refusePlugin(http.ResponseWriter, *http.Request) error {
-	return errs.NotImplementedf("skep does not install or run plugins: run the plugin's program, or its image as a container, and have it put its socket into /run/docker/plugins")
+// unmanaged returns the plugins that run beside the daemon.
+func (h *pluginHandlers) unmanaged(r *http.Request) (all []plugin.Plugin) {
+	for _, p := range h.host.Plugins.All(r.Context()) {
+		if p.Managed == nil {
+			all = append(all, describePlugin(p))
+		}
+	}
+	return all
 }
 
 func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
@@ -44,8 +48,7 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	list := plugin.ListResponse{}
-	for _, p := range h.host.Plugins.All(r.Context()) {
-		shown := describePlugin(p)
+	for _, shown := range slices.Concat(h.managed.List(), h.unmanaged(r)) {
 		can := filters.Any(f, "capability", func(want string) bool {
 			return slices.ContainsFunc(shown.Config.Interface.Types, func(t plugin.CapabilityID) bool { return t.Capability == want || t.String() == want })
 		})
@@ -60,8 +63,11 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 // objects.
 func (h *pluginHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
-	for _, p := range h.host.Plugins.All(r.Context()) {
-		if shown := describePlugin(p); name == p.Name || name == p.Name+":latest" || len(name) >= 12 && strings.HasPrefix(shown.ID, name) {
+	if shown, err := h.managed.Inspect(name); err == nil {
+		return writeJSON(w, r, http.StatusOK, shown)
+	}
+	for _, shown := range h.unmanaged(r) {
+		if plugins.SameName(name, shown.Name) || len(name) >= 12 && strings.HasPrefix(shown.ID, name) {
 			return writeJSON(w, r, http.StatusOK, shown)
 		}
 	}

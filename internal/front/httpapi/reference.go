@@ -56,8 +56,10 @@ var notes = map[string]string{
 	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",
 	"POST /swarm/restore":               "skep only. Creates a swarm from such a state, with this host as its only manager.",
 	"POST /swarm/check":                 "skep only. Validates networks, secrets, configs and services, and creates nothing.",
-	"GET /plugins/privileges":           "Answers 501: the daemon does not install plugins.",
-	"POST /plugins/{name...}":           "Answers 501: the daemon does not install or run plugins.",
+	"GET /plugins/{name...}/json":       "Below the role `admin`, the values of variables and the arguments are hidden, also in the list.",
+	"POST /plugins/{name...}/enable":    "`timeout` is the time in seconds that the plugin has to listen on its socket.",
+	"GET /skep/plugins":                 "skep only. Returns the state of each [managed plugin](../plugins.md) on each node.",
+	"POST /skep/plugins":                "skep only. Changes a plugin on all nodes. `Action` is `install`, `upgrade`, `set`, `enable`, `disable` or `remove`.",
 	"GET /skep/usage": "skep only. Returns the CPU, memory and network traffic of nodes, tasks and containers in the last hour. " +
 		"See [operations](../operations.md#resource-usage).",
 	"GET /skep/services/{id}/logs": "skep only. Is `GET /services/{id}/logs` with the lines that match the regular expression `grep`. " +
@@ -72,7 +74,6 @@ var notes = map[string]string{
 		"`details=1` adds what takes the space, as `skep system df --nodes` does.",
 	"POST /skep/containers/{id}/connect": "skep only. Connects to the TCP port `port` in the container, as `skep port-forward` does.",
 
-	"DELETE /plugins/{name...}":         "Answers 501: the daemon does not install or run plugins.",
 	"GET /containers/{id}/checkpoints":  "Answers 501: there are no checkpoints.",
 	"POST /containers/{id}/checkpoints": "Answers 501: there are no checkpoints.",
 

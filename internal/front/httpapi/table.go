@@ -65,7 +65,8 @@ func (s *Server) hostRoutes() []route {
 	doctor := doctorHandlers{&s.Host, s.Doctor, s.guard}
 	history := historyHandlers{s.Usage}
 	debug := debugHandlers{&s.Host}
-	plugins := pluginHandlers{&s.Host}
+	plugins := pluginHandlers{&s.Host, s.ManagedPlugins}
+	managed := managedPluginHandlers{s.ManagedPlugins}
 	images := imageHandlers{s.Images}
 	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
 	builds := buildHandlers{s.Builds, s.Log}
@@ -73,7 +74,7 @@ func (s *Server) hostRoutes() []route {
 	networks := networkHandlers{s.Networks, s.Engine}
 	return slices.Concat(
 		system.routes(), usage.routes(), events.routes(), doctor.routes(), history.routes(), debug.routes(), plugins.routes(),
-		s.onAllNodes(s.containerRoutes()),
+		managed.routes(), s.onAllNodes(s.containerRoutes()),
 		images.routes(), registries.routes(), s.onBuildNodes(builds.routes()), volumes.routes(), networks.routes(),
 	)
 }
@@ -97,11 +98,12 @@ func (s *Server) clusterRoutes() []route {
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
 	alerts := alertHandlers{s.Alerts}
+	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
 	tasks := taskHandlers{func() (Tasks, error) { return s.Control() }, s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
-		disks.routes(), alerts.routes(),
+		disks.routes(), alerts.routes(), plugins.routes(),
 		secretRoutes(func() (Secrets, error) { return s.Control() }),
 		configRoutes(func() (Configs, error) { return s.Control() }),
 	)

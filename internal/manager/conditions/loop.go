@@ -100,6 +100,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	l.Health.Replace(health.SwarmBackup, ofTargets)
 	l.Health.Replace(health.Recovery, recovery(v))
 	l.Health.Replace(health.Receiver, failingReceivers(v))
+	l.Health.Replace(health.SwarmPlugin, failingPlugins(v))
 	again = reconcile.Sooner(again, at)
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])

@@ -303,7 +303,7 @@ var serviceRules = []rule{
 		if d.CheckTask == nil || d.alone { // a previous spec does not excuse them: none of its tasks can start
 			return
 		}
-		for _, err := range d.CheckTask(&d.spec.TaskTemplate) {
+		for _, err := range d.CheckTask(withoutLogPlugin(d.v, d.spec.TaskTemplate)) {
 			d.add(invalid("ContainerSpec: %v", err))
 		}
 	}},

@@ -187,7 +187,7 @@ func hasPlugins(node *cluster.Node, plugins []swarm.PluginDescription) bool {
 		if node.Description != nil {
 			for _, has := range node.Description.Engine.Plugins {
 				listed = listed || has.Type == want.Type
-				found = found || has.Type == want.Type && (has.Name == want.Name || has.Name == want.Name+":latest")
+				found = found || has.Type == want.Type && cluster.SamePlugin(has.Name, want.Name)
 			}
 		}
 		if !found && (listed || want.Type != "Log") { // a node that lists no log drivers may have any

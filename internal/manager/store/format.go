@@ -25,8 +25,8 @@ const (
 	// FormatFourth has the label skep.http.login. An earlier leader would have gateways of 1.0.0
 	// serve such a service to all clients.
 	FormatFourth = 12
-	// FormatFifth has the volumes of nodes, transfers, backups and alerts as objects. An earlier leader would ignore the
-	// labels skep.keep-data and skep.backup.
+	// FormatFifth has the volumes of nodes, transfers, backups, alerts and plugins as objects. An earlier leader would
+	// ignore the labels skep.keep-data and skep.backup.
 	FormatFifth = 13
 
 	// Format is the newest format that this version supports.

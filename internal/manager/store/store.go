@@ -39,6 +39,8 @@ const (
 	KindAlert    Kind = 18
 	KindMute     Kind = 19
 
+	KindPlugin Kind = 20 // since FormatFifth
+
 	kindLimit = 32 // all kinds are below it
 )
 

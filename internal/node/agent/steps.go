@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -122,10 +123,9 @@ func shutdown(st cluster.Status) cluster.Status {
 }
 
 // withStartSlot calls f while it holds a start slot, so that many tasks that start at once do not slow each
-// other down. A task with a plugin's volume takes no slot, because it would hold it for as long as the plugin
-// hangs.
+// other down. A task that uses a plugin takes no slot, because it would hold it for as long as the plugin hangs.
 func (r *stepRun) withStartSlot(ctx context.Context, f func() error) error {
-	if len(r.task.Volumes) > 0 {
+	if len(r.task.Volumes) > 0 || spec.IsLogPlugin(logConfig(r.task).Type) {
 		return f()
 	}
 	for _, m := range r.task.Spec.ContainerSpec.Mounts {

@@ -23,7 +23,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skep-dev/skep/internal/disk/socketfile"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 
 // Dir is where plugins put their sockets: NAME.sock, or csi.sock in a directory NAME.
@@ -42,6 +44,9 @@ const (
 // Plugins has the CSI plugins of one host. It reads the directory for each request, because plugins come and
 // go without notice.
 type Plugins struct {
+	// Managed has the plugins that the daemon runs. It is set before use, and may be nil.
+	Managed *plugins.Registry
+
 	dir   string
 	mu    sync.Mutex
 	known map[string]*plugin // by name
@@ -58,9 +63,29 @@ type plugin struct {
 // New returns the plugins whose sockets are in dir. It does not contact them yet.
 func New(dir string) *Plugins { return &Plugins{dir: dir, known: map[string]*plugin{}} }
 
-// find returns the plugins' sockets by their names.
-func (p *Plugins) find() map[string]string {
-	found := map[string]string{}
+// socket is the address of a plugin.
+type socket struct {
+	path    string
+	managed bool // the plugin's container can change the directory
+}
+
+func (s socket) stat() (os.FileInfo, error) {
+	if s.managed {
+		return os.Lstat(s.path)
+	}
+	return os.Stat(s.path)
+}
+
+func (s socket) dial(ctx context.Context, _ string) (net.Conn, error) {
+	if s.managed {
+		return socketfile.Dial(ctx, s.path)
+	}
+	return new(net.Dialer).DialContext(ctx, "unix", s.path)
+}
+
+// find returns the sockets of the plugins on the host by their names.
+func (p *Plugins) find() map[string]socket {
+	found := map[string]socket{}
 	entries, _ := os.ReadDir(p.dir) // most hosts have none
 	for _, e := range entries[:min(len(entries), maxPlugins)] {
 		name, path := e.Name(), filepath.Join(p.dir, e.Name())
@@ -70,7 +95,7 @@ func (p *Plugins) find() map[string]string {
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.Mode().Type() == os.ModeSocket {
-			found[name] = path
+			found[name] = socket{path: path}
 		}
 	}
 	return found
@@ -83,11 +108,15 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 		return nil
 	}
 	found := p.find()
+	for _, m := range p.Managed.Running(plugins.CSI) {
+		delete(found, plugins.ShortName(m.Name))
+		found[m.Name] = socket{m.Socket, true}
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.known, func(name string, _ *plugin) bool { return found[name] == "" })
+	maps.DeleteFunc(p.known, func(name string, _ *plugin) bool { return found[name].path == "" })
 	for _, name := range slices.Sorted(maps.Keys(found)) {
-		info, err := os.Stat(found[name])
+		info, err := found[name].stat()
 		if err != nil {
 			continue // it was removed meanwhile
 		}
@@ -108,9 +137,9 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 }
 
 // refreshNodeInfo calls NodeGetInfo and caches the result.
-func (p *Plugins) refreshNodeInfo(k *plugin, name, path string) {
+func (p *Plugins) refreshNodeInfo(k *plugin, name string, at socket) {
 	var node *swarm.NodeCSIInfo
-	err := call(context.Background(), path, queryTimeout, func(ctx context.Context, c *grpc.ClientConn) error {
+	err := call(context.Background(), at, queryTimeout, func(ctx context.Context, c *grpc.ClientConn) error {
 		resp, err := csi.NewNodeClient(c).NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
 		if err != nil {
 			return err
@@ -151,11 +180,17 @@ func totalSize(id string, more ...map[string]string) int {
 // errdefs.ErrInvalidArgument with its message. If it is unreachable or busy with the volume, the error is
 // errdefs.ErrUnavailable.
 func (p *Plugins) invoke(ctx context.Context, name string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
-	path := p.find()[name]
-	if path == "" {
-		return errs.Unavailablef("CSI plugin %q: there is no socket of it in %s", name, p.dir)
+	managed, err := p.Managed.Managed(ctx, name, plugins.CSI)
+	at := p.find()[plugins.ShortName(name)]
+	switch {
+	case err != nil:
+		return err
+	case managed != nil:
+		at = socket{managed.Socket, true}
+	case at.path == "":
+		return errs.Unavailablef("CSI plugin %q: there is no socket of it in %s, and it is not installed", name, p.dir)
 	}
-	err := call(ctx, path, within, do)
+	err = call(ctx, at, within, do)
 	if err == nil {
 		return nil
 	}
@@ -178,14 +213,12 @@ type pendingError struct{ error }
 func (e pendingError) Unwrap() error { return e.error }
 
 // call opens a connection for a single operation, because the plugin may be restarted between two.
-func call(ctx context.Context, path string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
+func call(ctx context.Context, at socket, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	conn, err := grpc.NewClient("passthrough:///csi", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", path)
-		}))
+		grpc.WithContextDialer(at.dial))
 	if err != nil {
 		return err
 	}

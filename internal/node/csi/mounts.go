@@ -159,10 +159,14 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 	} else if !is && m.inherit(v.ID, &h, task, readOnly) {
 		return filepath.Join(dir, h.targetName(task)), m.write(v.ID, h)
 	}
-	staged, target := filepath.Join(dir, stagedDir), filepath.Join(dir, h.targetName(task))
-	if err := os.MkdirAll(staged, 0o700); err != nil {
+	w, err := m.workspace(ctx, v.Driver, v.ID)
+	if err != nil {
 		return "", err
 	}
+	if err := w.create(); err != nil {
+		return "", err
+	}
+	staged, target := w.inPlugin(stagedDir), w.inPlugin(h.targetName(task))
 	if h.Driver, h.PluginID = v.Driver, v.PluginID; !slices.Contains(h.Tasks, task) {
 		h.Tasks = append(h.Tasks, task)
 		if err := m.write(v.ID, h); err != nil {
@@ -188,10 +192,22 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 	if err != nil {
 		return "", err
 	}
-	if _, err := os.Stat(target); err != nil {
-		return "", errs.Invalidf("CSI plugin %q: nothing is mounted at %s: check that the plugin shares this path with the host", v.Driver, target)
+	if err := w.bind(h.targetName(task)); err != nil {
+		return "", errs.Invalidf("CSI plugin %q: nothing is mounted at %s: check that the plugin shares this path with the host: %v",
+			v.Driver, target, err)
 	}
-	return target, nil
+	return filepath.Join(dir, h.targetName(task)), nil
+}
+
+// Tasks returns the tasks for which a plugin may have mounted a volume.
+func (m *Mounts) Tasks(plugin string) (tasks []string) {
+	entries, _ := os.ReadDir(m.dir) // most hosts have none
+	for _, e := range entries {
+		if h, err := m.read(e.Name()); err == nil && cluster.SamePlugin(h.Driver, plugin) {
+			tasks = append(tasks, h.Tasks...)
+		}
+	}
+	return tasks
 }
 
 // Unmount unpublishes all volumes of a task, and unstages those that no other task uses. It is idempotent.
@@ -228,9 +244,16 @@ func (m *Mounts) release(ctx context.Context, id, task string) error {
 
 // unpublish unpublishes a task's target path, and unstages the volume if that was its last task.
 func (m *Mounts) unpublish(ctx context.Context, id string, h record, task string) error {
-	dir := filepath.Join(m.dir, id)
-	staged, target, last := filepath.Join(dir, stagedDir), filepath.Join(dir, h.targetName(task)), len(h.Tasks) == 1
-	err := m.plugins.node(ctx, h.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
+	w, err := m.workspace(ctx, h.Driver, id)
+	if err != nil {
+		return err
+	}
+	name, last := h.targetName(task), len(h.Tasks) == 1
+	staged, target := w.inPlugin(stagedDir), w.inPlugin(name)
+	err = m.plugins.node(ctx, h.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
+		if err := w.unbind(name); err != nil { // only now: while the plugin is down, the next task inherits the mount
+			return err
+		}
 		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: h.PluginID, TargetPath: target}); ignoreNotFound(err) != nil {
 			return err
 		}
@@ -243,18 +266,17 @@ func (m *Mounts) unpublish(ctx context.Context, id string, h record, task string
 	if err != nil {
 		return err
 	}
-	// A directory that is not empty is still mounted, so its contents must not be deleted.
-	if err := removeEmpty(target); err != nil {
+	if err := w.remove(name); err != nil {
 		return err
 	}
 	if !last {
 		h.forget(task)
 		return m.write(id, h)
 	}
-	if err := removeEmpty(staged); err != nil {
+	if err := w.remove(stagedDir); err != nil {
 		return err
 	}
-	return errors.Join(atomicfile.Remove(filepath.Join(dir, recordFile)), removeEmpty(dir))
+	return errors.Join(atomicfile.Remove(filepath.Join(w.dir, recordFile)), w.remove("."))
 }
 
 // removeEmpty removes an empty directory, or a file.

@@ -67,8 +67,10 @@ func (e *Engine) adopt(ctx context.Context) error {
 	for _, rec := range recs {
 		needed[rec.ID] = rec.Snapshot
 	}
-	if err := d.storage.Layers.ResumeGC(ctx, needed); err != nil {
-		d.log.Error("layers of containers may be missing", "err", err)
+	if !e.cfg.Secondary {
+		if err := d.storage.Layers.ResumeGC(ctx, needed); err != nil {
+			d.log.Error("layers of containers may be missing", "err", err)
+		}
 	}
 	for _, then := range after {
 		then()

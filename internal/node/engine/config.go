@@ -55,6 +55,8 @@ type Config struct {
 	Records *record.Store
 	// Layers is an open containerd that the caller closes. If nil, New opens one.
 	Layers *layers.Store
+	// Secondary is set if another engine has containers in Layers too, and decides when their garbage may be collected.
+	Secondary bool
 	// Host describes this host. If nil, New asks the kernel.
 	Host *hostinfo.Host
 	// Events gets the events of containers. If nil, they are discarded.
@@ -143,7 +145,7 @@ func (c Config) Validate() error {
 	if c.Images == nil {
 		errs = append(errs, errors.New("no image store"))
 	}
-	errs = append(errs, spec.ValidateLog(c.LogDriver, c.LogOpts), c.Defaults.Validate())
+	errs = append(errs, spec.ValidateDefaultLog(c.LogDriver, c.LogOpts), c.Defaults.Validate())
 	return errors.Join(errs...)
 }
 

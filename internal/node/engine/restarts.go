@@ -2,14 +2,11 @@ package engine
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/node/engine/record"
-	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
 // restarter applies a container's restart policy. The record's Mu guards its fields.
@@ -135,10 +132,10 @@ func (r *restarter) restart(ctx context.Context) {
 }
 
 // takeStartSlot waits for one of the slots that bound how many containers start at once. A
-// container with a volume of a plugin needs none: it would occupy the slot for as long as the
-// plugin does not answer.
+// container that uses a plugin needs none: it would occupy the slot for as long as the plugin
+// does not answer.
 func (c *Container) takeStartSlot(ctx context.Context) (free func(), err error) {
-	if slices.ContainsFunc(c.View().Mounts, func(m record.Mount) bool { return m.Type == mount.TypeVolume && m.Driver != hostinfo.VolumeLocal }) {
+	if usesPlugin(c.View()) {
 		return func() {}, nil
 	}
 	return c.deps.starts.Unlock, c.deps.starts.LockContext(ctx)

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/shims"
+	"github.com/skep-dev/skep/internal/node/engine/storage"
 )
 
 // run is one life of a container, from its start to its exit. containerd calls it a task.
@@ -20,12 +21,17 @@ type run struct {
 	shim     *shims.Shim   // nil if the shim ended while no daemon was there
 	exited   chan struct{} // closed when the process has exited
 	released chan struct{} // closed when the exit is on record and all that the run held is released
+	// patience ends soon after KILL was sent. Until then, the exit waits for plugins to unmount the volumes.
+	patience context.Context
+	giveUp   context.CancelFunc
 
 	oomKills uint64 // those that were published; guarded by the record's Mu
 }
 
 func newRun(c *Container, shim *shims.Shim) *run {
-	return &run{c: c, shim: shim, exited: make(chan struct{}), released: make(chan struct{})}
+	r := &run{c: c, shim: shim, exited: make(chan struct{}), released: make(chan struct{})}
+	r.patience, r.giveUp = context.WithCancel(c.deps.detached(c.deps.ctx))
+	return r
 }
 
 func (r *run) process() process { return process{shim: r.shim, container: r.c.ID} }
@@ -36,6 +42,9 @@ func (r *run) hasExited() bool { return r != nil && isClosed(r.exited) }
 
 // signal sends a signal to the container's first process, and publishes that.
 func (r *run) signal(ctx context.Context, sig syscall.Signal) error {
+	if sig == syscall.SIGKILL {
+		time.AfterFunc(storage.PluginGrace, r.giveUp)
+	}
 	if r.shim == nil {
 		return record.NotRunning(r.c.ID)
 	}

@@ -15,12 +15,14 @@ import (
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
+	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/bundle"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/engine/shims"
+	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/runtime/stdio"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 )
@@ -107,12 +109,12 @@ func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err
 			}
 		}
 	}()
-	undo = append(undo, func() { _ = d.storage.Unmount(ctx, *rec); _ = bundle.Remove(rec.RunDir) })
+	undo = append(undo, func() { _ = d.storage.UnmountBriefly(ctx, *rec); _ = bundle.Remove(rec.RunDir) })
 	// If the daemon dies from here on, this directory tells the next one to clean up.
 	if err := os.MkdirAll(filepath.Join(rec.RunDir, "rootfs"), 0o711); err != nil {
 		return nil, err
 	}
-	binds, err := d.storage.Mount(ctx, rec)
+	binds, err := c.mount(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
@@ -171,6 +173,25 @@ func (c *Container) launch(ctx context.Context, rec *record.Record) (r *run, err
 		return nil, startError(err)
 	}
 	return newRun(c, shim), nil
+}
+
+// mount mounts the container's volumes and waits for its log plugin. A removal by force does not wait for plugins.
+func (c *Container) mount(ctx context.Context, rec *record.Record) ([]specs.Mount, error) {
+	d := c.deps
+	if usesPlugin(*rec) {
+		var done func()
+		ctx, done = c.forced.until(ctx, d.ctx)
+		defer done()
+	}
+	if _, err := d.spec.LogPlugin(ctx, *rec); err != nil {
+		return nil, err
+	}
+	return d.storage.Mount(ctx, rec)
+}
+
+// usesPlugin reports whether a container's start depends on a plugin.
+func usesPlugin(rec record.Record) bool {
+	return slices.ContainsFunc(rec.Mounts, record.Mount.OfPlugin) || spec.IsLogPlugin(rec.HostConfig.LogConfig.Type)
 }
 
 // startError puts runc's words into the form in which Docker's clients look for the exit codes

@@ -54,11 +54,14 @@ func Has(kind, name string) bool { return slices.Contains(Drivers(kind), name) }
 // plugins that are known to implement it. It does not wait for plugins.
 func (h Host) Drivers(kind string) []string {
 	all := Drivers(kind)
-	switch {
-	case kind == Volume:
+	switch kind {
+	case Volume:
 		all = append(all, h.Plugins.Names(plugins.Volume)...)
-	case kind == Log && !h.Journal:
-		all = slices.DeleteFunc(all, func(name string) bool { return name == LogJournald })
+	case Log:
+		all = slices.DeleteFunc(all, func(name string) bool { return name == LogJournald && !h.Journal })
+		for _, m := range h.Plugins.Running(plugins.Log) {
+			all = append(all, m.Name)
+		}
 	}
 	return all
 }

@@ -72,19 +72,30 @@ func (b blobs) writeLayer(ctx context.Context, tar io.Reader) (ocispec.Descripto
 		return ocispec.Descriptor{}, errs.Invalidf("unrecognized archive format: %v", err)
 	}
 	defer stream.Close()
+	return b.write(ctx, ocispec.MediaTypeImageLayer, func(w io.Writer) error {
+		_, err := io.Copy(w, stream)
+		return err
+	})
+}
+
+// write stores what fill writes as a blob.
+func (b blobs) write(ctx context.Context, mediaType string, fill func(io.Writer) error) (ocispec.Descriptor, error) {
 	ref := "import-" + ident.New()
 	w, err := content.OpenWriter(ctx, b.client.ContentStore(), content.WithRef(ref))
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
 	defer w.Close()
-	size, err := io.Copy(w, stream)
+	var status content.Status
+	if err = fill(w); err == nil {
+		status, err = w.Status()
+	}
 	if err != nil {
 		b.client.ContentStore().Abort(context.WithoutCancel(ctx), ref)
 		return ocispec.Descriptor{}, err
 	}
-	d := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayer, Digest: w.Digest(), Size: size}
-	if err := w.Commit(ctx, size, d.Digest); err != nil && !errdefs.IsAlreadyExists(err) {
+	d := ocispec.Descriptor{MediaType: mediaType, Digest: w.Digest(), Size: status.Offset}
+	if err := w.Commit(ctx, d.Size, d.Digest); err != nil && !errdefs.IsAlreadyExists(err) {
 		return ocispec.Descriptor{}, err
 	}
 	return d, nil

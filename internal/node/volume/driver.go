@@ -80,7 +80,20 @@ func (d driver) get(ctx context.Context, name string) (*pluginVolume, error) {
 			answer.Volume.Mountpoint = at.Mountpoint
 		}
 	}
+	answer.Volume.Mountpoint = d.onHost(answer.Volume.Mountpoint)
 	return answer.Volume, nil
+}
+
+// onHost returns the host's path of a mount point, to be shown to clients.
+func (d driver) onHost(path string) string {
+	if d.Managed == nil {
+		return path
+	}
+	subpath, err := d.Managed.Subpath(path)
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(d.Managed.HostMount, subpath)
 }
 
 // has reports whether the plugin has a volume. Get also fails while the plugin's storage does, so List must
@@ -106,6 +119,7 @@ func (d driver) list(ctx context.Context) (map[string]pluginVolume, error) {
 	all := map[string]pluginVolume{}
 	for _, v := range answer.Volumes {
 		if v != nil && checkPluginVolumeName(v.Name) == nil {
+			v.Mountpoint = d.onHost(v.Mountpoint)
 			all[v.Name] = *v
 		}
 	}

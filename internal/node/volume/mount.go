@@ -113,30 +113,24 @@ func (s *Store) Adopt(ctx context.Context, holders map[string][]string) error {
 	return errors.Join(errs...)
 }
 
-// Unmount releases a holder's mount of a volume.
+// Unmount releases a holder's mount of a volume. It goes on when ctx ends, but does not wait for a plugin any longer.
 func (s *Store) Unmount(ctx context.Context, name, holder string) error {
-	unlock, err := s.busy.Lock(ctx, name)
+	if r, err := s.read(name); err == nil && r.Driver != "" {
+		return s.releasePluginVolume(ctx, name, holder)
+	}
+	unlock, err := s.busy.Lock(context.WithoutCancel(ctx), name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s.mu.Lock()
-	delete(s.using[name], holder)
-	last := len(s.using[name]) == 0
-	if last {
-		delete(s.using, name)
-	}
-	s.mu.Unlock()
+	last := s.removeHolder(name, holder)
 	r, err := s.read(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
 		return err
-	case r.Driver != "":
-		s.unmountUnused(ctx, r)
-		return nil
-	case !last || len(r.Options) == 0:
+	case r.Driver != "" || !last || len(r.Options) == 0:
 		return nil
 	}
 	return unmount(s.data(name))

@@ -2,13 +2,16 @@ package volume
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
@@ -150,6 +153,11 @@ func merge(recorded []record, listings map[string]listed) (all []record, warning
 	for _, r := range recorded {
 		known[r.Name] = true
 		if r.Driver != "" {
+			for name := range listings { // a managed plugin may have replaced one on the host, or the reverse
+				if plugins.SameName(name, r.Driver) {
+					r.Driver = name
+				}
+			}
 			listing, asked := listings[r.Driver]
 			if !asked {
 				listing.err = errs.NotFoundf("plugin %q not found", r.Driver)
@@ -203,6 +211,7 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 		return "", err
 	}
 	if told { // left by a daemon that crashed
+		s.unpin(r.Name, holder)
 		_ = d.unmount(ctx, r.Name, holder)
 	}
 	r.Mounted = maps.Clone(r.Mounted)
@@ -213,7 +222,9 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 	if err := s.save(r); err != nil {
 		return "", err
 	}
-	path, err = d.mount(ctx, r.Name, holder)
+	if path, err = d.mount(ctx, r.Name, holder); err == nil && d.Managed != nil {
+		path, err = s.pin(ctx, d, r.Name, holder, path)
+	}
 	switch {
 	case err == nil:
 		r.Mounted[holder] = path
@@ -221,6 +232,76 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 		delete(r.Mounted, holder)
 	}
 	return path, errors.Join(err, s.save(r))
+}
+
+// pin binds what a managed plugin has mounted to a path of the daemon, and returns that. The plugin could replace its
+// own path by a link to the host before the container starts.
+func (s *Store) pin(ctx context.Context, d driver, name, holder, inPlugin string) (string, error) {
+	pin := s.pinPath(name, holder)
+	subpath, err := d.Managed.Subpath(inPlugin)
+	if err == nil {
+		err = rootfs.Pin(rootfs.Bind{Source: d.Managed.HostMount, Subpath: subpath}, pin)
+	}
+	if err != nil {
+		s.unpin(name, holder)
+		_ = d.unmount(ctx, name, holder)
+		return "", plugins.Refused("VolumeDriver.Mount: " + err.Error())
+	}
+	return pin, nil
+}
+
+func (s *Store) pinPath(name, holder string) string {
+	return filepath.Join(s.runDir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(name+"\x00"+holder))))
+}
+
+// unpin undoes pin, if there is one.
+func (s *Store) unpin(name, holder string) {
+	if s.runDir == "" {
+		return
+	}
+	if err := rootfs.Unpin(s.pinPath(name, holder)); err != nil {
+		s.log.Warn("cannot unmount volume", "volume", name, "err", err)
+	}
+}
+
+// releasePluginVolume is Unmount for a plugin's volume. A call that hangs may hold the volume's lock.
+func (s *Store) releasePluginVolume(ctx context.Context, name, holder string) error {
+	s.removeHolder(name, holder)
+	s.unpin(name, holder)
+	done := make(chan error, 1)
+	go func() {
+		ctx := context.WithoutCancel(ctx)
+		unlock, err := s.busy.Lock(ctx, name)
+		if err == nil {
+			if r, err := s.read(name); err == nil { // otherwise it was removed meanwhile
+				s.unmountUnused(ctx, r)
+			}
+			unlock()
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// OfPlugin returns the names of a plugin's volumes, and those of them that are mounted for a container.
+func (s *Store) OfPlugin(plugin string) (all, mounted []string) {
+	records, _, _ := s.all() // an unreadable record names no plugin
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range records {
+		if r.Driver == "" || !plugins.SameName(r.Driver, plugin) {
+			continue
+		}
+		if all = append(all, r.Name); len(s.using[r.Name]) > 0 {
+			mounted = append(mounted, r.Name)
+		}
+	}
+	return all, mounted
 }
 
 // unmountUnused makes the plugin unmount a volume for all former holders. If the plugin does not answer, the
@@ -231,6 +312,7 @@ func (s *Store) unmountUnused(ctx context.Context, r record) {
 		if s.hasHolder(r.Name, holder) {
 			continue
 		}
+		s.unpin(r.Name, holder)
 		d, err := s.driver(ctx, r.Driver)
 		if err == nil {
 			err = d.unmount(ctx, r.Name, holder)

@@ -39,6 +39,8 @@ type Config struct {
 	// Root has one directory for each volume, in Docker's layout: NAME/_data is the data, NAME/volume.json
 	// the metadata.
 	Root string
+	// RunDir has a mount for each holder of a managed plugin's volume.
+	RunDir string
 	// Holders returns the ids of the containers, running or not, that refer to a volume. The Store itself
 	// tracks those that have it mounted.
 	Holders func(name string) []string
@@ -54,6 +56,7 @@ type Config struct {
 // mounts.
 type Store struct {
 	root    string
+	runDir  string
 	holders func(string) []string
 	plugins *plugins.Registry
 	publish func(events.Type, events.Action, events.Actor)
@@ -71,8 +74,8 @@ type Store struct {
 // New opens the volumes under cfg.Root and finishes interrupted removals.
 func New(cfg Config) (*Store, error) {
 	s := &Store{
-		root: cfg.Root, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish, health: cfg.Health, log: cfg.Log,
-		using: map[string]map[string]bool{}, changed: make(chan struct{}, 1),
+		root: cfg.Root, runDir: cfg.RunDir, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish,
+		health: cfg.Health, log: cfg.Log, using: map[string]map[string]bool{}, changed: make(chan struct{}, 1),
 	}
 	if s.holders == nil {
 		s.holders = func(string) []string { return nil }
@@ -175,7 +178,7 @@ func (s *Store) getOrCreate(ctx context.Context, req volume.CreateRequest) (reco
 // checkMatches returns an error if an existing volume differs from the request. A request without a driver
 // and options matches any volume.
 func (r record) checkMatches(req volume.CreateRequest) error {
-	if req.Driver != "" && strings.TrimSuffix(req.Driver, ":latest") != r.driver() {
+	if req.Driver != "" && !plugins.SameName(req.Driver, r.driver()) {
 		return errs.Conflictf("driver '%s' already has volume '%s': volume name must be unique", r.driver(), r.Name)
 	}
 	if len(req.DriverOpts) > 0 && !maps.Equal(req.DriverOpts, r.Options) {
@@ -257,6 +260,17 @@ func (s *Store) addHolder(name, holder string) {
 		s.using[name] = map[string]bool{}
 	}
 	s.using[name][holder] = true
+}
+
+// removeHolder undoes addHolder, and reports whether the volume has no holder left.
+func (s *Store) removeHolder(name, holder string) (last bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.using[name], holder)
+	if last = len(s.using[name]) == 0; last {
+		delete(s.using, name)
+	}
+	return last
 }
 
 func (s *Store) hasHolder(name, holder string) bool {

@@ -91,12 +91,13 @@ type ClientConfig struct {
 // Client is the node's side of a session. Run keeps a session with the leader.
 type Client struct {
 	ClientConfig
-	codec *clusterport.Codec
-	peers *clusterport.Conns
-	bulk  *clusterport.Conns // for connections from managers, so that their data does not delay the session
-	conns atomic.Int32       // open connections from managers
-	check chan struct{}
-	held  assign.Held // what the agent has; nil if that is unknown; only the goroutine of apply uses it
+	codec      *clusterport.Codec
+	peers      *clusterport.Conns
+	bulk       *clusterport.Conns // for connections from managers, so that their data does not delay the session
+	conns      atomic.Int32       // open connections from managers
+	check      chan struct{}
+	redescribe chan struct{}
+	held       assign.Held // what the agent has; nil if that is unknown; only the goroutine of apply uses it
 
 	mu       sync.Mutex
 	managers []Manager
@@ -111,7 +112,8 @@ func NewClient(c ClientConfig) (*Client, error) {
 		return nil, err
 	}
 	return &Client{
-		ClientConfig: c, codec: cd, check: make(chan struct{}, 1), failed: map[string]time.Time{},
+		ClientConfig: c, codec: cd, check: make(chan struct{}, 1), redescribe: make(chan struct{}, 1),
+		failed:   map[string]time.Time{},
 		peers:    clusterport.NewConns(cd, c.Identity, c.Dial),
 		bulk:     clusterport.NewConns(cd, c.Identity, c.Dial),
 		managers: slices.Clone(c.Managers),
@@ -122,6 +124,14 @@ func NewClient(c ClientConfig) (*Client, error) {
 func (c *Client) Check() {
 	select {
 	case c.check <- struct{}{}:
+	default:
+	}
+}
+
+// Redescribe makes the client send a changed Hello before the next heartbeat.
+func (c *Client) Redescribe() {
+	select {
+	case c.redescribe <- struct{}{}:
 	default:
 	}
 }

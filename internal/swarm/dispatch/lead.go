@@ -112,7 +112,8 @@ func (s *Server) Lead(ctx context.Context) error {
 func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 	// Configs are not watched: they exist before tasks refer to them, and their content never
 	// changes.
-	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret, store.KindVolume, store.KindGatewayFile)
+	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret,
+		store.KindVolume, store.KindGatewayFile, store.KindPlugin)
 	defer stop()
 	for l.srv.Store.View().Cluster() == nil { // a new swarm would refuse its own founder
 		select {
@@ -252,6 +253,9 @@ func (l *lead) shareInfo(v store.View, period time.Duration) {
 	}
 	if l.srv.Load != nil {
 		all.Sampled = l.srv.Load.Sampled(v)
+	}
+	for _, p := range store.Plugins.List(v) {
+		all.Plugins = append(all.Plugins, p.WantedPlugin)
 	}
 	if l.shared == nil || !reflect.DeepEqual(all, l.shared) {
 		l.shared = all

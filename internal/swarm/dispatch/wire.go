@@ -95,6 +95,8 @@ type Session struct {
 	// Sampled has the ids of the services whose number of replicas depends on what their tasks use.
 	// If there are more than maxSampled, it has only those with tasks on the node.
 	Sampled []string `cbor:",omitempty"`
+	// Plugins are the managed plugins that every node has.
+	Plugins []cluster.WantedPlugin `cbor:",omitempty"`
 }
 
 // Manager is the address of a manager.

@@ -42,6 +42,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/lease"
 	"github.com/skep-dev/skep/internal/manager/localca"
 	"github.com/skep-dev/skep/internal/manager/placement"
+	"github.com/skep-dev/skep/internal/manager/plugincalls"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/rollout"
 	"github.com/skep-dev/skep/internal/manager/schedule"
@@ -87,6 +88,7 @@ type manager struct {
 	placement *placement.Loop
 	images    *images.Tracker
 	alerts    *alertcalls.API
+	plugins   *plugincalls.API
 	sender    *alert.Sender
 	load      *autoscale.Load
 	// nothing receives the error if a manager that becomes the only one finds no swarm in its log.
@@ -218,6 +220,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.data = data.New(mgr.control.Calls, data.Config{Nodes: mgr.server.Connect, Restic: m.cfg.Restic, Progress: mgr.placement.Progress})
 	mgr.sender = &alert.Sender{Manager: m.cfg.Describe().Hostname, Send: send.Deliver, Tail: m.cfg.Tail}
 	mgr.alerts = alertcalls.New(mgr.control.Calls, m.cfg.Health, mgr.sender)
+	mgr.plugins = plugincalls.New(mgr.control.Calls)
 	return mgr, nil
 }
 

@@ -209,6 +209,9 @@ func (m *member) handleInfo(s dispatch.Session) {
 	if changed {
 		m.saveState()
 	}
+	if m.cfg.WantPlugins != nil {
+		m.cfg.WantPlugins(s.Plugins)
+	}
 	replace(m.told, struct{}{})
 	replace(m.wanted, pki.Wanted{Role: s.Role, Issuer: s.Issuer, Spread: s.Spread})
 	if len(s.Root) > 0 {

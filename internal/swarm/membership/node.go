@@ -65,6 +65,8 @@ type Config struct {
 	AcceptPeer func(conn net.Conn, nodeID string)
 	// Plugins calls secret plugins. Optional.
 	Plugins dispatch.Plugins
+	// WantPlugins is called with the managed plugins that every node has. It must not block. Optional.
+	WantPlugins func([]cluster.WantedPlugin)
 	// Volumes calls CSI plugins for cluster volumes. Optional.
 	Volumes volumes.Plugins
 	// Registry is asked for new versions of the images that services follow. Optional.

@@ -55,6 +55,8 @@ var (
 	OpenAPI = Kind{"open-api", slog.LevelWarn, "the API is served at %[1]s without %[2]s: whoever reaches the address is root on this host"}
 	// BadDevice is about a CDI spec file.
 	BadDevice = Kind{"bad-device", slog.LevelWarn, "CDI: Error associated with spec file %[1]s: %[2]s"}
+	// Plugin is about a managed plugin of this host. The detail has none of its settings or output.
+	Plugin = Kind{"plugin", slog.LevelWarn, "plugin %[1]s: %[2]s"}
 	// Exposed is about one of the daemon's directories. The detail says which users could change it.
 	Exposed = Kind{"exposed", slog.LevelWarn, "users other than root could change the contents of %[1]s, including keys and programs that run as root: %[2]s"}
 	// Damaged is about a file, or the object that it stored. The detail says what to do.

@@ -41,6 +41,8 @@ var (
 	SwarmBackup = Kind{"swarm-backup", slog.LevelWarn, aboutTarget + "%[1]s: %[2]s; see 'skep backup ls --all'"}
 	// Receiver is about a receiver of alerts. Its error is for admins only.
 	Receiver = Kind{"alert-receiver", slog.LevelWarn, aboutReceiver + "%[1]s: %[2]s; see 'skep alert receivers'"}
+	// SwarmPlugin is about a managed plugin. The detail lists nodes.
+	SwarmPlugin = Kind{"swarm-plugin", slog.LevelWarn, "plugin %[1]s does not work on %[2]s; see 'skep plugin ls --nodes'"}
 	// Recovery is about a swarm that is being restored.
 	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
 )
@@ -84,7 +86,7 @@ func ServiceOf(warning string) (name, text string) {
 func (b *Board) DropServices() {
 	b.change(func() []transition {
 		maps.DeleteFunc(b.all, func(k key, _ Condition) bool {
-			return slices.Contains(ServiceKinds(), k.kind) || k.kind == SwarmBackup || k.kind == Recovery || k.kind == Receiver
+			return slices.Contains(ServiceKinds(), k.kind) || slices.Contains([]Kind{SwarmBackup, Recovery, Receiver, SwarmPlugin}, k.kind)
 		})
 		return nil
 	})

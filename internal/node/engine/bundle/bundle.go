@@ -88,7 +88,7 @@ func (b *Builder) Build(ctx context.Context, rec record.Record, netns string, bi
 		}
 		root = nil
 	}
-	req, err = b.write(rec, oci, root)
+	req, err = b.write(ctx, rec, oci, root)
 	return req, users, err
 }
 
@@ -138,7 +138,7 @@ func (b *Builder) buildSpec(rec record.Record, root []mount.Mount, netns string,
 
 // write writes the files of a bundle and returns the request for the shim. root is what the
 // shim mounts as the container's root directory.
-func (b *Builder) write(rec record.Record, oci *specs.Spec, root []mount.Mount) (*taskapi.CreateTaskRequest, error) {
+func (b *Builder) write(ctx context.Context, rec record.Record, oci *specs.Spec, root []mount.Mount) (*taskapi.CreateTaskRequest, error) {
 	data, err := json.Marshal(oci)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,11 @@ func (b *Builder) write(rec record.Record, oci *specs.Spec, root []mount.Mount) 
 	if output.Attrs, err = spec.LogAttrs(rec); err != nil {
 		return nil, err
 	}
-	if output.Target, err = spec.LogTarget(rec); err != nil {
+	plugin, err := b.Spec.LogPlugin(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	if output.Target, err = spec.LogTarget(rec, plugin); err != nil {
 		return nil, err
 	}
 	req := &taskapi.CreateTaskRequest{

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	apinetwork "github.com/moby/moby/api/types/network"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
 // Record is the configuration and state of a container. The names of its fields are JSON keys on disk.
@@ -86,6 +88,11 @@ type Mount struct {
 
 // Sealed reports whether a mount has files of others that the container may only read.
 func (m Mount) Sealed() bool { return m.Type == mount.TypeImage || m.Lent && !m.RW }
+
+// OfPlugin reports whether the mount is a volume of a plugin.
+func (m Mount) OfPlugin() bool {
+	return m.Type == mount.TypeVolume && m.Driver != "" && m.Driver != hostinfo.VolumeLocal
+}
 
 // State is the state of a container, with the exit of its last run.
 type State struct {

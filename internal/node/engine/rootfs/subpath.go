@@ -24,24 +24,43 @@ const pinDir = "subpaths"
 // not resolve the subpath itself: another container could replace a part of it by a link to the host
 // after it was checked.
 func PinSubpath(bundle string, b Bind, n int) (string, error) {
+	pin := filepath.Join(bundle, pinDir, strconv.Itoa(n))
+	if err := Pin(b, pin); err != nil {
+		return "", err
+	}
+	return pin, nil
+}
+
+// Pin creates the path pin and mounts the subpath of b there. Links in the subpath cannot lead out of b's source.
+func Pin(b Bind, pin string) error {
 	volume, subpath := b.Source, b.Subpath
 	fd, err := b.openSubpath()
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
-	pin := filepath.Join(bundle, pinDir, strconv.Itoa(n))
 	if err := createMountpoint(fd, pin); err != nil {
-		return "", err
+		return err
 	}
 	err = unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), pin, "", unix.MS_BIND, "")
 	if errors.Is(err, unix.ENOENT) { // it has just been removed
-		return "", noSubpath(volume, subpath, unix.ENOENT)
+		return noSubpath(volume, subpath, unix.ENOENT)
 	}
 	if err != nil {
-		return "", fmt.Errorf("subpath %s: %w", subpath, &os.PathError{Op: "mount", Path: pin, Err: err})
+		return fmt.Errorf("subpath %s: %w", subpath, &os.PathError{Op: "mount", Path: pin, Err: err})
 	}
-	return pin, nil
+	return nil
+}
+
+// Unpin unmounts and removes a pin, if it exists.
+func Unpin(pin string) error {
+	switch err := unix.Unmount(pin, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); {
+	case errors.Is(err, unix.ENOENT):
+		return nil
+	case err != nil && !errors.Is(err, unix.EINVAL): // it is not mounted if a daemon was killed before or after it was
+		return &os.PathError{Op: "unmount", Path: pin, Err: err}
+	}
+	return os.Remove(pin)
 }
 
 // PinImage mounts an image, or a subpath of it, in the bundle as pin n, and returns the pin's path.
@@ -194,12 +213,7 @@ func UnpinSubpaths(bundle string) error {
 	}
 	errs := []error{err}
 	for _, entry := range pins {
-		pin := filepath.Join(dir, entry.Name())
-		// EINVAL: it is not mounted, because a daemon was killed before or after it was.
-		if err := unix.Unmount(pin, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
-			errs = append(errs, &os.PathError{Op: "unmount", Path: pin, Err: err})
-		}
-		errs = append(errs, os.Remove(pin))
+		errs = append(errs, Unpin(filepath.Join(dir, entry.Name())))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/runtime/collect"
 	"github.com/skep-dev/skep/internal/template"
 )
@@ -34,11 +35,14 @@ func (d Daemon) logConfig(lc *container.LogConfig) error {
 	own := lc.Config
 	lc.Config = map[string]string{}
 	for k, v := range d.LogOpts {
-		if lc.Type == d.LogDriver || strings.HasPrefix(k, "cache-") {
+		if plugins.SameName(lc.Type, d.LogDriver) || strings.HasPrefix(k, "cache-") {
 			lc.Config[k] = v
 		}
 	}
 	maps.Copy(lc.Config, own)
+	if IsLogPlugin(lc.Type) && d.Host.Plugins.Installed(lc.Type, plugins.Log) {
+		return validatePluginLog(lc.Config)
+	}
 	return ValidateLog(lc.Type, lc.Config)
 }
 
@@ -225,11 +229,16 @@ func logFiles(driver string, opts map[string]string) (f LogFiles, err error) {
 	return f, nil
 }
 
-// LogTarget returns where the logger program sends a container's lines, or "" if nowhere.
-func LogTarget(rec record.Record) (string, error) {
+// LogTarget returns where the logger program sends a container's lines, or "" if nowhere. plugin is the result of
+// LogPlugin.
+func LogTarget(rec record.Record, plugin *collect.Plugin) (string, error) {
 	lc := rec.HostConfig.LogConfig
 	if lc.Type == LogNone || lc.Type == hostinfo.LogJSONFile || lc.Type == hostinfo.LogLocal {
 		return "", nil
+	}
+	if plugin != nil { // it renders the tag and selects the attributes itself
+		data, err := json.Marshal(collect.Target{Driver: lc.Type, Options: lc.Config, Name: rec.Name, Plugin: plugin})
+		return string(data), err
 	}
 	attrs, err := logAttrs(rec)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
@@ -24,9 +25,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
-// createMounts decides a container's mounts from --volumes-from, -v, --mount, --tmpfs and
+// CreateMounts decides a container's mounts from --volumes-from, -v, --mount, --tmpfs and
 // the image's volumes, in Docker's order of precedence, and creates missing volumes.
-func (s *Store) createMounts(ctx context.Context, rec *record.Record, origin confine.Origin) error {
+func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin confine.Origin) error {
 	at, err := s.volumesFrom(rec.HostConfig.VolumesFrom)
 	if err != nil {
 		return err
@@ -282,7 +283,18 @@ func createSource(m record.Mount) error {
 	return os.MkdirAll(m.Source, 0o755)
 }
 
-// Unmount unmounts a container's volumes, unless other containers use them.
+// PluginGrace is how long the end or the removal of a container waits for a plugin that may hang. The plugin's call
+// goes on afterwards.
+const PluginGrace = 2 * time.Second
+
+// UnmountBriefly is Unmount that waits for plugins no longer than PluginGrace.
+func (s *Store) UnmountBriefly(ctx context.Context, rec record.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, PluginGrace)
+	defer cancel()
+	return s.Unmount(ctx, rec)
+}
+
+// Unmount unmounts a container's volumes, unless other containers use them. It waits for plugins until ctx ends.
 func (s *Store) Unmount(ctx context.Context, rec record.Record) error {
 	var errs []error
 	for _, m := range rec.Mounts {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	ctrmount "github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
@@ -36,6 +37,7 @@ type Volumes interface {
 	// before it is unmounted for that holder.
 	Hold(ctx context.Context, req volume.CreateRequest, holder string) (volume.Volume, error)
 	Mount(ctx context.Context, name, holder string) (path string, err error)
+	// Unmount goes on when ctx ends, but does not wait for a plugin any longer.
 	Unmount(ctx context.Context, name, holder string) error
 	Remove(ctx context.Context, name string, force bool) error
 	// Adopt replaces the holders of all volumes, after a restart of the daemon.
@@ -64,7 +66,7 @@ func (s *Store) Create(ctx context.Context, rec *record.Record, origin confine.O
 	if err := s.Layers.CreateLayer(ctx, s.DataRoot, rec.ID, rec.ChainID); err != nil {
 		return fmt.Errorf("snapshot of image %s: %w", rec.ImageName, err)
 	}
-	return s.createMounts(ctx, rec, origin)
+	return s.CreateMounts(ctx, rec, origin)
 }
 
 // Delete removes a container's layer and unmounts its volumes. With volumes set, it also
@@ -83,18 +85,41 @@ func (s *Store) Delete(ctx context.Context, rec record.Record, volumes bool) err
 			errs = append(errs, err)
 		}
 	}
-	errs = append(errs, s.Unmount(ctx, rec))
+	errs = append(errs, s.UnmountBriefly(ctx, rec))
 	if volumes && s.Volumes != nil {
 		for _, m := range rec.Mounts {
-			if !m.Anonymous {
-				continue
-			}
-			if err := s.Volumes.Remove(ctx, m.Name, false); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
-				errs = append(errs, err)
+			if m.Anonymous {
+				errs = append(errs, s.removeVolume(ctx, m))
 			}
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// removeVolume removes an anonymous volume that no other container uses. A plugin that fails or hangs keeps its volume,
+// but not the container.
+func (s *Store) removeVolume(ctx context.Context, m record.Mount) error {
+	remove := func() error {
+		if err := s.Volumes.Remove(ctx, m.Name, false); !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
+			return err
+		}
+		return nil
+	}
+	if !m.OfPlugin() {
+		return remove()
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := remove(); err != nil {
+			s.Log.Warn("anonymous volume of a removed container stays", "volume", m.Name, "err", err)
+		}
+	}()
+	select {
+	case <-done:
+	case <-time.After(PluginGrace):
+	}
+	return nil
 }
 
 // Sweep removes the layers that belong to containers of this daemon which are not kept.

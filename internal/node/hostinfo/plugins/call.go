@@ -18,6 +18,7 @@ import (
 	"github.com/docker/go-connections/tlsconfig"
 
 	"github.com/skep-dev/skep/internal/disk/faultfs"
+	"github.com/skep-dev/skep/internal/disk/socketfile"
 )
 
 const (
@@ -124,6 +125,7 @@ type endpoint struct {
 	base      string // base of the URLs
 	network   string
 	address   string
+	managed   bool // address is in a directory of the plugin's container
 	transport http.Transport
 }
 
@@ -133,6 +135,9 @@ func (e *endpoint) client() *http.Client {
 	e.transport.DisableKeepAlives = true
 	e.transport.MaxResponseHeaderBytes = maxSpec
 	e.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if e.managed {
+			return socketfile.Dial(ctx, e.address)
+		}
 		return new(net.Dialer).DialContext(ctx, e.network, e.address)
 	}
 	return &http.Client{Transport: &e.transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -170,6 +175,9 @@ func (p *Plugin) address() (addr string, tls *tlsconfig.Options, err error) {
 }
 
 func (p *Plugin) endpoint() (*endpoint, error) {
+	if p.Managed != nil {
+		return &endpoint{base: "http://plugin", address: p.Managed.Socket, managed: true}, nil
+	}
 	addr, tls, err := p.address()
 	if err != nil {
 		return nil, err

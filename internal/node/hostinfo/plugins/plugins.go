@@ -1,7 +1,7 @@
 // Package plugins finds plugins and calls them with Docker's plugin protocol. A plugin is a process
-// with a socket below /run/docker/plugins, or with a file that has its address. The package limits
-// the size of responses. It neither starts plugins nor interprets their drivers' calls. offers
-// lists plugins, volume calls them and httpapi shows them.
+// with a socket below /run/docker/plugins or a file that has its address, or a managed plugin that
+// package plugin has put into the Registry. The package limits the size of responses. It neither
+// starts plugins nor interprets their drivers' calls.
 package plugins
 
 import (
@@ -41,16 +41,19 @@ const maxPlugins = 256
 // Registry has the plugins of a host. It searches the directories again for each request, because
 // plugins come and go without notice. A nil Registry has no plugins.
 type Registry struct {
-	dirs  Dirs
-	mu    sync.Mutex
-	known map[string]*Plugin // by name
+	dirs    Dirs
+	mu      sync.Mutex
+	known   map[string]*Plugin // by name
+	managed map[string]*Plugin // by ShortName
 }
 
 // New returns a Registry. It does not search the directories yet.
-func New(dirs Dirs) *Registry { return &Registry{dirs: dirs, known: map[string]*Plugin{}} }
+func New(dirs Dirs) *Registry {
+	return &Registry{dirs: dirs, known: map[string]*Plugin{}, managed: map[string]*Plugin{}}
+}
 
 // scan searches for plugins and returns them, sorted by name. A plugin whose file has changed was
-// restarted, so it becomes a new Plugin.
+// restarted, so it becomes a new Plugin. Of the managed plugins it returns the enabled ones for volumes.
 func (r *Registry) scan() []*Plugin {
 	if r == nil {
 		return nil
@@ -71,7 +74,14 @@ func (r *Registry) scan() []*Plugin {
 		}
 	}
 	r.known = now
-	return slices.SortedFunc(maps.Values(now), func(a, b *Plugin) int { return strings.Compare(a.Name, b.Name) })
+	all := slices.Collect(maps.Values(now))
+	for _, p := range r.managed {
+		if !p.Managed.Disabled && slices.Contains(p.Managed.Kinds, Volume) {
+			all = append(all, p)
+		}
+	}
+	slices.SortFunc(all, func(a, b *Plugin) int { return strings.Compare(a.Name, b.Name) })
+	return all
 }
 
 // find returns the files of the plugins by the plugins' names. Sockets take precedence over files
@@ -147,12 +157,18 @@ func (r *Registry) Of(ctx context.Context, kind string) []*Plugin {
 // Get returns a plugin that implements kind. If it does not exist, the error is
 // errdefs.ErrNotFound. If it does not respond, the error is errdefs.ErrUnavailable.
 func (r *Registry) Get(ctx context.Context, name, kind string) (*Plugin, error) {
-	all := r.scan()
-	at := slices.IndexFunc(all, func(p *Plugin) bool { return p.Name == strings.TrimSuffix(name, ":latest") })
-	if at < 0 {
-		return nil, errs.NotFoundf("plugin %q not found", name)
+	p, err := r.awaitManaged(ctx, name, kind)
+	if err != nil {
+		return nil, err
 	}
-	p := all[at]
+	if p == nil {
+		all := r.scan()
+		at := slices.IndexFunc(all, func(p *Plugin) bool { return SameName(p.Name, name) })
+		if at < 0 {
+			return nil, errs.NotFoundf("plugin %q not found", name)
+		}
+		p = all[at]
+	}
 	if p.implements(kind) {
 		return p, nil
 	}
@@ -189,9 +205,10 @@ func (r *Registry) Call(ctx context.Context, name, kind, method string, within t
 
 // Plugin is a running plugin.
 type Plugin struct {
-	Name string
-	path string // the file by which it was found
-	info os.FileInfo
+	Name    string
+	Managed *Managed // nil if the daemon does not run it
+	path    string   // the file by which it was found
+	info    os.FileInfo
 
 	mu         sync.Mutex
 	kinds      []string      // the interfaces that it implements; nil if unknown
@@ -230,7 +247,7 @@ func (p *Plugin) timedOut() bool { return errors.Is(p.Err(), context.DeadlineExc
 func (p *Plugin) requestKinds() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.kinds != nil || p.requesting != nil || time.Now().Before(p.retryAt) {
+	if p.kinds != nil || p.requesting != nil || time.Now().Before(p.retryAt) || p.Managed != nil && p.Managed.Err != nil {
 		return
 	}
 	done := make(chan struct{})
@@ -239,6 +256,9 @@ func (p *Plugin) requestKinds() {
 		defer close(done)
 		var resp struct{ Implements []string }
 		err := p.Call(context.Background(), activate, activateTimeout, nil, &resp)
+		if _, refused := errors.AsType[Refused](err); p.Managed != nil && (err == nil || refused) {
+			resp.Implements, err = p.Managed.Kinds, nil // it need not implement the call
+		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.requesting, p.err = nil, err; err == nil {

@@ -1,5 +1,5 @@
-// Package collect sends containers' log lines to collectors: syslog, journald, fluentd and GELF. It runs in a
-// separate process, the logger, which a shim starts on demand and feeds through stdio. If a collector hangs or
+// Package collect sends containers' log lines to collectors: syslog, journald, fluentd, GELF and plugins. It runs in
+// a separate process, the logger, which a shim starts on demand and feeds through stdio. If a collector hangs or
 // is unreachable, lines are dropped or, in blocking mode, the container's writes block. The shim and the
 // daemon are never blocked. The package does not touch the files that `docker logs` reads. engine uses it to
 // validate the drivers' options.
@@ -37,6 +37,8 @@ type Target struct {
 	Attrs   map[string]string // selected by the options labels, env and their variants
 	// HostPorts are the only ports on the host's loopback that the collector may have. If it is nil, all addresses are allowed.
 	HostPorts []string `json:",omitempty"`
+	// Plugin is set if Driver is the name of a managed plugin.
+	Plugin *Plugin `json:",omitempty"`
 
 	ID, Name, Image, ImageID, Command string
 	Created                           time.Time
@@ -116,7 +118,10 @@ func open(t Target) (driver, policy, error) {
 	case Syslog:
 		d, err = newSyslog(t, &m)
 	default:
-		err = fmt.Errorf("logger: no log driver named '%s' is registered", t.Driver)
+		if t.Plugin == nil {
+			return nil, m, fmt.Errorf("logger: no log driver named '%s' is registered", t.Driver)
+		}
+		d = newPluginDriver(t)
 	}
 	if m.blocks {
 		m.queue = min(m.queue, 64<<10) // blocking needs little buffer, and it is lost if the logger dies

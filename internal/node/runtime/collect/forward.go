@@ -73,8 +73,15 @@ func forwardFeed(feed *stdio.Feed) error {
 	c.queue = newQueue(c.policy.queue)
 	// As in Docker, a container that must not lose lines fails to start if the collector is unreachable. After
 	// the start, the logger reconnects by itself.
-	if anew && (c.blocks || t.Driver == Journald) {
+	plugin, _ := c.driver.(*pluginDriver)
+	if anew && (c.blocks || t.Driver == Journald || plugin != nil) {
 		err = c.open(ctx)
+	}
+	if plugin != nil {
+		defer plugin.close(ctx)
+		if _, refused := errors.AsType[refusedError](err); !refused && !c.blocks {
+			err = nil // only the plugin can check its options, but it need not answer
+		}
 	}
 	if err := errors.Join(err, feed.Ready(c.blocks, err)); err != nil {
 		return nil // the shim has received the error, or is gone

@@ -1,0 +1,121 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/plugincalls"
+	"github.com/skep-dev/skep/internal/swarm/membership"
+)
+
+// Limits of the questions to nodes about their plugins.
+const (
+	pluginsTime     = 5 * time.Second
+	maxPluginsAsked = 64 // at the same time
+)
+
+// swarmPlugins implements httpapi.SwarmPlugins while node is a manager.
+type swarmPlugins struct{ node *membership.Node }
+
+func (s swarmPlugins) calls() (*plugincalls.API, error) {
+	if _, err := started(s.node); err != nil {
+		return nil, err
+	}
+	return s.node.Plugins()
+}
+
+// Change changes a plugin on all nodes. It calls resolve only on a manager.
+func (s swarmPlugins) Change(ctx context.Context, c cluster.PluginChange, resolve func() (cluster.PluginSource, error)) (cluster.PluginRevision, error) {
+	calls, err := s.calls()
+	if err != nil {
+		return cluster.PluginRevision{}, err
+	}
+	source, err := resolve()
+	if err != nil {
+		return cluster.PluginRevision{}, err
+	}
+	return calls.Change(ctx, c, source)
+}
+
+// States returns the state of each plugin on each node, sorted by plugin and host name.
+func (s swarmPlugins) States(ctx context.Context) ([]cluster.PluginState, error) {
+	calls, err := s.calls()
+	if err != nil {
+		return nil, err
+	}
+	wanted, err := calls.Plugins(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, err := started(s.node)
+	if err != nil {
+		return nil, err
+	}
+	nodes := c.Store.View().Nodes()
+	byNode := make([][]cluster.PluginState, len(nodes))
+	var asks errgroup.Group
+	asks.SetLimit(maxPluginsAsked)
+	for i, n := range nodes {
+		asks.Go(func() error {
+			reported, err := s.ask(ctx, n)
+			byNode[i] = statesOn(n, wanted, reported, err)
+			return nil
+		})
+	}
+	_ = asks.Wait() // no goroutine returns an error
+	all := slices.Concat(byNode...)
+	slices.SortStableFunc(all, func(a, b cluster.PluginState) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname))
+	})
+	return all, nil
+}
+
+func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []cluster.PluginState, err error) {
+	if n.Down() {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pluginsTime)
+	defer cancel()
+	raw, err := opener(s).Ask(ctx, n.ID, cluster.KindPlugins, struct{}{})
+	switch {
+	case errdefs.IsNotImplemented(err):
+		return nil, errors.New("it runs an older skep")
+	case err != nil:
+		return nil, err
+	}
+	err = json.Unmarshal(raw, &states)
+	return states[:min(len(states), 2*cluster.MaxPlugins)], err
+}
+
+// statesOn completes what a node has reported, or failed to, by the swarm's plugins that it has not mentioned.
+func statesOn(n *cluster.Node, wanted []cluster.WantedPlugin, states []cluster.PluginState, err error) []cluster.PluginState {
+	for _, w := range wanted {
+		i := slices.IndexFunc(states, func(s cluster.PluginState) bool { return s.Name == w.Name })
+		if i < 0 {
+			i, states = len(states), append(states, cluster.PluginState{Name: w.Name})
+		}
+		s := &states[i]
+		switch {
+		case n.Down():
+			s.State = cluster.PluginNodeDown
+		case err != nil:
+			s.State, s.Err = cluster.PluginUnknown, fmt.Sprintf("%.300s", err)
+		case s.Revision != w.Revision:
+			s.State, s.Err = cluster.PluginPending, ""
+		}
+		s.Revision, s.Removing = w.Revision, w.Removed
+	}
+	for i := range states {
+		states[i].NodeID, states[i].Hostname = n.ID, n.Hostname()
+	}
+	return states
+}

@@ -1,0 +1,220 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"golang.org/x/time/rate"
+
+	"github.com/skep-dev/skep/internal/disk/socketfile"
+	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
+)
+
+const (
+	startTimeout  = 30 * time.Second // for a plugin to listen on its socket
+	probeInterval = 10 * time.Second
+	probeTimeout  = 5 * time.Second
+	firstDelay    = time.Second // before the second restart in a row; it doubles
+	maxDelay      = time.Minute
+	maxLine       = 1 << 10 // bytes of a line of output that are shown
+)
+
+// supervisor keeps one plugin running. The engine's restart policy would not remove the old socket and dead mounts.
+type supervisor struct {
+	*instance
+	timeout  time.Duration
+	first    chan error // gets the result of the first start
+	failures int        // in a row
+	lastErr  error
+}
+
+func (s *supervisor) report(err error) {
+	select {
+	case s.first <- err:
+	default:
+	}
+}
+
+func (s *supervisor) run(ctx context.Context) {
+	for {
+		err := s.runOnce(ctx)
+		if ctx.Err() != nil {
+			s.report(errClosed)
+			return
+		}
+		s.store.cfg.Log.Warn("plugin failed", "plugin", s.name, "err", err)
+		s.report(err)
+		wasRunning := s.currentStatus().running
+		if s.failures, s.lastErr = s.failures+1, err; s.failures > 1 || !wasRunning {
+			s.setStatus(status{err: err})
+			select {
+			case <-time.After(min(firstDelay<<min(max(s.failures-2, 0), 10), maxDelay)):
+			case <-ctx.Done():
+				return
+			}
+		}
+		s.setStatus(status{starting: make(chan struct{}), err: err})
+	}
+}
+
+// runOnce starts the plugin's container unless an earlier daemon has left it running, and returns why it has ended.
+func (s *supervisor) runOnce(ctx context.Context) error {
+	e, err := s.store.containers.engine(ctx)
+	if err != nil {
+		return err
+	}
+	since := time.Now()
+	if c, err := e.Inspect(ctx, s.container(), false); err != nil || !c.State.Running {
+		if err := s.launch(ctx, e); err != nil {
+			return fmt.Errorf("it cannot be started: %v", err) // the kind of the error is not about the plugin
+		}
+	}
+	var output sync.WaitGroup
+	defer output.Wait()
+	following, cancel := context.WithCancel(ctx)
+	defer cancel()
+	exited, err := e.Wait(following, s.container(), container.WaitConditionNotRunning)
+	if err != nil {
+		return err
+	}
+	output.Go(func() { s.logOutput(following, e, since) })
+	err = s.watch(ctx, exited)
+	if ctx.Err() != nil {
+		return err
+	}
+	if stopErr := e.Stop(ctx, s.container(), engine.StopOptions{}); stopErr != nil { // it may run without a socket
+		return errors.Join(err, stopErr)
+	}
+	output.Wait()
+	return outputError{err, s.lastLines(ctx, e, since)}
+}
+
+func (s *supervisor) launch(ctx context.Context, e *engine.Engine) error {
+	rec := s.record()
+	req, err := s.request(rec)
+	if err != nil {
+		return err
+	}
+	if err := s.prepareDirs(&rec.Config); err != nil {
+		return err
+	}
+	if err := s.store.containers.define(ctx, s.container(), req); err != nil {
+		return err
+	}
+	return e.Start(ctx, s.container())
+}
+
+// watch waits for the plugin's socket, and then probes it until the plugin exits.
+func (s *supervisor) watch(ctx context.Context, exited <-chan engine.WaitResult) error {
+	tick, late := time.NewTicker(20*time.Millisecond), time.After(s.timeout)
+	defer tick.Stop()
+	for listens := false; ; {
+		select {
+		case result := <-exited: // also when ctx ends
+			return fmt.Errorf("it has exited with code %d", result.ExitCode)
+		case <-late:
+			return fmt.Errorf("it did not listen on its socket %s within %s", s.record().Config.Interface.Socket, s.timeout)
+		case <-tick.C:
+		}
+		if listens {
+			s.probe(ctx)
+		} else if conn, err := socketfile.Dial(ctx, s.socket()); err == nil {
+			_ = conn.Close()
+			listens, late = true, nil
+			tick.Reset(probeInterval)
+			s.listening()
+		}
+	}
+}
+
+func (s *supervisor) listening() {
+	st := status{running: true}
+	if s.failures > 1 {
+		st.err = s.lastErr
+	}
+	s.setStatus(st)
+	s.report(nil)
+	s.store.cfg.Log.Info("plugin is running", "plugin", s.name)
+}
+
+// probe records whether the plugin answers. It does not restart one that hangs, since that would break its mounts.
+func (s *supervisor) probe(ctx context.Context) {
+	var err error
+	if s.failures = 0; !s.answers(ctx) && ctx.Err() == nil {
+		err = errHangs
+	}
+	if was := s.currentStatus().err; !errors.Is(was, err) {
+		s.setStatus(status{running: true, err: err})
+	}
+}
+
+// answers sends the plugin the beginning of its protocol, and reports whether it reacts in any way.
+func (s *supervisor) answers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	conn, err := socketfile.Dial(ctx, s.socket())
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
+	hello := "POST /Plugin.Activate HTTP/1.1\r\nHost: plugin\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+	if kinds, _ := kindsOf(new(s.record().Config)); slices.Contains(kinds, plugins.CSI) {
+		hello = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00" // the preface, and empty settings
+	}
+	if _, err = io.WriteString(conn, hello); err == nil {
+		_, err = conn.Read(make([]byte, 4<<10))
+	}
+	return !errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// logOutput copies the plugin's output to the daemon's log, at a limited rate.
+func (s *supervisor) logOutput(ctx context.Context, e *engine.Engine, since time.Time) {
+	limit := rate.NewLimiter(20, 1000)
+	opts := engine.LogsOptions{Stdout: true, Stderr: true, Follow: true, Tail: -1, Since: since}
+	_ = e.Logs(ctx, s.container(), opts, nil, func(l engine.LogEntry) error { // the plugin works without it
+		if limit.Allow() {
+			s.store.cfg.Log.Info("output of a plugin", "plugin", s.name, "line", clipLine(l))
+		}
+		return nil
+	})
+}
+
+func (s *supervisor) lastLines(ctx context.Context, e *engine.Engine, since time.Time) (lines []string) {
+	opts := engine.LogsOptions{Stdout: true, Stderr: true, Tail: 3, Since: since}
+	_ = e.Logs(ctx, s.container(), opts, nil, func(l engine.LogEntry) error { // the error is complete without them
+		if len(lines) < opts.Tail {
+			lines = append(lines, clipLine(l))
+		}
+		return nil
+	})
+	return lines
+}
+
+func clipLine(l engine.LogEntry) string {
+	return strings.ToValidUTF8(strings.TrimSpace(string(l.Line[:min(len(l.Line), maxLine)])), "")
+}
+
+// outputError is an error with the plugin's last lines of output. They may contain its settings, so only withOutput
+// shows them.
+type outputError struct {
+	error
+	lines []string
+}
+
+// withOutput returns the text of an error for admins.
+func withOutput(err error) string {
+	if e, ok := errors.AsType[outputError](err); ok && len(e.lines) > 0 {
+		return err.Error() + ": " + strings.Join(e.lines, " | ")
+	}
+	return err.Error()
+}
