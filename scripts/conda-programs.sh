@@ -5,7 +5,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 images="traefik=3.7.1 oauth2-proxy=7.15.1"
-programs="$images seaweedfs=4.18 mailpit=1.30.1 ntfy=2.21.0" # an S3 server for backups (bin/weed), and receivers of alerts
+# An S3 server for backups (bin/weed), receivers of alerts, and a volume plugin.
+programs="$images seaweedfs=4.18 mailpit=1.30.1 ntfy=2.21.0 rclone=1.73.3"
 out=$(realpath -m .cache/clients/conda)
 key=$(cat scripts/conda-programs.sh scripts/pack-image.sh | sha256sum)
 [ "$(cat "$out/key" 2>/dev/null)" != "$key" ] || exit 0

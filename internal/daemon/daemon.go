@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/gctune"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/version"
 	"github.com/skep-dev/skep/internal/whoami"
@@ -68,6 +69,9 @@ func validate(c *Config, out io.Writer) error {
 		if n.unmet {
 			fmt.Fprintf(out, "warning: the setting %s has no effect: %s\n", n.setting, n.why)
 		}
+	}
+	if spec.IsLogPlugin(c.LogDriver) {
+		fmt.Fprintf(out, "warning: the log driver %s is not built in: it must be installed as a plugin\n", c.LogDriver)
 	}
 	_, err := io.WriteString(out, "configuration OK\n")
 	return err

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,8 +16,12 @@ import (
 )
 
 func (p *instance) dir() string    { return filepath.Join(p.store.cfg.Dir, p.id) }
-func (p *instance) runDir() string { return filepath.Join(p.store.cfg.RunDir, p.id) }
 func (p *instance) logDir() string { return filepath.Join(p.runDir(), "logs") }
+
+// runDir depends on the name, so that the loggers of running containers also find a plugin that was installed again.
+func (p *instance) runDir() string {
+	return filepath.Join(p.store.cfg.RunDir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(p.name))))
+}
 
 // A plugin can change what is in the next two directories.
 

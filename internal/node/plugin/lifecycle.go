@@ -44,7 +44,7 @@ func (s *Store) Enable(ctx context.Context, ref string, timeout time.Duration) e
 			err = ctx.Err()
 		}
 		if err != nil {
-			err = fmt.Errorf("plugin %s: %s", p.name, withOutput(err))
+			err = fmt.Errorf("plugin %s: %s", p.name, withDetails(err))
 		} else {
 			rec.Enabled = true
 			err = p.save(rec)

@@ -51,7 +51,7 @@ func (p *instance) report() Report {
 	r := Report{PluginState: cluster.PluginState{Name: p.name, Remote: p.record().Remote, State: cluster.PluginDisabled}}
 	switch st := p.currentStatus(); {
 	case st.err != nil:
-		r.State, r.Err, r.Problem = cluster.PluginFailed, withOutput(st.err), st.err.Error()
+		r.State, r.Err, r.Problem = cluster.PluginFailed, withDetails(st.err), st.err.Error()
 	case st.running:
 		r.State = cluster.PluginRunning
 	case st.starting != nil:

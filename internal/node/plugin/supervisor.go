@@ -51,7 +51,10 @@ func (s *supervisor) run(ctx context.Context) {
 			s.report(errClosed)
 			return
 		}
-		s.store.cfg.Log.Warn("plugin failed", "plugin", s.name, "err", err)
+		if errors.Is(err, errLost) {
+			continue
+		}
+		s.store.cfg.Log.Warn("plugin failed", "plugin", s.name, "err", withDetails(err))
 		s.report(err)
 		wasRunning := s.currentStatus().running
 		if s.failures, s.lastErr = s.failures+1, err; s.failures > 1 || !wasRunning {
@@ -66,6 +69,9 @@ func (s *supervisor) run(ctx context.Context) {
 	}
 }
 
+// errLost means that the container of an earlier daemon has ended, as with a reboot. That is no failure of the plugin.
+var errLost = errors.New("it has ended while the daemon did not run")
+
 // runOnce starts the plugin's container unless an earlier daemon has left it running, and returns why it has ended.
 func (s *supervisor) runOnce(ctx context.Context) error {
 	e, err := s.store.containers.engine(ctx)
@@ -73,9 +79,11 @@ func (s *supervisor) runOnce(ctx context.Context) error {
 		return err
 	}
 	since := time.Now()
-	if c, err := e.Inspect(ctx, s.container(), false); err != nil || !c.State.Running {
+	c, err := e.Inspect(ctx, s.container(), false)
+	adopted := err == nil && c.State.Running
+	if !adopted {
 		if err := s.launch(ctx, e); err != nil {
-			return fmt.Errorf("it cannot be started: %v", err) // the kind of the error is not about the plugin
+			return detailedError{errors.New("it cannot be started"), []string{err.Error()}}
 		}
 	}
 	var output sync.WaitGroup
@@ -94,8 +102,10 @@ func (s *supervisor) runOnce(ctx context.Context) error {
 	if stopErr := e.Stop(ctx, s.container(), engine.StopOptions{}); stopErr != nil { // it may run without a socket
 		return errors.Join(err, stopErr)
 	}
-	output.Wait()
-	return outputError{err, s.lastLines(ctx, e, since)}
+	if output.Wait(); adopted && !s.currentStatus().running {
+		return errLost
+	}
+	return detailedError{err, s.lastLines(ctx, e, since)}
 }
 
 func (s *supervisor) launch(ctx context.Context, e *engine.Engine) error {
@@ -204,16 +214,16 @@ func clipLine(l engine.LogEntry) string {
 	return strings.ToValidUTF8(strings.TrimSpace(string(l.Line[:min(len(l.Line), maxLine)])), "")
 }
 
-// outputError is an error with the plugin's last lines of output. They may contain its settings, so only withOutput
-// shows them.
-type outputError struct {
+// detailedError is an error with the plugin's last lines of output, or the engine's error. They may contain the plugin's
+// settings, so only withDetails shows them.
+type detailedError struct {
 	error
 	lines []string
 }
 
-// withOutput returns the text of an error for admins.
-func withOutput(err error) string {
-	if e, ok := errors.AsType[outputError](err); ok && len(e.lines) > 0 {
+// withDetails returns the text of an error for admins.
+func withDetails(err error) string {
+	if e, ok := errors.AsType[detailedError](err); ok && len(e.lines) > 0 {
 		return err.Error() + ": " + strings.Join(e.lines, " | ")
 	}
 	return err.Error()

@@ -371,7 +371,7 @@ func (s *clientSession) post(ctx context.Context, u *fromNode) error {
 			return err
 		}
 	}
-	if u.Ack == 0 && u.Beat == 0 && len(u.Statuses) == 0 {
+	if u.Ack == 0 && u.Beat == 0 && u.Hello == nil && len(u.Statuses) == 0 {
 		return nil
 	}
 	return s.transmit(ctx, u)
