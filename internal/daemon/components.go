@@ -65,7 +65,8 @@ type components struct {
 
 	plugins      *plugin.Store
 	swarmPlugins *plugin.Follower
-	logDriver    string // the default, which may be a plugin
+	redescribe   chan struct{} // signals that the state of a plugin has changed
+	logDriver    string        // the default, which may be a plugin
 	csi          *csi.Plugins
 	csiMounts    *csi.Mounts
 }

@@ -22,7 +22,7 @@ import (
 
 // openPlugins opens the managed plugins. They come before the engine, whose containers wait for those that they need.
 func (r *components) openPlugins(ctx context.Context, c *Config, conf engine.Config, log *slog.Logger) (err error) {
-	r.csi = csi.New(csi.Dir)
+	r.csi, r.redescribe = csi.New(csi.Dir), make(chan struct{}, 1)
 	r.csi.Managed = r.host.Plugins
 	r.csiMounts = csi.NewMounts(filepath.Join(c.DataRoot, "csi"), r.csi)
 	r.plugins, err = plugin.Open(ctx, plugin.Config{
@@ -30,7 +30,7 @@ func (r *components) openPlugins(ctx context.Context, c *Config, conf engine.Con
 		Engine: engine.Config{Host: conf.Host, Layers: conf.Layers, Namespace: conf.Namespace, CgroupParent: conf.CgroupParent},
 		Files:  image.Plugins{Store: r.images, Owner: c.DataRoot}, Registry: r.host.Plugins,
 		Users:   func(name string) (now, later []string) { return r.usersOfPlugin(conf.Records, name) },
-		Changed: r.link.Redescribe, Publish: r.events.Publish, Health: r.health, Log: log,
+		Changed: r.pluginChanged, Publish: r.events.Publish, Health: r.health, Log: log,
 	})
 	if err != nil {
 		return err
@@ -106,9 +106,10 @@ func (r *components) servePlugins(_ context.Context, _ func(any) error, send fun
 // maxPluginErr keeps the states of all plugins within one frame.
 const maxPluginErr = 600
 
-// Redescribe tells the leader that the node's description has changed.
-func (l *link) Redescribe() {
-	if n := l.node.Load(); n != nil {
-		n.Redescribe()
+// pluginChanged implements plugin.Config.Changed.
+func (r *components) pluginChanged() {
+	select {
+	case r.redescribe <- struct{}{}:
+	default:
 	}
 }

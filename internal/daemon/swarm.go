@@ -60,6 +60,7 @@ func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.Mana
 			d.CSIInfo, d.Engine.Plugins = r.csi.Nodes(), append(d.Engine.Plugins, r.unusablePlugins()...)
 			return describe(d, r.networks.Underlay(), r.health.Details(health.PortTaken))
 		},
+		Redescribe:  r.redescribe,
 		Underlay:    r.networks.OpenUnderlay,
 		DataPath:    r.networks.DataPath,
 		HostSubnets: r.networks.HostSubnets,

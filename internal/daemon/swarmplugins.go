@@ -30,7 +30,7 @@ func (s swarmPlugins) calls() (*plugincalls.API, error) {
 	if _, err := started(s.node); err != nil {
 		return nil, err
 	}
-	return s.node.Plugins()
+	return membership.Plugins(s.node)
 }
 
 // Change changes a plugin on all nodes. It calls resolve only on a manager.

@@ -122,6 +122,11 @@ func rcloneOnNodes(f *fleet, own pluginKit, hub string) {
 		f.t.Errorf("the plugin's process has changed from %d to %d", pid, now)
 	}
 
+	f.do("m1", "run -d --name idle -v remote:/d busybox sleep 10000")
+	f.signalPlugin("m1", "rclone", "STOP") // its file systems hang too
+	f.do("m1", "rm -f idle")
+	f.signalPlugin("m1", "rclone", "CONT")
+
 	// rclone 1.73 deadlocks at its start if its state lists a mount.
 	f.inside("w2", `sed -i 's/"mounts":\[[^]]*\]/"mounts":[]/' /run/rclone/docker-plugin.state`)
 	f.killPlugin("w2", "rclone")
@@ -227,8 +232,8 @@ func pluginHangs(f *fleet, kit pluginKit) {
 	f.do("m1", "exec quiet sh -c", "echo unread >/proc/1/fd/1")
 	f.do("m1", "kill killed")
 	f.do("m1", "rm -fv removed late")
-	if r := started(); r.exit == 0 {
-		f.t.Errorf("a container has started without its plugin: %s", r.out)
+	if r := started(); r.exit != 1 || strings.Contains(r.out, "within 2m") {
+		f.t.Errorf("the removal has not ended a start that waits for the plugin: %+v", r)
 	}
 	f.outputIs("other", "m1", "run --rm busybox echo other")
 	f.warns("m1", true, "plugin both:latest: it runs, but does not answer")

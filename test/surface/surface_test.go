@@ -29,7 +29,6 @@ var corrected = []struct {
 	{"cd4ab64", regexp.MustCompile(`^flag daemon --(ip-forward|authorization-plugin) string`), "any value was taken, and none followed"},
 	{"cd4ab64", regexp.MustCompile(`^flag (build|builder build|image build) --load bool "true"`), "it had no effect"},
 	{"cd4ab64", regexp.MustCompile(`^stack services\.\*\.env_file\.\*`), "its fields stand in the list one by one"},
-	{"0adf334", regexp.MustCompile(`^route POST /plugins/\{`), "it answered 501 to all that today's routes do"},
 	{"cd4ab64", regexp.MustCompile(`^route POST /plugins/\{`), "it answered 501 to all that today's routes do"},
 	{"7109e26", regexp.MustCompile(`^route POST /plugins/\{`), "it answered 501 to all that today's routes do"},
 	{"7109e26", regexp.MustCompile(`^query \S+ (/services/create|/[^s]\S*|/s[^e]\S*|/secrets\S*) rollback$`), "it had an effect in the update of a service only"},

@@ -81,6 +81,9 @@ func TestBadBodies(t *testing.T) {
 			{"no type", "", `{}`, "unsupported Content-Type header (): must be 'application/json'"},
 			{"broken type", "application/json;;=", `{}`, "unsupported Content-Type header"},
 		} {
+			if strings.HasPrefix(path, "/plugins/") { // their bodies are lists
+				c.body = strings.NewReplacer("{}", "[]", "[1,2]", "[[]]").Replace(c.body)
+			}
 			code, msg := do(t, srv, method, path, c.contentType, strings.NewReader(c.body))
 			if code != 400 || !strings.Contains(msg, c.want) {
 				t.Errorf("%s %s: %d %.300q, want 400 %q", path, c.name, code, msg, c.want)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
@@ -61,7 +62,7 @@ func create(t *testing.T, s *Store, name string) error {
 // checkStored checks how many plugins have files, and how many a directory.
 func checkStored(t *testing.T, cfg Config, want int) {
 	t.Helper()
-	leases, err := cfg.Engine.Layers.Client.LeasesService().List(t.Context())
+	leases, err := cfg.Engine.Layers.Client.LeasesService().List(namespaces.WithNamespace(t.Context(), cfg.Engine.Layers.Namespace))
 	dirs, _ := os.ReadDir(cfg.Dir)
 	if err != nil || len(leases) != want || len(dirs) != want {
 		t.Errorf("%d leases and %d directories, want %d: %v", len(leases), len(dirs), want, err)

@@ -73,7 +73,7 @@ func (s *Store) Mount(ctx context.Context, name, holder string) (path string, er
 	if err != nil {
 		return "", fmt.Errorf("error while mounting volume '%s': %w", cmp.Or(path, name), err)
 	}
-	s.addHolder(name, holder)
+	s.using.add(name, holder)
 	return path, nil
 }
 
@@ -100,7 +100,7 @@ func (s *Store) Adopt(ctx context.Context, holders map[string][]string) error {
 	for _, r := range all {
 		for _, id := range holders[r.Name] {
 			if r.Driver != "" {
-				s.addHolder(r.Name, id)
+				s.using.add(r.Name, id)
 				continue
 			}
 			_, err := s.Mount(ctx, r.Name, id)
@@ -123,7 +123,7 @@ func (s *Store) Unmount(ctx context.Context, name, holder string) error {
 		return err
 	}
 	defer unlock()
-	last := s.removeHolder(name, holder)
+	last := s.using.remove(name, holder)
 	r, err := s.read(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -2,16 +2,13 @@ package volume
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
@@ -203,7 +200,7 @@ func (s *Store) removePluginVolume(ctx context.Context, r record) error {
 // if necessary by a later daemon.
 func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) (path string, err error) {
 	path, told := r.Mounted[holder]
-	if told && path != "" && s.hasHolder(r.Name, holder) {
+	if told && path != "" && s.using.has(r.Name, holder) {
 		return path, nil
 	}
 	d, err := s.driver(ctx, r.Driver)
@@ -211,7 +208,7 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 		return "", err
 	}
 	if told { // left by a daemon that crashed
-		s.unpin(r.Name, holder)
+		s.pins.remove(r.Name, holder)
 		_ = d.unmount(ctx, r.Name, holder)
 	}
 	r.Mounted = maps.Clone(r.Mounted)
@@ -223,7 +220,7 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 		return "", err
 	}
 	if path, err = d.mount(ctx, r.Name, holder); err == nil && d.Managed != nil {
-		path, err = s.pin(ctx, d, r.Name, holder, path)
+		path, err = s.pins.add(ctx, d, r.Name, holder, path)
 	}
 	switch {
 	case err == nil:
@@ -234,40 +231,10 @@ func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) 
 	return path, errors.Join(err, s.save(r))
 }
 
-// pin binds what a managed plugin has mounted to a path of the daemon, and returns that. The plugin could replace its
-// own path by a link to the host before the container starts.
-func (s *Store) pin(ctx context.Context, d driver, name, holder, inPlugin string) (string, error) {
-	pin := s.pinPath(name, holder)
-	subpath, err := d.Managed.Subpath(inPlugin)
-	if err == nil {
-		err = rootfs.Pin(rootfs.Bind{Source: d.Managed.HostMount, Subpath: subpath}, pin)
-	}
-	if err != nil {
-		s.unpin(name, holder)
-		_ = d.unmount(ctx, name, holder)
-		return "", plugins.Refused("VolumeDriver.Mount: " + err.Error())
-	}
-	return pin, nil
-}
-
-func (s *Store) pinPath(name, holder string) string {
-	return filepath.Join(s.runDir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(name+"\x00"+holder))))
-}
-
-// unpin undoes pin, if there is one.
-func (s *Store) unpin(name, holder string) {
-	if s.runDir == "" {
-		return
-	}
-	if err := rootfs.Unpin(s.pinPath(name, holder)); err != nil {
-		s.log.Warn("cannot unmount volume", "volume", name, "err", err)
-	}
-}
-
 // releasePluginVolume is Unmount for a plugin's volume. A call that hangs may hold the volume's lock.
 func (s *Store) releasePluginVolume(ctx context.Context, name, holder string) error {
-	s.removeHolder(name, holder)
-	s.unpin(name, holder)
+	s.using.remove(name, holder)
+	s.pins.remove(name, holder)
 	done := make(chan error, 1)
 	go func() {
 		ctx := context.WithoutCancel(ctx)
@@ -291,13 +258,11 @@ func (s *Store) releasePluginVolume(ctx context.Context, name, holder string) er
 // OfPlugin returns the names of a plugin's volumes, and those of them that are mounted for a container.
 func (s *Store) OfPlugin(plugin string) (all, mounted []string) {
 	records, _, _ := s.all() // an unreadable record names no plugin
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, r := range records {
 		if r.Driver == "" || !plugins.SameName(r.Driver, plugin) {
 			continue
 		}
-		if all = append(all, r.Name); len(s.using[r.Name]) > 0 {
+		if all = append(all, r.Name); len(s.using.of(r.Name)) > 0 {
 			mounted = append(mounted, r.Name)
 		}
 	}
@@ -309,10 +274,10 @@ func (s *Store) OfPlugin(plugin string) (all, mounted []string) {
 func (s *Store) unmountUnused(ctx context.Context, r record) {
 	left := maps.Clone(r.Mounted)
 	for _, holder := range slices.Sorted(maps.Keys(r.Mounted)) {
-		if s.hasHolder(r.Name, holder) {
+		if s.using.has(r.Name, holder) {
 			continue
 		}
-		s.unpin(r.Name, holder)
+		s.pins.remove(r.Name, holder)
 		d, err := s.driver(ctx, r.Driver)
 		if err == nil {
 			err = d.unmount(ctx, r.Name, holder)

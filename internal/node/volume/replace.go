@@ -115,9 +115,7 @@ func (s *Store) edit(ctx context.Context, name string, do func(record) error) er
 
 // checkUnmounted returns errdefs.ErrUnavailable if a container has the volume mounted.
 func (s *Store) checkUnmounted(name string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id := range s.using[name] {
+	for _, id := range s.using.of(name) {
 		return errs.Unavailablef("volume %s is in use by the container %.12s: stop it", name, id)
 	}
 	return nil

@@ -56,16 +56,15 @@ type Config struct {
 // mounts.
 type Store struct {
 	root    string
-	runDir  string
+	pins    pins
 	holders func(string) []string
 	plugins *plugins.Registry
 	publish func(events.Type, events.Action, events.Actor)
 	health  *health.Board
 	log     *slog.Logger
 
-	mu    sync.Mutex
-	using map[string]map[string]bool // volume to the holders it is mounted for; guarded by mu
-	busy  keylock.Keyed              // locked by name while a volume changes
+	using holderSet
+	busy  keylock.Keyed // locked by name while a volume changes
 
 	renaming sync.RWMutex  // held while a volume takes the place of another, so that Report sees one of them
 	changed  chan struct{} // capacity 1
@@ -74,8 +73,8 @@ type Store struct {
 // New opens the volumes under cfg.Root and finishes interrupted removals.
 func New(cfg Config) (*Store, error) {
 	s := &Store{
-		root: cfg.Root, runDir: cfg.RunDir, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish,
-		health: cfg.Health, log: cfg.Log, using: map[string]map[string]bool{}, changed: make(chan struct{}, 1),
+		root: cfg.Root, holders: cfg.Holders, plugins: cfg.Plugins, publish: cfg.Publish,
+		health: cfg.Health, log: cfg.Log, changed: make(chan struct{}, 1),
 	}
 	if s.holders == nil {
 		s.holders = func(string) []string { return nil }
@@ -86,6 +85,7 @@ func New(cfg Config) (*Store, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
+	s.pins = pins{cfg.RunDir, s.log}
 	if err := os.MkdirAll(s.root, 0o701); err != nil {
 		return nil, fmt.Errorf("volumes: %w", err)
 	}
@@ -133,7 +133,7 @@ func (s *Store) Hold(ctx context.Context, req volume.CreateRequest, holder strin
 	if err != nil {
 		return volume.Volume{}, fmt.Errorf("create %s: %w", req.Name, err)
 	}
-	s.addHolder(r.Name, holder)
+	s.using.add(r.Name, holder)
 	return s.api(r), nil
 }
 
@@ -249,44 +249,9 @@ func (s *Store) find(ctx context.Context, name string) (record, error) {
 	return r, nil
 }
 
-// addHolder records that holder uses a volume. The caller holds the volume's lock.
-func (s *Store) addHolder(name, holder string) {
-	if holder == "" {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.using[name] == nil {
-		s.using[name] = map[string]bool{}
-	}
-	s.using[name][holder] = true
-}
-
-// removeHolder undoes addHolder, and reports whether the volume has no holder left.
-func (s *Store) removeHolder(name, holder string) (last bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.using[name], holder)
-	if last = len(s.using[name]) == 0; last {
-		delete(s.using, name)
-	}
-	return last
-}
-
-func (s *Store) hasHolder(name, holder string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.using[name][holder]
-}
-
 // users returns the ids of the containers that refer to a volume and of the holders that have it mounted.
 func (s *Store) users(name string) []string {
-	ids := slices.Clone(s.holders(name))
-	s.mu.Lock()
-	for id := range s.using[name] {
-		ids = append(ids, id)
-	}
-	s.mu.Unlock()
+	ids := slices.Concat(s.holders(name), s.using.of(name))
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }

@@ -64,6 +64,8 @@ type ClientConfig struct {
 	// Hello describes the node at the start of a session. from is the local address of the
 	// connection, or zero if it is not known.
 	Hello func(from netip.Addr) Hello
+	// Redescribe signals that Hello has changed. Optional.
+	Redescribe <-chan struct{}
 	// Streams handles requests from managers, by kind.
 	Streams map[string]StreamHandler
 	// Accept takes over connections from managers, by kind, and must close them.
@@ -91,13 +93,12 @@ type ClientConfig struct {
 // Client is the node's side of a session. Run keeps a session with the leader.
 type Client struct {
 	ClientConfig
-	codec      *clusterport.Codec
-	peers      *clusterport.Conns
-	bulk       *clusterport.Conns // for connections from managers, so that their data does not delay the session
-	conns      atomic.Int32       // open connections from managers
-	check      chan struct{}
-	redescribe chan struct{}
-	held       assign.Held // what the agent has; nil if that is unknown; only the goroutine of apply uses it
+	codec *clusterport.Codec
+	peers *clusterport.Conns
+	bulk  *clusterport.Conns // for connections from managers, so that their data does not delay the session
+	conns atomic.Int32       // open connections from managers
+	check chan struct{}
+	held  assign.Held // what the agent has; nil if that is unknown; only the goroutine of apply uses it
 
 	mu       sync.Mutex
 	managers []Manager
@@ -112,8 +113,7 @@ func NewClient(c ClientConfig) (*Client, error) {
 		return nil, err
 	}
 	return &Client{
-		ClientConfig: c, codec: cd, check: make(chan struct{}, 1), redescribe: make(chan struct{}, 1),
-		failed:   map[string]time.Time{},
+		ClientConfig: c, codec: cd, check: make(chan struct{}, 1), failed: map[string]time.Time{},
 		peers:    clusterport.NewConns(cd, c.Identity, c.Dial),
 		bulk:     clusterport.NewConns(cd, c.Identity, c.Dial),
 		managers: slices.Clone(c.Managers),
@@ -124,14 +124,6 @@ func NewClient(c ClientConfig) (*Client, error) {
 func (c *Client) Check() {
 	select {
 	case c.check <- struct{}{}:
-	default:
-	}
-}
-
-// Redescribe makes the client send a changed Hello before the next heartbeat.
-func (c *Client) Redescribe() {
-	select {
-	case c.redescribe <- struct{}{}:
 	default:
 	}
 }

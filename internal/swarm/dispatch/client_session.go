@@ -281,7 +281,7 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 			if err := s.post(ctx, &fromNode{Ack: v, Hello: s.changed()}); err != nil {
 				return err
 			}
-		case <-s.c.redescribe:
+		case <-s.c.Redescribe:
 			if err := s.post(ctx, &fromNode{Hello: s.changed()}); err != nil {
 				return err
 			}

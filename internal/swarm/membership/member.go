@@ -89,8 +89,8 @@ func (n *Node) newMember(st *state, id *pki.Identity) (*member, error) {
 	var err error
 	m.client, err = dispatch.NewClient(dispatch.ClientConfig{
 		Identity: id, Agent: m.agent, Run: run, Hello: m.hello, Streams: n.cfg.Streams, Accept: n.cfg.Accept, Managers: st.Managers,
-		OnReplaced: m.keepIdentity,
-		OnSession:  m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
+		OnReplaced: m.keepIdentity, Redescribe: n.cfg.Redescribe,
+		OnSession: m.handleInfo, OnConnect: m.connected, OnClock: n.cfg.Health.SetClockSkew, Usage: n.cfg.Usage,
 		Traffic: n.cfg.Traffic, Dial: m.dial, Log: n.cfg.Log,
 	})
 	return m, err

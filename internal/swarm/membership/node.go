@@ -51,6 +51,8 @@ type Config struct {
 	NewAgent func(nodeID string) Agent
 	// Describe describes this host. It is called for each new session.
 	Describe func() api.NodeDescription
+	// Redescribe signals that the result of Describe has changed, so that it is sent before the next heartbeat. Optional.
+	Redescribe <-chan struct{}
 	// DataPath returns PortOffset and ESP of this host; see cluster.Node. Optional.
 	DataPath func() (portOffset uint16, esp []byte)
 	// HostSubnets returns the addresses and routes of this host; see cluster.Node. Optional.
