@@ -91,5 +91,11 @@ func idle(ctx context.Context, host string) error {
 	case info.Info.ContainersRunning > 0:
 		return errs.Conflictf("%d containers run on this host: stop them first (skep stop $(skep ps -q)), or use --force", info.Info.ContainersRunning)
 	}
-	return nil
+	plugins, err := c.PluginList(ctx, client.PluginListOptions{})
+	for _, p := range plugins.Items {
+		if p.Enabled && p.PluginReference != "" { // the daemon runs it
+			return errs.Conflictf("the plugin %[1]s runs on this host: stop it first (skep plugin disable %[1]s), or use --force", p.Name)
+		}
+	}
+	return err
 }

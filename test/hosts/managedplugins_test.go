@@ -79,7 +79,7 @@ func csiPluginOnNodes(f *fleet, kit pluginKit, hub string) {
 
 	f.do("m1", "plugin upgrade --force"+onNodes+"shelf "+hub+"/team/csi:2")
 	f.killPlugin("w1", "shelf")
-	f.do("w1", "exec "+f.do("w1", "ps -q")+" sh -c", "echo later >/d/w1")
+	f.do("w1", "exec "+f.do("w1", "ps -q --filter label=com.docker.swarm.service.name=db")+" sh -c", "echo later >/d/w1")
 	kit.logged(f, filepath.Join(stored, "w1"), "later")
 
 	f.do("m1", "service rm db") // the new processes unmount what the old ones have mounted
@@ -114,7 +114,7 @@ func rcloneOnNodes(f *fleet, own pluginKit, hub string) {
 	}
 	f.running("m1", "files", 3)
 
-	pid, task := f.pluginPID("w1", "rclone"), f.do("w1", "ps -q")
+	pid, task := f.pluginPID("w1", "rclone"), f.do("w1", "ps -q --filter label=com.docker.swarm.service.name=files")
 	f.restartDaemon("w1", "KILL")
 	f.outputIs("up", "w1", "exec "+task+" cat /d/w1")
 	f.outputIs("up", "w1", "run --rm -v remote:/d busybox cat /d/w1")
