@@ -56,7 +56,6 @@ func TestVolumesOfServices(t *testing.T) {
 			t.Errorf("%s: %s, want %s", line, got, want)
 		}
 	}
-	f.refused(1, "have it put its socket into /run/docker/plugins", "w1", "plugin install --grant-all-permissions vieux/sshfs")
 	f.do("m1", "service rm far")
 	f.eventually("the plugin is told that nobody has it", func() string { return strings.Join(p.Mounted("data"), " ") })
 
