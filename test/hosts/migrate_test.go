@@ -165,7 +165,7 @@ func (s *dockerSwarm) loseNode(d *dockerHosts) {
 		d.skep("machine", "kill", "c")
 		d.fails(command, "add --without c", "Nothing was changed.")
 		d.shows(command+" --without c", "wait for it")
-		d.awaits("a", "docker service ls -f name=keeper --format {{.Replicas}} | cut -c 1; docker service ps keeper | grep -c ' [ab] '", "0\n0")
+		d.awaits("a", "docker service ps keeper -f desired-state=running --format {{.Node}}{{.CurrentState}} | cut -d ' ' -f 1", "Pending")
 		d.skep("machine", "start", "c")
 		d.sh(command)
 		s.writes(d)
@@ -198,11 +198,15 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 	d.awaits("c", "ls /var/lib/docker/skep-volumes | grep -c kept", "0")
 }
 
-// TestMigrateHost moves a host outside of a swarm, whose containers outlive their daemon.
+// TestMigrateHost moves a host outside of a swarm, with a plugin and with containers that outlive their daemon.
 func TestMigrateHost(t *testing.T) {
 	t.Parallel()
 	d := newDockerHosts(t, map[string]any{"live-restore": true, "log-opts": map[string]string{"max-size": "1m"}}, "a")
-	d.on("a", `docker run -d --name db --restart always --stop-signal KILL -v rows:/v -p 8082:80 busybox httpd -f -h /v
+	kit := d.newPluginKit()
+	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1")+"; docker plugin set own TOKEN=mine shared.source="+kit.shared)
+	d.on("a", `docker plugin enable own; docker volume create -d own shelf
+		docker run -d --name talker --stop-signal KILL --log-driver own -v shelf:/v busybox sh -c 'touch /v/file; ls /v; sleep 1d'
+		docker run -d --name db --restart always --stop-signal KILL -v rows:/v -p 8082:80 busybox httpd -f -h /v
 		docker run -d --name client --link db:store --stop-signal KILL busybox sleep 1d
 		docker exec db sh -c 'echo docker >/v/index.html'`)
 	serves := func(want string) {
@@ -210,11 +214,13 @@ func TestMigrateHost(t *testing.T) {
 		d.awaits("a", "docker exec client wget -qO- store; curl -sS --noproxy '*' "+d.ip("a")+":8082", want+"\n"+want)
 	}
 	before := d.description()
-	d.shows("skep migrate run"+d.packages+"root@a", "the settings live-restore of daemon.json are not copied", "skep serves.")
+	d.shows("skep migrate run --accept-loss"+d.packages+"root@a", "live-restore of daemon.json are not copied", "that plugin own:latest keeps", "skep serves.")
+	d.awaits("a", "docker plugin inspect -f '{{.Enabled}} {{.Settings.Env}}' own; docker volume inspect -f {{.Driver}} shelf", "true [TOKEN=mine FIXED=1]\nown:latest")
 	d.compare(before, `\.NetworkMode$`)
 	serves("docker")
 	d.on("a", "docker exec db sh -c 'echo skep >/v/index.html'; docker volume create new")
 	d.shows("skep migrate undo root@a", "these volumes were made in skep, and stay there: new", "Docker serves.")
 	d.compare(before, "^$")
 	serves("skep")
+	d.awaits("a", "skep plugin inspect -f {{.Enabled}} own; docker volume ls -q -f name=shelf", "false\nshelf")
 }

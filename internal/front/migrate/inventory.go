@@ -56,7 +56,7 @@ type details struct {
 	info       system.Info
 	images     []image.Summary
 	tasks      []container.InspectResponse // that run
-	filled     []string                    // the directories of tasks' anonymous volumes that have files
+	filled     []string                    // the directories of tasks' anonymous volumes and of plugins that have files
 	changes    map[string][]string         // files in the writable layer, by container
 	skepInUse  string                      // why the skep that is installed cannot be used, or ""
 	hasCluster bool                        // it has cluster volumes

@@ -164,6 +164,8 @@ func (r *report) reviewHost(n *node) {
 			add(&r.blocks, "%s: plugin %s is not for volumes, logs or CSI.", n.Name, p.Name)
 		} else if !isMovable(p) {
 			add(&r.lost, "%s: the disabled plugin %s.", n.Name, p.Name)
+		} else if dir := n.pluginPath(p, "propagated-mount"); slices.Contains(n.filled, dir) {
+			add(&r.lost, "%s: the files that plugin %s keeps in %s, which may be those of its volumes.", n.Name, p.Name, dir)
 		}
 	}
 	if n.Root != "/var/lib/docker" {

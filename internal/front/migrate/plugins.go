@@ -38,6 +38,7 @@ func (n *node) copyPlugin(ctx context.Context, p plugin.Plugin) error {
 	// The settings become the defaults, since `set` refuses what is not settable.
 	config := clone(p.Config)
 	config.Rootfs, config.Args.Value, config.Mounts, config.Linux.Devices = nil, p.Settings.Args, p.Settings.Mounts, p.Settings.Devices
+	config.User = plugin.User{} // Docker ignores it
 	for i, variable := range config.Env {
 		for _, setting := range p.Settings.Env {
 			if value, found := strings.CutPrefix(setting, variable.Name+"="); found {
@@ -58,7 +59,12 @@ func (n *node) copyPlugin(ctx context.Context, p plugin.Plugin) error {
 	if err != nil {
 		return err
 	}
-	return n.send(ctx, config, "copy_plugin", p.Name, path.Join(n.Root, "plugins", p.ID, "rootfs"))
+	return n.send(ctx, config, "copy_plugin", p.Name, n.pluginPath(p, "rootfs"))
+}
+
+// pluginPath returns a directory of one of Docker's plugins.
+func (n *node) pluginPath(p plugin.Plugin, name string) string {
+	return path.Join(n.Root, "plugins", p.ID, name)
 }
 
 // switchPlugins enables those of skep's plugins that were enabled in Docker, or disables them.

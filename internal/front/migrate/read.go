@@ -234,7 +234,10 @@ func (n *node) readContainers(ctx context.Context) error {
 		return err
 	}
 	n.changes = map[string][]string{}
-	anonymous := []string{"filled"}
+	filled := []string{"filled"}
+	for _, p := range n.Plugins {
+		filled = append(filled, n.pluginPath(p, "propagated-mount"))
+	}
 	for _, listed := range slices.Backward(list.Items) {
 		isTask := listed.Labels[cluster.LabelTaskID] != ""
 		if isTask && listed.State != container.StateRunning {
@@ -251,7 +254,7 @@ func (n *node) readContainers(ctx context.Context) error {
 		case isTask:
 			n.tasks = append(n.tasks, c)
 			for _, m := range only(c.Mounts, func(m container.MountPoint) bool { return isAnonymous(m.Name) }) {
-				anonymous = append(anonymous, m.Source)
+				filled = append(filled, m.Source)
 			}
 		default:
 			diff, err := n.docker.ContainerDiff(ctx, c.ID, client.ContainerDiffOptions{})
@@ -262,7 +265,7 @@ func (n *node) readContainers(ctx context.Context) error {
 		}
 	}
 	n.settleImages()
-	said, err := n.step(ctx, anonymous...)
+	said, err := n.step(ctx, filled...)
 	n.filled = said["filled"]
 	return err
 }

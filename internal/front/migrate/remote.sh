@@ -30,10 +30,10 @@ membership() {
 	encoded certificate "$1/swarm/certificates/swarm-node.crt"
 }
 
-# filled DIRECTORY…: prints those that are not empty.
+# filled DIRECTORY…: prints those that have files, without those of file systems that are mounted in them.
 filled() {
 	for dir; do
-		[ -z "$(ls -A "$dir" 2>/dev/null)" ] || echo "filled=$dir"
+		[ -z "$(find "$dir" -xdev ! -type d 2>/dev/null | head -n 1)" ] || echo "filled=$dir"
 	done
 }
 
