@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/gctune"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
+	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/version"
 	"github.com/skep-dev/skep/internal/whoami"
@@ -201,6 +202,7 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
 		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},
+		Borrowed: volume.Borrower{Store: parts.volumes},
 	}
 	limited := newClients(c, &host, node, parts, log)
 	if err := limited.serve(ctx, group, &l.now, api); err != nil {

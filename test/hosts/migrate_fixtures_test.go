@@ -32,6 +32,7 @@ func newDockerHosts(t *testing.T, settings map[string]any, names ...string) *doc
 	d := &dockerHosts{laptop: newServers(t, names...), names: names}
 	d.registry = d.ip(names[0]) + ":5000"
 	d.packages, _ = d.publishThis()
+	settings["dns"] = []string{d.ip(names[0])} // none listens there; Docker would turn to public ones
 	for _, name := range names {
 		settings["data-root"], settings["labels"], settings["insecure-registries"] = d.dockerRoot(name), []string{"rack=" + name}, []string{d.registry}
 		text, _ := json.Marshal(settings)

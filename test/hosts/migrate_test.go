@@ -205,7 +205,7 @@ func TestMigrateHost(t *testing.T) {
 	kit := d.newPluginKit()
 	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1")+"; docker plugin set own TOKEN=mine shared.source="+kit.shared)
 	d.on("a", `docker plugin enable own; docker volume create -d own shelf
-		docker run -d --name talker --stop-signal KILL --log-driver own -v shelf:/v busybox sh -c 'touch /v/file; ls /v; sleep 1d'
+		docker run -d --name talker --stop-signal KILL --log-driver own --log-opt file=talk -v shelf:/v busybox sh -c 'echo started | tee /v/file; sleep 1d'
 		docker run -d --name db --restart always --stop-signal KILL -v rows:/v -p 8082:80 busybox httpd -f -h /v
 		docker run -d --name client --link db:store --stop-signal KILL busybox sleep 1d
 		docker exec db sh -c 'echo docker >/v/index.html'`)
@@ -216,6 +216,7 @@ func TestMigrateHost(t *testing.T) {
 	before := d.description()
 	d.shows("skep migrate run --accept-loss"+d.packages+"root@a", "live-restore of daemon.json are not copied", "that plugin own:latest keeps", "skep serves.")
 	d.awaits("a", "docker plugin inspect -f '{{.Enabled}} {{.Settings.Env}}' own; docker volume inspect -f {{.Driver}} shelf", "true [TOKEN=mine FIXED=1]\nown:latest")
+	d.awaits("a", "grep -c '^1 mine .* started$' "+kit.shared+"/talk", "2")
 	d.compare(before, `\.NetworkMode$`)
 	serves("docker")
 	d.on("a", "docker exec db sh -c 'echo skep >/v/index.html'; docker volume create new")

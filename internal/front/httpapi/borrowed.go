@@ -14,7 +14,18 @@ type BorrowedVolumes interface {
 	TakeOver(ctx context.Context, fallback string) error
 }
 
-func (h *volumeHandlers) borrow(w http.ResponseWriter, r *http.Request) error {
+// borrowedHandlers serves the volumes whose data is still Docker's.
+type borrowedHandlers struct{ volumes BorrowedVolumes }
+
+func (h *borrowedHandlers) routes() []route {
+	return []route{
+		{"POST /skep/borrowed-volumes", writes, slow, spec, h.borrow},
+		{"DELETE /skep/borrowed-volumes", writes, slow, 0, h.returnBorrowed},
+		{"POST /skep/borrowed-volumes/take-over", writes, slow, 0, h.takeOver},
+	}
+}
+
+func (h *borrowedHandlers) borrow(w http.ResponseWriter, r *http.Request) error {
 	var v cluster.BorrowedVolume
 	if err := readJSON(r, &v); err != nil {
 		return err
@@ -22,10 +33,10 @@ func (h *volumeHandlers) borrow(w http.ResponseWriter, r *http.Request) error {
 	return noContent(w, h.volumes.Borrow(r.Context(), v))
 }
 
-func (h *volumeHandlers) returnBorrowed(w http.ResponseWriter, r *http.Request) error {
+func (h *borrowedHandlers) returnBorrowed(w http.ResponseWriter, r *http.Request) error {
 	return noContent(w, h.volumes.Return(r.Context()))
 }
 
-func (h *volumeHandlers) takeOver(w http.ResponseWriter, r *http.Request) error {
+func (h *borrowedHandlers) takeOver(w http.ResponseWriter, r *http.Request) error {
 	return noContent(w, h.volumes.TakeOver(r.Context(), r.URL.Query().Get("fallback")))
 }

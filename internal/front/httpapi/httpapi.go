@@ -63,6 +63,7 @@ type Server struct {
 	// ManagedPlugins are those of this host, and SwarmPlugins those of all nodes.
 	ManagedPlugins ManagedPlugins
 	SwarmPlugins   SwarmPlugins
+	Borrowed       BorrowedVolumes
 	// SwarmImages finds the images that were built or loaded on managers. It may be nil.
 	SwarmImages SwarmImages
 	// Grants returns the clients of the swarm and its audit log, or an error if this node is not a manager.

@@ -71,11 +71,12 @@ func (s *Server) hostRoutes() []route {
 	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
 	builds := buildHandlers{s.Builds, s.Log}
 	volumes := volumeHandlers{s.Volumes, func() (ClusterVolumes, error) { return s.Control() }, s.memberInfo}
+	borrowed := borrowedHandlers{s.Borrowed}
 	networks := networkHandlers{s.Networks, s.Engine}
 	return slices.Concat(
 		system.routes(), usage.routes(), events.routes(), doctor.routes(), history.routes(), debug.routes(), plugins.routes(),
 		managed.routes(), s.onAllNodes(s.containerRoutes()),
-		images.routes(), registries.routes(), s.onBuildNodes(builds.routes()), volumes.routes(), networks.routes(),
+		images.routes(), registries.routes(), s.onBuildNodes(builds.routes()), volumes.routes(), borrowed.routes(), networks.routes(),
 	)
 }
 

@@ -19,7 +19,6 @@ import (
 
 // Volumes is the part of the volume store that manages the volumes of this host.
 type Volumes interface {
-	BorrowedVolumes
 	Create(ctx context.Context, req volume.CreateRequest) (volume.Volume, error)
 	Inspect(ctx context.Context, name string) (volume.Volume, error)
 	List(ctx context.Context, filters map[string]map[string]bool) (volume.ListResponse, error)
@@ -56,9 +55,6 @@ func (h *volumeHandlers) routes() []route {
 		{"GET /volumes/{name...}", reads, slow, 0, h.inspect}, // may call a plugin, whose volumes may be named as paths
 		{"DELETE /volumes/{name...}", writes, slow, 0, h.remove},
 		{"PUT /volumes/{name}", writes, slow, spec, h.update},
-		{"POST /skep/borrowed-volumes", writes, slow, spec, h.borrow},
-		{"DELETE /skep/borrowed-volumes", writes, slow, 0, h.returnBorrowed},
-		{"POST /skep/borrowed-volumes/take-over", writes, slow, 0, h.takeOver},
 	}
 }
 

@@ -114,6 +114,7 @@ stop_docker() {
 	fi
 	systemctl stop docker.socket 2>/dev/null || true # not every installation has one
 	systemctl stop docker.service
+	[ "$live_restore" != true ] || end_plugins "$root"
 	await_containers "$root"
 	clear_namespaces
 	for iptables in iptables ip6tables; do
@@ -127,6 +128,13 @@ stop_docker() {
 		fi
 	done
 	ln -sfn $skep_socket $docker_socket
+}
+
+# end_plugins ROOT: ends the plugins that have outlived Docker. It starts them again, which it would not after `disable`.
+end_plugins() {
+	for id in $(find "$1/plugins" -maxdepth 1 | grep -Eo '[0-9a-f]{64}$'); do
+		grep -ls "$id" /proc/[0-9]*/cgroup | cut -d / -f 3 | xargs -r kill 2>/dev/null || true
+	done
 }
 
 # await_containers ROOT: fails unless all processes of Docker's containers and plugins end within a minute.

@@ -18,8 +18,9 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// A borrowed volume has its data in a directory of another engine. The Store mounts that directory, and neither
-// renames nor deletes it before TakeOver.
+// Borrower manages the volumes of a Store whose data is in a directory of another engine. The Store mounts that
+// directory, and neither renames nor deletes it before TakeOver.
+type Borrower struct{ Store *Store }
 
 // dataOf returns the directory with the data of a local volume.
 func (s *Store) dataOf(r record) string {
@@ -42,65 +43,65 @@ func (r record) checkOwned() error {
 }
 
 // Borrow creates a borrowed volume, unless it exists.
-func (s *Store) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
+func (b Borrower) Borrow(ctx context.Context, v cluster.BorrowedVolume) error {
 	if err := checkName(v.Name); err != nil {
 		return err
 	}
 	if info, err := os.Stat(v.Path); !validMountpoint(v.Path) || err != nil || !info.IsDir() {
 		return errs.Invalidf("volume %s: %.4096s is not a directory", v.Name, v.Path)
 	}
-	unlock, err := s.busy.Lock(ctx, v.Name)
+	unlock, err := b.Store.busy.Lock(ctx, v.Name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	switch old, err := s.read(v.Name); {
+	switch old, err := b.Store.read(v.Name); {
 	case err == nil && old.Borrowed != v.Path:
 		return errs.Conflictf("skep has a volume %s of its own: remove it", v.Name)
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	r := record{Name: v.Name, Created: time.Now(), Labels: v.Labels, Borrowed: v.Path}
-	if err := s.write(r); err != nil {
+	if err := b.Store.write(r); err != nil {
 		return err
 	}
-	s.event(events.ActionCreate, r, nil)
+	b.Store.event(events.ActionCreate, r, nil)
 	return nil
 }
 
 // Return removes all borrowed volumes, and leaves their data. It fails if a container refers to one.
-func (s *Store) Return(ctx context.Context) error {
-	return s.eachBorrowed(ctx, func(r record) error {
-		if s.dataOf(r) != r.Borrowed {
+func (b Borrower) Return(ctx context.Context) error {
+	return b.each(ctx, func(r record) error {
+		if b.Store.dataOf(r) != r.Borrowed {
 			return errs.Conflictf("it has been taken over")
 		}
-		return s.remove(ctx, r, false)
+		return b.Store.remove(ctx, r, false)
 	})
 }
 
 // TakeOver renames the data of all borrowed volumes into the Store, or below fallback if it is on another file system.
 // Containers keep their mounts.
-func (s *Store) TakeOver(ctx context.Context, fallback string) error {
+func (b Borrower) TakeOver(ctx context.Context, fallback string) error {
 	if !validMountpoint(fallback) {
 		return errs.Invalidf("fallback: %.4096q is not an absolute path", fallback)
 	}
-	return s.eachBorrowed(ctx, func(r record) error {
-		if s.dataOf(r) == r.Borrowed {
-			if err := s.renameBorrowed(&r, fallback); err != nil {
+	return b.each(ctx, func(r record) error {
+		if b.Store.dataOf(r) == r.Borrowed {
+			if err := b.rename(&r, fallback); err != nil {
 				return err
 			}
 		}
-		err := errors.Join(atomicfile.SyncDir(filepath.Dir(r.Borrowed)), atomicfile.SyncDir(filepath.Dir(s.dataOf(r))))
+		err := errors.Join(atomicfile.SyncDir(filepath.Dir(r.Borrowed)), atomicfile.SyncDir(filepath.Dir(b.Store.dataOf(r))))
 		if err != nil {
 			return err
 		}
 		r.Borrowed = ""
-		return s.save(r)
+		return b.Store.save(r)
 	})
 }
 
-func (s *Store) renameBorrowed(r *record, fallback string) error {
-	err := os.Rename(r.Borrowed, cmp.Or(r.Path, s.data(r.Name)))
+func (b Borrower) rename(r *record, fallback string) error {
+	err := os.Rename(r.Borrowed, cmp.Or(r.Path, b.Store.data(r.Name)))
 	if !errors.Is(err, unix.EXDEV) {
 		return err
 	}
@@ -108,15 +109,15 @@ func (s *Store) renameBorrowed(r *record, fallback string) error {
 	if err := os.MkdirAll(fallback, 0o700); err != nil {
 		return err
 	}
-	if err := errors.Join(atomicfile.SyncDir(filepath.Dir(fallback)), s.save(*r)); err != nil {
+	if err := errors.Join(atomicfile.SyncDir(filepath.Dir(fallback)), b.Store.save(*r)); err != nil {
 		return err
 	}
 	return os.Rename(r.Borrowed, r.Path)
 }
 
-// eachBorrowed calls do with the lock and the record of each borrowed volume.
-func (s *Store) eachBorrowed(ctx context.Context, do func(record) error) error {
-	all, warnings, err := s.all()
+// each calls do with the lock and the record of each borrowed volume.
+func (b Borrower) each(ctx context.Context, do func(record) error) error {
+	all, warnings, err := b.Store.all()
 	if len(warnings) > 0 { // that volume may be borrowed
 		err = errors.New(warnings[0])
 	}
@@ -124,7 +125,7 @@ func (s *Store) eachBorrowed(ctx context.Context, do func(record) error) error {
 		if r.Borrowed == "" {
 			continue
 		}
-		failed := s.edit(ctx, r.Name, func(r record) error {
+		failed := b.Store.edit(ctx, r.Name, func(r record) error {
 			if r.Borrowed == "" {
 				return nil
 			}

@@ -16,7 +16,7 @@ import (
 func borrowed(t *testing.T) (s *Store, theirs string) {
 	s, theirs = newStore(t, t.TempDir(), nil), filepath.Join(t.TempDir(), "_data")
 	v := cluster.BorrowedVolume{Name: "db", Path: theirs}
-	err := errors.Join(os.Mkdir(theirs, 0o700), os.WriteFile(theirs+"/rows", nil, 0o600), s.Borrow(t.Context(), v), s.Borrow(t.Context(), v))
+	err := errors.Join(os.Mkdir(theirs, 0o700), os.WriteFile(theirs+"/rows", nil, 0o600), (Borrower{s}).Borrow(t.Context(), v), (Borrower{s}).Borrow(t.Context(), v))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,17 +37,17 @@ func TestBorrowedDataIsNeitherMovedNorDeleted(t *testing.T) {
 			t.Errorf("a step of a move: %v", err)
 		}
 	}
-	if path, err := s.Mount(ctx, "db", "c1"); path != theirs || err != nil || !errdefs.IsConflict(s.Return(ctx)) {
+	if path, err := s.Mount(ctx, "db", "c1"); path != theirs || err != nil || !errdefs.IsConflict((Borrower{s}).Return(ctx)) {
 		t.Errorf("it is mounted from %s (%v), or was returned while it is in use", path, err)
 	}
 	_, err := s.Create(ctx, volume.CreateRequest{Name: "own"})
-	if err := errors.Join(err, s.Unmount(ctx, "db", "c1"), s.Return(ctx)); err != nil {
+	if err := errors.Join(err, s.Unmount(ctx, "db", "c1"), (Borrower{s}).Return(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	if left := names(t, s, nil); len(left) != 1 || left[0] != "own" || !hasRows(theirs) {
 		t.Errorf("the volumes are %v; the data is there: %t", left, hasRows(theirs))
 	}
-	if err := s.Borrow(ctx, cluster.BorrowedVolume{Name: "own", Path: theirs}); !errdefs.IsConflict(err) {
+	if err := (Borrower{s}).Borrow(ctx, cluster.BorrowedVolume{Name: "own", Path: theirs}); !errdefs.IsConflict(err) {
 		t.Errorf("borrowing under the name of a volume: %v", err)
 	}
 }
@@ -59,11 +59,11 @@ func TestTakeOverGoesOnAfterAnInterruption(t *testing.T) {
 			if err := os.Rename(theirs, s.data("db")); err != nil {
 				t.Fatal(err)
 			}
-			if data, _ := s.Data("db"); !hasRows(data.Path) || s.Return(t.Context()) == nil {
+			if data, _ := s.Data("db"); !hasRows(data.Path) || (Borrower{s}).Return(t.Context()) == nil {
 				t.Fatal("the renamed data is not found, or was deleted")
 			}
 		}
-		if err := s.TakeOver(t.Context(), t.TempDir()); err != nil {
+		if err := (Borrower{s}).TakeOver(t.Context(), t.TempDir()); err != nil {
 			t.Fatal(err)
 		}
 		if data, _ := s.Data("db"); data.Path != s.data("db") || !hasRows(data.Path) || data.Immovable != nil || hasRows(theirs) {
