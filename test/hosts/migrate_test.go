@@ -90,7 +90,7 @@ func (s *dockerSwarm) during(d *dockerHosts, command string, words ...string) {
 
 func (s *dockerSwarm) plan(d *dockerHosts) {
 	traces := d.traces(d.names...)
-	d.shows("skep migrate plan ssh://deploy@a", "3 nodes", "21 services and 1 stack", "5 secrets", "The way back is open until",
+	d.shows("skep migrate plan ssh://deploy@a", "3 nodes", "22 services and 1 stack", "5 secrets", "The way back is open until",
 		"Service once has ended", "The spec of service mesh gets the port 30000", "container plain has changed outside of volumes, such as /note")
 	d.fails("skep migrate plan ssh://deploy@c", "c is not a working manager")
 	d.fails("skep migrate run"+d.packages+"ssh://deploy@a", "add --accept-loss", "Nothing was changed.")
@@ -117,7 +117,7 @@ func (s *dockerSwarm) move(d *dockerHosts) {
 	d.compare(s.before, movedFields)
 	d.awaits("a", "docker exec secrets.1 cat /run/secrets/two | od -An -c | xargs", "s e c r e t 2 n 0 377")
 	d.awaits("c", "curl -sS --noproxy '*' -o /dev/null -w '%{http_code}' "+d.ip("b")+":8081/passwd", "200")
-	d.awaits("c", "cat /var/lib/docker/volumes/once/_data/runs", "run")
+	d.awaits("c", "cd /var/lib/docker/volumes; cat once/_data/runs; ls slow/_data", "run\nclean")
 	d.on("a", "docker service update -d --constraint-rm node.hostname==a --constraint-add node.hostname==c private")
 	d.awaits("c", "docker ps --format {{.Image}} | grep -c private", "1")
 	d.refused(1, "still belongs to Docker", "a", "volume move kept b")

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -18,19 +20,37 @@ import (
 // A Docker that starts replaces all its tasks, and does not know where volumes are. A constraint leads a single replica
 // back to its data. Docker replaces no task for a change of constraints that its node meets.
 
+func (inv *inventory) needsConstraint(s *service) bool {
+	return s.isPinned() && len(s.Replicas) == 1 && inv.node(s.Replicas[0].Node) != nil
+}
+
+// constraint returns that for the node of the only replica. The spaces tell it from a user's.
+func (s *service) constraint() string { return "node.id  ==  " + s.Replicas[0].Node }
+
 // constrain gives the single replicas of the nodes that on selects a constraint, and takes it from the others.
 func (m *migration) constrain(ctx context.Context, manager *client.Client, on func(*node) bool) error {
-	if len(m.Nodes)+len(m.down) == 1 {
-		return nil
-	}
-	return inParallel(m.Services, func(s *service) error {
-		if !s.isPinned() || len(s.Replicas) != 1 || m.node(s.Replicas[0].Node) == nil {
-			return nil
-		}
-		n := m.node(s.Replicas[0].Node)
+	return inParallel(only(m.Services, m.needsConstraint), func(s *service) error {
 		return about("service", s.Spec.Name, await(ctx, stepTime, func(ctx context.Context) error {
-			return setConstraint(ctx, manager, s.ID, "node.id  ==  "+n.ID, on(n)) // the spaces tell it from a user's
+			return setConstraint(ctx, manager, s.ID, s.constraint(), on(m.node(s.Replicas[0].Node)))
 		}))
+	})
+}
+
+// awaitConstraints waits a moment until Docker has given up the tasks that it made before they had their constraint.
+// With the order start-first it keeps them; reportMoved finds those.
+func (m *migration) awaitConstraints(ctx context.Context, manager *client.Client) {
+	_ = await(ctx, 10*time.Second, func(ctx context.Context) error {
+		tasks, err := manager.TaskList(ctx, client.TaskListOptions{})
+		for _, s := range only(m.Services, m.needsConstraint) {
+			if slices.ContainsFunc(tasks.Items, func(t swarm.Task) bool {
+				wanted := t.DesiredState == swarm.TaskStateRunning || t.DesiredState == swarm.TaskStateReady
+				has := t.Spec.Placement != nil && slices.Contains(t.Spec.Placement.Constraints, s.constraint())
+				return t.ServiceID == s.ID && t.NodeID == "" && wanted && !has
+			}) {
+				return errors.New("a task could start on any node")
+			}
+		}
+		return err
 	})
 }
 

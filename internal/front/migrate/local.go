@@ -2,16 +2,13 @@ package migrate
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/url"
 	"slices"
 
 	"github.com/moby/moby/api/types/network"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/client"
 
@@ -20,14 +17,6 @@ import (
 )
 
 const pathBorrowed = "/skep/borrowed-volumes"
-
-// stopDocker returns when no container of Docker runs on the host, and none will after a reboot. of may be nil.
-func (n *node) stopDocker(ctx context.Context, of *swarm.ClusterInfo) error {
-	port := cmp.Or(cmp.Or(of, &swarm.ClusterInfo{}).DataPathPort, 4789)
-	n.phase = switching
-	_, err := n.step(ctx, append([]string{"stop_docker", n.Root, fmt.Sprint(port), fmt.Sprint(n.LiveRestore)}, n.bridges()...)...)
-	return err
-}
 
 // createLocal gives skep the plugins, networks and volumes of the host.
 func (n *node) createLocal(ctx context.Context) error {

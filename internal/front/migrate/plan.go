@@ -101,6 +101,9 @@ func (r *report) reviewService(inv *inventory, s *service) {
 	case u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused):
 		add(&r.differs, "The update of service %s is paused: all its tasks start with the new spec.", name)
 	}
+	if s.grace() > defaultGrace && len(s.Replicas) > 0 {
+		add(&r.differs, "The pause is longer if service %s needs its %v to stop.", name, s.grace())
+	}
 	if mountsMatch(changingIDs) {
 		add(&r.blocks, "Service %s names a volume after the id of a node or service, which changes.", name)
 	}
@@ -218,6 +221,9 @@ func (r *report) reviewContainers(n *node) {
 			if !n.isLocal(name) {
 				add(&r.differs, "%s: container %s gets a new address in the network %s.", n.Name, nameOf(c), name)
 			}
+		}
+		if c.State != nil && c.State.Paused {
+			add(&r.differs, "%s: container %s is paused, and runs after the move.", n.Name, nameOf(c))
 		}
 		if files := n.changes[c.ID]; c.HostConfig.AutoRemove {
 			add(&r.lost, "%s: container %s, which Docker removes when it stops (--rm).", n.Name, nameOf(c))

@@ -96,12 +96,22 @@ alone() {
 	flock 9
 }
 
+# stop_tasks SERVICE=SECONDS…: gives tasks their grace period. A Docker that stops would kill them after ten seconds.
+stop_tasks() {
+	alone
+	systemctl is-active --quiet docker.service || return 0
+	docker ps --format '{{.ID}} {{.Label "com.docker.swarm.service.id"}}' | while read -r id service; do
+		for grace; do
+			[ "${grace%=*}" != "$service" ] || echo "-t ${grace#*=} $id"
+		done
+	done | xargs -r -P 0 -L 1 docker --host unix://$docker_socket stop >/dev/null 2>&1 || true # one may have ended by itself
+}
+
 # stop_docker ROOT PORT LIVE-RESTORE BRIDGE…: stops Docker for good, and removes what it leaves in the host's network.
 stop_docker() {
 	alone
 	root=$1 port=$2 live_restore=$3
 	shift 3
-	phase switching
 	for unit in $units; do # a drop-in, since a unit in /etc cannot be masked
 		file=/etc/systemd/system/$unit.d/skep-migration.conf
 		mkdir -p "${file%/*}"
@@ -116,6 +126,15 @@ stop_docker() {
 	systemctl stop docker.service
 	[ "$live_restore" != true ] || end_plugins "$root"
 	await_containers "$root"
+	[ -e $records/cleared ] || clear_network "$port" "$@" # only once, since skep's bridges get the same names
+	echo | save cleared
+	ln -sfn $skep_socket $docker_socket
+}
+
+# clear_network PORT BRIDGE…
+clear_network() {
+	port=$1
+	shift
 	clear_namespaces
 	for iptables in iptables ip6tables; do
 		! has $iptables || clear_rules $iptables "$port" "$@"
@@ -127,7 +146,6 @@ stop_docker() {
 			ip link delete "$bridge"
 		fi
 	done
-	ln -sfn $skep_socket $docker_socket
 }
 
 # end_plugins ROOT: ends the plugins that have outlived Docker. It starts them again, which it would not after `disable`.
@@ -189,7 +207,8 @@ delete_rules() {
 start_docker() {
 	alone
 	for unit in $units; do rm -f "/etc/systemd/system/$unit.d/skep-migration.conf"; done
-	sync /etc/systemd/system
+	rm -f $records/cleared
+	sync /etc/systemd/system $records
 	systemctl daemon-reload
 	systemctl is-active --quiet docker.service || systemctl is-active --quiet docker.socket || rm -f $docker_socket
 	# skep serves this socket if containerd is not in its PATH, and Docker would take it for containerd.

@@ -217,7 +217,7 @@ const switchTime = 15 * time.Minute
 
 // switchOver stops Docker on all hosts, and only then starts anything with skep. Each step skips what is done.
 func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) error {
-	ctx, cancel := context.WithTimeout(ctx, switchTime+m.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
 	defer cancel()
 	todo, began := only(m.present(), func(n *node) bool { return n.phase != serving }), time.Now()
 	first := !m.reached(serving) // otherwise a node comes late, and the user may have changed the swarm
@@ -225,7 +225,7 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 		return nil
 	}
 	m.say("Stopping Docker on all hosts.")
-	if err := each(todo, func(n *node) error { return n.stopDocker(ctx, m.Swarm) }); err != nil {
+	if err := m.stopDocker(ctx, todo); err != nil {
 		return err
 	}
 	m.say("Docker has stopped. Starting with skep.")

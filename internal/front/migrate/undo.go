@@ -74,7 +74,7 @@ func (m *migration) goBack(ctx context.Context) error {
 
 // undo returns to Docker, and waits until it serves. Each step can be repeated.
 func (m *migration) undo(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, switchTime+m.Timeout)
+	limited, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
 	defer cancel()
 	todo := only(m.present(), func(n *node) bool { return n.phase != undone })
 	w := &watch{inventory: m.inventory, nodes: todo, engine: func(n *node) *client.Client { return n.docker }}
@@ -119,6 +119,10 @@ func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo
 	}
 	if manager != nil {
 		if err := m.constrain(ctx, manager, func(n *node) bool { return n.host == nil || slices.Contains(todo, n) }); err != nil {
+			return err
+		}
+		m.awaitConstraints(ctx, manager)
+		if err := m.setPaused(ctx, manager, false); err != nil {
 			return err
 		}
 	}

@@ -19,6 +19,8 @@ echo 'on {{.Node.Hostname}}' | docker config create --template-driver golang pag
 
 create keeper --constraint node.hostname==c --mount src=kept,dst=/v busybox sh -c "$hold"
 create slots --constraint node.hostname==b --replicas 2 --mount 'src=slot{{.Task.Slot}},dst=/v' busybox sh -c "$hold"
+create slow --constraint node.hostname==c --mount src=slow,dst=/v --stop-signal TERM --stop-grace-period 1m \
+	busybox sh -c 'trap "[ -e /v/clean ] || sleep 16; touch /v/clean; exit" TERM; sleep 1d & wait'
 create mesh -p 8081:80 -p 81 busybox httpd -f -h /etc
 idle secrets --secret s1 --secret src=s2,target=two,uid=5,gid=6,mode=0400 --config src=page,target=/page
 idle everywhere --mode global --network name=back,alias=all --endpoint-mode dnsrr
