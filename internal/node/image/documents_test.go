@@ -71,6 +71,21 @@ func TestAnIDWinsAgainstTheDigestOfAConfiguration(t *testing.T) {
 	}
 }
 
+func TestTwoImagesWithOneConfigurationAreFoundByItsDigest(t *testing.T) {
+	s := newStore(t)
+	config := compact(t, map[string]any{"architecture": "amd64", "os": "linux", "rootfs": map[string]any{"type": "layers"}})
+	blob := func(body string) file { return file{"blobs/sha256/" + digest.FromString(body).Encoded(), body} }
+	for _, origin := range []string{"pulled", "loaded"} {
+		manifest := compact(t, ocispec.Manifest{MediaType: ocispec.MediaTypeImageManifest,
+			Config: descriptor(ocispec.MediaTypeImageConfig, config), Annotations: map[string]string{"origin": origin}})
+		index := compact(t, ocispec.Index{Manifests: []ocispec.Descriptor{descriptor(ocispec.MediaTypeImageManifest, manifest)}})
+		load(t, s, tarOf(t, file{"oci-layout", `{"imageLayoutVersion":"1.0.0"}`}, blob(config), blob(manifest), file{"index.json", index}))
+	}
+	if _, err := s.Inspect(t.Context(), digest.FromString(config).String(), InspectOptions{}); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestLoadRefusesLargeDocuments(t *testing.T) {
 	s := newStore(t)
 	manifest := compact(t, []any{map[string]any{"Config": "config.json", "RepoTags": []string{"big:1"}, "Layers": []string{}}})

@@ -263,9 +263,13 @@ func (x *index) findID(ctx context.Context, ref string) (found, error) {
 		return found{entry: e}, nil
 	}
 	var hit *entry
-	for id, e := range all {
-		// Other image stores use the digest of the configuration as the id.
-		if strings.HasPrefix(id.Encoded(), prefix) || e.manifest.Config.Digest.Encoded() == prefix {
+	for _, e := range sorted(all) {
+		// Other image stores use the digest of the configuration as the id. An image that was both pulled and loaded has
+		// it twice, with the same files.
+		if e.manifest.Config.Digest.Encoded() == prefix {
+			return found{entry: e}, nil
+		}
+		if strings.HasPrefix(e.id.Encoded(), prefix) {
 			if hit != nil {
 				return found{}, errs.NotFoundf("ambiguous image id prefix: %s", ref)
 			}
