@@ -155,11 +155,39 @@ func (h *host) login(ctx context.Context) (err error) {
 			return fmt.Errorf("%s cannot become root (%w): log in as root, or allow sudo without a password", h.user, err)
 		}
 	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return commandconn.New(ctx, "ssh", append(h.sshArgs(), h.commandLine(remoteScript, "dial"))...)
-	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return h.dial(ctx, remoteScript, "dial") }
 	h.api, err = client.New(client.WithHost("http://"+h.url.Host), client.WithDialContext(dial))
 	return err
+}
+
+// dial starts a script, and returns its standard input and output.
+func (h *host) dial(ctx context.Context, script string, args ...string) (net.Conn, error) {
+	conn, err := commandconn.New(ctx, "ssh", append(h.sshArgs(), h.commandLine(script, args...))...)
+	if err != nil {
+		return nil, err
+	}
+	return scriptConn{conn}, nil
+}
+
+// scriptConn is a connection whose errors have what ssh has printed, but not its command line with the whole script.
+type scriptConn struct{ net.Conn }
+
+func (c scriptConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return n, withoutCommand(err)
+}
+
+func (c scriptConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	return n, withoutCommand(err)
+}
+
+func withoutCommand(err error) error {
+	if err == nil || !strings.HasPrefix(err.Error(), "command [") {
+		return err
+	}
+	_, said, _ := strings.Cut(err.Error(), "stderr=")
+	return fmt.Errorf("ssh has ended: %s", cmp.Or(printable(strings.TrimSpace(said)), "the connection was lost"))
 }
 
 // logout ends the shared login.

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/moby/moby/client"
 )
 
@@ -61,7 +60,7 @@ func (l *Login) Run(ctx context.Context, within time.Duration, stdin io.Reader, 
 
 // Dial starts a script, and returns its standard input and output.
 func (l *Login) Dial(ctx context.Context, script string, args ...string) (net.Conn, error) {
-	return commandconn.New(ctx, "ssh", append(l.host.sshArgs(), l.host.commandLine(script, args...))...)
+	return l.host.dial(ctx, script, args...)
 }
 
 // OpenPorts opens the swarm's ports for peers in ufw or firewalld. dataPort is the port of VXLAN, or 0 for the default.
