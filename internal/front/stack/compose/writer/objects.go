@@ -69,7 +69,7 @@ func (w *writer) network(name string) string {
 	}
 	n := w.Networks[at]
 	options := maps.Clone(n.Options)
-	for _, state := range []string{"com.docker.network.driver.overlay.vxlanid_list", "skep.waits"} {
+	for _, state := range []string{"com.docker.network.driver.overlay.vxlanid_list", "skep.waits", "skep.encrypted.kernel", "skep.encrypted.port"} {
 		delete(options, state)
 	}
 	ipam, fullIPAM := w.ipam(n.Network)
