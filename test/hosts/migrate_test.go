@@ -180,13 +180,17 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 	d.fails("skep migrate finish ssh://deploy@a", "skep does not serve on all hosts")
 	d.shows(s.run, "skep serves.")
 	d.compare(s.before, movedFields)
+	d.on("c", "docker create --name peek -v /var/lib/docker/volumes/kept/_data:/v busybox true")
+	d.fails("skep migrate finish ssh://deploy@a", "container peek mounts", "Nothing was changed.")
+	d.on("c", "docker rm peek; mount --bind /var/lib/docker/volumes/once/_data /var/lib/docker/volumes/once/_data")
 	d.interrupt("skep migrate finish ssh://deploy@a", "The way back is closed")
 	d.fails("skep migrate undo ssh://deploy@a", "there is no way back")
 	s.losesNoRequest(d.fleet, []string{"a"}, func() {
-		d.shows("skep migrate finish ssh://deploy@a", "b: you can purge Docker's packages", "delete all but: skep-volumes")
+		d.shows("skep migrate finish ssh://deploy@a", "b: you can purge Docker's packages", "delete all but: skep-volumes, volumes")
 	})
 	for _, name := range d.names {
-		d.on(name, "find "+d.dockerRoot(name)+" -mindepth 1 -maxdepth 1 ! -name skep-volumes -exec rm -rf {} +")
+		d.on(name, "find "+d.dockerRoot(name)+" -mindepth 1 -maxdepth 1 ! -name '*volumes' -exec rm -rf {} +")
+		d.on(name, "find "+d.dockerRoot(name)+"/volumes -mindepth 1 -maxdepth 1 ! -name once -exec rm -rf {} +")
 	}
 	d.on("a", "docker service update -q --force ledger_db; docker restart plain")
 	s.writes(d)
@@ -195,6 +199,7 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 	if now := d.do("a", "exec keeper.1 cat /v/starts"); !strings.HasPrefix(now, starts) || strings.Count(starts, "\n") < 3 {
 		d.t.Errorf("keeper's file had\n%s\nand has\n%s", starts, now)
 	}
+	d.awaits("c", "docker run --rm -v once:/v busybox cat /v/runs", "run")
 	d.awaits("c", "ls /var/lib/docker/skep-volumes | grep -c kept", "0")
 }
 
@@ -203,10 +208,12 @@ func TestMigrateHost(t *testing.T) {
 	t.Parallel()
 	d := newDockerHosts(t, map[string]any{"live-restore": true, "log-opts": map[string]string{"max-size": "1m"}}, "a")
 	kit := d.newPluginKit()
-	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1")+"; docker plugin set own TOKEN=mine shared.source="+kit.shared)
+	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1")+"; systemctl stop docker.service; systemctl start docker.service")
+	d.on("a", "docker plugin set own TOKEN=mine shared.source="+kit.shared) // after a restart, Docker shows the old source as the setting
 	d.on("a", `docker plugin enable own; docker volume create -d own shelf
 		docker run -d --name talker --stop-signal KILL --log-driver own --log-opt file=talk -v shelf:/v busybox sh -c 'echo started | tee /v/file; sleep 1d'
 		docker run -d --name db --restart always --stop-signal KILL -v rows:/v -p 8082:80 busybox httpd -f -h /v
+		docker stop $(docker run -d --name off --restart always --stop-signal KILL busybox sleep 1d)
 		docker run -d --name client --link db:store --stop-signal KILL busybox sleep 1d
 		docker exec db sh -c 'echo docker >/v/index.html'`)
 	serves := func(want string) {
@@ -215,7 +222,8 @@ func TestMigrateHost(t *testing.T) {
 	}
 	before := d.description()
 	d.shows("skep migrate run --accept-loss"+d.packages+"root@a", "live-restore of daemon.json are not copied", "that plugin own:latest keeps", "skep serves.")
-	d.awaits("a", "docker plugin inspect -f '{{.Enabled}} {{.Settings.Env}}' own; docker volume inspect -f {{.Driver}} shelf", "true [TOKEN=mine FIXED=1]\nown:latest")
+	d.awaits("a", "docker plugin inspect -f '{{.Settings.Env}} {{(index .Config.Env 0).Value}}' own", "[TOKEN=mine FIXED=1] default")
+	d.awaits("a", "docker volume inspect -f {{.Driver}} shelf", "own:latest")
 	d.awaits("a", "grep -c '^1 mine .* started$' "+kit.shared+"/talk", "2")
 	d.compare(before, `\.NetworkMode$`)
 	serves("docker")

@@ -1,15 +1,20 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/url"
 	"os"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // Finish takes the volumes from Docker, which closes the way back, and says what can be deleted.
@@ -27,6 +32,8 @@ func Finish(ctx context.Context, o Options) error {
 	default:
 		if err = m.load(ctx, first); err == nil && m.reached("", ready, switching, undoing, undone) {
 			err = errors.New("skep does not serve on all hosts: go on with " + m.command("run") + " or " + m.command("undo"))
+		} else if err == nil {
+			err = each(m.present(), func(n *node) error { return n.checkBinds(ctx) })
 		}
 	}
 	if err != nil {
@@ -42,13 +49,28 @@ func Finish(ctx context.Context, o Options) error {
 	return nil
 }
 
+// checkBinds returns an error if a container reaches volumes by their paths in Docker's directory, which become empty.
+func (n *node) checkBinds(ctx context.Context) error {
+	list, err := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
+	for _, c := range list.Items {
+		for _, m := range c.Mounts {
+			isOver := c.Labels[cluster.LabelTaskID] != "" && c.State != container.StateRunning // its service may be corrected
+			if m.Name == "" && !isOver && strings.HasPrefix(m.Source+"/", n.Root+"/volumes/") {
+				err = errors.Join(err, fmt.Errorf("container %s mounts %s, which would become empty: give it the volumes by their names",
+					strings.TrimPrefix(cmp.Or(c.Names...), "/"), m.Source))
+			}
+		}
+	}
+	return err
+}
+
 func (m *migration) finish(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, switchTime)
 	defer cancel()
 	if err := enter(ctx, m.present(), finishing); err != nil {
 		return err
 	}
-	m.say("The way back is closed.")
+	m.say("The way back is closed. What the plan has listed as lost is still in Docker's directories.")
 	err := each(m.present(), func(n *node) error {
 		return n.call(ctx, "POST", pathBorrowed+"/take-over", url.Values{"fallback": {path.Join(n.Root, "skep-volumes")}}, nil)
 	})

@@ -208,6 +208,9 @@ func (n *node) settings() (moved map[string]any, left []string) {
 }
 
 func (r *report) reviewContainers(n *node) {
+	if left := len(n.Volumes) - len(n.movedVolumes()); left > 0 {
+		add(&r.lost, "%s: %s of tasks and of removed containers, with what tasks write there when they stop.", n.Name, count(left, "anonymous volume"))
+	}
 	for _, c := range n.tasks {
 		for _, m := range c.Mounts {
 			if slices.Contains(n.filled, m.Source) {
@@ -231,15 +234,28 @@ func (r *report) reviewContainers(n *node) {
 			add(&r.lost, "%s: %s that container %s has changed outside of volumes, such as %s.", n.Name, count(len(files), "file"), nameOf(c), files[0])
 		}
 	}
+	for _, c := range slices.Concat(n.tasks, n.Containers) {
+		for _, m := range c.Mounts {
+			isOwn := strings.HasPrefix(m.Source, n.Root+"/containers/") && strings.Contains(m.Source, c.ID) // secrets and configs
+			if m.Type == mount.TypeBind && strings.HasPrefix(m.Source+"/", n.Root+"/") && !isOwn {
+				add(&r.lost, "What %s finds in %s: skep has its logs and volumes in /var/lib/skep.", userOf(c), m.Source)
+			}
+		}
+	}
 	for _, w := range only(n.Networks, func(w network.Network) bool { return w.Name == "bridge" && len(w.IPAM.Config) > 0 }) {
 		gateway := cmp.Or(w.IPAM.Config[0].Gateway, w.IPAM.Config[0].Subnet.Addr().Next()).String()
 		names := regexp.MustCompile(`\b` + regexp.QuoteMeta(gateway) + `\b`).MatchString
 		for _, c := range slices.Concat(n.tasks, n.Containers) {
 			if slices.ContainsFunc(slices.Concat(c.Config.Env, c.Config.Cmd, c.HostConfig.ExtraHosts), names) {
-				add(&r.lost, "The address %s of docker0, which %s uses.", gateway, cmp.Or(c.Config.Labels[cluster.LabelServiceName], nameOf(c)))
+				add(&r.lost, "The address %s of docker0, which %s uses.", gateway, userOf(c))
 			}
 		}
 	}
+}
+
+// userOf returns the name of a container's service, or else its own.
+func userOf(c container.InspectResponse) string {
+	return cmp.Or(c.Config.Labels[cluster.LabelServiceName], nameOf(c))
 }
 
 // writtenFiles returns the changes of a container without directories above them, mount points and temporary files.

@@ -56,10 +56,10 @@ func TestServicesThatWouldLoseDataOrRunAgain(t *testing.T) {
 }
 
 func TestThePlanNamesWhatIsLost(t *testing.T) {
-	n := decode[*node](t, `{"Name":"a","Networks":[{"Name":"bridge","IPAM":{"Config":[{"Subnet":"172.17.0.0/16"}]}}],"Containers":[
+	n := decode[*node](t, `{"Name":"a","Root":"/d","Networks":[{"Name":"bridge","IPAM":{"Config":[{"Subnet":"172.17.0.0/16"}]}}],"Containers":[
 		{"Id":"1","Name":"/brief","Config":{},"HostConfig":{"AutoRemove":true}},
 		{"Id":"2","Name":"/app","Config":{"Env":["DB=172.17.0.1:5432"]},"HostConfig":{},"Mounts":[{"Destination":"/v"}]},
-		{"Id":"3","Name":"/fine","Config":{"Env":["DB=172.17.0.12"]},"HostConfig":{}}]}`)
+		{"Id":"3","Name":"/fine","Config":{"Env":["DB=172.17.0.12"]},"HostConfig":{},"Mounts":[{"Type":"bind","Source":"/d/volumes"}]}]}`)
 	n.tasks = decode[[]container.InspectResponse](t, `[{"Config":{"Labels":{"com.docker.swarm.service.name":"db"}},"HostConfig":{},
 		"Mounts":[{"Source":"/full","Destination":"/data"},{"Source":"/empty","Destination":"/other"}]}]`)
 	n.filled = []string{"/full"}
@@ -67,7 +67,8 @@ func TestThePlanNamesWhatIsLost(t *testing.T) {
 	n.changes = map[string][]string{"2": writtenFiles(n.Containers[1], changes)}
 	r := &report{}
 	r.reviewContainers(n)
-	want := []string{"service db in /data", "container brief", "1 file that container app has changed outside of volumes, such as /var/rows", "which app uses"}
+	want := []string{"service db in /data", "container brief", "1 file that container app has changed outside of volumes, such as /var/rows",
+		"What fine finds in /d/volumes", "which app uses"}
 	for i, words := range want {
 		if len(r.lost) != len(want) || !strings.Contains(r.lost[i], words) {
 			t.Fatalf("want %q in %q", want, r.lost)

@@ -35,31 +35,48 @@ func (n *node) copyPlugins(ctx context.Context) error {
 }
 
 func (n *node) copyPlugin(ctx context.Context, p plugin.Plugin) error {
-	// The settings become the defaults, since `set` refuses what is not settable.
-	config := clone(p.Config)
-	config.Rootfs, config.Args.Value, config.Mounts, config.Linux.Devices = nil, p.Settings.Args, p.Settings.Mounts, p.Settings.Devices
-	config.User = plugin.User{} // Docker ignores it
-	for i, variable := range config.Env {
-		for _, setting := range p.Settings.Env {
-			if value, found := strings.CutPrefix(setting, variable.Name+"="); found {
-				config.Env[i].Value = &value
+	config := p.Config
+	config.Rootfs, config.User = nil, plugin.User{} // Docker ignores the user
+	got, err := n.Skep().PluginInspect(ctx, p.Name, client.PluginInspectOptions{})
+	got.Plugin.Config.Rootfs = nil
+	if err == nil && !reflect.DeepEqual(got.Plugin.Config, config) {
+		_, err = n.Skep().PluginRemove(ctx, p.Name, client.PluginRemoveOptions{Force: true})
+		got.Plugin = plugin.Plugin{}
+	}
+	if err == nil && got.Plugin.ID == "" || errdefs.IsNotFound(err) {
+		err = n.send(ctx, config, "copy_plugin", p.Name, n.pluginPath(p, "rootfs"))
+	}
+	if args := assignments(p, got.Plugin.Settings); err == nil && len(args) > 0 {
+		_, err = n.Skep().PluginSet(ctx, p.Name, client.PluginSetOptions{Args: args})
+	}
+	return err
+}
+
+// assignments returns the arguments of `plugin set` with which a copy runs as Docker's plugin does, also after an upgrade.
+// have are the settings of an earlier copy.
+func assignments(p plugin.Plugin, have plugin.Settings) (args []string) {
+	for _, e := range p.Config.Env {
+		for _, setting := range only(p.Settings.Env, func(s string) bool { return strings.HasPrefix(s, e.Name+"=") }) {
+			isDefault := e.Value != nil && setting == e.Name+"="+*e.Value && (have.Env == nil || slices.Contains(have.Env, setting))
+			if !isDefault && slices.Contains(e.Settable, "value") {
+				args = append(args, setting)
 			}
 		}
 	}
-	got, err := n.Skep().PluginInspect(ctx, p.Name, client.PluginInspectOptions{})
-	got.Plugin.Config.Rootfs = nil
-	switch {
-	case err == nil && reflect.DeepEqual(got.Plugin.Config, config):
-		return nil
-	case err == nil:
-		_, err = n.Skep().PluginRemove(ctx, p.Name, client.PluginRemoveOptions{Force: true})
-	case errdefs.IsNotFound(err):
-		err = nil
+	if a := p.Config.Args; slices.Contains(a.Settable, "value") && (!slices.Equal(a.Value, p.Settings.Args) || len(have.Args) > 0) {
+		args = append(args, a.Name+"="+strings.Join(p.Settings.Args, " "))
 	}
-	if err != nil {
-		return err
+	for _, m := range p.Config.Mounts { // Docker sets and uses these, and may show older ones in Settings
+		if m.Source != nil && m.Name != "" && slices.Contains(m.Settable, "source") {
+			args = append(args, m.Name+".source="+*m.Source)
+		}
 	}
-	return n.send(ctx, config, "copy_plugin", p.Name, n.pluginPath(p, "rootfs"))
+	for _, d := range p.Settings.Devices {
+		if d.Path != nil && d.Name != "" && slices.Contains(d.Settable, "path") {
+			args = append(args, d.Name+".path="+*d.Path)
+		}
+	}
+	return args
 }
 
 // pluginPath returns a directory of one of Docker's plugins.

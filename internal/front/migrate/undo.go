@@ -66,7 +66,8 @@ func (m *migration) goBack(ctx context.Context) error {
 		return err
 	})
 	if lost != nil && (m.sharesVolumes() || len(m.managers()) == 0) {
-		return withHint(ctx, lost, "Services may be down. Start that host, and go on with "+m.command("run")+" or "+m.command("undo")+
+		return withHint(ctx, lost, "Services are down. Docker is not started without that host, since it is the only manager or may be\n"+
+			"using a shared volume. Start it, and go on with "+m.command("run")+" or "+m.command("undo")+
 			". If it is off and stays off, add --without and its name.")
 	}
 	return m.undo(ctx)
@@ -231,11 +232,15 @@ func (m *migration) startDocker(ctx context.Context, n *node) error {
 	})
 }
 
-// restartContainers starts Docker's containers that ran before the switch. One in an overlay network needs the swarm.
+// restartContainers has those of Docker's containers run that ran before the switch. One in an overlay network needs the swarm.
 func (n *node) restartContainers(ctx context.Context) error {
-	for _, c := range only(n.movedContainers(), func(c container.InspectResponse) bool { return c.State.Running }) {
-		err := await(ctx, joinTime, func(ctx context.Context) error {
-			_, err := n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
+	for _, c := range n.movedContainers() {
+		err := await(ctx, joinTime, func(ctx context.Context) (err error) {
+			if c.State.Running {
+				_, err = n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
+			} else if c.HostConfig.RestartPolicy.IsAlways() { // the daemon has started it
+				_, err = n.docker.ContainerStop(ctx, c.ID, client.ContainerStopOptions{})
+			}
 			return err
 		})
 		if err != nil {

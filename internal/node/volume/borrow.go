@@ -80,14 +80,16 @@ func (b Borrower) Return(ctx context.Context) error {
 }
 
 // TakeOver renames the data of all borrowed volumes into the Store, or below fallback if it is on another file system.
-// Containers keep their mounts.
+// A mount point stays where it is. Containers keep their mounts.
 func (b Borrower) TakeOver(ctx context.Context, fallback string) error {
 	if !validMountpoint(fallback) {
 		return errs.Invalidf("fallback: %.4096q is not an absolute path", fallback)
 	}
 	return b.each(ctx, func(r record) error {
 		if b.Store.dataOf(r) == r.Borrowed {
-			if err := b.rename(&r, fallback); err != nil {
+			if err := b.rename(&r, fallback); errors.Is(err, unix.EBUSY) { // a disk of its own is mounted there
+				r.Path = r.Borrowed
+			} else if err != nil {
 				return err
 			}
 		}
