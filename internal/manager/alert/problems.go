@@ -160,7 +160,8 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	at := slices.IndexFunc(conditions, func(c health.Condition) bool {
 		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()
 	})
-	if !n.Down() && at < 0 || departed(n) {
+	neverThere := n.Description == nil && n.Manager == nil // the answer to its join was lost
+	if !n.Down() && at < 0 || departed(n) || neverThere {
 		return p, false
 	}
 	name := n.Hostname()

@@ -154,9 +154,16 @@ func (g *chaos) checkConverged() {
 	g.settled(5*time.Minute, int(g.want))
 	time.Sleep(time.Minute) // the leader records a daemon's restart 30 s after it
 	Until(g.t, 5*time.Minute, "the change of the gossip key ends", func() bool { return g.API().Store.View().Cluster().Gossip.Idle() })
-	Until(g.t, 20*time.Minute, "the alerts end", func() bool {
-		return !slices.ContainsFunc(store.Alerts.List(g.API().Store.View()), (*cluster.Alert).Open)
-	})
+	for end := time.Now().Add(20 * time.Minute); ; time.Sleep(time.Second) {
+		alerts := store.Alerts.List(g.API().Store.View())
+		open := slices.IndexFunc(alerts, (*cluster.Alert).Open)
+		if open < 0 {
+			break
+		}
+		if time.Now().After(end) {
+			g.t.Fatalf("an alert does not end: %+v\n%s", alerts[open], g.dump())
+		}
+	}
 	index := func() uint64 { return g.API().Store.View().Index() }
 	before := index()
 	time.Sleep(time.Minute)
