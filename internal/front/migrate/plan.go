@@ -225,6 +225,9 @@ func (r *report) reviewContainers(n *node) {
 				add(&r.differs, "%s: container %s gets a new address in the network %s.", n.Name, nameOf(c), name)
 			}
 		}
+		if len(c.HostConfig.Links) > 0 {
+			add(&r.differs, "%s: the links of container %s resolve names, but set no variables.", n.Name, nameOf(c))
+		}
 		if c.State != nil && c.State.Paused {
 			add(&r.differs, "%s: container %s is paused, and runs after the move.", n.Name, nameOf(c))
 		}
@@ -246,6 +249,9 @@ func (r *report) reviewContainers(n *node) {
 		gateway := cmp.Or(w.IPAM.Config[0].Gateway, w.IPAM.Config[0].Subnet.Addr().Next()).String()
 		names := regexp.MustCompile(`\b` + regexp.QuoteMeta(gateway) + `\b`).MatchString
 		for _, c := range slices.Concat(n.tasks, n.Containers) {
+			if names(fmt.Sprint(c.HostConfig.PortBindings)) {
+				add(&r.blocks, "%s: container %s publishes a port at %s, the address of docker0: choose another.", n.Name, nameOf(c), gateway)
+			}
 			if slices.ContainsFunc(slices.Concat(c.Config.Env, c.Config.Cmd, c.HostConfig.ExtraHosts), names) {
 				add(&r.lost, "The address %s of docker0, which %s uses.", gateway, userOf(c))
 			}

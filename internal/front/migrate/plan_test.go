@@ -57,7 +57,7 @@ func TestServicesThatWouldLoseDataOrRunAgain(t *testing.T) {
 
 func TestThePlanNamesWhatIsLost(t *testing.T) {
 	n := decode[*node](t, `{"Name":"a","Root":"/d","Networks":[{"Name":"bridge","IPAM":{"Config":[{"Subnet":"172.17.0.0/16"}]}}],"Containers":[
-		{"Id":"1","Name":"/brief","Config":{},"HostConfig":{"AutoRemove":true}},
+		{"Id":"1","Name":"/brief","Config":{},"HostConfig":{"AutoRemove":true,"PortBindings":{"80/tcp":[{"HostIp":"172.17.0.1"}]}}},
 		{"Id":"2","Name":"/app","Config":{"Env":["DB=172.17.0.1:5432"]},"HostConfig":{},"Mounts":[{"Destination":"/v"}]},
 		{"Id":"3","Name":"/fine","Config":{"Env":["DB=172.17.0.12"]},"HostConfig":{},"Mounts":[{"Type":"bind","Source":"/d/volumes"}]}]}`)
 	n.tasks = decode[[]container.InspectResponse](t, `[{"Config":{"Labels":{"com.docker.swarm.service.name":"db"}},"HostConfig":{},
@@ -74,7 +74,10 @@ func TestThePlanNamesWhatIsLost(t *testing.T) {
 			t.Fatalf("want %q in %q", want, r.lost)
 		}
 	}
-	if r.check(false) == nil || r.check(true) != nil {
+	if len(r.blocks) != 1 || !strings.Contains(r.blocks[0], "brief publishes a port") {
+		t.Errorf("it is stopped by %q", r.blocks)
+	}
+	if r.blocks = nil; r.check(false) == nil || r.check(true) != nil {
 		t.Error("--accept-loss does not decide")
 	}
 }
