@@ -151,7 +151,7 @@ func TestHelp(t *testing.T) {
 		for line := range strings.Lines(got.out) {
 			// Texts about Docker itself, such as its hub and its endpoint, are not changed.
 			if strings.Contains(line, hasNot) && !strings.Contains(line, "Docker Hub") && !strings.Contains(line, "Dockerfile") && !strings.Contains(line, "~/.docker") &&
-				!strings.Contains(line, "/root/.docker") && !strings.Contains(line, "DOCKER_HOST") {
+				!strings.Contains(line, "/root/.docker") && !strings.Contains(line, "DOCKER_HOST") && !strings.HasPrefix(line, "  migrate ") {
 				t.Errorf("help has %q: %s", hasNot, line)
 			}
 		}

@@ -104,6 +104,11 @@ func (r *report) reviewService(inv *inventory, s *service) {
 	if s.grace() > defaultGrace && len(s.Replicas) > 0 {
 		add(&r.differs, "The pause is longer if service %s needs its %v to stop.", name, s.grace())
 	}
+	for _, p := range s.Replicas {
+		if n := inv.node(p.Node); n != nil && n.Spec.Availability == swarm.NodeAvailabilityPause {
+			add(&r.blocks, "Node %s is paused, so neither engine would start its tasks again: make it active, or drain it.", n.Name)
+		}
+	}
 	if mountsMatch(changingIDs) {
 		add(&r.blocks, "Service %s names a volume after the id of a node or service, which changes.", name)
 	}

@@ -81,3 +81,15 @@ func TestThePlanNamesWhatIsLost(t *testing.T) {
 		t.Error("--accept-loss does not decide")
 	}
 }
+
+func TestAPausedNodeWithTasksStopsTheMove(t *testing.T) {
+	s := &service{Service: decode[swarm.Service](t, `{"Spec":{"TaskTemplate":{"ContainerSpec":{}}}}`)}
+	s.setTasks([]swarm.Task{running(1)})
+	for id, want := range map[string]int{"n1": 1, "other": 0} {
+		r := &report{}
+		r.reviewService(&inventory{Nodes: []*node{{ID: id, Spec: swarm.NodeSpec{Availability: swarm.NodeAvailabilityPause}}}}, s)
+		if len(r.blocks) != want {
+			t.Errorf("with %s paused: %q", id, r.blocks)
+		}
+	}
+}

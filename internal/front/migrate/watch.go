@@ -122,7 +122,7 @@ func (w *watch) checkContainers(ctx context.Context, n *node) (failed error) {
 		case wasHealthy && now.Health != nil && now.Health.Status != container.Healthy:
 			err = fmt.Errorf("it is %s", now.Health.Status)
 		case !w.isSteady(got.Container.ID + now.StartedAt):
-			err = errors.New("it has just started")
+			err = fmt.Errorf("it has just started, after %s", count(got.Container.RestartCount, "restart"))
 		}
 		failed = errors.Join(failed, about("container", nameOf(before), err))
 	}

@@ -133,9 +133,9 @@ func TestExecsThatAreNeverStartedAgeOut(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	bad := Config{DataRoot: "rel", ExecRoot: "/" + strings.Repeat("x", 90), LogDriver: "nosuch"}
+	bad := Config{DataRoot: "rel", ExecRoot: "/" + strings.Repeat("x", 90), LogDriver: "splunk"}
 	err := bad.Validate()
-	for _, want := range []string{"data root \"rel\"", "leaves no room for sockets", "no image store", "nosuch"} {
+	for _, want := range []string{"data root \"rel\"", "leaves no room for sockets", "no image store", "splunk"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %v", want, err)
 		}
