@@ -84,7 +84,16 @@ func TestDaemonKilledMidTransfer(t *testing.T) {
 				images = f.do("m1", "images -q --no-trunc")
 			case "pull":
 				f.do("m1", "rm -f box")
+				large := "find " + f.data("m1") + "/containerd/content/blobs -size +8M 2>/dev/null | wc -l"
+				with := f.inside("m1", large)
 				f.do("m1", "rmi "+hub+"/app "+hub+"/other")
+				f.do("m1", "builder prune -af")
+				f.eventually("the layer is deleted", func() string { // until then, a pull takes it from the disk
+					if f.inside("m1", large) == with {
+						return "it is still there"
+					}
+					return ""
+				})
 				images = f.do("m1", "images -q --no-trunc")
 			}
 			if verb == "push" || verb == "commit" || verb == "pull" { // an interrupted cp leaves partial data
@@ -109,7 +118,11 @@ func TestDaemonKilledMidTransfer(t *testing.T) {
 				go archive(in)
 			}
 			if c.hub {
-				<-through
+				select {
+				case <-through:
+				case <-time.After(patience):
+					t.Fatal("no blob is transferred")
+				}
 			} else {
 				f.eventually("it is in the midst of it", func() string {
 					if f.used("m1") < before+half/4 {
