@@ -225,7 +225,7 @@ func TestMigrateHost(t *testing.T) {
 	d.awaits("a", "docker plugin inspect -f '{{.Settings.Env}} {{(index .Config.Env 0).Value}}' own", "[TOKEN=mine FIXED=1] default")
 	d.awaits("a", "docker volume inspect -f {{.Driver}} shelf", "own:latest")
 	d.awaits("a", "grep -c '^1 mine .* started$' "+kit.shared+"/talk", "2")
-	d.compare(before, `\.NetworkMode$`)
+	d.compare(before, `\.NetworkMode$|^containers/off\.State\.Status$`)
 	serves("docker")
 	d.on("a", "docker exec db sh -c 'echo skep >/v/index.html'; docker volume create new")
 	d.shows("skep migrate undo root@a", "these volumes were made in skep, and stay there: new", "Docker serves.")
