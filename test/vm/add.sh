@@ -1,35 +1,12 @@
 #!/bin/bash
 # Types docs/tutorial.md against three stock Debian guests, two with ufw and one with firewalld: the signed .deb, the
 # desktop client built for Linux, and pebble as CA. `make test-vm PART=add` calls this.
-. "$(dirname "$0")/checks.sh"
-home=$PWD/.cache/vm/laptop
+. "$(dirname "$0")/laptop.sh"
 flags="--packages $home/dist --key $home/release.pub --acme-directory https://10.99.0.254:14000/dir --acme-ca $home/pebble.pem"
-
-# laptop COMMANDS: runs them as a user whose ssh knows the guests as a, b and c.
-laptop() {
-	$vm in env -u DOCKER_HOST HOME="$home" DOCKER_CONFIG="$home/.docker" PATH="$home/bin:$PATH" SKEP_HOST="unix://$home/none.sock" \
-		GIT_AUTHOR_NAME=test GIT_COMMITTER_NAME=test EMAIL=test@example.com bash -ec "cd $home/shop; $1"
-}
-
-prepare_laptop() {
-	local k version
-	version=$(cat VERSION)
-	rm -rf "$home"
-	mkdir -p "$home"/{bin,shop/web}
-	ssh-keygen -q -t ed25519 -N '' -f "$home/release"
-	go build -o "$home/bin/skep" ./cmd/desktop
-	go build -o "$home/bin/" github.com/letsencrypt/pebble/v2/cmd/pebble
-	PARTS=deb scripts/package.sh amd64 bin "$home/dist"
-	SIGNING_KEY=$home/release scripts/checksums.sh "$home/dist" "$version"
-	printf '#!/bin/sh\nexec /usr/bin/ssh -F %s/ssh_config "$@"\n' "$home" >"$home/bin/ssh"
-	chmod +x "$home/bin/ssh"
-	for k in 1=a 2=b 3=c; do printf 'Host %s\n\tHostName 10.99.0.%s\n' "${k#*=}" "${k%=*}"; done >"$home/ssh_config"
-	printf 'Host *\n\tIdentityFile %s\n\tStrictHostKeyChecking accept-new\n\tUserKnownHostsFile %s\n\tLogLevel error\n' \
-		"$PWD/.cache/vm/key" "$home/known_hosts" >>"$home/ssh_config"
-}
 
 # start_pebble starts a CA that finds shop.example.com at the first guest.
 start_pebble() {
+	go build -o "$home/bin/" github.com/letsencrypt/pebble/v2/cmd/pebble
 	openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -addext subjectAltName=IP:10.99.0.254 \
 		-keyout "$home/pebble.key" -out "$home/pebble.pem" 2>/dev/null
 	printf '{"pebble": {"listenAddress": "10.99.0.254:14000", "managementListenAddress": "10.99.0.254:15000", "certificate": "%s",
