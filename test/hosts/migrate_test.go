@@ -206,9 +206,23 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 // TestMigrateHost moves a host outside of a swarm, with a plugin and with containers that outlive their daemon.
 func TestMigrateHost(t *testing.T) {
 	t.Parallel()
+	var pluginID string
+	t.Cleanup(func() { // after the machine is gone. Docker makes a plugin's cgroup at the top of the hierarchy
+		if len(pluginID) == 64 {
+			below, _ := filepath.Glob("/sys/fs/cgroup/*/" + pluginID)
+			for _, dir := range append(below, "/sys/fs/cgroup/"+pluginID) {
+				os.Remove(dir)
+			}
+		}
+	})
 	d := newDockerHosts(t, map[string]any{"live-restore": true, "log-opts": map[string]string{"max-size": "1m"}}, "a")
 	kit := d.newPluginKit()
-	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1")+"; systemctl stop docker.service; systemctl start docker.service")
+	d.on("a", "docker plugin create own "+kit.write(t, logAndVolumePlugin, "1"))
+	pluginID = d.on("a", "docker plugin ls -q --no-trunc")
+	// If Docker restarts with a plugin that was never enabled, it renames the path of the propagated mount on the host.
+	// Machines share /mnt with this one, so they also cover it.
+	d.on("a", `mount -t tmpfs tmpfs /mnt; docker plugin set own shared.source=/mnt; docker plugin enable own; docker plugin disable own
+		systemctl stop docker.service; systemctl start docker.service`)
 	d.on("a", "docker plugin set own TOKEN=mine shared.source="+kit.shared) // after a restart, Docker shows the old source as the setting
 	d.on("a", `docker plugin enable own; docker volume create -d own shelf
 		docker run -d --name talker --stop-signal KILL --log-driver own --log-opt file=talk -v shelf:/v busybox sh -c 'echo started | tee /v/file; sleep 1d'
