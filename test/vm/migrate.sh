@@ -54,6 +54,7 @@ there_and_back() {
 for_good() {
 	check 'run again' 1 says 'skep serves' "$run"
 	check 'finish' 1 says 'vm2: you can purge' 'skep migrate finish ssh://root@a'
+	check 'store stays with its data' 1 laptop 'skep -H ssh://root@a swarm update --keep-data'
 	check 'vm2 loses its Docker directory' 1 on 2 'rm -rf /var/lib/docker; sync'
 	$vm cut 2
 	$vm boot 2
