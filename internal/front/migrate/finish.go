@@ -91,6 +91,13 @@ func (m *migration) finish(ctx context.Context) error {
 	if err := enter(ctx, m.present(), finished); err != nil {
 		return err
 	}
+	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
+		for _, n := range absent {
+			m.say("%s was left out: its volumes are still in %s, so delete nothing there. When it is back, run %s again.",
+				n.Name, n.Root, m.command("finish"))
+		}
+		return nil
+	}
 	if m.isLocked() {
 		_ = os.Remove(m.keyPath()) // another computer may have it
 	}
