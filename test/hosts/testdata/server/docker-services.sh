@@ -8,9 +8,11 @@ registry=$1
 hold='me=$(cat /proc/sys/kernel/random/uuid); echo $me >>/v/starts; while sleep 0.5; do tail -1 /v/starts | grep -q $me || touch /v/both; done'
 create() { docker service create -d --no-resolve-image --stop-signal KILL --name "$@"; }
 idle() { create "$@" busybox sleep 1d; }
+# Docker refuses an update as "out of sequence" if it has just changed the object itself, as when it attaches a network.
+retry() { for _ in 1 2 3 4 5 6 7 8 9; do "$@" && return; sleep 1; done; "$@"; }
 
-docker node update --label-add zone=east b
-docker swarm update --task-history-limit 3 --snapshot-interval 40
+retry docker node update --label-add zone=east b
+retry docker swarm update --task-history-limit 3 --snapshot-interval 40
 docker network create -d overlay --attachable --subnet 10.55.0.0/24 --label team=a back
 docker network create -d overlay --internal --opt com.docker.network.driver.mtu=1400 inner
 docker network create --subnet 172.30.0.0/24 lan
