@@ -48,8 +48,8 @@ func (s *dockerSwarm) create(d *dockerHosts) {
 		%[1]s/server/docker-services.sh %s`, data, d.registry))
 	d.awaits("a", "docker service ls --format '{{.Name}} {{.Replicas}}' | grep -Ev ' ([0-9])/\\1|completed'", "")
 	// Nothing but its task says where keeper's data is.
-	d.on("a", "docker service update -d --constraint-rm node.hostname==c keeper; docker volume create kept; rm -r "+
-		registry+"/docker/registry/v2/repositories/vanished")
+	d.awaits("a", "docker service update -d --constraint-rm node.hostname==c keeper", "keeper")
+	d.on("a", "docker volume create kept; rm -r "+registry+"/docker/registry/v2/repositories/vanished")
 	d.on("b", "docker volume create kept")
 	d.on("a", "docker exec plain sh -c 'echo hello >/v/index.html; touch /note'; echo last | docker secret create last -")
 	s.writes(d)
@@ -201,6 +201,33 @@ func (s *dockerSwarm) finish(d *dockerHosts) {
 	}
 	d.awaits("c", "docker run --rm -v once:/v busybox cat /v/runs", "run")
 	d.awaits("c", "ls /var/lib/docker/skep-volumes | grep -c kept", "0")
+}
+
+// TestMigrateLateNode finishes a move without a node that was lost in the switch, and then brings that node along.
+func TestMigrateLateNode(t *testing.T) {
+	if os.Getenv("SKEP_LONG") == "" {
+		t.Skip("SKIPPED: it takes minutes: make test-long")
+	}
+	t.Parallel()
+	d := newDockerHosts(t, map[string]any{}, "a", "c")
+	d.on("a", "docker swarm init --autolock --advertise-addr eth0")
+	d.on("c", "docker swarm join --token "+d.on("a", "docker swarm join-token -q worker")+" "+d.ip("a"))
+	d.on("a", "docker service create -q --no-resolve-image --name keeper --stop-signal KILL --constraint node.hostname==c "+
+		"--mount src=kept,dst=/v busybox sh -c 'echo start >>/v/starts; sync /v/starts /v; sleep 1d'")
+	run, finish := "skep migrate run"+d.packages+"ssh://root@a", "skep migrate finish ssh://root@a"
+	d.interrupt(run, "Docker has stopped")
+	d.skep("machine", "kill", "c")
+	d.sh(run + " --without c")
+	d.shows(finish+" --without c", "c was left out")
+	d.on("a", "rm -r "+d.dockerRoot("a")+"/swarm")
+
+	d.skep("machine", "start", "c")
+	d.fails(finish, "c does not run skep yet")
+	d.fails("skep migrate undo ssh://root@a", "there is no way back")
+	d.shows(run, "Everything serves again", "migrate finish")
+	d.shows(finish, "c: you can")
+	d.awaits("a", "docker exec keeper.1 cat /v/starts | head -2", "start\nstart")
+	d.shows(finish, "This migration is finished.")
 }
 
 // TestMigrateHost moves a host outside of a swarm, with a plugin and with containers that outlive their daemon.

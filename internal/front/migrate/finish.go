@@ -30,10 +30,8 @@ func Finish(ctx context.Context, o Options) error {
 	case first.phase == "" || first.phase == undone:
 		err = errors.New("this host runs Docker: begin with " + m.command("run"))
 	default:
-		if err = m.load(ctx, first); err == nil && m.reached("", ready, switching, undoing, undone) {
-			err = errors.New("skep does not serve on all hosts: go on with " + m.command("run") + " or " + m.command("undo"))
-		} else if err == nil {
-			err = each(m.present(), func(n *node) error { return n.checkBinds(ctx) })
+		if err = m.load(ctx, first); err == nil {
+			err = m.checkFinish(ctx)
 		}
 	}
 	if err != nil {
@@ -47,6 +45,19 @@ func Finish(ctx context.Context, o Options) error {
 		return withHint(ctx, err, "Run the same command again to go on.")
 	}
 	return nil
+}
+
+// checkFinish returns an error unless skep serves on all hosts that are there, and can take their volumes.
+func (m *migration) checkFinish(ctx context.Context) error {
+	late := only(m.present(), func(n *node) bool { return !n.serves() })
+	switch {
+	case len(late) == 0:
+		return each(m.present(), func(n *node) error { return n.checkBinds(ctx) })
+	case m.isClosed():
+		return fmt.Errorf("%s does not run skep yet: go on with %s", late[0].Name, m.command("run"))
+	default:
+		return errors.New("skep does not serve on all hosts: go on with " + m.command("run") + " or " + m.command("undo"))
+	}
 }
 
 // checkBinds returns an error if a container reaches volumes by their paths in Docker's directory, which become empty.

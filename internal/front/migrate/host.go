@@ -153,6 +153,17 @@ func (m *migration) reached(phases ...phase) bool {
 	return slices.ContainsFunc(m.present(), func(n *node) bool { return slices.Contains(phases, n.phase) })
 }
 
+// serves reports whether the node has completed the switch.
+func (n *node) serves() bool {
+	return n.phase == serving || n.phase == finishing || n.phase == finished
+}
+
+// hasServed reports whether a node has completed the switch. The others then come late.
+func (m *migration) hasServed() bool { return slices.ContainsFunc(m.present(), (*node).serves) }
+
+// isClosed reports whether skep has begun to take the volumes, which closes the way back.
+func (m *migration) isClosed() bool { return m.reached(finishing, finished) }
+
 // only returns a new slice with the items for which keep is true.
 func only[T any](items []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !keep(item) })

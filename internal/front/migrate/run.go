@@ -94,18 +94,24 @@ func Run(ctx context.Context, o Options) error {
 			return err
 		}
 	}
-	served := m.reached(serving)
-	either := "Go on with " + m.command("run") + ", or return to Docker with " + m.command("undo") + "."
+	served, canUndo := m.hasServed(), !m.isClosed()
 	if err = m.switchOver(ctx, state); err == nil {
 		m.say("\nskep serves. Docker is stopped, and does not start at boot.\n"+
 			"Your volumes are still in Docker's directory: do not delete that or purge Docker before %s.", m.command("finish"))
+		if !canUndo {
+			return nil
+		}
 		if m.say("%s returns to Docker.", m.command("undo")); m.Swarm != nil {
 			m.say("That works until %s.", m.wayBack().Format(day))
 		}
 		return nil
 	}
 	if ctx.Err() != nil || served {
-		return withHint(ctx, err, "The switch is not complete, and services may be down. "+either)
+		hint := "The switch is not complete, and services may be down. Go on with " + m.command("run")
+		if canUndo {
+			hint += ", or return to Docker with " + m.command("undo")
+		}
+		return withHint(ctx, err, hint+".")
 	}
 	m.say("The switch has failed: %v\nGoing back to Docker.", err)
 	if failed := m.goBack(ctx); failed != nil {
@@ -120,27 +126,30 @@ func (m *migration) resume(ctx context.Context) (*dockerstate.State, error) {
 	if err != nil || first.phase == "" || first.phase == undone {
 		return nil, err
 	}
-	if first.phase == finished {
+	if first.phase == finished && first.facts["inventory"] == nil {
 		return nil, errors.New("this migration is finished")
 	}
 	switch err := m.load(ctx, first); {
 	case err != nil:
 		return nil, err
-	case m.reached(finishing, finished):
+	case m.isClosed() && !m.reached(ready, switching):
 		return nil, errors.New("this migration is being finished: go on with " + m.command("finish"))
 	case m.reached(undoing):
 		return nil, errors.New("this migration is being undone: go on with " + m.command("undo"))
-	case !m.reached(switching, serving):
+	case !m.reached(switching) && !m.hasServed():
 		return nil, nil // Docker may have changed since
 	}
-	if err := m.loadUnlockKey(); err != nil {
-		return nil, err
+	state := &dockerstate.State{}
+	if !m.isClosed() { // otherwise skep has all secrets, and Docker's files may be gone
+		if err = m.loadUnlockKey(); err == nil {
+			state, err = m.readState(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 	m.say("The switch to skep has begun earlier, and goes on.")
-	if err := m.Confirm(ctx); err != nil {
-		return nil, err
-	}
-	return m.readState(ctx)
+	return state, m.Confirm(ctx)
 }
 
 // begin does all that can be done while Docker serves.
@@ -219,8 +228,8 @@ const switchTime = 15 * time.Minute
 func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) error {
 	ctx, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
 	defer cancel()
-	todo, began := only(m.present(), func(n *node) bool { return n.phase != serving }), time.Now()
-	first := !m.reached(serving) // otherwise a node comes late, and the user may have changed the swarm
+	todo, began := only(m.present(), func(n *node) bool { return !n.serves() }), time.Now()
+	first := !m.hasServed() // otherwise a node comes late, and the user may have changed the swarm
 	if len(todo) == 0 {
 		return nil
 	}

@@ -43,7 +43,7 @@ func (m *migration) planUndo(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case first.phase == finished || m.reached(finishing, finished):
+	case first.phase == finished || m.isClosed():
 		return errors.New("there is no way back: `skep migrate finish` has taken volumes from Docker")
 	case m.Swarm != nil && time.Now().After(m.wayBack()):
 		return fmt.Errorf("there is no way back: a certificate of Docker has expired on %s", m.wayBack().Format(day))
