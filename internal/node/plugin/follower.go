@@ -159,19 +159,16 @@ func (f *Follower) update(ctx context.Context, p *instance, w cluster.WantedPlug
 		return err
 	}
 	ctx = context.WithoutCancel(ctx)
-	if err = checkIdle(); err != nil && rec.Files.ID != old.Files.ID { // a container has started during the download
+	if err = checkIdle(); err == nil && stops { // again, since a container may have started during the download
+		if err = p.stop(ctx); err == nil {
+			s.event(events.ActionDisable, p)
+		}
+	}
+	if err == nil {
+		err = p.replace(ctx, rec)
+	} else if rec.Files.ID != old.Files.ID {
 		_ = s.cfg.Files.Release(ctx, rec.Files.ID) // or the next daemon does
 	}
-	if err != nil {
-		return err
-	}
-	if stops {
-		if err := p.stop(ctx); err != nil {
-			s.cfg.Log.Warn("cannot stop a plugin", "plugin", p.name, "err", err)
-		}
-		s.event(events.ActionDisable, p)
-	}
-	err = p.replace(ctx, rec)
 	if p.record().Enabled && p.endSupervisor == nil { // after an error, it is the old version
 		p.start(startTimeout)
 		s.event(events.ActionEnable, p)
