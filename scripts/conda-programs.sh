@@ -18,6 +18,7 @@ echo "installing $programs" >&2
 rm -rf "$out"
 # shellcheck disable=SC2086 # a word for each program
 micromamba create -y -q -p "$out" --override-channels -c conda-forge $programs >&2
+micromamba create -y -q -p "$out/older" --override-channels -c conda-forge rclone=1.72.1 >&2 # to upgrade from
 
 for program in $images; do
 	name=${program%=*} root=$out/root

@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -45,9 +46,13 @@ func logPluginOnNodes(f *fleet, kit pluginKit, hub string) {
 	f.refused(1, "no log driver named 'logs'", "m1", service, talk)
 	f.refused(1, "mount: [/nonexistent]", "m1", "plugin install --nodes "+hub+"/team/logs:1") // and no answer
 	f.refused(1, `"FIXED" is not settable`, "m1", "plugin install"+onNodes+hub+"/team/logs:1 FIXED=2")
+	in := f.newInbox("m1")
+	f.do("m1", "swarm update --alert-after 1s")
+	f.do("m1", "alert add --no-test all "+in.url+"/all")
 	f.refused(1, "w1: failed: it has exited with code 7: the token is not valid", "m1",
 		"plugin install"+onNodes+"--alias logs "+hub+"/team/logs:1 TOKEN=wrong shared.source="+kit.shared)
 	f.warns("m1", true, "plugin logs:latest does not work on m1, w1")
+	in.await("all", "firing plugin logs:latest")
 	f.says("w1: running", "m1", "plugin set --nodes logs TOKEN=right")
 	f.warns("m1", false, "plugin logs:latest")
 
@@ -61,6 +66,7 @@ func logPluginOnNodes(f *fleet, kit pluginKit, hub string) {
 	kit.logged(f, "talk", "v2 right m1 stdout hello", "v2 right w1 stdout hello", "v2 right w2 stdout hello")
 
 	f.killPlugin("w1", "logs")
+	in.await("all", "resolved plugin logs:latest")
 	f.do("m1", "service rm talk")
 	f.do("m1", "plugin rm --nodes --force logs")
 }
@@ -96,12 +102,15 @@ func csiPluginOnNodes(f *fleet, kit pluginKit, hub string) {
 func rcloneOnNodes(f *fleet, own pluginKit, hub string) {
 	kit := pluginKit{dir: f.t.TempDir(), shared: own.shared}
 	rootfs, exported := filepath.Join(kit.dir, "rootfs"), filepath.Join(f.t.TempDir(), "fuse3.tar")
-	f.run("install", "-D", condaProgram(f.t, "rclone"), filepath.Join(rootfs, "rclone"))
+	newer := condaProgram(f.t, "rclone")
+	f.run("install", "-D", built("conda/older/bin/rclone"), filepath.Join(rootfs, "rclone"))
 	f.load("fuse3", "m1")
 	f.do("m1", "export -o "+exported+" "+f.do("m1", "create fuse3"))
 	f.run("tar", "-xf", exported, "-C", rootfs)
 	f.run("mkdir", filepath.Join(kit.shared, "remote"))
 	kit.publish(f, hub+"/team/rclone:1", rclonePlugin, "v1")
+	f.run("install", newer, filepath.Join(rootfs, "rclone"))
+	kit.publish(f, hub+"/team/rclone:2", rclonePlugin, "v2")
 	for _, n := range []string{"m1", "w1", "w2"} {
 		f.inside(n, "mkdir /run/rclone")
 	}
@@ -127,16 +136,25 @@ func rcloneOnNodes(f *fleet, own pluginKit, hub string) {
 	f.do("m1", "rm -f idle")
 	f.signalPlugin("m1", "rclone", "CONT")
 
-	// rclone 1.73 deadlocks at its start if its state lists a mount.
+	// rclone deadlocks at its start if its state lists a mount.
 	f.inside("w2", `sed -i 's/"mounts":\[[^]]*\]/"mounts":[]/' /run/rclone/docker-plugin.state`)
 	f.killPlugin("w2", "rclone")
 	f.outputIs("up", "w2", "run --rm -v remote:/d busybox cat /d/w2")
 
+	version := func(node string) string {
+		return f.inside(node, fmt.Sprintf("/proc/%d/exe --config /dev/null version", f.pluginPID(node, "rclone")))
+	}
+	before := version("w1")
 	f.do("m1", "service rm files")
-	f.eventually("the plugin is unused", func() string { return f.try("w1", "plugin disable rclone:latest").err })
-	f.do("w1", "plugin upgrade --grant-all-permissions rclone") // the same version, downloaded and unpacked again
-	f.do("w1", "plugin enable rclone")
-	f.outputIs("up", "w1", "run --rm -v remote:/d busybox cat /d/w1")
+	f.eventually("all nodes have upgraded the unused plugin", func() string {
+		return f.try("m1", "plugin upgrade"+onNodes+"rclone "+hub+"/team/rclone:2").err
+	})
+	for _, n := range []string{"m1", "w1", "w2"} {
+		if now := version(n); !strings.Contains(before, "rclone v1.72") || !strings.Contains(now, "rclone v1.73") {
+			f.t.Errorf("%s ran\n%s\nand runs\n%s", n, before, now)
+		}
+		f.outputIs("up", n, "run --rm -v remote:/d busybox cat /d/"+n)
+	}
 
 	f.refused(1, "is in use by volume remote", "m1", "plugin rm --nodes rclone")
 	f.do("m1", "plugin rm --nodes --force rclone")
@@ -157,8 +175,10 @@ func TestManagedPluginOnOneHost(t *testing.T) {
 	f.step("hang", func(f *fleet) { pluginHangs(f, kit) })
 	f.step("power cut", func(f *fleet) { pluginAfterPowerCut(f, kit) })
 	f.refused(1, "is in use by", "m1", "plugin rm both")
-	f.do("m1", "plugin rm -f both")
 	f.do("m1", "rm -f boot")
+	f.step("power cut in an upgrade", func(f *fleet) { pluginUpgradeIsCut(f, kit) })
+	f.step("uninstall", pluginStopsUninstall)
+	f.do("m1", "plugin rm -f both")
 	f.hasNoPlugins("m1")
 }
 
@@ -261,5 +281,52 @@ func pluginAfterPowerCut(f *fleet, kit pluginKit) {
 	kit.logged(f, "boot", "stdout kept")
 	if log, _ := os.ReadFile(filepath.Join(f.root, "m1", "daemon.log")); strings.Contains(string(log), "restart failed") {
 		f.t.Error("the container was started before its plugin")
+	}
+}
+
+func pluginUpgradeIsCut(f *fleet, kit pluginKit) {
+	var stalled atomic.Bool
+	hub := f.registry(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if r.Method == http.MethodGet && !stalled.Load() {
+			w = &halfWriter{ResponseWriter: w, left: 1 << 20, then: func() { stalled.Store(true); <-f.t.Context().Done() }}
+		}
+		next.ServeHTTP(w, r)
+	})
+	f.inside("m1", "touch /run/published")
+	kit.publish(f, hub+"/both:2", logAndVolumePlugin, "v2")
+	f.eventually("the layer is deleted", func() string { // until then, a pull takes it from the disk
+		return f.inside("m1", "find "+f.data("m1")+" -path '*/blobs/sha256/*' -newer /run/published 2>/dev/null; true")
+	})
+	upgrade := "plugin upgrade --grant-all-permissions --skip-remote-check both " + hub + "/both:2"
+	runs := func(version string) {
+		f.do("m1", "plugin enable both")
+		f.do("m1", "run --rm --volume-driver both -v data:/d --log-driver both --log-opt file=upgrade busybox cat /d/file")
+		kit.logged(f, "upgrade", version+" hunter2-again m1 stdout kept")
+	}
+	f.do("m1", "plugin disable both")
+	_, wait := f.begin("m1", upgrade)
+	f.eventually("the download has begun", func() string {
+		if !stalled.Load() {
+			return "the registry has sent no layer"
+		}
+		return ""
+	})
+	f.skep("machine", "kill", "m1")
+	if r := wait(); r.exit == 0 {
+		f.t.Errorf("the upgrade that was cut reports success: %s", r.out)
+	}
+	f.skep("machine", "start", "m1")
+	runs("v1")
+	f.do("m1", "plugin disable both")
+	f.do("m1", upgrade)
+	runs("v2")
+}
+
+func pluginStopsUninstall(f *fleet) {
+	f.do("m1", "swarm leave --force")
+	// The machine shares /usr/local with this host, so it covers the list of what may be installed there.
+	said := f.inside("m1", "[ ! -d /usr/local/lib/skep ] || mount -t tmpfs tmpfs /usr/local/lib/skep; "+skepBin()+" uninstall 2>&1; echo exit $?")
+	if !strings.Contains(said, "skep plugin disable both:latest") || !strings.Contains(said, "exit 1") {
+		f.t.Errorf("uninstall beside an enabled plugin: %s", said)
 	}
 }
