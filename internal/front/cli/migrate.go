@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -58,7 +57,7 @@ func migrateCommand(docker *command.DockerCli) *cobra.Command {
 	common.add(run)
 	f := run.Flags()
 	f.BoolVar(&o.AcceptLoss, "accept-loss", false, "Move although the plan lists something that cannot come along")
-	f.DurationVar(&o.Timeout, "timeout", 5*time.Minute, "How long services may take to serve")
+	f.DurationVar(&o.Timeout, "timeout", migrate.DefaultTimeout, "How long services may take to serve")
 	f.StringSliceVar(&o.Without, "without", nil, "Go on without this node, which is off")
 	f.StringVar(&o.KeyFile, "unlock-key-file", "", "File with Docker's unlock key (default: the one that the first run has written)")
 	borrowFlags(undo, run, "yes", "timeout", "without", "unlock-key-file")

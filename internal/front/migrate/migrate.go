@@ -17,6 +17,9 @@ import (
 	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
+// DefaultTimeout is the default of Options.Timeout.
+const DefaultTimeout = 5 * time.Minute
+
 // Options are the options of all commands.
 type Options struct {
 	// Hosts begins with a manager. Nodes that are not named are reached at their addresses, as the same user.

@@ -70,6 +70,7 @@ func (m *migration) goBack(ctx context.Context) error {
 			"using a shared volume. Start it, and go on with "+m.command("run")+" or "+m.command("undo")+
 			". If it is off and stays off, add --without and its name.")
 	}
+	m.Timeout = max(m.Timeout, DefaultTimeout) // a short one was meant for skep, and Docker needs longer to start its tasks
 	return m.undo(ctx)
 }
 
