@@ -214,10 +214,14 @@ func TestMigrateLateNode(t *testing.T) {
 	d.on("c", "docker swarm join --token "+d.on("a", "docker swarm join-token -q worker")+" "+d.ip("a"))
 	d.on("a", "docker service create -q --no-resolve-image --name keeper --stop-signal KILL --constraint node.hostname==c "+
 		"--mount src=kept,dst=/v busybox sh -c 'echo start >>/v/starts; sync /v/starts /v; sleep 1d'")
+	d.on("a", "ip link add vx-001388-abcde type vxlan id 5000 dstport 4789; ip link add vx-own type vxlan id 5001 dstport 4789")
 	run, finish := "skep migrate run"+d.packages+"ssh://root@a", "skep migrate finish ssh://root@a"
 	d.interrupt(run, "Docker has stopped")
 	d.skep("machine", "kill", "c")
 	d.sh(run + " --without c")
+	if left := d.on("a", "ip -o link | grep -o 'vx-[^:]*'"); left != "vx-own" {
+		t.Errorf("the VXLAN devices are %q: Docker's must go, and the operator's stay", left)
+	}
 	d.shows(finish+" --without c", "c was left out")
 	d.on("a", "rm -r "+d.dockerRoot("a")+"/swarm")
 

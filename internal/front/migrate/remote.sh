@@ -179,6 +179,8 @@ clear_namespaces() {
 		umount "$ns" 2>/dev/null || true
 		rm -f "$ns"
 	done
+	# Docker moves a VXLAN device to the host before it deletes it, and may have stopped in between.
+	ip -o link show type vxlan | sed -En 's/^[0-9]+: (vx-[0-9a-f]{6}-[0-9a-z]{5})[:@].*/link delete \1/p' | ip -force -batch - || true
 }
 
 # clear_rules IPTABLES PORT BRIDGE…: removes Docker's rules, which would redirect published ports and drop VXLAN packets.
