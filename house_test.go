@@ -21,7 +21,7 @@ const module = "github.com/skep-dev/skep/"
 
 // layers are the folders of internal that hold packages of one layer or kind. The packages beside
 // them are used by several layers, or put the program together.
-var layers = []string{"front", "manager", "swarm", "node", "disk", "limit", "telemetry"}
+var layers = []string{"front", "manager", "swarm", "node", "api", "specs", "volumedata", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv", "socketfile"}
@@ -54,10 +54,10 @@ var packages = []importRule{
 	{"cronspec", nil, "it computes times, whatever happens at them"},
 	{"labels", nil, "it has the names of labels, not the objects that have them"},
 	{"route", nil, "it compiles labels, wherever they are stored; the gateway serves the routes"},
-	{"gateway", []string{"limits", "version"}, "it is a program of its own, which uses the socket of its node only"},
+	{"gateway", []string{"inbound", "version"}, "it is a program of its own, which uses the socket of its node only"},
 	{"embedded", nil, "it holds the files that a build embeds"},
 	{"logmerge", nil, "it merges lines by time; other packages read the logs"},
-	{"options", nil, "it only lists fields of the API"},
+	{"fieldsupport", nil, "it only lists fields of the API"},
 	{"history", []string{"cluster"}, "it stores what other packages measure"},
 	{"traffic", nil, "it adds up what other packages report"},
 	{"cluster", nil, "all packages use its types, so it may import basic packages only"},
@@ -68,7 +68,7 @@ var packages = []importRule{
 	{"unlockkey", nil, "it encrypts what it is given; other packages store it"},
 	{"atomicfile", nil, "it writes files safely, whatever they contain"},
 	{"boltfile", nil, "it checks and copies databases, whatever they contain"},
-	{"limits", nil, "it limits connections and messages, whatever they contain"},
+	{"inbound", nil, "it limits connections and messages, whatever they contain"},
 	{"filters", nil, "it parses filters; the packages that list objects apply them"},
 	{"runtime", nil, "the shim and the logger are programs of their own that must stay small"},
 	{"store", []string{"cluster"}, "it holds the objects; other packages decide how they change"},
@@ -103,7 +103,7 @@ var packages = []importRule{
 	{"leader", nil, "it starts and stops loops, whatever they do"},
 	{"raftlog", []string{"store", "atomicfile", "boltfile"}, "it replicates entries and does not interpret them"},
 	{"pki", []string{"atomicfile"}, "it issues and checks certificates; other packages decide who may join"},
-	{"gossip", []string{"limits"}, "it detects failures and carries no other state"},
+	{"gossip", []string{"inbound"}, "it detects failures and carries no other state"},
 	{"calls", []string{"store", "raftlog"}, "it decides which manager answers a call, whatever the call does"},
 	{"grants", []string{"calls", "cluster", "store", "pki"}, "it stores rights and the audit log; access enforces the rights"},
 	{"gateways", []string{"calls", "cluster", "gateway", "grants", "store", "slot"},
@@ -111,13 +111,13 @@ var packages = []importRule{
 	{"control", []string{"confine", "calls", "gateways", "cluster", "filters", "store", "slot", "raftlog", "pki"},
 		"it handles what users ask for, not where tasks run nor how managers communicate"},
 	{"assign", []string{"cluster", "store"}, "it computes from the state what a node needs; dispatch has the sessions"},
-	{"clusterport", []string{"limits", "pki"}, "it limits calls and does not interpret them"},
-	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "limits", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
-	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "limits", "store", "raftlog", "pki", "gossip", "control",
+	{"clusterport", []string{"inbound", "pki"}, "it limits calls and does not interpret them"},
+	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "inbound", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
+	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "inbound", "store", "raftlog", "pki", "gossip", "control",
 		"gateways", "grants", "data", "alertcalls", "plugincalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
 	{"hostinfo", nil, "it reports what a host supports"},
-	{"image", []string{"cluster", "filters", "imageref", "limits"}, "it stores the images of one host, and asks the leader through a function"},
+	{"image", []string{"cluster", "filters", "imageref", "inbound"}, "it stores the images of one host, and asks the leader through a function"},
 	{"build", []string{"boltfile", "cluster", "image", "network"}, "it makes images and does not run containers of users"},
 	{"volume", []string{"atomicfile", "cluster", "engine", "filters", "hostinfo"}, "it stores the volumes of one host; of engine it uses the views"},
 	{"network", []string{"cluster", "atomicfile", "ipam", "hostinfo"}, "it sets up the networks that it is told to"},
@@ -135,7 +135,7 @@ var packages = []importRule{
 	{"networks", nil, "it lists the networks of host and swarm by interfaces"},
 	{"doctor", []string{"cluster", "control", "hostinfo"}, "it checks and changes nothing"},
 	{"access", []string{"confine", "control", "filters", "atomicfile", "cluster", "grants", "eventbus", "pki", "store"}, "it decides about requests that httpapi parses"},
-	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "limits", "filters", "engine", "image", "hostinfo",
+	{"httpapi", []string{"access", "doctor", "build", "eventbus", "cluster", "inbound", "filters", "engine", "image", "hostinfo",
 		"control", "data", "grants", "networks", "plugin", "servicelogs"},
 		"it translates requests and answers; the membership in a swarm is behind an interface"},
 	{"metrics", []string{"cluster", "store", "control", "engine"}, "it reads what other packages have"},
@@ -153,7 +153,7 @@ var packages = []importRule{
 	{"install", []string{"atomicfile"}, "it installs the program and uses the daemon through its API"},
 	{"machine", []string{"cluster"}, "it starts the daemon as a program"},
 	{"daemon", []string{"*"}, "it connects the parts of the daemon"},
-	{"commands", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"}, "it connects the parts of the command line"},
+	{"commandtree", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"}, "it connects the parts of the command line"},
 	{"testenv", nil, "it only skips tests"},
 	{"sim", []string{"*"}, "it is for tests"},
 }
@@ -247,6 +247,9 @@ func split(pkg string) (layer, name string) {
 	if at[0] != "internal" || len(at) < 2 {
 		return "", ""
 	}
+	if pkg == "internal/gateway/route" { // managers and clients compile routes too
+		return "", "route"
+	}
 	if slices.Contains(layers, at[1]) && len(at) > 2 {
 		return at[1] + "/", at[2]
 	}
@@ -312,7 +315,7 @@ func TestImports(t *testing.T) {
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
 				t.Errorf("%s must not import %s: %s. The list is in house_test.go", pkg, i, packages[at].why)
 			}
-			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commands" && from != to {
+			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commandtree" && from != to {
 				t.Errorf("%s imports %s, which only programs and tests may import", pkg, i)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // A volume has volumeFiles files of fileSize random bytes. changedFiles of them change in a move or between backups.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
 	"github.com/skep-dev/skep/internal/gateway/proxy"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 const (

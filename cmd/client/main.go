@@ -9,7 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/front/cli"
 	"github.com/skep-dev/skep/internal/front/stack"
-	"github.com/skep-dev/skep/internal/gctune"
+	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/version"
 )
 

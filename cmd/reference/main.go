@@ -11,13 +11,13 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/skep-dev/skep/internal/commands"
+	"github.com/skep-dev/skep/internal/api/fieldsupport"
+	"github.com/skep-dev/skep/internal/commandtree"
 	"github.com/skep-dev/skep/internal/daemon"
 	"github.com/skep-dev/skep/internal/front/cli"
 	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/front/metrics"
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/options"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // dir has the generated pages, below the root of the repository.
@@ -49,7 +49,7 @@ type tables struct {
 	Limits             []httpapi.Limit
 	MinAPI, MaxAPI     string
 	Metrics            []metrics.Metric
-	Container, Service []options.Option
+	Container, Service []fieldsupport.Option
 	Commands           []command
 	Flags              []*addedFlag
 	Refused            []*refusal
@@ -60,13 +60,13 @@ func render() (map[string][]byte, error) {
 	t := tables{
 		Settings: daemon.Settings(), Labels: labels.All(),
 		Limits: httpapi.Limits(), MinAPI: httpapi.MinAPIVersion, MaxAPI: httpapi.MaxAPIVersion,
-		Metrics: metrics.Metrics(), Container: options.Container(), Service: options.Service(), Refused: refused(),
+		Metrics: metrics.Metrics(), Container: fieldsupport.Container(), Service: fieldsupport.Service(), Refused: refused(),
 	}
 	var err error
 	if t.Routes, err = httpapi.Routes(); err != nil {
 		return nil, err
 	}
-	skep, err := commands.All(cli.NameSkep).Tree()
+	skep, err := commandtree.All(cli.NameSkep).Tree()
 	if err != nil {
 		return nil, err
 	}

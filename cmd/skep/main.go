@@ -10,9 +10,9 @@ import (
 	"runtime"
 	"slices"
 
-	"github.com/skep-dev/skep/internal/commands"
+	"github.com/skep-dev/skep/internal/commandtree"
 	"github.com/skep-dev/skep/internal/front/cli"
-	"github.com/skep-dev/skep/internal/gctune"
+	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/version"
 )
 
@@ -30,7 +30,7 @@ func main() {
 		gctune.DelayFirstGC()
 	}
 	build := version.Read()
-	inv := commands.All(cli.NameOf(os.Args[0]))
+	inv := commandtree.All(cli.NameOf(os.Args[0]))
 	inv.Args = os.Args[1:]
 	inv.Version, inv.Commit, inv.Built = build.Version, build.Commit, build.Time
 	os.Exit(cli.Run(context.Background(), inv))

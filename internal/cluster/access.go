@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // LabelStack is the label by which objects belong to a stack.

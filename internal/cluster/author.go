@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Scoped reports whether the rights are limited to a part of the swarm.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // BackupTarget is a place for backups. It has one restic repository for the swarm's state, and one for each stack.

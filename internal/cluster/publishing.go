@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Publishing says at which addresses published ports answer, and to which clients. The zero value means all

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/template"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // NamedVolumes returns the mounts of a spec whose data is a named volume on the node's disk, as far as the spec tells.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/front/doctor"
 	"github.com/skep-dev/skep/internal/front/httpapi"
-	"github.com/skep-dev/skep/internal/gctune"
+	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/volume"

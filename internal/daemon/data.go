@@ -9,8 +9,8 @@ import (
 	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/node/dataserver"
 	"github.com/skep-dev/skep/internal/node/runtime"
-	"github.com/skep-dev/skep/internal/restic"
 	"github.com/skep-dev/skep/internal/swarm/membership"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // newDataServer returns this host's part of moves and backups. restic is unpacked when it is first needed.

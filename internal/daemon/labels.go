@@ -3,7 +3,7 @@ package daemon
 import (
 	"strings"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // labels returns the engine's labels by their keys.

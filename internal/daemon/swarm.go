@@ -20,13 +20,11 @@ import (
 	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/doctor"
 	"github.com/skep-dev/skep/internal/front/httpapi"
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -35,9 +33,11 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // swarmNode creates the node, which connects the components to the swarm.

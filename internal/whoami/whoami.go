@@ -16,9 +16,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/embedded"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/runtime"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Image is the name of the image.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/api/filters"
 )
 
 // list is a list command and its expected output.

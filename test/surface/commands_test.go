@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	program "github.com/skep-dev/skep/internal/commands"
+	program "github.com/skep-dev/skep/internal/commandtree"
 	"github.com/skep-dev/skep/internal/front/cli"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // This file extracts the parts of the interface that the source declares in tables.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Rights returns the rights of a limited client for the checks that only the leader can make, or nil; see OnData.

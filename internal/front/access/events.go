@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/skep-dev/skep/internal/eventbus"
+	"github.com/skep-dev/skep/internal/api/eventbus"
 )
 
 // ownEvents selects the events that a client may see.

@@ -14,10 +14,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Guard checks the requests of one daemon. Its fields look up the objects that requests refer to.

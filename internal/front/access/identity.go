@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Identity is a client with its rights. A nil Identity has all rights, such as a client of the daemon's own

@@ -10,10 +10,10 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/filters"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // The methods in this file tell whether an existing service has more rights than the client.

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // routedSpec takes labels as words NAME=VALUE, with short forms for long names.

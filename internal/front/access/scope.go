@@ -12,7 +12,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // scope finds the objects of a client during one request. For one of another part of the swarm it returns the error of an

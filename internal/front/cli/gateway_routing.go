@@ -12,8 +12,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/cli/traefik"
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // routingOptions are the flags of `skep gateway enable` that stand for Traefik's static configuration.

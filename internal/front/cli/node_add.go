@@ -22,7 +22,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/hosts"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 const nodeAddHelp = `Install skep on hosts through ssh, and make them nodes of a swarm: of the one of the

@@ -11,7 +11,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/gctune"
+	"github.com/skep-dev/skep/internal/limit/gctune"
 )
 
 // Go initialises every linked package when a program starts. So the command line is also a separate program,

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // takesSwarmLabels adds flags to docker's `swarm update` that set labels of the swarm.

@@ -30,7 +30,7 @@ import (
 
 // dockerCommands returns the constructors of docker's commands. The library's package commands would also
 // link `manifest`, which skep leaves out, and with it a second registry client. So if a release of the
-// library adds a group, import its package above. The package of stacks is imported by internal/commands,
+// library adds a group, import its package above. The package of stacks is imported by internal/commandtree,
 // because it compiles JSON schemas when a program starts.
 //
 //go:linkname dockerCommands github.com/docker/cli/internal/commands.Commands

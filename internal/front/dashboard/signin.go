@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // deployed returns the revision that the command line stores for a file.

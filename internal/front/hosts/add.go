@@ -14,7 +14,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/mod/semver"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // AddOptions are the options of Add.

@@ -20,9 +20,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"
 	"github.com/skep-dev/skep/internal/manager/alert"

@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/doctor"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Doctor checks this host and the networks of the swarm. *doctor.Doctor implements it.

@@ -8,9 +8,9 @@ import (
 	"github.com/moby/moby/api/types"
 	"github.com/moby/moby/api/types/events"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
-	"github.com/skep-dev/skep/internal/filters"
 )
 
 // eventHandlers serves the events of this host and, on a manager, of the swarm.

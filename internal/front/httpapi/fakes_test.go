@@ -23,9 +23,9 @@ import (
 	"github.com/moby/moby/client"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/doctor"
 	"github.com/skep-dev/skep/internal/front/networks"
 	"github.com/skep-dev/skep/internal/front/servicelogs"

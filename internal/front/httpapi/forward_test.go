@@ -21,9 +21,9 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/net/websocket"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/eventbus"
+	"github.com/skep-dev/skep/internal/api/eventbus"
 )
 
 // hostileNode is a node that keeps the headers of requests, and answers with a page and a cookie.

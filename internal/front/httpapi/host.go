@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/system"
 
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Host describes this host and daemon for /version and /info. Only the settings that Refresh

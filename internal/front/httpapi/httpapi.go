@@ -28,10 +28,10 @@ import (
 	"github.com/moby/moby/client/pkg/versions"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/authz"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/api/filters"
 )
 
 // filled returns a pattern with values for its ids and names.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/access"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
 // The limits of all routes. Clients of the API control the host, so the limits protect the daemon
@@ -50,10 +50,10 @@ func transferTime(bytes int64) time.Duration {
 // limiter counts what the clients of all listeners use together.
 type limiter struct {
 	open    [classes]atomic.Int32
-	idle    limits.Budget       // connections without a request
-	remote  limits.Budget       // the same of clients on the network
-	sending limits.Budget       // bytes of JSON bodies that are not complete
-	unread  limits.Budget       // bytes of answers that clients have not read
+	idle    inbound.Budget      // connections without a request
+	remote  inbound.Budget      // the same of clients on the network
+	sending inbound.Budget      // bytes of JSON bodies that are not complete
+	unread  inbound.Budget      // bytes of answers that clients have not read
 	work    *semaphore.Weighted // bytes of decoded requests that are processed
 
 	mu      sync.Mutex
@@ -62,10 +62,10 @@ type limiter struct {
 
 func newLimiter() *limiter {
 	return &limiter{
-		idle:    limits.Budget{Max: maxIdle, Grace: grace},
-		remote:  limits.Budget{Max: maxIdle, Grace: grace},
-		sending: limits.Budget{Max: 32 << 20, Grace: grace},
-		unread:  limits.Budget{Max: 32 << 20, Grace: grace},
+		idle:    inbound.Budget{Max: maxIdle, Grace: grace},
+		remote:  inbound.Budget{Max: maxIdle, Grace: grace},
+		sending: inbound.Budget{Max: 32 << 20, Grace: grace},
+		unread:  inbound.Budget{Max: 32 << 20, Grace: grace},
 		work:    semaphore.NewWeighted(128 << 20),
 		release: map[net.Conn]func(){},
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/front/networks"
 )
 

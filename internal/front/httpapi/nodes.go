@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/api/filters"
 )
 
 // Nodes contains the nodes of the swarm. A ref is an id, a name or a unique prefix of an id, as in all

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/front/access"
 )
 

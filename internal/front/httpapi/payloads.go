@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/api/filters"
 )
 
 // Secrets contains the secrets of the swarm. Only their tasks can read the data.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/moby/moby/api/types/plugin"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/moby/moby/api/types/registry"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 )
 
 // Registries is the part of the image store that calls registries.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/embedded"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // start starts the registry and returns once this host can push to it. custom is set if the user chose the port or

@@ -3,7 +3,7 @@ package registry
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // TestManagersAcceptTheRegistrySecret exists because managers refuse unknown labels that begin with

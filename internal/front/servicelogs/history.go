@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/logmerge"
+	"github.com/skep-dev/skep/internal/front/logmerge"
 	"github.com/skep-dev/skep/internal/node/engine"
 )
 

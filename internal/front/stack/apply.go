@@ -21,9 +21,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // applier carries out a plan. If the swarm refuses a step, it removes what the deployment has

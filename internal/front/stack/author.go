@@ -6,7 +6,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // limitTo makes the managers check each step of a plan with no more rights than the author of a revision had. A limited

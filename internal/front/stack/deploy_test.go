@@ -23,7 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // fakeDocker is a command line whose daemon only has networks.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/loglines"
+	"github.com/skep-dev/skep/internal/front/logmerge"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
-	"github.com/skep-dev/skep/internal/logmerge"
 )
 
 func logsCommand(docker command.Cli) *cobra.Command {

@@ -3,7 +3,7 @@ package stack
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func TestPrivateMiddlewaresAreNoChange(t *testing.T) {

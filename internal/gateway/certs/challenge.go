@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const challengePath = "/.well-known/acme-challenge/"

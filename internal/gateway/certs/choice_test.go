@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // store writes a certificate whose common name is that of its authority.

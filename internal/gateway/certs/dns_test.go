@@ -9,7 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/acmetest"
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // leaderFunc is a feed.Leader.

@@ -9,7 +9,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // statusClientGone is nginx's status for a request whose client has left.

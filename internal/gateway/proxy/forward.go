@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // maxRepeats bounds how often an idempotent request is sent again, because it may be what makes tasks fail.

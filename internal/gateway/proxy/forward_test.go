@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 const rawOK = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 func trusting(networks ...string) func(*Gateway) {

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // DrainTime is how long Run lets open requests continue after its context has ended.

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-dev/skep/internal/limit/limits"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
 // address returns the address that a strategy chooses. It is zero, and so in no network, if there is none.
@@ -54,11 +54,11 @@ func (x *exchange) group(by *route.Criterion) netip.Addr {
 	}
 	switch addr := x.address(&by.Strategy); {
 	case !addr.IsValid():
-		return limits.Host(x.Client)
+		return inbound.Host(x.Client)
 	case by.Strategy.IPv6Subnet > 0:
 		return addr
 	default:
-		return limits.Host(addr)
+		return inbound.Host(addr)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // The headers that describe the user to a task.

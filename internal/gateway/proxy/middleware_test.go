@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 func TestCORSAnswersPreflightsAndMarksResponses(t *testing.T) {

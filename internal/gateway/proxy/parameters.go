@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // match is the router for a request.

@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 func TestPathParametersCannotPassAMiddleware(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // pool balances the requests for an upstream over the tasks of its service.

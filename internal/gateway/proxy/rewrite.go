@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 func stripPrefix(x *exchange, m *route.StripPrefix) {

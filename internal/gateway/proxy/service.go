@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // service is the state of a service, which outlasts its updates.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/limit/limits"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
 // Times of sessions. An open request ends within recheckTime + watchInterval + callTimeout after its user's access.
@@ -140,7 +140,7 @@ func (s *sessions) allow(client netip.Addr) bool {
 	if s.calls == nil {
 		s.calls, s.known = make(chan struct{}, maxLeaderCalls), map[sessionKey]*session{}
 	}
-	client = limits.Host(client)
+	client = inbound.Host(client)
 	if s.clients[client] == nil {
 		if s.clients == nil || len(s.clients) == maxSessions {
 			s.clients = map[netip.Addr]*rate.Limiter{}

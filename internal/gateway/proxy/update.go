@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // removalTime bounds the wait for the requests at a removed backend. The daemon has stopped waiting by then, and

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // routes returns why the routes of services refuse requests, and why they are unsafe, by the names of the services.

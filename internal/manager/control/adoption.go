@@ -9,10 +9,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // checkAdoption refuses a service that would adopt what a limited client has prepared under the names that it uses. Nodes do

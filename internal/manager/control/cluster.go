@@ -11,11 +11,11 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/swarm/pki"
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // longest limits durations, because longer ones overflow.

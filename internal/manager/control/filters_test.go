@@ -6,8 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 

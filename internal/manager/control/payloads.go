@@ -7,11 +7,11 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // payload implements the calls about secrets and configs, which only differ in whether users can

@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/node/agent"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func (s *swarmOf) create(t *testing.T, spec swarm.ServiceSpec) {

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/template"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // checkTemplates returns errors for templates that no node can expand. Only nodes have the values

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // volumes implements the calls about cluster volumes. Package volumes then calls their CSI

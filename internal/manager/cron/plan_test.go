@@ -9,10 +9,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cronspec"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/cronspec"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func TestLastDueTime(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/backup"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/restic"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // LostSwarm is a backup of a swarm's state in a target. It is for a host that is in no swarm.

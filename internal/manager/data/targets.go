@@ -13,13 +13,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cronspec"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/restic"
+	"github.com/skep-dev/skep/internal/specs/cronspec"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 const (

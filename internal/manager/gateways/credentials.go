@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/gateway/certs/dns01"
 	"github.com/skep-dev/skep/internal/gateway/certs/status"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // maxCredentials bounds a secret that is sent to a gateway.

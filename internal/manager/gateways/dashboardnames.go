@@ -9,8 +9,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
 )
 
 // RoutesName reports whether a rule has a host name, by Host or by a HostRegexp that is not for its whole domain.

@@ -9,10 +9,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/grants/ticket"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // loginSwarm has the user alice, and two services that admit her and the group staff.

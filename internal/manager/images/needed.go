@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/imageref"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/imageref"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // needs lists the images that the swarm must be able to start. It is safe for concurrent use.

@@ -16,13 +16,13 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/gc"
 	"github.com/skep-dev/skep/internal/manager/lease"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins/plugintest"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // swarmOf runs a leader's loops on a store, with an IPAM plugin named "phone".

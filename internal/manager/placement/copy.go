@@ -11,8 +11,8 @@ import (
 	"sync"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // Passes are repeated while the tasks run, until one has less than smallPass bytes or is not half of the one before.

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // run takes one transfer from the phase Copying to Starting. Each phase is in the log before its work begins. The next

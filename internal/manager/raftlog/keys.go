@@ -15,7 +15,7 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 const keySize = chacha20poly1305.KeySize

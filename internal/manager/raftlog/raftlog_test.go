@@ -24,7 +24,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // network connects managers in memory, so that a test runs on a fake clock.

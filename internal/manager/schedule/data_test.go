@@ -8,9 +8,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/data/datatest"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // dataStage has the nodes a, b and c. Without volumes, c would be the last choice.

@@ -4,8 +4,8 @@ import (
 	"strconv"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/manager/slot"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // placePinned places the tasks of a group for which the swarm's label skep.pin names a node, or says why they wait. It

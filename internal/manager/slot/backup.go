@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cronspec"
+	"github.com/skep-dev/skep/internal/specs/cronspec"
 )
 
 // LastBatch returns the runs of the last request among those that match. There is one for each replica of a service.

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // DataView is the part of store.View that the rules about volumes need.

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/cronspec"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/cronspec"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Labels of the program swarm-cronjob, which existing stack files have.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // settleAllocation marks a new spec as allocated if the allocator would change nothing: the

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/template"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // templateData is the data for the templates of one task.

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // origin checks the container of a task against the rights of the spec's author, now that its templates are expanded. It

@@ -6,8 +6,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/confine"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 func TestAStackAdoptsNoVolumeThroughItsGroup(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/template"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // payloadDir returns the directory with the files of a task's secrets and configs.

@@ -24,8 +24,8 @@ import (
 	"github.com/tonistiigi/fsutil"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skep-dev/skep/internal/api/filebatch"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filebatch"
 )
 
 // Classic builds the archive of a client that does not speak BuildKit's protocol, and reports

@@ -25,8 +25,8 @@ import (
 	"github.com/tonistiigi/fsutil/types"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/api/filebatch"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filebatch"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 

@@ -28,7 +28,7 @@ import (
 	"github.com/tonistiigi/fsutil/types"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skep-dev/skep/internal/filebatch"
+	"github.com/skep-dev/skep/internal/api/filebatch"
 	"github.com/skep-dev/skep/internal/ident"
 )
 

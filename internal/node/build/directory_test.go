@@ -18,7 +18,7 @@ import (
 	"github.com/tonistiigi/fsutil/types"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skep-dev/skep/internal/filebatch"
+	"github.com/skep-dev/skep/internal/api/filebatch"
 )
 
 // TestDirectoriesAreKept checks that a build sees the client's current files, whatever the daemon keeps from

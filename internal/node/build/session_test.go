@@ -22,7 +22,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/tonistiigi/fsutil"
 
-	"github.com/skep-dev/skep/internal/filebatch"
+	"github.com/skep-dev/skep/internal/api/filebatch"
 )
 
 // kitClient returns BuildKit's own client, which buildx and skep build use.

@@ -10,10 +10,10 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-dev/skep/internal/datacall"
-	"github.com/skep-dev/skep/internal/labels"
 	"github.com/skep-dev/skep/internal/node/engine"
-	"github.com/skep-dev/skep/internal/restic"
+	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // backupStep does one step of a cluster.Backup.

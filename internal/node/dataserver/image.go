@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 
-	"github.com/skep-dev/skep/internal/datacall"
-	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/specs/imageref"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 func noProgress(jsonstream.Message) {}

@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/disk/faultfs"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
@@ -24,7 +23,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/still"
-	"github.com/skep-dev/skep/internal/restic"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // Config configures a Server.

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/datacall"
 	"github.com/skep-dev/skep/internal/node/volume"
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
+	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
 // transferStep does one step of a cluster.Transfer.

@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/mount"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/engine/bundle"
 	"github.com/skep-dev/skep/internal/node/engine/endpoints"

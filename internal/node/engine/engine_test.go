@@ -16,7 +16,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-dev/skep/internal/eventbus"
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"

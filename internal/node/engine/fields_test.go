@@ -18,8 +18,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-dev/skep/internal/api/fieldsupport"
 	"github.com/skep-dev/skep/internal/node/engine/bundle"
-	"github.com/skep-dev/skep/internal/options"
 )
 
 // field is a field of the API's create request, and how it is checked. One of these is set: contains, a text
@@ -202,16 +202,16 @@ func TestEveryField(t *testing.T) {
 			if limited {
 				listed++
 			}
-			if name := part.title + "." + f.name; options.Covers(options.Container(), name) != limited {
-				t.Errorf("%s: options.Container covers it wrongly or not at all", name)
+			if name := part.title + "." + f.name; fieldsupport.Covers(fieldsupport.Container(), name) != limited {
+				t.Errorf("%s: fieldsupport.Container covers it wrongly or not at all", name)
 			}
 		}
 		if diff := cmp.Diff(fieldsOf(part.typ), rows); diff != "" {
 			t.Errorf("%s: the API has other fields than the table:\n%s", part.title, diff)
 		}
 	}
-	if n := len(options.Container()); n != listed {
-		t.Errorf("options.Container has %d fields, want %d", n, listed)
+	if n := len(fieldsupport.Container()); n != listed {
+		t.Errorf("fieldsupport.Container has %d fields, want %d", n, listed)
 	}
 	tests := testsHere(t)
 	r := newRig(t)

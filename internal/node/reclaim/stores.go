@@ -13,13 +13,13 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/imageref"
 	"github.com/skep-dev/skep/internal/node/build"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/keptlog"
 	"github.com/skep-dev/skep/internal/node/volume"
+	"github.com/skep-dev/skep/internal/specs/imageref"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/filters"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 )
 

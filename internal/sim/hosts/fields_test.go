@@ -20,9 +20,9 @@ import (
 	"github.com/moby/moby/api/types/network"
 	api "github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/api/fieldsupport"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/agent"
-	"github.com/skep-dev/skep/internal/options"
 )
 
 // field describes how skep handles a field of the service spec, or all fields below a path. Either the text
@@ -255,13 +255,13 @@ func TestEveryFieldOfAService(t *testing.T) {
 	rows, listed := map[string]bool{}, []string{}
 	for _, f := range fields {
 		rows[f.path], listed = true, append(listed, f.path)
-		if limited := f.note != "" || f.no != ""; options.Covers(options.Service(), f.path) != limited {
-			t.Errorf("%s: whether it is among options.Service is wrong", f.path)
+		if limited := f.note != "" || f.no != ""; fieldsupport.Covers(fieldsupport.Service(), f.path) != limited {
+			t.Errorf("%s: whether it is among fieldsupport.Service is wrong", f.path)
 		}
 	}
-	for _, o := range options.Service() {
-		if !slices.ContainsFunc(listed, func(path string) bool { return options.Covers([]options.Option{o}, path) }) {
-			t.Errorf("options.Service has %s, which is no field", o.Field)
+	for _, o := range fieldsupport.Service() {
+		if !slices.ContainsFunc(listed, func(path string) bool { return fieldsupport.Covers([]fieldsupport.Option{o}, path) }) {
+			t.Errorf("fieldsupport.Service has %s, which is no field", o.Field)
 		}
 	}
 	if d := cmp.Diff(leaves(reflect.TypeFor[spec](), "", rows), listed); d != "" {

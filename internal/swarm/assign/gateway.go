@@ -7,9 +7,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // allGateways is the key of the items for all nodes with a task of the gateway.

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // The inputs of an item are the values that it is computed from. put compares them with those of the last

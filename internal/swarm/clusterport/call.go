@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
 // Access is the right that a client needs for a call. Higher levels include lower ones.
@@ -28,7 +28,7 @@ type Call struct {
 	Message int           // bytes of the largest message
 	Field   int           // bytes of the longest string in a message
 	Count   int           // elements of the longest list in a message
-	Pace    limits.Rate   // rate limit for each node or address; see weight
+	Pace    inbound.Rate  // rate limit for each node or address; see weight
 	Within  time.Duration // timeout of the call, or of the first message of a stream
 	Writes  bool          // writes to the log
 	Do      Handler
@@ -126,7 +126,7 @@ func (s *Service) stream(c *Call) grpc.StreamHandler {
 	return func(_ any, raw grpc.ServerStream) error {
 		v := openCallOf(raw.Context())
 		_, err := guarded(s, c.Name, func() (none struct{}, err error) {
-			return none, c.Do.stream(v.caller, &inbound{ServerStream: raw, svc: s, openCall: v})
+			return none, c.Do.stream(v.caller, &checkedStream{ServerStream: raw, svc: s, openCall: v})
 		})
 		return grpcError(err)
 	}

@@ -21,7 +21,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
@@ -50,7 +50,7 @@ type Port struct {
 	closed chan struct{}
 	once   sync.Once
 
-	handshakes, unauthenticated, nodes, rafts limits.ConnLimit
+	handshakes, unauthenticated, nodes, rafts inbound.ConnLimit
 
 	mu        sync.Mutex
 	raftConns map[*admitted]bool // connections of Raft
@@ -70,8 +70,8 @@ type Guard struct {
 func New(lis net.Listener, id *pki.Identity, guard Guard, log *slog.Logger) *Port {
 	p := &Port{
 		lis: lis, cfg: id.ServerTLS(), guard: guard, id: id, closed: make(chan struct{}), log: log,
-		handshakes: limits.ConnLimit{Max: maxHandshakes}, unauthenticated: limits.ConnLimit{Max: maxUnauthenticated},
-		nodes: limits.ConnLimit{PerClient: maxNodeConns}, rafts: limits.ConnLimit{PerClient: maxRaftConns}, raftConns: map[*admitted]bool{},
+		handshakes: inbound.ConnLimit{Max: maxHandshakes}, unauthenticated: inbound.ConnLimit{Max: maxUnauthenticated},
+		nodes: inbound.ConnLimit{PerClient: maxNodeConns}, rafts: inbound.ConnLimit{PerClient: maxRaftConns}, raftConns: map[*admitted]bool{},
 	}
 	for who := range p.calls {
 		p.calls[who] = newSubListener(p)
@@ -104,7 +104,7 @@ func (p *Port) Run(ctx context.Context) error {
 			}
 			continue
 		}
-		from := limits.From(c)
+		from := inbound.From(c)
 		known := p.guard.Known != nil && p.guard.Known(from)
 		leave, ok := p.handshakes.Acquire(from.String(), known, func() { c.Close() })
 		if !ok {
@@ -150,7 +150,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn, known bool) (*admitt
 	if err != nil {
 		return nil, nil, err
 	}
-	host := limits.From(raw).String()
+	host := inbound.From(raw).String()
 	a := &admitted{Conn: c, caller: Caller{Peer: peer, Addr: raw.RemoteAddr().String(), host: host}}
 	switch {
 	case cs.NegotiatedProtocol == pki.ProtoRaft:
@@ -216,7 +216,7 @@ type admitted struct {
 }
 
 // reserve counts the connection towards a limit. It returns false if the limit is reached.
-func (a *admitted) reserve(in *limits.ConnLimit, who string, known bool) (ok bool) {
+func (a *admitted) reserve(in *inbound.ConnLimit, who string, known bool) (ok bool) {
 	a.leave, ok = in.Acquire(who, known, a.cut)
 	return ok
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
@@ -145,7 +145,7 @@ func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any)
 	if in.size > in.most {
 		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("%s: a message of %d bytes is larger than %d", v.call.Name, in.size, in.most))
 	}
-	if err := limits.Fields(m, v.call.Field, v.call.Count); err != nil {
+	if err := inbound.Fields(m, v.call.Field, v.call.Count); err != nil {
 		return fmt.Errorf("%s: %w", v.call.Name, err)
 	}
 	return s.paces.Wait(ctx, v.caller.limitKey()+" "+v.call.Name, v.call.Pace, weight(in.size))
@@ -157,15 +157,15 @@ type measured struct {
 	size, most int
 }
 
-// inbound is a stream whose incoming messages are checked against the limits of the call.
-type inbound struct {
+// checkedStream is a stream whose incoming messages are checked against the limits of the call.
+type checkedStream struct {
 	grpc.ServerStream
 	svc      *Service
 	openCall *openCall
 }
 
 // RecvMsg implements grpc.ServerStream.
-func (i *inbound) RecvMsg(m any) error {
+func (i *checkedStream) RecvMsg(m any) error {
 	err := i.svc.receive(i.Context(), i.openCall, m, i.ServerStream.RecvMsg)
 	i.openCall.late.Stop()
 	return err

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
@@ -39,7 +39,7 @@ type Service struct {
 	id    *pki.Identity
 	role  RoleOf
 	log   *slog.Logger
-	paces limits.RateLimiter
+	paces inbound.RateLimiter
 
 	mu   sync.Mutex
 	open map[string]int // open calls of each node

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gctune"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/limit/gctune"
 	"github.com/skep-dev/skep/internal/manager/allocate"
 	"github.com/skep-dev/skep/internal/manager/gc"
 	"github.com/skep-dev/skep/internal/manager/rollout"

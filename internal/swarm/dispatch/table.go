@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 )
 
@@ -14,8 +14,8 @@ import (
 // all nodes are written.
 func (s *Server) table() []*clusterport.Call {
 	const kb = 1 << 10
-	often, seldom := limits.Rate{PerSecond: 100, Burst: 2000}, limits.Rate{PerSecond: 20, Burst: 200}
-	bulk := limits.Rate{PerSecond: 500, Burst: 10_000} // a gateway that starts reads all certificates
+	often, seldom := inbound.Rate{PerSecond: 100, Burst: 2000}, inbound.Rate{PerSecond: 20, Burst: 200}
+	bulk := inbound.Rate{PerSecond: 500, Burst: 10_000} // a gateway that starts reads all certificates
 	return []*clusterport.Call{
 		{Name: "Issue", Access: clusterport.AnyHost, Message: 8 * kb, Field: 4 * kb, Pace: seldom, Within: 15 * time.Second,
 			Writes: true, Do: clusterport.Unary(s.issueAndWarn)},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
 // Limits of streams to the gossip port. The library must read a stream before it can check its
@@ -39,7 +39,7 @@ type transport struct {
 	udp     *net.UDPConn
 	tls     func(net.Conn) // see Config.TLS
 	log     *log.Logger
-	places  limits.ConnLimit
+	places  inbound.ConnLimit
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	done    chan struct{} // closed by Shutdown
@@ -60,7 +60,7 @@ func newTransport(addr string, port int, tls func(net.Conn), log *log.Logger) (*
 	if err := udp.SetReadBuffer(receiveBuffer); err != nil {
 		log.Printf("packets may be lost under load: %v", err)
 	}
-	t := &transport{tcp: tcp, udp: udp, tls: tls, log: log, places: limits.ConnLimit{Max: maxStreams},
+	t := &transport{tcp: tcp, udp: udp, tls: tls, log: log, places: inbound.ConnLimit{Max: maxStreams},
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{})}
 	t.work.Go(t.receive)
 	t.work.Go(t.accept)
@@ -97,7 +97,7 @@ func (t *transport) accept() {
 			}
 			continue
 		}
-		leave, _ := t.places.Acquire(limits.From(c).String(), false, func() { c.Close() })
+		leave, _ := t.places.Acquire(inbound.From(c).String(), false, func() { c.Close() })
 		go t.route(c, leave) // ends within firstByteTime and a handshake
 	}
 }

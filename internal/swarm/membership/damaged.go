@@ -12,8 +12,8 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 	"github.com/skep-dev/skep/internal/telemetry/health"
-	"github.com/skep-dev/skep/internal/unlockkey"
 )
 
 // repair adds to err how the user can repair the membership.

@@ -19,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/manager/alert"
 	"github.com/skep-dev/skep/internal/manager/alert/send"
 	"github.com/skep-dev/skep/internal/manager/alertcalls"
@@ -338,7 +338,7 @@ func (mgr *manager) known() func(netip.Addr) bool {
 			of, addrs = now, make(map[netip.Addr]bool, len(now))
 			for _, n := range now {
 				if a, err := netip.ParseAddr(n.Status.Addr); err == nil {
-					addrs[limits.Host(a)] = true
+					addrs[inbound.Host(a)] = true
 				}
 			}
 		}

@@ -22,8 +22,8 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
 	"github.com/skep-dev/skep/internal/swarm/pki"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 	"github.com/skep-dev/skep/internal/telemetry/health"
-	"github.com/skep-dev/skep/internal/unlockkey"
 )
 
 // Timeouts and intervals of a member.

@@ -21,7 +21,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/follow"
 	"github.com/skep-dev/skep/internal/manager/hooks"
 	"github.com/skep-dev/skep/internal/manager/volumes"
-	"github.com/skep-dev/skep/internal/restic"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/gossip"
@@ -29,6 +28,7 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 	"github.com/skep-dev/skep/internal/telemetry/history"
 	"github.com/skep-dev/skep/internal/telemetry/traffic"
+	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
 // Agent runs the tasks of the node; see package agent. Run and Leave are never called at the same

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // File names of an identity, the same as Docker's.

@@ -13,7 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/disk/atomicfile"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/limit/keylock"
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // Identity has the certificate of this node, its key and the trusted root. They may be replaced at

@@ -8,7 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 
-	"github.com/skep-dev/skep/internal/unlockkey"
+	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
 // maxPEM limits the size of PEM data.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/eventbus"
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/manager/grants"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/grants/ticket"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
 )
 
 // maxDestination bounds the parameters of route.LoginPage, which must fit into the attemptCookie.

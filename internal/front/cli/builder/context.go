@@ -16,7 +16,7 @@ import (
 	"github.com/moby/patternmatcher/ignorefile"
 	"github.com/tonistiigi/fsutil"
 
-	"github.com/skep-dev/skep/internal/filebatch"
+	"github.com/skep-dev/skep/internal/api/filebatch"
 )
 
 // elsewhere matches contexts that the daemon downloads.

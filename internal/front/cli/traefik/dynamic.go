@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 // Prefixes of labels.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // noEntryPoint names a port that Traefik does not have, since no name would stand for the usual ones.

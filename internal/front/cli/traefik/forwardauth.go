@@ -9,8 +9,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-dev/skep/internal/labels"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // NameAuthServers writes the full name of a service into each forwardauth address of Labels that has its short name.

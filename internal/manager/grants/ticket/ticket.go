@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/route"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Lifetimes of tickets.

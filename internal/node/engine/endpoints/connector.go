@@ -14,11 +14,11 @@ import (
 	"github.com/moby/moby/api/types/events"
 	apinetwork "github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/eventbus"
-	"github.com/skep-dev/skep/internal/labels"
+	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/network"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Networks is the network manager; see network.Manager.

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	apinetwork "github.com/moby/moby/api/types/network"
 
-	"github.com/skep-dev/skep/internal/filters"
+	"github.com/skep-dev/skep/internal/api/filters"
 )
 
 // TestFilter checks the filters of ps --filter, with and without -a.

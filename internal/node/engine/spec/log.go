@@ -14,13 +14,13 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine/record"
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 	"github.com/skep-dev/skep/internal/node/hostinfo/plugins"
 	"github.com/skep-dev/skep/internal/node/runtime/collect"
-	"github.com/skep-dev/skep/internal/template"
+	"github.com/skep-dev/skep/internal/specs/confine"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // LogNone is the log driver that discards the output.

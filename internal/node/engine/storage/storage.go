@@ -20,7 +20,6 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 
-	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/limit/keylock"
 	"github.com/skep-dev/skep/internal/node/engine/layers"
@@ -28,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 	"github.com/skep-dev/skep/internal/node/engine/spec"
 	"github.com/skep-dev/skep/internal/node/image"
+	"github.com/skep-dev/skep/internal/specs/confine"
 )
 
 // Volumes is the volume store. All methods but Create are idempotent.

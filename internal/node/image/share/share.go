@@ -14,7 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/limit/limits"
+	"github.com/skep-dev/skep/internal/limit/inbound"
 	"github.com/skep-dev/skep/internal/node/image"
 )
 
@@ -38,14 +38,14 @@ type Service struct {
 	Config
 	exchange image.Exchange
 	listener *listener
-	conns    limits.ConnLimit
+	conns    inbound.ConnLimit
 }
 
 // New returns a Service. Run serves other nodes.
 func New(cfg Config) *Service {
 	return &Service{
 		Config: cfg, exchange: image.NewExchange(cfg.Images), listener: newListener(),
-		conns: limits.ConnLimit{Max: maxConns, PerClient: maxConnsOfNode},
+		conns: inbound.ConnLimit{Max: maxConns, PerClient: maxConnsOfNode},
 	}
 }
 

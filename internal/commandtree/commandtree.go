@@ -1,0 +1,32 @@
+// Package commandtree puts the command line of skep together: docker's commands and skep's own.
+// It runs none itself. cmd/skep runs them, and cmd/reference describes them.
+package commandtree
+
+import (
+	_ "github.com/docker/cli/cli/command/stack" // docker's group, which stack.Extend changes
+	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/daemon"
+	"github.com/skep-dev/skep/internal/front/cli"
+	"github.com/skep-dev/skep/internal/front/cli/builder"
+	"github.com/skep-dev/skep/internal/front/dashboard"
+	"github.com/skep-dev/skep/internal/front/registry"
+	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/front/stack/compose/reader"
+	"github.com/skep-dev/skep/internal/front/top"
+	"github.com/skep-dev/skep/internal/install"
+	"github.com/skep-dev/skep/internal/licenses"
+	"github.com/skep-dev/skep/internal/machine"
+)
+
+// All returns a call of the command line that has all commands and no arguments yet.
+func All(name string) cli.Invocation {
+	return cli.Invocation{
+		Name: name,
+		Extra: []func() *cobra.Command{daemon.Command, machine.Command, install.InstallCommand, licenses.Command,
+			func() *cobra.Command { return install.UninstallCommand(cli.DefaultHost, daemon.Clear) },
+			func() *cobra.Command { return install.PackageCommand(daemon.Clear) }},
+		Stacks:   stack.Extend(reader.Read, builder.ForStacks{}),
+		Registry: registry.Command, Dashboard: dashboard.Command(reader.Read), Build: builder.Command, Page: top.Run,
+	}
+}

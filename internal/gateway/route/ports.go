@@ -1,0 +1,158 @@
+package route
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// choosePorts sets the ports of a router's route, and reports whether it has one.
+func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, route *Route) bool {
+	if r.Claim.Host != "" {
+		route.HTTP, route.HTTPS, route.ToHTTPS = true, r.Issuer != "", r.Issuer != ""
+		return true
+	}
+	route.HTTP, route.HTTPS = c.entryPoints(u, r)
+	redirects, own := slices.ContainsFunc(middlewares, redirectsAll), r.Choice
+	switch mode := c.settings.HTTPS; {
+	case r.Issuer != "" && route.HTTP && !route.HTTPS:
+		u.problem("router %s is not served, because it asks for TLS on the port for HTTP: give it an entry point for HTTPS", r.Name)
+		return false
+	case r.Issuer != "":
+		route.HTTP = false
+	case route.HTTP && !route.HTTPS && mode == HTTPSAlways && own != labels.TLSOff:
+		if !redirects && !slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Name != r.Name && sameRule(o, r) }) {
+			u.problem("router %s is not served, because the gateway redirects all HTTP (--https always): give it an entry point for HTTPS", r.Name)
+		}
+		return false
+	case route.HTTP && route.HTTPS:
+		c.chooseForBoth(u, r, middlewares, route)
+	case mode == HTTPSExplicit: // Traefik's entry point has no TLS, so the router got no TLS connections there
+		route.Yields = route.HTTPS && (onlyRedirects(middlewares) || !slices.ContainsFunc(middlewares, Guards))
+	}
+	return route.HTTP || route.HTTPS
+}
+
+// chooseForBoth applies Settings.HTTPS to a router that is on both ports and has no label for TLS.
+func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware, route *Route) {
+	mode := c.settings.HTTPS
+	twin := slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Issuer != "" && sameRule(o, r) })
+	switch own := r.Choice; {
+	case own == labels.TLSOff:
+		mode = HTTPSExplicit
+	case own != "" && mode != HTTPSOptional:
+		mode = HTTPSPreferred
+	}
+	// In Traefik it gets TLS connections only if the entry point has TLS. Where that is not known, a router that
+	// protects keeps its priority, so that neither reading loses a password.
+	guards := slices.ContainsFunc(middlewares, Guards)
+	route.Yields = onlyRedirects(middlewares) || twin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
+	route.ToHTTPS = mode == HTTPSAlways || mode == HTTPSPreferred
+	// A claim of the service may have HTTPS, and the router may protect one of its paths.
+	route.HTTPS = mode != HTTPSExplicit || len(u.Config.options.HTTPHost) > 0
+	if mode == "" && !slices.ContainsFunc(middlewares, redirectsAll) {
+		u.out.Unsafe = append(u.out.Unsafe, fmt.Sprintf("router %s is served without TLS, because it does not say otherwise: "+
+			"choose with `skep gateway enable --https preferred|explicit`", r.Name))
+	}
+}
+
+func sameRule(a, b Router) bool { return a.Claim == b.Claim && a.Rule.String() == b.Rule.String() }
+
+// RedirectsToHTTPS reports whether a middleware may redirect HTTP to HTTPS.
+func RedirectsToHTTPS(m Middleware) bool {
+	switch m := m.(type) {
+	case *SSLRedirect:
+		return true
+	case *RedirectRegex:
+		return strings.HasPrefix(m.Replacement, "https")
+	}
+	return redirectsAll(m)
+}
+
+// redirectsAll reports whether a middleware redirects each request on HTTP to HTTPS, whatever the settings are.
+func redirectsAll(m Middleware) bool {
+	redirect, is := m.(*RedirectScheme)
+	return is && redirect.Scheme == "https"
+}
+
+// onlyRedirects reports whether middlewares redirect to HTTPS and do not check who the client is.
+func onlyRedirects(middlewares []Middleware) bool {
+	return slices.ContainsFunc(middlewares, RedirectsToHTTPS) && !slices.ContainsFunc(middlewares, func(m Middleware) bool {
+		switch m.(type) {
+		case *BasicAuth, *AllowList, *ForwardAuth:
+			return true
+		}
+		return false
+	})
+}
+
+// entryPoints returns the ports that the entry points of a router stand for.
+func (c *compilation) entryPoints(u *unit, r Router) (http, https bool) {
+	plain, secure := c.settings.EntryPoints()
+	for _, name := range r.EntryPoints {
+		switch {
+		case slices.Contains(plain, name):
+			http = true
+		case slices.Contains(secure, name):
+			https = true
+		default:
+			u.problem("router %s is not served on the entry point %.64q, which is none of %s: if it stands for port 80 or 443, "+
+				"name it with `skep gateway enable --http-entrypoints` or `--https-entrypoints`; for another port, publish the service's",
+				r.Name, name, strings.Join(slices.Concat(plain, secure), ", "))
+		}
+	}
+	return http || len(r.EntryPoints) == 0, https || len(r.EntryPoints) == 0
+}
+
+// issuer is a router's choice for the certificate of a name.
+type issuer struct {
+	name string
+	weak bool // the router only yields to others, and has no label for TLS
+}
+
+// beats reports whether a choice replaces another. A trusted certificate is never worse than a local one.
+func (i issuer) beats(other issuer) bool {
+	if other.name == "" || i.weak != other.weak {
+		return other.name == "" || other.weak
+	}
+	return i.name == labels.TLSACME
+}
+
+// askForCertificates adds the names of a router that is served on HTTPS.
+func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
+	own := r.Choice
+	unasked := r.Issuer == "" && own == "" && len(r.EntryPoints) == 0 && c.settings.HTTPS == ""
+	if own == labels.TLSOff || unasked {
+		return
+	}
+	names := slices.Clip(r.Domains)
+	for _, name := range r.Unordered {
+		base, wildcard := strings.CutPrefix(name, "*.")
+		switch {
+		case !wildcard || !labels.ValidHost(base):
+			u.problem("router %s: no certificate can be ordered for %.255q, which is no host name", r.Name, name)
+		case cmp.Or(own, r.Issuer) == labels.TLSLocal: // a secret may have it
+		case c.settings.CA.Wildcards:
+			names = append(names, name)
+		default:
+			u.problem("router %s: a certificate for %s needs the DNS challenge (skep gateway enable --dns); until then each host of the rule gets its own",
+				r.Name, name)
+		}
+	}
+	for _, name := range names {
+		choice := issuer{name: cmp.Or(own, r.Issuer, c.settings.defaultIssuer(name)), weak: own == "" && route.Yields}
+		if choice.beats(c.issuers[name]) {
+			c.issuers[name] = choice
+		}
+		if choice.name == labels.TLSLocal && labels.ValidHost(name) {
+			u.out.Local = append(u.out.Local, name)
+		}
+		if u.out.Certificates == nil {
+			u.out.Certificates = map[string]string{}
+		}
+		u.out.Certificates[name] = "" // Compile fills it in
+	}
+}

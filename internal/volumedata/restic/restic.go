@@ -1,0 +1,240 @@
+// Package restic runs the program restic on the repositories of backup targets. Nodes store and restore volumes with
+// it. Managers create, check and prune the repositories, and store the swarm's state.
+package restic
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/labels"
+)
+
+// Runner runs restic on this host.
+type Runner struct {
+	// Program returns the path of restic.
+	Program func() (string, error)
+	// CacheDir has restic's caches, which are encrypted. RunDir has keys while restic runs, and should be in memory.
+	CacheDir, RunDir string
+}
+
+// Repo is a repository.
+type Repo struct {
+	runner *Runner
+	cluster.Repository
+}
+
+// Open returns a repository. It does no I/O.
+func (r *Runner) Open(repo cluster.Repository) *Repo { return &Repo{r, repo} }
+
+// Exit codes of restic.
+const (
+	codeIncomplete    = 3
+	CodeNoRepository  = 10
+	CodeLocked        = 11
+	CodeWrongPassword = 12
+)
+
+// Error is a failure of restic.
+type Error struct {
+	Code int
+	Text string
+}
+
+func (e *Error) Error() string { return e.Text }
+
+// Code returns the exit code with which restic has failed, or 0.
+func Code(err error) int {
+	if e, is := errors.AsType[*Error](err); is {
+		return e.Code
+	}
+	return 0
+}
+
+// probeTimeout limits the commands that need only a few requests. restic would retry them for a quarter of an hour.
+const probeTimeout = 30 * time.Second
+
+func (r *Repo) probe(ctx context.Context, c command) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, fmt.Errorf("the target has not answered within %s", probeTimeout))
+	defer cancel()
+	c.retries = 3
+	return r.run(ctx, c)
+}
+
+// decode runs a command that prints JSON.
+func decode[T any](ctx context.Context, run func(context.Context, command) error, c command) (v T, err error) {
+	out := &Tail{Limit: 64 << 20}
+	c.stdout, c.args = out, append(c.args, "--json", "--quiet")
+	failed := run(ctx, c)
+	if err := json.Unmarshal(out.Data, &v); err != nil && failed == nil {
+		return v, fmt.Errorf("the output of restic: %w", err)
+	}
+	return v, failed
+}
+
+// Init creates the repository.
+func (r *Repo) Init(ctx context.Context) error { return r.probe(ctx, command{args: []string{"init"}}) }
+
+// ID returns the id of the repository.
+func (r *Repo) ID(ctx context.Context) (string, error) {
+	config, err := decode[struct{ ID string }](ctx, r.probe, command{args: []string{"cat", "config", "--no-lock"}})
+	return config.ID, err
+}
+
+// FindKey sets KeyID.
+func (r *Repo) FindKey(ctx context.Context) error {
+	keys, err := decode[[]struct {
+		ID      string
+		Current bool
+	}](ctx, r.probe, command{args: []string{"key", "list", "--no-lock"}})
+	for _, key := range keys {
+		if key.Current {
+			r.KeyID = key.ID
+		}
+	}
+	return err
+}
+
+// AddKey lets another password open the repository.
+func (r *Repo) AddKey(ctx context.Context, password string) error {
+	return r.probe(ctx, command{args: []string{"key", "add", "--user", "node", "--host", host}, write: func(w io.Writer) error {
+		_, err := io.WriteString(w, password+"\n")
+		return err
+	}})
+}
+
+// host is the host name of all snapshots, so that they stay incremental after a move.
+const host = "skep"
+
+// Summary is the result of a backup.
+type Summary struct {
+	Snapshot string `json:"snapshot_id"`
+	Size     int64  `json:"total_bytes_processed"`
+	Added    int64  `json:"data_added_packed"`
+}
+
+// Backup stores directories of dir, which become the top of the snapshot. The last snapshot with the same tags says
+// which files need not be read.
+func (r *Repo) Backup(ctx context.Context, tags []string, dir string, names []string) (Summary, error) {
+	c := command{args: append([]string{"backup", "--no-scan"}, names...), dir: dir} // no name begins with a dash
+	return r.backup(ctx, tags, c)
+}
+
+// BackupStream stores what write writes as a file. If write fails, no snapshot is made.
+func (r *Repo) BackupStream(ctx context.Context, tags []string, file string, write func(io.Writer) error) (Summary, error) {
+	return r.backup(ctx, tags, command{args: []string{"backup", "--stdin", "--stdin-filename", file}, write: write})
+}
+
+func (r *Repo) backup(ctx context.Context, tags []string, c command) (Summary, error) {
+	c.args = append(c.args, "--host", host, "--group-by", "host,tags")
+	for _, tag := range tags {
+		c.args = append(c.args, "--tag", tag)
+	}
+	s, err := decode[Summary](ctx, r.run, c)
+	switch {
+	case Code(err) == codeIncomplete && s.Snapshot != "": // it must not pass for a backup later
+		return Summary{}, errors.Join(err, r.Forget(ctx, s.Snapshot))
+	case err == nil && s.Snapshot == "":
+		return s, errors.New("restic has made no snapshot")
+	}
+	return s, err
+}
+
+// Restore writes directories at the top of a snapshot into dir, and reads them again to verify them. It calls progress
+// with the bytes so far. It takes no lock, so that it works with a full target.
+func (r *Repo) Restore(ctx context.Context, snapshot string, names []string, dir string, progress func(int64)) error {
+	c := command{args: []string{"restore", snapshot, "--target", dir, "--sparse", "--verify", "--no-lock", "--json"}}
+	c.env = []string{"RESTIC_PROGRESS_FPS=4"}
+	for _, name := range names {
+		c.args = append(c.args, "--include", "/"+name)
+	}
+	c.stdout = &lines{each: func(line []byte) {
+		var status struct {
+			Bytes int64 `json:"bytes_restored"`
+		}
+		if json.Unmarshal(line, &status) == nil && status.Bytes > 0 {
+			progress(status.Bytes)
+		}
+	}}
+	return r.run(ctx, c)
+}
+
+// Dump writes a file of a snapshot.
+func (r *Repo) Dump(ctx context.Context, snapshot, file string, w io.Writer) error {
+	return r.run(ctx, command{args: []string{"dump", snapshot, "/" + file, "--no-lock", "--quiet"}, stdout: w, patient: true})
+}
+
+// Snapshot is an entry of Snapshots.
+type Snapshot struct {
+	ID      string
+	Time    time.Time
+	Tags    []string
+	Summary Summary
+}
+
+// Tag returns the values of the tags KEY=VALUE.
+func (s *Snapshot) Tag(key string) (values []string) {
+	for _, tag := range s.Tags {
+		if value, found := strings.CutPrefix(tag, key+"="); found {
+			values = append(values, value)
+		}
+	}
+	return values
+}
+
+// Snapshots lists the snapshots, the oldest first.
+func (r *Repo) Snapshots(ctx context.Context) ([]Snapshot, error) {
+	all, err := decode[[]Snapshot](ctx, r.run, command{args: []string{"snapshots", "--no-lock"}})
+	slices.SortFunc(all, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
+	return all, err
+}
+
+// Forget removes snapshots. Their data stays until Prune.
+func (r *Repo) Forget(ctx context.Context, snapshots ...string) error {
+	return r.run(ctx, command{args: append([]string{"forget", "--quiet"}, snapshots...)})
+}
+
+// Retain removes the snapshots with the tags, separated by commas, that keep does not cover. Snapshots that differ in a
+// tag count separately.
+func (r *Repo) Retain(ctx context.Context, tags string, keep labels.Retention) error {
+	args := []string{"forget", "--quiet", "--tag", tags, "--group-by", "tags"}
+	for _, period := range slices.Sorted(maps.Keys(keep)) {
+		args = append(args, "--keep-"+period, strconv.Itoa(keep[period]))
+	}
+	return r.run(ctx, command{args: args})
+}
+
+// Prune deletes the data that no snapshot has.
+func (r *Repo) Prune(ctx context.Context) error {
+	return r.run(ctx, command{args: []string{"prune", "--quiet"}})
+}
+
+// ErrDamaged is the error of a check that has found damage.
+var ErrDamaged = errors.New("the repository is damaged")
+
+// Check checks the structure of the repository, and reads a random part of the data.
+func (r *Repo) Check(ctx context.Context, percent int) error {
+	args := []string{"check", "--quiet", "--no-lock"}
+	if percent > 0 {
+		args = append(args, fmt.Sprintf("--read-data-subset=%d%%", percent))
+	}
+	err := r.run(ctx, command{args: args})
+	if err != nil && strings.Contains(err.Error(), "repository contains errors") {
+		cause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "restic: "), "; ")
+		return fmt.Errorf("%w (%.200s)", ErrDamaged, cause)
+	}
+	return err
+}
+
+// Unlock removes the locks that have not been renewed for half an hour, or all.
+func (r *Repo) Unlock(ctx context.Context, all bool) error {
+	return r.probe(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
+}
