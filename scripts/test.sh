@@ -92,9 +92,9 @@ lint() {
 # a synctest bubble (golang/go#78156), so the simulations run without it, as do the tests that only read the source.
 unit() {
 	local packages
-	mapfile -t packages < <(go list ./... | grep -Ev 'skep-dev/skep$|/test/surface$|/internal/sim')
+	mapfile -t packages < <(go list ./... | grep -Ev '/test/(architecture|surface)$|/internal/sim')
 	stage 'runtime parts' submake runtime
-	stage 'structure, simulations' gotest -short . ./test/surface ./internal/sim/...
+	stage 'structure, simulations' gotest -short ./test/architecture ./test/surface ./internal/sim/...
 	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short -race "${packages[@]}"
 }
 

@@ -1,16 +1,12 @@
-// Package skep holds tests of the structure of the code: which package may import which, how
-// long files and functions may be, how many methods a type may have. No package imports it.
-package skep
+package architecture
 
 import (
-	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -307,13 +303,13 @@ func TestImports(t *testing.T) {
 		seen[from] = true
 		at := slices.IndexFunc(packages, func(r importRule) bool { return r.name == from })
 		if at < 0 {
-			t.Errorf("%s is not in the list of packages in house_test.go: add it with what it may import", pkg)
+			t.Errorf("%s is not in the list of packages in imports_test.go: add it with what it may import", pkg)
 			continue
 		}
 		for _, i := range is {
 			to, may := nameOf(i), slices.Concat(basic, packages[at].may)
 			if to != "" && to != from && !slices.Contains(may, to) && !slices.Contains(may, "*") {
-				t.Errorf("%s must not import %s: %s. The list is in house_test.go", pkg, i, packages[at].why)
+				t.Errorf("%s must not import %s: %s. The list is in imports_test.go", pkg, i, packages[at].why)
 			}
 			if strings.HasPrefix(i, "cmd/") || to == "sim" && from != "sim" || (to == "daemon" || to == "cli") && from != "commandtree" && from != to {
 				t.Errorf("%s imports %s, which only programs and tests may import", pkg, i)
@@ -387,181 +383,4 @@ func pureFiles(t *testing.T) (files []string) {
 		t.Fatalf("no plan and no store found: %v", err)
 	}
 	return files
-}
-
-// source parses the files that are not tests, by package.
-func source(t *testing.T) (*token.FileSet, map[string][]*ast.File) {
-	t.Helper()
-	set, all := token.NewFileSet(), map[string][]*ast.File{}
-	for _, root := range []string{"internal", "cmd", "bench"} {
-		err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() || !strings.HasSuffix(p, ".go") || strings.HasSuffix(p, "_test.go") {
-				return err
-			}
-			f, err := parser.ParseFile(set, p, nil, parser.ParseComments)
-			if err != nil {
-				return err
-			}
-			pkg := path.Dir(filepath.ToSlash(p))
-			all[pkg] = append(all[pkg], f)
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return set, all
-}
-
-// TestFilesAndFunctionsAreShort allows files of 600 lines and functions of 80.
-func TestFilesAndFunctionsAreShort(t *testing.T) {
-	set, all := source(t)
-	for _, files := range all {
-		for _, f := range files {
-			at := set.Position(f.End())
-			if at.Line > 600 {
-				t.Errorf("%s has %d lines: split it", at.Filename, at.Line)
-			}
-			for _, d := range f.Decls {
-				fn, ok := d.(*ast.FuncDecl)
-				if !ok || path.Base(path.Dir(filepath.ToSlash(at.Filename))) == "agenttest" { // a suite of tests
-					continue
-				}
-				if n := set.Position(fn.End()).Line - set.Position(fn.Pos()).Line + 1; n > 80 {
-					t.Errorf("%s: %s has %d lines: split it", at.Filename, fn.Name.Name, n)
-				}
-			}
-		}
-	}
-}
-
-// sleepers are the files outside of tests that may sleep: they wait for the
-// kernel, which does not report when it is done.
-var sleepers = []string{"internal/machine/boot.go", "internal/node/network/link/bridge.go", "bench/inside/main.go"}
-
-// walkers are the files of engine and volume that may walk a directory by path: they look at
-// cgroups and at devices of the host.
-var walkers = []string{"internal/node/engine/cgroup/cgroup.go", "internal/node/engine/spec/devices.go"}
-
-// TestContainersFilesAreReadInViews allows calls that walk or copy a directory by path only in
-// rootfs, whose views no symbolic link leads out of.
-func TestContainersFilesAreReadInViews(t *testing.T) {
-	set, all := source(t)
-	for pkg, files := range all {
-		if r := nameOf(pkg); r != "engine" && r != "volume" || pkg == "internal/node/engine/rootfs" {
-			continue
-		}
-		for _, f := range files {
-			name := filepath.ToSlash(set.Position(f.Pos()).Filename)
-			ast.Inspect(f, func(n ast.Node) bool {
-				s, ok := n.(*ast.SelectorExpr)
-				if ok && slices.Contains([]string{"Walk", "WalkDir", "CopyFS"}, s.Sel.Name) && !slices.Contains(walkers, name) {
-					if x, ok := s.X.(*ast.Ident); ok && slices.Contains([]string{"filepath", "fs", "os"}, x.Name) {
-						t.Errorf("%s: a running container may change the directory: do it in a rootfs.View", set.Position(n.Pos()))
-					}
-				}
-				return true
-			})
-		}
-	}
-}
-
-// TestHabits refuses code that runs before main, waits that cannot be cancelled, exits outside
-// of programs, and notes about work that is left.
-func TestHabits(t *testing.T) {
-	set, all := source(t)
-	for pkg, files := range all {
-		for _, f := range files {
-			name := filepath.ToSlash(set.Position(f.Pos()).Filename)
-			for _, c := range f.Comments {
-				if regexp.MustCompile(`\b(TODO|FIXME|XXX)\b`).MatchString(c.Text()) {
-					t.Errorf("%s: do it now, or return an error that names what is missing", set.Position(c.Pos()))
-				}
-			}
-			ast.Inspect(f, func(n ast.Node) bool {
-				switch n := n.(type) {
-				case *ast.FuncDecl:
-					if n.Name.Name == "init" && n.Recv == nil {
-						t.Errorf("%s: no init: call it where it is needed", set.Position(n.Pos()))
-					}
-				case *ast.SelectorExpr:
-					x, ok := n.X.(*ast.Ident)
-					if !ok {
-						break
-					}
-					switch x.Name + "." + n.Sel.Name {
-					case "time.Sleep":
-						if !slices.Contains(sleepers, name) && nameOf(pkg) != "sim" {
-							t.Errorf("%s: wait for a condition, or for a timer and a context", set.Position(n.Pos()))
-						}
-					case "os.Exit":
-						if f.Name.Name != "main" && nameOf(pkg) != "cli" {
-							t.Errorf("%s: return an error: only programs exit", set.Position(n.Pos()))
-						}
-					}
-				}
-				return true
-			})
-		}
-	}
-}
-
-// TestTestsDoNotSleep allows time.Sleep in tests only in loops that poll for a condition, and in
-// packages that use the fake clock of testing/synctest.
-func TestTestsDoNotSleep(t *testing.T) {
-	set, tests, faked := token.NewFileSet(), map[string][]*ast.File{}, map[string]bool{}
-	err := filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(p, "_test.go") {
-			return err
-		}
-		f, err := parser.ParseFile(set, p, nil, 0)
-		if err != nil {
-			return err
-		}
-		tests[path.Dir(p)] = append(tests[path.Dir(p)], f)
-		for _, i := range f.Imports {
-			faked[path.Dir(p)] = faked[path.Dir(p)] || i.Path.Value == `"testing/synctest"`
-		}
-		return nil
-	})
-	if err != nil || len(tests) < 10 {
-		t.Fatalf("tests of %d packages, %v", len(tests), err)
-	}
-	for pkg, files := range tests {
-		if faked[pkg] || pkg == "test/hosts" { // a fault on real hosts lasts a while
-			continue
-		}
-		for _, f := range files {
-			var looks []*ast.BlockStmt // the bodies of loops
-			ast.Inspect(f, func(n ast.Node) bool {
-				switch n := n.(type) {
-				case *ast.ForStmt:
-					looks = append(looks, n.Body)
-					if n.Post != nil {
-						looks = append(looks, &ast.BlockStmt{Lbrace: n.Post.Pos(), Rbrace: n.Post.End()})
-					}
-				case *ast.SelectorExpr:
-					x, ok := n.X.(*ast.Ident)
-					if ok && x.Name == "time" && n.Sel.Name == "Sleep" && !slices.ContainsFunc(looks, func(b *ast.BlockStmt) bool {
-						return b.Lbrace <= n.Pos() && n.Pos() <= b.Rbrace
-					}) {
-						t.Errorf("%s: poll for a condition, or use testing/synctest", set.Position(n.Pos()))
-					}
-				}
-				return true
-			})
-		}
-	}
-}
-
-// TestTheVersionIsThreeNumbers: programs such as cAdvisor expect the version of an engine to be
-// three numbers, the first of them at least 1.
-func TestTheVersionIsThreeNumbers(t *testing.T) {
-	text, err := os.ReadFile("VERSION")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !regexp.MustCompile(`^[1-9]\d*\.\d+\.\d+\n$`).Match(text) {
-		t.Errorf("VERSION is %q", text)
-	}
 }

@@ -1,4 +1,4 @@
-package skep
+package architecture
 
 import (
 	"go/ast"
