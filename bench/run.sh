@@ -20,7 +20,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$PWD/.cache/bench
 mkdir -p "$work"
-CGO_ENABLED=0 go build -ldflags '-s -w' -o "$work/bench" ./bench
+CGO_ENABLED=0 go -C bench build -ldflags '-s -w' -o "$work/bench" .
 name=${1:-}
 [ "$name" != list ] || exec "$work/bench" list
 
@@ -35,7 +35,7 @@ fi
 scripts/deps.sh test
 
 # The image of the tasks: busybox, and the bench's own end inside a container.
-CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o "$work/inside" ./bench/inside
+CGO_ENABLED=0 go -C bench build -trimpath -ldflags '-s -w' -o "$work/inside" ./inside
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 chmod 755 "$root"
@@ -50,7 +50,7 @@ scripts/pack-image.sh "$root" "$work/image.tar" 2026-01-01T00:00:00Z "$(dpkg --p
 
 [ -z "${PREPARE:-}" ] || exit 0
 
-[[ -n $name && $name != throughput ]] || CGO_ENABLED=0 go build -o "$work/tunnel" ./bench/tunnel
+[[ -n $name && $name != throughput ]] || CGO_ENABLED=0 go -C bench build -o "$work/tunnel" ./tunnel
 if [[ -z ${PEER:-}${DOCKER:-} && $name != gateway && $name != data ]] || [ "$name" = etcd ] || [ "$name" = throughput ]; then
 	bench/peer.sh "$work/peer"
 fi

@@ -78,6 +78,12 @@ submake() { make --no-print-directory "$@"; }
 vet() {
 	go vet ./...
 	go -C packaging vet ./...
+	go -C bench vet ./...
+}
+
+staticcheck() {
+	go tool staticcheck ./...
+	env -C bench "$(go tool -n staticcheck)" ./...
 }
 
 lint() {
@@ -85,7 +91,7 @@ lint() {
 	stage shellcheck scripts/lint.sh scripts
 	stage JavaScript scripts/lint.sh javascript
 	stage vet vet
-	stage staticcheck go tool staticcheck ./...
+	stage staticcheck staticcheck
 }
 
 # unit runs the tests that need no root. The race detector itself crashes now and then on the thousands of timers of
@@ -95,6 +101,7 @@ unit() {
 	mapfile -t packages < <(go list ./... | grep -Ev '/test/(architecture|surface)$|/internal/sim')
 	stage 'runtime parts' submake runtime
 	stage 'structure, simulations' gotest -short ./test/architecture ./test/surface ./internal/sim/...
+	stage 'tables of the benchmarks' go -C bench test ./...
 	CGO_ENABLED=1 stage 'tests without root, -race' gotest -short -race "${packages[@]}"
 }
 
