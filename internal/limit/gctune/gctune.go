@@ -80,8 +80,10 @@ func Tune(ctx context.Context) error {
 		if percent != was {
 			debug.SetGCPercent(percent)
 		}
+		if release && h.quiet == calmAfter { // work has just ended, and a sync.Pool keeps its buffers through one collection
+			runtime.GC()
+		}
 		if release {
-			runtime.GC() // a sync.Pool keeps its buffers through one collection
 			debug.FreeOSMemory()
 		}
 	}

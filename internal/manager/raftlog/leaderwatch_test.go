@@ -117,6 +117,9 @@ func TestNothingNewIsNotSent(t *testing.T) {
 		send("the same", 0, &raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 5})
 		time.Sleep(time.Second)
 		send("the same, later", 1, &raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 5})
+		p.suspect.Store(true)
+		send("the same, after a failed heartbeat", 1, &raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 5})
+		send("the same once more", 0, &raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 5})
 		send("another entry", 1, &raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 5, Entries: []*raft.Log{{Index: 6}}})
 		for _, c := range []struct{ index, sent int }{{7, 0}, {6, 1}, {6, 0}} {
 			before := w.sent

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -40,7 +41,7 @@ func newTransport(cfg Config, logger hclog.Logger) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	timeout := max(cfg.Tick+cfg.Tick/5, time.Second)
 	return &transport{
-		seen: map[raft.ServerID]contact{}, pipelines: map[raft.ServerID]*pipeline{}, incoming: make(chan raft.RPC), repeat: cfg.Tick / 4, timeout: timeout,
+		seen: map[raft.ServerID]contact{}, pipelines: map[raft.ServerID]*pipeline{}, incoming: make(chan raft.RPC), repeat: 2 * cfg.Tick, timeout: timeout,
 		results: map[raft.ServerID]callResults{}, unreachableAfter: unreachableTicks * cfg.Tick, log: cfg.Log,
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  &stream{Listener: cfg.Listener, cfg: cfg, ctx: ctx, cancel: cancel, conns: map[*tracked]struct{}{}},
@@ -74,11 +75,13 @@ func (t *transport) Close() error {
 // AppendEntries implements raft.Transport. Heartbeats use it.
 func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
+	t.mu.Lock()
 	if err == nil {
-		t.mu.Lock()
 		t.seen[id] = contact{time.Now(), resp.LastLog}
-		t.mu.Unlock()
+	} else if p := t.pipelines[id]; p != nil {
+		p.suspect.Store(true)
 	}
+	t.mu.Unlock()
 	return t.record(id, err)
 }
 
@@ -112,7 +115,7 @@ func (t *transport) committed(index uint64) {
 
 // pipeline sends the commit index to a follower once and soon. Raft sends it with the next entry
 // or after CommitTimeout, and then repeatedly, which would be half the work of an idle manager.
-// pipeline repeats it rarely, for followers that have restarted.
+// pipeline repeats it rarely, and after a failed heartbeat, since the follower may have restarted.
 type pipeline struct {
 	raft.AppendPipeline
 	repeat   time.Duration
@@ -120,6 +123,7 @@ type pipeline struct {
 	news     chan uint64   // commit index; capacity 1
 	cancel   context.CancelFunc
 	ended    <-chan struct{}
+	suspect  atomic.Bool // a heartbeat has failed since the last request
 
 	ioLock keylock.Mutex // held while sending; guards the fields below
 	last   raft.AppendEntriesRequest
@@ -133,7 +137,7 @@ type pipeline struct {
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.ioLock.Lock()
 	defer p.ioLock.Unlock()
-	if len(args.Entries) == 0 && args.PrevLogEntry == p.last.PrevLogEntry &&
+	if !p.suspect.Swap(false) && len(args.Entries) == 0 && args.PrevLogEntry == p.last.PrevLogEntry &&
 		args.LeaderCommitIndex <= p.last.LeaderCommitIndex && time.Since(p.at) < p.repeat {
 		// During a transfer of leadership, Raft repeats the request without delay until the
 		// follower answers.

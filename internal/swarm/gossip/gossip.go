@@ -255,6 +255,7 @@ func (g *Gossip) config(ring *memberlist.Keyring) *memberlist.Config {
 	c.Keyring = ring
 	c.Events = events{g}
 	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = probeInterval, probeTimeout, suspicionMult
+	c.GossipInterval = probeInterval // one wake-up serves both; probes and their answers carry news too
 	c.TCPTimeout = 2 * time.Second
 	c.DeadNodeReclaimTime = time.Second // a node may return with another address
 	c.EnableCompression = false
