@@ -128,7 +128,7 @@ images: build ## Build the images of real software that the tests use, as root
 	@images/build.sh $(IMAGES)
 
 .PHONY: bench
-bench: ## Measure all of the table in docs/benchmarks.md; NAME=scheduler measures one, NAME=list lists them
+bench: ## Measure and write the tables of docs/benchmarks.md and the README; NAME=scheduler measures one, NAME=list lists them
 	@bench/run.sh $(NAME)
 
 .PHONY: vuln

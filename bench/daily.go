@@ -90,7 +90,7 @@ func writeContexts(few, many string, run int) error {
 	return nil
 }
 
-// copies measures copying a gigabyte into a container and out of it, and writing and reading it as a log.
+// copies measures copying a gigabyte into a container and out of it, and an exec.
 func copies(ctx context.Context, b *bench) error {
 	if err := b.hosts(ctx, 1); err != nil {
 		return err
@@ -117,15 +117,24 @@ func copies(ctx context.Context, b *bench) error {
 				return err
 			}
 		}
-		if err := h.call(ctx, "DELETE", "/containers/"+id+"?force=1", nil, nil); err != nil {
-			return err
-		}
+		return errors.Join(os.Remove(filepath.Join(dir, "out")), h.call(ctx, "DELETE", "/containers/"+id+"?force=1", nil, nil))
+	})
+}
+
+// logs measures how long a container takes to write 1 GB of logs, and a client to read them.
+func logs(ctx context.Context, b *bench) error {
+	if err := b.hosts(ctx, 1); err != nil {
+		return err
+	}
+	return b.each(ctx, func(_ int, s *side) error {
+		h := s.hosts[0]
 		writing, err := s.meter()
 		if err != nil {
 			return err
 		}
 		line := strings.Repeat("a line of a log, ", 6)
-		if id, err = h.runContainer(ctx, "none", "sh", "-c", "busybox yes '"+line+"' | busybox head -c 1000000000"); err != nil {
+		id, err := h.runContainer(ctx, "none", "sh", "-c", "busybox yes '"+line+"' | busybox head -c 1000000000")
+		if err != nil {
 			return err
 		}
 		if _, err := s.runCLI(ctx, h, "wait", id); err != nil {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# run.sh [NAME]: runs one measurement, or all that the table in docs/benchmarks.md needs and prints
-# that table; `list` lists them. Called by `make bench`.
+# run.sh [NAME]: runs one measurement, or all that the table in docs/benchmarks.md needs and writes
+# that table and the README's; `list` lists them. Called by `make bench`.
 #
 # The peers are Docker, etcd, HAProxy and nginx from the packages of Debian 13 and Traefik from conda-forge,
 # unpacked below .cache/bench and never installed or started on this system: they run only inside the

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"os"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -24,6 +26,24 @@ func TestLines(t *testing.T) {
 	for _, l := range lines {
 		if l.name != "" && !slices.ContainsFunc(measurements(), func(m measurement) bool { return m.name == l.name }) {
 			t.Errorf("%s: no measurement %q", l.text, l.name)
+		}
+	}
+}
+
+func TestTheReadmeHasTheFiguresOfTheTable(t *testing.T) {
+	table := func(page string) string {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(generatedTable.Find(text))
+	}
+	all, headlines := table("../docs/benchmarks.md"), table("../README.md")
+	for _, l := range lines {
+		_, cells, _ := strings.Cut(headlines, "\n| "+l.text+" |")
+		cells, _, _ = strings.Cut(cells, "\n")
+		if l.headline && (cells == "" || !strings.Contains(all, "| "+l.text+" |"+cells)) {
+			t.Errorf("%s: the README has %q, which is not in the table", l.text, cells)
 		}
 	}
 }

@@ -17,6 +17,37 @@ import (
 // unattended measures the memory of an idle manager with one service. Ours also has receivers of alerts and a backup target,
 // and has used them. The peer has neither, and may be a build that lacks them.
 func unattended(ctx context.Context, b *bench) error {
+	// The memory rises and falls with the garbage collector, which runs every two minutes. The runs cover that time.
+	return b.withAlertsAndBackups(ctx, nil, func(_ int, s *side) error {
+		used, err := s.hosts[0].memory()
+		b.record(s, "unattended-memory", "MB", used)
+		return errors.Join(err, pause(ctx, 10*time.Second))
+	})
+}
+
+// installation measures an idle node that has all that a small team uses: one service behind the gateway, the dashboard,
+// alerts and backups. The peer is a manager with only the service.
+func installation(ctx context.Context, b *bench) error {
+	commands := []string{
+		"gateway enable --no-acme", "dashboard enable",
+		"service update --detach --label-add skep.http.host=db.test --label-add skep.http.port=80 --label-add skep.http.tls=local db",
+	}
+	return b.withAlertsAndBackups(ctx, commands, func(_ int, s *side) error {
+		m, err := s.meter()
+		if err == nil {
+			err = pause(ctx, 10*time.Second)
+		}
+		cpu, errCPU := m.used()
+		memory, errMemory := s.hosts[0].memory()
+		b.record(s, "installation-cpu", "% of a core", 100*cpu/m.wall())
+		b.record(s, "installation-memory", "MB", memory)
+		return errors.Join(err, errCPU, errMemory)
+	})
+}
+
+// withAlertsAndBackups starts a manager with one service on each side. Ours gets alerts, backups and further commands.
+// When the daemons are idle, it calls sample for each run.
+func (b *bench) withAlertsAndBackups(ctx context.Context, commands []string, sample func(run int, s *side) error) error {
 	if err := b.swarms(ctx, 1, 1); err != nil {
 		return err
 	}
@@ -54,10 +85,10 @@ func unattended(ctx context.Context, b *bench) error {
 	if _, err := b.ours.runCLI(ctx, h, "alert", "add", "secure", secure.URL); err == nil {
 		return errors.New("a receiver with an unknown CA was accepted")
 	}
-	for _, line := range []string{
+	for _, line := range append([]string{
 		"alert rm secure", "alert add hook " + plain.URL, "alert add --type heartbeat pulse " + plain.URL,
 		"backup target add --passphrase-file " + dir + "/passphrase bench " + dir + "/target", "backup run",
-	} {
+	}, commands...) {
 		if _, err := b.ours.runCLI(ctx, h, strings.Fields(line)...); err != nil {
 			return err
 		}
@@ -65,12 +96,7 @@ func unattended(ctx context.Context, b *bench) error {
 	if err := pause(ctx, time.Minute); err != nil { // let the daemons release what they have used
 		return err
 	}
-	// The memory rises and falls with the garbage collector, which runs every two minutes. The runs cover that time.
-	return b.each(ctx, func(_ int, s *side) error {
-		used, err := s.hosts[0].memory()
-		b.record(s, "unattended-memory", "MB", used)
-		return errors.Join(err, pause(ctx, 10*time.Second))
-	})
+	return b.each(ctx, sample)
 }
 
 // receiverFor returns a server that takes all requests, at an address that a host reaches. It is not started.
