@@ -9,6 +9,9 @@ import (
 	"testing"
 )
 
+// managersName is the DNS name of the managers in the manual. No name server has it.
+const managersName = "swarm.example.com"
+
 // TestManual runs the commands of the manual verbatim, page by page. It is controlled by the info
 // strings of the code blocks, which readers do not see:
 //
@@ -20,7 +23,13 @@ func TestManual(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "host")
 	dir := t.TempDir()
-	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/deploying.md", "docs/operations.md"} {
+	f.env = []string{"DOCKER_CONFIG=" + t.TempDir()} // has the contexts
+	// Each page uses what the earlier ones leave: getting-started.md makes the swarm, team.md deploys the stack
+	// shop, and the last two remove nodes.
+	for _, page := range []string{
+		"README.md", "docs/getting-started.md", "docs/deploying.md", "docs/networking.md", "docs/team.md",
+		"docs/monitoring.md", "docs/troubleshooting.md", "docs/compromised-server.md", "docs/maintenance.md",
+	} {
 		blocks := blocksOf(t, page)
 		if len(blocks) == 0 {
 			t.Errorf("%s has no commands", page)
@@ -29,6 +38,9 @@ func TestManual(t *testing.T) {
 			if b.file != "" {
 				writeFile(t, filepath.Join(dir, b.file), b.text)
 				continue
+			}
+			if strings.Contains(b.text, managersName) {
+				b.text = strings.ReplaceAll(b.text, managersName, f.ip("m1"))
 			}
 			f.typeBlock(dir, b)
 		}

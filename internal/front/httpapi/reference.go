@@ -35,7 +35,7 @@ var notes = map[string]string{
 	"GET /doctor":                           "skep only. Checks this host and its part in the swarm, as `skep doctor` does.",
 	"GET /doctor/network":                   "skep only. Checks the networks between all nodes, as `skep network doctor` does.",
 	"POST /skep/images/pushed": "skep only. `image=NAME[:TAG]`: services that " +
-		"[follow](../automation.md#new-images) the image look for a new version now. `token=TOKEN` authenticates the role " +
+		"[follow](../new-images.md#update-right-after-a-push) the image look for a new version now. `token=TOKEN` authenticates the role " +
 		"`webhook`; `operate` includes that role.",
 	"GET /skep/alerts":                       "skep only. Lists the present problems, the [alerts](../alerts.md) of the last week and the mutes.",
 	"POST /skep/alerts/mute":                 "skep only. Mutes `Target` for `For` nanoseconds; 0 ends the mute.",
@@ -61,7 +61,7 @@ var notes = map[string]string{
 	"GET /skep/plugins":                 "skep only. Returns the state of each [managed plugin](../plugins.md) on each node.",
 	"POST /skep/plugins":                "skep only. Changes a plugin on all nodes. `Action` is `install`, `upgrade`, `set`, `enable`, `disable` or `remove`.",
 	"GET /skep/usage": "skep only. Returns the CPU, memory and network traffic of nodes, tasks and containers in the last hour. " +
-		"See [operations](../operations.md#resource-usage).",
+		"See [monitoring](../monitoring.md#resource-usage).",
 	"GET /skep/services/{id}/logs": "skep only. Is `GET /services/{id}/logs` with the lines that match the regular expression `grep`. " +
 		"A manager that cannot search answers 404.",
 	"GET /skep/tasks/{id}/logs": "skep only. The same for a task.",
