@@ -36,8 +36,8 @@ func (a *additions) compare(skep, docker *cobra.Command) {
 		}
 		same := child(docker, c.Name())
 		if same == nil {
-			if c.Runnable() && !c.HasSubCommands() {
-				a.commands = append(a.commands, command{use(c), c.Short, flagsOf(c, &cobra.Command{})})
+			if flags := flagsOf(c, &cobra.Command{}); c.Runnable() && (!c.HasSubCommands() || len(flags) > 0) {
+				a.commands = append(a.commands, command{use(c), c.Short, flags})
 			}
 			same = &cobra.Command{}
 		} else {
@@ -49,11 +49,11 @@ func (a *additions) compare(skep, docker *cobra.Command) {
 	}
 }
 
-// addFlag adds a flag, or the command to a flag of that name in the same group.
+// addFlag adds a flag, or adds the command to a flag of that name that has the same group or description.
 func (a *additions) addFlag(f *pflag.Flag, path string) {
 	group := path[:strings.LastIndexByte(path, ' ')]
 	for _, have := range a.flags {
-		if have.Flag.Name == f.Name && strings.HasPrefix(have.Commands[0], group+" ") {
+		if have.Flag.Name == f.Name && (strings.HasPrefix(have.Commands[0], group+" ") || usage(have.Flag) == usage(f)) {
 			have.Commands = append(have.Commands, path)
 			return
 		}
@@ -99,16 +99,21 @@ func placeholder(f *pflag.Flag) string {
 	return name
 }
 
-// usage returns the first line of a flag's description.
+// usage returns the first line of a flag's description, followed by its default unless that is a zero value.
 func usage(f *pflag.Flag) string {
 	first, _, _ := strings.Cut(f.Usage, "\n")
-	return strings.TrimSuffix(first, ":")
+	first = strings.TrimSuffix(first, ":")
+	switch f.DefValue {
+	case "", "0", "0s", "false", "[]":
+		return first
+	}
+	return first + " (default `" + strings.Trim(f.DefValue, "[]") + "`)"
 }
 
 // refusal is a reason for which commands and flags of docker are refused.
 type refusal struct {
-	Why   string
-	Names []string
+	Reason string
+	Names  []string
 }
 
 // refused groups the refused commands and flags by reason.
@@ -116,7 +121,7 @@ func refused() (all []*refusal) {
 	byReason := map[string]*refusal{}
 	for _, r := range cli.Refused() {
 		if byReason[r.Why] == nil {
-			byReason[r.Why] = &refusal{Why: r.Why}
+			byReason[r.Why] = &refusal{Reason: r.Why}
 			all = append(all, byReason[r.Why])
 		}
 		byReason[r.Why].Names = append(byReason[r.Why].Names, "docker "+r.Name)

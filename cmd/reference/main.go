@@ -78,7 +78,10 @@ func render() (map[string][]byte, error) {
 	own.compare(skep, docker)
 	t.Commands, t.Flags = own.commands, own.flags
 
-	all, err := template.New("").Funcs(template.FuncMap{"cell": cell, "join": strings.Join, "noun": noun, "word": placeholder, "usage": usage}).ParseFS(templates, "pages/*.md")
+	all, err := template.New("").Funcs(template.FuncMap{
+		"cell": cell, "join": strings.Join, "noun": noun, "word": placeholder, "usage": usage,
+		"settingDefault": settingDefault, "settingUsage": settingUsage,
+	}).ParseFS(templates, "pages/*.md")
 	if err != nil {
 		return nil, err
 	}

@@ -3,10 +3,31 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 )
+
+func TestReferenceShowsDefaults(t *testing.T) {
+	pages, err := render()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ page, row, want string }{
+		{"commands.md", "| `--http-port uint16` |", "(default `80`)"},
+		{"commands.md", "| `--alert-after duration` |", "(default `2m0s`)"},
+		{"daemon.md", "| `--data-root` |", "| `/var/lib/skep` |"},
+		{"daemon.md", "| `--ipv6` |", "| `false` |"},
+		{"daemon.md", "| `--default-shm-size` |", "| `64m` |"},
+		{"daemon.md", "| `--default-gateway` |", "| the host |"},
+	} {
+		_, rest, _ := strings.Cut(string(pages[c.page]), c.row)
+		if row, _, _ := strings.Cut(rest, "\n"); !strings.Contains(row, c.want) {
+			t.Errorf("%s: %s%s does not contain %s", c.page, c.row, row, c.want)
+		}
+	}
+}
 
 func TestReferenceIsUpToDate(t *testing.T) {
 	pages, err := render()
