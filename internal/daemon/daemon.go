@@ -35,10 +35,10 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "daemon [OPTIONS]",
 		Short: "Run containers on this host and take part in a swarm",
-		Long: "Serves the Docker Engine API on a socket, runs containers and, once told to, is a\n" +
-			"manager or worker of a swarm. Takes dockerd's flags and configuration file: those\n" +
-			"without effect here are noted in the log. Each flag can also be given in the\n" +
-			"environment, as SKEP_DAEMON_DATA_ROOT for --data-root.",
+		Long: "Serve the Docker Engine API on a socket and run containers. After 'skep swarm init' or\n" +
+			"'skep swarm join', the daemon is also a manager or worker of a swarm.\n\n" +
+			"It accepts the flags and the configuration file of dockerd, and logs the settings that have\n" +
+			"no effect. Each flag has an environment variable, such as SKEP_DAEMON_DATA_ROOT for --data-root.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if ok, _ := cmd.Flags().GetBool("version"); ok {

@@ -16,11 +16,11 @@ func InstallCommand() *cobra.Command {
 	p := Place{Root: "/"}
 	c := &cobra.Command{
 		Use: "install [OPTIONS]", Short: "Install skep on this host and start it at each boot", Args: cobra.NoArgs,
-		Long: "Copies the programs skep and skepd to /usr/local/bin, with a systemd unit and\n" +
-			"socket, an environment file for the daemon's settings (" + settings + "),\n" +
-			"completion for bash, zsh and fish, and man pages, and starts the daemon. Run it\n" +
-			"again with newer programs to upgrade: containers go on meanwhile. A program that\n" +
-			"would not start with the daemon's settings says so and changes nothing.",
+		Long: "Copy the programs skep and skepd to /usr/local/bin, and start the daemon. The command\n" +
+			"also installs a systemd service and socket, an environment file for the daemon's settings\n" +
+			"(" + settings + "), man pages, and completion for bash, zsh and fish.\n\n" +
+			"To upgrade, run it again with the newer programs. Containers keep running. If the new\n" +
+			"version would refuse the daemon's settings, the command reports that and changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := p.mayChange(); err != nil {
 				return err
@@ -45,8 +45,8 @@ func UninstallCommand(host string, clear func() error) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
 		Use: "uninstall [OPTIONS]", Short: "Remove what 'skep install' installed", Args: cobra.NoArgs,
-		Long: "Stops the daemon and removes its files. Images, containers and volumes stay on the\n" +
-			"disk; where containers run, or the host is in a swarm, nothing is done.",
+		Long: "Stop the daemon and remove the installed files. Images, containers and volumes stay on\n" +
+			"the disk. Without --force, the command refuses if containers run or the host is in a swarm.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := p.mayChange(); err != nil {
 				return err
@@ -61,7 +61,7 @@ func UninstallCommand(host string, clear func() error) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&p.Root, "root", p.Root, "Directory below which the files were installed")
-	c.Flags().BoolVarP(&force, "force", "f", false, "Also while containers run: they continue without a daemon")
+	c.Flags().BoolVarP(&force, "force", "f", false, "Uninstall even if the host is in a swarm or containers run; they keep running without a daemon")
 	return c
 }
 

@@ -22,16 +22,17 @@ func Command() *cobra.Command {
 	top := &cobra.Command{
 		Use:   "machine",
 		Short: "Run virtual hosts on this machine, to try a swarm",
-		Long: "Each machine is a host of its own (network, processes, /run, /etc, disk) on this one\n" +
-			"Linux machine, with a skep daemon inside. $SKEP_MACHINES names the folder of the\n" +
-			"fleet (" + DefaultRoot + "); fleets of different folders do not meet.",
+		Long: "Run virtual hosts on this Linux computer, to try a swarm. Each machine has its own network,\n" +
+			"processes, /run, /etc and disk, and runs a skep daemon.\n\n" +
+			"Machines are stored in $SKEP_MACHINES (default " + DefaultRoot + "). Machines in\n" +
+			"different directories cannot reach each other.",
 	}
 	top.AddCommand(createCommand(), lsCommand(), envCommand(), ipCommand(), sshCommand(), inspectCommand(),
 		eachCommand("stop", "Shut down machines", (*Fleet).Stop),
 		eachCommand("start", "Start stopped machines", (*Fleet).Start),
-		eachCommand("kill", "Cut the power of machines", (*Fleet).Kill),
+		eachCommand("kill", "Kill machines, as a power failure would", (*Fleet).Kill),
 		sidesCommand("partition", "Disconnect machines from all others", (*Fleet).Partition),
-		sidesCommand("heal", "Connect machines to the others again", (*Fleet).Heal),
+		sidesCommand("heal", "Reconnect machines after 'skep machine partition'", (*Fleet).Heal),
 		rmCommand(), bootCommand())
 	for _, c := range top.Commands() {
 		if strings.Contains(c.Use, "NAME") && c.Name() != "create" {
@@ -84,9 +85,9 @@ func createCommand() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringVar(&opts.Daemon, "daemon", "", "Program to run instead of skep's daemon, with the flags of dockerd")
-	c.Flags().StringArrayVar(&opts.DaemonArgs, "daemon-arg", nil, "Argument for the daemon inside (may be repeated)")
-	c.Flags().StringVar(&cgroups, "cgroup-version", "", "2 for cgroup v2 only, without the controllers that the host has in v1 (default: as the host)")
+	c.Flags().StringVar(&opts.Daemon, "daemon", "", "Program to run instead of skep's daemon; it must accept the flags of dockerd")
+	c.Flags().StringArrayVar(&opts.DaemonArgs, "daemon-arg", nil, "Argument for the machine's daemon (may be repeated)")
+	c.Flags().StringVar(&cgroups, "cgroup-version", "", "Set to 2 to use only cgroup v2; controllers that the host has in v1 are then unavailable (default: the host's version)")
 	return c
 }
 

@@ -34,12 +34,12 @@ type rights struct {
 
 func (r *rights) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&r.Role, "role", "", `What the client may do: "read", "logs", "operate", "admin", "webhook" or "none"`)
-	f.StringSliceVar(&r.Stacks, "stack", nil, "Only for objects of this stack")
-	f.StringArrayVar(&r.Labels, "label", nil, "Only for objects with this label (KEY=VALUE)")
-	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Path of the hosts that containers may mount although the role is not admin")
-	f.StringSliceVar(&r.HostNames, "host-name", nil, `Only this host name for routes; "*.example.com" is all names below example.com`)
-	f.StringSliceVar(&r.Devices, "device", nil, "Kind of CDI devices that containers may have (e.g., nvidia.com/gpu)")
+	f.StringVar(&r.Role, "role", "", `Role of the client: "read", "logs", "operate", "admin", "webhook" or "none"`)
+	f.StringSliceVar(&r.Stacks, "stack", nil, "Limit the access to objects of this stack")
+	f.StringArrayVar(&r.Labels, "label", nil, "Limit the access to objects with this label (KEY=VALUE)")
+	f.StringSliceVar(&r.HostPaths, "host-path", nil, "Allow containers to bind-mount this host path, which otherwise needs the role admin")
+	f.StringSliceVar(&r.HostNames, "host-name", nil, `Limit gateway routes to this host name; "*.example.com" matches all names below example.com`)
+	f.StringSliceVar(&r.Devices, "device", nil, "Allow containers to use CDI devices of this kind (e.g., nvidia.com/gpu)")
 	cmd.MarkFlagRequired("role")
 }
 
@@ -80,14 +80,18 @@ func (r *rights) lists() string {
 // accessCommand returns `skep access`, a group that docker does not have.
 func accessCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "access", Short: "Manage who may do what through the API",
-		Long: `Manage who may do what through the API.
+		Use: "access", Short: "Manage access to the API: clients, users and their roles",
+		Long: `Manage access to the API: clients, users and their roles.
 
-Clients of the daemon's own socket may do everything. Other clients get a role:
-"read" (lists and descriptions, without environment variables), "logs" (the
-output of containers as well), "operate" (changes that give no access to a host)
-or "admin", for the whole swarm or for stacks and labels. A user with the role
-"none" can only sign in to services (skep service create --http-login).`,
+Clients of the daemon's own socket have full access. Every other client has a role,
+for the whole swarm or limited to stacks and labels:
+
+  read     list and inspect objects, without their environment variables
+  logs     also read the output of containers
+  operate  also make changes that give no access to a host
+  admin    do everything
+  webhook  only report a pushed image
+  none     only sign in to services (skep service create --http-login)`,
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()), DisableFlagsInUseLine: true,
 	}
 	for _, c := range []*cobra.Command{
@@ -138,7 +142,7 @@ func accessSocketCommand(docker command.Cli) *cobra.Command {
 		Use:   "socket [OPTIONS] PATH",
 		Short: "Create a unix socket on this host whose clients have limited rights",
 		Long: `Create a unix socket on this host whose clients have limited rights, for programs
-such as Traefik and monitoring that need a part of the API. The socket exists again
+such as Traefik and monitoring that need a part of the API. The socket is restored
 after a restart of the daemon.`,
 		Example: "skep access socket /run/skep/read.sock --role read",
 		Args:    dockercli.ExactArgs(1),
@@ -184,7 +188,7 @@ type accessList struct {
 func accessListCommand(docker command.Cli) *cobra.Command {
 	format := "table"
 	cmd := &cobra.Command{
-		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List who has limited access to the API", Args: dockercli.NoArgs,
+		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List clients, groups and sockets with their roles", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch format {
 			case "json":
@@ -245,7 +249,7 @@ func (l *accessList) print(w io.Writer) error {
 
 func accessRemoveCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME|PATH [NAME|PATH...]", Aliases: []string{"remove"}, Short: "Take access away, also from connected clients",
+		Use: "rm NAME|PATH [NAME|PATH...]", Aliases: []string{"remove"}, Short: "Revoke access, also for clients that are connected",
 		Args: dockercli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var failed []error
@@ -285,7 +289,7 @@ func accessEnableCommand(docker command.Cli) *cobra.Command {
 	}
 	var keep time.Duration
 	cmd := &cobra.Command{
-		Use: "enable [OPTIONS]", Short: "Serve the API of all managers on the network, for clients with access",
+		Use: "enable [OPTIONS]", Short: "Serve the API to remote clients on all managers, with HTTPS",
 		Long: `Serve the API of all managers on the network with HTTPS, for clients that have a
 certificate or a token from "skep access create". The certificates of the managers
 come from the swarm's CA unless --tls-cert and --tls-key name files on each manager.`,
@@ -312,10 +316,10 @@ come from the swarm's CA unless --tls-cert and --tls-key name files on each mana
 		},
 	}
 	f := cmd.Flags()
-	f.Uint16Var(&change.API.Port, "port", 2376, "TCP port")
-	f.StringSliceVar(&change.API.Names, "name", nil, "Further name or address by which clients reach the managers")
-	f.StringVar(&change.API.CertFile, "tls-cert", "", "File with the certificate, on each manager")
-	f.StringVar(&change.API.KeyFile, "tls-key", "", "File with its key, on each manager")
+	f.Uint16Var(&change.API.Port, "port", 2376, "TCP port on which the managers listen")
+	f.StringSliceVar(&change.API.Names, "name", nil, "Additional host name or IP address at which clients reach the managers")
+	f.StringVar(&change.API.CertFile, "tls-cert", "", "Path of the TLS certificate on each manager (default: one from the swarm's CA)")
+	f.StringVar(&change.API.KeyFile, "tls-key", "", "Path of the private key of --tls-cert on each manager")
 	f.DurationVar(&keep, "keep-log", 7*24*time.Hour, "How long the swarm keeps the audit log")
 	return cmd
 }
@@ -323,10 +327,10 @@ come from the swarm's CA unless --tls-cert and --tls-key name files on each mana
 // dashboardEnableCommand returns `skep dashboard enable`: managers serve the page where they serve the API.
 func dashboardEnableCommand(docker command.Cli) *cobra.Command {
 	cmd := accessEnableCommand(docker)
-	cmd.Short = "Serve the page on all managers with HTTPS"
-	cmd.Long = `Serve the page on all managers with HTTPS, for users that have a token, a password or
-an account at an OpenID provider; see "skep access". It is the same as "skep access
-enable": the page and the API have one port.`
+	cmd.Short = "Serve the dashboard on all managers with HTTPS"
+	cmd.Long = `Serve the dashboard on all managers with HTTPS, for users that have a token, a password
+or an account at an OpenID provider; see "skep access". It is the same as "skep access
+enable", because the dashboard and the API share one port.`
 	enable := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := enable(cmd, args); err != nil {
@@ -349,7 +353,7 @@ enable": the page and the API have one port.`
 
 func accessDisableCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
-		Use: "disable", Short: "Stop serving the API on the network", Args: dockercli.NoArgs,
+		Use: "disable", Short: "Stop serving the API to remote clients", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			now, err := currentRemote(cmd.Context(), docker)
 			if err != nil {

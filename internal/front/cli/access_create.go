@@ -54,8 +54,8 @@ func accessCreateCommand(cli command.Cli) *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] NAME",
-		Short: "Give a client on the network access to the API",
-		Long: `Give a client on the network access to the API of all managers. The command writes a
+		Short: "Give a remote client or a user access to the API",
+		Long: `Give a remote client access to the API of all managers. The command writes a
 Docker context with a client certificate, and prints a token for other programs. Both
 are shown only once.
 
@@ -99,8 +99,8 @@ dashboard. It has no certificate and no token.`,
 	}
 	g.flags(cmd)
 	to.flags(cmd)
-	cmd.Flags().DurationVar(&expires, "expires", 0, "End the access after this time (e.g., 720h)")
-	cmd.Flags().StringVar(&g.Group, "group", "", "For the members of this group of the OpenID provider (see 'skep access oidc')")
+	cmd.Flags().DurationVar(&expires, "expires", 0, "Revoke the access after this time, such as 720h (default: never)")
+	cmd.Flags().StringVar(&g.Group, "group", "", "Give the access to the members of this group of the OpenID provider (see 'skep access oidc')")
 	cmd.MarkFlagsMutuallyExclusive("group", "dir")
 	cmd.MarkFlagsMutuallyExclusive("group", "host")
 	return cmd
@@ -109,8 +109,8 @@ dashboard. It has no certificate and no token.`,
 func accessRotateCommand(cli command.Cli) *cobra.Command {
 	var to saving
 	cmd := &cobra.Command{
-		Use: "rotate [OPTIONS] NAME", Short: "Replace the certificate and token of a client on the network",
-		Long: `Replace the certificate and token of a client on the network. The old ones are refused
+		Use: "rotate [OPTIONS] NAME", Short: "Replace the certificate and token of a remote client",
+		Long: `Replace the certificate and token of a remote client. The old ones are refused
 at once, and browsers that are signed in with this access are signed out.`,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -54,13 +54,14 @@ func accessLogCommand(docker command.Cli) *cobra.Command {
 	var since, format string
 	var follow bool
 	cmd := &cobra.Command{
-		Use: "log [OPTIONS]", Short: "Show who has changed something, and what was refused",
-		Long: `Show who has changed something through the API, and what was refused. A manager has
-the records of all managers. Other hosts show their own, since the daemon started.
+		Use: "log [OPTIONS]", Short: "Show the audit log of changes and refused requests",
+		Long: `Show the audit log: which client changed what through the API, and which requests were
+refused. A manager shows the records of all managers. Any other host shows its own
+records since its daemon started.
 
-Repeated failures and sign-ins are counted: "[N more like this since TIME]". In a full
-log each client has an equal share, and a line says how many of its requests were
-dropped.`,
+Repeated failures and sign-ins are merged into one line: "[N more like this since TIME]".
+When the log is full, each client gets an equal share of it, and a line says how many of
+its records were dropped.`,
 		Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "text" && format != "json" {

@@ -18,7 +18,7 @@ func accessPasswordCommand(docker command.Cli) *cobra.Command {
 	var stdin, remove bool
 	cmd := &cobra.Command{
 		Use: "password [OPTIONS] NAME", Short: "Set the password with which a user signs in to the dashboard and to services",
-		Long: `Set the password with which a user signs in to the dashboard and to services. It has
+		Long: `Set the password with which a user signs in to the dashboard and to services. It needs
 at least 10 characters. Browsers that are signed in with this name are signed out.`,
 		Example: "skep access create oncall --role operate --no-context\nskep access password oncall",
 		Args:    dockercli.ExactArgs(1),
@@ -119,12 +119,12 @@ Users get the role of their groups: see "skep access create --group".`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.Issuer, "issuer", "", "URL of the provider")
-	f.StringVar(&p.ClientID, "client-id", "", "ID that the dashboard has at the provider")
+	f.StringVar(&p.Issuer, "issuer", "", "Issuer URL of the provider")
+	f.StringVar(&p.ClientID, "client-id", "", "Client ID of the dashboard at the provider")
 	f.BoolVar(&secretStdin, "client-secret-stdin", false, "Take the client secret from stdin (a public client has none)")
 	f.StringSliceVar(&p.Scopes, "scope", []string{"profile", "email"}, `Scopes to request besides "openid" and the default ones; some providers need "groups"`)
 	f.BoolVar(&onlyScopes, "no-default-scopes", false, `Do not request the scopes "profile" and "email"`)
-	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user (dots select members of objects)`)
+	f.StringVar(&p.GroupsClaim, "groups-claim", "groups", `Claim that lists the groups of a user; use dots for a nested claim`)
 	f.StringVar(&caFile, "ca", "", "File with the CA certificate of the provider (default: the CAs of each manager)")
 	f.BoolVar(&remove, "remove", false, "Remove the provider and sign its users out")
 	cmd.MarkFlagsOneRequired("issuer", "remove")

@@ -21,13 +21,13 @@ func accessUpdateCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "update [OPTIONS] NAME|PATH",
 		Short: "Change the rights of a client or a socket",
-		Long: `Change the rights of a client on the network, of a group, or of a socket on this host.
+		Long: `Change the rights of a remote client, of a group, or of a socket on this host.
 Tokens, certificates, passwords and sessions of the dashboard stay valid. Open
 connections are closed, so that streams and terminals do not keep the old rights.
 
-The first stack or label limits a client that had the whole swarm, and the first host
-name one that had all names. The last one is removed only with --whole-swarm or
---any-host-name.`,
+A client without stacks and labels has access to the whole swarm, so adding the first
+one narrows its access. The same holds for host names. To remove the last one, use
+--whole-swarm or --any-host-name.`,
 		Example: "skep access update shop-operator --host-name-add '*.shop.example.com'\n" +
 			"skep access update /run/skep/read.sock --role logs",
 		Args: dockercli.ExactArgs(1),
@@ -46,18 +46,18 @@ name one that had all names. The last one is removed only with --whole-swarm or
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar((*string)(&change.Role), "role", "", `What the client may do: "read", "logs", "operate", "admin", "webhook" or "none"`)
-	f.StringSliceVar(&change.Add.Stacks, "stack-add", nil, "Add a stack")
-	f.StringSliceVar(&change.Remove.Stacks, "stack-rm", nil, "Remove a stack")
-	f.StringArrayVar(&change.Add.Labels, "label-add", nil, "Add a label (KEY=VALUE)")
-	f.StringArrayVar(&change.Remove.Labels, "label-rm", nil, "Remove a label (KEY=VALUE)")
-	f.StringSliceVar(&change.Add.HostPaths, "host-path-add", nil, "Add a path of the hosts that containers may mount")
-	f.StringSliceVar(&change.Remove.HostPaths, "host-path-rm", nil, "Remove a path of the hosts")
-	f.StringSliceVar(&change.Add.HostNames, "host-name-add", nil, `Add a host name for routes; "*.example.com" is all names below example.com`)
-	f.StringSliceVar(&change.Remove.HostNames, "host-name-rm", nil, "Remove a host name")
-	f.StringSliceVar(&change.Add.Devices, "device-add", nil, "Add a kind of CDI devices that containers may have (e.g., nvidia.com/gpu)")
-	f.StringSliceVar(&change.Remove.Devices, "device-rm", nil, "Remove a kind of devices")
-	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role is for the whole swarm")
+	f.StringVar((*string)(&change.Role), "role", "", `Role of the client: "read", "logs", "operate", "admin", "webhook" or "none"`)
+	f.StringSliceVar(&change.Add.Stacks, "stack-add", nil, "Add a stack to which the access is limited")
+	f.StringSliceVar(&change.Remove.Stacks, "stack-rm", nil, "Remove a stack to which the access is limited")
+	f.StringArrayVar(&change.Add.Labels, "label-add", nil, "Add a label to which the access is limited (KEY=VALUE)")
+	f.StringArrayVar(&change.Remove.Labels, "label-rm", nil, "Remove a label to which the access is limited (KEY=VALUE)")
+	f.StringSliceVar(&change.Add.HostPaths, "host-path-add", nil, "Allow containers to bind-mount this host path")
+	f.StringSliceVar(&change.Remove.HostPaths, "host-path-rm", nil, "Remove an allowed host path")
+	f.StringSliceVar(&change.Add.HostNames, "host-name-add", nil, `Allow a host name for gateway routes; "*.example.com" matches all names below example.com`)
+	f.StringSliceVar(&change.Remove.HostNames, "host-name-rm", nil, "Remove an allowed host name")
+	f.StringSliceVar(&change.Add.Devices, "device-add", nil, "Allow containers to use CDI devices of this kind (e.g., nvidia.com/gpu)")
+	f.StringSliceVar(&change.Remove.Devices, "device-rm", nil, "Remove an allowed kind of CDI devices")
+	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role applies to the whole swarm")
 	f.BoolVar(&change.AnyHostName, "any-host-name", false, "Remove all host names, so that routes may have any name that no other client has")
 	return cmd
 }

@@ -27,7 +27,7 @@ lack replicas, failed updates, jobs, backups and certificates, lost nodes and di
 // alertCommand returns `skep alert`, a group that docker does not have.
 func alertCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "alert", Short: "Show problems, and send them to a webhook, a chat, ntfy or mail", Long: alertHelp,
+		Use: "alert", Short: "Manage alerts, and send them to a webhook, Slack, ntfy or email", Long: alertHelp,
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()),
 		Annotations: map[string]string{"swarm": "manager"}, DisableFlagsInUseLine: true,
 	}
@@ -43,7 +43,7 @@ func alertListCommand(docker command.Cli) *cobra.Command {
 	var all bool
 	var format string
 	cmd := &cobra.Command{
-		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List what is wrong now", Args: dockercli.NoArgs,
+		Use: "ls [OPTIONS]", Aliases: []string{"list"}, Short: "List active alerts", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--format: %q is neither table nor json", format)
@@ -63,7 +63,7 @@ func alertListCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "Also list the alerts that have ended in the last week")
-	cmd.Flags().StringVar(&format, "format", "table", `"table" or "json"`)
+	cmd.Flags().StringVar(&format, "format", "table", `Output format: "table" or "json"`)
 	return cmd
 }
 
@@ -97,12 +97,12 @@ func describeMute(m cluster.Mute) string {
 func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
 	var all bool
 	length := "0"
-	cmd := &cobra.Command{Use: "unmute [OPTIONS] [SERVICE|STACK|NODE...]", Short: "End a mute"}
-	cmd.Flags().BoolVar(&all, "all", false, "The whole swarm, instead of names")
+	cmd := &cobra.Command{Use: "unmute [OPTIONS] [SERVICE|STACK|NODE...]", Short: "Send muted alerts again"}
+	cmd.Flags().BoolVar(&all, "all", false, "Apply to the whole swarm instead of named services, stacks or nodes")
 	if mute {
-		cmd.Use, cmd.Short = "mute [OPTIONS] [SERVICE|STACK|NODE...]", "Send no alerts for a while"
-		cmd.Long = "Send no alerts about services, stacks or nodes for a while. What is still wrong afterwards is sent then."
-		cmd.Flags().StringVar(&length, "for", "1h", "How long (e.g., 30m, 8h or 2d)")
+		cmd.Use, cmd.Short = "mute [OPTIONS] [SERVICE|STACK|NODE...]", "Mute alerts for a period of time"
+		cmd.Long = "Mute the alerts of services, stacks or nodes for a period of time. Alerts that are still\nactive when it ends are sent then."
+		cmd.Flags().StringVar(&length, "for", "1h", "Duration of the mute, such as 30m, 8h or 2d")
 	}
 	cmd.RunE = func(cmd *cobra.Command, targets []string) (failed error) {
 		duration, err := str2duration.ParseDuration(length)

@@ -60,18 +60,18 @@ func alertAddCommand(docker command.Cli) *cobra.Command {
 	var spec cluster.ReceiverSpec
 	var urlFile, secretFile, caFile string
 	var noTest bool
-	cmd := &cobra.Command{Use: "add [OPTIONS] NAME [URL]", Short: "Add a receiver", Long: alertAddHelp, Args: dockercli.RequiresRangeArgs(1, 2)}
+	cmd := &cobra.Command{Use: "add [OPTIONS] NAME [URL]", Short: "Add a receiver of alerts", Long: alertAddHelp, Args: dockercli.RequiresRangeArgs(1, 2)}
 	f := cmd.Flags()
-	f.StringVar((*string)(&spec.Type), "type", "", "webhook, slack, ntfy, mail or heartbeat (default: mail or webhook, by the URL)")
+	f.StringVar((*string)(&spec.Type), "type", "", "Type of the receiver: webhook, slack, ntfy, mail or heartbeat (default: mail for an SMTP URL, otherwise webhook)")
 	f.StringVar(&urlFile, "url-file", "", "Read the URL from a file")
 	f.StringSliceVar(&spec.Stacks, "stack", nil, "Send only the alerts of the services of these stacks")
-	f.BoolVar(&spec.Logs, "logs", false, "Add the last log lines of a failed task, which may hold secrets")
+	f.BoolVar(&spec.Logs, "logs", false, "Include the last log lines of a failed task, which may contain secrets")
 	f.StringVar(&caFile, "ca-cert", "", "File with the certificate of a private CA")
 	f.StringVar(&secretFile, "secret-file", "", "Webhook: file with the signing secret in base64 (default: a new one is printed)")
 	f.StringVar(&spec.From, "from", "", "Mail: address of the sender")
 	f.StringArrayVar(&spec.To, "to", nil, "Mail: address of a recipient")
 	f.DurationVar(&spec.Every, "every", 0, "Heartbeat: time between two requests (default 1m)")
-	f.BoolVar(&noTest, "no-test", false, "Send no test message")
+	f.BoolVar(&noTest, "no-test", false, "Do not send a test message")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if (len(args) == 2) == (urlFile != "") {
 			return errors.New("give either a URL or --url-file")

@@ -22,8 +22,8 @@ import (
 func backupsCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backup", Short: "Back up volumes and the swarm, and restore them",
-		Long: "Back up volumes and the swarm, and restore them. Add a target, and give services the label skep.backup\n" +
-			"with a schedule. restic does the storing.",
+		Long: "Back up volumes and the swarm, and restore them.\n\nFirst add a target with 'skep backup target add'. Then give each service a schedule with\n" +
+			"--backup or the label skep.backup. Backups are stored with restic.",
 		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err()), DisableFlagsInUseLine: true,
 	}
 	var detach, quick bool
@@ -38,16 +38,16 @@ func backupsCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	check := &cobra.Command{
-		Use: "check [OPTIONS]", Short: "Read all backups, and say whether they are whole", Args: dockercli.NoArgs,
-		Long: "Read all backups, and say whether they are whole. It also lists the backups that an earlier swarm has left in a\n" +
-			"target for the present services.",
+		Use: "check [OPTIONS]", Short: "Verify the integrity of all backups", Args: dockercli.NoArgs,
+		Long: "Read all backups and verify their integrity. The command also finds backups of the current\n" +
+			"services that an earlier swarm has left in a target.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return startRuns(cmd.Context(), docker, fmt.Sprint("/skep/backups/check?quick=", quick), detach)
 		},
 	}
 	check.Flags().BoolVar(&quick, "quick", false, "Check only the structure, without reading the data")
 	prune := &cobra.Command{
-		Use: "prune [OPTIONS]", Short: "Delete now the backups that retention does not keep", Args: dockercli.NoArgs,
+		Use: "prune [OPTIONS]", Short: "Delete backups that the retention policy (--backup-keep) does not keep", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return startRuns(cmd.Context(), docker, "/skep/backups/prune", detach)
 		},
@@ -151,7 +151,7 @@ func backupListCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&everything, "all", "a", false, "Also list the swarm's state, images, checks and prunes")
-	cmd.Flags().StringVar(&format, "format", "", "Print a line of JSON for each backup (json)")
+	cmd.Flags().StringVar(&format, "format", "", "Output format: json prints one line for each backup (default: a table)")
 	return cmd
 }
 
@@ -174,8 +174,8 @@ func printBackups(out io.Writer, all []cluster.Backup) error {
 
 func backupDumpCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
-		Use: "dump ID", Short: "Print a backup that a dump command has made", Args: dockercli.ExactArgs(1),
-		Long: "Print a backup that the command in the label skep.backup.command has made. If the exit code is not 0, the\noutput is incomplete.",
+		Use: "dump ID", Short: "Write a backup made by --backup-command to stdout", Args: dockercli.ExactArgs(1),
+		Long: "Write a backup made by --backup-command (the label skep.backup.command) to stdout. If the\nexit code is not 0, the output is incomplete.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if docker.Out().IsTerminal() {
 				return errors.New("a dump may not be text: redirect the output to a file")

@@ -29,10 +29,10 @@ type recovery struct {
 
 func (r *recovery) addFlags(f *pflag.FlagSet) {
 	r.target.add(f)
-	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: restic's id of the state (default: the newest)")
+	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --all: ID of the restic snapshot with the swarm's state (default: the newest)")
 	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --all: only list what would be restored")
 	f.BoolVarP(&r.yes, "yes", "y", false, "With --all: do not ask for confirmation")
-	f.IntVar(&r.nodes, "nodes", 0, "With --all: go on when the swarm has this many nodes (default: as many as it had)")
+	f.IntVar(&r.nodes, "nodes", 0, "With --all: number of nodes to wait for (default: as many as the swarm had)")
 	f.StringVar(&r.req.ListenAddr, "listen-addr", "0.0.0.0:2377", "With --all: listen address (format: \"<ip|interface>[:port]\")")
 	f.StringVar(&r.req.AdvertiseAddr, "advertise-addr", "", "With --all: advertised address (format: \"<ip|interface>[:port]\")")
 	f.StringVar(&r.req.DataPathAddr, "data-path-addr", "", "With --all: address or interface for data path traffic")

@@ -16,12 +16,14 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
-const restoreHelp = `Restore the newest backup of a service, or the backup with an id. It is fetched and verified while the tasks
-run. Then they stop, and start with the restored volumes. What these had before is kept under another name.
-If the node with the volumes is lost, they are restored on another.
+const restoreHelp = `Restore the newest backup of a service, or the backup with the given ID. The backup is
+downloaded and verified while the tasks run. Then they restart with the restored volumes.
+The previous volumes are kept as NAME.replaced-TIME. If the node with the volumes is lost,
+they are restored on another node.
 
-With --all, bring a whole swarm back from the target URL, on a host that is in no swarm. It lists what it
-will do first, and waits for the other hosts to join. After an interruption, run it again without URL.
+With --all, restore a whole swarm from the target at URL, on a host that is in no swarm.
+The command prints its plan first, and waits for the other hosts to join. After an
+interruption, run it again without URL.
 
 The exit code is 1 if a restore fails, and 2 if the data is restored but a task fails.`
 
@@ -34,10 +36,10 @@ func backupRestoreCommand(docker command.Cli) *cobra.Command {
 		whole       recovery
 	)
 	one, every := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
-	one.StringVar(&before, "time", "", `Take the last backup up to this time in UTC ("2026-03-01 12:00"), or of this age ("24h")`)
+	one.StringVar(&before, "time", "", `Restore the newest backup up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
 	one.StringVar(&req.Node, "node", "", "Restore onto this node, where the tasks then run")
 	one.StringVar(&req.Volume, "volume", "", "Restore only this volume of the backup")
-	one.StringVar(&req.As, "as", "", "Make a new volume of this name, and leave the service alone")
+	one.StringVar(&req.As, "as", "", "Restore into a new volume of this name, without changing the service")
 	one.BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the restore")
 	whole.addFlags(every)
 	cmd := &cobra.Command{

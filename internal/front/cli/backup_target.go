@@ -25,13 +25,13 @@ type targetFlags struct {
 
 func (t *targetFlags) add(f *pflag.FlagSet) {
 	f.StringVar(&t.passphrase, "passphrase-file", "", "Read the passphrase of the backups from a file")
-	f.StringVar(&t.access.AccessKey, "access-key", "", "S3: id of the access key")
-	f.StringVar(&t.secretKey, "secret-key-file", "", "S3: file with the secret key")
+	f.StringVar(&t.access.AccessKey, "access-key", "", "S3: access key ID")
+	f.StringVar(&t.secretKey, "secret-key-file", "", "S3: file with the secret access key")
 	f.StringVar(&t.access.Region, "region", "", "S3: region of the bucket, if the server needs it")
 	f.StringVar(&t.caCert, "ca-cert", "", "S3: file with the certificate of a private CA")
 	f.StringVar(&t.sshKey, "ssh-key", "", "SFTP: file with a private key without a passphrase")
-	f.StringVar(&t.access.HostKey, "host-key", "", "SFTP: public key of the server (default: the one that it shows first)")
-	f.BoolVar(&t.readOnly, "read-only", false, "Only restore from the target, since another swarm writes to it")
+	f.StringVar(&t.access.HostKey, "host-key", "", "SFTP: public host key of the server (default: trust on first use)")
+	f.BoolVar(&t.readOnly, "read-only", false, "Never write to the target; use this if another swarm writes to it")
 }
 
 // read returns the access to a target and its passphrase. anew asks twice for that.
@@ -79,22 +79,23 @@ func readCredential(file string) (string, error) {
 
 const maxCredential = 32 << 10
 
-const targetHelp = `Add a place for backups, or change the credentials and schedules of one. URL is one of:
+const targetHelp = `Add a backup target, or change the credentials and schedules of one. URL is one of:
 
   s3:https://HOST/BUCKET[/PREFIX]
   sftp:USER@HOST:/PATH or sftp://USER@HOST:PORT//PATH
   /PATH, a share that is mounted on all nodes
 
-The target is tried first. The swarm's state and the images that no registry has are stored there from now
-on. Keep the passphrase and the credentials outside of the swarm: nothing can be restored without them.`
+The command tests the target before it saves it. From then on, the swarm's state and the
+images that are in no registry are backed up there. Keep the passphrase and the credentials
+outside of the swarm: nothing can be restored without them.`
 
 // backupTargetCommand returns `skep backup target`.
 func backupTargetCommand(docker command.Cli) *cobra.Command {
-	cmd := &cobra.Command{Use: "target", Short: "Manage the places where backups are stored", Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
+	cmd := &cobra.Command{Use: "target", Short: "Manage backup targets: S3 buckets, SFTP servers and shared directories", Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
 	var flags targetFlags
 	var req cluster.TargetRequest
 	add := &cobra.Command{
-		Use: "add [OPTIONS] NAME URL", Short: "Add a target, or change one", Long: targetHelp, Args: dockercli.ExactArgs(2),
+		Use: "add [OPTIONS] NAME URL", Short: "Add or update a backup target", Long: targetHelp, Args: dockercli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req.Name, req.ReadOnly = args[0], flags.readOnly
 			if req.TargetAccess, req.Passphrase, err = flags.read(docker, args[1], true); err != nil {
@@ -112,11 +113,11 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 		},
 	}
 	flags.add(add.Flags())
-	add.Flags().StringVar(&req.Schedule, "schedule", "@hourly", "When the swarm's state is backed up, besides after each backup of a service")
-	add.Flags().StringVar(&req.Check, "check", "@weekly", `When the backups are checked and a tenth of their data is read, or "never"`)
+	add.Flags().StringVar(&req.Schedule, "schedule", "@hourly", "Cron schedule for backups of the swarm's state, which also follow each backup of a service")
+	add.Flags().StringVar(&req.Check, "check", "@weekly", `Cron schedule for checking the backups and reading a tenth of their data, or "never"`)
 	cmd.AddCommand(add,
 		&cobra.Command{
-			Use: "ls", Aliases: []string{"list"}, Short: "List the targets", Args: dockercli.NoArgs,
+			Use: "ls", Aliases: []string{"list"}, Short: "List backup targets", Args: dockercli.NoArgs,
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				var all []cluster.TargetStatus
 				if err := getJSON(cmd.Context(), docker, "/skep/backup-targets", &all); err != nil {
@@ -126,7 +127,7 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use: "rm NAME", Aliases: []string{"remove"}, Short: "Forget a target; its backups stay there", Args: dockercli.ExactArgs(1),
+			Use: "rm NAME", Aliases: []string{"remove"}, Short: "Remove a backup target without deleting its backups", Args: dockercli.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
 				err := callJSON(cmd.Context(), docker, "DELETE", "/skep/backup-targets/"+args[0], nil, nil)
 				if err == nil {

@@ -206,7 +206,7 @@ func hostFromEnv() string {
 func (inv Invocation) root(docker *command.DockerCli) (*cobra.Command, *cliflags.ClientOptions) {
 	root := &cobra.Command{
 		Use:              inv.Name + " [OPTIONS] COMMAND [ARG...]",
-		Short:            "A swarm of hosts, running containers",
+		Short:            "A container engine and orchestrator, compatible with Docker and its Swarm mode",
 		SilenceUsage:     true,
 		SilenceErrors:    true,
 		TraverseChildren: true,

@@ -18,10 +18,12 @@ import (
 // doctorCommand returns `skep doctor`.
 func doctorCommand(docker command.Cli) *cobra.Command {
 	return examination(docker, "/doctor", &cobra.Command{
-		Short: "Check this host and its part in a swarm for problems",
-		Long: `Look for what is wrong with this host and its part in a swarm: clock, kernel, disk,
-ports, MTU, firewall, certificate and managers, each with what to do. The exit
-code is 1 if something does not work, 0 if all is well or there are only warnings.`,
+		Short: "Check this host and its swarm membership for problems",
+		Long: `Check this host and its swarm membership: clock, kernel, disk, logs, ports, MTU, firewall,
+network, certificate and managers, and on a manager also services and access. Each problem
+is printed with a suggested solution. The command changes nothing.
+
+The exit code is 1 if a check reports an error, and 0 if there are only warnings or none.`,
 	})
 }
 
@@ -29,11 +31,14 @@ code is 1 if something does not work, 0 if all is well or there are only warning
 func networkDoctorCommand(docker command.Cli) *cobra.Command {
 	return examination(docker, "/doctor/network", &cobra.Command{
 		Short: "Check the swarm's networks for problems",
-		Long: `Look for what is wrong with the swarm's networks, each with what to do. All nodes
-send each other packets by them, of all sizes; services are asked by their names
-from where containers are, and published ports at each node from this host. It
-takes some seconds, and is for managers. The exit code is 1 if something does not
-work, 0 if all is well or there are only warnings.`,
+		Long: `Check the swarm's overlay networks, and print each problem with a suggested solution.
+Run it on a manager. It takes a few seconds:
+
+  - The nodes send each other test packets of different sizes.
+  - Each node resolves the names of services and connects to them, as containers do.
+  - This host connects to the published TCP ports on each node.
+
+The exit code is 1 if a check reports an error, and 0 if there are only warnings or none.`,
 	})
 }
 

@@ -38,10 +38,10 @@ func gatewayCommand(docker command.Cli) *cobra.Command {
 		Use: "disable [OPTIONS]", Short: "Stop the gateway and keep its certificates", Args: dockercli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return disableGateway(cmd.Context(), docker, purge) },
 	}
-	disable.Flags().BoolVar(&purge, "remove-certificates", false, "Also delete the certificates, the ACME account and the local authority")
+	disable.Flags().BoolVar(&purge, "remove-certificates", false, "Also delete the certificates, the ACME account and the local CA")
 	cmd.AddCommand(gatewayEnableCommand(docker), disable, gatewayStatusCommand(docker), gatewayImportCommand(docker),
 		&cobra.Command{
-			Use: "ca", Short: "Print the root certificate of the local authority", Args: dockercli.NoArgs,
+			Use: "ca", Short: "Print the root certificate of the swarm's local CA", Args: dockercli.NoArgs,
 			Long: "Print the certificate that clients must trust for services with --http-tls local.",
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				var ca struct{ Certificate string }
@@ -51,8 +51,9 @@ func gatewayCommand(docker command.Cli) *cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use: "retry [NAME...]", Short: "Order certificates again whose last order failed",
-			Long: "Order certificates again now, instead of after the wait that follows a failed order. Authorities limit\nthe number of failed orders, so correct the cause first.",
+			Use: "retry [NAME...]", Short: "Retry failed certificate orders",
+			Long: "Retry failed certificate orders now, without waiting for the backoff. CAs limit the number\n" +
+				"of failed orders, so correct the cause first.",
 			RunE: func(cmd *cobra.Command, names []string) error { return retryCertificates(cmd.Context(), docker, names) },
 		},
 	)

@@ -39,20 +39,20 @@ type certificateOptions struct {
 
 func (o *certificateOptions) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.Email, "email", "", "Contact address of the ACME account; expect no warnings about expiry there")
-	f.StringVar(&o.Directory, "acme-directory", letsEncrypt, "URL of the authority that issues certificates")
-	f.StringVar(&o.caFile, "acme-ca", "", "File with the CA that verifies the authority, if the hosts do not trust it")
-	f.StringVar(&o.Profile, "acme-profile", "", "Kind of certificates to order (e.g., shortlived)")
-	f.StringVar(&o.EABKeyID, "acme-eab-id", "", "Key id for external account binding")
+	f.StringVar(&o.Email, "email", "", "Email address of the ACME account; do not rely on it for expiry warnings")
+	f.StringVar(&o.Directory, "acme-directory", letsEncrypt, "Directory URL of the ACME CA that issues certificates")
+	f.StringVar(&o.caFile, "acme-ca", "", "File with the root certificate for the ACME server's HTTPS, if the hosts do not trust it")
+	f.StringVar(&o.Profile, "acme-profile", "", "ACME profile of the certificates to order (e.g., shortlived)")
+	f.StringVar(&o.EABKeyID, "acme-eab-id", "", "Key ID for external account binding (EAB)")
 	f.StringVar(&o.EABSecret, "acme-eab-secret", "", "Secret with the HMAC key for external account binding")
-	f.BoolVar(&o.noACME, "no-acme", false, "Order no certificates; use only secrets and the local authority")
-	f.StringVar(&o.provider, "dns", "", `Use the DNS challenge: "rfc2136", "cloudflare" or an image that sets the records; "" turns it off`)
+	f.BoolVar(&o.noACME, "no-acme", false, "Do not order certificates through ACME; use only secrets and the local CA")
+	f.StringVar(&o.provider, "dns", "", `Provider for the ACME DNS-01 challenge: "rfc2136", "cloudflare" or an image that sets the records; "" turns it off`)
 	f.StringVar(&o.DNS.Secret, "dns-secret", "", "Secret with the credentials of the DNS provider")
-	f.StringVar(&o.DNS.Server, "dns-server", "", "Name server that takes the updates of rfc2136 (HOST[:PORT])")
-	f.StringSliceVar(&o.DNS.Resolvers, "dns-resolver", nil, "Name servers for checking the records, instead of the node's (HOST[:PORT])")
+	f.StringVar(&o.DNS.Server, "dns-server", "", "With --dns rfc2136: name server that receives the updates (HOST[:PORT])")
+	f.StringSliceVar(&o.DNS.Resolvers, "dns-resolver", nil, "Name servers for checking the challenge records, as HOST[:PORT] (default: the node's)")
 	f.StringSliceVar(&o.DNS.Zones, "dns-zone", nil, "Use the DNS challenge only for these domains and the names below them")
-	f.DurationVar(&o.DNS.Timeout, "dns-timeout", cluster.DNSSettings{}.Wait(), "Time for a record to reach the name servers")
-	f.StringSliceVar(&o.DNS.Wildcards, "wildcard", nil, "Order these wildcards (*.DOMAIN) in place of the names that they cover")
+	f.DurationVar(&o.DNS.Timeout, "dns-timeout", cluster.DNSSettings{}.Wait(), "Maximum time to wait for a challenge record to reach the name servers")
+	f.StringSliceVar(&o.DNS.Wildcards, "wildcard", nil, "Order these wildcard certificates (*.DOMAIN) instead of certificates for the names that they cover")
 	for _, name := range []string{"acme-directory", "acme-ca", "acme-profile", "acme-eab-id", "dns"} {
 		cmd.MarkFlagsMutuallyExclusive("no-acme", name)
 	}
@@ -162,9 +162,10 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 
 func gatewayImportCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
-		Use: "import FILE...", Short: "Take over certificates from another ACME client", Args: dockercli.RequiresMinArgs(1),
-		Long: "Store certificates, which the gateway serves until they are due and then orders itself. Each file has a\n" +
-			"chain and its key in PEM. The gateway need not be enabled yet.",
+		Use: "import FILE...", Short: "Import certificates from another ACME client", Args: dockercli.RequiresMinArgs(1),
+		Long: "Import certificates from another ACME client. The gateway serves them until they are due\n" +
+			"for renewal, and then renews them itself. Each file must contain a certificate chain and its\n" +
+			"private key in PEM format. The gateway need not be enabled yet.",
 		RunE: func(cmd *cobra.Command, files []string) (err error) {
 			pems := make([][]byte, len(files))
 			for i, file := range files {

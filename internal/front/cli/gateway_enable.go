@@ -63,7 +63,7 @@ func gatewayEnableCommand(docker command.Cli) *cobra.Command {
 	o.takeover.add(f)
 	f.Uint16Var(&o.HTTPPort, "http-port", 80, "Port for HTTP")
 	f.Uint16Var(&o.HTTPSPort, "https-port", 443, "Port for HTTPS")
-	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Networks of load balancers whose X-Forwarded headers are believed")
+	f.StringSliceVar(&o.proxies, "trusted-proxies", nil, "Subnets (CIDR) of load balancers whose X-Forwarded headers are trusted")
 	f.StringVar(&o.Metrics, "metrics", "", "Address at which each gateway serves Prometheus metrics (e.g., 127.0.0.1:9180)")
 	f.BoolVar(&o.AccessLog, "access-log", false, "Log each request; see: skep service logs "+cluster.GatewayService)
 	f.StringArrayVar(&o.constraints, "constraint", nil, `Run the gateway only on nodes that meet this constraint; "" removes them`)

@@ -26,18 +26,18 @@ type routingOptions struct {
 func (o *routingOptions) add(f *pflag.FlagSet) {
 	defaults := route.Defaults()
 	plain, secure := defaults.EntryPoints()
-	f.StringVar(&o.Expose, "expose", defaults.Expose, `Serve Traefik's labels of services with traefik.enable=true ("enabled"), or of "all"`)
+	f.StringVar(&o.Expose, "expose", defaults.Expose, `Services whose Traefik labels are served: "enabled" (those with traefik.enable=true) or "all"`)
 	f.StringSliceVar(&o.Constraints, "serve-label", nil, `Serve Traefik's labels only of services with one of these labels (KEY=VALUE), or "any"`)
-	f.StringVar(&o.HTTPS, "https", defaults.HTTPS, `Use of HTTPS by routers without a label for TLS ("always", "preferred", "optional", "explicit")`)
-	f.StringVar(&o.Issuer, "default-tls", "", `Source of certificates for routers without a label for TLS ("acme", "local")`)
+	f.StringVar(&o.HTTPS, "https", defaults.HTTPS, `Use of HTTPS by Traefik routers without a tls label ("always", "preferred", "optional", "explicit")`)
+	f.StringVar(&o.Issuer, "default-tls", "", `Source of certificates for Traefik routers without a tls label: "acme" or "local" (default: acme, or local for names that the CA cannot certify)`)
 	f.StringSliceVar(&o.Plain.Names, "http-entrypoints", plain, "Names of Traefik's entry points that stand for the HTTP port")
 	f.StringSliceVar(&o.Secure.Names, "https-entrypoints", secure, "Names of Traefik's entry points that stand for the HTTPS port")
 	f.StringSliceVar(&o.Plain.Middlewares, "http-middlewares", nil, "Middlewares that run first for each router on the HTTP port")
 	f.StringSliceVar(&o.Secure.Middlewares, "https-middlewares", nil, "Middlewares that run first for each router on the HTTPS port")
 	f.StringVar(&o.AllowLists, "allow-lists", defaults.AllowLists,
-		`Address that ipallowlist and ClientIP test: the "peer", or the "client" behind trusted proxies`)
+		`Address that Traefik's ipallowlist and ClientIP match: "peer" (of the connection) or "client" (behind trusted proxies)`)
 	f.StringArrayVar(&o.files, "middlewares", nil, `File with Traefik's dynamic configuration, for middlewares NAME@file; "" removes them`)
-	f.StringSliceVar(&o.TLSOptions, "ignore-tls-options", nil, "Serve routers with these TLS options of Traefik's, without applying the options")
+	f.StringSliceVar(&o.TLSOptions, "ignore-tls-options", nil, "Serve routers that name these Traefik TLS options, and ignore the options")
 }
 
 // apply changes the settings for which flags were given.

@@ -30,10 +30,10 @@ type takeoverOptions struct {
 }
 
 func (o *takeoverOptions) add(f *pflag.FlagSet) {
-	f.BoolVar(&o.wanted, "take-over", false, "Take the ports, settings and certificates of a running Traefik service")
+	f.BoolVar(&o.wanted, "take-over", false, "Replace a running Traefik service, and take over its ports, settings and certificates")
 	f.StringVar(&o.service, "traefik", "", "Traefik service to take over from, if there are several")
-	f.BoolVar(&o.force, "force", false, "Go on although the gateway would not serve the same as Traefik, or as before")
-	f.BoolVar(&o.dryRun, "dry-run", false, "Print what a takeover would do, and change nothing")
+	f.BoolVar(&o.force, "force", false, "Continue even if the gateway would serve routes differently from Traefik, or from before")
+	f.BoolVar(&o.dryRun, "dry-run", false, "Print what --take-over would do, and change nothing")
 }
 
 func (o *takeoverOptions) asked() bool { return o.wanted || o.dryRun || o.service != "" }

@@ -38,9 +38,9 @@ func jobCommand(docker command.Cli) *cobra.Command {
 		}
 	}
 	var detach, quiet bool
-	start := one("run [OPTIONS]", "Run a job now", "Run a job now, whatever its schedule says, and wait until it has ended. "+
-		"If a run has not ended, --schedule-overlap decides; by default none is started.\nThe exit code is 1 if the run fails, has no node for 30 seconds, or "+
-		"fails three times without a limit on retries.",
+	start := one("run [OPTIONS]", "Run a job now", "Run a job now, regardless of its schedule, and wait until it has ended. If another run\n"+
+		"is in progress, the job's --schedule-overlap applies; by default no second run is started.\n\n"+
+		"The exit code is 1 if the run fails, has no node for 30 seconds, or fails three times\nwithout a limit on retries.",
 		func(ctx context.Context, docker command.Cli, name string) error {
 			return runJob(ctx, docker, name, detach, quiet)
 		})
@@ -71,12 +71,12 @@ func jobCommand(docker command.Cli) *cobra.Command {
 				return nil
 			}),
 		start,
-		one("pause", "Leave out the runs of a schedule", "Leave out the runs of a schedule until `skep job resume`. A run "+
-			"that has begun goes on,\nbut retries without a limit end.",
+		one("pause", "Pause the schedule of a job", "Skip scheduled runs until `skep job resume`. A run in progress "+
+			"continues,\nbut is not retried if it has no limit on retries.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, true)
 			}),
-		one("resume", "Continue a paused schedule", "Continue a paused schedule. Runs that were left out are not made up for.",
+		one("resume", "Resume the schedule of a job", "Resume a paused schedule. Skipped runs are not started afterwards.",
 			func(ctx context.Context, docker command.Cli, name string) error {
 				return pause(ctx, docker, name, false)
 			}),

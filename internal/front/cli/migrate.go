@@ -17,15 +17,15 @@ import (
 const (
 	migrateHelp = `Move a Docker swarm, or a single Docker host, to skep through ssh.
 
-Name a manager first. The other nodes are reached at their addresses in the swarm, as
-the same user; name those that are not. Log in as root, or as a user who may use sudo
-without a password.`
+The first argument must be a manager. The other nodes are reached at their swarm
+addresses, as the same user. List any node that needs another address or user. Log in as
+root, or as a user who may use sudo without a password.`
 
 	migrateRunHelp = `Install skep beside Docker, and copy images and plugins while Docker serves. Then stop
 Docker on all hosts, start everything with skep, and wait until it serves. Volumes are
 used where they are. If the switch fails, the command goes back to Docker.
 
-After an interruption, run it again to go on, or run "skep migrate undo".`
+After an interruption, run it again to continue, or run "skep migrate undo".`
 )
 
 // migrateCommand returns `skep migrate`.
@@ -49,16 +49,16 @@ func migrateCommand(docker *command.DockerCli) *cobra.Command {
 			},
 		}
 	}
-	plan := subcommand("plan", "Show what a move would keep, change and lose, and change nothing", migrate.Plan)
+	plan := subcommand("plan", "Show what a migration would keep, change and lose, without running it", migrate.Plan)
 	run := subcommand("run", "Move all nodes from Docker to skep", migrate.Run)
-	undo := subcommand("undo", "Return to Docker, with the data as it is now", migrate.Undo)
-	finish := subcommand("finish", "Take the volumes from Docker, and show what can be deleted", migrate.Finish)
+	undo := subcommand("undo", "Return to Docker, keeping the current data of the volumes", migrate.Undo)
+	finish := subcommand("finish", "Move the volumes out of Docker's data root, and list what can be deleted", migrate.Finish)
 	run.Long = migrateRunHelp
 	common.add(run)
 	f := run.Flags()
-	f.BoolVar(&o.AcceptLoss, "accept-loss", false, "Move although the plan lists something that cannot come along")
-	f.DurationVar(&o.Timeout, "timeout", migrate.DefaultTimeout, "How long services may take to serve")
-	f.StringSliceVar(&o.Without, "without", nil, "Go on without this node, which is off")
+	f.BoolVar(&o.AcceptLoss, "accept-loss", false, "Continue even if the plan lists something that cannot be migrated")
+	f.DurationVar(&o.Timeout, "timeout", migrate.DefaultTimeout, "Maximum time to wait until the services are ready")
+	f.StringSliceVar(&o.Without, "without", nil, "Skip this node; its host must be powered off")
 	f.StringVar(&o.KeyFile, "unlock-key-file", "", "File with Docker's unlock key (default: the one that the first run has written)")
 	borrowFlags(undo, run, "yes", "timeout", "without", "unlock-key-file")
 	borrowFlags(finish, run, "yes", "without")

@@ -25,8 +25,8 @@ import (
 	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
-const nodeAddHelp = `Install skep on hosts through ssh, and make them nodes of a swarm: of the one of the
-current context, or else of the first host's, which is created if there is none.
+const nodeAddHelp = `Install skep on hosts through ssh, and join them to the swarm of the current context. If
+there is none, they join the swarm of the first host, which is created if necessary.
 
 The command logs in as root, or as a user who may use sudo without a password. It
 checks the hosts and prints a plan first. Run it again to complete what is missing.
@@ -50,9 +50,9 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 	}
 	common.add(cmd)
 	f := cmd.Flags()
-	f.StringVar((*string)(&o.Role), "role", "", `Role of the hosts that join, "manager" or "worker" (default: managers if that makes three)`)
+	f.StringVar((*string)(&o.Role), "role", "", `Role of the hosts that join, "manager" or "worker" (default: manager if the swarm then has three, otherwise worker)`)
 	f.StringVar(&o.Advertise, "advertise-addr", "", "Interface or subnet through which the hosts reach each other (default: a private network)")
-	f.StringVar(&o.Underlay, "underlay", "", `Underlay for all traffic between the hosts of a new swarm ("wireguard")`)
+	f.StringVar(&o.Underlay, "underlay", "", `Encrypted tunnel for all traffic between the hosts of a new swarm ("wireguard")`)
 	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")
 	f.BoolVar(&newSwarm, "new-swarm", false, "Do not join the swarm of the current context")
 	enable := gatewayEnableCommand(docker)
@@ -179,7 +179,7 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 			err = errors.Join(err, failed)
 		}
 		if err != nil {
-			return fmt.Errorf("the hosts are in the swarm, but the doctors have not run: %w", err)
+			return fmt.Errorf("the hosts are in the swarm, but their checks could not be run: %w", err)
 		}
 		problems = slices.DeleteFunc(problems, func(f finding) bool { return f.Level == "ok" })
 		broken := slices.ContainsFunc(problems, func(f finding) bool { return f.Level == "error" })
@@ -192,7 +192,7 @@ func runDoctors(ctx context.Context, docker command.Cli, manager client.APIClien
 			}
 		}
 		if err := printFindings(docker.Out(), problems, "table"); err != nil || broken {
-			return errors.Join(err, errors.New("the hosts are in the swarm, but something does not work: mend it, and run the command again"))
+			return errors.Join(err, errors.New("the hosts are in the swarm, but a check has failed: correct the error above, and run the command again"))
 		}
 		fmt.Fprintln(docker.Out(), "The swarm is ready.")
 		return nil

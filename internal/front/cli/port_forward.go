@@ -36,7 +36,7 @@ func portForwardCommand(docker command.Cli) *cobra.Command {
 container, whether it is published or not, and also if the program listens only on
 the container's localhost. On a manager this works for tasks on all nodes.
 
-Of a service, one running task gets all connections. When it ends, another one does.
+For a service, one running task gets all connections. If it ends, another one takes over.
 "8080:80" forwards local port 8080 to port 80, "80" uses the same port for both, and
 ":80" lets the system choose the local port.`,
 		Example: "skep port-forward web 8080:80\nskep port-forward db.1 5432",

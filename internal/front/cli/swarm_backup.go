@@ -24,10 +24,10 @@ func backupCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [OPTIONS] FILE|-",
 		Short: "Write the state of the swarm to an encrypted file",
-		Long: `Write the whole state of the swarm to an encrypted file, as it is now, without
-holding up anybody. The file has all that "skep swarm restore" needs: services,
-networks, secrets, configs, nodes, and the keys of the swarm. Volumes and images
-are not in it. It is an age file: "age --decrypt" opens it too.`,
+		Long: `Write the current state of the swarm to an encrypted file, while the swarm keeps
+running. The file contains all that "skep swarm restore" needs: services, networks,
+secrets, configs, nodes, and the keys of the swarm. It does not contain volumes or
+images. It is in the age format, so "age --decrypt" opens it too.`,
 		Args:        dockercli.ExactArgs(1),
 		Annotations: map[string]string{"swarm": "manager"},
 		RunE: func(cmd *cobra.Command, args []string) error {

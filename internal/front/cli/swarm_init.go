@@ -13,7 +13,7 @@ import (
 
 // takesUnderlay adds the flag --underlay to docker's `swarm init`.
 func takesUnderlay(docker *command.DockerCli, init *cobra.Command) {
-	underlay := init.Flags().String("underlay", "", "Underlay for all traffic between the hosts of the swarm (\"wireguard\"); cannot be changed later")
+	underlay := init.Flags().String("underlay", "", "Encrypted tunnel for all traffic between the hosts of the swarm (\"wireguard\"); cannot be changed later")
 	run := init.RunE
 	init.RunE = func(cmd *cobra.Command, args []string) error {
 		if !cmd.Flags().Changed("underlay") {

@@ -24,10 +24,11 @@ func restoreCommand(docker command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [OPTIONS] FILE|-",
 		Short: "Create a swarm from a backup, with this host as its only manager",
-		Long: `Make a swarm of a backup, with this host as its only manager. It takes the place
-of the manager that made the backup. Nodes with an address of this host among
-their managers come back by themselves; others leave and join again, with the
-same tokens as before. A host that is in a swarm is refused.`,
+		Long: `Create a swarm from a backup, with this host as its only manager. The host must not
+be in a swarm, and replaces the manager that made the backup.
+
+Nodes that know an address of this host as a manager's reconnect automatically. The
+others must leave the swarm and join again; the join tokens stay the same.`,
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			in := io.ReadCloser(docker.In())

@@ -15,8 +15,8 @@ import (
 // takesSwarmLabels adds flags to docker's `swarm update` that set labels of the swarm.
 func takesSwarmLabels(docker *command.DockerCli, update *cobra.Command) {
 	f := update.Flags()
-	f.Bool("keep-data", false, "Keep the data of services whose replicas have volumes of their own, unless they say otherwise")
-	f.Duration("alert-after", 2*time.Minute, "How long a problem must last before it is sent, and be gone before it is resolved")
+	f.Bool("keep-data", false, "Make --keep-data the default for services whose replicas have their own volumes")
+	f.Duration("alert-after", 2*time.Minute, "How long a problem must last before an alert is sent, and be gone before the alert is resolved")
 	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {
 		set := map[string]string{}

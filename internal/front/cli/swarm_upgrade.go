@@ -14,12 +14,12 @@ import (
 	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
-const swarmUpgradeHelp = `Upgrade all nodes of the swarm through ssh: a backup, the managers one by one, the
-workers, the gateway. Containers keep running. The command stops at the first failure;
-run it again to go on.
+const swarmUpgradeHelp = `Upgrade all nodes of the swarm through ssh. The command makes a backup, and then upgrades
+the managers one by one, the workers and the gateway. Containers keep running. It stops at
+the first failure; run it again to continue.
 
-The swarm knows the SSH addresses of the hosts that "skep node add" has added. Name
-the others. The default release is that of this program.
+The swarm knows the SSH addresses of hosts that were added with "skep node add". Pass the
+other hosts as arguments. By default, the nodes get the version of this program.
 
 The backup goes to the swarm's backup target. Without one, or with --recipient or
 --passphrase-file, the state of the swarm is written to a file in this directory.`
@@ -32,7 +32,7 @@ func swarmUpgradeCommand(docker *command.DockerCli) *cobra.Command {
 	)
 	cmd := &cobra.Command{Use: "upgrade [OPTIONS] [ssh://USER@HOST...]", Short: "Upgrade skep on all nodes", Long: swarmUpgradeHelp}
 	common.add(cmd)
-	cmd.Flags().BoolVar(&noBackup, "no-backup", false, "Make no backup first")
+	cmd.Flags().BoolVar(&noBackup, "no-backup", false, "Do not make a backup before the upgrade")
 	toFile := backupCommand(docker)
 	wantsFile := borrowFlags(cmd, toFile, "recipient", "passphrase-file")
 	cmd.MarkFlagsMutuallyExclusive("no-backup", "recipient", "passphrase-file")

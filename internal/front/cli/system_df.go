@@ -15,7 +15,7 @@ import (
 
 // showsDisks adds the flag --nodes to docker's `system df`.
 func showsDisks(docker command.Cli, df *cobra.Command) {
-	nodes := df.Flags().Bool("nodes", false, "Show what takes the space on each node of the swarm")
+	nodes := df.Flags().Bool("nodes", false, "Show the disk usage of each node of the swarm")
 	run := df.RunE
 	df.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*nodes {

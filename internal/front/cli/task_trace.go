@@ -27,9 +27,9 @@ func taskCommand(docker command.Cli) *cobra.Command {
 	trace := &cobra.Command{
 		Use:   "trace [OPTIONS] TASK",
 		Short: "Show the steps of a task with their times",
-		Long: `Show each step of a task's way, from its creation until it runs or has ended, when
-it was done and how long it took. Take the task's ID from "skep service ps". The
-times of steps on the node are by the node's clock.`,
+		Long: `Show the steps of a task from its creation until it runs or has ended, with the time
+and the duration of each. Take the task's ID from "skep service ps". Steps on the node
+are timed by that node's clock.`,
 		Args:                  dockercli.ExactArgs(1),
 		ValidArgsFunction:     cobra.NoFileCompletions,
 		DisableFlagsInUseLine: true,

@@ -22,10 +22,12 @@ func volumeMoveCommand(docker command.Cli) *cobra.Command {
 	var empty, existing, detach bool
 	cmd := &cobra.Command{
 		Use: "move [OPTIONS] VOLUME NODE", Short: "Move a volume and its tasks to another node", Args: dockercli.ExactArgs(2),
-		Long: `Move a volume to another node, with the other volumes that its tasks need. The data is copied while the
-tasks run. Then they stop, the rest is copied, and they start there. The source is deleted when they are
-healthy. A volume of that name that NODE has already is renamed, never overwritten. To end a move that is
-still copying, name the node that has the volume.
+		Long: `Move a volume to another node, together with the other volumes that its tasks need. The
+data is copied while the tasks run. Then they stop, the remaining changes are copied, and
+they start on NODE. The source is deleted when they are healthy.
+
+If NODE already has a volume of that name, it is renamed, never overwritten. To cancel a
+move that is still copying, run the command with the node that has the volume now.
 The exit code is 1 if nothing has moved, and 2 if the data has moved but a task fails.`,
 		Annotations: map[string]string{"swarm": "manager"},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -52,7 +54,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 		},
 	}
 	cmd.Flags().BoolVar(&empty, "empty", false, "Copy nothing, and start with an empty volume on NODE")
-	cmd.Flags().BoolVar(&existing, "existing", false, "Copy nothing, and use the volume that NODE has; NAME.replaced-TIME becomes NAME again")
+	cmd.Flags().BoolVar(&existing, "existing", false, "Copy nothing, and use the volume that NODE already has; if VOLUME is NAME.replaced-TIME, it is renamed to NAME")
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the move")
 	return cmd
 }

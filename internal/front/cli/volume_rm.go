@@ -13,7 +13,7 @@ import (
 
 // removesOnNodes adds the flag --node to docker's `volume rm`.
 func removesOnNodes(docker command.Cli, rm *cobra.Command) {
-	node := rm.Flags().String("node", "", "Remove the volumes of this node of the swarm")
+	node := rm.Flags().String("node", "", "Remove the volumes on this node of the swarm instead of on this host")
 	run := rm.RunE
 	rm.RunE = func(cmd *cobra.Command, args []string) (failed error) {
 		switch {

@@ -29,17 +29,17 @@ func Command(read stack.Reader) func(command.Cli) *cobra.Command {
 		var port uint16
 		var quiet bool
 		cmd := &cobra.Command{
-			Use: "dashboard [OPTIONS]", Short: "Open a web page for the whole swarm",
-			Long: `Serve a web page for the swarm of the current context on a port of this computer, and
-print a link that signs in once. It needs nothing on the nodes, and also works
-through contexts with ssh://. The page is gone when the command ends.`,
+			Use: "dashboard [OPTIONS]", Short: "Open the web dashboard of the swarm",
+			Long: `Serve the web dashboard for the swarm of the current context on a local port, and print
+a sign-in link that works once. Nothing has to be enabled on the nodes, and contexts with
+ssh:// work too. The dashboard is available until the command ends.`,
 			Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				return serveLocal(cmd.Context(), docker, read, port, !quiet)
 			},
 		}
 		cmd.Flags().Uint16VarP(&port, "port", "p", 0, "Port on localhost (0: any free one)")
-		cmd.Flags().BoolVar(&quiet, "no-browser", false, "Only print the link")
+		cmd.Flags().BoolVar(&quiet, "no-browser", false, "Print the link without opening a browser")
 		return cmd
 	}
 }

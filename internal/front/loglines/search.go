@@ -13,7 +13,7 @@ import (
 )
 
 // GrepUsage is the help of the flag --grep.
-const GrepUsage = "Show only the lines that match a regular expression; the nodes do the search"
+const GrepUsage = "Show only the lines that match a regular expression; the nodes filter them"
 
 // Searcher is a client that requests only the lines that match a pattern.
 type Searcher struct {

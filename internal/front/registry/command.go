@@ -9,11 +9,10 @@ import (
 )
 
 // loginHelp explains how programs other than the nodes' daemons log in.
-const loginHelp = `The swarm's registry serves the daemons of the swarm's nodes. To programs that
-ask it themselves it is closed until a user logs in: login makes a password, has
-this node's daemon show it to the registry, and keeps it where docker login keeps
-others, in config.json. Whoever may use a node's daemon (root and the group docker)
-can do that, at every node, and nobody else can.
+const loginHelp = `Log in to the swarm's registry. The daemons of the swarm's nodes need no login, but tools
+that connect to the registry directly do. The command creates a password, registers it
+through this node's daemon, and saves it in config.json, as docker login does. It works on
+every node, and only for users with access to the daemon (root and the group docker).
 
     skep registry login
     docker manifest inspect localhost:5000/app
@@ -21,12 +20,12 @@ can do that, at every node, and nobody else can.
     skopeo inspect --cert-dir hub docker://localhost:5000/app
     SSL_CERT_FILE=hub/ca.crt crane digest localhost:5000/app
 
-A program in a container, as gantry and shepherd, needs config.json in the
-container, and images by a name that leads to a node from there
-(MANAGER:5000/app): localhost is the container itself.
+A tool in a container, such as gantry or shepherd, needs config.json in that container.
+It must also name images by a node's address (MANAGER:5000/app), because localhost is the
+container itself.
 
-NAME is HOST:PORT; without one a manager takes all names of the registry, a worker
-localhost:5000. A registry that is stopped and started wants a new login.`
+NAME is HOST:PORT. By default, a manager logs in to all names of the registry, and a worker
+to localhost:5000. Log in again after the registry has been stopped and started.`
 
 // Command returns `skep registry` with its subcommands.
 func Command(docker command.Cli) *cobra.Command {
@@ -55,7 +54,7 @@ func Command(docker command.Cli) *cobra.Command {
 	start.Flags().Uint16VarP(&port, "port", "p", containerPort, "Published port of the registry")
 	start.Flags().StringArrayVar(&hosts, "name", nil, "Another name or address of the registry (may be repeated)")
 	add("status", "Show the addresses of the registry and whether it answers", func(ctx context.Context, r *registry, _ []string) error { return r.status(ctx) })
-	login := add("login [NAME...]", "Let other programs of this user use the swarm's registry", func(ctx context.Context, r *registry, names []string) error {
+	login := add("login [NAME...]", "Log in to the swarm's registry, for tools such as skopeo and crane", func(ctx context.Context, r *registry, names []string) error {
 		return r.login(ctx, docker.ConfigFile(), names)
 	})
 	login.Long, login.Args = loginHelp, cobra.ArbitraryArgs

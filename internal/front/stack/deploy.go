@@ -44,7 +44,7 @@ type Reader func(ctx context.Context, stack string, src compose.Source) (compose
 
 func (f *sourceFlags) add(flags *pflag.FlagSet) {
 	flags.StringSliceVarP(&f.Files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin`)
-	flags.StringSliceVar(&f.EnvFiles, "env-file", nil, "Read variables for the Compose files from a file, instead of from .env beside the first")
+	flags.StringSliceVar(&f.EnvFiles, "env-file", nil, "File with variables for the Compose files (default: .env next to the first Compose file)")
 	flags.StringSliceVar(&f.Profiles, "profile", nil, "Enable a profile of the Compose files")
 }
 
@@ -54,8 +54,8 @@ func (f *sourceFlags) addPinning(flags *pflag.FlagSet) {
 }
 
 func (f *sourceFlags) addBuilding(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.builds.all, "build", false, "Also build the services that name an image, and those whose source is unchanged")
-	flags.StringVar(&f.builds.node, "build-node", "", "Build on this node, instead of on the manager or another of the tasks' platform")
+	flags.BoolVar(&f.builds.all, "build", false, "Also build services that have both build and image, and those whose source is unchanged")
+	flags.StringVar(&f.builds.node, "build-node", "", "Node to build on (default: the manager, or a node with the platform of the tasks)")
 }
 
 // load reads the Compose files. It returns as soon as ctx ends, although the reader ignores ctx.
@@ -130,21 +130,21 @@ func (f *runFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.confirm, "confirm", false, "Print what will change and ask for confirmation")
 	flags.BoolVarP(&f.detach, "detach", "d", false, "Exit immediately instead of waiting for the stack services to converge")
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Suppress progress output")
-	flags.DurationVar(&f.timeout, "timeout", defaultTimeout, "Maximum time to wait until the stack serves (0: no limit)")
+	flags.DurationVar(&f.timeout, "timeout", defaultTimeout, "Maximum time to wait until the stack is ready; 0 for no limit")
 	flags.BoolVar(&f.sendAuth, "with-registry-auth", false, "Send registry authentication details to Swarm agents")
 }
 
 const deployLong = `Deploy a new stack or update an existing stack
 
-What is as the Compose files have it already is left alone. The command waits
-until all services serve and all jobs are done; one that others depend on is
-waited for also with --detach.
+Objects that already match the Compose files are not changed. The command waits
+until all services are ready and all jobs are done. With --detach it still waits
+for those that other services depend on.
 
 A service with "build" and no "image" is built on the swarm if its source has
 changed. The nodes get the image from each other, without a registry.
 
-Exit codes: 0 the stack serves, 1 it was refused or could not be changed,
-2 it was changed and does not serve.`
+The exit code is 0 if the stack is ready, 1 if it was refused or could not be
+changed, and 2 if it was changed but is not ready.`
 
 func deployCommand(docker command.Cli, read Reader, builder Builder, call Call) *cobra.Command {
 	src := sourceFlags{call: call, reader: read, builds: buildFlags{builder: builder}}
@@ -176,7 +176,8 @@ func diffCommand(docker command.Cli, read Reader, builder Builder, call Call) *c
 	var prune, exitCode bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] STACK", Short: "Show what a deploy would change",
-		Long: "Show what a deploy would change\n\nWithout a Compose file: what has been changed since the last deploy, and would be\nset right by it.",
+		Long: "Show what a deploy would change\n\n" +
+			"Without a Compose file, show what has changed in the swarm since the last deploy,\nwhich deploying again would revert.",
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			plan, err := src.compare(cmd.Context(), docker, args[0], prune)

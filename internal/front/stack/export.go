@@ -23,19 +23,21 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose/writer"
 )
 
-const exportLong = `Write a Compose file of a stack, or of services, as they run
+const exportLong = `Export a running stack or services as a Compose file
 
-Deploying the file changes nothing, and Docker 20.10 and newer read it too.
-Secrets are external. The standard error and a comment in the file name what
-it cannot say, what Docker ignores or refuses, and what another swarm needs.
+Deploying the file changes nothing, and Docker 20.10 and newer can read it too.
+Secrets are declared as external. Warnings on stderr and a comment in the file list
+what Compose cannot express, what Docker ignores or refuses, and what another swarm
+needs first.
 
-A name is that of a stack, or else of a service. A service that is in no stack
-cannot join one: a deploy creates a second one, called STACK_SERVICE.`
+If a stack and a service have the same name, the stack is exported. A service that
+is in no stack cannot join one: deploying the file creates a second service, called
+STACK_SERVICE.`
 
 func exportCommand(docker command.Cli, read Reader) *cobra.Command {
 	var configDir string
 	cmd := &cobra.Command{
-		Use: "export [OPTIONS] STACK | SERVICE [SERVICE...]", Short: "Write a Compose file of a stack, or of services, as they run",
+		Use: "export [OPTIONS] STACK | SERVICE [SERVICE...]", Short: "Export a running stack or services as a Compose file",
 		Long: exportLong, Args: dockercli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			e, err := readExport(cmd.Context(), docker.Client(), args)

@@ -98,8 +98,9 @@ func rollbackCommand(docker command.Cli, call Call) *cobra.Command {
 	var ownRights bool
 	cmd := &cobra.Command{
 		Use: "rollback [OPTIONS] STACK [REVISION]", Short: "Roll back a stack to an earlier revision",
-		Long: "Return a stack to a revision. The default is the one before the last, without\nthose that have failed, are unfinished or equal the last.\n\n" +
-			"What has come since stays in the history. Exit codes are those of deploy.",
+		Long: "Roll back a stack to an earlier revision. The default is the newest revision before the\n" +
+			"last one, skipping those that failed, are unfinished or equal the last one.\n\n" +
+			"Later revisions stay in the history. The exit codes are those of 'skep stack deploy'.",
 		Args: dockercli.RequiresRangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkName(args[0]); err != nil {
