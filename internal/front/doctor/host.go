@@ -21,15 +21,15 @@ func clock() []Finding {
 	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state != unset {
 		return nil
 	}
-	return []Finding{{Level: Warning, Text: "no time server sets this host's clock", Do: "install and start chrony or systemd-timesyncd; certificates and the order of logs depend on clocks"}}
+	return []Finding{{Level: Warning, Text: "this host's clock is not synchronized with a time server (NTP)", Do: "install and start chrony or systemd-timesyncd; certificates and the order of log lines need a correct clock"}}
 }
 
 // need is a required kernel module, and what requires it.
 type need struct{ module, what string }
 
 var needs = []need{
-	{"overlay", "layers of containers"}, {"bridge", "networks of containers"}, {"veth", "networks of containers"},
-	{"nf_tables", "published ports"}, {"nf_nat", "published ports"}, {"vxlan", "networks of a swarm"},
+	{"overlay", "container file systems"}, {"bridge", "container networks"}, {"veth", "container networks"},
+	{"nf_tables", "published ports"}, {"nf_nat", "published ports"}, {"vxlan", "overlay networks"},
 }
 
 // egressNeeds are required if the kernel's nftables has no egress hook.
@@ -65,17 +65,18 @@ func (d *Doctor) kernel() (found []Finding) {
 	}
 	for _, c := range []string{"CAP_SYS_ADMIN", "CAP_NET_ADMIN"} {
 		if !d.Host.Capabilities[c] {
-			found = append(found, Finding{Level: Error, Text: "the daemon has no " + c, Do: "start it as root, in a privileged container if in any"})
+			found = append(found, Finding{Level: Error, Text: "the daemon lacks the capability " + c,
+				Do: "start the daemon as root; if it runs in a container, that must be privileged"})
 		}
 	}
 	if !d.Host.RecursiveReadOnly {
-		found = append(found, Finding{Level: Warning, Text: "the kernel " + d.Host.Kernel + " cannot make what is mounted below a read-only bind read-only, as Linux does from 5.12 on",
-			Do: "use a newer kernel, or bind directories that have no mounts below them"})
+		found = append(found, Finding{Level: Warning, Text: "the kernel " + d.Host.Kernel + " leaves mounts below a read-only bind mount writable",
+			Do: "upgrade to Linux 5.12 or newer, or bind-mount only directories that have no mounts below them"})
 	}
 	for _, c := range []string{"memory", "cpu", "pids"} {
 		if !d.controls(c) {
-			found = append(found, Finding{Level: Error, Text: "cgroups have no controller " + c + ", so that limits of containers do not hold",
-				Do: "start the kernel with cgroup_enable=" + c})
+			found = append(found, Finding{Level: Error, Text: "cgroups have no controller " + c + ", so the " + c + " limits of containers are not enforced",
+				Do: "add cgroup_enable=" + c + " to the kernel command line, and reboot"})
 		}
 	}
 	return found
@@ -104,10 +105,10 @@ func (d *Doctor) disk() []Finding {
 	}
 	left := st.Bavail * uint64(st.Bsize)
 	if st.Bavail*100 < st.Blocks*littleRoom || left < littleLeft {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("%s has %d MB left", d.DataRoot, left>>20), Do: "remove unused data with 'skep system prune', or make the disk larger"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d MB free", d.DataRoot, left>>20), Do: "remove unused data with 'skep system prune', or make the disk larger"}}
 	}
 	if st.Files > 0 && st.Ffree*100 < st.Files*littleRoom {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has room for only %d more files", d.DataRoot, st.Ffree), Do: "remove unused data with 'skep system prune'"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d free inodes", d.DataRoot, st.Ffree), Do: "remove unused data with 'skep system prune'"}}
 	}
 	return nil
 }
@@ -129,25 +130,26 @@ func (d *Doctor) mtu(info swarm.Info) []Finding {
 		return nil
 	}
 	if d.MTU > i.MTU-tunnel {
-		return []Finding{{Level: Error, Text: fmt.Sprintf("containers send packets of %d bytes, and %s carries %d with the %d that a swarm's networks add", d.MTU, i.Name, i.MTU, tunnel),
-			Do: fmt.Sprintf("start the daemon with --mtu %d at the most", i.MTU-tunnel)}}
+		return []Finding{{Level: Error, Text: fmt.Sprintf("the MTU of containers, %d, is too large: %s carries packets of up to %d bytes, and VXLAN adds %d", d.MTU, i.Name, i.MTU, tunnel),
+			Do: fmt.Sprintf("start the daemon with --mtu %d or less", i.MTU-tunnel)}}
 	}
 	if i.MTU < 1280+tunnel {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("%s carries packets of only %d bytes", i.Name, i.MTU), Do: "raise its MTU, on all hosts and what lies between"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the MTU of %s is only %d, which leaves overlay networks less than 1280 bytes", i.Name, i.MTU),
+			Do: "raise the MTU on all hosts and in the network between them"}}
 	}
 	return nil
 }
 
 // certificate reports a problem if the node's certificate has expired or was not renewed in time.
 func certificate(ends, now time.Time) []Finding {
-	const help = "see that this node reaches a manager, and its clock is right; else 'skep swarm leave' and join again"
+	const help = "check that this node reaches a manager and that its clock is correct; otherwise run 'skep swarm leave' and join again"
 	switch {
 	case ends.IsZero():
 		return nil
 	case now.After(ends):
-		return []Finding{{Level: Error, Text: "it ended on " + ends.UTC().Format(time.RFC1123), Do: help}}
+		return []Finding{{Level: Error, Text: "this node's certificate is no longer valid: it ended on " + ends.UTC().Format(time.RFC1123), Do: help}}
 	case ends.Sub(now) < 10*time.Minute:
-		return []Finding{{Level: Warning, Text: "it ends on " + ends.UTC().Format(time.RFC1123) + ", and should have been renewed", Do: help}}
+		return []Finding{{Level: Warning, Text: "this node's certificate expires on " + ends.UTC().Format(time.RFC1123) + " and should have been renewed by now", Do: help}}
 	}
 	return nil
 }

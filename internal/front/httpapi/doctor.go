@@ -50,7 +50,7 @@ func (h *doctorHandlers) examineRights(ctx context.Context) (found []doctor.Find
 			text = fmt.Sprintf("%s may have written the service %s and could not create it today: %v", x.Client, x.Service, x.Reason)
 		}
 		found = append(found, doctor.Finding{About: "access", Level: doctor.Warning, Text: text, Do: fmt.Sprintf(
-			"it keeps running; remove it, give the right, or accept it: skep service update --label-add %s=%s %s",
+			"the service keeps running; remove it, grant the missing right with 'skep access update', or approve it: skep service update --label-add %s=%s %s",
 			labels.Author, cluster.AuthorAdmin, x.Service)})
 	}
 	if err != nil {

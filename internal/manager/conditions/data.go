@@ -128,7 +128,7 @@ func swarmBackups(now time.Time, v store.View) (found map[string]string, again t
 // recovery returns the condition of a swarm that is being restored.
 func recovery(v store.View) map[string]string {
 	if r := v.Recovery(); r != nil {
-		return map[string]string{"the swarm": cmp.Or(r.Err, "it places no task meanwhile")}
+		return map[string]string{"the swarm": cmp.Or(r.Err, "no tasks are scheduled until that is done")}
 	}
 	return nil
 }

@@ -195,7 +195,7 @@ func (s *Store) repairRecords() error {
 		if err == nil {
 			continue
 		}
-		s.health.Set(health.Damaged, "the record of volume "+e.Name(), "its data is there, its labels and options are not: "+err.Error())
+		s.health.Set(health.Damaged, "the record of volume "+e.Name(), "its data is still there, but its labels and options are lost: "+err.Error())
 		if err = atomicfile.SetAside(s.file(e.Name())); err == nil || errors.Is(err, fs.ErrNotExist) {
 			err = s.save(record{Name: e.Name(), Created: time.Now()})
 		}

@@ -12,7 +12,7 @@ import (
 // In a swarm with an underlay, all traffic between hosts goes through WireGuard, except that to
 // the cluster port, from which hosts learn each other's keys.
 
-const ownTunnel = "this host's end of the swarm's underlay"
+const ownTunnel = "this host's WireGuard tunnel (the swarm's underlay)"
 
 // openTunnel sets up the WireGuard interface of this host if the swarm has an underlay.
 func (m *member) openTunnel() (cluster.Tunnel, error) {

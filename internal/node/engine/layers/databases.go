@@ -48,7 +48,7 @@ func (d databases) mend() error {
 			continue
 		case m.Lost:
 			d.health.Set(health.Damaged, "the database of images and layers "+path,
-				fmt.Sprintf("load or pull the images again; what it held is put aside as %s: %v", m.Torn, m.Why))
+				fmt.Sprintf("load or pull the images again; the damaged file was moved to %s: %v", m.Torn, m.Why))
 		default:
 			d.log.Warn("a damaged database of images and layers was replaced by its copy", "err", m.Why, "exact", m.Exact)
 		}

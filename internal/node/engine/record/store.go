@@ -72,7 +72,7 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 			continue
 		}
 		if err != nil {
-			board.Set(health.Damaged, "the record of container "+id, "what there is of it is left alone; make it anew: "+err.Error())
+			board.Set(health.Damaged, "the record of container "+id, "its files are left untouched; create the container again: "+err.Error())
 			s.lost = append(s.lost, id)
 			continue
 		}
