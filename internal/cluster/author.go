@@ -164,10 +164,10 @@ func Squatter(name string, object, service map[string]string) *Author {
 	if writer := AuthorOf(service); writer != nil && writer.Name == a.Name { // it has got another stack or label since
 		return nil
 	}
-	theirs, mine := object[LabelStack], service[LabelStack]
+	objectStack, serviceStack := object[LabelStack], service[LabelStack]
 	// A client of labels chooses its stacks, and could call one pg in order to prepare pg_data.
-	known := slices.Contains(a.Stacks, theirs) || service[labels.Author] == AuthorAdmin
-	if known && theirs != "" && theirs != mine && StackOf(name, theirs, mine) == theirs {
+	known := slices.Contains(a.Stacks, objectStack) || service[labels.Author] == AuthorAdmin
+	if known && objectStack != "" && objectStack != serviceStack && StackOf(name, objectStack, serviceStack) == objectStack {
 		return nil
 	}
 	return a

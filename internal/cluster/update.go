@@ -7,11 +7,11 @@ import "strings"
 // NotRolledBack adds to the message of a failed update why the previous spec cannot be restored. Lines of a log stay last.
 func NotRolledBack(failure string, reason error) string {
 	first, log, _ := strings.Cut(failure, "\n")
-	why := reason.Error()
-	if _, desc, found := strings.Cut(why, " desc = "); found { // Docker's errors begin with a gRPC code
-		why = desc
+	text := reason.Error()
+	if _, desc, found := strings.Cut(text, " desc = "); found { // Docker's errors begin with a gRPC code
+		text = desc
 	}
-	return strings.TrimSuffix(first+NoRollback+why+"\n"+log, "\n")
+	return strings.TrimSuffix(first+NoRollback+text+"\n"+log, "\n")
 }
 
 // NoRollback precedes the reason that NotRolledBack adds.

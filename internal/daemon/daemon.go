@@ -68,7 +68,7 @@ func validate(c *Config, out io.Writer) error {
 	}
 	for _, n := range c.notices {
 		if n.unmet {
-			fmt.Fprintf(out, "warning: the setting %s has no effect: %s\n", n.setting, n.why)
+			fmt.Fprintf(out, "warning: the setting %s has no effect: %s\n", n.setting, n.note)
 		}
 	}
 	if spec.IsLogPlugin(c.LogDriver) {

@@ -42,8 +42,8 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 // that of makeDirs.
 func makeRoots(c *Config, users hostinfo.Users) (map[string]string, error) {
 	exposed := map[string]string{}
-	if why := exposure(c.DataRoot); why != "" {
-		exposed[c.DataRoot] = why
+	if reason := exposure(c.DataRoot); reason != "" {
+		exposed[c.DataRoot] = reason
 	}
 	_, gid := users.RootPair()
 	for _, dir := range []struct {

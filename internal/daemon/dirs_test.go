@@ -22,12 +22,12 @@ func TestDirectoriesArePrivate(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode  os.FileMode
 		owner int
-		why   string
+		note  string
 	}{
 		"new":            {},
 		"made before":    {mode: 0o711},
-		"open to all":    {mode: 0o777, why: "had the mode 0777"},
-		"another user's": {mode: 0o755, owner: 1000, why: "belonged to user 1000"},
+		"open to all":    {mode: 0o777, note: "had the mode 0777"},
+		"another user's": {mode: 0o755, owner: 1000, note: "belonged to user 1000"},
 	} {
 		conf := Config{DataRoot: filepath.Join(t.TempDir(), "disk", "data"), ExecRoot: filepath.Join(t.TempDir(), "run")}
 		if c.mode != 0 {
@@ -45,8 +45,8 @@ func TestDirectoriesArePrivate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := exposed[conf.DataRoot]; !strings.Contains(got, c.why) || c.why == "" && len(exposed) > 0 {
-			t.Errorf("%s: exposed %q, want %q", name, exposed, c.why)
+		if got := exposed[conf.DataRoot]; !strings.Contains(got, c.note) || c.note == "" && len(exposed) > 0 {
+			t.Errorf("%s: exposed %q, want %q", name, exposed, c.note)
 		}
 		modes := map[string]os.FileMode{conf.DataRoot: 0o710, conf.ExecRoot: 0o711}
 		if c.mode == 0 {
@@ -82,8 +82,8 @@ func TestExposureByThePath(t *testing.T) {
 		t.Fatal(err)
 	}
 	for dir, want := range map[string]bool{safe: false, safe + "/new/data": false, open + "/new/data": true, open + "/link": true} {
-		if why := exposure(dir); strings.HasPrefix(why, open+" had the mode 0777") != want || !want && why != "" {
-			t.Errorf("%s: %q", dir, why)
+		if note := exposure(dir); strings.HasPrefix(note, open+" had the mode 0777") != want || !want && note != "" {
+			t.Errorf("%s: %q", dir, note)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func topLevel(raw []byte) (map[string]json.RawMessage, error) {
 func overruled(typed map[string]bool, file map[string]json.RawMessage) (all []notice) {
 	for _, key := range slices.Sorted(maps.Keys(file)) {
 		if s, _ := settingOf(key); s.flag != "" && typed[s.flag] && s.flag != "add-runtime" {
-			all = append(all, notice{setting: key + " in the configuration file", why: "the command line has --" + s.flag, unmet: true})
+			all = append(all, notice{setting: key + " in the configuration file", note: "the command line has --" + s.flag, unmet: true})
 		}
 	}
 	return all
@@ -100,18 +100,18 @@ func overruled(typed map[string]bool, file map[string]json.RawMessage) (all []no
 
 // setFile sets the flags for the keys in the file.
 func (c *Config) setFile(flags *pflag.FlagSet, file map[string]json.RawMessage) error {
-	said := map[string]bool{}
-	flags.Visit(func(f *pflag.Flag) { said[f.Name] = true })
+	setByFlag := map[string]bool{}
+	flags.Visit(func(f *pflag.Flag) { setByFlag[f.Name] = true })
 	valid := c.validateValues() == nil // otherwise a flag or a variable is wrong, which Validate reports
 	for _, key := range slices.Sorted(maps.Keys(file)) {
 		s, _ := settingOf(key)
 		if s.flag == "" {
 			if values, err := fileValues("", file[key]); err == nil && len(values) > 0 {
-				c.notices = append(c.notices, notice{setting: key, why: s.why})
+				c.notices = append(c.notices, notice{setting: key, note: s.note})
 			}
 			continue
 		}
-		if said[s.flag] && s.flag != "add-runtime" {
+		if setByFlag[s.flag] && s.flag != "add-runtime" {
 			continue
 		}
 		var values []string
@@ -200,7 +200,7 @@ func (c *Config) runtimes(raw json.RawMessage) (out []string, err error) {
 				r.Path = "runc"
 			}
 			if len(r.Options) > 0 {
-				c.notices = append(c.notices, notice{setting: "the options of runtime " + name, why: "BinaryName is the only one that works", unmet: true})
+				c.notices = append(c.notices, notice{setting: "the options of runtime " + name, note: "BinaryName is the only one that works", unmet: true})
 			}
 		}
 		switch {
@@ -209,7 +209,7 @@ func (c *Config) runtimes(raw json.RawMessage) (out []string, err error) {
 		case r.Path == "" && r.Type == "":
 			return nil, fmt.Errorf("runtime %s: either a runtimeType or a path must be configured", name)
 		case r.Path == "":
-			c.notices = append(c.notices, notice{setting: "runtime " + name, why: "containers that name it are refused: " + r.Type + " is not called as runc is", unmet: true})
+			c.notices = append(c.notices, notice{setting: "runtime " + name, note: "containers that name it are refused: " + r.Type + " is not called as runc is", unmet: true})
 			continue
 		}
 		if len(r.Args) > 0 {

@@ -99,7 +99,7 @@ func addUnsupported(fs *pflag.FlagSet) {
 		if o.support == works || o.flag == "" {
 			continue
 		}
-		f := fs.VarPF(&unsupportedValue{}, o.flag, shorthand[o.flag], "Accepted for compatibility with dockerd: "+o.why)
+		f := fs.VarPF(&unsupportedValue{}, o.flag, shorthand[o.flag], "Accepted for compatibility with dockerd: "+o.note)
 		f.Hidden = true
 		if o.bool {
 			f.NoOptDefVal = "true"
@@ -145,11 +145,11 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 		}
 		switch s.support {
 		case idle:
-			c.notices = append(c.notices, notice{setting: s.name(), why: s.why})
+			c.notices = append(c.notices, notice{setting: s.name(), note: s.note})
 		case ignored:
 			for _, v := range fs.Lookup(s.flag).Value.(*unsupportedValue).values {
 				if s.unmet(v) {
-					c.notices = append(c.notices, notice{setting: s.name() + "=" + v, why: s.why, unmet: true})
+					c.notices = append(c.notices, notice{setting: s.name() + "=" + v, note: s.note, unmet: true})
 				}
 			}
 		}
@@ -168,7 +168,7 @@ func check(fs *pflag.FlagSet, called func(setting) string) error {
 		}
 		for _, v := range fs.Lookup(s.flag).Value.(*unsupportedValue).values {
 			if s.unmet(v) {
-				failures = append(failures, errs.NotImplementedf("%s=%s is not supported: %s", called(s), v, s.why))
+				failures = append(failures, errs.NotImplementedf("%s=%s is not supported: %s", called(s), v, s.note))
 			}
 		}
 	}
@@ -190,9 +190,9 @@ func (c *Config) logNotices(log *slog.Logger, board *health.Board) {
 	unmet := map[string]string{}
 	for _, n := range c.notices {
 		if n.unmet {
-			unmet[n.setting] = n.why
+			unmet[n.setting] = n.note
 		} else {
-			log.Info("setting has no effect", "setting", n.setting, "why", n.why)
+			log.Info("setting has no effect", "setting", n.setting, "why", n.note)
 		}
 	}
 	if err := checkLabels(c.labels()); err != nil { // do not refuse to start, since earlier versions accepted them

@@ -61,13 +61,13 @@ func hostFacts(c *Config, log *slog.Logger) (httpapi.Host, error) {
 }
 
 // shownProxy returns the proxy in the configuration or the environment, without its password.
-func shownProxy(said string, env ...string) string {
+func shownProxy(proxy string, env ...string) string {
 	for _, name := range env {
-		said = cmp.Or(said, os.Getenv(name))
+		proxy = cmp.Or(proxy, os.Getenv(name))
 	}
-	u, err := url.Parse(said)
+	u, err := url.Parse(proxy)
 	if err != nil || u.User == nil {
-		return said
+		return proxy
 	}
 	u.User = url.UserPassword("xxxxx", "xxxxx")
 	return u.String()

@@ -196,13 +196,13 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 			return nil, err
 		}
 	}
-	made, err := os.Lstat(path)
+	socketInfo, err := os.Lstat(path)
 	if err != nil {
 		l.Close()
 		return nil, err
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
-	return socketFile{l, path, made}, nil
+	return socketFile{l, path, socketInfo}, nil
 }
 
 // vacate removes a socket that no process serves. If one does, it returns a conflict.
@@ -235,12 +235,12 @@ func shareSocket(path, group string, log *slog.Logger) error {
 // socketFile removes its file when it is closed, unless another process has replaced the file.
 type socketFile struct {
 	net.Listener
-	path string
-	made fs.FileInfo
+	path       string
+	socketInfo fs.FileInfo
 }
 
 func (s socketFile) Close() error {
-	if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, s.made) {
+	if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, s.socketInfo) {
 		os.Remove(s.path)
 	}
 	return s.Listener.Close()

@@ -42,8 +42,8 @@ func (c *Config) rotatesLogs() bool {
 // unlimitedLogs reports whether the logs of containers without options of their own grow for ever.
 func (c *Config) unlimitedLogs() bool {
 	d := spec.Daemon{Defaults: spec.Defaults{RotateLogs: c.rotatesLogs()}}
-	files, kept := d.LogFiles(container.LogConfig{Type: c.LogDriver, Config: c.LogOpts})
-	return kept && files.MaxSize == 0
+	files, hasFiles := d.LogFiles(container.LogConfig{Type: c.LogDriver, Config: c.LogOpts})
+	return hasFiles && files.MaxSize == 0
 }
 
 // openDisk creates the components that keep the disk from filling. They come before the stores that they clear, which
@@ -62,11 +62,11 @@ func openKeptLogs(c *Config, log *slog.Logger) *keptlog.Store {
 		u, _ := reclaim.Measure(c.DataRoot) // the daemon has just used the directory
 		budget = min(u.Size/20, 1<<30)
 	}
-	kept, err := keptlog.Open(filepath.Join(c.DataRoot, "kept-logs"), budget)
+	logs, err := keptlog.Open(filepath.Join(c.DataRoot, "kept-logs"), budget)
 	if err != nil {
 		log.Warn("cannot read or trim the kept logs", "err", err)
 	}
-	return kept
+	return logs
 }
 
 // beforeRemoval returns engine.Config.BeforeRemoval. It keeps the log of a task, and notes the last use of the image.

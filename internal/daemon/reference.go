@@ -26,7 +26,7 @@ func Settings() (all []Setting) {
 	fs.SetOutput(io.Discard)
 	addFlags(fs, &c)
 	for _, s := range settings {
-		out := Setting{Flag: s.flag, Note: s.why, Support: s.support.String(), Allowed: s.fine, Reloads: s.reloads}
+		out := Setting{Flag: s.flag, Note: s.note, Support: s.support.String(), Allowed: s.allowed, Reloads: s.reloads}
 		if s.inFile() {
 			out.Key = s.name()
 		}

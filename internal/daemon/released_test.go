@@ -20,7 +20,7 @@ func TestKeysOfReleasesAreAccepted(t *testing.T) {
 	}
 	for key, releases := range had {
 		s, known := settingOf(key)
-		value := said[s.flag].file
+		value := settingValues[s.flag].file
 		if value == "" {
 			value = `"x"`
 			if s.bool {

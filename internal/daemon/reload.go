@@ -42,15 +42,15 @@ func (l *live) read() (Config, *pflag.FlagSet, error) {
 
 // next returns the settings after a reload, and the names of changed settings that need a restart.
 func (l *live) next() (c Config, late []string, err error) {
-	said, flags, err := l.read()
+	latest, flags, err := l.read()
 	if err != nil {
 		return c, nil, err
 	}
 	c = *l.now.Load()
-	c.Debug, c.LogLevel, c.Labels, c.ShutdownTimeout = said.Debug, said.LogLevel, said.Labels, said.ShutdownTimeout
-	c.AuthZ = said.AuthZ
-	c.Insecure, c.Mirrors, c.notices = said.Insecure, said.Mirrors, said.notices
-	c.Runtimes, c.RuntimeArgs = said.Runtimes, said.RuntimeArgs
+	c.Debug, c.LogLevel, c.Labels, c.ShutdownTimeout = latest.Debug, latest.LogLevel, latest.Labels, latest.ShutdownTimeout
+	c.AuthZ = latest.AuthZ
+	c.Insecure, c.Mirrors, c.notices = latest.Insecure, latest.Mirrors, latest.notices
+	c.Runtimes, c.RuntimeArgs = latest.Runtimes, latest.RuntimeArgs
 	for _, s := range settings {
 		if s.support == works && s.flag != "" && !s.reloads && !sameValue(flags.Lookup(s.flag).Value, l.flags.Lookup(s.flag).Value) {
 			late = append(late, s.name())

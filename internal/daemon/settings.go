@@ -25,13 +25,13 @@ type setting struct {
 	key     string   // name in the file; "" if it is the same as the flag's
 	old     string   // a former name in the file
 	support support  //
-	fine    []string // values of an ignored or refused setting that match what skep does anyway
+	allowed []string // values of an ignored or refused setting that match what skep does anyway
 	bool    bool     // the flag needs no value; only for settings without a field in Config
 	// reloads is set if SIGHUP is enough for a change to take effect.
 	reloads bool
-	// why completes the flag's usage, or explains why the setting is not followed. It is in
+	// note completes the flag's usage, or explains why the setting is not followed. It is in
 	// the log, in errors and in the reference.
-	why string
+	note string
 }
 
 // name returns the setting's name in the file.
@@ -50,34 +50,34 @@ func (s setting) inFile() bool {
 
 // unmet reports whether a value has an effect in dockerd that is missing here.
 func (s setting) unmet(value string) bool {
-	return s.support >= ignored && value != "" && !slices.Contains(s.fine, value)
+	return s.support >= ignored && value != "" && !slices.Contains(s.allowed, value)
 }
 
 // settings has every flag and key of dockerd and of skep daemon. docs/reference/daemon.md is
 // generated from it, and a test sets each one, so that none is silently dropped.
 var settings = []setting{
-	{flag: "add-runtime", reloads: true, key: "runtimes", why: "the program must accept runc's command line; entries with a `runtimeType` other than `io.containerd.runc.v2` are ignored"},
+	{flag: "add-runtime", reloads: true, key: "runtimes", note: "the program must accept runc's command line; entries with a `runtimeType` other than `io.containerd.runc.v2` are ignored"},
 	{flag: "allow-direct-routing"},
-	{flag: "allow-nondistributable-artifacts", support: idle, why: "dockerd ignores it too"},
-	{flag: "api-cors-header", support: ignored, why: "requests from web pages of other origins are refused"},
-	{flag: "apparmor-profile", support: refused, why: "containers without a profile of their own run under docker-default"},
-	{flag: "authorization-plugin", reloads: true, key: "authorization-plugins", why: "a request is refused while one of them does not answer"},
+	{flag: "allow-nondistributable-artifacts", support: idle, note: "dockerd ignores it too"},
+	{flag: "api-cors-header", support: ignored, note: "requests from web pages of other origins are refused"},
+	{flag: "apparmor-profile", support: refused, note: "containers without a profile of their own run under docker-default"},
+	{flag: "authorization-plugin", reloads: true, key: "authorization-plugins", note: "a request is refused while one of them does not answer"},
 	{flag: "bip"},
 	{flag: "bip6"},
 	{flag: "bridge"},
 	{flag: "bridge-accept-fwmark"},
 	{flag: "cdi-spec-dir", key: "cdi-spec-dirs"},
 	{flag: "cgroup-parent"},
-	{flag: "cluster-advertise", support: idle, why: "a swarm needs no external store"},
-	{flag: "cluster-store", support: idle, why: "a swarm needs no external store"},
-	{flag: "cluster-store-opt", key: "cluster-store-opts", support: idle, why: "a swarm needs no external store"},
+	{flag: "cluster-advertise", support: idle, note: "a swarm needs no external store"},
+	{flag: "cluster-store", support: idle, note: "a swarm needs no external store"},
+	{flag: "cluster-store-opt", key: "cluster-store-opts", support: idle, note: "a swarm needs no external store"},
 	{flag: "config-file"},
 	{flag: "containerd"},
 	{flag: "containerd-namespace"},
-	{flag: "containerd-plugins-namespace", key: "containerd-plugin-namespace", support: idle, why: "plugins use the namespace of containers"},
-	{flag: "cpu-rt-period", support: ignored, fine: []string{"0"}, why: "real-time CPU time is not distributed among containers"},
-	{flag: "cpu-rt-runtime", support: ignored, fine: []string{"0"}, why: "real-time CPU time is not distributed among containers"},
-	{flag: "cri-containerd", support: ignored, fine: []string{"false"}, bool: true, why: "the built-in containerd has no CRI socket"},
+	{flag: "containerd-plugins-namespace", key: "containerd-plugin-namespace", support: idle, note: "plugins use the namespace of containers"},
+	{flag: "cpu-rt-period", support: ignored, allowed: []string{"0"}, note: "real-time CPU time is not distributed among containers"},
+	{flag: "cpu-rt-runtime", support: ignored, allowed: []string{"0"}, note: "real-time CPU time is not distributed among containers"},
+	{flag: "cri-containerd", support: ignored, allowed: []string{"false"}, bool: true, note: "the built-in containerd has no CRI socket"},
 	{flag: "data-root", old: "graph"},
 	{flag: "debug", reloads: true},
 	{flag: "default-address-pool", key: "default-address-pools"},
@@ -85,22 +85,22 @@ var settings = []setting{
 	{flag: "default-gateway"},
 	{flag: "default-gateway-v6"},
 	{flag: "default-ipc-mode"},
-	{flag: "default-network-opt", key: "default-network-opts", why: "only for the bridge driver; options of other drivers are ignored, and `encrypted` is refused"},
+	{flag: "default-network-opt", key: "default-network-opts", note: "only for the bridge driver; options of other drivers are ignored, and `encrypted` is refused"},
 	{flag: "default-runtime"},
 	{flag: "default-shm-size"},
 	{flag: "default-stop-timeout"},
 	{flag: "default-ulimit", key: "default-ulimits"},
-	{flag: "deprecated-key-path", support: idle, why: "dockerd ignores it too"},
+	{flag: "deprecated-key-path", support: idle, note: "dockerd ignores it too"},
 	{flag: "dns"},
 	{flag: "dns-opt", key: "dns-opts"},
 	{flag: "dns-search"},
-	{flag: "docker-socket", why: "dockerd has no such setting"},
-	{flag: "exec-opt", key: "exec-opts", support: ignored, fine: []string{"native.cgroupdriver=cgroupfs"}, why: "the daemon manages the cgroups of containers itself, not through systemd"},
+	{flag: "docker-socket", note: "dockerd has no such setting"},
+	{flag: "exec-opt", key: "exec-opts", support: ignored, allowed: []string{"native.cgroupdriver=cgroupfs"}, note: "the daemon manages the cgroups of containers itself, not through systemd"},
 	{flag: "exec-root"},
 	{flag: "experimental"},
-	{flag: "extension-dir", key: "extension-dirs", support: ignored, why: "skep has no extensions"},
-	{flag: "feature", key: "features", support: idle, why: "only `cdi=false` has an effect: it turns CDI off. The containerd image store is always on"},
-	{flag: "firewall-backend", support: ignored, fine: []string{"nftables"}, why: "the rules are always nftables rules, in separate tables"},
+	{flag: "extension-dir", key: "extension-dirs", support: ignored, note: "skep has no extensions"},
+	{flag: "feature", key: "features", support: idle, note: "only `cdi=false` has an effect: it turns CDI off. The containerd image store is always on"},
+	{flag: "firewall-backend", support: ignored, allowed: []string{"nftables"}, note: "the rules are always nftables rules, in separate tables"},
 	{flag: "fixed-cidr"},
 	{flag: "fixed-cidr-v6"},
 	{flag: "group"},
@@ -110,64 +110,64 @@ var settings = []setting{
 	{flag: "https-proxy"},
 	{flag: "icc"},
 	{flag: "init"},
-	{flag: "init-path", support: idle, why: "skep contains its own init"},
+	{flag: "init-path", support: idle, note: "skep contains its own init"},
 	{flag: "insecure-registry", reloads: true, key: "insecure-registries"},
 	{flag: "ip"},
 	{flag: "ip-forward"},
-	{flag: "ip-forward-no-drop", support: idle, bool: true, why: "the policy of the host's FORWARD chain is never changed"},
+	{flag: "ip-forward-no-drop", support: idle, bool: true, note: "the policy of the host's FORWARD chain is never changed"},
 	{flag: "ip-masq"},
 	{flag: "ip6tables"},
 	{flag: "iptables"},
 	{flag: "ipv6"},
-	{flag: "kept-logs-size", why: "dockerd has no such setting; see [disks](../disks.md)"},
+	{flag: "kept-logs-size", note: "dockerd has no such setting; see [disks](../disks.md)"},
 	{flag: "label", reloads: true, key: "labels"},
-	{flag: "live-restore", support: idle, bool: true, why: "containers always keep running while the daemon is down, also in a swarm"},
-	{flag: "log-driver", why: "available: " + strings.Join(hostinfo.Drivers(hostinfo.Log), ", ") + ", none"},
+	{flag: "live-restore", support: idle, bool: true, note: "containers always keep running while the daemon is down, also in a swarm"},
+	{flag: "log-driver", note: "available: " + strings.Join(hostinfo.Drivers(hostinfo.Log), ", ") + ", none"},
 	{flag: "log-format"},
 	{flag: "log-level", reloads: true},
 	{flag: "log-opt", key: "log-opts"},
 	{flag: "max-concurrent-downloads"},
-	{flag: "max-concurrent-uploads", support: idle, why: "containerd decides how many layers are pushed at once"},
-	{flag: "max-download-attempts", support: idle, why: "a download resumes where it stopped, and fails after five attempts in a row that bring no data"},
-	{flag: "metrics-addr", why: "see [metrics](metrics.md)"},
+	{flag: "max-concurrent-uploads", support: idle, note: "containerd decides how many layers are pushed at once"},
+	{flag: "max-download-attempts", support: idle, note: "a download resumes where it stopped, and fails after five attempts in a row that bring no data"},
+	{flag: "metrics-addr", note: "see [metrics](metrics.md)"},
 	{flag: "mtu"},
-	{flag: "network-control-plane-mtu", support: idle, why: "hosts exchange network state over TCP"},
-	{flag: "network-diagnostic-port", support: ignored, fine: []string{"0"}, why: "skep has no diagnostic server; use `skep network doctor`"},
+	{flag: "network-control-plane-mtu", support: idle, note: "hosts exchange network state over TCP"},
+	{flag: "network-diagnostic-port", support: ignored, allowed: []string{"0"}, note: "skep has no diagnostic server; use `skep network doctor`"},
 	{flag: "no-new-privileges"},
 	{flag: "no-proxy"},
 	{flag: "node-generic-resource", key: "node-generic-resources"},
-	{flag: "nri-opts", support: refused, fine: []string{"enable=false"}, why: "NRI plugins are not supported, so a container that one would reject or restrict would run"},
-	{flag: "oom-score-adjust", support: ignored, why: "set OOMScoreAdjust= in the systemd unit of the daemon"},
+	{flag: "nri-opts", support: refused, allowed: []string{"enable=false"}, note: "NRI plugins are not supported, so a container that one would reject or restrict would run"},
+	{flag: "oom-score-adjust", support: ignored, note: "set OOMScoreAdjust= in the systemd unit of the daemon"},
 	{flag: "pidfile"},
-	{flag: "raw-logs", support: idle, bool: true, why: "the log always has full timestamps and no colours"},
-	{flag: "reclaim-threshold", why: "dockerd has no such setting; see [disks](../disks.md)"},
+	{flag: "raw-logs", support: idle, bool: true, note: "the log always has full timestamps and no colours"},
+	{flag: "reclaim-threshold", note: "dockerd has no such setting; see [disks](../disks.md)"},
 	{flag: "registry-mirror", reloads: true, key: "registry-mirrors"},
-	{flag: "restart", support: ignored, fine: []string{"true"}, bool: true, why: "use the restart policies of containers"},
-	{flag: "rootless", support: refused, fine: []string{"false"}, bool: true, why: "the daemon needs root"},
-	{flag: "runtime", support: idle, why: "use --add-runtime to add a runtime and --default-runtime to select one"},
+	{flag: "restart", support: ignored, allowed: []string{"true"}, bool: true, note: "use the restart policies of containers"},
+	{flag: "rootless", support: refused, allowed: []string{"false"}, bool: true, note: "the daemon needs root"},
+	{flag: "runtime", support: idle, note: "use --add-runtime to add a runtime and --default-runtime to select one"},
 	{flag: "seccomp-profile"},
-	{flag: "selinux-enabled", why: "`RUN` steps of builds have no SELinux labels"},
+	{flag: "selinux-enabled", note: "`RUN` steps of builds have no SELinux labels"},
 	{flag: "shutdown-timeout", reloads: true},
-	{flag: "storage-driver", support: ignored, fine: []string{"overlay2", "overlayfs"}, why: "layers are stored by containerd's overlayfs snapshotter"},
-	{flag: "storage-opt", key: "storage-opts", support: ignored, fine: []string{"overlay2.override_kernel_check=true"}, why: "layers are stored by containerd's overlayfs snapshotter, which has no options"},
+	{flag: "storage-driver", support: ignored, allowed: []string{"overlay2", "overlayfs"}, note: "layers are stored by containerd's overlayfs snapshotter"},
+	{flag: "storage-opt", key: "storage-opts", support: ignored, allowed: []string{"overlay2.override_kernel_check=true"}, note: "layers are stored by containerd's overlayfs snapshotter, which has no options"},
 	{flag: "swarm-default-advertise-addr"},
-	{flag: "swarm-default-data-path-addr", support: idle, why: "use --data-path-addr of `swarm init` and `swarm join`"},
+	{flag: "swarm-default-data-path-addr", support: idle, note: "use --data-path-addr of `swarm init` and `swarm join`"},
 	{flag: "tls"},
 	{flag: "tlscacert"},
 	{flag: "tlscert"},
 	{flag: "tlskey"},
 	{flag: "tlsverify"},
-	{flag: "userland-proxy", support: idle, bool: true, why: "published ports need no proxy process, also on loopback"},
-	{flag: "userland-proxy-path", support: idle, why: "published ports need no proxy process, also on loopback"},
-	{flag: "userns-remap", why: "needs Linux 6.3; `RUN` steps of builds are not remapped"},
+	{flag: "userland-proxy", support: idle, bool: true, note: "published ports need no proxy process, also on loopback"},
+	{flag: "userland-proxy-path", support: idle, note: "published ports need no proxy process, also on loopback"},
+	{flag: "userns-remap", note: "needs Linux 6.3; `RUN` steps of builds are not remapped"},
 	{flag: "validate"},
 	{flag: "version"},
 
-	{key: "builder", support: idle, why: "BuildKit limits the build cache by the size of the disk"},
-	{key: "disable-legacy-registry", support: idle, why: "registries with version 1 of the API are never used"},
-	{key: "min-api-version", support: idle, why: "clients from API version 1.24 on are accepted"},
-	{key: "swarm-raft-election-tick", support: idle, why: "managers set the timing of Raft themselves"},
-	{key: "swarm-raft-heartbeat-tick", support: idle, why: "managers set the timing of Raft themselves"},
+	{key: "builder", support: idle, note: "BuildKit limits the build cache by the size of the disk"},
+	{key: "disable-legacy-registry", support: idle, note: "registries with version 1 of the API are never used"},
+	{key: "min-api-version", support: idle, note: "clients from API version 1.24 on are accepted"},
+	{key: "swarm-raft-election-tick", support: idle, note: "managers set the timing of Raft themselves"},
+	{key: "swarm-raft-heartbeat-tick", support: idle, note: "managers set the timing of Raft themselves"},
 }
 
 // settingOf finds a setting by its name in the file or, as in dockerd, by the flag's name.
@@ -182,6 +182,6 @@ func settingOf(key string) (setting, bool) {
 // notice describes a setting that is accepted and has no effect.
 type notice struct {
 	setting string // the name where it was set, with the value if that matters
-	why     string
+	note    string
 	unmet   bool // the effect is missing; otherwise skep always behaves so, or the setting has no meaning
 }

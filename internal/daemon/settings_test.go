@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// said has a value for each supported setting, as a flag and in the file. Each must change the
+// settingValues has a value for each supported setting, as a flag and in the file. Each must change the
 // configuration.
-var said = map[string]struct{ flag, file string }{
+var settingValues = map[string]struct{ flag, file string }{
 	"add-runtime":                  {"x=/bin/x", `{"x": {"path": "/bin/x"}}`},
 	"bip":                          {"10.9.0.1/16", `"10.9.0.1/16"`},
 	"default-gateway":              {"172.17.0.9", `"172.17.0.9"`},
@@ -91,7 +91,7 @@ func TestEverySettingIsHonouredOrRefused(t *testing.T) {
 		if !s.inFile() {
 			continue
 		}
-		v := said[s.flag]
+		v := settingValues[s.flag]
 		if s.support != works {
 			v.flag, v.file = "x", `"x"`
 			if s.bool {
@@ -107,9 +107,9 @@ func TestEverySettingIsHonouredOrRefused(t *testing.T) {
 		}
 		if s.flag != "" {
 			sent(t, s, "--"+s.flag, []string{"--" + s.flag + "=" + v.flag}, "")
-			for _, fine := range s.fine {
-				if c, err := configured(t, []string{"--" + s.flag + "=" + fine}, nil, ""); err != nil || len(c.notices) > 0 {
-					t.Errorf("--%s=%s matches the daemon's behaviour: got %v %v, want no error or notice", s.flag, fine, err, c.notices)
+			for _, allowed := range s.allowed {
+				if c, err := configured(t, []string{"--" + s.flag + "=" + allowed}, nil, ""); err != nil || len(c.notices) > 0 {
+					t.Errorf("--%s=%s matches the daemon's behaviour: got %v %v, want no error or notice", s.flag, allowed, err, c.notices)
 				}
 			}
 		}
@@ -135,7 +135,7 @@ func sent(t *testing.T, s setting, called string, args []string, file string) {
 	c, err := configured(t, args, nil, file)
 	switch s.support {
 	case refused:
-		if err == nil || !strings.Contains(err.Error(), called+"=") || !strings.Contains(err.Error(), s.why) {
+		if err == nil || !strings.Contains(err.Error(), called+"=") || !strings.Contains(err.Error(), s.note) {
 			t.Errorf("%s%s: got %v, want it refused by name, with the reason", args, file, err)
 		}
 	case idle:

@@ -38,8 +38,8 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 		})
 	}
 	slices.Sort(a.Added)
-	kept := earlierWriters(old, rest)
-	a.Earlier = otherThan(a, kept)
+	writers := earlierWriters(old, rest)
+	a.Earlier = otherThan(a, writers)
 	a.Log = a.Log || !equal(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver)
 	if !equal(old, spec) { // otherwise the previous spec stays
 		a.Revoked = len(common(referencesOf(old), referencesOf(spec))) < len(referencesOf(old))
@@ -48,8 +48,8 @@ func (r serviceCheck) extend(ctx context.Context, old, spec *swarm.ServiceSpec) 
 	spec.Labels[labels.Author] = a.Label()
 	if as.id == nil || as.id.Refuse(as.taskOptions(ctx, &rest.TaskTemplate).Without(as.taskOptions(ctx, &old.TaskTemplate))) != nil {
 		spec.Labels[labels.Author] = cluster.AuthorAdmin
-		if len(kept) > 0 {
-			spec.Labels[labels.Author] = (&cluster.Author{Name: cluster.AnyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: kept}).Label()
+		if len(writers) > 0 {
+			spec.Labels[labels.Author] = (&cluster.Author{Name: cluster.AnyAdmin, ClientRights: cluster.ClientRights{Role: admin}, Earlier: writers}).Label()
 		}
 	}
 }

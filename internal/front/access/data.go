@@ -17,15 +17,15 @@ func (r *Request) Rights() *cluster.ClientRights {
 
 // showData returns the client's part of a list of volumes, transfers or backups, or nil for another type.
 func (r view) showData(answer any) any {
-	mine := func(name string, labels map[string]string) bool {
+	isVisible := func(name string, labels map[string]string) bool {
 		return confine.SeesVolume(&r.id.ClientRights, name, labels)
 	}
 	switch v := answer.(type) {
 	case []cluster.NodeVolume:
-		return only(v, func(x *cluster.NodeVolume) bool { return mine(x.Name, x.Labels) })
+		return only(v, func(x *cluster.NodeVolume) bool { return isVisible(x.Name, x.Labels) })
 	case []cluster.TransferStatus:
 		return only(v, func(t *cluster.TransferStatus) bool {
-			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !mine(x.Name, x.Labels) })
+			return !slices.ContainsFunc(t.Volumes, func(x cluster.TransferVolume) bool { return !isVisible(x.Name, x.Labels) })
 		})
 	case []cluster.Backup:
 		return each(only(v, func(b *cluster.Backup) bool { return r.id.Owns(b.Labels) }), func(b cluster.Backup) cluster.Backup {

@@ -138,8 +138,8 @@ func (r serviceCheck) checkPayloads(ctx context.Context, old, spec *swarm.Servic
 // checks whose it is.
 func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSpec) error {
 	share, before := labels.Parse(spec.Labels).Weight, labels.Parse(old.Labels).Weight
-	kept := share != nil && before != nil && before.Of == share.Of && share.Percent <= before.Percent
-	if share == nil || kept && equal(programOf(old), programOf(spec)) {
+	withinOldShare := share != nil && before != nil && before.Of == share.Of && share.Percent <= before.Percent
+	if share == nil || withinOldShare && equal(programOf(old), programOf(spec)) {
 		return nil
 	}
 	const target kind = "service to share connections with"
@@ -149,7 +149,7 @@ func (r serviceCheck) checkShare(ctx context.Context, old, spec *swarm.ServiceSp
 		return cmp.Or(err, r.checkName(ctx, target, share.Of))
 	case r.id.Owns(all[i].Spec.Labels):
 		return r.id.Refuse(r.beyondClient(ctx, &all[i]))
-	case kept: // an admin has set it
+	case withinOldShare: // an admin has set it
 		return nil
 	case before != nil && before.Of == share.Of:
 		return errs.Deniedf("%s may not take more connections of the service %s, which is not its own. An admin can do this instead",
@@ -168,10 +168,10 @@ func (r serviceCheck) checkHostPorts(ctx context.Context, old, spec *swarm.Servi
 	}
 	all, err := r.allServices(ctx)
 	for _, s := range all {
-		theirs := slices.Concat(hostPortsOf(&s.Spec), hostPortsOf(s.PreviousSpec))
-		if taken := common(added, theirs); len(taken) > 0 && !r.id.Owns(s.Spec.Labels) {
+		otherPorts := slices.Concat(hostPortsOf(&s.Spec), hostPortsOf(s.PreviousSpec))
+		if conflicts := common(added, otherPorts); len(conflicts) > 0 && !r.id.Owns(s.Spec.Labels) {
 			return errs.Deniedf("%s may not publish the port %s, which another part of the swarm has in host mode. "+
-				"An admin can add it: skep service update --publish-add", r.id.Name, taken[0])
+				"An admin can add it: skep service update --publish-add", r.id.Name, conflicts[0])
 		}
 	}
 	return err
@@ -197,7 +197,7 @@ func namesVolume(m mount.Mount) bool {
 
 // checkTaskVolumes checks the names of a service's volumes. It returns the sources that are not the client's, and that a
 // client with more rights has given the service.
-func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.ServiceSpec) (given []string, err error) {
+func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.ServiceSpec) (grantedVolumes []string, err error) {
 	before := cluster.AuthorOf(old.Labels)
 	for _, m := range mountsOf(spec) {
 		if !namesVolume(m) {
@@ -216,9 +216,9 @@ func (r serviceCheck) checkTaskVolumes(ctx context.Context, old, spec *swarm.Ser
 		if readsLabels(m.Source) || !slices.ContainsFunc(mountsOf(old), gives) {
 			return nil, err
 		}
-		given = append(given, m.Source)
+		grantedVolumes = append(grantedVolumes, m.Source)
 	}
-	return given, nil
+	return grantedVolumes, nil
 }
 
 // checkTaskVolume checks a named volume of a service. Managers do not know the volumes of the nodes, so the name must be in the

@@ -138,10 +138,10 @@ func mountsOf(spec *swarm.ServiceSpec) []mount.Mount {
 	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
 }
 
-// includes reports whether the mount given has all that m has: the same data, and no less access to it.
-func includes(given, m mount.Mount) bool {
-	a, b := cmp.Or(given.VolumeOptions, &mount.VolumeOptions{}), cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
-	return given.Type == m.Type && given.Source == m.Source && (m.ReadOnly || !given.ReadOnly) &&
+// includes reports whether the mount outer has all that m has: the same data, and no less access to it.
+func includes(outer, m mount.Mount) bool {
+	a, b := cmp.Or(outer.VolumeOptions, &mount.VolumeOptions{}), cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
+	return outer.Type == m.Type && outer.Source == m.Source && (m.ReadOnly || !outer.ReadOnly) &&
 		a.Subpath == b.Subpath && equal(a.DriverConfig, b.DriverConfig)
 }
 

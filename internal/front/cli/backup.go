@@ -95,14 +95,14 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 		if err != nil {
 			return false, err
 		}
-		open = slices.DeleteFunc(open, func(asked cluster.Backup) bool {
-			b := cluster.Backup{State: cluster.BackupFailed, Err: cmp.Or(asked.Err, "it is not listed any more")}
-			if i := slices.IndexFunc(all, func(b cluster.Backup) bool { return b.ID == asked.ID }); i >= 0 {
+		open = slices.DeleteFunc(open, func(request cluster.Backup) bool {
+			b := cluster.Backup{State: cluster.BackupFailed, Err: cmp.Or(request.Err, "it is not listed any more")}
+			if i := slices.IndexFunc(all, func(b cluster.Backup) bool { return b.ID == request.ID }); i >= 0 {
 				b = all[i]
 			}
 			switch {
 			case b.State == cluster.BackupFailed:
-				failed = errors.Join(failed, errors.New(plain(strings.TrimSuffix(subject(asked)+": "+b.Err+": "+b.Output, ": "))))
+				failed = errors.Join(failed, errors.New(plain(strings.TrimSuffix(subject(request)+": "+b.Err+": "+b.Output, ": "))))
 			case b.State == cluster.BackupDone:
 				fmt.Fprintln(docker.Out(), plain(subject(b)+": "+summary(b)))
 			case b.Err != waits[b.ID] && b.Err != "":

@@ -118,10 +118,10 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 		}
 	}
 	for _, b := range plan.Backups {
-		if made := b.Started.UTC().Format(cluster.BackupTime); b.Kind == cluster.BackupDump {
-			fmt.Fprintf(out, "Dump:      %s starts empty; load its dump of %s with 'skep backup dump %.12s'\n", subject(b), made, b.ID)
+		if startTime := b.Started.UTC().Format(cluster.BackupTime); b.Kind == cluster.BackupDump {
+			fmt.Fprintf(out, "Dump:      %s starts empty; load its dump of %s with 'skep backup dump %.12s'\n", subject(b), startTime, b.ID)
 		} else {
-			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n", volumeNames(b.Volumes), subject(b), humanSize(b.Size), made)
+			fmt.Fprintf(out, "Volumes:   %s of %s, %s, from the backup of %s\n", volumeNames(b.Volumes), subject(b), humanSize(b.Size), startTime)
 		}
 	}
 	if len(plan.Lost) > 0 {
@@ -131,7 +131,7 @@ func printPlan(out io.Writer, plan cluster.RecoveryPlan) {
 
 // awaitNodes says how the other hosts join, and waits for them.
 func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) error {
-	api, want, told := r.docker.Client(), r.nodes, -1
+	api, want, lastCount := r.docker.Client(), r.nodes, -1
 	if want == 0 {
 		want = len(plan.Nodes)
 	}
@@ -141,10 +141,10 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 			return false, err
 		}
 		ready := slices.DeleteFunc(slices.Clone(nodes.Items), func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateReady })
-		if len(ready) >= want || len(ready) == told || len(ready) == 0 {
+		if len(ready) >= want || len(ready) == lastCount || len(ready) == 0 {
 			return len(ready) >= want, nil
 		}
-		if told < 0 {
+		if lastCount < 0 {
 			s, err := api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 			leader := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ManagerStatus != nil && n.ManagerStatus.Leader })
 			if err != nil || leader < 0 {
@@ -154,8 +154,8 @@ func (r *recovery) awaitNodes(ctx context.Context, plan cluster.RecoveryPlan) er
 				"  worker:  skep swarm join --token %s %[2]s\nWith fewer hosts, press Ctrl-C and run 'skep backup restore --all --nodes NUMBER'.\n\n",
 				s.Swarm.JoinTokens.Manager, nodes.Items[leader].ManagerStatus.Addr, s.Swarm.JoinTokens.Worker)
 		}
-		told = len(ready)
-		fmt.Fprintf(r.docker.Err(), "%d of %d nodes are there\n", told, want)
+		lastCount = len(ready)
+		fmt.Fprintf(r.docker.Err(), "%d of %d nodes are there\n", lastCount, want)
 		return false, nil
 	})
 	if ctx.Err() != nil {

@@ -34,8 +34,8 @@ func (t *targetFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&t.readOnly, "read-only", false, "Never write to the target; use this if another swarm writes to it")
 }
 
-// read returns the access to a target and its passphrase. anew asks twice for that.
-func (t *targetFlags) read(docker command.Cli, url string, anew bool) (access cluster.TargetAccess, word string, err error) {
+// read returns the access to a target and its passphrase. If confirm is set, it asks for the passphrase twice.
+func (t *targetFlags) read(docker command.Cli, url string, confirm bool) (access cluster.TargetAccess, word string, err error) {
 	access = t.access
 	access.URL = url
 	for _, x := range []struct {
@@ -52,7 +52,7 @@ func (t *targetFlags) read(docker command.Cli, url string, anew bool) (access cl
 	if word == "" && !docker.In().IsTerminal() {
 		return access, "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file")
 	} else if word == "" {
-		word, err = passphrase(docker, "", anew)
+		word, err = passphrase(docker, "", confirm)
 	}
 	return access, word, err
 }

@@ -108,8 +108,8 @@ func (o *certificateOptions) apply(ctx context.Context, docker command.Cli, s *c
 	return markCredentials(ctx, docker.Client(), s.Secrets())
 }
 
-func domainNames(given []string) (names []string) {
-	for _, name := range given {
+func domainNames(values []string) (names []string) {
+	for _, name := range values {
 		names = append(names, strings.ToLower(strings.TrimSuffix(name, ".")))
 	}
 	return names

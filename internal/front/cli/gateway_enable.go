@@ -272,12 +272,12 @@ func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.
 
 // gatewayFailure returns the last line of the gateway that failed last on a node, or else its error.
 func gatewayFailure(ctx context.Context, api client.APIClient, n cluster.GatewayNode) string {
-	why, last := n.Message, time.Time{}
+	reason, last := n.Message, time.Time{}
 	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", cluster.GatewayService).Add("node", n.ID)})
 	for _, t := range tasks.Items {
 		if t.Status.State == swarm.TaskStateFailed && t.CreatedAt.After(last) {
-			why, last = cmp.Or(lastLine(ctx, api, t.ID), why), t.CreatedAt
+			reason, last = cmp.Or(lastLine(ctx, api, t.ID), reason), t.CreatedAt
 		}
 	}
-	return fmt.Sprintf("%s; see: skep service logs %s", why, cluster.GatewayService)
+	return fmt.Sprintf("%s; see: skep service logs %s", reason, cluster.GatewayService)
 }

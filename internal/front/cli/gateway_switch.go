@@ -99,11 +99,11 @@ func (t *takeover) storeCertificates(ctx context.Context) error {
 
 // awaitServices waits until each service that ran has a task which the gateway can reach.
 func (t *takeover) awaitServices(ctx context.Context) error {
-	ran, announced := map[string]bool{}, map[string]bool{}
+	wasRunning, announced := map[string]bool{}, map[string]bool{}
 	for _, s := range t.services {
-		ran[s.ID] = s.ID != t.from.ID && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks > 0
+		wasRunning[s.ID] = s.ID != t.from.ID && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks > 0
 	}
-	for progress, fewest := time.Now(), len(ran); ; {
+	for progress, fewest := time.Now(), len(wasRunning); ; {
 		status, err := gatewayStatus(ctx, t.docker)
 		if err != nil {
 			return err
@@ -114,7 +114,7 @@ func (t *takeover) awaitServices(ctx context.Context) error {
 				fmt.Fprintf(t.docker.Out(), "Service %s gets a rolling update, so that the gateway can reach its tasks.\n", s.Name)
 				announced[s.ID] = true
 			}
-			if ran[s.ID] && s.Serving == 0 && !s.Idle && (announced[s.ID] || t.serves(s.Name)) {
+			if wasRunning[s.ID] && s.Serving == 0 && !s.Idle && (announced[s.ID] || t.serves(s.Name)) {
 				pending = append(pending, s.Name)
 			}
 		}

@@ -36,7 +36,7 @@ func (o *takeoverOptions) add(f *pflag.FlagSet) {
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print what --take-over would do, and change nothing")
 }
 
-func (o *takeoverOptions) asked() bool { return o.wanted || o.dryRun || o.service != "" }
+func (o *takeoverOptions) isRequested() bool { return o.wanted || o.dryRun || o.service != "" }
 
 // takeover replaces a Traefik service with the gateway.
 type takeover struct {
@@ -63,7 +63,7 @@ func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags
 	}
 	awaited := ""
 	if t.gateway != nil {
-		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.takeover.asked() {
+		if awaited = cluster.AwaitedService(&t.gateway.Spec); awaited == "" && !o.takeover.isRequested() {
 			return false, nil
 		}
 	}
@@ -103,7 +103,7 @@ func (o *gatewayOptions) takeOver(ctx context.Context, docker command.Cli, flags
 }
 
 func (t *takeover) withoutTraefik() (bool, error) {
-	if t.takeover.dryRun || t.takeover.asked() && t.gateway == nil {
+	if t.takeover.dryRun || t.takeover.isRequested() && t.gateway == nil {
 		return true, fmt.Errorf("no Traefik service has port %d or %d, so there is nothing to take over: "+
 			"name its ports with --http-port and --https-port, or run `skep gateway enable` alone", t.settings.HTTPPort, t.settings.HTTPSPort)
 	}

@@ -55,15 +55,15 @@ const drainSteady = 5 * time.Second
 
 // drain waits until a node is drained.
 type drain struct {
-	docker   command.Cli // for requests that api does not have; may be nil
-	api      client.APIClient
-	out      io.Writer // gets a line whenever the progress changes
-	told     string
-	node     string
-	stuck    time.Time                     // since when a move from the node fails
-	repeated bool                          // the node was drained already, so its tasks may have ended
-	had      map[string]bool               // services that had tasks on the node
-	watches  map[string]stack.ServiceWatch // of those that have lacked tasks, by id
+	docker      command.Cli // for requests that api does not have; may be nil
+	api         client.APIClient
+	out         io.Writer // gets a line whenever the progress changes
+	lastMessage string
+	node        string
+	stuck       time.Time                     // since when a move from the node fails
+	repeated    bool                          // the node was drained already, so its tasks may have ended
+	had         map[string]bool               // services that had tasks on the node
+	watches     map[string]stack.ServiceWatch // of those that have lacked tasks, by id
 }
 
 // begin records which services have tasks on the node before it is drained.
@@ -117,9 +117,9 @@ func (d *drain) wait(ctx context.Context) error {
 		case time.Since(complete) >= drainSteady:
 			return nil
 		}
-		if left != "" && left != d.told {
+		if left != "" && left != d.lastMessage {
 			fmt.Fprintln(d.out, left)
-			d.told = left
+			d.lastMessage = left
 		}
 		if err := sleep(ctx, lookAgain); err != nil {
 			return err

@@ -48,8 +48,8 @@ func (inv Invocation) plugin(root *cobra.Command, args []string, docker *command
 	}
 	found, err := plugins.PluginRunCommand(docker, args[0], root)
 	if errdefs.IsNotFound(err) {
-		if how := howToGet[args[0]]; how != "" && inv.Name == NameSkep {
-			return errors.New("skep: " + args[0] + " is a plugin of the docker command, which is not installed here\n\n" + how)
+		if hint := howToGet[args[0]]; hint != "" && inv.Name == NameSkep {
+			return errors.New("skep: " + args[0] + " is a plugin of the docker command, which is not installed here\n\n" + hint)
 		}
 		return nil
 	}

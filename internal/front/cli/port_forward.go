@@ -281,12 +281,12 @@ func (f *portForward) dial(ctx context.Context, ref, port string) (net.Conn, io.
 	if err != nil {
 		return nil, nil, err
 	}
-	said := common.ErrorResponse{}
+	answer := common.ErrorResponse{}
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, rawapi.MaxMessage))
-	if err != nil || json.Unmarshal(raw, &said) != nil || said.Message == "" {
-		said.Message = resp.Status
+	if err != nil || json.Unmarshal(raw, &answer) != nil || answer.Message == "" {
+		answer.Message = resp.Status
 	}
-	err = errors.New(said.Message)
+	err = errors.New(answer.Message)
 	switch resp.StatusCode {
 	case http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable:
 		err = endedError{err}

@@ -42,12 +42,12 @@ func addLabelFlags(service *cobra.Command) {
 				}
 			}
 			for _, f := range labelFlags() {
-				given := cmd.Flags().Lookup(f.Flag)
-				to, value := add, f.Name+"="+given.Value.String()
-				if remove != "" && given.Value.String() == "" {
+				flag := cmd.Flags().Lookup(f.Flag)
+				to, value := add, f.Name+"="+flag.Value.String()
+				if remove != "" && flag.Value.String() == "" {
 					to, value = remove, f.Name
 				}
-				if !given.Changed {
+				if !flag.Changed {
 					continue
 				}
 				if err := cmd.Flags().Set(to, value); err != nil {

@@ -132,8 +132,8 @@ func (c *watchingClient) result(ctx context.Context, err error) error {
 			c.failed = c.failed || err != nil
 		}
 		if err != nil && paused(s.last) && s.last.JobStatus == nil { // the status has only the id of the task
-			if why := s.watch.LastFailure(ctx, s.last); why != "" {
-				err = fmt.Errorf("%w\n%s", err, why)
+			if reason := s.watch.LastFailure(ctx, s.last); reason != "" {
+				err = fmt.Errorf("%w\n%s", err, reason)
 			}
 		}
 	}

@@ -120,7 +120,7 @@ func sealFor(docker command.Cli, recipients []string, file string) ([]age.Recipi
 const maxSecret = 64 << 10
 
 // passphrase reads a passphrase from a file, or asks the user for it. For a new passphrase it asks twice.
-func passphrase(docker command.Cli, file string, anew bool) (string, error) {
+func passphrase(docker command.Cli, file string, confirm bool) (string, error) {
 	if file != "" {
 		f, err := os.Open(file)
 		if err != nil {
@@ -132,7 +132,7 @@ func passphrase(docker command.Cli, file string, anew bool) (string, error) {
 	if !docker.In().IsTerminal() {
 		return "", errors.New("there is no terminal to ask for the passphrase: use --passphrase-file, or keys")
 	}
-	if anew {
+	if confirm {
 		return askNew(docker, "Passphrase")
 	}
 	return askHidden(docker, "Passphrase: ")

@@ -16,8 +16,8 @@ import (
 )
 
 // readIdentity returns the private keys in a file of age or SSH. If they are encrypted, as by age -p or
-// ssh-keygen, it calls ask for the passphrase; asked reports that.
-func readIdentity(path string, ask func() (string, error)) (keys []age.Identity, asked bool, err error) {
+// ssh-keygen, it calls ask for the passphrase; hasPassphrase reports that.
+func readIdentity(path string, ask func() (string, error)) (keys []age.Identity, hasPassphrase bool, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, false, err
@@ -31,20 +31,20 @@ func readIdentity(path string, ask func() (string, error)) (keys []age.Identity,
 	switch {
 	case bytes.HasPrefix(b, []byte("-----BEGIN")):
 		key, serr := agessh.ParseIdentity(b)
-		if asked = errors.As(serr, &missing); asked {
+		if hasPassphrase = errors.As(serr, &missing); hasPassphrase {
 			key, serr = openSSHKey(b, ask)
 		}
 		keys, err = []age.Identity{key}, serr
 	case bytes.HasPrefix(b, []byte("age-encryption.org/")):
-		asked = true
+		hasPassphrase = true
 		keys, err = openAgeKeys(b, ask)
 	default:
 		keys, err = age.ParseIdentities(bytes.NewReader(b))
 	}
 	if err != nil {
-		return nil, asked, fmt.Errorf("%s: %w", path, err)
+		return nil, hasPassphrase, fmt.Errorf("%s: %w", path, err)
 	}
-	return keys, asked, nil
+	return keys, hasPassphrase, nil
 }
 
 var errPassphrase = errors.New("the passphrase of the key is wrong")

@@ -95,9 +95,9 @@ func openBackup(docker command.Cli, name string, in io.Reader, identity, file st
 	var keys []age.Identity
 	var err error
 	if identity != "" {
-		var asked bool
-		keys, asked, err = readIdentity(identity, func() (string, error) { return passphrase(docker, file, false) })
-		if err == nil && file != "" && !asked {
+		var hasPassphrase bool
+		keys, hasPassphrase, err = readIdentity(identity, func() (string, error) { return passphrase(docker, file, false) })
+		if err == nil && file != "" && !hasPassphrase {
 			err = fmt.Errorf("--passphrase-file: the key %s has no passphrase", identity)
 		}
 	} else {

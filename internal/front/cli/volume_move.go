@@ -118,9 +118,9 @@ const stuckTime = 30 * time.Second
 // awaitTransfers prints the progress of transfers until all have ended, and returns their errors.
 func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (failed error) {
 	type seen struct {
-		phase    cluster.TransferPhase
-		line     string
-		at, fine time.Time
+		phase      cluster.TransferPhase
+		line       string
+		at, lastOK time.Time
 	}
 	shown := map[string]seen{}
 	err := poll(ctx, func() (bool, error) {
@@ -135,10 +135,10 @@ func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (fail
 				return true
 			}
 			t, last := all[i], shown[id]
-			if t.Err == "" || last.fine.IsZero() {
-				last.fine = time.Now()
+			if t.Err == "" || last.lastOK.IsZero() {
+				last.lastOK = time.Now()
 			}
-			if over, err := outcome(docker, t, time.Since(last.fine)); over {
+			if over, err := outcome(docker, t, time.Since(last.lastOK)); over {
 				failed = errors.Join(failed, err)
 				return true
 			}

@@ -110,15 +110,15 @@ func pauseJob(paused bool) func(context.Context, *visit) (*change, error) {
 		if spec.Labels[labels.Schedule] == "" { // that of swarm-cronjob cannot be paused
 			return nil, errs.Invalidf("%s has no label %s", spec.Name, labels.Schedule)
 		}
-		verb, said, note := "Resume", " follows its schedule again", "Runs that were left out are not made up for."
+		verb, outcome, note := "Resume", " follows its schedule again", "Runs that were left out are not made up for."
 		delete(spec.Labels, labels.SchedulePaused)
 		if paused {
-			verb, said, note = "Pause", " is paused", "Its schedule starts no runs until you resume it. A run that has begun goes on."
+			verb, outcome, note = "Pause", " is paused", "Its schedule starts no runs until you resume it. A run that has begun goes on."
 			spec.Labels[labels.SchedulePaused] = "true"
 		}
 		c, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
 			Title: verb + " " + spec.Name, Button: verb, Commands: same("job", strings.ToLower(verb), spec.Name),
-			Said: spec.Name + said,
+			Said: spec.Name + outcome,
 		})
 		if err == nil {
 			c.Notes = []string{note} // instead of the one about the next deploy, which keeps a pause

@@ -61,7 +61,7 @@ func newSource(api client.APIClient) *source {
 
 // cached returns the value that load returned last, or calls load if it may have changed since.
 func cached[T any](ctx context.Context, s *source, key string, load func(context.Context) (T, error)) (T, error) {
-	if v, ok := s.kept(key); ok {
+	if v, ok := s.cachedList(key); ok {
 		return v.(T), nil
 	}
 	var none T
@@ -89,8 +89,8 @@ func cached[T any](ctx context.Context, s *source, key string, load func(context
 	}
 }
 
-// kept returns a list that is still good. One that is expensive to read is used for longer.
-func (s *source) kept(key string) (any, bool) {
+// cachedList returns a cached list that has not expired. A list that is expensive to read expires later.
+func (s *source) cachedList(key string) (any, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used = time.Now()

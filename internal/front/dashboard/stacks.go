@@ -214,21 +214,21 @@ func (h *Handler) removeStack(_ context.Context, v *visit) (*change, error) {
 // ofPlan fills in what a deployment changes.
 func ofPlan(d *stack.Deployment, c *change) *change {
 	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
-	kept := 0
+	unchangedCount := 0
 	for _, s := range d.Steps {
 		if s.Kind == stack.KindRevision {
 			continue
 		}
 		if s.Verb == stack.Keep && s.Warning == "" {
-			kept++
+			unchangedCount++
 			continue
 		}
 		note := strings.Join(slices.DeleteFunc([]string{s.Why, s.Warning}, func(s string) bool { return s == "" }), "; ")
 		c.Steps = append(c.Steps, step{Sign: signs[s.Verb], Verb: string(s.Verb), Kind: string(s.Kind), Name: s.Name, Note: note, Differences: s.Changes})
 	}
 	c.Notes = append(c.Notes, d.Notes...)
-	if kept > 0 {
-		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", kept))
+	if unchangedCount > 0 {
+		c.Notes = append(c.Notes, fmt.Sprintf("Unchanged parts of the stack: %d", unchangedCount))
 	}
 	if d.Changes() {
 		c.apply = d.Run

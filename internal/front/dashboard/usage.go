@@ -31,7 +31,7 @@ type usageReport struct {
 // pathUsage is the daemon's route. Daemons without it have no history.
 const pathUsage = "/skep/usage"
 
-const measured = 10 * time.Second // how often the daemon has new values
+const usageInterval = 10 * time.Second // how often the daemon has new values
 
 // currentUsage is the usage of everything at the last measurement.
 type currentUsage struct{ services, tasks, nodes map[string]*usage }
@@ -42,7 +42,7 @@ func (u currentUsage) node(id string) *usage    { return u.nodes[id] }
 
 // usageNow returns what everything uses. It never waits for the daemon.
 func (s *source) usageNow(context.Context) currentUsage {
-	return later(s, "usage", measured, func(ctx context.Context) (u currentUsage, err error) {
+	return later(s, "usage", usageInterval, func(ctx context.Context) (u currentUsage, err error) {
 		if !s.can(ctx).ReadSwarm { // a refusal would be in the audit log
 			return u, nil
 		}

@@ -113,10 +113,10 @@ func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, s
 	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("no answer within %v", within))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "ssh", append(h.sshArgs(), h.commandLine(script, args...))...)
-	var out, said limitedBuffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, &out, &said, time.Second
+	var out, stderr limitedBuffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, &out, &stderr, time.Second
 	err := cmd.Run()
-	reason := printable(strings.TrimSpace(said.data.String()))
+	reason := printable(strings.TrimSpace(stderr.data.String()))
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -145,11 +145,11 @@ func (h *host) login(ctx context.Context) (err error) {
 		}
 		h.control = filepath.Join(dir, "control")
 	}
-	who, err := h.run(ctx, stepTime, nil, `echo "uid=$(id -u)"; echo "user=$(id -un)"; echo "port=${SSH_CONNECTION##* }"`)
+	account, err := h.run(ctx, stepTime, nil, `echo "uid=$(id -u)"; echo "user=$(id -un)"; echo "port=${SSH_CONNECTION##* }"`)
 	if err != nil {
 		return err
 	}
-	h.user, h.sshPort, h.sudo = who.first("user"), cmp.Or(who.first("port"), "22"), who.first("uid") != "0"
+	h.user, h.sshPort, h.sudo = account.first("user"), cmp.Or(account.first("port"), "22"), account.first("uid") != "0"
 	if h.sudo {
 		if _, err := h.run(ctx, stepTime, nil, "true"); err != nil {
 			return fmt.Errorf("%s cannot become root (%w): log in as root, or allow sudo without a password", h.user, err)
@@ -186,8 +186,8 @@ func withoutCommand(err error) error {
 	if err == nil || !strings.HasPrefix(err.Error(), "command [") {
 		return err
 	}
-	_, said, _ := strings.Cut(err.Error(), "stderr=")
-	return fmt.Errorf("ssh has ended: %s", cmp.Or(printable(strings.TrimSpace(said)), "the connection was lost"))
+	_, stderr, _ := strings.Cut(err.Error(), "stderr=")
+	return fmt.Errorf("ssh has ended: %s", cmp.Or(printable(strings.TrimSpace(stderr)), "the connection was lost"))
 }
 
 // logout ends the shared login.

@@ -44,11 +44,11 @@ func (a *adder) chooseAddresses(ctx context.Context) error {
 // chooseFirstAddress gives the first host the best address at which all others reach its sshd. If there is none, as behind
 // a firewall that admits only the user, it takes the best one, and checkPorts decides.
 func chooseFirstAddress(ctx context.Context, first *member, others []*member) (found bool) {
-	var theirs [][]address
+	var otherAddresses [][]address
 	for _, m := range others {
-		theirs = append(theirs, m.addresses)
+		otherAddresses = append(otherAddresses, m.addresses)
 	}
-	list := candidates(first.addresses, theirs)
+	list := candidates(first.addresses, otherAddresses)
 	if len(list) == 0 {
 		return false
 	}
@@ -56,8 +56,8 @@ func chooseFirstAddress(ctx context.Context, first *member, others []*member) (f
 	for _, c := range list {
 		target := c.String() + "/" + first.sshPort
 		if len(list) == 1 || each(ctx, others, func(m *member) error {
-			said, err := m.step(ctx, "probe", target)
-			if said.first(target) == "silent" {
+			output, err := m.step(ctx, "probe", target)
+			if output.first(target) == "silent" {
 				return errors.New("no answer")
 			}
 			return err
@@ -94,11 +94,11 @@ func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint3
 	for _, p := range peers {
 		args = append(args, p.String())
 	}
-	said, err := h.step(ctx, args...)
+	output, err := h.step(ctx, args...)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", h.firewall, err)
 	}
-	return said, nil
+	return output, nil
 }
 
 // planFirewalls finds the rules that are missing. Hosts that the user has not named only get those for joining ones.
@@ -110,8 +110,8 @@ func (a *adder) planFirewalls(ctx context.Context) error {
 				peers = append(peers, p.addr)
 			}
 		}
-		said, err := a.firewall(ctx, m, "check", peers)
-		m.openFor = slices.DeleteFunc(peers, func(p netip.Addr) bool { return !slices.Contains(said["missing"], p.String()) })
+		output, err := a.firewall(ctx, m, "check", peers)
+		m.openFor = slices.DeleteFunc(peers, func(p netip.Addr) bool { return !slices.Contains(output["missing"], p.String()) })
 		return err
 	})
 }
@@ -152,10 +152,10 @@ func (a *adder) checkPorts(ctx context.Context) error {
 		if len(targets) == 0 {
 			return nil
 		}
-		said, err := m.step(ctx, args...)
+		output, err := m.step(ctx, args...)
 		for _, target := range args[1:] {
 			p, port := targets[target], target[len(targets[target].addr.String())+1:]
-			switch state := said.first(target); {
+			switch state := output.first(target); {
 			case state == "silent" || state == "refused" && p.node != nil:
 				return fmt.Errorf("it does not reach port %s/tcp of %s at %s: open it in the firewall before that host, "+
 					"or choose another network with --advertise-addr", port, p, p.addr)

@@ -104,11 +104,11 @@ func (h *accessHandlers) create(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	made, err := c.CreateGrant(r.Context(), g)
+	grant, err := c.CreateGrant(r.Context(), g)
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, r, http.StatusCreated, made)
+	return writeJSON(w, r, http.StatusCreated, grant)
 }
 
 // accessUpdate is the body of POST /skep/access/update.
@@ -141,11 +141,11 @@ func (h *accessHandlers) rotate(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	made, err := c.RotateGrant(r.Context(), r.PathValue("id"))
+	grant, err := c.RotateGrant(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, r, http.StatusOK, made)
+	return writeJSON(w, r, http.StatusOK, grant)
 }
 
 func (h *accessHandlers) remove(w http.ResponseWriter, r *http.Request) error {

@@ -46,9 +46,9 @@ func (h *eventHandlers) events(w http.ResponseWriter, r *http.Request) error {
 	contentType := eventsType(r)
 	out := begin(w, contentType)
 	legacy, noCreated := apiBefore(r, "1.52"), apiBefore(r, "1.46")
-	mine := rightsOf(r).Events(r.Context())
+	isVisible := rightsOf(r).Events(r.Context())
 	err = h.bus.Listen(r.Context(), since, until, filters, func(m events.Message) error {
-		if mine != nil && !mine(m) {
+		if isVisible != nil && !isVisible(m) {
 			return nil
 		}
 		if noCreated && m.Type == events.ImageEventType && m.Action == events.ActionCreate {

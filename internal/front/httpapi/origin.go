@@ -17,9 +17,9 @@ func checkOrigin(rules *http.CrossOriginProtection, r *http.Request) error {
 	if local == nil || local.Network() != "tcp" || fromManager(r) { // the manager has checked it
 		return nil
 	}
-	asked := *r
+	request := *r
 	if r.Header.Get("Sec-WebSocket-Key") != "" {
-		asked.Method = http.MethodPost // a GET request that can write
+		request.Method = http.MethodPost // a GET request that can write
 	}
 	// Some websocket libraries make programs name an origin. They write localhost, or add a path,
 	// which browsers never do.
@@ -33,9 +33,9 @@ func checkOrigin(rules *http.CrossOriginProtection, r *http.Request) error {
 		if host == "" {
 			return nil // the proxy decides whose pages it serves
 		}
-		asked.Host = strings.TrimSpace(host)
+		request.Host = strings.TrimSpace(host)
 	}
-	if err := rules.Check(&asked); err != nil {
+	if err := rules.Check(&request); err != nil {
 		return errs.Deniedf("a page of another site (Origin: %.200q) may not use the API", r.Header.Get("Origin"))
 	}
 	return nil

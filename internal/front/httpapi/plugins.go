@@ -42,7 +42,7 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	_, asked := f["enabled"]
+	_, hasFilter := f["enabled"]
 	enabled, err := boolFilter(f, "enabled", true)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (h *pluginHandlers) list(w http.ResponseWriter, r *http.Request) error {
 		can := filters.Any(f, "capability", func(want string) bool {
 			return slices.ContainsFunc(shown.Config.Interface.Types, func(t plugin.CapabilityID) bool { return t.Capability == want || t.String() == want })
 		})
-		if can && (!asked || shown.Enabled == enabled) {
+		if can && (!hasFilter || shown.Enabled == enabled) {
 			list = append(list, shown)
 		}
 	}

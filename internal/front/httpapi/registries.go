@@ -104,8 +104,8 @@ func (h *registryHandlers) search(w http.ResponseWriter, r *http.Request) error 
 		return err
 	}
 	list = slices.DeleteFunc(list, func(f registry.SearchResult) bool {
-		_, asked := filters["is-official"]
-		return automated || asked && f.IsOfficial != official || f.StarCount < stars // no image is automated any more
+		_, hasFilter := filters["is-official"]
+		return automated || hasFilter && f.IsOfficial != official || f.StarCount < stars // no image is automated any more
 	})
 	return writeJSON(w, r, http.StatusOK, orEmpty(list))
 }

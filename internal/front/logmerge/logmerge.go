@@ -37,13 +37,13 @@ func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool,
 		}
 	}
 	heap.Init(&heads)
-	kept := tail[T]{last: last}
+	lastLines := tail[T]{last: last}
 	for len(heads) > 0 {
 		h := heads[0]
 		if last < 0 {
 			err = yield(h.next.Value)
 		} else {
-			kept.add(h.next)
+			lastLines.add(h.next)
 		}
 		if err != nil {
 			return false, err
@@ -56,12 +56,12 @@ func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool,
 			heap.Pop(&heads)
 		}
 	}
-	for _, l := range kept.lines {
+	for _, l := range lastLines.lines {
 		if err := yield(l.Value); err != nil {
-			return kept.cut, err
+			return lastLines.cut, err
 		}
 	}
-	return kept.cut, nil
+	return lastLines.cut, nil
 }
 
 // head is a source with its next line.

@@ -115,8 +115,8 @@ func (s *service) isIdle() bool { return s.Ended && s.Spec.Labels[labels.Schedul
 // assignedPort returns the published port of an entry of the spec, which Docker may have chosen.
 func (s *service) assignedPort(p swarm.PortConfig) uint32 {
 	for _, have := range s.Endpoint.Ports {
-		asked := slices.ContainsFunc(s.Spec.EndpointSpec.Ports, func(o swarm.PortConfig) bool { return o.PublishedPort == have.PublishedPort })
-		if p.PublishedPort == 0 && !asked && have.TargetPort == p.TargetPort && have.Protocol == p.Protocol && have.PublishMode == p.PublishMode {
+		inSpec := slices.ContainsFunc(s.Spec.EndpointSpec.Ports, func(o swarm.PortConfig) bool { return o.PublishedPort == have.PublishedPort })
+		if p.PublishedPort == 0 && !inSpec && have.TargetPort == p.TargetPort && have.Protocol == p.Protocol && have.PublishMode == p.PublishMode {
 			return have.PublishedPort
 		}
 	}

@@ -265,8 +265,8 @@ func (n *node) readContainers(ctx context.Context) error {
 		}
 	}
 	n.settleImages()
-	said, err := n.step(ctx, filled...)
-	n.filled = said["filled"]
+	output, err := n.step(ctx, filled...)
+	n.filled = output["filled"]
 	return err
 }
 
@@ -275,13 +275,13 @@ func (n *node) readMembership(ctx context.Context) error {
 	if n.ID == "" {
 		return nil
 	}
-	said, err := n.step(ctx, "membership", n.Root)
+	output, err := n.step(ctx, "membership", n.Root)
 	if err != nil {
 		return err
 	}
 	var addresses struct{ DataPathAddr string }
-	block, _ := pem.Decode(decoded(said["certificate"]))
-	if err := json.Unmarshal(decoded(said["addresses"]), &addresses); err != nil || block == nil {
+	block, _ := pem.Decode(decoded(output["certificate"]))
+	if err := json.Unmarshal(decoded(output["addresses"]), &addresses); err != nil || block == nil {
 		return fmt.Errorf("%s/swarm lacks the node's addresses or certificate", n.Root)
 	}
 	certificate, err := x509.ParseCertificate(block.Bytes)
@@ -308,7 +308,7 @@ func (n *node) readSkep(ctx context.Context) error {
 		n.skepInUse = "skep has containers or is in a swarm there"
 	}
 	for _, v := range only(own.Items, onDisk) {
-		if slices.ContainsFunc(n.Volumes, func(theirs volume.Volume) bool { return theirs.Name == v.Name }) {
+		if slices.ContainsFunc(n.Volumes, func(other volume.Volume) bool { return other.Name == v.Name }) {
 			n.skepInUse = "skep and Docker both have a volume " + v.Name + ": remove the one that you do not need"
 		}
 	}

@@ -90,15 +90,15 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, MaxMessage))
-	said := common.ErrorResponse{}
-	if err != nil || json.Unmarshal(raw, &said) != nil || said.Message == "" {
-		said.Message = resp.Status
+	answer := common.ErrorResponse{}
+	if err != nil || json.Unmarshal(raw, &answer) != nil || answer.Message == "" {
+		answer.Message = resp.Status
 	}
-	unknown := resp.StatusCode == http.StatusNotFound && said.Message == "page not found"
+	unknown := resp.StatusCode == http.StatusNotFound && answer.Message == "page not found"
 	if unknown {
-		said.Message = "this daemon does not know the command: it is not skep, or an older one"
+		answer.Message = "this daemon does not know the command: it is not skep, or an older one"
 	}
-	message := "Error response from daemon: " + said.Message
+	message := "Error response from daemon: " + answer.Message
 	switch {
 	case unknown || resp.StatusCode == http.StatusNotImplemented:
 		return nil, errs.NotImplementedf("%s", message)

@@ -38,18 +38,18 @@ func (r *registry) login(ctx context.Context, config *configfile.ConfigFile, at 
 	case len(at) == 0:
 		at = []string{hostPort("localhost", containerPort)}
 	}
-	kept, err := config.GetAuthConfig(at[0])
+	auth, err := config.GetAuthConfig(at[0])
 	if err != nil {
 		return err
 	}
-	if kept.Username != user || kept.Password == "" {
-		kept.Password = rand.Text()
+	if auth.Username != user || auth.Password == "" {
+		auth.Password = rand.Text()
 	}
-	if _, err := r.api.RegistryLogin(ctx, client.RegistryLoginOptions{Username: user, Password: kept.Password, ServerAddress: at[0]}); err != nil {
+	if _, err := r.api.RegistryLogin(ctx, client.RegistryLoginOptions{Username: user, Password: auth.Password, ServerAddress: at[0]}); err != nil {
 		return err
 	}
 	for _, name := range at {
-		err = errors.Join(err, config.GetCredentialsStore(name).Store(types.AuthConfig{Username: user, Password: kept.Password, ServerAddress: name}))
+		err = errors.Join(err, config.GetCredentialsStore(name).Store(types.AuthConfig{Username: user, Password: auth.Password, ServerAddress: name}))
 	}
 	if err != nil {
 		return err

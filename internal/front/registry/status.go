@@ -32,7 +32,7 @@ func (r *registry) status(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	why, orphaned, err := r.diagnose(ctx, s.Service.Spec)
+	reason, orphaned, err := r.diagnose(ctx, s.Service.Spec)
 	if err != nil {
 		return err
 	}
@@ -43,9 +43,9 @@ func (r *registry) status(ctx context.Context) error {
 	case host != nil:
 		return errs.Unavailablef("the swarm's registry does not answer: %s", rejoinedHint(host))
 	case orphaned:
-		return errs.Unavailablef("the swarm's registry is lost: %s; to make a new one here: skep registry start", why)
-	case why != "":
-		return errs.Unavailablef("the swarm's registry does not answer: %s; see: skep service ps %s", why, name)
+		return errs.Unavailablef("the swarm's registry is lost: %s; to make a new one here: skep registry start", reason)
+	case reason != "":
+		return errs.Unavailablef("the swarm's registry does not answer: %s; see: skep service ps %s", reason, name)
 	}
 	names, _, err := r.access(ctx)
 	if err != nil {
@@ -80,7 +80,7 @@ func (r *registry) ownStatus(ctx context.Context) error {
 
 // diagnose returns why the swarm's registry does not run, or an empty string. orphaned is set if its
 // node has left the swarm.
-func (r *registry) diagnose(ctx context.Context, s swarm.ServiceSpec) (why string, orphaned bool, err error) {
+func (r *registry) diagnose(ctx context.Context, s swarm.ServiceSpec) (reason string, orphaned bool, err error) {
 	id := nodeOf(s)
 	node, err := r.api.NodeInspect(ctx, id, client.NodeInspectOptions{})
 	if errdefs.IsNotFound(err) {
@@ -96,17 +96,17 @@ func (r *registry) diagnose(ctx context.Context, s swarm.ServiceSpec) (why strin
 	if err != nil {
 		return "", false, err
 	}
-	why = "it has no task yet"
+	reason = "it has no task yet"
 	for _, t := range tasks.Items {
 		if t.Status.State == swarm.TaskStateRunning {
 			return "", false, nil
 		}
-		why = fmt.Sprintf("its task is %s", t.Status.State)
+		reason = fmt.Sprintf("its task is %s", t.Status.State)
 		if t.Status.Err != "" {
-			why += " (" + t.Status.Err + ")"
+			reason += " (" + t.Status.Err + ")"
 		}
 	}
-	return why, false, nil
+	return reason, false, nil
 }
 
 func (r *registry) usage(at string) {

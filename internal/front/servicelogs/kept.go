@@ -18,20 +18,20 @@ const (
 )
 
 // ServeKept returns a node's dispatch.StreamHandler for streams of KindKept.
-func ServeKept(kept *keptlog.Store) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
+func ServeKept(archive *keptlog.Store) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 		req, pattern, err := decodeRequest(decode)
 		if err != nil {
 			return err
 		}
-		logs := slices.DeleteFunc(kept.List(), func(l keptlog.Log) bool {
+		logs := slices.DeleteFunc(archive.List(), func(l keptlog.Log) bool {
 			return l.ServiceID != req.Service || l.Ended.Add(lateLine).Before(req.Since)
 		})
 		var reads []readFunc
 		for _, lane := range lanes(logs) {
 			reads = append(reads, func(ctx context.Context, opts engine.LogsOptions, yield func(Entry) error) error {
 				for _, l := range lane {
-					if err := readKept(kept, l).matching(pattern)(ctx, opts, yield); err != nil || ctx.Err() != nil {
+					if err := readKept(archive, l).matching(pattern)(ctx, opts, yield); err != nil || ctx.Err() != nil {
 						return err
 					}
 				}
@@ -47,9 +47,9 @@ func ServeKept(kept *keptlog.Store) func(ctx context.Context, decode func(any) e
 }
 
 // readKept returns the readFunc of a kept log. One that is removed meanwhile is empty.
-func readKept(kept *keptlog.Store, l keptlog.Log) readFunc {
+func readKept(archive *keptlog.Store, l keptlog.Log) readFunc {
 	return func(ctx context.Context, opts engine.LogsOptions, yield func(Entry) error) error {
-		return engine.ReadLogFiles(ctx, kept.Path(l), opts, func(e engine.LogEntry) error {
+		return engine.ReadLogFiles(ctx, archive.Path(l), opts, func(e engine.LogEntry) error {
 			return yield(Entry{LogEntry: e, TaskID: l.TaskID, Slot: l.Slot})
 		})
 	}

@@ -68,7 +68,7 @@ type Engine interface {
 
 // Serve returns a node's dispatch.StreamHandler for streams of Kind. If a task's container is gone and its log was not
 // kept, the log is empty, which is not an error.
-func Serve(e Engine, kept *keptlog.Store) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
+func Serve(e Engine, archive *keptlog.Store) func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 	return func(ctx context.Context, decode func(any) error, send func([]byte) error) error {
 		req, pattern, err := decodeRequest(decode)
 		if err != nil {
@@ -82,11 +82,11 @@ func Serve(e Engine, kept *keptlog.Store) func(ctx context.Context, decode func(
 			return e.Logs(ctx, id, opts, func(bool) {}, func(l engine.LogEntry) error { return yield(Entry{LogEntry: l}) })
 		})
 		if id == "" {
-			l, found := kept.Find(req.Task)
+			l, found := archive.Find(req.Task)
 			if !found {
 				return nil
 			}
-			read = readKept(kept, l)
+			read = readKept(archive, l)
 		}
 		if req.GrepTail > 0 {
 			err = search(ctx, read, pattern, req.options(), req.GrepTail, sender(send))

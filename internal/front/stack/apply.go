@@ -39,7 +39,7 @@ type applier struct {
 	undos            []func(context.Context) error // remove the created objects
 	postponed        []string                      // see warnAbout
 	handover         bool                          // see Plan
-	asked            bool                          // see Plan
+	digestsResolved  bool                          // see Plan
 	lastTry          bool                          // the last try: a temporary error also ends the deployment
 }
 
@@ -61,7 +61,7 @@ func newApplier(have *State) *applier {
 }
 
 func (a *applier) apply(ctx context.Context, plan *Plan) error {
-	a.asked, a.handover = plan.asked, plan.handover
+	a.digestsResolved, a.handover = plan.digestsResolved, plan.handover
 	defer a.warnOfRoutes(ctx, plan)
 	for _, s := range plan.Steps {
 		if s.Warning != "" {
@@ -189,8 +189,8 @@ const optionWaits = "skep.waits"
 // warnOfWaiting prints why a network has no subnet yet. Its services do not start without one.
 func (a *applier) warnOfWaiting(ctx context.Context, id string) {
 	r, err := a.api.NetworkInspect(ctx, id, client.NetworkInspectOptions{})
-	if why := r.Network.Options[optionWaits]; err == nil && why != "" {
-		a.warn([]string{fmt.Sprintf("network %s waits: %s", r.Network.Name, why)})
+	if reason := r.Network.Options[optionWaits]; err == nil && reason != "" {
+		a.warn([]string{fmt.Sprintf("network %s waits: %s", r.Network.Name, reason)})
 	}
 }
 
@@ -238,7 +238,7 @@ func (a *applier) update(ctx context.Context, s Step) error {
 	if err != nil && strings.Contains(err.Error(), "update out of sequence") {
 		err = fmt.Errorf("it has been changed since the plan was made: deploy again (%w)", err)
 	}
-	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && a.asked && s.imageChanges() && !strings.Contains(image, "@") {
+	if image := s.Service.Spec.TaskTemplate.ContainerSpec.Image; err == nil && a.digestsResolved && s.imageChanges() && !strings.Contains(image, "@") {
 		a.warn([]string{unpinned(image)})
 	}
 	a.warnAbout(s, r.Warnings)

@@ -100,16 +100,16 @@ func (c Client) Remove(ctx context.Context, stack string) error {
 
 // Run carries the plan out and returns what there is to say about it. It does not wait until the
 // services run, except for those that others depend on.
-func (d *Deployment) Run(ctx context.Context) (said []string, err error) {
+func (d *Deployment) Run(ctx context.Context) (lines []string, err error) {
 	d.out.reset()
 	run := runFlags{detach: true, quiet: true}
 	err = run.carryOut(ctx, d.out, d.plan)
 	for _, line := range d.out.lines() {
 		if !strings.HasPrefix(line, "Creating ") && !strings.HasPrefix(line, "Updating ") && !strings.HasPrefix(line, "Removing ") {
-			said = append(said, line)
+			lines = append(lines, line)
 		}
 	}
-	return said, err
+	return lines, err
 }
 
 // output is the part of docker's command line that a deployment uses. It keeps what is printed.

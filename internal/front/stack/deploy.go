@@ -278,7 +278,7 @@ func (f *sourceFlags) plan(ctx context.Context, docker command.Cli, want *compos
 	plan := NewPlan(now, have, prune)
 	plan.keepSource(f.portable(want, now), f.files.Texts(), f.builds.commit)
 	plan.limitTo(f.revision)
-	plan.asked = f.resolve != resolveNever
+	plan.digestsResolved = f.resolve != resolveNever
 	plan.warnOfStorage(ctx, api)
 	if err := plan.possible(); err != nil {
 		return nil, nil, err

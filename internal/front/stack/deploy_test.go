@@ -196,15 +196,15 @@ func TestADeploySendsNewCredentials(t *testing.T) {
 
 func TestPlanTooLargeToCheckIsReported(t *testing.T) {
 	for size, checked := range map[int]bool{1 << 10: true, maxProposal: false} {
-		f, asked := &fakeDocker{}, false
+		f, digestsResolved := &fakeDocker{}, false
 		const text = "services: {web: {image: busybox, environment: {A: '${A}', B: '${A}', C: '${A}'}}}"
 		plan := NewPlan(stackOf(t, text, "A="+strings.Repeat("x", size/3)), &State{}, false)
 		err := plan.check(t.Context(), f, func(_ context.Context, _ command.Cli, _, path string, _ url.Values, _ io.Reader) (io.ReadCloser, error) {
-			asked = path == "/swarm/check"
+			digestsResolved = path == "/swarm/check"
 			return io.NopCloser(strings.NewReader("")), nil
 		}, &State{})
-		if err != nil || asked != checked || strings.Contains(f.out.String(), "too large to validate in advance") == checked {
-			t.Errorf("%d bytes: validated = %t, error %v, unexpected output %q", size, asked, err, f.out.String())
+		if err != nil || digestsResolved != checked || strings.Contains(f.out.String(), "too large to validate in advance") == checked {
+			t.Errorf("%d bytes: validated = %t, error %v, unexpected output %q", size, digestsResolved, err, f.out.String())
 		}
 	}
 }

@@ -5,9 +5,9 @@ import (
 )
 
 // Progress returns why a service lacks tasks that it should have. If nothing is known to be wrong,
-// why is empty and now is the state of a task that does not run yet, such as "preparing". tasks are
+// reason is empty and state is the state of a task that does not run yet, such as "preparing". tasks are
 // those of the service's present spec, also the ones that have ended.
-func Progress(s swarm.Service, tasks []swarm.Task) (why, now string) {
+func Progress(s swarm.Service, tasks []swarm.Task) (reason, state string) {
 	failures := map[place]int{}
 	for _, t := range tasks {
 		if broke(s, t) {

@@ -68,8 +68,8 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 		logs[i] = &log{
 			docker: docker, api: api, service: s, name: strings.TrimPrefix(s.Spec.Name, stack+"_"), raw: c != nil && c.TTY,
 			slots: map[string]string{}, until: map[string]time.Time{},
-			head: func(who string) string {
-				return paint.in(colours[i%len(colours)], fmt.Sprintf("%-*s |", width, who)) + " "
+			head: func(source string) string {
+				return paint.in(colours[i%len(colours)], fmt.Sprintf("%-*s |", width, source)) + " "
 			},
 		}
 	}
@@ -144,7 +144,7 @@ type log struct {
 	api     client.APIClient
 	service swarm.Service
 	name    string
-	head    func(who string) string
+	head    func(source string) string
 	raw     bool              // lines have no details
 	slots   map[string]string // by task id
 
@@ -193,9 +193,9 @@ func (l *log) read(ctx context.Context, o client.ServiceLogsOptions, yield func(
 
 // print writes a line, prefixed with the name of its service and the slot of its task.
 func (l logLine) print(ctx context.Context, stamped bool) error {
-	who, text := l.name, l.Text
+	source, text := l.name, l.Text
 	if l.Task != "" {
-		who += l.slot(ctx, l.Task)
+		source += l.slot(ctx, l.Task)
 	}
 	if stamped && l.Stamp != "" {
 		text = l.Stamp + " " + text
@@ -204,7 +204,7 @@ func (l logLine) print(ctx context.Context, stamped bool) error {
 	if l.Errors {
 		to = l.docker.Err()
 	}
-	_, err := fmt.Fprintln(to, l.head(who)+text)
+	_, err := fmt.Fprintln(to, l.head(source)+text)
 	return err
 }
 

@@ -67,12 +67,12 @@ type Plan struct {
 	Stack *compose.Stack
 	Steps []Step
 
-	revision string // name of the config that stores Stack; see recordOutcome
-	from     string // id of the revision that it goes back to, if a limited client has written that
-	limit    string // see limitTo
-	asked    bool   // registries were asked for the digests of changed images
-	handover bool   // the managers have found that no two services share a host name in the end
-	resumed  bool   // an earlier try of the same deployment may have made changes
+	revision        string // name of the config that stores Stack; see recordOutcome
+	from            string // id of the revision that it goes back to, if a limited client has written that
+	limit           string // see limitTo
+	digestsResolved bool   // registries were asked for the digests of changed images
+	handover        bool   // the managers have found that no two services share a host name in the end
+	resumed         bool   // an earlier try of the same deployment may have made changes
 }
 
 // Changes reports whether the plan changes the stack. A new revision does not count.
@@ -103,9 +103,9 @@ func NewPlan(want *compose.Stack, have *State, prune bool) *Plan {
 	if prune {
 		p.pruneNetworks(have, after)
 	}
-	kept := p.revisions(have, before)
-	p.removeUnused(KindSecret, have.Secrets, after, kept)
-	p.removeUnused(KindConfig, have.Configs, after, kept)
+	history := p.revisions(have, before)
+	p.removeUnused(KindSecret, have.Secrets, after, history)
+	p.removeUnused(KindConfig, have.Configs, after, history)
 	return p
 }
 
@@ -296,7 +296,7 @@ func (p *Plan) pruneNetworks(have *State, after []swarm.ServiceSpec) {
 // revisions adds a revision if the stack has changed, removes the oldest ones and returns those
 // that stay. The revision is created before services change, so that users can also roll back from
 // one that does not start.
-func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
+func (p *Plan) revisions(have *State, before int) (history []*compose.Stack) {
 	old, next := have.Revisions, 1
 	if n := len(old); n > 0 {
 		next = old[n-1].Number + 1
@@ -307,18 +307,18 @@ func (p *Plan) revisions(have *State, before int) (kept []*compose.Stack) {
 			r.labels = sharedLabels(old[len(old)-1], p.Stack)
 		}
 		p.Steps = slices.Insert(p.Steps, before, Step{Verb: Create, Kind: KindRevision, Name: revisionName(p.Stack.Name, next), Revision: r})
-		kept, p.revision = append(kept, p.Stack), revisionName(p.Stack.Name, next)
+		history, p.revision = append(history, p.Stack), revisionName(p.Stack.Name, next)
 	} else {
 		p.revision = revisionName(p.Stack.Name, next-1)
 	}
-	gone := max(0, len(old)+len(kept)-maxRevisions)
+	gone := max(0, len(old)+len(history)-maxRevisions)
 	for _, r := range old[:gone] {
 		p.add(Step{Verb: Remove, Kind: KindRevision, Name: revisionName(p.Stack.Name, r.Number), ID: r.ID, Why: "the oldest"})
 	}
 	for _, r := range old[gone:] {
-		kept = append(kept, r.Stack)
+		history = append(history, r.Stack)
 	}
-	return kept
+	return history
 }
 
 // keepSource adds the Compose files and the git commit to the new revision, if there is one.
@@ -374,12 +374,12 @@ func (p *Plan) note() string {
 
 // removeUnused removes old versions of secrets or configs that no service, previous spec or
 // revision uses.
-func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec, kept []*compose.Stack) {
+func (p *Plan) removeUnused(kind Kind, have []Payload, after []swarm.ServiceSpec, history []*compose.Stack) {
 	needed := map[string]bool{}
 	for _, s := range after {
 		addReferences(s, needed)
 	}
-	for _, stack := range append(kept, p.Stack) {
+	for _, stack := range append(history, p.Stack) {
 		for _, s := range stack.Services { // the list lacks external ones
 			addReferences(s.Spec, needed)
 		}

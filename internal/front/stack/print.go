@@ -64,14 +64,14 @@ func (p *Plan) Print(w io.Writer, paint paint) {
 			continue
 		}
 		counts[s.Verb]++
-		how := signs[s.Verb]
-		line := fmt.Sprintf("%s %-*s  %s", how.sign, width, s.Kind, s.Name)
+		style := signs[s.Verb]
+		line := fmt.Sprintf("%s %-*s  %s", style.sign, width, s.Kind, s.Name)
 		for _, more := range []string{s.Why, s.Warning} {
 			if more != "" {
 				line += "  (" + more + ")"
 			}
 		}
-		fmt.Fprintln(w, paint.in(how.colour, plain(line)))
+		fmt.Fprintln(w, paint.in(style.colour, plain(line)))
 		printChanges(w, s.Changes, width)
 	}
 	if !p.Changes() {

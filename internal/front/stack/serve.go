@@ -87,11 +87,11 @@ func statusOf(s swarm.Service, tasks []swarm.Task, failures map[place]int) (st s
 		switch u.State {
 		case swarm.UpdateStatePaused:
 			if st.Serving < st.Wanted || cluster.HookFailed(u.Message) {
-				why := u.Message
+				message := u.Message
 				if st.FailedTask != nil {
-					why += ": " + reason(*st.FailedTask)
+					message += ": " + reason(*st.FailedTask)
 				}
-				st.Why, st.GiveUpAfter = why, immediately
+				st.Why, st.GiveUpAfter = message, immediately
 			}
 		case swarm.UpdateStateUpdating:
 			st.Probation = maxMonitor // the swarm may still pause it or roll it back
@@ -199,11 +199,11 @@ func restartDelay(s swarm.Service) time.Duration {
 
 // setWhy sets the reason for missing tasks. Of several reasons, the one with the shortest time
 // limit stays.
-func (st *serviceStatus) setWhy(t swarm.Task, why string, patience time.Duration) {
+func (st *serviceStatus) setWhy(t swarm.Task, reason string, patience time.Duration) {
 	if st.Why != "" && (patience == 0 || st.GiveUpAfter != 0 && st.GiveUpAfter <= patience) {
 		return
 	}
-	st.Why, st.GiveUpAfter, st.FailedTask = why, patience, &t
+	st.Why, st.GiveUpAfter, st.FailedTask = reason, patience, &t
 }
 
 func wanted(t swarm.Task) bool {

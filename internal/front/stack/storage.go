@@ -73,8 +73,8 @@ func collision(m mount.Mount, services []swarm.Service) string {
 		if s.Spec.TaskTemplate.ContainerSpec == nil {
 			continue
 		}
-		for _, theirs := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
-			if stack := scopedBy(theirs); theirs.Source == m.Source && stack != "" && stack != scopedBy(m) {
+		for _, other := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if stack := scopedBy(other); other.Source == m.Source && stack != "" && stack != scopedBy(m) {
 				return fmt.Sprintf("the stack %s also has a volume %s, and they share its data on a node: rename one, "+
 					"or declare it external if that is intended", stack, m.Source)
 			}

@@ -69,8 +69,8 @@ type done struct {
 // run runs a command of the command line, and shows it with its result.
 func (m *model) run(args ...string) tea.Cmd {
 	m.message = "$ " + m.line(args)
-	before, ended := m.ran, make(chan struct{})
-	m.ran = ended
+	before, ended := m.commandDone, make(chan struct{})
+	m.commandDone = ended
 	return func() tea.Msg { // one after the other
 		defer close(ended)
 		if before != nil {
@@ -225,12 +225,12 @@ func (m *model) shell() tea.Cmd {
 	}
 	args := []string{"exec", "--interactive", "--tty", id, "sh", "-c", `exec "$(command -v bash || echo sh)"`}
 	cmd := m.commands(m.ctx, args...)
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	var output bytes.Buffer
+	cmd.Stderr = &output
 	return tea.ExecProcess(cmd, func(err error) tea.Msg {
 		text := "$ " + m.line([]string{"exec", "-it", short(id), "sh"})
-		if said.Len() > 0 && err != nil {
-			return done{plain(strings.TrimSpace(said.String())), true}
+		if output.Len() > 0 && err != nil {
+			return done{plain(strings.TrimSpace(output.String())), true}
 		}
 		if _, exited := err.(*exec.ExitError); err != nil && !exited { // otherwise it is the status of the last command
 			return done{err.Error(), true}

@@ -41,11 +41,11 @@ type view struct {
 
 // model is the state of the page. Only the goroutine of the terminal library uses it.
 type model struct {
-	ctx      context.Context
-	source   *source
-	name     string // of the command line
-	commands Command
-	ran      chan struct{} // closed when the last command has ended
+	ctx         context.Context
+	source      *source
+	name        string // of the command line
+	commands    Command
+	commandDone chan struct{} // closed when the last command has ended
 
 	width, height int
 	views         []*view // the last one is shown

@@ -23,14 +23,14 @@ import (
 // page is a model with a swarm of n services, and the commands that it has run.
 type page struct {
 	*model
-	t   *testing.T
-	ran []string
+	t           *testing.T
+	commandDone []string
 }
 
 func newPage(t *testing.T, n int) *page {
 	p := &page{t: t}
 	p.model = newModel(t.Context(), nil, "skep", func(ctx context.Context, args ...string) *exec.Cmd {
-		p.ran = append(p.ran, strings.Join(args, " "))
+		p.commandDone = append(p.commandDone, strings.Join(args, " "))
 		return exec.CommandContext(ctx, "echo", "one\ntwo \x1b[31mred")
 	})
 	d := &data{
@@ -185,8 +185,8 @@ func TestChangesAreCommands(t *testing.T) {
 		"service scale --detach web000=4", "service scale --detach web000=5", "service scale --detach web000=4", "service scale --detach web000=12",
 		"service update --detach --force web000", "service rollback --detach web000", "node update --availability drain host1", "restart db",
 	}
-	if !reflect.DeepEqual(p.ran, want) {
-		t.Errorf("ran %q", p.ran)
+	if !reflect.DeepEqual(p.commandDone, want) {
+		t.Errorf("ran %q", p.commandDone)
 	}
 }
 

@@ -41,8 +41,8 @@ func newBasicAuth(m *route.BasicAuth) *basicAuth {
 }
 
 func (a *basicAuth) check(x *exchange) {
-	user, password, given := x.BasicAuth()
-	if !given || len(password) > maxPassword || !a.verify(x, user, password) {
+	user, password, hasCredentials := x.BasicAuth()
+	if !hasCredentials || len(password) > maxPassword || !a.verify(x, user, password) {
 		x.w.Header().Set("Www-Authenticate", "Basic realm="+strconv.Quote(a.Realm))
 		x.fail(http.StatusUnauthorized)
 		return

@@ -30,19 +30,19 @@ const (
 // forwardAuth asks a server about each request.
 type forwardAuth struct {
 	*route.ForwardAuth
-	url       *url.URL
-	transport *http.Transport
-	taken     map[string]bool // the hyphenated ResponseHeaders
-	failing   atomic.Bool
+	url             *url.URL
+	transport       *http.Transport
+	responseHeaders map[string]bool // the hyphenated ResponseHeaders
+	failing         atomic.Bool
 }
 
 func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
-	a := &forwardAuth{ForwardAuth: m, url: &url.URL{}, taken: map[string]bool{}}
+	a := &forwardAuth{ForwardAuth: m, url: &url.URL{}, responseHeaders: map[string]bool{}}
 	if u, err := url.Parse(m.Address); err == nil { // otherwise each request fails
 		a.url = u
 	}
 	for _, name := range m.ResponseHeaders {
-		a.taken[hyphenated(name)] = true
+		a.responseHeaders[hyphenated(name)] = true
 	}
 	config := &tls.Config{ServerName: a.url.Hostname(), InsecureSkipVerify: m.SkipVerify}
 	if m.CA != "" {
@@ -185,7 +185,7 @@ func (a *forwardAuth) admit(x *exchange, h http.Header) {
 	for _, name := range [...]string{"Content-Length", "Expect", "Host"} {
 		delete(h, name)
 	}
-	if len(a.taken) > 0 || a.ResponsePattern != nil {
+	if len(a.responseHeaders) > 0 || a.ResponsePattern != nil {
 		maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return a.takes(name) })
 		x.removeHeaders(a.takes)
 	}
@@ -211,7 +211,7 @@ func (a *forwardAuth) admit(x *exchange, h http.Header) {
 
 // takes reports whether tasks get a header from the server.
 func (a *forwardAuth) takes(name string) bool {
-	return a.taken[hyphenated(name)] || a.ResponsePattern != nil && a.ResponsePattern.MatchString(name)
+	return a.responseHeaders[hyphenated(name)] || a.ResponsePattern != nil && a.ResponsePattern.MatchString(name)
 }
 
 func setCookieName(line string) string {

@@ -26,7 +26,7 @@ type pullBackoff struct {
 type pause struct {
 	length time.Duration
 	until  time.Time
-	why    error
+	cause  error
 }
 
 // check returns an error if the image must not be pulled yet.
@@ -37,7 +37,7 @@ func (r *pullBackoff) check(ref string, now time.Time) error {
 	if !known || !now.Before(p.until) {
 		return nil
 	}
-	return fmt.Errorf("it could not be stored here and is tried again after %s: %w", p.until.UTC().Format(time.TimeOnly), p.why)
+	return fmt.Errorf("it could not be stored here and is tried again after %s: %w", p.until.UTC().Format(time.TimeOnly), p.cause)
 }
 
 // record records the result of a pull.
@@ -54,5 +54,5 @@ func (r *pullBackoff) record(ref string, err error, now time.Time) {
 		r.pauses = map[string]pause{ref: r.pauses[ref]}
 	}
 	length := min(longestPause, max(firstPause, 2*r.pauses[ref].length))
-	r.pauses[ref] = pause{length: length, until: now.Add(length), why: err}
+	r.pauses[ref] = pause{length: length, until: now.Add(length), cause: err}
 }

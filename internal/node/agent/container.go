@@ -96,9 +96,9 @@ func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Confi
 
 // genericEnv returns the variables that list the generic resources assigned to a task:
 // DOCKER_RESOURCE_GPU=UUID1,UUID2, or a count.
-func genericEnv(given []swarm.GenericResource) (env []string) {
+func genericEnv(resources []swarm.GenericResource) (env []string) {
 	values := map[string][]string{}
-	for _, r := range given {
+	for _, r := range resources {
 		if p := r.NamedResourceSpec; p != nil {
 			values[p.Kind] = append(values[p.Kind], p.Value)
 		} else if p := r.DiscreteResourceSpec; p != nil {
@@ -301,10 +301,10 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, 
 }
 
 // driverOpts returns the driver options of a service's attachment to a network.
-func driverOpts(asked []swarm.NetworkAttachmentConfig, id string) map[string]string {
-	i := slices.IndexFunc(asked, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == id })
+func driverOpts(attachments []swarm.NetworkAttachmentConfig, id string) map[string]string {
+	i := slices.IndexFunc(attachments, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == id })
 	if i < 0 {
 		return nil
 	}
-	return asked[i].DriverOpts
+	return attachments[i].DriverOpts
 }

@@ -96,7 +96,7 @@ func (h *handover) wake() {
 
 // obstacle returns why a task must not start yet, and a channel that is closed when that may have changed. If the task
 // may start, it returns "".
-func (h *handover) obstacle(id string) (why string, changed <-chan struct{}) {
+func (h *handover) obstacle(id string) (reason string, changed <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	next, known := h.users[id]
@@ -108,13 +108,13 @@ func (h *handover) obstacle(id string) (why string, changed <-chan struct{}) {
 			continue
 		}
 		if shared := old.sharedWith(next); shared != "" { // of several, always the same one is named
-			why = max(why, fmt.Sprintf("%stask %s to stop: it has %s", cluster.WaitsFor, old.task.Name, shared))
+			reason = max(reason, fmt.Sprintf("%stask %s to stop: it has %s", cluster.WaitsFor, old.task.Name, shared))
 		}
 	}
-	if why != "" && h.changed == nil {
+	if reason != "" && h.changed == nil {
 		h.changed = make(chan struct{})
 	}
-	return why, h.changed
+	return reason, h.changed
 }
 
 // precedes reports whether u is on its way out and was never meant to run beside next. Other replicas, other services

@@ -67,8 +67,8 @@ func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin
 	if group, is := strings.CutPrefix(source, cluster.GroupPrefix); is {
 		name = group
 	}
-	given := o.Author != nil && slices.Contains(o.Author.Volumes, source)
-	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, given)
+	isGranted := o.Author != nil && slices.Contains(o.Author.Volumes, source)
+	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, isGranted)
 }
 
 // posesIn reports whether the expanded hostname of a task could pass, in a network of others, for a name of another stack or

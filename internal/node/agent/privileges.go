@@ -38,8 +38,8 @@ func grantPrivileges(h *container.HostConfig, t *cluster.WantedTask, node *swarm
 }
 
 // cdiDevices returns the generic resources that are CDI devices: those whose kind has the form VENDOR/CLASS.
-func cdiDevices(given []swarm.GenericResource) (ids []string) {
-	for _, r := range given {
+func cdiDevices(resources []swarm.GenericResource) (ids []string) {
+	for _, r := range resources {
 		if p := r.NamedResourceSpec; p != nil && strings.Contains(p.Kind, "/") {
 			ids = append(ids, p.Kind+"="+p.Value)
 		}

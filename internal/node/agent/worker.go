@@ -76,13 +76,13 @@ func (w *worker) awaitHandover(ctx context.Context) bool {
 	if w.status.State != cluster.StateReady {
 		return false
 	}
-	why, changed := w.a.handover.obstacle(w.task.ID)
-	if why == "" {
+	reason, changed := w.a.handover.obstacle(w.task.ID)
+	if reason == "" {
 		return false
 	}
-	if w.status.Err != why {
-		w.status.Err = why
-		w.a.trail.add(w.task.ID, why, time.Time{})
+	if w.status.Err != reason {
+		w.status.Err = reason
+		w.a.trail.add(w.task.ID, reason, time.Time{})
 		w.publish()
 	}
 	select {

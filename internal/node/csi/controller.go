@@ -22,7 +22,7 @@ func (p *Plugins) Create(ctx context.Context, v *cluster.WantedVolume, spec *vol
 	if c := spec.ClusterVolumeSpec.CapacityRange; c != nil && c.RequiredBytes+c.LimitBytes > 0 {
 		req.CapacityRange = &csi.CapacityRange{RequiredBytes: c.RequiredBytes, LimitBytes: c.LimitBytes}
 	}
-	var made *csi.Volume
+	var newVolume *csi.Volume
 	err := p.controller(ctx, v.Driver, func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error {
 		if !can.rpc[csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME] {
 			return errs.Invalidf("creating volumes is not supported")
@@ -32,15 +32,15 @@ func (p *Plugins) Create(ctx context.Context, v *cluster.WantedVolume, spec *vol
 			req.AccessibilityRequirements = requirement(spec.ClusterVolumeSpec.AccessibilityRequirements)
 		}
 		resp, err := c.CreateVolume(ctx, req)
-		made = resp.GetVolume()
+		newVolume = resp.GetVolume()
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	info := &volume.Info{CapacityBytes: made.GetCapacityBytes(), VolumeContext: made.GetVolumeContext(), VolumeID: made.GetVolumeId()}
+	info := &volume.Info{CapacityBytes: newVolume.GetCapacityBytes(), VolumeContext: newVolume.GetVolumeContext(), VolumeID: newVolume.GetVolumeId()}
 	size := totalSize(info.VolumeID, info.VolumeContext)
-	for _, t := range made.GetAccessibleTopology() {
+	for _, t := range newVolume.GetAccessibleTopology() {
 		info.AccessibleTopology = append(info.AccessibleTopology, volume.Topology{Segments: t.GetSegments()})
 		size += totalSize("", t.GetSegments())
 	}

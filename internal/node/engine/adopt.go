@@ -27,7 +27,7 @@ import (
 // container. If a shim does not answer, its containers count as running until it does.
 func (e *Engine) adopt(ctx context.Context) error {
 	d := e.deps
-	recs, kept := d.records.All(), d.records.Kept()
+	recs, knownIDs := d.records.All(), d.records.Kept()
 	slices.Reverse(recs) // the oldest first
 	for _, rec := range recs {
 		entry, err := d.records.Find(rec.ID)
@@ -76,7 +76,7 @@ func (e *Engine) adopt(ctx context.Context) error {
 		then()
 	}
 	d.startAtBoot(atBoot)
-	if err := d.sweep(ctx, kept); err != nil {
+	if err := d.sweep(ctx, knownIDs); err != nil {
 		d.log.Warn("leftovers of removed containers not deleted", "err", err)
 	}
 	return nil
@@ -97,7 +97,7 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 	defer cancel()
 	found := make(map[string]adoption, len(e.containers))
 	answers := make(chan adoption)
-	asked := 0
+	requests := 0
 	for id, c := range e.containers {
 		found[id] = adoption{c: c}
 		name := c.Rec.Shim
@@ -108,7 +108,7 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 		if !ok {
 			continue
 		}
-		asked++
+		requests++
 		go func() {
 			a := adoption{c: c, shim: shim}
 			a.state, a.err = shim.Tasks.State(ctx, &taskapi.StateRequest{ID: id})
@@ -118,7 +118,7 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 			answers <- a
 		}()
 	}
-	for range asked {
+	for range requests {
 		a := <-answers
 		found[a.c.ID] = a
 	}
@@ -332,15 +332,15 @@ func (d *deps) startAtBoot(all []*Container) {
 
 // sweep deletes the bundles, layers and directories of containers that are not kept: their creation
 // or removal was cut off.
-func (d *deps) sweep(ctx context.Context, kept map[string]bool) error {
+func (d *deps) sweep(ctx context.Context, knownIDs map[string]bool) error {
 	bundles := map[string]bool{}
-	for id := range kept {
+	for id := range knownIDs {
 		bundles[filepath.Base(d.bundles.Dir(id))] = true
 	}
 	return errors.Join(
 		removeOthers(d.bundles.Root(), bundles, bundle.Remove),
-		d.storage.Sweep(ctx, func(id string) bool { return kept[id] || !isContainerID(id) }),
-		removeOthers(filepath.Join(d.storage.DataRoot, "containers"), kept, func(path string) error {
+		d.storage.Sweep(ctx, func(id string) bool { return knownIDs[id] || !isContainerID(id) }),
+		removeOthers(filepath.Join(d.storage.DataRoot, "containers"), knownIDs, func(path string) error {
 			if !isContainerID(filepath.Base(path)) || record.OfDocker(path) {
 				return nil // not a container of ours
 			}
@@ -350,11 +350,11 @@ func (d *deps) sweep(ctx context.Context, kept map[string]bool) error {
 }
 
 // removeOthers calls remove with the path of each entry of dir that is not kept.
-func removeOthers(dir string, kept map[string]bool, remove func(path string) error) error {
+func removeOthers(dir string, knownIDs map[string]bool, remove func(path string) error) error {
 	entries, err := os.ReadDir(dir)
 	errs := []error{err}
 	for _, entry := range entries {
-		if !kept[entry.Name()] {
+		if !knownIDs[entry.Name()] {
 			errs = append(errs, remove(filepath.Join(dir, entry.Name())))
 		}
 	}

@@ -31,7 +31,7 @@ type CommitOptions struct {
 
 // Changes returns what a container has changed of its image's files.
 func (e *Engine) Changes(ctx context.Context, ref string) (list []container.FilesystemChange, err error) {
-	defer e.deps.measured.Observe(counters.Containers, "changes", time.Now())
+	defer e.deps.metrics.Observe(counters.Containers, "changes", time.Now())
 	c, err := e.find(ref)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (e *Engine) Changes(ctx context.Context, ref string) (list []container.File
 
 // Commit creates an image from a container and returns its id.
 func (e *Engine) Commit(ctx context.Context, ref string, opts CommitOptions) (id string, err error) {
-	defer e.deps.measured.Observe(counters.Containers, "commit", time.Now())
+	defer e.deps.metrics.Observe(counters.Containers, "commit", time.Now())
 	c, err := e.find(ref)
 	if err != nil {
 		return "", err

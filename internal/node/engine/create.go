@@ -29,7 +29,7 @@ import (
 // Create creates a container and does not start it.
 func (e *Engine) Create(ctx context.Context, req CreateRequest) (container.CreateResponse, error) {
 	d := e.deps
-	defer d.measured.Observe(counters.Containers, "create", time.Now())
+	defer d.metrics.Observe(counters.Containers, "create", time.Now())
 	resp := container.CreateResponse{Warnings: []string{}}
 	if req.Request.Config == nil {
 		return resp, errs.Invalidf("config cannot be empty in order to create a container")
@@ -203,10 +203,10 @@ func mergeDocker(cfg *container.Config, img image.Image) {
 // reserveName reserves the requested name, or an unused random one.
 func (n *creation) reserveName() error {
 	records, rec := n.deps.records, &n.rec
-	if given := n.req.Name; given != "" {
-		rec.Name = strings.TrimPrefix(given, "/")
+	if requestedName := n.req.Name; requestedName != "" {
+		rec.Name = strings.TrimPrefix(requestedName, "/")
 		if !record.ValidName(rec.Name) {
-			return errs.Invalidf("Invalid container name (%s), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed", given)
+			return errs.Invalidf("Invalid container name (%s), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed", requestedName)
 		}
 		return records.Reserve(rec.Name, rec.ID)
 	}

@@ -34,7 +34,7 @@ type deps struct {
 	halting   atomic.Bool     // the host shuts down: no container is started
 
 	log       *slog.Logger
-	measured  *counters.Set
+	metrics   *counters.Set
 	events    *eventbus.Bus
 	images    Images
 	records   *record.Store

@@ -56,7 +56,7 @@ func New(ctx context.Context, cfg Config) (*Engine, error) {
 	}
 	e := &Engine{cfg: cfg, containers: map[string]*Container{}, opened: make(chan struct{})}
 	e.deps = &deps{
-		namespace: cfg.Namespace, log: cfg.Log, measured: cfg.Measured, events: cfg.Events, images: cfg.Images,
+		namespace: cfg.Namespace, log: cfg.Log, metrics: cfg.Measured, events: cfg.Events, images: cfg.Images,
 		records: cfg.Records, execs: newExecIndex(), starts: cfg.Starts, forget: e.forget, find: e.find, removing: cfg.BeforeRemoval,
 	}
 	e.deps.ctx, e.stop = context.WithCancel(e.deps.detached(ctx))

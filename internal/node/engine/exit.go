@@ -60,8 +60,8 @@ func (r *run) handleExit(exit stdio.Exit) {
 	}
 
 	c.Mu.Lock()
-	ran := exit.At.Sub(rec.State.Started)
-	delay, restart := c.restarts.next(exit.Code, ran)
+	uptime := exit.At.Sub(rec.State.Started)
+	delay, restart := c.restarts.next(exit.Code, uptime)
 	restarting := c.restarting
 	c.Mu.Unlock()
 	c.updateState(func(cur *record.Record) {
@@ -85,7 +85,7 @@ func (r *run) handleExit(exit stdio.Exit) {
 		c.notify()
 	})
 	d.publish(rec, events.ActionDie, map[string]string{
-		"exitCode": strconv.Itoa(exit.Code), "execDuration": strconv.Itoa(int(ran.Seconds())),
+		"exitCode": strconv.Itoa(exit.Code), "execDuration": strconv.Itoa(int(uptime.Seconds())),
 	})
 	c.log().Debug("container exited", "code", exit.Code)
 	close(r.released)

@@ -172,9 +172,9 @@ func (h healthCheck) kill(rec record.Record, x *execution) {
 // a probe each second on a hundred containers would keep it busy.
 func (h healthCheck) handle(res container.HealthcheckResult) {
 	c, d := h.run.c, h.run.c.deps
-	d.measured.Inc(counters.HealthChecks)
+	d.metrics.Inc(counters.HealthChecks)
 	if res.ExitCode != 0 {
-		d.measured.Inc(counters.HealthChecksFailed)
+		d.metrics.Inc(counters.HealthChecksFailed)
 	}
 	was, is := h.record(res)
 	if was != is {

@@ -97,8 +97,8 @@ func (c *Container) joinNetworks(ctx context.Context, rec *record.Record) (netns
 	wanted, done := c.forced.until(ctx, c.deps.ctx)
 	defer done()
 	netns, err = c.deps.endpoints.Join(wanted, rec)
-	if why := context.Cause(wanted); err != nil && why != nil {
-		err = why
+	if cause := context.Cause(wanted); err != nil && cause != nil {
+		err = cause
 	}
 	return netns, err
 }

@@ -20,7 +20,7 @@ import (
 
 // Remove removes a container with all that belongs to it.
 func (e *Engine) Remove(ctx context.Context, ref string, opts RemoveOptions) error {
-	defer e.deps.measured.Observe(counters.Containers, "delete", time.Now())
+	defer e.deps.metrics.Observe(counters.Containers, "delete", time.Now())
 	if opts.Link {
 		return e.removeLink(ctx, ref)
 	}

@@ -26,12 +26,12 @@ const (
 
 // next decides whether a container that has exited is started again, and after which delay. ran
 // is the duration of its run. The record's Mu is held.
-func (r *restarter) next(exitCode int, ran time.Duration) (delay time.Duration, restart bool) {
+func (r *restarter) next(exitCode int, uptime time.Duration) (delay time.Duration, restart bool) {
 	rec := &r.c.Rec
 	if rec.Swarm || rec.State.UserStop || r.c.removed {
 		return 0, false
 	}
-	if ran >= resetAfter {
+	if uptime >= resetAfter {
 		r.consecutive = 0
 	}
 	switch p := rec.HostConfig.RestartPolicy; {

@@ -29,7 +29,7 @@ import (
 
 // Start starts a container. On a running one it does nothing.
 func (e *Engine) Start(ctx context.Context, ref string) error {
-	defer e.deps.measured.Observe(counters.Containers, "start", time.Now())
+	defer e.deps.metrics.Observe(counters.Containers, "start", time.Now())
 	c, err := e.find(ref)
 	if err != nil {
 		return err
@@ -201,8 +201,8 @@ func startError(err error) error {
 		return err
 	}
 	err = errgrpc.ToNative(err)
-	if _, why, ok := strings.Cut(err.Error(), stdio.LoggerErrorPrefix); ok {
-		return errs.Invalidf("failed to create task for container: %s%s", stdio.LoggerErrorPrefix, strings.TrimSpace(why))
+	if _, reason, ok := strings.Cut(err.Error(), stdio.LoggerErrorPrefix); ok {
+		return errs.Invalidf("failed to create task for container: %s%s", stdio.LoggerErrorPrefix, strings.TrimSpace(reason))
 	}
 	return errs.Invalidf("failed to create shim task: %s: unknown", strings.TrimSpace(err.Error()))
 }

@@ -97,15 +97,15 @@ func ensureRemapUser() error {
 		}
 	}
 	for _, file := range []string{"/etc/subuid", "/etc/subgid"} {
-		taken, err := user.ParseSubIDFile(file)
+		usedRanges, err := user.ParseSubIDFile(file)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
-		if slices.ContainsFunc(taken, func(s user.SubID) bool { return s.Name == remapUser }) {
+		if slices.ContainsFunc(usedRanges, func(s user.SubID) bool { return s.Name == remapUser }) {
 			continue
 		}
 		from := int64(100000)
-		for _, s := range taken {
+		for _, s := range usedRanges {
 			from = max(from, s.SubID+s.Count)
 		}
 		f, err := os.OpenFile(file, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)

@@ -112,8 +112,8 @@ type limitedTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (a limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	who := cmp.Or(a.caller, callerOf(req))
-	if resp, err := a.limits.wait(req, who); resp != nil || err != nil {
+	caller := cmp.Or(a.caller, callerOf(req))
+	if resp, err := a.limits.wait(req, caller); resp != nil || err != nil {
 		return resp, err
 	}
 	resp, err := a.RoundTripper.RoundTrip(req)
@@ -121,14 +121,14 @@ func (a limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if resp.StatusCode == http.StatusTooManyRequests {
-		a.limits.add(resp, who)
+		a.limits.add(resp, caller)
 	}
 	addErrorBody(a.RoundTripper, resp)
-	asked := req // a request for a blob may have been redirected to another path
-	for asked.Response != nil && asked.Response.Request != nil {
-		asked = asked.Response.Request
+	original := req // a request for a blob may have been redirected to another path
+	for original.Response != nil && original.Response.Request != nil {
+		original = original.Response.Request
 	}
-	if !strings.Contains(asked.URL.Path, "/blobs/") {
+	if !strings.Contains(original.URL.Path, "/blobs/") {
 		resp.Body = &boundedBody{ReadCloser: resp.Body, what: "the answer of " + req.URL.Host, left: maxManifest}
 	}
 	return resp, nil

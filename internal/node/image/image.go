@@ -84,7 +84,7 @@ type Store struct {
 	inUse       func(string) (string, bool)
 	users       func() map[string][]string
 	log         *slog.Logger
-	measured    *counters.Set
+	metrics     *counters.Set
 
 	nameLock keylock.Mutex // held while names are read and then changed
 	unpacks  singleflight.Group
@@ -96,7 +96,7 @@ type Store struct {
 func New(cfg Config) *Store {
 	s := &Store{
 		client: cfg.Client, ns: cfg.Namespace, snapshotter: cfg.Snapshotter,
-		bundled: cfg.Keep, publish: cfg.Publish, inUse: cfg.InUse, users: cfg.Users, log: cfg.Log, measured: cfg.Measured,
+		bundled: cfg.Keep, publish: cfg.Publish, inUse: cfg.InUse, users: cfg.Users, log: cfg.Log, metrics: cfg.Measured,
 		needed: cfg.Needed, built: cfg.Built, ingestDir: cfg.IngestDir,
 		nameLock: keylock.NewMutex(), fetching: map[digest.Digest]chan struct{}{},
 	}

@@ -24,8 +24,8 @@ type limits struct {
 
 // limit is a rate limit that a registry has reported.
 type limit struct {
-	until time.Time
-	why   string
+	until   time.Time
+	message string
 }
 
 const (
@@ -38,9 +38,9 @@ const (
 
 // wait waits until a request may be sent. If that takes too long, it returns a response with the
 // registry's error.
-func (l *limits) wait(req *http.Request, who string) (*http.Response, error) {
+func (l *limits) wait(req *http.Request, caller string) (*http.Response, error) {
 	l.mu.Lock()
-	at := l.all[who]
+	at := l.all[caller]
 	l.mu.Unlock()
 	left := time.Until(at.until)
 	if left <= 0 {
@@ -61,12 +61,12 @@ func (l *limits) wait(req *http.Request, who string) (*http.Response, error) {
 }
 
 // add stores the limit in a response.
-func (l *limits) add(resp *http.Response, who string) {
+func (l *limits) add(resp *http.Response, caller string) {
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	resp.Body.Close()
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	now := time.Now()
-	at := limit{until: now.Add(pause(resp.Header.Get("Retry-After"), now)), why: reason(body, "too many requests")}
+	at := limit{until: now.Add(pause(resp.Header.Get("Retry-After"), now)), message: reason(body, "too many requests")}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for k, old := range l.all {
@@ -77,7 +77,7 @@ func (l *limits) add(resp *http.Response, who string) {
 	if l.all == nil || len(l.all) >= maxLimits {
 		l.all = map[string]limit{}
 	}
-	l.all[who] = at
+	l.all[caller] = at
 }
 
 // pause parses the header Retry-After, which has seconds or a time.
@@ -98,8 +98,8 @@ func (at limit) response(req *http.Request) *http.Response {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 	}
-	why := at.why + " (the registry is not asked before " + at.until.UTC().Format(time.DateTime) + " UTC)"
-	body, _ := json.Marshal(map[string][]registryError{"errors": {{"TOOMANYREQUESTS", why}}}) // strings are always JSON
+	message := at.message + " (the registry is not asked before " + at.until.UTC().Format(time.DateTime) + " UTC)"
+	body, _ := json.Marshal(map[string][]registryError{"errors": {{"TOOMANYREQUESTS", message}}}) // strings are always JSON
 	return &http.Response{
 		Status: "429 Too Many Requests", StatusCode: http.StatusTooManyRequests, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), Request: req,

@@ -30,7 +30,7 @@ import (
 // reports "Loaded image: x" for each name. If platforms are given, each image must support all of
 // them.
 func (s *Store) Load(ctx context.Context, tar io.Reader, progress Progress, only ...ocispec.Platform) error {
-	defer s.measured.Observe(counters.Images, "load", time.Now())
+	defer s.metrics.Observe(counters.Images, "load", time.Now())
 	ctx = s.space(ctx)
 	ctx, done, err := s.client.WithLease(ctx)
 	if err != nil {
@@ -117,23 +117,23 @@ func (s *Store) register(ctx context.Context, d ocispec.Descriptor, only []ocisp
 // keepUnusable stores an image whose layers cannot be unpacked, as Docker does, and returns the
 // error. It never takes the name of another image, which may be in use. It does not store the image
 // if the cause is the host, such as a full disk.
-func (s *Store) keepUnusable(ctx context.Context, named reference.Named, target ocispec.Descriptor, why error) error {
-	why = unpackError(ctx, why)
-	if !errdefs.IsInvalidArgument(why) {
-		return why
+func (s *Store) keepUnusable(ctx context.Context, named reference.Named, target ocispec.Descriptor, cause error) error {
+	cause = unpackError(ctx, cause)
+	if !errdefs.IsInvalidArgument(cause) {
+		return cause
 	}
 	if named != nil {
 		if _, err := s.client.ImageService().Get(ctx, named.String()); errdefs.IsNotFound(err) {
-			return errors.Join(why, s.setName(ctx, named.String(), target))
+			return errors.Join(cause, s.setName(ctx, named.String(), target))
 		}
 	}
-	return errors.Join(why, s.setNameless(ctx, target))
+	return errors.Join(cause, s.setNameless(ctx, target))
 }
 
 // Save writes images as a tar for Load and docker load. Without platforms, it includes all
 // platforms that are present.
 func (s *Store) Save(ctx context.Context, refs []string, w io.Writer, only ...ocispec.Platform) error {
-	defer s.measured.Observe(counters.Images, "save", time.Now())
+	defer s.metrics.Observe(counters.Images, "save", time.Now())
 	ctx = s.space(ctx)
 	cs := s.client.ContentStore()
 	opts := []archive.ExportOpt{archive.WithSkipMissing(cs)}
@@ -210,7 +210,7 @@ func isTagged(n reference.Named) bool {
 // Import creates an image with one layer from a tar of a file system. changes are Dockerfile
 // instructions such as CMD, ENV and EXPOSE. It returns the image's id.
 func (s *Store) Import(ctx context.Context, tar io.Reader, ref, message string, changes []string, platform *ocispec.Platform) (id string, err error) {
-	defer s.measured.Observe(counters.Images, "import", time.Now())
+	defer s.metrics.Observe(counters.Images, "import", time.Now())
 	ctx = s.space(ctx)
 	name := ""
 	if ref != "" {

@@ -51,8 +51,8 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 	if resp.StatusCode != http.StatusOK {
 		err := fmt.Errorf("login attempt to %s failed with status: %d %s", base, resp.StatusCode, http.StatusText(resp.StatusCode))
 		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
-		if why := reason(body, ""); why != "" && !slices.Contains(noReasons, strings.ToLower(why)) {
-			err = fmt.Errorf("%w: %s", err, why)
+		if message := reason(body, ""); message != "" && !slices.Contains(noReasons, strings.ToLower(message)) {
+			err = fmt.Errorf("%w: %s", err, message)
 		}
 		if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
 			return out, errdefs.ErrUnauthenticated.WithMessage(err.Error())
@@ -133,15 +133,15 @@ func loginError(err error, page string) error {
 
 // reason returns the message in an error response of a registry or its token server.
 func reason(body []byte, otherwise string) string {
-	var said struct {
+	var answer struct {
 		Errors []struct {
 			Message string
 			Detail  any
 		}
 		Details string
 	}
-	_ = json.Unmarshal(body, &said) // the body may have any other format
-	for _, e := range said.Errors {
+	_ = json.Unmarshal(body, &answer) // the body may have any other format
+	for _, e := range answer.Errors {
 		if detail, ok := e.Detail.(string); ok && e.Message != "" && detail != "" {
 			return e.Message + " - " + detail
 		}
@@ -149,7 +149,7 @@ func reason(body []byte, otherwise string) string {
 			return e.Message
 		}
 	}
-	return cmp.Or(said.Details, otherwise)
+	return cmp.Or(answer.Details, otherwise)
 }
 
 // maxFound is the maximum number of search results.

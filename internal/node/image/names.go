@@ -20,7 +20,7 @@ import (
 
 // Tag adds a name to an image.
 func (s *Store) Tag(ctx context.Context, ref, target string) error {
-	defer s.measured.Observe(counters.Images, "tag", time.Now())
+	defer s.metrics.Observe(counters.Images, "tag", time.Now())
 	ctx = s.space(ctx)
 	named, err := parseTarget(target)
 	if err != nil {

@@ -32,14 +32,14 @@ func (s *Store) SetParent(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	made := all[digest.Digest(id)]
-	if made == nil {
+	child := all[digest.Digest(id)]
+	if child == nil {
 		return nil // the build had another output, or the image was removed
 	}
 	var parent *entry
 	for _, e := range sorted(all) {
 		steps := e.config.History
-		if n := len(steps); n > 0 && n < len(made.config.History) && slices.EqualFunc(steps, made.config.History[:n], sameStep) &&
+		if n := len(steps); n > 0 && n < len(child.config.History) && slices.EqualFunc(steps, child.config.History[:n], sameStep) &&
 			(parent == nil || n > len(parent.config.History)) {
 			parent = e
 		}
@@ -47,7 +47,7 @@ func (s *Store) SetParent(ctx context.Context, id string) error {
 	if parent == nil {
 		return nil
 	}
-	return ignoreNotFound(s.setParent(ctx, made.id, parent.id.String())) // it may have been pruned
+	return ignoreNotFound(s.setParent(ctx, child.id, parent.id.String())) // it may have been pruned
 }
 
 func sameStep(a, b ocispec.History) bool {

@@ -40,7 +40,7 @@ func checkNotShipped(ctx context.Context, s *Store, named reference.Named) error
 // Pull fetches an image from its registry. A nil platform stands for this host's. Errors have
 // Docker's messages.
 func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {
-	defer s.measured.Observe(counters.Images, "pull", time.Now())
+	defer s.metrics.Observe(counters.Images, "pull", time.Now())
 	ctx = s.space(ctx)
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
@@ -129,26 +129,26 @@ func pullResult(named reference.Named, fresh bool) jsonstream.Message {
 // lockTarget waits until no other pull of the target is running, so that it finds what that one has fetched.
 // It reports progress while it waits, because clients may time out.
 func (s *Store) lockTarget(ctx context.Context, target digest.Digest, progress Progress) (release func(), err error) {
-	said := time.NewTicker(10 * time.Second)
-	defer said.Stop()
+	ticker := time.NewTicker(10 * time.Second)
+	defer ticker.Stop()
 	for {
 		s.mu.Lock()
 		other := s.fetching[target]
 		if other == nil {
-			mine := make(chan struct{})
-			s.fetching[target] = mine
+			fetchDone := make(chan struct{})
+			s.fetching[target] = fetchDone
 			s.mu.Unlock()
 			return func() {
 				s.mu.Lock()
 				delete(s.fetching, target)
 				s.mu.Unlock()
-				close(mine)
+				close(fetchDone)
 			}, nil
 		}
 		s.mu.Unlock()
 		select {
 		case <-other:
-		case <-said.C:
+		case <-ticker.C:
 			sendProgress(progress, jsonstream.Message{ID: short(target.String()), Status: "Waiting"})
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)

@@ -34,7 +34,7 @@ import (
 // Push sends an image to its registry. A name without a tag stands for all tags of the repository.
 // If an image has several platforms, all that are present are pushed, or only the given one.
 func (s *Store) Push(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {
-	defer s.measured.Observe(counters.Images, "push", time.Now())
+	defer s.metrics.Observe(counters.Images, "push", time.Now())
 	ctx = s.space(ctx)
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {

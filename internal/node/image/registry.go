@@ -315,12 +315,12 @@ func fetchJSON(ctx context.Context, f remotes.Fetcher, desc ocispec.Descriptor, 
 	return json.Unmarshal(raw, v)
 }
 
-func notThere(named reference.Named, why string) error {
-	return accessDenied("pull", named, why)
+func notThere(named reference.Named, message string) error {
+	return accessDenied("pull", named, message)
 }
 
-func accessDenied(verb string, named reference.Named, why string) error {
-	return errs.NotFoundf("%s access denied for %s, repository does not exist or may require 'docker login': %s", verb, reference.FamiliarName(named), why)
+func accessDenied(verb string, named reference.Named, message string) error {
+	return errs.NotFoundf("%s access denied for %s, repository does not exist or may require 'docker login': %s", verb, reference.FamiliarName(named), message)
 }
 
 // registryError converts an error of a pull or of another request to Docker's message.
@@ -334,7 +334,7 @@ func errorOf(verb string, err error, named reference.Named) error {
 	}
 	var status remoteerrors.ErrUnexpectedStatus
 	var request *url.Error
-	denied := func(why string) error { return accessDenied(verb, named, why) }
+	denied := func(message string) error { return accessDenied(verb, named, message) }
 	const refused = "denied: requested access to the resource is denied"
 	switch {
 	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
@@ -347,19 +347,19 @@ func errorOf(verb string, err error, named reference.Named) error {
 		if status.StatusCode == http.StatusUnauthorized && strings.Contains(err.Error(), "oauth token") {
 			return errdefs.ErrUnauthenticated.WithMessage("unauthorized: incorrect username or password")
 		}
-		why := reason(status.Body, "")
+		message := reason(status.Body, "")
 		noAccess := status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden
 		switch {
-		case noAccess && (why == "" || slices.Contains(noReasons, strings.ToLower(why))):
+		case noAccess && (message == "" || slices.Contains(noReasons, strings.ToLower(message))):
 			return denied(refused)
-		case why == "":
+		case message == "":
 			return fmt.Errorf("received unexpected HTTP status: %s", status.Status)
 		case noAccess:
-			return errs.Deniedf("error from registry: %s", why)
+			return errs.Deniedf("error from registry: %s", message)
 		case status.StatusCode == http.StatusTooManyRequests:
-			return errdefs.ErrResourceExhausted.WithMessage("error from registry: " + why)
+			return errdefs.ErrResourceExhausted.WithMessage("error from registry: " + message)
 		}
-		return fmt.Errorf("error from registry: %s", why)
+		return fmt.Errorf("error from registry: %s", message)
 	case errors.As(err, &request):
 		if u, perr := url.Parse(request.URL); perr == nil {
 			return errs.Unavailablef("Get \"%s://%s/v2/\": %v", u.Scheme, u.Host, request.Err)

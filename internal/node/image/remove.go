@@ -22,7 +22,7 @@ import (
 // the error is a conflict with Docker's message. With force, the image of a stopped container loses
 // its names.
 func (s *Store) Remove(ctx context.Context, ref string, force, prune bool) ([]image.DeleteResponse, error) {
-	defer s.measured.Observe(counters.Images, "delete", time.Now())
+	defer s.metrics.Observe(counters.Images, "delete", time.Now())
 	ctx = s.space(ctx)
 	if err := s.nameLock.LockContext(ctx); err != nil {
 		return nil, err
@@ -129,16 +129,16 @@ func (s *Store) deleteImage(ctx context.Context, e *entry) ([]image.DeleteRespon
 	if err != nil {
 		return nil, err
 	}
-	kept := map[digest.Digest]bool{}
+	inUse := map[digest.Digest]bool{}
 	for id, other := range all {
 		if id != e.id {
 			for _, c := range chains(other.part) {
-				kept[c] = true
+				inUse[c] = true
 			}
 		}
 	}
 	layers := slices.DeleteFunc(chains(e.part), func(c digest.Digest) bool {
-		if kept[c] {
+		if inUse[c] {
 			return true
 		}
 		_, err := s.client.SnapshotService(s.snapshotter).Stat(ctx, c.String())

@@ -126,8 +126,8 @@ func (s *Store) Fetch(ctx context.Context, address string, progress Progress) (i
 	server.ResponseHeaderTimeout, server.DisableKeepAlives = fetchAnswer, true
 	resp, err := (&http.Client{Transport: server}).Do(req)
 	if err != nil {
-		var why *url.Error
-		if errors.As(err, &why) && ctx.Err() == nil {
+		var urlErr *url.Error
+		if errors.As(err, &urlErr) && ctx.Err() == nil {
 			return nil, errs.Unavailablef("%v", err)
 		}
 		return nil, err
@@ -142,18 +142,18 @@ func (s *Store) Fetch(ctx context.Context, address string, progress Progress) (i
 }
 
 // fetchError returns an error of the kind that fits a status code.
-func fetchError(code int, why string) error {
+func fetchError(code int, message string) error {
 	switch code {
 	case http.StatusNotFound:
-		return errs.NotFoundf("%s", why)
+		return errs.NotFoundf("%s", message)
 	case http.StatusBadRequest:
-		return errs.Invalidf("%s", why)
+		return errs.Invalidf("%s", message)
 	case http.StatusUnauthorized:
-		return errdefs.ErrUnauthenticated.WithMessage(why)
+		return errdefs.ErrUnauthenticated.WithMessage(message)
 	case http.StatusForbidden:
-		return errs.Deniedf("%s", why)
+		return errs.Deniedf("%s", message)
 	}
-	return errors.New(why)
+	return errors.New(message)
 }
 
 // fetched is a download that reports its progress.

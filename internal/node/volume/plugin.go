@@ -62,11 +62,11 @@ func (s *Store) probe(ctx context.Context, r *record) (found bool) {
 	}
 	all := s.plugins.Of(ctx, plugins.Volume)
 	has := make([]*pluginVolume, len(all))
-	var asked sync.WaitGroup
+	var calls sync.WaitGroup
 	for i, p := range all {
-		asked.Go(func() { has[i], _ = driver{p}.get(ctx, r.Name) })
+		calls.Go(func() { has[i], _ = driver{p}.get(ctx, r.Name) })
 	}
-	asked.Wait()
+	calls.Wait()
 	i := slices.IndexFunc(has, func(k *pluginVolume) bool { return k != nil })
 	if i < 0 {
 		return false
@@ -114,7 +114,7 @@ type listed struct {
 // listPlugins lists the volumes of all plugins concurrently. The result is by the name of the plugin.
 func (s *Store) listPlugins(ctx context.Context) map[string]listed {
 	var mu sync.Mutex
-	var asked sync.WaitGroup
+	var calls sync.WaitGroup
 	all := map[string]listed{}
 	for _, p := range s.plugins.All(ctx) {
 		if err := p.Err(); err != nil {
@@ -126,7 +126,7 @@ func (s *Store) listPlugins(ctx context.Context) map[string]listed {
 		if !slices.Contains(p.Kinds(), plugins.Volume) {
 			continue
 		}
-		asked.Go(func() {
+		calls.Go(func() {
 			d := driver{p}
 			volumes, err := d.list(ctx)
 			l := listed{volumes: volumes, err: err}
@@ -138,7 +138,7 @@ func (s *Store) listPlugins(ctx context.Context) map[string]listed {
 			all[p.Name] = l
 		})
 	}
-	asked.Wait()
+	calls.Wait()
 	return all
 }
 
@@ -155,8 +155,8 @@ func merge(recorded []record, listings map[string]listed) (all []record, warning
 					r.Driver = name
 				}
 			}
-			listing, asked := listings[r.Driver]
-			if !asked {
+			listing, hasListing := listings[r.Driver]
+			if !hasListing {
 				listing.err = errs.NotFoundf("plugin %q not found", r.Driver)
 				listings[r.Driver] = listing
 			}
@@ -199,15 +199,15 @@ func (s *Store) removePluginVolume(ctx context.Context, r record) error {
 // mountPluginVolume makes a plugin mount a volume for a holder, once. Each Mount is followed by one Unmount,
 // if necessary by a later daemon.
 func (s *Store) mountPluginVolume(ctx context.Context, r record, holder string) (path string, err error) {
-	path, told := r.Mounted[holder]
-	if told && path != "" && s.using.has(r.Name, holder) {
+	path, isMounted := r.Mounted[holder]
+	if isMounted && path != "" && s.using.has(r.Name, holder) {
 		return path, nil
 	}
 	d, err := s.driver(ctx, r.Driver)
 	if err != nil {
 		return "", err
 	}
-	if told { // left by a daemon that crashed
+	if isMounted { // left by a daemon that crashed
 		s.pins.remove(r.Name, holder)
 		_ = d.unmount(ctx, r.Name, holder)
 	}

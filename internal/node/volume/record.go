@@ -102,12 +102,12 @@ func (s *Store) read(name string) (record, error) {
 	if checkPluginVolumeName(name) != nil {
 		return r, fs.ErrNotExist
 	}
-	_, mended, err := atomicfile.Load(s.file(name), func(raw []byte) error { r = record{}; return json.Unmarshal(raw, &r) })
+	_, damage, err := atomicfile.Load(s.file(name), func(raw []byte) error { r = record{}; return json.Unmarshal(raw, &r) })
 	if err != nil {
 		return r, fmt.Errorf("volume %q: %w", name, err)
 	}
-	if mended != nil {
-		s.log.Warn("a volume's damaged record was replaced by its copy", "volume", name, "err", mended)
+	if damage != nil {
+		s.log.Warn("a volume's damaged record was replaced by its copy", "volume", name, "err", damage)
 	}
 	r.Name = name
 	return r, nil

@@ -58,12 +58,12 @@ const AnonymousVolume = "com.docker.volume.anonymous"
 
 // VolumeLabels returns the labels for a volume that is created for the container, so that it belongs to the same part of
 // the swarm. One that the author has only been given does not become its own.
-func (o Origin) VolumeLabels(name string, asked map[string]string) map[string]string {
+func (o Origin) VolumeLabels(name string, specLabels map[string]string) map[string]string {
 	if o.Author == nil {
-		return asked
+		return specLabels
 	}
 	all := map[string]string{}
-	maps.Copy(all, asked)
+	maps.Copy(all, specLabels)
 	if delete(all, AnonymousVolume); !o.Author.Scoped() { // the engine sets it if the volume has no name
 		return all
 	}

@@ -53,9 +53,9 @@ var workers = [accessLevels]uint32{Managers: 32}
 func weight(bytes int) int { return 1 + bytes>>12 }
 
 // largest returns the size of the largest message that callers with this access may send.
-func largest(rows map[string]*Call, who Access) (most int) {
+func largest(rows map[string]*Call, access Access) (most int) {
 	for _, c := range rows {
-		if c.Access <= who {
+		if c.Access <= access {
 			most = max(most, c.Message)
 		}
 	}

@@ -73,8 +73,8 @@ func New(lis net.Listener, id *pki.Identity, guard Guard, log *slog.Logger) *Por
 		handshakes: inbound.ConnLimit{Max: maxHandshakes}, unauthenticated: inbound.ConnLimit{Max: maxUnauthenticated},
 		nodes: inbound.ConnLimit{PerClient: maxNodeConns}, rafts: inbound.ConnLimit{PerClient: maxRaftConns}, raftConns: map[*admitted]bool{},
 	}
-	for who := range p.calls {
-		p.calls[who] = newSubListener(p)
+	for access := range p.calls {
+		p.calls[access] = newSubListener(p)
 	}
 	p.raft = newSubListener(p)
 	return p
@@ -216,8 +216,8 @@ type admitted struct {
 }
 
 // reserve counts the connection towards a limit. It returns false if the limit is reached.
-func (a *admitted) reserve(in *inbound.ConnLimit, who string, known bool) (ok bool) {
-	a.leave, ok = in.Acquire(who, known, a.cut)
+func (a *admitted) reserve(in *inbound.ConnLimit, caller string, known bool) (ok bool) {
+	a.leave, ok = in.Acquire(caller, known, a.cut)
 	return ok
 }
 

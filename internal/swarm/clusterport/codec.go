@@ -58,7 +58,7 @@ func (c *Codec) Marshal(v any) (mem.BufferSlice, error) {
 
 // Unmarshal implements gRPC's codec.
 func (c *Codec) Unmarshal(data mem.BufferSlice, v any) error {
-	if in, ok := v.(*measured); ok {
+	if in, ok := v.(*limitedMessage); ok {
 		if in.size, v = data.Len(), in.into; in.size > in.most {
 			return nil // the reader detects it
 		}

@@ -132,7 +132,7 @@ func (s *Service) allowed(c *Call, g Caller, now time.Time) error {
 
 // receive reads a message into m and checks the limits of the call.
 func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any) error) error {
-	in := &measured{into: m, most: v.call.Message}
+	in := &limitedMessage{into: m, most: v.call.Message}
 	if err := dec(in); err != nil {
 		if cause := context.Cause(ctx); cause != nil && ctx.Err() != nil {
 			return cause
@@ -151,8 +151,8 @@ func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any)
 	return s.paces.Wait(ctx, v.caller.limitKey()+" "+v.call.Name, v.call.Pace, weight(in.size))
 }
 
-// measured decodes a message unless it is too large.
-type measured struct {
+// limitedMessage decodes a message unless it is too large.
+type limitedMessage struct {
 	into       any
 	size, most int
 }

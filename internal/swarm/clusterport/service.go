@@ -62,30 +62,30 @@ func NewService(table []*Call, cd *Codec, id *pki.Identity, role RoleOf, log *sl
 // because the size limit of messages must be known before they are read.
 func (s *Service) Run(ctx context.Context, p *Port) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for who := range accessLevels {
-		g.Go(func() error { return s.serve(ctx, who, p.calls[who]) })
+	for access := range accessLevels {
+		g.Go(func() error { return s.serve(ctx, access, p.calls[access]) })
 	}
 	return g.Wait()
 }
 
 // serve handles the connections of one access level.
-func (s *Service) serve(ctx context.Context, who Access, lis net.Listener) error {
+func (s *Service) serve(ctx context.Context, access Access, lis net.Listener) error {
 	options := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(s.codec),
 		grpc.Creds(completedTLS{credentials.NewTLS(s.id.ServerTLS())}),
 		grpc.InTapHandle(s.admitCall),
-		grpc.MaxRecvMsgSize(largest(s.rows, who)),
+		grpc.MaxRecvMsgSize(largest(s.rows, access)),
 		grpc.MaxHeaderListSize(MaxHeaders),
 		grpc.ConnectionTimeout(HandshakeTimeout),
-		grpc.MaxConcurrentStreams(maxOpen[who]),
+		grpc.MaxConcurrentStreams(maxOpen[access]),
 		// Most sessions are idle, and the default buffers of 32 KB would take a third of a
 		// manager's memory.
 		grpc.ReadBufferSize(connBuffer), grpc.WriteBufferSize(2 * connBuffer),
-		grpc.NumStreamWorkers(workers[who]),
+		grpc.NumStreamWorkers(workers[access]),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	}
-	if who == Managers {
+	if access == Managers {
 		options = append(options, grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow))
 	}
 	g := grpc.NewServer(options...)

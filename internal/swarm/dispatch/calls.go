@@ -242,7 +242,7 @@ func (s *Server) halt(ctx context.Context, caller clusterport.Caller, in *leaveR
 
 // drainNode marks a node down that is about to stop its tasks. It returns when no other node sends
 // connections to them, or after leaveTime.
-func (s *Server) drainNode(ctx context.Context, l *lead, id, why string, edit func(*cluster.Node)) error {
+func (s *Server) drainNode(ctx context.Context, l *lead, id, reason string, edit func(*cluster.Node)) error {
 	h := &hold{gone: make(chan struct{})}
 	for _, t := range s.Store.View().TasksOn(id) {
 		if t.Status.Serving {
@@ -250,7 +250,7 @@ func (s *Server) drainNode(ctx context.Context, l *lead, id, why string, edit fu
 		}
 	}
 	err := s.editNode(ctx, id, func(n *cluster.Node) bool {
-		n.Status.State, n.Status.Message, n.Status.Since = swarm.NodeStateDown, why, time.Now()
+		n.Status.State, n.Status.Message, n.Status.Since = swarm.NodeStateDown, reason, time.Now()
 		edit(n)
 		return true
 	})
@@ -260,7 +260,7 @@ func (s *Server) drainNode(ctx context.Context, l *lead, id, why string, edit fu
 	err = l.do(ctx, func() {
 		now := time.Now()
 		if li := l.nodes[id]; li != nil {
-			l.markDown(id, li, why, now)
+			l.markDown(id, li, reason, now)
 			li.leaves = now.Add(leaveTime)
 		}
 		l.pass()

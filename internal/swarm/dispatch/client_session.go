@@ -41,13 +41,13 @@ type clientSession struct {
 	usage    history.Reported
 	draining []string // as last sent
 
-	mu       sync.Mutex
-	answered uint64    // number of the last answered heartbeat
-	heard    time.Time // time of the last message from the manager
-	period   time.Duration
-	queue    []*assignment
-	partial  *assignment
-	version  uint64
+	mu          sync.Mutex
+	answered    uint64    // number of the last answered heartbeat
+	lastMessage time.Time // time of the last message from the manager
+	period      time.Duration
+	queue       []*assignment
+	partial     *assignment
+	version     uint64
 }
 
 func (s *clientSession) run(ctx context.Context, cancel context.CancelFunc, renewed <-chan struct{}) error {
@@ -88,7 +88,7 @@ func (s *clientSession) receive(ctx context.Context, wg *sync.WaitGroup) error {
 			return clusterport.FromGRPC(err)
 		}
 		s.mu.Lock()
-		s.heard = time.Now()
+		s.lastMessage = time.Now()
 		s.mu.Unlock()
 		if d.Redirect != "" {
 			return &redirected{addr: d.Redirect}
@@ -244,8 +244,8 @@ func (s *clientSession) assign(ctx context.Context, a *assignment) error {
 func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error {
 	var beat uint64
 	var deadline <-chan time.Time // for the answer to beat
-	var asked, due time.Time      // when it was sent, and when the timeout ends
-	await := func(d time.Duration) { asked, due, deadline = time.Now(), time.Now().Add(d), time.After(d) }
+	var sendTime, due time.Time   // when it was sent, and when the timeout ends
+	await := func(d time.Duration) { sendTime, due, deadline = time.Now(), time.Now().Add(d), time.After(d) }
 	next := time.NewTimer(s.interval()) // the first message of a busy manager may take longer
 	defer next.Stop()
 	observe := true // all statuses at the start
@@ -303,7 +303,7 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 		case <-deadline:
 			deadline = nil
 			s.mu.Lock()
-			late, spoke := s.answered < beat, s.heard.After(asked)
+			late, spoke := s.answered < beat, s.lastMessage.After(sendTime)
 			s.mu.Unlock()
 			switch {
 			case !late:

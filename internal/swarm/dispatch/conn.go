@@ -181,8 +181,8 @@ func (c *conn) send(f *frame) error {
 	if errors.Is(err, io.EOF) { // the stream has ended, and receive gets the reason
 		<-c.lost
 	}
-	if why := broken(); why != nil {
-		return why
+	if cause := broken(); cause != nil {
+		return cause
 	}
 	return c.reason(err)
 }

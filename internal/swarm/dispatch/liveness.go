@@ -57,19 +57,19 @@ func (l *lead) tick(ctx context.Context, g *errgroup.Group, now time.Time) {
 }
 
 // markDown sets a node's state to down, so that its tasks are replaced.
-func (l *lead) markDown(id string, li *liveness, why string, now time.Time) {
+func (l *lead) markDown(id string, li *liveness, reason string, now time.Time) {
 	li.down, li.unknown, li.probeAfter = true, false, time.Time{}
 	if sess := l.sessions[id]; sess != nil {
-		sess.close(errs.Unavailablef("node %s was taken for down: %s", id, why))
+		sess.close(errs.Unavailablef("node %s was taken for down: %s", id, reason))
 		delete(l.sessions, id)
 	}
-	l.srv.Log.Info("node is down", "node", id, "hostname", l.hostname(id), "why", why)
+	l.srv.Log.Info("node is down", "node", id, "hostname", l.hostname(id), "why", reason)
 	l.srv.Store.ObserveNode(id, cluster.NodeStatus{})
 	l.writer.node(id, func(n *cluster.Node) bool {
 		if n.Status.State == swarm.NodeStateDown {
 			return false
 		}
-		n.Status.State, n.Status.Message, n.Status.Since = swarm.NodeStateDown, why, now
+		n.Status.State, n.Status.Message, n.Status.Since = swarm.NodeStateDown, reason, now
 		return true
 	})
 }

@@ -75,11 +75,11 @@ func endpointOf(e *swarm.EndpointSpec) *secretEndpoint {
 		out.Mode = 1
 	}
 	for _, p := range e.Ports {
-		said := secretPort{Name: p.Name, Protocol: max(0, slices.Index(protocols, p.Protocol)), TargetPort: p.TargetPort, PublishedPort: p.PublishedPort}
+		port := secretPort{Name: p.Name, Protocol: max(0, slices.Index(protocols, p.Protocol)), TargetPort: p.TargetPort, PublishedPort: p.PublishedPort}
 		if cluster.HostPort(p) {
-			said.PublishMode = 1
+			port.PublishMode = 1
 		}
-		out.Ports = append(out.Ports, said)
+		out.Ports = append(out.Ports, port)
 	}
 	return out
 }
@@ -133,14 +133,14 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 	case s.Plugins == nil:
 		return none, errs.Unavailablef("secret %s: this manager has no plugins", sec.Spec.Name)
 	}
-	var said secretAnswer
-	if err := s.Plugins.Call(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, ask, &said); err != nil {
+	var answer secretAnswer
+	if err := s.Plugins.Call(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, ask, &answer); err != nil {
 		return none, err
 	}
-	if len(said.Value) == 0 || len(said.Value) >= maxProvided {
-		return none, errs.Invalidf("the driver %s gives the secret %s %d bytes: it must be more than 0 and less than %d", sec.Spec.Driver.Name, sec.Spec.Name, len(said.Value), maxProvided)
+	if len(answer.Value) == 0 || len(answer.Value) >= maxProvided {
+		return none, errs.Invalidf("the driver %s gives the secret %s %d bytes: it must be more than 0 and less than %d", sec.Spec.Driver.Name, sec.Spec.Name, len(answer.Value), maxProvided)
 	}
-	return cluster.Provided{Data: said.Value, Once: said.DoNotReuse}, nil
+	return cluster.Provided{Data: answer.Value, Once: answer.DoNotReuse}, nil
 }
 
 // question returns a secret that an active task of the node refers to, and the request to its

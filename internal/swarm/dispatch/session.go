@@ -335,7 +335,7 @@ func (l *lead) receive(ctx context.Context, sess *session, u *fromNode) error {
 		}
 	}
 	if len(u.Usage) > 0 {
-		l.measured(sess.node, u.Usage)
+		l.addUsage(sess.node, u.Usage)
 	}
 	if u.Traffic != nil && l.srv.Load != nil {
 		l.srv.Load.Add(sess.node, *u.Traffic)

@@ -21,8 +21,8 @@ func (s *Server) Usage(q cluster.UsageQuery) (cluster.Usage, error) {
 	return l.usage.Usage(time.Now(), period+period/5, q), nil
 }
 
-// measured stores what a node and its tasks have used.
-func (l *lead) measured(node string, all []history.Part) {
+// addUsage stores the resource usage of a node and its tasks.
+func (l *lead) addUsage(node string, all []history.Part) {
 	v := l.srv.Store.View()
 	l.usage.Add(time.Now(), node, all, func(id string) *cluster.Task {
 		if t := v.Task(id); t != nil && t.NodeID == node {

@@ -28,11 +28,11 @@ const maxEntry = 512
 // writer writes task statuses and nodes' records to the log. While an entry is being written,
 // later changes are collected for the next one.
 type writer struct {
-	store    *store.Store
-	propose  Proposer
-	measured *counters.Set
-	log      *slog.Logger
-	wake     chan struct{}
+	store   *store.Store
+	propose Proposer
+	metrics *counters.Set
+	log     *slog.Logger
+	wake    chan struct{}
 
 	mu       sync.Mutex
 	statuses map[string]cluster.Status
@@ -42,9 +42,9 @@ type writer struct {
 // nodeEdit changes a copy of a node and reports whether anything has changed.
 type nodeEdit func(*cluster.Node) bool
 
-func newWriter(s *store.Store, p Proposer, measured *counters.Set, log *slog.Logger) *writer {
+func newWriter(s *store.Store, p Proposer, metrics *counters.Set, log *slog.Logger) *writer {
 	return &writer{
-		store: s, propose: p, measured: measured, log: log, wake: make(chan struct{}, 1),
+		store: s, propose: p, metrics: metrics, log: log, wake: make(chan struct{}, 1),
 		statuses: map[string]cluster.Status{}, nodes: map[string][]nodeEdit{},
 	}
 }
@@ -132,7 +132,7 @@ func (w *writer) flushStatuses(ctx context.Context, statuses map[string]cluster.
 			return err
 		}
 		for _, created := range started {
-			w.measured.Observe(counters.Scheduling, "", created)
+			w.metrics.Observe(counters.Scheduling, "", created)
 		}
 		for _, c := range changes[:n] {
 			delete(statuses, c.ID)

@@ -23,11 +23,11 @@ const duplicateWait = 2 * time.Second
 
 // refuse records that this host is refused and ends its work. The record also applies after a
 // restart.
-func (m *member) refuse(why string) {
+func (m *member) refuse(reason string) {
 	first := false
 	m.update(func(s *state) {
 		if first = s.Refused == ""; first {
-			s.Refused = why
+			s.Refused = reason
 		}
 	})
 	if first {

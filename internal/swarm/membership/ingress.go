@@ -20,15 +20,15 @@ func ingressSubnet(host Host, req api.InitRequest, own ...netip.Prefix) netip.Pr
 	if err != nil {
 		return netip.Prefix{}
 	}
-	var taken []netip.Prefix
+	var usedSubnets []netip.Prefix
 	for _, i := range all {
 		if strings.HasPrefix(i.Name, overlayBridge) {
-			taken = append(taken, i.Subnets...)
+			usedSubnets = append(usedSubnets, i.Subnets...)
 		}
 	}
 	c := cluster.Cluster{DefaultAddrPool: req.DefaultAddrPool, SubnetSize: req.SubnetSize}
 	pools, bits := c.AddressPools(false)
-	if sub := cluster.ChooseSubnet(pools, bits, taken, own); sub != cluster.ChooseSubnet(pools, bits, nil, own) {
+	if sub := cluster.ChooseSubnet(pools, bits, usedSubnets, own); sub != cluster.ChooseSubnet(pools, bits, nil, own) {
 		return sub
 	}
 	return netip.Prefix{}

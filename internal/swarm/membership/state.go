@@ -91,9 +91,9 @@ func hasState(dir string) bool {
 	return err == nil
 }
 
-// loadState reads the state. It returns nil if this host is in no swarm. mended is set if the file
+// loadState reads the state. It returns nil if this host is in no swarm. damage is set if the file
 // was damaged and its copy was used.
-func loadState(dir string) (s *state, mended, err error) {
+func loadState(dir string) (s *state, damage, err error) {
 	valid := func(b []byte) error {
 		s = new(state)
 		if err := json.Unmarshal(b, s); err != nil {
@@ -104,14 +104,14 @@ func loadState(dir string) (s *state, mended, err error) {
 		}
 		return nil
 	}
-	_, mended, err = atomicfile.Load(filepath.Join(dir, fileState), valid)
+	_, damage, err = atomicfile.Load(filepath.Join(dir, fileState), valid)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, nil
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("swarm state: %w", err)
 	}
-	return s, mended, nil
+	return s, damage, nil
 }
 
 // move changes the addresses of the node, also in the list of managers. Other managers learn them
@@ -146,8 +146,8 @@ func (s *state) save(dir string) error {
 // host is in no swarm.
 func wipe(dir string) error {
 	err := atomicfile.Remove(filepath.Join(dir, fileState))
-	for _, kept := range keptLogs(dir) {
-		err = errors.Join(err, os.RemoveAll(kept))
+	for _, logDir := range keptLogs(dir) {
+		err = errors.Join(err, os.RemoveAll(logDir))
 	}
 	return errors.Join(err, os.RemoveAll(filepath.Join(dir, dirCerts)), wipeLog(dir))
 }

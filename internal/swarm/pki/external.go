@@ -191,11 +191,11 @@ func (e *External) sign(ctx context.Context, in signRequest) ([]*x509.Certificat
 	}
 	var out signReply
 	if err := json.Unmarshal(b, &out); err != nil || !out.Success {
-		why := resp.Status
+		reason := resp.Status
 		for _, e := range out.Errors {
-			why += ": " + strings.TrimSpace(e.Message)
+			reason += ": " + strings.TrimSpace(e.Message)
 		}
-		return nil, fmt.Errorf("external CA %s: it did not sign: %.500s", e.URL, why)
+		return nil, fmt.Errorf("external CA %s: it did not sign: %.500s", e.URL, reason)
 	}
 	certs, err := parseCerts([]byte(out.Result.Certificate))
 	if err != nil {

@@ -19,9 +19,9 @@ const (
 )
 
 // Load reads the identity in dir. It returns fs.ErrNotExist if there is none, and
-// unlockkey.ErrLocked if key does not open it. mended is set if files were damaged and their
+// unlockkey.ErrLocked if key does not open it. damage is set if files were damaged and their
 // copies were used.
-func Load(dir string, key unlockkey.Key) (id *Identity, mended, err error) {
+func Load(dir string, key unlockkey.Key) (id *Identity, damage, err error) {
 	var b [3][]byte
 	isCert := func(b []byte) error { _, err := parseCerts(b); return err }
 	isKey := func(b []byte) error { _, err := parseKeys(b, key); return err }
@@ -29,18 +29,18 @@ func Load(dir string, key unlockkey.Key) (id *Identity, mended, err error) {
 		name  string
 		valid func([]byte) error
 	}{{fileRoot, isCert}, {fileCert, isCert}, {fileKey, isKey}} {
-		var why error
-		if b[i], why, err = atomicfile.Load(filepath.Join(dir, f.name), f.valid); err != nil {
-			return nil, mended, fmt.Errorf("certificates: %w", err)
+		var fileDamage error
+		if b[i], fileDamage, err = atomicfile.Load(filepath.Join(dir, f.name), f.valid); err != nil {
+			return nil, damage, fmt.Errorf("certificates: %w", err)
 		}
-		mended = errors.Join(mended, why)
+		damage = errors.Join(damage, fileDamage)
 	}
 	root, err := ParseRoot(b[0], nil)
 	if err != nil {
-		return nil, mended, err
+		return nil, damage, err
 	}
 	id, err = newIdentity(dir, root, b[1], b[2], key)
-	return id, mended, err
+	return id, damage, err
 }
 
 // Settle rewrites the key file if a crash has left it with more than one key.

@@ -31,7 +31,7 @@ type Identity struct {
 	lock    unlockkey.Key // see Lock
 	changed chan struct{} // closed and replaced when the certificate changes
 
-	seen seen
+	peers peerCache
 }
 
 // NewIdentity returns an identity after checking the certificate against key and root. Replace and
@@ -122,7 +122,7 @@ func (id *Identity) Trust(root []byte) (changed bool, err error) {
 
 // PeerOf returns the other end of a connection; see the function PeerOf.
 func (id *Identity) PeerOf(cs tls.ConnectionState) (Peer, error) {
-	return id.seen.peerOf(cs, id.Root(), time.Now())
+	return id.peers.peerOf(cs, id.Root(), time.Now())
 }
 
 // Issuer returns the certificate that signed this node's. It must not be changed.

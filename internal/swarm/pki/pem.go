@@ -64,19 +64,19 @@ func sealedPEM(k crypto.Signer, by unlockkey.Key) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: typeSealed, Bytes: b}), nil
 }
 
-// kept is the content of a key file.
-type kept struct {
+// keyFileContent is the content of a key file.
+type keyFileContent struct {
 	keys   []crypto.Signer
 	locked bool // some keys need another unlock key
 	even   bool // all keys are encrypted as by says
 }
 
 // parseKeys returns the private keys in b that are not encrypted or can be decrypted with by.
-func parseKeys(b []byte, by unlockkey.Key) (kept, error) {
+func parseKeys(b []byte, by unlockkey.Key) (keyFileContent, error) {
 	if len(b) > maxPEM {
-		return kept{}, errors.New("too long")
+		return keyFileContent{}, errors.New("too long")
 	}
-	f := kept{even: true}
+	f := keyFileContent{even: true}
 	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
 		f.even = f.even && (block.Type == typeSealed) == (by != nil)
 		if block.Type == typeSealed {
@@ -118,7 +118,7 @@ func parseKey(b *pem.Block) (any, error) {
 
 // of returns the key that belongs to cert. If it is missing but some keys are locked, it returns
 // unlockkey.ErrLocked.
-func (f kept) of(cert *x509.Certificate) (crypto.Signer, error) {
+func (f keyFileContent) of(cert *x509.Certificate) (crypto.Signer, error) {
 	for _, k := range f.keys {
 		if pub, ok := k.Public().(interface{ Equal(crypto.PublicKey) bool }); ok && pub.Equal(cert.PublicKey) {
 			return k, nil

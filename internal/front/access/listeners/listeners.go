@@ -74,14 +74,14 @@ func (m *Member) accept() {
 				return
 			}
 		}
-		mine := &Conn{Conn: c, member: m}
-		if !m.hold(mine, access.From(c)) {
+		memberConn := &Conn{Conn: c, member: m}
+		if !m.hold(memberConn, access.From(c)) {
 			c.Close()
 			return
 		}
-		c = mine
+		c = memberConn
 		if m.wrap != nil {
-			c = m.wrap(mine)
+			c = m.wrap(memberConn)
 		}
 		select {
 		case m.group.conns <- c:

@@ -58,12 +58,12 @@ func (s *Sockets) Open() error {
 	defer s.mu.Unlock()
 	s.open = map[string]*listeners.Member{}
 	valid := func(b []byte) error { return json.Unmarshal(b, &[]Socket{}) }
-	raw, mended, err := atomicfile.Load(s.File, valid)
+	raw, damage, err := atomicfile.Load(s.File, valid)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if mended != nil {
-		s.Log.Warn("the list of sockets with limited rights was repaired", "err", mended)
+	if damage != nil {
+		s.Log.Warn("the list of sockets with limited rights was repaired", "err", damage)
 	}
 	if err == nil {
 		err = json.Unmarshal(raw, &s.all)
@@ -205,8 +205,8 @@ func (s *Sockets) end(path string) error {
 		return nil // it could not be opened
 	}
 	err := m.Close()
-	if kept, ok := m.Listener.(interface{ Remove() error }); ok { // it would outlive the daemon
-		err = errors.Join(err, kept.Remove())
+	if remover, ok := m.Listener.(interface{ Remove() error }); ok { // it would outlive the daemon
+		err = errors.Join(err, remover.Remove())
 	}
 	return err
 }

@@ -342,7 +342,7 @@ func (o *buildOptions) exports() ([]client.ExportEntry, error) {
 			return nil, fmt.Errorf("invalid tag %q: %w", t, err)
 		}
 	}
-	var given []string
+	var outputs []string
 	for _, s := range o.outputs {
 		switch {
 		case s == "-":
@@ -350,20 +350,20 @@ func (o *buildOptions) exports() ([]client.ExportEntry, error) {
 		case !strings.Contains(s, "="):
 			s = "type=local,dest=" + s
 		}
-		given = append(given, s)
+		outputs = append(outputs, s)
 	}
 	if o.push {
-		given = append(given, "type=image,push=true")
+		outputs = append(outputs, "type=image,push=true")
 	}
-	if len(given) == 0 {
-		given = []string{"type=moby"}
+	if len(outputs) == 0 {
+		outputs = []string{"type=moby"}
 	}
-	for i, s := range given {
+	for i, s := range outputs {
 		if s == "type=docker" { // the daemon stores it without an archive
-			given[i] = "type=moby"
+			outputs[i] = "type=moby"
 		}
 	}
-	all, err := buildflags.ParseOutput(given)
+	all, err := buildflags.ParseOutput(outputs)
 	if err != nil {
 		return nil, err
 	}

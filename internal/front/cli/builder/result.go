@@ -15,18 +15,18 @@ import (
 // addAttests adds the attestations of the result. A shorthand flag has the value true, false or the options
 // of the attestation.
 func (o *buildOptions) addAttests(attrs map[string]string) error {
-	asked := o.attests
+	requests := o.attests
 	for kind, wish := range map[string]string{"provenance": o.provenance, "sbom": o.sbom} {
 		on, err := strconv.ParseBool(wish)
 		switch {
 		case wish == "":
 		case err != nil:
-			asked = append(asked, "type="+kind+","+wish)
+			requests = append(requests, "type="+kind+","+wish)
 		default:
-			asked = append(asked, fmt.Sprintf("type=%s,disabled=%t", kind, !on))
+			requests = append(requests, fmt.Sprintf("type=%s,disabled=%t", kind, !on))
 		}
 	}
-	for _, a := range asked {
+	for _, a := range requests {
 		var kind string
 		var rest []string
 		off := false

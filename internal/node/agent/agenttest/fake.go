@@ -24,18 +24,18 @@ import (
 // Runtime is an agent.Runtime without processes: containers run until Exit or Stop. Operations take no time
 // unless Delay is called.
 type Runtime struct {
-	mu      sync.Mutex
-	images  map[string]agent.Image
-	pulls   map[string]error  // the result of a pull, by image; if absent, access is denied
-	users   map[string]string // the only user that may pull an image; "" allows all
-	byID    map[string]*fakeContainer
-	byName  map[string]*fakeContainer
-	delay   map[string]time.Duration
-	failing map[string]error
-	log     []string
-	wake    chan struct{} // closed and replaced at each change
-	made    int
-	ignores bool
+	mu          sync.Mutex
+	images      map[string]agent.Image
+	pulls       map[string]error  // the result of a pull, by image; if absent, access is denied
+	users       map[string]string // the only user that may pull an image; "" allows all
+	byID        map[string]*fakeContainer
+	byName      map[string]*fakeContainer
+	delay       map[string]time.Duration
+	failing     map[string]error
+	log         []string
+	wake        chan struct{} // closed and replaced at each change
+	createCount int
+	ignores     bool
 }
 
 type fakeContainer struct {
@@ -95,10 +95,10 @@ func (r *Runtime) Exit(name string, code int) {
 }
 
 // Lose ends a container as a power cut does, with the engine's explanation.
-func (r *Runtime) Lose(name, why string) {
+func (r *Runtime) Lose(name, reason string) {
 	r.change(func() {
 		c := r.byName[name]
-		c.State, c.ExitCode, c.PID, c.Err = container.StateExited, 137, 0, why
+		c.State, c.ExitCode, c.PID, c.Err = container.StateExited, 137, 0, reason
 	})
 }
 
@@ -231,8 +231,8 @@ func (r *Runtime) Create(ctx context.Context, req engine.CreateRequest) (string,
 			err = errs.Conflictf("Conflict. The container name %q is already in use by container %q.", "/"+req.Name, old.ID)
 			return
 		}
-		r.made++
-		id = fmt.Sprintf("%064x", r.made)
+		r.createCount++
+		id = fmt.Sprintf("%064x", r.createCount)
 		c := &fakeContainer{name: req.Name, image: req.Request.Image, req: req}
 		c.ID, c.State, c.Labels = id, container.StateCreated, maps.Clone(req.Request.Labels)
 		r.byID[id], r.byName[req.Name] = c, c
@@ -269,7 +269,7 @@ func (r *Runtime) Start(ctx context.Context, ref string) error {
 		if c.State == container.StateRunning {
 			return
 		}
-		c.State, c.PID = container.StateRunning, 1000+r.made
+		c.State, c.PID = container.StateRunning, 1000+r.createCount
 		if h := c.req.Request.Healthcheck; h != nil && len(h.Test) > 0 && h.Test[0] != "NONE" {
 			c.Container.Health = container.Starting
 		}

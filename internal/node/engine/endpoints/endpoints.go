@@ -28,26 +28,26 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	if hc.NetworkMode.IsContainer() {
 		return c.checkShared(rec)
 	}
-	asked := c.requested(rec, nc)
+	requests := c.requested(rec, nc)
 	mode := c.networkName(rec, string(hc.NetworkMode))
 	if m := container.NetworkMode(mode); m.IsHost() || m.IsNone() || m.IsBridge() {
 		hc.NetworkMode = m // the request had its id
 	}
-	first := asked[mode]
-	if first == nil && len(asked) > 0 && !hc.NetworkMode.IsHost() && !hc.NetworkMode.IsNone() {
+	first := requests[mode]
+	if first == nil && len(requests) > 0 && !hc.NetworkMode.IsHost() && !hc.NetworkMode.IsNone() {
 		// The endpoints decide, whatever the mode says.
-		mode = slices.Min(slices.Collect(maps.Keys(asked)))
-		if first = asked[mode]; rec.Swarm {
+		mode = slices.Min(slices.Collect(maps.Keys(requests)))
+		if first = requests[mode]; rec.Swarm {
 			hc.NetworkMode = container.NetworkMode(mode)
 		}
 	}
 	if first == nil {
 		first = &apinetwork.EndpointSettings{}
 	}
-	delete(asked, mode)
+	delete(requests, mode)
 	rec.Endpoints = []record.Endpoint{{Network: mode, Settings: first, MAC: first.MacAddress}}
-	for _, name := range slices.Sorted(maps.Keys(asked)) {
-		rec.Endpoints = append(rec.Endpoints, record.Endpoint{Network: name, Settings: asked[name], MAC: asked[name].MacAddress})
+	for _, name := range slices.Sorted(maps.Keys(requests)) {
+		rec.Endpoints = append(rec.Endpoints, record.Endpoint{Network: name, Settings: requests[name], MAC: requests[name].MacAddress})
 	}
 	for _, ep := range rec.Endpoints {
 		if err := checkEndpoint(ep.Network, ep.Settings); err != nil && !rec.Swarm { // the managers have validated tasks
@@ -125,9 +125,9 @@ func (c *Connector) checkShared(rec *record.Record) error {
 // requested returns the endpoints of a request by the names of their networks. The request may
 // have one network twice, by its name and by its id.
 func (c *Connector) requested(rec *record.Record, nc *apinetwork.NetworkingConfig) map[string]*apinetwork.EndpointSettings {
-	asked := map[string]*apinetwork.EndpointSettings{}
+	requests := map[string]*apinetwork.EndpointSettings{}
 	if nc == nil {
-		return asked
+		return requests
 	}
 	for _, ref := range slices.Sorted(maps.Keys(nc.EndpointsConfig)) {
 		s := nc.EndpointsConfig[ref]
@@ -135,12 +135,12 @@ func (c *Connector) requested(rec *record.Record, nc *apinetwork.NetworkingConfi
 			s = &apinetwork.EndpointSettings{}
 		}
 		name := c.networkName(rec, ref)
-		if have := asked[name]; have != nil {
+		if have := requests[name]; have != nil {
 			s = mergeEndpoint(have, s)
 		}
-		asked[name] = s.Copy()
+		requests[name] = s.Copy()
 	}
-	return asked
+	return requests
 }
 
 func (c *Connector) defaultNetwork() string {

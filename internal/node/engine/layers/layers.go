@@ -116,12 +116,12 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 	if err := s.files.mend(); err != nil {
 		return err
 	}
-	kept, err := local.NewStore(filepath.Join(cfg.Root, "content"))
+	contentStore, err := local.NewStore(filepath.Join(cfg.Root, "content"))
 	if err != nil {
 		return err
 	}
 	s.IngestDir = filepath.Join(cfg.Root, "content", "ingest")
-	blobs := boundedContent{kept, cfg.Root}
+	blobs := boundedContent{contentStore, cfg.Root}
 	if err := s.openSnapshotters(cfg.Root); err != nil {
 		return err
 	}

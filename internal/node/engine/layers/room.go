@@ -89,9 +89,9 @@ type boundedContent struct {
 
 // Writer starts or resumes a write.
 func (b boundedContent) Writer(ctx context.Context, opts ...content.WriterOpt) (content.Writer, error) {
-	var asked content.WriterOpts
+	var options content.WriterOpts
 	for _, o := range opts {
-		if err := o(&asked); err != nil {
+		if err := o(&options); err != nil {
 			return nil, err
 		}
 	}
@@ -103,7 +103,7 @@ func (b boundedContent) Writer(ctx context.Context, opts ...content.WriterOpt) (
 	if err != nil {
 		return nil, err
 	}
-	return &boundedWriter{Writer: w, room: r, drop: func() error { return b.Store.Abort(context.WithoutCancel(ctx), asked.Ref) }}, nil
+	return &boundedWriter{Writer: w, room: r, drop: func() error { return b.Store.Abort(context.WithoutCancel(ctx), options.Ref) }}, nil
 }
 
 // WalkStatusRefs forwards the optional method that containerd's garbage collector looks for in a store.

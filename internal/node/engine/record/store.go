@@ -67,7 +67,7 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 	}
 	for _, dir := range dirs {
 		id := dir.Name()
-		rec, mended, err := s.load(id)
+		rec, damage, err := s.load(id)
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
@@ -76,8 +76,8 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 			s.lost = append(s.lost, id)
 			continue
 		}
-		if mended != nil {
-			log.Warn("a container's damaged record was replaced by its copy", "container", id, "err", mended)
+		if damage != nil {
+			log.Warn("a container's damaged record was replaced by its copy", "container", id, "err", damage)
 		}
 		if _, taken := s.names[rec.Name]; taken {
 			log.Warn("two containers have one name", "name", rec.Name)
@@ -91,8 +91,8 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 	return s, nil
 }
 
-func (s *Store) load(id string) (rec Record, mended, err error) {
-	_, mended, err = atomicfile.Load(s.File(id, file), func(data []byte) error {
+func (s *Store) load(id string) (rec Record, damage, err error) {
+	_, damage, err = atomicfile.Load(s.File(id, file), func(data []byte) error {
 		rec = Record{}
 		if err := json.Unmarshal(data, &rec); err != nil {
 			return err
@@ -102,7 +102,7 @@ func (s *Store) load(id string) (rec Record, mended, err error) {
 		}
 		return nil
 	})
-	return rec, mended, err
+	return rec, damage, err
 }
 
 // Dir returns the directory of a container's files.
@@ -149,14 +149,14 @@ func (s *Store) Erase(id string) error {
 func (s *Store) Kept() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	kept := map[string]bool{}
+	ids := map[string]bool{}
 	for id := range s.entries {
-		kept[id] = true
+		ids[id] = true
 	}
 	for _, id := range s.lost {
-		kept[id] = true
+		ids[id] = true
 	}
-	return kept
+	return ids
 }
 
 // Find returns the container that ref means: an id or the beginning of one, a name, or the name of a

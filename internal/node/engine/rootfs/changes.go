@@ -144,7 +144,7 @@ func (w *walker) dir(p string, fresh bool) error {
 	}
 	for _, name := range names {
 		at := path.Join(p, name)
-		if _, kept := slices.BinarySearch(above, name); !kept {
+		if _, exists := slices.BinarySearch(above, name); !exists {
 			err = w.report(change{kind: container.ChangeDelete, path: at})
 		} else {
 			err = w.entry(at, fresh)
@@ -194,16 +194,16 @@ func (w *walker) entry(p string, fresh bool) error {
 		}
 		return w.report(c)
 	}
-	kept := was != nil && was.IsDir()
-	if was == nil && !isStub(p, now) || was != nil && (!kept || differs(p, was, now)) {
+	wasDir := was != nil && was.IsDir()
+	if was == nil && !isStub(p, now) || was != nil && (!wasDir || differs(p, was, now)) {
 		if err := w.report(c); err != nil {
 			return err
 		}
-		return w.dir(p, !kept)
+		return w.dir(p, !wasDir)
 	}
 	depth := len(w.pending)
 	w.pending = append(w.pending, c)
-	err = w.dir(p, !kept)
+	err = w.dir(p, !wasDir)
 	w.pending = w.pending[:min(depth, len(w.pending))]
 	return err
 }

@@ -21,12 +21,12 @@ func (d Daemon) checkAppArmor(profile string) error {
 }
 
 // appArmorOf returns the profile of a container's processes, or "" on a host without AppArmor.
-func (d Daemon) appArmorOf(asked string, privileged bool) string {
+func (d Daemon) appArmorOf(option string, privileged bool) string {
 	switch {
 	case !d.Host.AppArmor:
 		return ""
-	case asked != "":
-		return asked
+	case option != "":
+		return option
 	case privileged:
 		return unconfined
 	}
@@ -35,8 +35,8 @@ func (d Daemon) appArmorOf(asked string, privileged bool) string {
 
 // appArmor is appArmorOf for a process that is about to start. It loads the default profile if necessary:
 // an update of the host's profiles may have removed it.
-func (d Daemon) appArmor(asked string, privileged bool) (string, error) {
-	profile := d.appArmorOf(asked, privileged)
+func (d Daemon) appArmor(option string, privileged bool) (string, error) {
+	profile := d.appArmorOf(option, privileged)
 	if profile != defaultAppArmor {
 		return profile, nil
 	}

@@ -59,19 +59,19 @@ func ValidateLog(driver string, opts map[string]string) error {
 	if driver == LogNone {
 		return nil
 	}
-	if why, ok := absent[driver]; ok {
-		return errs.Invalidf("logger: the log driver '%s' is not built yet: %s", driver, why)
+	if reason, ok := absent[driver]; ok {
+		return errs.Invalidf("logger: the log driver '%s' is not built yet: %s", driver, reason)
 	}
 	if !hostinfo.Has(hostinfo.Log, driver) {
 		return errs.Invalidf("logger: no log driver named '%s' is registered", driver)
 	}
 	own := map[string]string{}
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		mine, err := validateLogOpt(opts, k)
+		isKnown, err := validateLogOpt(opts, k)
 		if err != nil {
 			return errs.Invalidf("%s", err)
 		}
-		if !mine {
+		if !isKnown {
 			own[k] = opts[k]
 		}
 	}

@@ -61,19 +61,19 @@ var modes = map[string]string{
 }
 
 // parseMode returns the options of a mode by their kinds. ok is false for an invalid mode.
-func parseMode(mode string) (said map[string]string, ok bool) {
-	said = map[string]string{}
+func parseMode(mode string) (options map[string]string, ok bool) {
+	options = map[string]string{}
 	for _, word := range strings.Split(mode, ",") {
 		about := modes[word]
 		if slices.Contains(mount.Propagations, mount.Propagation(word)) {
 			about = "propagation"
 		}
-		if about == "" || said[about] != "" {
-			return said, mode == ""
+		if about == "" || options[about] != "" {
+			return options, mode == ""
 		}
-		said[about] = word
+		options[about] = word
 	}
-	return said, true
+	return options, true
 }
 
 // parseBind parses -v [source:]target[:mode]. driver is the driver of volumes.
@@ -90,14 +90,14 @@ func parseBind(b, driver string) (record.Mount, error) {
 		}
 		spec.Source, spec.Target, mode = parts[0], parts[1], strings.Join(parts[2:], "")
 	}
-	said, ok := parseMode(mode)
-	spec.ReadOnly = said["access"] == "ro"
+	options, ok := parseMode(mode)
+	spec.ReadOnly = options["access"] == "ro"
 	if path.IsAbs(spec.Source) {
-		spec.Type, spec.BindOptions = mount.TypeBind, &mount.BindOptions{CreateMountpoint: true, Propagation: mount.Propagation(said["propagation"])}
-		ok = ok && said["copy"] == ""
+		spec.Type, spec.BindOptions = mount.TypeBind, &mount.BindOptions{CreateMountpoint: true, Propagation: mount.Propagation(options["propagation"])}
+		ok = ok && options["copy"] == ""
 	} else {
-		spec.Type, spec.VolumeOptions = mount.TypeVolume, &mount.VolumeOptions{NoCopy: said["copy"] != ""}
-		ok = ok && said["propagation"] == ""
+		spec.Type, spec.VolumeOptions = mount.TypeVolume, &mount.VolumeOptions{NoCopy: options["copy"] != ""}
+		ok = ok && options["propagation"] == ""
 		if driver != "" {
 			spec.VolumeOptions.DriverConfig = &mount.Driver{Name: driver}
 		}

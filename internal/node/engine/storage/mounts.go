@@ -33,12 +33,12 @@ func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin con
 		return err
 	}
 	shared := maps.Clone(at)
-	asked, err := spec.Mounts(rec.HostConfig)
+	requests, err := spec.Mounts(rec.HostConfig)
 	if err != nil {
 		return err
 	}
 	seen := map[string]bool{}
-	for _, m := range asked {
+	for _, m := range requests {
 		dst := m.Destination
 		if seen[dst] {
 			return errs.Invalidf("Duplicate mount point: %s", dst)

@@ -22,17 +22,17 @@ func (s *Store) setPropagation(m *record.Mount) error {
 	if !contains(m.Source, s.DataRoot) && !contains(s.DataRoot, m.Source) {
 		return nil
 	}
-	asked := mount.Propagation("")
+	propagation := mount.Propagation("")
 	if o := m.Spec.BindOptions; o != nil {
-		asked = o.Propagation
+		propagation = o.Propagation
 	}
-	switch asked {
+	switch propagation {
 	case "":
 		m.Propagation = mount.PropagationRSlave
 	case mount.PropagationRSlave, mount.PropagationRShared:
 	default:
 		return errs.Invalidf("invalid mount config: must use either propagation mode \"rslave\" or \"rshared\" when mount source is within the daemon root, daemon root: %q, bind mount source: %q, propagation: %q",
-			s.DataRoot, m.Source, asked)
+			s.DataRoot, m.Source, propagation)
 	}
 	return nil
 }

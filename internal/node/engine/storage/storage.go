@@ -123,10 +123,10 @@ func (s *Store) removeVolume(ctx context.Context, m record.Mount) error {
 }
 
 // Sweep removes the layers that belong to containers of this daemon which are not kept.
-func (s *Store) Sweep(ctx context.Context, kept func(id string) bool) error {
+func (s *Store) Sweep(ctx context.Context, keep func(id string) bool) error {
 	return s.Layers.Sweep(ctx, s.DataRoot, func(key string) bool {
 		id, _, _ := strings.Cut(key, imageMark)
-		return kept(id)
+		return keep(id)
 	})
 }
 

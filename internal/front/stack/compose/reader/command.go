@@ -67,7 +67,7 @@ func (p *Project) commandOutput(command any, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", commandField, err)
 	}
 	key := strings.Join(args, "\x00")
-	if data, ran := p.outputs[key]; ran {
+	if data, ok := p.outputs[key]; ok {
 		return data, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), commandTime, fmt.Errorf("it has not ended within %v", commandTime))

@@ -55,7 +55,7 @@ func (c converter) service(s types.ServiceConfig) (out compose.Service, err erro
 		return out, err
 	}
 	for label, list := range map[string][]string{labels.PublishAddress: at, labels.IP: addresses(s)} {
-		if _, said := out.Spec.Labels[label]; !said && len(list) > 0 {
+		if _, hasLabel := out.Spec.Labels[label]; !hasLabel && len(list) > 0 {
 			out.Spec.Labels[label] = strings.Join(list, ",")
 		}
 	}

@@ -28,16 +28,16 @@ type Ran struct {
 
 // applyRun gives the container the files, the log and the state of its earlier run.
 func (n *creation) applyRun(ctx context.Context) error {
-	ran, rec := n.req.Ran, &n.rec
+	run, rec := n.req.Ran, &n.rec
 	layer, err := n.deps.storage.Layer(ctx, *rec)
 	if err == nil {
-		err = ran.Layer(ctx, layer)
+		err = run.Layer(ctx, layer)
 	}
 	if err != nil {
 		return fmt.Errorf("files of an earlier run: %w", err)
 	}
 	rec.State = record.State{
-		Status: container.StateExited, ExitCode: ran.ExitCode, Started: ran.Started.UTC(), Finished: ran.Finished.UTC(), WasRunning: true,
+		Status: container.StateExited, ExitCode: run.ExitCode, Started: run.Started.UTC(), Finished: run.Finished.UTC(), WasRunning: true,
 	}
 	out := n.deps.bundles.Output(*rec)
 	if out.Log == "" {
@@ -47,7 +47,7 @@ func (n *creation) applyRun(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, entry := range ran.Log {
+	for _, entry := range run.Log {
 		stream := stdio.Stdout
 		if entry.Stream == stdio.Stderr.String() {
 			stream = stdio.Stderr

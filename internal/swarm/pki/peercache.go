@@ -8,25 +8,26 @@ import (
 	"time"
 )
 
-// maxSeen limits the number of cached peers.
-const maxSeen = 16 << 10
+// maxCachedPeers limits the number of cached peers.
+const maxCachedPeers = 16 << 10
 
-// seen caches verified certificate chains. They are verified twice for each connection, and again
+// peerCache caches verified certificate chains. They are verified twice for each connection, and again
 // when a thousand nodes reconnect at once, which costs as much as the rest of a handshake. The
 // zero value can be used.
-type seen struct {
+type peerCache struct {
 	mu   sync.Mutex
 	root *Root // that verified them
-	by   map[[sha256.Size]byte]vouched
+	by   map[[sha256.Size]byte]cachedPeer
 }
 
-type vouched struct {
+// cachedPeer is the result of verifying a certificate chain.
+type cachedPeer struct {
 	Peer
 	until time.Time // earliest expiry in the chain
 }
 
 // peerOf is PeerOf with the cache.
-func (s *seen) peerOf(cs tls.ConnectionState, root *Root, now time.Time) (Peer, error) {
+func (s *peerCache) peerOf(cs tls.ConnectionState, root *Root, now time.Time) (Peer, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Peer{}, nil
 	}
@@ -44,7 +45,7 @@ func (s *seen) peerOf(cs tls.ConnectionState, root *Root, now time.Time) (Peer, 
 	if err != nil || p.Expired {
 		return p, err
 	}
-	v = vouched{p, p.NotAfter}
+	v = cachedPeer{p, p.NotAfter}
 	for _, c := range cs.PeerCertificates {
 		if c.NotAfter.Before(v.until) {
 			v.until = c.NotAfter
@@ -53,8 +54,8 @@ func (s *seen) peerOf(cs tls.ConnectionState, root *Root, now time.Time) (Peer, 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.root == root {
-		if s.by == nil || len(s.by) >= maxSeen {
-			s.by = map[[sha256.Size]byte]vouched{}
+		if s.by == nil || len(s.by) >= maxCachedPeers {
+			s.by = map[[sha256.Size]byte]cachedPeer{}
 		}
 		s.by[sum] = v
 	}

@@ -33,11 +33,11 @@ func owned(owner string) snapshots.Opt {
 }
 
 // Sweep removes the layers and views of an owner's containers that are not kept.
-func (s *Store) Sweep(ctx context.Context, owner string, kept func(id string) bool) error {
+func (s *Store) Sweep(ctx context.Context, owner string, keep func(id string) bool) error {
 	sn := s.Client.SnapshotService(s.Snapshotter)
 	var stale []string
 	err := sn.Walk(ctx, func(_ context.Context, info snapshots.Info) error {
-		if info.Kind != snapshots.KindCommitted && info.Labels[ownerLabel] == owner && !kept(info.Name) {
+		if info.Kind != snapshots.KindCommitted && info.Labels[ownerLabel] == owner && !keep(info.Name) {
 			stale = append(stale, info.Name)
 		}
 		return nil

@@ -28,8 +28,8 @@ func repairLog(err error) error {
 
 // onDisk returns the membership on disk, or nil if there is none or it is locked.
 func (n *Node) onDisk(ctx context.Context) (*member, error) {
-	st, mended, err := loadState(n.cfg.Dir)
-	n.note(mended)
+	st, damage, err := loadState(n.cfg.Dir)
+	n.note(damage)
 	if err != nil || st == nil {
 		return nil, err
 	}
@@ -42,9 +42,9 @@ func (n *Node) onDisk(ctx context.Context) (*member, error) {
 }
 
 // note logs that a damaged file was replaced by its copy.
-func (n *Node) note(mended error) {
-	if mended != nil {
-		n.cfg.Log.Warn("damaged file replaced by its copy", "err", mended)
+func (n *Node) note(damage error) {
+	if damage != nil {
+		n.cfg.Log.Warn("damaged file replaced by its copy", "err", damage)
 	}
 }
 
