@@ -13,6 +13,8 @@ import (
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // audited is a record of the audit log.
@@ -46,7 +48,7 @@ func printAudit(w io.Writer, body io.Reader) error {
 		if a.Status == 0 { // a note about dropped records
 			line = fmt.Sprintf("%s %s: %s", a.Time.Local().Format(time.DateTime), a.Client, a.Error)
 		}
-		fmt.Fprintln(w, plain(strings.ReplaceAll(line, "\n", " "))) // any client chooses the path
+		fmt.Fprintln(w, sanitize.Text(strings.ReplaceAll(line, "\n", " "))) // any client chooses the path
 	}
 }
 

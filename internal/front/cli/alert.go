@@ -17,6 +17,7 @@ import (
 	"github.com/xhit/go-str2duration/v2"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const alertHelp = `The swarm sends one message when a problem begins and one when it ends: for services that
@@ -81,7 +82,7 @@ func printAlerts(out io.Writer, list cluster.AlertList) error {
 		} else if a.Cause != "" {
 			state += " with node " + a.Cause
 		}
-		fmt.Fprintf(w, "%s\t%s ago\t%s\t%s\n", printable(state), units.HumanDuration(time.Since(a.Since)), printable(a.Title), printable(a.Reason))
+		fmt.Fprintf(w, "%s\t%s ago\t%s\t%s\n", sanitize.Line(state), units.HumanDuration(time.Since(a.Since)), sanitize.Line(a.Title), sanitize.Line(a.Reason))
 	}
 	for _, m := range list.Mutes {
 		fmt.Fprintln(w, describeMute(m))
@@ -90,7 +91,7 @@ func printAlerts(out io.Writer, list cluster.AlertList) error {
 }
 
 func describeMute(m cluster.Mute) string {
-	return fmt.Sprintf("Muted until %s: %s", m.Until.Local().Format("2006-01-02 15:04 MST"), printable(cmp.Or(m.Target, "the whole swarm")))
+	return fmt.Sprintf("Muted until %s: %s", m.Until.Local().Format("2006-01-02 15:04 MST"), sanitize.Line(cmp.Or(m.Target, "the whole swarm")))
 }
 
 // alertMuteCommand returns `skep alert mute` or `unmute`.
@@ -122,7 +123,7 @@ func alertMuteCommand(docker command.Cli, mute bool) *cobra.Command {
 			case mute:
 				fmt.Fprintln(docker.Out(), describeMute(m))
 			default:
-				fmt.Fprintln(docker.Out(), printable(cmp.Or(m.Target, "the whole swarm")))
+				fmt.Fprintln(docker.Out(), sanitize.Line(cmp.Or(m.Target, "the whole swarm")))
 			}
 		}
 		return failed

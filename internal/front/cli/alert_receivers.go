@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const receiversPath = "/skep/alert-receivers"
@@ -97,7 +98,7 @@ func alertAddCommand(docker command.Cli) *cobra.Command {
 		for _, stack := range spec.Stacks {
 			only := client.ServiceListOptions{Filters: client.Filters{}.Add("label", cluster.LabelStack+"="+stack)}
 			if found, err := docker.Client().ServiceList(cmd.Context(), only); err == nil && len(found.Items) == 0 {
-				fmt.Fprintf(docker.Err(), "There is no stack %s yet.\n", printable(stack))
+				fmt.Fprintf(docker.Err(), "There is no stack %s yet.\n", sanitize.Line(stack))
 			}
 		}
 		if noTest {
@@ -129,9 +130,9 @@ func testReceivers(ctx context.Context, docker command.Cli, names []string) (fai
 		case err != nil:
 			failed = errors.Join(failed, err)
 		case r.Err != "":
-			failed = errors.Join(failed, fmt.Errorf("%s: the test has failed: %s", name, printable(r.Err)))
+			failed = errors.Join(failed, fmt.Errorf("%s: the test has failed: %s", name, sanitize.Line(r.Err)))
 		default:
-			fmt.Fprintf(docker.Out(), "%s: %s has taken the test\n", name, printable(r.Server))
+			fmt.Fprintf(docker.Out(), "%s: %s has taken the test\n", name, sanitize.Line(r.Server))
 		}
 	}
 	return failed
@@ -151,7 +152,7 @@ func listReceivers(ctx context.Context, docker command.Cli) error {
 		} else if r.Type == cluster.ReceiverHeartbeat {
 			gets = "a request every " + r.Every.String()
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", r.Name, r.Type, printable(r.Server), printable(gets), r.Waiting, printable(r.Err))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", r.Name, r.Type, sanitize.Line(r.Server), sanitize.Line(gets), r.Waiting, sanitize.Line(r.Err))
 	}
 	return w.Flush()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // backupsCommand returns `skep backup`, a group that docker does not have.
@@ -102,11 +103,11 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 			}
 			switch {
 			case b.State == cluster.BackupFailed:
-				failed = errors.Join(failed, errors.New(plain(strings.TrimSuffix(subject(request)+": "+b.Err+": "+b.Output, ": "))))
+				failed = errors.Join(failed, errors.New(sanitize.Text(strings.TrimSuffix(subject(request)+": "+b.Err+": "+b.Output, ": "))))
 			case b.State == cluster.BackupDone:
-				fmt.Fprintln(docker.Out(), plain(subject(b)+": "+summary(b)))
+				fmt.Fprintln(docker.Out(), sanitize.Text(subject(b)+": "+summary(b)))
 			case b.Err != waits[b.ID] && b.Err != "":
-				fmt.Fprintln(docker.Err(), plain(subject(b)+": "+b.Err))
+				fmt.Fprintln(docker.Err(), sanitize.Text(subject(b)+": "+b.Err))
 				waits[b.ID] = b.Err
 			}
 			return b.Over()

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // recovery is `skep backup restore --all`.
@@ -174,7 +175,7 @@ func (r *recovery) restoreData(ctx context.Context) error {
 		var now cluster.RecoveryPlan
 		err := getJSON(ctx, r.docker, "/skep/recovery", &now)
 		if err == nil && now.Err != "" {
-			err = errors.New(plain(now.Err) + ". Then run 'skep backup restore --all' again")
+			err = errors.New(sanitize.Text(now.Err) + ". Then run 'skep backup restore --all' again")
 		} else if errdefs.IsNotFound(err) {
 			return true, nil
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const restoreHelp = `Restore the newest backup of a service, or the backup with the given ID. The backup is
@@ -94,7 +95,7 @@ func restoreService(ctx context.Context, docker command.Cli, ref, before string,
 		var t cluster.TransferStatus
 		err := callJSON(ctx, docker, "POST", "/skep/backups/"+b.ID+"/restore", req, &t)
 		if err == nil {
-			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", plain(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
+			fmt.Fprintf(docker.Err(), "Restoring %s from backup %.12s of %s.\n", sanitize.Text(subject(b)), b.ID, b.Started.UTC().Format(cluster.BackupTime))
 		}
 		if err == nil && (!detach || i < len(chosen)-1) {
 			err = awaitTransfers(ctx, docker, []string{t.ID})

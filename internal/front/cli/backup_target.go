@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // targetFlags are the flags with the credentials of a target.
@@ -106,7 +107,7 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			if t.HostKey != "" && req.HostKey == "" {
-				fmt.Fprintln(docker.Err(), plain("The server's key is "+t.HostKey+". No other is accepted from now on."))
+				fmt.Fprintln(docker.Err(), sanitize.Text("The server's key is "+t.HostKey+". No other is accepted from now on."))
 			}
 			fmt.Fprintln(docker.Out(), t.Name)
 			return nil

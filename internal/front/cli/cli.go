@@ -21,6 +21,8 @@ import (
 	"github.com/moby/term"
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // DefaultHost is the address of the daemon if the user sets none.
@@ -81,7 +83,7 @@ func (inv Invocation) Run(ctx context.Context) int {
 	}
 	if msg := err.Error(); msg != "" {
 		if _, isTerminal := term.GetFdInfo(inv.Stderr); isTerminal {
-			msg = plain(msg)
+			msg = sanitize.Text(msg)
 		}
 		fmt.Fprintln(inv.Stderr, inv.hint(msg)+inv.whereDaemon(msg))
 	}

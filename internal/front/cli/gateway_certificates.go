@@ -22,6 +22,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -141,12 +142,12 @@ func markCredentials(ctx context.Context, api client.APIClient, names []string) 
 
 // printCertificates prints the lines of `gateway status` about orders.
 func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
-	fmt.Fprintf(out, "Certificates: %s\n", printable(cmp.Or(s.Directory, "from secrets and the local authority only")))
+	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets and the local authority only")))
 	if o.Account != "" {
-		fmt.Fprintf(out, "Account:      %s\n", printable(o.Account))
+		fmt.Fprintf(out, "Account:      %s\n", sanitize.Line(o.Account))
 	}
 	if s.DNS.Provider != "" {
-		fmt.Fprintf(out, "DNS:          %s, for %s\n", printable(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
+		fmt.Fprintf(out, "DNS:          %s, for %s\n", sanitize.Line(cmp.Or(s.DNS.Image, s.DNS.Provider)), cmp.Or(strings.Join(s.DNS.Zones, ", "), "all names"))
 	}
 	for _, w := range o.Wildcards {
 		text, expires := describeCertificate(&w.Certificate)
@@ -156,7 +157,7 @@ func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.C
 		if w.Certificate.Error != "" {
 			text += ": no new certificate: " + w.Certificate.Error + "; then run: skep gateway retry"
 		}
-		fmt.Fprintf(out, "Wildcard:     %s\n", printable(w.Name+": "+text))
+		fmt.Fprintf(out, "Wildcard:     %s\n", sanitize.Line(w.Name+": "+text))
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/cli/traefik"
 	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -267,7 +268,7 @@ func gatewayProgress(ctx context.Context, api client.APIClient, nodes []cluster.
 			text += fmt.Sprintf("; the task on %s is %s (%s)", nodes[i].Name, t.Status.State, cmp.Or(t.Status.Err, t.Status.Message))
 		}
 	}
-	return printable(text)
+	return sanitize.Line(text)
 }
 
 // gatewayFailure returns the last line of the gateway that failed last on a node, or else its error.

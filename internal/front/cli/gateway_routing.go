@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/cli/traefik"
 	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -74,9 +75,9 @@ func (o *routingOptions) readFiles(warnings io.Writer, flags *pflag.FlagSet) (er
 	}
 	for _, r := range o.dynamic.Refusals {
 		if r.Flag == "" {
-			return fmt.Errorf("--middlewares: %s: keep Traefik, or remove them from the file", printable(r.Reason))
+			return fmt.Errorf("--middlewares: %s: keep Traefik, or remove them from the file", sanitize.Line(r.Reason))
 		} else if !flags.Changed(r.Flag) {
-			return fmt.Errorf("--middlewares: %s: accept that with --%s default", printable(r.Reason), r.Flag)
+			return fmt.Errorf("--middlewares: %s: accept that with --%s default", sanitize.Line(r.Reason), r.Flag)
 		}
 	}
 	notes := slices.Concat(o.dynamic.Lost, o.dynamic.Notes)
@@ -84,7 +85,7 @@ func (o *routingOptions) readFiles(warnings io.Writer, flags *pflag.FlagSet) (er
 		notes = append(notes, fmt.Sprintf("the certificate of %s is left out: cat CHAIN KEY | skep secret create --label %s=true NAME -", c.File, labels.GatewayCert))
 	}
 	for _, note := range notes {
-		fmt.Fprintln(warnings, "--middlewares:", printable(note))
+		fmt.Fprintln(warnings, "--middlewares:", sanitize.Line(note))
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/route"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 func gatewayStatusCommand(docker command.Cli) *cobra.Command {
@@ -84,7 +84,7 @@ func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
 	}
 	fmt.Fprintf(out, "Gateway:      running on %d of %d nodes, ports %d and %d\n", running, len(status.Nodes), s.HTTPPort, s.HTTPSPort)
 	printCertificates(out, s.CertificateSettings, status.Certificates)
-	fmt.Fprintf(out, "Routers:      %s\n", printable(describeRouting(s.Routing)))
+	fmt.Fprintf(out, "Routers:      %s\n", sanitize.Line(describeRouting(s.Routing)))
 	if s.Format < cluster.GatewayFormat {
 		notes = append(notes, "Gateways of skep 1.0.0 may still run, which can skip the password of a router with TLS: replace them with `skep gateway enable`")
 	}
@@ -98,7 +98,7 @@ func printGateway(out io.Writer, status cluster.GatewayStatus, now time.Time) {
 		fmt.Fprintln(out)
 	}
 	for _, note := range notes {
-		fmt.Fprintln(out, printable(note))
+		fmt.Fprintln(out, sanitize.Line(note))
 	}
 }
 
@@ -117,7 +117,7 @@ func printURLs(out io.Writer, status cluster.GatewayStatus, now time.Time) (note
 			if expires == "" && strings.HasPrefix(u.URL, "https://~") { // a pattern has no certificate of its own
 				issuer = "depends on the name"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", printable(withPort(u.URL, status.Settings)), s.Name, tasks, printable(issuer), expires)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", sanitize.Line(withPort(u.URL, status.Settings)), s.Name, tasks, sanitize.Line(issuer), expires)
 			if c := u.Certificate; c != nil && c.Error != "" {
 				note := fmt.Sprintf("%s: no new certificate: %s", u.URL, c.Error)
 				if c.NextAttempt.After(now) {
@@ -165,14 +165,4 @@ func withPort(url string, s cluster.GatewaySettings) string {
 	}
 	host, _, _ := strings.Cut(rest, "/")
 	return fmt.Sprintf("%s://%s:%d%s", scheme, host, port, rest[len(host):])
-}
-
-// printable replaces the control characters in a text from labels or from an authority.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, s)
 }

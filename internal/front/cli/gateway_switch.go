@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/cli/traefik"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -82,7 +83,7 @@ func (t *takeover) storeCertificates(ctx context.Context) error {
 	if err != nil {
 		return err
 	} else if len(names) > 0 {
-		fmt.Fprintf(t.docker.Out(), "Imported the certificates of %s.\n", printable(strings.Join(names, ", ")))
+		fmt.Fprintf(t.docker.Out(), "Imported the certificates of %s.\n", sanitize.Line(strings.Join(names, ", ")))
 	}
 	for _, pem := range t.own {
 		spec := swarm.SecretSpec{Data: pem, Annotations: swarm.Annotations{

@@ -21,6 +21,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/cli/traefik"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // takeoverOptions are the flags of `skep gateway enable` about a running Traefik.
@@ -320,18 +321,18 @@ func (t *takeover) check() error {
 
 func (t *takeover) print(out io.Writer) {
 	s := t.settings
-	fmt.Fprintf(out, "Traefik:      service %s, configured by %s\n", t.from.Spec.Name, printable(t.setup.Origin))
-	fmt.Fprintf(out, "Settings:     %s\n", printable(strings.Join(routingFlags(s), " ")))
+	fmt.Fprintf(out, "Traefik:      service %s, configured by %s\n", t.from.Spec.Name, sanitize.Line(t.setup.Origin))
+	fmt.Fprintf(out, "Settings:     %s\n", sanitize.Line(strings.Join(routingFlags(s), " ")))
 	if nodes := t.nodes(); len(nodes) > 0 {
-		fmt.Fprintf(out, "Nodes:        those with %s, as for Traefik; --constraint '' selects all\n", printable(strings.Join(nodes, " and ")))
+		fmt.Fprintf(out, "Nodes:        those with %s, as for Traefik; --constraint '' selects all\n", sanitize.Line(strings.Join(nodes, " and ")))
 	}
-	fmt.Fprintf(out, "Certificates: %d come along; new ones are from %s\n\n", len(t.stored)+len(t.own), printable(cmp.Or(s.Directory, "the local authority only")))
+	fmt.Fprintf(out, "Certificates: %d come along; new ones are from %s\n\n", len(t.stored)+len(t.own), sanitize.Line(cmp.Or(s.Directory, "the local authority only")))
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "HOST\tSERVICE\tROUTER\tHTTP\tHTTPS\tCERTIFICATE\tMIDDLEWARES")
 	for _, r := range t.preview.Rows {
 		cells := []string{r.Host, r.Service, r.Router, r.HTTP, r.HTTPS, r.Issuer, strings.Join(r.Middlewares, ",")}
 		for i, cell := range cells {
-			cells[i] = cmp.Or(printable(cell), "-")
+			cells[i] = cmp.Or(sanitize.Line(cell), "-")
 		}
 		fmt.Fprintln(w, strings.Join(cells, "\t"))
 	}
@@ -352,6 +353,6 @@ func printList(out io.Writer, title string, items []string) {
 		fmt.Fprintf(out, "\n%s:\n", title)
 	}
 	for _, item := range items {
-		fmt.Fprintln(out, "  "+printable(item))
+		fmt.Fprintln(out, "  "+sanitize.Line(item))
 	}
 }

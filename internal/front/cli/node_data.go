@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // warnOfData says what a drain does with the volumes of a node. Errors are left to the drain itself.
@@ -26,9 +27,9 @@ func warnOfData(ctx context.Context, docker command.Cli, node string) {
 		switch services := strings.Join(v.Services, ", "); {
 		case v.NodeID != n.Node.ID:
 		case v.OnDrain == cluster.DrainMoves:
-			fmt.Fprintln(docker.Err(), plain("Volume "+v.Name+" moves with "+services+", which runs here until the data is copied."))
+			fmt.Fprintln(docker.Err(), sanitize.Text("Volume "+v.Name+" moves with "+services+", which runs here until the data is copied."))
 		case v.OnDrain == cluster.DrainLeaves:
-			fmt.Fprintln(docker.Err(), plain("WARNING: "+services+" will be without the data of its volume "+v.Name+
+			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+services+" will be without the data of its volume "+v.Name+
 				" on any other node: that stays on "+v.Node+". 'skep service update --keep-data' before a drain takes the data along."))
 		}
 	}
@@ -49,9 +50,9 @@ func (d *drain) moves(ctx context.Context) (string, error) {
 		case t.Phase == cluster.TransferCopying, t.Phase == cluster.TransferStopping:
 			d.stuck = time.Time{}
 			t.Copied = t.Copied / max(t.Total/10, 1<<20) * max(t.Total/10, 1<<20) // each change is a line
-			return plain(progressOf(t)), nil
+			return sanitize.Text(progressOf(t)), nil
 		case t.Automatic && t.Phase == cluster.TransferFailed:
-			failure = plain(volumeNames(t.Volumes) + " cannot move: " + t.Err)
+			failure = sanitize.Text(volumeNames(t.Volumes) + " cannot move: " + t.Err)
 		}
 	}
 	switch {

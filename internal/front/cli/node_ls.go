@@ -7,6 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // warnsOfCopies makes docker's `node ls` print messages of managers about nodes that are ready, such as that
@@ -19,7 +21,7 @@ func warnsOfCopies(docker command.Cli, list *cobra.Command) {
 		}
 		info, err := docker.Client().Info(cmd.Context(), client.InfoOptions{})
 		if s := info.Info.Swarm; err == nil && s.Cluster == nil && s.Error != "" {
-			fmt.Fprintln(docker.Err(), plain("WARNING: the states of the nodes are unknown: "+s.Error))
+			fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: the states of the nodes are unknown: "+s.Error))
 			return nil
 		}
 		nodes, err := docker.Client().NodeList(cmd.Context(), client.NodeListOptions{})
@@ -28,7 +30,7 @@ func warnsOfCopies(docker command.Cli, list *cobra.Command) {
 		}
 		for _, n := range nodes.Items {
 			if n.Status.State == swarm.NodeStateReady && n.Status.Message != "" {
-				fmt.Fprintln(docker.Err(), plain(fmt.Sprintf("WARNING: node %s: %s", n.Description.Hostname, n.Status.Message)))
+				fmt.Fprintln(docker.Err(), sanitize.Text(fmt.Sprintf("WARNING: node %s: %s", n.Description.Hostname, n.Status.Message)))
 			}
 		}
 		return nil

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/rawapi"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const swarmPluginsPath = "/skep/plugins"
@@ -109,7 +110,7 @@ func sendPluginChange(ctx context.Context, docker command.Cli, c cluster.PluginC
 		return err
 	}
 	for _, w := range written.Warnings {
-		fmt.Fprintln(docker.Err(), plain("WARNING: "+w))
+		fmt.Fprintln(docker.Err(), sanitize.Text("WARNING: "+w))
 	}
 	return waitForPlugin(ctx, docker, written)
 }
@@ -133,7 +134,7 @@ func askPrivileges(docker command.Cli, remote string, all plugin.Privileges) err
 	}
 	fmt.Fprintf(docker.Out(), "Plugin %q needs these privileges on every node:\n", remote)
 	for _, p := range all {
-		fmt.Fprintln(docker.Out(), plain(fmt.Sprintf(" - %s: %v", p.Name, p.Value)))
+		fmt.Fprintln(docker.Out(), sanitize.Text(fmt.Sprintf(" - %s: %v", p.Name, p.Value)))
 	}
 	fmt.Fprint(docker.Out(), "Do you grant them? [y/N] ")
 	answer, _ := bufio.NewReader(docker.In()).ReadString('\n')

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // listsPluginsOfNodes adds the flag --nodes to docker's `plugin ls`.
@@ -41,7 +42,7 @@ func listsPluginsOfNodes(docker command.Cli, list *cobra.Command) {
 			}
 			if !s.Removing || s.Remote != "" {
 				row := []string{s.Name, s.Hostname, scope, cmp.Or(s.Remote, "-"), s.State, strings.Join(strings.Fields(s.Err), " ")}
-				fmt.Fprintln(w, plain(strings.Join(row, "\t")))
+				fmt.Fprintln(w, sanitize.Text(strings.Join(row, "\t")))
 			}
 		}
 		return w.Flush()
@@ -75,7 +76,7 @@ func waitForPlugin(ctx context.Context, docker command.Cli, written cluster.Plug
 				failed++
 			}
 			printed[s.NodeID] = true
-			fmt.Fprintln(docker.Out(), plain(s.Hostname+": "+outcomeOnNode(s)))
+			fmt.Fprintln(docker.Out(), sanitize.Text(s.Hostname+": "+outcomeOnNode(s)))
 		}
 		switch {
 		case !waiting && failed > 0:

@@ -24,6 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/front/rawapi"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // portForwardCommand returns `skep port-forward`.
@@ -191,7 +192,7 @@ func (f *portForward) serve(ctx context.Context, local net.Conn, port string) {
 	if err != nil {
 		if ctx.Err() == nil {
 			f.mu.Lock()
-			fmt.Fprintln(f.docker.Err(), plain(err.Error()))
+			fmt.Fprintln(f.docker.Err(), sanitize.Text(err.Error()))
 			f.mu.Unlock()
 		}
 		return

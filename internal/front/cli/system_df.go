@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // showsDisks adds the flag --nodes to docker's `system df`.
@@ -44,7 +45,7 @@ func printDisks(out io.Writer, all []cluster.NodeDisk) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
 	for _, n := range all {
-		row := plain(n.Hostname)
+		row := sanitize.Text(n.Hostname)
 		if d := n.Details; d == nil {
 			row += "\t-\t-\t-\t-\t-\t-\t-\t-\t-"
 		} else {
@@ -61,10 +62,10 @@ func printDisks(out io.Writer, all []cluster.NodeDisk) error {
 func warnOfDisks(out io.Writer, all []cluster.NodeDisk) (err error) {
 	for _, n := range all {
 		if n.Warning != "" {
-			fmt.Fprintln(out, plain(fmt.Sprintf("WARNING: node %s: %s", n.Hostname, n.Warning)))
+			fmt.Fprintln(out, sanitize.Text(fmt.Sprintf("WARNING: node %s: %s", n.Hostname, n.Warning)))
 		}
 		if n.Err != "" {
-			fmt.Fprintln(out, plain(fmt.Sprintf("node %s has not answered: %s", n.Hostname, n.Err)))
+			fmt.Fprintln(out, sanitize.Text(fmt.Sprintf("node %s has not answered: %s", n.Hostname, n.Err)))
 			err = dockercli.StatusError{StatusCode: 1}
 		}
 	}

@@ -2,8 +2,8 @@ package cli
 
 import (
 	"io"
-	"strings"
-	"unicode"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // colouring are the commands that write control characters to the terminal. They print only checked text of
@@ -22,18 +22,8 @@ var showing = map[string]bool{
 type plainWriter struct{ io.Writer }
 
 func (w plainWriter) Write(p []byte) (int, error) {
-	if _, err := io.WriteString(w.Writer, plain(string(p))); err != nil {
+	if _, err := io.WriteString(w.Writer, sanitize.Text(string(p))); err != nil {
 		return 0, err
 	}
 	return len(p), nil
-}
-
-// plain replaces control characters by question marks, except line ends and tabs.
-func plain(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return '?'
-		}
-		return r
-	}, text)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/stack"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // volumeMoveCommand returns `skep volume move`.
@@ -47,7 +48,7 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 				return err
 			}
 			if t.Phase == cluster.TransferDone {
-				fmt.Fprintln(docker.Out(), plain("The move is cancelled: "+volumeNames(t.Volumes)+" stays on "+t.From+"."))
+				fmt.Fprintln(docker.Out(), sanitize.Text("The move is cancelled: "+volumeNames(t.Volumes)+" stays on "+t.From+"."))
 				return nil
 			}
 			return awaitTransfers(cmd.Context(), docker, []string{t.ID})
@@ -143,7 +144,7 @@ func awaitTransfers(ctx context.Context, docker command.Cli, ids []string) (fail
 				return true
 			}
 			if line := progressOf(t); line != last.line && (t.Phase != last.phase || time.Since(last.at) > 2*time.Second) {
-				fmt.Fprintln(docker.Err(), plain(line))
+				fmt.Fprintln(docker.Err(), sanitize.Text(line))
 				last.phase, last.line, last.at = t.Phase, line, time.Now()
 			}
 			shown[id] = last
@@ -163,27 +164,27 @@ func outcome(docker command.Cli, t cluster.TransferStatus, troubled time.Duratio
 	}
 	switch {
 	case t.Phase == cluster.TransferFailed:
-		return true, errors.New(plain(names + ": " + t.Err + ". The data is as it was"))
+		return true, errors.New(sanitize.Text(names + ": " + t.Err + ". The data is as it was"))
 	case t.Phase == cluster.TransferInstalling && troubled > stuckTime:
 		err = dockercli.StatusError{StatusCode: stack.ExitNotServing,
-			Status: plain(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
+			Status: sanitize.Text(names + is + "copied, but not in place yet, which is tried again: " + t.Err)}
 	case t.Phase == cluster.TransferStarting && t.Err != "":
 		text := names + is + "on " + t.To + ", but " + t.Err
 		if t.Source == cluster.FromNode {
 			text += fmt.Sprintf("\n%s keeps the data as it was. To go back: skep volume move --existing %s %[1]s", t.From, t.Volumes[0].Name)
 		}
-		err = dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: plain(text)}
+		err = dockercli.StatusError{StatusCode: stack.ExitNotServing, Status: sanitize.Text(text)}
 	case t.Phase != cluster.TransferDone:
 		return false, nil
 	default:
-		fmt.Fprintln(docker.Out(), plain(names+is+"on "+t.To+"."))
+		fmt.Fprintln(docker.Out(), sanitize.Text(names+is+"on "+t.To+"."))
 	}
 	for _, name := range t.SetAside {
-		fmt.Fprintln(docker.Out(), plain("What "+t.To+" had under that name is now its volume "+name+
+		fmt.Fprintln(docker.Out(), sanitize.Text("What "+t.To+" had under that name is now its volume "+name+
 			".\nWhen you no longer need it: skep volume rm --node "+t.To+" "+name))
 	}
 	if t.Source != cluster.FromNode && t.From != "" && t.From != t.To {
-		fmt.Fprintln(docker.Out(), plain("The former data on "+t.From+" is kept under a name that ends in .replaced-TIME."))
+		fmt.Fprintln(docker.Out(), sanitize.Text("The former data on "+t.From+" is kept under a name that ends in .replaced-TIME."))
 	}
 	return true, err
 }

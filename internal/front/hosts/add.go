@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/mod/semver"
 
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -181,7 +182,7 @@ func (a *adder) choosePackages(ctx context.Context) error {
 	swarmVersion := ""
 	for _, n := range a.nodes {
 		if n.ManagerStatus != nil && n.ManagerStatus.Leader {
-			swarmVersion = printable(n.Description.Engine.EngineVersion)
+			swarmVersion = sanitize.Strip(n.Description.Engine.EngineVersion)
 		}
 	}
 	a.Packages.Version = cmp.Or(swarmVersion, a.Packages.Version)

@@ -15,6 +15,8 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 const (
@@ -95,7 +97,7 @@ func (h *host) askDaemon(ctx context.Context) error {
 	defer cancel()
 	r, err := h.api.Info(ctx, client.InfoOptions{})
 	if err == nil {
-		h.version, h.swarm = printable(r.Info.ServerVersion), r.Info.Swarm
+		h.version, h.swarm = sanitize.Strip(r.Info.ServerVersion), r.Info.Swarm
 	}
 	return err
 }
@@ -115,9 +117,9 @@ func (f *facts) checkInstallable() error {
 	return nil
 }
 
-// await calls check until it returns nil, for daemonTime at most. It returns the last error.
-func await(ctx context.Context, check func(context.Context) error) error {
-	for end := time.Now().Add(daemonTime); ; {
+// Await calls check until it returns nil, and limits the time of each call. After the timeout it returns the last error.
+func Await(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
+	for end := time.Now().Add(timeout); ; {
 		once, cancel := context.WithTimeout(ctx, apiTime)
 		err := check(once)
 		if cancel(); err == nil || time.Now().After(end) {

@@ -19,12 +19,12 @@ import (
 	"runtime"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/docker/cli/cli/connhelper/commandconn"
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 //go:embed remote.sh
@@ -116,7 +116,7 @@ func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, s
 	var out, stderr limitedBuffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdin, &out, &stderr, time.Second
 	err := cmd.Run()
-	reason := printable(strings.TrimSpace(stderr.data.String()))
+	reason := sanitize.Strip(strings.TrimSpace(stderr.data.String()))
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -128,7 +128,7 @@ func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, s
 		return nil, errors.New(cmp.Or(reason, err.Error()))
 	}
 	printed := values{}
-	for line := range strings.Lines(printable(out.data.String())) {
+	for line := range strings.Lines(sanitize.Strip(out.data.String())) {
 		if name, value, found := strings.Cut(strings.TrimSpace(line), "="); found {
 			printed[name] = append(printed[name], value)
 		}
@@ -187,7 +187,7 @@ func withoutCommand(err error) error {
 		return err
 	}
 	_, stderr, _ := strings.Cut(err.Error(), "stderr=")
-	return fmt.Errorf("ssh has ended: %s", cmp.Or(printable(strings.TrimSpace(stderr)), "the connection was lost"))
+	return fmt.Errorf("ssh has ended: %s", cmp.Or(sanitize.Strip(strings.TrimSpace(stderr)), "the connection was lost"))
 }
 
 // logout ends the shared login.
@@ -199,16 +199,6 @@ func (h *host) logout() {
 		_ = exec.Command("ssh", h.sshArgs("-O", "exit")...).Run() // there is none if the login has failed
 		os.RemoveAll(filepath.Dir(h.control))
 	}
-}
-
-// printable removes control characters but line breaks from a text of a host.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' {
-			return -1
-		}
-		return r
-	}, text)
 }
 
 // limitedBuffer drops what follows the first maxOutput bytes.

@@ -238,7 +238,7 @@ func (r *release) install(ctx context.Context, h *host, name string) error {
 	if _, err := h.run(ctx, installTime, f, remoteScript, "install_package", kind, r.sums[name]); err != nil {
 		return fmt.Errorf("installing %s: %w", name, err)
 	}
-	return await(ctx, func(ctx context.Context) error {
+	return Await(ctx, daemonTime, func(ctx context.Context) error {
 		if err := h.askDaemon(ctx); err != nil {
 			return fmt.Errorf("the daemon does not answer; see `journalctl -u skep` there: %w", err)
 		}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -133,7 +134,7 @@ func (s *session) readSwarm(ctx context.Context) error {
 	return nil
 }
 
-func nameOf(n *swarm.Node) string { return printable(n.Description.Hostname) }
+func nameOf(n *swarm.Node) string { return sanitize.Strip(n.Description.Hostname) }
 
 // hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
 // answer or is locked, it is recognised by its certificate.
@@ -164,7 +165,7 @@ func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 
 // remember stores the SSH address of a host in a label of its node.
 func (s *session) remember(ctx context.Context, h *host) error {
-	return await(ctx, func(ctx context.Context) error {
+	return Await(ctx, daemonTime, func(ctx context.Context) error {
 		got, err := s.manager.NodeInspect(ctx, h.swarm.NodeID, client.NodeInspectOptions{})
 		spec := got.Node.Spec
 		if err != nil || spec.Labels[labels.SSH] == h.url.String() {
@@ -184,7 +185,7 @@ func (s *session) remember(ctx context.Context, h *host) error {
 
 // awaitNode waits until a node is ready with the version of its host's daemon.
 func (s *session) awaitNode(ctx context.Context, id string, h *host) error {
-	return await(ctx, func(ctx context.Context) error {
+	return Await(ctx, daemonTime, func(ctx context.Context) error {
 		got, err := s.manager.NodeInspect(ctx, id, client.NodeInspectOptions{})
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // UpgradeOptions are the options of Upgrade.
@@ -170,7 +171,7 @@ func (u *upgrader) upgrade(ctx context.Context, m *member) error {
 			return err
 		}
 	}
-	err := await(ctx, func(ctx context.Context) error {
+	err := Await(ctx, daemonTime, func(ctx context.Context) error {
 		if err := m.askDaemon(ctx); err != nil || m.swarm.LocalNodeState == swarm.LocalNodeStateActive {
 			return err
 		}
@@ -179,7 +180,7 @@ func (u *upgrader) upgrade(ctx context.Context, m *member) error {
 				return err
 			}
 		}
-		return fmt.Errorf("its part in the swarm is %s %s", m.swarm.LocalNodeState, printable(m.swarm.Error))
+		return fmt.Errorf("its part in the swarm is %s %s", m.swarm.LocalNodeState, sanitize.Strip(m.swarm.Error))
 	})
 	if err == nil {
 		err = u.awaitNode(ctx, m.node.ID, m.host)

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/front/hosts"
 	"github.com/skep-dev/skep/internal/front/rawapi"
 )
 
@@ -30,7 +31,7 @@ func (s *service) constraint() string { return "node.id  ==  " + s.Replicas[0].N
 // constrain gives the single replicas of the nodes that on selects a constraint, and takes it from the others.
 func (m *migration) constrain(ctx context.Context, manager *client.Client, on func(*node) bool) error {
 	return inParallel(only(m.Services, m.needsConstraint), func(s *service) error {
-		return about("service", s.Spec.Name, await(ctx, stepTime, func(ctx context.Context) error {
+		return about("service", s.Spec.Name, hosts.Await(ctx, stepTime, func(ctx context.Context) error {
 			return setConstraint(ctx, manager, s.ID, s.constraint(), on(m.node(s.Replicas[0].Node)))
 		}))
 	})
@@ -39,7 +40,7 @@ func (m *migration) constrain(ctx context.Context, manager *client.Client, on fu
 // awaitConstraints waits a moment until Docker has given up the tasks that it made before they had their constraint.
 // With the order start-first it keeps them; reportMoved finds those.
 func (m *migration) awaitConstraints(ctx context.Context, manager *client.Client) {
-	_ = await(ctx, 10*time.Second, func(ctx context.Context) error {
+	_ = hosts.Await(ctx, 10*time.Second, func(ctx context.Context) error {
 		tasks, err := manager.TaskList(ctx, client.TaskListOptions{})
 		for _, s := range only(m.Services, m.needsConstraint) {
 			if slices.ContainsFunc(tasks.Items, func(t swarm.Task) bool {

@@ -7,14 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/front/hosts"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // DefaultTimeout is the default of Options.Timeout.
@@ -72,12 +71,7 @@ func (m *migration) close() {
 func (m *migration) say(format string, args ...any) {
 	m.printing.Lock()
 	defer m.printing.Unlock()
-	fmt.Fprintln(m.Out, strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' {
-			return -1
-		}
-		return r
-	}, fmt.Sprintf(format, args...)))
+	fmt.Fprintln(m.Out, sanitize.Strip(fmt.Sprintf(format, args...)))
 }
 
 // command returns a command line for this swarm.
@@ -129,24 +123,7 @@ const (
 	apiTime   = 30 * time.Second
 	stepTime  = 5 * time.Minute
 	copyTime  = 2 * time.Hour // of one image or plugin
-	pollEvery = 250 * time.Millisecond
 )
-
-// await calls check until it returns nil. After the timeout it returns the last error.
-func await(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
-	for end := time.Now().Add(timeout); ; {
-		once, cancel := context.WithTimeout(ctx, apiTime)
-		err := check(once)
-		if cancel(); err == nil || time.Now().After(end) {
-			return err
-		}
-		select {
-		case <-time.After(pollEvery):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-}
 
 // about adds the kind and the name of an object to an error.
 func about(kind, name string, err error) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/front/hosts"
 	"github.com/skep-dev/skep/internal/front/migrate/dockerstate"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -177,7 +178,7 @@ func (c *creator) pin(ctx context.Context, on func(*node) bool) error {
 }
 
 func (c *creator) updateSwarm(ctx context.Context, change func(*swarm.Spec)) error {
-	return await(ctx, apiTime, func(ctx context.Context) error {
+	return hosts.Await(ctx, apiTime, func(ctx context.Context) error {
 		got, err := c.api.SwarmInspect(ctx, client.SwarmInspectOptions{})
 		if err == nil {
 			change(&got.Swarm.Spec)

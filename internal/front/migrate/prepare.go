@@ -61,7 +61,7 @@ func (m *migration) prepare(ctx context.Context, state *dockerstate.State) error
 }
 
 func awaitDaemon(ctx context.Context, api *client.Client) error {
-	return await(ctx, time.Minute, func(ctx context.Context) error {
+	return hosts.Await(ctx, time.Minute, func(ctx context.Context) error {
 		_, err := api.Info(ctx, client.InfoOptions{})
 		return err
 	})

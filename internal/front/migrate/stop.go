@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
 const (
@@ -71,7 +73,7 @@ func (m *migration) setPaused(ctx context.Context, manager *client.Client, pause
 	}
 	active := only(m.Nodes, func(n *node) bool { return n.Spec.Availability == swarm.NodeAvailabilityActive })
 	return inParallel(active, func(n *node) error {
-		return about("node", n.Name, await(ctx, joinTime, func(ctx context.Context) error {
+		return about("node", n.Name, hosts.Await(ctx, joinTime, func(ctx context.Context) error {
 			got, err := manager.NodeInspect(ctx, n.ID, client.NodeInspectOptions{})
 			if spec := got.Node.Spec; err == nil && spec.Availability == from {
 				spec.Availability = to

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"github.com/skep-dev/skep/internal/front/hosts"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -58,7 +59,7 @@ func (m *migration) formSwarm(ctx context.Context) (*creator, error) {
 	c := &creator{inventory: m.inventory, api: founder.Skep(), nodeIDs: map[string]string{}}
 	var got client.SwarmInspectResult
 	var nodes client.NodeListResult
-	err := await(ctx, joinTime, func(ctx context.Context) (err error) {
+	err := hosts.Await(ctx, joinTime, func(ctx context.Context) (err error) {
 		if got, err = c.api.SwarmInspect(ctx, client.SwarmInspectOptions{}); err == nil {
 			nodes, err = c.api.NodeList(ctx, client.NodeListOptions{})
 		}
@@ -73,7 +74,7 @@ func (m *migration) formSwarm(ctx context.Context) (*creator, error) {
 		}
 	}
 	return c, inParallel(m.present(), func(n *node) error {
-		return about("node", n.Name, await(ctx, joinTime, func(ctx context.Context) error { return c.settleNode(ctx, n) }))
+		return about("node", n.Name, hosts.Await(ctx, joinTime, func(ctx context.Context) error { return c.settleNode(ctx, n) }))
 	})
 }
 

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
 // Undo returns to Docker, with the data as it is now.
@@ -224,7 +226,7 @@ func (m *migration) startDocker(ctx context.Context, n *node) error {
 	if _, err := n.step(ctx, "start_docker"); err != nil {
 		return err
 	}
-	return await(ctx, stepTime, func(ctx context.Context) error {
+	return hosts.Await(ctx, stepTime, func(ctx context.Context) error {
 		got, err := n.docker.Info(ctx, client.InfoOptions{})
 		if err == nil && got.Info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked {
 			_, err = n.docker.SwarmUnlock(ctx, client.SwarmUnlockOptions{Key: m.unlockKey})
@@ -236,7 +238,7 @@ func (m *migration) startDocker(ctx context.Context, n *node) error {
 // restartContainers has those of Docker's containers run that ran before the switch. One in an overlay network needs the swarm.
 func (n *node) restartContainers(ctx context.Context) error {
 	for _, c := range n.movedContainers() {
-		err := await(ctx, joinTime, func(ctx context.Context) (err error) {
+		err := hosts.Await(ctx, joinTime, func(ctx context.Context) (err error) {
 			if c.State.Running {
 				_, err = n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
 			} else if c.HostConfig.RestartPolicy.IsAlways() { // the daemon has started it

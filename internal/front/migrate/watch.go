@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/front/hosts"
 )
 
 // steadyTime is how long tasks and containers must run to count. One without a health check runs until it crashes.
@@ -32,7 +33,7 @@ type watch struct {
 // await waits until everything serves, and returns since when it does.
 func (w *watch) await(ctx context.Context, timeout time.Duration) (time.Time, error) {
 	w.firstSeen = map[string]time.Time{}
-	err := await(ctx, timeout, func(ctx context.Context) error {
+	err := hosts.Await(ctx, timeout, func(ctx context.Context) error {
 		w.newest = time.Time{}
 		err := w.checkServices(ctx)
 		for _, n := range w.nodes {

@@ -22,6 +22,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/confine"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -251,7 +252,7 @@ func (s Step) imageChanges() bool {
 
 func (a *applier) warn(warnings []string) {
 	for _, w := range warnings {
-		fmt.Fprintln(a.err, plain(w))
+		fmt.Fprintln(a.err, sanitize.Text(w))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // buildSite is where the image of a service is built.
@@ -54,10 +55,10 @@ func chooseSite(s *compose.Service, nodes []swarm.Node, self, named string) (sit
 	if i := slices.IndexFunc(candidates, func(n swarm.Node) bool { return n.ID == self }); i >= 0 {
 		best, site.nodeID = candidates[i], ""
 	}
-	site.hostname, site.arch = plain(best.Description.Hostname), archOf(best)
+	site.hostname, site.arch = sanitize.Text(best.Description.Hostname), archOf(best)
 	for _, n := range eligible {
 		if archOf(n) != site.arch {
-			site.excluded = append(site.excluded, plain(n.Description.Hostname))
+			site.excluded = append(site.excluded, sanitize.Text(n.Description.Hostname))
 		}
 	}
 	return site, nil

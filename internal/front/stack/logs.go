@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/loglines"
 	"github.com/skep-dev/skep/internal/front/logmerge"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 func logsCommand(docker command.Cli) *cobra.Command {
@@ -80,7 +81,7 @@ func showLogs(ctx context.Context, docker command.Cli, stack string, only []stri
 		return cmp.Or(err, missing)
 	}
 	if missing != nil { // for example, a node is down; follow the tasks on the others
-		fmt.Fprintln(docker.Err(), plain(missing.Error()))
+		fmt.Fprintln(docker.Err(), sanitize.Text(missing.Error()))
 	}
 	var one sync.Mutex
 	all, ctx := errgroup.WithContext(ctx)

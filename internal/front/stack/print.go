@@ -7,9 +7,10 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/docker/cli/cli/streams"
+
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // paint adds colours to text, if the output is a terminal and the environment does not disable
@@ -32,17 +33,6 @@ func (p paint) in(colour, text string) string {
 		return text
 	}
 	return "\x1b[" + colour + "m" + text + "\x1b[0m"
-}
-
-// plain replaces control characters, except newlines and tabs, with question marks: names and
-// values come from files and other hosts, and must not control the terminal.
-func plain(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return '?'
-		}
-		return r
-	}, text)
 }
 
 var signs = map[Verb]struct{ sign, colour, done string }{
@@ -71,7 +61,7 @@ func (p *Plan) Print(w io.Writer, paint paint) {
 				line += "  (" + more + ")"
 			}
 		}
-		fmt.Fprintln(w, paint.in(style.colour, plain(line)))
+		fmt.Fprintln(w, paint.in(style.colour, sanitize.Text(line)))
 		printChanges(w, s.Changes, width)
 	}
 	if !p.Changes() {
@@ -93,7 +83,7 @@ func printChanges(w io.Writer, all []Change, indent int) {
 		width = max(width, len(c.Field))
 	}
 	for _, c := range all {
-		fmt.Fprint(w, plain(fmt.Sprintf("  %*s  %-*s  %s → %s\n", indent, "", width, c.Field, c.From, c.To)))
+		fmt.Fprint(w, sanitize.Text(fmt.Sprintf("  %*s  %-*s  %s → %s\n", indent, "", width, c.Field, c.From, c.To)))
 	}
 }
 
@@ -131,7 +121,7 @@ func (p *progress) show(w *watcher, names []string) {
 		if r := []rune(line); columns > 1 && len(r) >= int(columns) {
 			line = string(r[:columns-2]) + "…"
 		}
-		text = append(text, p.paint.in(colour, plain(strings.TrimRight(line, " "))))
+		text = append(text, p.paint.in(colour, sanitize.Text(strings.TrimRight(line, " "))))
 	}
 	if all := strings.Join(text, "\n"); all != p.last {
 		p.clear()

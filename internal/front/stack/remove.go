@@ -21,6 +21,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/rawapi"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 func removeCommand(docker command.Cli) *cobra.Command {
@@ -95,7 +96,7 @@ func attachedContainer(ctx context.Context, api client.APIClient, err error) str
 	if n, err := api.NodeInspect(ctx, node, client.NodeInspectOptions{}); err == nil {
 		node = cmp.Or(n.Node.Description.Hostname, node)
 	}
-	return plain(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
+	return sanitize.Text(fmt.Sprintf(": that is the container %s on node %s; remove or disconnect it", name, node))
 }
 
 // checkRemoval returns an error if the client may not remove one of the services, so that the others and the history stay too.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/front/stack/compose"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -155,8 +156,8 @@ func revision(c swarm.Config) (r Revision, err error) {
 	if n := labels.Parse(c.Spec.Labels).StackRevision; n == 0 || n != r.Number || !wellFormed(r.Stack, c.Spec.Labels[compose.LabelStack]) {
 		return r, fmt.Errorf("the config %s is no revision", c.Spec.Name)
 	}
-	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), plain(r.Note)
-	r.Commit, r.labels = plain(r.Commit), c.Spec.Labels
+	r.ID, r.Made, r.Author, r.Note = c.ID, c.CreatedAt, authorOf(c.Spec.Labels), sanitize.Text(r.Note)
+	r.Commit, r.labels = sanitize.Text(r.Commit), c.Spec.Labels
 	return r, nil
 }
 

@@ -2,11 +2,11 @@ package dispatch
 
 import (
 	"strings"
-	"unicode"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
 
 // Limits of texts from a node. The node applies them before it sends a status, because the manager
@@ -21,21 +21,10 @@ const (
 
 // clip returns at most maxText bytes of s as valid UTF-8 without control characters.
 func clip(s string) string {
-	return printable(strings.ToValidUTF8(s[:min(len(s), maxText)], ""))
+	return sanitize.Text(strings.ToValidUTF8(s[:min(len(s), maxText)], ""))
 }
 
-// printable replaces control characters, except newlines and tabs, by question marks. Clients
-// print texts from nodes, which must not control the user's terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return '?'
-		}
-		return r
-	}, s)
-}
-
-// makePrintable does the same with the texts in a node's description.
+// makePrintable replaces the control characters in a node's description, because clients print its texts.
 func makePrintable(d *swarm.NodeDescription) {
 	texts := []*string{&d.Hostname, &d.Platform.Architecture, &d.Platform.OS, &d.Engine.EngineVersion}
 	for i := range d.Engine.Plugins {
@@ -50,11 +39,11 @@ func makePrintable(d *swarm.NodeDescription) {
 		}
 	}
 	for _, text := range texts {
-		*text = printable(*text)
+		*text = sanitize.Text(*text)
 	}
 	labels := make(map[string]string, len(d.Engine.Labels))
 	for key, value := range d.Engine.Labels {
-		labels[printable(key)] = printable(value)
+		labels[sanitize.Text(key)] = sanitize.Text(value)
 	}
 	if len(labels) > 0 {
 		d.Engine.Labels = labels

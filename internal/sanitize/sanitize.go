@@ -1,0 +1,27 @@
+// Package sanitize filters control characters out of untrusted text. Names, labels and errors come from other clients
+// and hosts, and a terminal would interpret the escape sequences in them.
+package sanitize
+
+import (
+	"strings"
+	"unicode"
+)
+
+// Text replaces control characters, except newlines and tabs, with question marks.
+func Text(s string) string { return replaceControls(s, '?', "\n\t") }
+
+// Line replaces all control characters with spaces, so that the result fits one line or one cell of a table.
+func Line(s string) string { return replaceControls(s, ' ', "") }
+
+// Strip removes control characters, except newlines. It suits the output of programs, whose lines may end in "\r\n".
+func Strip(s string) string { return replaceControls(s, -1, "\n") }
+
+// replaceControls replaces the control characters that are not in allowed. If replacement is negative, it removes them.
+func replaceControls(s string, replacement rune, allowed string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && !strings.ContainsRune(allowed, r) {
+			return replacement
+		}
+		return r
+	}, s)
+}
