@@ -208,7 +208,7 @@ func hostFromEnv() string {
 func (inv Invocation) root(docker *command.DockerCli) (*cobra.Command, *cliflags.ClientOptions) {
 	root := &cobra.Command{
 		Use:              inv.Name + " [OPTIONS] COMMAND [ARG...]",
-		Short:            "A container engine and orchestrator, compatible with Docker and its Swarm mode",
+		Short:            "A container engine and orchestrator, for one host or a swarm",
 		SilenceUsage:     true,
 		SilenceErrors:    true,
 		TraverseChildren: true,

@@ -120,9 +120,9 @@ func inParallel[T any](items []T, f func(T) error) error {
 }
 
 const (
-	apiTime   = 30 * time.Second
-	stepTime  = 5 * time.Minute
-	copyTime  = 2 * time.Hour // of one image or plugin
+	apiTime  = 30 * time.Second
+	stepTime = 5 * time.Minute
+	copyTime = 2 * time.Hour // of one image or plugin
 )
 
 // about adds the kind and the name of an object to an error.
