@@ -20,7 +20,7 @@ const module = "github.com/skep-dev/skep/"
 var layers = []string{"front", "manager", "swarm", "node", "api", "specs", "volumedata", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv", "socketfile"}
+var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
 	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
@@ -37,6 +37,7 @@ type importRule struct {
 var packages = []importRule{
 	{"errs", nil, "it only defines kinds of errors"},
 	{"ident", nil, "it only makes ids"},
+	{"sanitize", nil, "it only filters text"},
 	{"keylock", nil, "it orders work, whatever the work is"},
 	{"faultfs", nil, "it has helpers for files, whatever they contain"},
 	{"socketfile", nil, "it connects to sockets, whatever listens on them"},
