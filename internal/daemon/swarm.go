@@ -215,9 +215,9 @@ func swarmState(node *membership.Node) func() (httpapi.Control, error) {
 	return func() (httpapi.Control, error) {
 		c, err := started(node)
 		if err != nil {
-			return nil, err
+			return httpapi.Control{}, err
 		}
-		return c, nil
+		return httpapi.ControlOf(c), nil
 	}
 }
 
@@ -249,7 +249,7 @@ func allNetworks(node *membership.Node, r *components) *networks.Networks {
 		if err != nil {
 			return nil, err
 		}
-		return c, nil
+		return c.Networks, nil
 	}}
 }
 
@@ -267,12 +267,18 @@ func swarmEvents(node *membership.Node, r *components) *swarmevents.Watcher {
 // taskLogs reads logs of tasks while node is a manager.
 type taskLogs struct{ node *membership.Node }
 
+func (t taskLogs) reader(c *control.API) *servicelogs.Reader {
+	return &servicelogs.Reader{Nodes: opener(t), Control: servicelogs.Control{
+		Service: c.Services.Get, Task: c.Tasks.Get, Tasks: c.Tasks.List, Steps: c.Tasks.Steps, Nodes: c.Nodes.List,
+	}}
+}
+
 func (t taskLogs) Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error {
 	c, err := started(t.node)
 	if err != nil {
 		return err
 	}
-	r := servicelogs.Reader{Control: c, Nodes: opener(t)}
+	r := t.reader(c)
 	return r.Logs(ctx, service, task, opts, head, yield)
 }
 
@@ -300,7 +306,7 @@ func (t taskLogs) Trace(ctx context.Context, task string) ([]cluster.Step, error
 	if err != nil {
 		return nil, nil, err
 	}
-	r := servicelogs.Reader{Control: c, Nodes: opener(t)}
+	r := t.reader(c)
 	return r.Trace(ctx, task)
 }
 
@@ -325,7 +331,7 @@ func (t taskNodes) Find(ctx context.Context, ref string) (cluster.TaskContainer,
 	if err != nil {
 		return cluster.TaskContainer{}, errs.NotFoundf("No such container: %s", ref)
 	}
-	found, err := c.Container(ctx, ref)
+	found, err := c.Tasks.Container(ctx, ref)
 	if errdefs.IsNotImplemented(err) || errdefs.IsUnavailable(err) || errdefs.IsDeadlineExceeded(err) { // the leader runs an earlier version, or there is none
 		err = errs.NotFoundf("No such container: %s", ref)
 	}

@@ -30,7 +30,7 @@ func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, 
 		}
 		return u.here.Usage(id, q)
 	}
-	out, err := c.Usage(ctx, q)
+	out, err := c.Usage.Get(ctx, q)
 	if err != nil || !q.All() {
 		return out, err
 	}

@@ -11,7 +11,7 @@ import (
 const maxMethods = 60
 
 // tooLarge lists the types that have more until they are split, with the number that they must not exceed.
-var tooLarge = map[string]int{"internal/manager/control.API": 82, "internal/node/image.Store": 70}
+var tooLarge = map[string]int{"internal/node/image.Store": 70}
 
 // TestMethodsOfATypeAreFew also counts the methods of embedded types, as far as this module declares them.
 func TestMethodsOfATypeAreFew(t *testing.T) {

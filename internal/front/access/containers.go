@@ -75,7 +75,7 @@ func (r containerCheck) enter(ctx context.Context, ref string) (id string, err e
 		return "", err
 	}
 	if control, unavailable := r.guard.Swarm(); unavailable == nil && labelsOf(&c.InspectResponse)[cluster.LabelTaskID] != "" {
-		if t, err := control.Task(ctx, c.Config.Labels[cluster.LabelTaskID]); err == nil {
+		if t, err := control.Tasks.Get(ctx, c.Config.Labels[cluster.LabelTaskID]); err == nil {
 			found = append(found, serviceCheck(r).secretsOf(ctx, t.Spec.ContainerSpec)...)
 		}
 	}

@@ -38,12 +38,12 @@ func (o *ownEvents) learn(ctx context.Context) {
 		}
 	}
 	if c, err := o.guard.Swarm(); err == nil {
-		if all, err := c.Secrets(ctx, nil); err == nil {
+		if all, err := c.Secrets.List(ctx, nil); err == nil {
 			for _, x := range all {
 				o.known[x.ID] = o.id.Owns(x.Spec.Labels)
 			}
 		}
-		if all, err := c.Configs(ctx, nil); err == nil {
+		if all, err := c.Configs.List(ctx, nil); err == nil {
 			for _, x := range all {
 				o.known[x.ID] = o.id.Owns(x.Spec.Labels)
 			}

@@ -57,19 +57,43 @@ type Networks interface {
 	Find(ctx context.Context, ref, scope string) (network.Inspect, error)
 }
 
-// Swarm has the objects of the swarm.
-type Swarm interface {
-	Nodes(ctx context.Context, f filters.Filters) ([]swarm.Node, error)
-	Services(ctx context.Context, f filters.Filters, status bool) ([]swarm.Service, error)
-	ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error)
-	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
-	Task(ctx context.Context, ref string) (swarm.Task, error)
-	TaskList(ctx context.Context, f filters.Filters) (json.RawMessage, error)
-	Secrets(ctx context.Context, f filters.Filters) ([]swarm.Secret, error)
-	Secret(ctx context.Context, ref string) (swarm.Secret, error)
-	Configs(ctx context.Context, f filters.Filters) ([]swarm.Config, error)
-	Config(ctx context.Context, ref string) (swarm.Config, error)
-	Volume(ctx context.Context, ref string) (volume.Volume, error)
+// Swarm has the objects of the swarm, by kind.
+type Swarm struct {
+	Nodes    Nodes
+	Services Services
+	Tasks    Tasks
+	Secrets  Payloads[swarm.Secret]
+	Configs  Payloads[swarm.Config]
+	Volumes  ClusterVolumes
+}
+
+// Nodes lists the nodes of the swarm.
+type Nodes interface {
+	List(ctx context.Context, f filters.Filters) ([]swarm.Node, error)
+}
+
+// Services reads the services of the swarm.
+type Services interface {
+	List(ctx context.Context, f filters.Filters, status bool) ([]swarm.Service, error)
+	BehindHooks(ctx context.Context) ([]swarm.Service, error)
+	Get(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
+}
+
+// Tasks reads the tasks of the swarm.
+type Tasks interface {
+	ListJSON(ctx context.Context, f filters.Filters) (json.RawMessage, error)
+	Get(ctx context.Context, ref string) (swarm.Task, error)
+}
+
+// Payloads reads the secrets or the configs of the swarm.
+type Payloads[T any] interface {
+	List(ctx context.Context, f filters.Filters) ([]T, error)
+	Get(ctx context.Context, ref string) (T, error)
+}
+
+// ClusterVolumes reads the cluster volumes of the swarm.
+type ClusterVolumes interface {
+	Get(ctx context.Context, ref string) (volume.Volume, error)
 }
 
 // Request applies the rights of a client to one request.

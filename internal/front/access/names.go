@@ -112,12 +112,12 @@ func (r *scope) shadowsID(ctx context.Context, k kind, name string) bool {
 	network, _ := r.guard.Networks.Find(ctx, name, "")
 	ids := []string{container.ID, network.ID}
 	if c, unavailable := r.guard.Swarm(); unavailable == nil {
-		service, _ := c.Service(ctx, name, false)
-		task, _ := c.Task(ctx, name)
-		secret, _ := c.Secret(ctx, name)
-		config, _ := c.Config(ctx, name)
+		service, _ := c.Services.Get(ctx, name, false)
+		task, _ := c.Tasks.Get(ctx, name)
+		secret, _ := c.Secrets.Get(ctx, name)
+		config, _ := c.Configs.Get(ctx, name)
 		ids = append(ids, service.ID, task.ID, secret.ID, config.ID)
-		if v, _ := c.Volume(ctx, name); v.ClusterVolume != nil {
+		if v, _ := c.Volumes.Get(ctx, name); v.ClusterVolume != nil {
 			ids = append(ids, v.ClusterVolume.ID)
 		}
 	}
@@ -198,14 +198,14 @@ func (r *scope) eachObject(ctx context.Context, f func(map[string]string)) error
 	for _, s := range services {
 		f(s.Spec.Labels)
 	}
-	secrets, err := c.Secrets(ctx, nil)
+	secrets, err := c.Secrets.List(ctx, nil)
 	if err != nil {
 		return err
 	}
 	for _, s := range secrets {
 		f(s.Spec.Labels)
 	}
-	configs, err := c.Configs(ctx, nil)
+	configs, err := c.Configs.List(ctx, nil)
 	for _, x := range configs {
 		f(x.Spec.Labels)
 	}

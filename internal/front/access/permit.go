@@ -232,7 +232,7 @@ func (r *Request) checkSubnet(ctx context.Context, subnet netip.Prefix) error {
 	free, err := r.guard.Pooled(subnet)
 	if c, unavailable := r.guard.Swarm(); free && unavailable == nil {
 		var nodes []swarm.Node
-		nodes, err = c.Nodes(ctx, nil)
+		nodes, err = c.Nodes.List(ctx, nil)
 		free = !slices.ContainsFunc(nodes, func(n swarm.Node) bool {
 			a, _ := netip.ParseAddr(n.Status.Addr)
 			return subnet.Contains(a)

@@ -62,7 +62,7 @@ func (r serviceCheck) olderTasks(ctx context.Context, id string, seen []*swarm.S
 		return nil
 	}
 	var tasks []swarm.Task
-	list, err := c.TaskList(ctx, filters.Filters{"service": {id: true}, "desired-state": {"running": true, "ready": true}})
+	list, err := c.Tasks.ListJSON(ctx, filters.Filters{"service": {id: true}, "desired-state": {"running": true, "ready": true}})
 	if err = cmp.Or(err, json.Unmarshal(list, &tasks)); err != nil {
 		return confine.Named("a service whose tasks cannot be checked (%v)", err)
 	}

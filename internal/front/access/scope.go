@@ -40,7 +40,7 @@ func (r *scope) allServices(ctx context.Context) ([]swarm.Service, error) {
 	if r.services != nil || unavailable != nil {
 		return r.services, nil
 	}
-	all, err := c.Services(ctx, nil, false)
+	all, err := c.Services.List(ctx, nil, false)
 	if err == nil {
 		r.services = append([]swarm.Service{}, all...)
 	}
@@ -75,7 +75,7 @@ func (r *scope) service(ctx context.Context, ref string) (s swarm.Service, err e
 	if err != nil {
 		return s, err
 	}
-	if s, err = c.Service(ctx, ref, false); err == nil && !r.ownsService(ctx, &s) {
+	if s, err = c.Services.Get(ctx, ref, false); err == nil && !r.ownsService(ctx, &s) {
 		err = errs.NotFoundf("service %s not found", ref)
 	}
 	return s, err
@@ -110,7 +110,7 @@ func (r *scope) task(ctx context.Context, ref string) (t swarm.Task, err error) 
 	if err != nil {
 		return t, err
 	}
-	if t, err = c.Task(ctx, ref); err == nil && !r.ownsTask(ctx, &t) {
+	if t, err = c.Tasks.Get(ctx, ref); err == nil && !r.ownsTask(ctx, &t) {
 		err = errs.NotFoundf("task %s not found", ref)
 	}
 	return t, err
@@ -242,7 +242,7 @@ func (r *scope) anyClusterVolume(ctx context.Context, name string) (v volume.Vol
 	if unavailable != nil {
 		return v, noVolume(name)
 	}
-	if v, err = c.Volume(ctx, name); errdefs.IsNotFound(err) {
+	if v, err = c.Volumes.Get(ctx, name); errdefs.IsNotFound(err) {
 		err = noVolume(name)
 	}
 	return v, err
@@ -253,7 +253,7 @@ func (r *scope) secret(ctx context.Context, ref string) (s swarm.Secret, err err
 	if err != nil {
 		return s, err
 	}
-	if s, err = c.Secret(ctx, ref); err == nil && !r.id.Owns(s.Spec.Labels) {
+	if s, err = c.Secrets.Get(ctx, ref); err == nil && !r.id.Owns(s.Spec.Labels) {
 		err = errs.NotFoundf("secret %s not found", ref)
 	}
 	return s, err
@@ -264,7 +264,7 @@ func (r *scope) config(ctx context.Context, ref string) (x swarm.Config, err err
 	if err != nil {
 		return x, err
 	}
-	if x, err = c.Config(ctx, ref); err == nil && !r.id.Owns(x.Spec.Labels) {
+	if x, err = c.Configs.Get(ctx, ref); err == nil && !r.id.Owns(x.Spec.Labels) {
 		err = errs.NotFoundf("config %s not found", ref)
 	}
 	return x, err

@@ -150,7 +150,7 @@ func (r serviceCheck) routedServices(ctx context.Context, spec *swarm.ServiceSpe
 	}
 	all = slices.Clone(all)
 	if c, unavailable := r.guard.Swarm(); unavailable == nil && slices.ContainsFunc(all, showsHook) {
-		hidden, err := c.ServicesBehindHooks(ctx)
+		hidden, err := c.Services.BehindHooks(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -203,7 +203,7 @@ func (r serviceCheck) secretsOf(ctx context.Context, cs *swarm.ContainerSpec) (f
 		if ref == nil {
 			continue
 		}
-		if s, err := c.Secret(ctx, cmp.Or(ref.SecretID, ref.SecretName)); err == nil {
+		if s, err := c.Secrets.Get(ctx, cmp.Or(ref.SecretID, ref.SecretName)); err == nil {
 			found = append(found, confine.Secret(&s.Spec)...)
 		} else if !errdefs.IsNotFound(err) {
 			found = append(found, confine.Named("a secret that cannot be checked (%v)", err)...)

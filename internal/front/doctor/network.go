@@ -61,21 +61,21 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := api.Nodes(ctx, nil)
+	nodes, err := api.Nodes.List(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 	if !hasLeader(nodes) {
 		return nil, errNoLeader
 	}
-	services, err := api.Services(ctx, nil, true)
+	services, err := api.Services.List(ctx, nil, true)
 	if err != nil {
 		return nil, err
 	}
 	var mesh []Finding
 	var asking sync.WaitGroup
 	asking.Go(func() { mesh = askMesh(ctx, nodes, services) })
-	found, answers, err := d.examinePaths(ctx, api, nodes, true)
+	found, answers, err := d.examinePaths(ctx, api.Swarm, nodes, true)
 	asking.Wait()
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 		}
 	}
 	found = append(found, more...)
-	overlapping := overlapFindings(api)
+	overlapping := overlapFindings(api.Store.View())
 	for i := range found {
 		if len(overlapping) > 0 && found[i].Level == Error {
 			found[i].Do = "end the overlap of subnets first; if that does not help, " + found[i].Do
@@ -117,11 +117,11 @@ func (d *Doctor) Watch(ctx context.Context) error {
 			before = nil
 			continue
 		}
-		nodes, err := api.Nodes(ctx, nil)
+		nodes, err := api.Nodes.List(ctx, nil)
 		if err != nil {
 			continue // try again later
 		}
-		found, _, err := d.examinePaths(ctx, api, nodes, false)
+		found, _, err := d.examinePaths(ctx, api.Swarm, nodes, false)
 		if err != nil {
 			continue
 		}
@@ -149,8 +149,8 @@ func conditions(found []Finding) map[string]string {
 
 // examinePaths tests the paths between nodes. If services is set, it also returns each node's
 // results for the services.
-func (d *Doctor) examinePaths(ctx context.Context, api *control.API, nodes []swarm.Node, services bool) ([]Finding, map[string][]cluster.ServiceProbe, error) {
-	c, err := api.Seen(ctx)
+func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []swarm.Node, services bool) ([]Finding, map[string][]cluster.ServiceProbe, error) {
+	c, err := sw.Local(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -87,7 +87,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 	if len(d.Health.Details(health.SwarmReplaced)) > 0 {
 		return nil // that condition is the finding: more managers would only strengthen the second swarm
 	}
-	nodes, err := api.Nodes(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
+	nodes, err := api.Nodes.List(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
 	if err != nil {
 		return judge(len(api.Raft.Members()), 0, err.Error())
 	}
@@ -105,7 +105,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		}
 	}
 	found := judge(all, up, info.Error)
-	for _, r := range api.Remarks() {
+	for _, r := range api.Nodes.Remarks() {
 		found = append(found, Finding{Level: Warning, Text: r.Text, Do: r.Do})
 	}
 	return found

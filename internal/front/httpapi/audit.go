@@ -93,13 +93,13 @@ func (s *Server) nameToRemove(r *http.Request, pattern string) string {
 		name = n.Name
 	case noManager != nil:
 	case on == access.OnService:
-		x, _ := c.Service(ctx, ref, false)
+		x, _ := c.Services.Get(ctx, ref, false)
 		name = x.Spec.Name
 	case on == access.OnSecret:
-		x, _ := c.Secret(ctx, ref)
+		x, _ := c.Secrets.Get(ctx, ref)
 		name = x.Spec.Name
 	case on == access.OnConfig:
-		x, _ := c.Config(ctx, ref)
+		x, _ := c.Configs.Get(ctx, ref)
 		name = x.Spec.Name
 	}
 	if strings.HasSuffix(r.URL.Path, "/"+name) {

@@ -108,7 +108,7 @@ func (m *reader) Forward(ctx context.Context, name string, _ bool, body []byte) 
 	if m.cut || m.breaks > 0 && m.calls%m.breaks == 0 {
 		return nil, errs.Unavailablef("the swarm does not have a leader")
 	}
-	return m.leader.api.Handle(ctx, name, body)
+	return m.leader.api.Calls.Handle(ctx, name, body)
 }
 
 // Info, Logs and Trace behave as in the daemon of this manager.
@@ -120,7 +120,7 @@ func (m *reader) Logs(ctx context.Context, service, task string, opts servicelog
 	if m.start != nil {
 		return m.start
 	}
-	r := servicelogs.Reader{Control: m.api, Nodes: m}
+	r := servicelogs.Reader{Control: logsControl(m.api), Nodes: m}
 	return r.Logs(ctx, service, task, opts, head, yield)
 }
 
@@ -128,7 +128,7 @@ func (m *reader) Trace(ctx context.Context, task string) ([]cluster.Step, error,
 	if m.start != nil {
 		return nil, nil, m.start
 	}
-	r := servicelogs.Reader{Control: m.api, Nodes: m}
+	r := servicelogs.Reader{Control: logsControl(m.api), Nodes: m}
 	return r.Trace(ctx, task)
 }
 
@@ -164,6 +164,10 @@ func (bareNetworks) Inspect(_ context.Context, ref string) (network.Inspect, err
 	return network.Inspect{}, errs.NotFoundf("network %s not found", ref)
 }
 
+func logsControl(a *control.API) servicelogs.Control {
+	return servicelogs.Control{Service: a.Services.Get, Task: a.Tasks.Get, Tasks: a.Tasks.List, Steps: a.Tasks.Steps, Nodes: a.Nodes.List}
+}
+
 // readingMember is a reader that implements Member.
 type readingMember struct {
 	noMember
@@ -176,9 +180,9 @@ func (r readingMember) Info(ctx context.Context) swarm.Info { return r.m.Info(ct
 func (m *reader) server() *Server {
 	state := func() (Control, error) {
 		if m.start != nil {
-			return nil, m.start
+			return Control{}, m.start
 		}
-		return m.api, nil
+		return ControlOf(m.api), nil
 	}
 	return &Server{
 		Events: eventbus.New(), Volumes: bareHost{}, Member: readingMember{m: m}, Control: state, Logs: m, Log: slog.New(slog.DiscardHandler),
@@ -191,7 +195,7 @@ func (m *reader) server() *Server {
 			if m.start != nil {
 				return nil, m.start
 			}
-			return m.api, nil
+			return m.api.Networks, nil
 		}},
 	}
 }
@@ -327,25 +331,25 @@ func fill(t *testing.T, m *reader) map[string]string {
 		newest["nodes"] = name("n").Name
 		ok(m.Propose(ctx, store.Nodes.Create(&cluster.Node{ID: newest["nodes"], Spec: &swarm.NodeSpec{Role: swarm.NodeRoleWorker},
 			Description: &swarm.NodeDescription{Hostname: "host"}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}})))
-		newest["configs"], err = m.api.CreateConfig(ctx, swarm.ConfigSpec{Annotations: name("c"), Data: []byte("x")})
+		newest["configs"], err = m.api.Configs.Create(ctx, swarm.ConfigSpec{Annotations: name("c"), Data: []byte("x")})
 		ok(err)
-		newest["secrets"], err = m.api.CreateSecret(ctx, swarm.SecretSpec{Annotations: name("s"), Data: []byte("x")})
+		newest["secrets"], err = m.api.Secrets.Create(ctx, swarm.SecretSpec{Annotations: name("s"), Data: []byte("x")})
 		ok(err)
-		newest["networks"], err = m.api.CreateNetwork(ctx, network.CreateRequest{Name: name("net").Name, Driver: "overlay"})
+		newest["networks"], err = m.api.Networks.Create(ctx, network.CreateRequest{Name: name("net").Name, Driver: "overlay"})
 		ok(err)
 		spec := swarm.ServiceSpec{Annotations: name("web"), TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "busybox:1"}}}
-		made, err := m.api.CreateService(ctx, spec, control.ServiceOptions{})
+		made, err := m.api.Services.Create(ctx, spec, control.ServiceOptions{})
 		ok(err)
 		newest["services"], newest["tasks"] = made.ID, fmt.Sprint("t", i)
 		job := swarm.ServiceSpec{Annotations: name("job"), TaskTemplate: spec.TaskTemplate, Mode: swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}}
 		job.Labels = map[string]string{"skep.schedule": "@daily"}
 		newest["jobs"] = job.Name
-		_, err = m.api.CreateService(ctx, job, control.ServiceOptions{})
+		_, err = m.api.Services.Create(ctx, job, control.ServiceOptions{})
 		ok(err)
 		ok(m.Propose(ctx, store.CreateTask(&cluster.Task{ID: newest["tasks"], ServiceID: made.ID, SpecVersion: m.store.View().Service(made.ID).SpecVersion,
 			Slot: 1, NodeID: newest["nodes"], Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateRunning}})))
 		use := &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}
-		vol, err := m.api.CreateVolume(ctx, volume.CreateRequest{Name: name("vol").Name, Driver: "csi", ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
+		vol, err := m.api.Volumes.Create(ctx, volume.CreateRequest{Name: name("vol").Name, Driver: "csi", ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
 		newest["volumes"], newest["backups"] = vol.Name, name("b").Name
 		ok(m.Propose(ctx, store.Backups.Create(&cluster.Backup{ID: newest["backups"], Kind: cluster.BackupDump, State: cluster.BackupFailed})))

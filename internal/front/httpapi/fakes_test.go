@@ -290,7 +290,7 @@ func (noMember) Disks(context.Context, cluster.DiskQuery) ([]cluster.NodeDisk, e
 
 func noData() (Data, error)       { return nil, errNotManager() }
 func noAlerts() (Alerts, error)   { return nil, errNotManager() }
-func noControl() (Control, error) { return nil, errNotManager() }
+func noControl() (Control, error) { return Control{}, errNotManager() }
 func noGateway() (Gateway, error) { return nil, errNotManager() }
 func noGrants() (Grants, error)   { return nil, errNotManager() }
 

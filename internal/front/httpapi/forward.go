@@ -30,7 +30,7 @@ import (
 
 // TaskNodes finds the containers of tasks and connects to their nodes.
 type TaskNodes interface {
-	// Find returns the container that ref means; see control.API.Container. NodeID is empty if it is on
+	// Find returns the container that ref means; see control.Tasks.Container. NodeID is empty if it is on
 	// this host. The error is errdefs.ErrNotFound if there is none, or if this node is not a manager.
 	Find(ctx context.Context, ref string) (cluster.TaskContainer, error)
 	// Connect connects to the ManagerListener of a node.

@@ -33,7 +33,9 @@ func (s *Server) newGuard() *access.Guard {
 			img, err := s.Images.Inspect(ctx, ref, image.InspectOptions{})
 			return img.ID, err
 		},
-		Swarm:   func() (access.Swarm, error) { return s.Control() },
+		Swarm: kindOf(s, func(c Control) access.Swarm {
+			return access.Swarm{Nodes: c.Nodes, Services: c.Services, Tasks: c.Tasks, Secrets: c.Secrets, Configs: c.Configs, Volumes: c.Volumes}
+		}),
 		Clients: s.clients,
 		Volumes: s.Volumes, Networks: s.Networks, Pooled: s.Pooled, TaskFiles: s.TaskFiles,
 		ServiceLabels: s.ServiceLabels, GatewayPorts: s.GatewayPorts,

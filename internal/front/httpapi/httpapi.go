@@ -125,19 +125,6 @@ type Builder interface {
 	DiskUsage(ctx context.Context) (build.DiskUsage, error)
 }
 
-// Control reads and changes the swarm as a manager. *control.API implements it. It returns errors of
-// errdefs kinds with Docker's texts.
-type Control interface {
-	Cluster
-	Nodes
-	Services
-	Jobs
-	Tasks
-	Secrets
-	Configs
-	ClusterVolumes
-}
-
 // Filters are the filters of a list, by key and value.
 type Filters = filters.Filters
 

@@ -9,8 +9,8 @@ import (
 
 // Jobs contains the jobs of the swarm and their runs.
 type Jobs interface {
-	// Jobs returns the job with a name or id, or all jobs if ref is empty.
-	Jobs(ctx context.Context, ref string) ([]control.Job, error)
+	// List returns the job with a name or id, or all jobs if ref is empty.
+	List(ctx context.Context, ref string) ([]control.Job, error)
 }
 
 // jobHandlers serves what the Docker Engine API does not have about jobs.
@@ -47,5 +47,5 @@ func (h *jobHandlers) jobs(r *http.Request) ([]control.Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.Jobs(r.Context(), r.PathValue("id"))
+	return c.List(r.Context(), r.PathValue("id"))
 }

@@ -134,21 +134,21 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		notes := func(kind string) swarm.Annotations {
 			return swarm.Annotations{Name: stack + "-" + kind, Labels: stackLabel(stack)}
 		}
-		_, err := m.api.CreateConfig(ctx, swarm.ConfigSpec{Annotations: notes("config"), Data: []byte("hunter2")})
+		_, err := m.api.Configs.Create(ctx, swarm.ConfigSpec{Annotations: notes("config"), Data: []byte("hunter2")})
 		ok(err)
-		_, err = m.api.CreateSecret(ctx, swarm.SecretSpec{Annotations: notes("secret"), Data: []byte("hunter2")})
+		_, err = m.api.Secrets.Create(ctx, swarm.SecretSpec{Annotations: notes("secret"), Data: []byte("hunter2")})
 		ok(err)
-		_, err = m.api.CreateNetwork(ctx, network.CreateRequest{Name: stack + "-network", Driver: "overlay", Labels: stackLabel(stack)})
+		_, err = m.api.Networks.Create(ctx, network.CreateRequest{Name: stack + "-network", Driver: "overlay", Labels: stackLabel(stack)})
 		ok(err)
 		use := &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}
-		_, err = m.api.CreateVolume(ctx, volume.CreateRequest{Name: stack + "-volume", Driver: "csi", Labels: stackLabel(stack), ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
+		_, err = m.api.Volumes.Create(ctx, volume.CreateRequest{Name: stack + "-volume", Driver: "csi", Labels: stackLabel(stack), ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
 		spec := swarm.ServiceSpec{Annotations: notes("service"), TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "busybox:1", Env: []string{"PASSWORD=hunter2"}}}}
 		spec.Labels["traefik.enable"] = "true" // so that the status of the gateway lists it
-		made, err := m.api.CreateService(ctx, spec, control.ServiceOptions{})
+		made, err := m.api.Services.Create(ctx, spec, control.ServiceOptions{})
 		ok(err)
 		job := swarm.ServiceSpec{Annotations: notes("job"), TaskTemplate: spec.TaskTemplate, Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}}
-		_, err = m.api.CreateService(ctx, job, control.ServiceOptions{})
+		_, err = m.api.Services.Create(ctx, job, control.ServiceOptions{})
 		ok(err)
 		ok(m.Propose(ctx, store.CreateTask(&cluster.Task{ID: stack + "-task", ServiceID: made.ID, SpecVersion: m.store.View().Service(made.ID).SpecVersion, Slot: 1, Desired: cluster.StateRunning})))
 		name := stack + "-data"
@@ -397,11 +397,11 @@ func TestAHookIsAChangeOfTheContainer(t *testing.T) {
 		m.leads = true
 		fill(t, m)
 		spec := swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a", CapabilityAdd: []string{"CAP_SYS_ADMIN"}}}}
-		made, err := m.api.CreateService(t.Context(), spec, control.ServiceOptions{})
+		made, err := m.api.Services.Create(t.Context(), spec, control.ServiceOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		svc, err := m.api.Service(t.Context(), made.ID, false)
+		svc, err := m.api.Services.Get(t.Context(), made.ID, false)
 		if err != nil {
 			t.Fatal(err)
 		}

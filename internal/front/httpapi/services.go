@@ -20,12 +20,12 @@ type ServiceOptions = control.ServiceOptions
 
 // Services contains the services of the swarm.
 type Services interface {
-	Services(ctx context.Context, filters Filters, status bool) ([]swarm.Service, error)
-	ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error)
-	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
-	CreateService(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error)
-	UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error)
-	RemoveService(ctx context.Context, ref string) error
+	List(ctx context.Context, filters Filters, status bool) ([]swarm.Service, error)
+	BehindHooks(ctx context.Context) ([]swarm.Service, error)
+	Get(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
+	Create(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error)
+	Update(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error)
+	Remove(ctx context.Context, ref string) error
 	ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error)
 	ImagePushed(ctx context.Context, image string) (services []string, err error)
 }
@@ -45,7 +45,7 @@ func (h *serviceHandlers) routes() []route {
 		{"POST /services/{id}/update", writes, slow, huge, h.update},
 		{"GET /services/{id}/logs", reads, streaming, 0, h.readLogs},
 		{"GET /skep/services/{id}/logs", reads, streaming, 0, h.readLogs},
-		{"DELETE /services/{id}", writes, slow, 0, removeObject(h.control, Services.RemoveService, http.StatusOK)},
+		{"DELETE /services/{id}", writes, slow, 0, removeObject(h.control, Services.Remove, http.StatusOK)},
 		{"GET /skep/services/{id}/scaling", reads, quick, 0, h.scaling},
 		{"POST /skep/images/pushed", writes, quick, 0, h.imagePushed},
 	}
@@ -61,7 +61,7 @@ func (h *serviceHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	list, err := c.Services(r.Context(), filters, status)
+	list, err := c.List(r.Context(), filters, status)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (h *serviceHandlers) inspect(w http.ResponseWriter, r *http.Request) error 
 	if err != nil {
 		return err
 	}
-	svc, err := c.Service(r.Context(), r.PathValue("id"), boolParam(r.URL.Query(), "insertDefaults"))
+	svc, err := c.Get(r.Context(), r.PathValue("id"), boolParam(r.URL.Query(), "insertDefaults"))
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (h *serviceHandlers) create(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	opts := ServiceOptions{RegistryAuth: r.Header.Get(registry.AuthHeader), Handover: r.URL.Query().Get("handover") == "true"}
-	resp, err := c.CreateService(r.Context(), spec, opts)
+	resp, err := c.Create(r.Context(), spec, opts)
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	h.takeRebuilt(r.Context(), c, r.PathValue("id"), &spec)
-	resp, err := c.UpdateService(r.Context(), r.PathValue("id"), version, spec, opts)
+	resp, err := c.Update(r.Context(), r.PathValue("id"), version, spec, opts)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (h *serviceHandlers) takeRebuilt(ctx context.Context, c Services, id string
 	if h.images == nil || next.ForceUpdate == 0 || next.ContainerSpec == nil || !strings.Contains(next.ContainerSpec.Image, "@") {
 		return
 	}
-	s, err := c.Service(ctx, id, false)
+	s, err := c.Get(ctx, id, false)
 	old := s.Spec.TaskTemplate
 	if err == nil && next.ForceUpdate > old.ForceUpdate && old.ContainerSpec != nil && old.ContainerSpec.Image == next.ContainerSpec.Image {
 		next.ContainerSpec.Image = h.images.Rebuilt(ctx, next.ContainerSpec.Image)

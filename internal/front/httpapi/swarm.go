@@ -32,17 +32,22 @@ type UpdateFlags = control.UpdateFlags
 
 // Cluster is the swarm as an object.
 type Cluster interface {
-	Swarm(ctx context.Context) (swarm.Swarm, error)
-	UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error
+	Get(ctx context.Context) (swarm.Swarm, error)
+	Update(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error
 	UnlockKey(ctx context.Context) (string, error)
+}
+
+// Proposals checks changes of several objects.
+type Proposals interface {
 	// Check validates the objects of a proposal and writes nothing.
 	Check(ctx context.Context, p cluster.Proposal) error
 }
 
 // swarmHandlers serves the swarm and this node's membership in it.
 type swarmHandlers struct {
-	member  Member
-	control func() (Cluster, error)
+	member    Member
+	control   func() (Cluster, error)
+	proposals func() (Proposals, error)
 }
 
 func (h *swarmHandlers) routes() []route {
@@ -66,7 +71,7 @@ func (h *swarmHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	sw, err := c.Swarm(r.Context())
+	sw, err := c.Get(r.Context())
 	if err != nil {
 		return err
 	}
@@ -138,7 +143,7 @@ func (h *swarmHandlers) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	q := r.URL.Query()
-	return c.UpdateSwarm(r.Context(), version, spec, UpdateFlags{
+	return c.Update(r.Context(), version, spec, UpdateFlags{
 		RotateWorkerToken:  boolParam(q, "rotateWorkerToken"),
 		RotateManagerToken: boolParam(q, "rotateManagerToken"),
 		RotateUnlockKey:    boolParam(q, "rotateManagerUnlockKey"),
@@ -194,7 +199,7 @@ func (h *swarmHandlers) check(_ http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &p); err != nil {
 		return err
 	}
-	c, err := h.control()
+	c, err := h.proposals()
 	if err != nil {
 		return err
 	}

@@ -25,9 +25,29 @@ import (
 // fakeSwarm is a manager that records the calls.
 type fakeSwarm struct {
 	noMember
-	Control  // nil: only the methods below are called
 	calls    []string
 	networks []network.Inspect
+}
+
+// The kinds of objects of a fakeSwarm. Their interfaces are nil: only the methods below are called.
+type (
+	fakeCluster struct {
+		Cluster
+		*fakeSwarm
+	}
+	fakeServices struct {
+		Services
+		*fakeSwarm
+	}
+	fakeSecrets struct {
+		Secrets
+		*fakeSwarm
+	}
+	fakeSwarmNetworks struct{ *fakeSwarm }
+)
+
+func (f *fakeSwarm) control() (Control, error) {
+	return Control{Swarm: fakeCluster{fakeSwarm: f}, Services: fakeServices{fakeSwarm: f}, Secrets: fakeSecrets{fakeSwarm: f}}, nil
 }
 
 func (f *fakeSwarm) called(format string, args ...any) {
@@ -43,22 +63,22 @@ func (f *fakeSwarm) Init(_ context.Context, req swarm.InitRequest) (string, erro
 	return "n0", nil
 }
 
-func (f *fakeSwarm) UpdateSwarm(_ context.Context, version uint64, _ swarm.Spec, flags UpdateFlags) error {
+func (f fakeCluster) Update(_ context.Context, version uint64, _ swarm.Spec, flags UpdateFlags) error {
 	f.called("update swarm %d %+v", version, flags)
 	return nil
 }
 
-func (f *fakeSwarm) Services(_ context.Context, filters Filters, status bool) ([]swarm.Service, error) {
+func (f fakeServices) List(_ context.Context, filters Filters, status bool) ([]swarm.Service, error) {
 	f.called("services %v %v", filters, status)
 	return nil, nil
 }
 
-func (f *fakeSwarm) CreateService(_ context.Context, spec swarm.ServiceSpec, _ ServiceOptions) (swarm.ServiceCreateResponse, error) {
+func (f fakeServices) Create(_ context.Context, spec swarm.ServiceSpec, _ ServiceOptions) (swarm.ServiceCreateResponse, error) {
 	f.called("create %s", spec.Name)
 	return swarm.ServiceCreateResponse{ID: "s0"}, nil
 }
 
-func (f *fakeSwarm) UpdateService(_ context.Context, ref string, version uint64, _ swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error) {
+func (f fakeServices) Update(_ context.Context, ref string, version uint64, _ swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error) {
 	if version == 1 {
 		return swarm.ServiceUpdateResponse{}, errs.ErrStale
 	}
@@ -66,20 +86,20 @@ func (f *fakeSwarm) UpdateService(_ context.Context, ref string, version uint64,
 	return swarm.ServiceUpdateResponse{}, nil
 }
 
-func (f *fakeSwarm) RemoveService(_ context.Context, ref string) error {
+func (f fakeServices) Remove(_ context.Context, ref string) error {
 	return errs.NotFoundf("service %s not found", ref)
 }
 
-func (f *fakeSwarm) CreateSecret(_ context.Context, spec swarm.SecretSpec) (string, error) {
+func (f fakeSecrets) Create(_ context.Context, spec swarm.SecretSpec) (string, error) {
 	f.called("secret %s %s", spec.Name, spec.Data)
 	return "x0", nil
 }
 
-func (f *fakeSwarm) RemoveSecret(context.Context, string) error { return nil }
+func (f fakeSecrets) Remove(context.Context, string) error { return nil }
 
-func (f *fakeSwarm) Networks(context.Context) ([]network.Inspect, error) { return f.networks, nil }
+func (f fakeSwarmNetworks) List(context.Context) ([]network.Inspect, error) { return f.networks, nil }
 
-func (f *fakeSwarm) Network(_ context.Context, ref string) (network.Inspect, error) {
+func (f fakeSwarmNetworks) Get(_ context.Context, ref string) (network.Inspect, error) {
 	for _, n := range f.networks {
 		if n.ID == ref || n.Name == ref {
 			return n, nil
@@ -88,12 +108,12 @@ func (f *fakeSwarm) Network(_ context.Context, ref string) (network.Inspect, err
 	return network.Inspect{}, errs.NotFoundf("network %s not found", ref)
 }
 
-func (f *fakeSwarm) CreateNetwork(_ context.Context, req network.CreateRequest) (string, error) {
+func (f fakeSwarmNetworks) Create(_ context.Context, req network.CreateRequest) (string, error) {
 	f.called("network %s", req.Name)
 	return "w1", nil
 }
 
-func (f *fakeSwarm) RemoveNetwork(_ context.Context, ref string) error {
+func (f fakeSwarmNetworks) Remove(_ context.Context, ref string) error {
 	f.called("remove network %s", ref)
 	return nil
 }
@@ -136,8 +156,8 @@ func serveSwarm(t *testing.T, sw *fakeSwarm, host networks.Host) (*httptest.Serv
 	nets := &networks.Networks{Host: host, Swarm: func() (networks.Swarm, error) { return nil, errNotManager() }, SwarmInfo: noMember{}.Info}
 	s := &Server{Networks: nets, Member: noMember{}, Logs: noMember{}, Control: noControl, Log: slog.New(slog.DiscardHandler)}
 	if sw != nil {
-		s.Member, s.Logs, s.Control = sw, sw, func() (Control, error) { return sw, nil }
-		nets.Swarm, nets.SwarmInfo = func() (networks.Swarm, error) { return sw, nil }, sw.Info
+		s.Member, s.Logs, s.Control = sw, sw, sw.control
+		nets.Swarm, nets.SwarmInfo = func() (networks.Swarm, error) { return fakeSwarmNetworks{sw}, nil }, sw.Info
 	}
 	srv := httptest.NewServer(s.Handler())
 	t.Cleanup(srv.Close)

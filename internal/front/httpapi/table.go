@@ -70,7 +70,7 @@ func (s *Server) hostRoutes() []route {
 	images := imageHandlers{s.Images}
 	registries := registryHandlers{s.Images, s.SwarmImages, func() bool { return s.Control != nil && isManager(s.Control()) }}
 	builds := buildHandlers{s.Builds, s.Log}
-	volumes := volumeHandlers{s.Volumes, func() (ClusterVolumes, error) { return s.Control() }, s.memberInfo}
+	volumes := volumeHandlers{s.Volumes, kindOf(s, func(c Control) ClusterVolumes { return c.Volumes }), s.memberInfo}
 	borrowed := borrowedHandlers{s.Borrowed}
 	networks := networkHandlers{s.Networks, s.Engine}
 	return slices.Concat(
@@ -92,21 +92,23 @@ func (s *Server) containerRoutes() []route {
 
 // clusterRoutes returns the routes that concern the swarm.
 func (s *Server) clusterRoutes() []route {
-	swarm := swarmHandlers{s.Member, func() (Cluster, error) { return s.Control() }}
-	nodes := nodeHandlers{func() (Nodes, error) { return s.Control() }}
-	services := serviceHandlers{func() (Services, error) { return s.Control() }, s.Logs, s.SwarmImages}
-	jobs := jobHandlers{func() (Jobs, error) { return s.Control() }}
+	swarm := swarmHandlers{
+		s.Member, kindOf(s, func(c Control) Cluster { return c.Swarm }), kindOf(s, func(c Control) Proposals { return c.Proposals }),
+	}
+	nodes := nodeHandlers{kindOf(s, func(c Control) Nodes { return c.Nodes })}
+	services := serviceHandlers{kindOf(s, func(c Control) Services { return c.Services }), s.Logs, s.SwarmImages}
+	jobs := jobHandlers{kindOf(s, func(c Control) Jobs { return c.Jobs })}
 	gateway := gatewayHandlers{s.Gateway}
 	data := dataHandlers{s.Data}
 	alerts := alertHandlers{s.Alerts}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
-	tasks := taskHandlers{func() (Tasks, error) { return s.Control() }, s.Logs}
+	tasks := taskHandlers{kindOf(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
 		disks.routes(), alerts.routes(), plugins.routes(),
-		secretRoutes(func() (Secrets, error) { return s.Control() }),
-		configRoutes(func() (Configs, error) { return s.Control() }),
+		secretRoutes(kindOf(s, func(c Control) Secrets { return c.Secrets })),
+		configRoutes(kindOf(s, func(c Control) Configs { return c.Configs })),
 	)
 }
 

@@ -17,9 +17,9 @@ import (
 
 // Tasks contains the tasks of the swarm.
 type Tasks interface {
-	// TaskList returns a list as JSON, because it may be long.
-	TaskList(ctx context.Context, filters Filters) (json.RawMessage, error)
-	Task(ctx context.Context, ref string) (swarm.Task, error)
+	// ListJSON returns a list as JSON, because it may be long.
+	ListJSON(ctx context.Context, filters Filters) (json.RawMessage, error)
+	Get(ctx context.Context, ref string) (swarm.Task, error)
 }
 
 // TaskLogs reads the logs and steps of tasks on all nodes. *servicelogs.Reader implements it.
@@ -59,7 +59,7 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	list, err := c.TaskList(r.Context(), filters)
+	list, err := c.ListJSON(r.Context(), filters)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (h *taskHandlers) list(w http.ResponseWriter, r *http.Request) error {
 func taskOrFormer(c Tasks, ctx context.Context, ref string) (swarm.Task, error) {
 	id, slot, former := cluster.ParseFormerTaskRef(ref)
 	if !former {
-		return c.Task(ctx, ref)
+		return c.Get(ctx, ref)
 	}
 	return swarm.Task{
 		ID: id, Slot: slot, Spec: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}},

@@ -62,7 +62,7 @@ func TestTemplatesDoNotNameForeignVolumes(t *testing.T) {
 			Annotations:  swarm.Annotations{Labels: stackLabel("own_eu")},
 			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a"}},
 		}
-		if _, err := m.api.CreateService(t.Context(), spec, control.ServiceOptions{}); err != nil {
+		if _, err := m.api.Services.Create(t.Context(), spec, control.ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		m.full = errors.New("no writes")

@@ -29,11 +29,11 @@ type Volumes interface {
 
 // ClusterVolumes contains the volumes of the swarm, which CSI plugins provide.
 type ClusterVolumes interface {
-	Volumes(ctx context.Context) ([]volume.Volume, error)
-	Volume(ctx context.Context, ref string) (volume.Volume, error)
-	CreateVolume(ctx context.Context, req volume.CreateRequest) (volume.Volume, error)
-	UpdateVolume(ctx context.Context, ref string, version uint64, spec *volume.ClusterVolumeSpec) error
-	RemoveVolume(ctx context.Context, ref string, force bool) error
+	List(ctx context.Context) ([]volume.Volume, error)
+	Get(ctx context.Context, ref string) (volume.Volume, error)
+	Create(ctx context.Context, req volume.CreateRequest) (volume.Volume, error)
+	Update(ctx context.Context, ref string, version uint64, spec *volume.ClusterVolumeSpec) error
+	Remove(ctx context.Context, ref string, force bool) error
 }
 
 // clusterVolumesVersion is the first version of the API with cluster volumes. Managers list them with
@@ -88,7 +88,7 @@ func (h *volumeHandlers) list(w http.ResponseWriter, r *http.Request) error {
 func (h *volumeHandlers) clusterVolumes(ctx context.Context) ([]volume.Volume, error) {
 	c, err := h.control()
 	if err == nil {
-		return c.Volumes(ctx)
+		return c.List(ctx)
 	}
 	if m := h.swarm(ctx); m.ControlAvailable || m.LocalNodeState == swarm.LocalNodeStatePending {
 		return nil, err
@@ -114,7 +114,7 @@ func (h *volumeHandlers) create(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		create = c.CreateVolume
+		create = c.Create
 	}
 	v, err := create(r.Context(), req)
 	if err != nil {
@@ -127,7 +127,7 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 	v, err := h.volumes.Inspect(r.Context(), r.PathValue("name"))
 	if errdefs.IsNotFound(err) && !apiBefore(r, clusterVolumesVersion) {
 		if c, unavailable := h.control(); unavailable == nil {
-			if found, failed := c.Volume(r.Context(), r.PathValue("name")); !errdefs.IsNotFound(failed) {
+			if found, failed := c.Get(r.Context(), r.PathValue("name")); !errdefs.IsNotFound(failed) {
 				v, err = found, failed
 			}
 		}
@@ -142,7 +142,7 @@ func (h *volumeHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 	name, force := r.PathValue("name"), boolParam(r.URL.Query(), "force")
 	if c, unavailable := h.control(); unavailable == nil && !apiBefore(r, clusterVolumesVersion) {
 		if _, err := h.volumes.Inspect(r.Context(), name); errdefs.IsNotFound(err) {
-			if err := c.RemoveVolume(r.Context(), name, force); !errdefs.IsNotFound(err) {
+			if err := c.Remove(r.Context(), name, force); !errdefs.IsNotFound(err) {
 				return noContent(w, err)
 			}
 		}
@@ -166,7 +166,7 @@ func (h *volumeHandlers) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return c.UpdateVolume(r.Context(), r.PathValue("name"), version, req.Spec)
+	return c.Update(r.Context(), r.PathValue("name"), version, req.Spec)
 }
 
 // prune deletes the volumes that no container uses. Since 1.42 it keeps named ones unless the filter

@@ -28,10 +28,10 @@ type Host interface {
 
 // Swarm manages the swarm-scoped networks, on a manager.
 type Swarm interface {
-	Networks(ctx context.Context) ([]network.Inspect, error)
-	Network(ctx context.Context, ref string) (network.Inspect, error)
-	CreateNetwork(ctx context.Context, req network.CreateRequest) (id string, err error)
-	RemoveNetwork(ctx context.Context, ref string) error
+	List(ctx context.Context) ([]network.Inspect, error)
+	Get(ctx context.Context, ref string) (network.Inspect, error)
+	Create(ctx context.Context, req network.CreateRequest) (id string, err error)
+	Remove(ctx context.Context, ref string) error
 }
 
 // Networks combines the networks of this host and of the swarm.
@@ -109,7 +109,7 @@ func (n *Networks) listSwarm(ctx context.Context) ([]network.Inspect, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.Networks(ctx)
+	return s.List(ctx)
 }
 
 // merge adds this host's data on a swarm network to the swarm's.
@@ -195,7 +195,7 @@ func (n *Networks) inspectSwarm(ctx context.Context, ref string) (network.Inspec
 	if err != nil {
 		return network.Inspect{}, err
 	}
-	return s.Network(ctx, ref)
+	return s.Get(ctx, ref)
 }
 
 // Create creates a network on this host, or in the swarm if its driver spans hosts.
@@ -223,7 +223,7 @@ func (n *Networks) Create(ctx context.Context, req network.CreateRequest) (netwo
 	if err != nil {
 		return none, err
 	}
-	id, err := s.CreateNetwork(ctx, req)
+	id, err := s.Create(ctx, req)
 	return network.CreateResponse{ID: id}, err
 }
 
@@ -280,7 +280,7 @@ func (n *Networks) remove(ctx context.Context, found network.Inspect) error {
 	if err != nil {
 		return err
 	}
-	return s.RemoveNetwork(ctx, found.ID)
+	return s.Remove(ctx, found.ID)
 }
 
 // firstUseTime is how long a new network may wait for its first container before a prune removes it.

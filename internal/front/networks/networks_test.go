@@ -47,4 +47,4 @@ func TestPruneWaitsForTheFirstContainer(t *testing.T) {
 // noSwarm is a swarm without networks.
 type noSwarm struct{ Swarm }
 
-func (noSwarm) Networks(context.Context) ([]network.Inspect, error) { return nil, nil }
+func (noSwarm) List(context.Context) ([]network.Inspect, error) { return nil, nil }

@@ -28,7 +28,7 @@ func TestGrepSelectsTheLastMatches(t *testing.T) {
 			got, done := "", make(chan error)
 			opts := Options{LogsOptions: engine.LogsOptions{Stdout: true, Tail: 2, Follow: c.follow}, Grep: `^e\d$`}
 			go func() {
-				done <- (&Reader{Control: f, Nodes: f}).Logs(ctx, "web", c.task, opts, func(bool) {}, func(e Entry) error {
+				done <- (&Reader{Control: f.control(), Nodes: f}).Logs(ctx, "web", c.task, opts, func(bool) {}, func(e Entry) error {
 					got += string(e.Line)
 					return nil
 				})

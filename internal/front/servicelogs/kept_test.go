@@ -40,7 +40,7 @@ func TestKeptLogsAreMergedByTime(t *testing.T) {
 	} {
 		got := ""
 		opts.Stdout = true
-		err := (&Reader{Control: f, Nodes: f}).Logs(t.Context(), "web", "", opts, func(bool) {}, func(e Entry) error {
+		err := (&Reader{Control: f.control(), Nodes: f}).Logs(t.Context(), "web", "", opts, func(bool) {}, func(e Entry) error {
 			if got += e.TaskID + string(e.Line[:1]) + " "; e.Former != (e.TaskID != "listed") || e.Former && e.Slot != 3 {
 				t.Errorf("%+v", e)
 			}

@@ -30,13 +30,13 @@ type Nodes interface {
 	Open(ctx context.Context, nodeID, kind string, req any) (Frames, error)
 }
 
-// Control is the part of the control API that a Reader uses.
-type Control interface {
-	Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
-	Task(ctx context.Context, ref string) (swarm.Task, error)
-	Tasks(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Task, error)
-	Nodes(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Node, error)
-	Steps(ctx context.Context, ref string) ([]cluster.Step, error)
+// Control has the calls of a manager that a Reader uses.
+type Control struct {
+	Service func(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error)
+	Task    func(ctx context.Context, ref string) (swarm.Task, error)
+	Tasks   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Task, error)
+	Nodes   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Node, error)
+	Steps   func(ctx context.Context, ref string) ([]cluster.Step, error)
 }
 
 // Entry is a log entry with the IDs of its node, service and task.

@@ -42,6 +42,10 @@ func (f *fakeSwarm) Steps(context.Context, string) ([]cluster.Step, error) {
 	return []cluster.Step{{What: "created"}}, nil
 }
 
+func (f *fakeSwarm) control() Control {
+	return Control{Service: f.Service, Task: f.Task, Tasks: f.Tasks, Nodes: f.Nodes, Steps: f.Steps}
+}
+
 func (f *fakeSwarm) Service(_ context.Context, ref string, _ bool) (swarm.Service, error) {
 	if ref != "web" {
 		return swarm.Service{}, errs.NotFoundf("service %s not found", ref)
@@ -187,7 +191,7 @@ func task(id, node string, state swarm.TaskState) swarm.Task {
 
 func collect(ctx context.Context, f *fakeSwarm, service, task string, opts engine.LogsOptions) ([]string, error) {
 	var got []string
-	r := &Reader{Control: f, Nodes: f}
+	r := &Reader{Control: f.control(), Nodes: f}
 	err := r.Logs(ctx, service, task, Options{LogsOptions: opts}, func(bool) {}, func(e Entry) error {
 		got = append(got, fmt.Sprintf("%s@%s %s", e.TaskID, e.NodeID, e.Line))
 		return nil
@@ -216,7 +220,7 @@ func TestAllTasksOfAService(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	f.nodes["n1"].attrs = map[string]string{"tier": "front"}
-	r := &Reader{Control: f, Nodes: f}
+	r := &Reader{Control: f.control(), Nodes: f}
 	err = r.Logs(t.Context(), "", "t1", Options{LogsOptions: engine.LogsOptions{Stdout: true, Tail: -1}}, func(bool) {}, func(e Entry) error {
 		if e.Attrs["tier"] != "front" {
 			t.Errorf("%s: attributes %v", e.Line, e.Attrs)
@@ -247,7 +251,7 @@ func TestServiceLogIsOrderedByTime(t *testing.T) {
 			"n2": {lines: map[string][]string{"t2": {"b0", "b1", "b2", "b3"}}},
 		},
 	}
-	r := &Reader{Control: f, Nodes: f}
+	r := &Reader{Control: f.control(), Nodes: f}
 	for tail, want := range map[int]string{-1: "a0 b0 c0 a1 b1 a2 b2 b3", 3: "a2 b2 b3", 0: ""} {
 		for range 5 {
 			var got []string
@@ -332,7 +336,7 @@ func TestYieldErrorStopsAllReads(t *testing.T) {
 			nodes: map[string]*fakeEngine{"n1": {lines: map[string][]string{"t1": {"a", "b", "c"}}, more: make(chan struct{})}},
 		}
 		enough := errors.New("enough")
-		r := &Reader{Control: f, Nodes: f}
+		r := &Reader{Control: f.control(), Nodes: f}
 		opts := Options{LogsOptions: engine.LogsOptions{Stdout: true, Follow: true, Tail: -1}}
 		err := r.Logs(t.Context(), "web", "", opts, func(bool) {}, func(Entry) error { return enough })
 		if !errors.Is(err, enough) {

@@ -20,7 +20,7 @@ func TestTrace(t *testing.T) {
 		},
 		nodes: map[string]*fakeEngine{"n1": {}}, steps: map[string][]cluster.Step{"t1": {ran}},
 	}
-	r := &Reader{Control: f, Nodes: f}
+	r := &Reader{Control: f.control(), Nodes: f}
 	created := cluster.Step{What: "created"}
 	for _, c := range []struct {
 		task    string

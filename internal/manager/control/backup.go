@@ -16,11 +16,11 @@ const backupWait = 15 * time.Second
 // Backup returns the state of the swarm with all earlier writes. Without a leader it returns what
 // this manager has on disk, including entries that no majority has confirmed, because the lost
 // leader may have confirmed them to clients.
-func (a *API) Backup(ctx context.Context) (state store.Frozen, err error) {
-	switch follows, err := a.Calls.Follow(ctx, backupWait); {
+func (a *Swarm) Backup(ctx context.Context) (state store.Frozen, err error) {
+	switch follows, err := a.calls.Follow(ctx, backupWait); {
 	case errdefs.IsUnavailable(err), errdefs.IsDeadlineExceeded(err):
-		a.Log.Warn("there is no leader: the backup contains what this manager has on disk", "err", err)
-		if state, err = a.Raft.OnDisk(); err != nil {
+		a.log.Warn("there is no leader: the backup contains what this manager has on disk", "err", err)
+		if state, err = a.raft.OnDisk(); err != nil {
 			return state, err
 		}
 	case err != nil:
@@ -28,7 +28,7 @@ func (a *API) Backup(ctx context.Context) (state store.Frozen, err error) {
 	case !follows:
 		return state, errs.Unavailablef("this manager is far behind the leader: make the backup on another one")
 	default:
-		state = a.Store.Freeze()
+		state = a.store.Freeze()
 	}
 	if !state.HasSwarm() {
 		return state, noCluster()

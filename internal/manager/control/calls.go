@@ -1,85 +1,57 @@
 package control
 
-import (
-	"context"
-
-	"github.com/skep-dev/skep/internal/manager/calls"
-)
-
-// Kinds of calls.
-var (
-	writes        = calls.Writes
-	readsObserved = calls.ReadsObserved
-	reads         = calls.Reads
-	leaderOnly    = calls.LeaderOnly
-)
+import "github.com/skep-dev/skep/internal/manager/calls"
 
 // register lists the calls that managers forward to the leader. Managers of different versions call
 // each other, so a call keeps its name and the JSON of its request and its answer.
 func (a *API) register() {
-	m := a.manager
-	method(m, "swarm", reads, a.swarmObject.get)
-	method(m, "swarm.update", writes, a.swarmObject.update)
-	method(m, "unlockkey", leaderOnly, a.swarmObject.unlockKey)
-	method(m, "check", leaderOnly, a.check)
+	t := a.Calls
+	calls.Register(t, "swarm", calls.Reads, a.Swarm.get)
+	calls.Register(t, "swarm.update", calls.Writes, a.Swarm.update)
+	calls.Register(t, "unlockkey", calls.LeaderOnly, a.Swarm.unlockKey)
+	calls.Register(t, "check", calls.LeaderOnly, a.Proposals.check)
 
-	method(m, "nodes", readsObserved, a.nodes.list)
-	method(m, "node", readsObserved, a.nodes.get)
-	method(m, "node.update", writes, a.nodes.update)
-	method(m, "node.remove", writes, a.nodes.remove)
+	calls.Register(t, "nodes", calls.ReadsObserved, a.Nodes.list)
+	calls.Register(t, "node", calls.ReadsObserved, a.Nodes.get)
+	calls.Register(t, "node.update", calls.Writes, a.Nodes.update)
+	calls.Register(t, "node.remove", calls.Writes, a.Nodes.remove)
 
-	method(m, "services", readsObserved, a.services.list)
-	method(m, "service", readsObserved, a.services.get)
-	method(m, "service.create", writes, a.services.create)
-	method(m, "service.update", writes, a.services.update)
-	method(m, "service.remove", writes, a.services.remove)
+	calls.Register(t, "services", calls.ReadsObserved, a.Services.list)
+	calls.Register(t, "service", calls.ReadsObserved, a.Services.get)
+	calls.Register(t, "service.create", calls.Writes, a.Services.create)
+	calls.Register(t, "service.update", calls.Writes, a.Services.update)
+	calls.Register(t, "service.remove", calls.Writes, a.Services.remove)
 
-	method(m, "service.pushed", writes, a.services.pushed)
-	method(m, "service.scaling", reads, a.services.scaling)
-	method(m, "jobs", readsObserved, a.jobs.list)
+	calls.Register(t, "service.pushed", calls.Writes, a.Services.pushed)
+	calls.Register(t, "service.scaling", calls.Reads, a.Services.scaling)
+	calls.Register(t, "jobs", calls.ReadsObserved, a.Jobs.list)
 
-	method(m, "tasks", readsObserved, a.tasks.listJSON)
-	method(m, "task", readsObserved, a.tasks.get)
-	method(m, "task.steps", readsObserved, a.tasks.steps)
-	method(m, "usage", leaderOnly, a.usage)
-	method(m, "task.container", readsObserved, a.tasks.container)
+	calls.Register(t, "tasks", calls.ReadsObserved, a.Tasks.listJSON)
+	calls.Register(t, "task", calls.ReadsObserved, a.Tasks.get)
+	calls.Register(t, "task.steps", calls.ReadsObserved, a.Tasks.steps)
+	calls.Register(t, "usage", calls.LeaderOnly, a.Usage.get)
+	calls.Register(t, "task.container", calls.ReadsObserved, a.Tasks.container)
 
-	method(m, "networks", reads, a.networks.list)
-	method(m, "network", reads, a.networks.get)
-	method(m, "network.create", writes, a.networks.create)
-	method(m, "network.remove", writes, a.networks.remove)
+	calls.Register(t, "networks", calls.Reads, a.Networks.list)
+	calls.Register(t, "network", calls.Reads, a.Networks.get)
+	calls.Register(t, "network.create", calls.Writes, a.Networks.create)
+	calls.Register(t, "network.remove", calls.Writes, a.Networks.remove)
 
-	method(m, "volumes", readsObserved, a.volumes.list)
-	method(m, "volume", readsObserved, a.volumes.get)
-	method(m, "volume.create", writes, a.volumes.create)
-	method(m, "volume.update", writes, a.volumes.update)
-	method(m, "volume.remove", writes, a.volumes.remove)
+	calls.Register(t, "volumes", calls.ReadsObserved, a.Volumes.list)
+	calls.Register(t, "volume", calls.ReadsObserved, a.Volumes.get)
+	calls.Register(t, "volume.create", calls.Writes, a.Volumes.create)
+	calls.Register(t, "volume.update", calls.Writes, a.Volumes.update)
+	calls.Register(t, "volume.remove", calls.Writes, a.Volumes.remove)
 
-	method(m, "secrets", reads, a.secrets.list)
-	method(m, "secret", reads, a.secrets.get)
-	method(m, "secret.create", writes, a.secrets.create)
-	method(m, "secret.update", writes, a.secrets.update)
-	method(m, "secret.remove", writes, a.secrets.remove)
+	calls.Register(t, "secrets", calls.Reads, a.Secrets.list)
+	calls.Register(t, "secret", calls.Reads, a.Secrets.get)
+	calls.Register(t, "secret.create", calls.Writes, a.Secrets.create)
+	calls.Register(t, "secret.update", calls.Writes, a.Secrets.update)
+	calls.Register(t, "secret.remove", calls.Writes, a.Secrets.remove)
 
-	method(m, "configs", reads, a.configs.list)
-	method(m, "config", reads, a.configs.get)
-	method(m, "config.create", writes, a.configs.create)
-	method(m, "config.update", writes, a.configs.update)
-	method(m, "config.remove", writes, a.configs.remove)
-
-}
-
-// method registers f as a call.
-func method[Req, Resp any](m *manager, name string, k calls.Kind, f func(context.Context, Req) (Resp, error)) {
-	calls.Register(m.Calls, name, k, f)
-}
-
-// ask runs a call of this manager's clients here or on the leader, depending on its kind.
-func ask[Req, Resp any](ctx context.Context, m *manager, name string, req Req, f func(context.Context, Req) (Resp, error)) (Resp, error) {
-	return calls.Ask(ctx, m.Calls, name, req, f)
-}
-
-// Handle handles a call from another manager; see calls.Table.Handle.
-func (m *manager) Handle(ctx context.Context, name string, body []byte) ([]byte, error) {
-	return m.Calls.Handle(ctx, name, body)
+	calls.Register(t, "configs", calls.Reads, a.Configs.list)
+	calls.Register(t, "config", calls.Reads, a.Configs.get)
+	calls.Register(t, "config.create", calls.Writes, a.Configs.create)
+	calls.Register(t, "config.update", calls.Writes, a.Configs.update)
+	calls.Register(t, "config.remove", calls.Writes, a.Configs.remove)
 }

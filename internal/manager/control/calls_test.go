@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"testing"
 
@@ -18,15 +19,15 @@ func readsOf(a *API) map[string]func(context.Context) (int, error) {
 	count := func(n int, err error) (int, error) { return n, err }
 	return map[string]func(context.Context) (int, error){
 		"configs": func(ctx context.Context) (int, error) {
-			l, err := a.Configs(ctx, nil)
+			l, err := a.Configs.List(ctx, nil)
 			return count(len(l), err)
 		},
-		"networks": func(ctx context.Context) (int, error) { l, err := a.Networks(ctx); return count(len(l), err) },
+		"networks": func(ctx context.Context) (int, error) { l, err := a.Networks.List(ctx); return count(len(l), err) },
 		"services": func(ctx context.Context) (int, error) {
-			l, err := a.Services(ctx, nil, true)
+			l, err := a.Services.List(ctx, nil, true)
 			return count(len(l), err)
 		},
-		"volumes": func(ctx context.Context) (int, error) { l, err := a.Volumes(ctx); return count(len(l)+1, err) },
+		"volumes": func(ctx context.Context) (int, error) { l, err := a.Volumes.List(ctx); return count(len(l)+1, err) },
 	}
 }
 
@@ -35,10 +36,10 @@ func readsOf(a *API) map[string]func(context.Context) (int, error) {
 func TestIncompleteStateIsNotRead(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	if _, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "c"}, Data: []byte("x")}); err != nil {
+	if _, err := a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "c"}, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	for _, leader := range []string{"m1", ""} {
@@ -69,12 +70,12 @@ func (r *recorder) Forward(ctx context.Context, name string, writes bool, body [
 // lists replicated objects.
 func TestFollowersAnswerListsThemselves(t *testing.T) {
 	s := newSwarm(t)
-	if _, err := s.apis["m1"].CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "c"}, Data: []byte("x")}); err != nil {
+	if _, err := s.apis["m1"].Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "c"}, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"configs", "networks"} {
 		sent := &recorder{Forwarder: s}
-		follower := New(s.store, seat{s.group, "m2"}, sent, s.apis["m2"].Log)
+		follower := New(s.store, seat{s.group, "m2"}, sent, slog.New(slog.DiscardHandler))
 		if n, err := readsOf(follower)[name](t.Context()); err != nil || n == 0 || !slices.Equal(sent.names, []string{"swarm.index"}) {
 			t.Errorf("%s: %d entries, %v; forwarded %q", name, n, err, sent.names)
 		}
@@ -90,7 +91,7 @@ func TestBackupWithoutALeader(t *testing.T) {
 		disk, want error
 	}{{"", nil, nil}, {"", unreadable, unreadable}, {"m1", unreadable, nil}} {
 		s.leader, s.part = c.leader, c.disk
-		if state, err := s.apis["m2"].Backup(t.Context()); !errors.Is(err, c.want) || err == nil && !state.HasSwarm() {
+		if state, err := s.apis["m2"].Swarm.Backup(t.Context()); !errors.Is(err, c.want) || err == nil && !state.HasSwarm() {
 			t.Errorf("leader %q, disk error %v: %v, want %v; has the swarm: %t", c.leader, c.disk, err, c.want, state.HasSwarm())
 		}
 	}
@@ -102,7 +103,7 @@ func TestCallsSayWhetherTheyWrite(t *testing.T) {
 	s := newSwarm(t)
 	s.lost = errs.ErrNotLeader // m1 leads as far as it knows, and a majority follows another
 	for name, c := range s.apis["m1"].Calls.Kinds() {
-		_, err := s.apis["m1"].Handle(t.Context(), name, []byte(`{}`))
+		_, err := s.apis["m1"].Calls.Handle(t.Context(), name, []byte(`{}`))
 		if refused := err == errs.ErrNotLeader; refused == c.Writes {
 			t.Errorf("%s (writes = %v) on a follower: unexpected result %v", name, c.Writes, err)
 		}

@@ -11,47 +11,55 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
+// Proposals checks changes of several objects before a client makes them.
+type Proposals struct {
+	calls *calls.Table
+	store *store.Store
+	rules *Rules // those of Services
+}
+
 // Check returns the error that the changes in p would cause. It changes nothing.
-func (a *API) Check(ctx context.Context, p cluster.Proposal) error {
-	_, err := ask(ctx, a.manager, "check", p, a.check)
+func (a *Proposals) Check(ctx context.Context, p cluster.Proposal) error {
+	_, err := calls.Ask(ctx, a.calls, "check", p, a.check)
 	return err
 }
 
 // check applies the changes to a copy of the state.
-func (a *API) check(_ context.Context, p cluster.Proposal) (none, error) {
-	fork := a.Store.Fork()
+func (a *Proposals) check(_ context.Context, p cluster.Proposal) (none, error) {
+	fork := a.store.Fork()
 	trial := New(fork, trialRaft{fork}, nil, slog.New(slog.DiscardHandler))
-	trial.Identity, trial.Rules = a.Identity, a.Rules
+	trial.Services.Rules = *a.rules
 	// Nothing runs on the copy, so waits must end at once.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	for _, id := range p.Removed {
-		if _, err := trial.services.remove(ctx, refReq{id}); err != nil && !errdefs.IsNotFound(err) {
+		if _, err := trial.Services.remove(ctx, refReq{id}); err != nil && !errdefs.IsNotFound(err) {
 			return none{}, fmt.Errorf("service %s: %w", id, err)
 		}
 	}
 	for _, n := range p.Networks {
-		if _, err := trial.networks.create(ctx, n); err != nil {
+		if _, err := trial.Networks.create(ctx, n); err != nil {
 			return none{}, fmt.Errorf("network %s: %w", n.Name, err)
 		}
 	}
 	for _, s := range p.Secrets {
-		if _, err := trial.secrets.create(ctx, s); err != nil {
+		if _, err := trial.Secrets.create(ctx, s); err != nil {
 			return none{}, fmt.Errorf("secret %s: %w", s.Name, err)
 		}
 	}
 	for _, c := range p.Configs {
-		if _, err := trial.configs.create(ctx, c); err != nil {
+		if _, err := trial.Configs.create(ctx, c); err != nil {
 			return none{}, fmt.Errorf("config %s: %w", c.Name, err)
 		}
 	}
 	for _, s := range p.Services {
-		if err := trial.checkService(ctx, s, ServiceOptions{Handover: p.Handover}); err != nil {
+		if err := trial.Services.check(ctx, s, ServiceOptions{Handover: p.Handover}); err != nil {
 			return none{}, fmt.Errorf("service %s: %w", s.Spec.Name, err)
 		}
 	}
@@ -61,8 +69,9 @@ func (a *API) check(_ context.Context, p cluster.Proposal) (none, error) {
 	return none{}, nil
 }
 
-func (a *API) checkService(ctx context.Context, s cluster.ProposedService, opts ServiceOptions) error {
-	v := a.Store.View()
+// check creates or updates a service of a proposal.
+func (a *Services) check(ctx context.Context, s cluster.ProposedService, opts ServiceOptions) error {
+	v := a.store.View()
 	s.Spec.TaskTemplate.ContainerSpec = resolveNames(v, s.Spec.TaskTemplate.ContainerSpec)
 	if slices.ContainsFunc(s.Spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
 		n, err := findNetwork(v, at.Target)
@@ -72,14 +81,14 @@ func (a *API) checkService(ctx context.Context, s cluster.ProposedService, opts 
 		delete(s.Spec.Labels, labels.IP)
 	}
 	if s.ID == "" {
-		_, err := a.services.create(ctx, createService{Spec: s.Spec, Opts: opts})
+		_, err := a.create(ctx, createService{Spec: s.Spec, Opts: opts})
 		return err
 	}
 	now, err := findService(v, s.ID)
 	if err != nil {
 		return err
 	}
-	_, err = a.services.update(ctx, updateService{Ref: s.ID, Version: now.Version, Spec: s.Spec, Opts: opts})
+	_, err = a.update(ctx, updateService{Ref: s.ID, Version: now.Version, Spec: s.Spec, Opts: opts})
 	return err
 }
 

@@ -16,7 +16,7 @@ import (
 // On any manager, a proposal is refused with the same errors as its parts. The swarm never changes.
 func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	s := newSwarm(t)
-	taken, err := s.apis["m1"].CreateService(t.Context(), published(webSpec("taken"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), ServiceOptions{})
+	taken, err := s.apis["m1"].Services.Create(t.Context(), published(webSpec("taken"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	} {
 		for id, api := range s.apis {
 			was := s.store.View().Index()
-			err := api.Check(t.Context(), c.p)
+			err := api.Proposals.Check(t.Context(), c.p)
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s at %s: got %v, want %q", c.name, id, err, c.want)
 			}
@@ -65,19 +65,19 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 	a := s.apis["m1"]
 	spec := webSpec("web")
 	spec.Labels = map[string]string{"skep.fense": "30s"}
-	if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.fence") {
+	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.fence") {
 		t.Errorf("a service: %v", err)
 	}
 	spec = webSpec("web")
 	spec.TaskTemplate.ContainerSpec.Labels = map[string]string{"skep.labels.templates": "maybe"}
-	if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), `"maybe" is not valid. Valid values: true, false`) {
+	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), `"maybe" is not valid. Valid values: true, false`) {
 		t.Errorf("invalid boolean label: got %v, want the valid values listed", err)
 	}
-	if _, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
+	if _, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
 		t.Errorf("a secret: %v", err)
 	}
 	own := map[string]string{labels.Registry: "10.0.0.1:5000", labels.RegistryCA: "x"} // as skep registry start writes them
-	if _, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "registry", Labels: own}, Data: []byte("x")}); err != nil {
+	if _, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "registry", Labels: own}, Data: []byte("x")}); err != nil {
 		t.Errorf("the secret of the swarm's registry: %v", err)
 	}
 
@@ -90,11 +90,11 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 	s.propose(t, store.Services.Create(stored))
 	next := old
 	next.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "busybox:2"}
-	if _, err := a.UpdateService(t.Context(), "old", s.store.View().Service("old").Version, next, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Update(t.Context(), "old", s.store.View().Service("old").Version, next, ServiceOptions{}); err != nil {
 		t.Errorf("an update that leaves the label as it is: %v", err)
 	}
 	next.Labels = map[string]string{"skep.fense": "60s"}
-	if _, err := a.UpdateService(t.Context(), "old", s.store.View().Service("old").Version, next, ServiceOptions{}); err == nil {
+	if _, err := a.Services.Update(t.Context(), "old", s.store.View().Service("old").Version, next, ServiceOptions{}); err == nil {
 		t.Error("an update of the label is accepted")
 	}
 }
@@ -105,11 +105,11 @@ func TestMisspeltLabelsOfOtherObjectsAreRefused(t *testing.T) {
 	misspelt := swarm.Annotations{Labels: map[string]string{"skep.underly": "wireguard"}}
 	spec := *now.Spec
 	spec.Annotations = misspelt
-	_, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "n", Labels: misspelt.Labels})
+	_, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "n", Labels: misspelt.Labels})
 	for on, err := range map[string]error{
 		"a network": err,
-		"a node":    a.UpdateNode(t.Context(), "m1", s.store.View().Node("m1").Version, swarm.NodeSpec{Annotations: misspelt}),
-		"the swarm": a.UpdateSwarm(t.Context(), now.Version, spec, UpdateFlags{}),
+		"a node":    a.Nodes.Update(t.Context(), "m1", s.store.View().Node("m1").Version, swarm.NodeSpec{Annotations: misspelt}),
+		"the swarm": a.Swarm.Update(t.Context(), now.Version, spec, UpdateFlags{}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "there is no label skep.underly on "+on+": the nearest is skep.underlay") {
 			t.Errorf("%s: %v", on, err)

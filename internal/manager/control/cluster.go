@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"math"
 	"net/netip"
@@ -30,19 +31,27 @@ type updateSwarm struct {
 	Flags   UpdateFlags
 }
 
-// swarmObject implements the calls about the swarm itself: its settings, CA and unlock key.
-type swarmObject struct{ *manager }
+// Swarm implements the calls about the swarm itself: its settings, CA and unlock key.
+type Swarm struct {
+	// Identity is the certificate of this manager, for requests to external CAs.
+	Identity *pki.Identity
 
-// Swarm returns the swarm object.
-func (a swarmObject) Swarm(ctx context.Context) (swarm.Swarm, error) {
-	return ask(ctx, a.manager, "swarm", none{}, a.get)
+	calls *calls.Table
+	store *store.Store
+	raft  calls.Raft
+	log   *slog.Logger
 }
 
-// Seen returns the swarm object as this manager knows it. It never blocks.
-func (a swarmObject) Seen(ctx context.Context) (swarm.Swarm, error) { return a.get(ctx, none{}) }
+// Get returns the swarm object.
+func (a *Swarm) Get(ctx context.Context) (swarm.Swarm, error) {
+	return calls.Ask(ctx, a.calls, "swarm", none{}, a.get)
+}
 
-func (a swarmObject) get(context.Context, none) (swarm.Swarm, error) {
-	c := a.Store.View().Cluster()
+// Local returns the swarm object as this manager knows it. It never blocks.
+func (a *Swarm) Local(ctx context.Context) (swarm.Swarm, error) { return a.get(ctx, none{}) }
+
+func (a *Swarm) get(context.Context, none) (swarm.Swarm, error) {
+	c := a.store.View().Cluster()
 	if c == nil {
 		return swarm.Swarm{}, noCluster()
 	}
@@ -53,12 +62,12 @@ func noCluster() error { return calls.ErrNoCluster }
 
 // UnlockKey returns the unlock key, or an empty string without autolock. It needs the leader,
 // since other managers may have an old key.
-func (a swarmObject) UnlockKey(ctx context.Context) (string, error) {
-	return ask(ctx, a.manager, "unlockkey", none{}, a.unlockKey)
+func (a *Swarm) UnlockKey(ctx context.Context) (string, error) {
+	return calls.Ask(ctx, a.calls, "unlockkey", none{}, a.unlockKey)
 }
 
-func (a swarmObject) unlockKey(context.Context, none) (string, error) {
-	c := a.Store.View().Cluster()
+func (a *Swarm) unlockKey(context.Context, none) (string, error) {
+	c := a.store.View().Cluster()
 	if c == nil {
 		return "", noCluster()
 	}
@@ -77,26 +86,15 @@ func NewUnlockKey(spec *swarm.Spec, old unlockkey.Key, another bool) unlockkey.K
 	return old
 }
 
-// Counts returns the number of nodes, and how many of them are managers.
-func (m *manager) Counts() (nodes, managers int) {
-	for _, n := range m.Store.View().Nodes() {
-		nodes++
-		if n.Spec.Role == swarm.NodeRoleManager {
-			managers++
-		}
-	}
-	return nodes, managers
-}
-
-// UpdateSwarm changes the settings of the swarm. As in Docker, fields that are not set keep their
+// Update changes the settings of the swarm. As in Docker, fields that are not set keep their
 // values.
-func (a swarmObject) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error {
-	_, err := ask(ctx, a.manager, "swarm.update", updateSwarm{version, spec, flags}, a.update)
+func (a *Swarm) Update(ctx context.Context, version uint64, spec swarm.Spec, flags UpdateFlags) error {
+	_, err := calls.Ask(ctx, a.calls, "swarm.update", updateSwarm{version, spec, flags}, a.update)
 	return err
 }
 
-func (a swarmObject) update(ctx context.Context, r updateSwarm) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *Swarm) update(ctx context.Context, r updateSwarm) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		n, err := a.updated(ctx, v, r)
 		if err != nil {
 			return nil, err
@@ -106,7 +104,7 @@ func (a swarmObject) update(ctx context.Context, r updateSwarm) (none, error) {
 }
 
 // updated returns the swarm object after an update.
-func (a swarmObject) updated(ctx context.Context, v store.View, r updateSwarm) (*cluster.Cluster, error) {
+func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*cluster.Cluster, error) {
 	c := v.Cluster()
 	if c == nil {
 		return nil, noCluster()

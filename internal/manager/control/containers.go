@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -26,17 +27,17 @@ const (
 // Container returns the container of a task. ref is the id of the container or of the task, the beginning
 // of either, the name of the container, or its name without the id of the task, such as web.1. Of several
 // containers with that name, one that should run is preferred, then the last one.
-func (a tasks) Container(ctx context.Context, ref string) (cluster.TaskContainer, error) {
+func (a *Tasks) Container(ctx context.Context, ref string) (cluster.TaskContainer, error) {
 	if c, err := a.container(ctx, refReq{ref}); err == nil && c.Running {
 		return c, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, newerWait)
 	defer cancel()
-	return ask(ctx, a.manager, "task.container", refReq{ref}, a.container)
+	return calls.Ask(ctx, a.calls, "task.container", refReq{ref}, a.container)
 }
 
-func (a tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, error) {
-	v := a.Store.View()
+func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, error) {
+	v := a.store.View()
 	var found []*cluster.Task
 	for _, t := range v.Tasks() {
 		if t.Attach != nil || t.Status.ContainerID == "" || !refersTo(v, t, r.Ref) {

@@ -61,17 +61,17 @@ func TestContainerReferenceResolvesToTask(t *testing.T) {
 		"":                  "No such container: ",
 	} {
 		for manager, api := range s.apis {
-			got, err := api.Container(t.Context(), ref)
+			got, err := api.Tasks.Container(t.Context(), ref)
 			if result := fmt.Sprint(got.TaskID, err); !strings.Contains(result, want) || err == nil && (got.ID != "c0ffee"+want || got.NodeID != "m1") {
 				t.Errorf("%s on %s: %+v, %v; want %s", ref, manager, got, err, want)
 			}
 		}
 	}
 	s.leader, s.lost = "", errors.New("no majority")
-	if got, err := s.apis["m2"].Container(t.Context(), "web.1"); err != nil || got.TaskID != "aaaaaa12" {
+	if got, err := s.apis["m2"].Tasks.Container(t.Context(), "web.1"); err != nil || got.TaskID != "aaaaaa12" {
 		t.Errorf("without a leader: %+v, %v", got, err)
 	}
-	if _, err := s.apis["m2"].Container(t.Context(), "nosuch"); !errdefs.IsNotFound(err) {
+	if _, err := s.apis["m2"].Tasks.Container(t.Context(), "nosuch"); !errdefs.IsNotFound(err) {
 		t.Errorf("no such container, without a leader: %v", err)
 	}
 }

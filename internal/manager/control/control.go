@@ -13,12 +13,10 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/api/filters"
-	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/swarm/pki"
 )
 
 // Raft is this manager's member of the Raft group; see raftlog.Log.
@@ -33,46 +31,50 @@ type Raft interface {
 // Filters are the Engine API's filters.
 type Filters = filters.Filters
 
-// API implements the calls of users on one manager. Each kind of object is a type in the file of
-// its name, and API embeds them all. All methods are safe for concurrent use.
+// API has the calls of users on one manager, by kind of object. The exported fields of a kind are set before the first
+// call; after that all methods are safe for concurrent use.
 //
-// A kind has an exported method for each call (UpdateService), which asks the leader if
-// necessary, and an unexported one that does the work there (services.update).
+// A kind has an exported method for each call (Services.Update), which asks the leader if necessary, and an unexported
+// one that does the work there (Services.update).
 type API struct {
-	*manager
-	swarmObject
-	nodes
-	services
-	jobs
-	tasks
-	networks
-	volumes
-	secrets
-	configs
-}
+	Swarm     *Swarm
+	Nodes     *Nodes
+	Services  *Services
+	Jobs      *Jobs
+	Tasks     *Tasks
+	Networks  *Networks
+	Volumes   *Volumes
+	Secrets   *Secrets
+	Configs   *Configs
+	Proposals *Proposals
+	Usage     *Usage
 
-// manager is this manager's access to the state. All kinds of objects use it.
-type manager struct {
+	// Store and Raft are this manager's own view of the swarm, for readers that must not wait for the leader.
 	Store *store.Store
 	Raft  Raft
 	// Calls has the calls of this package, and those of other packages that run on the leader.
 	Calls *calls.Table
-	// Identity is the certificate of this manager, for requests to external CAs.
-	Identity *pki.Identity
-	// Measured returns what nodes have reported to this manager. It returns errs.ErrNotLeader on
-	// followers.
-	Measured func(cluster.UsageQuery) (cluster.Usage, error)
-	Rules    Rules
-	Log      *slog.Logger
 }
 
 // New returns the API of a manager.
 func New(st *store.Store, raft Raft, forward calls.Forwarder, log *slog.Logger) *API {
 	return calls.Add(calls.New(st, raft, forward), func(t *calls.Table) *API {
-		m := &manager{Store: t.Store, Raft: raft, Calls: t, Log: log}
+		services := &Services{calls: t, store: t.Store, log: log}
 		a := &API{
-			manager: m, swarmObject: swarmObject{m}, nodes: nodes{m}, services: services{m}, jobs: jobs{m}, tasks: tasks{m},
-			networks: networks{m}, volumes: volumes{m}, secrets: newSecrets(m), configs: newConfigs(m),
+			Swarm:     &Swarm{calls: t, store: t.Store, raft: raft, log: log},
+			Nodes:     &Nodes{calls: t, store: t.Store, raft: raft},
+			Services:  services,
+			Jobs:      &Jobs{calls: t, store: t.Store},
+			Tasks:     &Tasks{calls: t, store: t.Store},
+			Networks:  &Networks{calls: t, store: t.Store},
+			Volumes:   &Volumes{calls: t, store: t.Store, raft: raft},
+			Secrets:   newSecrets(t),
+			Configs:   newConfigs(t),
+			Proposals: &Proposals{calls: t, store: t.Store, rules: &services.Rules},
+			Usage:     &Usage{calls: t, store: t.Store},
+			Store:     t.Store,
+			Raft:      raft,
+			Calls:     t,
 		}
 		a.register()
 		return a
@@ -93,20 +95,10 @@ type updateReq[Spec any] struct {
 	Spec    Spec
 }
 
-func (m *manager) propose(ctx context.Context, changes ...store.Change) error {
-	return m.Calls.Propose(ctx, changes...)
-}
-
-func (m *manager) edit(ctx context.Context, f func(v store.View) ([]store.Change, error)) error {
-	return m.Calls.Edit(ctx, f)
-}
-
 // stale reports whether the spec has changed since the user read the object. Control loops also
 // create versions of an object, for example with the state of a node, but they do not change its
 // spec.
 func stale(read, spec, now uint64) bool { return read < spec || read > now }
-
-func dockerError(err error) error { return calls.DockerError(err) }
 
 // Errors of Docker's managers start with the gRPC code, because Docker's daemon passes them on
 // unchanged.
@@ -128,4 +120,4 @@ func unknown(format string, args ...any) error {
 	return errors.New("rpc error: code = Unknown desc = " + fmt.Sprintf(format, args...))
 }
 
-func outOfSequence() error { return dockerError(errs.ErrStale) }
+func outOfSequence() error { return calls.DockerError(errs.ErrStale) }

@@ -88,7 +88,7 @@ func (s *swarmOf) Forward(ctx context.Context, name string, _ bool, body []byte)
 	if s.leader == "" {
 		return nil, errs.Unavailablef("rpc error: code = Unknown desc = The swarm does not have a leader.")
 	}
-	return s.apis[s.leader].Handle(ctx, name, body)
+	return s.apis[s.leader].Calls.Handle(ctx, name, body)
 }
 
 func newSwarm(t testing.TB) *swarmOf { return swarmIn(t, store.Format) }
@@ -154,7 +154,7 @@ func published(spec swarm.ServiceSpec, ports ...swarm.PortConfig) swarm.ServiceS
 func TestServiceErrors(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	dup, err := a.CreateService(t.Context(), published(webSpec("dup"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8099}), ServiceOptions{})
+	dup, err := a.Services.Create(t.Context(), published(webSpec("dup"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8099}), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestServiceErrors(t *testing.T) {
 			s.Mode.ReplicatedJob = &swarm.ReplicatedJob{MaxConcurrent: ptr(uint64(1 << 63))}
 		}), errdefs.IsInvalidArgument, inv + "Number of a job's tasks must not be larger than 1000000"},
 	} {
-		_, err := a.CreateService(t.Context(), c.spec, ServiceOptions{})
+		_, err := a.Services.Create(t.Context(), c.spec, ServiceOptions{})
 		if err == nil || err.Error() != c.want || c.kind != nil && !c.kind(err) {
 			t.Errorf("%.60s: %T %v, want %s", c.spec.Name, err, err, c.want)
 		}
@@ -242,11 +242,11 @@ func TestServiceLifecycle(t *testing.T) {
 	s := newSwarm(t)
 	for _, id := range []string{"m1", "m2"} { // m2 forwards
 		a, name := s.apis[id], "web-"+id
-		created, err := a.CreateService(t.Context(), webSpec(name), ServiceOptions{RegistryAuth: "first"})
+		created, err := a.Services.Create(t.Context(), webSpec(name), ServiceOptions{RegistryAuth: "first"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		svc, err := a.Service(t.Context(), name, true)
+		svc, err := a.Services.Get(t.Context(), name, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +268,7 @@ func TestServiceLifecycle(t *testing.T) {
 		update := func(version uint64, image string, opts ServiceOptions) error {
 			spec := webSpec(name)
 			spec.TaskTemplate.ContainerSpec.Image = image
-			_, err := a.UpdateService(t.Context(), created.ID[:12], version, spec, opts)
+			_, err := a.Services.Update(t.Context(), created.ID[:12], version, spec, opts)
 			return err
 		}
 		if err := update(svc.Version.Index, "busybox:1", ServiceOptions{Rollback: "previous"}); !errdefs.IsFailedPrecondition(err) ||
@@ -300,13 +300,13 @@ func TestServiceLifecycle(t *testing.T) {
 			t.Errorf("after the rollback: %+v", back)
 		}
 		spec := webSpec("other")
-		if _, err := a.UpdateService(t.Context(), created.ID, back.Version, spec, ServiceOptions{}); !errdefs.IsNotImplemented(err) {
+		if _, err := a.Services.Update(t.Context(), created.ID, back.Version, spec, ServiceOptions{}); !errdefs.IsNotImplemented(err) {
 			t.Errorf("a new name: %v", err)
 		}
-		if err := a.RemoveService(t.Context(), name); err != nil {
+		if err := a.Services.Remove(t.Context(), name); err != nil {
 			t.Error(err)
 		}
-		if err := a.RemoveService(t.Context(), name); !errdefs.IsNotFound(err) || err.Error() != "service "+name+" not found" {
+		if err := a.Services.Remove(t.Context(), name); !errdefs.IsNotFound(err) || err.Error() != "service "+name+" not found" {
 			t.Errorf("a second removal: %v", err)
 		}
 	}
@@ -316,7 +316,7 @@ func TestServiceLifecycle(t *testing.T) {
 func TestLoopsDoNotMakeUsersStale(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	created, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{})
+	created, err := a.Services.Create(t.Context(), webSpec("web"), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -326,16 +326,16 @@ func TestLoopsDoNotMakeUsersStale(t *testing.T) {
 	s.propose(t, store.Services.Update(&loop))
 	spec := webSpec("web")
 	spec.TaskTemplate.ContainerSpec.Image = "busybox:2"
-	if _, err := a.UpdateService(t.Context(), "web", read.Version, spec, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Update(t.Context(), "web", read.Version, spec, ServiceOptions{}); err != nil {
 		t.Errorf("update after a control loop's write: %v, want success", err)
 	}
 	if got := s.store.View().Service(created.ID); len(got.Ports) != 1 {
 		t.Error("the loop's write is lost")
 	}
-	if _, err := a.UpdateService(t.Context(), "web", read.Version, webSpec("web"), ServiceOptions{}); err == nil {
+	if _, err := a.Services.Update(t.Context(), "web", read.Version, webSpec("web"), ServiceOptions{}); err == nil {
 		t.Error("an update based on a version older than another user's write was accepted")
 	}
-	if _, err := a.UpdateService(t.Context(), "web", 1<<40, webSpec("web"), ServiceOptions{}); err == nil {
+	if _, err := a.Services.Update(t.Context(), "web", 1<<40, webSpec("web"), ServiceOptions{}); err == nil {
 		t.Error("an update with a future version was accepted")
 	}
 }
@@ -343,21 +343,21 @@ func TestLoopsDoNotMakeUsersStale(t *testing.T) {
 func TestWithoutLeader(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	if _, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	s.leader = ""
-	if _, err := a.CreateService(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {
+	if _, err := a.Services.Create(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {
 		t.Errorf("write without a leader: %v, want unavailable", err)
 	}
-	if list, err := a.Services(t.Context(), nil, true); err != nil || len(list) != 1 {
+	if list, err := a.Services.List(t.Context(), nil, true); err != nil || len(list) != 1 {
 		t.Errorf("read without a leader: %d services, %v; want 1", len(list), err)
 	}
-	if _, err := a.Handle(t.Context(), "services", []byte("{}")); !errors.Is(err, errs.ErrNotLeader) {
+	if _, err := a.Calls.Handle(t.Context(), "services", []byte("{}")); !errors.Is(err, errs.ErrNotLeader) {
 		t.Errorf("forwarded call without a leader: %v, want ErrNotLeader", err)
 	}
 	s.leader, s.lose = "m1", raftlog.ErrLost
-	if _, err := s.apis["m1"].CreateService(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {
+	if _, err := s.apis["m1"].Services.Create(t.Context(), webSpec("web2"), ServiceOptions{}); !errdefs.IsUnavailable(err) {
 		t.Errorf("a write whose outcome is not known: %v", err)
 	}
 }
@@ -365,7 +365,7 @@ func TestWithoutLeader(t *testing.T) {
 func TestTasksAreShown(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	created, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{})
+	created, err := a.Services.Create(t.Context(), webSpec("web"), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -398,12 +398,12 @@ func TestTasksAreShown(t *testing.T) {
 		"bogus":            {Filters{"bogus": {"1": true}}, 0, "Invalid filter 'bogus'"},
 		"up to date":       {Filters{"up-to-date": {"true": true}}, 2, ""},
 	} {
-		got, err := a.Tasks(t.Context(), c.filters)
+		got, err := a.Tasks.List(t.Context(), c.filters)
 		if len(got) != c.want || (err == nil) != (c.err == "") || err != nil && err.Error() != c.err {
 			t.Errorf("%s: %d tasks, %v; want %d, %q", what, len(got), err, c.want, c.err)
 		}
 	}
-	list, err := a.Tasks(t.Context(), Filters{"name": {"web.1": true}})
+	list, err := a.Tasks.List(t.Context(), Filters{"name": {"web.1": true}})
 	if err != nil || len(list) != 1 {
 		t.Fatal(len(list), err)
 	}
@@ -425,7 +425,7 @@ func TestTasksAreShown(t *testing.T) {
 			t.Errorf("the container of a task that is %v, process %d: %+v", c.state, c.pid, got)
 		}
 	}
-	services, err := a.Services(t.Context(), nil, true)
+	services, err := a.Services.List(t.Context(), nil, true)
 	if err != nil || len(services) != 1 {
 		t.Fatal(err)
 	}
@@ -440,6 +440,6 @@ func FuzzHandle(f *testing.F) {
 		f.Add(name, []byte(`{"Spec":{"Name":"x","TaskTemplate":{"ContainerSpec":{"Image":"a"}}}}`))
 	}
 	f.Fuzz(func(t *testing.T, name string, body []byte) {
-		s.apis["m1"].Handle(t.Context(), name, body) // no panic
+		s.apis["m1"].Calls.Handle(t.Context(), name, body) // no panic
 	})
 }

@@ -51,7 +51,7 @@ func TestLabelsAboutDataAreRefusedWhereTheyHaveNoEffect(t *testing.T) {
 		if c.older {
 			format = store.FormatFourth
 		}
-		_, err := swarmIn(t, format).apis["m1"].CreateService(t.Context(), spec, ServiceOptions{})
+		_, err := swarmIn(t, format).apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want %q", c.labels, err, c.want)
 		}

@@ -19,18 +19,18 @@ func TestEveryFilterMatches(t *testing.T) {
 	labels := map[string]string{"com.docker.stack.namespace": "shop", "tier": "front"}
 	spec := webSpec("web")
 	spec.Labels = labels
-	web, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+	web, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.CreateService(t.Context(), swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "all"},
+	if _, err := a.Services.Create(t.Context(), swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "all"},
 		TaskTemplate: webSpec("all").TaskTemplate, Mode: swarm.ServiceMode{Global: &swarm.GlobalService{}}}, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	all := s.store.View().ServiceByName("all")
 	newer := *all.Spec
 	newer.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "busybox:2"}
-	if _, err := a.UpdateService(t.Context(), "all", all.Version, newer, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Update(t.Context(), "all", all.Version, newer, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	svc := s.store.View().Service(web.ID)
@@ -42,10 +42,10 @@ func TestEveryFilterMatches(t *testing.T) {
 		store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: swarm.NodeRoleWorker, Availability: "active"}, Description: &swarm.NodeDescription{Hostname: "worker1"}}),
 		store.CreateTask(&cluster.Task{ID: "t1", ServiceID: svc.ID, SpecVersion: svc.SpecVersion, Slot: 1, NodeID: "m1", Desired: cluster.StateRunning}),
 		store.CreateTask(&cluster.Task{ID: "t2", ServiceID: all.ID, SpecVersion: all.PrevVersion, NodeID: "w1", Desired: cluster.StateShutdown}))
-	if _, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key", Labels: labels}, Data: []byte("x")}); err != nil {
+	if _, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key", Labels: labels}, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "key", Labels: labels}, Data: []byte("x")}); err != nil {
+	if _, err := a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "key", Labels: labels}, Data: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
 	key, conf := store.Secrets.Named(s.store.View(), "key").ID, store.Configs.Named(s.store.View(), "key").ID
@@ -59,15 +59,15 @@ func TestEveryFilterMatches(t *testing.T) {
 		list   func(Filters) (int, error)
 		values map[string][2]string // matches one object, matches none
 	}{
-		{"nodes", filters.Nodes, counted(t, a.Nodes), map[string][2]string{
+		{"nodes", filters.Nodes, counted(t, a.Nodes.List), map[string][2]string{
 			"id": {"m1", "no"}, "label": {label, "tier=back"}, "node.label": {label, "tier=back"}, "name": {"manager", "no"}, "role": {"manager", ""}, "membership": {"", "pending"}}},
-		{"services", filters.Services, counted(t, func(ctx context.Context, f Filters) ([]swarm.Service, error) { return a.Services(ctx, f, false) }), map[string][2]string{
+		{"services", filters.Services, counted(t, func(ctx context.Context, f Filters) ([]swarm.Service, error) { return a.Services.List(ctx, f, false) }), map[string][2]string{
 			"id": {web.ID, "no"}, "label": {label, "tier=back"}, "name": {"we", "no"}, "mode": {"global", "replicated-job"}, "runtime": {"", "plugin"}}},
-		{"tasks", filters.Tasks, counted(t, a.Tasks), map[string][2]string{
+		{"tasks", filters.Tasks, counted(t, a.Tasks.List), map[string][2]string{
 			"id": {"t1", "no"}, "label": {label, "tier=back"}, "name": {"web.1", "no"}, "node": {"manager1", ""}, "service": {"web", ""},
 			"desired-state": {"running", "ready"}, "runtime": {"", "plugin"}, "up-to-date": {"true", ""}, "_up-to-date": {"true", ""}}},
-		{"secrets", filters.Payloads, counted(t, a.Secrets), payload(key)},
-		{"configs", filters.Payloads, counted(t, a.Configs), payload(conf)},
+		{"secrets", filters.Payloads, counted(t, a.Secrets.List), payload(key)},
+		{"configs", filters.Payloads, counted(t, a.Configs.List), payload(conf)},
 	} {
 		for _, key := range c.known {
 			values, known := c.values[key]

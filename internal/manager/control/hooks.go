@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -55,10 +56,10 @@ func noNode(v store.View, job string) string {
 	return ""
 }
 
-// ServicesBehindHooks returns the services whose update waits for a command, with the previous spec that showHook hides.
+// BehindHooks returns the services whose update waits for a command, with the previous spec that showHook hides.
 // An automatic rollback can still restore it.
-func (a services) ServicesBehindHooks(ctx context.Context) ([]swarm.Service, error) {
-	return ask(ctx, a.manager, "services", listServices{BehindHooks: true}, a.list)
+func (a *Services) BehindHooks(ctx context.Context) ([]swarm.Service, error) {
+	return calls.Ask(ctx, a.calls, "services", listServices{BehindHooks: true}, a.list)
 }
 
 // hookJobs returns the jobs of a service's commands. It finds them by name, and searches all services only if a job

@@ -103,7 +103,7 @@ func mutateAll(t *testing.T, s *swarmOf, method, whole string, frame func(body [
 						t.Errorf("%s%s = %.40q: panic: %v", method, where, fmt.Sprint(x), p)
 					}
 				}()
-				_, err = s.apis["m1"].Handle(ctx, method, request)
+				_, err = s.apis["m1"].Calls.Handle(ctx, method, request)
 			}()
 			if err == nil {
 				taken++
@@ -129,20 +129,20 @@ func mutateAll(t *testing.T, s *swarmOf, method, whole string, frame func(body [
 func TestMutatedRequests(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	sec, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "sec"}, Data: []byte("x")})
+	sec, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "sec"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "cfg"}, Data: []byte("x")})
+	cfg, err := a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "cfg"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	const network = `{"Name":"ovl","Driver":"overlay","Scope":"swarm","EnableIPv4":true,"EnableIPv6":false,"IPAM":{"Driver":"default","Options":{},
 		"Config":[{"Subnet":"10.123.0.0/24","Gateway":"10.123.0.1"}]},"Internal":false,"Attachable":true,"Options":{"com.docker.network.driver.mtu":"1400"},"Labels":{"a":"b"}}`
-	if _, err := a.Handle(t.Context(), "network.create", []byte(network)); err != nil {
+	if _, err := a.Calls.Handle(t.Context(), "network.create", []byte(network)); err != nil {
 		t.Fatal(err)
 	}
-	ovl, err := a.Network(t.Context(), "ovl")
+	ovl, err := a.Networks.Get(t.Context(), "ovl")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestMutatedRequests(t *testing.T) {
 			t.Errorf("%s: %d taken, %d refused", method, taken, refused)
 		}
 	}
-	if _, err := a.Handle(t.Context(), "service.create", fmt.Appendf(nil, `{"Spec":%s}`, service)); err != nil {
+	if _, err := a.Calls.Handle(t.Context(), "service.create", fmt.Appendf(nil, `{"Spec":%s}`, service)); err != nil {
 		t.Fatal("the unmodified spec is refused:", err)
 	}
 	whole := func(body []byte) string { return fmt.Sprintf(`{"Spec":%s}`, body) }
@@ -265,7 +265,7 @@ func TestOversizedValuesAreRefused(t *testing.T) {
 	} {
 		spec := webSpec("web")
 		c.make(&spec)
-		_, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+		_, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 		if err == nil || !strings.Contains(err.Error(), c.want) || len(err.Error()) > 1000 {
 			t.Errorf("%s\ngot  %.300v\nwant %s", c.name, err, c.want)
 		}

@@ -66,12 +66,12 @@ func TestAddressesOfANetwork(t *testing.T) {
 		{network.CreateRequest{IPAM: &network.IPAM{Driver: "phone", Config: ipam("0.0.0.0/24").Config}}, "the subnet 0.0.0.0/24 stands for any of its size, which the IPAM driver phone cannot be asked for: leave it out, and the driver chooses one"},
 	} {
 		c.r.Name = fmt.Sprint("n", i)
-		_, err := a.CreateNetwork(t.Context(), c.r)
+		_, err := a.Networks.Create(t.Context(), c.r)
 		if got := fmt.Sprint(err); got != c.want && (err != nil || c.want != "") {
 			t.Errorf("%+v: %s, want %q", c.r.IPAM, got, c.want)
 		}
 	}
-	n, err := a.Network(t.Context(), "n1")
+	n, err := a.Networks.Get(t.Context(), "n1")
 	if err != nil || !n.EnableIPv6 || len(n.IPAM.Config) != 3 {
 		t.Fatalf("%+v, %v", n, err)
 	}
@@ -97,7 +97,7 @@ func TestAddressesInUse(t *testing.T) {
 				IPAMOptions: &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: four, Range: netip.MustParsePrefix("10.1.0.128/25")}}}}}),
 		store.CreateTask(&cluster.Task{ID: "up", Status: cluster.Status{State: cluster.StateRunning}, Networks: []cluster.Attachment{{NetworkID: "net", Addr: at("10.1.0.130")}}}),
 		store.CreateTask(&cluster.Task{ID: "gone", Status: cluster.Status{State: cluster.StateShutdown}, Networks: []cluster.Attachment{{NetworkID: "net", Addr: at("10.1.0.131")}}}))
-	n, err := s.apis["m2"].Network(t.Context(), "net")
+	n, err := s.apis["m2"].Networks.Get(t.Context(), "net")
 	if err != nil || n.Status == nil {
 		t.Fatalf("%+v, %v", n, err)
 	}

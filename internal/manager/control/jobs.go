@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -44,18 +45,21 @@ type Run struct {
 	Task     string
 }
 
-// jobs implements the calls about jobs.
-type jobs struct{ *manager }
+// Jobs implements the calls about jobs.
+type Jobs struct {
+	calls *calls.Table
+	store *store.Store
+}
 
 type listJobs struct{ Ref string }
 
-// Jobs returns all jobs, sorted by name, or the one with a name or id.
-func (a jobs) Jobs(ctx context.Context, ref string) ([]Job, error) {
-	return ask(ctx, a.manager, "jobs", listJobs{ref}, a.list)
+// List returns all jobs, sorted by name, or the one with a name or id.
+func (a *Jobs) List(ctx context.Context, ref string) ([]Job, error) {
+	return calls.Ask(ctx, a.calls, "jobs", listJobs{ref}, a.list)
 }
 
-func (a jobs) list(_ context.Context, r listJobs) ([]Job, error) {
-	v := a.Store.View()
+func (a *Jobs) list(_ context.Context, r listJobs) ([]Job, error) {
+	v := a.store.View()
 	services := v.Services()
 	if r.Ref != "" {
 		s, err := findService(v, r.Ref)

@@ -19,12 +19,12 @@ func TestJobs(t *testing.T) {
 	spec := webSpec("job")
 	spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: ptr(uint64(2)), TotalCompletions: ptr(uint64(3))}}
 	before := time.Now()
-	if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	get := func() swarm.Service {
 		t.Helper()
-		all, err := a.Services(t.Context(), Filters{"name": {"job": true}}, true)
+		all, err := a.Services.List(t.Context(), Filters{"name": {"job": true}}, true)
 		if err != nil || len(all) != 1 {
 			t.Fatalf("%d services, %v", len(all), err)
 		}
@@ -46,7 +46,7 @@ func TestJobs(t *testing.T) {
 	}
 	find := func(f Filters) (slots []int) {
 		t.Helper()
-		tasks, err := a.Tasks(t.Context(), f)
+		tasks, err := a.Tasks.List(t.Context(), f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func TestJobs(t *testing.T) {
 		t.Errorf("job tasks with desired state running = %v, want none", got)
 	}
 	svc = get()
-	if _, err := a.UpdateService(t.Context(), "job", svc.Version.Index, svc.Spec, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Update(t.Context(), "job", svc.Version.Index, svc.Spec, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	again := get()

@@ -18,7 +18,7 @@ func TestALoginNeedsManagersThatKnowIt(t *testing.T) {
 		{store.Format, "alice,group:staff", ""},
 	} {
 		spec := editedSpec(withLabels("skep.http.host", "a.test", "skep.http.login", c.value))
-		_, err := swarmWithObjects(t, c.format).apis["m1"].CreateService(t.Context(), *spec, ServiceOptions{})
+		_, err := swarmWithObjects(t, c.format).apis["m1"].Services.Create(t.Context(), *spec, ServiceOptions{})
 		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%+v: %v", c, err)
 		}

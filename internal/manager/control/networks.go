@@ -13,12 +13,16 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// networks implements the calls about networks. They cannot be updated.
-type networks struct{ *manager }
+// Networks implements the calls about networks. They cannot be updated.
+type Networks struct {
+	calls *calls.Table
+	store *store.Store
+}
 
 // swarmNetwork returns a default network of every swarm: the ingress network, or one that
 // represents a predefined network of the hosts.
@@ -35,14 +39,14 @@ func swarmNetwork(name, driver string, ingress bool) *cluster.Network {
 
 func isPredefined(n *cluster.Network) bool { return n.Spec.Labels[predefined] != "" }
 
-// Networks lists the networks with the scope swarm. Predefined networks are left out.
-func (a networks) Networks(ctx context.Context) ([]network.Inspect, error) {
-	return ask(ctx, a.manager, "networks", none{}, a.list)
+// List lists the networks with the scope swarm. Predefined networks are left out.
+func (a *Networks) List(ctx context.Context) ([]network.Inspect, error) {
+	return calls.Ask(ctx, a.calls, "networks", none{}, a.list)
 }
 
-func (a networks) list(context.Context, none) ([]network.Inspect, error) {
+func (a *Networks) list(context.Context, none) ([]network.Inspect, error) {
 	var out []network.Inspect
-	for _, n := range a.Store.View().Networks() {
+	for _, n := range a.store.View().Networks() {
 		if !n.PendingDelete && !isPredefined(n) {
 			out = append(out, networkAPI(n))
 		}
@@ -50,14 +54,14 @@ func (a networks) list(context.Context, none) ([]network.Inspect, error) {
 	return out, nil
 }
 
-// Network returns a network with the scope swarm. It also returns predefined ones, because
+// Get returns a network with the scope swarm. It also returns predefined ones, because
 // services refer to them by id.
-func (a networks) Network(ctx context.Context, ref string) (network.Inspect, error) {
-	return ask(ctx, a.manager, "network", refReq{ref}, a.get)
+func (a *Networks) Get(ctx context.Context, ref string) (network.Inspect, error) {
+	return calls.Ask(ctx, a.calls, "network", refReq{ref}, a.get)
 }
 
-func (a networks) get(_ context.Context, r refReq) (network.Inspect, error) {
-	v := a.Store.View()
+func (a *Networks) get(_ context.Context, r refReq) (network.Inspect, error) {
+	v := a.store.View()
 	n, err := findNetwork(v, r.Ref)
 	if err != nil {
 		return network.Inspect{}, err
@@ -67,12 +71,12 @@ func (a networks) get(_ context.Context, r refReq) (network.Inspect, error) {
 	return out, nil
 }
 
-// CreateNetwork creates a network and returns its id.
-func (a networks) CreateNetwork(ctx context.Context, req network.CreateRequest) (string, error) {
-	return ask(ctx, a.manager, "network.create", req, a.create)
+// Create creates a network and returns its id.
+func (a *Networks) Create(ctx context.Context, req network.CreateRequest) (string, error) {
+	return calls.Ask(ctx, a.calls, "network.create", req, a.create)
 }
 
-func (a networks) create(ctx context.Context, r network.CreateRequest) (string, error) {
+func (a *Networks) create(ctx context.Context, r network.CreateRequest) (string, error) {
 	if err := checkName(r.Name); err != nil {
 		return "", err
 	}
@@ -85,7 +89,7 @@ func (a networks) create(ctx context.Context, r network.CreateRequest) (string, 
 	if err := checkLabels(r.Options); err != nil {
 		return "", err
 	}
-	v := a.Store.View()
+	v := a.store.View()
 	if v.NetworkByName(r.Name) != nil {
 		return "", errs.Conflictf("network with name %s already exists", r.Name)
 	}
@@ -121,7 +125,7 @@ func (a networks) create(ctx context.Context, r network.CreateRequest) (string, 
 	if special && v.Format() < store.FormatSecond {
 		return "", errs.Unavailablef("networks with IPv6, several subnets, subnets given by their size, reserved addresses, encryption, another driver or another IPAM driver need a newer skep on every manager")
 	}
-	err = a.propose(ctx, store.Networks.Create(n))
+	err = a.calls.Propose(ctx, store.Networks.Create(n))
 	if errdefs.IsAlreadyExists(err) {
 		return "", errs.Conflictf("network with name %s already exists", r.Name)
 	}
@@ -134,8 +138,8 @@ func (a networks) create(ctx context.Context, r network.CreateRequest) (string, 
 
 // refusedByPlugin removes a new network and returns the error if its IPAM plugin has already
 // refused it.
-func (a networks) refusedByPlugin(ctx context.Context, id string) error {
-	n := a.Store.View().Network(id)
+func (a *Networks) refusedByPlugin(ctx context.Context, id string) error {
+	n := a.store.View().Network(id)
 	if n == nil || n.Plugin() == "" || n.Subnet.IsValid() || n.AllocErr == "" {
 		return nil
 	}
@@ -173,17 +177,17 @@ func checkDriver(r *network.CreateRequest) error {
 	return nil
 }
 
-// subnetAnswer limits how long CreateNetwork waits for the subnet, which takes some milliseconds.
+// subnetAnswer limits how long Create waits for the subnet, which takes some milliseconds.
 // The next request of the client can then see it.
 const subnetAnswer = 500 * time.Millisecond
 
-func (a networks) awaitSubnet(ctx context.Context, id string) {
-	wake, stop := a.Store.Watch(store.KindNetwork)
+func (a *Networks) awaitSubnet(ctx context.Context, id string) {
+	wake, stop := a.store.Watch(store.KindNetwork)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, subnetAnswer)
 	defer cancel()
 	for {
-		if n := a.Store.View().Network(id); n == nil || n.Subnet.IsValid() || n.AllocErr != "" {
+		if n := a.store.View().Network(id); n == nil || n.Subnet.IsValid() || n.AllocErr != "" {
 			return
 		}
 		select {
@@ -194,15 +198,15 @@ func (a networks) awaitSubnet(ctx context.Context, id string) {
 	}
 }
 
-// RemoveNetwork removes a network that no service uses. It is deleted when the last task of a
+// Remove removes a network that no service uses. It is deleted when the last task of a
 // removed service has left it.
-func (a networks) RemoveNetwork(ctx context.Context, ref string) error {
-	_, err := ask(ctx, a.manager, "network.remove", refReq{ref}, a.remove)
+func (a *Networks) Remove(ctx context.Context, ref string) error {
+	_, err := calls.Ask(ctx, a.calls, "network.remove", refReq{ref}, a.remove)
 	return err
 }
 
-func (a networks) remove(ctx context.Context, r refReq) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) { return networkRemoval(v, r.Ref) })
+func (a *Networks) remove(ctx context.Context, r refReq) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return networkRemoval(v, r.Ref) })
 }
 
 // networkRemoval returns the changes that remove a network.

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/raftlog"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -19,15 +20,19 @@ type removeNode struct {
 	Force bool
 }
 
-// nodes implements the calls about nodes.
-type nodes struct{ *manager }
-
-// Nodes lists the nodes. Without a leader, the state of all that were not down is unknown.
-func (a nodes) Nodes(ctx context.Context, f Filters) ([]swarm.Node, error) {
-	return ask(ctx, a.manager, "nodes", listReq{f}, a.list)
+// Nodes implements the calls about nodes.
+type Nodes struct {
+	calls *calls.Table
+	store *store.Store
+	raft  Raft
 }
 
-func (a nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
+// List lists the nodes. Without a leader, the state of all that were not down is unknown.
+func (a *Nodes) List(ctx context.Context, f Filters) ([]swarm.Node, error) {
+	return calls.Ask(ctx, a.calls, "nodes", listReq{f}, a.list)
+}
+
+func (a *Nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 	f := r.Filters
 	if err := filters.Check(f, filters.Nodes); err != nil {
 		return nil, err
@@ -42,9 +47,9 @@ func (a nodes) list(_ context.Context, r listReq) ([]swarm.Node, error) {
 			return nil, errs.Invalidf("Invalid membership filter: '%s'", m)
 		}
 	}
-	members, leads := a.members(), a.Raft.IsLeader()
+	members, leads := a.members(), a.raft.IsLeader()
 	var out []swarm.Node
-	for _, n := range a.Store.View().Nodes() {
+	for _, n := range a.store.View().Nodes() {
 		var engine map[string]string
 		if n.Description != nil {
 			engine = n.Description.Engine.Labels
@@ -73,36 +78,47 @@ func showNode(n *cluster.Node, members map[string]raftlog.Member, leads bool) sw
 	return out
 }
 
-func (m *manager) members() map[string]raftlog.Member {
+// Counts returns the number of nodes, and how many of them are managers.
+func (a *Nodes) Counts() (nodes, managers int) {
+	for _, n := range a.store.View().Nodes() {
+		nodes++
+		if n.Spec.Role == swarm.NodeRoleManager {
+			managers++
+		}
+	}
+	return nodes, managers
+}
+
+func (a *Nodes) members() map[string]raftlog.Member {
 	out := map[string]raftlog.Member{}
-	for _, member := range m.Raft.Members() {
+	for _, member := range a.raft.Members() {
 		out[member.ID] = member
 	}
 	return out
 }
 
-// Node returns a node.
-func (a nodes) Node(ctx context.Context, ref string) (swarm.Node, error) {
-	return ask(ctx, a.manager, "node", refReq{ref}, a.get)
+// Get returns a node.
+func (a *Nodes) Get(ctx context.Context, ref string) (swarm.Node, error) {
+	return calls.Ask(ctx, a.calls, "node", refReq{ref}, a.get)
 }
 
-func (a nodes) get(_ context.Context, r refReq) (swarm.Node, error) {
-	n, err := findNode(a.Store.View(), r.Ref)
+func (a *Nodes) get(_ context.Context, r refReq) (swarm.Node, error) {
+	n, err := findNode(a.store.View(), r.Ref)
 	if err != nil {
 		return swarm.Node{}, err
 	}
-	return showNode(n, a.members(), a.Raft.IsLeader()), nil
+	return showNode(n, a.members(), a.raft.IsLeader()), nil
 }
 
-// UpdateNode changes the spec of a node. It does not demote a manager if the group would lose its
+// Update changes the spec of a node. It does not demote a manager if the group would lose its
 // quorum.
-func (a nodes) UpdateNode(ctx context.Context, ref string, version uint64, spec swarm.NodeSpec) error {
-	_, err := ask(ctx, a.manager, "node.update", updateReq[swarm.NodeSpec]{ref, version, spec}, a.update)
+func (a *Nodes) Update(ctx context.Context, ref string, version uint64, spec swarm.NodeSpec) error {
+	_, err := calls.Ask(ctx, a.calls, "node.update", updateReq[swarm.NodeSpec]{ref, version, spec}, a.update)
 	return err
 }
 
-func (a nodes) update(ctx context.Context, r updateReq[swarm.NodeSpec]) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *Nodes) update(ctx context.Context, r updateReq[swarm.NodeSpec]) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		n, err := a.updated(ctx, v, r)
 		if err != nil {
 			return nil, err
@@ -112,7 +128,7 @@ func (a nodes) update(ctx context.Context, r updateReq[swarm.NodeSpec]) (none, e
 }
 
 // updated returns a node after an update.
-func (a nodes) updated(ctx context.Context, v store.View, r updateReq[swarm.NodeSpec]) (*cluster.Node, error) {
+func (a *Nodes) updated(ctx context.Context, v store.View, r updateReq[swarm.NodeSpec]) (*cluster.Node, error) {
 	old, err := findNode(v, r.Ref)
 	if err != nil {
 		return nil, err
@@ -157,7 +173,7 @@ func nodeViolations(s *swarm.NodeSpec) violations {
 	return found
 }
 
-func (a nodes) checkDemotion(ctx context.Context, v store.View, n *cluster.Node) error {
+func (a *Nodes) checkDemotion(ctx context.Context, v store.View, n *cluster.Node) error {
 	managers := 0
 	for _, o := range v.Nodes() {
 		if o.Spec.Role == swarm.NodeRoleManager {
@@ -170,23 +186,23 @@ func (a nodes) checkDemotion(ctx context.Context, v store.View, n *cluster.Node)
 	if _, member := a.members()[n.ID]; !member {
 		return errs.NotFoundf("rpc error: code = NotFound desc = can't find manager in raft memberlist")
 	}
-	return a.Raft.CheckRemove(ctx, n.ID)
+	return a.raft.CheckRemove(ctx, n.ID)
 }
 
-// demotionWait limits how long RemoveNode waits for a demotion, which usually takes some
+// demotionWait limits how long Remove waits for a demotion, which usually takes some
 // milliseconds.
 const demotionWait = 10 * time.Second
 
-// RemoveNode removes a node. Its certificate is refused until it expires. A manager can be removed
-// as soon as it is demoted: RemoveNode waits until it has left the Raft group.
-func (a nodes) RemoveNode(ctx context.Context, ref string, force bool) error {
-	_, err := ask(ctx, a.manager, "node.remove", removeNode{ref, force}, a.remove)
+// Remove removes a node. Its certificate is refused until it expires. A manager can be removed
+// as soon as it is demoted: Remove waits until it has left the Raft group.
+func (a *Nodes) Remove(ctx context.Context, ref string, force bool) error {
+	_, err := calls.Ask(ctx, a.calls, "node.remove", removeNode{ref, force}, a.remove)
 	return err
 }
 
-func (a nodes) remove(ctx context.Context, r removeNode) (none, error) {
+func (a *Nodes) remove(ctx context.Context, r removeNode) (none, error) {
 	a.awaitDemotion(ctx, r.Ref)
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		n, err := findNode(v, r.Ref)
 		if err != nil {
 			return nil, err
@@ -207,13 +223,13 @@ func (a nodes) remove(ctx context.Context, r removeNode) (none, error) {
 }
 
 // awaitDemotion waits while a node that is demoted is still in the Raft group.
-func (a nodes) awaitDemotion(ctx context.Context, ref string) {
-	wake, stop := a.Store.Watch(store.KindNode)
+func (a *Nodes) awaitDemotion(ctx context.Context, ref string) {
+	wake, stop := a.store.Watch(store.KindNode)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, demotionWait)
 	defer cancel()
 	for {
-		if n, err := findNode(a.Store.View(), ref); err != nil || n.Spec.Role == swarm.NodeRoleManager || !a.inRaft(n) {
+		if n, err := findNode(a.store.View(), ref); err != nil || n.Spec.Role == swarm.NodeRoleManager || !a.inRaft(n) {
 			return
 		}
 		select {
@@ -224,7 +240,7 @@ func (a nodes) awaitDemotion(ctx context.Context, ref string) {
 	}
 }
 
-func (a nodes) inRaft(n *cluster.Node) bool {
+func (a *Nodes) inRaft(n *cluster.Node) bool {
 	_, member := a.members()[n.ID]
 	return member || n.Manager != nil
 }

@@ -26,20 +26,20 @@ func TestNodes(t *testing.T) {
 	a := s.apis["m2"]
 	s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker", Availability: "active"}, Role: "worker",
 		Description: &swarm.NodeDescription{Hostname: "worker1"}, Status: cluster.NodeStatus{State: swarm.NodeStateReady}}))
-	list, err := a.Nodes(t.Context(), Filters{"role": {"manager": true}})
+	list, err := a.Nodes.List(t.Context(), Filters{"role": {"manager": true}})
 	if err != nil || len(list) != 1 || !list[0].ManagerStatus.Leader || list[0].ManagerStatus.Reachability != "reachable" {
 		t.Errorf("managers: %+v, %v", list, err)
 	}
-	n, err := a.Node(t.Context(), "worker1")
+	n, err := a.Nodes.Get(t.Context(), "worker1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	update := func(ref string, spec swarm.NodeSpec) error {
-		n, err := a.Node(t.Context(), ref)
+		n, err := a.Nodes.Get(t.Context(), ref)
 		if err != nil {
 			return err
 		}
-		return a.UpdateNode(t.Context(), ref, n.Version.Index, spec)
+		return a.Nodes.Update(t.Context(), ref, n.Version.Index, spec)
 	}
 	check := func(what string, err error, want string) {
 		t.Helper()
@@ -48,7 +48,7 @@ func TestNodes(t *testing.T) {
 		}
 	}
 	check("drain", update("worker1", swarm.NodeSpec{Availability: "drain"}), "")
-	check("stale", a.UpdateNode(t.Context(), "worker1", n.Version.Index, swarm.NodeSpec{}), "rpc error: code = Unknown desc = update out of sequence")
+	check("stale", a.Nodes.Update(t.Context(), "worker1", n.Version.Index, swarm.NodeSpec{}), "rpc error: code = Unknown desc = update out of sequence")
 	check("availability", update("worker1", swarm.NodeSpec{Availability: "bogus"}), `invalid Availability: "bogus"`)
 	check("role", update("worker1", swarm.NodeSpec{Role: "bogus"}), `invalid Role: "bogus"`)
 	check("the last manager", update("manager1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm")
@@ -56,12 +56,12 @@ func TestNodes(t *testing.T) {
 	check("a manager that has not joined yet", update("worker1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = NotFound desc = can't find manager in raft memberlist")
 	s.members = append(s.members, raftlog.Member{ID: "w1"})
 	check("the quorum", update("manager1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = FailedPrecondition desc = can't remove member from the raft: this would result in a loss of quorum")
-	check("rm of a manager", a.RemoveNode(t.Context(), "w1", true), "rpc error: code = FailedPrecondition desc = node w1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
+	check("rm of a manager", a.Nodes.Remove(t.Context(), "w1", true), "rpc error: code = FailedPrecondition desc = node w1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
 	check("demote", update("worker1", swarm.NodeSpec{Role: "worker"}), "")
 	s.members = s.members[:1]
-	check("rm of a node that is up", a.RemoveNode(t.Context(), "worker1", false), "rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
-	check("rm --force", a.RemoveNode(t.Context(), "worker1", true), "")
-	check("gone", a.RemoveNode(t.Context(), "worker1", true), "node worker1 not found")
+	check("rm of a node that is up", a.Nodes.Remove(t.Context(), "worker1", false), "rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
+	check("rm --force", a.Nodes.Remove(t.Context(), "worker1", true), "")
+	check("gone", a.Nodes.Remove(t.Context(), "worker1", true), "node worker1 not found")
 	if s.store.View().Cluster().RemovedNodes["w1"].Before(time.Now().Add(24 * time.Hour)) {
 		t.Error("the removed node's certificate is not revoked")
 	}
@@ -74,7 +74,7 @@ func TestRemovedNodeLosesAccess(t *testing.T) {
 		s := swarmIn(t, format)
 		ends := time.Now().Add(10 * s.store.View().Cluster().Spec.CAConfig.NodeCertExpiry)
 		s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker"}, CertificateEnds: ends}))
-		if err := s.apis["m1"].RemoveNode(t.Context(), "w1", true); err != nil {
+		if err := s.apis["m1"].Nodes.Remove(t.Context(), "w1", true); err != nil {
 			t.Fatal(err)
 		}
 		c := s.store.View().Cluster()
@@ -95,7 +95,7 @@ func TestOlderManagersAreNamed(t *testing.T) {
 			Description: &swarm.NodeDescription{Hostname: name}, SupportedFormat: store.Format - 1,
 		}))
 	}
-	if got := s.apis["m1"].Remarks(); len(got) != 1 || !strings.HasPrefix(got[0].Text, "manager manager2 runs an older skep") {
+	if got := s.apis["m1"].Nodes.Remarks(); len(got) != 1 || !strings.HasPrefix(got[0].Text, "manager manager2 runs an older skep") {
 		t.Errorf("remarks: %q", got)
 	}
 }
@@ -104,12 +104,12 @@ func TestOlderManagersAreNamed(t *testing.T) {
 func TestRootRotationRightAfterInit(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	sw, err := a.Swarm(t.Context())
+	sw, err := a.Swarm.Get(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	sw.Spec.CAConfig.ForceRotate++
-	if err := a.UpdateSwarm(t.Context(), sw.Version.Index, sw.Spec, UpdateFlags{}); err != nil || s.store.View().Cluster().RootCA.Next == nil {
+	if err := a.Swarm.Update(t.Context(), sw.Version.Index, sw.Spec, UpdateFlags{}); err != nil || s.store.View().Cluster().RootCA.Next == nil {
 		t.Errorf("no rotation has started: %v", err)
 	}
 }
@@ -121,10 +121,10 @@ func TestRemoveAfterDemote(t *testing.T) {
 		s := newSwarm(t)
 		s.propose(t, store.Nodes.Create(&cluster.Node{ID: "m3", Spec: &swarm.NodeSpec{Role: "worker", Availability: "active"}, Manager: &cluster.Manager{}}))
 		removed := make(chan error, 1)
-		go func() { removed <- s.apis["m2"].RemoveNode(t.Context(), "m3", true) }()
+		go func() { removed <- s.apis["m2"].Nodes.Remove(t.Context(), "m3", true) }()
 		synctest.Wait()
 		if len(removed) > 0 {
-			t.Fatalf("RemoveNode returned before the demotion finished: %v", <-removed)
+			t.Fatalf("Remove returned before the demotion finished: %v", <-removed)
 		}
 		n := *s.store.View().Node("m3")
 		n.Manager = nil
@@ -141,20 +141,20 @@ func TestSwarmUpdateAfterANodeWasRemoved(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
 	s.propose(t, store.Nodes.Create(&cluster.Node{ID: "w1", Spec: &swarm.NodeSpec{Role: "worker", Availability: "active"}, Role: "worker"}))
-	read, err := a.Swarm(t.Context())
+	read, err := a.Swarm.Get(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := a.RemoveNode(t.Context(), "w1", true); err != nil {
+	if err := a.Nodes.Remove(t.Context(), "w1", true); err != nil {
 		t.Fatal(err)
 	}
-	if now, err := a.Swarm(t.Context()); err != nil || now.Version.Index == read.Version.Index {
+	if now, err := a.Swarm.Get(t.Context()); err != nil || now.Version.Index == read.Version.Index {
 		t.Fatalf("the removal has not changed the swarm: %v", err)
 	}
-	if err := a.UpdateSwarm(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err != nil {
+	if err := a.Swarm.Update(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err != nil {
 		t.Error(err)
 	}
-	if err := a.UpdateSwarm(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
+	if err := a.Swarm.Update(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
 		t.Errorf("over another user's update: %v", err)
 	}
 }
@@ -162,7 +162,7 @@ func TestSwarmUpdateAfterANodeWasRemoved(t *testing.T) {
 func TestSwarmUpdate(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	before, err := a.Swarm(t.Context())
+	before, err := a.Swarm.Get(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestSwarmUpdate(t *testing.T) {
 	update := func(version uint64, change func(*swarm.Spec), flags UpdateFlags) error {
 		spec := before.Spec
 		change(&spec)
-		return a.UpdateSwarm(t.Context(), version, spec, flags)
+		return a.Swarm.Update(t.Context(), version, spec, flags)
 	}
 	same := func(*swarm.Spec) {}
 	v := before.Version.Index
@@ -192,7 +192,7 @@ func TestSwarmUpdate(t *testing.T) {
 	if err := update(v, same, UpdateFlags{}); err == nil || err.Error() != "rpc error: code = Unknown desc = update out of sequence" {
 		t.Errorf("a stale update: %v", err)
 	}
-	after, err := a.Swarm(t.Context())
+	after, err := a.Swarm.Get(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,12 +204,12 @@ func TestSwarmUpdate(t *testing.T) {
 func TestNetworks(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	id, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "att", Driver: "overlay", Attachable: true,
+	id, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "att", Driver: "overlay", Attachable: true,
 		IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.77.0.0/24")}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := a.Networks(t.Context())
+	list, err := a.Networks.List(t.Context())
 	if err != nil || len(list) != 2 {
 		t.Errorf("%d networks, %v; want ingress and att", len(list), err)
 	}
@@ -223,40 +223,40 @@ func TestNetworks(t *testing.T) {
 		"IPv4 cannot be disabled in a Swarm scoped network":                                           {Name: "six", EnableIPv4: new(bool)},
 		"the subnet 10.0.0.0/31 must have a prefix of 8 to 29 bits":                                   {Name: "tiny", IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.0.0/31")}}}},
 	} {
-		if _, err := a.CreateNetwork(t.Context(), r); err == nil || err.Error() != want {
+		if _, err := a.Networks.Create(t.Context(), r); err == nil || err.Error() != want {
 			t.Errorf("%s: %v, want %s", r.Name, err, want)
 		}
 	}
 	spec := webSpec("web")
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "att"}}
-	svc, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+	svc, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := s.store.View().Service(svc.ID).Spec.TaskTemplate.Networks[0].Target; got != id {
 		t.Errorf("the service refers to %q, want %q", got, id)
 	}
-	if err := a.RemoveNetwork(t.Context(), "att"); err == nil || err.Error() != "rpc error: code = FailedPrecondition desc = network "+id+" is in use by service "+svc.ID {
+	if err := a.Networks.Remove(t.Context(), "att"); err == nil || err.Error() != "rpc error: code = FailedPrecondition desc = network "+id+" is in use by service "+svc.ID {
 		t.Errorf("in use: %v", err)
 	}
-	if err := a.RemoveService(t.Context(), "web"); err != nil {
+	if err := a.Services.Remove(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
 	s.propose(t, store.CreateTask(&cluster.Task{ID: "t", Desired: cluster.StateShutdown, Attach: &cluster.Attach{NetworkID: id},
 		Status: cluster.Status{State: cluster.StateRunning}}))
-	if err := a.RemoveNetwork(t.Context(), "att"); err != nil {
+	if err := a.Networks.Remove(t.Context(), "att"); err != nil {
 		t.Fatal(err)
 	}
 	if n := s.store.View().Network(id); n == nil || !n.PendingDelete {
 		t.Errorf("a network with an ending task: %+v", n)
 	}
-	if _, err := a.Network(t.Context(), "att"); !errdefs.IsNotFound(err) {
+	if _, err := a.Networks.Get(t.Context(), "att"); !errdefs.IsNotFound(err) {
 		t.Errorf("a removed network: %v", err)
 	}
-	if _, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "att"}); err != nil {
+	if _, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "att"}); err != nil {
 		t.Errorf("the name of the removed network cannot be reused: %v", err)
 	}
-	if err := a.RemoveNetwork(t.Context(), "host"); !errdefs.IsPermissionDenied(err) {
+	if err := a.Networks.Remove(t.Context(), "host"); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("removing the host network: %v, want permission denied", err)
 	}
 }
@@ -267,14 +267,14 @@ func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
 	overlay := network.CreateRequest{Name: "back", Driver: "overlay"}
-	id, err := a.CreateNetwork(t.Context(), overlay)
+	id, err := a.Networks.Create(t.Context(), overlay)
 	if err != nil {
 		t.Fatal(err)
 	}
 	spec := webSpec("web")
 	spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "back"}}
 	for range 2 { // as often as a stack is removed and deployed
-		web, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+		web, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -283,22 +283,22 @@ func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 			ID: ident.New(), ServiceID: svc.ID, SpecVersion: svc.SpecVersion, Slot: 1, NodeID: "m1", Desired: cluster.StateRunning,
 			Networks: []cluster.Attachment{{NetworkID: id}}, Status: cluster.Status{State: cluster.StateRunning},
 		}))
-		if err := a.RemoveNetwork(t.Context(), "back"); err == nil {
+		if err := a.Networks.Remove(t.Context(), "back"); err == nil {
 			t.Fatal("a network in use by a service was removed")
 		}
-		if err := a.RemoveService(t.Context(), "web"); err != nil {
+		if err := a.Services.Remove(t.Context(), "web"); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.RemoveNetwork(t.Context(), "back"); err != nil {
+		if err := a.Networks.Remove(t.Context(), "back"); err != nil {
 			t.Fatal(err)
 		}
 		if n := s.store.View().Network(id); n == nil || !n.PendingDelete {
 			t.Errorf("network = %+v; want deletion pending until its last task ends", n)
 		}
-		if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); !errdefs.IsNotFound(err) {
+		if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); !errdefs.IsNotFound(err) {
 			t.Errorf("a service in a removed network: %v", err)
 		}
-		if id, err = a.CreateNetwork(t.Context(), overlay); err != nil {
+		if id, err = a.Networks.Create(t.Context(), overlay); err != nil {
 			t.Fatal("the name of the removed network cannot be reused:", err)
 		}
 	}
@@ -309,7 +309,7 @@ func TestNetworkCanBeRemovedRightAfterItsService(t *testing.T) {
 func TestNetworksSayWhatTheyWaitFor(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	id, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "late"})
+	id, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "late"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,7 +317,7 @@ func TestNetworksSayWhatTheyWaitFor(t *testing.T) {
 		n := *s.store.View().Network(id)
 		n.AllocErr = why
 		s.propose(t, store.Networks.Update(&n))
-		got, err := a.Network(t.Context(), "late")
+		got, err := a.Networks.Get(t.Context(), "late")
 		if err != nil || got.Options["skep.waits"] != why {
 			t.Errorf("%v, %v; want %q", got.Options, err, why)
 		}
@@ -327,11 +327,11 @@ func TestNetworksSayWhatTheyWaitFor(t *testing.T) {
 func TestSecretsAndConfigs(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m2"]
-	id, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret"}, Data: []byte("x")})
+	id, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cid, err := a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"}, Data: []byte("x")})
+	cid, err := a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -341,47 +341,47 @@ func TestSecretsAndConfigs(t *testing.T) {
 		inv + "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]": {Annotations: swarm.Annotations{Name: "bad/name"}, Data: []byte("x")},
 		inv + "secret data must be larger than 0 and less than 512000 bytes":                                                 {Annotations: swarm.Annotations{Name: "big"}, Data: make([]byte, 512000)},
 	} {
-		if _, err := a.CreateSecret(t.Context(), spec); err == nil || err.Error() != want {
+		if _, err := a.Secrets.Create(t.Context(), spec); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
-	if _, err := a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "big"}, Data: make([]byte, 1024000)}); err == nil ||
+	if _, err := a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "big"}, Data: make([]byte, 1024000)}); err == nil ||
 		err.Error() != inv+"config data must be larger than 0 and less than 1024000 bytes" {
 		t.Error(err)
 	}
-	got, err := a.Secret(t.Context(), "my_secret")
+	got, err := a.Secrets.Get(t.Context(), "my_secret")
 	if err != nil || got.Spec.Data != nil {
 		t.Errorf("a secret is shown: %q, %v", got.Spec.Data, err)
 	}
-	cfg, err := a.Config(t.Context(), cid[:10])
+	cfg, err := a.Configs.Get(t.Context(), cid[:10])
 	if err != nil || string(cfg.Spec.Data) != "x" {
 		t.Errorf("a config: %q, %v", cfg.Spec.Data, err)
 	}
-	if err := a.UpdateSecret(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret", Labels: map[string]string{"a": "b"}}}); err != nil {
+	if err := a.Secrets.Update(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret", Labels: map[string]string{"a": "b"}}}); err != nil {
 		t.Error(err)
 	}
 	if string(store.Secrets.Get(s.store.View(), id).Spec.Data) != "x" {
 		t.Error("an update of the labels lost the secret")
 	}
-	if err := a.UpdateConfig(t.Context(), cid, cfg.Version.Index, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"}, Data: []byte("y")}); err == nil || err.Error() != inv+"only updates to Labels are allowed" {
+	if err := a.Configs.Update(t.Context(), cid, cfg.Version.Index, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"}, Data: []byte("y")}); err == nil || err.Error() != inv+"only updates to Labels are allowed" {
 		t.Error(err)
 	}
 	spec := webSpec("u_secret")
 	spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: id, SecretName: "my_secret", File: &swarm.SecretReferenceFileTarget{Name: "f"}}}
 	spec.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: cid, ConfigName: "my_config", File: &swarm.ConfigReferenceFileTarget{Name: "f"}}}
-	if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.RemoveSecret(t.Context(), "my_secret"); err == nil || err.Error() != inv+"secret 'my_secret' is in use by the following service: u_secret" {
+	if err := a.Secrets.Remove(t.Context(), "my_secret"); err == nil || err.Error() != inv+"secret 'my_secret' is in use by the following service: u_secret" {
 		t.Error(err)
 	}
-	if err := a.RemoveConfig(t.Context(), "my_config"); err == nil || err.Error() != inv+"config 'my_config' is in use by the following service: u_secret" {
+	if err := a.Configs.Remove(t.Context(), "my_config"); err == nil || err.Error() != inv+"config 'my_config' is in use by the following service: u_secret" {
 		t.Error(err)
 	}
-	if err := errors.Join(a.RemoveService(t.Context(), "u_secret"), a.RemoveSecret(t.Context(), id), a.RemoveConfig(t.Context(), cid)); err != nil {
+	if err := errors.Join(a.Services.Remove(t.Context(), "u_secret"), a.Secrets.Remove(t.Context(), id), a.Configs.Remove(t.Context(), cid)); err != nil {
 		t.Error(err)
 	}
-	if err := a.RemoveSecret(t.Context(), "nosuch"); err == nil || err.Error() != "secret nosuch not found" {
+	if err := a.Secrets.Remove(t.Context(), "nosuch"); err == nil || err.Error() != "secret nosuch not found" {
 		t.Error(err)
 	}
 }
@@ -404,23 +404,23 @@ func TestSecretsWithADriver(t *testing.T) {
 		},
 		"unrecognized template type": func(s *swarm.SecretSpec) { s.Templating = &swarm.Driver{Name: "jinja"} },
 	} {
-		if _, err := a.CreateSecret(t.Context(), spec(change)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
+		if _, err := a.Secrets.Create(t.Context(), spec(change)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
 	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
-	if _, err := old.CreateSecret(t.Context(), spec(func(*swarm.SecretSpec) {})); !errdefs.IsUnavailable(err) {
+	if _, err := old.Secrets.Create(t.Context(), spec(func(*swarm.SecretSpec) {})); !errdefs.IsUnavailable(err) {
 		t.Errorf("secret with a driver while an older manager is present: %v, want unavailable", err)
 	}
-	id, err := a.CreateSecret(t.Context(), spec(func(*swarm.SecretSpec) {}))
+	id, err := a.Secrets.Create(t.Context(), spec(func(*swarm.SecretSpec) {}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := a.Secret(t.Context(), "db")
+	got, err := a.Secrets.Get(t.Context(), "db")
 	if err != nil || got.Spec.Driver == nil || got.Spec.Driver.Name != "vault" {
 		t.Errorf("%+v, %v", got.Spec, err)
 	}
-	if err := a.UpdateSecret(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db", Labels: map[string]string{"path": "x"}}}); err != nil {
+	if err := a.Secrets.Update(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db", Labels: map[string]string{"path": "x"}}}); err != nil {
 		t.Error(err)
 	}
 	if kept := store.Secrets.Get(s.store.View(), id).Spec; kept.Driver == nil || kept.Labels["path"] != "x" {
@@ -431,7 +431,7 @@ func TestSecretsWithADriver(t *testing.T) {
 func TestNamelessServicesGetNames(t *testing.T) {
 	s := newSwarm(t)
 	for range 5 {
-		created, err := s.apis["m1"].CreateService(t.Context(), webSpec(""), ServiceOptions{})
+		created, err := s.apis["m1"].Services.Create(t.Context(), webSpec(""), ServiceOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -452,11 +452,11 @@ func TestNewNetworkFeaturesNeedUpgradedManagers(t *testing.T) {
 		"kept": {IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.8.0.0/24"), AuxAddress: map[string]netip.Addr{"me": netip.MustParseAddr("10.8.0.9")}}}}},
 	} {
 		req.Name, req.Driver = name, "overlay"
-		if _, err := old.CreateNetwork(t.Context(), req); !errdefs.IsUnavailable(err) {
+		if _, err := old.Networks.Create(t.Context(), req); !errdefs.IsUnavailable(err) {
 			t.Errorf("network %s before all managers are upgraded: %v, want unavailable", name, err)
 		}
 	}
-	if _, err := old.CreateNetwork(t.Context(), network.CreateRequest{Name: "plain", Driver: "overlay"}); err != nil {
+	if _, err := old.Networks.Create(t.Context(), network.CreateRequest{Name: "plain", Driver: "overlay"}); err != nil {
 		t.Errorf("a network without new features: %v, want success", err)
 	}
 }

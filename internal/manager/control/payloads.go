@@ -10,14 +10,16 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// payload implements the calls about secrets and configs, which only differ in whether users can
+// Payloads implements the calls about secrets and configs, which only differ in whether users can
 // read the content. T is the stored object, Spec is what users write, and Shown is what they read.
-type payload[T, Spec, Shown any] struct {
-	*manager
+type Payloads[T, Spec, Shown any] struct {
+	calls    *calls.Table
+	store    *store.Store
 	noun     *store.Noun[T]
 	limit    int // one more than the largest size
 	object   func(id string, spec *Spec) *T
@@ -27,16 +29,17 @@ type payload[T, Spec, Shown any] struct {
 	shown    func(*T) Shown
 }
 
-func (p payload[T, Spec, Shown]) List(ctx context.Context, f Filters) ([]Shown, error) {
-	return ask(ctx, p.manager, p.noun.Name+"s", listReq{f}, p.list)
+// List lists the objects that match the filters.
+func (p *Payloads[T, Spec, Shown]) List(ctx context.Context, f Filters) ([]Shown, error) {
+	return calls.Ask(ctx, p.calls, p.noun.Name+"s", listReq{f}, p.list)
 }
 
-func (p payload[T, Spec, Shown]) list(_ context.Context, r listReq) ([]Shown, error) {
+func (p *Payloads[T, Spec, Shown]) list(_ context.Context, r listReq) ([]Shown, error) {
 	if err := filters.Check(r.Filters, filters.Payloads); err != nil {
 		return nil, err
 	}
 	var out []Shown
-	for _, o := range p.noun.List(p.Store.View()) {
+	for _, o := range p.noun.List(p.store.View()) {
 		if payloadPasses(r.Filters, p.noun.Head(o).ID, p.notes(p.spec(o))) {
 			out = append(out, p.shown(o))
 		}
@@ -44,23 +47,25 @@ func (p payload[T, Spec, Shown]) list(_ context.Context, r listReq) ([]Shown, er
 	return out, nil
 }
 
-func (p payload[T, Spec, Shown]) Get(ctx context.Context, ref string) (Shown, error) {
-	return ask(ctx, p.manager, p.noun.Name, refReq{ref}, p.get)
+// Get returns an object.
+func (p *Payloads[T, Spec, Shown]) Get(ctx context.Context, ref string) (Shown, error) {
+	return calls.Ask(ctx, p.calls, p.noun.Name, refReq{ref}, p.get)
 }
 
-func (p payload[T, Spec, Shown]) get(_ context.Context, r refReq) (out Shown, err error) {
-	o, err := findNoun(p.Store.View(), p.noun, r.Ref)
+func (p *Payloads[T, Spec, Shown]) get(_ context.Context, r refReq) (out Shown, err error) {
+	o, err := findNoun(p.store.View(), p.noun, r.Ref)
 	if err != nil {
 		return out, err
 	}
 	return p.shown(o), nil
 }
 
-func (p payload[T, Spec, Shown]) Create(ctx context.Context, spec Spec) (string, error) {
-	return ask(ctx, p.manager, p.noun.Name+".create", spec, p.create)
+// Create creates an object and returns its id.
+func (p *Payloads[T, Spec, Shown]) Create(ctx context.Context, spec Spec) (string, error) {
+	return calls.Ask(ctx, p.calls, p.noun.Name+".create", spec, p.create)
 }
 
-func (p payload[T, Spec, Shown]) create(ctx context.Context, spec Spec) (string, error) {
+func (p *Payloads[T, Spec, Shown]) create(ctx context.Context, spec Spec) (string, error) {
 	secret := p.asSecret(&spec)
 	if err := checkPayload(p.noun.Name, p.limit, secret); err != nil {
 		return "", err
@@ -68,23 +73,24 @@ func (p payload[T, Spec, Shown]) create(ctx context.Context, spec Spec) (string,
 	if err := labels.Check(nounOf[p.noun.Name], secret.Labels, nil); err != nil {
 		return "", err
 	}
-	if secret.Driver != nil && p.Store.View().Format() < store.FormatSecond {
+	if secret.Driver != nil && p.store.View().Format() < store.FormatSecond {
 		return "", errs.Unavailablef("secrets with a driver need a newer skep on every manager")
 	}
 	if err := checkCertificate(secret); err != nil {
 		return "", err
 	}
 	c := p.noun.Create(p.object(ident.New(), &spec))
-	return c.ID, p.propose(ctx, c)
+	return c.ID, p.calls.Propose(ctx, c)
 }
 
-func (p payload[T, Spec, Shown]) Update(ctx context.Context, ref string, version uint64, spec Spec) error {
-	_, err := ask(ctx, p.manager, p.noun.Name+".update", updateReq[Spec]{ref, version, spec}, p.update)
+// Update changes the labels of an object. Other fields cannot change.
+func (p *Payloads[T, Spec, Shown]) Update(ctx context.Context, ref string, version uint64, spec Spec) error {
+	_, err := calls.Ask(ctx, p.calls, p.noun.Name+".update", updateReq[Spec]{ref, version, spec}, p.update)
 	return err
 }
 
-func (p payload[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]) (none, error) {
-	old, err := findNoun(p.Store.View(), p.noun, r.Ref)
+func (p *Payloads[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]) (none, error) {
+	old, err := findNoun(p.store.View(), p.noun, r.Ref)
 	if err != nil {
 		return none{}, err
 	}
@@ -105,16 +111,17 @@ func (p payload[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]) 
 	}
 	now := p.object(was.ID, &spec)
 	*p.noun.Head(now).Meta = *was.Meta
-	return none{}, p.propose(ctx, p.noun.Update(now))
+	return none{}, p.calls.Propose(ctx, p.noun.Update(now))
 }
 
-func (p payload[T, Spec, Shown]) Remove(ctx context.Context, ref string) error {
-	_, err := ask(ctx, p.manager, p.noun.Name+".remove", refReq{ref}, p.remove)
+// Remove removes an object that no service uses.
+func (p *Payloads[T, Spec, Shown]) Remove(ctx context.Context, ref string) error {
+	_, err := calls.Ask(ctx, p.calls, p.noun.Name+".remove", refReq{ref}, p.remove)
 	return err
 }
 
-func (p payload[T, Spec, Shown]) remove(ctx context.Context, r refReq) (none, error) {
-	v := p.Store.View()
+func (p *Payloads[T, Spec, Shown]) remove(ctx context.Context, r refReq) (none, error) {
+	v := p.store.View()
 	o, err := findNoun(v, p.noun, r.Ref)
 	if err != nil {
 		return none{}, err
@@ -124,7 +131,7 @@ func (p payload[T, Spec, Shown]) remove(ctx context.Context, r refReq) (none, er
 	}
 	c := p.noun.Delete(o)
 	c.Expect = 0
-	return none{}, p.propose(ctx, c)
+	return none{}, p.calls.Propose(ctx, c)
 }
 
 var payloadName = regexp.MustCompile(`^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$`)

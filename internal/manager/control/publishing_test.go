@@ -61,7 +61,7 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 		{spec("skep.affinity cookie"), errdefs.IsInvalidArgument, "Valid values: source"},
 		{spec("skep.unready.grace 1"), errdefs.IsInvalidArgument, "Valid values: Duration, 1s to 24h"},
 	} {
-		if _, err := a.CreateService(t.Context(), c.spec, ServiceOptions{}); err == nil || !c.kind(err) || !strings.Contains(err.Error(), c.want) {
+		if _, err := a.Services.Create(t.Context(), c.spec, ServiceOptions{}); err == nil || !c.kind(err) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: %v, want %q", c.spec.Labels, err, c.want)
 		}
 	}
@@ -71,15 +71,15 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 		alone(in(spec("skep.ip 10.5.0.11")), 1, swarm.UpdateOrderStopFirst),
 	} {
 		x.Name = string(rune('a' + i))
-		if _, err := a.CreateService(t.Context(), x, ServiceOptions{}); err != nil {
+		if _, err := a.Services.Create(t.Context(), x, ServiceOptions{}); err != nil {
 			t.Errorf("%v: %v", x.Labels, err)
 		}
-		if _, err := old.CreateService(t.Context(), x, ServiceOptions{}); len(x.TaskTemplate.Networks) == 0 && !errdefs.IsUnavailable(err) {
+		if _, err := old.Services.Create(t.Context(), x, ServiceOptions{}); len(x.TaskTemplate.Networks) == 0 && !errdefs.IsUnavailable(err) {
 			t.Errorf("%v before all managers are upgraded: %v, want unavailable", x.Labels, err)
 		}
 	}
 	clash := spec("skep.publish.address 192.0.2.2", swarm.PortConfig{TargetPort: 80, PublishedPort: 80, Protocol: network.TCP})
-	if _, err := a.CreateService(t.Context(), clash, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "port '80' is already in use by service 'b'") {
+	if _, err := a.Services.Create(t.Context(), clash, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "port '80' is already in use by service 'b'") {
 		t.Errorf("an address that another service has: %v", err)
 	}
 }
@@ -89,19 +89,19 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 func TestRoutingMeshNeedsIngressNetwork(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	if _, err := a.CreateService(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), webSpec("web"), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.RemoveNetwork(t.Context(), "ingress"); err != nil {
+	if err := a.Networks.Remove(t.Context(), "ingress"); err != nil {
 		t.Fatal(err)
 	}
 	mesh := swarm.PortConfig{TargetPort: 80, PublishedPort: 80}
 	const want = "service needs ingress network, but no ingress network is present"
-	_, err := a.CreateService(t.Context(), published(webSpec("new"), mesh), ServiceOptions{})
+	_, err := a.Services.Create(t.Context(), published(webSpec("new"), mesh), ServiceOptions{})
 	told(t, "create", err, want)
-	_, err = a.UpdateService(t.Context(), "web", s.store.View().ServiceByName("web").Version, published(webSpec("web"), mesh), ServiceOptions{})
+	_, err = a.Services.Update(t.Context(), "web", s.store.View().ServiceByName("web").Version, published(webSpec("web"), mesh), ServiceOptions{})
 	told(t, "update", err, want)
 	mesh.PublishMode = swarm.PortConfigPublishModeHost
-	_, err = a.CreateService(t.Context(), published(webSpec("host"), mesh), ServiceOptions{})
+	_, err = a.Services.Create(t.Context(), published(webSpec("host"), mesh), ServiceOptions{})
 	told(t, "in host mode", err, "")
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
@@ -16,11 +17,11 @@ type imagePushed struct{ Image string }
 
 // ImagePushed makes the services that follow an image look for a new version now. Without a tag, image means
 // all tags of the repository. It returns the names of the services.
-func (a services) ImagePushed(ctx context.Context, image string) ([]string, error) {
-	return ask(ctx, a.manager, "service.pushed", imagePushed{image}, a.pushed)
+func (a *Services) ImagePushed(ctx context.Context, image string) ([]string, error) {
+	return calls.Ask(ctx, a.calls, "service.pushed", imagePushed{image}, a.pushed)
 }
 
-func (a services) pushed(ctx context.Context, r imagePushed) (names []string, err error) {
+func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, err error) {
 	pushed, err := reference.ParseNormalizedNamed(r.Image)
 	if err != nil {
 		return nil, invalid("image %q: %v", r.Image, err)
@@ -38,10 +39,10 @@ func (a services) pushed(ctx context.Context, r imagePushed) (names []string, er
 		has, ok := reference.TagNameOnly(of).(reference.Tagged)
 		return !tagged || ok && has.Tag() == tag.Tag()
 	}
-	if !slices.ContainsFunc(a.Store.View().Services(), follows) {
+	if !slices.ContainsFunc(a.store.View().Services(), follows) {
 		return []string{}, nil
 	}
-	err = a.edit(ctx, func(v store.View) (changes []store.Change, _ error) {
+	err = a.calls.Edit(ctx, func(v store.View) (changes []store.Change, _ error) {
 		names = []string{}
 		for _, s := range v.Services() {
 			if follows(s) {

@@ -39,7 +39,7 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		labels := map[string]string{name: value}
 		spec := published(webSpec("x"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080, Protocol: network.TCP})
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "app"}}
-		db, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db"}, Data: []byte("x")})
+		db, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db"}, Data: []byte("x")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -48,14 +48,14 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		case "service":
 			addWhatLabelNeeds(&spec, name)
 			spec.Labels[name] = value
-			_, err = a.CreateService(t.Context(), spec, ServiceOptions{})
+			_, err = a.Services.Create(t.Context(), spec, ServiceOptions{})
 		case "task":
 			spec.TaskTemplate.ContainerSpec.Labels = labels
-			_, err = a.CreateService(t.Context(), spec, ServiceOptions{})
+			_, err = a.Services.Create(t.Context(), spec, ServiceOptions{})
 		case "secret":
-			_, err = a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: certificateWithKey(t)})
+			_, err = a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: certificateWithKey(t)})
 		case "config":
-			_, err = a.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
+			_, err = a.Configs.Create(t.Context(), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "x", Labels: labels}, Data: []byte("x")})
 		}
 		if err != nil {
 			t.Errorf("releases %v accepted %s on a %s, but it is now refused: %v", releases, label, noun, err)

@@ -10,8 +10,8 @@ import (
 type Remark struct{ Text, Do string }
 
 // Remarks returns problems of nodes that still work.
-func (a *API) Remarks() (all []Remark) {
-	for _, n := range a.Store.View().Nodes() {
+func (a *Nodes) Remarks() (all []Remark) {
+	for _, n := range a.store.View().Nodes() {
 		name := hostname(n)
 		if n.Rival != "" {
 			all = append(all, Remark{

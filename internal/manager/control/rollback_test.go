@@ -18,7 +18,7 @@ import (
 
 func (s *swarmOf) create(t *testing.T, spec swarm.ServiceSpec) {
 	t.Helper()
-	if _, err := s.apis["m1"].CreateService(t.Context(), spec, ServiceOptions{}); err != nil {
+	if _, err := s.apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -26,16 +26,16 @@ func (s *swarmOf) create(t *testing.T, spec swarm.ServiceSpec) {
 // write updates the service with the name of the spec. If rollback is "previous", it rolls it back.
 func (s *swarmOf) write(t *testing.T, spec swarm.ServiceSpec, rollback string) error {
 	now := s.store.View().ServiceByName(spec.Name)
-	_, err := s.apis["m2"].UpdateService(t.Context(), now.ID, now.Version, spec, ServiceOptions{Rollback: rollback})
+	_, err := s.apis["m2"].Services.Update(t.Context(), now.ID, now.Version, spec, ServiceOptions{Rollback: rollback})
 	return err
 }
 
 func TestRollbacksAreCheckedLikeUpdates(t *testing.T) {
 	s := newSwarm(t)
 	a, ctx := s.apis["m1"], t.Context()
-	secret, err1 := a.CreateSecret(ctx, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
-	config, err2 := a.CreateConfig(ctx, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "conf"}, Data: []byte("x")})
-	_, err3 := a.CreateNetwork(ctx, network.CreateRequest{Name: "net"})
+	secret, err1 := a.Secrets.Create(ctx, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
+	config, err2 := a.Configs.Create(ctx, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "conf"}, Data: []byte("x")})
+	_, err3 := a.Networks.Create(ctx, network.CreateRequest{Name: "net"})
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
@@ -59,17 +59,17 @@ func TestRollbacksAreCheckedLikeUpdates(t *testing.T) {
 	for _, spec := range specs {
 		s.create(t, spec)
 		told(t, "update", s.write(t, webSpec(spec.Name), ""), "")
-		told(t, "while it would work", a.Rules.CheckRollback(s.store.View(), s.store.View().ServiceByName(spec.Name)), "")
+		told(t, "while it would work", a.Services.Rules.CheckRollback(s.store.View(), s.store.View().ServiceByName(spec.Name)), "")
 	}
 	other := published(webSpec("other"), port)
 	other.Labels = map[string]string{labels.HTTPHost: "example.com", labels.Weight: "a=10"}
 	s.create(t, other)
-	if err := errors.Join(a.RemoveSecret(ctx, "key"), a.RemoveConfig(ctx, "conf"), a.RemoveNetwork(ctx, "net")); err != nil {
+	if err := errors.Join(a.Secrets.Remove(ctx, "key"), a.Configs.Remove(ctx, "conf"), a.Networks.Remove(ctx, "net")); err != nil {
 		t.Fatal(err)
 	}
 	for want, spec := range specs {
 		before := s.store.View().ServiceByName(spec.Name)
-		told(t, "automatic rollback", a.Rules.CheckRollback(s.store.View(), before), want)
+		told(t, "automatic rollback", a.Services.Rules.CheckRollback(s.store.View(), before), want)
 		told(t, "rollback", s.write(t, spec, "previous"), want)
 		if s.store.View().ServiceByName(spec.Name) != before {
 			t.Errorf("%s: the service has changed", want)
@@ -120,15 +120,15 @@ func TestWhatEveryNodeRejectsIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSwarm(t)
 			a := s.apis["m1"]
-			a.Rules.CheckTask = agent.CheckTask
+			a.Services.Rules.CheckTask = agent.CheckTask
 			changed := func(name string) swarm.ServiceSpec {
 				spec := webSpec(name)
 				c.change(&spec.TaskTemplate)
 				return spec
 			}
 			s.create(t, webSpec("good"))
-			told(t, "dry run", a.Check(t.Context(), cluster.Proposal{Services: []cluster.ProposedService{{Spec: changed("new")}}}), c.want)
-			_, err := a.CreateService(t.Context(), changed("new"), ServiceOptions{})
+			told(t, "dry run", a.Proposals.Check(t.Context(), cluster.Proposal{Services: []cluster.ProposedService{{Spec: changed("new")}}}), c.want)
+			_, err := a.Services.Create(t.Context(), changed("new"), ServiceOptions{})
 			told(t, "create", err, c.want)
 			told(t, "update", s.write(t, changed("good"), ""), c.want)
 
@@ -155,7 +155,7 @@ func TestAServiceIsRemovedWithTheJobsOfItsHooks(t *testing.T) {
 		spec := webSpec(job)
 		of := &cluster.HookJob{Service: s.store.View().ServiceByName(service).ID}
 		s.propose(t, store.Services.Create(&cluster.Service{ID: job, Spec: &spec, HookOf: of}))
-		told(t, "remove", s.apis["m1"].RemoveService(t.Context(), service), "")
+		told(t, "remove", s.apis["m1"].Services.Remove(t.Context(), service), "")
 		if left := s.store.View().Services(); len(left) != 1 || left[0].Spec.Name != "taken-pre-update" {
 			t.Fatalf("%d services are left after %s", len(left), service)
 		}

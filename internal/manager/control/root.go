@@ -19,8 +19,8 @@ const minRootLife = 365 * 24 * time.Hour
 
 // nextRoot returns the root CA for new settings: the current one, or the current one with the next
 // root of a rotation. If the settings name the current root, a running rotation ends.
-func (a swarmObject) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluster.RootCA, error) {
-	v := a.Store.View()
+func (a *Swarm) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluster.RootCA, error) {
+	v := a.store.View()
 	c := v.Cluster()
 	ca := c.RootCA
 	if want.SigningCAKey != "" && want.SigningCACert == "" {
@@ -63,7 +63,7 @@ func (a swarmObject) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluste
 }
 
 // crossSign returns the next root signed by the current one.
-func (a swarmObject) crossSign(ctx context.Context, want swarm.CAConfig, ca *cluster.RootCA, next *pki.Root) ([]byte, error) {
+func (a *Swarm) crossSign(ctx context.Context, want swarm.CAConfig, ca *cluster.RootCA, next *pki.Root) ([]byte, error) {
 	old, err := pki.ParseRoot(ca.Cert, ca.Key)
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func mayRotate(v store.View) error {
 }
 
 // wantedRoot returns the root from the settings, or a new one.
-func (a swarmObject) wantedRoot(ctx context.Context, want swarm.CAConfig) (*pki.Root, error) {
+func (a *Swarm) wantedRoot(ctx context.Context, want swarm.CAConfig) (*pki.Root, error) {
 	now := time.Now()
 	if want.SigningCACert == "" {
 		return pki.NewRoot(now)
@@ -111,7 +111,7 @@ func (a swarmObject) wantedRoot(ctx context.Context, want swarm.CAConfig) (*pki.
 }
 
 // reachable returns an error if no external CA signs for a root without a key.
-func (a swarmObject) reachable(ctx context.Context, want swarm.CAConfig, cert []byte, which string) error {
+func (a *Swarm) reachable(ctx context.Context, want swarm.CAConfig, cert []byte, which string) error {
 	root, err := pki.ParseRoot(cert, nil)
 	if err != nil {
 		return err

@@ -35,7 +35,7 @@ func certificateFile(t *testing.T, names ...string) string {
 func TestNoServiceGetsANameOfTheDashboard(t *testing.T) {
 	s := swarmWithObjects(t, store.Format)
 	api, ctx := s.apis["m1"], t.Context()
-	if _, err := api.CreateService(ctx, *editedSpec(withLabels("skep.http.host", "swarm.example.com")), ServiceOptions{}); err != nil {
+	if _, err := api.Services.Create(ctx, *editedSpec(withLabels("skep.http.host", "swarm.example.com")), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	file := certificateFile(t, "File.example.com", "*.example.com")
@@ -56,14 +56,14 @@ func TestNoServiceGetsANameOfTheDashboard(t *testing.T) {
 	} {
 		spec := editedSpec(c.edit)
 		spec.Name = ""
-		if _, err := api.CreateService(ctx, *spec, ServiceOptions{}); (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), refusal) {
+		if _, err := api.Services.Create(ctx, *spec, ServiceOptions{}); (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), refusal) {
 			t.Errorf("case %d: %v", i, err)
 		}
 	}
 
 	update := func(hosts string, opts ServiceOptions) string {
 		version := s.store.View().ServiceByName("web").Version
-		resp, err := api.UpdateService(ctx, "web", version, *editedSpec(withLabels("skep.http.host", hosts)), opts)
+		resp, err := api.Services.Update(ctx, "web", version, *editedSpec(withLabels("skep.http.host", hosts)), opts)
 		if err != nil {
 			return err.Error()
 		}

@@ -11,18 +11,19 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // ScaleSteps returns the last changes of a service's number of replicas with the load, the oldest first.
-func (a services) ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error) {
-	return ask(ctx, a.manager, "service.scaling", refReq{ref}, a.scaling)
+func (a *Services) ScaleSteps(ctx context.Context, ref string) ([]cluster.ScaleStep, error) {
+	return calls.Ask(ctx, a.calls, "service.scaling", refReq{ref}, a.scaling)
 }
 
-func (a services) scaling(_ context.Context, r refReq) ([]cluster.ScaleStep, error) {
-	s, err := findService(a.Store.View(), r.Ref)
+func (a *Services) scaling(_ context.Context, r refReq) ([]cluster.ScaleStep, error) {
+	s, err := findService(a.store.View(), r.Ref)
 	if err != nil || s.Spec.Labels[labels.Scale] == "" {
 		return nil, err
 	}

@@ -17,11 +17,11 @@ func TestAPushReachesServicesWithTheLabelsOfOtherUpdaters(t *testing.T) {
 	for name, set := range map[string]map[string]string{"own": {labels.Follow: "1h"}, "shepherd": {"shepherd.enable": "true"}, "none": nil} {
 		spec := webSpec(name)
 		spec.Labels, spec.TaskTemplate.ContainerSpec.Image = set, "localhost:5999/app:1"
-		if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err != nil {
+		if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, err := a.ImagePushed(t.Context(), "localhost:5999/app")
+	got, err := a.Services.ImagePushed(t.Context(), "localhost:5999/app")
 	if slices.Sort(got); err != nil || !slices.Equal(got, []string{"own", "shepherd"}) {
 		t.Errorf("got %v, %v", got, err)
 	}
@@ -34,7 +34,7 @@ func TestTheStatusOfARollbackNamesTheFollowedImage(t *testing.T) {
 		ID: "web", Spec: &spec, Update: &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted, Message: "rollback completed"},
 		Followed: &cluster.Followed{Digest: "sha256:2", Used: true, Failure: "app:1@sha256:2 has failed: exit 3"},
 	}))
-	got, err := s.apis["m1"].Service(t.Context(), "web", false)
+	got, err := s.apis["m1"].Services.Get(t.Context(), "web", false)
 	if err != nil || !strings.HasSuffix(got.UpdateStatus.Message, "app:1@sha256:2 has failed: exit 3") {
 		t.Errorf("got %+v, %v", got.UpdateStatus, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
@@ -31,7 +33,7 @@ type ServiceOptions struct {
 type listServices struct {
 	Filters     Filters
 	Status      bool
-	BehindHooks bool `json:",omitempty"` // see ServicesBehindHooks
+	BehindHooks bool `json:",omitempty"` // see Services.BehindHooks
 }
 
 type getService struct {
@@ -51,20 +53,26 @@ type updateService struct {
 	Opts    ServiceOptions
 }
 
-// services implements the calls about services.
-type services struct{ *manager }
+// Services implements the calls about services.
+type Services struct {
+	Rules Rules
 
-// Services lists services. If status is set, it includes the numbers of their tasks.
-func (a services) Services(ctx context.Context, f Filters, status bool) ([]swarm.Service, error) {
-	return ask(ctx, a.manager, "services", listServices{Filters: f, Status: status}, a.list)
+	calls *calls.Table
+	store *store.Store
+	log   *slog.Logger
 }
 
-func (a services) list(_ context.Context, r listServices) ([]swarm.Service, error) {
+// List lists services. If status is set, it includes the numbers of their tasks.
+func (a *Services) List(ctx context.Context, f Filters, status bool) ([]swarm.Service, error) {
+	return calls.Ask(ctx, a.calls, "services", listServices{Filters: f, Status: status}, a.list)
+}
+
+func (a *Services) list(_ context.Context, r listServices) ([]swarm.Service, error) {
 	f := r.Filters
 	if err := filters.Check(f, filters.Services); err != nil {
 		return nil, err
 	}
-	v := a.Store.View()
+	v := a.store.View()
 	var out []swarm.Service
 	for _, s := range v.Services() {
 		if !filters.Prefixed(f, "id", s.ID) || !filters.Prefixed(f, "name", s.Spec.Name) || !filters.Labels(f, "label", s.Spec.Labels) ||
@@ -121,13 +129,13 @@ func statusOf(v store.View, s *cluster.Service) *swarm.ServiceStatus {
 	return st
 }
 
-// Service returns a service. If insertDefaults is set, the defaults of its spec are filled in.
-func (a services) Service(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error) {
-	return ask(ctx, a.manager, "service", getService{ref, insertDefaults}, a.get)
+// Get returns a service. If insertDefaults is set, the defaults of its spec are filled in.
+func (a *Services) Get(ctx context.Context, ref string, insertDefaults bool) (swarm.Service, error) {
+	return calls.Ask(ctx, a.calls, "service", getService{ref, insertDefaults}, a.get)
 }
 
-func (a services) get(_ context.Context, r getService) (swarm.Service, error) {
-	v := a.Store.View()
+func (a *Services) get(_ context.Context, r getService) (swarm.Service, error) {
+	v := a.store.View()
 	s, err := findService(v, r.Ref)
 	if err != nil {
 		return swarm.Service{}, err
@@ -135,13 +143,13 @@ func (a services) get(_ context.Context, r getService) (swarm.Service, error) {
 	return serviceAPI(v, s, r.Defaults), nil
 }
 
-// CreateService creates a service. Without a name, it gets a random one.
-func (a services) CreateService(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error) {
-	return ask(ctx, a.manager, "service.create", createService{spec, opts}, a.create)
+// Create creates a service. Without a name, it gets a random one.
+func (a *Services) Create(ctx context.Context, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceCreateResponse, error) {
+	return calls.Ask(ctx, a.calls, "service.create", createService{spec, opts}, a.create)
 }
 
-func (a services) create(ctx context.Context, r createService) (swarm.ServiceCreateResponse, error) {
-	v := a.Store.View()
+func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCreateResponse, error) {
+	v := a.store.View()
 	spec := r.Spec
 	if spec.Name == "" {
 		spec.Name = randomName(v)
@@ -154,21 +162,21 @@ func (a services) create(ctx context.Context, r createService) (swarm.ServiceCre
 	if slot.ScheduleOf(&spec) == nil {
 		s.Run(time.Now())
 	}
-	if err := a.propose(ctx, store.Services.Create(s)); err != nil {
+	if err := a.calls.Propose(ctx, store.Services.Create(s)); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
-	a.Log.Info("service created", "service", s.ID, "name", spec.Name)
-	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), unserved(ctx, a.Store, portsOf(&spec))...)}, nil
+	a.log.Info("service created", "service", s.ID, "name", spec.Name)
+	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), unserved(ctx, a.store, portsOf(&spec))...)}, nil
 }
 
-// UpdateService changes the spec of a service, or restores the previous one. An unchanged spec
+// Update changes the spec of a service, or restores the previous one. An unchanged spec
 // does nothing, except for a job without a schedule, which runs again.
-func (a services) UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error) {
-	return ask(ctx, a.manager, "service.update", updateService{ref, version, spec, opts}, a.update)
+func (a *Services) Update(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts ServiceOptions) (swarm.ServiceUpdateResponse, error) {
+	return calls.Ask(ctx, a.calls, "service.update", updateService{ref, version, spec, opts}, a.update)
 }
 
-func (a services) update(ctx context.Context, r updateService) (resp swarm.ServiceUpdateResponse, err error) {
-	err = a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *Services) update(ctx context.Context, r updateService) (resp swarm.ServiceUpdateResponse, err error) {
+	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		old, err := findService(v, r.Ref)
 		if err != nil {
 			return nil, err
@@ -301,15 +309,15 @@ func equalJSON(a, b any) bool {
 	return err1 == nil && err2 == nil && bytes.Equal(x, y)
 }
 
-// RemoveService removes a service. Its tasks are stopped afterwards.
-func (a services) RemoveService(ctx context.Context, ref string) error {
-	_, err := ask(ctx, a.manager, "service.remove", refReq{ref}, a.remove)
+// Remove removes a service. Its tasks are stopped afterwards.
+func (a *Services) Remove(ctx context.Context, ref string) error {
+	_, err := calls.Ask(ctx, a.calls, "service.remove", refReq{ref}, a.remove)
 	return err
 }
 
-func (a services) remove(ctx context.Context, r refReq) (none, error) {
+func (a *Services) remove(ctx context.Context, r refReq) (none, error) {
 	var s *cluster.Service
-	err := a.edit(ctx, func(v store.View) (changes []store.Change, err error) {
+	err := a.calls.Edit(ctx, func(v store.View) (changes []store.Change, err error) {
 		if s, err = findService(v, r.Ref); err != nil {
 			return nil, err
 		}
@@ -321,6 +329,6 @@ func (a services) remove(ctx context.Context, r refReq) (none, error) {
 	if err != nil {
 		return none{}, err
 	}
-	a.Log.Info("service removed", "service", s.ID, "name", s.Spec.Name)
+	a.log.Info("service removed", "service", s.ID, "name", s.Spec.Name)
 	return none{}, nil
 }

@@ -46,7 +46,7 @@ func (t takenPorts) warnings(ports []swarm.PortConfig) (out []string) {
 	return out
 }
 
-// nodesAnswer limits how long CreateService waits for nodes that cannot publish a port. They
+// nodesAnswer limits how long Services.Create waits for nodes that cannot publish a port. They
 // usually answer in half that time.
 const nodesAnswer = 150 * time.Millisecond
 

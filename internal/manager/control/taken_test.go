@@ -28,11 +28,11 @@ func TestPortInUseByAnotherProgram(t *testing.T) {
 		}
 	}
 	spec := published(webSpec("web"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}, swarm.PortConfig{TargetPort: 81, PublishedPort: 8080, Protocol: "udp"})
-	made, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+	made, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 	told("create", made.Warnings, err)
 	svc := *s.store.View().Service(made.ID)
 	spec.TaskTemplate.ForceUpdate++
-	up, err := a.UpdateService(t.Context(), "web", svc.Version, spec, ServiceOptions{})
+	up, err := a.Services.Update(t.Context(), "web", svc.Version, spec, ServiceOptions{})
 	told("update", up.Warnings, err)
 
 	svc = *s.store.View().Service(made.ID)
@@ -41,9 +41,9 @@ func TestPortInUseByAnotherProgram(t *testing.T) {
 		ID: "t1", ServiceID: svc.ID, SpecVersion: svc.SpecVersion, Slot: 1, NodeID: "m1", Desired: cluster.StateRunning,
 		Status: cluster.Status{State: cluster.StateRunning},
 	}))
-	one, err := a.Task(t.Context(), "t1")
+	one, err := a.Tasks.Get(t.Context(), "t1")
 	told("task", []string{one.Status.Err}, err)
-	all, err := a.Tasks(t.Context(), nil)
+	all, err := a.Tasks.List(t.Context(), nil)
 	if len(all) == 1 {
 		told("tasks", []string{all[0].Status.Err}, err)
 	} else {

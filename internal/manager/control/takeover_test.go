@@ -21,7 +21,7 @@ func TestHandoverJudgesTheFinalState(t *testing.T) {
 	s := newSwarm(t)
 	api, ids := s.apis["m1"], map[string]string{}
 	for _, spec := range []swarm.ServiceSpec{hostIn("s", "a", "a.test"), hostIn("s", "b", "b.test"), hostIn("other", "c", "c.test")} {
-		r, err := api.CreateService(t.Context(), spec, ServiceOptions{})
+		r, err := api.Services.Create(t.Context(), spec, ServiceOptions{})
 		if ids[spec.Name] = r.ID; err != nil {
 			t.Fatal(err)
 		}
@@ -44,7 +44,7 @@ func TestHandoverJudgesTheFinalState(t *testing.T) {
 		for _, spec := range c.specs {
 			p.Services = append(p.Services, cluster.ProposedService{ID: ids[spec.Name], Spec: spec})
 		}
-		if err := api.Check(t.Context(), p); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if err := api.Proposals.Check(t.Context(), p); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -18,17 +19,17 @@ import (
 // once for each list. The other fields are encoded without reflection. The result is the same as
 // that of encoding/json.
 
-// TaskList returns the result of Tasks as JSON.
-func (a tasks) TaskList(ctx context.Context, f Filters) (json.RawMessage, error) {
-	list, err := ask(ctx, a.manager, "tasks", listReq{f}, a.listJSON)
+// ListJSON returns the result of List as JSON.
+func (a *Tasks) ListJSON(ctx context.Context, f Filters) (json.RawMessage, error) {
+	list, err := calls.Ask(ctx, a.calls, "tasks", listReq{f}, a.listJSON)
 	if string(list) == "null" { // leaders of earlier versions return null for an empty list
 		list = json.RawMessage("[]")
 	}
 	return list, err
 }
 
-func (a tasks) listJSON(_ context.Context, r listReq) (json.RawMessage, error) {
-	v := a.Store.View()
+func (a *Tasks) listJSON(_ context.Context, r listReq) (json.RawMessage, error) {
+	v := a.store.View()
 	tasks, err := findTasks(v, r.Filters)
 	if err != nil {
 		return nil, err

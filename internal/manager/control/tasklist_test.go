@@ -110,7 +110,7 @@ func TestAListOfTasksIsTheSameEverywhere(t *testing.T) {
 	s := newSwarm(t)
 	list := func(manager string, f Filters) string {
 		t.Helper()
-		b, err := s.apis[manager].TaskList(t.Context(), f)
+		b, err := s.apis[manager].Tasks.ListJSON(t.Context(), f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +122,7 @@ func TestAListOfTasksIsTheSameEverywhere(t *testing.T) {
 	someTasks(t, s, 3, 4)
 	for _, f := range []Filters{nil, {"service": {"service1": true}}, {"desired-state": {"shutdown": true}}} {
 		for _, m := range []string{"m1", "m2"} { // m2 asks m1
-			tasks, err := s.apis[m].Tasks(t.Context(), f)
+			tasks, err := s.apis[m].Tasks.List(t.Context(), f)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -131,7 +131,7 @@ func TestAListOfTasksIsTheSameEverywhere(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(string(want), list(m, f)); diff != "" {
-				t.Errorf("%s %v: -Tasks +TaskList:\n%s", m, f, diff)
+				t.Errorf("%s %v: -List +ListJSON:\n%s", m, f, diff)
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func BenchmarkTaskList(b *testing.B) {
 	someTasks(b, s, 1000, 10)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := s.apis["m1"].TaskList(b.Context(), nil); err != nil {
+		if _, err := s.apis["m1"].Tasks.ListJSON(b.Context(), nil); err != nil {
 			b.Fatal(err)
 		}
 	}

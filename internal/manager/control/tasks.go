@@ -10,20 +10,24 @@ import (
 	"github.com/skep-dev/skep/internal/api/filters"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// tasks implements the calls about tasks. All of them only read.
-type tasks struct{ *manager }
-
-// Tasks lists the tasks of services. It leaves out attachments of other containers.
-func (a tasks) Tasks(ctx context.Context, f Filters) ([]swarm.Task, error) {
-	return ask(ctx, a.manager, "tasks", listReq{f}, a.list)
+// Tasks implements the calls about tasks. All of them only read.
+type Tasks struct {
+	calls *calls.Table
+	store *store.Store
 }
 
-func (a tasks) list(_ context.Context, r listReq) ([]swarm.Task, error) {
-	v := a.Store.View()
+// List lists the tasks of services. It leaves out attachments of other containers.
+func (a *Tasks) List(ctx context.Context, f Filters) ([]swarm.Task, error) {
+	return calls.Ask(ctx, a.calls, "tasks", listReq{f}, a.list)
+}
+
+func (a *Tasks) list(_ context.Context, r listReq) ([]swarm.Task, error) {
+	v := a.store.View()
 	tasks, err := findTasks(v, r.Filters)
 	if err != nil {
 		return nil, err
@@ -150,13 +154,13 @@ func labelsOf(v store.View, t *cluster.Task) map[string]string {
 	return nil
 }
 
-// Task returns a task.
-func (a tasks) Task(ctx context.Context, ref string) (swarm.Task, error) {
-	return ask(ctx, a.manager, "task", refReq{ref}, a.get)
+// Get returns a task.
+func (a *Tasks) Get(ctx context.Context, ref string) (swarm.Task, error) {
+	return calls.Ask(ctx, a.calls, "task", refReq{ref}, a.get)
 }
 
-func (a tasks) get(_ context.Context, r refReq) (swarm.Task, error) {
-	v := a.Store.View()
+func (a *Tasks) get(_ context.Context, r refReq) (swarm.Task, error) {
+	v := a.store.View()
 	t, err := findTask(v, r.Ref)
 	if err != nil {
 		return swarm.Task{}, err
@@ -172,12 +176,12 @@ func taskWith(v store.View, t *cluster.Task, taken takenPorts) swarm.Task {
 }
 
 // Steps returns the steps of a task that managers have seen.
-func (a tasks) Steps(ctx context.Context, ref string) ([]cluster.Step, error) {
-	return ask(ctx, a.manager, "task.steps", refReq{ref}, a.steps)
+func (a *Tasks) Steps(ctx context.Context, ref string) ([]cluster.Step, error) {
+	return calls.Ask(ctx, a.calls, "task.steps", refReq{ref}, a.steps)
 }
 
-func (a tasks) steps(_ context.Context, r refReq) ([]cluster.Step, error) {
-	t, err := findTask(a.Store.View(), r.Ref)
+func (a *Tasks) steps(_ context.Context, r refReq) ([]cluster.Step, error) {
+	t, err := findTask(a.store.View(), r.Ref)
 	if err != nil {
 		return nil, err
 	}

@@ -20,14 +20,14 @@ import (
 func TestUnrunnableSpecsAreRefused(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	if _, err := a.CreateService(t.Context(), webSpec("good"), ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), webSpec("good"), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	secret, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db"}, Data: []byte("x")})
+	secret, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "att"}); err != nil {
+	if _, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "att"}); err != nil {
 		t.Fatal(err)
 	}
 	resources := func(l swarm.Limit, r swarm.Resources) func(*swarm.ServiceSpec) {
@@ -102,14 +102,14 @@ func TestUnrunnableSpecsAreRefused(t *testing.T) {
 			before := s.state(t)
 			spec := webSpec("new")
 			c.make(&spec)
-			_, err := a.CreateService(t.Context(), spec, ServiceOptions{})
+			_, err := a.Services.Create(t.Context(), spec, ServiceOptions{})
 			told(t, "create", err, c.want)
 			good := s.store.View().ServiceByName("good")
 			spec.Name = "good"
-			_, uerr := a.UpdateService(t.Context(), good.ID, good.Version, spec, ServiceOptions{})
+			_, uerr := a.Services.Update(t.Context(), good.ID, good.Version, spec, ServiceOptions{})
 			told(t, "update", uerr, c.want)
 			if c.want == "" {
-				if err := a.RemoveService(t.Context(), "new"); err != nil {
+				if err := a.Services.Remove(t.Context(), "new"); err != nil {
 					t.Error(err)
 				}
 				return
@@ -139,7 +139,7 @@ func editable(t *testing.T, s *swarmOf, spec swarm.ServiceSpec) {
 		next, container := *now.Spec, *now.Spec.TaskTemplate.ContainerSpec
 		next.Labels, next.TaskTemplate.ContainerSpec = maps.Clone(next.Labels), &container
 		change(&next)
-		_, err := a.UpdateService(t.Context(), "stored", now.Version, next, opts)
+		_, err := a.Services.Update(t.Context(), "stored", now.Version, next, opts)
 		return err
 	}
 	for _, u := range []struct {
@@ -164,7 +164,7 @@ func editable(t *testing.T, s *swarmOf, spec swarm.ServiceSpec) {
 	}
 	told(t, "mended", update(mended, ServiceOptions{}), "")
 	told(t, "rolled back by the client", update(func(n *swarm.ServiceSpec) { *n = *s.store.View().Service("stored").Previous }, ServiceOptions{}), "")
-	if err := a.RemoveService(t.Context(), "stored"); err != nil {
+	if err := a.Services.Remove(t.Context(), "stored"); err != nil {
 		t.Error(err)
 	}
 }

@@ -7,16 +7,26 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// Usage returns what nodes and tasks have used. Only the leader knows it.
-func (a *API) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
-	return ask(ctx, a.manager, "usage", q, a.usage)
+// Usage implements the call about the use of resources.
+type Usage struct {
+	// Source returns what nodes have reported to this manager. It returns errs.ErrNotLeader on followers.
+	Source func(cluster.UsageQuery) (cluster.Usage, error)
+
+	calls *calls.Table
+	store *store.Store
 }
 
-func (a *API) usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
-	v := a.Store.View()
+// Get returns what nodes and tasks have used. Only the leader knows it.
+func (a *Usage) Get(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
+	return calls.Ask(ctx, a.calls, "usage", q, a.get)
+}
+
+func (a *Usage) get(_ context.Context, q cluster.UsageQuery) (cluster.Usage, error) {
+	v := a.store.View()
 	for _, refs := range []struct {
 		of   []string
 		find func(store.View, string) (id string, err error)
@@ -53,8 +63,8 @@ func (a *API) usage(_ context.Context, q cluster.UsageQuery) (cluster.Usage, err
 			refs.of[i] = id
 		}
 	}
-	if a.Measured == nil {
+	if a.Source == nil {
 		return cluster.Usage{}, errs.NotImplementedf("this manager does not measure the use of resources")
 	}
-	return a.Measured(q)
+	return a.Source(q)
 }

@@ -13,23 +13,23 @@ import (
 func TestUsageComesFromTheLeader(t *testing.T) {
 	s := newSwarm(t)
 	var asked cluster.UsageQuery
-	s.apis["m1"].Measured = func(q cluster.UsageQuery) (cluster.Usage, error) {
+	s.apis["m1"].Usage.Source = func(q cluster.UsageQuery) (cluster.Usage, error) {
 		asked = q
 		return cluster.Usage{Step: 10, Tasks: []cluster.TaskUsage{{ID: "t1", Measured: cluster.Measured{CPU: cluster.Series{0.5}}}}}, nil
 	}
-	web, err := s.apis["m1"].CreateService(t.Context(), webSpec("web"), ServiceOptions{})
+	web, err := s.apis["m1"].Services.Create(t.Context(), webSpec("web"), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range []string{"m1", "m2"} {
-		u, err := s.apis[m].Usage(t.Context(), cluster.UsageQuery{Services: []string{"web"}, Nodes: []string{"manager1"}, Tasks: []string{"deleted"}})
+		u, err := s.apis[m].Usage.Get(t.Context(), cluster.UsageQuery{Services: []string{"web"}, Nodes: []string{"manager1"}, Tasks: []string{"deleted"}})
 		if err != nil || u.Step != 10 || len(u.Tasks) != 1 || u.Tasks[0].CPU[0] != 0.5 {
 			t.Errorf("%s: %+v, %v", m, u, err)
 		}
 		if d := cmp.Diff(cluster.UsageQuery{Services: []string{web.ID}, Nodes: []string{"m1"}, Tasks: []string{"deleted"}}, asked); d != "" {
 			t.Error(d)
 		}
-		if _, err := s.apis[m].Usage(t.Context(), cluster.UsageQuery{Services: []string{"unknown"}}); !errdefs.IsNotFound(err) {
+		if _, err := s.apis[m].Usage.Get(t.Context(), cluster.UsageQuery{Services: []string{"unknown"}}); !errdefs.IsNotFound(err) {
 			t.Errorf("%s: an unknown service: %v", m, err)
 		}
 	}

@@ -39,22 +39,22 @@ func TestStoredValuesStayAllowed(t *testing.T) {
 	v := func() store.View { return s.store.View() }
 	for what, update := range map[string]func(swarm.Annotations) error{
 		"node": func(n swarm.Annotations) error {
-			return a.UpdateNode(t.Context(), "n", v().Node("n").Version, swarm.NodeSpec{Annotations: n, Availability: "drain"})
+			return a.Nodes.Update(t.Context(), "n", v().Node("n").Version, swarm.NodeSpec{Annotations: n, Availability: "drain"})
 		},
 		"secret": func(n swarm.Annotations) error {
-			return a.UpdateSecret(t.Context(), "s", store.Secrets.Get(v(), "s").Version, swarm.SecretSpec{Annotations: n})
+			return a.Secrets.Update(t.Context(), "s", store.Secrets.Get(v(), "s").Version, swarm.SecretSpec{Annotations: n})
 		},
 		"config": func(n swarm.Annotations) error {
-			return a.UpdateConfig(t.Context(), "c", store.Configs.Get(v(), "c").Version, swarm.ConfigSpec{Annotations: n})
+			return a.Configs.Update(t.Context(), "c", store.Configs.Get(v(), "c").Version, swarm.ConfigSpec{Annotations: n})
 		},
 	} {
 		told(t, what, update(with("")), "")
 		told(t, what, update(with("longer")), "labels of 262151 bytes are more than 262144")
 	}
 	history := swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: ptr(int64(3))}}
-	told(t, "swarm", a.UpdateSwarm(t.Context(), v().Cluster().Version, history, UpdateFlags{}), "")
+	told(t, "swarm", a.Swarm.Update(t.Context(), v().Cluster().Version, history, UpdateFlags{}), "")
 	history.Raft.HeartbeatTick = 9
-	told(t, "swarm", a.UpdateSwarm(t.Context(), v().Cluster().Version, history, UpdateFlags{}), "invalid election tick")
+	told(t, "swarm", a.Swarm.Update(t.Context(), v().Cluster().Version, history, UpdateFlags{}), "invalid election tick")
 }
 
 // TestPreviousSpecIsCheckedForConflicts checks that a service does not get back an earlier port, network
@@ -62,11 +62,11 @@ func TestStoredValuesStayAllowed(t *testing.T) {
 func TestPreviousSpecIsCheckedForConflicts(t *testing.T) {
 	s := newSwarm(t)
 	a := s.apis["m1"]
-	secret, err := a.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
+	secret, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.CreateNetwork(t.Context(), network.CreateRequest{Name: "net"}); err != nil {
+	if _, err := a.Networks.Create(t.Context(), network.CreateRequest{Name: "net"}); err != nil {
 		t.Fatal(err)
 	}
 	port := swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}
@@ -80,19 +80,19 @@ func TestPreviousSpecIsCheckedForConflicts(t *testing.T) {
 	}
 	update := func(spec swarm.ServiceSpec) error {
 		now := s.store.View().ServiceByName(spec.Name)
-		_, err := a.UpdateService(t.Context(), now.ID, now.Version, spec, ServiceOptions{})
+		_, err := a.Services.Update(t.Context(), now.ID, now.Version, spec, ServiceOptions{})
 		return err
 	}
 	for _, spec := range specs {
-		if _, err := a.CreateService(t.Context(), spec, ServiceOptions{}); err != nil {
+		if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		told(t, "without it", update(webSpec(spec.Name)), "")
 	}
-	if _, err := a.CreateService(t.Context(), published(webSpec("other"), port), ServiceOptions{}); err != nil {
+	if _, err := a.Services.Create(t.Context(), published(webSpec("other"), port), ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(a.RemoveSecret(t.Context(), "key"), a.RemoveNetwork(t.Context(), "net")); err != nil {
+	if err := errors.Join(a.Secrets.Remove(t.Context(), "key"), a.Networks.Remove(t.Context(), "net")); err != nil {
 		t.Fatal(err)
 	}
 	for want, spec := range specs {

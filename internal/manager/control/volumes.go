@@ -11,13 +11,18 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// volumes implements the calls about cluster volumes. Package volumes then calls their CSI
+// Volumes implements the calls about cluster volumes. Package volumes then calls their CSI
 // plugins.
-type volumes struct{ *manager }
+type Volumes struct {
+	calls *calls.Table
+	store *store.Store
+	raft  calls.Raft
+}
 
 // volumesWait limits how long reads wait for the leader. Most clients only want the volumes of
 // this host, and then the state of this manager is sufficient for the others.
@@ -25,39 +30,39 @@ const volumesWait = 2 * time.Second
 
 // noVolumes reports whether the format of the state does not allow cluster volumes yet. Older
 // leaders do not support the calls.
-func (a volumes) noVolumes() bool {
-	return a.Store.View().Format() < store.FormatSecond && a.Raft.Complete() == nil
+func (a *Volumes) noVolumes() bool {
+	return a.store.View().Format() < store.FormatSecond && a.raft.Complete() == nil
 }
 
-// Volumes lists the cluster volumes.
-func (a volumes) Volumes(ctx context.Context) ([]volume.Volume, error) {
+// List lists the cluster volumes.
+func (a *Volumes) List(ctx context.Context) ([]volume.Volume, error) {
 	if a.noVolumes() {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, volumesWait)
 	defer cancel()
-	return ask(ctx, a.manager, "volumes", none{}, a.list)
+	return calls.Ask(ctx, a.calls, "volumes", none{}, a.list)
 }
 
-func (a volumes) list(context.Context, none) (out []volume.Volume, err error) {
-	for _, o := range store.Volumes.List(a.Store.View()) {
+func (a *Volumes) list(context.Context, none) (out []volume.Volume, err error) {
+	for _, o := range store.Volumes.List(a.store.View()) {
 		out = append(out, volumeAPI(o))
 	}
 	return out, nil
 }
 
-// Volume returns a cluster volume.
-func (a volumes) Volume(ctx context.Context, ref string) (volume.Volume, error) {
+// Get returns a cluster volume.
+func (a *Volumes) Get(ctx context.Context, ref string) (volume.Volume, error) {
 	if a.noVolumes() {
 		return a.get(ctx, refReq{ref})
 	}
 	ctx, cancel := context.WithTimeout(ctx, volumesWait)
 	defer cancel()
-	return ask(ctx, a.manager, "volume", refReq{ref}, a.get)
+	return calls.Ask(ctx, a.calls, "volume", refReq{ref}, a.get)
 }
 
-func (a volumes) get(_ context.Context, r refReq) (volume.Volume, error) {
-	o, err := findNoun(a.Store.View(), store.Volumes, r.Ref)
+func (a *Volumes) get(_ context.Context, r refReq) (volume.Volume, error) {
+	o, err := findNoun(a.store.View(), store.Volumes, r.Ref)
 	if err != nil {
 		return volume.Volume{}, err
 	}
@@ -79,13 +84,13 @@ func volumeAPI(o *cluster.Volume) volume.Volume {
 	return out
 }
 
-// CreateVolume creates a cluster volume and returns it. The plugin creates it later.
-func (a volumes) CreateVolume(ctx context.Context, req volume.CreateRequest) (volume.Volume, error) {
-	return ask(ctx, a.manager, "volume.create", req, a.create)
+// Create creates a cluster volume and returns it. The plugin creates it later.
+func (a *Volumes) Create(ctx context.Context, req volume.CreateRequest) (volume.Volume, error) {
+	return calls.Ask(ctx, a.calls, "volume.create", req, a.create)
 }
 
-func (a volumes) create(ctx context.Context, req volume.CreateRequest) (none volume.Volume, err error) {
-	v := a.Store.View()
+func (a *Volumes) create(ctx context.Context, req volume.CreateRequest) (none volume.Volume, err error) {
+	v := a.store.View()
 	if v.Format() < store.FormatSecond {
 		return none, errs.Unavailablef("cluster volumes need a newer skep on every manager")
 	}
@@ -98,7 +103,7 @@ func (a volumes) create(ctx context.Context, req volume.CreateRequest) (none vol
 	}
 	req.ClusterVolumeSpec = spec
 	o := &cluster.Volume{ID: ident.New(), Spec: &req}
-	if err := a.propose(ctx, store.Volumes.Create(o)); err != nil {
+	if err := a.calls.Propose(ctx, store.Volumes.Create(o)); err != nil {
 		return none, err
 	}
 	return a.get(ctx, refReq{o.ID})
@@ -221,14 +226,14 @@ func (d *draft) checkVolumes() {
 	}
 }
 
-// UpdateVolume changes the availability of a cluster volume. Other fields cannot change.
-func (a volumes) UpdateVolume(ctx context.Context, ref string, version uint64, spec *volume.ClusterVolumeSpec) error {
-	_, err := ask(ctx, a.manager, "volume.update", updateReq[*volume.ClusterVolumeSpec]{ref, version, spec}, a.update)
+// Update changes the availability of a cluster volume. Other fields cannot change.
+func (a *Volumes) Update(ctx context.Context, ref string, version uint64, spec *volume.ClusterVolumeSpec) error {
+	_, err := calls.Ask(ctx, a.calls, "volume.update", updateReq[*volume.ClusterVolumeSpec]{ref, version, spec}, a.update)
 	return err
 }
 
-func (a volumes) update(ctx context.Context, r updateReq[*volume.ClusterVolumeSpec]) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *Volumes) update(ctx context.Context, r updateReq[*volume.ClusterVolumeSpec]) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		o, err := findNoun(v, store.Volumes, r.Ref)
 		switch {
 		case err != nil:
@@ -247,14 +252,14 @@ func (a volumes) update(ctx context.Context, r updateReq[*volume.ClusterVolumeSp
 	})
 }
 
-// RemoveVolume deletes a volume that is not in use. With force it is only removed from the swarm,
+// Remove deletes a volume that is not in use. With force it is only removed from the swarm,
 // and the plugin may still have it.
-func (a volumes) RemoveVolume(ctx context.Context, ref string, force bool) error {
+func (a *Volumes) Remove(ctx context.Context, ref string, force bool) error {
 	if a.noVolumes() {
 		_, err := a.get(ctx, refReq{ref})
 		return err
 	}
-	_, err := ask(ctx, a.manager, "volume.remove", removeVolumeReq{ref, force}, a.remove)
+	_, err := calls.Ask(ctx, a.calls, "volume.remove", removeVolumeReq{ref, force}, a.remove)
 	return err
 }
 
@@ -263,8 +268,8 @@ type removeVolumeReq struct {
 	Force bool
 }
 
-func (a volumes) remove(ctx context.Context, r removeVolumeReq) (none, error) {
-	return none{}, a.edit(ctx, func(v store.View) ([]store.Change, error) {
+func (a *Volumes) remove(ctx context.Context, r removeVolumeReq) (none, error) {
+	return none{}, a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		o, err := findNoun(v, store.Volumes, r.Ref)
 		switch {
 		case err != nil:

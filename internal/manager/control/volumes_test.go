@@ -24,7 +24,7 @@ func clusterVolume(name string, change ...func(*volume.CreateRequest)) volume.Cr
 func TestClusterVolumes(t *testing.T) {
 	s := newSwarm(t)
 	a, ctx := s.apis["m2"], t.Context() // a follower
-	secret, err := a.CreateSecret(ctx, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
+	secret, err := a.Secrets.Create(ctx, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "key"}, Data: []byte("x")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,11 +48,11 @@ func TestClusterVolumes(t *testing.T) {
 			r.ClusterVolumeSpec.Secrets = []volume.Secret{{Key: "a", Secret: "nope"}}
 		}, "secret not found: nope"},
 	} {
-		if _, err := a.CreateVolume(ctx, clusterVolume("v", c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := a.Volumes.Create(ctx, clusterVolume("v", c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %s", err, c.want)
 		}
 	}
-	v, err := a.CreateVolume(ctx, clusterVolume("v", func(r *volume.CreateRequest) {
+	v, err := a.Volumes.Create(ctx, clusterVolume("v", func(r *volume.CreateRequest) {
 		r.ClusterVolumeSpec.Secrets = []volume.Secret{{Key: "a", Secret: "key"}}
 	}))
 	if err != nil {
@@ -63,47 +63,47 @@ func TestClusterVolumes(t *testing.T) {
 		mode.Scope != volume.ScopeSingleNode || mode.Sharing != volume.SharingNone {
 		t.Errorf("%+v %+v", v, own.Spec)
 	}
-	if _, err := a.CreateVolume(ctx, clusterVolume("v")); err == nil || !strings.Contains(err.Error(), "volume v already exists") {
+	if _, err := a.Volumes.Create(ctx, clusterVolume("v")); err == nil || !strings.Contains(err.Error(), "volume v already exists") {
 		t.Errorf("%v", err)
 	}
-	if err := a.RemoveSecret(ctx, "key"); err == nil || !strings.Contains(err.Error(), "secret 'key' is in use by the following volume: v") {
+	if err := a.Secrets.Remove(ctx, "key"); err == nil || !strings.Contains(err.Error(), "secret 'key' is in use by the following volume: v") {
 		t.Errorf("%v", err)
 	}
 
 	// Changes by the plugin do not make the user's version stale.
 	o := *store.Volumes.Named(a.Store.View(), "v")
 	o.Published = []cluster.Publication{{NodeID: "n", State: volume.StatePublished}}
-	if err := s.apis["m1"].propose(ctx, store.Volumes.Update(&o)); err != nil {
+	if err := s.apis["m1"].Calls.Propose(ctx, store.Volumes.Update(&o)); err != nil {
 		t.Fatal(err)
 	}
 	own.Spec.Availability = volume.AvailabilityDrain
-	if err := a.UpdateVolume(ctx, own.ID, own.Version.Index, &own.Spec); err != nil {
+	if err := a.Volumes.Update(ctx, own.ID, own.Version.Index, &own.Spec); err != nil {
 		t.Error(err)
 	}
-	if err := a.UpdateVolume(ctx, "v", own.Version.Index, &own.Spec); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
+	if err := a.Volumes.Update(ctx, "v", own.Version.Index, &own.Spec); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
 		t.Errorf("%v", err)
 	}
-	if got, err := a.Volume(ctx, "v"); err != nil || got.ClusterVolume.Spec.Availability != volume.AvailabilityDrain || len(got.ClusterVolume.PublishStatus) != 1 {
+	if got, err := a.Volumes.Get(ctx, "v"); err != nil || got.ClusterVolume.Spec.Availability != volume.AvailabilityDrain || len(got.ClusterVolume.PublishStatus) != 1 {
 		t.Errorf("%+v %v", got.ClusterVolume, err)
 	}
-	if err := a.RemoveVolume(ctx, "v", false); err == nil || !strings.Contains(err.Error(), "volume is still in use") {
+	if err := a.Volumes.Remove(ctx, "v", false); err == nil || !strings.Contains(err.Error(), "volume is still in use") {
 		t.Errorf("%v", err)
 	}
-	if err := a.RemoveVolume(ctx, "v", true); err != nil {
+	if err := a.Volumes.Remove(ctx, "v", true); err != nil {
 		t.Error(err)
 	}
-	if all, err := a.Volumes(ctx); err != nil || len(all) > 0 {
+	if all, err := a.Volumes.List(ctx); err != nil || len(all) > 0 {
 		t.Errorf("%v %v", all, err)
 	}
 
 	spec := swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{
 		Image: "busybox", Mounts: []mount.Mount{{Type: mount.TypeCluster, Target: "/d"}},
 	}}}
-	if _, err := a.CreateService(ctx, spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "needs its source") {
+	if _, err := a.Services.Create(ctx, spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "needs its source") {
 		t.Errorf("%v", err)
 	}
 	old := swarmIn(t, store.FormatSecond-1).apis["m1"]
-	if _, err := old.CreateVolume(ctx, clusterVolume("v")); err == nil || !strings.Contains(err.Error(), "need a newer skep on every manager") {
+	if _, err := old.Volumes.Create(ctx, clusterVolume("v")); err == nil || !strings.Contains(err.Error(), "need a newer skep on every manager") {
 		t.Errorf("%v", err)
 	}
 }

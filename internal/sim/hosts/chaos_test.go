@@ -69,11 +69,11 @@ func play(t *testing.T, seed uint64, past *history) {
 	g.LAN.rng = rand.New(rand.NewPCG(seed, 1)) // no host is slow or noisy yet, so rng is not in use
 	spec := service("web", g.want)
 	spec.EndpointSpec = &api.EndpointSpec{Ports: []api.PortConfig{{TargetPort: 80}}}
-	if _, err := g.API().CreateService(t.Context(), spec, control.ServiceOptions{}); err != nil {
+	if _, err := g.API().Services.Create(t.Context(), spec, control.ServiceOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range numRegisters {
-		if _, err := g.API().CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("r", i)}, Data: []byte("x")}); err != nil {
+		if _, err := g.API().Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("r", i)}, Data: []byte("x")}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -175,7 +175,7 @@ func (g *chaos) checkConverged() {
 			g.t.Errorf("register %d cannot be read", i)
 		}
 	}
-	all, err := g.API().Configs(g.t.Context(), nil)
+	all, err := g.API().Configs.List(g.t.Context(), nil)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -194,7 +194,7 @@ func (g *chaos) checkConverged() {
 // checkMembers returns an error unless all nodes are ready, all managers are reachable members of the Raft
 // group, and the rotations of the root CA and the gossip key have ended.
 func (g *chaos) checkMembers(ctx context.Context, c *control.API) error {
-	nodes, err := c.Nodes(ctx, nil)
+	nodes, err := c.Nodes.List(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -209,7 +209,7 @@ func (g *chaos) checkMembers(ctx context.Context, c *control.API) error {
 			return fmt.Errorf("%s, a %s, is %s %q, %+v", n.Description.Hostname, n.Spec.Role, n.Status.State, n.Status.Message, m)
 		}
 	}
-	sw, err := c.Swarm(ctx)
+	sw, err := c.Swarm.Get(ctx)
 	if err == nil && sw.RootRotationInProgress {
 		err = errors.New("the next root has not taken over")
 	}
@@ -281,7 +281,7 @@ func (g *chaos) write() {
 	g.n++
 	name := fmt.Sprint("c", g.n)
 	if g.tryManagers(func(ctx context.Context, c *control.API) error {
-		_, err := c.CreateConfig(ctx, api.ConfigSpec{Annotations: api.Annotations{Name: name}, Data: []byte(name)})
+		_, err := c.Configs.Create(ctx, api.ConfigSpec{Annotations: api.Annotations{Name: name}, Data: []byte(name)})
 		return err
 	}) == nil {
 		g.confirmed = append(g.confirmed, name)
@@ -291,12 +291,12 @@ func (g *chaos) write() {
 func (g *chaos) scale(want uint64) {
 	g.want = want
 	g.retry("scaled", func(ctx context.Context, c *control.API) error {
-		svc, err := c.Service(ctx, "web", false)
+		svc, err := c.Services.Get(ctx, "web", false)
 		if err != nil {
 			return err
 		}
 		svc.Spec.Mode = api.ServiceMode{Replicated: &api.ReplicatedService{Replicas: &want}}
-		_, err = c.UpdateService(ctx, svc.ID, svc.Version.Index, svc.Spec, control.ServiceOptions{})
+		_, err = c.Services.Update(ctx, svc.ID, svc.Version.Index, svc.Spec, control.ServiceOptions{})
 		return err
 	})
 }
@@ -304,12 +304,12 @@ func (g *chaos) scale(want uint64) {
 // update changes the swarm's spec.
 func (g *chaos) update(what string, flags control.UpdateFlags, change func(*api.Spec)) {
 	g.retry(what, func(ctx context.Context, c *control.API) error {
-		sw, err := c.Swarm(ctx)
+		sw, err := c.Swarm.Get(ctx)
 		if err != nil {
 			return err
 		}
 		change(&sw.Spec)
-		return c.UpdateSwarm(ctx, sw.Version.Index, sw.Spec, flags)
+		return c.Swarm.Update(ctx, sw.Version.Index, sw.Spec, flags)
 	})
 }
 
@@ -346,7 +346,7 @@ func (g *chaos) unlock() {
 }
 
 func (g *chaos) fetchKey(ctx context.Context, c *control.API) error {
-	key, err := c.UnlockKey(ctx)
+	key, err := c.Swarm.UnlockKey(ctx)
 	if err == nil && !slices.Contains(g.keys, key) {
 		g.keys = append(g.keys, key)
 	}
@@ -444,7 +444,7 @@ func corruptLog(g *chaos, h *Host) {
 func changeRole(g *chaos, h *Host) {
 	id := h.NodeID()
 	g.retry("given another role", func(ctx context.Context, c *control.API) error {
-		n, err := c.Node(ctx, id)
+		n, err := c.Nodes.Get(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -453,7 +453,7 @@ func changeRole(g *chaos, h *Host) {
 		} else {
 			n.Spec.Role = api.NodeRoleWorker
 		}
-		err = c.UpdateNode(ctx, id, n.Version.Index, n.Spec)
+		err = c.Nodes.Update(ctx, id, n.Version.Index, n.Spec)
 		if n.Spec.Role == api.NodeRoleWorker && err != nil {
 			g.logf("%s stays a manager: %v", h.name, err)
 			return nil
@@ -472,7 +472,7 @@ func leave(g *chaos, h *Host) {
 		g.t.Errorf("%s does not leave: %v", h.name, err)
 	}
 	g.retry("removed", func(ctx context.Context, c *control.API) error {
-		n, err := c.Node(ctx, id)
+		n, err := c.Nodes.Get(ctx, id)
 		if errdefs.IsNotFound(err) {
 			return nil
 		}
@@ -481,11 +481,11 @@ func leave(g *chaos, h *Host) {
 		}
 		if n.Spec.Role == api.NodeRoleManager { // too few managers were available when it left
 			n.Spec.Role = api.NodeRoleWorker
-			if err := c.UpdateNode(ctx, id, n.Version.Index, n.Spec); err != nil {
+			if err := c.Nodes.Update(ctx, id, n.Version.Index, n.Spec); err != nil {
 				return err
 			}
 		}
-		return c.RemoveNode(ctx, id, true)
+		return c.Nodes.Remove(ctx, id, true)
 	})
 }
 

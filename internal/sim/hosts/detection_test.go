@@ -27,7 +27,7 @@ func TestTimeUntilAHostIsDown(t *testing.T) {
 				id, lost := h.NodeID(), time.Now()
 				c.lose(s, h)
 				Until(t, time.Minute, "the node is down", func() bool {
-					n, err := manager.Node(t.Context(), id)
+					n, err := manager.Nodes.Get(t.Context(), id)
 					return err == nil && n.Status.State == api.NodeStateDown
 				})
 				if d := time.Since(lost); d < c.least || d > c.most {

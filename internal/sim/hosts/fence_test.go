@@ -40,7 +40,7 @@ func TestAWorkerIsCutOff(t *testing.T) {
 				once := service("once", 10)
 				once.Labels = map[string]string{labels.Fence: "10s"}
 				for _, spec := range []api.ServiceSpec{once, service("web", 10)} {
-					if _, err := s.API().CreateService(t.Context(), spec, control.ServiceOptions{}); err != nil {
+					if _, err := s.API().Services.Create(t.Context(), spec, control.ServiceOptions{}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -68,7 +68,7 @@ func TestALeaderIsCutOff(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := New(t, 3, 2)
 				defer s.Close()
-				if _, err := s.API().CreateService(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
+				if _, err := s.API().Services.Create(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
 					t.Fatal(err)
 				}
 				s.settled(time.Minute, 10)
@@ -83,7 +83,7 @@ func TestALeaderIsCutOff(t *testing.T) {
 							continue
 						}
 						spec := api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", n)}, Data: []byte("x")}
-						if _, err := c.CreateConfig(t.Context(), spec); err == nil {
+						if _, err := c.Configs.Create(t.Context(), spec); err == nil {
 							return true
 						}
 					}

@@ -272,7 +272,7 @@ func TestEveryFieldOfAService(t *testing.T) {
 		s := New(t, 1, 0)
 		defer s.Close()
 		s.Hosts[0].Containers.AddImage("busybox:2", agent.Image{})
-		if _, err := s.API().CreateNetwork(t.Context(), network.CreateRequest{Name: "meadow", Driver: "overlay"}); err != nil {
+		if _, err := s.API().Networks.Create(t.Context(), network.CreateRequest{Name: "meadow", Driver: "overlay"}); err != nil {
 			t.Fatal(err)
 		}
 		plain := s.container(t, field{path: "plain", set: func(*spec) {}})
@@ -281,7 +281,7 @@ func TestEveryFieldOfAService(t *testing.T) {
 			case f.by != "" && !tests[f.by]:
 				t.Errorf("%s: there is no %s", f.path, f.by)
 			case f.no != "":
-				if _, err := s.API().CreateService(t.Context(), f.spec(), control.ServiceOptions{}); err == nil || !strings.Contains(err.Error(), f.no) {
+				if _, err := s.API().Services.Create(t.Context(), f.spec(), control.ServiceOptions{}); err == nil || !strings.Contains(err.Error(), f.no) {
 					t.Errorf("%s: %v, want %s", f.path, err, f.no)
 				}
 			case f.in != "":
@@ -302,7 +302,7 @@ func (f field) spec() spec {
 // container creates a service with a field set and returns the spec of its task's container.
 func (s *Swarm) container(t *testing.T, f field) (made string) {
 	t.Helper()
-	id, err := s.API().CreateService(t.Context(), f.spec(), control.ServiceOptions{})
+	id, err := s.API().Services.Create(t.Context(), f.spec(), control.ServiceOptions{})
 	if err != nil {
 		t.Errorf("%s: %v", f.path, err)
 		return ""
@@ -318,7 +318,7 @@ func (s *Swarm) container(t *testing.T, f field) (made string) {
 		}
 		return false
 	})
-	if err := s.API().RemoveService(t.Context(), id.ID); err != nil {
+	if err := s.API().Services.Remove(t.Context(), id.ID); err != nil {
 		t.Error(err)
 	}
 	return made

@@ -144,7 +144,7 @@ func (g *chaos) change(ctx context.Context, c *control.API, client int, register
 	d, began := operation{register: register, from: cur.Spec.Labels["v"], to: to}, time.Now()
 	spec := cur.Spec
 	spec.Labels = map[string]string{"v": to}
-	err := c.UpdateConfig(ctx, cur.ID, cur.Version.Index, spec)
+	err := c.Configs.Update(ctx, cur.ID, cur.Version.Index, spec)
 	refused := err != nil && strings.Contains(err.Error(), "out of sequence")
 	g.past.add(client, d, began, outcome{refused: refused, unknown: err != nil && !refused})
 }

@@ -211,7 +211,7 @@ func (s *Swarm) join(h *Host, role api.NodeRole) {
 
 // tryJoin is join without retries.
 func (s *Swarm) tryJoin(ctx context.Context, c *control.API, h *Host, role api.NodeRole) error {
-	sw, err := c.Swarm(ctx)
+	sw, err := c.Swarm.Get(ctx)
 	if err != nil || h.NodeID() != "" { // an earlier try has succeeded
 		return err
 	}
@@ -253,7 +253,7 @@ func (s *Swarm) API() *control.API {
 			if err != nil {
 				continue
 			}
-			if _, err := api.Swarm(s.t.Context()); err == nil {
+			if _, err := api.Swarm.Get(s.t.Context()); err == nil {
 				c = api
 				return true
 			}

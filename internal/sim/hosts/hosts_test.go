@@ -51,20 +51,20 @@ func TestAHostIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 2)
 		defer s.Close()
-		if _, err := s.API().CreateService(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
+		if _, err := s.API().Services.Create(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.settled(time.Minute, 10)
 		for i, h := range s.Hosts {
 			h.Cut()
 			Until(t, 10*time.Second, "its tasks run elsewhere", func() bool { return len(s.running()) == 10 })
-			if _, err := s.API().CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")}); err != nil {
+			if _, err := s.API().Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")}); err != nil {
 				t.Errorf("a write without %s: %v", h.name, err)
 			}
 			h.Power()
 			s.settled(time.Minute, 10)
 		}
-		if all, err := s.API().Configs(t.Context(), nil); err != nil || len(all) != len(s.Hosts) {
+		if all, err := s.API().Configs.List(t.Context(), nil); err != nil || len(all) != len(s.Hosts) {
 			t.Errorf("%d configs, %v", len(all), err)
 		}
 	})
@@ -76,7 +76,7 @@ func TestNetworkPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 2)
 		defer s.Close()
-		if _, err := s.API().CreateService(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
+		if _, err := s.API().Services.Create(t.Context(), service("web", 10), control.ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.settled(time.Minute, 10)
@@ -97,7 +97,7 @@ func TestDaemonRestartsLeaveContainersRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 3, 1)
 		defer s.Close()
-		if _, err := s.API().CreateService(t.Context(), service("web", 8), control.ServiceOptions{}); err != nil {
+		if _, err := s.API().Services.Create(t.Context(), service("web", 8), control.ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.settled(time.Minute, 8)
@@ -143,11 +143,11 @@ func TestAJobOutlivesItsHosts(t *testing.T) {
 		total, most := uint64(12), uint64(4)
 		job := service("migrate", 0)
 		job.Mode = api.ServiceMode{ReplicatedJob: &api.ReplicatedJob{TotalCompletions: &total, MaxConcurrent: &most}}
-		if _, err := s.API().CreateService(t.Context(), job, control.ServiceOptions{}); err != nil {
+		if _, err := s.API().Services.Create(t.Context(), job, control.ServiceOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		done := func() uint64 {
-			all, err := s.API().Services(t.Context(), nil, true)
+			all, err := s.API().Services.List(t.Context(), nil, true)
 			if err != nil || len(all) != 1 {
 				t.Fatalf("%d services, %v", len(all), err)
 			}
@@ -203,7 +203,7 @@ func TestAPartitionedLeaderServesNoStaleReads(t *testing.T) {
 					if h == old || err != nil || !other.Raft.IsLeader() {
 						continue
 					}
-					_, err = other.CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: name}, Data: []byte("x")})
+					_, err = other.Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: name}, Data: []byte("x")})
 					return err == nil
 				}
 				return false
@@ -226,15 +226,15 @@ func TestAWorkerRejoinsAfterMissingARootRotation(t *testing.T) {
 		c, holds, misses := s.API(), s.Hosts[1], s.Hosts[2]
 		rotate := func() {
 			t.Helper()
-			sw, err := c.Swarm(t.Context())
+			sw, err := c.Swarm.Get(t.Context())
 			sw.Spec.CAConfig.ForceRotate++
-			if err := errors.Join(err, c.UpdateSwarm(t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{})); err != nil {
+			if err := errors.Join(err, c.Swarm.Update(t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{})); err != nil {
 				t.Fatal(err)
 			}
 		}
-		ended := func() bool { sw, err := c.Swarm(t.Context()); return err == nil && !sw.RootRotationInProgress }
+		ended := func() bool { sw, err := c.Swarm.Get(t.Context()); return err == nil && !sw.RootRotationInProgress }
 		issuer := func() string {
-			n, err := c.Node(t.Context(), misses.NodeID())
+			n, err := c.Nodes.Get(t.Context(), misses.NodeID())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -269,7 +269,7 @@ func TestAManagerRejoinsTheRaftGroup(t *testing.T) {
 		id, log := away.NodeID(), c.Raft.(*raftlog.Log)
 		look := func() api.Node {
 			t.Helper()
-			n, err := c.Node(t.Context(), id)
+			n, err := c.Nodes.Get(t.Context(), id)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -279,7 +279,7 @@ func TestAManagerRejoinsTheRaftGroup(t *testing.T) {
 			t.Helper()
 			n := look()
 			n.Spec.Role = role
-			if err := c.UpdateNode(t.Context(), id, n.Version.Index, n.Spec); err != nil {
+			if err := c.Nodes.Update(t.Context(), id, n.Version.Index, n.Spec); err != nil {
 				t.Fatal(err)
 			}
 		}

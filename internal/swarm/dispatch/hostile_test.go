@@ -113,7 +113,7 @@ func begin(t *testing.T) *attack {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sw, err := c.Swarm(t.Context())
+	sw, err := c.Swarm.Get(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,7 +294,7 @@ func TestHostileClients(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "a network", func() error {
-		_, err := c.CreateNetwork(t.Context(), network.CreateRequest{Name: "open", Driver: "overlay", Attachable: true})
+		_, err := c.Networks.Create(t.Context(), network.CreateRequest{Name: "open", Driver: "overlay", Attachable: true})
 		if errdefs.IsAlreadyExists(err) || errdefs.IsConflict(err) {
 			return nil
 		}
@@ -315,7 +315,7 @@ func TestHostileClients(t *testing.T) {
 	id := lost.NodeID()
 	lost.stop()
 	eventually(t, "a lost node is down", func() error {
-		n, err := c.Node(t.Context(), id)
+		n, err := c.Nodes.Get(t.Context(), id)
 		if err == nil && n.Status.State != api.NodeStateDown {
 			err = errors.New(string(n.Status.State))
 		}
@@ -323,7 +323,7 @@ func TestHostileClients(t *testing.T) {
 	})
 	for i := range 50 {
 		eventually(t, "a write", func() error {
-			_, err := c.CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")})
+			_, err := c.Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")})
 			if errdefs.IsAlreadyExists(err) || errdefs.IsConflict(err) {
 				return nil // its first answer was lost
 			}

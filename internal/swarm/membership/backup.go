@@ -52,7 +52,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 }
 
 func (mgr *manager) writeState(ctx context.Context, w io.Writer) error {
-	state, err := mgr.control.Backup(ctx)
+	state, err := mgr.control.Swarm.Backup(ctx)
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ func TestRestoredLocked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, err := c.UnlockKey(t.Context())
+	key, err := c.Swarm.UnlockKey(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

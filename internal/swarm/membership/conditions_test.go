@@ -76,7 +76,7 @@ func TestNodesAreUnknownWithoutALeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := c.Node(t.Context(), "host2"); err != nil || n.Status.State != api.NodeStateUnknown {
+	if n, err := c.Nodes.Get(t.Context(), "host2"); err != nil || n.Status.State != api.NodeStateUnknown {
 		t.Errorf("inspect shows %+v, %v", n.Status, err)
 	}
 }

@@ -95,7 +95,7 @@ func TestAManagerMovesAndComesBack(t *testing.T) {
 		if err != nil {
 			return false, err
 		}
-		_, err = c.CreateConfig(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: "later"}, Data: []byte("x")})
+		_, err = c.Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: "later"}, Data: []byte("x")})
 		return err == nil || strings.Contains(err.Error(), "already exists"), err
 	})
 }

@@ -117,7 +117,7 @@ func TestJoinRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := h.NodeID()
-	if err := c.RemoveNode(t.Context(), id, true); err != nil {
+	if err := c.Nodes.Remove(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the removed node is refused", func() (bool, any) {

@@ -311,7 +311,7 @@ func (h *host) nodes() map[string]string {
 	if err != nil {
 		return nil
 	}
-	all, err := c.Nodes(context.Background(), nil)
+	all, err := c.Nodes.List(context.Background(), nil)
 	if err != nil {
 		return nil
 	}

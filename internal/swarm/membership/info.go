@@ -114,8 +114,8 @@ func (mgr *manager) info(ctx context.Context, info *api.Info) {
 	if err := cmp.Or(mgr.writeError(), mgr.raft.MissingEntries()); err != nil {
 		info.Error = err.Error()
 	}
-	info.Nodes, info.Managers = mgr.control.Counts()
-	if s, err := mgr.control.Seen(ctx); err == nil {
+	info.Nodes, info.Managers = mgr.control.Nodes.Counts()
+	if s, err := mgr.control.Swarm.Local(ctx); err == nil {
 		info.Cluster = &s.ClusterInfo
 	}
 	var all []dispatch.Manager

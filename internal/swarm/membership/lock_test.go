@@ -25,15 +25,15 @@ func (h *host) autolock(on, another bool) string {
 		if err != nil {
 			return false, err
 		}
-		sw, err := c.Swarm(h.t.Context())
+		sw, err := c.Swarm.Get(h.t.Context())
 		if err != nil {
 			return false, err
 		}
 		sw.Spec.EncryptionConfig.AutoLockManagers = on
-		if err := c.UpdateSwarm(h.t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{RotateUnlockKey: another}); err != nil {
+		if err := c.Swarm.Update(h.t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{RotateUnlockKey: another}); err != nil {
 			return false, err
 		}
-		key, err = c.UnlockKey(h.t.Context())
+		key, err = c.Swarm.UnlockKey(h.t.Context())
 		return err == nil, err
 	})
 	return key
@@ -101,7 +101,7 @@ func TestLockedManager(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, err := c.UnlockKey(t.Context())
+	key, err := c.Swarm.UnlockKey(t.Context())
 	if err != nil || !strings.HasPrefix(key, "SWMKEY-1-") {
 		t.Fatalf("key %q, %v", key, err)
 	}

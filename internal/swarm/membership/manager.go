@@ -202,7 +202,7 @@ func (m *member) newManager() (*manager, error) {
 	mgr.server, err = dispatch.New(dispatch.Config{
 		Store: mgr.store, Identity: m.id, Propose: mgr.raft, Members: mgr.raft, Leader: mgr.raft.Leader,
 		Control: func(ctx context.Context, name string, body []byte) ([]byte, error) {
-			return mgr.control.Handle(ctx, name, body)
+			return mgr.control.Calls.Handle(ctx, name, body)
 		},
 		OnReplaced: func(by dispatch.Manager) { replace(mgr.replacedBy, by) },
 		Images:     mgr.images.Answer,
@@ -212,8 +212,8 @@ func (m *member) newManager() (*manager, error) {
 		return nil, errors.Join(err, lis.Close())
 	}
 	mgr.control = control.New(mgr.store, mgr.raft, mgr.server, m.cfg.Log)
-	mgr.control.Identity, mgr.control.Measured = m.id, mgr.server.Usage
-	mgr.control.Rules.CheckTask = m.cfg.CheckTask
+	mgr.control.Swarm.Identity, mgr.control.Usage.Source = m.id, mgr.server.Usage
+	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
 	mgr.gateways.Tail = m.cfg.Tail
 	mgr.placement = &placement.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}
@@ -410,12 +410,12 @@ func (mgr *manager) loops() []leader.Loop {
 		(&allocate.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&lease.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Plugins, Log: log}).Run,
 		(&services.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
-		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, CheckRollback: mgr.control.Rules.CheckRollback, Log: log}).Run,
+		(&rollout.Loop{Store: st, Propose: propose, NewID: ident.New, CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
 		(&schedule.Loop{Store: st, Propose: propose, NewID: ident.New, Log: log}).Run,
 		(&autoscale.Loop{Store: st, Propose: propose, Load: mgr.load, Log: log}).Run,
 		(&cron.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&follow.Loop{Store: st, Propose: propose, Registry: mgr.m.cfg.Registry, Log: log}).Run,
-		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, CheckRollback: mgr.control.Rules.CheckRollback, Log: log}).Run,
+		(&hooks.Loop{Store: st, Propose: propose, NewID: ident.New, Tail: mgr.m.cfg.Tail, CheckRollback: mgr.control.Services.Rules.CheckRollback, Log: log}).Run,
 		(&gc.Loop{Store: st, Propose: propose, Log: log}).Run,
 		(&ipfailover.Loop{Store: st, Propose: propose, Answers: mgr.m.probe, Log: log}).Run,
 		(&volumes.Loop{Store: st, Propose: propose, Plugins: mgr.m.cfg.Volumes, Log: log}).Run,

@@ -19,7 +19,7 @@ func (h *host) rotate(ca api.CAConfig) {
 		if err != nil {
 			return false, err
 		}
-		sw, err := c.Swarm(h.t.Context())
+		sw, err := c.Swarm.Get(h.t.Context())
 		if err != nil {
 			return false, err
 		}
@@ -27,7 +27,7 @@ func (h *host) rotate(ca api.CAConfig) {
 		if ca.SigningCACert == "" {
 			sw.Spec.CAConfig.ForceRotate++
 		}
-		err = c.UpdateSwarm(h.t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{})
+		err = c.Swarm.Update(h.t.Context(), sw.Version.Index, sw.Spec, control.UpdateFlags{})
 		return err == nil, err
 	})
 }
@@ -144,7 +144,7 @@ func TestUserProvidedRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if sw, err := c.Swarm(t.Context()); err != nil || sw.Spec.CAConfig.SigningCACert+sw.Spec.CAConfig.SigningCAKey != "" {
+	if sw, err := c.Swarm.Get(t.Context()); err != nil || sw.Spec.CAConfig.SigningCACert+sw.Spec.CAConfig.SigningCAKey != "" {
 		t.Errorf("the spec exposes the signing certificate or key: %+v, %v", sw.Spec.CAConfig, err)
 	}
 }
@@ -162,7 +162,7 @@ func TestRemovedNodeIsRefusedAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := hosts[1].NodeID()
-	if err := c.RemoveNode(t.Context(), id, true); err != nil {
+	if err := c.Nodes.Remove(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the removed node reports its removal", func() (bool, any) {

@@ -269,7 +269,7 @@ func TestTheFounderIsDemotedAndComesBack(t *testing.T) {
 		_, err := h[0].Control()
 		return err == errWorker, err
 	})
-	if _, err := before.Nodes(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "not a swarm manager") {
+	if _, err := before.Nodes.List(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "not a swarm manager") {
 		t.Errorf("a read that began before the demotion: %v", err)
 	}
 	setRole(t, h[1:], id, asManager)
