@@ -9,6 +9,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // foreignWarnings says what skep does with a service's labels for programs that run schedules or update images.
@@ -30,12 +31,12 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 		}
 	}
 	if c := spec.TaskTemplate.ContainerSpec; c != nil && slot.ScheduleOf(spec) == nil {
-		if s := slot.ScheduleOf(&swarm.ServiceSpec{Annotations: swarm.Annotations{Labels: c.Labels}}); s != nil && s.Cronjob {
+		if _, ok := labels.ParseCronjob(c.Labels); ok && c.Labels[labels.Schedule] == "" {
 			all = append(all, fmt.Sprintf("%s does not run on its schedule, because the labels swarm.cronjob.… are on its containers: "+
 				"move them from labels to deploy.labels (--label instead of --container-label)", spec.Name))
 		}
 	}
-	f, err := slot.ParseFollow(spec)
+	f, err := slot.ParseFollow(spec, labels.Parse(spec.Labels))
 	switch {
 	case err != nil:
 		all = append(all, fmt.Sprintf("skep does not follow the image of %s, because of %v", spec.Name, err))

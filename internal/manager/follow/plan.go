@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // image is a tag in a registry, as a service reads it.
@@ -105,7 +106,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 
 // followed returns the settings and the image of a service, and whether skep follows its image. It does not for a job
 // without a schedule, because an update would run it, nor if the program of the service's labels runs.
-func followed(v store.View, s *cluster.Service) (o *slot.Follow, img image, follows bool) {
+func followed(v store.View, s *cluster.Service) (o *labels.Following, img image, follows bool) {
 	spec, auth := s.Written()
 	c := spec.TaskTemplate.ContainerSpec
 	if o = slot.FollowOf(spec); o == nil || c == nil || s.HookOf != nil || cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !o.Jobs {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"strconv"
 	"strings"
 	"time"
 
@@ -13,14 +12,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/specs/cronspec"
 	"github.com/skep-dev/skep/internal/specs/labels"
-)
-
-// Labels of the program swarm-cronjob, which existing stack files have.
-const (
-	cronjobEnable      = "swarm.cronjob.enable"
-	cronjobSchedule    = "swarm.cronjob.schedule"
-	cronjobSkipRunning = "swarm.cronjob.skip-running"
-	cronjobReplicas    = "swarm.cronjob.replicas"
 )
 
 // DefaultLate is how long after its time a missed run may start.
@@ -56,18 +47,13 @@ func ScheduleOf(spec *swarm.ServiceSpec) *Schedule {
 			Paused: o.SchedulePaused, text: o.Schedule, zone: o.ScheduleZone,
 		}
 	}
-	if on, err := strconv.ParseBool(spec.Labels[cronjobEnable]); err != nil || !on || spec.Labels[cronjobSchedule] == "" {
+	c, ok := labels.ParseCronjob(spec.Labels)
+	if !ok {
 		return nil
 	}
-	s := &Schedule{
-		Times: spec.Labels[cronjobSchedule], Overlap: labels.OverlapReplace, Late: DefaultLate, Replicas: 1, Cronjob: true,
-		text: spec.Labels[cronjobSchedule],
-	}
-	if skip, err := strconv.ParseBool(spec.Labels[cronjobSkipRunning]); err == nil && skip {
+	s := &Schedule{Times: c.Schedule, Overlap: labels.OverlapReplace, Late: DefaultLate, Replicas: c.Replicas, Cronjob: true, text: c.Schedule}
+	if c.SkipRunning {
 		s.Overlap = labels.OverlapForbid
-	}
-	if n, err := strconv.ParseUint(spec.Labels[cronjobReplicas], 10, 16); err == nil && n > 0 {
-		s.Replicas = n
 	}
 	return s
 }
