@@ -22,12 +22,14 @@ type Publishing struct {
 func RelayNet() netip.Prefix { return netip.MustParsePrefix("127.128.0.0/9") }
 
 // PublishingOf returns what the labels of a service say about its published ports, or nil if there are none.
-func PublishingOf(of map[string]string) (*Publishing, error) {
-	o := labels.Parse(of)
+func PublishingOf(of map[string]string) (*Publishing, error) { return PublishingIn(labels.Parse(of)) }
+
+// PublishingIn is PublishingOf for parsed labels, which it does not change.
+func PublishingIn(o *labels.Options) (*Publishing, error) {
 	if err := o.Err(labels.PublishAddress, labels.PublishFloat, labels.PublishProxy, labels.PublishSources); err != nil {
 		return nil, err
 	}
-	p := &Publishing{At: o.PublishAddress, Sources: o.PublishSources, Floats: o.PublishFloat, Proxy: o.PublishProxy}
+	p := &Publishing{At: slices.Clip(o.PublishAddress), Sources: o.PublishSources, Floats: o.PublishFloat, Proxy: o.PublishProxy}
 	for _, f := range p.Floats {
 		p.At = append(p.At, labels.PublishedAt{Addr: f.Addr()})
 	}

@@ -144,7 +144,7 @@ func hostPorts(v store.View) error {
 
 // overlapping returns the run of a job's task if runs of the job may overlap, otherwise 0.
 func overlapping(v store.View, t *cluster.Task) uint64 {
-	if svc := v.Service(t.ServiceID); svc != nil && slot.ScheduleOf(svc.Spec).Overlaps() {
+	if svc := v.Service(t.ServiceID); svc != nil && slot.ScheduleOf(svc).Overlaps() {
 		return t.Iteration
 	}
 	return 0

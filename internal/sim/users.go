@@ -52,7 +52,7 @@ func GlobalJob(name, part string) swarm.ServiceSpec {
 func (s *Swarm) Create(spec swarm.ServiceSpec) string {
 	s.T.Helper()
 	svc := &cluster.Service{ID: s.NewID(), Spec: &spec}
-	if slot.ScheduleOf(&spec) == nil {
+	if slot.ScheduleIn(&spec) == nil {
 		svc.Run(time.Now())
 	}
 	s.Must(store.Services.Create(svc))
@@ -95,7 +95,7 @@ func (s *Swarm) change(id string, change func(*cluster.Service)) {
 	err := s.write(s.ctx, func(v store.View) []store.Change {
 		svc := *v.Service(id)
 		change(&svc)
-		if slot.ScheduleOf(svc.Spec) == nil {
+		if slot.ScheduleOf(&svc) == nil {
 			svc.Run(time.Now())
 		}
 		return []store.Change{store.Services.Update(&svc)}

@@ -182,7 +182,7 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 	if err != nil || !ready {
 		return false, err
 	}
-	if s.Publishing, err = cluster.PublishingOf(s.Spec.Labels); err != nil {
+	if s.Publishing, err = cluster.PublishingIn(s.Options()); err != nil {
 		return false, err
 	}
 	if s.Ports, err = p.published(s); err != nil {
@@ -192,7 +192,7 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 	for _, vip := range s.VIPs {
 		had[vip.NetworkID] = vip.Addr
 	}
-	options := labels.Parse(s.Spec.Labels)
+	options := s.Options()
 	if err := options.Err(labels.IP); err != nil {
 		return false, err
 	}
@@ -501,7 +501,7 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 	}
 	var chosen []netip.Addr
 	if cluster.DNSRR(sv.Spec) { // otherwise they are the virtual IPs of the service
-		options := labels.Parse(sv.Spec.Labels)
+		options := sv.Options()
 		if err := options.Err(labels.IP); err != nil {
 			return nil, false, err
 		}

@@ -69,14 +69,14 @@ func newPlanner() *planner { return &planner{services: map[string]*watched{}} }
 func (p *planner) follow(now time.Time, v store.View) (dropped []string) {
 	changed, gone := p.changes.Since(v)
 	for _, s := range changed {
-		if !scaled(s) || labels.Parse(s.Spec.Labels).Scale == (labels.Range{}) {
+		if !scaled(s) || s.Options().Scale == (labels.Range{}) {
 			gone = append(gone, s)
 			continue
 		}
 		if p.services[s.ID] == nil {
 			p.services[s.ID] = &watched{}
 		}
-		w, o := p.services[s.ID], labels.Parse(s.Spec.Labels)
+		w, o := p.services[s.ID], s.Options()
 		if w.options == nil || cluster.IdleTime(o) != cluster.IdleTime(w.options) { // nodes reported by other rules
 			w.blind = now
 		}

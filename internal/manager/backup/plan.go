@@ -105,7 +105,7 @@ func Request(runs []*cluster.Backup, now time.Time, newID func() string) (change
 
 // TargetOf returns the target of a service, or nil.
 func TargetOf(v store.View, s *cluster.Service) *cluster.BackupTarget {
-	return v.Target(s.Spec.Labels[labels.BackupTarget])
+	return v.Target(s.Options().BackupTarget)
 }
 
 // OfService returns the runs that back up a service: one for each set of its volumes on a node. A run without a node fails.

@@ -66,7 +66,7 @@ func (r *run) prune(ctx context.Context) error {
 	}
 	for _, s := range v.Services() {
 		if Wanted(s) && cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) == r.b.Repository {
-			keep[ours+",service="+s.Spec.Name] = labels.Parse(s.Spec.Labels).Retention()
+			keep[ours+",service="+s.Spec.Name] = s.Options().Retention()
 		}
 	}
 	err := r.unlocked(ctx, func() error {

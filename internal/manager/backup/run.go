@@ -151,7 +151,7 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 	case n.SupportedFormat < store.FormatFifth:
 		return fmt.Errorf("node %s runs an older skep", r.b.Node)
 	}
-	o := labels.Parse(s.Spec.Labels)
+	o := s.Options()
 	if err := r.checkData(v, s, o); err != nil {
 		return err
 	}

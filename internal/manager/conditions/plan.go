@@ -61,7 +61,7 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 
 // schedule returns what is wrong with the runs of a schedule. A failure lasts until a later run has completed.
 func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
-	times := slot.ScheduleOf(s.Spec)
+	times := slot.ScheduleOf(s)
 	if times == nil || times.Paused {
 		return "", again
 	}
@@ -99,7 +99,7 @@ func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 
 // runsOnSchedule reports whether the tasks of a service are runs of a schedule. Other schedules only restart a service.
 func runsOnSchedule(s *cluster.Service) bool {
-	return slot.ScheduleOf(s.Spec) != nil && (cluster.Job(s.Spec) || slot.RunsByForce(s.Spec))
+	return slot.ScheduleOf(s) != nil && (cluster.Job(s.Spec) || slot.RunsByForce(s))
 }
 
 // lastSkip returns the last time of the schedule without a run, or the zero Skip.

@@ -99,7 +99,7 @@ func (d *draft) checkShareOwners() {
 			if spec == nil || !cluster.Shares(spec) {
 				continue
 			}
-			if share := labels.Parse(spec.Labels).Weight; share == nil || share.Of != d.spec.Name {
+			if share := s.OptionsOf(spec).Weight; share == nil || share.Of != d.spec.Name {
 				continue
 			}
 			author := cluster.AuthorOf(spec.Labels)

@@ -12,7 +12,7 @@ import (
 
 // showAutomation adds to the update status of a service what its schedule and its followed image have done.
 func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
-	if cluster.Job(s.Spec) && slot.ScheduleOf(s.Spec) != nil || slot.RunsByForce(s.Spec) {
+	if cluster.Job(s.Spec) && slot.ScheduleOf(s) != nil || slot.RunsByForce(s) {
 		showRun(out, v, s)
 	}
 	f, u := s.Followed, out.UpdateStatus

@@ -21,7 +21,7 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 		}
 		return other != nil
 	}
-	if s := slot.ScheduleOf(spec); s != nil && s.Cronjob && !leftTo(slot.CronjobProgram, "schedule") {
+	if s := slot.ScheduleIn(spec); s != nil && s.Cronjob && !leftTo(slot.CronjobProgram, "schedule") {
 		old := v.ServiceByName(spec.Name)
 		if _, err := s.Parse(); err != nil {
 			all = append(all, fmt.Sprintf("%s is never started: the label swarm.cronjob.schedule: %v", spec.Name, err))
@@ -30,7 +30,7 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 				"for another time zone begin it with CRON_TZ=ZONE", spec.Name))
 		}
 	}
-	if c := spec.TaskTemplate.ContainerSpec; c != nil && slot.ScheduleOf(spec) == nil {
+	if c := spec.TaskTemplate.ContainerSpec; c != nil && slot.ScheduleIn(spec) == nil {
 		if _, ok := labels.ParseCronjob(c.Labels); ok && c.Labels[labels.Schedule] == "" {
 			all = append(all, fmt.Sprintf("%s does not run on its schedule, because the labels swarm.cronjob.… are on its containers: "+
 				"move them from labels to deploy.labels (--label instead of --container-label)", spec.Name))
@@ -41,7 +41,7 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 	case err != nil:
 		all = append(all, fmt.Sprintf("skep does not follow the image of %s, because of %v", spec.Name, err))
 	case f == nil || f.Program == "" || leftTo(f.Program, "image updates"):
-	case cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !f.Jobs:
+	case cluster.Job(spec) && slot.ScheduleIn(spec) == nil && !f.Jobs:
 	case len(f.Ignored) > 0:
 		all = append(all, fmt.Sprintf("skep follows the image of %s in place of %s; these labels have no effect: %s", spec.Name, f.Program, strings.Join(f.Ignored, ", ")))
 	default:

@@ -24,7 +24,7 @@ func (d *draft) checkHooks() {
 		}
 	case d.v.Format() < store.FormatThird:
 		d.add(errs.Unavailablef("a command before or after updates needs a newer skep on every manager"))
-	case cluster.Job(d.spec) || slot.ScheduleOf(d.spec) != nil:
+	case cluster.Job(d.spec) || slot.ScheduleIn(d.spec) != nil:
 		d.add(invalid("a job or a service with a schedule cannot have a command before or after updates (%s, %s)", labels.HookPre, labels.HookPost))
 	}
 }

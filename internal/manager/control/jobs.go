@@ -81,7 +81,7 @@ func (a *Jobs) list(_ context.Context, r listJobs) ([]Job, error) {
 	return out, nil
 }
 
-func isJob(s *cluster.Service) bool { return cluster.Job(s.Spec) || slot.ScheduleOf(s.Spec) != nil }
+func isJob(s *cluster.Service) bool { return cluster.Job(s.Spec) || slot.ScheduleOf(s) != nil }
 
 func jobOf(v store.View, s *cluster.Service, now time.Time) Job {
 	j := Job{ID: s.ID, Name: s.Spec.Name, Runs: []Run{}}
@@ -93,7 +93,7 @@ func jobOf(v store.View, s *cluster.Service, now time.Time) Job {
 		return j
 	}
 	j.Schedule, j.Paused = schedule.Times, schedule.Paused
-	j.Exclusive = schedule.Overlap == labels.OverlapForbid && (cluster.Job(s.Spec) || slot.RunsByForce(s.Spec))
+	j.Exclusive = schedule.Overlap == labels.OverlapForbid && (cluster.Job(s.Spec) || slot.RunsByForce(s))
 	if times, err := schedule.Parse(); err == nil && !j.Paused {
 		j.Next = times.Next(now)
 	}

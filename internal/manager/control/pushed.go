@@ -29,7 +29,7 @@ func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, e
 	tag, tagged := pushed.(reference.Tagged)
 	follows := func(s *cluster.Service) bool {
 		c := s.Spec.TaskTemplate.ContainerSpec
-		if c == nil || slot.FollowOf(s.Spec) == nil {
+		if c == nil || slot.FollowOf(s, s.Spec) == nil {
 			return false
 		}
 		of, err := reference.ParseNormalizedNamed(c.Image)

@@ -173,7 +173,7 @@ func (d *draft) checkPortConflicts() {
 // checkPortsOf compares the ports with those in a spec of another service, and with those that it was given.
 func (d *draft) checkPortsOf(mine *cluster.Publishing, s *cluster.Service, spec *swarm.ServiceSpec, given []swarm.PortConfig) {
 	ports := append(slices.Clip(given), portsOf(spec)...)
-	theirs, _ := cluster.PublishingOf(spec.Labels) // it was read when they were written
+	theirs, _ := cluster.PublishingIn(s.OptionsOf(spec)) // it was read when they were written
 	for _, p := range portsOf(d.spec) {
 		apart := func(q swarm.PortConfig) bool { return !cluster.AtOneAddress(mine.Where(p), theirs.Where(q)) }
 		d.addConflict(portConflict(p, s, slices.DeleteFunc(slices.Clone(ports), apart)))

@@ -98,7 +98,7 @@ func claimConflict(claim labels.HostPath, s *cluster.Service) error {
 func (d *draft) mayTakeFrom(s *cluster.Service) bool {
 	stack, own := d.spec.Labels[cluster.LabelStack], d.options().Middlewares
 	return stack != "" && s.Spec.Labels[cluster.LabelStack] == stack &&
-		(!own.Private() || own.Group == stack || own.Group == labels.Parse(s.Spec.Labels).Middlewares.Group)
+		(!own.Private() || own.Group == stack || own.Group == s.Options().Middlewares.Group)
 }
 
 // checkHandedOver refuses a state in which a proposed service shares a host name. Specs that wait for a hook count.

@@ -96,7 +96,7 @@ func scaleWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("service %s: nothing in the swarm reads the label %s: use %s", spec.Name, slices.Min(names), other.instead))
 		}
 	}
-	if spec.Labels[labels.Scale] == "" || cluster.IdleTime(labels.Parse(spec.Labels)) == 0 {
+	if cluster.IdleTime(labels.Parse(spec.Labels)) == 0 {
 		return warnings
 	}
 	var unseen []string

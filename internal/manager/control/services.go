@@ -159,7 +159,7 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 	}
 	scaledReplicas(&spec, nil)
 	s := &cluster.Service{ID: ident.New(), Spec: &spec, RegistryAuth: r.Opts.RegistryAuth}
-	if slot.ScheduleOf(&spec) == nil {
+	if slot.ScheduleIn(&spec) == nil {
 		s.Run(time.Now())
 	}
 	if err := a.calls.Propose(ctx, store.Services.Create(s)); err != nil {
@@ -193,7 +193,7 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		if err != nil {
 			return nil, err
 		}
-		if slot.ScheduleOf(n.Spec) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback != "previous" {
+		if slot.ScheduleOf(&n) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback != "previous" {
 			n.Run(time.Now())
 		}
 		written, _ := n.Written()

@@ -39,7 +39,7 @@ func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
 	}
 	for _, c := range changes {
 		s, is := c.Object.(*cluster.Service)
-		if old := before.Service(c.ID); is && old != nil && old.Scheduled == nil && s.Scheduled != nil && slot.ScheduleOf(s.Spec).Cronjob {
+		if old := before.Service(c.ID); is && old != nil && old.Scheduled == nil && s.Scheduled != nil && slot.ScheduleOf(s).Cronjob {
 			l.Log.Info("running a schedule in place of swarm-cronjob", "service", s.ID, "name", s.Spec.Name, "schedule", s.Scheduled.Times)
 		}
 	}

@@ -184,7 +184,7 @@ func runsOfService(v store.View, s *cluster.Service) ([]*cluster.Backup, error) 
 	case !backup.Wanted(s):
 		return nil, errs.Invalidf("service %s has no backups: give it the label %s, or use 'skep service update --backup'", s.Spec.Name, labels.Backup)
 	case target == nil:
-		return nil, errs.NotFoundf("backup target %.255s not found", s.Spec.Labels[labels.BackupTarget])
+		return nil, errs.NotFoundf("backup target %.255s not found", s.Options().BackupTarget)
 	case target.ReadOnly:
 		return nil, errs.Conflictf("the backup target %s is read-only", target.Name)
 	case count >= maxBackups:

@@ -16,7 +16,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
 	"github.com/skep-dev/skep/internal/specs/confine"
-	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
@@ -50,7 +49,7 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 				}
 				if users[at] = append(users[at], s.Spec.Name); u.Keep {
 					onDrain[at] = cluster.DrainMoves
-				} else if u.Own && labels.Parse(s.Spec.Labels).KeepData == nil {
+				} else if u.Own && s.Options().KeepData == nil {
 					onDrain[at] = cmp.Or(onDrain[at], cluster.DrainLeaves)
 				}
 			}

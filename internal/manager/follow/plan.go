@@ -36,7 +36,7 @@ type answer struct {
 // involved reports whether a service follows its image, or has done so.
 func involved(s *cluster.Service) bool {
 	spec, _ := s.Written()
-	return s.Followed != nil || s.FollowErr != "" || slot.FollowOf(spec) != nil
+	return s.Followed != nil || s.FollowErr != "" || slot.FollowOf(s, spec) != nil
 }
 
 // Plan returns the writes that record new images and update services, the images about which a registry has
@@ -109,7 +109,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 func followed(v store.View, s *cluster.Service) (o *labels.Following, img image, follows bool) {
 	spec, auth := s.Written()
 	c := spec.TaskTemplate.ContainerSpec
-	if o = slot.FollowOf(spec); o == nil || c == nil || s.HookOf != nil || cluster.Job(spec) && slot.ScheduleOf(spec) == nil && !o.Jobs {
+	if o = slot.FollowOf(s, spec); o == nil || c == nil || s.HookOf != nil || cluster.Job(spec) && slot.ScheduleIn(spec) == nil && !o.Jobs {
 		return nil, img, false
 	}
 	if o.Program != "" && slot.Running(v.Services(), o.Program) != nil {
@@ -195,7 +195,7 @@ func update(s *cluster.Service, ref string, now time.Time) store.Change {
 	container.Image, f.Used = ref, true
 	spec.TaskTemplate.ContainerSpec, c.Followed = &container, &f
 	slot.Update(&c, &spec, auth, now)
-	if slot.ScheduleOf(&spec) == nil {
+	if slot.ScheduleIn(&spec) == nil {
 		c.Run(now)
 	}
 	return store.Services.Update(&c)

@@ -46,7 +46,7 @@ func (a *API) dnsJob(ctx context.Context, c lockedCall) (state status.JobState, 
 	var changes []store.Change
 	for _, s := range v.Services() {
 		switch {
-		case !strings.HasPrefix(s.Spec.Name, prefix) || s.Spec.Labels[labels.HookOf] == "" || s.HookOf != nil:
+		case !strings.HasPrefix(s.Spec.Name, prefix) || s.Options().HookOf == "" || s.HookOf != nil:
 		case s.Spec.Name == name:
 			return a.jobState(ctx, v, s), nil
 		default:

@@ -102,8 +102,8 @@ func (u *usedCodes) redeem(v store.View, c route.CodeRedemption, now time.Time) 
 }
 
 // loginProblems returns what keeps users from signing in to a service, and what lets clients past its login.
-func loginProblems(v store.View, spec *swarm.ServiceSpec) (problems []string) {
-	admitted, c := labels.Parse(spec.Labels).HTTPLogin, v.Cluster()
+func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (problems []string) {
+	admitted, c := o.HTTPLogin, v.Cluster()
 	if len(admitted) == 0 || c == nil {
 		return nil
 	}

@@ -171,7 +171,7 @@ func TestALoginThatCannotWorkSaysWhatToDo(t *testing.T) {
 	s := newLoginSwarm(t)
 	says := func(spec *swarm.ServiceSpec, all ...string) {
 		t.Helper()
-		got := loginProblems(s.View(), spec)
+		got := loginProblems(s.View(), spec, labels.Parse(spec.Labels))
 		if !slices.EqualFunc(got, all, strings.Contains) {
 			t.Errorf("got %q, want %q", got, all)
 		}

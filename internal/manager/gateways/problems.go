@@ -23,7 +23,7 @@ func Warnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	} else if _, named := spec.Labels[labels.HTTPHost]; named {
 		warnings = append(warnings, fmt.Sprintf("service %s has a host name, but the swarm has no gateway: run `skep gateway enable`", spec.Name))
 	}
-	for _, problem := range append(problems, loginProblems(v, spec)...) {
+	for _, problem := range append(problems, loginProblems(v, spec, labels.Parse(spec.Labels))...) {
 		warnings = append(warnings, fmt.Sprintf("service %s: %s", spec.Name, problem))
 	}
 	return warnings

@@ -16,7 +16,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/calls"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Status returns the state of the gateways, and the services with routes.
@@ -40,7 +39,7 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		compiled := cmp.Or(routes[s.ID], &route.Service{})
-		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec))
+		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec, s.Options()))
 		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			routed := routedService(v, s, compiled, own)
@@ -96,7 +95,7 @@ func routedService(v store.View, s *cluster.Service, compiled *route.Service, ow
 	ingress := v.Ingress()
 	out := cluster.RoutedService{
 		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: compiled.Unsafe, Unattached: Unattached(v, s, ingress),
-		Idle: cluster.IdleTime(labels.Parse(s.Spec.Labels)) > 0 && scaledToZero(s.Spec),
+		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec),
 	}
 	for _, t := range v.TasksOf(s.ID) {
 		if ingress != nil && t.Active() && t.Status.Serving && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {

@@ -163,7 +163,7 @@ func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (went bool)
 // lastFailed returns the last task that failed in a place of a scheduled service, or nil. It stays in the
 // history, so that users find it although later runs have succeeded.
 func lastFailed(s *cluster.Service, pl slot.Place) *cluster.Task {
-	if slot.ScheduleOf(s.Spec) == nil {
+	if slot.ScheduleOf(s) == nil {
 		return nil
 	}
 	return pl.LastFailed()

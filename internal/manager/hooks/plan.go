@@ -96,7 +96,7 @@ func (p *planner) start(s *cluster.Service) {
 		return
 	}
 	spec, auth := s.Written()
-	o := labels.Parse(spec.Labels)
+	o := s.OptionsOf(spec)
 	command := o.HookPost
 	if s.Hook.Before() {
 		command = o.HookPre

@@ -12,7 +12,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 const (
@@ -122,7 +121,7 @@ func requestedAddresses(v store.View, n *cluster.Network) (all []netip.Addr) {
 	}
 	for _, s := range v.Services() {
 		if usesNetwork(s.Spec, n) {
-			for _, a := range labels.Parse(s.Spec.Labels).IP {
+			for _, a := range s.Options().IP {
 				add(a)
 			}
 		}

@@ -118,7 +118,7 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 // begunByRestart reports whether package services has given the new spec to a place whose old task had ended, before
 // the update has a status. If no other place is outdated, the new task's failure would go unnoticed.
 func (r *rollout) begunByRestart() bool {
-	if r.svc.Update != nil || r.svc.Previous == nil || slot.ScheduleOf(r.svc.Spec) != nil {
+	if r.svc.Update != nil || r.svc.Previous == nil || slot.ScheduleOf(r.svc) != nil {
 		return false
 	}
 	for _, pl := range r.places {
@@ -188,7 +188,7 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 
 // restarts reports whether the new spec starts a place whose task has ended. With a schedule only a forced update does.
 func (r *rollout) restarts(last *cluster.Task) bool {
-	if s := slot.ScheduleOf(r.svc.Spec); s != nil && !s.Cronjob {
+	if s := slot.ScheduleOf(r.svc); s != nil && !s.Cronjob {
 		of := r.v.SpecOf(last.ServiceID, last.SpecVersion)
 		return of != nil && of.Spec.TaskTemplate.ForceUpdate != r.svc.Spec.TaskTemplate.ForceUpdate
 	}

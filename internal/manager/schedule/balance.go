@@ -11,7 +11,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/slot"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Balancing moves tasks of services with the label labels.Rebalance to better nodes, by the
@@ -41,8 +40,8 @@ func (l *ledger) Balance(now time.Time, v store.View) (todo reconcile.Todo, agai
 	b := &balancer{ledger: l, now: now, v: v, load: map[*host]int{}}
 	var all []*balance
 	for _, svc := range l.rebalanced.In(v) {
-		if budget := labels.Parse(svc.Spec.Labels).Rebalance; budget > 0 && movable(svc) {
-			all = append(all, b.standing(svc, budget))
+		if movable(svc) {
+			all = append(all, b.standing(svc, svc.Options().Rebalance))
 		}
 	}
 	for _, s := range all {

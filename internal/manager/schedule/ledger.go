@@ -12,7 +12,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/reconcile"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // ledger counts what runs on each node. Every pass updates it with the objects that have changed
@@ -127,7 +126,7 @@ func newLedger() *ledger {
 	return &ledger{
 		hosts: map[string]*host{}, classes: map[string]*class{}, spread: map[string]*spread{},
 		volumes: &volumeUsage{uses: map[string]*volumeUsers{}}, tasks: map[string]*taskUsage{}, waiting: map[string]*cluster.Task{}, needs: map[version]*requirements{}, failing: map[version]map[string][]time.Time{},
-		rebalanced: reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Spec.Labels[labels.Rebalance] != "" }},
+		rebalanced: reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Options().Rebalance > 0 }},
 	}
 }
 

@@ -20,7 +20,7 @@ func (s *servicePlan) endRuns() (were bool) {
 	if s.svc.JobIteration == 0 {
 		return false
 	}
-	left, overlap := maxPerPass, slot.ScheduleOf(s.svc.Spec).Overlaps()
+	left, overlap := maxPerPass, slot.ScheduleOf(s.svc).Overlaps()
 	continues := func(t *cluster.Task) bool {
 		return overlap && t.Iteration != s.svc.JobIteration && t.Desired <= cluster.StateRunning && s.judge(t) == fine
 	}
@@ -46,7 +46,7 @@ func (s *servicePlan) endRuns() (were bool) {
 // replicatedJob creates tasks until enough have completed, up to MaxConcurrent at a time.
 func (s *servicePlan) replicatedJob(j *swarm.ReplicatedJob) {
 	total := int(*j.TotalCompletions)
-	if slot.ScheduleOf(s.svc.Spec) != nil { // more replicas count from the next run on
+	if slot.ScheduleOf(s.svc) != nil { // more replicas count from the next run on
 		for _, pl := range s.places {
 			for _, t := range s.ofRun(pl).Tasks {
 				if of := s.spec(t).Mode.ReplicatedJob; of != nil {

@@ -111,7 +111,7 @@ func (s *servicePlan) replace(pl slot.Place, good, gone []*cluster.Task, verdict
 			again = true
 			// The restart delay is for failed tasks, not for lost hosts.
 			if n := s.v.Node(t.NodeID); !n.Down() && !n.Draining() {
-				delay = max(delay, slot.PauseAfter(t, s.svc.Spec, policy.Delay))
+				delay = max(delay, slot.PauseAfter(t, s.svc, policy.Delay))
 			}
 		}
 	}

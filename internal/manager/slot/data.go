@@ -42,7 +42,7 @@ func Uses(v DataView, t *cluster.Task) (all []Use) {
 	if len(mounts) == 0 {
 		return nil
 	}
-	o, next := labels.Parse(s.Spec.Labels), *t
+	o, next := s.Options(), *t
 	next.Slot++
 	for _, m := range mounts {
 		u := Use{Name: cluster.VolumeName(m.Source, s, t, v.Node(t.NodeID))}

@@ -11,9 +11,10 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// FollowOf returns how a service follows its image, or nil if it does not.
-func FollowOf(spec *swarm.ServiceSpec) *labels.Following {
-	f, _ := ParseFollow(spec, labels.Parse(spec.Labels)) // the deploy has warned about the error
+// FollowOf returns how a service follows its image, or nil if it does not. spec is the service's own, or one that is to
+// replace it.
+func FollowOf(s *cluster.Service, spec *swarm.ServiceSpec) *labels.Following {
+	f, _ := ParseFollow(spec, s.OptionsOf(spec)) // the deploy has warned about the error
 	return f
 }
 
@@ -47,7 +48,7 @@ func Running(services []*cluster.Service, program string) *cluster.Service {
 			continue
 		}
 		// Without replicas it is switched off, unless a schedule starts it.
-		if noReplicas(s.Spec) && ScheduleOf(s.Spec) == nil {
+		if noReplicas(s.Spec) && ScheduleOf(s) == nil {
 			continue
 		}
 		if named, err := reference.ParseNormalizedNamed(c.Image); err == nil && path.Base(reference.Path(named)) == program {

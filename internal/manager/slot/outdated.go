@@ -76,7 +76,8 @@ func (o Outdated) Has(t *cluster.Task) bool {
 		c = specDifferent // also if the version is not in the store any more
 		if of := o.v.SpecOf(t.ServiceID, t.SpecVersion); of != nil {
 			c = compareSpecs(o.svc.Spec, of.Spec)
-			if c != specSame && of.Spec.TaskTemplate.ForceUpdate == o.svc.Spec.TaskTemplate.ForceUpdate && RunsByForce(o.svc.Spec) && RunsByForce(of.Spec) {
+			if c != specSame && of.Spec.TaskTemplate.ForceUpdate == o.svc.Spec.TaskTemplate.ForceUpdate &&
+				RunsByForce(o.svc) && runsByForce(of.Spec, of.Options()) {
 				c = specSame // the task belongs to the current run
 			}
 		}

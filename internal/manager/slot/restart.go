@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // Restart is a restart policy with its defaults filled in.
@@ -90,8 +89,8 @@ func totalDelay(tasks []*cluster.Task, last *cluster.Task) (d time.Duration) {
 // PauseAfter returns the restart delay after a task has ended. delay is that of the restart
 // policy. If the task ran for longer than the longest delay, the next one starts with the shortest
 // delay again.
-func PauseAfter(ended *cluster.Task, spec *swarm.ServiceSpec, delay time.Duration) time.Duration {
-	longest := labels.Parse(spec.Labels).RestartBackoff
+func PauseAfter(ended *cluster.Task, s *cluster.Service, delay time.Duration) time.Duration {
+	longest := s.Options().RestartBackoff
 	if longest == 0 || ended.NotBefore.IsZero() {
 		return delay
 	}

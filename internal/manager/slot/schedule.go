@@ -33,12 +33,13 @@ type Schedule struct {
 }
 
 // ScheduleOf returns the schedule of a service, or nil if it has none.
-func ScheduleOf(spec *swarm.ServiceSpec) *Schedule {
-	if spec == nil {
-		return nil
-	}
+func ScheduleOf(svc *cluster.Service) *Schedule { return schedule(svc.Spec, svc.Options()) }
+
+// ScheduleIn is ScheduleOf for a spec without its service. It parses the labels.
+func ScheduleIn(spec *swarm.ServiceSpec) *Schedule { return schedule(spec, labels.Parse(spec.Labels)) }
+
+func schedule(spec *swarm.ServiceSpec, o *labels.Options) *Schedule {
 	if spec.Labels[labels.Schedule] != "" {
-		o := labels.Parse(spec.Labels)
 		if o.Schedule == "" {
 			return nil // only a newer release understands it
 		}
@@ -61,7 +62,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) *Schedule {
 // ZonedScheduleOf returns the schedule of a service like ScheduleOf. One for swarm-cronjob is in the time zone that the
 // program had.
 func ZonedScheduleOf(svc *cluster.Service) *Schedule {
-	s := ScheduleOf(svc.Spec)
+	s := ScheduleOf(svc)
 	if s != nil && s.Cronjob && !s.HasZone() {
 		s.Times, s.zone = times(s.text, svc.CronjobZone), svc.CronjobZone
 	}
@@ -104,7 +105,7 @@ func (s *Schedule) Overlaps() bool { return s != nil && s.Overlap == labels.Over
 
 // Idle reports whether a service waits for its first run by a schedule. It has no tasks.
 func Idle(svc *cluster.Service) bool {
-	return cluster.Job(svc.Spec) && svc.JobIteration == 0 && ScheduleOf(svc.Spec) != nil
+	return cluster.Job(svc.Spec) && svc.JobIteration == 0 && ScheduleOf(svc) != nil
 }
 
 // TriedOnce reports whether a schedule keeps the failed tasks of a job from being replaced: its restart policy does
@@ -114,20 +115,22 @@ func TriedOnce(spec *swarm.ServiceSpec) bool {
 	if !cluster.Job(spec) || p != nil && p.MaxAttempts != nil && *p.MaxAttempts > 0 {
 		return false
 	}
-	s := ScheduleOf(spec)
+	s := ScheduleIn(spec)
 	return s != nil && (p == nil || p.Condition == "" || s.Paused)
 }
 
 // RunsByForce reports whether a service has a schedule and tasks that end, but is not a job. Each value of
 // ForceUpdate is then one run, and other changes of the spec wait for the next one.
-func RunsByForce(spec *swarm.ServiceSpec) bool {
-	return !cluster.Job(spec) && RestartOf(spec).Condition != swarm.RestartPolicyConditionAny && ScheduleOf(spec) != nil
+func RunsByForce(svc *cluster.Service) bool { return runsByForce(svc.Spec, svc.Options()) }
+
+func runsByForce(spec *swarm.ServiceSpec, o *labels.Options) bool {
+	return !cluster.Job(spec) && RestartOf(spec).Condition != swarm.RestartPolicyConditionAny && schedule(spec, o) != nil
 }
 
 // keepRun returns a new spec with the replicas of the last run. Stack files have 0 for a service that a schedule
 // starts, which would stop the run and delete the history. A spec that changes nothing but the number is meant to.
 func keepRun(s *cluster.Service, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
-	if !noReplicas(spec) || !RunsByForce(spec) || !RunsByForce(s.Spec) || ScheduleOf(spec).Cronjob && s.Scheduled == nil {
+	if !noReplicas(spec) || !runsByForce(spec, s.OptionsOf(spec)) || !RunsByForce(s) || ScheduleIn(spec).Cronjob && s.Scheduled == nil {
 		return spec // swarm-cronjob scales to 0 itself
 	}
 	c := *spec

@@ -76,7 +76,7 @@ func pinned(s *cluster.Service, next *swarm.ServiceSpec) *swarm.ServiceSpec {
 // hooked reports whether a new spec is an update around which commands run. Jobs and scheduled services get
 // new tasks with each run.
 func hooked(s *cluster.Service, spec *swarm.ServiceSpec) bool {
-	return !cluster.Job(spec) && ScheduleOf(spec) == nil && compareSpecs(spec, s.Spec) == specDifferent
+	return !cluster.Job(spec) && ScheduleIn(spec) == nil && compareSpecs(spec, s.Spec) == specDifferent
 }
 
 // RollBack makes the previous spec the current one, after a failed update.
@@ -109,7 +109,7 @@ func (o Outdated) UpToDate(tasks []*cluster.Task) bool {
 
 // FailureAction returns what happens if an update of a service to spec fails.
 func FailureAction(s *cluster.Service, spec *swarm.ServiceSpec) swarm.FailureAction {
-	if f := FollowOf(spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
+	if f := FollowOf(s, spec); f != nil && f.Rollback && s.Followed != nil && s.Followed.Used && DigestOf(spec) == s.Followed.Digest {
 		return swarm.UpdateFailureActionRollback
 	}
 	action := UpdateOf(spec.UpdateConfig).FailureAction

@@ -13,7 +13,7 @@ import (
 // wakeForUpdate gives a service that is scaled to zero a replica if its new spec changes the tasks. The update then
 // fails or succeeds now, and not with the next request.
 func wakeForUpdate(s *cluster.Service, now time.Time) {
-	if !noReplicas(s.Spec) || cluster.IdleTime(labels.Parse(s.Spec.Labels)) == 0 || compareSpecs(s.Spec, s.Previous) == specSame {
+	if !noReplicas(s.Spec) || cluster.IdleTime(s.Options()) == 0 || compareSpecs(s.Spec, s.Previous) == specSame {
 		return
 	}
 	spec, one := *s.Spec, uint64(1)

@@ -9,7 +9,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gateway/route"
 	"github.com/skep-dev/skep/internal/manager/store"
-	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // allGateways is the key of the items for all nodes with a task of the gateway.
@@ -75,7 +74,7 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 		}
 	}
 	put(set, key{cluster.ItemRoute, s.ID}, routeInputs{s.SpecVersion, ids.String(), compiled}, w.body(func() any {
-		o := labels.Parse(s.Spec.Labels)
+		o := s.Options()
 		r := &cluster.Route{
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
 			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
