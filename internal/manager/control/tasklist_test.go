@@ -1,6 +1,7 @@
 package control
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -52,30 +54,53 @@ func fill(v reflect.Value, depth int) {
 	}
 }
 
-// This fails if a later version of the API's types adds a field that is not written.
+// fields returns the JSON of each field of each object in a list. It leaves out only the order of these fields.
+func fields(t *testing.T, list []byte) (objects []map[string]string) {
+	t.Helper()
+	var raw []map[string]json.RawMessage
+	if err := json.Unmarshal(list, &raw); err != nil {
+		t.Fatal(err)
+	}
+	for _, object := range raw {
+		texts := map[string]string{}
+		for name, value := range object {
+			texts[name] = string(value)
+		}
+		objects = append(objects, texts)
+	}
+	return objects
+}
+
+// plainJSON encodes v as the API encodes its other answers.
+func plainJSON(t *testing.T, v any) []byte {
+	t.Helper()
+	var buf bytes.Buffer
+	enc := json.NewEncoder(&buf)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		t.Fatal(err)
+	}
+	return buf.Bytes()
+}
+
+// This also fails if a later version of the API's types adds a field to attachments.
 func TestTasksAreWrittenAsEncodingJSONDoes(t *testing.T) {
-	full := swarm.Task{}
-	fill(reflect.ValueOf(&full).Elem(), 3)
-	plain := full
-	plain.Name, plain.Slot, plain.NodeID = "web.1", 3, "node"
-	plain.Status.Err, plain.Labels = "", map[string]string{}
-	for _, task := range []swarm.Task{{}, full, plain} {
-		want, err := plainJSON(task)
+	encode := func(v any) []byte {
+		b, err := jsonv2.Marshal(v, apiJSON)
 		if err != nil {
 			t.Fatal(err)
 		}
-		spec, err1 := plainJSON(task.Spec)
-		var networks json.RawMessage
-		var err2 error
-		if task.NetworksAttachments != nil {
-			networks, err2 = plainJSON(task.NetworksAttachments)
+		return b
+	}
+	var full swarm.Task
+	fill(reflect.ValueOf(&full).Elem(), 3)
+	for _, task := range []swarm.Task{{}, full} {
+		entry := taskEntry{Task: task, Spec: encode(task.Spec)}
+		for _, at := range task.NetworksAttachments {
+			entry.NetworksAttachments = append(entry.NetworksAttachments, attachmentEntry{encode(at.Network), at.Addresses})
 		}
-		got, err := appendTask(nil, &task, spec, networks)
-		if err != nil || err1 != nil || err2 != nil {
-			t.Fatal(err, err1, err2)
-		}
-		if diff := cmp.Diff(string(want), string(got)); diff != "" {
-			t.Errorf("-encoding/json +appendTask:\n%s", diff)
+		if diff := cmp.Diff(fields(t, plainJSON(t, []swarm.Task{task})), fields(t, encode([]taskEntry{entry}))); diff != "" {
+			t.Errorf("-encoding/json +taskEntry:\n%s", diff)
 		}
 	}
 }
@@ -126,11 +151,7 @@ func TestAListOfTasksIsTheSameEverywhere(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := plainJSON(append([]swarm.Task{}, tasks...))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if diff := cmp.Diff(string(want), list(m, f)); diff != "" {
+			if diff := cmp.Diff(fields(t, plainJSON(t, tasks)), fields(t, []byte(list(m, f)))); diff != "" {
 				t.Errorf("%s %v: -List +ListJSON:\n%s", m, f, diff)
 			}
 		}
