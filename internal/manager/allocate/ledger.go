@@ -21,18 +21,18 @@ type ledger struct {
 	vnis  map[uint32]string
 	ports map[port][]*claim
 
-	nets      map[string]*netHold
-	services  map[string]*hold // by id
-	listed    reconcile.ServiceChanges
-	fresh     map[string]*cluster.Service // services whose current spec is not allocated yet
-	nodes     map[string]*hold
-	tasks     map[string]*hold
-	waiting   map[string]*cluster.Task // tasks without addresses
-	changes   reconcile.Changes
-	round     uint64
-	tentative []addr
-	promised  []*claim // like tentative
-	refused   []refusal
+	nets           map[string]*netHold
+	services       map[string]*hold // by id
+	serviceChanges reconcile.ServiceChanges
+	fresh          map[string]*cluster.Service // services whose current spec is not allocated yet
+	nodes          map[string]*hold
+	tasks          map[string]*hold
+	waiting        map[string]*cluster.Task // tasks without addresses
+	changes        reconcile.Changes
+	round          uint64
+	tentative      []addr
+	promises       []*claim // like tentative
+	refusals       []refusal
 }
 
 type port struct {
@@ -79,10 +79,10 @@ func (l *ledger) follow(v store.View) {
 	for _, a := range l.tentative {
 		l.free(a)
 	}
-	for _, c := range l.promised {
+	for _, c := range l.promises {
 		l.drop(c)
 	}
-	l.tentative, l.promised = l.tentative[:0], l.promised[:0]
+	l.tentative, l.promises = l.tentative[:0], l.promises[:0]
 	l.round++
 	l.followNetworks(v)
 	l.followServices(v)
@@ -91,13 +91,13 @@ func (l *ledger) follow(v store.View) {
 }
 
 func (l *ledger) followServices(v store.View) {
-	changed, gone := l.listed.Since(v)
-	for _, s := range gone {
+	updates, removals := l.serviceChanges.Since(v)
+	for _, s := range removals {
 		l.release(l.services[s.ID])
 		delete(l.services, s.ID)
 		delete(l.fresh, s.ID)
 	}
-	for _, s := range changed {
+	for _, s := range updates {
 		delete(l.fresh, s.ID)
 		if s.Allocated != s.SpecVersion {
 			l.fresh[s.ID] = s
@@ -145,13 +145,13 @@ func (l *ledger) followNodes(list []*cluster.Node) {
 }
 
 func (l *ledger) followTasks(v store.View) {
-	changed, gone := l.changes.Since(v)
-	for _, t := range gone {
+	updates, removals := l.changes.Since(v)
+	for _, t := range removals {
 		delete(l.waiting, t.ID)
 		l.release(l.tasks[t.ID])
 		delete(l.tasks, t.ID)
 	}
-	for _, t := range changed {
+	for _, t := range updates {
 		if t.Status.State == cluster.StateNew {
 			l.waiting[t.ID] = t
 		} else {
@@ -224,7 +224,7 @@ func (l *ledger) followNetworks(v store.View) {
 	}
 }
 
-func (l *ledger) hold(h *hold, networkID string, a netip.Addr, created time.Time) {
+func (l *ledger) hold(h *hold, networkID string, a netip.Addr, createdAt time.Time) {
 	if !a.IsValid() {
 		return
 	}
@@ -232,7 +232,7 @@ func (l *ledger) hold(h *hold, networkID string, a netip.Addr, created time.Time
 	if p := l.pools[networkID]; p != nil {
 		p.take(a)
 		if l.round == 1 { // a new leader continues after the last assigned address
-			p.continueAfter(a, created.UnixNano())
+			p.continueAfter(a, createdAt.UnixNano())
 		}
 	}
 }
@@ -250,8 +250,8 @@ func (l *ledger) holdPorts(h *hold, s *cluster.Service) {
 
 // drop removes a claim.
 func (l *ledger) drop(c *claim) {
-	left := slices.DeleteFunc(l.ports[c.port], func(o *claim) bool { return o == c })
-	if l.ports[c.port] = left; len(left) == 0 {
+	rest := slices.DeleteFunc(l.ports[c.port], func(o *claim) bool { return o == c })
+	if l.ports[c.port] = rest; len(rest) == 0 {
 		delete(l.ports, c.port)
 	}
 }
@@ -310,7 +310,7 @@ func (l *ledger) giveBack(mark int) {
 // promise assigns a free port to a service that this pass writes.
 func (l *ledger) promise(c *claim) {
 	l.ports[c.port] = append(l.ports[c.port], c)
-	l.promised = append(l.promised, c)
+	l.promises = append(l.promises, c)
 }
 
 // claim assigns a particular address, if it is free.

@@ -18,14 +18,14 @@ type Loop struct {
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
-	held := newLedger()
+	ledger := newLedger()
 	return reconcile.Loop{
 		Name: "allocate", Store: l.Store, Log: l.Log,
 		Kinds:   []store.Kind{store.KindCluster, store.KindNetwork, store.KindService, store.KindTask, store.KindNode},
 		Propose: l.Propose,
 		Plan: func(time.Time) (reconcile.Todo, time.Time) {
-			todo, ready := held.Plan(l.Store.View())
-			for _, r := range held.refused {
+			todo, ready := ledger.Plan(l.Store.View())
+			for _, r := range ledger.refusals {
 				l.Log.Warn("cannot assign addresses or ports, will retry", r.kind, r.name, "err", r.reason)
 			}
 			if len(ready) > 0 {

@@ -35,8 +35,8 @@ const (
 // for scheduling. It updates the ledger from v and adds the assignments to it.
 func (l *ledger) Plan(v store.View) (todo reconcile.Todo, ready []store.Observation) {
 	l.follow(v)
-	l.refused = l.refused[:0]
-	p := &planner{ledger: l, v: v, ingress: v.Ingress(), settled: map[string]bool{}, waitReason: map[string]string{}}
+	l.refusals = l.refusals[:0]
+	p := &planner{ledger: l, v: v, ingress: v.Ingress(), newSubnets: map[string]bool{}, waitReason: map[string]string{}}
 	p.networks()
 	p.services()
 	p.nodes()
@@ -52,7 +52,7 @@ type planner struct {
 	*ledger
 	v          store.View
 	ingress    *cluster.Network
-	settled    map[string]bool   // networks that get a subnet in this pass
+	newSubnets map[string]bool   // networks that get a subnet in this pass
 	waitReason map[string]string // by network: why something waits for an address in it; becomes AllocErr
 	onHosts    map[port]bool     // see hostPorts
 	todo       reconcile.Todo
@@ -87,24 +87,24 @@ func (p *planner) networks() {
 		}
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
-	var used []netip.Prefix
+	var usedSubnets []netip.Prefix
 	for _, n := range p.v.Networks() {
-		used = append(used, prefixes(n)...)
+		usedSubnets = append(usedSubnets, prefixes(n)...)
 	}
-	taken := maps.Clone(p.vnis)
+	vnis := maps.Clone(p.vnis)
 	for _, n := range wait {
 		c := *n
-		err := p.subnets(&c, used)
+		err := p.subnets(&c, usedSubnets)
 		c.AllocErr = ""
 		if err != nil {
 			c = *n
 			c.AllocErr = err.Error()
 		} else {
-			p.settled[c.ID] = true
-			used = append(used, prefixes(&c)...)
+			p.newSubnets[c.ID] = true
+			usedSubnets = append(usedSubnets, prefixes(&c)...)
 			if c.VNI == 0 {
-				c.VNI = freeVNI(taken)
-				taken[c.VNI] = c.ID
+				c.VNI = freeVNI(vnis)
+				vnis[c.VNI] = c.ID
 			}
 		}
 		if !reflect.DeepEqual(c, *n) {
@@ -115,7 +115,7 @@ func (p *planner) networks() {
 
 func (p *planner) updateNetwork(n *cluster.Network) {
 	if n.AllocErr != "" && (n.Plugin() == "" || n.Leased.Err != "") { // otherwise the plugin has not answered yet
-		p.refused = append(p.refused, refusal{"network", n.Spec.Name, n.AllocErr})
+		p.refusals = append(p.refusals, refusal{"network", n.Spec.Name, n.AllocErr})
 	}
 	p.todo.Add(store.Networks.Update(n))
 }
@@ -131,9 +131,9 @@ func (p *planner) fullNetworks() {
 	}
 }
 
-func freeVNI(taken map[uint32]string) uint32 {
+func freeVNI(vnis map[uint32]string) uint32 {
 	for vni := uint32(firstVNI); vni < lastVNI; vni++ {
-		if taken[vni] == "" {
+		if vnis[vni] == "" {
 			return vni
 		}
 	}
@@ -160,7 +160,7 @@ func (p *planner) services() {
 		switch {
 		case err != nil:
 			if c.AllocErr = err.Error(); c.AllocErr != s.AllocErr {
-				p.refused = append(p.refused, refusal{"service", s.Spec.Name, c.AllocErr})
+				p.refusals = append(p.refusals, refusal{"service", s.Spec.Name, c.AllocErr})
 			}
 		case ready:
 			c.Allocated, c.AllocErr = s.SpecVersion, ""
@@ -242,9 +242,9 @@ func (p *planner) ask(n *cluster.Network, a netip.Addr) (netip.Addr, error) {
 		return a, err
 	}
 	if n.Plugin() != "" && !p.pools[n.ID].inAutoRange(number(a)) {
-		switch why, known := n.Leased.Chosen[a]; {
-		case why != "":
-			return a, errors.New(why)
+		switch reason, known := n.Leased.Chosen[a]; {
+		case reason != "":
+			return a, errors.New(reason)
 		case !known: // package lease finds the address in the service or task and asks the plugin; the new AllocErr wakes it
 			p.waitReason[n.ID] = fmt.Sprintf("network %s: the plugin %s is asked for %s", n.Spec.Name, n.Plugin(), a)
 			return a, errors.New(p.waitReason[n.ID])
@@ -299,7 +299,7 @@ func (p *planner) networksOf(spec *swarm.ServiceSpec, routed bool) (needs []need
 
 // waits returns why a network has no subnet, or nil if it is about to get one.
 func (p *planner) waits(n *cluster.Network) error {
-	if n.AllocErr == "" || p.settled[n.ID] {
+	if n.AllocErr == "" || p.newSubnets[n.ID] {
 		return nil
 	}
 	return fmt.Errorf("network %s: %s", n.Spec.Name, n.AllocErr)
@@ -336,7 +336,7 @@ func (p *planner) published(s *cluster.Service) ([]swarm.PortConfig, error) {
 		return nil, nil
 	}
 	ports := slices.Clone(s.Spec.EndpointSpec.Ports)
-	mine := map[port]bool{}
+	ownPorts := map[port]bool{}
 	for i, pc := range ports {
 		if pc.Protocol == "" {
 			ports[i].Protocol = network.TCP
@@ -351,16 +351,16 @@ func (p *planner) published(s *cluster.Service) ([]swarm.PortConfig, error) {
 			return nil, fmt.Errorf("port '%d' is already in use by service '%s' (%s) as an ingress port",
 				pc.PublishedPort, p.nameOf(owner), owner)
 		}
-		mine[portOf(pc)] = true
+		ownPorts[portOf(pc)] = true
 	}
 	for i := range ports {
 		if cluster.HostPort(ports[i]) || ports[i].PublishedPort != 0 {
 			continue
 		}
-		if err := p.dynamic(s, &ports[i], mine); err != nil {
+		if err := p.dynamic(s, &ports[i], ownPorts); err != nil {
 			return nil, err
 		}
-		mine[portOf(ports[i])] = true
+		ownPorts[portOf(ports[i])] = true
 	}
 	return ports, nil
 }
@@ -372,10 +372,10 @@ func (p *planner) nameOf(serviceID string) string {
 	return serviceID
 }
 
-func (p *planner) dynamic(s *cluster.Service, pc *swarm.PortConfig, mine map[port]bool) error {
+func (p *planner) dynamic(s *cluster.Service, pc *swarm.PortConfig, ownPorts map[port]bool) error {
 	for _, old := range s.Ports { // keep the current port
 		same := old.TargetPort == pc.TargetPort && old.Protocol == pc.Protocol && !cluster.HostPort(old)
-		free := !mine[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // its addresses may be new
+		free := !ownPorts[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // its addresses may be new
 		if same && free && old.PublishedPort >= firstPort && old.PublishedPort <= lastPort {
 			pc.PublishedPort = old.PublishedPort
 			return nil
@@ -383,7 +383,7 @@ func (p *planner) dynamic(s *cluster.Service, pc *swarm.PortConfig, mine map[por
 	}
 	for n := uint32(firstPort); n <= lastPort; n++ {
 		k := port{pc.Protocol, n}
-		if len(p.ports[k]) == 0 && !mine[k] && !p.hostPorts()[k] {
+		if len(p.ports[k]) == 0 && !ownPorts[k] && !p.hostPorts()[k] {
 			pc.PublishedPort = n
 			return nil
 		}
@@ -398,8 +398,8 @@ func (p *planner) hostPorts() map[port]bool {
 	}
 	p.onHosts = map[port]bool{}
 	for _, s := range p.v.Services() {
-		written, _ := s.Written()
-		for _, spec := range []*swarm.ServiceSpec{s.Spec, written, s.Previous} {
+		latestSpec, _ := s.Written()
+		for _, spec := range []*swarm.ServiceSpec{s.Spec, latestSpec, s.Previous} {
 			if spec == nil || spec.EndpointSpec == nil {
 				continue
 			}
@@ -418,13 +418,13 @@ func (p *planner) hostPorts() map[port]bool {
 func (p *planner) nodes() {
 	for _, n := range p.v.Nodes() {
 		lacks := p.ingress != nil && n.Status.State == swarm.NodeStateReady && !n.Addrs[p.ingress.ID].IsValid()
-		gone := 0
+		removals := 0
 		for id := range n.Addrs {
 			if p.v.Network(id) == nil {
-				gone++
+				removals++
 			}
 		}
-		if !lacks && gone == 0 {
+		if !lacks && removals == 0 {
 			continue // nothing to do, as for most nodes
 		}
 		c := *n
@@ -499,13 +499,13 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 	if err != nil || !ready {
 		return nil, false, err
 	}
-	var chosen []netip.Addr
+	var fixedAddrs []netip.Addr
 	if cluster.DNSRR(sv.Spec) { // otherwise they are the virtual IPs of the service
 		options := sv.Options()
 		if err := options.Err(labels.IP); err != nil {
 			return nil, false, err
 		}
-		chosen = options.IP
+		fixedAddrs = options.IP
 	}
 	for _, n := range needs {
 		a := cluster.Attachment{NetworkID: n.id, Aliases: n.aliases}
@@ -513,7 +513,7 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 			at = append(at, a)
 			continue
 		}
-		if want := p.chosen(n.id, chosen); want.IsValid() {
+		if want := p.chosen(n.id, fixedAddrs); want.IsValid() {
 			if a.Addr, err = p.inherit(t, p.v.Network(n.id), want); err != nil {
 				return nil, false, err
 			}
@@ -531,14 +531,14 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 // inherit assigns the requested address of a service with one task to its next task, after the
 // last one has ended or its node is down.
 func (p *planner) inherit(t *cluster.Task, n *cluster.Network, a netip.Addr) (netip.Addr, error) {
-	lost := 0
+	losses := 0
 	for _, o := range p.v.TasksOf(t.ServiceID) {
 		if i := slices.IndexFunc(o.Networks, func(at cluster.Attachment) bool { return at.NetworkID == n.ID }); i >= 0 &&
 			o.Networks[i].Addr == a && !o.Status.State.Terminal() && o.Desired > cluster.StateRunning && p.v.Node(o.NodeID).Down() {
-			lost++
+			losses++
 		}
 	}
-	if lost == 0 || p.pools[n.ID].held[number(a)] > lost {
+	if losses == 0 || p.pools[n.ID].held[number(a)] > losses {
 		return p.ask(n, a)
 	}
 	p.pools[n.ID].take(a)
@@ -583,14 +583,14 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 // mayHave checks that a requested address can be used in n, and replaces an IPv6 address by the
 // IPv4 address that belongs to it.
 func (p *planner) mayHave(n *cluster.Network, a *netip.Addr) error {
-	asked, subnets := *a, n.Subnets()
-	if *a = p.pools[n.ID].four(asked); !a.IsValid() && subnets.Contains(asked) {
-		return fmt.Errorf("network %s: address %s has no corresponding IPv4 address: only the first addresses of %s are paired, in order, with those of %s", n.Spec.Name, asked, subnets.Of(asked), n.Subnet)
+	attachment, subnets := *a, n.Subnets()
+	if *a = p.pools[n.ID].four(attachment); !a.IsValid() && subnets.Contains(attachment) {
+		return fmt.Errorf("network %s: address %s has no corresponding IPv4 address: only the first addresses of %s are paired, in order, with those of %s", n.Spec.Name, attachment, subnets.Of(attachment), n.Subnet)
 	}
 	if in := subnets.Of(*a); in.IsValid() {
 		if lo, hi := bounds(in); number(*a) != lo && number(*a) != hi {
 			return nil
 		}
 	}
-	return fmt.Errorf("network %s: no configured subnet contains IP address %s", n.Spec.Name, asked)
+	return fmt.Errorf("network %s: no configured subnet contains IP address %s", n.Spec.Name, attachment)
 }

@@ -13,21 +13,21 @@ import (
 // that a released one is not used again soon. A host without a connection to managers may still be
 // using it.
 type pool struct {
-	subnets  cluster.Subnets
-	spans    []span          // ranges for automatic assignment, in order
-	kept     map[uint32]bool // addresses in spans that are reserved
-	room     int             // number of addresses for automatic assignment
-	next     uint32
-	held     map[uint32]int // number of users; more than one only after an error
-	inRange  int            // how many of room are in use
-	lastUsed int64          // creation time of the newest user
+	subnets       cluster.Subnets
+	spans         []span          // ranges for automatic assignment, in order
+	reservedAddrs map[uint32]bool // addresses in spans that are reserved
+	room          int             // number of addresses for automatic assignment
+	next          uint32
+	held          map[uint32]int // number of users; more than one only after an error
+	inRange       int            // how many of room are in use
+	lastUsed      int64          // creation time of the newest user
 }
 
 type span struct{ lo, hi uint32 }
 
 // newPool returns the pool of a network with subnets.
 func newPool(n *cluster.Network) *pool {
-	p := &pool{subnets: n.Subnets(), held: map[uint32]int{}, kept: map[uint32]bool{}}
+	p := &pool{subnets: n.Subnets(), held: map[uint32]int{}, reservedAddrs: map[uint32]bool{}}
 	for _, sub := range p.subnets {
 		if sub.Is6() {
 			continue
@@ -52,7 +52,7 @@ func newPool(n *cluster.Network) *pool {
 	}
 	for _, a := range n.Reserved {
 		if a = p.four(a); a.IsValid() && p.inAutoRange(number(a)) {
-			p.kept[number(a)] = true
+			p.reservedAddrs[number(a)] = true
 			p.room--
 		}
 	}
@@ -113,7 +113,7 @@ func address(n uint32) netip.Addr {
 // inAutoRange reports whether an address can be assigned automatically.
 func (p *pool) inAutoRange(n uint32) bool {
 	i, _ := slices.BinarySearchFunc(p.spans, n, func(s span, n uint32) int { return cmp.Compare(s.hi, n) })
-	return i < len(p.spans) && p.spans[i].lo <= n && !p.kept[n]
+	return i < len(p.spans) && p.spans[i].lo <= n && !p.reservedAddrs[n]
 }
 
 func (p *pool) take(a netip.Addr) {
@@ -127,15 +127,15 @@ func (p *pool) take(a netip.Addr) {
 }
 
 // continueAfter continues the search after a if its user is the newest so far.
-func (p *pool) continueAfter(a netip.Addr, created int64) {
-	if !a.Is4() || created <= 0 || created < p.lastUsed {
+func (p *pool) continueAfter(a netip.Addr, createdAt int64) {
+	if !a.Is4() || createdAt <= 0 || createdAt < p.lastUsed {
 		return
 	}
 	n := number(a)
-	if !p.inAutoRange(n) || created == p.lastUsed && n < p.next {
+	if !p.inAutoRange(n) || createdAt == p.lastUsed && n < p.next {
 		return
 	}
-	p.lastUsed, p.next = created, n+1
+	p.lastUsed, p.next = createdAt, n+1
 }
 
 func (p *pool) free(a netip.Addr) {
@@ -164,7 +164,7 @@ func (p *pool) give() (a netip.Addr, ok bool) {
 		return netip.Addr{}, false
 	}
 	for n := p.onward(p.next); ; n = p.onward(n + 1) {
-		if p.held[n] == 0 && !p.kept[n] {
+		if p.held[n] == 0 && !p.reservedAddrs[n] {
 			p.take(address(n))
 			p.next = n + 1
 			return address(n), true

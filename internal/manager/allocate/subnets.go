@@ -20,13 +20,13 @@ func prefixes(n *cluster.Network) (all []netip.Prefix) {
 // subnets assigns a network its subnets and gateways: first the subnets that its spec names,
 // then free ones for the sizes that the user asked for, and one of the default size for each
 // address family that the network needs and that has none yet.
-func (p *planner) subnets(n *cluster.Network, used []netip.Prefix) error {
+func (p *planner) subnets(n *cluster.Network, usedSubnets []netip.Prefix) error {
 	had := prefixes(n)
-	used = slices.DeleteFunc(slices.Clone(used), func(u netip.Prefix) bool { return slices.Contains(had, u) })
+	usedSubnets = slices.DeleteFunc(slices.Clone(usedSubnets), func(u netip.Prefix) bool { return slices.Contains(had, u) })
 	var four, six cluster.Subnets
 	for _, sub := range named(n) {
 		switch {
-		case slices.ContainsFunc(used, sub.Prefix.Overlaps):
+		case slices.ContainsFunc(usedSubnets, sub.Prefix.Overlaps):
 			return errs.Conflictf("Pool overlaps with other one on this address space")
 		case sub.Is6():
 			six = append(six, sub)
@@ -37,26 +37,26 @@ func (p *planner) subnets(n *cluster.Network, used []netip.Prefix) error {
 		}
 	}
 	sizes := slices.Clone(n.Sizes)
-	asked := func(is6 bool) bool {
+	isRequested := func(is6 bool) bool {
 		return slices.ContainsFunc(sizes, func(size netip.Prefix) bool { return size.Addr().Is6() == is6 })
 	}
 	if len(four) == 0 && n.Subnet.IsValid() {
 		four = cluster.Subnets{{Prefix: n.Subnet}}
-	} else if len(four) == 0 && !asked(false) {
+	} else if len(four) == 0 && !isRequested(false) {
 		sizes = append(sizes, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
 	}
-	if len(six) == 0 && n.Spec.IPv6Enabled && !asked(true) {
+	if len(six) == 0 && n.Spec.IPv6Enabled && !isRequested(true) {
 		sizes = append(sizes, netip.PrefixFrom(netip.IPv6Unspecified(), 0))
 	}
 	for _, sub := range slices.Concat(four, six) {
-		used = append(used, sub.Prefix)
+		usedSubnets = append(usedSubnets, sub.Prefix)
 	}
 	for _, size := range sizes {
-		sub, err := p.freeSubnet(size, used)
+		sub, err := p.freeSubnet(size, usedSubnets)
 		if err != nil {
 			return err
 		}
-		used = append(used, sub)
+		usedSubnets = append(usedSubnets, sub)
 		if sub.Addr().Is6() {
 			six = append(six, cluster.Subnet{Prefix: sub})
 		} else {
@@ -104,13 +104,13 @@ func gateways(all cluster.Subnets) error {
 // freeSubnet returns the first free subnet of the swarm's address pools that has the family
 // and the prefix length of size. If that length is 0, the pools' default length is used. It skips the
 // addresses and routes of the nodes.
-func (p *planner) freeSubnet(size netip.Prefix, used []netip.Prefix) (netip.Prefix, error) {
+func (p *planner) freeSubnet(size netip.Prefix, usedSubnets []netip.Prefix) (netip.Prefix, error) {
 	pools, bits := p.v.Cluster().AddressPools(size.Addr().Is6())
 	var hosts []netip.Prefix
 	for _, n := range p.v.Nodes() {
 		hosts = append(hosts, n.HostSubnets...)
 	}
-	if sub := cluster.ChooseSubnet(pools, cmp.Or(size.Bits(), bits), used, hosts); sub.IsValid() {
+	if sub := cluster.ChooseSubnet(pools, cmp.Or(size.Bits(), bits), usedSubnets, hosts); sub.IsValid() {
 		return sub, nil
 	}
 	family := "IPv4"

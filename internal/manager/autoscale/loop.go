@@ -14,10 +14,10 @@ import (
 
 // Load has what nodes report to the leader: requests, connections, and the use of tasks.
 type Load struct {
-	store   *store.Store
-	meter   traffic.Meter
-	sampled reconcile.ServiceSet
-	wake    chan struct{} // signals that a service without replicas is in use; capacity 1
+	store           *store.Store
+	meter           traffic.Meter
+	sampledServices reconcile.ServiceSet
+	wake            chan struct{} // signals that a service without replicas is in use; capacity 1
 }
 
 // NewLoad returns a Load without reports.
@@ -25,12 +25,12 @@ func NewLoad(st *store.Store) *Load {
 	byTasks := func(s *cluster.Service) bool {
 		return scaled(s) && (s.Spec.Labels[labels.ScaleCPU] != "" || s.Spec.Labels[labels.ScaleMemory] != "")
 	}
-	return &Load{store: st, sampled: reconcile.ServiceSet{Has: byTasks}, wake: make(chan struct{}, 1)}
+	return &Load{store: st, sampledServices: reconcile.ServiceSet{Has: byTasks}, wake: make(chan struct{}, 1)}
 }
 
 // Sampled returns the ids of the services whose tasks the nodes must measure. It is not safe for concurrent use.
 func (l *Load) Sampled(v store.View) (ids []string) {
-	for _, s := range l.sampled.In(v) {
+	for _, s := range l.sampledServices.In(v) {
 		ids = append(ids, s.ID)
 	}
 	return ids
@@ -89,11 +89,11 @@ func (l *Loop) Run(ctx context.Context) error {
 
 // propose writes changes, and logs those of the number of replicas.
 func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
-	before := l.Store.View()
+	oldView := l.Store.View()
 	err := l.Propose(ctx, changes...)
 	for _, c := range changes {
 		s, is := c.Object.(*cluster.Service)
-		if old := before.Service(c.ID); is && err == nil && old != nil && old.ScaleErr == s.ScaleErr {
+		if old := oldView.Service(c.ID); is && err == nil && old != nil && old.ScaleErr == s.ScaleErr {
 			l.Log.Info("service scaled with the load", "service", s.ID, "name", s.Spec.Name, "change", s.Scaled)
 		}
 	}

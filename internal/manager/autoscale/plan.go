@@ -66,11 +66,11 @@ type planner struct {
 func newPlanner() *planner { return &planner{services: map[string]*watched{}} }
 
 // follow updates the services from the store, and returns those that are not scaled any more.
-func (p *planner) follow(now time.Time, v store.View) (dropped []string) {
-	changed, gone := p.changes.Since(v)
-	for _, s := range changed {
+func (p *planner) follow(now time.Time, v store.View) (removedIDs []string) {
+	updates, removals := p.changes.Since(v)
+	for _, s := range updates {
 		if !scaled(s) || s.Options().Scale == (labels.Range{}) {
-			gone = append(gone, s)
+			removals = append(removals, s)
 			continue
 		}
 		if p.services[s.ID] == nil {
@@ -82,13 +82,13 @@ func (p *planner) follow(now time.Time, v store.View) (dropped []string) {
 		}
 		w.options = o
 	}
-	for _, s := range gone {
+	for _, s := range removals {
 		if p.services[s.ID] != nil {
 			delete(p.services, s.ID)
-			dropped = append(dropped, s.ID)
+			removedIDs = append(removedIDs, s.ID)
 		}
 	}
-	return dropped
+	return removedIDs
 }
 
 // plan returns the writes that change the number of replicas. follow must have been called with v.
@@ -101,7 +101,7 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 			w.blind = now
 		}
 		current := *s.Spec.Mode.Replicated.Replicas
-		n, why := w.replicas(now, v, s, m)
+		n, reason := w.replicas(now, v, s, m)
 		if n == current || n < current && s.Updating() {
 			if failure := w.failure(now, v, s, m); failure != s.ScaleErr && !waiting {
 				c := *s
@@ -112,16 +112,16 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 		}
 		c, spec := *s, *s.Spec
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
-		c.Spec, c.Scaled = &spec, fmt.Sprintf("from %d to %d replicas: %s", current, n, why)
-		kept := s.ScaleSteps[max(0, len(s.ScaleSteps)-maxSteps+1):]
-		c.ScaleSteps = append(slices.Clip(kept), cluster.ScaleStep{At: now.UTC(), From: current, To: n, Reason: why})
+		c.Spec, c.Scaled = &spec, fmt.Sprintf("from %d to %d replicas: %s", current, n, reason)
+		steps := s.ScaleSteps[max(0, len(s.ScaleSteps)-maxSteps+1):]
+		c.ScaleSteps = append(slices.Clip(steps), cluster.ScaleStep{At: now.UTC(), From: current, To: n, Reason: reason})
 		todo.Add(store.Services.Update(&c))
 	}
 	return todo
 }
 
 // replicas returns the number of replicas that a service should have now, and the reason for a change.
-func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m measurements) (n uint64, why string) {
+func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m measurements) (n uint64, cause string) {
 	o, current, requests := w.options, *s.Spec.Mode.Replicated.Replicas, m.requests(s.ID)
 	if idle := cluster.IdleTime(o); idle > 0 {
 		wakes := cluster.WakesByPort(s.Spec) || v.RoutedIn(s.Spec) != nil
@@ -140,60 +140,60 @@ func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m me
 			return 0, fmt.Sprintf("no requests or connections for %v", idle)
 		}
 	}
-	wanted, why, known := uint64(0), "", true
+	desiredReplicas, cause, known := uint64(0), "", true
 	if o.ScaleCPU > 0 || o.ScaleMemory > 0 {
-		wanted, why, known = demand(v, s, o, current, m)
+		desiredReplicas, cause, known = demand(v, s, o, current, m)
 	}
 	if o.ScaleRequests > 0 {
-		if n, reason := demandOfRequests(requests.Rate, o.ScaleRequests, current); !known && n > current || known && (why == "" || n > wanted) {
-			wanted, why, known = n, reason, true
+		if n, reason := demandOfRequests(requests.Rate, o.ScaleRequests, current); !known && n > current || known && (cause == "" || n > desiredReplicas) {
+			desiredReplicas, cause, known = n, reason, true
 		}
 	}
 	if !known {
 		return current, ""
 	}
-	return w.steady(now, current, min(max(wanted, o.Scale.Lowest, 1), o.Scale.Highest)), why
+	return w.steady(now, current, min(max(desiredReplicas, o.Scale.Lowest, 1), o.Scale.Highest)), cause
 }
 
 // demandOfRequests returns how many replicas a rate of requests asks for.
-func demandOfRequests(rate float64, target int, current uint64) (wanted uint64, why string) {
-	wanted, needed := current, min(rate/float64(target), math.MaxInt32)
-	if math.Abs(needed-float64(current)) > tolerance*float64(current) {
-		wanted = uint64(math.Ceil(needed))
+func demandOfRequests(rate float64, target int, current uint64) (desiredReplicas uint64, reason string) {
+	desiredReplicas, exact := current, min(rate/float64(target), math.MaxInt32)
+	if math.Abs(exact-float64(current)) > tolerance*float64(current) {
+		desiredReplicas = uint64(math.Ceil(exact))
 	}
-	return wanted, fmt.Sprintf("%.0f requests per second, the target is %d for each task", rate, target)
+	return desiredReplicas, fmt.Sprintf("%.0f requests per second, the target is %d for each task", rate, target)
 }
 
 // demand returns how many replicas the load asks for, by the target that asks for most. Tasks without values, such as
 // new ones, count as idle if there should be more replicas, and as busy if there should be fewer.
-func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64, m measurements) (wanted uint64, why string, known bool) {
+func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64, m measurements) (desiredReplicas uint64, reason string, known bool) {
 	running := 0.0
-	var used []traffic.TaskUse
+	var usage []traffic.TaskUse
 	for _, t := range v.TasksOf(s.ID) {
 		if t.Desired != cluster.StateRunning || t.Status.State != cluster.StateRunning {
 			continue
 		}
 		running++
 		if u, has := m.task(t.NodeID, t.ID); has {
-			used = append(used, u)
+			usage = append(usage, u)
 		}
 	}
-	if len(used) == 0 {
+	if len(usage) == 0 {
 		return 0, "", false
 	}
 	r := cluster.ReservationsOf(s.Spec)
 	cores := float64(r.NanoCPUs) / 1e9
 	for _, t := range []struct {
-		name                   string
-		target, reserved, used float64
+		name                       string
+		target, reservation, usage float64
 	}{
-		{"CPU", o.ScaleCPU, cores, totalCPU(used, o.ScaleCPU*cores)},
-		{"memory", o.ScaleMemory, float64(r.MemoryBytes), totalMemory(used)},
+		{"CPU", o.ScaleCPU, cores, totalCPU(usage, o.ScaleCPU*cores)},
+		{"memory", o.ScaleMemory, float64(r.MemoryBytes), totalMemory(usage)},
 	} {
-		if t.target == 0 || t.reserved == 0 {
+		if t.target == 0 || t.reservation == 0 {
 			continue
 		}
-		sum, n := t.used/t.reserved, float64(len(used))
+		sum, n := t.usage/t.reservation, float64(len(usage))
 		ratio := sum / n / t.target
 		if ratio > 1 {
 			ratio = max(1, sum/running/t.target)
@@ -207,26 +207,26 @@ func demand(v store.View, s *cluster.Service, o *labels.Options, current uint64,
 				want = max(want, current)
 			}
 		}
-		if !known || want > wanted {
-			wanted = want
-			why = fmt.Sprintf("tasks use %.0f%% of their reserved %s on average, the target is %.0f%%", 100*sum/n, t.name, 100*t.target)
+		if !known || want > desiredReplicas {
+			desiredReplicas = want
+			reason = fmt.Sprintf("tasks use %.0f%% of their reserved %s on average, the target is %.0f%%", 100*sum/n, t.name, 100*t.target)
 		}
 		known = true
 	}
-	return wanted, why, known
+	return desiredReplicas, reason, known
 }
 
 // totalCPU returns the cores that tasks use. A young task counts at most as much as the older ones on average, or
 // as the target, because otherwise the start of each task could ask for more tasks.
-func totalCPU(used []traffic.TaskUse, target float64) (total float64) {
+func totalCPU(usage []traffic.TaskUse, target float64) (total float64) {
 	older := 0.0
-	for _, u := range used {
+	for _, u := range usage {
 		if !u.Young {
 			total, older = total+u.CPU, older+1
 		}
 	}
 	limit := max(target, total/max(older, 1))
-	for _, u := range used {
+	for _, u := range usage {
 		if u.Young {
 			total += min(u.CPU, limit)
 		}
@@ -234,8 +234,8 @@ func totalCPU(used []traffic.TaskUse, target float64) (total float64) {
 	return total
 }
 
-func totalMemory(used []traffic.TaskUse) (total float64) {
-	for _, u := range used {
+func totalMemory(usage []traffic.TaskUse) (total float64) {
+	for _, u := range usage {
 		total += float64(u.Memory)
 	}
 	return total
@@ -243,8 +243,8 @@ func totalMemory(used []traffic.TaskUse) (total float64) {
 
 // steady returns the number of replicas to have now: a higher wish at once, in steps, and a lower one only if it is the
 // highest of the last minutes.
-func (w *watched) steady(now time.Time, current, wanted uint64) uint64 {
-	all := append(w.wishes, wish{now, wanted, current})
+func (w *watched) steady(now time.Time, current, desiredReplicas uint64) uint64 {
+	all := append(w.wishes, wish{now, desiredReplicas, current})
 	for len(all) > 1 && !all[1].at.After(now.Add(-calm)) {
 		all = all[1:] // keeps one that is older, which shows that the service was watched for long enough
 	}
@@ -257,8 +257,8 @@ func (w *watched) steady(now time.Time, current, wanted uint64) uint64 {
 		}
 	}
 	switch {
-	case wanted >= current:
-		return max(current, min(wanted, max(2*base, base+minStep)))
+	case desiredReplicas >= current:
+		return max(current, min(desiredReplicas, max(2*base, base+minStep)))
 	case all[0].at.After(now.Add(-calm)):
 		return current
 	}

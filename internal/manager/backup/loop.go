@@ -83,11 +83,11 @@ func (l *Loop) edit(ctx context.Context, f func(store.View) []store.Change) erro
 // drive does a run and records its result.
 func (l *Loop) drive(ctx context.Context, id string) {
 	v := l.Store.View()
-	started := store.Backups.Get(v, id)
-	if started == nil || started.State != cluster.BackupRunning {
+	backup := store.Backups.Get(v, id)
+	if backup == nil || backup.State != cluster.BackupRunning {
 		return
 	}
-	r := &run{Loop: l, b: *started, target: v.Target(started.Target)}
+	r := &run{Loop: l, b: *backup, target: v.Target(backup.Target)}
 	r.b.State = cluster.BackupDone
 	if err := r.do(ctx); err != nil {
 		r.b.State, r.b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
@@ -95,7 +95,7 @@ func (l *Loop) drive(ctx context.Context, id string) {
 	r.b.Ended = time.Now().UTC()
 	// If the cause of a failure is that this manager has stopped leading, the write fails, and the next one tries again.
 	err := l.edit(ctx, func(v store.View) []store.Change {
-		if now := store.Backups.Get(v, id); now == nil || now.Version != started.Version {
+		if now := store.Backups.Get(v, id); now == nil || now.Version != backup.Version {
 			return nil
 		}
 		return []store.Change{store.Backups.Update(&r.b)}

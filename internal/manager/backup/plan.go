@@ -68,23 +68,23 @@ type planner struct {
 	again time.Time
 }
 
-// due reports whether a schedule needs another run after its last batch, or after since. Missed times lead to one run.
-func (p *planner) due(schedule string, since time.Time, batch []*cluster.Backup) bool {
+// due reports whether a schedule needs another run after its last batch, or after start. Missed times lead to one run.
+func (p *planner) due(schedule string, start time.Time, batch []*cluster.Backup) bool {
 	if slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() }) {
 		return false
 	}
-	if since.Sub(p.now) > reconcile.ClockSkew { // a clock was wrong
-		since = p.now.AddDate(-1, 0, 0)
+	if start.Sub(p.now) > reconcile.ClockSkew { // a clock was wrong
+		start = p.now.AddDate(-1, 0, 0)
 	}
-	if len(batch) > 0 && batch[0].Requested.After(since) {
-		since = batch[0].Requested
+	if len(batch) > 0 && batch[0].Requested.After(start) {
+		start = batch[0].Requested
 	}
-	at := slot.NextBackup(schedule, since)
-	if len(batch) > 0 && !at.IsZero() && at.Sub(since) < minInterval && slot.NextBackup(schedule, at).Sub(at) < minInterval {
-		at = since.Add(minInterval)
+	at := slot.NextBackup(schedule, start)
+	if len(batch) > 0 && !at.IsZero() && at.Sub(start) < minInterval && slot.NextBackup(schedule, at).Sub(at) < minInterval {
+		at = start.Add(minInterval)
 	}
-	if failed := slot.Failure(batch); failed != nil && !at.IsZero() {
-		at = reconcile.Sooner(at, failed.Ended.Add(retryFailed))
+	if failure := slot.Failure(batch); failure != nil && !at.IsZero() {
+		at = reconcile.Sooner(at, failure.Ended.Add(retryFailed))
 	}
 	if at.After(p.now) {
 		p.again = reconcile.Sooner(p.again, at)
@@ -237,11 +237,11 @@ func needs(b *cluster.Backup) [2]string {
 
 // start starts the runs that wait, the oldest first.
 func (p *planner) start() {
-	taken := map[string]bool{}
+	busy := map[string]bool{}
 	var waiting []*cluster.Backup
 	for _, b := range p.all {
 		if n := needs(b); b.State == cluster.BackupRunning {
-			taken[n[0]], taken[n[1]] = true, true
+			busy[n[0]], busy[n[1]] = true, true
 		} else if b.State == cluster.BackupPending {
 			waiting = append(waiting, b)
 		}
@@ -249,13 +249,13 @@ func (p *planner) start() {
 	slices.SortStableFunc(waiting, func(a, b *cluster.Backup) int { return a.Requested.Compare(b.Requested) })
 	for _, old := range waiting {
 		b := *old
-		why := p.locate(&b)
+		reason := p.locate(&b)
 		switch n := needs(&b); {
-		case why == "" && !taken[n[0]] && !taken[n[1]] && !p.awaitsServices(&b):
-			taken[n[0]], taken[n[1]] = true, true
+		case reason == "" && !busy[n[0]] && !busy[n[1]] && !p.awaitsServices(&b):
+			busy[n[0]], busy[n[1]] = true, true
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
-		case why != old.Err:
-			b.Err = why
+		case reason != old.Err:
+			b.Err = reason
 		default:
 			continue
 		}
@@ -264,7 +264,7 @@ func (p *planner) start() {
 }
 
 // locate finds the node and the volumes of a run again, since they may have moved. It returns what the run waits for.
-func (p *planner) locate(b *cluster.Backup) (why string) {
+func (p *planner) locate(b *cluster.Backup) (reason string) {
 	if s, target := p.v.ServiceByName(b.Service), p.v.Target(b.Target); s != nil && target != nil && b.OfService() {
 		for _, now := range OfService(p.v, s, target) {
 			if now.Slot == b.Slot && now.Kind == b.Kind && now.Repository == b.Repository {

@@ -26,7 +26,7 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 		slices.SortFunc(plan.Nodes, func(a, b cluster.FormerNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
 	plan.Services, plan.Secrets, plan.Configs = len(v.Services()), len(store.Secrets.List(v)), len(store.Configs.List(v))
-	stacks, lost := map[string]bool{}, map[string]bool{}
+	stacks, lostVolumes := map[string]bool{}, map[string]bool{}
 	for _, b := range newest(v) {
 		plan.Backups = append(plan.Backups, *b)
 	}
@@ -37,7 +37,7 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 		for _, t := range replicas(v, s) {
 			for _, u := range slot.Uses(v, t) {
 				if v.LastBackup(u.Name) == nil {
-					lost[u.Name] = true
+					lostVolumes[u.Name] = true
 				}
 			}
 		}
@@ -47,17 +47,17 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 	}
 	for _, b := range store.Backups.List(v) {
 		if b.Kind == cluster.BackupImage && b.State == cluster.BackupFailed && !slices.Contains(plan.Images, b.Image) {
-			lost["image "+b.Image] = true
+			lostVolumes["image "+b.Image] = true
 		}
 	}
-	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lost))
+	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lostVolumes))
 	return plan
 }
 
 // newest returns the backups from which services get their data back: the last one of each volume, for each node if
 // replicas have one name for different volumes, and the last dump of each replica.
 func newest(v store.View) (all []*cluster.Backup) {
-	covered := map[[2]string]bool{}
+	coverage := map[[2]string]bool{}
 	byAge := slices.SortedStableFunc(slices.Values(store.Backups.List(v)), func(a, b *cluster.Backup) int { return b.Started.Compare(a.Started) })
 	for _, b := range byAge {
 		s := v.ServiceByName(b.Service)
@@ -72,10 +72,10 @@ func newest(v store.View) (all []*cluster.Backup) {
 				keys = append(keys, [2]string{volume.Name, b.Node})
 			}
 		}
-		if !slices.ContainsFunc(keys, func(key [2]string) bool { return covered[key] }) {
+		if !slices.ContainsFunc(keys, func(key [2]string) bool { return coverage[key] }) {
 			all = append(all, b)
 			for _, key := range keys {
-				covered[key] = true
+				coverage[key] = true
 			}
 		}
 	}

@@ -50,23 +50,23 @@ func (r *run) check(ctx context.Context) error {
 // prune applies the retention of the services that have the label. The backups of other services stay.
 func (r *run) prune(ctx context.Context) error {
 	v := r.Store.View()
-	ours := "swarm=" + v.Cluster().ID
+	swarmTag := "swarm=" + v.Cluster().ID
 	keep := map[string]labels.Retention{}
-	var unused []string
+	var unusedIDs []string
 	if r.b.Repository == cluster.SwarmRepository {
-		keep[ours+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
-		keep[ours+",kind=image"] = labels.Retention{"last": 2}
+		keep[swarmTag+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
+		keep[swarmTag+",kind=image"] = labels.Retention{"last": 2}
 		for _, b := range store.Backups.List(v) {
 			has := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
 			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target &&
 				time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
-				unused = append(unused, b.Snapshot)
+				unusedIDs = append(unusedIDs, b.Snapshot)
 			}
 		}
 	}
 	for _, s := range v.Services() {
 		if Wanted(s) && cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) == r.b.Repository {
-			keep[ours+",service="+s.Spec.Name] = s.Options().Retention()
+			keep[swarmTag+",service="+s.Spec.Name] = s.Options().Retention()
 		}
 	}
 	err := r.unlocked(ctx, func() error {
@@ -75,13 +75,13 @@ func (r *run) prune(ctx context.Context) error {
 				return err
 			}
 		}
-		if len(unused) == 0 {
+		if len(unusedIDs) == 0 {
 			return nil
 		}
-		return r.repo.Forget(ctx, unused...)
+		return r.repo.Forget(ctx, unusedIDs...)
 	})
-	if _, failed := r.sync(ctx, r.repo, r.target); err == nil {
-		err = failed
+	if _, syncErr := r.sync(ctx, r.repo, r.target); err == nil {
+		err = syncErr
 	}
 	if err != nil {
 		return err
@@ -95,21 +95,21 @@ func (l *Loop) sync(ctx context.Context, repo *restic.Repo, target *cluster.Back
 	if err != nil {
 		return 0, err
 	}
-	unlisted := map[string]bool{}
+	unlistedIDs := map[string]bool{}
 	for _, s := range snapshots {
-		unlisted[s.ID] = true
+		unlistedIDs[s.ID] = true
 	}
 	v := l.Store.View()
 	var todo reconcile.Todo
 	for _, b := range store.Backups.List(v) {
-		if b.Target == target.Name && b.Repository == repo.Path && b.Snapshot != "" && !unlisted[b.Snapshot] {
+		if b.Target == target.Name && b.Repository == repo.Path && b.Snapshot != "" && !unlistedIDs[b.Snapshot] {
 			todo.Add(store.Backups.Delete(b))
 		}
-		delete(unlisted, b.Snapshot)
+		delete(unlistedIDs, b.Snapshot)
 	}
 	missing = len(todo)
 	for _, s := range snapshots {
-		if b := backupOf(v, &s, repo.Path); unlisted[s.ID] && b != nil {
+		if b := backupOf(v, &s, repo.Path); unlistedIDs[s.ID] && b != nil {
 			b.ID, b.Target = l.NewID(), target.Name
 			todo.Add(store.Backups.Create(b))
 		}

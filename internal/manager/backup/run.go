@@ -102,8 +102,8 @@ func (r *run) unlocked(ctx context.Context, do func() error) error {
 		return err
 	}
 	holder := lockHolder.FindStringSubmatch(err.Error())
-	ours := holder != nil && slices.ContainsFunc(r.Store.View().Nodes(), func(n *cluster.Node) bool { return n.Hostname() == holder[1] })
-	if err := r.repo.Unlock(ctx, ours); err != nil {
+	inSwarm := holder != nil && slices.ContainsFunc(r.Store.View().Nodes(), func(n *cluster.Node) bool { return n.Hostname() == holder[1] })
+	if err := r.repo.Unlock(ctx, inSwarm); err != nil {
 		return err
 	}
 	return do()

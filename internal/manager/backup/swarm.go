@@ -24,28 +24,28 @@ const (
 // backUpSwarm stores the images that no registry has, and then the state, which lists them. The state is stored even
 // if an image cannot be.
 func (r *run) backUpSwarm(ctx context.Context) error {
-	var failed error
+	var failure error
 	v := r.Store.View()
 	holders := imageHolders(v)
 	for _, image := range slices.Sorted(maps.Keys(holders)) {
-		if err := r.backUpImage(ctx, image, holders[image]); err != nil && failed == nil {
-			failed = fmt.Errorf("image %s: %w", image, err)
+		if err := r.backUpImage(ctx, image, holders[image]); err != nil && failure == nil {
+			failure = fmt.Errorf("image %s: %w", image, err)
 		}
 	}
-	stored, err := r.stream(ctx, &r.b, StateFile, func(w io.Writer) error { return r.WriteState(ctx, w) })
+	summary, err := r.stream(ctx, &r.b, StateFile, func(w io.Writer) error { return r.WriteState(ctx, w) })
 	if err != nil {
 		return err
 	}
-	r.b.Snapshot, r.b.Size, r.b.Added = stored.Snapshot, stored.Size, stored.Added
-	return failed
+	r.b.Snapshot, r.b.Size, r.b.Added = summary.Snapshot, summary.Size, summary.Added
+	return failure
 }
 
-func (r *run) stream(ctx context.Context, b *cluster.Backup, file string, write func(io.Writer) error) (stored restic.Summary, err error) {
+func (r *run) stream(ctx context.Context, b *cluster.Backup, file string, write func(io.Writer) error) (summary restic.Summary, err error) {
 	err = r.unlocked(ctx, func() (err error) {
-		stored, err = r.repo.BackupStream(ctx, tags(r.Store.View(), b), file, write)
+		summary, err = r.repo.BackupStream(ctx, tags(r.Store.View(), b), file, write)
 		return err
 	})
-	return stored, err
+	return summary, err
 }
 
 // imageOf returns the image of a service, or "" if skep brings it along.
@@ -109,14 +109,14 @@ func (r *run) backUpImage(ctx context.Context, image string, nodes []*cluster.No
 			ID: r.NewID(), Kind: cluster.BackupImage, Target: r.target.Name, Repository: cluster.SwarmRepository, Node: n.Hostname(),
 			Image: image, ImageID: datacall.Clip(found.ImageID), State: cluster.BackupDone, Requested: r.b.Requested, Started: time.Now().UTC(),
 		}
-		stored, err := r.stream(ctx, b, imageFile, func(w io.Writer) error {
+		summary, err := r.stream(ctx, b, imageFile, func(w io.Writer) error {
 			_, err := r.Nodes.Call(ctx, n, datacall.Request{Op: datacall.SaveImage, Image: image}, nil, w)
 			return err
 		})
 		if b.Ended = time.Now().UTC(); err != nil { // recorded, so that a restore can say which image it lacks
 			b.State, b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
 		} else {
-			b.Snapshot, b.Size, b.Added = stored.Snapshot, stored.Size, stored.Added
+			b.Snapshot, b.Size, b.Added = summary.Snapshot, summary.Size, summary.Added
 		}
 		return cmp.Or(err, r.edit(ctx, func(v store.View) []store.Change {
 			if store.Backups.Get(v, b.ID) != nil {
@@ -136,17 +136,17 @@ func (l *Loop) loadImage(ctx context.Context, repo *restic.Repo, b *cluster.Back
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in, out := io.Pipe()
-	dumped := make(chan error, 1)
+	dumpErr := make(chan error, 1)
 	go func() {
 		err := repo.Dump(ctx, b.Snapshot, imageFile, out)
-		dumped <- err
+		dumpErr <- err
 		out.CloseWithError(err)
 	}()
 	_, err := l.Nodes.Call(ctx, n, datacall.Request{Op: datacall.LoadImage}, in, nil)
 	cancel()
 	in.Close()
-	if failed := <-dumped; err != nil && restic.Code(failed) != 0 {
-		return failed
+	if failure := <-dumpErr; err != nil && restic.Code(failure) != 0 {
+		return failure
 	}
 	return err
 }

@@ -27,9 +27,9 @@ func failedOrders(v store.View) map[string]string {
 	}
 	settings, _ := cluster.GatewaySettingsIn(&g.Spec.TaskTemplate) // checked when they were written
 	names := map[string][]string{g.Spec.Name: settings.DNS.Wildcards}
-	for id, compiled := range v.Routes() {
+	for id, routing := range v.Routes() {
 		service := v.Service(id).Spec.Name
-		names[service] = append(names[service], slices.Sorted(maps.Keys(compiled.Certificates))...)
+		names[service] = append(names[service], slices.Sorted(maps.Keys(routing.Certificates))...)
 	}
 	for service, hosts := range names {
 		for _, host := range hosts {
@@ -57,9 +57,9 @@ func orderError(v store.View, host string) string {
 
 // expiringSecrets returns the certificates in secrets that end soon and have no successor, under the name of the
 // gateway's service. It also returns when that changes, or zero.
-func expiringSecrets(now time.Time, v store.View) (found map[string]string, again time.Time) {
+func expiringSecrets(now time.Time, v store.View) (found map[string]string, wakeAt time.Time) {
 	if v.Gateway() == nil {
-		return nil, again
+		return nil, wakeAt
 	}
 	leaves, lastEnd := map[string]*x509.Certificate{}, map[string]time.Time{}
 	for _, s := range store.Secrets.List(v) {
@@ -80,7 +80,7 @@ func expiringSecrets(now time.Time, v store.View) (found map[string]string, agai
 			return !lastEnd[name].After(leaf.NotAfter) && !lastEnd["*."+parent].After(leaf.NotAfter)
 		})
 		if from := leaf.NotAfter.Add(-min(notice, leaf.NotAfter.Sub(leaf.NotBefore)/3)); now.Before(from) {
-			again = reconcile.Sooner(again, from)
+			wakeAt = reconcile.Sooner(wakeAt, from)
 		} else if needed {
 			texts = append(texts, fmt.Sprintf("the certificate in secret %s is valid only until %s", secret, leaf.NotAfter.UTC().Format(time.DateOnly)))
 		}
@@ -88,7 +88,7 @@ func expiringSecrets(now time.Time, v store.View) (found map[string]string, agai
 	if len(texts) > 0 {
 		found = map[string]string{cluster.GatewayService: strings.Join(texts[:min(len(texts), 10)], "; ")}
 	}
-	return found, again
+	return found, wakeAt
 }
 
 // leafOf returns the first certificate of a secret for the gateway, or nil. It skips the key, which is slow to check.

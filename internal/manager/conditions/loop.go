@@ -41,8 +41,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		var due <-chan time.Time
 		if l.Complete() != nil {
 			due = time.After(gather)
-		} else if again := l.pass(memo, failing); !again.IsZero() {
-			due = time.After(time.Until(again))
+		} else if wakeAt := l.pass(memo, failing); !wakeAt.IsZero() {
+			due = time.After(time.Until(wakeAt))
 		}
 		select {
 		case <-time.After(gather):
@@ -62,9 +62,9 @@ func (l *Loop) Run(ctx context.Context) error {
 func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time {
 	now, v := time.Now(), l.Store.View()
 	memo.Begin(v)
-	again := memo.Services(now, v, &reconcile.Todo{}, func(s *cluster.Service, tasks []*cluster.Task) (again time.Time) {
-		failing[s.ID], again = plan(now, v, s, tasks)
-		return again
+	wakeAt := memo.Services(now, v, &reconcile.Todo{}, func(s *cluster.Service, tasks []*cluster.Task) (wakeAt time.Time) {
+		failing[s.ID], wakeAt = plan(now, v, s, tasks)
+		return wakeAt
 	})
 	byKind := map[health.Kind]map[string]string{}
 	for _, kind := range health.ServiceKinds() {
@@ -83,7 +83,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 	byKind[health.Routes], byKind[health.UnsafeRoutes] = routes(v)
 	if l.Outages != nil && v.Gateway() != nil {
 		maps.Copy(byKind[health.Routes], l.Outages(v))
-		again = reconcile.Sooner(again, now.Add(outagePoll))
+		wakeAt = reconcile.Sooner(wakeAt, now.Add(outagePoll))
 	}
 	expiring, next := expiringSecrets(now, v)
 	byKind[health.Certificate], byKind[health.CertificateExpires] = failedOrders(v), expiring
@@ -94,18 +94,18 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 				byKind[kind][s.Spec.Name] = detail
 			}
 		}
-		again = reconcile.Sooner(again, at)
+		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	ofTargets, at := swarmBackups(now, v)
 	l.Health.Replace(health.SwarmBackup, ofTargets)
 	l.Health.Replace(health.Recovery, recovery(v))
 	l.Health.Replace(health.Receiver, failingReceivers(v))
 	l.Health.Replace(health.SwarmPlugin, failingPlugins(v))
-	again = reconcile.Sooner(again, at)
+	wakeAt = reconcile.Sooner(wakeAt, at)
 	for _, kind := range health.ServiceKinds() {
 		l.Health.Replace(kind, byKind[kind])
 	}
-	return reconcile.Sooner(again, next)
+	return reconcile.Sooner(wakeAt, next)
 }
 
 // failingReceivers returns the receivers of alerts that have not taken their last message, by name.

@@ -27,7 +27,7 @@ const patience = 30 * time.Second
 type details map[health.Kind]string
 
 // plan returns the conditions of a service, and when they change if the state does not. Zero means never.
-func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (found details, again time.Time) {
+func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (found details, wakeAt time.Time) {
 	add := func(kind health.Kind, detail string) {
 		if detail == "" {
 			return
@@ -37,64 +37,64 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 		}
 		found[kind] = detail
 	}
-	detail, again := schedule(now, v, s, tasks)
+	detail, wakeAt := schedule(now, v, s, tasks)
 	add(health.Schedule, detail)
 	if !runsOnSchedule(s) {
 		detail, at := replicas(now, v, s, tasks)
 		add(health.Replicas, detail)
-		again = reconcile.Sooner(again, at)
+		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	add(health.Follow, follow(s))
 	failure, over := hook(now, s)
 	add(health.Hook, failure)
-	again = reconcile.Sooner(again, over)
+	wakeAt = reconcile.Sooner(wakeAt, over)
 	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // these say more
 		detail, at := update(now, s, tasks)
 		add(health.Update, detail)
-		again = reconcile.Sooner(again, at)
+		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	if s.Spec.Labels[labels.Scale] != "" {
 		add(health.Scale, s.ScaleErr)
 	}
-	return found, again
+	return found, wakeAt
 }
 
 // schedule returns what is wrong with the runs of a schedule. A failure lasts until a later run has completed.
-func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
+func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, wakeAt time.Time) {
 	times := slot.ScheduleOf(s)
 	if times == nil || times.Paused {
-		return "", again
+		return "", wakeAt
 	}
 	if times.Cronjob && s.Scheduled == nil && slot.Running(v.Services(), slot.CronjobProgram) == nil {
 		if _, err := times.Parse(); err != nil {
-			return "it is never started: the label swarm.cronjob.schedule: " + err.Error(), again
+			return "it is never started: the label swarm.cronjob.schedule: " + err.Error(), wakeAt
 		}
 	}
 	if times.Cronjob && s.Scheduled == nil {
-		again = now.Add(time.Minute) // that program may be removed
+		wakeAt = now.Add(time.Minute) // that program may be removed
 	}
 	if !runsOnSchedule(s) {
-		return "", again
+		return "", wakeAt
 	}
 	skip := lastSkip(s)
 	for _, r := range slot.Runs(s, tasks, v) {
 		switch end := reconcile.After(r.Started, patience, now); {
 		case r.State == swarm.TaskStatePending && (!end.After(now) || skip.At.After(r.Started)):
-			return "its scheduled run waits: " + r.Err, again
+			return "its scheduled run waits: " + r.Err, wakeAt
 		case r.State == swarm.TaskStatePending:
-			again = reconcile.Sooner(again, end)
+			wakeAt = reconcile.Sooner(wakeAt, end)
 		case r.Err != "":
-			return "its scheduled run has failed: " + r.Err, again
+			return "its scheduled run has failed: " + r.Err, wakeAt
 		case r.State == swarm.TaskStateComplete && r.Ended.After(skip.At):
-			return "", again
+			return "", wakeAt
 		case r.State == swarm.TaskStateComplete:
-			return "a scheduled run was skipped: " + skip.Reason, again
+			return "a scheduled run was skipped: " + skip.Reason, wakeAt
 		}
 	}
 	if !skip.At.IsZero() {
-		return "a scheduled run was skipped: " + skip.Reason, again
+		return "a scheduled run was skipped: " + skip.Reason, wakeAt
 	}
-	return "", again
+	return "", wakeAt
 }
 
 // runsOnSchedule reports whether the tasks of a service are runs of a schedule. Other schedules only restart a service.

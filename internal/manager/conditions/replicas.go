@@ -26,9 +26,9 @@ const (
 )
 
 // replicas returns what keeps a replica with the current spec from running: it has no node, does not start, or fails.
-func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
+func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task) (detail string, wakeAt time.Time) {
 	if !slices.ContainsFunc(tasks, func(t *cluster.Task) bool { return unplaced(t) || starting(t) || t.Seen().EndedByItself() }) {
-		return "", again
+		return "", wakeAt
 	}
 	// The tasks of a job that run will make room for those that wait.
 	queued := cluster.Job(s.Spec) && slices.ContainsFunc(tasks, (*cluster.Task).MayBeAlive)
@@ -38,8 +38,8 @@ func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 			return t.Desired == cluster.StateRemove || t.Iteration != s.JobIteration || outdated.Has(t)
 		})
 		detail, at := failing(now, s, pl)
-		if again = reconcile.Sooner(again, at); detail != "" {
-			return detail, again
+		if wakeAt = reconcile.Sooner(wakeAt, at); detail != "" {
+			return detail, wakeAt
 		}
 		for _, t := range pl.Wanted() {
 			var end time.Time
@@ -52,12 +52,12 @@ func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 				continue
 			}
 			if !end.After(now) {
-				return detail, again
+				return detail, wakeAt
 			}
-			again = reconcile.Sooner(again, end)
+			wakeAt = reconcile.Sooner(wakeAt, end)
 		}
 	}
-	return "", again
+	return "", wakeAt
 }
 
 // starting reports whether a task has a node and may run, but does not yet.
@@ -81,11 +81,11 @@ func waitsWhy(err string) string {
 
 // failing returns how the tasks of a place fail, and when that is over if the running one lasts.
 func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, over time.Time) {
-	ended := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool { return !t.Status.State.Terminal() })
-	if len(ended) == 0 || s.HookOf != nil { // a hook has its own condition
+	endedTasks := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool { return !t.Status.State.Terminal() })
+	if len(endedTasks) == 0 || s.HookOf != nil { // a hook has its own condition
 		return "", over
 	}
-	last, wanted := ended[len(ended)-1], pl.Wanted()
+	last, wanted := endedTasks[len(endedTasks)-1], pl.Wanted()
 	if len(wanted) == 0 {
 		if failed(last) && pl.Finished(func(*cluster.Task) slot.Restart { return slot.RestartOf(s.Spec) }) != nil {
 			detail = "a replica has failed and is not restarted: " + reason(last)
@@ -94,7 +94,7 @@ func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, o
 	}
 	next := wanted[len(wanted)-1]
 	switch {
-	case allOfLast(ended, 2, crashed), allOfLast(ended, 3, crashedLate):
+	case allOfLast(endedTasks, 2, crashed), allOfLast(endedTasks, 3, crashedLate):
 		if next.Status.State == cluster.StateRunning {
 			if over = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !over.After(now) {
 				return "", time.Time{}

@@ -15,17 +15,17 @@ func routes(v store.View) (refusing, unsafe map[string]string) {
 	if v.Gateway() == nil {
 		return refusing, unsafe
 	}
-	for id, compiled := range v.Routes() {
+	for id, routing := range v.Routes() {
 		spec := v.Service(id).Spec
 		name := spec.Name
 		if c := v.Cluster(); c != nil && c.Remote.Port == 0 && spec.Labels[labels.HTTPLogin] != "" {
 			refusing[name] = "its login answers with status 503 until you run `skep access enable --name NAME`"
 		}
-		if reason := compiled.Refusal(); reason != "" {
+		if reason := routing.Refusal(); reason != "" {
 			refusing[name] = reason
 		}
-		if len(compiled.Unsafe) > 0 {
-			unsafe[name] = compiled.Unsafe[0]
+		if len(routing.Unsafe) > 0 {
+			unsafe[name] = routing.Unsafe[0]
 		}
 	}
 	constraints, _ := cluster.ParseConstraints(cluster.ConstraintsOf(v.Gateway().Spec)) // checked when they were written

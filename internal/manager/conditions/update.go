@@ -15,10 +15,10 @@ import (
 const rollbackAge = 24 * time.Hour
 
 // update returns why the last update was paused or rolled back without a request.
-func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail string, again time.Time) {
+func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail string, wakeAt time.Time) {
 	u := s.Update
 	if u == nil || u.StartedAt == nil {
-		return "", again
+		return "", wakeAt
 	}
 	switch u.State {
 	case swarm.UpdateStatePaused:
@@ -26,14 +26,14 @@ func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail st
 	case swarm.UpdateStateRollbackPaused:
 		detail = "its rollback has failed and is paused"
 	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted:
-		again = reconcile.After(*u.StartedAt, rollbackAge, now)
+		wakeAt = reconcile.After(*u.StartedAt, rollbackAge, now)
 		// A user's rollback keeps a previous spec, or ends at once if the update still waited for its hook.
-		if s.Previous != nil || u.CompletedAt != nil && u.CompletedAt.Equal(*u.StartedAt) || !again.After(now) {
+		if s.Previous != nil || u.CompletedAt != nil && u.CompletedAt.Equal(*u.StartedAt) || !wakeAt.After(now) {
 			return "", time.Time{}
 		}
 		detail = "its update has failed and was rolled back"
 	default:
-		return "", again
+		return "", wakeAt
 	}
 	var last *cluster.Task
 	for _, t := range tasks {
@@ -47,9 +47,9 @@ func update(now time.Time, s *cluster.Service, tasks []*cluster.Task) (detail st
 	if last != nil {
 		detail += ": " + reason(last)
 	}
-	if _, why, refused := strings.Cut(u.Message, cluster.NoRollback); refused {
-		why, _, _ = strings.Cut(why, "\n") // lines of a log may follow
-		detail += cluster.NoRollback + why
+	if _, cause, refused := strings.Cut(u.Message, cluster.NoRollback); refused {
+		cause, _, _ = strings.Cut(cause, "\n") // lines of a log may follow
+		detail += cluster.NoRollback + cause
 	}
-	return detail, again
+	return detail, wakeAt
 }

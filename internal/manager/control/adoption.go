@@ -33,7 +33,7 @@ func (d *draft) checkAdoption() {
 				"remove it, or choose another name%s", noun, o.Name, a.Name, or))
 		}
 	}
-	if _, authored := d.spec.Labels[labels.Author]; d.self != nil && !d.restored && !authored { // a deploy replaces the whole spec
+	if _, hasAuthor := d.spec.Labels[labels.Author]; d.self != nil && !d.rollback && !hasAuthor { // a deploy replaces the whole spec
 		check("service", d.self.Spec.Annotations)
 	}
 	for _, at := range d.spec.TaskTemplate.Networks {
@@ -50,19 +50,19 @@ func (d *draft) exceeds(a *cluster.Author) bool {
 		n, err := findNetwork(d.v, at.Target)
 		return err == nil && n.Driver() == "host"
 	})
-	keyed := slices.ContainsFunc(d.container().Secrets, func(ref *swarm.SecretReference) bool {
+	hasKey := slices.ContainsFunc(d.container().Secrets, func(ref *swarm.SecretReference) bool {
 		s := store.Secrets.Get(d.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID)
 		return s != nil && len(confine.Secret(s.Spec)) > 0
 	})
-	return a.Limited() && (onHost || keyed || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
+	return a.Limited() && (onHost || hasKey || len(confine.Tasks(&d.spec.TaskTemplate, &a.ClientRights)) > 0)
 }
 
 // checkPayloadAuthors refuses a service with a secret or config that a client with fewer rights has written. Deploys and
 // rollbacks find these by name, and the client may have replaced them.
 func (d *draft) checkPayloadAuthors() {
 	author := cluster.AuthorOf(d.spec.Labels)
-	d.eachPayload(func(noun string, o swarm.Annotations, created time.Time) {
-		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.asToday(a, created)) {
+	d.eachPayload(func(noun string, o swarm.Annotations, createdAt time.Time) {
+		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.asToday(a, createdAt)) {
 			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}
 	})
@@ -77,7 +77,7 @@ func (d *draft) asToday(a *cluster.Author, wrote time.Time) *cluster.Author {
 }
 
 // eachPayload calls f for the secrets and configs of the service that exist.
-func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, created time.Time)) {
+func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, createdAt time.Time)) {
 	for _, ref := range d.container().Secrets {
 		if s := store.Secrets.Get(d.v, cmp.Or(ref, &swarm.SecretReference{}).SecretID); s != nil {
 			f("secret", s.Spec.Annotations, s.CreatedAt)
@@ -94,8 +94,8 @@ func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, created tim
 // The label skep.weight has a name, which may have been that of another service when it was checked.
 func (d *draft) checkShareOwners() {
 	for _, s := range d.v.Services() {
-		written, _ := s.Written()
-		for _, spec := range []*swarm.ServiceSpec{s.Spec, written, s.Previous} {
+		latestSpec, _ := s.Written()
+		for _, spec := range []*swarm.ServiceSpec{s.Spec, latestSpec, s.Previous} {
 			if spec == nil || !cluster.Shares(spec) {
 				continue
 			}

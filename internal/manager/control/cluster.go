@@ -114,31 +114,31 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 	}
 	n := *c
 	n.SpecVersion = 0
-	merged := mergeSpec(*c.Spec, r.Spec)
-	if pins, set := merged.Labels[labels.Pin]; set && pins == "" { // an update without labels keeps the last one
-		merged.Labels = maps.Clone(merged.Labels)
-		delete(merged.Labels, labels.Pin)
+	spec := mergeSpec(*c.Spec, r.Spec)
+	if pins, set := spec.Labels[labels.Pin]; set && pins == "" { // an update without labels keeps the last one
+		spec.Labels = maps.Clone(spec.Labels)
+		delete(spec.Labels, labels.Pin)
 	}
-	if err := specViolations(merged).beyond(specViolations(*c.Spec)); err != nil {
+	if err := specViolations(spec).beyond(specViolations(*c.Spec)); err != nil {
 		return nil, err
 	}
-	if err := labels.Check(labels.Swarm, merged.Labels, c.Spec.Labels); err != nil {
+	if err := labels.Check(labels.Swarm, spec.Labels, c.Spec.Labels); err != nil {
 		return nil, err
 	}
-	if merged.Name != c.Spec.Name {
+	if spec.Name != c.Spec.Name {
 		return nil, invalid("modification of cluster name is not allowed")
 	}
-	if merged.Labels[labels.Underlay] != c.Spec.Labels[labels.Underlay] {
+	if spec.Labels[labels.Underlay] != c.Spec.Labels[labels.Underlay] {
 		return nil, invalid("the label %s stays as it was when the swarm was made: %q", labels.Underlay, c.Spec.Labels[labels.Underlay])
 	}
-	if (merged.EncryptionConfig.AutoLockManagers || len(merged.CAConfig.ExternalCAs) > 0) && v.Format() < store.FormatSecond {
+	if (spec.EncryptionConfig.AutoLockManagers || len(spec.CAConfig.ExternalCAs) > 0) && v.Format() < store.FormatSecond {
 		return nil, errs.Unavailablef("autolock and external CAs need a newer skep on every manager")
 	}
-	if merged.Labels[labels.KeepData] != c.Spec.Labels[labels.KeepData] && v.Format() < store.FormatFifth {
+	if spec.Labels[labels.KeepData] != c.Spec.Labels[labels.KeepData] && v.Format() < store.FormatFifth {
 		return nil, errs.Unavailablef("--keep-data needs a newer skep on every manager")
 	}
-	merged.CAConfig.ExternalCAs = signFor(c.RootCA.Cert, merged.CAConfig.ExternalCAs)
-	root, err := a.nextRoot(ctx, merged.CAConfig)
+	spec.CAConfig.ExternalCAs = signFor(c.RootCA.Cert, spec.CAConfig.ExternalCAs)
+	root, err := a.nextRoot(ctx, spec.CAConfig)
 	if err != nil {
 		return nil, err
 	}
@@ -149,8 +149,8 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 		}
 	}
 	// Otherwise a client that reads the spec and writes it back would start another rotation.
-	merged.CAConfig.SigningCACert, merged.CAConfig.SigningCAKey = "", ""
-	n.Spec, n.UnlockKey = &merged, NewUnlockKey(&merged, c.UnlockKey, r.Flags.RotateUnlockKey)
+	spec.CAConfig.SigningCACert, spec.CAConfig.SigningCAKey = "", ""
+	n.Spec, n.UnlockKey = &spec, NewUnlockKey(&spec, c.UnlockKey, r.Flags.RotateUnlockKey)
 	if r.Flags.RotateWorkerToken || r.Flags.RotateManagerToken {
 		root, err := pki.ParseRoot(c.RootCA.Cert, c.RootCA.Key)
 		if err != nil {

@@ -13,7 +13,7 @@ type Configs = Payloads[cluster.Config, swarm.ConfigSpec, swarm.Config]
 
 func newConfigs(t *calls.Table) *Configs {
 	return &Configs{
-		calls: t, store: t.Store, noun: store.Configs, limit: 1000 << 10, shown: configAPI,
+		calls: t, store: t.Store, noun: store.Configs, limit: 1000 << 10, toAPI: configAPI,
 		object: func(id string, s *swarm.ConfigSpec) *cluster.Config { return &cluster.Config{ID: id, Spec: s} },
 		spec:   func(c *cluster.Config) *swarm.ConfigSpec { return c.Spec },
 		asSecret: func(c *swarm.ConfigSpec) *swarm.SecretSpec {

@@ -415,13 +415,13 @@ func TestTasksAreShown(t *testing.T) {
 	for _, c := range []struct {
 		state cluster.State
 		pid   int
-		shown bool
+		toAPI bool
 	}{
 		{cluster.StateReady, 0, false}, {cluster.StateStarting, 0, false}, {cluster.StateStarting, 7, true}, // it is not healthy yet
 		{cluster.StateRunning, 7, true}, {cluster.StateFailed, 0, true},
 	} {
 		task := &cluster.Task{ServiceID: svc.ID, SpecVersion: svc.SpecVersion, Status: cluster.Status{State: c.state, PID: c.pid, ContainerID: "abc"}}
-		if got := taskAPI(s.store.View(), task).Status.ContainerStatus; (got != nil) != c.shown {
+		if got := taskAPI(s.store.View(), task).Status.ContainerStatus; (got != nil) != c.toAPI {
 			t.Errorf("the container of a task that is %v, process %d: %+v", c.state, c.pid, got)
 		}
 	}

@@ -110,24 +110,24 @@ func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 
 // failedTask returns a task whose failure has ended the current run of a job, or nil if the run
 // continues or has succeeded.
-func failedTask(v store.View, s *cluster.Service) (why *cluster.Task) {
-	done, failed := map[cluster.SlotKey]bool{}, map[cluster.SlotKey]bool{}
+func failedTask(v store.View, s *cluster.Service) (failure *cluster.Task) {
+	doneSlots, failedSlots := map[cluster.SlotKey]bool{}, map[cluster.SlotKey]bool{}
 	for _, t := range v.TasksOf(s.ID) {
 		switch t = t.Seen(); {
 		case t.Iteration != s.JobIteration:
 		case t.Status.State == cluster.StateComplete:
-			done[t.Key()] = true
+			doneSlots[t.Key()] = true
 		case t.Desired <= cluster.StateRunning:
 			return nil // it runs, or may be restarted
 		case t.EndedByItself():
-			failed[t.Key()], why = true, t
+			failedSlots[t.Key()], failure = true, t
 		}
 	}
-	maps.DeleteFunc(failed, func(k cluster.SlotKey, _ bool) bool { return done[k] })
-	if j := s.Spec.Mode.ReplicatedJob; len(failed) == 0 || j != nil && uint64(len(done)+len(failed)) < *j.TotalCompletions {
+	maps.DeleteFunc(failedSlots, func(k cluster.SlotKey, _ bool) bool { return doneSlots[k] })
+	if j := s.Spec.Mode.ReplicatedJob; len(failedSlots) == 0 || j != nil && uint64(len(doneSlots)+len(failedSlots)) < *j.TotalCompletions {
 		return nil
 	}
-	return why
+	return failure
 }
 
 // inSubnet returns an address with the prefix length of its subnet.
@@ -263,13 +263,13 @@ func networkAPI(n *cluster.Network) network.Inspect {
 
 // ipamAPI returns the subnets of a network, or the requested ones if it has none yet.
 func ipamAPI(n *cluster.Network) network.IPAM {
-	out, wanted := network.IPAM{Driver: "default"}, []swarm.IPAMConfig(nil)
+	out, configs := network.IPAM{Driver: "default"}, []swarm.IPAMConfig(nil)
 	if o := n.Spec.IPAMOptions; o != nil {
-		out.Driver, out.Options, wanted = cmp.Or(o.Driver.Name, out.Driver), o.Driver.Options, o.Configs
+		out.Driver, out.Options, configs = cmp.Or(o.Driver.Name, out.Driver), o.Driver.Options, o.Configs
 	}
 	for _, sub := range n.Subnets() {
 		c := network.IPAMConfig{Subnet: sub.Prefix, Gateway: sub.Gateway}
-		for _, w := range wanted {
+		for _, w := range configs {
 			if w.Subnet == sub.Prefix {
 				c.IPRange = w.Range
 			}
@@ -277,7 +277,7 @@ func ipamAPI(n *cluster.Network) network.IPAM {
 		out.Config = append(out.Config, c)
 	}
 	if len(out.Config) == 0 {
-		for _, c := range wanted {
+		for _, c := range configs {
 			out.Config = append(out.Config, network.IPAMConfig{Subnet: c.Subnet, IPRange: c.Range, Gateway: c.Gateway})
 		}
 	}

@@ -20,8 +20,8 @@ func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) str
 	if a := cluster.AuthorOf(spec.Labels); auth == "" || !previous && !a.Limited() && !a.Scoped() {
 		return auth
 	}
-	was := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec
-	if now := spec.TaskTemplate.ContainerSpec; was == nil || now == nil || !confine.SameRegistry(was.Image, now.Image) {
+	oldContainer := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec
+	if now := spec.TaskTemplate.ContainerSpec; oldContainer == nil || now == nil || !confine.SameRegistry(oldContainer.Image, now.Image) {
 		return ""
 	}
 	return auth

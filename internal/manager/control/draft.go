@@ -21,11 +21,11 @@ type draft struct {
 	v    store.View
 	spec *swarm.ServiceSpec
 	self *cluster.Service // the service before an update; nil for a new service
-	// alone leaves out conflicts with other objects of the swarm, which come and go while
+	// skipConflicts leaves out conflicts with other objects of the swarm, which come and go while
 	// the spec stays the same.
-	alone bool
-	// restored means that the spec is the previous one of self, which a rollback restores.
-	restored bool
+	skipConflicts bool
+	// rollback means that the spec is the previous one of self, which a rollback restores.
+	rollback bool
 	// handover is ServiceOptions.Handover.
 	handover bool
 }
@@ -33,9 +33,9 @@ type draft struct {
 // settle validates the spec and brings it into the form in which it is stored.
 func (d draft) settle() error {
 	spec, self := d.spec, d.self
-	check := func(spec *swarm.ServiceSpec, alone bool) violations {
+	check := func(spec *swarm.ServiceSpec, skipConflicts bool) violations {
 		c := d
-		c.spec, c.alone = spec, alone
+		c.spec, c.skipConflicts = spec, skipConflicts
 		return c.checkRules()
 	}
 	if err := normalize(spec); err != nil {
@@ -49,19 +49,19 @@ func (d draft) settle() error {
 	if err := normalize(&now); err != nil {
 		return err
 	}
-	stored := check(&now, false)
+	oldViolations := check(&now, false)
 	// Clients older than Docker 17.04 roll back by writing the previous spec themselves.
 	if self.Previous != nil {
-		before := *self.Previous
-		if err := normalize(&before); err != nil {
+		previous := *self.Previous
+		if err := normalize(&previous); err != nil {
 			return err
 		}
-		stored = append(stored, check(&before, true)...)
+		oldViolations = append(oldViolations, check(&previous, true)...)
 	}
 	if !equalJSON(spec.TaskTemplate, now.TaskTemplate) { // new tasks may have more that a limited client must not get
-		stored = slices.DeleteFunc(stored, errdefs.IsPermissionDenied)
+		oldViolations = slices.DeleteFunc(oldViolations, errdefs.IsPermissionDenied)
 	}
-	return found.beyond(stored)
+	return found.beyond(oldViolations)
 }
 
 // checkRules replaces the names of networks in a normalized spec by their ids, applies serviceRules
@@ -76,7 +76,7 @@ func (d *draft) checkRules() violations {
 
 // addConflict adds an error that is due to other objects of the swarm.
 func (d *draft) addConflict(err error) {
-	if !d.alone {
+	if !d.skipConflicts {
 		d.add(err)
 	}
 }

@@ -12,21 +12,21 @@ import (
 // find returns the object with the id, the name or the unique prefix of an id in ref, in this
 // order.
 func find[T any](noun, ref string, all []*T, id func(*T) string, name func(*T) string) (*T, error) {
-	var named, prefixed []*T
+	var byName, byPrefix []*T
 	for _, o := range all {
 		switch {
 		case ref == "":
 		case id(o) == ref:
 			return o, nil
 		case name(o) == ref:
-			named = append(named, o)
+			byName = append(byName, o)
 		case strings.HasPrefix(id(o), ref):
-			prefixed = append(prefixed, o)
+			byPrefix = append(byPrefix, o)
 		}
 	}
-	found := named
+	found := byName
 	if len(found) == 0 {
-		found = prefixed
+		found = byPrefix
 	}
 	switch len(found) {
 	case 0:

@@ -164,11 +164,11 @@ func takeSizes(ipam *swarm.IPAMOptions, c *cluster.Cluster) (sizes []netip.Prefi
 	if ipam == nil {
 		return nil, nil
 	}
-	var named []swarm.IPAMConfig
+	var configs []swarm.IPAMConfig
 	for _, config := range ipam.Configs {
 		size := config.Subnet
 		if !anywhere(size) {
-			named = append(named, config)
+			configs = append(configs, config)
 			continue
 		}
 		if ipam.Driver.Name != ownIPAM && size.Addr().Is4() {
@@ -180,7 +180,7 @@ func takeSizes(ipam *swarm.IPAMOptions, c *cluster.Cluster) (sizes []netip.Prefi
 		}
 		sizes = append(sizes, size)
 	}
-	ipam.Configs = named
+	ipam.Configs = configs
 	return sizes, nil
 }
 

@@ -14,14 +14,14 @@ var nounOf = map[string]labels.Noun{"secret": labels.Secret, "config": labels.Co
 // checkOwnLabels refuses unknown labels that start with "skep.", and a login that another manager would not know. An
 // update may keep existing ones.
 func (d *draft) checkOwnLabels() {
-	var before swarm.ServiceSpec
+	var old swarm.ServiceSpec
 	if d.self != nil {
-		before = *d.self.Spec
+		old = *d.self.Spec
 	}
-	if err := labels.Check(labels.Service, d.spec.Labels, before.Labels); err != nil {
+	if err := labels.Check(labels.Service, d.spec.Labels, old.Labels); err != nil {
 		d.add(invalid("%v", err))
 	}
-	if err := labels.Check(labels.Task, containerLabels(d.spec), containerLabels(&before)); err != nil {
+	if err := labels.Check(labels.Task, containerLabels(d.spec), containerLabels(&old)); err != nil {
 		d.add(invalid("%v", err))
 	}
 	if _, has := d.spec.Labels[labels.HTTPLogin]; has && d.v.Format() < store.FormatFourth {

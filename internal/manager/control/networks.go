@@ -222,8 +222,8 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 		if n.Spec.Ingress && (cluster.IngressPorts(s.Spec) || cluster.IsGateway(s.Spec)) {
 			return nil, precondition("ingress network cannot be removed because service %s depends on it", s.ID)
 		}
-		written, _ := s.Written()
-		for _, at := range slices.Concat(s.Spec.TaskTemplate.Networks, written.TaskTemplate.Networks) {
+		latestSpec, _ := s.Written()
+		for _, at := range slices.Concat(s.Spec.TaskTemplate.Networks, latestSpec.TaskTemplate.Networks) {
 			if at.Target == n.ID {
 				return nil, precondition("network %s is in use by service %s", n.ID, s.ID)
 			}
@@ -231,8 +231,8 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 	}
 	ending := n.Leased != nil // the plugin must release the addresses first
 	for _, t := range v.TasksIn(n.ID) {
-		left := t.Attach == nil && v.Service(t.ServiceID) == nil // a task of a removed service, which is about to end
-		if t.Active() && !left {
+		orphan := t.Attach == nil && v.Service(t.ServiceID) == nil // a task of a removed service, which is about to end
+		if t.Active() && !orphan {
 			return nil, precondition("network %s is in use by task %s", n.ID, t.ID)
 		}
 		ending = ending || !t.Status.State.Terminal()
@@ -240,7 +240,7 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 	if !ending {
 		return []store.Change{store.Networks.Delete(n)}, nil
 	}
-	gone := *n
-	gone.PendingDelete = true
-	return []store.Change{store.Networks.Update(&gone)}, nil
+	tombstone := *n
+	tombstone.PendingDelete = true
+	return []store.Change{store.Networks.Update(&tombstone)}, nil
 }

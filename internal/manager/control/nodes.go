@@ -252,13 +252,13 @@ func forgetNode(c *cluster.Cluster, n *cluster.Node, now time.Time) {
 	if n.CertificateEnds.After(ends) { // issued with an earlier, longer validity
 		ends = n.CertificateEnds
 	}
-	removed := map[string]time.Time{n.ID: ends}
-	for id, until := range c.RemovedNodes {
-		if until.After(now) {
-			removed[id] = until
+	expiries := map[string]time.Time{n.ID: ends}
+	for id, expiry := range c.RemovedNodes {
+		if expiry.After(now) {
+			expiries[id] = expiry
 		}
 	}
-	c.RemovedNodes = removed
+	c.RemovedNodes = expiries
 	if c.Format >= store.FormatSecond { // older managers would remove the field; package dispatch sets it later
 		c.Gossip.Stale = true // the node knows the key
 	}

@@ -51,15 +51,15 @@ func normalizeMode(m *swarm.ServiceMode) {
 		m.Replicated = &swarm.ReplicatedService{Replicas: &one}
 	}
 	if j := m.ReplicatedJob; j != nil {
-		filled := *j
-		if filled.MaxConcurrent == nil {
+		job := *j
+		if job.MaxConcurrent == nil {
 			one := uint64(1)
-			filled.MaxConcurrent = &one
+			job.MaxConcurrent = &one
 		}
-		if filled.TotalCompletions == nil {
-			filled.TotalCompletions = filled.MaxConcurrent
+		if job.TotalCompletions == nil {
+			job.TotalCompletions = job.MaxConcurrent
 		}
-		m.ReplicatedJob = &filled
+		m.ReplicatedJob = &job
 	}
 }
 

@@ -26,7 +26,7 @@ type Payloads[T, Spec, Shown any] struct {
 	spec     func(*T) *Spec
 	asSecret func(*Spec) *swarm.SecretSpec
 	notes    func(*Spec) *swarm.Annotations
-	shown    func(*T) Shown
+	toAPI    func(*T) Shown
 }
 
 // List lists the objects that match the filters.
@@ -41,7 +41,7 @@ func (p *Payloads[T, Spec, Shown]) list(_ context.Context, r listReq) ([]Shown, 
 	var out []Shown
 	for _, o := range p.noun.List(p.store.View()) {
 		if payloadPasses(r.Filters, p.noun.Head(o).ID, p.notes(p.spec(o))) {
-			out = append(out, p.shown(o))
+			out = append(out, p.toAPI(o))
 		}
 	}
 	return out, nil
@@ -57,7 +57,7 @@ func (p *Payloads[T, Spec, Shown]) get(_ context.Context, r refReq) (out Shown, 
 	if err != nil {
 		return out, err
 	}
-	return p.shown(o), nil
+	return p.toAPI(o), nil
 }
 
 // Create creates an object and returns its id.
@@ -100,8 +100,8 @@ func (p *Payloads[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]
 	if err := labels.Check(nounOf[p.noun.Name], p.notes(&r.Spec).Labels, p.notes(p.spec(old)).Labels); err != nil {
 		return none{}, err
 	}
-	was := p.noun.Head(old)
-	if r.Version != was.Meta.Version {
+	head := p.noun.Head(old)
+	if r.Version != head.Meta.Version {
 		return none{}, outOfSequence()
 	}
 	spec := *p.spec(old)
@@ -109,8 +109,8 @@ func (p *Payloads[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]
 	if err := checkCertificate(p.asSecret(&spec)); err != nil {
 		return none{}, err
 	}
-	now := p.object(was.ID, &spec)
-	*p.noun.Head(now).Meta = *was.Meta
+	now := p.object(head.ID, &spec)
+	*p.noun.Head(now).Meta = *head.Meta
 	return none{}, p.calls.Propose(ctx, p.noun.Update(now))
 }
 

@@ -77,7 +77,7 @@ func (d *draft) checkChosen() {
 	if len(addrs) > 0 && cluster.DNSRR(d.spec) {
 		d.checkInherited()
 	}
-	taken := map[string]netip.Addr{}
+	byNetwork := map[string]netip.Addr{}
 	for _, a := range addrs {
 		i := slices.IndexFunc(d.spec.TaskTemplate.Networks, func(at swarm.NetworkAttachmentConfig) bool {
 			n := d.v.Network(at.Target)
@@ -87,10 +87,10 @@ func (d *draft) checkChosen() {
 			d.add(invalid("the label %s has %s, which is in none of the service's networks: give these a subnet (network create --subnet) and take one of its addresses", labels.IP, a))
 			continue
 		}
-		if other, twice := taken[d.spec.TaskTemplate.Networks[i].Target]; twice {
+		if other, duplicate := byNetwork[d.spec.TaskTemplate.Networks[i].Target]; duplicate {
 			d.add(invalid("the label %s has %s and %s, which are in one network: a service has one virtual address there", labels.IP, other, a))
 		}
-		taken[d.spec.TaskTemplate.Networks[i].Target] = a
+		byNetwork[d.spec.TaskTemplate.Networks[i].Target] = a
 	}
 }
 

@@ -112,7 +112,7 @@ func (d *draft) checkConfigReferences() {
 
 // checkTarget refuses a file that another secret or config has. files holds their names by file.
 func (d *draft) checkTarget(noun, name, file string, files map[string]string) {
-	if other, taken := files[file]; taken {
+	if other, exists := files[file]; exists {
 		d.add(invalid("%s references '%s' and '%s' have a conflicting target: '%s'", noun, other, name, file))
 	}
 	files[file] = name
@@ -155,7 +155,7 @@ func (d *draft) checkPortConflicts() {
 	if len(portsOf(d.spec)) == 0 {
 		return
 	}
-	mine, err := cluster.PublishingOf(d.spec.Labels)
+	publishing, err := cluster.PublishingOf(d.spec.Labels)
 	if err != nil { // checkPublishing has reported it
 		return
 	}
@@ -163,20 +163,22 @@ func (d *draft) checkPortConflicts() {
 		if d.self != nil && s.ID == d.self.ID {
 			continue
 		}
-		d.checkPortsOf(mine, s, s.Spec, s.Ports)
+		d.checkPortsOf(publishing, s, s.Spec, s.Ports)
 		if s.Hook.Before() {
-			d.checkPortsOf(mine, s, s.Hook.Next, nil)
+			d.checkPortsOf(publishing, s, s.Hook.Next, nil)
 		}
 	}
 }
 
 // checkPortsOf compares the ports with those in a spec of another service, and with those that it was given.
-func (d *draft) checkPortsOf(mine *cluster.Publishing, s *cluster.Service, spec *swarm.ServiceSpec, given []swarm.PortConfig) {
-	ports := append(slices.Clip(given), portsOf(spec)...)
-	theirs, _ := cluster.PublishingIn(s.OptionsOf(spec)) // it was read when they were written
+func (d *draft) checkPortsOf(publishing *cluster.Publishing, s *cluster.Service, spec *swarm.ServiceSpec, assignedPorts []swarm.PortConfig) {
+	ports := append(slices.Clip(assignedPorts), portsOf(spec)...)
+	otherPublishing, _ := cluster.PublishingIn(s.OptionsOf(spec)) // it was read when they were written
 	for _, p := range portsOf(d.spec) {
-		apart := func(q swarm.PortConfig) bool { return !cluster.AtOneAddress(mine.Where(p), theirs.Where(q)) }
-		d.addConflict(portConflict(p, s, slices.DeleteFunc(slices.Clone(ports), apart)))
+		disjoint := func(q swarm.PortConfig) bool {
+			return !cluster.AtOneAddress(publishing.Where(p), otherPublishing.Where(q))
+		}
+		d.addConflict(portConflict(p, s, slices.DeleteFunc(slices.Clone(ports), disjoint)))
 	}
 }
 

@@ -17,5 +17,5 @@ type Rules struct {
 // CheckRollback returns the error that an update of a service to its previous spec would get. The service must have one.
 func (r Rules) CheckRollback(v store.View, s *cluster.Service) error {
 	spec := *slot.WithScale(s.Previous, s.Spec)
-	return draft{Rules: r, v: v, spec: &spec, self: s, restored: true}.settle()
+	return draft{Rules: r, v: v, spec: &spec, self: s, rollback: true}.settle()
 }

@@ -56,9 +56,9 @@ func (d *draft) checkDashboardNames() {
 	if d.self != nil {
 		has = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
 	}
-	wanted, had := wants.Domains(), has.Domains()
+	domains, had := wants.Domains(), has.Domains()
 	for _, name := range names {
-		if !gateways.RoutesName(has, name) && (gateways.RoutesName(wants, name) || slices.Contains(wanted, name) && !slices.Contains(had, name)) {
+		if !gateways.RoutesName(has, name) && (gateways.RoutesName(wants, name) || slices.Contains(domains, name) && !slices.Contains(had, name)) {
 			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
 		}
 	}
@@ -66,11 +66,11 @@ func (d *draft) checkDashboardNames() {
 
 // checkClaims refuses host names that another service has.
 func (d *draft) checkClaims() {
-	mine := map[labels.HostPath]bool{}
+	ownClaims := map[labels.HostPath]bool{}
 	for _, claim := range d.options().HTTPHost {
-		mine[claim] = true
+		ownClaims[claim] = true
 	}
-	if len(mine) == 0 {
+	if len(ownClaims) == 0 {
 		return
 	}
 	for _, s := range d.v.Services() {
@@ -82,7 +82,7 @@ func (d *draft) checkClaims() {
 			claims = append(claims, claimsOf(s.Hook.Next)...)
 		}
 		for _, claim := range claims {
-			if mine[claim] {
+			if ownClaims[claim] {
 				d.addConflict(claimConflict(claim, s))
 			}
 		}
@@ -102,15 +102,15 @@ func (d *draft) mayTakeFrom(s *cluster.Service) bool {
 }
 
 // checkHandedOver refuses a state in which a proposed service shares a host name. Specs that wait for a hook count.
-func checkHandedOver(v store.View, proposed []cluster.ProposedService) error {
+func checkHandedOver(v store.View, proposals []cluster.ProposedService) error {
 	owners := map[labels.HostPath][]*cluster.Service{}
 	for _, s := range v.Services() {
-		written, _ := s.Written()
-		for _, claim := range claimsOf(written) {
+		latestSpec, _ := s.Written()
+		for _, claim := range claimsOf(latestSpec) {
 			owners[claim] = append(owners[claim], s)
 		}
 	}
-	for _, p := range proposed {
+	for _, p := range proposals {
 		for _, claim := range claimsOf(&p.Spec) {
 			if i := slices.IndexFunc(owners[claim], func(s *cluster.Service) bool { return s.Spec.Name != p.Spec.Name }); i >= 0 {
 				return fmt.Errorf("service %s: %w", p.Spec.Name, claimConflict(claim, owners[claim][i]))
@@ -145,16 +145,16 @@ func (d *draft) checkGatewayPortsFree() {
 }
 
 // sharedPort returns a published port that the gateway needs.
-func sharedPort(settings cluster.GatewaySettings, published []swarm.PortConfig) (swarm.PortConfig, bool) {
-	if i := slices.IndexFunc(published, settings.Needs); i >= 0 {
-		return published[i], true
+func sharedPort(settings cluster.GatewaySettings, ports []swarm.PortConfig) (swarm.PortConfig, bool) {
+	if i := slices.IndexFunc(ports, settings.Needs); i >= 0 {
+		return ports[i], true
 	}
 	return swarm.PortConfig{}, false
 }
 
 // checkGateway checks the service of the gateway, and that no other has its name or label.
 func (d *draft) checkGateway() {
-	if _, marked := d.spec.Labels[labels.Gateway]; !marked && d.spec.Name != cluster.GatewayService {
+	if _, hasLabel := d.spec.Labels[labels.Gateway]; !hasLabel && d.spec.Name != cluster.GatewayService {
 		return
 	}
 	image := strings.TrimSuffix(d.container().Image, ":latest")
@@ -174,8 +174,8 @@ func (d *draft) checkGateway() {
 		d.add(errs.Unavailablef("the gateway needs a newer skep on every manager"))
 	}
 	for _, s := range d.v.Services() {
-		written, _ := s.Written()
-		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(written))); shared && s.Spec.Name != cluster.AwaitedService(d.spec) {
+		latestSpec, _ := s.Written()
+		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(latestSpec))); shared && s.Spec.Name != cluster.AwaitedService(d.spec) {
 			d.addConflict(invalid("port %s is published by service '%s' (%s), so skep leaves the routes to it: "+
 				"remove that service or its port, or choose other ports (--http-port, --https-port)", cluster.PortName(p), s.Spec.Name, s.ID))
 		}
@@ -185,14 +185,14 @@ func (d *draft) checkGateway() {
 		d.addConflict(precondition("the gateway needs an ingress network (network create -d overlay --ingress ingress makes one)"))
 		return
 	}
-	needed := 0
+	demand := 0
 	for _, s := range d.v.Services() {
-		needed += gateways.Unattached(d.v, s, ingress)
+		demand += gateways.Unattached(d.v, s, ingress)
 	}
 	// An update that stops tasks first would otherwise leave services without any.
-	if all, used := gateways.Addresses(d.v, ingress); d.self == nil && needed > all-used {
+	if all, used := gateways.Addresses(d.v, ingress); d.self == nil && demand > all-used {
 		d.addConflict(precondition("the tasks of services with routes need %d addresses in the ingress network, which has %d left (%s): "+
-			"create it again with a larger --subnet", needed, all-used, ingress.Subnet))
+			"create it again with a larger --subnet", demand, all-used, ingress.Subnet))
 	}
 }
 

@@ -37,9 +37,9 @@ func (d *draft) checkScale() {
 	const share = "is a part of the reservation, and the service has none "
 	targets := 0
 	for _, t := range []struct {
-		label     string
-		set, has  bool
-		otherwise string
+		label    string
+		set, has bool
+		problem  string
 	}{
 		{labels.ScaleCPU, o.ScaleCPU > 0, r.NanoCPUs > 0, share + "(--reserve-cpu)"},
 		{labels.ScaleMemory, o.ScaleMemory > 0, r.MemoryBytes > 0, share + "(--reserve-memory)"},
@@ -51,7 +51,7 @@ func (d *draft) checkScale() {
 		case o.Scale == (labels.Range{}):
 			d.add(invalid("the label %s has no effect without %s (--scale)", t.label, labels.Scale))
 		case !t.has:
-			d.add(invalid("the label %s %s", t.label, t.otherwise))
+			d.add(invalid("the label %s %s", t.label, t.problem))
 		}
 		targets++
 	}
@@ -80,9 +80,9 @@ func (d *draft) checkScale() {
 
 // otherScalers are programs whose labels skep does not read, with the labels to use instead.
 var otherScalers = []struct {
-	prefix   string
-	programs []string
-	instead  string
+	prefix      string
+	programs    []string
+	replacement string
 }{
 	{"swarm.autoscaler", []string{"docker-swarm-autoscaler", "swarm-autoscaler"}, labels.Scale + "=MIN..MAX and " + labels.ScaleCPU},
 	{"sablier.", []string{"sablier"}, labels.Scale + "=0..1 and " + labels.ScaleIdle},
@@ -93,23 +93,23 @@ func scaleWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	for _, other := range otherScalers {
 		names := slices.DeleteFunc(slices.Collect(maps.Keys(spec.Labels)), func(name string) bool { return !strings.HasPrefix(name, other.prefix) })
 		if len(names) > 0 && !slices.ContainsFunc(other.programs, func(p string) bool { return slot.Running(v.Services(), p) != nil }) {
-			warnings = append(warnings, fmt.Sprintf("service %s: nothing in the swarm reads the label %s: use %s", spec.Name, slices.Min(names), other.instead))
+			warnings = append(warnings, fmt.Sprintf("service %s: nothing in the swarm reads the label %s: use %s", spec.Name, slices.Min(names), other.replacement))
 		}
 	}
 	if cluster.IdleTime(labels.Parse(spec.Labels)) == 0 {
 		return warnings
 	}
-	var unseen []string
+	var blindSpots []string
 	for _, p := range portsOf(spec) {
 		if !cluster.WakingPort(p) {
-			unseen = append(unseen, fmt.Sprintf("port %d/%s (%s mode)", p.TargetPort, p.Protocol, p.PublishMode))
+			blindSpots = append(blindSpots, fmt.Sprintf("port %d/%s (%s mode)", p.TargetPort, p.Protocol, p.PublishMode))
 		}
 	}
 	if len(spec.TaskTemplate.Networks) > 0 {
-		unseen = append(unseen, "its name in its networks")
+		blindSpots = append(blindSpots, "its name in its networks")
 	}
-	if len(unseen) > 0 {
-		warnings = append(warnings, fmt.Sprintf("service %s scales to zero: traffic to %s neither starts it nor keeps it running", spec.Name, strings.Join(unseen, " or ")))
+	if len(blindSpots) > 0 {
+		warnings = append(warnings, fmt.Sprintf("service %s scales to zero: traffic to %s neither starts it nor keeps it running", spec.Name, strings.Join(blindSpots, " or ")))
 	}
 	return warnings
 }

@@ -13,7 +13,7 @@ type Secrets = Payloads[cluster.Secret, swarm.SecretSpec, swarm.Secret]
 
 func newSecrets(t *calls.Table) *Secrets {
 	return &Secrets{
-		calls: t, store: t.Store, noun: store.Secrets, limit: 500 << 10, shown: secretAPI,
+		calls: t, store: t.Store, noun: store.Secrets, limit: 500 << 10, toAPI: secretAPI,
 		object:   func(id string, s *swarm.SecretSpec) *cluster.Secret { return &cluster.Secret{ID: id, Spec: s} },
 		spec:     func(s *cluster.Secret) *swarm.SecretSpec { return s.Spec },
 		asSecret: func(s *swarm.SecretSpec) *swarm.SecretSpec { return s },

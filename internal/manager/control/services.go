@@ -196,8 +196,8 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		if slot.ScheduleOf(&n) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback != "previous" {
 			n.Run(time.Now())
 		}
-		written, _ := n.Written()
-		resp.Warnings = append(labelWarnings(v, written), takenOn(v).warnings(portsOf(written))...)
+		latestSpec, _ := n.Written()
+		resp.Warnings = append(labelWarnings(v, latestSpec), takenOn(v).warnings(portsOf(latestSpec))...)
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback != "previous" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}

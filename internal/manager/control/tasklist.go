@@ -35,7 +35,7 @@ func (a *Tasks) listJSON(_ context.Context, r listReq) (json.RawMessage, error) 
 	if err != nil {
 		return nil, err
 	}
-	l := taskLister{v: v, taken: takenOn(v), specs: map[specOf]jsontext.Value{}, networks: map[string]jsontext.Value{}}
+	l := taskLister{v: v, conflicts: takenOn(v), specs: map[specOf]jsontext.Value{}, networks: map[string]jsontext.Value{}}
 	var out bytes.Buffer
 	enc := jsontext.NewEncoder(&out, apiJSON)
 	if err := enc.WriteToken(jsontext.BeginArray); err != nil {
@@ -75,10 +75,10 @@ type specOf struct {
 
 // taskLister has the encoded parts that the tasks of a list share.
 type taskLister struct {
-	v        store.View
-	taken    takenPorts
-	specs    map[specOf]jsontext.Value
-	networks map[string]jsontext.Value // by id
+	v         store.View
+	conflicts takenPorts
+	specs     map[specOf]jsontext.Value
+	networks  map[string]jsontext.Value // by id
 }
 
 // entry returns what taskWith returns, for the list.
@@ -90,7 +90,7 @@ func (l *taskLister) entry(t *cluster.Task) (e taskEntry, err error) {
 		}
 	}
 	e = taskEntry{Task: ownOfTask(l.v, t), Spec: l.specs[key]}
-	e.Status.Err = l.taken.orErr(l.v, t)
+	e.Status.Err = l.conflicts.orErr(l.v, t)
 	for _, at := range t.Networks {
 		n := l.v.Network(at.NetworkID)
 		if n == nil {

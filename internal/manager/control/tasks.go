@@ -33,9 +33,9 @@ func (a *Tasks) list(_ context.Context, r listReq) ([]swarm.Task, error) {
 		return nil, err
 	}
 	var out []swarm.Task
-	taken := takenOn(v)
+	conflicts := takenOn(v)
 	for _, t := range tasks {
-		out = append(out, taskWith(v, t, taken))
+		out = append(out, taskWith(v, t, conflicts))
 	}
 	return out, nil
 }
@@ -169,9 +169,9 @@ func (a *Tasks) get(_ context.Context, r refReq) (swarm.Task, error) {
 }
 
 // taskWith returns a task for the API. Its error may be about the published ports of the service.
-func taskWith(v store.View, t *cluster.Task, taken takenPorts) swarm.Task {
+func taskWith(v store.View, t *cluster.Task, conflicts takenPorts) swarm.Task {
 	out := taskAPI(v, t)
-	out.Status.Err = taken.orErr(v, t)
+	out.Status.Err = conflicts.orErr(v, t)
 	return out
 }
 

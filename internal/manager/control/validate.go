@@ -130,12 +130,12 @@ func checkEachLabel(labels map[string]string) (found violations) {
 
 // checkGeneric checks reservations of generic resources. Only numbers can be reserved. The
 // scheduler selects the names.
-func (d *draft) checkGeneric(asked []swarm.GenericResource) {
+func (d *draft) checkGeneric(resources []swarm.GenericResource) {
 	const most = 1 << 40
-	if len(asked) > 100 {
+	if len(resources) > 100 {
 		d.add(invalid("a service can reserve 100 generic resources at the most"))
 	}
-	for _, r := range asked {
+	for _, r := range resources {
 		v := r.DiscreteResourceSpec
 		switch {
 		case v == nil || r.NamedResourceSpec != nil:
@@ -180,7 +180,7 @@ func (d *draft) checkPorts() {
 		proto network.IPProtocol
 		port  uint32
 	}
-	taken := map[key]bool{}
+	usedPorts := map[key]bool{}
 	for _, p := range e.Ports {
 		if p.TargetPort == 0 || p.TargetPort > 65535 || p.PublishedPort > 65535 {
 			d.add(invalid("EndpointSpec: the port %d:%d is not between 1 and 65535", p.PublishedPort, p.TargetPort))
@@ -192,9 +192,9 @@ func (d *draft) checkPorts() {
 			continue
 		}
 		k := key{p.Protocol, p.PublishedPort}
-		if taken[k] {
+		if usedPorts[k] {
 			d.add(invalid("EndpointSpec: duplicate published ports provided"))
 		}
-		taken[k] = true
+		usedPorts[k] = true
 	}
 }

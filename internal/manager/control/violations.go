@@ -23,10 +23,10 @@ func (vs violations) first() error {
 // beyond returns the first error that the stored spec does not have as well. New versions of skep
 // have more rules, but services that an earlier one has accepted must remain editable. Errors
 // contain the wrong value, so another wrong value is another error.
-func (vs violations) beyond(stored violations) error {
+func (vs violations) beyond(oldViolations violations) error {
 	for _, err := range vs {
 		same := func(old error) bool { return old.Error() == err.Error() }
-		if !slices.ContainsFunc(stored, same) {
+		if !slices.ContainsFunc(oldViolations, same) {
 			return err
 		}
 	}

@@ -33,13 +33,13 @@ func (l *Loop) Run(ctx context.Context) error {
 
 // propose writes changes, and logs the schedules of swarm-cronjob that skep begins to run.
 func (l *Loop) propose(ctx context.Context, changes ...store.Change) error {
-	before := l.Store.View()
+	oldView := l.Store.View()
 	if err := l.Propose(ctx, changes...); err != nil {
 		return err
 	}
 	for _, c := range changes {
 		s, is := c.Object.(*cluster.Service)
-		if old := before.Service(c.ID); is && old != nil && old.Scheduled == nil && s.Scheduled != nil && slot.ScheduleOf(s).Cronjob {
+		if old := oldView.Service(c.ID); is && old != nil && old.Scheduled == nil && s.Scheduled != nil && slot.ScheduleOf(s).Cronjob {
 			l.Log.Info("running a schedule in place of swarm-cronjob", "service", s.ID, "name", s.Spec.Name, "schedule", s.Scheduled.Times)
 		}
 	}

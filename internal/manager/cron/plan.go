@@ -31,14 +31,14 @@ const noLeader = "the swarm had no leader in time"
 
 // Plan returns the writes that start services, and the time of the next run. memo skips services
 // without changes and may be nil.
-func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, again time.Time) {
+func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, wakeAt time.Time) {
 	memo.Begin(v)
 	if v.Format() < store.FormatThird { // an earlier manager may lead next
 		return nil, time.Time{}
 	}
 	p := &planner{now: now, v: v}
-	again = memo.Services(now, v, &p.todo, p.service)
-	return p.todo, again
+	wakeAt = memo.Services(now, v, &p.todo, p.service)
+	return p.todo, wakeAt
 }
 
 type planner struct {
@@ -75,11 +75,11 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	if due.IsZero() {
 		return next
 	}
-	c, handled := *svc, *state
-	c.Scheduled, handled.Since = &handled, due.UTC()
+	c, nextState := *svc, *state
+	c.Scheduled, nextState.Since = &nextState, due.UTC()
 	skip := func(at time.Time, reason string) {
-		kept := handled.Skips[max(0, len(handled.Skips)-maxSkips+1):]
-		handled.Skips = append(slices.Clip(kept), cluster.Skip{At: at.UTC(), Reason: reason})
+		skips := nextState.Skips[max(0, len(nextState.Skips)-maxSkips+1):]
+		nextState.Skips = append(slices.Clip(skips), cluster.Skip{At: at.UTC(), Reason: reason})
 	}
 	if first := times.Next(state.Since); first.Before(due) {
 		reason := noLeader
@@ -92,7 +92,7 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	case p.now.Sub(due) > s.Late:
 		skip(due, noLeader)
 	case s.Overlap == labels.OverlapForbid && running(svc, tasks):
-		handled.Skipped = due.UTC()
+		nextState.Skipped = due.UTC()
 		skip(due, "the last run had not ended")
 	default:
 		if began, reason := p.abandoned(svc, s, tasks); reason != "" {
@@ -132,13 +132,13 @@ func (p *planner) suspend(svc *cluster.Service, zone string) {
 	}
 }
 
-// last returns the last time after since that is due, or zero, and the first one that is not.
-func last(times *cronspec.Schedule, since time.Time, late time.Duration, now time.Time) (due, next time.Time) {
+// last returns the last time after lastDue that is due, or zero, and the first one that is not.
+func last(times *cronspec.Schedule, lastDue time.Time, late time.Duration, now time.Time) (due, next time.Time) {
 	start := now.Add(-late)
-	if since.Before(start) && !times.Next(start).After(now) { // there may be many times before
-		since = start
+	if lastDue.Before(start) && !times.Next(start).After(now) { // there may be many times before
+		lastDue = start
 	}
-	for next = times.Next(since); !next.IsZero() && !next.After(now); next = times.Next(next) {
+	for next = times.Next(lastDue); !next.IsZero() && !next.After(now); next = times.Next(next) {
 		due = next
 	}
 	return due, next
@@ -166,9 +166,9 @@ func start(c *cluster.Service, s *slot.Schedule, now time.Time) {
 			n = *r.Replicas
 		}
 		n = max(n, 1)
-		copied := *r
-		copied.Replicas = &n
-		spec.Mode.Replicated = &copied
+		clone := *r
+		clone.Replicas = &n
+		spec.Mode.Replicated = &clone
 	}
 	c.Spec, c.Update = &spec, nil
 }

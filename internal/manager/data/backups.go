@@ -100,7 +100,7 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 		if err != nil {
 			return nil, err
 		}
-		var added []*cluster.Backup
+		var backups []*cluster.Backup
 		for i, b := range runs {
 			if b.Over() { // it was refused
 				continue
@@ -112,10 +112,10 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 			if at := slices.IndexFunc(store.Backups.List(v), waits); at >= 0 {
 				runs[i] = store.Backups.List(v)[at]
 			} else {
-				added = append(added, b)
+				backups = append(backups, b)
 			}
 		}
-		changes := backup.Request(added, time.Now(), ident.New)
+		changes := backup.Request(backups, time.Now(), ident.New)
 		if list = values(runs); len(changes) == 0 {
 			return nil, errWaiting
 		}

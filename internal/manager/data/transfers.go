@@ -88,8 +88,8 @@ func (a *API) move(ctx context.Context, r moveReq) (status cluster.TransferStatu
 // planMove returns the transfer for a request.
 func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 	o := v.LocalVolume(r.Volume)
-	mine := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels) }
-	if o == nil || !slices.ContainsFunc(o.Copies, mine) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil)) {
+	mayHandle := func(c cluster.VolumeCopy) bool { return confine.MayHandle(r.Rights, r.Volume, c.Labels) }
+	if o == nil || !slices.ContainsFunc(o.Copies, mayHandle) && (len(o.Copies) > 0 || !confine.MayHandle(r.Rights, r.Volume, nil)) {
 		return nil, errs.NotFoundf("no node has a volume %.255s; see 'skep volume ls --nodes'", r.Volume)
 	}
 	if o.External() {
@@ -155,7 +155,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 	if err := checkRights(v, t, rights); err != nil {
 		return nil, err
 	}
-	awaited := map[string]bool{}
+	awaitedIDs := map[string]bool{}
 	for _, old := range store.Transfers.List(v) {
 		if !old.Busy() || !old.Has(t.Names()...) {
 			continue
@@ -167,7 +167,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 		case stuck && t.Source != cluster.FromNode:
 			changes = append(changes, store.Transfers.Update(abandon(old, t)))
 			for _, name := range old.Names() {
-				awaited[name] = true
+				awaitedIDs[name] = true
 			}
 		case old.Phase == cluster.TransferRequested && old.Automatic:
 			changes = append(changes, store.Transfers.Delete(old))
@@ -175,7 +175,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 			return nil, errs.Conflictf("a move or restore of %s is under way (%s)", slot.Volumes(old.Names()), old.Phase)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(awaited)) { // their home may have no data, so tasks wait even if t fails
+	for _, name := range slices.Sorted(maps.Keys(awaitedIDs)) { // their home may have no data, so tasks wait even if t fails
 		o := v.EditVolume(name)
 		o.Awaited = true
 		changes = append(changes, store.PutVolume(o))
@@ -186,14 +186,14 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 // abandon returns the end of a transfer that cannot install its volumes. What it has installed is set aside, unless the
 // next transfer chooses that. Its source stays sealed unless it is chosen again.
 func abandon(old, next *cluster.Transfer) *cluster.Transfer {
-	failed := old.Fail("its node has not put the data in place, and another transfer has replaced it", time.Now())
-	failed.Chores = slices.Clone(old.Chores)
+	failure := old.Fail("its node has not put the data in place, and another transfer has replaced it", time.Now())
+	failure.Chores = slices.Clone(old.Chores)
 	for _, name := range old.Names() {
 		if next.Source != cluster.FromExisting || next.To != old.To {
-			failed.Chores = append(failed.Chores, cluster.Chore{NodeID: old.To, Op: cluster.ChoreSetAside, Volume: name, Copy: old.ID})
+			failure.Chores = append(failure.Chores, cluster.Chore{NodeID: old.To, Op: cluster.ChoreSetAside, Volume: name, Copy: old.ID})
 		}
 	}
-	return failed
+	return failure
 }
 
 type restoreReq struct {

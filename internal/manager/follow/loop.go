@@ -44,11 +44,11 @@ func (l *Loop) Run(ctx context.Context) error {
 	answers, services := map[image]answer{}, reconcile.ServiceSet{Has: involved}
 	for {
 		v := l.Store.View()
-		todo, ask, again := Plan(time.Now(), v, services.In(v), answers)
+		todo, ask, wakeAt := Plan(time.Now(), v, services.In(v), answers)
 		err := reconcile.Apply(ctx, l.Propose, todo)
-		until := time.Now().Add(askTime)
+		deadline := time.Now().Add(askTime)
 		for img, every := range ask {
-			if time.Now().After(until) {
+			if time.Now().After(deadline) {
 				break // the next pass asks about the others
 			}
 			answers[img] = l.ask(ctx, img, every, answers[img])
@@ -62,8 +62,8 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.Log.Warn("pass will be retried", "loop", "follow", "err", err)
 		}
 		wait := resync
-		if !again.IsZero() {
-			wait = min(wait, max(time.Until(again), retry))
+		if !wakeAt.IsZero() {
+			wait = min(wait, max(time.Until(wakeAt), retry))
 		}
 		if len(ask) > 0 || len(todo) > 0 {
 			wait = retry

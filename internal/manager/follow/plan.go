@@ -42,7 +42,7 @@ func involved(s *cluster.Service) bool {
 // Plan returns the writes that record new images and update services, the images about which a registry has
 // to be asked, and the time of the next check. It updates one service at a time. services are the involved
 // ones in v.
-func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, again time.Time) {
+func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, wakeAt time.Time) {
 	ask = map[image]time.Duration{}
 	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
 		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
@@ -64,7 +64,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 				ask[img] = o.Every
 			}
 		} else {
-			again = reconcile.Sooner(again, a.at.Add(a.every))
+			wakeAt = reconcile.Sooner(wakeAt, a.at.Add(a.every))
 		}
 		if c := withFailures(v, s, img.ref, a); c != nil {
 			todo.Add(store.Services.Update(c)) // this write starts another pass
@@ -91,7 +91,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 			continue
 		}
 		if wait := max(o.Age-now.Sub(f.Since), o.Window.Wait(now)); wait > 0 {
-			again = reconcile.Sooner(again, now.Add(wait))
+			wakeAt = reconcile.Sooner(wakeAt, now.Add(wait))
 			continue
 		}
 		if outdated {
@@ -101,7 +101,7 @@ func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[
 		todo.Add(update(s, img.ref+"@"+a.digest, now))
 		busy = true
 	}
-	return todo, ask, again
+	return todo, ask, wakeAt
 }
 
 // followed returns the settings and the image of a service, and whether skep follows its image. It does not for a job
@@ -135,11 +135,11 @@ func Tag(ref string) string {
 	if !ok {
 		return ""
 	}
-	only, err := reference.WithTag(reference.TrimNamed(named), tag.Tag())
+	tagRef, err := reference.WithTag(reference.TrimNamed(named), tag.Tag())
 	if err != nil {
 		return ""
 	}
-	return reference.FamiliarString(only)
+	return reference.FamiliarString(tagRef)
 }
 
 // current returns the digest in the spec of a service that was written last, or "".
@@ -190,8 +190,8 @@ func record(s *cluster.Service, digest string, now time.Time) store.Change {
 
 // update writes a spec with another image, as `service update --image` does.
 func update(s *cluster.Service, ref string, now time.Time) store.Change {
-	written, auth := s.Written()
-	c, spec, container, f := *s, *slot.WithScale(written, s.Spec), *written.TaskTemplate.ContainerSpec, *s.Followed
+	latestSpec, auth := s.Written()
+	c, spec, container, f := *s, *slot.WithScale(latestSpec, s.Spec), *latestSpec.TaskTemplate.ContainerSpec, *s.Followed
 	container.Image, f.Used = ref, true
 	spec.TaskTemplate.ContainerSpec, c.Followed = &container, &f
 	slot.Update(&c, &spec, auth, now)

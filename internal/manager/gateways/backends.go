@@ -81,12 +81,12 @@ func (a *API) Outages(v store.View) map[string]string {
 func (a *API) backendProblems(v store.View, s *cluster.Service) []string {
 	byNode, byPort := a.outages.of(s.ID, time.Now()), map[uint16]string{}
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
-		node, compiled := v.Node(id), v.Routes()[s.ID]
-		if node == nil || node.Description == nil || compiled == nil {
+		node, routing := v.Node(id), v.Routes()[s.ID]
+		if node == nil || node.Description == nil || routing == nil {
 			continue
 		}
 		for _, o := range byNode[id] {
-			used := slices.ContainsFunc(compiled.Upstreams, func(u route.Upstream) bool { return u.Port == o.Port })
+			used := slices.ContainsFunc(routing.Upstreams, func(u route.Upstream) bool { return u.Port == o.Port })
 			running := slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.ID == o.Task && t.Active() })
 			if (o.Auth || used && running) && byPort[o.Port] == "" {
 				byPort[o.Port] = describeOutage(o, node.Description.Hostname)

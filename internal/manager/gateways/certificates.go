@@ -60,8 +60,8 @@ func certificateOverview(v store.View, own []ownCertificate) (out cluster.Certif
 		out.Account = account.URL
 	}
 	names := s.DNS.Wildcards
-	for _, compiled := range v.Routes() {
-		names = slices.AppendSeq(names, maps.Keys(compiled.Certificates))
+	for _, routing := range v.Routes() {
+		names = slices.AppendSeq(names, maps.Keys(routing.Certificates))
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, "*.") })
 	slices.Sort(names)
@@ -92,7 +92,7 @@ func (a *API) RetryCertificates(ctx context.Context, names []string) ([]string, 
 }
 
 func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
-	retried := []string{}
+	retriedNames := []string{}
 	for _, f := range filesBelow(a.calls.Store.View(), status.Prefix) {
 		name := strings.TrimPrefix(f.ID, status.Prefix)
 		if s, err := status.Parse(f.Data); err != nil || s.Error == "" || len(names) > 0 && !slices.Contains(names, name) {
@@ -101,9 +101,9 @@ func (a *API) retry(ctx context.Context, names []string) ([]string, error) {
 		if _, err := a.write(ctx, cluster.StorageRequest{Op: cluster.StoragePut, Key: f.ID}); err != nil {
 			return nil, err
 		}
-		retried = append(retried, name)
+		retriedNames = append(retriedNames, name)
 	}
-	return retried, nil
+	return retriedNames, nil
 }
 
 // RemoveCertificates deletes the files of a gateway that is disabled: certificates, accounts and the local authority.

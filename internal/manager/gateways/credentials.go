@@ -151,8 +151,8 @@ func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
 		return ""
 	}
 	reason := "no service has the name"
-	for id, compiled := range v.Routes() {
-		if compiled.Certificates[name] != labels.TLSACME {
+	for id, routing := range v.Routes() {
+		if routing.Certificates[name] != labels.TLSACME {
 			continue
 		}
 		if mayProve(v, v.Service(id).Spec.Labels, name) {
@@ -167,9 +167,9 @@ func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
 // free, but the DNS challenge would also certify those of the zone that point elsewhere.
 func mayProve(v store.View, of map[string]string, name string) bool {
 	lists := func(r cluster.ClientRights) bool {
-		return r.Owns(of) && slices.ContainsFunc(r.HostNames, func(granted string) bool {
-			granted = strings.ToLower(strings.TrimSuffix(granted, "."))
-			return name == granted || strings.HasPrefix(granted, "*.") && strings.HasSuffix(name, granted[1:])
+		return r.Owns(of) && slices.ContainsFunc(r.HostNames, func(hostName string) bool {
+			hostName = strings.ToLower(strings.TrimSuffix(hostName, "."))
+			return name == hostName || strings.HasPrefix(hostName, "*.") && strings.HasSuffix(name, hostName[1:])
 		})
 	}
 	author := cluster.AuthorOf(of)

@@ -39,9 +39,9 @@ func (a *API) importCertificates(ctx context.Context, r cluster.CertificateImpor
 	}
 	for _, c := range all {
 		for _, name := range c.names {
-			var skipped string
+			var skipReason string
 			err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-				if skipped = c.obstacle(v, name, time.Now()); skipped != "" {
+				if skipReason = c.obstacle(v, name, time.Now()); skipReason != "" {
 					return nil, nil
 				}
 				return putFile(v, status.CertificateKey(status.Imported, name), c.file)
@@ -49,8 +49,8 @@ func (a *API) importCertificates(ctx context.Context, r cluster.CertificateImpor
 			switch {
 			case err != nil:
 				return out, fmt.Errorf("host %q: %w", name, err)
-			case skipped != "":
-				out.Skipped = append(out.Skipped, name+": "+skipped)
+			case skipReason != "":
+				out.Skipped = append(out.Skipped, name+": "+skipReason)
 			default:
 				out.Names = append(out.Names, name)
 			}

@@ -103,15 +103,15 @@ func (u *usedCodes) redeem(v store.View, c route.CodeRedemption, now time.Time) 
 
 // loginProblems returns what keeps users from signing in to a service, and what lets clients past its login.
 func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (problems []string) {
-	admitted, c := o.HTTPLogin, v.Cluster()
-	if len(admitted) == 0 || c == nil {
+	principals, c := o.HTTPLogin, v.Cluster()
+	if len(principals) == 0 || c == nil {
 		return nil
 	}
 	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	if c.Remote.Port == 0 {
 		add("its users sign in at the dashboard, so it answers with status 503 until you run `skep access enable --name NAME`")
 	}
-	for _, entry := range admitted {
+	for _, entry := range principals {
 		if problem := entryProblem(v, entry); problem != "" {
 			add("its login names %s, %s", entry, problem)
 		}
@@ -133,7 +133,7 @@ func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (pr
 		add("its login needs HTTPS, so it answers with status 403: set --http-tls acme or local (%s)", labels.HTTPTLS)
 	}
 	for _, r := range routes {
-		if _, only := r.Rule.Hosts(); !only {
+		if _, hostsOnly := r.Rule.Hosts(); !hostsOnly {
 			add("users can sign in only at host names that a rule has in Host(…), so router %s answers others with status 503", r.Name)
 		}
 	}

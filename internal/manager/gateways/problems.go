@@ -18,8 +18,8 @@ import (
 func Warnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	problems := dashboardProblems(spec, sync.OnceValue(func() []string { return DashboardNames(v) }))
 	if v.Gateway() != nil {
-		compiled := cmp.Or(v.RoutesOf(spec), &route.Service{})
-		problems = slices.Concat(compiled.Problems, specProblems(spec), problems, compiled.Unsafe)
+		routing := cmp.Or(v.RoutesOf(spec), &route.Service{})
+		problems = slices.Concat(routing.Problems, specProblems(spec), problems, routing.Unsafe)
 	} else if _, named := spec.Labels[labels.HTTPHost]; named {
 		warnings = append(warnings, fmt.Sprintf("service %s has a host name, but the swarm has no gateway: run `skep gateway enable`", spec.Name))
 	}

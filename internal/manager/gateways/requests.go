@@ -20,7 +20,7 @@ type requests struct {
 	mu         sync.Mutex
 	byService  map[string][]minute // the oldest first
 	lastReport map[string]uint64   // its ID, by node
-	pruned     time.Time           // the minute of the last pruning
+	lastPrune  time.Time           // the minute of the last pruning
 }
 
 type minute struct {
@@ -50,10 +50,10 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 		return nil
 	}
 	r.lastReport[node] = report.ID
-	if !r.pruned.Equal(start) {
+	if !r.lastPrune.Equal(start) {
 		r.prune(v, start)
 	}
-	for id, added := range report.Services {
+	for id, counts := range report.Services {
 		if routes[id] == nil {
 			continue
 		}
@@ -63,10 +63,10 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 			r.byService[id] = minutes
 		}
 		sum := &minutes[len(minutes)-1]
-		for i, n := range added.Classes {
+		for i, n := range counts.Classes {
 			sum.Classes[i] += n
 		}
-		for i, n := range added.Durations {
+		for i, n := range counts.Durations {
 			sum.Durations[i] += n
 		}
 	}
@@ -75,7 +75,7 @@ func (r *requests) add(v store.View, node string, report feed.RequestReport, now
 
 // prune drops old minutes, and the services and nodes that are gone. The caller holds the lock.
 func (r *requests) prune(v store.View, now time.Time) {
-	r.pruned = now
+	r.lastPrune = now
 	maps.DeleteFunc(r.lastReport, func(node string, _ uint64) bool { return v.Node(node) == nil })
 	for id, minutes := range r.byService {
 		r.byService[id] = slices.DeleteFunc(minutes, func(m minute) bool { return !m.within(cluster.RequestHistory, now) })

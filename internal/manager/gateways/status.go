@@ -38,14 +38,14 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	}
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
-		compiled := cmp.Or(routes[s.ID], &route.Service{})
+		routing := cmp.Or(routes[s.ID], &route.Service{})
 		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec, s.Options()))
-		problems := slices.Concat(compiled.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
+		problems := slices.Concat(routing.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
-			routed := routedService(v, s, compiled, own)
-			routed.Problems, routed.Failing = problems, len(failures) > 0 || compiled.Refusal() != ""
-			routed.Requests = a.requests.of(s.ID, time.Now())
-			out.Services = append(out.Services, routed)
+			service := routedService(v, s, routing, own)
+			service.Problems, service.Failing = problems, len(failures) > 0 || routing.Refusal() != ""
+			service.Requests = a.requests.of(s.ID, time.Now())
+			out.Services = append(out.Services, service)
 		}
 	}
 	out.Certificates = certificateOverview(v, own)
@@ -91,10 +91,10 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 	return out
 }
 
-func routedService(v store.View, s *cluster.Service, compiled *route.Service, own []ownCertificate) cluster.RoutedService {
+func routedService(v store.View, s *cluster.Service, routing *route.Service, own []ownCertificate) cluster.RoutedService {
 	ingress := v.Ingress()
 	out := cluster.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: compiled.Unsafe, Unattached: Unattached(v, s, ingress),
+		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, ingress),
 		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec),
 	}
 	for _, t := range v.TasksOf(s.ID) {
@@ -102,7 +102,7 @@ func routedService(v store.View, s *cluster.Service, compiled *route.Service, ow
 			out.Serving++
 		}
 	}
-	for _, url := range compiled.URLs() {
+	for _, url := range routing.URLs() {
 		u := cluster.RoutedURL{URL: url}
 		if rest, secure := strings.CutPrefix(url, "https://"); secure {
 			host, _, _ := strings.Cut(rest, "/")

@@ -29,20 +29,20 @@ type memory struct {
 	changes  reconcile.Changes
 	nodes    []*cluster.Node
 	services reconcile.ServiceChanges
-	again    time.Time
+	wakeAt   time.Time
 }
 
 func newMemory() *memory { return &memory{memo: reconcile.NewMemo()} }
 
 // Plan returns the writes that delete what is no longer needed, and the time of the next check.
 // After the first call it checks only what has changed.
-func (m *memory) Plan(now time.Time, v store.View) (todo reconcile.Todo, again time.Time) {
+func (m *memory) Plan(now time.Time, v store.View) (todo reconcile.Todo, wakeAt time.Time) {
 	m.memo.Begin(v)
-	p := &planner{now: now, v: v, deleted: map[string]bool{}}
+	p := &planner{now: now, v: v, deletedIDs: map[string]bool{}}
 	for _, t := range m.look(now, v) {
 		p.task(t)
 	}
-	m.again = reconcile.Sooner(m.again, p.again)
+	m.wakeAt = reconcile.Sooner(m.wakeAt, p.wakeAt)
 	m.memo.Services(now, v, &p.todo, func(s *cluster.Service, of []*cluster.Task) time.Time {
 		if p.history(s, of) {
 			return now // check again in the next pass
@@ -52,7 +52,7 @@ func (m *memory) Plan(now time.Time, v store.View) (todo reconcile.Todo, again t
 	for _, n := range v.Networks() {
 		p.network(n)
 	}
-	return p.todo, m.again
+	return p.todo, m.wakeAt
 }
 
 // look returns the tasks to check: those that have changed, and those whose node or service has.
@@ -62,8 +62,8 @@ func (m *memory) look(now time.Time, v store.View) []*cluster.Task {
 	nodes, goneNodes := store.Diff(m.nodes, v.Nodes(), func(n *cluster.Node) string { return n.ID })
 	_, goneServices := m.services.Since(v)
 	m.nodes = v.Nodes()
-	if !m.again.IsZero() && !now.Before(m.again) {
-		m.again = time.Time{}
+	if !m.wakeAt.IsZero() && !now.Before(m.wakeAt) {
+		m.wakeAt = time.Time{}
 		return v.Tasks()
 	}
 	if len(nodes)+len(goneNodes)+len(goneServices) == 0 {
@@ -81,11 +81,11 @@ func (m *memory) look(now time.Time, v store.View) []*cluster.Task {
 }
 
 type planner struct {
-	now     time.Time
-	v       store.View
-	todo    reconcile.Todo
-	again   time.Time
-	deleted map[string]bool
+	now        time.Time
+	v          store.View
+	todo       reconcile.Todo
+	wakeAt     time.Time
+	deletedIDs map[string]bool
 }
 
 func (p *planner) task(t *cluster.Task) {
@@ -120,15 +120,15 @@ func (p *planner) lost(t *cluster.Task) bool {
 		return false
 	}
 	if at := reconcile.After(n.Status.Since, OrphanAfter, p.now); at.After(p.now) {
-		p.again = reconcile.Sooner(p.again, at)
+		p.wakeAt = reconcile.Sooner(p.wakeAt, at)
 		return false
 	}
 	return true
 }
 
 func (p *planner) forget(t *cluster.Task) {
-	if !p.deleted[t.ID] {
-		p.deleted[t.ID] = true
+	if !p.deletedIDs[t.ID] {
+		p.deletedIDs[t.ID] = true
 		p.todo.Add(store.DeleteTask(t))
 	}
 }
@@ -149,9 +149,9 @@ func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (went bool)
 		if over <= 0 {
 			continue
 		}
-		failed := lastFailed(s, pl)
+		lastFailure := lastFailed(s, pl)
 		for _, t := range pl.Tasks[:len(pl.Tasks)-1] {
-			if over > 0 && t != failed && t.Desired > cluster.StateRunning && t.Status.State.Terminal() && t.Status.Ended == 0 && !p.deleted[t.ID] {
+			if over > 0 && t != lastFailure && t.Desired > cluster.StateRunning && t.Status.State.Terminal() && t.Status.Ended == 0 && !p.deletedIDs[t.ID] {
 				p.forget(t)
 				over, went = over-1, true
 			}
@@ -171,7 +171,7 @@ func lastFailed(s *cluster.Service, pl slot.Place) *cluster.Task {
 
 func (p *planner) remaining(pl slot.Place) (n int) {
 	for _, t := range pl.Tasks {
-		if !p.deleted[t.ID] {
+		if !p.deletedIDs[t.ID] {
 			n++
 		}
 	}
@@ -208,7 +208,7 @@ func (p *planner) network(n *cluster.Network) {
 	}
 	if n.Leased.HasSubnets() { // wait until the plugin has released the addresses, or until LeasedFor
 		if at := reconcile.After(n.UpdatedAt, LeasedFor, p.now); at.After(p.now) {
-			p.again = reconcile.Sooner(p.again, at)
+			p.wakeAt = reconcile.Sooner(p.wakeAt, at)
 			return
 		}
 	}

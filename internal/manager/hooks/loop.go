@@ -37,18 +37,18 @@ func (l *Loop) Run(ctx context.Context) error {
 		defer cancel()
 		return l.Tail(ctx, task)
 	}
-	elected := time.Now()
-	involved := reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Hook != nil || s.HookOf != nil }}
+	electedAt := time.Now()
+	services := reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Hook != nil || s.HookOf != nil }}
 	return reconcile.Loop{
 		Name: "hooks", Store: l.Store, Log: l.Log,
 		Kinds:   []store.Kind{store.KindService, store.KindTask},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
-			p := &planner{now: now, elected: elected, v: l.Store.View(), newID: l.NewID, tail: tail, checkRollback: l.CheckRollback}
-			for _, s := range involved.In(p.v) {
+			p := &planner{now: now, electedAt: electedAt, v: l.Store.View(), newID: l.NewID, tail: tail, checkRollback: l.CheckRollback}
+			for _, s := range services.In(p.v) {
 				p.plan(s)
 			}
-			return p.todo, p.again
+			return p.todo, p.wakeAt
 		},
 	}.Run(ctx)
 }

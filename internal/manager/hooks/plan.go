@@ -31,16 +31,16 @@ const (
 
 // planner plans one pass.
 type planner struct {
-	now     time.Time
-	elected time.Time // when this manager began to lead
-	v       store.View
-	newID   func() string
+	now       time.Time
+	electedAt time.Time // when this manager began to lead
+	v         store.View
+	newID     func() string
 	// tail returns the last lines of a task's log.
 	tail          func(task string) string
 	checkRollback func(store.View, *cluster.Service) error // may be nil
 
-	todo  reconcile.Todo
-	again time.Time
+	todo   reconcile.Todo
+	wakeAt time.Time
 }
 
 // plan adds the writes for one service that has a hook or runs one.
@@ -89,8 +89,8 @@ func (p *planner) retire(job *cluster.Service) {
 
 // start creates the job for the hook of a service, and removes earlier ones.
 func (p *planner) start(s *cluster.Service) {
-	if earlier := slot.HookJobs(p.v.Services(), s); len(earlier) > 0 {
-		for _, job := range earlier {
+	if oldJobs := slot.HookJobs(p.v.Services(), s); len(oldJobs) > 0 {
+		for _, job := range oldJobs {
 			p.todo.Add(store.Services.Delete(job)) // this write starts another pass
 		}
 		return
@@ -172,11 +172,11 @@ func (p *planner) result(job *cluster.Service) result {
 		}
 	}
 	end := reconcile.After(job.JobStarted, job.HookOf.Timeout, p.now)
-	if reported := p.elected.Add(reportTime); job.JobStarted.Before(p.elected) && end.Before(reported) {
-		end = reported // the command may have ended while there was no leader
+	if reportDeadline := p.electedAt.Add(reportTime); job.JobStarted.Before(p.electedAt) && end.Before(reportDeadline) {
+		end = reportDeadline // the command may have ended while there was no leader
 	}
 	if end.After(p.now) {
-		p.again = reconcile.Sooner(p.again, end)
+		p.wakeAt = reconcile.Sooner(p.wakeAt, end)
 		return r
 	}
 	r.ended, r.failure = true, fmt.Sprintf("it has not ended within %s", job.HookOf.Timeout)
@@ -205,9 +205,9 @@ func (p *planner) watch(s *cluster.Service) {
 	case r.lost && h.Lost+1 >= maxLost: // the command may be the cause
 		p.fail(&c, result{failure: fmt.Sprintf("its host went down %d times while it ran", maxLost)})
 	case r.lost:
-		again := *h
-		again.Lost++
-		again.Job, c.Hook = "", &again // the next pass starts another job
+		wakeAt := *h
+		wakeAt.Lost++
+		wakeAt.Job, c.Hook = "", &wakeAt // the next pass starts another job
 	case h.Before():
 		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)
 	default:

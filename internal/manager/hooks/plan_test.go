@@ -56,7 +56,7 @@ func TestANewLeaderWaitsForTheResultOfACommand(t *testing.T) {
 	now := time.Now()
 	job := &cluster.Service{ID: "job", JobStarted: now.Add(-time.Hour), HookOf: &cluster.HookJob{Timeout: time.Second}}
 	for leads, ended := range map[time.Duration]bool{0: false, 5 * time.Minute: true} {
-		p := planner{now: now, elected: now.Add(-leads), v: store.New().View()}
+		p := planner{now: now, electedAt: now.Add(-leads), v: store.New().View()}
 		if r := p.result(job); r.ended != ended {
 			t.Errorf("%v after the election: %+v", leads, r)
 		}

@@ -61,7 +61,7 @@ func (l *Loop) Run(ctx context.Context) error {
 func (l *Loop) follow(ctx context.Context, d ipam.Driver) error {
 	wake, stop := l.Store.Watch(store.KindNetwork)
 	defer stop()
-	dropped := map[string]time.Time{} // since when a network has addresses to release
+	droppedAt := map[string]time.Time{} // since when a network has addresses to release
 	for {
 		patience, heard := resync, wake
 		for _, n := range l.Store.View().Networks() {
@@ -69,11 +69,11 @@ func (l *Loop) follow(ctx context.Context, d ipam.Driver) error {
 				continue
 			}
 			if n.Leased == nil || len(n.Leased.Back) == 0 {
-				delete(dropped, n.ID)
-			} else if dropped[n.ID].IsZero() {
-				dropped[n.ID] = time.Now()
+				delete(droppedAt, n.ID)
+			} else if droppedAt[n.ID].IsZero() {
+				droppedAt[n.ID] = time.Now()
 			}
-			rested := !dropped[n.ID].IsZero() && time.Since(dropped[n.ID]) >= resync
+			rested := !droppedAt[n.ID].IsZero() && time.Since(droppedAt[n.ID]) >= resync
 			err := l.serve(ctx, d, n, rested)
 			switch {
 			case ctx.Err() != nil:
@@ -137,7 +137,7 @@ func (l *Loop) ask(ctx context.Context, d ipam.Driver, v store.View, n *cluster.
 	if err := giveBack(ctx, d, next, o.back); err != nil {
 		return err
 	}
-	for _, a := range o.chosen {
+	for _, a := range o.fixedAddrs {
 		if err := choose(ctx, d, next, a); err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 	if err != nil {
 		return err
 	}
-	taken := func(p netip.Prefix) bool {
+	inUse := func(p netip.Prefix) bool {
 		return slices.ContainsFunc(v.Networks(), func(o *cluster.Network) bool {
 			return o.ID != n.ID && slices.ContainsFunc(o.Subnets(), func(s cluster.Subnet) bool { return s.Prefix.Overlaps(p) })
 		})
@@ -182,7 +182,7 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 		if wishes[i].Prefix.IsValid() {
 			s, got, err = d.Allocate(ctx, space, wishes[i])
 		} else {
-			s, got, rest, err = d.Choose(ctx, space, wishes[i], taken)
+			s, got, rest, err = d.Choose(ctx, space, wishes[i], inUse)
 		}
 		over = append(over, rest...)
 		note(s, got)
@@ -192,8 +192,8 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 		*next = cluster.Leased{}
 	}
 	if len(over) > 0 {
-		_, lost := d.Release(context.WithoutCancel(ctx), over)
-		err = errors.Join(err, lost)
+		_, releaseErr := d.Release(context.WithoutCancel(ctx), over)
+		err = errors.Join(err, releaseErr)
 	}
 	return err
 }
@@ -223,17 +223,17 @@ func wanted(n *cluster.Network) (all []ipam.Subnet) {
 // choose requests a particular address.
 func choose(ctx context.Context, d ipam.Driver, next *cluster.Leased, a netip.Addr) error {
 	_, err := d.Address(ctx, subnetOf(next, a), a, "")
-	why := ""
+	reason := ""
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
 	case err != nil:
-		why = err.Error()
+		reason = err.Error()
 	}
 	if next.Chosen == nil {
 		next.Chosen = map[netip.Addr]string{}
 	}
-	next.Chosen[a] = why
+	next.Chosen[a] = reason
 	return nil
 }
 
@@ -256,9 +256,9 @@ func giveBack(ctx context.Context, d ipam.Driver, next *cluster.Leased, addrs []
 	for _, a := range addrs {
 		some = append(some, ipam.Lease{Pool: next.Pool(a), Addr: a})
 	}
-	left, err := d.Release(ctx, some)
+	rest, err := d.Release(ctx, some)
 	next.Back = slices.DeleteFunc(next.Back, func(a netip.Addr) bool {
-		return slices.Contains(addrs, a) && !slices.Contains(left, ipam.Lease{Pool: next.Pool(a), Addr: a})
+		return slices.Contains(addrs, a) && !slices.Contains(rest, ipam.Lease{Pool: next.Pool(a), Addr: a})
 	})
 	return err
 }
@@ -270,8 +270,8 @@ func leases(l *cluster.Leased) (all []ipam.Lease) {
 		all = append(all, ipam.Lease{Pool: p})
 	}
 	addrs := slices.Concat(l.Own, l.Addrs, l.Back)
-	for a, why := range l.Chosen {
-		if why == "" {
+	for a, reason := range l.Chosen {
+		if reason == "" {
 			addrs = append(addrs, a)
 		}
 	}

@@ -22,17 +22,17 @@ const (
 
 // order is what a network needs from its plugin.
 type order struct {
-	end    bool // release everything
-	begin  bool // request subnets and the first addresses
-	more   int  // number of addresses to request
-	chosen []netip.Addr
-	drop   []netip.Addr // unused addresses that must not be assigned any more
-	back   []netip.Addr // addresses to release
-	keep   []netip.Addr // addresses that were assigned after all
+	end        bool // release everything
+	begin      bool // request subnets and the first addresses
+	more       int  // number of addresses to request
+	fixedAddrs []netip.Addr
+	drop       []netip.Addr // unused addresses that must not be assigned any more
+	back       []netip.Addr // addresses to release
+	keep       []netip.Addr // addresses that were assigned after all
 }
 
 func (o *order) nothing() bool {
-	return !o.end && !o.begin && o.more+len(o.chosen)+len(o.drop)+len(o.back)+len(o.keep) == 0
+	return !o.end && !o.begin && o.more+len(o.fixedAddrs)+len(o.drop)+len(o.back)+len(o.keep) == 0
 }
 
 // Plan returns what a network needs from its plugin. rested means that the addresses to release
@@ -70,7 +70,7 @@ func Plan(v store.View, n *cluster.Network, rested bool) (o order) {
 	}
 	for _, a := range requestedAddresses(v, n) {
 		if _, known := l.Chosen[a]; !known && !slices.Contains(l.Addrs, a) && !slices.Contains(l.Back, a) {
-			o.chosen = append(o.chosen, a)
+			o.fixedAddrs = append(o.fixedAddrs, a)
 		}
 	}
 	return o

@@ -21,16 +21,16 @@ type Loop struct {
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
 func (l *Loop) Run(ctx context.Context) error {
-	seen, memo := NewMemory(time.Now()), reconcile.NewMemo()
+	memory, memo := NewMemory(time.Now()), reconcile.NewMemo()
 	return reconcile.Loop{
 		Name: "rollout", Store: l.Store, Log: l.Log,
 		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindLocalVolume},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
-			todo, again := Plan(now, v, seen, memo, l.CheckRollback)
+			todo, wakeAt := Plan(now, v, memory, memo, l.CheckRollback)
 			reconcile.Number(todo, l.NewID)
-			return todo, again
+			return todo, wakeAt
 		},
 	}.Run(ctx)
 }

@@ -48,32 +48,32 @@ type CheckRollback func(store.View, *cluster.Service) error
 
 // Memory is what a leader has seen of updates.
 type Memory struct {
-	since time.Time            // when it began to lead
-	began map[string]time.Time // since when each task serves
+	electedAt time.Time            // when it began to lead
+	began     map[string]time.Time // since when each task serves
 }
 
 // NewMemory returns the Memory of a manager that begins to lead now.
-func NewMemory(now time.Time) Memory { return Memory{since: now, began: map[string]time.Time{}} }
+func NewMemory(now time.Time) Memory { return Memory{electedAt: now, began: map[string]time.Time{}} }
 
-// Plan returns the writes for the next step of every update, and the time of the next check. It updates seen. memo
+// Plan returns the writes for the next step of every update, and the time of the next check. It updates memory. memo
 // skips services without changes. memo and check may be nil.
-func Plan(now time.Time, v store.View, seen Memory, memo *reconcile.Memo, check CheckRollback) (todo reconcile.Todo, again time.Time) {
+func Plan(now time.Time, v store.View, memory Memory, memo *reconcile.Memo, check CheckRollback) (todo reconcile.Todo, wakeAt time.Time) {
 	memo.Begin(v)
 	for _, t := range memo.Gone() {
-		delete(seen.began, t.ID)
+		delete(memory.began, t.ID)
 	}
-	p := &planner{Memory: seen, now: now, v: v, check: check}
-	again = memo.Services(now, v, &p.todo, p.service)
-	return p.todo, again
+	p := &planner{Memory: memory, now: now, v: v, check: check}
+	wakeAt = memo.Services(now, v, &p.todo, p.service)
+	return p.todo, wakeAt
 }
 
 type planner struct {
 	Memory
-	now   time.Time
-	v     store.View
-	check CheckRollback
-	todo  reconcile.Todo
-	again time.Time
+	now    time.Time
+	v      store.View
+	check  CheckRollback
+	todo   reconcile.Todo
+	wakeAt time.Time
 }
 
 // rollout plans the update of one service.
@@ -88,9 +88,9 @@ type rollout struct {
 
 // service plans the update of one service and returns the time of the next check.
 func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
-	p.again = time.Time{}
+	p.wakeAt = time.Time{}
 	if s.Allocated != s.SpecVersion || cluster.Job(s.Spec) {
-		return p.again
+		return p.wakeAt
 	}
 	r := &rollout{
 		planner: p, svc: s, cfg: configOf(s), places: slot.Places(tasks),
@@ -104,7 +104,7 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 			st := *s.Update
 			st.Message += stopsFirst
 			r.status(st) // this write starts another pass
-			return p.again
+			return p.wakeAt
 		}
 		r.step(dirty)
 	default:
@@ -112,7 +112,7 @@ func (p *planner) service(s *cluster.Service, tasks []*cluster.Task) time.Time {
 			r.status(swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &p.now, Message: updating})
 		}
 	}
-	return p.again
+	return p.wakeAt
 }
 
 // begunByRestart reports whether package services has given the new spec to a place whose old task had ended, before
@@ -151,9 +151,9 @@ func configOf(s *cluster.Service) swarm.UpdateConfig {
 // outdatedPlace is a place without a task of the current spec.
 type outdatedPlace struct {
 	slot.Place
-	wanted []*cluster.Task
-	frozen bool // the node must not be changed now
-	serves bool
+	wantedTasks []*cluster.Task
+	frozen      bool // the node must not be changed now
+	serves      bool
 }
 
 // survey returns the outdated places. In places with a new task and old ones, it stops the old ones
@@ -164,7 +164,7 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 		clean, cleanServes, stuck := false, false, false
 		for _, t := range pl.Wanted() {
 			if r.outdated.Has(t) {
-				d.wanted = append(d.wanted, t)
+				d.wantedTasks = append(d.wantedTasks, t)
 				d.serves = d.serves || t.Status.Serving
 				d.frozen = d.frozen || r.frozen(t)
 			} else {
@@ -172,13 +172,13 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 			}
 		}
 		if clean {
-			r.noRoom = r.noRoom || stuck && len(d.wanted) > 0
+			r.noRoom = r.noRoom || stuck && len(d.wantedTasks) > 0
 			if cleanServes || stuck || r.cfg.Order == swarm.UpdateOrderStopFirst {
-				r.stop(d.wanted)
+				r.stop(d.wantedTasks)
 			}
 			continue
 		}
-		if last := pl.Finished(r.policy); len(d.wanted) > 0 || last != nil && r.restarts(last) {
+		if last := pl.Finished(r.policy); len(d.wantedTasks) > 0 || last != nil && r.restarts(last) {
 			d.frozen = d.frozen || last != nil && last.Slot == 0 && r.frozen(last)
 			dirty = append(dirty, d)
 		}
@@ -203,7 +203,7 @@ func (r *rollout) stuck(t *cluster.Task) bool {
 	}
 	at := reconcile.After(t.CreatedAt, slot.RoomTimeout, r.now)
 	if at.After(r.now) {
-		r.again = reconcile.Sooner(r.again, at)
+		r.wakeAt = reconcile.Sooner(r.wakeAt, at)
 		return false
 	}
 	return true
@@ -248,7 +248,7 @@ func (r *rollout) status(st swarm.UpdateStatus) {
 // parallelism allows, or completes the update.
 func (r *rollout) step(dirty []outdatedPlace) {
 	f := r.evaluate()
-	if f.failed != nil && r.svc.Scheduled == nil && r.tooMany(f.failures, f.touched+len(dirty)) && r.handleFailure(f.failed) {
+	if f.failure != nil && r.svc.Scheduled == nil && r.tooMany(f.failures, f.updatedPlaces+len(dirty)) && r.handleFailure(f.failure) {
 		return
 	}
 	free := len(dirty)
@@ -285,7 +285,7 @@ func (r *rollout) step(dirty []outdatedPlace) {
 		return
 	}
 	if f.watchUntil.After(r.now) {
-		r.again = reconcile.Sooner(r.again, f.watchUntil)
+		r.wakeAt = reconcile.Sooner(r.wakeAt, f.watchUntil)
 		return
 	}
 	r.complete()
@@ -298,7 +298,7 @@ func (r *rollout) tooMany(failures, total int) bool {
 // starting reports whether a place has a task that may still start to serve: its node has not yet
 // reconnected to a new leader, or was paused while the task was starting.
 func (r *rollout) starting(d outdatedPlace) bool {
-	return slices.ContainsFunc(d.wanted, func(t *cluster.Task) bool {
+	return slices.ContainsFunc(d.wantedTasks, func(t *cluster.Task) bool {
 		n := r.v.Node(t.NodeID)
 		return n != nil && (n.Status.State == swarm.NodeStateUnknown ||
 			n.Status.State == swarm.NodeStateReady && r.pausedNode(d) && t.MayBeAlive())
@@ -317,7 +317,7 @@ func (r *rollout) pausedNode(d outdatedPlace) bool {
 func (r *rollout) replace(d outdatedPlace) {
 	var group []store.Change
 	desired := cluster.StateRunning
-	for _, t := range d.wanted {
+	for _, t := range d.wantedTasks {
 		c := *t
 		if r.cfg.Order != swarm.UpdateOrderStartFirst || t.Status.State != cluster.StateRunning {
 			c.Desired = cluster.StateShutdown
@@ -334,7 +334,7 @@ func (r *rollout) replace(d outdatedPlace) {
 			desired = cluster.StateReady
 		}
 	}
-	if len(d.wanted) == 0 {
+	if len(d.wantedTasks) == 0 {
 		group = append(group, store.UpdateTask(d.Tasks[len(d.Tasks)-1])) // fails if the last task is replaced at the same time
 	}
 	group = append(group, store.CreateTask(slot.NewTask(r.svc, d.Key, desired, time.Time{})))
@@ -343,7 +343,7 @@ func (r *rollout) replace(d outdatedPlace) {
 
 // handleFailure pauses or rolls back the update after failures. It returns false if the update
 // continues.
-func (r *rollout) handleFailure(failed *cluster.Task) bool {
+func (r *rollout) handleFailure(failedTask *cluster.Task) bool {
 	back := state(r.svc) == swarm.UpdateStateRollbackStarted
 	st := *r.svc.Update
 	switch r.cfg.FailureAction {
@@ -351,15 +351,15 @@ func (r *rollout) handleFailure(failed *cluster.Task) bool {
 		return false
 	case swarm.UpdateFailureActionRollback:
 		if !back && r.svc.Previous != nil {
-			r.rollBack(failed)
+			r.rollBack(failedTask)
 			return true
 		}
-		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failed.ID)
+		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
 		if back { // a rollback is never rolled back
-			st.State, st.Message = swarm.UpdateStateRollbackPaused, fmt.Sprintf(backPausedFor, failed.ID)
+			st.State, st.Message = swarm.UpdateStateRollbackPaused, fmt.Sprintf(backPausedFor, failedTask.ID)
 		}
 	default:
-		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failed.ID)
+		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
 		if back {
 			st.State = swarm.UpdateStateRollbackPaused
 		}
@@ -370,17 +370,17 @@ func (r *rollout) handleFailure(failed *cluster.Task) bool {
 
 // rollBack makes the previous spec the current one. If its tasks could not start, it pauses the update instead, so that
 // the remaining ones go on running.
-func (r *rollout) rollBack(failed *cluster.Task) {
+func (r *rollout) rollBack(failedTask *cluster.Task) {
 	if r.check != nil {
 		if err := r.check(r.v, r.svc); err != nil {
 			st := *r.svc.Update
-			st.State, st.Message = swarm.UpdateStatePaused, cluster.NotRolledBack(fmt.Sprintf(pausedFor, failed.ID), err)
+			st.State, st.Message = swarm.UpdateStatePaused, cluster.NotRolledBack(fmt.Sprintf(pausedFor, failedTask.ID), err)
 			r.status(st)
 			return
 		}
 	}
 	c := *r.svc
-	slot.RollBack(&c, fmt.Sprintf(rollingBack, failed.ID), r.now)
+	slot.RollBack(&c, fmt.Sprintf(rollingBack, failedTask.ID), r.now)
 	r.todo.Add(store.Services.Update(&c))
 }
 
@@ -390,8 +390,8 @@ func (r *rollout) complete() {
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
-		if why := r.svc.Update.Message; cluster.HookFailed(why) { // no task of the service shows it
-			st.Message += ": " + strings.TrimSuffix(why, stopsFirst)
+		if reason := r.svc.Update.Message; cluster.HookFailed(reason) { // no task of the service shows it
+			st.Message += ": " + strings.TrimSuffix(reason, stopsFirst)
 		}
 	}
 	if strings.HasSuffix(r.svc.Update.Message, stopsFirst) {

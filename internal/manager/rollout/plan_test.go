@@ -16,18 +16,18 @@ import (
 
 // stage is a store with one service, "web", of n tasks that run on node "a".
 type stage struct {
-	t     testing.TB
-	s     *store.Store
-	index uint64
-	now   time.Time
-	made  int
-	seen  Memory
-	memo  *reconcile.Memo
-	check CheckRollback
+	t      testing.TB
+	s      *store.Store
+	index  uint64
+	now    time.Time
+	made   int
+	memory Memory
+	memo   *reconcile.Memo
+	check  CheckRollback
 }
 
 func newStage(t testing.TB, n int, cfg *swarm.UpdateConfig) *stage {
-	g := &stage{t: t, s: store.New(), now: time.Unix(10_000, 0), seen: NewMemory(time.Unix(10_000, 0)), memo: reconcile.NewMemo()}
+	g := &stage{t: t, s: store.New(), now: time.Unix(10_000, 0), memory: NewMemory(time.Unix(10_000, 0)), memo: reconcile.NewMemo()}
 	count := uint64(n)
 	g.apply(store.Nodes.Create(&cluster.Node{
 		ID: "a", Spec: &swarm.NodeSpec{}, Description: &swarm.NodeDescription{}, Status: cluster.NodeStatus{State: swarm.NodeStateReady},
@@ -78,7 +78,7 @@ func (g *stage) update() {
 func (g *stage) pass() (again time.Time) {
 	g.t.Helper()
 	for range 10 {
-		todo, again := Plan(g.now, g.s.View(), g.seen, g.memo, g.check)
+		todo, again := Plan(g.now, g.s.View(), g.memory, g.memo, g.check)
 		reconcile.Number(todo, func() string { g.made++; return fmt.Sprintf("new%d", g.made) })
 		for _, group := range todo {
 			g.apply(group...)
@@ -259,7 +259,7 @@ func TestFailures(t *testing.T) {
 				g.now = g.now.Add(c.after)
 			}
 			g.end("new1", cluster.StateFailed)
-			todo, _ := Plan(g.now, g.s.View(), g.seen, g.memo, g.check)
+			todo, _ := Plan(g.now, g.s.View(), g.memory, g.memo, g.check)
 			for _, group := range todo {
 				if len(group) == 1 { // only the status
 					g.apply(group...)

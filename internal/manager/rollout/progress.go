@@ -11,11 +11,11 @@ import (
 
 // progress describes how far an update is.
 type progress struct {
-	touched   int  // places with a task of the current version
-	busy      int  // places whose update is in progress; they count towards the parallelism
-	unsettled bool // a new task neither serves nor has ended
-	failures  int
-	failed    *cluster.Task // the first failed task
+	updatedPlaces int  // places with a task of the current version
+	busy          int  // places whose update is in progress; they count towards the parallelism
+	unsettled     bool // a new task neither serves nor has ended
+	failures      int
+	failure       *cluster.Task // the first failed task
 	// watchUntil is the end of the monitoring period of the last new task.
 	watchUntil time.Time
 }
@@ -34,7 +34,7 @@ func (r *rollout) evaluate() progress {
 			}
 			continue
 		}
-		f.touched++
+		f.updatedPlaces++
 		r.evaluatePlace(&f, newTasks)
 	}
 	return f
@@ -54,7 +54,7 @@ func (r *rollout) underway(pl slot.Place) bool {
 			return false
 		}
 		if deadline := r.deadlineOf(t); !r.outdated.Has(t) && deadline.After(r.now) {
-			r.again = reconcile.Sooner(r.again, deadline)
+			r.wakeAt = reconcile.Sooner(r.wakeAt, deadline)
 			waits = true
 		}
 	}
@@ -76,8 +76,8 @@ func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 	for _, t := range newTasks {
 		if r.failed(t) {
 			f.failures++
-			if f.failed == nil {
-				f.failed = t
+			if f.failure == nil {
+				f.failure = t
 			}
 			break // a place fails only once
 		}
@@ -90,10 +90,10 @@ func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 	}
 	if next := reconcile.After(settled, r.cfg.Delay, r.now); next.After(r.now) {
 		f.busy++
-		r.again = reconcile.Sooner(r.again, next)
+		r.wakeAt = reconcile.Sooner(r.wakeAt, next)
 	}
-	if until := reconcile.After(settled, r.cfg.Monitor, r.now); until.After(f.watchUntil) {
-		f.watchUntil = until
+	if deadline := reconcile.After(settled, r.cfg.Monitor, r.now); deadline.After(f.watchUntil) {
+		f.watchUntil = deadline
 	}
 }
 
@@ -111,7 +111,7 @@ func (r *rollout) settled(newTasks []*cluster.Task) (time.Time, bool) {
 	}
 	deadline := r.deadlineOf(first)
 	if deadline.After(r.now) {
-		r.again = reconcile.Sooner(r.again, deadline)
+		r.wakeAt = reconcile.Sooner(r.wakeAt, deadline)
 		return time.Time{}, false
 	}
 	return deadline, true
@@ -143,8 +143,8 @@ func (r *rollout) deadline() time.Duration {
 // deadlineOf returns when a new task must serve. The time begins anew with a leader, since the task may have had none
 // to place it or to hear from it.
 func (r *rollout) deadlineOf(t *cluster.Task) time.Time {
-	if r.since.After(t.CreatedAt) {
-		return reconcile.After(r.since, r.deadline(), r.now)
+	if r.electedAt.After(t.CreatedAt) {
+		return reconcile.After(r.electedAt, r.deadline(), r.now)
 	}
 	return reconcile.After(t.CreatedAt, r.deadline(), r.now)
 }

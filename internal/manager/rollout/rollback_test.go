@@ -79,7 +79,7 @@ func TestTimeWithoutALeaderDoesNotFailAnUpdate(t *testing.T) {
 	g.update()
 	g.pass()
 	g.now = g.now.Add(time.Hour)
-	g.seen, g.memo = NewMemory(g.now), nil
+	g.memory, g.memo = NewMemory(g.now), nil
 	g.pass()
 	g.want(swarm.UpdateStateUpdating, "new1 1 ready")
 	g.now = g.now.Add(ProgressDeadline)

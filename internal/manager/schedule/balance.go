@@ -32,14 +32,14 @@ const (
 
 // Balance returns the writes that move tasks, at most one for each service, and the time of the
 // next check. It must be called after Plan with the same view, because Plan updates the ledger.
-func (l *ledger) Balance(now time.Time, v store.View) (todo reconcile.Todo, again time.Time) {
-	if next := l.balanced.Add(balanceEvery); now.Before(next) && !now.Before(l.balanced) {
+func (l *ledger) Balance(now time.Time, v store.View) (todo reconcile.Todo, wakeAt time.Time) {
+	if next := l.lastBalance.Add(balanceEvery); now.Before(next) && !now.Before(l.lastBalance) {
 		return nil, next
 	}
-	l.balanced = now
+	l.lastBalance = now
 	b := &balancer{ledger: l, now: now, v: v, load: map[*host]int{}}
 	var all []*balance
-	for _, svc := range l.rebalanced.In(v) {
+	for _, svc := range l.rebalancedServices.In(v) {
 		if movable(svc) {
 			all = append(all, b.standing(svc, svc.Options().Rebalance))
 		}
@@ -188,8 +188,8 @@ func relocate(svc *cluster.Service, t *cluster.Task, node string, first bool) []
 }
 
 // settled reports whether a state has lasted for long enough.
-func (b *balancer) settled(since time.Time, long time.Duration) bool {
-	at := reconcile.After(since, long, b.now)
+func (b *balancer) settled(start time.Time, long time.Duration) bool {
+	at := reconcile.After(start, long, b.now)
 	if at.After(b.now) {
 		b.again = reconcile.Sooner(b.again, at)
 		return false

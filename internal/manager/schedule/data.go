@@ -23,20 +23,20 @@ func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task
 	}
 	for _, t := range g.tasks {
 		uses := slot.Uses(p.v, t)
-		h, why := (*host)(nil), p.held(uses)
+		h, reason := (*host)(nil), p.held(uses)
 		switch {
-		case why != "":
+		case reason != "":
 		case slices.ContainsFunc(uses, func(u slot.Use) bool { return u.Keep }):
-			if h, why = p.pinned(g.of, n, uses); h == nil && why == "" {
+			if h, reason = p.pinned(g.of, n, uses); h == nil && reason == "" {
 				p.placeFirst(g.of, n, t, uses)
 				continue
 			}
 		default:
-			h, why = p.preferred(g.of, n, t, uses)
+			h, reason = p.preferred(g.of, n, t, uses)
 		}
 		switch {
-		case why != "":
-			p.explain(t, why, n)
+		case reason != "":
+			p.explain(t, reason, n)
 		case h != nil:
 			p.assume(h, g.of, n)
 			p.assignAndClaim(t, h, n, uses)
@@ -70,7 +70,7 @@ func (p *planner) held(uses []slot.Use) string {
 
 // pinned returns the node that has the volumes which a task keeps, or why the task waits. If no node has any, it
 // returns neither.
-func (p *planner) pinned(of version, n *requirements, uses []slot.Use) (h *host, why string) {
+func (p *planner) pinned(of version, n *requirements, uses []slot.Use) (h *host, obstacle string) {
 	var first slot.Use
 	home := ""
 	for _, u := range uses {
@@ -134,7 +134,7 @@ func (p *planner) lost(u slot.Use, home string) string {
 func (p *planner) placeFirst(of version, n *requirements, t *cluster.Task, uses []slot.Use) {
 	hosts := p.selectHosts(of, n, 1)
 	if len(hosts) == 0 {
-		p.unplaced = append(p.unplaced, group{of, []*cluster.Task{t}})
+		p.unplacedGroups = append(p.unplacedGroups, group{of, []*cluster.Task{t}})
 		return
 	}
 	p.assignAndClaim(t, hosts[0], n, uses)
@@ -172,7 +172,7 @@ func (p *planner) assignAndClaim(t *cluster.Task, h *host, n *requirements, uses
 
 // preferred returns a node that has a volume of the task and can run it, or nil. It returns a reason instead if that
 // node will be able to run the task in a moment.
-func (p *planner) preferred(of version, n *requirements, t *cluster.Task, uses []slot.Use) (h *host, why string) {
+func (p *planner) preferred(of version, n *requirements, t *cluster.Task, uses []slot.Use) (h *host, reason string) {
 	for _, u := range uses {
 		if u.Volume == nil || !u.Own && len(n.spread) > 0 {
 			continue
@@ -225,9 +225,9 @@ func (p *planner) placeTransfers() {
 		if t.Phase != cluster.TransferRequested {
 			continue
 		}
-		h, why := p.destination(t)
+		h, reason := p.destination(t)
 		if h == nil {
-			p.todo.Add(store.Transfers.Update(t.Fail(why, p.now)))
+			p.todo.Add(store.Transfers.Update(t.Fail(reason, p.now)))
 			continue
 		}
 		p.reserve(t, h)
@@ -256,7 +256,7 @@ func (p *planner) reserve(t *cluster.Transfer, h *host) {
 }
 
 // destination returns the best node for a transfer, or why there is none.
-func (p *planner) destination(t *cluster.Transfer) (best *host, why string) {
+func (p *planner) destination(t *cluster.Transfer) (best *host, reason string) {
 	if h := p.hosts[t.To]; h != nil && t.To == t.From && h.node.Up() {
 		return h, ""
 	}

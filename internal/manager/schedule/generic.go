@@ -15,8 +15,8 @@ type piece struct{ kind, name string }
 
 // grant is what a task was given on its host. It is kept until the store has it.
 type grant struct {
-	host  *host
-	given []swarm.GenericResource
+	host      *host
+	resources []swarm.GenericResource
 }
 
 func countGeneric(rs []swarm.GenericResource) map[string]int64 {
@@ -41,25 +41,25 @@ func (l *ledger) assignGeneric(h *host, n *requirements) []swarm.GenericResource
 	if len(n.generic) == 0 {
 		return nil
 	}
-	var given []swarm.GenericResource
+	var resources []swarm.GenericResource
 	left := map[string]int64{}
 	for kind, count := range n.generic {
 		left[kind] = count
 	}
 	for _, r := range h.node.Description.Resources.GenericResources {
 		if p := r.NamedResourceSpec; p != nil && left[p.Kind] > 0 && h.pieces[piece{p.Kind, p.Value}] == 0 {
-			given = append(given, r)
+			resources = append(resources, r)
 			left[p.Kind]--
 		}
 		if p := r.DiscreteResourceSpec; p != nil && left[p.Kind] > 0 {
-			given = append(given, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: p.Kind, Value: left[p.Kind]}})
+			resources = append(resources, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: p.Kind, Value: left[p.Kind]}})
 			left[p.Kind] = 0
 		}
 	}
-	slices.SortStableFunc(given, func(a, b swarm.GenericResource) int { return strings.Compare(kindOf(a), kindOf(b)) })
-	h.countPieces(given, 1)
-	l.grants = append(l.grants, grant{h, given})
-	return given
+	slices.SortStableFunc(resources, func(a, b swarm.GenericResource) int { return strings.Compare(kindOf(a), kindOf(b)) })
+	h.countPieces(resources, 1)
+	l.grants = append(l.grants, grant{h, resources})
+	return resources
 }
 
 func kindOf(r swarm.GenericResource) string {
@@ -70,8 +70,8 @@ func kindOf(r swarm.GenericResource) string {
 }
 
 // countPieces adds n to the number of tasks that have each of the named resources.
-func (h *host) countPieces(given []swarm.GenericResource, n int) {
-	for _, r := range given {
+func (h *host) countPieces(resources []swarm.GenericResource, n int) {
+	for _, r := range resources {
 		p := r.NamedResourceSpec
 		if p == nil {
 			continue

@@ -26,13 +26,13 @@ type ledger struct {
 	changes reconcile.Changes
 	needs   map[version]*requirements
 	// failing contains the times at which tasks of a version failed on a node, oldest first.
-	failing    map[version]map[string][]time.Time
-	round      uint64
-	tentative  []taskUsage
-	grants     []grant // of tentative tasks
-	volumes    *volumeUsage
-	balanced   time.Time
-	rebalanced reconcile.ServiceSet // services with the label skep.rebalance
+	failing            map[version]map[string][]time.Time
+	round              uint64
+	tentative          []taskUsage
+	grants             []grant // of tentative tasks
+	volumes            *volumeUsage
+	lastBalance        time.Time
+	rebalancedServices reconcile.ServiceSet // services with the label skep.rebalance
 }
 
 // version identifies a version of a service's spec.
@@ -126,7 +126,7 @@ func newLedger() *ledger {
 	return &ledger{
 		hosts: map[string]*host{}, classes: map[string]*class{}, spread: map[string]*spread{},
 		volumes: &volumeUsage{uses: map[string]*volumeUsers{}}, tasks: map[string]*taskUsage{}, waiting: map[string]*cluster.Task{}, needs: map[version]*requirements{}, failing: map[version]map[string][]time.Time{},
-		rebalanced: reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Options().Rebalance > 0 }},
+		rebalancedServices: reconcile.ServiceSet{Has: func(s *cluster.Service) bool { return s.Options().Rebalance > 0 }},
 	}
 }
 
@@ -137,20 +137,20 @@ func (l *ledger) follow(now time.Time, v store.View) {
 	}
 	l.tentative = l.tentative[:0]
 	for _, g := range l.grants {
-		g.host.countPieces(g.given, -1)
+		g.host.countPieces(g.resources, -1)
 	}
 	l.grants = l.grants[:0]
 	l.volumes.all = store.Volumes.List(v)
 	moved := l.followNodes(v)
-	changed, gone := l.changes.Since(v)
-	for _, t := range gone {
+	updates, removals := l.changes.Since(v)
+	for _, t := range removals {
 		delete(l.waiting, t.ID)
 		if k := l.tasks[t.ID]; k != nil {
 			l.updateUsage(k, nil, nil, v)
 			delete(l.tasks, t.ID)
 		}
 	}
-	for _, t := range changed {
+	for _, t := range updates {
 		l.followTask(t, v)
 	}
 	if moved {
@@ -201,16 +201,16 @@ func (l *ledger) followNodes(v store.View) (moved bool) {
 			l.describe(h, n)
 		}
 	}
-	gone := func(h *host) bool { return h.round != l.round }
-	moved = added || slices.ContainsFunc(l.order, gone)
+	removals := func(h *host) bool { return h.round != l.round }
+	moved = added || slices.ContainsFunc(l.order, removals)
 	if moved {
 		for _, h := range l.order {
-			if gone(h) {
+			if removals(h) {
 				h.class.leave(h)
 				delete(l.hosts, h.node.ID)
 			}
 		}
-		l.order = slices.DeleteFunc(l.order, gone)
+		l.order = slices.DeleteFunc(l.order, removals)
 		slices.SortFunc(l.order, func(a, b *host) int { return strings.Compare(a.node.ID, b.node.ID) })
 		for i, h := range l.order {
 			h.index = i

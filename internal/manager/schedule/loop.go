@@ -27,12 +27,12 @@ func (l *Loop) Run(ctx context.Context) error {
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
-			todo, again := counts.Plan(now, v), time.Time{}
+			todo, wakeAt := counts.Plan(now, v), time.Time{}
 			if len(todo) == 0 { // place waiting tasks first
-				todo, again = counts.Balance(now, v)
+				todo, wakeAt = counts.Balance(now, v)
 				reconcile.Number(todo, l.NewID)
 			}
-			return todo, again
+			return todo, wakeAt
 		},
 	}.Run(ctx)
 }

@@ -55,9 +55,9 @@ func needOf(spec *swarm.ServiceSpec) *requirements {
 			}
 		}
 	}
-	_, placed := spec.Labels[labels.PublishAddress]
-	_, guarded := spec.Labels[labels.PublishSources]
-	if (placed || guarded) && cluster.HostPorts(spec) {
+	_, hasAddress := spec.Labels[labels.PublishAddress]
+	_, hasSources := spec.Labels[labels.PublishSources]
+	if (hasAddress || hasSources) && cluster.HostPorts(spec) {
 		n.reads = store.FormatSecond // older nodes would publish the ports at all addresses and to all clients
 	}
 	n.volumes = cluster.VolumeMounts(spec.TaskTemplate.ContainerSpec)

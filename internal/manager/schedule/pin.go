@@ -23,9 +23,9 @@ func (p *planner) placePinned(g *group, n *requirements) (rest []*cluster.Task) 
 			continue
 		}
 		uses := slot.Uses(p.v, t)
-		switch h, why := p.hosts[node], p.held(uses); {
-		case why != "":
-			p.explain(t, why, n)
+		switch h, obstacle := p.hosts[node], p.held(uses); {
+		case obstacle != "":
+			p.explain(t, obstacle, n)
 		case h == nil:
 			p.explain(t, "the label "+labels.Pin+" of the swarm names a node that is not in it", n)
 		case n.obstacleOn(h, p.running(g.of.service, h)) != none:

@@ -40,7 +40,7 @@ type group struct {
 func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 	l.follow(now, v)
 	var todo reconcile.Todo
-	var preassigned []*cluster.Task
+	var preassignedTasks []*cluster.Task
 	groups := map[version]*group{}
 	for _, t := range l.waiting {
 		switch {
@@ -52,7 +52,7 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 				todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: recovering}))
 			}
 		case t.NodeID != "":
-			preassigned = append(preassigned, t)
+			preassignedTasks = append(preassignedTasks, t)
 		default:
 			of := version{t.ServiceID, t.SpecVersion}
 			if groups[of] == nil {
@@ -61,18 +61,18 @@ func (l *ledger) Plan(now time.Time, v store.View) reconcile.Todo {
 			groups[of].tasks = append(groups[of].tasks, t)
 		}
 	}
-	byAge(preassigned)
+	byAge(preassignedTasks)
 	slices.SortFunc(todo, func(a, b []store.Change) int { return strings.Compare(a[0].ID, b[0].ID) })
 	p := &planner{ledger: l, now: now, v: v, todo: todo, claims: map[string]claim{}, scratch: newScratch(waitingIn(groups))}
 	p.todo = slices.Grow(p.todo, p.left)
 	l.tentative = slices.Grow(l.tentative, p.left)
-	for _, t := range preassigned {
+	for _, t := range preassignedTasks {
 		p.confirm(t)
 	}
 	for _, g := range sortByAge(groups) {
 		p.place(g)
 	}
-	for _, g := range p.unplaced { // last, so that the amounts of free resources are final
+	for _, g := range p.unplacedGroups { // last, so that the amounts of free resources are final
 		p.explainAll(g)
 	}
 	p.placeTransfers()
@@ -113,26 +113,26 @@ type planner struct {
 	todo reconcile.Todo
 	// claims has the homes that this pass has given to volumes, by name.
 	claims map[string]claim
-	// unplaced has the tasks that found no node. One that was created for a node is a group of its own.
-	unplaced []group
+	// unplacedGroups has the tasks that found no node. One that was created for a node is a group of its own.
+	unplacedGroups []group
 	scratch
 }
 
 // scratch is memory that is reused during a pass, which may place a hundred thousand tasks.
 type scratch struct {
-	left     int // how many tasks may still be placed
-	copies   []cluster.Task
-	writes   []store.Change
-	assigned cluster.Status
-	out      []*host
-	seen     []*host
-	fits     []*class
-	rest     heap[ranked]
+	left           int // how many tasks may still be placed
+	copies         []cluster.Task
+	writes         []store.Change
+	assignedStatus cluster.Status
+	out            []*host
+	seen           []*host
+	fits           []*class
+	rest           heap[ranked]
 }
 
 func newScratch(waiting int) scratch {
 	return scratch{
-		left: waiting, assigned: cluster.Status{State: cluster.StateAssigned, Message: assigned},
+		left: waiting, assignedStatus: cluster.Status{State: cluster.StateAssigned, Message: assigned},
 		rest: heap[ranked]{less: better},
 	}
 }
@@ -149,7 +149,7 @@ func (p *planner) assign(t *cluster.Task, h *host, n *requirements) []store.Chan
 	*c = *t
 	c.NodeID, c.Generic, c.Volumes = h.node.ID, p.assignGeneric(h, n), h.promised()
 	group[0] = store.UpdateTask(c)
-	group[1] = store.Change{Op: store.OpStatus, Kind: store.KindTask, ID: t.ID, Status: &p.assigned}
+	group[1] = store.Change{Op: store.OpStatus, Kind: store.KindTask, ID: t.ID, Status: &p.assignedStatus}
 	return group
 }
 
@@ -166,20 +166,20 @@ func (p *planner) confirm(t *cluster.Task) {
 	of := version{t.ServiceID, t.SpecVersion}
 	n := p.need(of, p.v)
 	if n.named {
-		if why := p.held(slot.Uses(p.v, t)); why != "" {
-			p.explain(t, why, n)
+		if reason := p.held(slot.Uses(p.v, t)); reason != "" {
+			p.explain(t, reason, n)
 			return
 		}
 	}
 	if n.obstacleOn(h, p.running(t.ServiceID, h)) != none {
-		p.unplaced = append(p.unplaced, group{of, []*cluster.Task{t}})
+		p.unplacedGroups = append(p.unplacedGroups, group{of, []*cluster.Task{t}})
 		return
 	}
 	p.assume(h, of, n)
 	write := []store.Change{store.SetStatus(t.ID, cluster.Status{State: cluster.StateAssigned, Message: confirmed})}
-	if given, vols := p.assignGeneric(h, n), h.promised(); given != nil || vols != nil {
+	if resources, vols := p.assignGeneric(h, n), h.promised(); resources != nil || vols != nil {
 		c := *t
-		c.Generic, c.Volumes = given, vols
+		c.Generic, c.Volumes = resources, vols
 		write = slices.Insert(write, 0, store.UpdateTask(&c))
 	}
 	p.todo.Add(write...)
@@ -207,7 +207,7 @@ func (p *planner) place(g *group) {
 		p.todo = append(p.todo, p.assign(g.tasks[i], h, n))
 	}
 	if left := g.tasks[len(hosts):]; len(left) > 0 {
-		p.unplaced = append(p.unplaced, group{g.of, left})
+		p.unplacedGroups = append(p.unplacedGroups, group{g.of, left})
 	}
 }
 
@@ -234,16 +234,16 @@ func (p *planner) explainAll(g group) {
 	if node != "" {
 		hosts = []*host{p.hosts[node]}
 	}
-	why, full := p.obstaclesOf(g.of, n, hosts)
+	reason, full := p.obstaclesOf(g.of, n, hosts)
 	switch {
 	case node != "":
-	case why == "":
-		why = "no suitable node"
+	case reason == "":
+		reason = "no suitable node"
 	default:
-		why = "no suitable node (" + why + ")"
+		reason = "no suitable node (" + reason + ")"
 	}
 	needs, free := n.shortage(full)
-	long, short := why+needs+free, why+needs
+	long, short := reason+needs+free, reason+needs
 	for i, t := range g.tasks {
 		if i < maxWithFree {
 			p.explain(t, long, n)
@@ -254,10 +254,10 @@ func (p *planner) explainAll(g group) {
 }
 
 // explain writes the reason why a task waits.
-func (p *planner) explain(t *cluster.Task, why string, n *requirements) {
-	instead := p.fitsInstead(t, n)
-	if t.Status.Err != why || t.Status.FitsIfReplaced != instead {
-		p.todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: why, FitsIfReplaced: instead}))
+func (p *planner) explain(t *cluster.Task, reason string, n *requirements) {
+	alternative := p.fitsInstead(t, n)
+	if t.Status.Err != reason || t.Status.FitsIfReplaced != alternative {
+		p.todo.Add(store.SetStatus(t.ID, cluster.Status{State: cluster.StatePending, Message: waiting, Err: reason, FitsIfReplaced: alternative}))
 	}
 }
 
@@ -411,7 +411,7 @@ func explanation(counts [obstacles]int, n *requirements, otherPlatform ...*host)
 }
 
 // obstaclesOf returns why none of the hosts can run the task, and those that lack resources.
-func (p *planner) obstaclesOf(of version, n *requirements, hosts []*host) (why string, full []*host) {
+func (p *planner) obstaclesOf(of version, n *requirements, hosts []*host) (reason string, full []*host) {
 	var counts [obstacles]int
 	var others []*host
 	for _, h := range hosts {

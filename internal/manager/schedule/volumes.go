@@ -40,11 +40,11 @@ func (u *volumeUsers) elsewhere(h *host) bool {
 
 // choose returns the volumes for another task on a host, in the order of its mounts. It returns
 // nil if there are no cluster volumes to mount, or one of them is not available.
-func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (chosen []string) {
+func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (ids []string) {
 	for _, m := range mounts {
 		group, any := strings.CutPrefix(m.Source, cluster.GroupPrefix)
 		i := slices.IndexFunc(s.all, func(v *cluster.Volume) bool {
-			if any && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(chosen, v.ID)) || !any && v.Spec.Name != m.Source && v.ID != m.Source {
+			if any && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(ids, v.ID)) || !any && v.Spec.Name != m.Source && v.ID != m.Source {
 				return false
 			}
 			return s.free(v, h, m.ReadOnly)
@@ -52,9 +52,9 @@ func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (chosen []string) {
 		if i < 0 {
 			return nil
 		}
-		chosen = append(chosen, s.all[i].ID)
+		ids = append(ids, s.all[i].ID)
 	}
-	return chosen
+	return ids
 }
 
 // free reports whether another task on a host can use a volume.

@@ -96,9 +96,9 @@ func (s *servicePlan) done(pl slot.Place) bool {
 
 // ofRun returns a place without the tasks of earlier runs.
 func (s *servicePlan) ofRun(pl slot.Place) slot.Place {
-	earlier := func(t *cluster.Task) bool { return t.Iteration != s.svc.JobIteration }
-	if slices.ContainsFunc(pl.Tasks, earlier) {
-		pl.Tasks = slices.DeleteFunc(slices.Clone(pl.Tasks), earlier)
+	fromEarlierRun := func(t *cluster.Task) bool { return t.Iteration != s.svc.JobIteration }
+	if slices.ContainsFunc(pl.Tasks, fromEarlierRun) {
+		pl.Tasks = slices.DeleteFunc(slices.Clone(pl.Tasks), fromEarlierRun)
 	}
 	return pl
 }

@@ -25,9 +25,9 @@ func (l *Loop) Run(ctx context.Context) error {
 		Kinds:   []store.Kind{store.KindService, store.KindTask, store.KindNode, store.KindVolume, store.KindLocalVolume, store.KindCluster},
 		Propose: l.Propose,
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
-			todo, again := Plan(now, l.Store.View(), memo)
+			todo, wakeAt := Plan(now, l.Store.View(), memo)
 			reconcile.Number(todo, l.NewID)
-			return todo, again
+			return todo, wakeAt
 		},
 	}.Run(ctx)
 }

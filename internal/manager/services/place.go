@@ -56,7 +56,7 @@ func (s *servicePlan) startFirst() bool { return cluster.StartsFirst(s.svc.Spec)
 // keep maintains a place that should have a task: it replaces ended or lost tasks, stops
 // duplicates and starts waiting tasks.
 func (s *servicePlan) keep(pl slot.Place) {
-	var good, gone, left []*cluster.Task
+	var good, deadTasks, leavingTasks []*cluster.Task
 	verdicts := map[*cluster.Task]verdict{}
 	for _, t := range pl.Wanted() {
 		verdicts[t] = s.judge(t)
@@ -64,38 +64,38 @@ func (s *servicePlan) keep(pl slot.Place) {
 		case fine:
 			good = append(good, t)
 		case leaving:
-			left = append(left, t)
+			leavingTasks = append(leavingTasks, t)
 		default:
-			gone = append(gone, t)
+			deadTasks = append(deadTasks, t)
 		}
 	}
-	s.replace(pl, good, gone, verdicts)
-	s.replaceDrained(pl, good, gone, left)
+	s.replace(pl, good, deadTasks, verdicts)
+	s.replaceDrained(pl, good, deadTasks, leavingTasks)
 	s.stopDuplicates(good)
 	s.start(pl)
 }
 
-// replace stops the tasks in gone and creates a new one, unless another task covers the place or
+// replace stops deadTasks and creates a new one, unless another task covers the place or
 // the restart policy forbids it.
-func (s *servicePlan) replace(pl slot.Place, good, gone []*cluster.Task, verdicts map[*cluster.Task]verdict) {
-	if len(gone) == 0 {
+func (s *servicePlan) replace(pl slot.Place, good, deadTasks []*cluster.Task, verdicts map[*cluster.Task]verdict) {
+	if len(deadTasks) == 0 {
 		return
 	}
 	runs := func(t *cluster.Task) bool { return verdicts[t] != ended }
-	if !s.allocated() && (!s.refused() || slices.ContainsFunc(gone, runs)) {
+	if !s.allocated() && (!s.refused() || slices.ContainsFunc(deadTasks, runs)) {
 		return // nothing can be created yet, and stopping the task now would lose the reason
 	}
 	// A task that failed during its restart delay has not used up the delay.
-	for _, t := range gone {
+	for _, t := range deadTasks {
 		if at := s.notBefore(t); verdicts[t] == ended && t.Desired == cluster.StateReady && at.After(s.now) &&
 			s.policy(t).ShouldReplace(t, pl.Tasks) {
-			s.again = reconcile.Sooner(s.again, at)
+			s.wakeAt = reconcile.Sooner(s.wakeAt, at)
 			return
 		}
 	}
 	var group []store.Change
-	again, delay := false, time.Duration(0)
-	for _, t := range gone {
+	wakeAt, delay := false, time.Duration(0)
+	for _, t := range deadTasks {
 		end := s.desire(t, cluster.StateShutdown)
 		if verdicts[t] == misfit { // it still runs and uses its host ports and its place
 			end.Task.Rejected = rejectedErr
@@ -106,17 +106,17 @@ func (s *servicePlan) replace(pl slot.Place, good, gone []*cluster.Task, verdict
 		}
 		policy := s.policy(t)
 		if verdicts[t] != ended {
-			again = true
+			wakeAt = true
 		} else if policy.ShouldReplace(t, pl.Tasks) {
-			again = true
+			wakeAt = true
 			// The restart delay is for failed tasks, not for lost hosts.
 			if n := s.v.Node(t.NodeID); !n.Down() && !n.Draining() {
 				delay = max(delay, slot.PauseAfter(t, s.svc, policy.Delay))
 			}
 		}
 	}
-	if again {
-		group = append(group, store.CreateTask(s.successor(pl, gone, delay)))
+	if wakeAt {
+		group = append(group, store.CreateTask(s.successor(pl, deadTasks, delay)))
 	}
 	s.todo.Add(group...)
 }
@@ -139,13 +139,13 @@ func (s *servicePlan) covered(t *cluster.Task, good []*cluster.Task) bool {
 
 // successor returns the next task of a place. It starts after the restart delay and after the old
 // task has stopped.
-func (s *servicePlan) successor(pl slot.Place, gone []*cluster.Task, delay time.Duration) *cluster.Task {
+func (s *servicePlan) successor(pl slot.Place, deadTasks []*cluster.Task, delay time.Duration) *cluster.Task {
 	desired, notBefore := cluster.StateRunning, time.Time{}
 	if delay > 0 {
 		desired, notBefore = cluster.StateReady, s.now.Add(delay)
 	}
 	for _, t := range pl.Tasks {
-		if s.stillStops(t) || slices.Contains(gone, t) && s.alive(t) {
+		if s.stillStops(t) || slices.Contains(deadTasks, t) && s.alive(t) {
 			desired = cluster.StateReady
 		}
 	}
@@ -164,22 +164,22 @@ func (s *servicePlan) stillStops(t *cluster.Task) bool {
 
 // replaceDrained replaces tasks on drained nodes for services with the update order start-first.
 // The old task stops when the new one serves.
-func (s *servicePlan) replaceDrained(pl slot.Place, good, gone, left []*cluster.Task) {
-	if len(left) == 0 {
+func (s *servicePlan) replaceDrained(pl slot.Place, good, deadTasks, leavingTasks []*cluster.Task) {
+	if len(leavingTasks) == 0 {
 		return
 	}
 	if slices.ContainsFunc(good, func(t *cluster.Task) bool { return t.Status.Serving || s.hasNoNode(t) }) {
-		for _, t := range left {
+		for _, t := range leavingTasks {
 			s.want(t, cluster.StateShutdown)
 		}
 		return
 	}
-	if len(good) > 0 || len(gone) > 0 || !s.allocated() {
+	if len(good) > 0 || len(deadTasks) > 0 || !s.allocated() {
 		return
 	}
 	// The old task is written even if nothing changes in it. If package rollout replaces it at the
 	// same time, one of the two writes fails.
-	s.todo.Add(s.desire(left[0], left[0].Desired),
+	s.todo.Add(s.desire(leavingTasks[0], leavingTasks[0].Desired),
 		store.CreateTask(slot.NewTask(s.svc, pl.Key, cluster.StateRunning, time.Time{})))
 }
 
@@ -191,7 +191,7 @@ func (s *servicePlan) hasNoNode(t *cluster.Task) bool {
 	}
 	at := reconcile.After(t.CreatedAt, slot.RoomTimeout, s.now)
 	if at.After(s.now) {
-		s.again = reconcile.Sooner(s.again, at)
+		s.wakeAt = reconcile.Sooner(s.wakeAt, at)
 		return false
 	}
 	return true
@@ -251,10 +251,10 @@ func (s *servicePlan) start(pl slot.Place) {
 			}
 		}
 		if at.After(s.now) {
-			s.again = reconcile.Sooner(s.again, at)
+			s.wakeAt = reconcile.Sooner(s.wakeAt, at)
 			continue
 		}
-		if judged := s.judge(t); judged == fine {
+		if result := s.judge(t); result == fine {
 			s.want(t, cluster.StateRunning)
 		}
 	}

@@ -32,20 +32,20 @@ const rejectedErr = "assigned node no longer meets constraints"
 
 // Plan returns the writes that create and stop tasks, and the time of the next check. memo skips
 // services without changes and may be nil.
-func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, again time.Time) {
+func Plan(now time.Time, v store.View, memo *reconcile.Memo) (todo reconcile.Todo, wakeAt time.Time) {
 	memo.Begin(v)
 	p := &planner{now: now, v: v, constraints: map[*swarm.ServiceSpec]matcher{}}
 	p.misfits = p.overcommitted(memo)
-	again = memo.Services(now, v, &p.todo, p.service)
-	return p.todo, again
+	wakeAt = memo.Services(now, v, &p.todo, p.service)
+	return p.todo, wakeAt
 }
 
 // planner plans one pass.
 type planner struct {
-	now   time.Time
-	v     store.View
-	todo  reconcile.Todo
-	again time.Time
+	now    time.Time
+	v      store.View
+	todo   reconcile.Todo
+	wakeAt time.Time
 	// misfits has the tasks whose node has fewer resources than they reserve.
 	misfits     map[string]bool
 	constraints map[*swarm.ServiceSpec]matcher
@@ -53,10 +53,10 @@ type planner struct {
 
 // service plans one service and returns the time of the next check.
 func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time {
-	p.again = time.Time{}
+	p.wakeAt = time.Time{}
 	s := &servicePlan{
 		planner: p, svc: svc, places: slot.Places(tasks),
-		changed: map[string]bool{}, outdated: slot.NewOutdated(svc, p.v),
+		changedIDs: map[string]bool{}, outdated: slot.NewOutdated(svc, p.v),
 	}
 	switch mode := svc.Spec.Mode; {
 	case slot.Idle(svc):
@@ -70,7 +70,7 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	default:
 		s.replicated(1)
 	}
-	return p.again
+	return p.wakeAt
 }
 
 // servicePlan plans one service.
@@ -78,9 +78,9 @@ type servicePlan struct {
 	*planner
 	svc    *cluster.Service
 	places []slot.Place
-	// changed has the tasks that this pass has already written. A second write would be stale.
-	changed  map[string]bool
-	outdated slot.Outdated
+	// changedIDs has the tasks that this pass has already written. A second write would be stale.
+	changedIDs map[string]bool
+	outdated   slot.Outdated
 }
 
 // allocated reports whether the service has the addresses and ports that tasks with the current
@@ -101,33 +101,33 @@ func (s *servicePlan) spec(t *cluster.Task) *swarm.ServiceSpec {
 func (s *servicePlan) policy(t *cluster.Task) slot.Restart { return slot.RestartOf(s.spec(t)) }
 
 func (s *servicePlan) replicated(want int) {
-	var taken []slot.Place
+	var usedPlaces []slot.Place
 	for _, pl := range s.places {
 		if pl.Key.Slot == 0 {
 			s.remove(pl) // from another mode
 			continue
 		}
 		if len(pl.Wanted()) > 0 || pl.Finished(s.policy) != nil {
-			taken = append(taken, pl)
+			usedPlaces = append(usedPlaces, pl)
 		}
 	}
-	if len(taken) > want {
-		ordered := s.removalOrder(taken)
-		over := ordered[:len(taken)-want]
-		taken = ordered[len(over):]
+	if len(usedPlaces) > want {
+		order := s.removalOrder(usedPlaces)
+		over := order[:len(usedPlaces)-want]
+		usedPlaces = order[len(over):]
 		for _, pl := range over[:min(len(over), maxPerPass)] { // these writes start another pass
 			s.remove(pl)
 		}
-		slices.SortFunc(taken, func(a, b slot.Place) int { return cmp.Compare(a.Key.Slot, b.Key.Slot) })
+		slices.SortFunc(usedPlaces, func(a, b slot.Place) int { return cmp.Compare(a.Key.Slot, b.Key.Slot) })
 	}
-	used := make(map[int]bool, len(taken))
-	for _, pl := range taken {
-		used[pl.Key.Slot] = true
+	usedSlots := make(map[int]bool, len(usedPlaces))
+	for _, pl := range usedPlaces {
+		usedSlots[pl.Key.Slot] = true
 		s.keep(pl)
 	}
-	for free, made := s.firstSlot(want), 0; len(taken)+made < want && made < maxPerPass; free++ {
-		if !used[free] {
-			made++
+	for free, count := s.firstSlot(want), 0; len(usedPlaces)+count < want && count < maxPerPass; free++ {
+		if !usedSlots[free] {
+			count++
 			s.fill(cluster.SlotKey{Slot: free})
 		}
 	}
@@ -146,15 +146,15 @@ func (s *servicePlan) firstSlot(want int) int {
 
 // removalOrder orders places by which is removed first: those without a running task, then those on
 // nodes with the most tasks of the service.
-func (s *servicePlan) removalOrder(taken []slot.Place) []slot.Place {
+func (s *servicePlan) removalOrder(usedPlaces []slot.Place) []slot.Place {
 	type candidate struct {
 		pl      slot.Place
 		running bool
 		nth     int // index of the place among those of the service on its node
 	}
 	onNode := map[string]int{}
-	cs := make([]candidate, 0, len(taken))
-	for _, pl := range taken {
+	cs := make([]candidate, 0, len(usedPlaces))
+	for _, pl := range usedPlaces {
 		c := candidate{pl: pl}
 		for _, t := range pl.Wanted() {
 			n := s.v.Node(t.NodeID)
@@ -268,14 +268,14 @@ func (p *planner) parsed(spec *swarm.ServiceSpec) matcher {
 
 // want writes another desired state of a task.
 func (s *servicePlan) want(t *cluster.Task, d cluster.State) {
-	if !s.changed[t.ID] {
+	if !s.changedIDs[t.ID] {
 		s.todo.Add(s.desire(t, d))
 	}
 }
 
 // desire returns the write that changes the desired state of a task.
 func (s *servicePlan) desire(t *cluster.Task, d cluster.State) store.Change {
-	s.changed[t.ID] = true
+	s.changedIDs[t.ID] = true
 	c := *t
 	c.Desired = d
 	return store.UpdateTask(&c)

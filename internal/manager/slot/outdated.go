@@ -49,7 +49,7 @@ func compareSpecs(cur, of *swarm.ServiceSpec) specChange {
 type Outdated struct {
 	svc      *cluster.Service
 	v        view
-	compared map[uint64]specChange
+	changes  map[uint64]specChange
 	routedIn *cluster.Network // nil unless the gateway sends requests to the tasks
 }
 
@@ -71,7 +71,7 @@ func (o Outdated) Has(t *cluster.Task) bool {
 	if o.routedIn != nil && t.Lacks(o.routedIn.ID) {
 		return true
 	}
-	c, known := o.compared[t.SpecVersion]
+	c, known := o.changes[t.SpecVersion]
 	if !known {
 		c = specDifferent // also if the version is not in the store any more
 		if of := o.v.SpecOf(t.ServiceID, t.SpecVersion); of != nil {
@@ -81,7 +81,7 @@ func (o Outdated) Has(t *cluster.Task) bool {
 				c = specSame // the task belongs to the current run
 			}
 		}
-		o.compared[t.SpecVersion] = c
+		o.changes[t.SpecVersion] = c
 	}
 	if c != specConstraints {
 		return c == specDifferent

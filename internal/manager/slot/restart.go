@@ -49,11 +49,11 @@ func RestartOf(spec *swarm.ServiceSpec) Restart {
 // history of the place: earlier tasks of the same version and job run that ended by themselves.
 // Restart delays do not count towards the window. Otherwise a delay longer than the window would
 // disable the limit.
-func (r Restart) ShouldReplace(ended *cluster.Task, place []*cluster.Task) bool {
+func (r Restart) ShouldReplace(task *cluster.Task, place []*cluster.Task) bool {
 	switch r.Condition {
 	case swarm.RestartPolicyConditionAny:
 	case swarm.RestartPolicyConditionOnFailure:
-		if ended.Status.State == cluster.StateComplete {
+		if task.Status.State == cluster.StateComplete {
 			return false
 		}
 	default:
@@ -62,18 +62,18 @@ func (r Restart) ShouldReplace(ended *cluster.Task, place []*cluster.Task) bool 
 	if r.MaxAttempts <= 0 {
 		return true
 	}
-	spent := 0
+	attempts := 0
 	for i, t := range place {
-		if t == ended || t.ID == ended.ID || t.SpecVersion != ended.SpecVersion || t.Iteration != ended.Iteration || !t.EndedByItself() ||
-			t.CreatedAt.After(ended.CreatedAt) {
+		if t == task || t.ID == task.ID || t.SpecVersion != task.SpecVersion || t.Iteration != task.Iteration || !t.EndedByItself() ||
+			t.CreatedAt.After(task.CreatedAt) {
 			continue
 		}
-		if r.Window > 0 && ended.Status.At.Sub(t.Status.At)-totalDelay(place[i+1:], ended) > r.Window {
+		if r.Window > 0 && task.Status.At.Sub(t.Status.At)-totalDelay(place[i+1:], task) > r.Window {
 			continue
 		}
-		spent++
+		attempts++
 	}
-	return spent < r.MaxAttempts
+	return attempts < r.MaxAttempts
 }
 
 // totalDelay returns the total restart delay of the tasks of a place, up to last.
@@ -89,15 +89,15 @@ func totalDelay(tasks []*cluster.Task, last *cluster.Task) (d time.Duration) {
 // PauseAfter returns the restart delay after a task has ended. delay is that of the restart
 // policy. If the task ran for longer than the longest delay, the next one starts with the shortest
 // delay again.
-func PauseAfter(ended *cluster.Task, s *cluster.Service, delay time.Duration) time.Duration {
+func PauseAfter(task *cluster.Task, s *cluster.Service, delay time.Duration) time.Duration {
 	longest := s.Options().RestartBackoff
-	if longest == 0 || ended.NotBefore.IsZero() {
+	if longest == 0 || task.NotBefore.IsZero() {
 		return delay
 	}
-	if ended.Status.At.Sub(ended.NotBefore) > longest {
+	if task.Status.At.Sub(task.NotBefore) > longest {
 		return delay
 	}
 	// NotBefore was computed shortly before the task was created.
-	waited := ended.NotBefore.Sub(ended.CreatedAt).Round(100 * time.Millisecond)
-	return max(delay, min(longest, 2*max(waited, time.Second)))
+	lastDelay := task.NotBefore.Sub(task.CreatedAt).Round(100 * time.Millisecond)
+	return max(delay, min(longest, 2*max(lastDelay, time.Second)))
 }

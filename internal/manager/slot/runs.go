@@ -96,22 +96,22 @@ var precedence = []swarm.TaskState{swarm.TaskStateComplete, swarm.TaskStateFaile
 
 // summarize returns the times and the result of a run.
 func summarize(places []Place, specOf func(*cluster.Task) *swarm.ServiceSpec, v view) (r Run) {
-	started, ended := places[0].Tasks[0].CreatedAt, time.Time{}
+	start, end := places[0].Tasks[0].CreatedAt, time.Time{}
 	for _, pl := range places {
 		last := pl.Tasks[len(pl.Tasks)-1]
-		if at := pl.Tasks[0].CreatedAt; at.Before(started) {
-			started = at
+		if at := pl.Tasks[0].CreatedAt; at.Before(start) {
+			start = at
 		}
-		if last.Status.At.After(ended) {
-			ended = last.Status.At
+		if last.Status.At.After(end) {
+			end = last.Status.At
 		}
 		next := resultOf(pl, RestartOf(specOf(last)), v)
 		if order := slices.Index(precedence, next.State) - slices.Index(precedence, r.State); order > 0 || order == 0 && r.Err == "" {
 			r = next
 		}
 	}
-	if r.Started = started; r.Over() {
-		r.Ended = ended
+	if r.Started = start; r.Over() {
+		r.Ended = end
 	}
 	return r
 }

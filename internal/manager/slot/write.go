@@ -27,9 +27,9 @@ func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.T
 	if h := s.Hook; h.Before() && h.Failure == "" && compareSpecs(spec, h.Next) != specDifferent && spec.Labels[labels.HookPre] == h.Next.Labels[labels.HookPre] {
 		next.Since, next.Job = h.Since, h.Job // the command that runs is still the right one
 	}
-	scaled := *s.Spec
-	scaled.Mode = spec.Mode
-	s.Spec, s.Hook = &scaled, &next
+	current := *s.Spec
+	current.Mode = spec.Mode
+	s.Spec, s.Hook = &current, &next
 }
 
 // Release gives a service a new spec without running a command before.

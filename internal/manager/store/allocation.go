@@ -15,8 +15,8 @@ func (x *tx) settleAllocation(old, n *cluster.Service, was, is specText) {
 	if old != nil && n.SpecVersion == old.SpecVersion {
 		return
 	}
-	kept := old != nil && old.Allocated == old.SpecVersion && x.sameNeeds(was, is)
-	if kept || needsNothing(n) && (x.Format() < FormatSecond || !cluster.Shares(n.Spec)) {
+	sameAllocation := old != nil && old.Allocated == old.SpecVersion && x.sameNeeds(was, is)
+	if sameAllocation || needsNothing(n) && (x.Format() < FormatSecond || !cluster.Shares(n.Spec)) {
 		n.Allocated, n.AllocErr = n.SpecVersion, ""
 	}
 }

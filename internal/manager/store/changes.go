@@ -38,7 +38,7 @@ func (t *changeCursor[T]) publish() {
 
 // since returns the objects that differ from an older state of the table, in the order of their
 // first change.
-func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (moved []ObjectChange[T], known bool) {
+func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (changes []ObjectChange[T], known bool) {
 	n := 0
 	for m := older.last; m != t.last; n += len(m.objects) {
 		if m = m.next.Load(); m == nil {
@@ -48,8 +48,8 @@ func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (moved
 	if n == 0 {
 		return nil, true
 	}
-	moved = make([]ObjectChange[T], 0, n)
-	at := make(map[string]int, n) // in moved, by id
+	changes = make([]ObjectChange[T], 0, n)
+	at := make(map[string]int, n) // in changes, by id
 	for m := older.last; m != t.last; {
 		m = m.next.Load()
 		for _, o := range m.objects {
@@ -58,14 +58,14 @@ func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (moved
 				of = o.Old
 			}
 			if i, known := at[id(of)]; known {
-				moved[i].New = o.New
+				changes[i].New = o.New
 			} else {
-				at[id(of)] = len(moved)
-				moved = append(moved, o)
+				at[id(of)] = len(changes)
+				changes = append(changes, o)
 			}
 		}
 	}
-	return slices.DeleteFunc(moved, func(m ObjectChange[T]) bool { return m.Old == m.New }), true
+	return slices.DeleteFunc(changes, func(m ObjectChange[T]) bool { return m.Old == m.New }), true
 }
 
 // Valid reports whether v was returned by a store. The zero View has no tables.
@@ -73,7 +73,7 @@ func (v View) Valid() bool { return v.tables != nil }
 
 // TasksSince returns the tasks that differ from an older view, in the order of their first change.
 // known is false if the state was replaced in between.
-func (t *tables) TasksSince(older View) (moved []ObjectChange[cluster.Task], known bool) {
+func (t *tables) TasksSince(older View) (changes []ObjectChange[cluster.Task], known bool) {
 	if !older.Valid() {
 		return nil, false
 	}
@@ -81,7 +81,7 @@ func (t *tables) TasksSince(older View) (moved []ObjectChange[cluster.Task], kno
 }
 
 // ServicesSince does the same for services.
-func (t *tables) ServicesSince(older View) (moved []ObjectChange[cluster.Service], known bool) {
+func (t *tables) ServicesSince(older View) (changes []ObjectChange[cluster.Service], known bool) {
 	if !older.Valid() {
 		return nil, false
 	}

@@ -16,10 +16,10 @@ import (
 
 // routeCache has the last result of View.Routes with its inputs.
 type routeCache struct {
-	mu       sync.Mutex
-	specs    []*swarm.ServiceSpec // of all services
-	configs  map[*swarm.ServiceSpec]*route.Config
-	compiled map[string]*route.Service
+	mu      sync.Mutex
+	specs   []*swarm.ServiceSpec // of all services
+	configs map[*swarm.ServiceSpec]*route.Config
+	routes  map[string]*route.Service
 }
 
 // Routes returns what the gateway does for each service that it needs, by id. The result must not be changed. As long
@@ -29,15 +29,15 @@ func (v View) Routes() map[string]*route.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.EqualFunc(services, c.specs, func(s *cluster.Service, spec *swarm.ServiceSpec) bool { return s.Spec == spec }) {
-		return c.compiled
+		return c.routes
 	}
 	compiled, configs := v.compile(services, c.configs)
 	for id, s := range compiled {
-		if reflect.DeepEqual(s, c.compiled[id]) {
-			compiled[id] = c.compiled[id]
+		if reflect.DeepEqual(s, c.routes[id]) {
+			compiled[id] = c.routes[id]
 		}
 	}
-	c.specs, c.configs, c.compiled = c.specs[:0], configs, compiled
+	c.specs, c.configs, c.routes = c.specs[:0], configs, compiled
 	for _, s := range services {
 		c.specs = append(c.specs, s.Spec)
 	}
@@ -53,17 +53,17 @@ func (v View) RoutesOf(spec *swarm.ServiceSpec) *route.Service {
 	if s := v.ServiceByName(spec.Name); s != nil && s.Spec == spec {
 		return v.Routes()[s.ID]
 	}
-	written, services := &cluster.Service{ID: "new", Spec: spec}, slices.Clone(v.Services())
+	draft, services := &cluster.Service{ID: "new", Spec: spec}, slices.Clone(v.Services())
 	if i := slices.IndexFunc(services, func(s *cluster.Service) bool { return s.Spec.Name == spec.Name }); i >= 0 {
-		written.ID, written.CreatedAt, services[i] = services[i].ID, services[i].CreatedAt, written
+		draft.ID, draft.CreatedAt, services[i] = services[i].ID, services[i].CreatedAt, draft
 	} else {
-		written.CreatedAt, services = time.Unix(1<<40, 0), append(services, written)
+		draft.CreatedAt, services = time.Unix(1<<40, 0), append(services, draft)
 	}
 	v.routes.mu.Lock()
 	known := v.routes.configs // which is replaced, never changed
 	v.routes.mu.Unlock()
 	compiled, _ := v.compile(services, known)
-	return compiled[written.ID]
+	return compiled[draft.ID]
 }
 
 // compile returns the routes of services, and their parsed labels. It takes those from known where it can.

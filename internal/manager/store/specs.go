@@ -76,17 +76,17 @@ func (t *tables) textOf(s *cluster.Service, of *swarm.ServiceSpec) (json.RawMess
 	if of == nil {
 		return nil, nil
 	}
-	var kept []*spec
+	var versions []*spec
 	for _, version := range [2]uint64{s.SpecVersion, s.PrevVersion} {
 		if k, found := t.specs.bt.Get(specKey(s.ID, version)); found && k.text.known() {
 			if k.Spec == of {
 				return k.text.spec()
 			}
-			kept = append(kept, k)
+			versions = append(versions, k)
 		}
 	}
 	b, err := json.Marshal(of)
-	for _, k := range kept { // a user may have written an earlier spec again
+	for _, k := range versions { // a user may have written an earlier spec again
 		if known, err := json.Marshal(k.Spec); err == nil && bytes.Equal(known, b) {
 			return k.text.spec()
 		}
@@ -107,7 +107,7 @@ func (x *tx) settleService(c *Change, old, n *cluster.Service) error {
 	spec, previous := specText{n.Spec, logged{c.logged, inSpec}}, specText{n.Previous, logged{c.logged, inPrevious}}
 	n.SpecVersion, n.PrevVersion = x.index, 0
 	if old != nil {
-		was, before := x.specText(old.ID, old.SpecVersion), x.specText(old.ID, old.PrevVersion)
+		was, oldPrevious := x.specText(old.ID, old.SpecVersion), x.specText(old.ID, old.PrevVersion)
 		if x.same(was, spec) {
 			n.Spec, n.SpecVersion, spec = old.Spec, old.SpecVersion, was
 		}
@@ -115,8 +115,8 @@ func (x *tx) settleService(c *Change, old, n *cluster.Service) error {
 		case n.Previous == nil:
 		case n.SpecVersion != old.SpecVersion && x.same(was, previous):
 			n.Previous, n.PrevVersion, previous = old.Spec, old.SpecVersion, was
-		case old.PrevVersion != 0 && x.same(before, previous):
-			n.Previous, n.PrevVersion, previous = old.Previous, old.PrevVersion, before
+		case old.PrevVersion != 0 && x.same(oldPrevious, previous):
+			n.Previous, n.PrevVersion, previous = old.Previous, old.PrevVersion, oldPrevious
 		}
 		x.ref(old.ID, old.SpecVersion, specText{}, -1)
 		x.ref(old.ID, old.PrevVersion, specText{}, -1)

@@ -91,9 +91,9 @@ func (s *Store) applyTogether(index uint64, entries []Entry) bool {
 func (s *Store) apply(index uint64, e Entry) error {
 	x := s.begin(index, e.At)
 	if err := x.apply(e.Changes); err != nil {
-		refused := *s.cur.Load()
-		refused.index = index
-		s.cur.Store(&refused)
+		state := *s.cur.Load()
+		state.index = index
+		s.cur.Store(&state)
 		return err
 	}
 	s.publish(x)

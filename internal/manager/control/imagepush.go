@@ -22,18 +22,18 @@ func (a *Services) ImagePushed(ctx context.Context, image string) ([]string, err
 }
 
 func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, err error) {
-	pushed, err := reference.ParseNormalizedNamed(r.Image)
+	image, err := reference.ParseNormalizedNamed(r.Image)
 	if err != nil {
 		return nil, invalid("image %q: %v", r.Image, err)
 	}
-	tag, tagged := pushed.(reference.Tagged)
+	tag, tagged := image.(reference.Tagged)
 	follows := func(s *cluster.Service) bool {
 		c := s.Spec.TaskTemplate.ContainerSpec
 		if c == nil || slot.FollowOf(s, s.Spec) == nil {
 			return false
 		}
 		of, err := reference.ParseNormalizedNamed(c.Image)
-		if err != nil || of.Name() != pushed.Name() {
+		if err != nil || of.Name() != image.Name() {
 			return false
 		}
 		has, ok := reference.TagNameOnly(of).(reference.Tagged)

@@ -17,7 +17,7 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 		return nil
 	}
 	out := network.SubnetStatuses{}
-	held := usedAddresses(v, n)
+	addrs := usedAddresses(v, n)
 	for _, sub := range subnets {
 		from := sub.Prefix.Masked()
 		if o := n.Spec.IPAMOptions; o != nil {
@@ -29,7 +29,7 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 		}
 		var st network.SubnetStatus
 		var inRange uint64
-		for a := range held {
+		for a := range addrs {
 			if sub.Prefix.Contains(a) {
 				st.IPsInUse++
 			}
@@ -47,11 +47,11 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 // tasks, services, nodes and gateways, reserved ones, and the first and the last of each IPv4
 // subnet. The IPv6 address that belongs to an IPv4 address is included.
 func usedAddresses(v store.View, n *cluster.Network) map[netip.Addr]bool {
-	held, subnets := map[netip.Addr]bool{}, n.Subnets()
+	addrs, subnets := map[netip.Addr]bool{}, n.Subnets()
 	add := func(a netip.Addr) {
 		for _, a := range []netip.Addr{a, subnets.IPv6For(a)} {
 			if a.IsValid() {
-				held[a] = true
+				addrs[a] = true
 			}
 		}
 	}
@@ -82,5 +82,5 @@ func usedAddresses(v store.View, n *cluster.Network) map[netip.Addr]bool {
 			add(cluster.Last(sub.Prefix))
 		}
 	}
-	return held
+	return addrs
 }

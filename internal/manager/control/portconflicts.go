@@ -52,8 +52,8 @@ const nodesAnswer = 150 * time.Millisecond
 
 // unserved returns messages from nodes that cannot publish the ports of a new service.
 func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []string {
-	chosen := func(p swarm.PortConfig) bool { return p.PublishedPort != 0 && !cluster.HostPort(p) }
-	if !slices.ContainsFunc(ports, chosen) || !slices.ContainsFunc(st.View().Nodes(), (*cluster.Node).Ready) {
+	isFixed := func(p swarm.PortConfig) bool { return p.PublishedPort != 0 && !cluster.HostPort(p) }
+	if !slices.ContainsFunc(ports, isFixed) || !slices.ContainsFunc(st.View().Nodes(), (*cluster.Node).Ready) {
 		return nil
 	}
 	wake, stop := st.Watch(store.KindNode)
@@ -61,8 +61,8 @@ func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []
 	ctx, cancel := context.WithTimeout(ctx, nodesAnswer)
 	defer cancel()
 	for {
-		if said := takenOn(st.View()).warnings(ports); len(said) > 0 {
-			return said
+		if warnings := takenOn(st.View()).warnings(ports); len(warnings) > 0 {
+			return warnings
 		}
 		select {
 		case <-wake:
@@ -76,8 +76,8 @@ func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []
 // messages about its published ports. For a replacement, it returns which task that waits for.
 func (t takenPorts) orErr(v store.View, task *cluster.Task) string {
 	task = task.Seen()
-	if why := awaitedTask(v, task); why != "" {
-		return why
+	if reason := awaitedTask(v, task); reason != "" {
+		return reason
 	}
 	if len(t) == 0 || task.Status.Err != "" || task.Desired != cluster.StateRunning || task.Status.State != cluster.StateRunning {
 		return task.Status.Err
