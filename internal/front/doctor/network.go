@@ -89,7 +89,7 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 		}
 	}
 	found = append(found, more...)
-	overlapping := overlapFindings(api.Store.View())
+	overlapping := overlapFindings(api)
 	for i := range found {
 		if len(overlapping) > 0 && found[i].Level == Error {
 			found[i].Do = "end the overlap of subnets first; if that does not help, " + found[i].Do

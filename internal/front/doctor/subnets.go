@@ -5,13 +5,14 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-dev/skep/internal/manager/store"
+	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // overlaps returns a text for each network whose subnet nodes use otherwise, by "network NAME". It skips the node
 // with the id except.
-func overlaps(v store.View, except string) map[string]string {
+func overlaps(api *control.API, except string) map[string]string {
+	v := api.Store.View()
 	found := map[string]string{}
 	for _, network := range v.Networks() {
 		var hosts []string
@@ -30,8 +31,8 @@ func overlaps(v store.View, except string) map[string]string {
 }
 
 // overlapFindings returns the overlaps of all nodes.
-func overlapFindings(v store.View) (found []Finding) {
-	all := overlaps(v, "")
+func overlapFindings(api *control.API) (found []Finding) {
+	all := overlaps(api, "")
 	for _, about := range slices.Sorted(maps.Keys(all)) {
 		found = append(found, Finding{About: "subnets", Level: Warning, Text: about + ": " + all[about], Do: health.SubnetOverlapRemedy})
 	}
@@ -42,7 +43,7 @@ func overlapFindings(v store.View) (found []Finding) {
 func (d *Doctor) ReportOverlaps(ctx context.Context) {
 	var found map[string]string
 	if api, err := d.Member.Control(); err == nil {
-		found = overlaps(api.Store.View(), d.Member.Info(ctx).NodeID)
+		found = overlaps(api, d.Member.Info(ctx).NodeID)
 	}
 	d.Health.Replace(health.NodeOverlap, found)
 }
