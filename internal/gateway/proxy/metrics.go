@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"bufio"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -10,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
+	"github.com/skep-dev/skep/internal/telemetry/promtext"
 )
 
 // stats counts the requests that have ended.
@@ -26,45 +25,40 @@ func (s *stats) observe(status int, took time.Duration) {
 	s.micros.Add(took.Microseconds())
 }
 
-// serveMetrics writes the text format of Prometheus. Requests without a router have an empty service.
+func (s *stats) durations() promtext.Histogram {
+	h := promtext.Histogram{Bounds: feed.DurationBounds[:], Sum: float64(s.micros.Load()) / 1e6}
+	for i := range s.buckets {
+		n := s.buckets[i].Load()
+		h.Buckets, h.Count = append(h.Buckets, n), h.Count+n
+	}
+	return h
+}
+
+// serveMetrics answers a scrape of Prometheus. Requests without a router have an empty service.
 func (g *Gateway) serveMetrics(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	out := bufio.NewWriter(w)
-	defer out.Flush()
-	t := g.table.Load()
-	family := func(name, kind, help string, write func(name, service string, s *service)) {
-		name = "skep_gateway_" + name
-		fmt.Fprintf(out, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
-		for i, s := range t.services {
-			write(name, t.names[i], s)
-		}
+	metric := func(name, help string, labels ...string) promtext.Metric {
+		return promtext.Metric{Name: "skep_gateway_" + name, Help: help, Labels: labels}
 	}
-	classes := func(name, service string, s *stats) {
+	var (
+		requests  = metric("requests_total", "Requests that have ended, by the class of their status.", "service", "code")
+		durations = metric("request_duration_seconds", "Time from the header of a request to the end of its response.", "service")
+		open      = metric("open_requests", "Requests that are at a task or wait for one.", "service")
+		waiting   = metric("waiting_requests", "Requests that wait for a task.", "service")
+		page      promtext.Page
+	)
+	addRequests := func(service string, s *stats) {
 		for i := range s.classes {
-			fmt.Fprintf(out, "%s{service=%q,code=\"%dxx\"} %d\n", name, service, i+1, s.classes[i].Load())
+			page.Counter(requests, float64(s.classes[i].Load()), service, strconv.Itoa(i+1)+"xx")
 		}
 	}
-	family("requests_total", "counter", "Requests that have ended, by the class of their status.", func(name, service string, s *service) {
-		classes(name, service, &s.stats)
-	})
-	classes("skep_gateway_requests_total", "", &g.unrouted)
-	family("request_duration_seconds", "histogram", "Time from the header of a request to the end of its response.", func(name, service string, s *service) {
-		var count uint64
-		for i := range s.stats.buckets {
-			limit := "+Inf"
-			if i < len(feed.DurationBounds) {
-				limit = strconv.FormatFloat(feed.DurationBounds[i], 'f', -1, 64)
-			}
-			count += s.stats.buckets[i].Load()
-			fmt.Fprintf(out, "%s_bucket{service=%q,le=%q} %d\n", name, service, limit, count)
-		}
-		fmt.Fprintf(out, "%s_sum{service=%q} %g\n", name, service, float64(s.stats.micros.Load())/1e6)
-		fmt.Fprintf(out, "%s_count{service=%q} %d\n", name, service, count)
-	})
-	family("open_requests", "gauge", "Requests that are at a task or wait for one.", func(name, service string, s *service) {
-		fmt.Fprintf(out, "%s{service=%q} %d\n", name, service, s.open.Load())
-	})
-	family("waiting_requests", "gauge", "Requests that wait for a task.", func(name, service string, s *service) {
-		fmt.Fprintf(out, "%s{service=%q} %d\n", name, service, s.waiting.Load())
-	})
+	t := g.table.Load()
+	for i, s := range t.services {
+		addRequests(t.names[i], &s.stats)
+		page.Histogram(durations, s.stats.durations(), t.names[i])
+		page.Gauge(open, float64(s.open.Load()), t.names[i])
+		page.Gauge(waiting, float64(s.waiting.Load()), t.names[i])
+	}
+	addRequests("", &g.unrouted)
+	w.Header().Set("Content-Type", promtext.ContentType)
+	w.Write(page.Bytes())
 }
