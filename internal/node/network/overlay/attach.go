@@ -250,7 +250,7 @@ func (o *Overlay) register(req AttachRequest, id namespace.ID, fresh bool) *sand
 	defer o.mu.Unlock()
 	sb := o.sandboxes[req.NetNS]
 	if sb == nil || sb.id != id {
-		sb = &sandbox{log: o.log, path: req.NetNS, id: id, ioLock: keylock.NewMutex(), att: map[string]*attachment{}, hostHook: o.hook, sockets: o.sockets}
+		sb = &sandbox{log: o.log, path: req.NetNS, id: id, ioLock: keylock.NewMutex(), att: map[string]*attachment{}, hostHook: o.hook}
 		o.sandboxes[req.NetNS] = sb
 	}
 	sb.att[req.NetworkID] = &attachment{

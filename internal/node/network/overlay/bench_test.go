@@ -165,8 +165,7 @@ func BenchmarkEncrypted(b *testing.B) {
 	b.ReportMetric(median(cost), "CPU-s/GB")
 }
 
-// BenchmarkVirtualAddress compares a TCP stream to a task with streams to its service's virtual IP, balanced
-// at the socket and by nftables rules.
+// BenchmarkVirtualAddress compares a TCP stream to a task with one to its service's virtual IP.
 func BenchmarkVirtualAddress(b *testing.B) {
 	l := newLab(b)
 	startApp(l)
@@ -179,11 +178,7 @@ func BenchmarkVirtualAddress(b *testing.B) {
 		}
 		return all
 	}
-	task, socket := pipes("10.0.1.12", 1000), pipes("10.0.1.100", 2000)
-	if err := l.hosts[1].sockets.close(); err != nil {
-		b.Fatal(err)
-	}
-	compareVariants(b, variant{"task", together(task)}, variant{"socket", together(socket)}, variant{"rules", together(pipes("10.0.1.100", 3000))})
+	compareVariants(b, variant{"task", together(pipes("10.0.1.12", 1000))}, variant{"rules", together(pipes("10.0.1.100", 2000))})
 }
 
 var streams = flag.Int("streams", 1, "number of parallel streams in BenchmarkVirtualAddress")

@@ -106,7 +106,6 @@ type Overlay struct {
 	wire     *wire  // to the host's netfilter
 	rules    uint32 // the generation of the host's rules at the last Repair
 	crypt    *udptunnel.Port
-	sockets  *sockets
 	esp      *hostESP
 
 	hook func() bool // whether nftables has an egress hook; it is tried once
@@ -168,7 +167,6 @@ func New(cfg Config) (*Overlay, error) {
 	if cfg.Ports == nil {
 		cfg.Ports = hostport.New(ns, false, nil)
 	}
-	o.sockets = newSockets(cfg.Log)
 	o.esp = newHostESP(ns, cfg, wire)
 	o.mesh = newMesh(ns, cfg, wire)
 	o.senders = &senderRules{cfg: cfg, wire: wire, table: firewall.VXLANTable + cfg.Suffix}
@@ -212,7 +210,7 @@ func (o *Overlay) Close() error {
 	o.crypt.Close()
 	o.esp.ipsec.Close()
 	o.place.close()
-	return errors.Join(err, o.sockets.close(), o.ns.Close())
+	return errors.Join(err, o.ns.Close())
 }
 
 // Apply updates the data path to the wanted items: the whole set if complete is set, else the
@@ -338,9 +336,6 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 	}
 	views = o.snapshot() // ensureDevice may have added addresses that are gone
 	all(o.syncSandboxes(ctx, o.dirty))
-	for id := range o.dirty {
-		note(id, o.sockets.follow(id, views[id]))
-	}
 	all(o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete))
 	for id := range o.dirty {
 		if v := views[id]; v != nil {

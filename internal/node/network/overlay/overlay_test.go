@@ -58,7 +58,6 @@ func TestOverlay(t *testing.T) {
 	t.Run("no back end", func(t *testing.T) { testRefused(t, l, "10.0.1.101:80") })
 	t.Run("packets of the MTU", func(t *testing.T) { testMTU(t, l) })
 	t.Run("a back end leaves", func(t *testing.T) { testLeave(t, l, p) })
-	t.Run("without socket load balancing", func(t *testing.T) { testWithoutSocketLB(t, l, p) })
 	t.Run("restart", func(t *testing.T) { testRestart(t, l, p) })
 	t.Run("peer on a narrower path", func(t *testing.T) { testPeerPathMTU(t, l, p) })
 	t.Run("flushed", func(t *testing.T) { testFlushed(t, l) })
@@ -125,31 +124,6 @@ func testRefused(t *testing.T, l *lab, addr string) {
 			t.Errorf("%s to a service without tasks: %q, %v; want %v", kind, got, err, want)
 		}
 	}
-}
-
-// testWithoutSocketLB: connections to virtual IPs are balanced at the socket if the kernel supports that, and
-// otherwise by nftables rules.
-func testWithoutSocketLB(t *testing.T, l *lab, p *plan) {
-	if l.hosts[1].sockets.lb == nil {
-		t.Skip("NOT TESTED: this kernel has no socket load balancing; the rules were tested before")
-	}
-	l.nft("skov-c1", "flush chain ip skep-overlay vip-out\n")
-	if got, err := l.ask("skov-c1", "tcp", web); err != nil {
-		t.Errorf("by its socket: %q, %v", got, err)
-	}
-	if err := l.hosts[1].Repair(context.Background(), true); err != nil {
-		t.Fatal(err)
-	}
-	for _, h := range l.hosts[1:] {
-		if err := h.sockets.close(); err != nil {
-			t.Fatal(err)
-		}
-		h.sockets.lb = nil
-	}
-	testVIP(t, l)
-	testShared(t, l, p)
-	testRefused(t, l, "10.0.1.101:80")
-	testLeave(t, l, p)
 }
 
 func testMTU(t *testing.T, l *lab) {

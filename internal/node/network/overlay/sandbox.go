@@ -39,18 +39,15 @@ type sandbox struct {
 	hook      bool             // whether nftables can change frames at the egress of this namespace; set with wire
 	lost      bool             // the rules were written more than once
 	ipv4Relay *net.TCPListener // see startIPv4Relay
-	cookie    uint64           // see socklb.Cookie; 0 if it is not known yet
-	sockets   *sockets
 }
 
 // taskRules is the state from which the tables in a task's namespace are generated, for both families.
 type taskRules struct {
-	subnets  []netip.Prefix     // of the networks, sorted
-	networks []uint32           // VXLAN ids
-	vips     map[string]*target // by network/service
-	gone     map[netip.Addr]bool
-	ingress  ingressRules
-	open     openPorts // in the ingress network
+	subnets []netip.Prefix     // of the networks, sorted
+	vips    map[string]*target // by network/service
+	gone    map[netip.Addr]bool
+	ingress ingressRules
+	open    openPorts // in the ingress network
 	// tracked says that the rules existed before the first packet, so that the set of UDP destinations is
 	// complete.
 	tracked bool
@@ -113,7 +110,6 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 			}
 			continue
 		}
-		w.networks = append(w.networks, v.net.VNI)
 		for _, sub := range v.subnets {
 			w.subnets = append(w.subnets, sub.Prefix)
 		}
@@ -174,9 +170,6 @@ func (sb *sandbox) change(want *taskRules) error {
 		}
 	}
 	if err := b.Commit(); err != nil {
-		return err
-	}
-	if err := sb.sockets.enableVIPs(sb, was, want); err != nil {
 		return err
 	}
 	if want.fresh && (was == nil || was.ingress != want.ingress) {
@@ -244,11 +237,6 @@ func (sb *sandbox) dial() (bool, error) {
 // disconnect closes the connection to the namespace. The next change writes all rules again.
 func (sb *sandbox) disconnect() {
 	sb.stopIPv4Relay()
-	if sb.wire != nil {
-		if err := sb.sockets.enableVIPs(sb, sb.have, nil); err != nil {
-			sb.log.Warn("cannot disable eBPF for a container's connections", "namespace", sb.path, "err", err)
-		}
-	}
 	sb.wire.close()
 	sb.lost = true
 	sb.wire, sb.have = nil, nil
