@@ -32,7 +32,12 @@ func TestVirtualIPsFollowTasksAfterUpgrade(t *testing.T) {
 		t.Skip("SKIPPED: 1.0.0 does not use eBPF on this kernel")
 	}
 
-	f.waitNewDaemon("m1", func() { replace("m1") })
+	f.waitNewDaemon("m1", func() { // the daemon gets no chance to clean up
+		pid := strings.TrimSpace(f.inside("m1", "cat /run/skep.pid"))
+		f.inside("m1", "kill -STOP "+pid)
+		replace("m1")
+		f.inside("m1", "kill -KILL "+pid)
+	})
 	if got := ask(); got != first {
 		t.Errorf("after the upgrade %q answers, want %q", got, first)
 	}
