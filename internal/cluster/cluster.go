@@ -137,6 +137,9 @@ type Node struct {
 	// ESP is the public key for IPsec with this host. It is empty if the host does not support
 	// IPsec. See package node/network/ipsec.
 	ESP []byte `json:",omitempty"`
+	// WireGuard is the public key by which encrypted networks reach this node if IPsec is unavailable. Nodes of
+	// 1.0.0 have none.
+	WireGuard []byte `json:",omitempty"`
 	// Tunnel is the node's WireGuard endpoint if the swarm has an underlay.
 	Tunnel Tunnel `json:",omitzero"`
 	// HostSubnets are the host's own addresses, their subnets and its routes, as far as they overlap the swarm's

@@ -109,11 +109,12 @@ type WantedNetwork struct {
 	Internal   bool
 	Attachable bool
 	Encrypted  bool
-	// Keys are the keys of an encrypted network, the oldest first. Nodes accept all of them and
-	// send with the one before the newest, which all nodes have had for a long time.
+	// Keys are the keys of an encrypted network, the oldest first. Only nodes of 1.0.0 encrypt with them, if
+	// IPsec is unavailable.
 	Keys []DataKey
-	// HostKeys are keys that all encrypted networks share. The keys between two kernels are
-	// derived from them and from the keys of the hosts.
+	// HostKeys are keys that all encrypted networks share, the oldest first. The keys between two kernels are
+	// derived from them and from the keys of the hosts. Nodes accept all of them and send with the one before
+	// the newest, which all nodes have had for a long time.
 	HostKeys []DataKey
 	// ESP is the public key of this node for the others (Peer.ESP).
 	ESP []byte
@@ -145,6 +146,8 @@ type Peer struct {
 	DataAddr  netip.Addr // its VTEP
 	NodeAddr  netip.Addr // its address in the ingress network, or zero
 	ESP       []byte     // Node.ESP, for encrypted networks
+	// WireGuard is Node.WireGuard, for encrypted networks. Managers of 1.0.0 do not send it.
+	WireGuard []byte `json:",omitempty"`
 	// PortOffset is Node.PortOffset.
 	PortOffset uint16 `json:",omitempty"`
 }

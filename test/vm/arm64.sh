@@ -92,7 +92,7 @@ both() { # both K: eight requests of guest K's port reach two nodes
 tests() {
 	local pkg name code passed skipped
 	on 1 'docker swarm leave --force; docker rm -f $(docker ps -aq); pkill -x skepd; modprobe -a br_netfilter vxlan overlay' >/dev/null 2>&1
-	for pkg in ${TESTS:-node/runtime/stdio node/hostinfo node/engine/layers node/engine/rootfs node/engine/spec node/engine node/network/nft node/network/udptunnel node/network/overlay node/network}; do
+	for pkg in ${TESTS:-node/runtime/stdio node/hostinfo node/engine/layers node/engine/rootfs node/engine/spec node/engine node/network/nft node/network/overlay node/network}; do
 		name=${pkg//\//-}
 		CGO_ENABLED=0 GOARCH=arm64 go test -c -trimpath -ldflags '-s -w' -o "$run/$name.test" "./internal/$pkg" || exit 1
 		on 1 "mkdir -p tests/$pkg"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests encrypted networks on stock Debian's kernel, which has IPsec. One guest runs the tests of
+# Tests encrypted networks on stock Debian's kernel, which has IPsec and WireGuard. One guest runs the tests of
 # package overlay that a build machine cannot run. Then two guests form a swarm, one of them without
 # IPsec at first. `make test-vm PART=crypt` calls this.
 . "$(dirname "$0")/checks.sh"
@@ -8,7 +8,7 @@
 lab() {
 	CGO_ENABLED=0 go test -c -o .cache/vm/run/overlay.test ./internal/node/network/overlay || exit 1
 	$vm put 1 .cache/vm/run/overlay.test /root/overlay.test
-	check 'three hosts and their wire, in one guest' 1 on 1 'modprobe br_netfilter; chmod +x overlay.test; ./overlay.test -test.v -test.run "TestEncrypted|TestSharedNamespace" >out 2>&1 && ! grep "NOT TESTED" out || { cat out; false; }'
+	check 'three hosts and their wire, in one guest' 1 on 1 'modprobe br_netfilter; chmod +x overlay.test; ./overlay.test -test.v -test.run "TestEncrypted|TestTunnel|TestSharedNamespace" >out 2>&1 && ! grep "NOT TESTED" out || { cat out; false; }'
 }
 
 guests() {
@@ -26,17 +26,22 @@ together() {
 	check 'and one on vm1' 1 on 1 'docker service create --name ask --network secret --constraint node.hostname==vm1 --no-resolve-image busybox sleep 1000000'
 }
 
-ours() {
+wireguard() {
 	watch
-	check 'they talk, by our own port' 60 asks
+	check 'they talk, by WireGuard' 60 asks
 	check 'network inspect says so' 10 is 10.99.0.2 way port
 	check 'nothing else of it is on the wire' 1 is by_port seen
+	check 'WireGuard runs in the kernel' 1 on 2 'ip link show type wireguard | grep sk-wg'
+	on 2 'systemctl restart skep'
+	ready 2 'vm2 is back'
+	check 'they talk after a restart' 60 asks
 }
 
 kernels() {
 	on 2 'rm /etc/modprobe.d/no-esp.conf; systemctl restart skep'
 	ready 2 'vm2 is back, with ESP'
 	check 'network inspect tells of the kernel now' 60 is 10.99.0.2 way kernel
+	for n in 1 2; do check "vm$n has removed its WireGuard interface" 60 on $n '! ip link show sk-wg'; done
 	watch
 	check 'they talk' 60 asks
 	check "by the kernels' ESP, and nothing else" 1 is by_kernel seen
@@ -77,5 +82,5 @@ seen() { $vm in nft list counters table bridge wire | awk '/counter/ { name = $2
 clean() { ! seen | grep in_clear; }
 
 $vm boot 2 || exit 1
-for part in ${STEPS:-lab guests together ours kernels}; do $part; done
+for part in ${STEPS:-lab guests together wireguard kernels}; do $part; done
 finish

@@ -36,7 +36,8 @@ func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item
 }
 
 // acceptInput opens those ports in other firewalls whose packets go to a socket of the host instead of being
-// forwarded: the ports of the gateway, and those at which connections wait for a task.
+// forwarded: the ports of the gateway, those at which connections wait for a task, and the WireGuard interface of
+// encrypted networks, whose packets come from other addresses than those that operators allow.
 func (m *Manager) acceptInput(ctx context.Context, complete bool, items []cluster.Item) {
 	ports := m.overlay.WakingPorts()
 	m.mu.Lock()
@@ -51,6 +52,9 @@ func (m *Manager) acceptInput(ctx context.Context, complete bool, items []cluste
 	m.mu.Unlock()
 	for _, p := range m.GatewayPorts() {
 		ports = append(ports, cluster.PortName(p))
+	}
+	if name := m.overlay.TunnelInterface(); name != "" {
+		ports = append(ports, name)
 	}
 	slices.Sort(ports)
 	m.firewall.AcceptInput(ctx, slices.Compact(ports))
@@ -176,9 +180,9 @@ func (m *Manager) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 // Connected records whether this node has a session with a manager. It does not block.
 func (m *Manager) Connected(yes bool) { m.overlay.Connected(yes) }
 
-// DataPath returns PortOffset and ESP of this host; see cluster.Node.
-func (m *Manager) DataPath() (portOffset uint16, esp []byte) {
-	return m.overlay.PortOffset(), m.overlay.ESP()
+// DataPath returns PortOffset, ESP and WireGuard of this host; see cluster.Node.
+func (m *Manager) DataPath() (portOffset uint16, esp, wireGuard []byte) {
+	return m.overlay.PortOffset(), m.overlay.ESP(), m.overlay.WireGuardKey()
 }
 
 // HostSubnets returns the addresses and routes of this host; see cluster.Node.

@@ -16,10 +16,11 @@ type objectInputs struct{ version uint64 }
 
 // peerInputs are the inputs of a node in a network.
 type peerInputs struct {
-	dataAddr netip.Addr
-	offset   uint16     // cluster.Node.PortOffset
-	addr     netip.Addr // in the network
-	esp      string
+	dataAddr  netip.Addr
+	offset    uint16     // cluster.Node.PortOffset
+	addr      netip.Addr // in the network
+	esp       string
+	wireGuard string
 }
 
 // hostInputs are the inputs of a host of the underlay.

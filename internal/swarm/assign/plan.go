@@ -160,9 +160,12 @@ func (w *planning) network(id string) {
 	for id := range nodes {
 		node := w.v.Node(id)
 		addr := node.Addrs[n.ID]
-		esp := espIn(n, node)
-		put(set, key{cluster.ItemPeer, n.ID + "/" + id}, peerInputs{node.DataAddr, node.PortOffset, addr, string(esp)}, w.body(func() any {
-			return &cluster.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset, NodeAddr: addr, ESP: esp}
+		var esp, wireGuard []byte
+		if n.Encrypted() {
+			esp, wireGuard = node.ESP, node.WireGuard
+		}
+		put(set, key{cluster.ItemPeer, n.ID + "/" + id}, peerInputs{node.DataAddr, node.PortOffset, addr, string(esp), string(wireGuard)}, w.body(func() any {
+			return &cluster.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset, NodeAddr: addr, ESP: esp, WireGuard: wireGuard}
 		}))
 	}
 	for _, t := range w.v.TasksIn(n.ID) {

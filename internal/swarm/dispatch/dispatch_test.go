@@ -139,8 +139,11 @@ func TestEncryptedNetwork(t *testing.T) {
 		if got := n1.item(cluster.ItemPeer, "secret/w2").Peer.ESP; !bytes.Equal(got, espOf("w2")) {
 			t.Errorf("w2's key is %q", got)
 		}
-		if got := n1.item(cluster.ItemPeer, "clear/w2").Peer.ESP; got != nil {
-			t.Errorf("w2's key in an unencrypted network = %q, want none", got)
+		if got := n1.item(cluster.ItemPeer, "secret/w2").Peer.WireGuard; !bytes.Equal(got, espOf("wg-w2")) {
+			t.Errorf("w2's key for WireGuard is %q", got)
+		}
+		if got := n1.item(cluster.ItemPeer, "clear/w2").Peer; got.ESP != nil || got.WireGuard != nil {
+			t.Errorf("w2 in an unencrypted network = %+v, want no keys", got)
 		}
 	})
 }

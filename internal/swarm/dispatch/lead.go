@@ -441,6 +441,9 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if len(hello.ESP) == 32 { // the length of an X25519 key
 			n.ESP = hello.ESP
 		}
+		if n.WireGuard = nil; kept && len(hello.WireGuard) == 32 {
+			n.WireGuard = hello.WireGuard
+		}
 		if kept {
 			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
 		}
@@ -453,7 +456,8 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		}
 		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
 			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status || n.Disk != old.Disk ||
-			!bytes.Equal(n.ESP, old.ESP) || !slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
+			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) ||
+			!slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
 }
 

@@ -40,6 +40,8 @@ type Hello struct {
 	SupportedFormat uint32 `json:"Reads"`
 	// ESP is described in cluster.Node.
 	ESP []byte `cbor:",omitempty"`
+	// WireGuard is described in cluster.Node.
+	WireGuard []byte `cbor:",omitempty"`
 	// PortOffset is described in cluster.Node.
 	PortOffset uint16 `cbor:",omitempty"`
 	// HostSubnets is described in cluster.Node. The leader selects those in the address pools.

@@ -186,7 +186,7 @@ func (m *member) hello(from netip.Addr) dispatch.Hello {
 	}
 	run, before := st.run()
 	h := dispatch.Hello{Run: run, Before: before, Refused: st.Refused != "", Description: &d, Addr: st.Advertise.Addr(), DataAddr: st.received(), SupportedFormat: store.Format, Tunnel: tunnel}
-	h.PortOffset, h.ESP = m.cfg.DataPath()
+	h.PortOffset, h.ESP, h.WireGuard = m.cfg.DataPath()
 	h.HostSubnets = m.subnets.get(m.cfg)
 	if m.cfg.Disk != nil {
 		h.Disk = m.cfg.Disk()

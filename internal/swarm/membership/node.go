@@ -53,8 +53,8 @@ type Config struct {
 	Describe func() api.NodeDescription
 	// Redescribe signals that the result of Describe has changed, so that it is sent before the next heartbeat. Optional.
 	Redescribe <-chan struct{}
-	// DataPath returns PortOffset and ESP of this host; see cluster.Node. Optional.
-	DataPath func() (portOffset uint16, esp []byte)
+	// DataPath returns PortOffset, ESP and WireGuard of this host; see cluster.Node. Optional.
+	DataPath func() (portOffset uint16, esp, wireGuard []byte)
 	// HostSubnets returns the addresses and routes of this host; see cluster.Node. Optional.
 	HostSubnets func() ([]netip.Prefix, error)
 	// Disk returns the state of this host's disk. Optional.
@@ -160,7 +160,7 @@ func New(cfg Config) *Node {
 		cfg.HostSubnets = func() ([]netip.Prefix, error) { return nil, nil }
 	}
 	if cfg.DataPath == nil {
-		cfg.DataPath = func() (uint16, []byte) { return 0, nil }
+		cfg.DataPath = func() (uint16, []byte, []byte) { return 0, nil, nil }
 	}
 	return &Node{cfg: cfg, ops: make(chan func(context.Context)), done: make(chan struct{})}
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netns"
@@ -79,7 +80,8 @@ func (h *Host) Accept(ctx context.Context, links Links) error {
 }
 
 // AcceptPorts accepts packets to ports of the host itself, such as "80/tcp", and no longer those of earlier calls.
-// It is idempotent.
+// An entry without a slash is an interface whose packets to the host are accepted. For firewalld, it must also
+// match one of the links of Accept. AcceptPorts is idempotent.
 func (h *Host) AcceptPorts(ctx context.Context, ports []string) error {
 	if err := h.ioLock.LockContext(ctx); err != nil {
 		return err
@@ -97,10 +99,13 @@ func (h *Host) AcceptPorts(ctx context.Context, ports []string) error {
 		t := iptables{c: c, rules: h.rules, f: f, chain: h.cfg.InputChain, input: true, log: h.cfg.Log}
 		errs = append(errs, t.accept(ports), h.oldIn[i].accept(ctx, ports))
 	}
-	err = errors.Join(append(errs, h.fwd.acceptPorts(ctx, ports))...)
+	err = errors.Join(append(errs, h.fwd.acceptPorts(ctx, slices.DeleteFunc(slices.Clone(ports), isInterface)))...)
 	h.closed = err == nil && len(ports) == 0
 	return err
 }
+
+// isInterface reports whether an entry of AcceptPorts names an interface.
+func isInterface(entry string) bool { return !strings.Contains(entry, "/") }
 
 // Close undoes Accept and AcceptPorts.
 func (h *Host) Close(ctx context.Context) error {

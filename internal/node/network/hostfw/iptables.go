@@ -200,7 +200,11 @@ func same(have []*nftables.Rule, want []nft.Exprs) bool {
 }
 
 // matchPort matches a destination port such as 80/tcp, in the form that all versions of iptables can read.
+// port may also be an interface.
 func matchPort(port string) nft.Exprs {
+	if isInterface(port) {
+		return nft.IifLike(port)
+	}
 	number, proto, _ := strings.Cut(port, "/")
 	n, _ := strconv.ParseUint(number, 10, 16)
 	from, to := [2]uint16{0, math.MaxUint16}, [2]uint16{uint16(n), uint16(n)}

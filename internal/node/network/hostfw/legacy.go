@@ -121,6 +121,10 @@ func (l *legacy) rules(links []string, user bool) []string {
 	mark := " -m comment --comment " + comment
 	if l.input {
 		for _, port := range links {
+			if isInterface(port) {
+				out = append(out, "-A "+l.chain+" -i "+port+mark+" -j ACCEPT")
+				continue
+			}
 			number, proto, _ := strings.Cut(port, "/")
 			out = append(out, fmt.Sprintf("-A %s -p %s -m %[2]s --dport %s%s -j ACCEPT", l.chain, proto, number, mark))
 		}

@@ -15,6 +15,9 @@ import (
 type Forward struct {
 	MAC net.HardwareAddr
 	To  netip.AddrPort
+	// Via is the index of the interface by which packets leave. If it is zero, routing selects one, even if the
+	// device has a lower interface. Forwards does not read it.
+	Via int
 }
 
 // SetForward adds an entry, or replaces the one for the same hardware address.
@@ -23,6 +26,9 @@ func (l *Host) SetForward(index int, f Forward) error {
 	req.AddData(nl.NewRtAttr(netlink.NDA_LLADDR, f.MAC))
 	req.AddData(nl.NewRtAttr(netlink.NDA_DST, f.To.Addr().AsSlice()))
 	req.AddData(nl.NewRtAttr(netlink.NDA_PORT, binary.BigEndian.AppendUint16(nil, f.To.Port())))
+	if f.Via != 0 {
+		req.AddData(nl.NewRtAttr(netlink.NDA_IFINDEX, nl.Uint32Attr(uint32(f.Via))))
+	}
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
 	return err
 }

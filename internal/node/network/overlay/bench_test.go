@@ -129,7 +129,7 @@ func compareVariants(b *testing.B, ways ...variant) {
 	}
 }
 
-// BenchmarkEncrypted compares a TCP stream between two hosts in a network that package udptunnel encrypts
+// BenchmarkEncrypted compares a TCP stream between two hosts in a network that WireGuard encrypts
 // with one in an unencrypted network.
 func BenchmarkEncrypted(b *testing.B) {
 	l := newLab(b)

@@ -3,11 +3,9 @@ package overlay
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -18,13 +16,11 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/ipsec"
 	"github.com/skep-dev/skep/internal/node/network/nft"
-	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// An encrypted network has two ways to another host, and each host accepts packets by either. If
-// both kernels have ESP, they encrypt the packets of VXLAN (package ipsec). These use a port of
-// their own, so that unencrypted packets can be recognised. All other hosts are reached by package
-// udptunnel.
+// An encrypted network has two ways to another host. If both kernels have ESP, they encrypt the
+// packets of VXLAN (package ipsec). These use a port of their own, so that unencrypted packets can be
+// recognised. All other hosts are reached by a second VXLAN device, through WireGuard (tunnel.go).
 
 // dataPort returns the swarm's port for VXLAN in clear, to which a node adds its offset.
 func dataPort(n *cluster.WantedNetwork) uint16 {
@@ -34,15 +30,15 @@ func dataPort(n *cluster.WantedNetwork) uint16 {
 	return uint16(n.Port)
 }
 
-// Each node has two more ports, which follow from the one for VXLAN in clear: that of package
-// udptunnel, and that of VXLAN encrypted by the kernel. RDMA often has the ports between them.
+// Each node has two more ports, which follow from the one for VXLAN in clear: that of
+// WireGuard, and that of VXLAN encrypted by the kernel. RDMA often has the ports between them.
 const (
-	cryptDistance = 1
-	espDistance   = 4
+	tunnelDistance = 1
+	espDistance    = 4
 )
 
-func cryptPort(node netip.AddrPort) netip.AddrPort {
-	return netip.AddrPortFrom(node.Addr(), node.Port()+cryptDistance)
+func tunnelPort(node netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(node.Addr(), node.Port()+tunnelDistance)
 }
 
 func espPort(node netip.AddrPort) netip.AddrPort {
@@ -73,6 +69,19 @@ func (h *hostESP) carries(v *view) bool { return v.net.Encrypted && h.now.Load()
 // reaches reports whether the kernel encrypts packets to a node.
 func (h *hostESP) reaches(node netip.AddrPort) bool { return h.now.Load().to[node] }
 
+// misses reports whether a network is encrypted and has a node that IPsec does not reach.
+func (h *hostESP) misses(v *view) bool {
+	if !v.net.Encrypted || !v.self.addr.IsValid() {
+		return false
+	}
+	for node := range v.nodes {
+		if !h.reaches(node) {
+			return true
+		}
+	}
+	return false
+}
+
 // esp is a state of the host's IPsec. It is immutable.
 type esp struct {
 	on    bool           // the kernel has ESP, and drops unencrypted packets
@@ -100,7 +109,7 @@ func (h *hostESP) key() []byte {
 	}
 	key, err := h.ipsec.Key(h.cfg.DataAddr())
 	if err != nil {
-		h.cfg.Log.Warn("encrypted networks do without the kernel", "err", err)
+		h.cfg.Log.Warn("IPsec is unavailable", "err", err)
 	}
 	return key
 }
@@ -133,19 +142,15 @@ func (e *esp) same(f *esp) bool {
 		slices.EqualFunc(e.keys, f.keys, func(a, b cluster.DataKey) bool { return a.ID == b.ID })
 }
 
-// followESP updates the host's IPsec. Networks in which a node is now reached in another way are
+// followESP updates the host's IPsec. If nodes are now reached in another way, encrypted networks are
 // dirty. With again, the kernel is checked even if nothing has changed.
 func (o *Overlay) followESP(views map[string]*view, again bool) error {
 	was := o.esp.now.Load()
 	err := o.esp.follow(wantedESP(views), o.ESP, again)
-	now := o.esp.now.Load()
-	if now == was {
-		return err
-	}
-	for id, d := range o.devices {
-		for a, node := range d.remote {
-			if d.tap != 0 && was.to[node] != now.to[node] {
-				d.remote[a], o.dirty[id] = netip.AddrPort{}, true
+	if now := o.esp.now.Load(); now.on != was.on || !maps.Equal(now.to, was.to) {
+		for id, v := range views {
+			if v.net.Encrypted {
+				o.dirty[id] = true
 			}
 		}
 	}
@@ -211,32 +216,4 @@ func (h *hostESP) remove() error {
 	}
 	h.now.Store(&esp{})
 	return errors.Join(err, b.Commit())
-}
-
-// maxNamed bounds the hosts that a warning names.
-const maxNamed = 5
-
-// warn reports the hosts to which encrypted networks use package udptunnel.
-func (h *hostESP) warn(views map[string]*view) {
-	const about = "encrypted networks"
-	by := map[netip.Addr]bool{}
-	for _, v := range views {
-		for node := range v.nodes {
-			if v.net.Encrypted && !h.reaches(node) && node.Addr() != v.self.addr {
-				by[node.Addr()] = true
-			}
-		}
-	}
-	if len(by) == 0 || h.cfg.Tunnelled != nil && h.cfg.Tunnelled() { // WireGuard encrypts these packets too
-		h.cfg.Health.Clear(health.WeakEncryption, about)
-		return
-	}
-	var names []string
-	for _, host := range slices.SortedFunc(maps.Keys(by), netip.Addr.Compare) {
-		names = append(names, host.String())
-	}
-	if more := len(names) - maxNamed; more > 0 {
-		names = append(names[:maxNamed], fmt.Sprintf("%d more hosts", more))
-	}
-	h.cfg.Health.Set(health.WeakEncryption, about, strings.Join(names, ", "))
 }

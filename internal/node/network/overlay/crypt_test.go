@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // secret is a payload that must not be visible between hosts.
@@ -29,7 +29,7 @@ func dataKeys(ids ...uint32) (all []cluster.DataKey) {
 }
 
 // TestEncrypted: traffic between tasks of an encrypted network arrives intact and is unreadable on the wire,
-// in both families and over an underlay of either. It covers package udptunnel, the kernel's IPsec, and a mix
+// in both families and over an underlay of either. It covers WireGuard, the kernel's IPsec, and a mix
 // in which one host lacks IPsec.
 func TestEncrypted(t *testing.T) {
 	for _, variant := range []struct {
@@ -37,7 +37,7 @@ func TestEncrypted(t *testing.T) {
 		esp      int // number of hosts with IPsec
 		overIPv6 bool
 	}{
-		{"port over IPv4", 0, false}, {"port over IPv6", 0, true},
+		{"WireGuard over IPv4", 0, false}, {"WireGuard over IPv6", 0, true},
 		{"kernel over IPv4", 3, false}, {"kernel over IPv6", 3, true},
 		{"both over IPv4", 2, false}, {"both over IPv6", 2, true},
 	} {
@@ -76,8 +76,8 @@ func testEncrypted(t *testing.T, l *lab, p *plan, esp int) {
 		l.hosts[i+1].attach("app", fmt.Sprint("t", i+1), ns, a[0], "eth0", gw)
 		l.serve(ns, fmt.Sprint("t", i+1), ":80")
 	}
-	if weak := l.hosts[1].cfg.Health.Details(health.WeakEncryption)["encrypted networks"]; (esp < 3) != strings.Contains(weak, p.data(3).String()) {
-		t.Errorf("%d hosts have IPsec, but info warns about the paths to %q", esp, weak)
+	if by := l.hosts[1].Network("app").ViaPort; (esp < 3) != slices.Contains(by, p.data(3)) {
+		t.Errorf("%d hosts have IPsec, but WireGuard reaches %v", esp, by)
 	}
 	t.Run("between tasks", func(t *testing.T) { testIPv6Reach(t, l) })
 	t.Run("virtual address", func(t *testing.T) { testIPv6VIP(t, l) })
@@ -147,7 +147,7 @@ func testLargeTransfer(t *testing.T, c *tcpConn) {
 	}
 }
 
-// traffic counts packets: those to the port of package udptunnel, ESP packets, and those that are plain VXLAN
+// traffic counts packets: those to the port of WireGuard, ESP packets, and those that are plain VXLAN
 // or contain the secret.
 type traffic struct{ port, esp, clear int }
 
@@ -213,29 +213,33 @@ func capture(t *testing.T, l *lab) func() traffic {
 	}
 }
 
-// testPlaintextIsDropped: plain VXLAN frames are dropped, and so are frames that are not sealed with the
-// network's key.
+// forgedFrame is a UDP packet from the task 10.0.1.11 to port 99 of the task 10.0.1.12.
+var forgedFrame = []byte{
+	2, 0x42, 10, 0, 1, 12, 2, 0x42, 10, 0, 1, 11, 8, 0, // Ethernet
+	0x45, 0, 0, 32, 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0x64, 0xb7, 10, 0, 1, 11, 10, 0, 1, 12, // IP
+	0, 99, 0, 99, 0, 12, 0, 0, 'e', 'v', 'i', 'l',
+}
+
+// testPlaintextIsDropped: plain VXLAN frames are dropped, and so are those at the port of WireGuard. They come
+// from a host of the network, so that the rules about senders let them pass.
 func testPlaintextIsDropped(t *testing.T, l *lab, overIPv6 bool) {
 	var heard net.PacketConn
 	if err := l.in("skov-c2", func() (err error) { heard, err = net.ListenPacket("udp4", ":99"); return }); err != nil {
 		t.Fatal(err)
 	}
 	defer heard.Close()
-	frame := append([]byte{2, 0x42, 10, 0, 1, 12, 2, 0x42, 10, 0, 1, 11, 8, 0}, // Ethernet
-		0x45, 0, 0, 32, 0, 0, 0, 0, 64, unix.IPPROTO_UDP, 0x64, 0xb5, 10, 0, 1, 11, 10, 0, 1, 12) // IP
-	frame = append(frame, 0, 99, 0, 99, 0, 12, 0, 0, 'e', 'v', 'i', 'l')
 	at := "10.99.0.2"
 	if overIPv6 {
 		at = "fd99::2"
 	}
 	send := func(port string, head ...byte) {
-		err := l.in("skov-cl1", func() error {
+		err := l.in("skov-h1", func() error {
 			c, err := net.Dial("udp", net.JoinHostPort(at, port))
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			_, err = c.Write(append(head, frame...))
+			_, err = c.Write(append(head, forgedFrame...))
 			return err
 		})
 		if err != nil {
@@ -244,7 +248,7 @@ func testPlaintextIsDropped(t *testing.T, l *lab, overIPv6 bool) {
 	}
 	send("4789", 8, 0, 0, 0, 0, 0x10, 1, 0)
 	send("4793", 8, 0, 0, 0, 0, 0x10, 1, 0)
-	send("4790", append([]byte{1, 0, 0x10, 1, 0, 0, 0, 3}, make([]byte, 20+10)...)...)
+	send("4790", 8, 0, 0, 0, 0, 0x10, 1, 0)
 	// A valid packet that is sent after them must be the first to arrive.
 	if err := l.in("skov-c1", func() error {
 		c, err := net.Dial("udp4", "10.0.1.12:99")

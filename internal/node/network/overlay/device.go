@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/link"
-	"github.com/skep-dev/skep/internal/node/network/udptunnel"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -30,25 +28,26 @@ func overhead(a netip.Addr) int {
 // because others read it.
 type device struct {
 	links *link.Host
-	crypt *udptunnel.Port
 	esp   *hostESP
 	owner string // begins the aliases of this node's interfaces
 	alias string // of this network's
 
-	vni    uint32
 	names  linkNames
 	bridge int // these three are indices of interfaces
 	vxlan  int // 0: an encrypted network on a kernel without ESP has none
-	tap    int // package udptunnel's; 0: a network that is not encrypted has none
+	inner  int // the VXLAN device in the WireGuard tunnel; 0 if tunnel is
+	tunnel int // index of the host's WireGuard interface; 0 if the network does not use it
 	mtu    int
 	hidden bool // see placement.hides
 	// remote says where the kernel sends frames for the addresses of other nodes; nil: not known.
 	remote map[netip.Addr]netip.AddrPort
+	// probed has the inner device's entries for the devices of other nodes, by MAC address; see Probe.
+	probed map[[6]byte]netip.AddrPort
 }
 
 // indices returns the interfaces that the device has, by name.
 func (d *device) indices() map[string]int {
-	all := map[string]int{d.names.bridge: d.bridge, d.names.vxlan: d.vxlan, d.names.tap: d.tap}
+	all := map[string]int{d.names.bridge: d.bridge, d.names.vxlan: d.vxlan, d.names.inner: d.inner}
 	maps.DeleteFunc(all, func(_ string, index int) bool { return index == 0 })
 	return all
 }
@@ -80,7 +79,7 @@ func (o *Overlay) ensureDevice(v *view) error {
 		}
 		d = nil
 	}
-	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) {
+	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) || d.tunnel != o.tunnelFor(v) {
 		if d, err = o.makeDevice(v, mtu); err != nil {
 			return fmt.Errorf("network %s: %w", v.net.Name, err)
 		}
@@ -96,14 +95,10 @@ func (o *Overlay) ensureDevice(v *view) error {
 	if had != nil {
 		o.addGone(v, had)
 	}
-	if err != nil || d.tap == 0 {
-		return err
-	}
-	least, err := o.mtus.least(v)
 	if err != nil {
 		return err
 	}
-	return d.encrypt(v, least)
+	return d.setProbed(v)
 }
 
 // buildable returns an error if a network is invalid and can never be built.
@@ -121,7 +116,7 @@ func buildable(v *view) error {
 
 // makeDevice makes a network's interfaces, or takes over those of an earlier process.
 func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
-	d := &device{links: o.links, crypt: o.crypt, esp: o.esp, owner: o.place.alias, alias: o.place.alias + v.net.ID, vni: v.net.VNI, names: o.place.get().links(v.net.VNI), mtu: mtu}
+	d := &device{links: o.links, tunnel: o.tunnelFor(v), esp: o.esp, owner: o.place.alias, alias: o.place.alias + v.net.ID, names: o.place.get().links(v.net.VNI), mtu: mtu}
 	var err error
 	if d.hidden, err = o.place.hides(v); err != nil {
 		return nil, err
@@ -285,16 +280,13 @@ func (o *Overlay) checkHidden(views map[string]*view) error {
 	return nil
 }
 
-// forgetDevice removes a network's device from o.devices, closes its encrypted tunnel and returns it, or nil. The
+// forgetDevice removes a network's device from o.devices and returns it, or nil. The
 // interfaces stay. If the network is still wanted, the next Apply or Repair makes the device again.
 func (o *Overlay) forgetDevice(networkID string) *device {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	d := o.devices[networkID]
 	delete(o.devices, networkID)
-	if d != nil {
-		o.crypt.Drop(d.vni)
-	}
 	return d
 }
 
@@ -304,7 +296,7 @@ func (o *Overlay) dropDevice(networkID string) error {
 	if d == nil {
 		return nil
 	}
-	return o.deleteLinks(d.names.vxlan, d.names.tap, d.names.bridge)
+	return o.deleteLinks(d.names.vxlan, d.names.inner, d.names.bridge)
 }
 
 func (o *Overlay) deleteLinks(names ...string) error {
@@ -317,13 +309,12 @@ func (o *Overlay) deleteLinks(names ...string) error {
 }
 
 // sweepDevices removes interfaces that an earlier process made for networks that are no longer
-// wanted.
+// wanted, and the TAP devices that 1.0.0 has in encrypted networks.
 func (o *Overlay) sweepDevices(views map[string]*view) error {
-	wanted, encrypted := map[string]bool{}, map[uint32]bool{}
+	wanted := map[string]bool{o.place.get().tunnel(): o.tunnel.dev != nil}
 	for _, v := range views {
-		encrypted[v.net.VNI] = v.net.Encrypted
 		names := o.place.get().links(v.net.VNI)
-		wanted[names.bridge], wanted[names.vxlan], wanted[names.tap] = true, true, true
+		wanted[names.bridge], wanted[names.vxlan], wanted[names.inner] = true, true, true
 	}
-	return errors.Join(o.links.SweepAliased(o.place.alias, wanted), o.crypt.Sweep(encrypted))
+	return o.links.SweepAliased(o.place.alias, wanted)
 }

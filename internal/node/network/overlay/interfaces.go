@@ -12,44 +12,52 @@ import (
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/link"
-	"github.com/skep-dev/skep/internal/node/network/udptunnel"
 )
 
-// connect adds the interfaces that lead to other hosts to the bridge: VXLAN, and in an encrypted
-// network package udptunnel's. If the kernel encrypts VXLAN, such a network has both.
-func (d *device) connect(v *view, br netlink.Link) error {
-	if !v.net.Encrypted || d.esp.carries(v) {
-		vx, err := d.ensureVXLAN(v, br)
-		if err != nil {
-			return err
-		}
-		// VXLAN answers neighbour solicitations only if its interface has IPv6 enabled.
-		if err := d.links.RaiseBare(vx, v.subnets.IPv6().Is6()); err != nil {
-			return err
-		}
-		d.vxlan = vx.Attrs().Index
+// connect adds the VXLAN devices that lead to other hosts to the bridge. An encrypted network has one for IPsec, one
+// in the WireGuard tunnel, both or none.
+func (d *device) connect(v *view, br netlink.Link) (err error) {
+	var outer, inner *netlink.Vxlan
+	switch port := int(v.own().Port()); {
+	case !v.net.Encrypted:
+		outer = &netlink.Vxlan{SrcAddr: v.self.addr.AsSlice(), Port: port}
+	case d.esp.carries(v):
+		port += espDistance
+		outer = &netlink.Vxlan{SrcAddr: v.self.addr.AsSlice(), Port: port, PortLow: port, PortHigh: port + 1}
 	}
-	if !v.net.Encrypted {
-		return nil
+	if d.tunnel != 0 {
+		inner = &netlink.Vxlan{SrcAddr: tunnelAddr(v.self.node).AsSlice(), Port: int(v.own().Port()), VtepDevIndex: d.tunnel}
 	}
-	if d.vxlan == 0 {
-		if err := d.links.Remove(d.names.vxlan); err != nil {
-			return err // it would let unencrypted frames in
-		}
-	}
-	tap, err := d.ensureTAP(v, br)
-	if err != nil {
+	if d.vxlan, err = d.setVXLAN(v, br, d.names.vxlan, outer); err != nil {
 		return err
 	}
-	d.tap = tap.Attrs().Index
-	if err := d.links.RaiseBare(tap, v.subnets.IPv6().Is6()); err != nil || d.vxlan == 0 {
+	if d.inner, err = d.setVXLAN(v, br, d.names.inner, inner); err != nil || !v.net.Encrypted {
 		return err
 	}
-	// The bridge's entries say which of the two leads to an address: see setPort.
-	for _, index := range []int{d.vxlan, d.tap} {
+	// The bridge's entries say which of the two leads to an address: see setForward.
+	for _, index := range d.vxlans() {
 		err = errors.Join(err, d.links.LinkSetLearning(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, false))
 	}
 	return err
+}
+
+// vxlans returns the indices of the network's VXLAN devices.
+func (d *device) vxlans() []int {
+	return slices.DeleteFunc([]int{d.vxlan, d.inner}, func(index int) bool { return index == 0 })
+}
+
+// setVXLAN sets up the VXLAN device with a name and returns its index. If want is nil, it removes the device,
+// which could let unencrypted frames in.
+func (d *device) setVXLAN(v *view, br netlink.Link, name string, want *netlink.Vxlan) (int, error) {
+	if want == nil {
+		return 0, d.links.Remove(name)
+	}
+	l, err := d.ensureVXLAN(v, br, name, want)
+	if err != nil {
+		return 0, err
+	}
+	// VXLAN answers neighbour solicitations only if its interface has IPv6 enabled.
+	return l.Attrs().Index, d.links.RaiseBare(l, v.subnets.IPv6().Is6())
 }
 
 // ensureBridge finds or makes the bridge. That of the ingress network has the node's own address
@@ -85,23 +93,17 @@ func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 	return l, d.settle(l)
 }
 
-// ensureVXLAN finds or makes the VXLAN device; one that differs in what cannot
-// be changed is made again.
-func (d *device) ensureVXLAN(v *view, br netlink.Link) (netlink.Link, error) {
-	name, port := d.names.vxlan, int(v.own().Port())
-	var from, to int // of the ports that it sends from; 0: it chooses
-	if v.net.Encrypted {
-		port = int(espPort(v.own()).Port())
-		from, to = port, port+1
-	}
+// ensureVXLAN finds or makes a VXLAN device with the address, ports and lower interface of want. One that
+// differs in what cannot be changed is made again.
+func (d *device) ensureVXLAN(v *view, br netlink.Link, name string, want *netlink.Vxlan) (netlink.Link, error) {
 	l, err := d.links.LinkByName(name)
 	if err == nil {
 		if err := d.mayChange(l); err != nil {
 			return nil, err
 		}
 		have, ok := l.(*netlink.Vxlan)
-		if ok && have.VxlanId == int(v.net.VNI) && have.Port == port && have.Proxy && !have.Learning &&
-			have.SrcAddr.Equal(v.self.addr.AsSlice()) {
+		if ok && have.VxlanId == int(v.net.VNI) && have.Port == want.Port && have.Proxy && !have.Learning &&
+			have.SrcAddr.Equal(want.SrcAddr) && have.VtepDevIndex == want.VtepDevIndex {
 			if have.MasterIndex != br.Attrs().Index {
 				if err := d.links.LinkSetMaster(l, br); err != nil {
 					return nil, err
@@ -118,43 +120,12 @@ func (d *device) ensureVXLAN(v *view, br netlink.Link) (netlink.Link, error) {
 	// systemd-udevd replaces a MAC that the kernel chose, and the forwarding entries are lost
 	// with it.
 	attrs.HardwareAddr = v.deviceMAC(v.own())
-	err = d.links.LinkAdd(&netlink.Vxlan{
-		LinkAttrs: attrs, VxlanId: int(v.net.VNI), SrcAddr: v.self.addr.AsSlice(), Port: port, PortLow: from, PortHigh: to, Proxy: true,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("VXLAN %d on UDP port %d: %w", v.net.VNI, port, err)
+	want.LinkAttrs, want.VxlanId, want.Proxy = attrs, int(v.net.VNI), true
+	if err := d.links.LinkAdd(want); err != nil {
+		return nil, fmt.Errorf("VXLAN %d on UDP port %d: %w", v.net.VNI, want.Port, err)
 	}
 	if l, err = d.links.LinkByName(name); err != nil {
 		return nil, err
-	}
-	return l, d.settle(l)
-}
-
-// ensureTAP finds or makes the interface of package udptunnel in an encrypted network.
-func (d *device) ensureTAP(v *view, br netlink.Link) (netlink.Link, error) {
-	name := d.names.tap
-	if l, err := d.links.LinkByName(name); err == nil {
-		if err := d.mayChange(l); err != nil {
-			return nil, err
-		}
-	}
-	if err := d.crypt.Device(name, v.net.VNI); err != nil {
-		return nil, err
-	}
-	l, err := d.links.LinkByName(name)
-	if err != nil {
-		return nil, err
-	}
-	mac := v.deviceMAC(v.own())
-	if l.Attrs().HardwareAddr.String() != mac.String() {
-		if err := d.links.LinkSetHardwareAddr(l, mac); err != nil {
-			return nil, err
-		}
-	}
-	if l.Attrs().MasterIndex != br.Attrs().Index {
-		if err := d.links.LinkSetMaster(l, br); err != nil {
-			return nil, err
-		}
 	}
 	return l, d.settle(l)
 }
@@ -206,22 +177,4 @@ func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
 		}
 	}
 	return nil
-}
-
-// encrypt passes the network's keys and the locations of other nodes' addresses to package udptunnel. least
-// is the smallest path MTU to any node.
-func (d *device) encrypt(v *view, least int) error {
-	n := udptunnel.Network{
-		VNI: v.net.VNI, Keys: v.net.Keys, MTU: min(d.mtu, least-v.overhead()), IPv4For: v.subnets.IPv4For,
-		Nodes: map[netip.Addr]netip.AddrPort{}, Devices: map[[6]byte]netip.AddrPort{},
-	}
-	for a, node := range v.remote {
-		if !d.esp.reaches(node) {
-			n.Nodes[a] = cryptPort(node)
-		}
-	}
-	for node := range v.nodes {
-		n.Devices[[6]byte(v.deviceMAC(node))] = cryptPort(node)
-	}
-	return d.crypt.Set(n, cryptPort(v.own()))
 }

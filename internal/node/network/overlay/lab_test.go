@@ -98,7 +98,7 @@ func underlayIPv6(a netip.Addr) netip.Addr {
 }
 
 func (l *lab) addHost(i int) {
-	h := &host{lab: l, n: i, ns: fmt.Sprintf("skov-h%d", i), addr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}), dir: l.t.TempDir(), nextGW: 5}
+	h := &host{lab: l, n: i, ns: fmt.Sprintf("skov-h%d", i), addr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}), dir: l.t.TempDir(), nextGW: 5, id: fmt.Sprint("n", i)}
 	l.hosts[i] = h
 	l.onLink(h.ns, fmt.Sprintf("u%d", i), h.addr.String())
 	l.ip(h.ns, "route add default via 10.99.0.254")
@@ -530,8 +530,20 @@ func (l *lab) assign(plans ...*plan) {
 		for _, p := range plans {
 			items = append(items, p.items(i)...)
 		}
+		l.addKeys(items)
 		if err := l.hosts[i].Apply(context.Background(), true, items); err != nil {
 			l.t.Fatalf("host %d: %v", i, err)
+		}
+	}
+}
+
+// addKeys adds the hosts' WireGuard keys to the peers among items.
+func (l *lab) addKeys(items []cluster.Item) {
+	for _, it := range items {
+		for _, h := range l.hosts[1:] {
+			if it.Peer != nil && it.Peer.NodeID == h.id {
+				it.Peer.WireGuard = h.WireGuardKey()
+			}
 		}
 	}
 }

@@ -92,6 +92,7 @@ type view struct {
 	peers       []cluster.Peer
 	endpoints   []*cluster.Endpoint
 	remote      map[netip.Addr]netip.AddrPort // address in the network to where its node receives VXLAN
+	nodeIDs     map[netip.Addr]string         // in an encrypted network, the nodes of the addresses in remote
 	nodes       map[netip.AddrPort]bool       // where the other nodes of the network receive VXLAN
 	targets     map[string]*target            // by service id
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
@@ -154,6 +155,9 @@ func (n *netItems) view(old *view, self ownNode) *view {
 			serving[e.ServiceID] = append(serving[e.ServiceID], e.Addr)
 		}
 	}
+	if v.net.Encrypted {
+		v.indexNodeIDs()
+	}
 	slices.SortFunc(v.endpoints, func(a, b *cluster.Endpoint) int { return cmp.Compare(a.TaskID, b.TaskID) })
 	canaries := map[string][]*cluster.VirtualService{} // by the name of the service that they have a part of
 	for _, s := range n.services {
@@ -180,6 +184,16 @@ func (n *netItems) view(old *view, self ownNode) *view {
 	v.indexNames()
 	v.indexOpenPorts()
 	return v
+}
+
+func (v *view) indexNodeIDs() {
+	v.nodeIDs = map[netip.Addr]string{}
+	for _, p := range v.peers {
+		v.nodeIDs[p.NodeAddr] = p.NodeID
+	}
+	for _, e := range v.endpoints {
+		v.nodeIDs[e.Addr] = e.NodeID
+	}
 }
 
 // at returns where a node receives VXLAN in clear.

@@ -2,12 +2,13 @@ package overlay
 
 import (
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/network/link"
-	"github.com/skep-dev/skep/internal/node/network/udptunnel"
 )
 
 // pathMTUs caches the path MTU to each node. It belongs to the holder of Overlay.ioLock.
@@ -26,14 +27,39 @@ func (m *pathMTUs) network(v *view) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return least - v.overhead(), nil
+	return v.mtuOver(least), nil
 }
 
-func (v *view) overhead() int {
-	if v.net.Encrypted {
-		return udptunnel.Overhead(v.self.addr) // VXLAN with ESP takes less
+const (
+	// espOverhead is what an encrypted network reserves for ESP. It is more than ESP needs, but what nodes of
+	// 1.0.0 reserve, and the nodes of a network must agree.
+	espOverhead = 46
+	// WireGuard pads a packet to a multiple of wireGuardBlock, and adds its header and tag and those of UDP and IP.
+	wireGuardBlock     = 16
+	wireGuardOverhead4 = 32 + 8 + 20
+	wireGuardOverhead6 = 32 + 8 + 40
+	// minIPv6MTU is the smallest MTU at which an interface keeps its IPv6 addresses.
+	minIPv6MTU = 1280
+)
+
+// mtuOver returns the MTU of the network's interfaces for a path MTU. If one node of an encrypted network lacks
+// IPsec, all leave room for WireGuard.
+func (v *view) mtuOver(path int) int {
+	if !v.net.Encrypted {
+		return path - overhead(v.self.addr)
 	}
-	return overhead(v.self.addr)
+	if len(v.net.ESP) > 0 && !slices.ContainsFunc(v.peers, func(p cluster.Peer) bool { return len(p.ESP) == 0 }) {
+		return path - overhead(v.self.addr) - espOverhead
+	}
+	room := path - wireGuardOverhead4
+	if v.self.addr.Is6() {
+		room = path - wireGuardOverhead6
+	}
+	mtu := min(room-room%wireGuardBlock, tunnelMTU) - overhead(tunnelNet.Addr())
+	if v.subnets.IPv6().Is6() {
+		return max(mtu, minIPv6MTU)
+	}
+	return mtu
 }
 
 // least returns the smallest path MTU to the nodes of a network.

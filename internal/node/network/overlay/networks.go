@@ -18,7 +18,7 @@ type Network struct {
 	Endpoints []cluster.Endpoint // of all hosts; Networks leaves them out
 	Services  []cluster.VirtualService
 	// ViaKernel and ViaPort are the hosts that an encrypted network reaches by the kernel's IPsec
-	// and by package udptunnel.
+	// and by WireGuard.
 	ViaKernel, ViaPort []netip.Addr
 }
 
@@ -87,7 +87,7 @@ func (o *Overlay) describe(id string) Network {
 		case !n.Encrypted || !v.reaches(p.NodeID, v.at(p.DataAddr, p.PortOffset)):
 		case o.esp.reaches(v.at(p.DataAddr, p.PortOffset)):
 			n.ViaKernel = append(n.ViaKernel, p.DataAddr)
-		default:
+		case len(p.WireGuard) > 0:
 			n.ViaPort = append(n.ViaPort, p.DataAddr)
 		}
 	}

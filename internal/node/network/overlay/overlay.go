@@ -4,8 +4,8 @@
 // does not make the gateway bridge. Package network calls it.
 //
 // A new process finds the kernel's state by name and continues with it, so a restart does not
-// interrupt traffic: bridges sk-<vni>, VXLAN devices skx-<vni>, veths skv<hash>, and the nftables
-// tables skep-mesh (on the host) and skep-overlay (in a container's namespace).
+// interrupt traffic: bridges sk-<vni>, VXLAN devices skx-<vni> and skw-<vni>, veths skv<hash>, and the
+// nftables tables skep-mesh (on the host) and skep-overlay (in a container's namespace).
 //
 //	Overlay        the wanted state, and the order in which the kernel follows it
 //	  view         one network as it has to be; see model.go
@@ -15,6 +15,7 @@
 //	  isolation    what tasks may send and receive in the ingress network
 //	  senderRules  the hosts that packets are accepted from
 //	  hostESP      IPsec for encrypted networks
+//	  hostTunnel   WireGuard for encrypted networks, where IPsec is unavailable
 //	  savedNames   the names of networks, for the next process
 //	  placement    names and ports beside other swarm nodes of the namespace
 package overlay
@@ -25,6 +26,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/netip"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"sync"
@@ -41,7 +43,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 	"github.com/skep-dev/skep/internal/node/network/nft"
-	"github.com/skep-dev/skep/internal/node/network/udptunnel"
+	"github.com/skep-dev/skep/internal/node/network/underlay"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -54,7 +56,7 @@ type Config struct {
 	// DataAddr returns this node's address for VXLAN; zero while it is not known.
 	DataAddr func() netip.Addr
 	// NodeID returns this node's id. If it is nil or returns "", the node is distinguished from
-	// others by its address alone.
+	// others by its address alone, and they do not reach it by WireGuard.
 	NodeID func() string
 	// LocalBridges are the host's own bridges, including the tasks' gateway bridge. Their addresses repeat on
 	// every node, so their traffic into the mesh is masqueraded with the node's ingress address. A name that
@@ -68,8 +70,6 @@ type Config struct {
 	// Suffix ends the names of the host's tables, and is part of the aliases of interfaces. The
 	// first daemon in a network namespace has none.
 	Suffix string
-	// Tunnelled reports whether the swarm has a WireGuard underlay. If it is nil, it has none.
-	Tunnelled func() bool
 	// InUse is called regularly for a service that scales to zero while it has connections through this host. It
 	// must not block, and may be nil.
 	InUse func(service string)
@@ -102,10 +102,10 @@ type Overlay struct {
 	dirty    map[string]bool // networks whose kernel state may differ from their view
 	sweep    bool            // interfaces of unknown networks have to be removed
 	mtus     *pathMTUs
-	senders  *senderRules
-	wire     *wire  // to the host's netfilter
-	rules    uint32 // the generation of the host's rules at the last Repair
-	crypt    *udptunnel.Port
+	senders  []*senderRules // one for each family
+	wire     *wire          // to the host's netfilter
+	rules    uint32         // the generation of the host's rules at the last Repair
+	tunnel   *hostTunnel
 	esp      *hostESP
 
 	hook func() bool // whether nftables has an egress hook; it is tried once
@@ -153,7 +153,7 @@ func New(cfg Config) (*Overlay, error) {
 		return nil, errors.Join(err, ns.Close())
 	}
 	o := &Overlay{
-		cfg: cfg, log: cfg.Log, ns: ns, links: cfg.Links, place: place, names: names, wire: wire, crypt: udptunnel.New(ns, cfg.Dir),
+		cfg: cfg, log: cfg.Log, ns: ns, links: cfg.Links, place: place, names: names, wire: wire,
 		probing:   keylock.NewMutex(),
 		ioLock:    keylock.NewMutex(),
 		dirty:     map[string]bool{},
@@ -169,7 +169,14 @@ func New(cfg Config) (*Overlay, error) {
 	}
 	o.esp = newHostESP(ns, cfg, wire)
 	o.mesh = newMesh(ns, cfg, wire)
-	o.senders = &senderRules{cfg: cfg, wire: wire, table: firewall.VXLANTable + cfg.Suffix}
+	o.tunnel = &hostTunnel{
+		cfg:   underlay.Config{NS: ns, Links: cfg.Links, Log: cfg.Log},
+		alias: place.alias + "tunnel",
+		key:   &tunnelKey{file: filepath.Join(cfg.Dir, "wireguard.key"), ioLock: keylock.NewMutex()},
+	}
+	for _, f := range families {
+		o.senders = append(o.senders, &senderRules{cfg: cfg, family: f, wire: wire, table: firewall.VXLANTable + cfg.Suffix})
+	}
 	o.isolation = &isolation{
 		cfg: cfg, table: firewall.IngressTable + cfg.Suffix, wanted: o.wantedIsolation, ioLock: keylock.NewMutex(), nft: nft.On(ns),
 	}
@@ -192,7 +199,7 @@ func openHost(path string) (netns.NsHandle, error) {
 	return namespace.Here()
 }
 
-// Close closes sockets and handles. The data path stays as it is.
+// Close closes sockets and handles. The data path stays as it is, except for WireGuard in this process.
 func (o *Overlay) Close() error {
 	o.ioLock.Lock()
 	defer o.ioLock.Unlock()
@@ -207,7 +214,7 @@ func (o *Overlay) Close() error {
 	}
 	o.wire.close()
 	o.isolation.close()
-	o.crypt.Close()
+	o.tunnel.close()
 	o.esp.ipsec.Close()
 	o.place.close()
 	return errors.Join(err, o.ns.Close())
@@ -318,11 +325,12 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 			}
 		}
 	}
-	all(o.senders.follow(wantedSenders(views), o.complete, false))
+	espErr := o.followESP(views, false) // first, since it decides which networks need the tunnel
+	all(o.followSenders(views, false))
 	if err := o.isolation.follow(o.complete); err != nil { // Repair tries it again
 		errs = append(errs, err)
 	}
-	if err := o.followESP(views, false); err != nil {
+	if err := errors.Join(espErr, o.followTunnel(views)); err != nil {
 		for id, v := range views {
 			if v.net.Encrypted {
 				note(id, err)
@@ -344,7 +352,7 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 			note(id, o.dropDevice(id))
 		}
 	}
-	all(o.senders.follow(wantedSenders(views), o.complete, true))
+	all(o.followSenders(views, true))
 	if o.sweep {
 		if err := o.sweepDevices(views); err != nil {
 			errs = append(errs, err)
@@ -353,7 +361,6 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 		}
 	}
 	o.dirty = failed
-	o.esp.warn(views)
 	reportSubnetConflict(o.cfg.Health, views, o.devices)
 	return errors.Join(errs...)
 }
@@ -432,7 +439,7 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 	views := o.snapshot()
 	warnOfManagers(o.cfg.Health, views)
 	for id, v := range views {
-		if buildable(v) == nil && !o.devices[id].complete() {
+		if buildable(v) == nil && (!o.devices[id].complete() || o.tunnelFor(v) != 0 && !o.tunnel.dev.Up()) {
 			o.log.Warn("interfaces of a network are gone, making them again", "network", id)
 			o.forgetDevice(id)
 			o.dirty[id] = true
@@ -445,9 +452,11 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 		o.log.Warn("routing mesh rules are gone, making them again")
 		o.mesh.rules = nil
 	}
-	if changed && o.senders.flushed() {
-		o.log.Warn("firewall rules for VXLAN packets are gone, making them again")
-		o.senders.have = nil
+	for _, r := range o.senders {
+		if changed && r.flushed() {
+			o.log.Warn("firewall rules for VXLAN packets are gone, making them again")
+			r.have = nil
+		}
 	}
 	if changed && o.isolation.flushed() {
 		o.log.Warn("firewall rules for the ingress network are gone, making them again")
@@ -466,7 +475,7 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 		return errors.Join(guarded, err)
 	}
 	return errors.Join(guarded, o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete),
-		o.senders.follow(wantedSenders(views), o.complete, true), o.isolation.follow(o.complete))
+		o.followSenders(views, true), o.isolation.follow(o.complete))
 }
 
 // LeaveSwarm removes all swarm networks from the host and its containers.
@@ -497,7 +506,7 @@ func (o *Overlay) LeaveSwarm(ctx context.Context) error {
 		errs = append(errs, o.Detach(ctx, a.network, a.id))
 	}
 	o.complete, o.dirty, o.sweep = true, all, true
-	errs = append(errs, o.reconcile(ctx), o.mesh.remove(), o.esp.remove(), o.place.leave())
+	errs = append(errs, o.reconcile(ctx), o.mesh.remove(), o.esp.remove(), o.tunnel.key.remove(), o.place.leave())
 	return errors.Join(errs...)
 }
 

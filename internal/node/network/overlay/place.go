@@ -35,16 +35,24 @@ type place struct {
 }
 
 // linkNames are the names of a network's interfaces.
-type linkNames struct{ bridge, vxlan, tap string }
+type linkNames struct{ bridge, vxlan, inner string }
 
 func (p place) links(vni uint32) linkNames {
-	names := linkNames{fmt.Sprintf("sk-%06x", vni), fmt.Sprintf("skx-%06x", vni), fmt.Sprintf("skx-%06x-t", vni)}
+	names := linkNames{fmt.Sprintf("sk-%06x", vni), fmt.Sprintf("skx-%06x", vni), fmt.Sprintf("skw-%06x", vni)}
 	if p.Number > 0 {
 		names.bridge += fmt.Sprint("-", p.Number)
 		names.vxlan += fmt.Sprint("-", p.Number)
-		names.tap += fmt.Sprint(p.Number)
+		names.inner += fmt.Sprint("-", p.Number)
 	}
 	return names
+}
+
+// tunnel returns the name of the WireGuard interface. It begins like those of bridges, which firewalld trusts.
+func (p place) tunnel() string {
+	if p.Number > 0 {
+		return fmt.Sprint("sk-wg-", p.Number)
+	}
+	return "sk-wg"
 }
 
 // numberOf returns the Number in an interface's name.
@@ -53,7 +61,7 @@ func numberOf(name string) int {
 	if len(parts) != 3 {
 		return 0
 	}
-	n, err := strconv.Atoi(strings.TrimPrefix(parts[2], "t"))
+	n, err := strconv.Atoi(strings.TrimPrefix(parts[2], "t")) // TAP devices of 1.0.0 have this letter
 	if err != nil {
 		return 0
 	}
@@ -250,7 +258,7 @@ func (p *placement) neighbours() (others, own neighbour, err error) {
 		of.numbers[numberOf(l.Attrs().Name)] = true
 		if vx, ok := l.(*netlink.Vxlan); ok {
 			port := vx.Port
-			if vx.PortLow == port { // see ensureVXLAN
+			if vx.PortLow == port { // see connect
 				port -= espDistance
 			}
 			of.ports = append(of.ports, port)

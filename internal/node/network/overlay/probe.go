@@ -96,7 +96,7 @@ func (o *Overlay) testNetworks() (all []*testNetwork, err error) {
 		}
 		index := d.vxlan
 		if v.net.Encrypted {
-			index = d.tap
+			index = d.inner
 			if encrypted++; encrypted > maxEncrypted || index == 0 {
 				continue
 			}
@@ -104,7 +104,8 @@ func (o *Overlay) testNetworks() (all []*testNetwork, err error) {
 		r := &testNetwork{view: v, mtu: d.mtu, own: v.host(v.own(), v.net.NodeAddr), hosts: map[string]net.HardwareAddr{}}
 		for _, p := range v.peers {
 			at := v.at(p.DataAddr, p.PortOffset)
-			if v.reaches(p.NodeID, at) && (v.net.Encrypted && !o.esp.reaches(at) || p.NodeAddr.Is4()) {
+			tunnelled := v.net.Encrypted && !o.esp.reaches(at) && len(p.WireGuard) > 0
+			if v.reaches(p.NodeID, at) && (tunnelled || !v.net.Encrypted && p.NodeAddr.Is4()) {
 				r.hosts[p.NodeID] = v.host(at, p.NodeAddr)
 			}
 		}
@@ -118,7 +119,7 @@ func (o *Overlay) testNetworks() (all []*testNetwork, err error) {
 }
 
 // host returns the hardware address of a node in a network: that of its bridge in the ingress
-// network, and of its VXLAN or TAP device in others.
+// network, and of its VXLAN device in others.
 func (v *view) host(node netip.AddrPort, inNetwork netip.Addr) net.HardwareAddr {
 	if v.net.Encrypted {
 		return v.deviceMAC(node)

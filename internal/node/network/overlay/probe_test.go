@@ -61,14 +61,14 @@ func TestProbe(t *testing.T) {
 		}
 	}
 	same("healthy network",
-		"1-2 app [200 1404] false", "1-2 ingress [200 1450] true", "1-3 app [200 1404] false", "1-3 ingress [200 1450] true",
-		"2-1 app [200 1404] false", "2-1 ingress [200 1450] true", "2-3 app [200 1404] false", "2-3 ingress [200 1450] true",
-		"3-1 app [200 1404] false", "3-1 ingress [200 1450] true", "3-2 app [200 1404] false", "3-2 ingress [200 1450] true")
+		"1-2 app [200 1370] false", "1-2 ingress [200 1450] true", "1-3 app [200 1370] false", "1-3 ingress [200 1450] true",
+		"2-1 app [200 1370] false", "2-1 ingress [200 1450] true", "2-3 app [200 1370] false", "2-3 ingress [200 1450] true",
+		"3-1 app [200 1370] false", "3-1 ingress [200 1450] true", "3-2 app [200 1370] false", "3-2 ingress [200 1450] true")
 	l.nft("skov-h2", "table ip cut {\n chain in {\n type filter hook input priority 0\n ip saddr 10.99.0.1 udp dport 4789 drop\n ip saddr 10.99.0.3 tcp dport 7946 drop\n }\n}\n")
 	l.ip("skov-u", "link set u3 mtu 1400")
 	same("one path blocked, one with a small MTU",
-		"1-2 app [200 1404] false", "1-3 app [200] false", "1-3 ingress [200] true",
-		"2-1 app [200 1404] false", "2-1 ingress [200 1450] true", "2-3 app [200] false", "2-3 ingress [200] true",
+		"1-2 app [200 1370] false", "1-3 app [200] false", "1-3 ingress [200] true",
+		"2-1 app [200 1370] false", "2-1 ingress [200 1450] true", "2-3 app [200] false", "2-3 ingress [200] true",
 		"3-1 app [200] false", "3-1 ingress [200] true", "3-2 app [200] false", "3-2 ingress [200] true")
 	if found := l.probeAll(200); found[3].Unreachable["n2"] == "" || len(found[1].Unreachable) > 0 {
 		t.Errorf("no answer by TCP: %v from 3, %v from 1", found[3].Unreachable, found[1].Unreachable)

@@ -21,18 +21,19 @@ func (d *device) addRemotes(v *view) (had map[netip.Addr]netip.AddrPort, err err
 		if err != nil {
 			return nil, err
 		}
-		if d.tap != 0 {
+		if v.net.Encrypted {
 			for a := range have {
 				have[a] = netip.AddrPort{} // the bridge's entry is not known
 			}
 		}
 		d.remote, had = have, maps.Clone(have)
 	}
-	for a, node := range v.remote {
+	for a := range v.remote {
+		node := d.destination(v, a)
 		if d.remote[a] == node {
 			continue
 		}
-		if err := errors.Join(d.setForward(a, node), d.eachNeighbour(v, a, d.links.NeighSet), d.setPort(a, node)); err != nil {
+		if err := errors.Join(d.setForward(v, a, node), d.eachNeighbour(v, a, d.links.NeighSet)); err != nil {
 			return had, fmt.Errorf("network %s: entry %s behind %s: %w", v.net.Name, a, node, err)
 		}
 		d.remote[a] = node
@@ -80,7 +81,7 @@ func (d *device) dropRemotes(v *view) error {
 		err := d.eachNeighbour(v, a, func(n *netlink.Neigh) error {
 			return ignoreMissing(d.links.NeighDel(n))
 		})
-		if err = errors.Join(err, d.removeForward(a), d.removePort(a)); err != nil {
+		if err = errors.Join(err, d.removeForward(v, a)); err != nil {
 			return fmt.Errorf("network %s: entry %s behind %s: %w", v.net.Name, a, node, err)
 		}
 		delete(d.remote, a)
@@ -88,22 +89,75 @@ func (d *device) dropRemotes(v *view) error {
 	return nil
 }
 
-// setForward has VXLAN send the frames for an address to its node.
-func (d *device) setForward(a netip.Addr, node netip.AddrPort) error {
-	if d.vxlan == 0 {
-		return nil
+// destination returns where VXLAN sends the frames for an address of another node.
+func (d *device) destination(v *view, a netip.Addr) netip.AddrPort {
+	switch node := v.remote[a]; {
+	case !v.net.Encrypted:
+		return node
+	case d.esp.reaches(node):
+		return espPort(node)
+	default:
+		return netip.AddrPortFrom(tunnelAddr(v.nodeIDs[a]), node.Port())
 	}
-	if d.tap != 0 { // an encrypted network
-		node = espPort(node)
-	}
-	return d.links.SetForward(d.vxlan, link.Forward{MAC: link.MACFor(a), To: node})
 }
 
-func (d *device) removeForward(a netip.Addr) error {
-	if d.vxlan == 0 {
+// setForward has VXLAN send the frames for an address to its destination. In an encrypted network, an entry of
+// the bridge selects the VXLAN device.
+func (d *device) setForward(v *view, a netip.Addr, to netip.AddrPort) error {
+	forward := link.Forward{MAC: link.MACFor(a), To: to}
+	if !v.net.Encrypted {
+		return d.links.SetForward(d.vxlan, forward)
+	}
+	index := d.vxlan
+	if tunnelNet.Contains(to.Addr()) {
+		index, forward.Via = d.inner, d.tunnel
+	}
+	if index == 0 {
+		return nil // the tunnel could not be opened
+	}
+	return errors.Join(d.links.SetForward(index, forward), d.links.NeighSet(fdbEntry(index, a)))
+}
+
+// removeForward removes the entries that setForward made.
+func (d *device) removeForward(v *view, a netip.Addr) (err error) {
+	for _, index := range d.vxlans() {
+		err = errors.Join(err, ignoreMissing(d.links.RemoveForward(index, link.MACFor(a))))
+		if v.net.Encrypted {
+			err = errors.Join(err, ignoreMissing(d.links.NeighDel(fdbEntry(index, a))))
+		}
+	}
+	return err
+}
+
+// setProbed updates the entries by which test packets reach the inner devices of other nodes.
+func (d *device) setProbed(v *view) error {
+	if d.inner == 0 {
 		return nil
 	}
-	return ignoreMissing(d.links.RemoveForward(d.vxlan, link.MACFor(a)))
+	want := map[[6]byte]netip.AddrPort{}
+	for _, p := range v.peers {
+		if at := v.at(p.DataAddr, p.PortOffset); v.reaches(p.NodeID, at) {
+			want[[6]byte(v.deviceMAC(at))] = netip.AddrPortFrom(tunnelAddr(p.NodeID), at.Port())
+		}
+	}
+	for mac, to := range want {
+		if d.probed[mac] == to {
+			continue
+		}
+		if err := d.links.SetForward(d.inner, link.Forward{MAC: mac[:], To: to, Via: d.tunnel}); err != nil {
+			return err
+		}
+	}
+	for mac := range d.probed {
+		if want[mac].IsValid() {
+			continue
+		}
+		if err := ignoreMissing(d.links.RemoveForward(d.inner, mac[:])); err != nil {
+			return err
+		}
+	}
+	d.probed = want
+	return nil
 }
 
 // eachNeighbour calls do for the kernel's other entries of an address: what VXLAN answers to ARP
@@ -127,11 +181,12 @@ func (d *device) eachNeighbour(v *view, a netip.Addr, do func(*netlink.Neigh) er
 func (d *device) readRemotes(v *view) (map[netip.Addr]netip.AddrPort, error) {
 	have := map[netip.Addr]netip.AddrPort{}
 	var forwards []link.Forward
-	if d.vxlan != 0 {
-		var err error
-		if forwards, err = d.links.Forwards(d.vxlan, v.own().Port()); err != nil {
+	for _, index := range d.vxlans() {
+		some, err := d.links.Forwards(index, v.own().Port())
+		if err != nil {
 			return nil, err
 		}
+		forwards = append(forwards, some...)
 	}
 	for _, f := range forwards {
 		if f.MAC[0] == 2 && f.MAC[1] == 0x42 {
@@ -147,10 +202,8 @@ func (d *device) readRemotes(v *view) (map[netip.Addr]netip.AddrPort, error) {
 }
 
 // neighbourLinks returns the interfaces with neighbour entries for the addresses of other nodes.
-func (d *device) neighbourLinks(v *view) (links []int) {
-	if d.vxlan != 0 { // without VXLAN the question goes to the other container
-		links = append(links, d.vxlan)
-	}
+func (d *device) neighbourLinks(v *view) []int {
+	links := d.vxlans()
 	if v.net.Ingress {
 		links = append(links, d.bridge)
 	}
@@ -197,27 +250,6 @@ func familyOf(a netip.Addr) int {
 		return unix.AF_INET6
 	}
 	return unix.AF_INET
-}
-
-// setPort sets the FDB entry of an address in a bridge that has both a VXLAN device and package udptunnel's
-// interface.
-func (d *device) setPort(a netip.Addr, node netip.AddrPort) error {
-	if d.vxlan == 0 || d.tap == 0 {
-		return nil
-	}
-	index := d.tap
-	if d.esp.reaches(node) {
-		index = d.vxlan
-	}
-	return d.links.NeighSet(fdbEntry(index, a))
-}
-
-// removePort removes the entry that setPort made.
-func (d *device) removePort(a netip.Addr) error {
-	if d.vxlan == 0 || d.tap == 0 {
-		return nil
-	}
-	return errors.Join(ignoreMissing(d.links.NeighDel(fdbEntry(d.vxlan, a))), ignoreMissing(d.links.NeighDel(fdbEntry(d.tap, a))))
 }
 
 // fdbEntry returns the bridge FDB entry that forwards an address's MAC to the port with the given index.

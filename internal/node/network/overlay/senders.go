@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -17,10 +18,13 @@ import (
 //
 // Nodes that share a network namespace have a table and UDP ports each. What one sends to the
 // other does not leave the kernel's VXLAN driver.
+//
+// Each address family has its own rules. Those for IPv6 also filter what comes out of the WireGuard tunnel,
+// which all encrypted networks share.
 
 // senders are the hosts from which a host accepts VXLAN packets.
 type senders struct {
-	family nft.Family
+	tunnel string                         // name of the WireGuard interface; "" if no network uses it
 	own    []uint16                       // UDP ports of this node: for packets in clear, and for those that the kernel encrypts
 	others []uint16                       // ports that only other nodes have
 	hosts  map[uint32]map[netip.Addr]bool // by VNI
@@ -30,25 +34,43 @@ type senders struct {
 // Overlay.ioLock.
 type senderRules struct {
 	cfg      Config
+	family   nft.Family
 	wire     *wire    // to the host's netfilter
 	table    string   // of the rules
 	have     *senders // as the kernel has them; nil: not known
 	kindless bool     // the kernel cannot tell kinds of interfaces; see nft.SpoofedByBridge
 }
 
-// wantedSenders derives the senders from the views.
-func wantedSenders(views map[string]*view) *senders {
+// followSenders updates the rules of both families; see senderRules.follow.
+func (o *Overlay) followSenders(views map[string]*view, drop bool) (err error) {
+	for _, r := range o.senders {
+		err = errors.Join(err, r.follow(o.wantedSenders(views, r.family), o.complete, drop))
+	}
+	return err
+}
+
+// wantedSenders derives the senders of a family from the views.
+func (o *Overlay) wantedSenders(views map[string]*view, family nft.Family) *senders {
 	w := &senders{hosts: map[uint32]map[netip.Addr]bool{}}
 	others := map[uint16]bool{}
 	for _, v := range views {
-		if !v.self.addr.IsValid() || buildable(v) != nil {
+		direct, tunnelled := nft.FamilyOf(v.self.addr) == family, family == nft.IP6 && o.esp.misses(v)
+		if !v.self.addr.IsValid() || buildable(v) != nil || !direct && !tunnelled {
 			continue
 		}
-		w.family, w.own = nft.FamilyOf(v.self.addr), []uint16{v.own().Port(), espPort(v.own()).Port()}
+		w.own = []uint16{v.own().Port(), espPort(v.own()).Port()}
 		hosts := map[netip.Addr]bool{}
-		for node := range v.nodes {
-			hosts[node.Addr()] = true
-			others[node.Port()], others[espPort(node).Port()] = true, true
+		if direct {
+			for node := range v.nodes {
+				hosts[node.Addr()] = true
+				others[node.Port()], others[espPort(node).Port()] = true, true
+			}
+		}
+		if tunnelled {
+			w.tunnel = o.place.get().tunnel()
+			for _, p := range v.peers {
+				hosts[tunnelAddr(p.NodeID)] = true
+			}
 		}
 		w.hosts[v.net.VNI] = hosts
 	}
@@ -62,12 +84,12 @@ func wantedSenders(views map[string]*view) *senders {
 
 // sameBase reports whether the rules for s are those for w, apart from the elements of sets.
 func (s *senders) sameBase(w *senders) bool {
-	return s != nil && s.family == w.family && slices.Equal(s.own, w.own) && slices.Equal(s.others, w.others)
+	return s != nil && s.tunnel == w.tunnel && slices.Equal(s.own, w.own) && slices.Equal(s.others, w.others)
 }
 
 // with returns s with the hosts of w added.
 func (s *senders) with(w *senders) *senders {
-	all := &senders{family: s.family, own: s.own, others: s.others, hosts: maps.Clone(s.hosts)}
+	all := &senders{tunnel: s.tunnel, own: s.own, others: s.others, hosts: maps.Clone(s.hosts)}
 	for vni, more := range w.hosts {
 		hosts := maps.Clone(more)
 		maps.Copy(hosts, s.hosts[vni])
@@ -99,13 +121,10 @@ func (r *senderRules) follow(want *senders, complete, drop bool) error {
 	}
 	b := r.wire.nft.Batch()
 	if !same {
-		if was != nil && was.family != want.family && len(was.hosts) > 0 {
-			b.DeleteTable(was.family, r.table)
-		}
-		installSenders(b, r.table, next, !r.kindless)
+		installSenders(b, b.RecreateTable(r.family, r.table), next, !r.kindless)
 		was = &senders{}
 	}
-	changeSenders(b, nft.TableOf(want.family, r.table), was, next)
+	changeSenders(b, nft.TableOf(r.family, r.table), was, next)
 	r.have = nil // unknown if the transaction fails
 	if err := b.Commit(); err != nil {
 		if same || r.kindless {
@@ -124,10 +143,9 @@ func senderSets(t *nft.Table) (networks, hosts *nft.Set) {
 	return t.Set("networks", nft.VNI), t.Set("hosts", nft.VNI, nft.Source)
 }
 
-// installSenders makes the table. spoofed adds the rules against containers that use a host's
+// installSenders fills an empty table. spoofed adds the rules against containers that use a host's
 // address.
-func installSenders(b *nft.Batch, table string, s *senders, spoofed bool) {
-	t := b.RecreateTable(s.family, table)
+func installSenders(b *nft.Batch, t *nft.Table, s *senders, spoofed bool) {
 	networks, hosts := senderSets(t)
 	b.Set(networks)
 	b.Set(hosts)
@@ -137,6 +155,13 @@ func installSenders(b *nft.Batch, table string, s *senders, spoofed bool) {
 		b.Rule(check, nft.In(networks), nft.SpoofedByBridge(), nft.Drop())
 	}
 	in := b.BaseChain(t, "in", nft.Prerouting)
+	if s.tunnel != "" { // other firewalls accept all of its packets
+		only := b.Chain(t, "tunnel")
+		b.Rule(only, nft.VXLAN(s.own[0]), nft.Jump(check.Name))
+		b.Rule(only, nft.VXLAN(s.own[0]), nft.Accept())
+		b.Rule(only, nft.Drop())
+		b.Rule(in, nft.Iif(s.tunnel), nft.Jump(only.Name))
+	}
 	for _, port := range s.own { // every packet of the host comes here
 		b.Rule(in, nft.VXLAN(port), nft.Jump(check.Name))
 	}
@@ -165,17 +190,15 @@ func changeSenders(b *nft.Batch, t *nft.Table, was, now *senders) {
 
 // flushed reports whether another program removed the rules.
 func (r *senderRules) flushed() bool {
-	return r.have != nil && len(r.have.hosts) > 0 && r.wire.nft.Rules(r.have.family, r.table, "in") <= 0
+	return r.have != nil && len(r.have.hosts) > 0 && r.wire.nft.Rules(r.family, r.table, "in") <= 0
 }
 
 // remove removes the rules, also those of an earlier process.
 func (r *senderRules) remove() error {
 	r.have = nil
 	b := r.wire.nft.Batch()
-	for _, f := range families {
-		if r.wire.nft.Has(f, r.table) {
-			b.DeleteTable(f, r.table)
-		}
+	if r.wire.nft.Has(r.family, r.table) {
+		b.DeleteTable(r.family, r.table)
 	}
 	if err := b.Commit(); err != nil {
 		return err

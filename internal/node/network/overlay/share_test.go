@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -61,7 +62,7 @@ func (s *testSwarm) items(self *host) (all []cluster.Item) {
 			}
 			peer := &cluster.Peer{NetworkID: n.ID, NodeID: h.id, DataAddr: h.addr, PortOffset: h.PortOffset()}
 			if n.Encrypted {
-				peer.ESP = h.ESP()
+				peer.ESP, peer.WireGuard = h.ESP(), h.WireGuardKey()
 			}
 			if n.Ingress {
 				peer.NodeAddr = within(n, i+1)
@@ -197,14 +198,17 @@ func TestSharedNamespace(t *testing.T) {
 			}
 			t.Run("VXLAN packets from non-members", func(t *testing.T) { testForeignSenders(t, one, guest) })
 			t.Run("daemon restart", func(t *testing.T) {
-				before := l.links("skov-h1")
+				lasting := func() string { // wireguard-go's interface, and those that use it, end with the daemon
+					return regexp.MustCompile(`.* (sk-wg|skw-).*\n`).ReplaceAllString(l.links("skov-h1"), "")
+				}
+				before := lasting()
 				for _, h := range []*host{other, guest, l.hosts[1]} {
 					h.restart()
 				}
 				two.assign() // the ports of the first swarm are free now, but not for the second
 				one.assign()
 				one.answers(t, "skov-cl1", "tcp", "10.99.0.1:8080")
-				if after := l.links("skov-h1"); after != before {
+				if after := lasting(); after != before {
 					t.Errorf("interfaces before:\n%safter:\n%s", before, after)
 				}
 				one.reach(t)

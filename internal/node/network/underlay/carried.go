@@ -21,14 +21,14 @@ type carried struct {
 	ns netns.NsHandle
 }
 
-func carry(ns netns.NsHandle, name string, mtu int, log *slog.Logger) (device, error) {
+func carry(ns netns.NsHandle, name string, mtu int, log *slog.Logger) (driver, error) {
 	c := &carried{ns: ns}
 	return c, namespace.Do(ns, func() error {
 		t, err := tun.CreateTUN(name, mtu)
 		if err != nil {
 			return err
 		}
-		tell := func(format string, args ...any) { log.Debug("underlay: " + fmt.Sprintf(format, args...)) }
+		tell := func(format string, args ...any) { log.Debug(name + ": " + fmt.Sprintf(format, args...)) }
 		c.Device = wireguard.NewDevice(t, conn.NewDefaultBind(), &wireguard.Logger{Verbosef: wireguard.DiscardLogf, Errorf: tell})
 		return nil
 	})

@@ -24,7 +24,7 @@ func control(ns netns.NsHandle, name string) (*kernel, error) {
 }
 
 // adopt takes over the device of an earlier process with its key, so that the peers need no change.
-func adopt(ns netns.NsHandle, name string) (device, wgtypes.Key, error) {
+func adopt(ns netns.NsHandle, name string) (driver, wgtypes.Key, error) {
 	k, err := control(ns, name)
 	if err != nil {
 		return nil, wgtypes.Key{}, err
@@ -52,15 +52,15 @@ func (k *kernel) peers() ([]wgtypes.Peer, error) {
 func (k *kernel) leave() { _ = k.Close() }
 
 // asPeer converts a peer of the kernel's device.
-func asPeer(p wgtypes.Peer) peer {
-	var out peer
+func asPeer(p wgtypes.Peer) Peer {
+	var out Peer
 	if p.Endpoint != nil {
 		at := p.Endpoint.AddrPort()
-		out.endpoint = netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+		out.Endpoint = netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 	}
 	for _, n := range p.AllowedIPs {
 		if a, ok := netip.AddrFromSlice(n.IP); ok {
-			out.addrs = append(out.addrs, a)
+			out.Addrs = append(out.Addrs, a)
 		}
 	}
 	return out

@@ -40,10 +40,10 @@ func (h hosts) take(complete bool, items []cluster.Item) (changed bool) {
 	return changed
 }
 
-// peer is the configuration of the device for another host.
-type peer struct {
-	endpoint netip.AddrPort // zero if WireGuard learns it from the peer's packets
-	addrs    []netip.Addr   // allowed IPs
+// Peer is the configuration of a device for another host.
+type Peer struct {
+	Endpoint netip.AddrPort // zero if WireGuard learns it from the peer's packets
+	Addrs    []netip.Addr   // allowed IPs, sorted
 }
 
 // at finds the host that has an address in the tunnel.
@@ -65,16 +65,16 @@ func (h hosts) relays(self netip.Addr) bool {
 // peers returns the peers of the host with the address self. A peer may only send from its own address. Two
 // hosts that are both behind NAT reach each other by a relay, whose peer entry then also allows the address of
 // the other host. Both compute the same relay.
-func (h hosts) peers(self netip.Addr) map[wgtypes.Key]peer {
+func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 	own, _ := h.at(self)
 	hidden := !own.Endpoint.IsValid()
-	out := map[wgtypes.Key]peer{}
+	out := map[wgtypes.Key]Peer{}
 	add := func(o cluster.Host, a netip.Addr) {
 		key, err := wgtypes.ParseKey(o.Key)
 		if err != nil {
 			return // managers refuse such keys
 		}
-		out[key] = peer{o.Endpoint, append(out[key].addrs, a)}
+		out[key] = Peer{o.Endpoint, append(out[key].Addrs, a)}
 	}
 	for _, o := range h {
 		if o.Addr == self {
@@ -90,7 +90,7 @@ func (h hosts) peers(self netip.Addr) map[wgtypes.Key]peer {
 		add(via, o.Addr)
 	}
 	for _, p := range out {
-		slices.SortFunc(p.addrs, netip.Addr.Compare)
+		slices.SortFunc(p.Addrs, netip.Addr.Compare)
 	}
 	return out
 }
@@ -118,7 +118,7 @@ func (h hosts) between(a, b netip.Addr) (via cluster.Host, any bool) {
 
 // diffPeers returns the configuration that changes the peers of a device from has to want. It leaves out the
 // endpoint of a peer unless it has changed, since WireGuard may have learned a newer one.
-func diffPeers(has, want map[wgtypes.Key]peer) (changes []wgtypes.PeerConfig) {
+func diffPeers(has, want map[wgtypes.Key]Peer) (changes []wgtypes.PeerConfig) {
 	order := func(a, b wgtypes.Key) int { return slices.Compare(a[:], b[:]) }
 	for _, key := range slices.SortedFunc(maps.Keys(has), order) {
 		if _, stays := want[key]; !stays {
@@ -128,15 +128,15 @@ func diffPeers(has, want map[wgtypes.Key]peer) (changes []wgtypes.PeerConfig) {
 	for _, key := range slices.SortedFunc(maps.Keys(want), order) {
 		p := want[key]
 		was, known := has[key]
-		if known && was.endpoint == p.endpoint && slices.Equal(was.addrs, p.addrs) {
+		if known && was.Endpoint == p.Endpoint && slices.Equal(was.Addrs, p.Addrs) {
 			continue
 		}
 		every := keepalive
 		c := wgtypes.PeerConfig{PublicKey: key, ReplaceAllowedIPs: true, PersistentKeepaliveInterval: &every}
-		if p.endpoint.IsValid() && was.endpoint != p.endpoint {
-			c.Endpoint = net.UDPAddrFromAddrPort(p.endpoint)
+		if p.Endpoint.IsValid() && was.Endpoint != p.Endpoint {
+			c.Endpoint = net.UDPAddrFromAddrPort(p.Endpoint)
 		}
-		for _, a := range p.addrs {
+		for _, a := range p.Addrs {
 			c.AllowedIPs = append(c.AllowedIPs, net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(128, 128)})
 		}
 		changes = append(changes, c)

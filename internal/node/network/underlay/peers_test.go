@@ -44,7 +44,7 @@ func TestAllHostsReachEachOther(t *testing.T) {
 		next := func(from, to netip.Addr) (netip.Addr, bool) {
 			var found []netip.Addr
 			for key, p := range all.peers(from) {
-				if slices.Contains(p.addrs, to) {
+				if slices.Contains(p.Addrs, to) {
 					found = append(found, at[key])
 				}
 			}
@@ -90,7 +90,7 @@ func TestPeerDiffConverges(t *testing.T) {
 		was, want := a.peers(self), b.peers(self)
 		holder := map[string]wgtypes.Key{}
 		for k, p := range was {
-			for _, addr := range p.addrs {
+			for _, addr := range p.Addrs {
 				holder[addr.String()] = k
 			}
 		}
@@ -106,7 +106,7 @@ func TestPeerDiffConverges(t *testing.T) {
 		}
 		n := 0
 		for k, p := range want {
-			for _, addr := range p.addrs {
+			for _, addr := range p.Addrs {
 				if n++; holder[addr.String()] != k {
 					t.Fatalf("seed %d: %s belongs to peer %s, want %s", seed, addr, holder[addr.String()], k)
 				}

@@ -1,7 +1,7 @@
 // Package underlay connects the hosts of a swarm by WireGuard, if the swarm has such an underlay. It
 // configures the device and its peers from the cluster.Items that managers send, and adds firewall rules
 // that keep other traffic out. WireGuard runs in the kernel if that supports it, otherwise in this process.
-// Package network calls it.
+// Package network calls it. Package overlay opens a Device of its own for encrypted networks.
 //
 // A new process finds the device and the nftables tables by name. The tables stay when the device is gone,
 // so that no packet for the tunnel leaves the host unencrypted.
@@ -11,13 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
-	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
@@ -34,7 +32,7 @@ const (
 	smallest = 1280 // the minimum for IPv6
 )
 
-// Config configures an Underlay.
+// Config configures an Underlay or a Device.
 type Config struct {
 	NS     netns.NsHandle
 	Links  *link.Host
@@ -51,20 +49,9 @@ type Underlay struct {
 	ioLock keylock.Mutex // guards the following
 	at     netip.Addr
 	port   uint16
-	dev    device // nil if it is not open
-	key    wgtypes.Key
+	dev    *Device // nil if it is not open
 	all    hosts
-	told   map[wgtypes.Key]peer // the peers that dev has
-	hub    bool                 // this host relays packets between others
-}
-
-// device is a WireGuard device.
-type device interface {
-	set(wgtypes.Config) error
-	// peers returns the peers that an earlier process has configured.
-	peers() ([]wgtypes.Peer, error)
-	// leave is called when the daemon ends. A device in the kernel keeps working.
-	leave()
+	hub    bool // this host relays packets between others
 }
 
 // New returns an Underlay that is not open.
@@ -77,19 +64,14 @@ func New(cfg Config) *Underlay {
 func (u *Underlay) Open(at netip.Addr, port uint16) (key string, err error) {
 	u.ioLock.Lock()
 	defer u.ioLock.Unlock()
-	if u.dev != nil && u.at == at && u.port == port && u.stands() {
-		return u.key.PublicKey().String(), nil
+	if u.dev != nil && u.at == at && u.port == port && u.dev.Up() {
+		return u.dev.PublicKey().String(), nil
 	}
 	if err := u.open(at, port); err != nil {
 		u.close()
 		return "", fmt.Errorf("the swarm's WireGuard underlay: %w", err)
 	}
-	return u.key.PublicKey().String(), u.follow()
-}
-
-func (u *Underlay) stands() bool {
-	l, err := u.cfg.Links.LinkByName(u.name)
-	return err == nil && l.Attrs().Flags&net.FlagUp != 0
+	return u.dev.PublicKey().String(), u.follow()
 }
 
 func (u *Underlay) open(at netip.Addr, port uint16) error {
@@ -105,30 +87,9 @@ func (u *Underlay) open(at netip.Addr, port uint16) error {
 	if err != nil {
 		return err
 	}
-	if u.dev, u.key, err = u.make(mtu); err != nil {
+	spec := DeviceSpec{Name: u.name, MTU: mtu, Addr: netip.PrefixFrom(at, cluster.TunnelNet(at).Bits()), Port: port}
+	if u.dev, err = OpenDevice(u.cfg, spec); err != nil {
 		return err
-	}
-	num := int(port)
-	if err := u.dev.set(wgtypes.Config{PrivateKey: &u.key, ListenPort: &num}); err != nil {
-		return fmt.Errorf("UDP port %d: %w", port, err)
-	}
-	known, err := u.dev.peers()
-	if err != nil {
-		return err
-	}
-	u.told = map[wgtypes.Key]peer{}
-	for _, p := range known {
-		u.told[p.PublicKey] = asPeer(p)
-	}
-	l, err := u.cfg.Links.LinkByName(u.name)
-	if err != nil {
-		return err
-	}
-	if err := u.cfg.Links.Own(l); err != nil {
-		return err
-	}
-	if err := u.cfg.Links.Raise(l, netip.PrefixFrom(at, cluster.TunnelNet(at).Bits())); err != nil {
-		return fmt.Errorf("IPv6 address %s, which the tunnel needs: %w", at, err)
 	}
 	return u.writeRelay()
 }
@@ -150,43 +111,6 @@ func (u *Underlay) checkAlone(at netip.Addr) error {
 		}
 	}
 	return nil
-}
-
-// make takes over the kernel's device from an earlier process, or creates one.
-func (u *Underlay) make(mtu int) (device, wgtypes.Key, error) {
-	none := wgtypes.Key{}
-	if theirs, err := u.cfg.Links.Taken(u.name); err != nil || theirs {
-		return nil, none, errors.Join(err, errs.Conflictf("interface %s is there already and is not ours", u.name))
-	}
-	if l, err := u.cfg.Links.LinkByName(u.name); err == nil && l.Type() == "wireguard" {
-		dev, key, err := adopt(u.cfg.NS, u.name)
-		if err == nil {
-			return dev, key, nil
-		}
-		u.cfg.Log.Warn("cannot take over the WireGuard device, creating it again", "err", err)
-	}
-	if err := u.cfg.Links.Remove(u.name); err != nil {
-		return nil, none, err
-	}
-	key, err := wgtypes.GeneratePrivateKey()
-	if err != nil {
-		return nil, none, err
-	}
-	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = u.name, mtu
-	err = u.cfg.Links.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		dev, err := carry(u.cfg.NS, u.name, mtu, u.cfg.Log)
-		return dev, key, err
-	}
-	if err != nil {
-		return nil, none, err
-	}
-	dev, err := control(u.cfg.NS, u.name)
-	if err != nil {
-		return nil, none, errors.Join(err, u.cfg.Links.Remove(u.name))
-	}
-	return dev, key, nil
 }
 
 // mtu returns the MTU of the tunnel, which follows from the lowest MTU of the host's default routes.
@@ -211,8 +135,7 @@ func (u *Underlay) mtu() (int, error) {
 func (u *Underlay) InKernel() (kernel, open bool) {
 	u.ioLock.Lock()
 	defer u.ioLock.Unlock()
-	_, user := u.dev.(*carried)
-	return !user && u.dev != nil, u.dev != nil
+	return u.dev != nil && u.dev.InKernel(), u.dev != nil
 }
 
 // Apply updates the peers from the items of the swarm's hosts: all of them if complete is set, otherwise
@@ -231,13 +154,9 @@ func (u *Underlay) follow() error {
 	if len(u.all) == 0 {
 		return nil // no manager has sent them yet
 	}
-	want := u.all.peers(u.at)
-	if changes := diffPeers(u.told, want); len(changes) > 0 {
-		if err := u.dev.set(wgtypes.Config{Peers: changes}); err != nil {
-			return fmt.Errorf("the swarm's WireGuard underlay: %w", err)
-		}
+	if err := u.dev.SetPeers(u.all.peers(u.at)); err != nil {
+		return fmt.Errorf("the swarm's WireGuard underlay: %w", err)
 	}
-	u.told = want
 	if hub := u.all.relays(u.at); hub != u.hub {
 		u.hub = hub
 		return u.writeRelay()
@@ -255,9 +174,9 @@ func (u *Underlay) Close() {
 
 func (u *Underlay) close() {
 	if u.dev != nil {
-		u.dev.leave()
+		u.dev.Close()
 	}
-	u.dev, u.told, u.hub = nil, nil, false
+	u.dev, u.hub = nil, false
 }
 
 // Remove deletes the device and the rules, when the node leaves the swarm.

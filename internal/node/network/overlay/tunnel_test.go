@@ -1,0 +1,234 @@
+package overlay
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+)
+
+// startTunnelled starts a task on each host in an encrypted network without IPsec.
+func startTunnelled(l *lab, p *plan) {
+	p.net.Encrypted, p.net.Keys = true, dataKeys(1, 2, 3)
+	for _, h := range l.hosts[1:] {
+		h.withoutESP()
+	}
+	l.assign(p)
+	for i, h := range l.hosts[1:] {
+		ns, gw := h.container(fmt.Sprint("c", i+1))
+		h.attach("app", fmt.Sprint("t", i+1), ns, fmt.Sprint("10.0.1.1", i+1), "eth0", gw)
+		l.serve(ns, fmt.Sprint("t", i+1), ":80")
+	}
+}
+
+// TestTunnelAdmitsOnlyVXLANOfMembers: a frame reaches a task only if it comes through the tunnel from a node of the
+// task's network, and the tunnel leads to no other port of the host.
+func TestTunnelAdmitsOnlyVXLANOfMembers(t *testing.T) {
+	l := newLab(t)
+	app, other := appPlan(), appPlan()
+	startTunnelled(l, app)
+	other.net.ID, other.net.VNI, other.endpoints, other.services = "other", 0x3000, nil, nil
+	other.net.Encrypted, other.net.Keys = true, app.net.Keys
+	l.assign(app, other)
+	// Host 3 stays a peer of the tunnel.
+	l.change(cluster.Item{Kind: cluster.ItemPeer, ID: "app/n3"}, cluster.Item{Kind: cluster.ItemEndpoint, ID: "app/t3"})
+	listen := func(ns string) (c net.PacketConn) {
+		if err := l.in(ns, func() (err error) { c, err = net.ListenPacket("udp", ":99"); return err }); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	task, host := listen("skov-c2"), listen("skov-h2")
+	send := func(ns, device, to string, port int, text string) {
+		t.Helper()
+		err := l.in(ns, func() error {
+			by, err := net.InterfaceByName(device)
+			if err != nil {
+				return err
+			}
+			c, err := net.Dial("udp", fmt.Sprintf("[%s%%%d]:%d", to, by.Index, port))
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			_, err = c.Write(append([]byte{8, 0, 0, 0, 0, 0x10, 1, 0}, bytes.Replace(forgedFrame, []byte("evil"), []byte(text), 1)...))
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	// first returns the end of the first packet that a socket has received.
+	first := func(c net.PacketConn) string {
+		b := make([]byte, 100)
+		_ = c.SetReadDeadline(time.Now().Add(patience))
+		n, _, err := c.ReadFrom(b)
+		if err != nil {
+			return err.Error()
+		}
+		return string(b[n-4 : n])
+	}
+	two := tunnelAddr("n2").String()
+	// arrived waits for a packet through the tunnel of a host, after which its earlier ones have been handled.
+	arrived := func(ns string) {
+		t.Helper()
+		before := l.ip("skov-h2", "-s link show sk-wg")
+		send(ns, "sk-wg", two, 4789, "last")
+		for start := time.Now(); l.ip("skov-h2", "-s link show sk-wg") == before; {
+			if time.Since(start) > patience {
+				t.Fatalf("nothing arrives from %s", ns)
+			}
+		}
+	}
+	arrived("skov-h3")
+	send("skov-h1", "sk-wg", two, 99, "port")
+	send("skov-h1", "sk-wg", two, 4789, "good")
+	if got := first(task); got != "good" {
+		t.Errorf("the task received %q first, want the member's frame", got)
+	}
+	send("skov-h1", "eth0", "fd99::2", 99, "link")
+	if got := first(host); got != "link" {
+		t.Errorf("the host received %q first, want nothing from the tunnel", got)
+	}
+
+	l.nft("skov-h2", "flush ruleset\n")
+	l.ip("skov-h2", "addr add "+two+"/64 dev eth0 nodad")
+	l.ip("skov-h1", "addr add "+tunnelAddr("n1").String()+"/64 dev eth0 nodad")
+	send("skov-h1", "eth0", two, 4789, "bare")
+	send("skov-h1", "eth0", two, 99, "link")
+	if got := first(host); got != "link" {
+		t.Fatalf("the host received %q by its link", got)
+	}
+	send("skov-h1", "sk-wg", two, 4789, "good")
+	if got := first(task); got != "good" {
+		t.Errorf("without firewall rules the task received %q first, want the encrypted frame", got)
+	}
+
+	// Host 2 now answers for its address in the tunnel on the link, too.
+	wire := capture(t, l)
+	for _, state := range []string{"up", "down"} {
+		l.ip("skov-h1", "link set sk-wg "+state)
+		err := l.in("skov-c1", func() error {
+			c, err := net.Dial("udp4", "10.0.1.12:98")
+			if err == nil {
+				_, err = c.Write(secret)
+				c.Close()
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := wire(); got.clear > 0 {
+		t.Errorf("on the wire: %+v", got)
+	}
+}
+
+// TestTunnelFollowsChanges: traffic returns after the interface was deleted and after a node got a new key, and the
+// interface exists only while a network needs it.
+func TestTunnelFollowsChanges(t *testing.T) {
+	l := newLab(t)
+	p := appPlan()
+	p.net.MTU = 1450 // too large for the path
+	startTunnelled(l, p)
+	transfer := func(t *testing.T) {
+		c := l.connect("skov-c1", "10.0.1.12:80")
+		defer c.Close()
+		testLargeTransfer(t, c)
+	}
+	t.Run("a large MTU", transfer)
+	t.Run("interface deleted", func(t *testing.T) {
+		l.ip("skov-h1", "link del sk-wg")
+		if err := l.hosts[1].Repair(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+		transfer(t)
+	})
+	t.Run("new key", func(t *testing.T) {
+		if err := l.hosts[2].tunnel.key.remove(); err != nil {
+			t.Fatal(err)
+		}
+		l.assign(p)
+		transfer(t)
+	})
+	t.Run("no other node", func(t *testing.T) {
+		alone := slices.DeleteFunc(p.items(1), func(it cluster.Item) bool { return it.Kind != cluster.ItemNetwork })
+		if err := l.hosts[1].Apply(t.Context(), true, alone); err != nil {
+			t.Fatal(err)
+		}
+		if links := l.links("skov-h1"); strings.Contains(links, "sk-wg") || strings.Contains(links, "skw-") {
+			t.Errorf("interfaces:\n%s", links)
+		}
+	})
+}
+
+// TestEachNodeIsReachedByOneMethod: a host with both VXLAN devices selects one for each node, and changes it when
+// IPsec reaches the node. IPsec is only pretended, so its packets are visible.
+func TestEachNodeIsReachedByOneMethod(t *testing.T) {
+	l := newLab(t)
+	p := appPlan()
+	startTunnelled(l, p)
+	for _, withESP := range [][]int{{1, 2}, {1, 2, 3}, {1, 3}} {
+		for i := 1; i <= 3; i++ {
+			state := &esp{on: slices.Contains(withESP, i), to: map[netip.AddrPort]bool{}}
+			for _, peer := range withESP {
+				state.to[netip.AddrPortFrom(p.data(peer), 4789)] = state.on
+			}
+			l.hosts[i].esp.now.Store(state)
+		}
+		l.assign(p)
+		for to := 2; to <= 3; to++ {
+			c := l.connect("skov-c1", fmt.Sprintf("10.0.1.1%d:80", to))
+			wire := capture(t, l)
+			_ = c.SetDeadline(time.Now().Add(10 * patience))
+			_, err := c.Write(secret)
+			if err == nil {
+				_, err = io.ReadFull(c, make([]byte, len(secret)))
+			}
+			if got := wire(); err != nil || got.clear > 0 != slices.Contains(withESP, to) {
+				t.Errorf("hosts %v have IPsec, from 1 to %d: %+v, %v", withESP, to, got, err)
+			}
+			defer c.Close()
+		}
+		if has := strings.Contains(l.links("skov-h1"), "sk-wg"); has != (len(withESP) < 3) {
+			t.Errorf("hosts %v have IPsec; host 1 has a WireGuard interface: %t", withESP, has)
+		}
+	}
+}
+
+func TestMTUOfEncryptedNetworks(t *testing.T) {
+	key := make([]byte, 32)
+	for _, c := range []struct {
+		name, addr  string
+		own, theirs []byte
+		ipv6        bool
+		path, want  int
+	}{
+		{"IPsec, as in 1.0.0", "10.99.0.1", key, key, false, 1500, 1404},
+		{"IPsec over IPv6, as in 1.0.0", "fd99::1", key, key, false, 1500, 1384},
+		{"this node lacks IPsec", "10.99.0.1", nil, key, false, 1500, 1370},
+		{"another node lacks IPsec", "10.99.0.1", key, nil, false, 1500, 1370},
+		{"WireGuard over IPv6", "fd99::1", nil, nil, false, 1500, 1338},
+		{"WireGuard in an underlay", "fd99::1", nil, nil, false, 1420, 1258},
+		{"the same with IPv6 in the network", "fd99::1", nil, nil, true, 1420, 1280},
+	} {
+		n := appPlan().net
+		if c.ipv6 {
+			n = dualStackPlan(false).net
+		}
+		n.Encrypted, n.ESP = true, c.own
+		v := &view{net: n, subnets: n.Subnets(), self: ownNode{addr: netip.MustParseAddr(c.addr)}, peers: []cluster.Peer{{ESP: c.theirs}}}
+		if got := v.mtuOver(c.path); got != c.want {
+			t.Errorf("%s: MTU = %d, want %d", c.name, got, c.want)
+		}
+	}
+}
