@@ -117,6 +117,7 @@ func TestEncryptedNetwork(t *testing.T) {
 		_, n1, _ := oneLeader(w)
 		c := *w.store.View().Cluster()
 		c.DataKeys = []cluster.DataKey{{ID: 7, Key: make([]byte, 32)}}
+		c.Format = store.FormatSecond // after the nodes have connected
 		w.write(store.PutCluster(&c))
 		w.network("clear", false)
 		w.write(store.Networks.Create(&cluster.Network{

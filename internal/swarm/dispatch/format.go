@@ -38,13 +38,14 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 	return later
 }
 
-// noteDaemon records the newest format that a node reads, the Run of its daemon and its PortOffset.
-// Managers that read only the first format would remove these fields, so they are recorded when the
-// format rises.
+// noteDaemon records the newest format that a node reads, the Run of its daemon, its PortOffset and a
+// missing WireGuard key. Managers that read only the first format would remove these fields, so they are
+// recorded when the format rises.
 func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
-	run := l.nodes[n.ID].runToRecord(time.Now())
+	run, key := l.nodes[n.ID].runToRecord(time.Now()), l.nodes[n.ID].wireGuard
 	same := func(n *cluster.Node) bool {
-		return n.SupportedFormat == sess.supportedFormat && n.Run == run && n.PortOffset == uint16(sess.offset.Load())
+		return n.SupportedFormat == sess.supportedFormat && n.Run == run && n.PortOffset == uint16(sess.offset.Load()) &&
+			(len(n.WireGuard) > 0 || key == nil)
 	}
 	if same(n) || l.srv.Store.View().Format() < store.FormatSecond {
 		return
@@ -52,6 +53,9 @@ func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 	l.writer.node(n.ID, func(n *cluster.Node) bool {
 		changed := noteCertificate(n, sess) || !same(n)
 		n.SupportedFormat, n.Run, n.PortOffset = sess.supportedFormat, run, uint16(sess.offset.Load())
+		if len(n.WireGuard) == 0 {
+			n.WireGuard = key
+		}
 		return changed
 	})
 }

@@ -87,6 +87,8 @@ type liveness struct {
 	rivalSince time.Time
 	rivalSeen  time.Time // last request of a refused host; zero if there is none
 	leaves     time.Time // the node announced that it leaves; it gets no session until then
+	// wireGuard is the key with which the node has connected last; see noteDaemon.
+	wireGuard []byte
 }
 
 type probeResult struct {
@@ -384,6 +386,7 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 		l.lastReturn = now
 	}
 	l.sessions[sess.node], sess.supportedFormat = sess, hello.SupportedFormat
+	li.wireGuard = validKey(hello.WireGuard)
 	l.alive(sess.node)
 	l.srv.Store.ObserveNode(sess.node, cluster.NodeStatus{})
 	l.writer.node(sess.node, l.registration(sess, hello, now))
@@ -435,17 +438,12 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if !addr.IsValid() {
 			addr = parseHost(sess.addr)
 		}
-		n.Role, n.Description, n.DataAddr, n.ESP = sess.peer.Role, hello.Description, hello.DataAddr, nil
+		n.Role, n.Description, n.DataAddr, n.ESP = sess.peer.Role, hello.Description, hello.DataAddr, validKey(hello.ESP)
 		n.Replaced = n.Replaced && n.Role != n.Spec.Role // until it is a worker, or was promoted
 		shown := kept && noteCertificate(n, sess)
-		if len(hello.ESP) == 32 { // the length of an X25519 key
-			n.ESP = hello.ESP
-		}
-		if n.WireGuard = nil; kept && len(hello.WireGuard) == 32 {
-			n.WireGuard = hello.WireGuard
-		}
 		if kept {
 			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
+			n.WireGuard = validKey(hello.WireGuard)
 		}
 		if !n.DataAddr.IsValid() {
 			n.DataAddr = addr
@@ -459,6 +457,14 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) ||
 			!slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
 	}
+}
+
+// validKey returns key if it has the length of an X25519 key, and otherwise nil.
+func validKey(key []byte) []byte {
+	if len(key) != 32 {
+		return nil
+	}
+	return key
 }
 
 func parseHost(hostport string) netip.Addr {
