@@ -220,6 +220,8 @@ type Service struct {
 	ScaleErr string `json:",omitempty"`
 	// ImagePushed is when a client last said that the image has changed in the registry.
 	ImagePushed time.Time `json:",omitzero"`
+
+	labels parsedLabels // see Options
 }
 
 // Followed is an image in a registry that differs from that of a service.
@@ -376,4 +378,6 @@ type ServiceSpecVersion struct {
 	ServiceID string
 	Version   uint64
 	Spec      *swarm.ServiceSpec
+
+	labels parsedLabels // see Options
 }

@@ -20,7 +20,7 @@ func hasData(s *cluster.Service) bool {
 
 // data returns why a task runs without its data, or why its data does not move.
 func data(v store.View, s *cluster.Service) string {
-	if keep := labels.Parse(s.Spec.Labels).KeepData; keep != nil && !*keep {
+	if keep := s.Options().KeepData; keep != nil && !*keep {
 		return ""
 	}
 	for _, t := range store.Transfers.List(v) {
@@ -53,7 +53,7 @@ func data(v store.View, s *cluster.Service) string {
 
 // backups returns why the backups of a service cannot be relied on, and when that changes if the state does not.
 func backups(now time.Time, v store.View, s *cluster.Service) (detail string, again time.Time) {
-	schedule, name := s.Spec.Labels[labels.Backup], s.Spec.Labels[labels.BackupTarget]
+	schedule, name := s.Spec.Labels[labels.Backup], s.Options().BackupTarget
 	target := v.Target(name)
 	switch {
 	case schedule == "" || v.Recovery() != nil:

@@ -182,7 +182,9 @@ func (x *tx) settleSpecs() {
 		n := specKey(k.service, k.version)
 		n.Spec, n.text, n.refs = d.spec, d.text, d.n
 		if found {
-			n.Spec, n.text, n.refs = old.Spec, old.text, old.refs+d.n
+			n.ServiceSpecVersion, n.text, n.refs = old.ServiceSpecVersion, old.text, old.refs+d.n
+		} else if n.Spec != nil {
+			n.ParseLabels(x.Service(k.service))
 		}
 		switch {
 		case n.refs > 0 && (!found || d.n != 0):

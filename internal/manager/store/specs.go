@@ -94,7 +94,7 @@ func (t *tables) textOf(s *cluster.Service, of *swarm.ServiceSpec) (json.RawMess
 	return b, err
 }
 
-// settleService sets the version of a service's spec and counts references to specs.
+// settleService sets the version of a service's spec, parses its labels and counts references to specs.
 func (x *tx) settleService(c *Change, old, n *cluster.Service) error {
 	if n == nil {
 		x.ref(old.ID, old.SpecVersion, specText{}, -1)
@@ -124,16 +124,18 @@ func (x *tx) settleService(c *Change, old, n *cluster.Service) error {
 	} else {
 		x.settleAllocation(nil, n, specText{}, spec)
 	}
+	n.ParseLabels(old)
 	x.ref(n.ID, n.SpecVersion, spec, 1)
 	x.ref(n.ID, n.PrevVersion, previous, 1)
 	return nil
 }
 
-// loadedService counts the references to specs of a service from a snapshot.
+// loadedService parses the labels of a service from a snapshot and counts its references to specs.
 func (x *tx) loadedService(o *cluster.Service, text []byte) error {
 	if o.Spec == nil {
 		return errs.Invalidf("service %s has no spec", o.ID)
 	}
+	o.ParseLabels(nil)
 	x.ref(o.ID, o.SpecVersion, specText{o.Spec, logged{text, inSpec}}, 1)
 	x.ref(o.ID, o.PrevVersion, specText{o.Previous, logged{text, inPrevious}}, 1)
 	return nil

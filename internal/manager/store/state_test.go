@@ -39,7 +39,7 @@ func TestApplyAllEqualsApplyingInTurn(t *testing.T) {
 					t.Errorf("entry %d: batched %v, one by one %v", i, got[i], want[i])
 				}
 			}
-			if d := cmp.Diff(inTurn.View().Services(), together.View().Services()); d != "" {
+			if d := cmp.Diff(inTurn.View().Services(), together.View().Services(), same); d != "" {
 				t.Error(d)
 			}
 			if a, b := inTurn.View().Index(), together.View().Index(); a != b {

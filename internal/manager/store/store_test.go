@@ -342,7 +342,10 @@ func everything(t testing.TB) *log {
 	return l
 }
 
-var same = cmp.Options{cmpopts.EquateComparable(netip.AddrPort{}, netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(cluster.Task{}, "Passed")}
+var same = cmp.Options{
+	cmpopts.EquateComparable(netip.AddrPort{}, netip.Addr{}, netip.Prefix{}), cmpopts.EquateEmpty(), cmpopts.IgnoreFields(cluster.Task{}, "Passed"),
+	cmpopts.IgnoreUnexported(cluster.Service{}, cluster.ServiceSpecVersion{}),
+}
 
 func TestSnapshotRoundTrip(t *testing.T) {
 	l := everything(t)

@@ -98,6 +98,17 @@ func Parse(labels map[string]string) *Options {
 	return &Options{} // on the stack of most callers, since Parse is inlined
 }
 
+// noOptions is the result of ParseShared without a known label.
+var noOptions Options
+
+// ParseShared is Parse for a result that is kept and never changed. Objects without a known label share one.
+func ParseShared(labels map[string]string) *Options {
+	if o := parseKnown(labels); o != nil {
+		return o
+	}
+	return &noOptions
+}
+
 // parseKnown returns nil if there is no known label, as for most objects.
 func parseKnown(labels map[string]string) (o *Options) {
 	for name, value := range labels {

@@ -262,7 +262,7 @@ func (w *planning) service(set *itemSet, n *cluster.Network, s *cluster.Service)
 	}
 	put(set, key{kind, n.ID + "/" + s.ID}, objectInputs{s.Version}, w.body(func() any {
 		vs := &cluster.VirtualService{NetworkID: n.ID, ServiceID: s.ID, Name: s.Spec.Name, VIP: s.VIPs[i].Addr}
-		options := labels.Parse(s.Spec.Labels)
+		options := s.Options()
 		vs.Share, vs.BySource = options.Weight, options.Affinity
 		if n.Spec.Ingress {
 			vs.Publishing, vs.Idle = s.Publishing, cluster.IdleTime(options)
@@ -450,7 +450,7 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 		Spec: taskSpec(spec.Spec, current), Networks: t.Networks, Generic: t.Generic, Volumes: t.Volumes,
 		ServiceRemoved: svc == nil, StartsFirst: cluster.StartsFirst(current),
 	}
-	wt.SecretEnv, wt.Author = labels.Parse(spec.Spec.Labels).SecretEnv, cluster.AuthorOf(spec.Spec.Labels)
+	wt.SecretEnv, wt.Author = spec.Options().SecretEnv, cluster.AuthorOf(spec.Spec.Labels)
 	if e := spec.Spec.EndpointSpec; e != nil {
 		for _, p := range e.Ports {
 			if cluster.HostPort(p) {
@@ -462,7 +462,7 @@ func wantedTask(t *cluster.Task, spec *cluster.ServiceSpecVersion, svc *cluster.
 		}
 	}
 	if len(wt.HostPorts) > 0 {
-		wt.Publishing, _ = cluster.PublishingOf(spec.Spec.Labels)
+		wt.Publishing, _ = cluster.PublishingIn(spec.Options())
 	}
 	if c != nil && c.Spec != nil {
 		wt.LogDriver = c.Spec.TaskDefaults.LogDriver
