@@ -48,23 +48,23 @@ func TestNetworkDoctor(t *testing.T) {
 			return ""
 		})
 	}
-	examined(0, "underlay ok", "vxlan ok packets pass 6 of 6 ways between 3 nodes", "mtu ok", "checksums ok", "encryption ok packets pass 6 of 6 ways",
-		"names ok containers find services by their names, 1 in all", "services ok", "mesh ok published ports answered this host at each node, 3 in all")
+	examined(0, "underlay ok", "vxlan ok VXLAN packets pass on 6 of 6 paths between 3 nodes", "mtu ok", "checksums ok", "encryption ok encrypted packets pass on 6 of 6 paths",
+		"names ok containers resolve the names of services (1 tested)", "services ok", "mesh ok published ports accept connections from this host on every node (3 tested)")
 
 	sh("w1", "nft 'table ip cut { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }'")
 	warned("vxlan of w1", true) // without running network doctor
-	examined(1, "underlay ok", "vxlan error packets of the swarm's networks do not pass from m1, w2 to w1, where TCP does → let UDP port 4789 pass", "encryption ok")
+	examined(1, "underlay ok", "vxlan error VXLAN packets of overlay networks do not pass from m1, w2 to w1, although TCP connections work → allow UDP port 4789", "encryption ok")
 	sh("w1", "nft delete table ip cut")
 	sh("w2", "ip link set eth0 mtu 1400")
 	// This link accepts 4 bytes more than its MTU, for a VLAN tag.
-	examined(1, "vxlan ok", "mtu error packets of more than 1354 bytes do not pass from m1, w1 to w2, and containers send 1450")
+	examined(1, "vxlan ok", "mtu error packets of more than 1354 bytes do not pass from m1, w1 to w2, but containers send up to 1450")
 	warned("vxlan of w1", false)
 	warned("mtu of w2", true)
 	sh("w2", "ip link set eth0 mtu 1500")
 
 	f.do("m1", "service create -d --name deaf --network app -p 8081:81 --constraint node.hostname==w2 skep/whoami")
 	f.running("m1", "deaf", 1)
-	examined(1, "mtu ok", "does not answer in the network app: dial tcp", "mesh error port 8081 of deaf is refused at m1, w1, w2")
+	examined(1, "mtu ok", "does not answer in the network app: dial tcp", "mesh error port 8081 of deaf refuses connections on m1, w1, w2")
 	warned("the swarm's networks", false)
 
 	var found []struct{ About, Level, Text string }

@@ -82,17 +82,17 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 		kinds       []health.Kind // problems that belong to this check
 		look        func() []Finding
 	}{
-		{"clock", "a time server sets it", []health.Kind{health.ClockJumped, health.ClockDiffers}, clock},
-		{"kernel", "it has what containers and networks need", []health.Kind{health.BadDevice, health.WeakEncryption}, d.kernel},
-		{"disk", "there is room", []health.Kind{health.DiskFull, health.DiskFilling, health.LogRefused, health.Damaged}, d.disk},
+		{"clock", "the clock is synchronized with a time server", []health.Kind{health.ClockJumped, health.ClockDiffers}, clock},
+		{"kernel", "the kernel has the features that containers and networks need", []health.Kind{health.BadDevice, health.WeakEncryption}, d.kernel},
+		{"disk", "there is enough free disk space", []health.Kind{health.DiskFull, health.DiskFilling, health.LogRefused, health.Damaged}, d.disk},
 		{"logs", "", nil, d.logs},
-		{"ports", "they are free, or ours", []health.Kind{health.PortTaken, health.BridgeTaken}, func() []Finding { return d.ports(ctx, info) }},
-		{"mtu", "packets of containers fit", nil, func() []Finding { return d.mtu(info) }},
-		{"firewall", "it lets containers' packets pass", []health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},
-		{"network", "the last look at the swarm's found nothing wrong",
+		{"ports", "the swarm's ports are available", []health.Kind{health.PortTaken, health.BridgeTaken}, func() []Finding { return d.ports(ctx, info) }},
+		{"mtu", "the MTU of containers fits the host's network", nil, func() []Finding { return d.mtu(info) }},
+		{"firewall", "no firewall is known to drop the packets of containers", []health.Kind{health.FirewallDrops, health.FirewallShut, health.RulesGone, health.DataPath}, nothing},
+		{"network", "no problem is known; 'skep network doctor' on a manager tests the swarm's networks",
 			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
-		{"certificate", "it is good", nil, func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
-		{"managers", "all answer", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced},
+		{"certificate", "this host has no expired or expiring node certificate", nil, func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
+		{"managers", "all managers are reachable", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced},
 			func() []Finding { return d.quorum(ctx, info) }},
 		{"services", "", append(health.ServiceKinds(), health.TaskPullsFail), nothing},
 	} {

@@ -85,14 +85,14 @@ func (d *Doctor) ExamineNetwork(ctx context.Context) ([]Finding, error) {
 	more := append(judgeServices(answers, services, nodeNames(nodes)), mesh...)
 	for i := range more {
 		if broken && more[i].Level == Error {
-			more[i].Do = "mend the ways between the nodes first, and look again"
+			more[i].Do = "repair the network between the nodes first, then run this check again"
 		}
 	}
 	found = append(found, more...)
 	overlapping := overlapFindings(api)
 	for i := range found {
 		if len(overlapping) > 0 && found[i].Level == Error {
-			found[i].Do = "end the overlap of subnets first; if that does not help, " + found[i].Do
+			found[i].Do = "remove the overlap of subnets first; if that does not help, " + found[i].Do
 		}
 	}
 	return printable(append(overlapping, found...)), nil
@@ -167,14 +167,14 @@ func (d *Doctor) examinePaths(ctx context.Context, sw *control.Swarm, nodes []sw
 			up = append(up, n.ID)
 			continue
 		}
-		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("%s is %s, and was not tried", name(n.ID), n.Status.State),
+		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("node %s is %s and was not tested", name(n.ID), n.Status.State),
 			Do: "start its host and daemon, or remove it: skep node rm " + name(n.ID)})
 	}
 	l := networkTest{nodes: d.Nodes, paths: paths{}, failed: map[string]error{}, services: map[string][]cluster.ServiceProbe{}}
 	l.run(ctx, up, services)
 	for _, id := range slices.Sorted(maps.Keys(l.failed)) {
-		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("%s did not try its networks: %v", name(id), l.failed[id]),
-			Do: "see its daemon's log; one of an older version cannot"})
+		found = append(found, Finding{About: "nodes", Level: Warning, Text: fmt.Sprintf("node %s did not run the network test: %v", name(id), l.failed[id]),
+			Do: "read its daemon's log, and upgrade it if it runs an older version of skep"})
 	}
 	wrong := printable(l.paths.judge(int(cmp.Or(c.DataPathPort, dataPort)), name))
 	return append(found, l.paths.withPassed(wrong, len(up))...), l.services, nil

@@ -107,28 +107,28 @@ type problem struct {
 func problems(port int) []problem {
 	return []problem{
 		{"underlay", Error, func(p *path) bool { return p.most == 0 && p.tcpError != "" }, func(where string, p *path) (string, string) {
-			return "nothing passes " + where + ": " + p.tcpError,
-				fmt.Sprintf("see that the hosts are up and reach each other, and that firewalls between them let TCP and UDP %d and UDP %d pass", gossipPort, port)
+			return "no traffic passes " + where + ": " + p.tcpError,
+				fmt.Sprintf("check that the hosts are up and reach each other, and that firewalls between them allow TCP and UDP port %d and UDP port %d", gossipPort, port)
 		}},
 		{"vxlan", Error, func(p *path) bool { return p.most == 0 && !p.encrypted }, func(where string, _ *path) (string, string) {
-			return "packets of the swarm's networks do not pass " + where + ", where TCP does",
-				fmt.Sprintf("let UDP port %d pass, in the hosts' firewalls and in the cloud's", port)
+			return "VXLAN packets of overlay networks do not pass " + where + ", although TCP connections work",
+				fmt.Sprintf("allow UDP port %d in the firewalls of the hosts and of the cloud provider", port)
 		}},
 		{"encryption", Error, func(p *path) bool { return p.most == 0 }, func(where string, _ *path) (string, string) {
-			return "packets of encrypted networks do not pass " + where + ", where TCP does",
-				fmt.Sprintf("let UDP port %d pass, in the hosts' firewalls and in the cloud's", port+1)
+			return "packets of encrypted networks do not pass " + where + ", although TCP connections work",
+				fmt.Sprintf("allow UDP port %d in the firewalls of the hosts and of the cloud provider", port+1)
 		}},
 		{"mtu", Error, func(p *path) bool { return p.lost > 0 }, func(where string, p *path) (string, string) {
-			return fmt.Sprintf("packets of more than %d bytes do not pass %s, and containers send %d", p.most, where, p.wanted),
-				fmt.Sprintf("raise the MTU of what lies between by %d, or make the networks anew with --opt com.docker.network.driver.mtu=%d", p.wanted-p.most, p.most)
+			return fmt.Sprintf("packets of more than %d bytes do not pass %s, but containers send up to %d", p.most, where, p.wanted),
+				fmt.Sprintf("raise the MTU of the network between the hosts by %d, or recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", p.wanted-p.most, p.most)
 		}},
 		{"checksums", Error, func(p *path) bool { return !p.offload }, func(where string, _ *path) (string, string) {
-			return "packets do not pass " + where + " whose checksum is left to the network card",
-				"have the sending hosts' kernel write them: ethtool -K INTERFACE tx off"
+			return "packets with checksum offload do not pass " + where,
+				"turn off checksum offload on the sending hosts: ethtool -K INTERFACE tx off"
 		}},
 		{"underlay", Warning, func(p *path) bool { return p.tcpError != "" }, func(where string, p *path) (string, string) {
-			return fmt.Sprintf("TCP port %d does not pass %s, so that the loss of a node is noticed late: %s", gossipPort, where, p.tcpError),
-				"let it pass in the firewalls between the hosts"
+			return fmt.Sprintf("TCP port %d does not pass %s, so a failed node is detected late: %s", gossipPort, where, p.tcpError),
+				"allow the port in the firewalls between the hosts"
 		}},
 	}
 }
@@ -183,10 +183,10 @@ func (ps paths) withPassed(wrong []Finding, nodes int) (all []Finding) {
 		fine  string
 	}{
 		{"underlay", ways[false], "the nodes reach each other"},
-		{"vxlan", ways[false], fmt.Sprintf("packets pass %d of %d ways between %d nodes", open[false], ways[false], nodes)},
-		{"mtu", ways[false], fmt.Sprintf("where packets pass, so do the largest that containers send, of %d bytes", most)},
-		{"checksums", ways[false], "those that network cards write are right"},
-		{"encryption", ways[true], fmt.Sprintf("packets pass %d of %d ways by encrypted networks", open[true], ways[true])},
+		{"vxlan", ways[false], fmt.Sprintf("VXLAN packets pass on %d of %d paths between %d nodes", open[false], ways[false], nodes)},
+		{"mtu", ways[false], fmt.Sprintf("the working paths carry the largest packets of containers (%d bytes)", most)},
+		{"checksums", ways[false], "checksum offload works"},
+		{"encryption", ways[true], fmt.Sprintf("encrypted packets pass on %d of %d paths", open[true], ways[true])},
 	} {
 		mine := slices.DeleteFunc(slices.Clone(wrong), func(f Finding) bool { return f.About != x.about })
 		switch {
@@ -195,9 +195,9 @@ func (ps paths) withPassed(wrong []Finding, nodes int) (all []Finding) {
 		case x.ways > 0:
 			all = append(all, Finding{About: x.about, Level: OK, Text: x.fine})
 		case x.about == "vxlan" && nodes > 1:
-			all = append(all, Finding{About: x.about, Level: Warning, Text: "it was not tried: the nodes share no ingress network", Do: "make one: skep network create --driver overlay --ingress ingress"})
+			all = append(all, Finding{About: x.about, Level: Warning, Text: "VXLAN was not tested, because the nodes share no ingress network", Do: "create one: skep network create --driver overlay --ingress ingress"})
 		case x.about == "vxlan":
-			all = append(all, Finding{About: x.about, Level: OK, Text: "there is one node to try"})
+			all = append(all, Finding{About: x.about, Level: OK, Text: "only one node is ready, so there is no path to test"})
 		}
 	}
 	return all

@@ -68,19 +68,19 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 	}{
 		"nothing": {cable{passes: all}, nil},
 		"one host's firewall": {cable{passes: func(_, to string, _ int, encrypted bool) bool { return to != "c" || encrypted }},
-			[]string{"vxlan: packets of the swarm's networks do not pass from a, b, d to c,"}},
+			[]string{"vxlan: VXLAN packets of overlay networks do not pass from a, b, d to c,"}},
 		"encryption alone": {cable{passes: func(from, to string, _ int, encrypted bool) bool { return !encrypted || from+to != "ab" }},
 			[]string{"encryption: packets of encrypted networks do not pass from a to b,"}},
 		"small path MTU": {cable{passes: func(from, to string, size int, _ bool) bool { return from != "d" && to != "d" || size <= 1234 }},
-			[]string{"mtu: packets of more than 1234 bytes do not pass between d and a, b, c, and containers send 1450"}},
+			[]string{"mtu: packets of more than 1234 bytes do not pass between d and a, b, c, but containers send up to 1450"}},
 		"no way at all": {cable{passes: func(from, to string, _ int, _ bool) bool { return from+to != "ab" }, deaf: func(from, to string) bool { return from+to == "ab" || from+to == "ba" }},
-			[]string{"underlay: nothing passes from a to b: timeout"}},
+			[]string{"underlay: no traffic passes from a to b: timeout"}},
 		"gossip alone": {cable{passes: all, deaf: func(_, to string) bool { return to == "a" }},
 			[]string{"underlay: TCP port 7946 does not pass from b, c, d to a,"}},
 		"two troubles": {cable{passes: func(from, to string, size int, _ bool) bool {
 			return from+to != "ab" && (from+to != "cd" || size < 1000)
 		}},
-			[]string{"vxlan: packets of the swarm's networks do not pass from a to b", "encryption: packets of encrypted networks do not pass from a to b", "mtu: packets of more than 999 bytes do not pass from c to d"}},
+			[]string{"vxlan: VXLAN packets of overlay networks do not pass from a to b", "encryption: packets of encrypted networks do not pass from a to b", "mtu: packets of more than 999 bytes do not pass from c to d"}},
 		"an older node": {cable{passes: all, old: "b"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {

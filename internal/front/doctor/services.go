@@ -34,7 +34,7 @@ func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Servic
 		for _, p := range probes {
 			asked[p.Service] = true
 			if p.Name != "" {
-				c := complaint{"names", fmt.Sprintf("%s is not found by its name in the network %s: %s", p.Service, p.Network, p.Name)}
+				c := complaint{"names", fmt.Sprintf("the name %s does not resolve in the network %s: %s", p.Service, p.Network, p.Name)}
 				said[c] = append(said[c], name(node))
 			}
 			if p.Address != "" {
@@ -46,18 +46,18 @@ func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Servic
 	var found []Finding
 	for _, s := range services {
 		if st := s.ServiceStatus; st != nil && st.DesiredTasks > 0 && st.RunningTasks == 0 && !cluster.Job(&s.Spec) {
-			found = append(found, Finding{About: "services", Level: Warning, Text: s.Spec.Name + " has no running task", Do: "see why: skep service ps --no-trunc " + s.Spec.Name})
+			found = append(found, Finding{About: "services", Level: Warning, Text: s.Spec.Name + " has no running task", Do: "find the reason with: skep service ps --no-trunc " + s.Spec.Name})
 		}
 	}
 	for c, nodes := range said {
 		slices.Sort(nodes)
-		f := Finding{About: c.about, Level: Error, Text: fmt.Sprintf("from containers on %s, %s", list(nodes), c.text), Do: "see that its program listens on all addresses, and what containers' own firewalls drop"}
+		f := Finding{About: c.about, Level: Error, Text: fmt.Sprintf("from containers on %s, %s", list(nodes), c.text), Do: "check that the service listens on all addresses (0.0.0.0), and that no firewall in the containers drops the packets"}
 		if c.about == "names" {
-			f.Do = "see the daemons' logs there, and whether the containers' own resolv.conf or firewall is another"
+			f.Do = "read the daemon's log on these nodes, and check whether the containers have their own resolv.conf or firewall rules"
 		}
 		found = append(found, f)
 	}
-	for _, x := range [][2]string{{"names", "containers find services by their names, %d in all"}, {"services", "they answer where their names lead containers, %d in all"}} {
+	for _, x := range [][2]string{{"names", "containers resolve the names of services (%d tested)"}, {"services", "services accept connections from containers (%d tested)"}} {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.About == x[0] }) {
 			found = append(found, Finding{About: x[0], Level: OK, Text: fmt.Sprintf(x[1], len(asked))})
 		}
@@ -92,7 +92,7 @@ func askMesh(ctx context.Context, nodes []swarm.Node, services []swarm.Service) 
 	todo = todo[:min(len(todo), maxDials)]
 	shut := tryPorts(ctx, todo)
 	if len(shut) == 0 {
-		return []Finding{{About: "mesh", Level: OK, Text: fmt.Sprintf("published ports answered this host at each node, %d in all", len(todo))}}
+		return []Finding{{About: "mesh", Level: OK, Text: fmt.Sprintf("published ports accept connections from this host on every node (%d tested)", len(todo))}}
 	}
 	return judgeMesh(shut)
 }
@@ -132,11 +132,11 @@ func judgeMesh(shut map[publishedPort]error) (found []Finding) {
 	}
 	for g, nodes := range groups {
 		slices.Sort(nodes)
-		f := Finding{About: "mesh", Level: Error, Text: fmt.Sprintf("port %s of %s does not answer this host at %s", g.port, g.service, list(nodes)),
-			Do: "let the port pass in the firewalls there, and see what else is wrong here"}
+		f := Finding{About: "mesh", Level: Error, Text: fmt.Sprintf("port %s of %s cannot be reached from this host on %s", g.port, g.service, list(nodes)),
+			Do: "allow the port in the firewalls of these nodes, and correct any other error in this list"}
 		if g.refused {
-			f.Text = fmt.Sprintf("port %s of %s is refused at %s", g.port, g.service, list(nodes))
-			f.Do = "see that the service's program listens on the port it is published for, and on all addresses"
+			f.Text = fmt.Sprintf("port %s of %s refuses connections on %s", g.port, g.service, list(nodes))
+			f.Do = "check that the service listens on the target port, and on all addresses (0.0.0.0)"
 		}
 		found = append(found, f)
 	}

@@ -38,7 +38,7 @@ func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 	needs := fmt.Sprintf("TCP %d and %d, and UDP %d, %d and, for encrypted networks, %d and ESP", clusterPort, gossipPort, gossipPort, data, data+1)
 	inside := d.Underlay != nil && d.Underlay() != "" // the tunnel has all traffic except that of the managers' port
 	if inside {
-		needs = fmt.Sprintf("%d, TCP and UDP,", clusterPort)
+		needs = fmt.Sprintf("TCP and UDP %d", clusterPort)
 	}
 	for _, m := range info.RemoteManagers {
 		host, _, err := net.SplitHostPort(m.Addr)
@@ -56,7 +56,7 @@ func (d *Doctor) ports(ctx context.Context, info swarm.Info) (found []Finding) {
 				continue
 			}
 			found = append(found, Finding{Level: Error, Text: fmt.Sprintf("a manager cannot be reached at %s: %v", addr, err),
-				Do: "see that its host is up, and that firewalls on the way let " + needs + " pass"})
+				Do: "check that its host is up, and that the firewalls in between allow " + needs})
 		}
 	}
 	return found
@@ -70,7 +70,7 @@ func free(ctx context.Context) (found []Finding) {
 			l.Close()
 			continue
 		}
-		found = append(found, Finding{Level: Warning, Text: fmt.Sprintf("a swarm would need TCP port %d: %v", port, err), Do: "stop the program that has it, before you begin or join a swarm"})
+		found = append(found, Finding{Level: Warning, Text: fmt.Sprintf("TCP port %d, which a swarm needs, is not available: %v", port, err), Do: "stop the program that uses the port before you create or join a swarm"})
 	}
 	return found
 }
@@ -82,7 +82,7 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		if info.ControlAvailable || info.Error != "" {
 			return []Finding{{Level: Error, Text: info.Error}}
 		}
-		return []Finding{{Level: OK, Text: "this host is none of them"}}
+		return []Finding{{Level: OK, Text: "this host is not a manager"}}
 	}
 	if len(d.Health.Details(health.SwarmReplaced)) > 0 {
 		return nil // that condition is the finding: more managers would only strengthen the second swarm
@@ -122,17 +122,17 @@ func judge(all, up int, trouble string) []Finding {
 	const add = "add managers with 'skep node promote' (an odd number: three tolerate the loss of one)"
 	switch {
 	case trouble != "" && up == 0:
-		return []Finding{{Level: Error, Text: fmt.Sprintf("there are %d managers, of which %d must answer, and none leads: %s", all, need, trouble),
-			Do: "start the others again; where they are gone for good, 'skep swarm init --force-new-cluster' on this one"}}
+		return []Finding{{Level: Error, Text: fmt.Sprintf("there are %d managers, of which %d must answer, and the swarm has no leader: %s", all, need, trouble),
+			Do: "start the other managers; if they are permanently lost, run 'skep swarm init --force-new-cluster' on this one"}}
 	case trouble != "" || up < need:
 		return []Finding{{Level: Error, Text: fmt.Sprintf("%d of %d managers answer, and %d are needed for any change: %s", up, all, need, trouble),
-			Do: "start the others again; where they are gone for good, 'skep swarm init --force-new-cluster' on this one"}}
+			Do: "start the other managers; if they are permanently lost, run 'skep swarm init --force-new-cluster' on this one"}}
 	case up < all:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and %d are needed", up, all, need), Do: "start the others again, or remove them: 'skep node demote', then 'skep node rm'"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and the quorum is %d", up, all, need), Do: "start the other managers, or remove them with 'skep node demote' and then 'skep node rm'"}}
 	case all == 1:
-		return []Finding{{Level: Warning, Text: "there is one manager: while it is away nothing can be changed, and its disk has the only state", Do: add + "; and keep backups with 'skep swarm backup'"}}
+		return []Finding{{Level: Warning, Text: "there is one manager: while it is down the swarm cannot be changed, and its disk has the only copy of the swarm's state", Do: add + ", and make backups with 'skep swarm backup'"}}
 	case all%2 == 0:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more losses than %d", all, all-1), Do: add}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("there are %d managers, which tolerate no more failures than %d managers would", all, all-1), Do: add}}
 	}
 	return nil
 }

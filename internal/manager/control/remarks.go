@@ -16,13 +16,13 @@ func (a *Nodes) Remarks() (all []Remark) {
 		if n.Rival != "" {
 			all = append(all, Remark{
 				Text: fmt.Sprintf("node %s: another host, at %s, has its identity and is refused", name, n.Rival),
-				Do:   "'skep swarm leave --force' on that host, then join it anew",
+				Do:   "run 'skep swarm leave --force' on that host, then join it again",
 			})
 		}
 		if n.Manager != nil && n.Description != nil && max(n.SupportedFormat, store.FormatFirst) < store.Format {
 			all = append(all, Remark{
-				Text: fmt.Sprintf("manager %s runs an older skep than this one, and the swarm does without what that does not know", name),
-				Do:   "install this version there: 'skep install'",
+				Text: fmt.Sprintf("manager %s runs an older skep than this one, so the swarm does not use the features that it lacks", name),
+				Do:   "upgrade it with 'skep swarm upgrade', or with 'skep install' on that host",
 			})
 		}
 	}

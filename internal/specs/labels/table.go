@@ -48,7 +48,7 @@ var table = []Label{
 		Values:  "As for `skep.schedule`, in UTC unless it begins with `CRON_TZ=ZONE`",
 		Default: "No backups",
 		Help:    "Backs up the named volumes of the service at these times, on whichever node they are.",
-		Flag:    "backup", Usage: "Back up the volumes at these times (e.g., \"0 3 * * *\")",
+		Flag:    "backup", Usage: "Back up the volumes on this cron schedule (e.g., \"0 3 * * *\")",
 	},
 	{
 		Name: BackupCommand, On: []Noun{Service}, Example: "pg_dump -U postgres shop",
@@ -72,7 +72,7 @@ var table = []Label{
 		Values:  "`freeze`, `stop`",
 		Default: "`freeze`",
 		Help:    "Says whether the tasks are frozen or stopped while the last changes are copied for a backup.",
-		Flag:    "backup-method", Usage: "How tasks are kept from writing during a backup (freeze, stop)",
+		Flag:    "backup-method", Usage: "How tasks are kept from writing during a backup: freeze, stop (default freeze)",
 	},
 	{
 		Name: BackupPause, On: []Noun{Service}, Example: "5s",
@@ -80,7 +80,7 @@ var table = []Label{
 		Values:  "Duration, 100ms to 10m",
 		Default: "`30s`",
 		Help:    "The longest time for which a backup freezes the tasks. After it they go on, and the backup fails.",
-		Flag:    "backup-pause", Usage: "Longest freeze for a backup (default 30s)",
+		Flag:    "backup-pause", Usage: "Maximum time for which a backup freezes the tasks (default 30s)",
 	},
 	{
 		Name: BackupTarget, On: []Noun{Service}, Example: "offsite",
@@ -117,7 +117,7 @@ var table = []Label{
 		Values:  "Duration between two checks, 1m to 168h; `true` means 5m",
 		Default: "The service keeps its image",
 		Help:    "Updates the service when the tag of its image leads to another image in the registry, with the update settings of the service. An image that was rolled back is not tried again.",
-		Flag:    "follow", Usage: "Update the service when its image changes in the registry (true, or the time between checks)",
+		Flag:    "follow", Usage: "Update the service when its image changes in the registry (the time between checks, or true for 5m)",
 	},
 	{
 		Name: FollowAge, On: []Noun{Service}, Example: "24h",
@@ -147,7 +147,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.GatewayCert, v, boolean) },
 		Values:  "`true`, `false`",
 		Default: "An ordinary secret",
-		Help:    "Has the gateway use the certificate in the secret for its names: PEM blocks with the chain and the key.",
+		Help:    "Makes the gateway use the certificate in the secret for its names: PEM blocks with the chain and the key.",
 	},
 	{
 		Name: GatewayCredentials, On: []Noun{Secret}, Example: "true",
@@ -193,7 +193,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HTTPHost, v, hostPaths) },
 		Values:  "List of `NAME` or `NAME/PATH`",
 		Default: "The gateway does not serve the service",
-		Help:    "Has the gateway send requests for these host names to the service, on ports 80 and 443 of every node. With a path, only requests below it.",
+		Help:    "Makes the gateway send requests for these host names to the service, on ports 80 and 443 of every node. With a path, only requests below it.",
 		Flag:    "host",
 	},
 	{
@@ -201,7 +201,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HTTPLogin, v, list(loginEntry)) },
 		Values:  "List of users (`skep access create`), and of `group:NAME` for groups of the OpenID provider",
 		Default: "No sign-in",
-		Help:    "Has the gateway admit only these users, after they have signed in. Tasks get the user in the header `X-Skep-User`.",
+		Help:    "Makes the gateway admit only these users, after they have signed in. Tasks get the user in the header `X-Skep-User`.",
 		Flag:    "http-login", Usage: "Users and groups that the gateway admits after they have signed in (e.g., alice,group:staff)",
 	},
 	{
@@ -218,7 +218,7 @@ var table = []Label{
 		Values:  "1 to 65535",
 		Default: "The target of the first published TCP port, or 80",
 		Help:    "The port of the tasks to which the gateway sends requests.",
-		Flag:    "http-port", Usage: "Port of the tasks to which the gateway sends requests",
+		Flag:    "http-port", Usage: "Port of the tasks to which the gateway sends requests (default: the target of the first published TCP port, or 80)",
 	},
 	{
 		Name: HTTPRate, On: []Noun{Service}, Example: "100",
@@ -244,7 +244,7 @@ var table = []Label{
 		Values:  "`http`, `https`, `h2c`",
 		Default: "`http`; gRPC requests use `h2c`",
 		Help:    "The protocol between the gateway and the tasks. `h2c` is HTTP/2 without TLS. Certificates of tasks are not verified.",
-		Flag:    "http-scheme", Usage: "Protocol between the gateway and the tasks (http, https, h2c)",
+		Flag:    "http-scheme", Usage: "Protocol between the gateway and the tasks: http, https, h2c (default http)",
 	},
 	{
 		Name: HTTPSources, On: []Noun{Service}, Example: "10.0.0.0/8",
@@ -252,7 +252,7 @@ var table = []Label{
 		Values:  "List of networks or addresses",
 		Default: "All clients",
 		Help:    "Refuses requests from other addresses with status 403.",
-		Flag:    "http-sources", Usage: "Networks whose clients the gateway accepts (e.g., 10.0.0.0/8)",
+		Flag:    "http-sources", Usage: "Subnets from which the gateway accepts requests (e.g., 10.0.0.0/8)",
 	},
 	{
 		Name: HTTPSticky, On: []Noun{Service}, Example: "true",
@@ -267,8 +267,8 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.HTTPTLS, v, oneOf(TLSACME, TLSLocal, TLSOff)) },
 		Values:  "`acme`, `local`, `off`",
 		Default: "`acme`",
-		Help:    "Where certificates for the host names come from if no secret has one: from the ACME authority of the gateway, or from the local authority of the swarm. `off` serves plain HTTP only.",
-		Flag:    "http-tls", Usage: "Source of certificates for the host names (acme, local, off)",
+		Help:    "Where certificates for the host names come from if no secret has one: from the ACME CA of the gateway, or from the local CA of the swarm. `off` serves plain HTTP only.",
+		Flag:    "http-tls", Usage: "Source of certificates for the host names: acme, local, off (default acme)",
 	},
 	{
 		Name: IP, On: []Noun{Service}, Example: "10.0.1.50",
@@ -293,7 +293,7 @@ var table = []Label{
 		Help: "Runs tasks only on the node that has their named volumes, and moves these when a drain or a constraint " +
 			"requires it. On the swarm it is the default for services whose replicas have volumes of their own. " +
 			"`false` on a service also ends the warning about data that was left behind.",
-		Flag: "keep-data", Usage: "Run tasks only where their volumes are, and move those with them (true, false)",
+		Flag: "keep-data", Usage: "Run tasks only on the node with their volumes, and move the volumes if the tasks must move (true, false)",
 	},
 	{
 		Name: LabelTemplates, On: []Noun{Task}, Example: "true",
@@ -345,7 +345,7 @@ var table = []Label{
 		Values:  "List of `ADDRESS[/LENGTH]`",
 		Default: "No floating address",
 		Help:    "Publishes the ports at an address that one node at a time has, and at no other. Another node takes it over within a second when that host is lost, and at once when it is drained. With a length it stays on nodes in that subnet if there are any. Not for ports in host mode.",
-		Flag:    "publish-float", Usage: "Floating addresses for published ports: one node at a time has them (e.g., 192.0.2.50)",
+		Flag:    "publish-float", Usage: "Floating IP addresses for published ports, which fail over between nodes (e.g., 192.0.2.50)",
 	},
 	{
 		Name: PublishProxy, On: []Noun{Service}, Example: "v2",
@@ -361,7 +361,7 @@ var table = []Label{
 		Values:  "List of networks or addresses",
 		Default: "All clients",
 		Help:    "Accepts only connections from these networks at published ports. Established connections stay. Ports in host mode always accept the host itself.",
-		Flag:    "publish-sources", Usage: "Networks whose clients may connect to published ports (e.g., 10.0.0.0/8,fd00::/8)",
+		Flag:    "publish-sources", Usage: "Subnets from which clients may connect to published ports (e.g., 10.0.0.0/8,fd00::/8)",
 	},
 	{
 		Name: Rebalance, On: []Noun{Service}, Example: "2",
@@ -375,7 +375,7 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.Registry, v, hosts) },
 		Values:  "List of `HOST:PORT`",
 		Default: "An ordinary secret",
-		Help:    "Has all nodes use the certificates in the secret for this registry: PEM blocks with the CA, and optionally a client certificate with its key.",
+		Help:    "Makes all nodes use the certificates in the secret for this registry: PEM blocks with the CA, and optionally a client certificate with its key.",
 	},
 	{
 		Name: RegistryCA, On: []Noun{Secret}, Example: "-----BEGIN CERTIFICATE-----",
@@ -404,15 +404,15 @@ var table = []Label{
 		Values:  "`LOWEST..HIGHEST`, 0 to 10000",
 		Default: "The number of replicas is that of the service",
 		Help:    "Changes the number of replicas with the load, within these limits. It needs at least one target (`skep.scale.cpu`, `.memory`, `.requests`), except for `0..1`. For 0 replicas see `skep.scale.idle`.",
-		Flag:    "scale", Usage: "Change the number of replicas with the load, within limits (e.g., 2..10)",
+		Flag:    "scale", Usage: "Autoscale the number of replicas within this range (e.g., 2..10)",
 	},
 	{
 		Name: ScaleCPU, On: []Noun{Service}, Example: "70%",
 		parse:   func(o *Options, v string) error { return set(&o.ScaleCPU, v, percent) },
 		Values:  "1% to 1000%",
 		Default: "",
-		Help:    "The CPU time that tasks use on average, in per cent of `--reserve-cpu`. With more, there are more replicas.",
-		Flag:    "scale-cpu", Usage: "CPU time that tasks use on average, of their reservation (e.g., 70%)",
+		Help:    "The target for the average CPU usage of the tasks, in per cent of `--reserve-cpu`. Above it, replicas are added.",
+		Flag:    "scale-cpu", Usage: "With --scale: target for the average CPU usage, as a percentage of --reserve-cpu (e.g., 70%)",
 	},
 	{
 		Name: ScaleIdle, On: []Noun{Service}, Example: "15m",
@@ -427,16 +427,16 @@ var table = []Label{
 		parse:   func(o *Options, v string) error { return set(&o.ScaleMemory, v, percent) },
 		Values:  "1% to 1000%",
 		Default: "",
-		Help:    "The memory that tasks use on average, in per cent of `--reserve-memory`.",
-		Flag:    "scale-memory", Usage: "Memory that tasks use on average, of their reservation (e.g., 80%)",
+		Help:    "The target for the average memory usage of the tasks, in per cent of `--reserve-memory`.",
+		Flag:    "scale-memory", Usage: "With --scale: target for the average memory usage, as a percentage of --reserve-memory (e.g., 80%)",
 	},
 	{
 		Name: ScaleRequests, On: []Noun{Service}, Example: "100",
 		parse:   func(o *Options, v string) error { return set(&o.ScaleRequests, v, number(1, 1_000_000)) },
 		Values:  "1 to 1000000",
 		Default: "",
-		Help:    "The number of requests per second that the gateway sends to a task on average.",
-		Flag:    "scale-requests", Usage: "Requests per second that the gateway sends to a task on average",
+		Help:    "The target for the requests per second that the gateway sends to each task.",
+		Flag:    "scale-requests", Usage: "With --scale: target for the requests per second that the gateway sends to each task",
 	},
 	{
 		Name: Schedule, On: []Noun{Service}, Example: "0 3 * * *",
@@ -444,7 +444,7 @@ var table = []Label{
 		Values:  "`MINUTE HOUR DAY MONTH WEEKDAY` as in cron, `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`, `@every DURATION`",
 		Default: "A job runs when it is created or updated",
 		Help:    "Runs the service at these times. Creating or updating it does not start it; `--force` does. A time that the change to daylight saving time skips is made up for after it, and a time that occurs twice counts once. The service is a job, or has a restart policy that lets its tasks end.",
-		Flag:    "schedule", Usage: "Run the service at these times (e.g., \"0 3 * * *\", @daily)",
+		Flag:    "schedule", Usage: "Run the service on this cron schedule (e.g., \"0 3 * * *\", @daily)",
 	},
 	{
 		Name: ScheduleLate, On: []Noun{Service}, Example: "2h",
@@ -461,15 +461,15 @@ var table = []Label{
 		},
 		Values:  "`forbid`, `replace`, `allow`",
 		Default: "`forbid`",
-		Help:    "Says what happens if the last run has not ended when the next one is due: the next one is left out, the last one is stopped first, or both run (jobs only).",
-		Flag:    "schedule-overlap", Usage: "What to do if the last run has not ended (forbid, replace, allow)",
+		Help:    "Says what happens if the last run has not ended when the next one is due: the next one is skipped, the last one is stopped first, or both run (jobs only).",
+		Flag:    "schedule-overlap", Usage: "What to do if the last run has not ended: forbid, replace, allow (default forbid)",
 	},
 	{
 		Name: SchedulePaused, On: []Noun{Service}, Example: "true",
 		parse:   func(o *Options, v string) error { return set(&o.SchedulePaused, v, boolean) },
 		Values:  "`true`, `false`",
 		Default: "`false`",
-		Help:    "Leaves out all runs. Set by `skep job pause`, removed by `skep job resume`. The runs that were left out are not made up for.",
+		Help:    "Skips all runs. Set by `skep job pause`, removed by `skep job resume`. Skipped runs are not started afterwards.",
 	},
 	{
 		Name: ScheduleZone, On: []Noun{Service}, Example: "Europe/Berlin",
@@ -477,7 +477,7 @@ var table = []Label{
 		Values:  "Name of a time zone",
 		Default: "`UTC`",
 		Help:    "The time zone of the schedule.",
-		Flag:    "time-zone", Usage: "Time zone of the schedule (e.g., Europe/Berlin)",
+		Flag:    "time-zone", Usage: "Time zone of the schedule, such as Europe/Berlin (default UTC)",
 	},
 	{
 		Name: SecretEnv, On: []Noun{Service}, Example: "PASSWORD=db",

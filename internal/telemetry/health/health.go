@@ -27,7 +27,7 @@ var (
 	// DataPath means that the swarm's networks on this node differ from the desired state.
 	DataPath = Kind{"data-path", slog.LevelWarn, "%[1]s is out of sync with the swarm (retrying): %[2]s"}
 	// Path is about a node and a problem of the network paths to it. The detail describes the problem.
-	Path = Kind{"path", slog.LevelWarn, "the swarm's networks, %[1]s: %[2]s; 'skep network doctor' says what helps"}
+	Path = Kind{"path", slog.LevelWarn, "the swarm's networks fail a check (%[1]s): %[2]s; run 'skep network doctor' for a solution"}
 	// PortTaken is about a port, such as "8080/tcp". The detail is the process that holds it.
 	PortTaken = Kind{"port-taken", slog.LevelError, "published port %[1]s is in use on this node, which does not serve it: %[2]s holds it"}
 	// FirewallDrops is about a rule of the host's firewall. The detail is skep's interface.
@@ -35,24 +35,24 @@ var (
 	// FirewallShut is about a firewall that skep cannot configure to accept packets.
 	FirewallShut = Kind{"firewall-shut", slog.LevelWarn, "%[1]s may drop containers' packets: %[2]s"}
 	// RulesGone is about one of skep's firewall tables.
-	RulesGone = Kind{"rules-gone", slog.LevelError, "the firewall rules of %[1]s are gone and cannot be put back yet: %[2]s"}
+	RulesGone = Kind{"rules-gone", slog.LevelError, "the firewall rules of %[1]s were removed and cannot be restored yet: %[2]s"}
 	// NotIsolated is about containers that should not reach each other. The detail is the reason.
 	NotIsolated = Kind{"not-isolated", slog.LevelWarn, "%[1]s are not isolated from each other: %[2]s"}
 	// WeakEncryption is about the affected networks. The detail lists the hosts.
 	WeakEncryption = Kind{"encryption-unavailable", slog.LevelWarn, "%[1]s do not reach %[2]s: IPsec is unavailable here or there, and WireGuard needs skep 1.1 or later there and on the managers; upgrade them, or load the modules esp4, esp6 and xfrm_user on both sides and restart skep"}
 	// BridgeTaken is about Docker's name for the default bridge. The detail is the name that skep uses.
-	BridgeTaken = Kind{"bridge-taken", slog.LevelWarn, "the default bridge is %[2]s: another engine has %[1]s"}
+	BridgeTaken = Kind{"bridge-taken", slog.LevelWarn, "the default bridge is %[2]s, because another container engine uses %[1]s"}
 	// DiskFull is about a directory. The detail is the remaining space.
 	DiskFull = Kind{"disk-full", slog.LevelError, "the disk of %[1]s is almost full: %[2]s"}
 	// LogRefused is about a manager's Raft log. The detail is the write error.
-	LogRefused = Kind{"log-refused", slog.LevelError, "the disk refuses writes of %[1]s; this manager takes no part in the swarm's decisions until writes succeed: %[2]s"}
+	LogRefused = Kind{"log-refused", slog.LevelError, "the disk refuses writes of %[1]s; this manager cannot help to form a quorum until writes succeed: %[2]s"}
 	// ClockJumped and ClockDiffers are about the host's clock.
 	ClockJumped  = Kind{"clock-jumped", slog.LevelWarn, "%[1]s %[2]s; timestamps from before and after are not comparable"}
 	ClockDiffers = Kind{"clock-differs", slog.LevelWarn, "%[1]s %[2]s the leader's; synchronize both with the same time server"}
 	// Setting is about a daemon setting that is accepted but ignored. The detail is the reason.
 	Setting = Kind{"setting", slog.LevelWarn, "the setting %[1]s has no effect: %[2]s"}
 	// OpenAPI is about an address of the API. The detail is the missing protection.
-	OpenAPI = Kind{"open-api", slog.LevelWarn, "the API is served at %[1]s without %[2]s: whoever reaches the address is root on this host"}
+	OpenAPI = Kind{"open-api", slog.LevelWarn, "the API is served at %[1]s without %[2]s: any client that reaches the address has root access to this host"}
 	// BadDevice is about a CDI spec file.
 	BadDevice = Kind{"bad-device", slog.LevelWarn, "CDI: Error associated with spec file %[1]s: %[2]s"}
 	// Plugin is about a managed plugin of this host. The detail has none of its settings or output.
@@ -196,7 +196,7 @@ func (b *Board) Warnings() []string {
 	var out []string
 	for i, c := range b.List() {
 		if i == maxWarnings {
-			return append(out, "WARNING: there is more; see the daemon's log")
+			return append(out, "WARNING: there are more warnings; see the daemon's log")
 		}
 		out = append(out, "WARNING: "+c.Text())
 	}

@@ -14,7 +14,7 @@ var (
 			"more than half of the managers must be up and reachable: %[2]s"}
 	// ManagerUnreachable is about the host name of a manager. The detail is the reason.
 	ManagerUnreachable = Kind{"manager-unreachable", slog.LevelWarn,
-		"manager %[1]s is unreachable (%[2]s); start it, or demote it if it is gone for good"}
+		"manager %[1]s is unreachable (%[2]s); start it, or demote it if it is permanently lost"}
 	// FormerManager is about the address of a manager from before a restore or a forced new cluster. The detail is
 	// its node id.
 	FormerManager = Kind{"former-manager", slog.LevelError,
@@ -26,6 +26,6 @@ var (
 			"--force-new-cluster. " + chooseSwarm}
 	// KeptLog is about a directory with the files of a replaced manager. The detail is the directory they were in.
 	KeptLog = Kind{"kept-log", slog.LevelWarn,
-		"%[1]s has the state and the secrets from before the swarm was restored or forced anew, when this node was a manager; " +
-			"delete it, or to go back, stop the daemon and put it in the place of %[2]s"}
+		"%[1]s has the state and the secrets from before the swarm was restored or recreated with --force-new-cluster, when this node was a manager; " +
+			"delete it, or, to return to that state, stop the daemon and move it to %[2]s"}
 )

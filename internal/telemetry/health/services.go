@@ -18,7 +18,7 @@ var (
 	// Certificate means that the last order for a host name of the service has failed. The detail is the name and the reason.
 	Certificate = Kind{"service-certificate", slog.LevelWarn, aboutService + "no new certificate for %[2]s; see 'skep gateway status'"}
 	// CertificateExpires is about the gateway's service. The detail names the secrets whose certificates end soon.
-	CertificateExpires = Kind{"service-certificate-expires", slog.LevelWarn, aboutService + "%[2]s: add a secret with a new one, or remove it"}
+	CertificateExpires = Kind{"service-certificate-expires", slog.LevelWarn, aboutService + "%[2]s: add a secret with a new certificate, or remove the old secret"}
 	// Update means that the last update was paused or rolled back after a failure.
 	Update = Kind{"service-update", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.
@@ -44,7 +44,7 @@ var (
 	// SwarmPlugin is about a managed plugin. The detail lists nodes.
 	SwarmPlugin = Kind{"swarm-plugin", slog.LevelWarn, "plugin %[1]s does not work on %[2]s; see 'skep plugin ls --nodes'"}
 	// Recovery is about a swarm that is being restored.
-	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; 'skep backup restore --all' goes on with it"}
+	Recovery = Kind{"recovery", slog.LevelWarn, "%[1]s is being restored: %[2]s; run 'skep backup restore --all' to continue"}
 )
 
 // ImageCopy is about an image that no registry has. The detail is why it is on one node only. Only the leader has it.

@@ -24,7 +24,7 @@ func (b *Board) Watch(ctx context.Context, dir string) error {
 	for {
 		b.checkDisk(dir)
 		if by := clock.moved(now(unix.CLOCK_REALTIME), now(unix.CLOCK_BOOTTIME)); by != 0 {
-			b.Set(ClockJumped, hostClock, "was put "+formatShift(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
+			b.Set(ClockJumped, hostClock, "was set "+formatShift(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
 			clock.warnUntil = time.Now().Add(jumpWarningTime)
 		} else if !clock.warnUntil.IsZero() && time.Now().After(clock.warnUntil) {
 			b.Clear(ClockJumped, hostClock)

@@ -176,7 +176,7 @@ func heldPorts(f nft.Family, key []byte) (ports []hostport.Key) {
 	return ports
 }
 
-const heldFloats = "what this node holds of the floating addresses"
+const heldFloats = "this node's set of floating addresses"
 
 // holdFloats configures the host's floating IPs. Errors are reported and retried, and do not affect published
 // ports.

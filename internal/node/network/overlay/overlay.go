@@ -395,7 +395,7 @@ func (o *Overlay) syncSandboxes(ctx context.Context, networks map[string]bool) e
 	return errors.Join(errs...)
 }
 
-const inKernel = "what this node's kernel has of the swarm's networks"
+const inKernel = "this node's kernel configuration for the swarm's networks"
 
 // Run checks every few seconds whether other programs removed parts of the data path, and restores
 // them. It also tries again what failed and ports that were in use. It returns when ctx ends.
