@@ -89,7 +89,7 @@ var lines = []line{
 	{text: "Virtual address of a service", name: "throughput", figures: []string{"throughput-virtual-address-1"}},
 	{text: "Published port, task on the same node", name: "throughput", figures: []string{"throughput-published-1"}},
 	{text: "Published port, task on another node", name: "throughput", figures: []string{"throughput-published-elsewhere-1"}, beside: "HAProxy", other: "throughput-haproxy-1"},
-	{text: "Encrypted overlay without IPsec in the kernel", name: "throughput", figures: []string{"throughput-encrypted-1"}, beside: "WireGuard in Go", other: "throughput-wireguard-1"},
+	{text: "Encrypted overlay, without IPsec and WireGuard in the kernel", name: "throughput", figures: []string{"throughput-encrypted-1"}, beside: "WireGuard in Go", other: "throughput-wireguard-1"},
 
 	{text: "Gateway, on one core"},
 	{text: "Requests per second, kept connections", name: "gateway", figures: []string{"gateway-kept-requests"}, beside: "Traefik", other: "gateway-kept-requests-traefik"},

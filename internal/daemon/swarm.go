@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
@@ -34,6 +33,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/node/network"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/swarm/dispatch"
 	"github.com/skep-dev/skep/internal/swarm/membership"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -287,12 +287,7 @@ func (t taskLogs) tail(ctx context.Context, task string) string {
 	var lines []string
 	opts := servicelogs.Options{LogsOptions: engine.LogsOptions{Stdout: true, Stderr: true, Tail: 10}}
 	_ = t.Logs(ctx, "", task, opts, func(bool) {}, func(e servicelogs.Entry) error { // the lines that have arrived are better than none
-		line := strings.Map(func(r rune) rune {
-			if unicode.IsControl(r) {
-				return ' '
-			}
-			return r
-		}, string(e.Line[:min(len(e.Line), 300)]))
+		line := sanitize.Line(string(e.Line[:min(len(e.Line), 300)]))
 		if len(lines) < opts.Tail {
 			lines = append(lines, "  | "+strings.TrimRight(line, " "))
 		}

@@ -148,7 +148,7 @@ const maxNamed = 5
 func reportKeyless(report *health.Board, hosts map[netip.Addr]bool) {
 	const about = "encrypted networks"
 	if len(hosts) == 0 {
-		report.Clear(health.WeakEncryption, about)
+		report.Clear(health.EncryptionUnavailable, about)
 		return
 	}
 	var names []string
@@ -158,5 +158,5 @@ func reportKeyless(report *health.Board, hosts map[netip.Addr]bool) {
 	if more := len(names) - maxNamed; more > 0 {
 		names = append(names[:maxNamed], fmt.Sprintf("%d more hosts", more))
 	}
-	report.Set(health.WeakEncryption, about, strings.Join(names, ", "))
+	report.Set(health.EncryptionUnavailable, about, strings.Join(names, ", "))
 }
