@@ -47,10 +47,11 @@ var (
 // maxName is the length at which package stack shortens the name of a revision.
 const maxName = 64
 
-// checkName returns an error if the name of a new object is in the space of another stack: STACK_… and STACK.revision.N.
+// checkName returns an error if the client may not give a new object this name: it is reserved, could be taken for an
+// id or a task, or belongs to another stack. A stack owns STACK_… and STACK.revision.N once it has an object or a grant.
 //
-// A stack has its space once it has an object or a grant. Every deploy needs the names of its networks, volumes and
-// revisions, so a client of stacks cannot take these for a stack that comes later either.
+// A client whose grant has stacks and no labels may not use such a name for a network, volume or revision even if that
+// stack does not exist yet, since it would block the stack's first deploy.
 func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	name = strings.TrimPrefix(name, "/")
 	found := confine.Reserved(string(k), name)
@@ -66,7 +67,7 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 	if (k == kindNetwork || k == kindVolume) && objectID.MatchString(name) {
 		return errs.Deniedf("%s may not use the name %s, which nodes could take for the id of another %s", r.id.Name, name, k)
 	}
-	spaced, always := name, k == kindNetwork || k == kindVolume
+	prefixed, neededByDeploy := name, k == kindNetwork || k == kindVolume
 	if m := revisionName.FindStringSubmatch(name); m != nil && k == kindConfig {
 		if slices.ContainsFunc(r.id.Stacks, func(s string) bool { return s == m[1] || len(name) >= maxName && strings.HasPrefix(s, m[1]) }) {
 			return nil
@@ -74,27 +75,27 @@ func (r *scope) checkName(ctx context.Context, k kind, name string) error {
 		if len(r.id.Labels) == 0 {
 			return r.refuseName(k, name, m[1])
 		}
-		spaced = m[1] + "_"
+		prefixed = m[1] + "_"
 	}
 	if k == kindContainer {
 		if err := r.checkTaskName(ctx, name); err != nil {
 			return err
 		}
 	}
-	own := cluster.StackOf(spaced, r.id.Stacks...)
-	if !strings.Contains(strings.TrimPrefix(spaced, own+"_"), "_") && (own != "" || !strings.Contains(spaced, "_")) {
-		return nil
+	own := cluster.StackOf(prefixed, r.id.Stacks...)
+	if !strings.Contains(strings.TrimPrefix(prefixed, own+"_"), "_") && (own != "" || !strings.Contains(prefixed, "_")) {
+		return nil // without a further underscore, no other stack can own it; a_b_c could belong to a or to a_b
 	}
 	foreign, err := r.foreignStacks(ctx)
 	if err != nil {
 		return err
 	}
 	for _, other := range foreign { // DNS ignores the case
-		if len(other) > len(own) && strings.HasPrefix(strings.ToLower(spaced), strings.ToLower(other)+"_") {
+		if len(other) > len(own) && strings.HasPrefix(strings.ToLower(prefixed), strings.ToLower(other)+"_") {
 			return r.refuseName(k, name, other)
 		}
 	}
-	if other, _, _ := strings.Cut(name, "_"); always && own == "" && other != "" && len(r.id.Labels) == 0 {
+	if other, _, _ := strings.Cut(name, "_"); neededByDeploy && own == "" && other != "" && len(r.id.Labels) == 0 {
 		return r.refuseName(k, name, other)
 	}
 	return nil

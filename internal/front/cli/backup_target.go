@@ -99,7 +99,8 @@ func backupTargetCommand(docker command.Cli) *cobra.Command {
 		Use: "add [OPTIONS] NAME URL", Short: "Add or update a backup target", Long: targetHelp, Args: dockercli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req.Name, req.ReadOnly = args[0], flags.readOnly
-			if req.TargetAccess, req.Passphrase, err = flags.read(docker, args[1], true); err != nil {
+			const askTwice = true // for the passphrase
+			if req.TargetAccess, req.Passphrase, err = flags.read(docker, args[1], askTwice); err != nil {
 				return err
 			}
 			var t cluster.TargetStatus

@@ -27,6 +27,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/telemetry/counters"
 	"github.com/skep-dev/skep/internal/telemetry/health"
+	"github.com/skep-dev/skep/internal/telemetry/promtext"
 )
 
 // Facts are the values that do not change while the daemon runs.
@@ -85,7 +86,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+		w.Header().Set("Content-Type", promtext.ContentType)
 		w.Write(p.Bytes())
 	})
 	srv := &http.Server{

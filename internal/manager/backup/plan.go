@@ -108,7 +108,8 @@ func TargetOf(v store.View, s *cluster.Service) *cluster.BackupTarget {
 	return v.Target(s.Options().BackupTarget)
 }
 
-// OfService returns the runs that back up a service: one for each set of its volumes on a node. A run without a node fails.
+// OfService returns the runs that back up a service: one for each replica with a dump command, and otherwise one for each
+// set of volumes on a node. A replica without a node also gets a run, which fails at its start and so reports the reason.
 func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (runs []*cluster.Backup) {
 	like := cluster.Backup{
 		Kind: cluster.BackupVolumes, Target: target.Name, Repository: cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels),

@@ -40,14 +40,14 @@ func (n *creation) validate() (warnings []string, err error) {
 	if err := endpoints.CheckPorts(hc.PortBindings); err != nil {
 		return nil, err
 	}
-	published := len(hc.PortBindings) > 0 || hc.PublishAllPorts // Set returns the error for these
+	published := len(hc.PortBindings) > 0 || hc.PublishAllPorts // with published ports, endpoints.Set reports the conflict below
 	if hc.NetworkMode.IsContainer() && !published && len(n.req.Request.Config.ExposedPorts) > 0 {
 		return nil, errs.Invalidf("conflicting options: port exposing and the container type network mode")
 	}
 	if err := d.endpoints.Set(rec, n.req.Request.NetworkingConfig); err != nil {
 		return nil, err
 	}
-	if err := d.endpoints.Pin(rec, n.req.Origin.Networks); err != nil {
+	if err := d.endpoints.PinToChecked(rec, n.req.Origin.Networks); err != nil {
 		return nil, err
 	}
 	d.spec.FillIn(hc)

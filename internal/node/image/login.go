@@ -106,7 +106,7 @@ func getPage(ctx context.Context, at docker.RegistryHost, page string) (*http.Re
 		if err != nil || resp.StatusCode != http.StatusUnauthorized || again || at.Authorizer == nil {
 			return resp, err
 		}
-		_, _ = io.Copy(io.Discard, resp.Body) // the body is limited
+		_, _ = io.Copy(io.Discard, resp.Body) // limitedTransport limits the size of the body
 		resp.Body.Close()
 		if err := at.Authorizer.AddResponses(ctx, []*http.Response{resp}); err != nil {
 			return nil, err

@@ -59,11 +59,12 @@ func Code(err error) int {
 	return 0
 }
 
-// probeTimeout limits the commands that need only a few requests. restic would retry them for a quarter of an hour.
-const probeTimeout = 30 * time.Second
+// shortTimeout limits the commands that need only a few requests. restic would retry them for a quarter of an hour.
+const shortTimeout = 30 * time.Second
 
-func (r *Repo) probe(ctx context.Context, c command) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, fmt.Errorf("the target has not answered within %s", probeTimeout))
+// runShort runs a command, and gives up after shortTimeout.
+func (r *Repo) runShort(ctx context.Context, c command) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, shortTimeout, fmt.Errorf("the target has not answered within %s", shortTimeout))
 	defer cancel()
 	c.retries = 3
 	return r.run(ctx, c)
@@ -81,11 +82,13 @@ func decode[T any](ctx context.Context, run func(context.Context, command) error
 }
 
 // Init creates the repository.
-func (r *Repo) Init(ctx context.Context) error { return r.probe(ctx, command{args: []string{"init"}}) }
+func (r *Repo) Init(ctx context.Context) error {
+	return r.runShort(ctx, command{args: []string{"init"}})
+}
 
 // ID returns the id of the repository.
 func (r *Repo) ID(ctx context.Context) (string, error) {
-	config, err := decode[struct{ ID string }](ctx, r.probe, command{args: []string{"cat", "config", "--no-lock"}})
+	config, err := decode[struct{ ID string }](ctx, r.runShort, command{args: []string{"cat", "config", "--no-lock"}})
 	return config.ID, err
 }
 
@@ -94,7 +97,7 @@ func (r *Repo) FindKey(ctx context.Context) error {
 	keys, err := decode[[]struct {
 		ID      string
 		Current bool
-	}](ctx, r.probe, command{args: []string{"key", "list", "--no-lock"}})
+	}](ctx, r.runShort, command{args: []string{"key", "list", "--no-lock"}})
 	for _, key := range keys {
 		if key.Current {
 			r.KeyID = key.ID
@@ -105,7 +108,7 @@ func (r *Repo) FindKey(ctx context.Context) error {
 
 // AddKey lets another password open the repository.
 func (r *Repo) AddKey(ctx context.Context, password string) error {
-	return r.probe(ctx, command{args: []string{"key", "add", "--user", "node", "--host", host}, write: func(w io.Writer) error {
+	return r.runShort(ctx, command{args: []string{"key", "add", "--user", "node", "--host", host}, write: func(w io.Writer) error {
 		_, err := io.WriteString(w, password+"\n")
 		return err
 	}})
@@ -236,5 +239,5 @@ func (r *Repo) Check(ctx context.Context, percent int) error {
 
 // Unlock removes the locks that have not been renewed for half an hour, or all.
 func (r *Repo) Unlock(ctx context.Context, all bool) error {
-	return r.probe(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
+	return r.runShort(ctx, command{args: []string{"unlock", "--remove-all=" + strconv.FormatBool(all)}})
 }

@@ -60,9 +60,9 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	return c.Records.ResolveLinks(hc)
 }
 
-// Pin binds the endpoints of a new container to the networks that were checked for its client, so that no other network
+// PinToChecked binds the endpoints of a new container to the networks that were checked for its client, so that no other network
 // takes their place later. checked has their ids by name. If it is nil, the client may join all networks.
-func (c *Connector) Pin(rec *record.Record, checked map[string]string) error {
+func (c *Connector) PinToChecked(rec *record.Record, checked map[string]string) error {
 	for i, ep := range rec.Endpoints {
 		if checked == nil || ep.Network == c.defaultNetwork() || ep.Network == apinetwork.NetworkBridge || ep.Network == apinetwork.NetworkNone {
 			continue

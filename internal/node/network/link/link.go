@@ -148,8 +148,8 @@ func (l *Host) Remove(name string) error {
 	return nil
 }
 
-// leavingGroup marks interfaces that are deleted together.
-const leavingGroup = 0x736b6570
+// deletingGroup marks interfaces that are deleted together.
+const deletingGroup = 0x736b6570
 
 // removeAll deletes interfaces with one request: the kernel holds its configuration lock as long for many
 // interfaces as for one.
@@ -159,7 +159,7 @@ func (l *Host) removeAll(names []string) error {
 		if err == nil && len(names) == 1 {
 			err = l.LinkDel(link)
 		} else if err == nil {
-			err = l.LinkSetGroup(link, leavingGroup)
+			err = l.LinkSetGroup(link, deletingGroup)
 		}
 		if err != nil && !Missing(err) {
 			return fmt.Errorf("interface %s: %w", name, err)
@@ -171,7 +171,7 @@ func (l *Host) removeAll(names []string) error {
 	req := nl.NewNetlinkRequest(unix.RTM_DELLINK, unix.NLM_F_ACK)
 	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: l.raw}
 	req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
-	req.AddData(nl.NewRtAttr(unix.IFLA_GROUP, nl.Uint32Attr(leavingGroup)))
+	req.AddData(nl.NewRtAttr(unix.IFLA_GROUP, nl.Uint32Attr(deletingGroup)))
 	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); !Missing(err) {
 		return err
 	}

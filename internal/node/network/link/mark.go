@@ -77,11 +77,11 @@ func (l *Host) sweep(left func(netlink.Link) bool) error {
 	return errors.Join(errs...)
 }
 
-// SweepPairs deletes this daemon's veth pairs except for those to keep.
+// SweepPairs deletes this daemon's veth pairs and those that any daemon has marked for deletion, except for those to keep.
 func (l *Host) SweepPairs(keep map[string]bool) error {
 	ours := l.mark.Group()
 	return l.sweep(func(link netlink.Link) bool {
-		return ours != 0 && link.Type() == "veth" && (link.Attrs().Group == ours || link.Attrs().Group == leavingGroup) && !keep[link.Attrs().Name]
+		return ours != 0 && link.Type() == "veth" && (link.Attrs().Group == ours || link.Attrs().Group == deletingGroup) && !keep[link.Attrs().Name]
 	})
 }
 
@@ -98,7 +98,7 @@ func (l *Host) PluggedByOthers(alias string) (bool, error) {
 	}
 	return slices.ContainsFunc(all, func(link netlink.Link) bool {
 		at := link.Attrs()
-		return link.Type() == "veth" && at.Group != 0 && at.Group != leavingGroup && at.Group != l.mark.Group() && bridges[at.MasterIndex]
+		return link.Type() == "veth" && at.Group != 0 && at.Group != deletingGroup && at.Group != l.mark.Group() && bridges[at.MasterIndex]
 	}), nil
 }
 

@@ -82,7 +82,7 @@ func (c *Conn) dial() (*nftables.Conn, error) {
 // Close closes the socket, if it is open.
 func (c *Conn) Close() {
 	if c.sock != nil {
-		_ = c.sock.CloseLasting()
+		_ = c.sock.CloseLasting() // it was opened with AsLasting, to be reused between requests
 		c.sock = nil
 	}
 }

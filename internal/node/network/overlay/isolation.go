@@ -238,7 +238,7 @@ func (r *isolation) remove() error {
 	return b.Commit()
 }
 
-// flushed reports whether another program removed the rules. If so, the next follow writes them again.
+// flushed reports whether another program removed the rules, or they cannot be read. If so, the next follow writes them again.
 func (r *isolation) flushed() bool {
 	r.ioLock.Lock()
 	defer r.ioLock.Unlock()

@@ -33,9 +33,9 @@ func (p publication) relayed() bool { return p.proxy != 0 || p.wakes }
 
 // activity finds out which services that scale to zero are in use.
 type activity struct {
-	inUse   func(service string)
-	wake    chan struct{}           // signals a change of interval; capacity 1
-	packets map[hostport.Key]uint64 // the counters at the last look; it belongs to the holder of Overlay.ioLock
+	reportUse func(service string)
+	wake      chan struct{}           // signals a change of interval; capacity 1
+	packets   map[hostport.Key]uint64 // the counters at the last look; it belongs to the holder of Overlay.ioLock
 
 	mu       sync.Mutex
 	ports    map[hostport.Key]publication // as the kernel has them; only those that wake a service
@@ -44,8 +44,8 @@ type activity struct {
 	relays   map[string]int               // open connections by service
 }
 
-func newActivity(inUse func(string)) *activity {
-	return &activity{inUse: inUse, wake: make(chan struct{}, 1), changed: make(chan struct{}), relays: map[string]int{}}
+func newActivity(reportUse func(string)) *activity {
+	return &activity{reportUse: reportUse, wake: make(chan struct{}, 1), changed: make(chan struct{}), relays: map[string]int{}}
 }
 
 // follow records the published ports after the kernel has got their rules and routes.
@@ -84,9 +84,9 @@ func (a *activity) current() (map[hostport.Key]publication, <-chan struct{}) {
 	return a.ports, a.changed
 }
 
-// countRelay adds n to the relayed connections of a service.
+// countRelay adds n to the number of relayed connections of a service, and reports the service as in use.
 func (a *activity) countRelay(service string, n int) {
-	a.inUse(service)
+	a.reportUse(service)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.relays[service] += n; a.relays[service] == 0 {
@@ -105,7 +105,7 @@ func (a *activity) awaitBackend(p hostport.Key, service string) (publication, bo
 		select {
 		case <-changed:
 		case <-time.After(wakeReport):
-			a.inUse(service)
+			a.reportUse(service)
 		case <-timeout:
 			return publication{}, false
 		}
@@ -178,7 +178,7 @@ func (o *Overlay) watchActivity(ctx context.Context) <-chan time.Time {
 	}
 	for service, is := range used {
 		if is {
-			a.inUse(service)
+			a.reportUse(service)
 		}
 	}
 	return time.After(next)
