@@ -247,7 +247,7 @@ func (p *planner) beginMoves() {
 				continue
 			}
 			from, names := slot.Leaving(p.v, t)
-			if from == "" || p.written[names[0]] {
+			if from == "" || !p.v.Node(from).Up() || p.written[names[0]] {
 				continue
 			}
 			move := Together(p.v, p.services, from, names)

@@ -26,6 +26,9 @@ func TestATaskThatKeepsItsDataRunsOnADrainedNodeUntilItsHold(t *testing.T) {
 	g.node("a", drain)
 	g.pass()
 	g.want("t0001 1 running running")
+	g.s.ObserveNode("a", cluster.NodeStatus{State: swarm.NodeStateUnknown}) // a new leader has not heard from it yet
+	g.pass()
+	g.want("t0001 1 running running")
 	hold("b")
 	g.want("t0001 1 running running")
 	hold("a", "b")

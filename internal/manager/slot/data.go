@@ -150,9 +150,10 @@ func Stopped(v DataView, nodes, names []string) bool {
 	})
 }
 
-// MustLeave reports whether the tasks of a service cannot stay on a node that is up.
+// MustLeave reports whether the tasks of a service cannot stay on a node that is not down. That includes a node which
+// has not connected to a new leader yet.
 func MustLeave(s *cluster.Service, n *cluster.Node) bool {
-	if !n.Up() {
+	if n.Down() {
 		return false
 	}
 	constraints, err := cluster.ParseConstraints(cluster.ConstraintsOf(s.Spec))
