@@ -147,7 +147,7 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 	if err := checkExternal(ctx, api, r.Stack); err != nil {
 		return nil, nil, err
 	}
-	plan := NewPlan(r.Stack, have, true)
+	plan := have.planReturn(r)
 	for _, s := range plan.Steps {
 		switch {
 		case s.Verb == Create && (s.Kind == KindSecret || s.Kind == KindConfig):
@@ -161,6 +161,12 @@ func planRevision(ctx context.Context, api client.APIClient, stack string, numbe
 		plan.from = r.ID
 	}
 	return plan, have, plan.possible()
+}
+
+// planReturn plans the return to a revision. It removes the services that have come since, but not those of other files
+// that ran beside the revision.
+func (s *State) planReturn(r *Revision) *Plan {
+	return newPlan(r.Stack, s, true, r.Made)
 }
 
 func (s *State) revision(stack string, number int, newest bool) (*Revision, error) {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -94,12 +95,17 @@ const maxRevisions = 10
 // networks that are no longer in the stack. It sends no requests. After a plan is applied, the next
 // one is empty.
 func NewPlan(want *compose.Stack, have *State, prune bool) *Plan {
+	return newPlan(want, have, prune, time.Time{})
+}
+
+// newPlan is NewPlan that does not prune the services which were created before keepBefore.
+func newPlan(want *compose.Stack, have *State, prune bool, keepBefore time.Time) *Plan {
 	p := &Plan{Stack: want}
 	p.networks(have)
 	p.payloads(KindSecret, want.Secrets, have.Secrets)
 	p.payloads(KindConfig, want.Configs, have.Configs)
 	before := len(p.Steps)
-	after := p.services(have, prune)
+	after := p.services(have, prune, keepBefore)
 	if prune {
 		p.pruneNetworks(have, after)
 	}
@@ -129,8 +135,11 @@ func (p *Plan) networks(have *State) {
 
 // differences returns the settings of a network that differ from the wanted ones.
 func differences(want *network.CreateRequest, have network.Summary) (out []string) {
+	_, wantEncrypted := want.Options["encrypted"]
+	_, isEncrypted := have.Options["encrypted"]
 	for name, differs := range map[string]bool{
 		"driver": want.Driver != have.Driver, "internal": want.Internal != have.Internal, "attachable": want.Attachable != have.Attachable,
+		"its encryption": wantEncrypted != isEncrypted,
 	} {
 		if differs {
 			out = append(out, name)
@@ -194,8 +203,8 @@ func withLabel(s *compose.Service, name, value string) *compose.Service {
 
 // services plans the services. It returns the specs that the swarm has afterwards, including
 // previous specs, to which a service can be rolled back.
-func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
-	after = p.unlisted(have, prune)
+func (p *Plan) services(have *State, prune bool, keepBefore time.Time) (after []swarm.ServiceSpec) {
+	after = p.unlisted(have, prune, keepBefore)
 	changed := map[string]bool{} // by their names in the file
 	for i := range p.Stack.Services {
 		want, warning := keepVolumes(&p.Stack.Services[i], have)
@@ -248,12 +257,12 @@ func (p *Plan) services(have *State, prune bool) (after []swarm.ServiceSpec) {
 
 // unlisted plans services that are not in the files. This comes first, because new services may use
 // their ports.
-func (p *Plan) unlisted(have *State, prune bool) (after []swarm.ServiceSpec) {
+func (p *Plan) unlisted(have *State, prune bool, keepBefore time.Time) (after []swarm.ServiceSpec) {
 	for _, h := range have.Services {
 		switch {
 		case slices.ContainsFunc(p.Stack.Services, func(w compose.Service) bool { return w.Spec.Name == h.Spec.Name }):
 			continue
-		case prune:
+		case prune && !h.CreatedAt.Before(keepBefore):
 			p.add(Step{Verb: Remove, Kind: KindService, Name: h.Spec.Name, ID: h.ID})
 			continue
 		}
@@ -261,7 +270,11 @@ func (p *Plan) unlisted(have *State, prune bool) (after []swarm.ServiceSpec) {
 		if h.PreviousSpec != nil {
 			after = append(after, *h.PreviousSpec)
 		}
-		p.add(Step{Verb: Keep, Kind: KindService, Name: h.Spec.Name, Why: "is in none of the files: --prune removes it"})
+		reason := "is in none of the files: --prune removes it"
+		if prune {
+			reason = "is not in that revision, but ran beside it"
+		}
+		p.add(Step{Verb: Keep, Kind: KindService, Name: h.Spec.Name, Why: reason})
 	}
 	return after
 }

@@ -455,3 +455,24 @@ func TestANetworkKeepsTheSubnetThatItGot(t *testing.T) {
 		}
 	}
 }
+
+func TestEncryptingAnExistingNetworkIsReported(t *testing.T) {
+	s := newSwarmed()
+	s.deploy(t, "services: {a: {image: b}}", false)
+	p := s.deploy(t, "services: {a: {image: b}}\nnetworks: {default: {driver_opts: {encrypted: 'true'}}}", false)
+	if !strings.Contains(told(p), "a network cannot be changed, and its encryption would be") {
+		t.Errorf("the plan says:\n%s", told(p))
+	}
+}
+
+func TestARollbackRemovesOnlyServicesThatCameLater(t *testing.T) {
+	s := newSwarmed()
+	for i, name := range []string{"before", "listed", "later"} {
+		s.deploy(t, "services: {"+name+": {image: b}}", false)
+		s.Services[i].CreatedAt, s.Revisions[i].Made = time.Unix(int64(10*i), 0), time.Unix(int64(10*i+1), 0)
+	}
+	s.do(t, s.planReturn(&s.Revisions[1]))
+	if len(s.Services) != 2 || !strings.HasSuffix(s.Services[0].Spec.Name, "_before") || !strings.HasSuffix(s.Services[1].Spec.Name, "_listed") {
+		t.Errorf("%d services are left, want before and listed", len(s.Services))
+	}
+}
