@@ -30,7 +30,7 @@ const steps = {
   async 'by keyboard alone'() {
     await page.keyboard.press('/');
     await page.keyboard.type('talk');
-    await page.locator('tr', { hasText: 'stuck' }).waitFor({ state: 'detached' });
+    await page.locator('tr', { hasText: 'stuck' }).first().waitFor({ state: 'detached' }); // a second row may say why
     await page.keyboard.press('Enter');
     await page.keyboard.press('Enter');
     await page.getByRole('heading', { name: 'talk' }).waitFor();
