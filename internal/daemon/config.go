@@ -228,7 +228,8 @@ func (c *Config) validateTLS() error {
 	c.localTLS = c.localTLS && c.TLS
 	if c.localTLS && !c.TLSVerify && !c.anyClient {
 		c.localTLS = false
-		c.notices = append(c.notices, notice{setting: "tls", note: "the API is served at " + localTLSAddr + " only with --tlscacert, or with --tlsverify=false for any client", unmet: true})
+		c.notices = append(c.notices, notice{setting: "tls",
+			note: "the API is served at " + localTLSAddr + " only with --tlscacert, or with --tlsverify=false for any client", unmet: true})
 	}
 	return nil
 }
@@ -294,7 +295,8 @@ func (c *Config) parseNetworkOpt(raw string) (key, value string, err error) {
 		return "", "", fmt.Errorf("default network option %s is not supported: networks would not be encrypted; give it to each: network create --opt encrypted", raw)
 	}
 	if driver != "bridge" {
-		c.notices = append(c.notices, notice{setting: "default network option " + raw, note: "only networks of driver bridge have default options", unmet: true})
+		c.notices = append(c.notices, notice{setting: "default network option " + raw,
+			note: "only networks of driver bridge have default options", unmet: true})
 		return "", "", nil
 	}
 	return key, value, nil

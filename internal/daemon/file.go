@@ -209,7 +209,8 @@ func (c *Config) runtimes(raw json.RawMessage) (out []string, err error) {
 		case r.Path == "" && r.Type == "":
 			return nil, fmt.Errorf("runtime %s: either a runtimeType or a path must be configured", name)
 		case r.Path == "":
-			c.notices = append(c.notices, notice{setting: "runtime " + name, note: "containers that name it are refused: " + r.Type + " is not called as runc is", unmet: true})
+			c.notices = append(c.notices, notice{setting: "runtime " + name,
+				note: "containers that name it are refused: " + r.Type + " is not called as runc is", unmet: true})
 			continue
 		}
 		if len(r.Args) > 0 {

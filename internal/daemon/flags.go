@@ -15,7 +15,8 @@ import (
 
 // addFlags defines the daemon's flags on fs, bound to c.
 func addFlags(fs *pflag.FlagSet, c *Config) {
-	fs.StringArrayVarP(&c.Hosts, "host", "H", nil, "Daemon socket(s) to serve the API on: unix://PATH, tcp://ADDR:PORT, fd:// (default: skep.sock in --exec-root)")
+	fs.StringArrayVarP(&c.Hosts, "host", "H", nil,
+		"Daemon socket(s) to serve the API on: unix://PATH, tcp://ADDR:PORT, fd:// (default: skep.sock in --exec-root)")
 	fs.StringVarP(&c.Group, "group", "G", c.Group, "Group that owns the unix sockets")
 	fs.StringVar(&c.DockerSocket, "docker-socket", c.DockerSocket, "Serve "+dockerSocket+" too: auto (where no other engine does), always, never")
 	fs.StringVar(&c.DataRoot, "data-root", c.DataRoot, "Directory for images, volumes, containers and the state of the swarm")
@@ -29,7 +30,8 @@ func addFlags(fs *pflag.FlagSet, c *Config) {
 	fs.StringArrayVar(&c.Labels, "label", nil, "Labels of this engine (KEY=VALUE), for constraints")
 	fs.StringArrayVar(&c.Insecure, "insecure-registry", nil, "Registries to reach without verified TLS (HOST[:PORT] or CIDR)")
 	fs.StringArrayVar(&c.Mirrors, "registry-mirror", nil, "Mirrors to ask for Docker Hub's images first")
-	fs.Var(listOf(&c.AddressPools, parsePool), "default-address-pool", "Pool for the subnets of networks, as base=CIDR,size=N (default: 172.17.0.0/16 to 172.31.0.0/16, then 192.168.0.0/16 in /20s)")
+	fs.Var(listOf(&c.AddressPools, parsePool), "default-address-pool",
+		"Pool for the subnets of networks, as base=CIDR,size=N (default: 172.17.0.0/16 to 172.31.0.0/16, then 192.168.0.0/16 in /20s)")
 	fs.Var(textOf(&c.BridgeIP, netip.ParsePrefix), "bip", "Address and subnet of the default bridge, as CIDR (default: a free subnet of the address pools)")
 	fs.StringVarP(&c.Bridge, "bridge", "b", "", "Existing bridge to use for the default network; 'none' for no default network")
 	fs.IntVar(&c.MTU, "mtu", 0, "MTU of containers' networks (0: the host's)")

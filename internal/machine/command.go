@@ -87,7 +87,8 @@ func createCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&opts.Daemon, "daemon", "", "Program to run instead of skep's daemon; it must accept the flags of dockerd")
 	c.Flags().StringArrayVar(&opts.DaemonArgs, "daemon-arg", nil, "Argument for the machine's daemon (may be repeated)")
-	c.Flags().StringVar(&cgroups, "cgroup-version", "", "Set to 2 to use only cgroup v2; controllers that the host has in v1 are then unavailable (default: the host's version)")
+	c.Flags().StringVar(&cgroups, "cgroup-version", "",
+		"Set to 2 to use only cgroup v2; controllers that the host has in v1 are then unavailable (default: the host's version)")
 	return c
 }
 

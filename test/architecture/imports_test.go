@@ -20,7 +20,8 @@ const module = "github.com/skep-dev/skep/"
 var layers = []string{"front", "manager", "swarm", "node", "api", "specs", "volumedata", "disk", "limit", "telemetry"}
 
 // basic lists the packages that every other one may import.
-var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch", "labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize"}
+var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch",
+	"labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
 	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
@@ -110,7 +111,8 @@ var packages = []importRule{
 		"it handles what users ask for, not where tasks run nor how managers communicate"},
 	{"assign", []string{"cluster", "store"}, "it computes from the state what a node needs; dispatch has the sessions"},
 	{"clusterport", []string{"inbound", "pki"}, "it limits calls and does not interpret them"},
-	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "inbound", "store", "pki"}, "it connects managers and nodes; other packages handle the calls"},
+	{"dispatch", []string{"traffic", "assign", "clusterport", "cluster", "history", "inbound", "store", "pki"},
+		"it connects managers and nodes; other packages handle the calls"},
 	{"membership", append([]string{"traffic", "cluster", "history", "clusterport", "inbound", "store", "raftlog", "pki", "gossip", "control",
 		"gateways", "grants", "data", "alertcalls", "plugincalls", "restic", "dispatch", "leader", "atomicfile"}, loops...),
 		"it connects the parts of a swarm; the work of a node is given to it as an Agent"},
@@ -151,7 +153,8 @@ var packages = []importRule{
 	{"install", []string{"atomicfile"}, "it installs the program and uses the daemon through its API"},
 	{"machine", []string{"cluster"}, "it starts the daemon as a program"},
 	{"daemon", []string{"*"}, "it connects the parts of the daemon"},
-	{"commandtree", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"}, "it connects the parts of the command line"},
+	{"commandtree", []string{"cli", "daemon", "dashboard", "install", "licenses", "machine", "registry", "stack", "top"},
+		"it connects the parts of the command line"},
 	{"testenv", nil, "it only skips tests"},
 	{"sim", []string{"*"}, "it is for tests"},
 }

@@ -48,7 +48,8 @@ func TestNetworkDoctor(t *testing.T) {
 			return ""
 		})
 	}
-	examined(0, "underlay ok", "vxlan ok VXLAN packets pass on 6 of 6 paths between 3 nodes", "mtu ok", "checksums ok", "encryption ok encrypted packets pass on 6 of 6 paths",
+	examined(0, "underlay ok", "vxlan ok VXLAN packets pass on 6 of 6 paths between 3 nodes", "mtu ok", "checksums ok",
+		"encryption ok encrypted packets pass on 6 of 6 paths",
 		"names ok containers resolve the names of services (1 tested)", "services ok", "mesh ok published ports accept connections from this host on every node (3 tested)")
 
 	sh("w1", "nft 'table ip cut { chain in { type filter hook input priority -10; udp dport 4789 drop; }; }'")

@@ -63,7 +63,8 @@ func alertAddCommand(docker command.Cli) *cobra.Command {
 	var noTest bool
 	cmd := &cobra.Command{Use: "add [OPTIONS] NAME [URL]", Short: "Add a receiver of alerts", Long: alertAddHelp, Args: dockercli.RequiresRangeArgs(1, 2)}
 	f := cmd.Flags()
-	f.StringVar((*string)(&spec.Type), "type", "", "Type of the receiver: webhook, slack, ntfy, mail or heartbeat (default: mail for an SMTP URL, otherwise webhook)")
+	f.StringVar((*string)(&spec.Type), "type", "",
+		"Type of the receiver: webhook, slack, ntfy, mail or heartbeat (default: mail for an SMTP URL, otherwise webhook)")
 	f.StringVar(&urlFile, "url-file", "", "Read the URL from a file")
 	f.StringSliceVar(&spec.Stacks, "stack", nil, "Send only the alerts of the services of these stacks")
 	f.BoolVar(&spec.Logs, "logs", false, "Include the last log lines of a failed task, which may contain secrets")

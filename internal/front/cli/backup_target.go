@@ -92,7 +92,8 @@ outside of the swarm: nothing can be restored without them.`
 
 // backupTargetCommand returns `skep backup target`.
 func backupTargetCommand(docker command.Cli) *cobra.Command {
-	cmd := &cobra.Command{Use: "target", Short: "Manage backup targets: S3 buckets, SFTP servers and shared directories", Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
+	cmd := &cobra.Command{Use: "target", Short: "Manage backup targets: S3 buckets, SFTP servers and shared directories",
+		Args: dockercli.NoArgs, RunE: command.ShowHelp(docker.Err())}
 	var flags targetFlags
 	var req cluster.TargetRequest
 	add := &cobra.Command{

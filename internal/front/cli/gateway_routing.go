@@ -30,7 +30,8 @@ func (o *routingOptions) add(f *pflag.FlagSet) {
 	f.StringVar(&o.Expose, "expose", defaults.Expose, `Services whose Traefik labels are served: "enabled" (those with traefik.enable=true) or "all"`)
 	f.StringSliceVar(&o.Constraints, "serve-label", nil, `Serve Traefik's labels only of services with one of these labels (KEY=VALUE), or "any"`)
 	f.StringVar(&o.HTTPS, "https", defaults.HTTPS, `Use of HTTPS by Traefik routers without a tls label ("always", "preferred", "optional", "explicit")`)
-	f.StringVar(&o.Issuer, "default-tls", "", `Source of certificates for Traefik routers without a tls label: "acme" or "local" (default: acme, or local for names that the CA cannot certify)`)
+	f.StringVar(&o.Issuer, "default-tls", "",
+		`Source of certificates for Traefik routers without a tls label: "acme" or "local" (default: acme, or local for names that the CA cannot certify)`)
 	f.StringSliceVar(&o.Plain.Names, "http-entrypoints", plain, "Names of Traefik's entry points that stand for the HTTP port")
 	f.StringSliceVar(&o.Secure.Names, "https-entrypoints", secure, "Names of Traefik's entry points that stand for the HTTPS port")
 	f.StringSliceVar(&o.Plain.Middlewares, "http-middlewares", nil, "Middlewares that run first for each router on the HTTP port")

@@ -50,7 +50,8 @@ func nodeAddCommand(docker *command.DockerCli) *cobra.Command {
 	}
 	common.add(cmd)
 	f := cmd.Flags()
-	f.StringVar((*string)(&o.Role), "role", "", `Role of the hosts that join, "manager" or "worker" (default: manager if the swarm then has three, otherwise worker)`)
+	f.StringVar((*string)(&o.Role), "role", "",
+		`Role of the hosts that join, "manager" or "worker" (default: manager if the swarm then has three, otherwise worker)`)
 	f.StringVar(&o.Advertise, "advertise-addr", "", "Interface or subnet through which the hosts reach each other (default: a private network)")
 	f.StringVar(&o.Underlay, "underlay", "", `Encrypted tunnel for all traffic between the hosts of a new swarm ("wireguard")`)
 	f.StringVar(&name, "name", "", "Name of the context for the swarm (default: skep-HOST, after the first host)")

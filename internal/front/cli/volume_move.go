@@ -55,7 +55,8 @@ The exit code is 1 if nothing has moved, and 2 if the data has moved but a task 
 		},
 	}
 	cmd.Flags().BoolVar(&empty, "empty", false, "Copy nothing, and start with an empty volume on NODE")
-	cmd.Flags().BoolVar(&existing, "existing", false, "Copy nothing, and use the volume that NODE already has; if VOLUME is NAME.replaced-TIME, it is renamed to NAME")
+	cmd.Flags().BoolVar(&existing, "existing", false,
+		"Copy nothing, and use the volume that NODE already has; if VOLUME is NAME.replaced-TIME, it is renamed to NAME")
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the move")
 	return cmd
 }

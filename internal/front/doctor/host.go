@@ -21,7 +21,8 @@ func clock() []Finding {
 	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state != unset {
 		return nil
 	}
-	return []Finding{{Level: Warning, Text: "this host's clock is not synchronized with a time server (NTP)", Do: "install and start chrony or systemd-timesyncd; certificates and the order of log lines need a correct clock"}}
+	return []Finding{{Level: Warning, Text: "this host's clock is not synchronized with a time server (NTP)",
+		Do: "install and start chrony or systemd-timesyncd; certificates and the order of log lines need a correct clock"}}
 }
 
 // need is a required kernel module, and what requires it.
@@ -105,10 +106,12 @@ func (d *Doctor) disk() []Finding {
 	}
 	left := st.Bavail * uint64(st.Bsize)
 	if st.Bavail*100 < st.Blocks*littleRoom || left < littleLeft {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d MB free", d.DataRoot, left>>20), Do: "remove unused data with 'skep system prune', or make the disk larger"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d MB free", d.DataRoot, left>>20),
+			Do: "remove unused data with 'skep system prune', or make the disk larger"}}
 	}
 	if st.Files > 0 && st.Ffree*100 < st.Files*littleRoom {
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d free inodes", d.DataRoot, st.Ffree), Do: "remove unused data with 'skep system prune'"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("the file system of %s has only %d free inodes", d.DataRoot, st.Ffree),
+			Do: "remove unused data with 'skep system prune'"}}
 	}
 	return nil
 }

@@ -195,7 +195,8 @@ func (ps paths) withPassed(wrong []Finding, nodes int) (all []Finding) {
 		case x.ways > 0:
 			all = append(all, Finding{About: x.about, Level: OK, Text: x.fine})
 		case x.about == "vxlan" && nodes > 1:
-			all = append(all, Finding{About: x.about, Level: Warning, Text: "VXLAN was not tested, because the nodes share no ingress network", Do: "create one: skep network create --driver overlay --ingress ingress"})
+			all = append(all, Finding{About: x.about, Level: Warning, Text: "VXLAN was not tested, because the nodes share no ingress network",
+				Do: "create one: skep network create --driver overlay --ingress ingress"})
 		case x.about == "vxlan":
 			all = append(all, Finding{About: x.about, Level: OK, Text: "only one node is ready, so there is no path to test"})
 		}

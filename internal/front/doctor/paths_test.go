@@ -80,7 +80,8 @@ func TestPathProblemsAreReportedOnce(t *testing.T) {
 		"two troubles": {cable{passes: func(from, to string, size int, _ bool) bool {
 			return from+to != "ab" && (from+to != "cd" || size < 1000)
 		}},
-			[]string{"vxlan: VXLAN packets of overlay networks do not pass from a to b", "encryption: packets of encrypted networks do not pass from a to b", "mtu: packets of more than 999 bytes do not pass from c to d"}},
+			[]string{"vxlan: VXLAN packets of overlay networks do not pass from a to b",
+				"encryption: packets of encrypted networks do not pass from a to b", "mtu: packets of more than 999 bytes do not pass from c to d"}},
 		"an older node": {cable{passes: all, old: "b"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -46,18 +46,21 @@ func judgeServices(by map[string][]cluster.ServiceProbe, services []swarm.Servic
 	var found []Finding
 	for _, s := range services {
 		if st := s.ServiceStatus; st != nil && st.DesiredTasks > 0 && st.RunningTasks == 0 && !cluster.Job(&s.Spec) {
-			found = append(found, Finding{About: "services", Level: Warning, Text: s.Spec.Name + " has no running task", Do: "find the reason with: skep service ps --no-trunc " + s.Spec.Name})
+			found = append(found, Finding{About: "services", Level: Warning, Text: s.Spec.Name + " has no running task",
+				Do: "find the reason with: skep service ps --no-trunc " + s.Spec.Name})
 		}
 	}
 	for c, nodes := range said {
 		slices.Sort(nodes)
-		f := Finding{About: c.about, Level: Error, Text: fmt.Sprintf("from containers on %s, %s", list(nodes), c.text), Do: "check that the service listens on all addresses (0.0.0.0), and that no firewall in the containers drops the packets"}
+		f := Finding{About: c.about, Level: Error, Text: fmt.Sprintf("from containers on %s, %s", list(nodes), c.text),
+			Do: "check that the service listens on all addresses (0.0.0.0), and that no firewall in the containers drops the packets"}
 		if c.about == "names" {
 			f.Do = "read the daemon's log on these nodes, and check whether the containers have their own resolv.conf or firewall rules"
 		}
 		found = append(found, f)
 	}
-	for _, x := range [][2]string{{"names", "containers resolve the names of services (%d tested)"}, {"services", "services accept connections from containers (%d tested)"}} {
+	for _, x := range [][2]string{{"names", "containers resolve the names of services (%d tested)"},
+		{"services", "services accept connections from containers (%d tested)"}} {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.About == x[0] }) {
 			found = append(found, Finding{About: x[0], Level: OK, Text: fmt.Sprintf(x[1], len(asked))})
 		}
@@ -92,7 +95,8 @@ func askMesh(ctx context.Context, nodes []swarm.Node, services []swarm.Service) 
 	todo = todo[:min(len(todo), maxDials)]
 	shut := tryPorts(ctx, todo)
 	if len(shut) == 0 {
-		return []Finding{{About: "mesh", Level: OK, Text: fmt.Sprintf("published ports accept connections from this host on every node (%d tested)", len(todo))}}
+		return []Finding{{About: "mesh", Level: OK,
+			Text: fmt.Sprintf("published ports accept connections from this host on every node (%d tested)", len(todo))}}
 	}
 	return judgeMesh(shut)
 }

@@ -70,7 +70,8 @@ func free(ctx context.Context) (found []Finding) {
 			l.Close()
 			continue
 		}
-		found = append(found, Finding{Level: Warning, Text: fmt.Sprintf("TCP port %d, which a swarm needs, is not available: %v", port, err), Do: "stop the program that uses the port before you create or join a swarm"})
+		found = append(found, Finding{Level: Warning, Text: fmt.Sprintf("TCP port %d, which a swarm needs, is not available: %v", port, err),
+			Do: "stop the program that uses the port before you create or join a swarm"})
 	}
 	return found
 }
@@ -128,7 +129,8 @@ func judge(all, up int, trouble string) []Finding {
 		return []Finding{{Level: Error, Text: fmt.Sprintf("%d of %d managers answer, and %d are needed for any change: %s", up, all, need, trouble),
 			Do: "start the other managers; if they are permanently lost, run 'skep swarm init --force-new-cluster' on this one"}}
 	case up < all:
-		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and the quorum is %d", up, all, need), Do: "start the other managers, or remove them with 'skep node demote' and then 'skep node rm'"}}
+		return []Finding{{Level: Warning, Text: fmt.Sprintf("%d of %d managers answer, and the quorum is %d", up, all, need),
+			Do: "start the other managers, or remove them with 'skep node demote' and then 'skep node rm'"}}
 	case all == 1:
 		return []Finding{{Level: Warning, Text: "there is one manager: while it is down the swarm cannot be changed, and its disk has the only copy of the swarm's state", Do: add + ", and make backups with 'skep swarm backup'"}}
 	case all%2 == 0:

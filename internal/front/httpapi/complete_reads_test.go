@@ -349,7 +349,8 @@ func fill(t *testing.T, m *reader) map[string]string {
 		ok(m.Propose(ctx, store.CreateTask(&cluster.Task{ID: newest["tasks"], ServiceID: made.ID, SpecVersion: m.store.View().Service(made.ID).SpecVersion,
 			Slot: 1, NodeID: newest["nodes"], Desired: cluster.StateRunning, Status: cluster.Status{State: cluster.StateRunning}})))
 		use := &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}
-		vol, err := m.api.Volumes.Create(ctx, volume.CreateRequest{Name: name("vol").Name, Driver: "csi", ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
+		vol, err := m.api.Volumes.Create(ctx,
+			volume.CreateRequest{Name: name("vol").Name, Driver: "csi", ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
 		newest["volumes"], newest["backups"] = vol.Name, name("b").Name
 		ok(m.Propose(ctx, store.Backups.Create(&cluster.Backup{ID: newest["backups"], Kind: cluster.BackupDump, State: cluster.BackupFailed})))

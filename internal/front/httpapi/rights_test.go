@@ -141,7 +141,8 @@ func twoStacks(t *testing.T) (*Server, *hostOfTwo) {
 		_, err = m.api.Networks.Create(ctx, network.CreateRequest{Name: stack + "-network", Driver: "overlay", Labels: stackLabel(stack)})
 		ok(err)
 		use := &volume.AccessMode{Scope: volume.ScopeSingleNode, Sharing: volume.SharingNone, MountVolume: &volume.TypeMount{}}
-		_, err = m.api.Volumes.Create(ctx, volume.CreateRequest{Name: stack + "-volume", Driver: "csi", Labels: stackLabel(stack), ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
+		_, err = m.api.Volumes.Create(ctx, volume.CreateRequest{Name: stack + "-volume", Driver: "csi",
+			Labels: stackLabel(stack), ClusterVolumeSpec: &volume.ClusterVolumeSpec{AccessMode: use}})
 		ok(err)
 		spec := swarm.ServiceSpec{Annotations: notes("service"), TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "busybox:1", Env: []string{"PASSWORD=hunter2"}}}}
 		spec.Labels["traefik.enable"] = "true" // so that the status of the gateway lists it

@@ -54,9 +54,10 @@ func Command(docker command.Cli) *cobra.Command {
 	start.Flags().Uint16VarP(&port, "port", "p", containerPort, "Published port of the registry")
 	start.Flags().StringArrayVar(&hosts, "name", nil, "Another name or address of the registry (may be repeated)")
 	add("status", "Show the addresses of the registry and whether it answers", func(ctx context.Context, r *registry, _ []string) error { return r.status(ctx) })
-	login := add("login [NAME...]", "Log in to the swarm's registry, for tools such as skopeo and crane", func(ctx context.Context, r *registry, names []string) error {
-		return r.login(ctx, docker.ConfigFile(), names)
-	})
+	login := add("login [NAME...]", "Log in to the swarm's registry, for tools such as skopeo and crane",
+		func(ctx context.Context, r *registry, names []string) error {
+			return r.login(ctx, docker.ConfigFile(), names)
+		})
 	login.Long, login.Args = loginHelp, cobra.ArbitraryArgs
 	add("ca", "Print the CA certificate of the registry", func(ctx context.Context, r *registry, _ []string) error { return r.authority(ctx) })
 	add("stop", "Stop the registry and keep its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, false) })

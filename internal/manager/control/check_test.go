@@ -16,7 +16,8 @@ import (
 // On any manager, a proposal is refused with the same errors as its parts. The swarm never changes.
 func TestAProposalIsCheckedAndNotWritten(t *testing.T) {
 	s := newSwarm(t)
-	taken, err := s.apis["m1"].Services.Create(t.Context(), published(webSpec("taken"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), ServiceOptions{})
+	taken, err := s.apis["m1"].Services.Create(t.Context(),
+		published(webSpec("taken"), swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), ServiceOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,10 +71,12 @@ func TestMisspeltLabelsAreRefused(t *testing.T) {
 	}
 	spec = webSpec("web")
 	spec.TaskTemplate.ContainerSpec.Labels = map[string]string{"skep.labels.templates": "maybe"}
-	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), `"maybe" is not valid. Valid values: true, false`) {
+	if _, err := a.Services.Create(t.Context(), spec, ServiceOptions{}); err == nil ||
+		!strings.Contains(err.Error(), `"maybe" is not valid. Valid values: true, false`) {
 		t.Errorf("invalid boolean label: got %v, want the valid values listed", err)
 	}
-	if _, err := a.Secrets.Create(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
+	if _, err := a.Secrets.Create(t.Context(),
+		swarm.SecretSpec{Annotations: swarm.Annotations{Name: "k", Labels: map[string]string{"skep.registri": "x"}}, Data: []byte("x")}); err == nil || !strings.Contains(err.Error(), "the nearest is skep.registry") {
 		t.Errorf("a secret: %v", err)
 	}
 	own := map[string]string{labels.Registry: "10.0.0.1:5000", labels.RegistryCA: "x"} // as skep registry start writes them

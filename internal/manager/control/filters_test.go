@@ -61,7 +61,8 @@ func TestEveryFilterMatches(t *testing.T) {
 	}{
 		{"nodes", filters.Nodes, counted(t, a.Nodes.List), map[string][2]string{
 			"id": {"m1", "no"}, "label": {label, "tier=back"}, "node.label": {label, "tier=back"}, "name": {"manager", "no"}, "role": {"manager", ""}, "membership": {"", "pending"}}},
-		{"services", filters.Services, counted(t, func(ctx context.Context, f Filters) ([]swarm.Service, error) { return a.Services.List(ctx, f, false) }), map[string][2]string{
+		{"services", filters.Services, counted(t,
+			func(ctx context.Context, f Filters) ([]swarm.Service, error) { return a.Services.List(ctx, f, false) }), map[string][2]string{
 			"id": {web.ID, "no"}, "label": {label, "tier=back"}, "name": {"we", "no"}, "mode": {"global", "replicated-job"}, "runtime": {"", "plugin"}}},
 		{"tasks", filters.Tasks, counted(t, a.Tasks.List), map[string][2]string{
 			"id": {"t1", "no"}, "label": {label, "tier=back"}, "name": {"web.1", "no"}, "node": {"manager1", ""}, "service": {"web", ""},

@@ -56,10 +56,12 @@ func TestNodes(t *testing.T) {
 	check("a manager that has not joined yet", update("worker1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = NotFound desc = can't find manager in raft memberlist")
 	s.members = append(s.members, raftlog.Member{ID: "w1"})
 	check("the quorum", update("manager1", swarm.NodeSpec{Role: "worker"}), "rpc error: code = FailedPrecondition desc = can't remove member from the raft: this would result in a loss of quorum")
-	check("rm of a manager", a.Nodes.Remove(t.Context(), "w1", true), "rpc error: code = FailedPrecondition desc = node w1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
+	check("rm of a manager", a.Nodes.Remove(t.Context(), "w1", true),
+		"rpc error: code = FailedPrecondition desc = node w1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
 	check("demote", update("worker1", swarm.NodeSpec{Role: "worker"}), "")
 	s.members = s.members[:1]
-	check("rm of a node that is up", a.Nodes.Remove(t.Context(), "worker1", false), "rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
+	check("rm of a node that is up", a.Nodes.Remove(t.Context(), "worker1", false),
+		"rpc error: code = FailedPrecondition desc = node w1 is not down and can't be removed")
 	check("rm --force", a.Nodes.Remove(t.Context(), "worker1", true), "")
 	check("gone", a.Nodes.Remove(t.Context(), "worker1", true), "node worker1 not found")
 	if s.store.View().Cluster().RemovedNodes["w1"].Before(time.Now().Add(24 * time.Hour)) {
@@ -154,7 +156,8 @@ func TestSwarmUpdateAfterANodeWasRemoved(t *testing.T) {
 	if err := a.Swarm.Update(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err != nil {
 		t.Error(err)
 	}
-	if err := a.Swarm.Update(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
+	if err := a.Swarm.Update(t.Context(), read.Version.Index, read.Spec, UpdateFlags{}); err == nil ||
+		!strings.Contains(err.Error(), "update out of sequence") {
 		t.Errorf("over another user's update: %v", err)
 	}
 }
@@ -236,7 +239,8 @@ func TestNetworks(t *testing.T) {
 	if got := s.store.View().Service(svc.ID).Spec.TaskTemplate.Networks[0].Target; got != id {
 		t.Errorf("the service refers to %q, want %q", got, id)
 	}
-	if err := a.Networks.Remove(t.Context(), "att"); err == nil || err.Error() != "rpc error: code = FailedPrecondition desc = network "+id+" is in use by service "+svc.ID {
+	if err := a.Networks.Remove(t.Context(), "att"); err == nil ||
+		err.Error() != "rpc error: code = FailedPrecondition desc = network "+id+" is in use by service "+svc.ID {
 		t.Errorf("in use: %v", err)
 	}
 	if err := a.Services.Remove(t.Context(), "web"); err != nil {
@@ -357,13 +361,15 @@ func TestSecretsAndConfigs(t *testing.T) {
 	if err != nil || string(cfg.Spec.Data) != "x" {
 		t.Errorf("a config: %q, %v", cfg.Spec.Data, err)
 	}
-	if err := a.Secrets.Update(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret", Labels: map[string]string{"a": "b"}}}); err != nil {
+	if err := a.Secrets.Update(t.Context(), id, got.Version.Index,
+		swarm.SecretSpec{Annotations: swarm.Annotations{Name: "my_secret", Labels: map[string]string{"a": "b"}}}); err != nil {
 		t.Error(err)
 	}
 	if string(store.Secrets.Get(s.store.View(), id).Spec.Data) != "x" {
 		t.Error("an update of the labels lost the secret")
 	}
-	if err := a.Configs.Update(t.Context(), cid, cfg.Version.Index, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"}, Data: []byte("y")}); err == nil || err.Error() != inv+"only updates to Labels are allowed" {
+	if err := a.Configs.Update(t.Context(), cid, cfg.Version.Index, swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "my_config"},
+		Data: []byte("y")}); err == nil || err.Error() != inv+"only updates to Labels are allowed" {
 		t.Error(err)
 	}
 	spec := webSpec("u_secret")
@@ -420,7 +426,8 @@ func TestSecretsWithADriver(t *testing.T) {
 	if err != nil || got.Spec.Driver == nil || got.Spec.Driver.Name != "vault" {
 		t.Errorf("%+v, %v", got.Spec, err)
 	}
-	if err := a.Secrets.Update(t.Context(), id, got.Version.Index, swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db", Labels: map[string]string{"path": "x"}}}); err != nil {
+	if err := a.Secrets.Update(t.Context(), id, got.Version.Index,
+		swarm.SecretSpec{Annotations: swarm.Annotations{Name: "db", Labels: map[string]string{"path": "x"}}}); err != nil {
 		t.Error(err)
 	}
 	if kept := store.Secrets.Get(s.store.View(), id).Spec; kept.Driver == nil || kept.Labels["path"] != "x" {

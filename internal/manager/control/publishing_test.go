@@ -79,7 +79,8 @@ func TestPublishingLabelsAreValidated(t *testing.T) {
 		}
 	}
 	clash := spec("skep.publish.address 192.0.2.2", swarm.PortConfig{TargetPort: 80, PublishedPort: 80, Protocol: network.TCP})
-	if _, err := a.Services.Create(t.Context(), clash, ServiceOptions{}); err == nil || !strings.Contains(err.Error(), "port '80' is already in use by service 'b'") {
+	if _, err := a.Services.Create(t.Context(), clash, ServiceOptions{}); err == nil ||
+		!strings.Contains(err.Error(), "port '80' is already in use by service 'b'") {
 		t.Errorf("an address that another service has: %v", err)
 	}
 }

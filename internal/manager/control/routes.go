@@ -175,7 +175,8 @@ func (d *draft) checkGateway() {
 	}
 	for _, s := range d.v.Services() {
 		latestSpec, _ := s.Written()
-		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(latestSpec))); shared && s.Spec.Name != cluster.AwaitedService(d.spec) {
+		if p, shared := sharedPort(settings, slices.Concat(s.Ports, portsOf(s.Spec), portsOf(latestSpec))); shared &&
+			s.Spec.Name != cluster.AwaitedService(d.spec) {
 			d.addConflict(invalid("port %s is published by service '%s' (%s), so skep leaves the routes to it: "+
 				"remove that service or its port, or choose other ports (--http-port, --https-port)", cluster.PortName(p), s.Spec.Name, s.ID))
 		}

@@ -93,7 +93,8 @@ func scaleWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 	for _, other := range otherScalers {
 		names := slices.DeleteFunc(slices.Collect(maps.Keys(spec.Labels)), func(name string) bool { return !strings.HasPrefix(name, other.prefix) })
 		if len(names) > 0 && !slices.ContainsFunc(other.programs, func(p string) bool { return slot.Running(v.Services(), p) != nil }) {
-			warnings = append(warnings, fmt.Sprintf("service %s: nothing in the swarm reads the label %s: use %s", spec.Name, slices.Min(names), other.replacement))
+			warnings = append(warnings, fmt.Sprintf("service %s: nothing in the swarm reads the label %s: use %s",
+				spec.Name, slices.Min(names), other.replacement))
 		}
 	}
 	if cluster.IdleTime(labels.Parse(spec.Labels)) == 0 {
@@ -109,7 +110,8 @@ func scaleWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 		blindSpots = append(blindSpots, "its name in its networks")
 	}
 	if len(blindSpots) > 0 {
-		warnings = append(warnings, fmt.Sprintf("service %s scales to zero: traffic to %s neither starts it nor keeps it running", spec.Name, strings.Join(blindSpots, " or ")))
+		warnings = append(warnings, fmt.Sprintf("service %s scales to zero: traffic to %s neither starts it nor keeps it running",
+			spec.Name, strings.Join(blindSpots, " or ")))
 	}
 	return warnings
 }

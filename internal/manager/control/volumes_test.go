@@ -83,7 +83,8 @@ func TestClusterVolumes(t *testing.T) {
 	if err := a.Volumes.Update(ctx, "v", own.Version.Index, &own.Spec); err == nil || !strings.Contains(err.Error(), "update out of sequence") {
 		t.Errorf("%v", err)
 	}
-	if got, err := a.Volumes.Get(ctx, "v"); err != nil || got.ClusterVolume.Spec.Availability != volume.AvailabilityDrain || len(got.ClusterVolume.PublishStatus) != 1 {
+	if got, err := a.Volumes.Get(ctx, "v"); err != nil || got.ClusterVolume.Spec.Availability != volume.AvailabilityDrain ||
+		len(got.ClusterVolume.PublishStatus) != 1 {
 		t.Errorf("%+v %v", got.ClusterVolume, err)
 	}
 	if err := a.Volumes.Remove(ctx, "v", false); err == nil || !strings.Contains(err.Error(), "volume is still in use") {

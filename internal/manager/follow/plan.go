@@ -42,7 +42,8 @@ func involved(s *cluster.Service) bool {
 // Plan returns the writes that record new images and update services, the images about which a registry has
 // to be asked, and the time of the next check. It updates one service at a time. services are the involved
 // ones in v.
-func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo, ask map[image]time.Duration, wakeAt time.Time) {
+func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo,
+	ask map[image]time.Duration, wakeAt time.Time) {
 	ask = map[image]time.Duration{}
 	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
 		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&

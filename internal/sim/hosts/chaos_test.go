@@ -73,7 +73,8 @@ func play(t *testing.T, seed uint64, past *history) {
 		t.Fatal(err)
 	}
 	for i := range numRegisters {
-		if _, err := g.API().Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("r", i)}, Data: []byte("x")}); err != nil {
+		if _, err := g.API().Configs.Create(t.Context(),
+			api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("r", i)}, Data: []byte("x")}); err != nil {
 			t.Fatal(err)
 		}
 	}

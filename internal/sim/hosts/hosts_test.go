@@ -58,7 +58,8 @@ func TestAHostIsLost(t *testing.T) {
 		for i, h := range s.Hosts {
 			h.Cut()
 			Until(t, 10*time.Second, "its tasks run elsewhere", func() bool { return len(s.running()) == 10 })
-			if _, err := s.API().Configs.Create(t.Context(), api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")}); err != nil {
+			if _, err := s.API().Configs.Create(t.Context(),
+				api.ConfigSpec{Annotations: api.Annotations{Name: fmt.Sprint("c", i)}, Data: []byte("x")}); err != nil {
 				t.Errorf("a write without %s: %v", h.name, err)
 			}
 			h.Power()

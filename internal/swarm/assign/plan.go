@@ -165,7 +165,8 @@ func (w *planning) network(id string) {
 			esp, wireGuard = node.ESP, node.WireGuard
 		}
 		put(set, key{cluster.ItemPeer, n.ID + "/" + id}, peerInputs{node.DataAddr, node.PortOffset, addr, string(esp), string(wireGuard)}, w.body(func() any {
-			return &cluster.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset, NodeAddr: addr, ESP: esp, WireGuard: wireGuard}
+			return &cluster.Peer{NetworkID: n.ID, NodeID: id, DataAddr: node.DataAddr, PortOffset: node.PortOffset,
+				NodeAddr: addr, ESP: esp, WireGuard: wireGuard}
 		}))
 	}
 	for _, t := range w.v.TasksIn(n.ID) {

@@ -439,7 +439,8 @@ func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs .
 			offset := n.offset
 			n.mu.Unlock()
 			time.Sleep(held)
-			return Hello{Description: &swarm.NodeDescription{Hostname: id}, Addr: netip.MustParseAddr("10.9.0.1"), DataAddr: netip.MustParseAddr("10.9.0.2"), ESP: espOf(id), WireGuard: espOf("wg-" + id), PortOffset: offset,
+			return Hello{Description: &swarm.NodeDescription{Hostname: id}, Addr: netip.MustParseAddr("10.9.0.1"),
+				DataAddr: netip.MustParseAddr("10.9.0.2"), ESP: espOf(id), WireGuard: espOf("wg-" + id), PortOffset: offset,
 				SupportedFormat: w.format, Run: run, Before: before, Refused: slices.ContainsFunc(n.losses(), func(err error) bool { return errors.As(err, new(*RefusedError)) })}
 		},
 		OnSession: func(s Session) {

@@ -138,7 +138,8 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 		return none, err
 	}
 	if len(answer.Value) == 0 || len(answer.Value) >= maxProvided {
-		return none, errs.Invalidf("the driver %s gives the secret %s %d bytes: it must be more than 0 and less than %d", sec.Spec.Driver.Name, sec.Spec.Name, len(answer.Value), maxProvided)
+		return none, errs.Invalidf("the driver %s gives the secret %s %d bytes: it must be more than 0 and less than %d",
+			sec.Spec.Driver.Name, sec.Spec.Name, len(answer.Value), maxProvided)
 	}
 	return cluster.Provided{Data: answer.Value, Once: answer.DoNotReuse}, nil
 }

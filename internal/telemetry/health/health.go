@@ -39,7 +39,8 @@ var (
 	// NotIsolated is about containers that should not reach each other. The detail is the reason.
 	NotIsolated = Kind{"not-isolated", slog.LevelWarn, "%[1]s are not isolated from each other: %[2]s"}
 	// EncryptionUnavailable is about the affected networks. The detail lists the hosts.
-	EncryptionUnavailable = Kind{"encryption-unavailable", slog.LevelWarn, "%[1]s do not reach %[2]s: IPsec is unavailable here or there, and WireGuard needs skep 1.1 or later there and on the managers; upgrade them, or load the modules esp4, esp6 and xfrm_user on both sides and restart skep"}
+	EncryptionUnavailable = Kind{"encryption-unavailable", slog.LevelWarn,
+		"%[1]s do not reach %[2]s: IPsec is unavailable here or there, and WireGuard needs skep 1.1 or later there and on the managers; upgrade them, or load the modules esp4, esp6 and xfrm_user on both sides and restart skep"}
 	// BridgeTaken is about Docker's name for the default bridge. The detail is the name that skep uses.
 	BridgeTaken = Kind{"bridge-taken", slog.LevelWarn, "the default bridge is %[2]s, because another container engine uses %[1]s"}
 	// DiskFull is about a directory. The detail is the remaining space.

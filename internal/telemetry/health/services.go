@@ -18,7 +18,8 @@ var (
 	// Certificate means that the last order for a host name of the service has failed. The detail is the name and the reason.
 	Certificate = Kind{"service-certificate", slog.LevelWarn, aboutService + "no new certificate for %[2]s; see 'skep gateway status'"}
 	// CertificateExpires is about the gateway's service. The detail names the secrets whose certificates end soon.
-	CertificateExpires = Kind{"service-certificate-expires", slog.LevelWarn, aboutService + "%[2]s: add a secret with a new certificate, or remove the old secret"}
+	CertificateExpires = Kind{"service-certificate-expires", slog.LevelWarn,
+		aboutService + "%[2]s: add a secret with a new certificate, or remove the old secret"}
 	// Update means that the last update was paused or rolled back after a failure.
 	Update = Kind{"service-update", slog.LevelWarn, aboutService + "%[2]s; see 'skep service ps %[1]s'"}
 	// Schedule means that the last scheduled run has failed, waits or was skipped. The detail says which, and why.

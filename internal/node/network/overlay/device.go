@@ -116,7 +116,8 @@ func buildable(v *view) error {
 
 // makeDevice makes a network's interfaces, or takes over those of an earlier process.
 func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
-	d := &device{links: o.links, tunnel: o.tunnelFor(v), esp: o.esp, owner: o.place.alias, alias: o.place.alias + v.net.ID, names: o.place.get().links(v.net.VNI), mtu: mtu}
+	d := &device{links: o.links, tunnel: o.tunnelFor(v), esp: o.esp, owner: o.place.alias, alias: o.place.alias + v.net.ID,
+		names: o.place.get().links(v.net.VNI), mtu: mtu}
 	var err error
 	if d.hidden, err = o.place.hides(v); err != nil {
 		return nil, err

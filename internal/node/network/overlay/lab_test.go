@@ -98,7 +98,8 @@ func underlayIPv6(a netip.Addr) netip.Addr {
 }
 
 func (l *lab) addHost(i int) {
-	h := &host{lab: l, n: i, ns: fmt.Sprintf("skov-h%d", i), addr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}), dir: l.t.TempDir(), nextGW: 5, id: fmt.Sprint("n", i)}
+	h := &host{lab: l, n: i, ns: fmt.Sprintf("skov-h%d", i), addr: netip.AddrFrom4([4]byte{10, 99, 0, byte(i)}),
+		dir: l.t.TempDir(), nextGW: 5, id: fmt.Sprint("n", i)}
 	l.hosts[i] = h
 	l.onLink(h.ns, fmt.Sprintf("u%d", i), h.addr.String())
 	l.ip(h.ns, "route add default via 10.99.0.254")
