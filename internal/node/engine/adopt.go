@@ -36,23 +36,23 @@ func (e *Engine) adopt(ctx context.Context) error {
 		}
 		e.containers[rec.ID] = newContainer(d, entry)
 	}
-	found := e.askShims(ctx)
+	adoptions := e.askShims(ctx)
 	if ctx.Err() != nil { // the daemon is stopped already: the next one adopts
 		return ctx.Err()
 	}
 	var ids []string
 	var running []record.Record
-	var after []func() // to be called once networks and volumes know what runs
+	var followUps []func() // to be called once networks and volumes know what runs
 	var atBoot []*Container
 	for _, rec := range recs {
 		c := e.containers[rec.ID]
-		runs, then := found[rec.ID].adopt()
+		runs, followUp := adoptions[rec.ID].adopt()
 		if runs {
 			ids, running = append(ids, rec.ID), append(running, c.View())
 		}
 		switch {
-		case then != nil:
-			after = append(after, then)
+		case followUp != nil:
+			followUps = append(followUps, followUp)
 		case !runs && startsAtBoot(c.View()):
 			atBoot = append(atBoot, c)
 		}
@@ -63,17 +63,17 @@ func (e *Engine) adopt(ctx context.Context) error {
 	if err := d.endpoints.Adopt(ctx, ids); err != nil {
 		d.log.Warn("networks of running containers not adopted", "err", err)
 	}
-	needed := map[string]string{}
+	snapshotters := map[string]string{} // by container id
 	for _, rec := range recs {
-		needed[rec.ID] = rec.Snapshot
+		snapshotters[rec.ID] = rec.Snapshot
 	}
 	if !e.cfg.Secondary {
-		if err := d.storage.Layers.ResumeGC(ctx, needed); err != nil {
+		if err := d.storage.Layers.ResumeGC(ctx, snapshotters); err != nil {
 			d.log.Error("layers of containers may be missing", "err", err)
 		}
 	}
-	for _, then := range after {
-		then()
+	for _, followUp := range followUps {
+		followUp()
 	}
 	d.startAtBoot(atBoot)
 	if err := d.sweep(ctx, knownIDs); err != nil {
@@ -95,11 +95,11 @@ type adoption struct {
 func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 	ctx, cancel := context.WithTimeout(ctx, e.cfg.AdoptWithin)
 	defer cancel()
-	found := make(map[string]adoption, len(e.containers))
+	adoptions := make(map[string]adoption, len(e.containers))
 	answers := make(chan adoption)
 	requests := 0
 	for id, c := range e.containers {
-		found[id] = adoption{c: c}
+		adoptions[id] = adoption{c: c}
 		name := c.Rec.Shim
 		if !c.Rec.State.Running() { // the earlier daemon may have crashed while it started the container
 			name = e.deps.bundles.Shim(id)
@@ -112,7 +112,7 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 		go func() {
 			a := adoption{c: c, shim: shim}
 			a.state, a.err = shim.Tasks.State(ctx, &taskapi.StateRequest{ID: id})
-			if a.err = native(a.err); errdefs.IsNotFound(a.err) {
+			if a.err = nativeError(a.err); errdefs.IsNotFound(a.err) {
 				a.err = nil
 			}
 			answers <- a
@@ -120,9 +120,9 @@ func (e *Engine) askShims(ctx context.Context) map[string]adoption {
 	}
 	for range requests {
 		a := <-answers
-		found[a.c.ID] = a
+		adoptions[a.c.ID] = a
 	}
-	return found
+	return adoptions
 }
 
 // mayRun reports whether the container has a process that was started, as far as is known.
@@ -130,8 +130,9 @@ func (a adoption) mayRun() bool {
 	return a.err != nil || a.state != nil && a.state.Status != task.Status_STOPPED && a.state.Status != task.Status_CREATED
 }
 
-// adopt decides whether the container runs, and returns what is to be done next, or nil.
-func (a adoption) adopt() (runs bool, then func()) {
+// adopt decides whether the container runs. followUp is what the caller must call once networks and volumes know which
+// containers run, or nil.
+func (a adoption) adopt() (runs bool, followUp func()) {
 	rec := a.c.View()
 	switch {
 	case rec.State.Running():
@@ -148,8 +149,8 @@ func (a adoption) adopt() (runs bool, then func()) {
 	return false, nil
 }
 
-// adoptRun takes over a container that runs, by its record.
-func (a adoption) adoptRun() (runs bool, then func()) {
+// adoptRun takes over a container whose record says that it runs.
+func (a adoption) adoptRun() (runs bool, followUp func()) {
 	r := newRun(a.c, a.shim)
 	a.c.run = r
 	if a.mayRun() {
@@ -168,8 +169,8 @@ func (a adoption) adoptRun() (runs bool, then func()) {
 
 // adoptStart takes over a container that the last daemon was starting when it crashed. If its
 // process was started, or the shim does not answer, it runs, with the record in its bundle.
-// Otherwise what there is of it is removed, and it counts as killed.
-func (a adoption) adoptStart() (runs bool, then func()) {
+// Otherwise what the start has created is removed, and the container counts as killed.
+func (a adoption) adoptStart() (runs bool, followUp func()) {
 	c, d := a.c, a.c.deps
 	r := newRun(c, a.shim)
 	c.Mu.Lock()
@@ -182,7 +183,7 @@ func (a adoption) adoptStart() (runs bool, then func()) {
 			rec.ImageID, rec.Manifest = c.Rec.ImageID, c.Rec.Manifest // an earlier version may have written the file
 			c.Rec = rec
 			return true, func() {
-				c.updateState(func(*record.Record) {}) // writes it
+				c.updateState(func(*record.Record) {}) // writes c.Rec to disk
 				a.takeOver(r)
 			}
 		}
@@ -197,8 +198,8 @@ func (a adoption) adoptStart() (runs bool, then func()) {
 	}
 }
 
-// How often a shim is asked that does not know a container: an interrupted request to create it may still
-// arrive.
+// A shim that does not know a container is asked maxNotFound times, askInterval apart: an interrupted request to
+// create the container may still arrive.
 const (
 	askInterval = 50 * time.Millisecond
 	maxNotFound = 6
@@ -207,8 +208,8 @@ const (
 // killTime is how long killUnrecorded waits for the process to exit.
 const killTime = 5 * time.Second
 
-// killUnrecorded kills the process of a container whose start was interrupted, so that it is not recorded. It
-// waits for a shim that does not answer, and returns false if the engine closes first.
+// killUnrecorded kills the process of a container whose start was interrupted before it was recorded. It waits for a
+// shim that does not answer, and returns false if the engine closes first.
 func (r *run) killUnrecorded() bool {
 	if r.shim == nil {
 		return true
@@ -220,9 +221,9 @@ func (r *run) killUnrecorded() bool {
 		case errdefs.IsNotFound(err):
 			notFound++
 		case !shims.Unanswered(err): // the shim has killed it, or cannot
-			within, cancel := context.WithTimeout(ctx, killTime)
+			waitCtx, cancel := context.WithTimeout(ctx, killTime)
 			defer cancel()
-			_, _ = r.process().wait(within) // release logs errors
+			_, _ = r.process().wait(waitCtx) // release logs errors
 			return ctx.Err() == nil
 		}
 		select {
@@ -234,8 +235,8 @@ func (r *run) killUnrecorded() bool {
 	return true
 }
 
-// takeOver goes on with a running container. If its shim does not answer yet, the record says what
-// is known.
+// takeOver resumes watching the exit and the health of a running container. If its shim does not answer yet, the record
+// stays as it is until the shim does.
 func (a adoption) takeOver(r *run) {
 	if a.state == nil {
 		a.c.log().Warn("shim does not answer, its container counts as running", "shim", r.shim.Name)
@@ -247,7 +248,7 @@ func (a adoption) takeOver(r *run) {
 	r.watchHealth()
 }
 
-// pollState asks a shim for its container until it answers.
+// pollState asks the shim for the container's state until it answers.
 func (r *run) pollState() {
 	ctx := r.c.deps.ctx
 	for {
@@ -279,11 +280,11 @@ func (r *run) setState(st *taskapi.StateResponse) {
 		status = container.StatePaused
 	}
 	rec := c.View()
-	paused := status == container.StatePaused && rec.State.PausedForCommit
+	pausedForCommit := status == container.StatePaused && rec.State.PausedForCommit
 	if rec.State.Pid != int(st.Pid) || rec.State.Status != status {
 		c.updateState(func(rec *record.Record) {
 			if c.run != r || !rec.State.Running() {
-				paused = false
+				pausedForCommit = false
 				return // it has exited meanwhile
 			}
 			rec.State.Pid, rec.State.Status = int(st.Pid), status
@@ -294,7 +295,7 @@ func (r *run) setState(st *taskapi.StateResponse) {
 			c.log().Error("container still frozen after a backup, restart it", "err", err)
 		}
 	}
-	if paused { // the last daemon crashed during a commit
+	if pausedForCommit { // the last daemon crashed during a commit
 		if err := c.resume(c.deps.ctx); err != nil {
 			c.log().Error("container still paused after its commit, unpause it", "err", err)
 		}
@@ -311,10 +312,10 @@ func startsAtBoot(rec record.Record) bool {
 
 // startAtBoot starts containers in their order, as many at once as there are slots.
 func (d *deps) startAtBoot(all []*Container) {
-	due := map[*Container]context.Context{}
+	restartCtxs := map[*Container]context.Context{}
 	for _, c := range all {
 		c.updateState(func(rec *record.Record) { rec.State.Status = container.StateRestarting })
-		due[c] = c.restarts.arm()
+		restartCtxs[c] = c.restarts.arm()
 	}
 	d.work.Go(func() {
 		for _, c := range all {
@@ -324,14 +325,14 @@ func (d *deps) startAtBoot(all []*Container) {
 			}
 			d.work.Go(func() {
 				defer free()
-				c.restarts.restart(due[c])
+				c.restarts.restart(restartCtxs[c])
 			})
 		}
 	})
 }
 
-// sweep deletes the bundles, layers and directories of containers that are not kept: their creation
-// or removal was cut off.
+// sweep deletes the bundles, layers and directories of containers that are not in knownIDs: their creation or removal
+// was interrupted.
 func (d *deps) sweep(ctx context.Context, knownIDs map[string]bool) error {
 	bundles := map[string]bool{}
 	for id := range knownIDs {
@@ -349,12 +350,12 @@ func (d *deps) sweep(ctx context.Context, knownIDs map[string]bool) error {
 	)
 }
 
-// removeOthers calls remove with the path of each entry of dir that is not kept.
-func removeOthers(dir string, knownIDs map[string]bool, remove func(path string) error) error {
+// removeOthers calls remove with the path of each entry of dir whose name is not in knownNames.
+func removeOthers(dir string, knownNames map[string]bool, remove func(path string) error) error {
 	entries, err := os.ReadDir(dir)
 	errs := []error{err}
 	for _, entry := range entries {
-		if !knownIDs[entry.Name()] {
+		if !knownNames[entry.Name()] {
 			errs = append(errs, remove(filepath.Join(dir, entry.Name())))
 		}
 	}

@@ -34,7 +34,7 @@ func (e *Engine) Attach(ctx context.Context, ref string, opts AttachOptions) err
 		return err
 	}
 	rec := c.View()
-	if err := attachable(rec); err != nil {
+	if err := checkAttachable(rec); err != nil {
 		return err
 	}
 	if opts.Logs && !keepsLog(rec) {
@@ -67,7 +67,8 @@ func (e *Engine) Attach(ctx context.Context, ref string, opts AttachOptions) err
 	return a.serve(ctx, opts.Streams, keys)
 }
 
-func attachable(rec record.Record) error {
+// checkAttachable returns a conflict if the container is paused or restarting.
+func checkAttachable(rec record.Record) error {
 	switch rec.State.Status {
 	case container.StatePaused:
 		return errs.Conflictf("container %s is paused, unpause the container before attach", rec.ID)
@@ -150,6 +151,7 @@ func (q *attachQueue) fail(err error) {
 	}
 }
 
+// wait returns the client's attachment once it is connected, or the reason why it will not be.
 func (p *pendingAttach) wait() (*attachment, error) {
 	select {
 	case a := <-p.connected: // also if ctx has ended
@@ -186,7 +188,7 @@ const (
 var ErrSlow = backlog.ErrSlow
 
 // newAttachment connects to a container's output until ctx ends. If the container is about to exit,
-// or has closed its output, there is none.
+// or has closed its output, the attachment's output is empty.
 func newAttachment(ctx context.Context, c *Container, process process, exits uint64) (*attachment, error) {
 	a := &attachment{c: c, process: process, exits: exits}
 	conn, err := stdio.Attach(ctx, c.deps.bundles.Output(c.View()).Socket)
@@ -197,7 +199,7 @@ func newAttachment(ctx context.Context, c *Container, process process, exits uin
 	if err != nil {
 		return nil, errs.Unavailablef("attach: %s", err)
 	}
-	// The output is read from now on, though the client may be busy with the log for long.
+	// The output is buffered from now on, since replaying the log to the client may take long.
 	b := backlog.New(backlog.Config{
 		Memory: maxInMemory, Disk: maxOnDisk, Dir: c.deps.records.Dir(c.ID), StallTimeout: maxStall,
 		SourceExited: func() <-chan struct{} { return c.processExit(exits) },
@@ -226,24 +228,25 @@ func (a *attachment) serve(ctx context.Context, s Streams, keys []byte) error {
 		case <-time.After(time.Second): // a blocked write ends with the client's connection
 		}
 	}()
-	in := make(chan error, 1)
+	inputDone := make(chan error, 1)
 	if s.Stdin != nil {
 		defer s.Stdin.Close() // ends the goroutine that reads it
 		if rec.Config.OpenStdin {
-			go func() { in <- a.copyInput(ctx, rec, s.Stdin, keys) }()
+			go func() { inputDone <- a.copyInput(ctx, rec, s.Stdin, keys) }()
 		}
 	}
-	read, exited := delivered, (<-chan struct{})(nil)
+	// The exit is awaited only after the client has all output.
+	outputDone, exited := delivered, (<-chan struct{})(nil)
 	for {
 		select {
-		case <-read:
+		case <-outputDone:
 			if err != nil {
 				return err
 			}
-			read, exited = nil, c.exitAfter(ctx, a.exits)
+			outputDone, exited = nil, c.exitAfter(ctx, a.exits)
 		case <-exited:
 			return nil
-		case inErr := <-in: // after the end of the input, the output goes on
+		case inErr := <-inputDone: // after the end of the input, the output goes on
 			if errors.Is(inErr, streams.ErrDetached) {
 				c.deps.publish(rec, events.ActionDetach, nil)
 				return nil

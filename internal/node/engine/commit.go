@@ -71,9 +71,9 @@ func (c *Container) commit(ctx context.Context, opts CommitOptions) (id string, 
 	cfg := *rec.Config
 	if opts.Config != nil {
 		cfg = *opts.Config
-		own := imageConfig(rec.Config)
-		mergeImage(&cfg, ocispec.Image{Config: own.ImageConfig})
-		mergeDocker(&cfg, image.Image{Ext: own.DockerOCIImageConfigExt})
+		containerCfg := imageConfig(rec.Config)
+		mergeImage(&cfg, ocispec.Image{Config: containerCfg.ImageConfig})
+		mergeDocker(&cfg, image.Image{Ext: containerCfg.DockerOCIImageConfigExt})
 	}
 	if opts.Pause && rec.State.Status == container.StateRunning {
 		switch err := c.pauseForCommit(ctx); {
@@ -81,7 +81,7 @@ func (c *Container) commit(ctx context.Context, opts CommitOptions) (id string, 
 			defer c.resumeAfterCommit(ctx)
 		case !c.processHasExited(ctx):
 			return "", err
-		default:
+		default: // it has just exited, so it needs no pause
 			if err := c.awaitRelease(ctx); err != nil {
 				return "", err
 			}

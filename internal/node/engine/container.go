@@ -18,9 +18,9 @@ type Container struct {
 	deps   *deps
 	op     keylock.Mutex  // see lock
 	copies copySessions   // the clients that read or write its files
-	forced forcedRemovals // those that wait for the lock
+	forced forcedRemovals // the removals by force that wait for the lock
 
-	freezes atomic.Uint64 // counts the starts and the ends of Engine.Freeze, so that it is odd meanwhile
+	freezes atomic.Uint64 // counts the starts and the ends of Engine.Freeze, so that it is odd while frozen
 
 	run        *run          // the current or last one; nil before the first
 	changed    chan struct{} // closed and replaced at each exit and at the removal
@@ -58,7 +58,7 @@ func (c *Container) runLocked(ctx context.Context, do func(context.Context) erro
 	if err := c.lock(ctx); err != nil {
 		return err
 	}
-	return c.deps.finish(ctx, func(ctx context.Context) error {
+	return c.deps.runDetached(ctx, func(ctx context.Context) error {
 		defer c.unlock()
 		return do(ctx)
 	})
@@ -105,9 +105,9 @@ func (c *Container) exitAfter(ctx context.Context, n uint64) <-chan struct{} {
 		defer close(done)
 		for {
 			c.Mu.Lock()
-			over, changed := c.exits > n || c.removed, c.changed
+			exited, changed := c.exits > n || c.removed, c.changed
 			c.Mu.Unlock()
-			if over {
+			if exited {
 				return
 			}
 			select {
@@ -122,8 +122,8 @@ func (c *Container) exitAfter(ctx context.Context, n uint64) <-chan struct{} {
 	return done
 }
 
-// processExit returns a channel that is closed when the process of the run after n exits has
-// exited. It is nil while that run is being started.
+// processExit returns a channel that is closed when the process of run number n+1 has exited. It returns nil while that
+// run is being started.
 func (c *Container) processExit(n uint64) <-chan struct{} {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -139,19 +139,19 @@ func (c *Container) processExit(n uint64) <-chan struct{} {
 // saveInterval is how long a record that could not be written waits for the next attempt.
 const saveInterval = time.Second
 
-// updateState changes the record to what has happened, which a full disk does not undo. If the
-// record cannot be written, that is repeated in the background; until then, a restart of the
-// daemon finds the old one.
+// updateState records a change that has already happened, and so keeps it in memory even if the disk is full. If the
+// record cannot be written, the write is retried in the background; until it succeeds, a restart of the daemon finds
+// the old record.
 func (c *Container) updateState(change func(*record.Record)) {
 	err := c.Update(change)
 	if err == nil {
 		return
 	}
 	c.Mu.Lock()
-	repeated := c.unsaved
+	alreadyRetrying := c.unsaved
 	c.unsaved = true
 	c.Mu.Unlock()
-	if repeated {
+	if alreadyRetrying {
 		return
 	}
 	c.log().Error("container record not written, retrying", "err", err)
@@ -196,6 +196,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
+// closed is a channel that is always closed.
 var closed = func() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)

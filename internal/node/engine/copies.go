@@ -22,11 +22,11 @@ type copySessions struct {
 
 // copySession is one client's access to a container's files.
 type copySession struct {
-	users  *rootfs.Users // of the view; nil for the host's
-	writes bool
-	moved  atomic.Int64 // bytes that came from the client
-	cancel context.CancelCauseFunc
-	done   chan struct{}
+	users    *rootfs.Users // of the view; nil for the host's
+	writes   bool
+	received atomic.Int64 // bytes that came from the client
+	cancel   context.CancelCauseFunc
+	done     chan struct{}
 }
 
 // copyStall is how long a start waits for a client that sends nothing.
@@ -61,7 +61,7 @@ func (s *copySessions) end(containerID string) {
 	}
 }
 
-// awaitWriters waits until no session writes. One in which nothing moves for stall is ended.
+// awaitWriters waits until no session writes. A session whose client sends nothing for stall is canceled.
 func (s *copySessions) awaitWriters(ctx context.Context, stall time.Duration) error {
 	s.mu.Lock()
 	var writers []*copySession
@@ -79,16 +79,17 @@ func (s *copySessions) awaitWriters(ctx context.Context, stall time.Duration) er
 	return nil
 }
 
+// await waits for the end of the session, or cancels it if its client sends nothing for stall.
 func (s *copySession) await(ctx context.Context, stall time.Duration) error {
 	for {
-		before := s.moved.Load()
+		before := s.received.Load()
 		select {
 		case <-s.done:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(stall):
-			if s.moved.Load() == before {
+			if s.received.Load() == before {
 				s.cancel(errs.Unavailablef("the container was started, and no data had arrived for %v", stall))
 				return nil
 			}
@@ -103,7 +104,7 @@ func (s *copySession) reader(ctx context.Context, r io.Reader) io.Reader {
 		if ctx.Err() != nil {
 			return 0, context.Cause(ctx)
 		}
-		s.moved.Add(int64(n))
+		s.received.Add(int64(n))
 		return n, err
 	})
 }

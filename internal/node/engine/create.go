@@ -39,7 +39,7 @@ func (e *Engine) Create(ctx context.Context, req CreateRequest) (container.Creat
 	if err != nil {
 		return resp, err
 	}
-	if !req.Swarm { // the managers have checked those of tasks
+	if !req.Swarm { // the managers have checked the labels of tasks
 		if err := labels.Check(labels.Container, req.Request.Config.Labels, img.Config.Config.Labels); err != nil {
 			return resp, err
 		}
@@ -57,7 +57,7 @@ func (e *Engine) Create(ctx context.Context, req CreateRequest) (container.Creat
 		return resp, err
 	}
 	c := newContainer(d, entry)
-	c.op.Lock() // it is not started before its volumes are held by its record alone
+	c.op.Lock() // no start before Unmount below has released the holds that the creation took on its volumes
 	defer c.unlock()
 	e.mu.Lock()
 	e.containers[c.ID] = c
@@ -180,21 +180,21 @@ func mergeDocker(cfg *container.Config, img image.Image) {
 	if cfg.OnBuild == nil {
 		cfg.OnBuild = img.Ext.OnBuild
 	}
-	from := img.Ext.Healthcheck
+	imageCheck := img.Ext.Healthcheck
 	switch {
-	case from == nil:
+	case imageCheck == nil:
 	case cfg.Healthcheck == nil:
-		h := *from
+		h := *imageCheck
 		cfg.Healthcheck = &h
 	default:
 		h := *cfg.Healthcheck
 		if len(h.Test) == 0 {
-			h.Test = from.Test
+			h.Test = imageCheck.Test
 		}
-		h.Interval, h.Timeout = orDefault(h.Interval, from.Interval), orDefault(h.Timeout, from.Timeout)
-		h.StartPeriod, h.StartInterval = orDefault(h.StartPeriod, from.StartPeriod), orDefault(h.StartInterval, from.StartInterval)
+		h.Interval, h.Timeout = orDefault(h.Interval, imageCheck.Interval), orDefault(h.Timeout, imageCheck.Timeout)
+		h.StartPeriod, h.StartInterval = orDefault(h.StartPeriod, imageCheck.StartPeriod), orDefault(h.StartInterval, imageCheck.StartInterval)
 		if h.Retries == 0 {
-			h.Retries = from.Retries
+			h.Retries = imageCheck.Retries
 		}
 		cfg.Healthcheck = &h
 	}

@@ -33,21 +33,21 @@ type deps struct {
 	work      sync.WaitGroup  // the goroutines that Close waits for
 	halting   atomic.Bool     // the host shuts down: no container is started
 
-	log       *slog.Logger
-	metrics   *counters.Set
-	events    *eventbus.Bus
-	images    Images
-	records   *record.Store
-	spec      *spec.Daemon
-	storage   *storage.Store
-	endpoints *endpoints.Connector
-	bundles   *bundle.Builder
-	shims     *shims.Pool
-	execs     *execIndex
-	starts    keylock.Mutex   // the slots for starts that no client waits for
-	forget    func(id string) // removes a container from the engine's index
-	find      func(ref string) (*Container, error)
-	removing  func(context.Context, record.Record) // Config.BeforeRemoval
+	log           *slog.Logger
+	metrics       *counters.Set
+	events        *eventbus.Bus
+	images        Images
+	records       *record.Store
+	spec          *spec.Daemon
+	storage       *storage.Store
+	endpoints     *endpoints.Connector
+	bundles       *bundle.Builder
+	shims         *shims.Pool
+	execs         *execIndex
+	starts        keylock.Mutex   // the slots for starts that no client waits for
+	forget        func(id string) // removes a container from the engine's index
+	find          func(ref string) (*Container, error)
+	beforeRemoval func(context.Context, record.Record) // Config.BeforeRemoval
 }
 
 // errClosing is returned to clients whose command is not finished when the daemon ends.
@@ -64,8 +64,9 @@ func (d *deps) detached(ctx context.Context) context.Context {
 	return d.namespaced(context.WithoutCancel(ctx))
 }
 
-// finish runs do with a detached context. If ctx ends first, finish returns and do goes on.
-func (d *deps) finish(ctx context.Context, do func(context.Context) error) error {
+// runDetached runs do with a detached context and returns its error. If ctx ends first, runDetached returns and do goes
+// on.
+func (d *deps) runDetached(ctx context.Context, do func(context.Context) error) error {
 	done := make(chan error, 1)
 	d.work.Go(func() { done <- do(d.detached(ctx)) })
 	select {
@@ -76,10 +77,10 @@ func (d *deps) finish(ctx context.Context, do func(context.Context) error) error
 	}
 }
 
-// erase removes all that a container has on disk. The record goes last: after an error, the
-// removal can be repeated.
-func (d *deps) erase(ctx context.Context, rec record.Record, volumes bool) error {
-	if err := d.storage.Delete(ctx, rec, volumes); err != nil {
+// erase removes all that a container has on disk, and with removeVolumes its anonymous volumes. The record goes last:
+// after an error, the removal can be repeated.
+func (d *deps) erase(ctx context.Context, rec record.Record, removeVolumes bool) error {
+	if err := d.storage.Delete(ctx, rec, removeVolumes); err != nil {
 		return err
 	}
 	return errors.Join(d.records.Erase(rec.ID), bundle.Remove(rec.RunDir))

@@ -28,7 +28,7 @@ func (e *Engine) TaskOf(ref string) (string, error) {
 const dialTimeout = 5 * time.Second
 
 // DialPort connects to a TCP port in the network namespace of a container: on the loopback addresses, then on
-// its others, for programs that listen only there.
+// its other addresses, for programs that listen only there.
 func (e *Engine) DialPort(ctx context.Context, ref string, port uint16) (conn net.Conn, err error) {
 	c, err := e.find(ref)
 	if err != nil {
@@ -45,7 +45,7 @@ func (e *Engine) DialPort(ctx context.Context, ref string, port uint16) (conn ne
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	err = namespace.Within(path, func() error {
-		if now := c.View().State; !now.Running() || now.Pid != rec.State.Pid { // another process may have got the PID
+		if state := c.View().State; !state.Running() || state.Pid != rec.State.Pid { // another process may have got the PID
 			return record.NotRunning(rec.ID)
 		}
 		conn, err = dialHere(ctx, port)
@@ -60,17 +60,17 @@ func (e *Engine) DialPort(ctx context.Context, ref string, port uint16) (conn ne
 // dialHere connects to a port in the network namespace of the calling thread. It dials addresses and no names,
 // so that net uses no other thread.
 func dialHere(ctx context.Context, port uint16) (net.Conn, error) {
-	all := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
-	own, err := net.InterfaceAddrs()
+	addrs := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+	interfaceAddrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range own {
+	for _, a := range interfaceAddrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-			all = append(all, p.Addr())
+			addrs = append(addrs, p.Addr())
 		}
 	}
-	for _, a := range all {
+	for _, a := range addrs {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", netip.AddrPortFrom(a, port).String())
 		if err == nil {
 			return conn, nil

@@ -40,8 +40,8 @@ func (d *deps) donorsOf(hc *container.HostConfig) donors {
 func (all donors) check(ctx context.Context) error {
 	for id, r := range all {
 		if r != nil {
-			st, failed := r.shim.Tasks.State(ctx, &taskapi.StateRequest{ID: r.c.ID})
-			if failed == nil && st.Status != task.Status_STOPPED && !isClosed(r.exited) {
+			st, err := r.shim.Tasks.State(ctx, &taskapi.StateRequest{ID: r.c.ID})
+			if err == nil && st.Status != task.Status_STOPPED && !isClosed(r.exited) {
 				continue
 			}
 		}

@@ -36,7 +36,7 @@ import (
 type Engine struct {
 	cfg       Config
 	deps      *deps
-	ownLayers bool // New has opened them
+	ownLayers bool // New has opened cfg.Layers, so Close closes them
 	programs  runtime.Programs
 	runtimes  atomic.Pointer[map[string]string]
 	stop      context.CancelFunc // ends deps.ctx
@@ -57,7 +57,7 @@ func New(ctx context.Context, cfg Config) (*Engine, error) {
 	e := &Engine{cfg: cfg, containers: map[string]*Container{}, opened: make(chan struct{})}
 	e.deps = &deps{
 		namespace: cfg.Namespace, log: cfg.Log, metrics: cfg.Measured, events: cfg.Events, images: cfg.Images,
-		records: cfg.Records, execs: newExecIndex(), starts: cfg.Starts, forget: e.forget, find: e.find, removing: cfg.BeforeRemoval,
+		records: cfg.Records, execs: newExecIndex(), starts: cfg.Starts, forget: e.forget, find: e.find, beforeRemoval: cfg.BeforeRemoval,
 	}
 	e.deps.ctx, e.stop = context.WithCancel(e.deps.detached(ctx))
 	if err := e.open(e.deps.namespaced(ctx)); err != nil {
@@ -67,6 +67,7 @@ func New(ctx context.Context, cfg Config) (*Engine, error) {
 	return e, nil
 }
 
+// open does the work of New. After an error, Close releases what it has opened.
 func (e *Engine) open(ctx context.Context) (err error) {
 	d, cfg := e.deps, e.cfg
 	if d.records == nil {
@@ -126,7 +127,7 @@ func (e *Engine) connect() {
 
 // openShims connects to the shims of an earlier daemon.
 func (e *Engine) openShims(ctx context.Context) (err error) {
-	// The embedded runc caches compiled seccomp filters (see third_party/runc); others ignore this.
+	// The embedded runc caches compiled seccomp filters (see third_party/runc); other runtimes ignore this.
 	filters := filepath.Join(e.cfg.ExecRoot, "seccomp")
 	// runc's callers write the variables of an exec to a temporary file: it must not be on a disk.
 	temp := filepath.Join(e.cfg.ExecRoot, "x")
@@ -166,7 +167,7 @@ func (e *Engine) Close() error {
 	case isClosed(e.opened):
 		pool.Close(e.deps.namespaced(context.Background()))
 	default:
-		pool.Disconnect() // it is unknown which shims are empty
+		pool.Disconnect() // New has failed, so it is unknown which shims are empty
 	}
 	if e.ownLayers {
 		return e.cfg.Layers.Close()

@@ -56,7 +56,7 @@ func (e *Engine) ExecCreate(ctx context.Context, ref string, req container.ExecC
 		return "", err
 	}
 	rec := c.View()
-	if err := execable(rec); err != nil {
+	if err := checkExecable(rec); err != nil {
 		return "", err
 	}
 	if len(req.Cmd) == 0 {
@@ -70,7 +70,7 @@ func (e *Engine) ExecCreate(ctx context.Context, ref string, req container.ExecC
 	}
 	if req.User != "" {
 		if _, _, err := e.deps.bundles.User(e.deps.detached(ctx), rec, req.User); err != nil {
-			return "", cmp.Or(execable(c.View()), err) // its files are gone if it has just ended
+			return "", cmp.Or(checkExecable(c.View()), err) // its files are gone if it has just ended
 		}
 	}
 	x := newExecution(c, req)
@@ -79,7 +79,8 @@ func (e *Engine) ExecCreate(ctx context.Context, ref string, req container.ExecC
 	return x.id, nil
 }
 
-func execable(rec record.Record) error {
+// checkExecable returns a conflict unless the container is running, and neither paused nor restarting.
+func checkExecable(rec record.Record) error {
 	switch rec.State.Status {
 	case container.StateRunning:
 		return nil
@@ -100,7 +101,7 @@ func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2
 		return err
 	}
 	rec := x.c.View()
-	if err := execable(rec); err != nil {
+	if err := checkExecable(rec); err != nil {
 		return err
 	}
 	x.mu.Lock()
@@ -117,10 +118,10 @@ func (e *Engine) ExecStart(ctx context.Context, id string, detach bool, size *[2
 	if ready != nil {
 		ready()
 	}
-	first, err := x.c.process()
+	initProcess, err := x.c.process()
 	var pipes *streams.Pipes
 	if err == nil {
-		pipes, err = x.launch(e.deps.detached(ctx), first.shim, rec, size, s)
+		pipes, err = x.launch(e.deps.detached(ctx), initProcess.shim, rec, size, s)
 	}
 	if err != nil {
 		x.setExit(execExitCode(err))
@@ -183,7 +184,7 @@ func (x *execution) handleExit(rec record.Record, pipes *streams.Pipes, done cha
 		pipes.Close()
 		return
 	}
-	code := 137
+	code := 137 // as after SIGKILL, if the shim cannot tell
 	if err == nil {
 		code = int(resp.ExitStatus)
 	}
@@ -205,12 +206,12 @@ func (x *execution) setExit(code int) {
 // the client goes or types the detach keys.
 func (x *execution) serve(ctx context.Context, rec record.Record, pipes *streams.Pipes, stdin io.ReadCloser, done <-chan struct{}) error {
 	d := x.c.deps
-	in := make(chan error, 1)
+	inputDone := make(chan error, 1)
 	inCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if stdin != nil {
 		defer stdin.Close() // ends the goroutine that reads it
-		go func() { in <- x.copyInput(inCtx, pipes, stdin) }()
+		go func() { inputDone <- x.copyInput(inCtx, pipes, stdin) }()
 	}
 	var delivered <-chan struct{}
 	for {
@@ -219,7 +220,7 @@ func (x *execution) serve(ctx context.Context, rec record.Record, pipes *streams
 			done, delivered = nil, pipes.Delivered()
 		case <-delivered:
 			return nil
-		case err := <-in:
+		case err := <-inputDone:
 			if errors.Is(err, streams.ErrDetached) {
 				d.publish(rec, events.ActionExecDetach, map[string]string{"execID": x.id})
 				return nil
@@ -232,8 +233,8 @@ func (x *execution) serve(ctx context.Context, rec record.Record, pipes *streams
 	}
 }
 
-// copyInput copies the client's input to the process, and then ends the process's input. A terminal's
-// does not end.
+// copyInput copies the client's input to the process, and then ends the process's input. The input of
+// a terminal stays open.
 func (x *execution) copyInput(ctx context.Context, pipes *streams.Pipes, in io.Reader) error {
 	var keys []byte
 	if x.req.Tty {
@@ -251,7 +252,7 @@ func (x *execution) copyInput(ctx context.Context, pipes *streams.Pipes, in io.R
 
 // execError puts runc's words into the form that Docker's clients know.
 func execError(err error) error {
-	text := native(err).Error()
+	text := nativeError(err).Error()
 	if i := strings.Index(text, "OCI runtime exec failed"); i > 0 {
 		text = text[i:]
 	}
@@ -278,7 +279,7 @@ func (e *Engine) ExecResize(ctx context.Context, id string, height, width uint32
 	if err != nil {
 		return err
 	}
-	if err := execable(x.c.View()); err != nil {
+	if err := checkExecable(x.c.View()); err != nil {
 		return err
 	}
 	x.mu.Lock()

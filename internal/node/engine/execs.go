@@ -28,7 +28,7 @@ const (
 	createdLimit = 5 * time.Minute
 )
 
-// add adds an exec, and drops what is too much.
+// add adds an exec, and drops the container's oldest execs if there are too many.
 func (i *execIndex) add(x *execution) {
 	i.mu.Lock()
 	i.byID[x.id] = x
@@ -68,13 +68,13 @@ func (i *execIndex) forget(containerID string) {
 
 // trim drops a container's oldest execs if there are too many.
 func (i *execIndex) trim(containerID string) {
-	type past struct {
+	type timedExec struct {
 		id string
 		at time.Time
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	var exited, created []past
+	var exited, created []timedExec
 	for _, x := range i.byID {
 		if x.c.ID != containerID {
 			continue
@@ -86,17 +86,17 @@ func (i *execIndex) trim(containerID string) {
 		x.mu.Lock()
 		switch {
 		case x.code != nil:
-			exited = append(exited, past{x.id, x.ended})
+			exited = append(exited, timedExec{x.id, x.ended})
 		case !x.started:
-			created = append(created, past{x.id, x.created})
+			created = append(created, timedExec{x.id, x.created})
 		}
 		x.mu.Unlock()
 	}
 	for _, l := range []struct {
-		list []past
+		list []timedExec
 		max  int
 	}{{exited, maxExited}, {created, maxCreated}} {
-		slices.SortFunc(l.list, func(a, b past) int { return a.at.Compare(b.at) })
+		slices.SortFunc(l.list, func(a, b timedExec) int { return a.at.Compare(b.at) })
 		for _, old := range l.list[:max(0, len(l.list)-l.max)] {
 			delete(i.byID, old.id)
 		}

@@ -119,6 +119,6 @@ func (r *run) release(ctx context.Context, rec *record.Record) {
 		d.bundles.ForceDelete(ctx, *rec)
 	}
 	warn("network", d.endpoints.Leave(ctx, rec))
-	warn("volumes", d.storage.Unmount(r.patience, *rec))
+	warn("volumes", d.storage.Unmount(r.unmountCtx, *rec))
 	warn("bundle", bundle.Remove(rec.RunDir))
 }

@@ -43,12 +43,12 @@ func (e *Engine) CopyFrom(ctx context.Context, ref, path string, w io.Writer, he
 		if err != nil {
 			return err
 		}
-		as := filepath.Base(from)
+		nameInTar := filepath.Base(from)
 		if st.Mode.IsDir() {
 			from += "/." // follows a link to the directory
 		}
 		head(st)
-		if err := rootfs.Pack(ctx, w, from, as, s.users); err != nil {
+		if err := rootfs.Pack(ctx, w, from, nameInTar, s.users); err != nil {
 			return err
 		}
 		e.deps.publish(rec, events.ActionArchivePath, nil)
@@ -73,15 +73,15 @@ func (e *Engine) CopyTo(ctx context.Context, ref, path string, archive io.Reader
 		if err != nil {
 			return err
 		}
-		how := rootfs.UnpackOptions{KeepKinds: opts.NoOverwriteDirNonDir, Users: s.users}
+		unpackOpts := rootfs.UnpackOptions{KeepKinds: opts.NoOverwriteDirNonDir, Users: s.users}
 		if opts.CopyUIDGID && rec.Config.User != "" {
 			user, _, err := rootfs.User([]ctrmount.Mount{{Type: "bind", Source: "/"}}, rec.Config.User, nil)
 			if err != nil {
 				return err
 			}
-			how.Owner = &rootfs.Owner{UID: int(user.UID), GID: int(user.GID)}
+			unpackOpts.Owner = &rootfs.Owner{UID: int(user.UID), GID: int(user.GID)}
 		}
-		if err := rootfs.Unpack(ctx, s.reader(ctx, tar), dir, how); err != nil {
+		if err := rootfs.Unpack(ctx, s.reader(ctx, tar), dir, unpackOpts); err != nil {
 			return err
 		}
 		e.deps.publish(rec, events.ActionExtractToDir, nil)
@@ -124,17 +124,17 @@ func extractionPoint(rec record.Record, path string) (string, error) {
 	} else if !st.Mode.IsDir() {
 		return "", errs.Invalidf("extraction point is not a directory")
 	}
-	var in *record.Mount // the innermost mount that has the directory
+	var innermost *record.Mount // of the mounts that contain the directory
 	for _, m := range rec.Mounts {
 		rel, err := filepath.Rel(m.Destination, dir)
-		if m.Type != mount.TypeTmpfs && err == nil && filepath.IsLocal(rel) && (in == nil || len(m.Destination) > len(in.Destination)) {
-			in = &m
+		if m.Type != mount.TypeTmpfs && err == nil && filepath.IsLocal(rel) && (innermost == nil || len(m.Destination) > len(innermost.Destination)) {
+			innermost = &m
 		}
 	}
 	switch {
-	case in == nil && rec.HostConfig.ReadonlyRootfs:
+	case innermost == nil && rec.HostConfig.ReadonlyRootfs:
 		return "", errs.Invalidf("container rootfs is marked read-only")
-	case in != nil && !in.RW:
+	case innermost != nil && !innermost.RW:
 		return "", errs.Invalidf("mounted volume is marked read-only")
 	}
 	return dir, nil
@@ -148,13 +148,13 @@ type access struct {
 
 // withFiles calls do on a thread that sees only the container's files. The container may run, have
 // exited, or never have been started.
-func (e *Engine) withFiles(ctx context.Context, ref string, how access, do func(context.Context, *copySession, record.Record) error) error {
+func (e *Engine) withFiles(ctx context.Context, ref string, mode access, do func(context.Context, *copySession, record.Record) error) error {
 	for {
 		c, err := e.find(ref)
 		if err != nil {
 			return err
 		}
-		if err := c.withFiles(ctx, how, do); !errors.Is(err, errJustExited) {
+		if err := c.withFiles(ctx, mode, do); !errors.Is(err, errJustExited) {
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func (e *Engine) withFiles(ctx context.Context, ref string, how access, do func(
 var errJustExited = errors.New("the container has just exited")
 
 // withFiles is Engine.withFiles, but fails with errJustExited.
-func (c *Container) withFiles(ctx context.Context, how access, do func(context.Context, *copySession, record.Record) error) error {
+func (c *Container) withFiles(ctx context.Context, mode access, do func(context.Context, *copySession, record.Record) error) error {
 	if err := c.lock(ctx); err != nil {
 		return err
 	}
@@ -183,9 +183,9 @@ func (c *Container) withFiles(ctx context.Context, how access, do func(context.C
 	if rec.State.Status == container.StateRemoving || rec.State.Status == container.StateDead {
 		return errs.Conflictf("container %s is marked for removal", rec.ID)
 	}
-	ctx, session, end := c.copies.begin(c.deps.namespaced(ctx), how.writes)
+	ctx, session, end := c.copies.begin(c.deps.namespaced(ctx), mode.writes)
 	defer end()
-	view, release, err := c.deps.storage.View(ctx, rec, how.volumes)
+	view, release, err := c.deps.storage.View(ctx, rec, mode.volumes)
 	defer release()
 	if err != nil {
 		return err
@@ -197,10 +197,10 @@ func (c *Container) withFiles(ctx context.Context, how access, do func(context.C
 		}
 		if rec.State.Status == container.StateCreated && rec.Config.WorkingDir != "" {
 			// Files are copied there before the first start creates it. If it cannot be created,
-			// do returns why.
+			// do reports the error.
 			_ = os.MkdirAll(rec.Config.WorkingDir, 0o755)
 		}
-		unlock()
+		unlock() // a slow client must not block other operations; see copySessions
 		return do(ctx, session, rec)
 	})
 	if ctx.Err() != nil && err != nil {

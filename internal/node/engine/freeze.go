@@ -19,7 +19,7 @@ import (
 // ErrFrozenTooLong is the error of a Freeze whose time is up.
 var ErrFrozenTooLong = errors.New("the time limit of the freeze has passed")
 
-// writerState changes if a container has had a chance to write.
+// writerState is compared before and after a freeze: it differs if the container has had a chance to write.
 type writerState struct {
 	run    *run
 	paused bool
@@ -39,21 +39,21 @@ func (e *Engine) Freeze(ctx context.Context, volumes []string, limit time.Durati
 			running = append(running, c)
 		}
 	}
-	var pause time.Duration
+	var frozenFor time.Duration
 	if len(running) == 0 {
 		err = do(ctx)
 	} else {
-		pause, err = whileFrozen(ctx, running, limit, do)
+		frozenFor, err = whileFrozen(ctx, running, limit, do)
 	}
 	if err != nil {
-		return pause, err
+		return frozenFor, err
 	}
 	after, err := writers(ctx, e.all(), volumes)
 	maps.DeleteFunc(after, func(c *Container, state writerState) bool { return state == before[c] })
 	if err == nil && len(after) > 0 {
 		err = errs.Unavailablef("a container has started during the copy")
 	}
-	return pause, err
+	return frozenFor, err
 }
 
 // writers returns the containers that may write to one of the volumes. It waits for those that are starting or stopping.
@@ -77,6 +77,8 @@ func writers(ctx context.Context, containers []*Container, volumes []string) (ma
 	return all, nil
 }
 
+// whileFrozen freezes the containers, calls do and thaws them, after limit at the latest. It returns for how long they
+// were frozen.
 func whileFrozen(ctx context.Context, all []*Container, limit time.Duration, do func(context.Context) error) (time.Duration, error) {
 	var groups []cgroup.Cgroup
 	for _, c := range all {
@@ -91,27 +93,28 @@ func whileFrozen(ctx context.Context, all []*Container, limit time.Duration, do 
 	defer cancel()
 	began := time.Now()
 	thaw := sync.OnceValues(func() (time.Duration, error) {
-		var failed error
+		var thawErr error
 		for i, c := range all {
-			failed = errors.Join(failed, groups[i].Thaw())
+			thawErr = errors.Join(thawErr, groups[i].Thaw())
 			c.freezes.Add(1)
 		}
-		return time.Since(began), failed
+		return time.Since(began), thawErr
 	})
 	for i, c := range all {
-		if c.freezes.Add(1); err == nil {
+		if c.freezes.Add(1); err == nil { // counted even after an error, since thaw counts for all
 			err = groups[i].Freeze(ctx)
 		}
 	}
 	if err == nil {
 		stop := context.AfterFunc(ctx, func() { _, _ = thaw() }) // do may hang in the kernel
 		if err = do(ctx); !stop() {
+			// The containers were thawed before do returned.
 			err = context.Cause(ctx)
 		}
 	}
-	pause, failed := thaw()
-	if failed != nil {
-		return pause, fmt.Errorf("%w: restart it", failed)
+	frozenFor, thawErr := thaw()
+	if thawErr != nil {
+		return frozenFor, fmt.Errorf("%w: restart it", thawErr)
 	}
-	return pause, err
+	return frozenFor, err
 }

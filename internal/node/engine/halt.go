@@ -19,12 +19,12 @@ var errHalting = errs.Unavailablef("the host is shutting down")
 // policy says so are started by the next engine, since no user has stopped them.
 func (e *Engine) Halt(within time.Duration) {
 	e.deps.halting.Store(true)
-	end := time.Now().Add(within)
-	ctx, cancel := context.WithDeadline(e.deps.ctx, end)
+	deadline := time.Now().Add(within)
+	ctx, cancel := context.WithDeadline(e.deps.ctx, deadline)
 	defer cancel()
 	var all sync.WaitGroup
 	for _, c := range e.all() {
-		all.Go(func() { c.halt(ctx, end) })
+		all.Go(func() { c.halt(ctx, deadline) })
 	}
 	all.Wait()
 }
@@ -36,10 +36,10 @@ func (e *Engine) Halted(ref string) bool {
 	return err == nil && c.View().State.Halted
 }
 
-// halt stops the container before end, when ctx ends too.
-func (c *Container) halt(ctx context.Context, end time.Time) {
+// halt stops the container by the deadline, which is also that of ctx.
+func (c *Container) halt(ctx context.Context, deadline time.Time) {
 	c.restarts.stop()
-	if c.lock(ctx) == nil { // it may be starting; at the end it is stopped without the lock
+	if c.lock(ctx) == nil { // it may be starting; at the deadline it is stopped without the lock
 		defer c.unlock()
 	}
 	rec := c.View()
@@ -53,9 +53,9 @@ func (c *Container) halt(ctx context.Context, end time.Time) {
 	if err != nil {
 		sig = syscall.SIGTERM
 	}
-	timeout := max(0, int(time.Until(end)/time.Second))
-	if own := c.deps.spec.StopTimeout(rec.Config); own >= 0 {
-		timeout = min(timeout, own)
+	timeout := max(0, int(time.Until(deadline)/time.Second))
+	if stopTimeout := c.deps.spec.StopTimeout(rec.Config); stopTimeout >= 0 { // a negative one means no limit
+		timeout = min(timeout, stopTimeout)
 	}
 	if err := c.lastRun().terminate(c.deps.ctx, sig, timeout); err != nil {
 		c.log().Warn("container not stopped before the host shuts down", "err", err)

@@ -23,7 +23,7 @@ const (
 	probeStartInterval = 5 * time.Second
 	probeRetries       = 3
 	maxProbeOutput     = 4096
-	maxProbes          = 5 // that inspect shows
+	maxProbes          = 5 // the number of results that inspect shows
 )
 
 // healthCommand returns the command of a container's health check, or nil if it has none.
@@ -53,12 +53,12 @@ func initialHealth(rec record.Record) *container.Health {
 	return &container.Health{Status: container.Starting}
 }
 
-// orDefault returns d, or if it is not positive the default.
-func orDefault(d, other time.Duration) time.Duration {
+// orDefault returns d, or fallback if d is not positive.
+func orDefault(d, fallback time.Duration) time.Duration {
 	if d > 0 {
 		return d
 	}
-	return other
+	return fallback
 }
 
 // healthCheck checks the health of one run of a container.
@@ -96,7 +96,7 @@ func (h healthCheck) loop() {
 		}
 		freezes := c.freezes.Load()
 		if c.View().State.Status != container.StateRunning || freezes%2 == 1 {
-			continue // it is paused
+			continue // it is paused or frozen
 		}
 		result := h.probe(rec)
 		if isClosed(h.run.released) || d.ctx.Err() != nil {
@@ -135,9 +135,9 @@ func (h healthCheck) probe(rec record.Record) container.HealthcheckResult {
 
 // exec runs the command and returns its exit code. When ctx ends, it kills the command and its children.
 func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBuffer) (int, error) {
-	engine := h.run.c.deps.ctx
+	engineCtx := h.run.c.deps.ctx
 	x := newExecution(h.run.c, container.ExecCreateRequest{Cmd: h.command, AttachStdout: true, AttachStderr: true})
-	pipes, err := x.launch(engine, h.run.shim, rec, nil, Streams{Stdout: out, Stderr: out})
+	pipes, err := x.launch(engineCtx, h.run.shim, rec, nil, Streams{Stdout: out, Stderr: out})
 	if err != nil {
 		return 0, err
 	}
@@ -146,7 +146,7 @@ func (h healthCheck) exec(ctx context.Context, rec record.Record, out *limitedBu
 	if ctx.Err() != nil {
 		h.kill(rec, x)
 	}
-	_ = x.process().delete(engine)
+	_ = x.process().delete(engineCtx)
 	if err != nil {
 		return 0, err
 	}
@@ -176,20 +176,20 @@ func (h healthCheck) handle(res container.HealthcheckResult) {
 	if res.ExitCode != 0 {
 		d.metrics.Inc(counters.HealthChecksFailed)
 	}
-	was, is := h.record(res)
-	if was != is {
+	before, after := h.record(res)
+	if before != after {
 		if err := c.Save(); err != nil {
 			c.log().Error("container record not written", "err", err)
 		}
-		d.publish(c.View(), events.Action(string(events.ActionHealthStatus)+": "+string(is)), nil)
+		d.publish(c.View(), events.Action(string(events.ActionHealthStatus)+": "+string(after)), nil)
 	}
-	if is == container.Unhealthy {
+	if after == container.Unhealthy {
 		h.restart()
 	}
 }
 
 // record adds a result to the record, and returns the health before and after it.
-func (h healthCheck) record(res container.HealthcheckResult) (was, is container.HealthStatus) {
+func (h healthCheck) record(res container.HealthcheckResult) (before, after container.HealthStatus) {
 	c := h.run.c
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -198,7 +198,7 @@ func (h healthCheck) record(res container.HealthcheckResult) (was, is container.
 		return "", ""
 	}
 	health := *st.Health
-	was = health.Status
+	before = health.Status
 	health.Log = append(slices.Clone(health.Log), &res)
 	health.Log = health.Log[max(0, len(health.Log)-maxProbes):]
 	config := c.Rec.Config.Healthcheck
@@ -209,12 +209,13 @@ func (h healthCheck) record(res container.HealthcheckResult) (was, is container.
 	if res.ExitCode == 0 {
 		health.FailingStreak, health.Status = 0, container.Healthy
 	} else if health.Status != container.Starting || res.Start.Sub(st.Started) >= config.StartPeriod {
+		// Failures in the start period do not count until a check has succeeded.
 		if health.FailingStreak++; health.FailingStreak >= retries {
 			health.Status = container.Unhealthy
 		}
 	}
 	st.Health = &health
-	return was, health.Status
+	return before, health.Status
 }
 
 // restart restarts an unhealthy container if its label asks for it. If that fails, the next probe

@@ -55,17 +55,17 @@ func (e *Engine) List(ctx context.Context, opts ListOptions) ([]container.Summar
 	out := []container.Summary{}
 	all, now := d.records.All(), time.Now()
 	linked := record.LinkNames(all)
-	images := map[string]string{} // the ids of the images that have each name now
+	imageIDs := map[string]string{} // by image name: the id of the image that has the name now
 	for _, rec := range all {
 		if !passes(rec) {
 			continue
 		}
 		s := rec.Summary(now)
 		s.Names = append(s.Names, linked[rec.ID]...)
-		if _, known := images[s.Image]; !known && s.Image != s.ImageID {
-			images[s.Image], _ = d.images.ID(ctx, s.Image)
+		if _, known := imageIDs[s.Image]; !known && s.Image != s.ImageID {
+			imageIDs[s.Image], _ = d.images.ID(ctx, s.Image)
 		}
-		if images[s.Image] != s.ImageID {
+		if imageIDs[s.Image] != s.ImageID {
 			s.Image = s.ImageID // another image has the name now, or none
 		}
 		if opts.Size {

@@ -110,13 +110,13 @@ func (c *Container) restart(ctx context.Context, opts StopOptions) error {
 	if err := refuseEndedTask(c.View()); err != nil {
 		return err
 	}
-	set := func(restarting bool) {
+	setRestarting := func(restarting bool) {
 		c.Mu.Lock()
 		defer c.Mu.Unlock()
 		c.restarting = restarting
 	}
-	set(true)
-	defer set(false)
+	setRestarting(true)
+	defer setRestarting(false)
 	if err := c.stop(ctx, opts); err != nil {
 		return err
 	}
@@ -156,11 +156,11 @@ func (e *Engine) Kill(ctx context.Context, ref, name string) error {
 	if !rec.State.Running() {
 		return errs.Conflictf("cannot kill container: %s: container %s is not running", ref, c.ID)
 	}
-	stop, err := stopSignal(rec, "")
+	stopSig, err := stopSignal(rec, "")
 	if err != nil {
 		return err
 	}
-	if sig == syscall.SIGKILL || sig == stop {
+	if sig == syscall.SIGKILL || sig == stopSig {
 		// As with Docker, a container that a user kills is not restarted.
 		c.updateState(func(r *record.Record) { r.State.UserStop = true })
 	}

@@ -72,7 +72,8 @@ func ReadLogFiles(ctx context.Context, path string, opts LogsOptions, yield func
 	return nil
 }
 
-// readFiles yields the entries of the log at path. If wakes is not nil, it follows the log.
+// readFiles yields the entries of the log at path. If wakes is not nil, it follows the log: wakes tells it of new
+// entries.
 func readFiles(ctx context.Context, path string, wakes *stdio.Conn, opts LogsOptions, yield func(LogEntry) error) error {
 	log, err := stdio.OpenReader(path, opts.Tail)
 	if err != nil {
@@ -111,6 +112,7 @@ func followLog(ctx context.Context, log *stdio.Reader, wakes *stdio.Conn, opts L
 	}
 }
 
+// errPastUntil ends the reading of a log at the first entry after LogsOptions.Until.
 var errPastUntil = errors.New("past until")
 
 // yieldEntries yields the entries that the log has now.

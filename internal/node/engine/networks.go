@@ -29,19 +29,19 @@ func (c *Container) connect(ctx context.Context, ref string, settings *apinetwor
 	if err != nil {
 		return err
 	}
-	var got *network.Endpoint
+	var joined *network.Endpoint
 	if rec.State.Running() {
-		wanted, done := c.forced.until(ctx, d.ctx)
+		connectCtx, done := c.forced.interruptible(ctx, d.ctx)
 		defer done()
-		if got, err = d.endpoints.Connect(wanted, rec, ep); err != nil && !c.lastRun().hasExited() {
+		if joined, err = d.endpoints.Connect(connectCtx, rec, ep); err != nil && !c.lastRun().hasExited() {
 			return err
 		}
 	}
 	ports := d.endpoints.Ports(c.ID)
 	c.updateState(func(r *record.Record) {
 		r.Endpoints = endpoints.Put(r.Endpoints, ep)
-		if got != nil && r.State.Running() { // otherwise it has exited, and its next start connects it
-			endpoints.Fill(r, *got)
+		if joined != nil && r.State.Running() { // otherwise it has exited, and its next start connects it
+			endpoints.Fill(r, *joined)
 			r.Sandbox.Ports = ports
 		}
 	})
@@ -94,10 +94,10 @@ func (e *Engine) RequestedMAC(id string) string {
 // joinNetworks connects the container to its networks before its start. It returns the path of the
 // network namespace, or "".
 func (c *Container) joinNetworks(ctx context.Context, rec *record.Record) (netns string, err error) {
-	wanted, done := c.forced.until(ctx, c.deps.ctx)
+	joinCtx, done := c.forced.interruptible(ctx, c.deps.ctx)
 	defer done()
-	netns, err = c.deps.endpoints.Join(wanted, rec)
-	if cause := context.Cause(wanted); err != nil && cause != nil {
+	netns, err = c.deps.endpoints.Join(joinCtx, rec)
+	if cause := context.Cause(joinCtx); err != nil && cause != nil {
 		err = cause
 	}
 	return netns, err
@@ -108,12 +108,12 @@ func (c *Container) joinNetworks(ctx context.Context, rec *record.Record) (netns
 type forcedRemovals struct {
 	mu        sync.Mutex
 	waiting   int                     // removals that wait for the lock
-	interrupt context.CancelCauseFunc // ends the context of until; nil if there is none
+	interrupt context.CancelCauseFunc // ends the context of interruptible; nil if there is none
 }
 
 var errForcedRemoval = errs.Conflictf("container is marked for removal and cannot be started")
 
-// begin interrupts the lock's holder, and all that come before the removal has ended.
+// begin interrupts the current holder of the container's lock, and each later one until end is called.
 func (f *forcedRemovals) begin() (end func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,11 +128,11 @@ func (f *forcedRemovals) begin() (end func()) {
 	}
 }
 
-// until returns a context for the lock's holder that ends with a removal by force, and with the
+// interruptible returns a context for the lock's holder that ends with a removal by force, and with the
 // engine. The cause says which.
-func (f *forcedRemovals) until(ctx, engine context.Context) (_ context.Context, done func()) {
+func (f *forcedRemovals) interruptible(ctx, engineCtx context.Context) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(engine, func() { cancel(errClosing) })
+	stop := context.AfterFunc(engineCtx, func() { cancel(errClosing) })
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.interrupt = cancel

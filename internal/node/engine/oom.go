@@ -35,8 +35,8 @@ func (e *Engine) watchMemory() {
 // and publishes kills that are new.
 func (r *run) checkOOM() bool {
 	c, rec := r.c, r.c.View()
-	off := rec.HostConfig.OomKillDisable
-	kills := c.deps.bundles.Cgroup(rec).OOMKills(off != nil && *off)
+	killerDisabled := rec.HostConfig.OomKillDisable
+	kills := c.deps.bundles.Cgroup(rec).OOMKills(killerDisabled != nil && *killerDisabled)
 	c.Mu.Lock()
 	isNew := kills > r.oomKills && c.run == r
 	first := isNew && !c.Rec.State.OOM

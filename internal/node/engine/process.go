@@ -24,40 +24,40 @@ type process struct {
 	exec      string // its id; "" for the container's first process
 }
 
-// kill sends a signal to the process, or to all processes of the container.
+// kill sends a signal to the process or, if all is set, to all processes of the container.
 func (p process) kill(ctx context.Context, sig syscall.Signal, all bool) error {
 	_, err := p.shim.Tasks.Kill(ctx, &taskapi.KillRequest{ID: p.container, ExecID: p.exec, Signal: uint32(sig), All: all})
-	return native(err)
+	return nativeError(err)
 }
 
 // wait returns the exit of the process.
 func (p process) wait(ctx context.Context) (*taskapi.WaitResponse, error) {
 	resp, err := p.shim.Tasks.Wait(ctx, &taskapi.WaitRequest{ID: p.container, ExecID: p.exec})
-	return resp, native(err)
+	return resp, nativeError(err)
 }
 
 // delete makes the shim forget an exited process and release what it held.
 func (p process) delete(ctx context.Context) error {
 	_, err := p.shim.Tasks.Delete(ctx, &taskapi.DeleteRequest{ID: p.container, ExecID: p.exec})
-	return native(err)
+	return nativeError(err)
 }
 
 // resize sets the size of the process's terminal.
 func (p process) resize(ctx context.Context, height, width uint32) error {
 	_, err := p.shim.Tasks.ResizePty(ctx, &taskapi.ResizePtyRequest{ID: p.container, ExecID: p.exec, Height: height, Width: width})
-	return native(err)
+	return nativeError(err)
 }
 
 // closeStdin ends the process's input.
 func (p process) closeStdin(ctx context.Context) error {
 	_, err := p.shim.Tasks.CloseIO(ctx, &taskapi.CloseIORequest{ID: p.container, ExecID: p.exec, Stdin: true})
-	return native(err)
+	return nativeError(err)
 }
 
 // pause freezes all processes of the container.
 func (p process) pause(ctx context.Context) error {
 	if _, err := p.shim.Tasks.Pause(ctx, &taskapi.PauseRequest{ID: p.container}); err != nil {
-		return fmt.Errorf("cannot pause container %s: %w", p.container, native(err))
+		return fmt.Errorf("cannot pause container %s: %w", p.container, nativeError(err))
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (p process) pause(ctx context.Context) error {
 // resume thaws the processes that pause froze. A container that has exited is no error.
 func (p process) resume(ctx context.Context) error {
 	_, err := p.shim.Tasks.Resume(ctx, &taskapi.ResumeRequest{ID: p.container})
-	if err = native(err); err != nil && !errdefs.IsNotFound(err) {
+	if err = nativeError(err); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("cannot unpause container %s: %w", p.container, err)
 	}
 	return nil
@@ -78,18 +78,18 @@ func (p process) setLimits(ctx context.Context, limits *specs.LinuxResources) er
 		return err
 	}
 	_, err = p.shim.Tasks.Update(ctx, &taskapi.UpdateTaskRequest{ID: p.container, Resources: packed})
-	return native(err)
+	return nativeError(err)
 }
 
 // hasExited asks the shim whether the container's first process has exited.
 func (p process) hasExited(ctx context.Context) bool {
 	st, err := p.shim.Tasks.State(ctx, &taskapi.StateRequest{ID: p.container})
-	return errdefs.IsNotFound(native(err)) || err == nil && st.Status == task.Status_STOPPED
+	return errdefs.IsNotFound(nativeError(err)) || err == nil && st.Status == task.Status_STOPPED
 }
 
-// native converts a shim's error to one of errdefs' kinds. It must not be called twice on an
-// error: the second call would lose the kind.
-func native(err error) error {
+// nativeError converts a shim's error to one of errdefs' kinds. It must not be called twice on an error: the second
+// call would lose the kind.
+func nativeError(err error) error {
 	if err == nil || shims.Unanswered(err) || errdefs.IsNotFound(err) {
 		return err
 	}

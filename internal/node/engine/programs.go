@@ -14,8 +14,8 @@ func (e *Engine) Programs() runtime.Programs { return e.programs }
 
 func (e *Engine) programsDir() string { return filepath.Join(e.cfg.DataRoot, "runtime") }
 
-// unpackPrograms writes the embedded programs to disk. In their place, a build without them uses the
-// host's, which it logs.
+// unpackPrograms writes the embedded programs to disk. If this build lacks some, it logs that the host's are used
+// instead.
 func (e *Engine) unpackPrograms() (err error) {
 	if e.programs, err = runtime.Unpack(e.programsDir()); err != nil {
 		return err

@@ -31,9 +31,9 @@ func (e *Engine) Remove(ctx context.Context, ref string, opts RemoveOptions) err
 	if !opts.Force {
 		return c.runLocked(ctx, func(ctx context.Context) error { return c.remove(ctx, opts) })
 	}
-	return e.deps.finish(ctx, func(ctx context.Context) error {
+	return e.deps.runDetached(ctx, func(ctx context.Context) error {
 		defer c.forced.begin()()
-		// It is killed before the lock is taken: a stop with a long timeout may hold that.
+		// It is killed before the lock is taken: a stop with a long timeout may hold the lock.
 		if err := c.killForRemoval(ctx); err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (c *Container) remove(ctx context.Context, opts RemoveOptions) error {
 	}
 	c.restarts.stop()
 	c.copies.end(c.ID)
-	if err := c.awaitReleaseOrSilence(ctx); err != nil {
+	if err := c.awaitReleaseOrUnresponsive(ctx); err != nil {
 		return err
 	}
 	purge := opts.Volumes || rec.HostConfig.AutoRemove
@@ -97,8 +97,8 @@ func (c *Container) remove(ctx context.Context, opts RemoveOptions) error {
 		c.log().Warn("removal not recorded", "err", err)
 	}
 	rec = c.View()
-	if d.removing != nil {
-		d.removing(ctx, rec)
+	if d.beforeRemoval != nil {
+		d.beforeRemoval(ctx, rec)
 	}
 	if err := d.erase(ctx, rec, purge); err != nil {
 		_ = c.Update(func(r *record.Record) { r.State.Status, r.State.Error = container.StateDead, err.Error() })
@@ -121,7 +121,7 @@ func (c *Container) remove(ctx context.Context, opts RemoveOptions) error {
 func (c *Container) removeLater() {
 	d := c.deps
 	d.work.Go(func() {
-		// It waits without the lock, so that a removal by a user can return what prevents it.
+		// It waits without the lock, so that a removal by a user is not blocked, and can report a shim that hangs.
 		if c.awaitRelease(d.ctx) != nil || c.lock(d.ctx) != nil {
 			return // the next engine removes it
 		}
@@ -152,15 +152,15 @@ func (e *Engine) removeLink(ctx context.Context, name string) error {
 	}
 	return c.locked(ctx, func() error {
 		hc := *c.View().HostConfig
-		rest := record.Unlink(hc.Links, alias)
-		if len(rest) == len(hc.Links) {
+		remainingLinks := record.Unlink(hc.Links, alias)
+		if len(remainingLinks) == len(hc.Links) {
 			return errs.NotFoundf("Cannot get parent /%s for link /%s/%s", parent, parent, alias)
 		}
 		// The record changes last: after a failure or a crash, the command can be repeated.
 		if err := c.deps.endpoints.Unlink(c.deps.detached(ctx), c.ID, alias); err != nil {
 			return err
 		}
-		hc.Links = rest
+		hc.Links = remainingLinks
 		return c.Update(func(r *record.Record) {
 			r.HostConfig, r.Endpoints = &hc, slices.Clone(r.Endpoints)
 			for i := range r.Endpoints {

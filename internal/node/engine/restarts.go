@@ -24,7 +24,7 @@ const (
 	resetAfter = 10 * time.Second
 )
 
-// next decides whether a container that has exited is started again, and after which delay. ran
+// next decides whether a container that has exited is started again, and after which delay. uptime
 // is the duration of its run. The record's Mu is held.
 func (r *restarter) next(exitCode int, uptime time.Duration) (delay time.Duration, restart bool) {
 	rec := &r.c.Rec

@@ -21,16 +21,16 @@ type run struct {
 	shim     *shims.Shim   // nil if the shim ended while no daemon was there
 	exited   chan struct{} // closed when the process has exited
 	released chan struct{} // closed when the exit is on record and all that the run held is released
-	// patience ends soon after KILL was sent. Until then, the exit waits for plugins to unmount the volumes.
-	patience context.Context
-	giveUp   context.CancelFunc
+	// unmountCtx ends soon after KILL was sent. Until then, the exit waits for plugins to unmount the volumes.
+	unmountCtx    context.Context
+	cancelUnmount context.CancelFunc
 
-	oomKills uint64 // those that were published; guarded by the record's Mu
+	oomKills uint64 // the number of OOM kills that checkOOM has seen; guarded by the record's Mu
 }
 
 func newRun(c *Container, shim *shims.Shim) *run {
 	r := &run{c: c, shim: shim, exited: make(chan struct{}), released: make(chan struct{})}
-	r.patience, r.giveUp = context.WithCancel(c.deps.detached(c.deps.ctx))
+	r.unmountCtx, r.cancelUnmount = context.WithCancel(c.deps.detached(c.deps.ctx))
 	return r
 }
 
@@ -43,7 +43,7 @@ func (r *run) hasExited() bool { return r != nil && isClosed(r.exited) }
 // signal sends a signal to the container's first process, and publishes that.
 func (r *run) signal(ctx context.Context, sig syscall.Signal) error {
 	if sig == syscall.SIGKILL {
-		time.AfterFunc(storage.PluginGrace, r.giveUp)
+		time.AfterFunc(storage.PluginGrace, r.cancelUnmount)
 	}
 	if r.shim == nil {
 		return record.NotRunning(r.c.ID)

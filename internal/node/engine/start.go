@@ -180,7 +180,7 @@ func (c *Container) mount(ctx context.Context, rec *record.Record) ([]specs.Moun
 	d := c.deps
 	if usesPlugin(*rec) {
 		var done func()
-		ctx, done = c.forced.until(ctx, d.ctx)
+		ctx, done = c.forced.interruptible(ctx, d.ctx)
 		defer done()
 	}
 	if _, err := d.spec.LogPlugin(ctx, *rec); err != nil {
@@ -284,12 +284,12 @@ func (c *Container) awaitRelease(ctx context.Context) error {
 	}
 }
 
-// awaitReleaseOrSilence is awaitRelease for a client that has to be told if a shim does not
-// answer.
-func (c *Container) awaitReleaseOrSilence(ctx context.Context) error {
+// awaitReleaseOrUnresponsive is like awaitRelease, but returns an error instead of waiting for a shim that has not
+// answered the last start and still does not answer.
+func (c *Container) awaitReleaseOrUnresponsive(ctx context.Context) error {
 	for !c.startUnanswered() {
-		within, cancel := context.WithTimeout(ctx, time.Second)
-		err := c.awaitRelease(within)
+		attemptCtx, cancel := context.WithTimeout(ctx, time.Second)
+		err := c.awaitRelease(attemptCtx)
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return err

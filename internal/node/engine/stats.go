@@ -69,13 +69,13 @@ func (e *Engine) Top(ctx context.Context, ref, args string) (container.TopRespon
 func topOf(out string, pids map[string]bool) (container.TopResponse, error) {
 	rows := strings.Split(strings.TrimRight(out, "\n"), "\n")
 	resp := container.TopResponse{Titles: strings.Fields(rows[0]), Processes: [][]string{}}
-	at := slices.Index(resp.Titles, "PID")
-	if at < 0 {
+	pidColumn := slices.Index(resp.Titles, "PID")
+	if pidColumn < 0 {
 		return resp, errs.Invalidf("Couldn't find PID field in ps output")
 	}
 	for _, row := range rows[1:] {
 		f := strings.Fields(row)
-		if len(f) <= at || !pids[f[at]] {
+		if len(f) <= pidColumn || !pids[f[pidColumn]] {
 			continue
 		}
 		last := len(resp.Titles) - 1

@@ -19,15 +19,15 @@ func (e *Engine) Counters() []history.Counters {
 		if !rec.State.Running() {
 			continue
 		}
-		one := history.Counters{Container: rec.ID, NoNetwork: rec.HostConfig.NetworkMode.IsHost()}
+		counters := history.Counters{Container: rec.ID, NoNetwork: rec.HostConfig.NetworkMode.IsHost()}
 		if rec.Swarm {
-			one.Task = rec.Config.Labels[cluster.LabelTaskID]
+			counters.Task = rec.Config.Labels[cluster.LabelTaskID]
 		}
-		one.CPU, one.Memory = e.deps.bundles.Cgroup(rec).Usage()
-		if !one.NoNetwork {
-			one.Received, one.Sent = cgroup.Traffic(rec.State.Pid)
+		counters.CPU, counters.Memory = e.deps.bundles.Cgroup(rec).Usage()
+		if !counters.NoNetwork {
+			counters.Received, counters.Sent = cgroup.Traffic(rec.State.Pid)
 		}
-		all = append(all, one)
+		all = append(all, counters)
 	}
 	return all
 }
@@ -37,9 +37,9 @@ func (e *Engine) TaskCounters(services []string) (all []traffic.Counters) {
 	for _, c := range e.all() {
 		rec := c.View()
 		if rec.Swarm && rec.State.Running() && slices.Contains(services, rec.Config.Labels[cluster.LabelServiceID]) {
-			one := traffic.Counters{Task: rec.Config.Labels[cluster.LabelTaskID], Started: rec.State.Started}
-			one.CPU, one.Memory = e.deps.bundles.Cgroup(rec).Usage()
-			all = append(all, one)
+			counters := traffic.Counters{Task: rec.Config.Labels[cluster.LabelTaskID], Started: rec.State.Started}
+			counters.CPU, counters.Memory = e.deps.bundles.Cgroup(rec).Usage()
+			all = append(all, counters)
 		}
 	}
 	return all

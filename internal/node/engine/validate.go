@@ -60,7 +60,8 @@ func (n *creation) validate() (warnings []string, err error) {
 	return append([]string{}, n.warnings()...), nil
 }
 
-// warnings returns what the container does not get, and removes limits that this host cannot set.
+// warnings returns the warnings about options that have no effect or are risky, and removes limits that this host
+// cannot set.
 func (n *creation) warnings() []string {
 	hc := n.rec.HostConfig
 	warnings := n.deps.spec.Discard(&hc.Resources)
@@ -77,8 +78,8 @@ func (n *creation) warnings() []string {
 	return warnings
 }
 
-// byID returns a mode that joins a container with that container's id, which stays when it is
-// renamed.
+// byID replaces the reference in a mode "container:REF" by that container's id, which a rename does not change. It
+// returns other modes as they are.
 func (n *creation) byID(mode string) string {
 	if ref, ok := strings.CutPrefix(mode, "container:"); ok {
 		if other, err := n.deps.records.Find(ref); err == nil {

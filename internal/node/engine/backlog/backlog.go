@@ -53,8 +53,9 @@ const (
 	fileChunk = 4 << 20
 )
 
-// tail is more than pipes and sockets hold after their writer has exited.
-const tail = 4 << 20
+// maxAfterExit is how many bytes are accepted beyond the limits after the source has exited. It is more than pipes and
+// sockets can hold.
+const maxAfterExit = 4 << 20
 
 // New returns an empty backlog. Its reader closes it.
 func New(cfg Config) *Backlog {
@@ -84,17 +85,17 @@ func (b *Backlog) End(err error) {
 
 // add adds as much of p as fits now.
 func (b *Backlog) add(p []byte) int {
-	memory, all := b.cfg.Memory, b.cfg.Memory+b.cfg.Disk
-	if b.over() {
-		memory = all + tail
+	memoryLimit, totalLimit := b.cfg.Memory, b.cfg.Memory+b.cfg.Disk
+	if b.sourceExited() {
+		memoryLimit = totalLimit + maxAfterExit
 	}
 	b.mu.Lock()
 	last := b.last()
-	if b.err != nil || b.unread >= max(memory, all) {
+	if b.err != nil || b.unread >= max(memoryLimit, totalLimit) {
 		b.mu.Unlock()
 		return 0
 	}
-	if room := memory - b.unread; room > 0 {
+	if room := memoryLimit - b.unread; room > 0 {
 		if last == nil || last.file != nil || last.to >= memChunk {
 			last = &chunk{}
 			b.chunks = append(b.chunks, last)
@@ -104,14 +105,14 @@ func (b *Backlog) add(p []byte) int {
 		b.grow(last, len(p))
 		return len(p)
 	}
-	p = p[:min(int64(len(p)), all-b.unread)]
+	p = p[:min(int64(len(p)), totalLimit-b.unread)]
 	b.mu.Unlock()
 	if last == nil || last.file == nil || last.to >= fileChunk {
 		if last = b.newFile(); last == nil {
 			return 0 // an error counts as a full disk
 		}
 	}
-	n, _ := last.file.WriteAt(p, last.to) // likewise
+	n, _ := last.file.WriteAt(p, last.to) // here too, an error counts as a full disk
 	b.mu.Lock()
 	b.grow(last, n)
 	return n
@@ -164,14 +165,14 @@ func (b *Backlog) wait() error {
 		defer t.Stop()
 		expired = t.C
 	}
-	var over <-chan struct{}
-	if b.cfg.SourceExited != nil && !b.over() {
-		over = b.cfg.SourceExited()
+	var exited <-chan struct{}
+	if b.cfg.SourceExited != nil && !b.sourceExited() {
+		exited = b.cfg.SourceExited()
 	}
 	select {
 	case <-b.room:
 		return nil
-	case <-over:
+	case <-exited:
 		return nil
 	case <-b.closed:
 		return io.ErrClosedPipe
@@ -181,7 +182,8 @@ func (b *Backlog) wait() error {
 	}
 }
 
-func (b *Backlog) over() bool {
+// sourceExited reports whether the channel of Config.SourceExited is closed.
+func (b *Backlog) sourceExited() bool {
 	if b.cfg.SourceExited == nil {
 		return false
 	}
@@ -217,7 +219,7 @@ func (b *Backlog) Read(p []byte) (int, error) {
 		if c.file != nil {
 			var err error
 			if n, err = c.file.ReadAt(p, c.from); n == 0 && err != nil {
-				return 0, b.why(err)
+				return 0, b.readError(err)
 			}
 		}
 		b.mu.Lock()
@@ -246,8 +248,9 @@ func (b *Backlog) first() *chunk {
 	return nil
 }
 
-// why returns the reason for a read error: the output may have been dropped.
-func (b *Backlog) why(err error) error {
+// readError returns the error to report for a failed read of a chunk's file: the reason why the output was dropped, if
+// it was, and otherwise err.
+func (b *Backlog) readError(err error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.err != nil && !errors.Is(b.err, io.EOF) {

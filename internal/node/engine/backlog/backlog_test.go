@@ -87,7 +87,7 @@ func TestFinalOutputDoesNotBlock(t *testing.T) {
 		go func() {
 			_, err := b.Write(make([]byte, 64<<10))
 			wrote <- err
-			_, err = b.Write(make([]byte, 2*tail)) // another process keeps writing
+			_, err = b.Write(make([]byte, 2*maxAfterExit)) // another process keeps writing
 			_, err2 := b.Write([]byte("x"))
 			wrote <- errors.Join(err, err2)
 		}()

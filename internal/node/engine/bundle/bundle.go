@@ -61,8 +61,8 @@ func (b *Builder) Dir(id string) string { return filepath.Join(b.Root(), id[:min
 
 // Build writes a container's bundle and returns the request with which a shim creates its
 // process. netns is the network namespace that it joins, and binds are its mounts, with their
-// sources resolved. The caller closes the users after the shim has answered: until then runc
-// may open their namespace.
+// sources resolved. The caller closes users after the shim has answered: until then runc
+// may open that user namespace.
 func (b *Builder) Build(ctx context.Context, rec record.Record, netns string, binds []specs.Mount) (req *taskapi.CreateTaskRequest, users *rootfs.Users, err error) {
 	root, err := b.Storage.Layer(ctx, rec)
 	if err != nil {
@@ -82,7 +82,7 @@ func (b *Builder) Build(ctx context.Context, rec record.Record, netns string, bi
 	if err != nil {
 		return nil, users, err
 	}
-	if users != nil { // a shim could not mount it for them
+	if users != nil { // a shim could not mount the root directory with mapped ids
 		if err := users.Mount(root, filepath.Join(rec.RunDir, "rootfs")); err != nil {
 			return nil, users, fmt.Errorf("file system: %w", err)
 		}
@@ -112,7 +112,7 @@ func (b *Builder) buildSpec(rec record.Record, root []mount.Mount, netns string,
 		if err != nil {
 			return nil, err
 		}
-		if _, err := b.donorShm(donor); err != nil {
+		if _, err := b.donorShm(donor); err != nil { // only checks that the donor's IPC namespace is shareable
 			return nil, err
 		}
 		start.IPCNS = fmt.Sprintf("/proc/%d/ns/ipc", donor.State.Pid)
@@ -173,7 +173,7 @@ func (b *Builder) write(ctx context.Context, rec record.Record, oci *specs.Spec,
 			return nil, err
 		}
 	}
-	if err := os.Remove(output.Exit); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(output.Exit); err != nil && !errors.Is(err, os.ErrNotExist) { // of the previous run
 		return nil, err
 	}
 	return req, nil

@@ -21,7 +21,7 @@ import (
 const shmPoint = "shm"
 
 // sharedMemory returns the host's path of the /dev/shm that a container shares with others, or
-// "" if it has its own. That of a shareable container is mounted.
+// "" if it has its own. For a shareable container, it mounts a tmpfs at that path.
 func (b *Builder) sharedMemory(rec record.Record) (string, error) {
 	switch mode := rec.HostConfig.IpcMode; {
 	case mode.IsHost():

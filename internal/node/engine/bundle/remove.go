@@ -21,7 +21,7 @@ func Remove(dir string) error {
 		return err
 	}
 	root := filepath.Join(dir, "rootfs")
-	if err := os.Remove(root); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(root); err != nil && !errors.Is(err, os.ErrNotExist) { // it may still be mounted
 		if err := mount.UnmountRecursive(root, 0); err != nil {
 			return err
 		}

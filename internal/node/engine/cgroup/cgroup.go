@@ -142,7 +142,7 @@ func (g Cgroup) drain(ctx context.Context, kill func(pid int) bool) (left int) {
 	for {
 		left = 0
 		for _, dir := range g.Dirs() {
-			data, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // one that is gone has none
+			data, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // a cgroup that is gone has no processes
 			for _, field := range strings.Fields(string(data)) {
 				if pid, err := strconv.Atoi(field); err == nil && pid > 0 && kill(pid) {
 					left++

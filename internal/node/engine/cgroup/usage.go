@@ -13,13 +13,14 @@ import (
 func (g Cgroup) Usage() (cpu time.Duration, memory uint64) {
 	if g.unified {
 		cpu = time.Duration(field(g.File("", "cpu.stat"), "usage_usec")) * time.Microsecond
-		return cpu, less(number(g.File("", "memory.current")), field(g.File("", "memory.stat"), "inactive_file"))
+		return cpu, subOrZero(number(g.File("", "memory.current")), field(g.File("", "memory.stat"), "inactive_file"))
 	}
 	cpu = time.Duration(number(g.File("cpuacct", "cpuacct.usage")))
-	return cpu, less(number(g.File("memory", "memory.usage_in_bytes")), field(g.File("memory", "memory.stat"), "total_inactive_file"))
+	return cpu, subOrZero(number(g.File("memory", "memory.usage_in_bytes")), field(g.File("memory", "memory.stat"), "total_inactive_file"))
 }
 
-func less(a, b uint64) uint64 { return a - min(a, b) }
+// subOrZero returns a - b, or 0 if b is larger.
+func subOrZero(a, b uint64) uint64 { return a - min(a, b) }
 
 // field returns the number in the line that begins with a key.
 func field(data []byte, key string) uint64 {
@@ -37,10 +38,11 @@ func Traffic(pid int) (received, sent uint64) {
 	return traffic(fmt.Sprintf("/proc/%d/net/dev", pid), func(name string) bool { return name != "lo" })
 }
 
-func traffic(file string, counts func(name string) bool) (received, sent uint64) {
+// traffic sums the bytes in a /proc/PID/net/dev file over the interfaces for which include returns true.
+func traffic(file string, include func(name string) bool) (received, sent uint64) {
 	for line := range bytes.Lines(read(file)) {
 		name, rest, ok := bytes.Cut(line, []byte(":"))
-		if !ok || !counts(string(bytes.TrimSpace(name))) {
+		if !ok || !include(string(bytes.TrimSpace(name))) {
 			continue
 		}
 		if f := bytes.Fields(rest); len(f) >= 12 {
@@ -57,37 +59,39 @@ func traffic(file string, counts func(name string) bool) (received, sent uint64)
 // interfaces of its default routes instead.
 func Host() (cpu time.Duration, memory, received, sent uint64) {
 	stat, _ := os.ReadFile("/proc/stat")
-	all, _, _ := strings.Cut(string(stat), "\n")
-	if f := strings.Fields(all); len(f) > 8 {
+	cpuLine, _, _ := strings.Cut(string(stat), "\n")
+	if f := strings.Fields(cpuLine); len(f) > 8 {
 		for _, i := range []int{1, 2, 3, 6, 7, 8} { // without idle and iowait
 			cpu += time.Duration(number([]byte(f[i])) * tick)
 		}
 	}
 	info, _ := os.ReadFile("/proc/meminfo")
-	memory = less(field(info, "MemTotal"), field(info, "MemAvailable")) << 10
-	counted := devices()
+	memory = subOrZero(field(info, "MemTotal"), field(info, "MemAvailable")) << 10
+	counted := hostInterfaces()
 	received, sent = traffic("/proc/self/net/dev", func(name string) bool { return counted[name] })
 	return cpu, memory, received, sent
 }
 
-func devices() map[string]bool {
-	out := map[string]bool{}
+// hostInterfaces returns the names of the network interfaces that have a device, or, if there are none, of those with a
+// default route.
+func hostInterfaces() map[string]bool {
+	withDefaultRoute := map[string]bool{}
 	routes, _ := os.ReadFile("/proc/self/net/route")
 	for line := range strings.Lines(string(routes)) {
 		if f := strings.Fields(line); len(f) > 1 && f[1] == "00000000" {
-			out[f[0]] = true
+			withDefaultRoute[f[0]] = true
 		}
 	}
 	const dir = "/sys/class/net/"
-	found, _ := os.ReadDir(dir)
-	real := map[string]bool{}
-	for _, d := range found {
+	entries, _ := os.ReadDir(dir)
+	withDevice := map[string]bool{}
+	for _, d := range entries {
 		if _, err := os.Lstat(dir + d.Name() + "/device"); err == nil {
-			real[d.Name()] = true
+			withDevice[d.Name()] = true
 		}
 	}
-	if len(real) > 0 {
-		return real
+	if len(withDevice) > 0 {
+		return withDevice
 	}
-	return out
+	return withDefaultRoute
 }

@@ -32,8 +32,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/record"
 )
 
-// dockers is the containerd namespace of dockerd's containers.
-const dockers = "moby"
+// dockerNamespace is the containerd namespace of dockerd's containers.
+const dockerNamespace = "moby"
 
 // Containers is a server for the containers that All returns.
 type Containers struct {
@@ -47,7 +47,7 @@ func (c *Containers) Serve(ctx context.Context, l net.Listener) error {
 	s := grpc.NewServer(grpc.MaxRecvMsgSize(1<<20), grpc.MaxConcurrentStreams(100), grpc.ConnectionTimeout(10*time.Second))
 	containersapi.RegisterContainersServer(s, containers{c: c})
 	tasksapi.RegisterTasksServer(s, tasks{c: c})
-	namespacesapi.RegisterNamespacesServer(s, spaces{})
+	namespacesapi.RegisterNamespacesServer(s, namespaceServer{})
 	versionapi.RegisterVersionServer(s, version{c: c})
 	defer context.AfterFunc(ctx, s.Stop)()
 	if err := s.Serve(l); err != nil && ctx.Err() == nil && !errors.Is(err, grpc.ErrServerStopped) {
@@ -56,16 +56,16 @@ func (c *Containers) Serve(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// in returns the containers in the namespace of a call.
-func (c *Containers) in(ctx context.Context) []record.Record {
-	if in, _ := namespaces.Namespace(ctx); in != dockers {
+// inNamespace returns the containers in the containerd namespace of a call: all in Docker's, and none in any other.
+func (c *Containers) inNamespace(ctx context.Context) []record.Record {
+	if namespace, _ := namespaces.Namespace(ctx); namespace != dockerNamespace {
 		return nil
 	}
 	return c.All()
 }
 
 func (c *Containers) find(ctx context.Context, id string) (record.Record, error) {
-	for _, rec := range c.in(ctx) {
+	for _, rec := range c.inNamespace(ctx) {
 		if rec.ID == id {
 			return rec, nil
 		}
@@ -83,8 +83,8 @@ func (s containers) Get(ctx context.Context, r *containersapi.GetContainerReques
 	if err != nil {
 		return nil, err
 	}
-	one, err := s.c.container(rec)
-	return &containersapi.GetContainerResponse{Container: one}, err
+	ctr, err := s.c.container(rec)
+	return &containersapi.GetContainerResponse{Container: ctr}, err
 }
 
 func (s containers) List(ctx context.Context, r *containersapi.ListContainersRequest) (*containersapi.ListContainersResponse, error) {
@@ -95,37 +95,38 @@ func (s containers) List(ctx context.Context, r *containersapi.ListContainersReq
 	})
 }
 
-func (s containers) ListStream(r *containersapi.ListContainersRequest, to containersapi.Containers_ListStreamServer) error {
-	return s.each(to.Context(), r, func(c *containersapi.Container) error {
-		return to.Send(&containersapi.ListContainerMessage{Container: c})
+func (s containers) ListStream(r *containersapi.ListContainersRequest, stream containersapi.Containers_ListStreamServer) error {
+	return s.each(stream.Context(), r, func(c *containersapi.Container) error {
+		return stream.Send(&containersapi.ListContainerMessage{Container: c})
 	})
 }
 
+// each yields the containers that pass the request's filters.
 func (s containers) each(ctx context.Context, r *containersapi.ListContainersRequest, yield func(*containersapi.Container) error) error {
 	filter, err := filters.ParseAll(r.GetFilters()...)
 	if err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	for _, rec := range s.c.in(ctx) {
-		one, err := s.c.container(rec)
+	for _, rec := range s.c.inNamespace(ctx) {
+		ctr, err := s.c.container(rec)
 		if err != nil {
 			return err
 		}
 		if !filter.Match(filters.AdapterFunc(func(path []string) (string, bool) {
 			switch path[0] {
 			case "id":
-				return one.ID, true
+				return ctr.ID, true
 			case "image":
-				return one.Image, true
+				return ctr.Image, true
 			case "labels":
-				v, ok := one.Labels[strings.Join(path[1:], ".")]
+				v, ok := ctr.Labels[strings.Join(path[1:], ".")]
 				return v, ok
 			}
 			return "", false
 		})) {
 			continue
 		}
-		if err := yield(one); err != nil {
+		if err := yield(ctr); err != nil {
 			return err
 		}
 	}
@@ -180,7 +181,7 @@ func (s tasks) Get(ctx context.Context, r *tasksapi.GetRequest) (*tasksapi.GetRe
 
 func (s tasks) List(ctx context.Context, _ *tasksapi.ListTasksRequest) (*tasksapi.ListTasksResponse, error) {
 	out := &tasksapi.ListTasksResponse{}
-	for _, rec := range s.c.in(ctx) {
+	for _, rec := range s.c.inNamespace(ctx) {
 		if p := process(rec); p != nil {
 			out.Tasks = append(out.Tasks, p)
 		}
@@ -188,19 +189,19 @@ func (s tasks) List(ctx context.Context, _ *tasksapi.ListTasksRequest) (*tasksap
 	return out, nil
 }
 
-type spaces struct {
+type namespaceServer struct {
 	namespacesapi.UnimplementedNamespacesServer
 }
 
-func (spaces) Get(_ context.Context, r *namespacesapi.GetNamespaceRequest) (*namespacesapi.GetNamespaceResponse, error) {
-	if r.GetName() != dockers {
+func (namespaceServer) Get(_ context.Context, r *namespacesapi.GetNamespaceRequest) (*namespacesapi.GetNamespaceResponse, error) {
+	if r.GetName() != dockerNamespace {
 		return nil, status.Errorf(codes.NotFound, "namespace %q: not found", r.GetName())
 	}
-	return &namespacesapi.GetNamespaceResponse{Namespace: &namespacesapi.Namespace{Name: dockers}}, nil
+	return &namespacesapi.GetNamespaceResponse{Namespace: &namespacesapi.Namespace{Name: dockerNamespace}}, nil
 }
 
-func (spaces) List(context.Context, *namespacesapi.ListNamespacesRequest) (*namespacesapi.ListNamespacesResponse, error) {
-	return &namespacesapi.ListNamespacesResponse{Namespaces: []*namespacesapi.Namespace{{Name: dockers}}}, nil
+func (namespaceServer) List(context.Context, *namespacesapi.ListNamespacesRequest) (*namespacesapi.ListNamespacesResponse, error) {
+	return &namespacesapi.ListNamespacesResponse{Namespaces: []*namespacesapi.Namespace{{Name: dockerNamespace}}}, nil
 }
 
 type version struct {

@@ -49,9 +49,9 @@ type Connector struct {
 	Events   *eventbus.Bus
 }
 
-// Join connects a container that is about to start to its networks, writes its files of names,
-// and notes in the record what it got. It returns the path of the network namespace, or "" if
-// runc creates it or the container has the host's.
+// Join connects a container that is about to start to its networks, writes its hosts and
+// resolv.conf, and notes its addresses and ports in the record.
+// It returns the path of the network namespace, or "" if runc creates it or the container has the host's.
 func (c *Connector) Join(ctx context.Context, rec *record.Record) (netns string, err error) {
 	mode := rec.HostConfig.NetworkMode
 	switch {
@@ -87,14 +87,14 @@ func (c *Connector) Join(ctx context.Context, rec *record.Record) (netns string,
 	for i := range rec.Endpoints {
 		rec.Endpoints[i].Settings = rec.Endpoints[i].Settings.Copy()
 	}
-	for _, got := range sb.Endpoints {
-		Fill(rec, got)
-		c.publish(*rec, events.ActionConnect, got.NetworkID, got.NetworkName)
+	for _, joined := range sb.Endpoints {
+		Fill(rec, joined)
+		c.publish(*rec, events.ActionConnect, joined.NetworkID, joined.NetworkName)
 	}
 	return sb.NetNS, nil
 }
 
-// writeFiles writes a container's files of names, also if there is no network manager.
+// writeFiles writes a container's hosts and resolv.conf, also if there is no network manager.
 func (c *Connector) writeFiles(req network.SandboxRequest, onHost bool) error {
 	if c.Networks == nil {
 		return new(network.Manager).WriteFiles(req, onHost)
@@ -131,12 +131,12 @@ func (c *Connector) Leave(ctx context.Context, rec *record.Record) error {
 
 // Connect connects a running container to another network.
 func (c *Connector) Connect(ctx context.Context, rec record.Record, ep record.Endpoint) (*network.Endpoint, error) {
-	got, err := c.Networks.Connect(ctx, rec.ID, endpointRequest(ep))
+	joined, err := c.Networks.Connect(ctx, rec.ID, endpointRequest(ep))
 	if err != nil {
 		return nil, err
 	}
-	c.publish(rec, events.ActionConnect, got.NetworkID, got.NetworkName)
-	return got, nil
+	c.publish(rec, events.ActionConnect, joined.NetworkID, joined.NetworkName)
+	return joined, nil
 }
 
 // Disconnect disconnects a running container from a network.
@@ -217,22 +217,22 @@ func endpointRequest(ep record.Endpoint) network.EndpointRequest {
 }
 
 // Fill notes in a container's record the addresses that it got in a network.
-func Fill(rec *record.Record, got network.Endpoint) {
+func Fill(rec *record.Record, joined network.Endpoint) {
 	i := slices.IndexFunc(rec.Endpoints, func(ep record.Endpoint) bool {
-		return ep.Network == got.NetworkName || ep.Network == got.NetworkID ||
-			len(ep.Network) >= 3 && strings.HasPrefix(got.NetworkID, ep.Network)
+		return ep.Network == joined.NetworkName || ep.Network == joined.NetworkID ||
+			len(ep.Network) >= 3 && strings.HasPrefix(joined.NetworkID, ep.Network)
 	})
 	if i < 0 {
 		return
 	}
 	s := rec.Endpoints[i].Settings
-	rec.Endpoints[i].Network = got.NetworkName
-	s.NetworkID, s.EndpointID = got.NetworkID, got.EndpointID
-	s.Gateway, s.IPAddress, s.IPPrefixLen = got.Gateway, got.Addr.Addr(), max(got.Addr.Bits(), 0)
-	s.IPv6Gateway, s.GlobalIPv6Address, s.GlobalIPv6PrefixLen = got.Gateway6, got.Addr6.Addr(), max(got.Addr6.Bits(), 0)
-	s.DNSNames = got.DNSNames
+	rec.Endpoints[i].Network = joined.NetworkName
+	s.NetworkID, s.EndpointID = joined.NetworkID, joined.EndpointID
+	s.Gateway, s.IPAddress, s.IPPrefixLen = joined.Gateway, joined.Addr.Addr(), max(joined.Addr.Bits(), 0)
+	s.IPv6Gateway, s.GlobalIPv6Address, s.GlobalIPv6PrefixLen = joined.Gateway6, joined.Addr6.Addr(), max(joined.Addr6.Bits(), 0)
+	s.DNSNames = joined.DNSNames
 	var mac apinetwork.HardwareAddr
-	if err := mac.UnmarshalText([]byte(got.MAC)); err == nil {
+	if err := mac.UnmarshalText([]byte(joined.MAC)); err == nil {
 		s.MacAddress = mac
 	}
 }

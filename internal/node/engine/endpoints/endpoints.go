@@ -31,21 +31,21 @@ func (c *Connector) Set(rec *record.Record, nc *apinetwork.NetworkingConfig) err
 	requests := c.requested(rec, nc)
 	mode := c.networkName(rec, string(hc.NetworkMode))
 	if m := container.NetworkMode(mode); m.IsHost() || m.IsNone() || m.IsBridge() {
-		hc.NetworkMode = m // the request had its id
+		hc.NetworkMode = m // the request may have named the network by its id
 	}
-	first := requests[mode]
-	if first == nil && len(requests) > 0 && !hc.NetworkMode.IsHost() && !hc.NetworkMode.IsNone() {
+	primary := requests[mode]
+	if primary == nil && len(requests) > 0 && !hc.NetworkMode.IsHost() && !hc.NetworkMode.IsNone() {
 		// The endpoints decide, whatever the mode says.
 		mode = slices.Min(slices.Collect(maps.Keys(requests)))
-		if first = requests[mode]; rec.Swarm {
+		if primary = requests[mode]; rec.Swarm {
 			hc.NetworkMode = container.NetworkMode(mode)
 		}
 	}
-	if first == nil {
-		first = &apinetwork.EndpointSettings{}
+	if primary == nil {
+		primary = &apinetwork.EndpointSettings{}
 	}
 	delete(requests, mode)
-	rec.Endpoints = []record.Endpoint{{Network: mode, Settings: first, MAC: first.MacAddress}}
+	rec.Endpoints = []record.Endpoint{{Network: mode, Settings: primary, MAC: primary.MacAddress}}
 	for _, name := range slices.Sorted(maps.Keys(requests)) {
 		rec.Endpoints = append(rec.Endpoints, record.Endpoint{Network: name, Settings: requests[name], MAC: requests[name].MacAddress})
 	}
@@ -93,8 +93,8 @@ func checkEndpoint(name string, s *apinetwork.EndpointSettings) error {
 
 // CheckPorts validates the host's ports of port bindings.
 func CheckPorts(ports apinetwork.PortMap) error {
-	for _, at := range ports {
-		for _, b := range at {
+	for _, bindings := range ports {
+		for _, b := range bindings {
 			if _, _, err := network.ParseHostPort(b.HostPort); err != nil {
 				return err
 			}
@@ -135,8 +135,8 @@ func (c *Connector) requested(rec *record.Record, nc *apinetwork.NetworkingConfi
 			s = &apinetwork.EndpointSettings{}
 		}
 		name := c.networkName(rec, ref)
-		if have := requests[name]; have != nil {
-			s = mergeEndpoint(have, s)
+		if earlier := requests[name]; earlier != nil {
+			s = mergeEndpoint(earlier, s)
 		}
 		requests[name] = s.Copy()
 	}
@@ -201,8 +201,8 @@ func (c *Connector) New(rec record.Record, ref string, settings *apinetwork.Endp
 		merged := mergeEndpoint(rec.Endpoints[i].Settings, settings)
 		return record.Endpoint{Network: name, Settings: merged, MAC: merged.MacAddress, Pinned: pinned}, nil
 	}
-	alone := func(ep record.Endpoint) bool { return ep.Network == apinetwork.NetworkNone }
-	if slices.ContainsFunc(rec.Endpoints, alone) || name == apinetwork.NetworkNone && len(rec.Endpoints) > 0 {
+	isNone := func(ep record.Endpoint) bool { return ep.Network == apinetwork.NetworkNone }
+	if slices.ContainsFunc(rec.Endpoints, isNone) || name == apinetwork.NetworkNone && len(rec.Endpoints) > 0 {
 		return none, errs.Deniedf("container cannot be connected to multiple networks with one of the networks in private (none) mode")
 	}
 	return record.Endpoint{Network: name, Settings: settings.Copy(), MAC: settings.MacAddress, Pinned: pinned}, nil

@@ -22,17 +22,18 @@ func (s *Store) CreateLayer(ctx context.Context, owner, id, below string) error 
 	return err
 }
 
-// View keeps layers that a container mounts beside its own.
+// View creates a read-only snapshot of the layer top, which keeps the layers of an image that a container mounts.
 func (s *Store) View(ctx context.Context, owner, id, top string) error {
 	_, err := s.Client.SnapshotService(s.Snapshotter).View(ctx, id, top, owned(owner))
 	return err
 }
 
+// owned labels a snapshot with its owner, and as a root for the garbage collector, which therefore keeps it.
 func owned(owner string) snapshots.Opt {
 	return snapshots.WithLabels(map[string]string{"containerd.io/gc.root": time.Now().UTC().Format(time.RFC3339), ownerLabel: owner})
 }
 
-// Sweep removes the layers and views of an owner's containers that are not kept.
+// Sweep removes an owner's writable layers and views, except those for whose key keep returns true.
 func (s *Store) Sweep(ctx context.Context, owner string, keep func(id string) bool) error {
 	sn := s.Client.SnapshotService(s.Snapshotter)
 	var stale []string

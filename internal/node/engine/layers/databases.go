@@ -17,7 +17,7 @@ import (
 
 const (
 	metaFile   = "meta.db"
-	unsureFile = "unsure" // exists while it is unknown what is garbage
+	unsureFile = "unsure" // suspends garbage collection: a restored database may not know all that is in use
 )
 
 // databases are containerd's databases: they have the images, and the directory of each layer. Without
@@ -36,9 +36,9 @@ func (d databases) paths() []string {
 	}
 }
 
-// mend replaces damaged databases by their copies, before they are opened. Nothing is collected while a
+// repair replaces damaged databases by their copies, before they are opened. Nothing is collected while a
 // copy may be older than the lost database.
-func (d databases) mend() error {
+func (d databases) repair() error {
 	for _, path := range d.paths() {
 		m, err := boltfile.Repair(path)
 		switch {
@@ -61,13 +61,14 @@ func (d databases) mend() error {
 	return nil
 }
 
-func (d databases) unsure() bool {
+// gcSuspended reports whether unsureFile exists: repair creates it, and ResumeGC removes it.
+func (d databases) gcSuspended() bool {
 	_, err := os.Stat(filepath.Join(d.root, unsureFile))
 	return err == nil
 }
 
-// keep copies the databases that have changed.
-func (d databases) keep() {
+// backUp copies the databases that have changed.
+func (d databases) backUp() {
 	for _, path := range d.paths() {
 		if err := boltfile.Backup(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			d.log.Debug("a database will be copied later", "err", err)
@@ -76,9 +77,9 @@ func (d databases) keep() {
 }
 
 // ResumeGC allows garbage collection again after a database was replaced by an older copy, if all snapshots
-// that containers need exist.
+// that containers need exist. needed has the snapshotter of each, by its key.
 func (s *Store) ResumeGC(ctx context.Context, needed map[string]string) error {
-	if s.db == nil || !s.files.unsure() {
+	if s.db == nil || !s.files.gcSuspended() {
 		return nil
 	}
 	var missing error

@@ -48,7 +48,7 @@ func TestDamagedDatabases(t *testing.T) {
 		if !has(s) {
 			t.Errorf("after %s was truncated the snapshot is lost", damage)
 		}
-		if err := s.ResumeGC(ctx, needed); err != nil || s.files.unsure() {
+		if err := s.ResumeGC(ctx, needed); err != nil || s.files.gcSuspended() {
 			t.Errorf("ResumeGC with all snapshots present: %v; want success and trusted metadata", err)
 		}
 		if err := s.Close(); err != nil {
@@ -64,7 +64,7 @@ func TestDamagedDatabases(t *testing.T) {
 	if err := s.Collect(ctx); err != nil {
 		t.Error(err)
 	}
-	if err := s.ResumeGC(ctx, needed); err == nil || !s.files.unsure() {
+	if err := s.ResumeGC(ctx, needed); err == nil || !s.files.gcSuspended() {
 		t.Errorf("a container has lost its file system, and that is not reported: %v", err)
 	}
 	left, err := filepath.Glob(filepath.Join(cfg.Root, s.Snapshotter, "snapshots", "*", "fs"))

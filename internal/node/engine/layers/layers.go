@@ -70,10 +70,10 @@ type Store struct {
 	db      *metadata.DB
 	snaps   map[string]snapshots.Snapshotter
 	files   databases
-	kick    chan struct{}
-	garbage atomic.Bool // something was deleted since the last collection
+	kick    chan struct{} // capacity 1: the database was written to
+	garbage atomic.Bool   // something was deleted since the last collection
 	stop    context.CancelFunc
-	done    chan struct{}
+	done    chan struct{} // closed when collectLoop has returned
 	log     *slog.Logger
 }
 
@@ -104,7 +104,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	gcCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stop = stop
-	go s.collect(namespaces.WithNamespace(gcCtx, cfg.Namespace))
+	go s.collectLoop(namespaces.WithNamespace(gcCtx, cfg.Namespace))
 	return s, nil
 }
 
@@ -113,7 +113,7 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	s.files = databases{root: cfg.Root, health: cfg.Health, log: cfg.Log}
-	if err := s.files.mend(); err != nil {
+	if err := s.files.repair(); err != nil {
 		return err
 	}
 	contentStore, err := local.NewStore(filepath.Join(cfg.Root, "content"))
@@ -135,7 +135,7 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 	}
 	// The lock on the database excludes other daemons: now the leftovers of one that crashed can be
 	// removed. The directory of an unfinished snapshot would be in the way of the next one.
-	if err := errors.Join(unmountLeft(cfg.Root), s.clean(ctx)); err != nil {
+	if err := errors.Join(unmountLeftovers(cfg.Root), s.clean(ctx)); err != nil {
 		return errors.Join(err, db.Close())
 	}
 	bus := exchange.NewExchange()
@@ -152,7 +152,7 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 		containerd.WithSnapshotters(s.db.Snapshotters()),
 		containerd.WithLeasesService(metadata.NewLeaseManager(s.db)),
 		containerd.WithNamespaceService(nsStore{s.db}),
-		containerd.WithDiffService(bounded{newDiffer(s.db.ContentStore()), cfg.Root}),
+		containerd.WithDiffService(boundedDiffer{newDiffer(s.db.ContentStore()), cfg.Root}),
 		containerd.WithEventService(bus),
 		containerd.WithIntrospectionService(introspector{s.snaps}),
 	}
@@ -167,9 +167,9 @@ func (s *Store) open(ctx context.Context, cfg Config) (err error) {
 // commit would stay for a day.
 func (s *Store) endLeases(ctx context.Context) error {
 	ctx = namespaces.WithNamespace(ctx, s.Namespace)
-	left, err := s.Client.LeasesService().List(ctx, `labels."containerd.io/gc.expire"`)
+	leftovers, err := s.Client.LeasesService().List(ctx, `labels."containerd.io/gc.expire"`)
 	errs := []error{err}
-	for _, l := range left {
+	for _, l := range leftovers {
 		errs = append(errs, s.Client.LeasesService().Delete(ctx, l))
 	}
 	return errors.Join(errs...)
@@ -184,8 +184,8 @@ func (s *Store) openSnapshotters(root string) error {
 		return err
 	}
 	err := overlayutils.Supported(dir)
-	if _, unused := os.Stat(filepath.Join(dir, "snapshots")); err != nil && unused == nil && strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
-		err = nil // the test needs room, and the images are in overlayfs already
+	if _, statErr := os.Stat(filepath.Join(dir, "snapshots")); err != nil && statErr == nil && strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
+		err = nil // the test for support needs free space, and existing snapshots show that overlayfs works
 	}
 	if err != nil {
 		s.log.Warn("overlayfs cannot be used here; containers get copies of their image", "dir", dir, "err", err)
@@ -222,12 +222,12 @@ func (s *Store) Close() error {
 		}
 	}
 	err = errors.Join(err, s.db.Close())
-	s.files.keep()
+	s.files.backUp()
 	return err
 }
 
-// quiet is how long nothing must have changed before garbage is collected: removals often come together.
-const quiet = 2 * time.Second
+// quietPeriod is how long nothing must have changed before garbage is collected: removals often come together.
+const quietPeriod = 2 * time.Second
 
 // mutated is called after each write. deleted is set if there may be garbage.
 func (s *Store) mutated(deleted bool) {
@@ -240,29 +240,31 @@ func (s *Store) mutated(deleted bool) {
 	}
 }
 
-func (s *Store) collect(ctx context.Context) {
+// collectLoop collects garbage and backs up the databases each time that writes have paused for quietPeriod, until ctx
+// ends.
+func (s *Store) collectLoop(ctx context.Context) {
 	defer close(s.done)
-	timer := time.NewTimer(quiet)
+	timer := time.NewTimer(quietPeriod)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.kick:
-			timer.Reset(quiet)
+			timer.Reset(quietPeriod)
 		case <-timer.C:
 			if s.garbage.Swap(false) {
 				if err := s.Collect(ctx); err != nil && ctx.Err() == nil {
 					s.log.Warn("garbage of the image store was not collected", "err", err)
 				}
 			}
-			s.files.keep()
+			s.files.backUp()
 		}
 	}
 }
 
 // Collect collects garbage: content and snapshots without references.
 func (s *Store) Collect(ctx context.Context) error {
-	if s.db == nil || s.files.unsure() {
+	if s.db == nil || s.files.gcSuspended() {
 		return nil // an external containerd collects itself, or it is unknown what is garbage
 	}
 	if _, err := s.db.GarbageCollect(ctx); err != nil {
@@ -273,7 +275,7 @@ func (s *Store) Collect(ctx context.Context) error {
 
 // clean removes directories that belong to no snapshot.
 func (s *Store) clean(ctx context.Context) error {
-	if s.files.unsure() {
+	if s.files.gcSuspended() {
 		return nil
 	}
 	for _, sn := range s.snaps {
@@ -287,15 +289,15 @@ func (s *Store) clean(ctx context.Context) error {
 	return nil
 }
 
-// unmountLeft unmounts the temporary mounts of a daemon that crashed. containerd's libraries mount layers
-// below the host's directory for temporary files while they unpack or read them.
-func unmountLeft(root string) error {
-	left, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
+// unmountLeftovers unmounts the temporary mounts of a daemon that crashed. containerd's libraries mount layers below
+// the host's directory for temporary files while they unpack or read them.
+func unmountLeftovers(root string) error {
+	leftovers, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
 		ours := strings.HasPrefix(filepath.Base(m.Mountpoint), "containerd-mount") && strings.Contains(m.VFSOptions, root+"/")
 		return !ours, false
 	})
 	errs := []error{err}
-	for _, m := range left {
+	for _, m := range leftovers {
 		if err := mount.UnmountAll(m.Mountpoint, 0); err != nil {
 			errs = append(errs, err)
 			continue

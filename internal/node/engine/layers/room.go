@@ -44,8 +44,8 @@ func (r room) check() error {
 		unix.ENOSPC, units.HumanSize(float64(r.bytes/10*9)), r.files/10*9, r.dir)
 }
 
-// bounded is a diff service that fails if a layer exceeds its room.
-type bounded struct {
+// boundedDiffer is a diff service that fails if a layer exceeds its room.
+type boundedDiffer struct {
 	containerd.DiffService
 	dir string
 }
@@ -53,7 +53,7 @@ type bounded struct {
 const checkInterval = 5 * time.Millisecond // a fast disk writes a few MB in that time
 
 // Apply unpacks a layer and writes it to disk. Otherwise a power cut would leave a committed snapshot with empty files.
-func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
+func (b boundedDiffer) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
 	r, err := roomIn(b.dir)
 	if err != nil {
 		return ocispec.Descriptor{}, err
@@ -75,8 +75,8 @@ func (b bounded) Apply(ctx context.Context, desc ocispec.Descriptor, mounts []mo
 		}
 	}()
 	d, err := b.DiffService.Apply(ctx, desc, mounts, append(slices.Clip(opts), diff.WithSyncFs(true))...)
-	if full := context.Cause(ctx); err != nil && errors.Is(full, unix.ENOSPC) {
-		err = fmt.Errorf("layer %s: %w", desc.Digest, full)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, unix.ENOSPC) {
+		err = fmt.Errorf("layer %s: %w", desc.Digest, cause)
 	}
 	return d, err
 }
@@ -116,9 +116,9 @@ func (b boundedContent) WalkStatusRefs(ctx context.Context, yield func(string) e
 type boundedWriter struct {
 	content.Writer
 	room    room
-	written int
-	full    bool
-	drop    func() error
+	written int          // bytes since the last check of the room
+	full    bool         // a write has failed with ENOSPC
+	drop    func() error // deletes the partial write
 }
 
 const checkEveryBytes = 4 << 20 // bytes written between two checks of the free space

@@ -19,8 +19,8 @@ const dockerFile = "config.v2.json"
 // with another driver than its own.
 const dockerDriver = "skep"
 
-// described is the content of dockerFile: what does not change while a container runs.
-type described struct {
+// dockerConfig is the content of dockerFile: what does not change while a container runs.
+type dockerConfig struct {
 	ID, Name, Path string
 	Args           []string
 	Created        time.Time
@@ -30,25 +30,25 @@ type described struct {
 	Driver         string
 }
 
-// describe writes dockerFile if it has changed. Errors are ignored: the container works without it.
-func (e *Entry) describe() {
+// writeDockerFile writes dockerFile if it has changed. Errors are ignored: the container works without it.
+func (e *Entry) writeDockerFile() {
 	rec := e.View()
-	text, err := json.Marshal(described{
+	text, err := json.Marshal(dockerConfig{
 		ID: rec.ID, Name: "/" + rec.Name, Path: rec.Path, Args: rec.Args, Created: rec.Created, Config: rec.Config,
 		Image: rec.ImageID, LogPath: e.log, Driver: dockerDriver,
 	})
 	sum := sha256.Sum256(text)
-	if err != nil || sum == e.described {
+	if err != nil || sum == e.dockerSum {
 		return
 	}
 	if faultfs.WriteFile(e.docker+"~", text, 0o600) == nil && faultfs.Rename(e.docker+"~", e.docker) == nil {
-		e.described = sum
+		e.dockerSum = sum
 	}
 }
 
 // OfDocker reports whether a container's directory belongs to a dockerd on the same data root.
 func OfDocker(dir string) bool {
 	text, err := os.ReadFile(dir + "/" + dockerFile)
-	var d described
+	var d dockerConfig
 	return err == nil && json.Unmarshal(text, &d) == nil && d.Driver != dockerDriver
 }

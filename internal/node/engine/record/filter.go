@@ -26,12 +26,12 @@ type filter struct {
 }
 
 // Filter returns a test for the containers that ps shows with the given filters. all includes those that
-// do not run. heirs returns the ids of the image that a reference means, and of all images built from it.
-func (s *Store) Filter(all bool, want filters.Filters, heirs func(ref string) []string) (func(Record) bool, error) {
+// do not run. descendants returns the ids of the image that a reference means, and of all images built from it.
+func (s *Store) Filter(all bool, want filters.Filters, descendants func(ref string) []string) (func(Record) bool, error) {
 	f := &filter{want: want, all: all, exited: map[int]bool{}, images: map[string]bool{}}
 	for key, values := range want {
 		for v := range values {
-			if err := s.addFilter(f, key, v, heirs); err != nil {
+			if err := s.addFilter(f, key, v, descendants); err != nil {
 				return nil, err
 			}
 		}
@@ -39,7 +39,7 @@ func (s *Store) Filter(all bool, want filters.Filters, heirs func(ref string) []
 	return f.passes, nil
 }
 
-func (s *Store) addFilter(f *filter, key, v string, heirs func(string) []string) error {
+func (s *Store) addFilter(f *filter, key, v string, descendants func(string) []string) error {
 	bad := func() error { return errs.Invalidf("invalid filter '%s=%s'", key, v) }
 	switch key {
 	case "id", "label", "annotation", "network", "volume", "isolation":
@@ -65,7 +65,7 @@ func (s *Store) addFilter(f *filter, key, v string, heirs func(string) []string)
 		f.names = append(f.names, re)
 	case "ancestor":
 		f.images[""] = true // so that an unknown image matches no container
-		for _, id := range heirs(v) {
+		for _, id := range descendants(v) {
 			f.images[id] = true
 		}
 	case "exited":
@@ -105,7 +105,7 @@ func (f *filter) passes(rec Record) bool {
 	if !all && !rec.State.Running() && rec.State.Status != container.StateRestarting {
 		return false
 	}
-	switch {
+	switch { // each case is a reason to leave the container out
 	case f.before != nil && !rec.Created.Before(f.before.Created):
 	case f.since != nil && !rec.Created.After(f.since.Created):
 	case len(f.exited) > 0 && !(f.exited[rec.State.ExitCode] && !rec.State.Running() && !rec.State.Finished.IsZero()):
@@ -165,8 +165,8 @@ func (f *filter) hasPort(p container.PortSummary) bool {
 	return p.PublicPort > 0 && among(f.publish, p.PublicPort) || among(f.expose, p.PrivatePort)
 }
 
-// startTime is how long a prune spares a new container: `docker run` creates it first, and then starts it.
-const startTime = 10 * time.Second
+// pruneGrace is how long a prune spares a new container: `docker run` creates it first, and then starts it.
+const pruneGrace = 10 * time.Second
 
 // Prunable returns a test for the containers that a prune removes: those that do not run and pass the
 // filters (label, label!, until).
@@ -175,7 +175,7 @@ func Prunable(f filters.Filters) (func(Record) bool, error) {
 	return func(rec Record) bool {
 		switch rec.State.Status {
 		case container.StateCreated, container.StateExited, container.StateDead:
-			if rec.State.Status == container.StateCreated && time.Since(rec.Created) < startTime {
+			if rec.State.Status == container.StateCreated && time.Since(rec.Created) < pruneGrace {
 				return false
 			}
 			return (until.IsZero() || !rec.Created.After(until)) && filters.MatchesPrune(f, rec.Config.Labels)

@@ -56,7 +56,7 @@ func (s *Store) ResolveLinks(hc *container.HostConfig) error {
 	return nil
 }
 
-// linked returns the container that another one's link refers to. It does not follow a link to a link,
+// linked returns the container that the link of parent with that alias refers to. It does not follow a link to a link,
 // which could be a cycle.
 func (s *Store) linked(parent, alias string) (*Entry, error) {
 	if e, err := s.find(parent); err == nil {
@@ -81,12 +81,12 @@ func (s *Store) CheckLinks(rec Record) error {
 		if err != nil {
 			return errs.Conflictf("Cannot link to a removed container: %s AS /%s/%s", ref, rec.Name, alias)
 		}
-		to := other.View()
-		if !to.State.Running() {
-			return errs.Conflictf("Cannot link to a non running container: /%s AS /%s/%s", to.Name, rec.Name, alias)
+		target := other.View()
+		if !target.State.Running() {
+			return errs.Conflictf("Cannot link to a non running container: /%s AS /%s/%s", target.Name, rec.Name, alias)
 		}
-		if !to.On(apinetwork.NetworkBridge) {
-			return errs.Conflictf("container %s not attached to default bridge network", to.ID)
+		if !target.On(apinetwork.NetworkBridge) {
+			return errs.Conflictf("container %s not attached to default bridge network", target.ID)
 		}
 	}
 	return nil

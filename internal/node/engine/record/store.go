@@ -26,9 +26,9 @@ import (
 // unique prefix of it; an unknown one is errdefs.ErrNotFound with Docker's words
 // ("No such container: x").
 type Store struct {
-	root string
-	lost []string // containers whose record cannot be read
-	log  *slog.Logger
+	root       string
+	unreadable []string // the ids of containers whose record cannot be read
+	log        *slog.Logger
 
 	mu      sync.Mutex
 	entries map[string]*Entry
@@ -47,7 +47,7 @@ type Entry struct {
 	saving keylock.Mutex // held while it is written
 
 	log, docker string            // the paths of its log and of dockerFile
-	described   [sha256.Size]byte // the checksum of dockerFile; guarded by saving
+	dockerSum   [sha256.Size]byte // the checksum of dockerFile; guarded by saving
 }
 
 // file is the name of a record in its container's directory.
@@ -73,7 +73,7 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 		}
 		if err != nil {
 			board.Set(health.Damaged, "the record of container "+id, "its files are left untouched; create the container again: "+err.Error())
-			s.lost = append(s.lost, id)
+			s.unreadable = append(s.unreadable, id)
 			continue
 		}
 		if damage != nil {
@@ -85,12 +85,13 @@ func Open(dataRoot string, board *health.Board, log *slog.Logger) (*Store, error
 		s.names[rec.Name] = id
 		s.entries[id] = s.Entry(rec)
 		if _, err := os.Lstat(s.File(id, dockerFile)); errors.Is(err, os.ErrNotExist) { // an earlier version created the container
-			s.entries[id].describe()
+			s.entries[id].writeDockerFile()
 		}
 	}
 	return s, nil
 }
 
+// load reads a container's record. damage is not nil if the file was damaged and its copy was used instead.
 func (s *Store) load(id string) (rec Record, damage, err error) {
 	_, damage, err = atomicfile.Load(s.File(id, file), func(data []byte) error {
 		rec = Record{}
@@ -153,7 +154,7 @@ func (s *Store) Kept() map[string]bool {
 	for id := range s.entries {
 		ids[id] = true
 	}
-	for _, id := range s.lost {
+	for _, id := range s.unreadable {
 		ids[id] = true
 	}
 	return ids
@@ -337,6 +338,6 @@ func (e *Entry) Save() error {
 		return err
 	}
 	err = atomicfile.Save(e.path, data)
-	e.describe()
+	e.writeDockerFile()
 	return err
 }

@@ -92,7 +92,7 @@ type inode struct{ dev, ino uint64 }
 type packer struct {
 	tw   *tar.Writer
 	buf  []byte
-	seen map[inode]string // files with several names: the first
+	seen map[inode]string // for each file with hard links, its first name in the tar
 
 	users *Users
 }
@@ -101,6 +101,7 @@ func newPacker(w io.Writer) *packer {
 	return &packer{tw: tar.NewWriter(w), buf: make([]byte, 256<<10), seen: map[inode]string{}}
 }
 
+// add writes the file at the path file to the tar, under name.
 func (p *packer) add(file, name string) error {
 	fi, err := os.Lstat(file)
 	if err != nil || fi.Mode()&fs.ModeSocket != 0 { // a tar has no sockets
@@ -145,9 +146,9 @@ func (p *packer) add(file, name string) error {
 	}
 	n, err := io.CopyBuffer(struct{ io.Writer }{p.tw}, io.LimitReader(f, hdr.Size), p.buf)
 	if err != nil {
-		return fmt.Errorf("%s: %w", file, noEntry(err))
+		return fmt.Errorf("%s: %w", file, hideNotExist(err))
 	}
-	return p.fill(hdr.Size - n)
+	return p.padWithZeros(hdr.Size - n) // the file may have shrunk
 }
 
 // openFile opens a regular file for reading. If the container has replaced it by something else, it
@@ -167,16 +168,16 @@ func openFile(path string) (*os.File, error) {
 	return f, nil
 }
 
-// noEntry removes the kind fs.ErrNotExist from an error, because the missing file is not the one that
-// the client has named.
-func noEntry(err error) error {
+// hideNotExist removes the kind fs.ErrNotExist from an error, because the missing file is not the one that the client
+// has named.
+func hideNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New(err.Error())
 	}
 	return err
 }
 
-func (p *packer) fill(n int64) error {
+func (p *packer) padWithZeros(n int64) error {
 	clear(p.buf)
 	for n > 0 {
 		part := min(n, int64(len(p.buf)))
@@ -208,13 +209,13 @@ func Unpack(ctx context.Context, stream io.Reader, dir string, opts UnpackOption
 		if err := files.commit(); err != nil { // the entry before is complete
 			return false, err
 		}
-		wanted, err := opts.place(dir, hdr)
+		wanted, err := opts.relocate(dir, hdr)
 		if wanted {
 			files.begin(hdr)
 		}
 		return wanted, err
 	}), ctrarchive.WithConvertWhiteout(func(*tar.Header, string) (bool, error) { return true, nil }))
-	return noEntry(unpackError(files.finish(err)))
+	return hideNotExist(unpackError(files.finish(err)))
 }
 
 // Decompress decompresses a tar if necessary. It is called outside of views, since it may run
@@ -227,9 +228,9 @@ func Decompress(tar io.Reader) (io.ReadCloser, error) {
 	return stream, nil
 }
 
-// place moves an entry of the archive below dir, or returns an error for one that must not be
-// unpacked. Names become absolute paths, so that links are resolved as in the container.
-func (o UnpackOptions) place(dir string, hdr *tar.Header) (bool, error) {
+// relocate moves an entry of the archive below dir and reports whether to unpack it, or returns an error for one that
+// must not be unpacked. Names become absolute paths, so that links are resolved as in the container.
+func (o UnpackOptions) relocate(dir string, hdr *tar.Header) (bool, error) {
 	name := strings.TrimLeft(hdr.Name, "/")
 	if name == "" || name == "." {
 		return false, nil
@@ -248,7 +249,7 @@ func (o UnpackOptions) place(dir string, hdr *tar.Header) (bool, error) {
 			return false, errs.Invalidf("invalid hardlink %q: its target %q is neither in the archive before it nor in the container", hdr.Name, target)
 		}
 	}
-	if err := o.fits(dir, name, to, hdr); err != nil {
+	if err := o.checkFits(dir, name, to, hdr); err != nil {
 		return false, err
 	}
 	if o.Owner != nil {
@@ -264,9 +265,9 @@ func (o UnpackOptions) place(dir string, hdr *tar.Header) (bool, error) {
 	return true, nil
 }
 
-// fits returns an error for an entry that KeepKinds forbids, and for a file that is larger than the
-// free space: a tiny archive can have a hole of terabytes, which would fill the disk with zeros.
-func (o UnpackOptions) fits(dir, name, to string, hdr *tar.Header) error {
+// checkFits returns an error for an entry that KeepKinds forbids, and for a file that is larger than the free space: a
+// tiny archive can have a hole of terabytes, which would fill the disk with zeros.
+func (o UnpackOptions) checkFits(dir, name, to string, hdr *tar.Header) error {
 	isDir := hdr.Typeflag == tar.TypeDir
 	if fi, err := os.Lstat(to); err == nil && o.KeepKinds && fi.IsDir() != isDir {
 		if isDir {

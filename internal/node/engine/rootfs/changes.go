@@ -107,7 +107,7 @@ func splitOverlay(m mount.Mount) (upper string, lower []mount.Mount) {
 }
 
 // stubs are the mount points of every container. runc creates them in the container's layer if the
-// image has none, so that they are not shown as changes.
+// image has none, and they must not be shown as changes.
 var stubs = []string{"/dev", "/etc", "/proc", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"}
 
 func isStub(p string, fi fs.FileInfo) bool {
@@ -123,8 +123,8 @@ type walker struct {
 	pending      []change // unchanged directories on the way: yielded before the first change in them
 }
 
-// dir walks a directory. A fresh one hides what the image has at its path.
-func (w *walker) dir(p string, fresh bool) error {
+// dir walks a directory. isNew is set if the image has no directory at that path, so that all in it was added.
+func (w *walker) dir(p string, isNew bool) error {
 	if err := w.ctx.Err(); err != nil {
 		return err
 	}
@@ -132,22 +132,22 @@ func (w *walker) dir(p string, fresh bool) error {
 	if err != nil {
 		return err
 	}
-	above := slices.Clone(names)
-	if !fresh && opaque(filepath.Join(w.upper, p)) {
-		below, err := namesIn(filepath.Join(w.lower, p))
+	upperNames := slices.Clone(names)
+	if !isNew && opaque(filepath.Join(w.upper, p)) {
+		lowerNames, err := namesIn(filepath.Join(w.lower, p))
 		if err != nil {
 			return err
 		}
-		names = append(names, below...)
+		names = append(names, lowerNames...)
 		slices.Sort(names)
 		names = slices.Compact(names)
 	}
 	for _, name := range names {
-		at := path.Join(p, name)
-		if _, exists := slices.BinarySearch(above, name); !exists {
-			err = w.report(change{kind: container.ChangeDelete, path: at})
+		child := path.Join(p, name)
+		if _, exists := slices.BinarySearch(upperNames, name); !exists {
+			err = w.report(change{kind: container.ChangeDelete, path: child})
 		} else {
-			err = w.entry(at, fresh)
+			err = w.entry(child, isNew)
 		}
 		if err != nil {
 			return err
@@ -156,6 +156,7 @@ func (w *walker) dir(p string, fresh bool) error {
 	return nil
 }
 
+// namesIn returns the sorted names in a directory, or none if it does not exist.
 func namesIn(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && ignoreGone(err) == nil {
@@ -168,34 +169,35 @@ func namesIn(dir string) ([]string, error) {
 	return names, err
 }
 
-func (w *walker) entry(p string, fresh bool) error {
+// entry reports the changes at and below a path of the upper directory. inNewDir is dir's isNew for its parent.
+func (w *walker) entry(p string, inNewDir bool) error {
 	c := change{kind: container.ChangeAdd, path: p, file: filepath.Join(w.upper, p)}
-	now, err := os.Lstat(c.file)
+	upperInfo, err := os.Lstat(c.file)
 	if err != nil {
 		return ignoreGone(err)
 	}
-	var was fs.FileInfo
-	if !fresh {
-		if was, err = os.Lstat(filepath.Join(w.lower, p)); err == nil {
+	var lowerInfo fs.FileInfo
+	if !inNewDir {
+		if lowerInfo, err = os.Lstat(filepath.Join(w.lower, p)); err == nil {
 			c.kind = container.ChangeModify
 		} else if ignoreGone(err) != nil {
 			return err
 		}
 	}
 	switch {
-	case isWhiteout(now):
-		if was == nil {
+	case isWhiteout(upperInfo):
+		if lowerInfo == nil {
 			return nil
 		}
 		return w.report(change{kind: container.ChangeDelete, path: p})
-	case !now.IsDir():
-		if was == nil && isStub(p, now) {
+	case !upperInfo.IsDir():
+		if lowerInfo == nil && isStub(p, upperInfo) {
 			return nil
 		}
 		return w.report(c)
 	}
-	wasDir := was != nil && was.IsDir()
-	if was == nil && !isStub(p, now) || was != nil && (!wasDir || differs(p, was, now)) {
+	wasDir := lowerInfo != nil && lowerInfo.IsDir()
+	if lowerInfo == nil && !isStub(p, upperInfo) || lowerInfo != nil && (!wasDir || differs(p, lowerInfo, upperInfo)) {
 		if err := w.report(c); err != nil {
 			return err
 		}
@@ -210,9 +212,9 @@ func (w *walker) entry(p string, fresh bool) error {
 
 // report yields a change, after the directories above it.
 func (w *walker) report(c change) error {
-	above := w.pending
+	parents := w.pending
 	w.pending = nil
-	for _, dir := range above {
+	for _, dir := range parents {
 		if err := w.yield(dir); err != nil {
 			return err
 		}
@@ -236,11 +238,11 @@ func isWhiteout(fi fs.FileInfo) bool {
 
 // differs reports whether a directory itself was changed. The modification time is ignored where runc
 // may have created a stub.
-func differs(p string, was, now fs.FileInfo) bool {
-	a, ok1 := was.Sys().(*syscall.Stat_t)
-	b, ok2 := now.Sys().(*syscall.Stat_t)
+func differs(p string, lowerInfo, upperInfo fs.FileInfo) bool {
+	a, ok1 := lowerInfo.Sys().(*syscall.Stat_t)
+	b, ok2 := upperInfo.Sys().(*syscall.Stat_t)
 	if !ok1 || !ok2 || a.Mode != b.Mode || a.Uid != b.Uid || a.Gid != b.Gid {
 		return true
 	}
-	return !slices.Contains(stubs, p) && !was.ModTime().Equal(now.ModTime())
+	return !slices.Contains(stubs, p) && !lowerInfo.ModTime().Equal(upperInfo.ModTime())
 }

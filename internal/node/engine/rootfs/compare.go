@@ -21,15 +21,15 @@ func (w *walker) compare(p string) error {
 	if err := w.ctx.Err(); err != nil {
 		return err
 	}
-	now, err := namesIn(filepath.Join(w.upper, p))
+	upperNames, err := namesIn(filepath.Join(w.upper, p))
 	if err != nil {
 		return err
 	}
-	was, err := namesIn(filepath.Join(w.lower, p))
+	lowerNames, err := namesIn(filepath.Join(w.lower, p))
 	if err != nil {
 		return err
 	}
-	all := slices.Concat(now, was)
+	all := slices.Concat(upperNames, lowerNames)
 	slices.Sort(all)
 	for _, name := range slices.Compact(all) {
 		if err := w.compareEntry(path.Join(p, name)); err != nil {
@@ -41,32 +41,32 @@ func (w *walker) compare(p string) error {
 
 func (w *walker) compareEntry(p string) error {
 	c := change{kind: container.ChangeModify, path: p, file: filepath.Join(w.upper, p)}
-	old := filepath.Join(w.lower, p)
-	now, err := os.Lstat(c.file)
+	lowerFile := filepath.Join(w.lower, p)
+	upperInfo, err := os.Lstat(c.file)
 	if ignoreGone(err) != nil {
 		return err
 	}
-	was, errWas := os.Lstat(old)
-	if ignoreGone(errWas) != nil {
-		return errWas
+	lowerInfo, lowerErr := os.Lstat(lowerFile)
+	if ignoreGone(lowerErr) != nil {
+		return lowerErr
 	}
 	switch {
-	case err != nil && errWas != nil:
+	case err != nil && lowerErr != nil:
 		return nil
 	case err != nil:
 		return w.yield(change{kind: container.ChangeDelete, path: p})
-	case errWas != nil:
+	case lowerErr != nil:
 		c.kind = container.ChangeAdd
-		if !isStub(p, now) {
+		if !isStub(p, upperInfo) {
 			err = w.yield(c)
 		}
 	default:
-		same, errSame := sameFile(c.file, old, now, was)
-		if err = ignoreGone(errSame); err == nil && !same {
+		same, sameErr := sameFile(c.file, lowerFile, upperInfo, lowerInfo)
+		if err = ignoreGone(sameErr); err == nil && !same {
 			err = w.yield(c)
 		}
 	}
-	if err != nil || !now.IsDir() {
+	if err != nil || !upperInfo.IsDir() {
 		return err
 	}
 	return w.compare(p)
@@ -74,30 +74,30 @@ func (w *walker) compareEntry(p string) error {
 
 // sameFile reports whether a file is as in the image. If both modification times are whole seconds, as
 // in archives, it compares the content.
-func sameFile(a, b string, now, was fs.FileInfo) (bool, error) {
-	x, ok1 := now.Sys().(*syscall.Stat_t)
-	y, ok2 := was.Sys().(*syscall.Stat_t)
+func sameFile(upper, lower string, upperInfo, lowerInfo fs.FileInfo) (bool, error) {
+	x, ok1 := upperInfo.Sys().(*syscall.Stat_t)
+	y, ok2 := lowerInfo.Sys().(*syscall.Stat_t)
 	if !ok1 || !ok2 || x.Mode != y.Mode || x.Uid != y.Uid || x.Gid != y.Gid || x.Rdev != y.Rdev {
 		return false, nil
 	}
-	if !bytes.Equal(capability(a), capability(b)) {
+	if !bytes.Equal(capability(upper), capability(lower)) {
 		return false, nil
 	}
 	switch {
-	case now.IsDir():
+	case upperInfo.IsDir():
 		return true, nil
-	case now.Size() != was.Size() || now.ModTime().Unix() != was.ModTime().Unix():
+	case upperInfo.Size() != lowerInfo.Size() || upperInfo.ModTime().Unix() != lowerInfo.ModTime().Unix():
 		return false, nil
 	case x.Mtim.Nsec != 0 || y.Mtim.Nsec != 0:
 		return x.Mtim.Nsec == y.Mtim.Nsec, nil
-	case now.Mode()&fs.ModeSymlink != 0:
-		to, err := os.Readlink(a)
-		from, errFrom := os.Readlink(b)
-		return to == from, errors.Join(err, errFrom)
-	case !now.Mode().IsRegular():
+	case upperInfo.Mode()&fs.ModeSymlink != 0:
+		upperTarget, err := os.Readlink(upper)
+		lowerTarget, lowerErr := os.Readlink(lower)
+		return upperTarget == lowerTarget, errors.Join(err, lowerErr)
+	case !upperInfo.Mode().IsRegular():
 		return true, nil
 	}
-	return sameContent(a, b)
+	return sameContent(upper, lower)
 }
 
 func capability(file string) []byte {
@@ -109,25 +109,25 @@ func capability(file string) []byte {
 	return buf[:n]
 }
 
-func sameContent(a, b string) (bool, error) {
-	now, err := openFile(a)
+func sameContent(upperPath, lowerPath string) (bool, error) {
+	upper, err := openFile(upperPath)
 	if err != nil {
 		return false, err
 	}
-	defer now.Close()
-	was, err := os.Open(b)
+	defer upper.Close()
+	lower, err := os.Open(lowerPath)
 	if err != nil {
 		return false, err
 	}
-	defer was.Close()
+	defer lower.Close()
 	x, y := make([]byte, 64<<10), make([]byte, 64<<10)
 	for {
-		n, err := io.ReadFull(now, x)
-		m, errWas := io.ReadFull(was, y)
+		n, err := io.ReadFull(upper, x)
+		m, lowerErr := io.ReadFull(lower, y)
 		if !bytes.Equal(x[:n], y[:m]) {
 			return false, nil
 		}
-		if err != nil || errWas != nil {
+		if err != nil || lowerErr != nil {
 			return true, nil // both are at their end
 		}
 	}

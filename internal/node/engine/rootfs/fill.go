@@ -37,7 +37,7 @@ func Fill(point string, volume Bind, image []mount.Mount, dir string) error {
 	volume.Target = volumeDir
 	return viewOf(point, Bind{Layers: image, Target: imageDir, ReadOnly: true}, volume).Enter(func() error {
 		if !isDir(stagingDir) && exists(stagingDir) {
-			return nil // it is a container's
+			return nil // a container has created a file of that name
 		}
 		seed, err := continuity.RootPath(imageDir, dir)
 		if err != nil {
@@ -47,9 +47,9 @@ func Fill(point string, volume Bind, image []mount.Mount, dir string) error {
 	})
 }
 
-// fill is Fill inside of the view.
+// fill is Fill inside of the view. seed is the image's directory.
 func fill(seed string) error {
-	var failed error
+	var stageErr error
 	if isUnfilled() {
 		seeds, err := os.ReadDir(seed)
 		if err != nil {
@@ -58,17 +58,17 @@ func fill(seed string) error {
 		if err := copyAttributes(volumeDir, seed); err != nil || len(seeds) == 0 {
 			return err
 		}
-		failed = stage(seed)
+		stageErr = stage(seed)
 	}
 	if err := publish(); err != nil {
-		return errors.Join(failed, err)
+		return errors.Join(stageErr, err)
 	}
 	discardCopies()
-	overtaken := errors.Is(failed, fs.ErrNotExist) || errors.Is(failed, fs.ErrExist) || errors.Is(failed, unix.ESTALE)
+	overtaken := errors.Is(stageErr, fs.ErrNotExist) || errors.Is(stageErr, fs.ErrExist) || errors.Is(stageErr, unix.ESTALE)
 	if overtaken && !isUnfilled() {
 		return publish() // another host was faster, and has discarded this copy
 	}
-	return failed
+	return stageErr
 }
 
 // isUnfilled reports whether the volume has nothing but incomplete copies.

@@ -59,19 +59,19 @@ func devicesAllowed(all []*mountinfo.Info) (list []*mountinfo.Info) {
 	for _, m := range all {
 		parents[m.ID] = m.Parent
 	}
-	above := func(a, m *mountinfo.Info) bool {
+	isAncestor := func(a, m *mountinfo.Info) bool {
 		for id := m.ID; id != a.ID; id = parents[id] {
-			if _, there := parents[id]; !there || parents[id] == id {
+			if _, known := parents[id]; !known || parents[id] == id {
 				return false
 			}
 		}
 		return true
 	}
 	for _, m := range all {
-		hidden := false
+		hidden := false // by a mount at or above its path that is not its ancestor
 		for _, o := range all {
 			rel, err := filepath.Rel(o.Mountpoint, m.Mountpoint)
-			hidden = hidden || err == nil && filepath.IsLocal(rel) && !above(o, m)
+			hidden = hidden || err == nil && filepath.IsLocal(rel) && !isAncestor(o, m)
 		}
 		if !hidden && !strings.Contains(","+m.Options+",", ",nodev,") {
 			list = append(list, m)

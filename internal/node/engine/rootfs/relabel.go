@@ -12,8 +12,8 @@ import (
 func Relabel(point, source, label string) error {
 	// Chcon recognizes those directories by their paths: the view has the source at the same path.
 	// It reads /etc/passwd for the home of the user that started the daemon with sudo.
-	users := Bind{Source: "/etc/passwd", Target: "/etc/passwd", ReadOnly: true}
-	return viewOf(point, users, Bind{Source: source, Target: source, NoLinks: true}).Enter(func() error {
+	passwd := Bind{Source: "/etc/passwd", Target: "/etc/passwd", ReadOnly: true}
+	return viewOf(point, passwd, Bind{Source: source, Target: source, NoLinks: true}).Enter(func() error {
 		if err := selinux.Chcon(source, label, false); err != nil {
 			return err
 		}
@@ -22,7 +22,7 @@ func Relabel(point, source, label string) error {
 				err = selinux.LsetFileLabel(path, label)
 			}
 			if err != nil && ignoreGone(err) != nil {
-				if has, errHas := selinux.LfileLabel(path); errHas == nil && has == label {
+				if current, readErr := selinux.LfileLabel(path); readErr == nil && current == label {
 					return nil // on a read-only mount
 				}
 				return err

@@ -44,7 +44,7 @@ func Pin(b Bind, pin string) error {
 	}
 	err = unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), pin, "", unix.MS_BIND, "")
 	if errors.Is(err, unix.ENOENT) { // it has just been removed
-		return noSubpath(volume, subpath, unix.ENOENT)
+		return errNoSubpath(volume, subpath, unix.ENOENT)
 	}
 	if err != nil {
 		return fmt.Errorf("subpath %s: %w", subpath, &os.PathError{Op: "mount", Path: pin, Err: err})
@@ -57,7 +57,7 @@ func Unpin(pin string) error {
 	switch err := unix.Unmount(pin, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); {
 	case errors.Is(err, unix.ENOENT):
 		return nil
-	case err != nil && !errors.Is(err, unix.EINVAL): // it is not mounted if a daemon was killed before or after it was
+	case err != nil && !errors.Is(err, unix.EINVAL): // EINVAL: not mounted, as a killed daemon may leave it
 		return &os.PathError{Op: "unmount", Path: pin, Err: err}
 	}
 	return os.Remove(pin)
@@ -132,6 +132,7 @@ func (b Bind) openSubpath() (int, error) {
 	if !b.Downward {
 		return openBelow(b.Source, b.Subpath)
 	}
+	// Each element is opened below the previous one, so that no link leads out of its own directory.
 	fd, dir := -1, b.Source
 	for name := range strings.SplitSeq(filepath.Clean(b.Subpath), "/") {
 		next, err := openBelow(dir, name)
@@ -143,7 +144,7 @@ func (b Bind) openSubpath() (int, error) {
 				"container's own stack: name the link's target instead", b.Subpath, name)
 		}
 		if err != nil {
-			return -1, noSubpath(b.Source, b.Subpath, unix.ENOENT)
+			return -1, errNoSubpath(b.Source, b.Subpath, unix.ENOENT)
 		}
 		fd, dir = next, fmt.Sprintf("/proc/self/fd/%d", next)
 	}
@@ -173,33 +174,33 @@ func openBelow(volume, subpath string) (int, error) {
 	}
 	switch {
 	case errors.Is(err, unix.EXDEV):
-		return -1, escapes(volume, subpath)
+		return -1, errEscapes(volume, subpath)
 	case errors.Is(err, unix.ENOSYS):
 		return openStepwise(volume, subpath)
 	}
-	return -1, noSubpath(volume, subpath, err)
+	return -1, errNoSubpath(volume, subpath, err)
 }
 
 // openStepwise is openBelow for kernels before Linux 5.6, which have no openat2. An absolute link is
 // resolved in the volume.
 func openStepwise(volume, subpath string) (int, error) {
 	if !filepath.IsLocal(subpath) {
-		return -1, escapes(volume, subpath)
+		return -1, errEscapes(volume, subpath)
 	}
 	f, err := pathrs.OpenInRoot(volume, subpath)
 	if err != nil {
-		return -1, noSubpath(volume, subpath, err)
+		return -1, errNoSubpath(volume, subpath, err)
 	}
 	defer f.Close()
 	return unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 }
 
-func escapes(volume, subpath string) error {
+func errEscapes(volume, subpath string) error {
 	return errs.Invalidf("path concatenation escapes the base directory, base: %s, subpath: %s", volume, subpath)
 }
 
-// noSubpath returns Docker's error for a subpath that does not exist.
-func noSubpath(volume, subpath string, err error) error {
+// errNoSubpath returns Docker's error for a subpath that does not exist.
+func errNoSubpath(volume, subpath string, err error) error {
 	p := filepath.Join(volume, subpath)
 	return errs.NotFoundf("cannot access path %s: %s", p, &os.PathError{Op: "lstat", Path: p, Err: err})
 }

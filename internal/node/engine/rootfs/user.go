@@ -61,8 +61,8 @@ func readRootFile(rootfs []mount.Mount, name string) ([]byte, error) {
 	}
 	dirs, ok := layerDirs(rootfs)
 	if ok {
-		data, sure, err := searchLayers(dirs, name)
-		if sure {
+		data, conclusive, err := searchLayers(dirs, name)
+		if conclusive {
 			return data, err
 		}
 	}
@@ -103,7 +103,8 @@ func readIn(root, name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, 1<<20))
 }
 
-// layerDirs returns the directories of an overlay, the topmost first. ok is false for other mounts.
+// layerDirs returns the directories of an overlay, the topmost first. ok is false for other mounts, and if a
+// lower directory has an escaped character.
 func layerDirs(rootfs []mount.Mount) (dirs []string, ok bool) {
 	if len(rootfs) != 1 {
 		return nil, false
@@ -127,9 +128,9 @@ func layerDirs(rootfs []mount.Mount) (dirs []string, ok bool) {
 	return append(upper, lower...), true
 }
 
-// searchLayers searches a file in layers. sure is false if a link or something else in its place
-// needs the layers to be mounted.
-func searchLayers(dirs []string, name string) (data []byte, sure bool, err error) {
+// searchLayers searches a file in layers. conclusive is false if a link or something else in its place needs the layers
+// to be mounted.
+func searchLayers(dirs []string, name string) (data []byte, conclusive bool, err error) {
 	for _, dir := range dirs {
 		if st, err := os.Lstat(filepath.Join(dir, filepath.Dir(name))); err == nil && !st.IsDir() {
 			return nil, false, nil
@@ -153,6 +154,7 @@ func searchLayers(dirs []string, name string) (data []byte, sure bool, err error
 	return nil, true, nil
 }
 
+// opaque reports whether a directory of an overlay's layer hides what the lower layers have at its path.
 func opaque(dir string) bool {
 	var buf [1]byte
 	for _, name := range []string{"trusted.overlay.opaque", "user.overlay.opaque"} {

@@ -78,8 +78,8 @@ func (u *Users) Mount(root []mount.Mount, point string) error {
 	}
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // see apart
+		runtime.LockOSThread()              // left locked, so that the thread ends with the goroutine
+		if unix.Gettid() == unix.Getpid() { // the main thread cannot end; see onIsolatedThread
 			done <- u.Mount(root, point)
 			runtime.UnlockOSThread()
 			return
@@ -89,7 +89,8 @@ func (u *Users) Mount(root []mount.Mount, point string) error {
 	return <-done
 }
 
-// mount changes the calling thread's working directory and user, so that the thread has to end.
+// mount does the work of Mount. It changes the calling thread's working directory and user, so the thread must not be
+// used again.
 func (u *Users) mount(m mount.Mount, point string) error {
 	base := m.Source
 	if m.Type == "overlay" {
@@ -118,16 +119,16 @@ func (u *Users) mount(m mount.Mount, point string) error {
 	if err := os.Chdir(point); err != nil {
 		return err
 	}
-	if err := become(u.RootPair()); err != nil {
+	if err := setFSIDs(u.RootPair()); err != nil {
 		return err
 	}
 	opts := strings.ReplaceAll(strings.Join(m.Options, ","), base+"/", "")
 	return os.NewSyscallError("mount overlay", unix.Mount("overlay", point, "overlay", 0, opts))
 }
 
-// become changes the owner of the files that the calling thread creates, and keeps its capabilities.
-// overlayfs creates files as the user that mounts it, and the host's root has no id in mapped layers.
-func become(uid, gid int) error {
+// setFSIDs changes the owner of the files that the calling thread creates, and keeps its capabilities. overlayfs
+// creates files as the user that mounts it, and the host's root has no id in mapped layers.
+func setFSIDs(uid, gid int) error {
 	head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var caps [2]unix.CapUserData
 	if err := unix.Capget(&head, &caps[0]); err != nil {

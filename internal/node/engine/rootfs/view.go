@@ -39,14 +39,14 @@ type Bind struct {
 	ReadOnly                bool          // with all that is mounted below it
 	NonRecursive            bool          // without what is mounted below it, as a Subpath always is
 	NoLinks                 bool          // Source is refused if a symbolic link is on its way
-	Downward                bool          // a link in Subpath must stay below its own directory, or a part would give all
+	Downward                bool          // a link in Subpath must stay below its own directory, or it could expose all of Source
 	Mapped                  bool          // its ids are mapped as Root's
 }
 
 // Enter calls do on a thread whose root directory is the view: paths and links are resolved as in the
 // container. Other goroutines that do starts are outside of the view.
 func (v View) Enter(do func() error) error {
-	return apart(func() error {
+	return onIsolatedThread(func() error {
 		proc, err := os.Open("/proc")
 		if err != nil {
 			return err
@@ -64,7 +64,7 @@ func (v View) Enter(do func() error) error {
 			return fmt.Errorf("file system: %w", err)
 		}
 		if v.Users != nil {
-			if err := become(v.Users.RootPair()); err != nil {
+			if err := setFSIDs(v.Users.RootPair()); err != nil {
 				return err
 			}
 		}
@@ -97,16 +97,15 @@ func viewOf(point string, binds ...Bind) View {
 	}
 }
 
-// apart calls do on a thread with its own mount namespace, root and working directory. The thread then
-// ends.
-func apart(do func() error) error {
+// onIsolatedThread calls do on a thread with its own mount namespace, root and working directory. The thread then ends.
+func onIsolatedThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
 			// The main thread cannot end, and /proc shows its root as the process's. While it
-			// waits here, the next goroutine gets another one.
-			done <- apart(do)
+			// waits here, the next goroutine gets another thread.
+			done <- onIsolatedThread(do)
 			runtime.UnlockOSThread()
 			return
 		}
@@ -124,7 +123,7 @@ func apart(do func() error) error {
 	return <-done
 }
 
-// mountRoot is mount.All for the calling thread. mount.All itself uses another one for a long list of
+// mountRoot is mount.All for the calling thread. mount.All itself uses another thread for a long list of
 // layers.
 func mountRoot(root []mount.Mount, point string) error {
 	for _, m := range root {
@@ -199,6 +198,7 @@ func (v View) clone() (trees []int, err error) {
 	return trees, nil
 }
 
+// clone returns a descriptor of a detached copy of the bind's mounts; see open_tree(2).
 func (b Bind) clone() (tree int, err error) {
 	at, name, flags := unix.AT_FDCWD, b.Source, uint(unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if b.Subpath != "" || b.NoLinks {
@@ -256,23 +256,24 @@ func (b Bind) attach(tree int) error {
 	if err := makeTarget(tree, target); err != nil {
 		return err
 	}
-	readOnly := error(nil)
+	setattrErr := error(nil)
 	if b.ReadOnly { // by descriptor, since the container can change what is at the path
-		readOnly = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+		setattrErr = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	}
-	if readOnly != nil && !errors.Is(readOnly, unix.ENOSYS) {
-		return os.NewSyscallError("mount_setattr", readOnly)
+	if setattrErr != nil && !errors.Is(setattrErr, unix.ENOSYS) {
+		return os.NewSyscallError("mount_setattr", setattrErr)
 	}
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return os.NewSyscallError("move_mount", err)
 	}
-	if readOnly == nil {
+	if setattrErr == nil {
 		return nil
 	}
 	// Before Linux 5.12, mounts below it stay writable, as they are for the container.
 	return os.NewSyscallError("mount", unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
 }
 
+// makeTarget creates a missing mount point: a directory if tree is one, and otherwise an empty file.
 func makeTarget(tree int, target string) error {
 	if _, err := os.Lstat(target); err == nil || !errors.Is(err, os.ErrNotExist) {
 		return err

@@ -28,14 +28,14 @@ type Shim struct {
 	// more. The end of the pool does not close it.
 	Gone chan struct{}
 
-	socket string
-	end    chan struct{} // closed when the pool disconnects
-	ioLock keylock.Mutex // held while a connection is made
-	conn   atomic.Pointer[connection]
+	socket       string
+	disconnected chan struct{} // closed when the pool disconnects
+	ioLock       keylock.Mutex // held while a connection is made
+	conn         atomic.Pointer[connection]
 	// unresponsive is set while the shim does not answer. It gets no new containers then.
 	unresponsive atomic.Bool
-	used         int    // guarded by the pool's mu
-	program      string // the path of its program; "" if unknown. See Pool.old
+	used         int    // the number of its containers; guarded by the pool's mu
+	program      string // the path of its program; "" if unknown. See Pool.isOutdated
 }
 
 // connection is one connection to a shim.
@@ -47,7 +47,7 @@ type connection struct {
 func (p *Pool) newShim(name string) *Shim {
 	s := &Shim{
 		Name: name, socket: filepath.Join(p.cfg.Dir, name, "s"),
-		Gone: make(chan struct{}), end: make(chan struct{}), ioLock: keylock.NewMutex(),
+		Gone: make(chan struct{}), disconnected: make(chan struct{}), ioLock: keylock.NewMutex(),
 	}
 	s.Tasks = tasks{s: s, timeout: p.cfg.Timeout}
 	return s
@@ -100,7 +100,7 @@ func (s *Shim) dial(ctx context.Context) (net.Conn, error) {
 		switch {
 		case closed(s.Gone):
 			return nil, errGone
-		case closed(s.end):
+		case closed(s.disconnected):
 			return nil, errDisconnected
 		}
 		conn, err := d.DialContext(ctx, "unix", s.socket)
@@ -131,8 +131,8 @@ func (s *Shim) connectionClosed(l *connection) {
 func (s *Shim) disconnect() {
 	s.ioLock.Lock()
 	defer s.ioLock.Unlock()
-	if !closed(s.end) {
-		close(s.end)
+	if !closed(s.disconnected) {
+		close(s.disconnected)
 	}
 	if l := s.conn.Load(); l != nil {
 		_ = l.client.Close()
@@ -141,13 +141,13 @@ func (s *Shim) disconnect() {
 
 // poll calls the shim until it answers or is gone.
 func (s *Shim) poll() {
-	for !closed(s.Gone) && !closed(s.end) {
+	for !closed(s.Gone) && !closed(s.disconnected) {
 		if _, err := s.Tasks.Connect(context.Background(), &taskapi.ConnectRequest{}); err == nil {
 			return
 		}
 		select {
 		case <-time.After(retryInterval):
-		case <-s.end:
+		case <-s.disconnected:
 		}
 	}
 }

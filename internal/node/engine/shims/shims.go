@@ -84,9 +84,9 @@ func Open(ctx context.Context, cfg Config) (*Pool, error) {
 	return p, nil
 }
 
-// old reports whether a shim runs the program of another version. It keeps its containers and
-// gets no new ones, which may need features that it does not have.
-func (p *Pool) old(s *Shim) bool { return s.program != p.cfg.Program }
+// isOutdated reports whether a shim runs the program of another version. It keeps its containers and gets no new ones,
+// which may need features that it does not have.
+func (p *Pool) isOutdated(s *Shim) bool { return s.program != p.cfg.Program }
 
 // Programs returns the paths of the programs that the shims run. The path of an early version is "".
 func (p *Pool) Programs() (all []string) {
@@ -112,14 +112,14 @@ func (p *Pool) Adopt(name string) (*Shim, bool) {
 
 // Take returns a shim for a new container. It starts one if the others are full.
 func (p *Pool) Take(ctx context.Context) (*Shim, error) {
-	if s := p.fullest(); s != nil {
+	if s := p.takeFullest(); s != nil {
 		return s, nil
 	}
 	if err := p.starting.LockContext(ctx); err != nil {
 		return nil, err
 	}
 	defer p.starting.Unlock()
-	if s := p.fullest(); s != nil {
+	if s := p.takeFullest(); s != nil {
 		return s, nil
 	}
 	s, err := p.start(ctx)
@@ -145,9 +145,9 @@ func (p *Pool) Warm(ctx context.Context) error {
 	return nil
 }
 
-// fullest returns the shim with the most containers that has room, or nil. So the others become empty and
-// can exit.
-func (p *Pool) fullest() *Shim {
+// takeFullest returns the shim with the most containers that has room, and adds one to its count; nil if none has room.
+// Filling the fullest lets the other shims become empty and exit.
+func (p *Pool) takeFullest() *Shim {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var best *Shim
@@ -165,7 +165,7 @@ func (p *Pool) fullest() *Shim {
 
 // hasRoom reports whether a shim can get another container.
 func (p *Pool) hasRoom(s *Shim) bool {
-	return !closed(s.Gone) && !s.unresponsive.Load() && !p.old(s) && s.used < p.cfg.PerShim
+	return !closed(s.Gone) && !s.unresponsive.Load() && !p.isOutdated(s) && s.used < p.cfg.PerShim
 }
 
 func (p *Pool) names() []string {
@@ -177,21 +177,22 @@ func (p *Pool) names() []string {
 	return names
 }
 
-// Release counts a container less in a shim. An empty shim is shut down if another one has room.
+// Release subtracts a container from a shim's count. An empty shim is shut down if it is gone or outdated, or if
+// another one has room.
 func (p *Pool) Release(ctx context.Context, s *Shim) {
 	p.mu.Lock()
 	s.used--
-	leave := s.used == 0 && (closed(s.Gone) || p.old(s))
+	shutDown := s.used == 0 && (closed(s.Gone) || p.isOutdated(s))
 	if s.used == 0 {
 		for _, other := range p.shims {
-			leave = leave || other != s && p.hasRoom(other)
+			shutDown = shutDown || other != s && p.hasRoom(other)
 		}
 	}
-	if leave {
+	if shutDown {
 		delete(p.shims, s.Name)
 	}
 	p.mu.Unlock()
-	if leave {
+	if shutDown {
 		p.shutdown(ctx, s)
 	}
 }
@@ -217,15 +218,15 @@ func (p *Pool) shutdown(ctx context.Context, s *Shim) {
 
 // Close closes the connections, and shuts down empty shims.
 func (p *Pool) Close(ctx context.Context) {
-	var leaving sync.WaitGroup
+	var shutdowns sync.WaitGroup
 	for _, s := range p.drain() {
 		if s.used == 0 {
-			leaving.Go(func() { p.shutdown(ctx, s) })
+			shutdowns.Go(func() { p.shutdown(ctx, s) })
 			continue
 		}
 		s.disconnect()
 	}
-	leaving.Wait()
+	shutdowns.Wait()
 }
 
 // Disconnect closes the connections. Empty shims exit after a while.

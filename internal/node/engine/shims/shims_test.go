@@ -68,7 +68,7 @@ func TestUnresponsiveShim(t *testing.T) {
 		t.Errorf("asked: %v", err)
 	}
 	s.used = 0
-	if other := p.fullest(); other != nil || !s.Unresponsive() || closed(s.Gone) {
+	if other := p.takeFullest(); other != nil || !s.Unresponsive() || closed(s.Gone) {
 		t.Errorf("place %v, silent %t, gone %t", other, s.Unresponsive(), closed(s.Gone))
 	}
 	server, err := ttrpc.NewServer()
@@ -82,7 +82,7 @@ func TestUnresponsiveShim(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if p.fullest() != s {
+	if p.takeFullest() != s {
 		t.Error("the shim responds again, but is not chosen for new containers")
 	}
 	if err := server.Close(); err != nil {
@@ -161,7 +161,7 @@ func TestOldProgram(t *testing.T) {
 			t.Fatal("the running shim was not found")
 		}
 		s.unresponsive.Store(false) // as if it had answered
-		if got := p.fullest(); (got == nil) != old {
+		if got := p.takeFullest(); (got == nil) != old {
 			t.Errorf("%s: a new container is given to %v", program, got)
 		}
 		p.Disconnect()

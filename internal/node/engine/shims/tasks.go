@@ -20,7 +20,8 @@ type tasks struct {
 	timeout time.Duration
 }
 
-// call makes a call. If the connection breaks, it repeats a call that changes nothing.
+// call calls a method of the shim. If the connection breaks, it repeats the call only if readOnly is set; otherwise it
+// is unknown whether the call had an effect.
 func call[Q, R any](ctx context.Context, t tasks, readOnly bool, method func(taskapi.TTRPCTaskService, context.Context, Q) (R, error), req Q) (resp R, err error) {
 	for {
 		l, err := t.s.connect(ctx)

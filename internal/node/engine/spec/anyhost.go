@@ -17,7 +17,7 @@ import (
 // InvalidOnAnyHost returns the errors in a container's options that no host, image or setting of a daemon could
 // avoid. The same options always yield the same errors.
 func InvalidOnAnyHost(cfg *container.Config, hc *container.HostConfig) []error {
-	found := []error{
+	problems := []error{
 		validateProcess(&container.Config{WorkingDir: cfg.WorkingDir}),
 		validateProcess(&container.Config{Env: cfg.Env}),
 		validateProcess(&container.Config{StopSignal: cfg.StopSignal}),
@@ -25,14 +25,14 @@ func InvalidOnAnyHost(cfg *container.Config, hc *container.HostConfig) []error {
 		validateCaps(&container.HostConfig{CapDrop: hc.CapDrop}),
 		validateLogOnAnyHost(hc.LogConfig),
 	}
-	var largest Daemon
+	var largest Daemon // stands for a host with any number of CPUs
 	largest.Host.CPUs = math.MaxInt32
 	rest := *hc
-	rest.CapAdd, rest.CapDrop = nil, nil
+	rest.CapAdd, rest.CapDrop = nil, nil // validated above
 	if err := validateBounds(&container.Config{}, &rest); err != nil {
-		found = append(found, err)
-	} else { // no list has a null
-		found = append(found, largest.validateResources(&rest.Resources))
+		problems = append(problems, err)
+	} else { // only now is it certain that no list has a nil entry, which validateResources would dereference
+		problems = append(problems, largest.validateResources(&rest.Resources))
 	}
 	for _, m := range hc.Mounts {
 		if m.Type == mount.TypeBind { // only the host knows whether the source exists
@@ -40,9 +40,9 @@ func InvalidOnAnyHost(cfg *container.Config, hc *container.HostConfig) []error {
 			o.CreateMountpoint, m.BindOptions = true, &o
 		}
 		_, err := fromMount(m)
-		found = append(found, err)
+		problems = append(problems, err)
 	}
-	return slices.DeleteFunc(found, func(err error) bool { return err == nil })
+	return slices.DeleteFunc(problems, func(err error) bool { return err == nil })
 }
 
 // validateLogOnAnyHost validates log options together with those that a daemon may add, and without those that name

@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// Values that are invalid on every host are refused at the creation of a container. At its start, a
-// service would try them on one node after the other.
+// Values that are invalid on every host are refused at the creation of a container. If only its
+// start failed, a service would try them on one node after the other.
 
 // The kernel's limits, as Docker checks them.
 const (
@@ -24,15 +24,15 @@ const (
 	minQuota             = 1_000
 	maxOOMScore          = 1000
 	minWeight, maxWeight = 10, 1000
-	maxAnswerHosts       = 4096 // lines of /etc/hosts or resolv.conf asked for
+	maxResolverEntries   = 4096 // lines of /etc/hosts or resolv.conf asked for
 )
 
 var cpuSet = regexp.MustCompile(`^[0-9]+(-[0-9]+)?(,[0-9]+(-[0-9]+)?)*$`)
 
 func validateBounds(cfg *container.Config, hc *container.HostConfig) error {
 	for _, check := range []func() error{
-		func() error { return validateNothing(hc) },
-		func() error { return validateWords(cfg, hc) },
+		func() error { return validateNoNulls(hc) },
+		func() error { return validateStrings(cfg, hc) },
 		func() error { return validateCPU(&hc.Resources) },
 		func() error { return validateWeights(&hc.Resources) },
 		func() error { return validateCaps(hc) },
@@ -50,14 +50,14 @@ func validateBounds(cfg *container.Config, hc *container.HostConfig) error {
 		return errs.Invalidf("Invalid value: %d, valid memory swappiness range is 0-100", *hc.MemorySwappiness)
 	case hc.MemoryReservation != 0 && hc.MemoryReservation < minMemory:
 		return errs.Invalidf("Minimum memory reservation allowed is 6MB")
-	case len(hc.ExtraHosts)+len(hc.DNS)+len(hc.DNSSearch)+len(hc.DNSOptions) > maxAnswerHosts:
-		return errs.Invalidf("more than %d hosts, name servers, search domains and options", maxAnswerHosts)
+	case len(hc.ExtraHosts)+len(hc.DNS)+len(hc.DNSSearch)+len(hc.DNSOptions) > maxResolverEntries:
+		return errs.Invalidf("more than %d hosts, name servers, search domains and options", maxResolverEntries)
 	}
 	return nil
 }
 
-// validateNothing returns an error for a null in a list.
-func validateNothing(hc *container.HostConfig) error {
+// validateNoNulls returns an error for a null in a list.
+func validateNoNulls(hc *container.HostConfig) error {
 	r := &hc.Resources
 	for _, list := range [][]*blkiodev.ThrottleDevice{r.BlkioDeviceReadBps, r.BlkioDeviceWriteBps, r.BlkioDeviceReadIOps, r.BlkioDeviceWriteIOps} {
 		if slices.Contains(list, nil) {
@@ -73,9 +73,9 @@ func validateNothing(hc *container.HostConfig) error {
 	return nil
 }
 
-// validateWords returns an error for zero bytes, which end a string in the kernel, and for line breaks in
-// what is written to files line by line.
-func validateWords(cfg *container.Config, hc *container.HostConfig) error {
+// validateStrings returns an error for zero bytes, which end a string in the kernel, for line breaks in what is written
+// to files line by line, and for malformed host names, extra hosts and cgroup parents.
+func validateStrings(cfg *container.Config, hc *container.HostConfig) error {
 	words := slices.Concat(cfg.Cmd, cfg.Entrypoint, cfg.Env, hc.GroupAdd, hc.Binds, []string{cfg.User, cfg.WorkingDir})
 	for _, m := range hc.Mounts {
 		words = append(words, m.Source, m.Target)

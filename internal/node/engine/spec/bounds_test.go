@@ -58,7 +58,7 @@ func TestBounds(t *testing.T) {
 			t.Errorf("%s\ngot  %v\nwant %s", body, err, want)
 		}
 	}
-	many := &container.HostConfig{ExtraHosts: strings.Split(strings.Repeat("h:1.2.3.4 ", maxAnswerHosts+1), " ")}
+	many := &container.HostConfig{ExtraHosts: strings.Split(strings.Repeat("h:1.2.3.4 ", maxResolverEntries+1), " ")}
 	if err := validateBounds(&container.Config{}, many); err == nil {
 		t.Error("an unbounded number of extra hosts is accepted")
 	}

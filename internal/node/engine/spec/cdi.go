@@ -60,7 +60,7 @@ func (d Daemon) addRequested(s *specs.Spec, requests []container.DeviceRequest) 
 	var names []string
 	for _, r := range requests {
 		if cache == nil {
-			return unanswered(r)
+			return errNoDeviceDriver(r)
 		}
 		if r.Driver == driverCDI {
 			names = append(names, r.DeviceIDs...)
@@ -68,7 +68,7 @@ func (d Daemon) addRequested(s *specs.Spec, requests []container.DeviceRequest) 
 		}
 		vendor := gpuVendor(r, cache.ListVendors())
 		if vendor == "" {
-			return unanswered(r)
+			return errNoDeviceDriver(r)
 		}
 		for _, id := range wantedIDs(r) {
 			if !parser.IsQualifiedName(id) {
@@ -83,17 +83,17 @@ func (d Daemon) addRequested(s *specs.Spec, requests []container.DeviceRequest) 
 	return nil
 }
 
-func unanswered(r container.DeviceRequest) error {
+func errNoDeviceDriver(r container.DeviceRequest) error {
 	return errs.Invalidf("could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
 }
 
 // gpuVendor returns the first vendor on the host that matches the request, or "".
-func gpuVendor(r container.DeviceRequest, there []string) string {
+func gpuVendor(r container.DeviceRequest, hostVendors []string) string {
 	for _, v := range gpuVendors {
 		capable := func(all []string) bool {
 			return !slices.ContainsFunc(all, func(c string) bool { return !slices.Contains(v.capabilities, c) })
 		}
-		if slices.Contains(there, v.vendor) && (r.Driver == v.driver || r.Driver == "" && slices.ContainsFunc(r.Capabilities, capable)) {
+		if slices.Contains(hostVendors, v.vendor) && (r.Driver == v.driver || r.Driver == "" && slices.ContainsFunc(r.Capabilities, capable)) {
 			return v.vendor
 		}
 	}

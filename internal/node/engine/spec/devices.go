@@ -79,6 +79,7 @@ func addDevice(s *specs.Spec, d container.DeviceMapping) error {
 	return nil
 }
 
+// allow adds a device to the container, and a cgroup rule that permits access to it. Empty access means "rwm".
 func allow(s *specs.Spec, dev *specs.LinuxDevice, access string) {
 	s.Linux.Devices = append(s.Linux.Devices, *dev)
 	s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{

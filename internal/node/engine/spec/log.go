@@ -46,8 +46,8 @@ func (d Daemon) logConfig(lc *container.LogConfig) error {
 	return ValidateLog(lc.Type, lc.Config)
 }
 
-// absent has Docker's log drivers that skep does not support, with the reason.
-var absent = map[string]string{
+// unsupportedDrivers has Docker's log drivers that skep does not support, with the reason.
+var unsupportedDrivers = map[string]string{
 	"awslogs": "it needs the AWS SDK",
 	"etwlogs": "it is Windows'",
 	"gcplogs": "it needs Google Cloud's libraries",
@@ -59,35 +59,35 @@ func ValidateLog(driver string, opts map[string]string) error {
 	if driver == LogNone {
 		return nil
 	}
-	if reason, ok := absent[driver]; ok {
+	if reason, ok := unsupportedDrivers[driver]; ok {
 		return errs.Invalidf("logger: the log driver '%s' is not built yet: %s", driver, reason)
 	}
 	if !hostinfo.Has(hostinfo.Log, driver) {
 		return errs.Invalidf("logger: no log driver named '%s' is registered", driver)
 	}
-	own := map[string]string{}
+	driverOpts := map[string]string{}
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		isKnown, err := validateLogOpt(opts, k)
+		common, err := validateLogOpt(opts, k)
 		if err != nil {
 			return errs.Invalidf("%s", err)
 		}
-		if !isKnown {
-			own[k] = opts[k]
+		if !common {
+			driverOpts[k] = opts[k]
 		}
 	}
 	validate := collect.Validate
 	if driver == hostinfo.LogJSONFile || driver == hostinfo.LogLocal {
 		validate = validateFiles
 	}
-	if err := validate(driver, own); err != nil {
+	if err := validate(driver, driverOpts); err != nil {
 		return errs.Invalidf("%s", err)
 	}
 	return nil
 }
 
-// validateLogOpt validates the value of an option that has the same meaning for all drivers. everywhere is
-// set if all drivers support the option.
-func validateLogOpt(opts map[string]string, k string) (everywhere bool, err error) {
+// validateLogOpt validates the value of an option that has the same meaning for all drivers. common is set if all
+// drivers support the option.
+func validateLogOpt(opts map[string]string, k string) (common bool, err error) {
 	v := opts[k]
 	switch k {
 	case "mode":
@@ -106,7 +106,7 @@ func validateLogOpt(opts map[string]string, k string) (everywhere bool, err erro
 			return true, fmt.Errorf("invalid value for option %s: %s", k, v)
 		}
 	case "cache-max-size", "cache-max-file", "cache-compress":
-		_, err := logFiles(hostinfo.LogLocal, cached(opts))
+		_, err := logFiles(hostinfo.LogLocal, cacheOptions(opts))
 		return true, err
 	case "labels-regex", "env-regex":
 		_, err := regexp.Compile(v)
@@ -154,7 +154,7 @@ func KeepsLog(lc container.LogConfig) (LogFiles, bool) {
 		if off, err := strconv.ParseBool(opts["cache-disabled"]); err == nil && off {
 			return LogFiles{}, false
 		}
-		driver, opts = hostinfo.LogLocal, cached(opts)
+		driver, opts = hostinfo.LogLocal, cacheOptions(opts)
 	}
 	f, err := logFiles(driver, opts)
 	if err != nil { // an earlier version did not validate them
@@ -182,8 +182,9 @@ func (d Daemon) LogFiles(lc container.LogConfig) (LogFiles, bool) {
 	return f, keeps
 }
 
-// cached returns the options of the files that a driver keeps beside sending lines elsewhere.
-func cached(opts map[string]string) map[string]string {
+// cacheOptions returns the cache-* options without their prefix. They configure the local files that a driver keeps
+// besides sending lines elsewhere.
+func cacheOptions(opts map[string]string) map[string]string {
 	out := map[string]string{}
 	for _, k := range []string{"max-size", "max-file", "compress"} {
 		if v, ok := opts["cache-"+k]; ok {
@@ -193,6 +194,7 @@ func cached(opts map[string]string) map[string]string {
 	return out
 }
 
+// logFiles parses the size and rotation options of the driver json-file or local, with that driver's defaults.
 func logFiles(driver string, opts map[string]string) (f LogFiles, err error) {
 	local := driver == hostinfo.LogLocal
 	if f.MaxFiles = 1; local {
@@ -326,8 +328,8 @@ func pick(attrs, values map[string]string, names, regex string) error {
 	return nil
 }
 
-// tagged has the fields that the template of a tag can use.
-type tagged struct {
+// tagFields has the fields that the template of a tag can use.
+type tagFields struct {
 	ID, FullID, Name             string
 	ImageID, ImageFullID         string
 	ImageName                    string
@@ -345,7 +347,7 @@ func renderTag(text string, rec record.Record) (string, error) {
 		return "", errs.Invalidf("%s", err)
 	}
 	host, _ := os.Hostname() // "" if it has none
-	tag, err := t.Expand(tagged{
+	tag, err := t.Expand(tagFields{
 		ID: rec.ID[:min(12, len(rec.ID))], FullID: rec.ID, ContainerID: rec.ID,
 		Name: rec.Name, ContainerName: "/" + rec.Name,
 		ImageID: rec.ImageID[:min(12, len(rec.ImageID))], ImageFullID: rec.ImageID, ContainerImageID: rec.ImageID,

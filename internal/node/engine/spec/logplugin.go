@@ -15,7 +15,7 @@ import (
 
 // IsLogPlugin reports whether only a plugin can be the log driver of that name.
 func IsLogPlugin(driver string) bool {
-	return driver != "" && driver != LogNone && absent[driver] == "" && !hostinfo.Has(hostinfo.Log, driver)
+	return driver != "" && driver != LogNone && unsupportedDrivers[driver] == "" && !hostinfo.Has(hostinfo.Log, driver)
 }
 
 // ValidateDefaultLog is ValidateLog for the daemon's default, which may be a plugin that is not installed yet.

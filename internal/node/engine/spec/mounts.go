@@ -64,14 +64,14 @@ var modes = map[string]string{
 func parseMode(mode string) (options map[string]string, ok bool) {
 	options = map[string]string{}
 	for _, word := range strings.Split(mode, ",") {
-		about := modes[word]
+		kind := modes[word]
 		if slices.Contains(mount.Propagations, mount.Propagation(word)) {
-			about = "propagation"
+			kind = "propagation"
 		}
-		if about == "" || options[about] != "" {
+		if kind == "" || options[kind] != "" {
 			return options, mode == ""
 		}
-		options[about] = word
+		options[kind] = word
 	}
 	return options, true
 }
@@ -118,8 +118,8 @@ func fromMount(m mount.Mount) (record.Mount, error) {
 	if m.Type == mount.TypeCluster || m.Type == mount.TypeNamedPipe {
 		return record.Mount{}, errs.NotImplementedf("mounts of type %q are not built yet", m.Type)
 	}
-	if wrong := wrongMount(m); wrong != "" {
-		return record.Mount{}, errs.Invalidf("invalid mount config for type %q: %s", m.Type, wrong)
+	if problem := mountProblem(m); problem != "" {
+		return record.Mount{}, errs.Invalidf("invalid mount config for type %q: %s", m.Type, problem)
 	}
 	m.Target = path.Clean(m.Target)
 	r := record.Mount{Spec: m, MountPoint: container.MountPoint{Type: m.Type, Destination: m.Target, RW: !m.ReadOnly}}
@@ -137,8 +137,8 @@ func fromMount(m mount.Mount) (record.Mount, error) {
 	return r, nil
 }
 
-// wrongMount returns Docker's error text for an invalid mount, or "".
-func wrongMount(m mount.Mount) string {
+// mountProblem returns Docker's error text for an invalid mount, or "".
+func mountProblem(m mount.Mount) string {
 	for _, o := range []struct {
 		name string
 		of   mount.Type
@@ -166,7 +166,7 @@ func wrongMount(m mount.Mount) string {
 	}
 	switch m.Type {
 	case mount.TypeBind:
-		return wrongBind(m)
+		return bindProblem(m)
 	case mount.TypeVolume, mount.TypeImage:
 		if subpath := Subpath(record.Mount{Spec: m}); subpath != "" && m.Source == "" {
 			return "must not set Subpath when using anonymous volumes"
@@ -190,7 +190,8 @@ func wrongMount(m mount.Mount) string {
 	return ""
 }
 
-func wrongBind(m mount.Mount) string {
+// bindProblem is the part of mountProblem for the type bind.
+func bindProblem(m mount.Mount) string {
 	o := m.BindOptions
 	if o == nil {
 		o = &mount.BindOptions{}

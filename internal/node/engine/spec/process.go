@@ -74,11 +74,11 @@ func (d Daemon) Process(rec record.Record, user specs.User, home string) (_ *spe
 		p.ConsoleSize = &specs.Box{Height: hc.ConsoleSize[0], Width: hc.ConsoleSize[1]}
 	}
 	for _, u := range d.Ulimits(hc) {
-		soft, hard, cut, err := d.clampLimit(u.Name, uint64(u.Soft), uint64(u.Hard))
+		soft, hard, clamped, err := d.clampLimit(u.Name, uint64(u.Soft), uint64(u.Hard))
 		if err != nil {
 			return nil, nil, err
 		}
-		if cut {
+		if clamped {
 			notices = append(notices, fmt.Sprintf("ulimit %s cut down to what this host allows, %d", u, hard))
 		}
 		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: "RLIMIT_" + strings.ToUpper(u.Name), Soft: soft, Hard: hard})

@@ -76,7 +76,7 @@ func (d Daemon) New(rec record.Record, with Start) (s *specs.Spec, notices []str
 		Linux:       &specs.Linux{Sysctl: sysctls(hc, with), CgroupsPath: d.Cgroup(rec), Namespaces: namespaces(hc, with), RootfsPropagation: propagation(with.Binds), MountLabel: rec.MountLabel},
 	}
 	if slices.ContainsFunc(rec.Mounts, record.Mount.Sealed) {
-		keepFlags(s.Mounts)
+		dropRWOption(s.Mounts)
 	}
 	if hc.UTSMode.IsHost() {
 		s.Hostname, s.Domainname = "", "" // they are the host's
@@ -167,14 +167,14 @@ func (d Daemon) mounts(hc *container.HostConfig, with Start, sec security) []spe
 		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{cgroup, "nosuid", "noexec", "nodev"}},
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: []string{"nosuid", "noexec", "nodev"}},
 	}
-	late := slices.Clone(with.Binds)
+	binds := slices.Clone(with.Binds)
 	for _, name := range []string{"resolv.conf", "hostname", "hosts"} {
 		if src := with.Etc[name]; src != "" && !Mounted(with.Binds, "/etc/"+name) {
 			m := specs.Mount{Destination: "/etc/" + name, Type: "bind", Source: src, Options: []string{"rbind", "rprivate", access(!hc.ReadonlyRootfs)}}
 			if with.UserNS != "" {
 				m.Options = append(m.Options, Mapped)
 			}
-			late = append(late, m)
+			binds = append(binds, m)
 		}
 	}
 	if d.hasInit(hc) {
@@ -190,15 +190,15 @@ func (d Daemon) mounts(hc *container.HostConfig, with Start, sec security) []spe
 	}
 	list = slices.DeleteFunc(list, func(m specs.Mount) bool { return Mounted(with.Binds, m.Destination) })
 	// Parents are mounted first, so that a volume at /etc does not hide /etc/hosts.
-	late = slices.SortedStableFunc(slices.Values(late), func(a, b specs.Mount) int {
+	binds = slices.SortedStableFunc(slices.Values(binds), func(a, b specs.Mount) int {
 		return strings.Count(path.Clean(a.Destination), "/") - strings.Count(path.Clean(b.Destination), "/")
 	})
-	return append(list, late...)
+	return append(list, binds...)
 }
 
-// keepFlags removes the option rw from binds. For it runc mounts a path again without flags, and another container can have put a
-// read-only mount at that path by then.
-func keepFlags(all []specs.Mount) {
+// dropRWOption removes the option rw from binds. That option makes runc remount the path without flags, and by then
+// another container can have put a read-only mount there, which would become writable.
+func dropRWOption(all []specs.Mount) {
 	for i, m := range all {
 		if m.Type == "bind" {
 			all[i].Options = slices.DeleteFunc(slices.Clone(m.Options), func(o string) bool { return o == "rw" })

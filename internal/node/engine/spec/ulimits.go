@@ -19,16 +19,16 @@ var rlimitOf = map[string]int{
 }
 
 // clampLimit reduces a limit to the daemon's own if the daemon cannot raise it.
-func (d Daemon) clampLimit(name string, soft, hard uint64) (s, hd uint64, cut bool, err error) {
+func (d Daemon) clampLimit(name string, soft, hard uint64) (newSoft, newHard uint64, clamped bool, err error) {
 	res, ok := rlimitOf[name]
 	if !ok {
 		return 0, 0, false, fmt.Errorf("invalid ulimit type: %s", name)
 	}
-	var own unix.Rlimit
-	if err := unix.Getrlimit(res, &own); err != nil {
+	var daemonLimit unix.Rlimit
+	if err := unix.Getrlimit(res, &daemonLimit); err != nil {
 		return 0, 0, false, err
 	}
-	if d.Host.RaisesLimits() && name != "nofile" || hard <= own.Max {
+	if d.Host.RaisesLimits() && name != "nofile" || hard <= daemonLimit.Max {
 		return soft, hard, false, nil
 	}
 	if d.Host.RaisesLimits() {
@@ -41,5 +41,5 @@ func (d Daemon) clampLimit(name string, soft, hard uint64) (s, hd uint64, cut bo
 			}
 		}
 	}
-	return min(soft, own.Max), own.Max, true, nil
+	return min(soft, daemonLimit.Max), daemonLimit.Max, true, nil
 }

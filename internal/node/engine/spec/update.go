@@ -12,10 +12,10 @@ import (
 // Update returns a container's configuration after a docker update. What the request leaves empty does not
 // change.
 func (d Daemon) Update(hc container.HostConfig, req container.UpdateConfig) (container.HostConfig, error) {
-	if err := onlyMutable(req.Resources); err != nil {
+	if err := checkMutable(req.Resources); err != nil {
 		return hc, err
 	}
-	if err := conflicting(hc.Resources, req.Resources); err != nil {
+	if err := checkConflicts(hc.Resources, req.Resources); err != nil {
 		return hc, err
 	}
 	r, to := req.Resources, &hc.Resources
@@ -58,6 +58,7 @@ func (d Daemon) Update(hc container.HostConfig, req container.UpdateConfig) (con
 	return hc, d.validateResources(to)
 }
 
+// set assigns v unless it is zero.
 func set[T comparable](to *T, v T) {
 	var zero T
 	if v != zero {
@@ -65,14 +66,15 @@ func set[T comparable](to *T, v T) {
 	}
 }
 
+// setList assigns a copy of v unless it is nil. An empty list is assigned.
 func setList[T any](to *[]T, v []T) {
 	if v != nil {
 		*to = slices.Clone(v)
 	}
 }
 
-// onlyMutable returns an error for options that cannot be changed.
-func onlyMutable(r container.Resources) error {
+// checkMutable returns an error for options that cannot be changed.
+func checkMutable(r container.Resources) error {
 	for _, f := range []struct {
 		name string
 		set  bool
@@ -90,18 +92,18 @@ func onlyMutable(r container.Resources) error {
 	return nil
 }
 
-// conflicting returns an error for options that contradict the existing ones.
-func conflicting(has, r container.Resources) error {
+// checkConflicts returns an error for options that contradict the existing ones.
+func checkConflicts(current, r container.Resources) error {
 	switch {
-	case r.NanoCPUs > 0 && has.CPUPeriod > 0:
+	case r.NanoCPUs > 0 && current.CPUPeriod > 0:
 		return errs.Conflictf("Conflicting options: Nano CPUs cannot be updated as CPU Period has already been set")
-	case r.NanoCPUs > 0 && has.CPUQuota > 0:
+	case r.NanoCPUs > 0 && current.CPUQuota > 0:
 		return errs.Conflictf("Conflicting options: Nano CPUs cannot be updated as CPU Quota has already been set")
-	case r.CPUPeriod > 0 && has.NanoCPUs > 0:
+	case r.CPUPeriod > 0 && current.NanoCPUs > 0:
 		return errs.Conflictf("Conflicting options: CPU Period cannot be updated as NanoCPUs has already been set")
-	case r.CPUQuota > 0 && has.NanoCPUs > 0:
+	case r.CPUQuota > 0 && current.NanoCPUs > 0:
 		return errs.Conflictf("Conflicting options: CPU Quota cannot be updated as NanoCPUs has already been set")
-	case r.MemorySwap == 0 && has.MemorySwap > 0 && r.Memory > has.MemorySwap:
+	case r.MemorySwap == 0 && current.MemorySwap > 0 && r.Memory > current.MemorySwap:
 		return errs.Conflictf("Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time")
 	}
 	return nil

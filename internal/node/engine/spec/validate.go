@@ -110,11 +110,11 @@ func (d Daemon) validateResources(r *container.Resources) error {
 	if r.NanoCPUs < 0 || r.NanoCPUs > int64(d.Host.CPUs)*1e9 {
 		return errs.Invalidf("range of CPUs is from 0.01 to %d.00, as there are only %d CPUs available", d.Host.CPUs, d.Host.CPUs)
 	}
-	if there := d.Host.OnlineCPUs; there != "" && highest(r.CpusetCpus) > highest(there) {
-		return errs.Invalidf("Requested CPUs are not available - requested %s, available: %s", r.CpusetCpus, there)
+	if available := d.Host.OnlineCPUs; available != "" && highest(r.CpusetCpus) > highest(available) {
+		return errs.Invalidf("Requested CPUs are not available - requested %s, available: %s", r.CpusetCpus, available)
 	}
-	if there := d.Host.MemoryNodes; there != "" && highest(r.CpusetMems) > highest(there) {
-		return errs.Invalidf("Requested memory nodes are not available - requested %s, available: %s", r.CpusetMems, there)
+	if available := d.Host.MemoryNodes; available != "" && highest(r.CpusetMems) > highest(available) {
+		return errs.Invalidf("Requested memory nodes are not available - requested %s, available: %s", r.CpusetMems, available)
 	}
 	if r.CPUCount != 0 || r.CPUPercent != 0 {
 		return errs.Invalidf("linux does not support a CPU count or percent: use --cpus")

@@ -28,11 +28,11 @@ import (
 // CreateMounts decides a container's mounts from --volumes-from, -v, --mount, --tmpfs and
 // the image's volumes, in Docker's order of precedence, and creates missing volumes.
 func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin confine.Origin) error {
-	at, err := s.volumesFrom(rec.HostConfig.VolumesFrom)
+	byDestination, err := s.volumesFrom(rec.HostConfig.VolumesFrom)
 	if err != nil {
 		return err
 	}
-	shared := maps.Clone(at)
+	shared := maps.Clone(byDestination)
 	requests, err := spec.Mounts(rec.HostConfig)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin con
 			return errs.Invalidf("Duplicate mount point: %s", dst)
 		}
 		seen[dst] = true
-		at[dst] = m
+		byDestination[dst] = m
 		delete(shared, dst)
 	}
 	for dst := range rec.Config.Volumes {
@@ -52,14 +52,14 @@ func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin con
 		if !path.IsAbs(dst) {
 			return errs.Invalidf("invalid volume specification: '%s': mount path must be absolute", dst)
 		}
-		if _, taken := at[dst]; !taken {
+		if _, taken := byDestination[dst]; !taken {
 			m := spec.VolumeMount("", dst, false, mount.Mount{Type: mount.TypeVolume, Target: dst})
 			m.Driver = rec.HostConfig.VolumeDriver
-			at[dst] = m
+			byDestination[dst] = m
 		}
 	}
-	for _, dst := range slices.Sorted(maps.Keys(at)) {
-		m := at[dst]
+	for _, dst := range slices.Sorted(maps.Keys(byDestination)) {
+		m := byDestination[dst]
 		_, inherited := shared[dst]
 		err := s.createMount(ctx, *rec, &m, origin, inherited)
 		rec.Mounts = append(rec.Mounts, m) // after an error too, so that Delete finds it
@@ -72,7 +72,7 @@ func (s *Store) CreateMounts(ctx context.Context, rec *record.Record, origin con
 
 // volumesFrom returns the mounts of other containers by destination, as --volumes-from asks.
 func (s *Store) volumesFrom(others []string) (map[string]record.Mount, error) {
-	at := map[string]record.Mount{}
+	byDestination := map[string]record.Mount{}
 	for _, from := range others {
 		ref, mode, _ := strings.Cut(from, ":")
 		if !slices.Contains([]string{"", "ro", "rw", "z", "Z"}, mode) {
@@ -98,10 +98,10 @@ func (s *Store) volumesFrom(others []string) (map[string]record.Mount, error) {
 			if mode == "ro" {
 				m.RW, m.Spec.ReadOnly = false, true
 			}
-			at[m.Destination] = m
+			byDestination[m.Destination] = m
 		}
 	}
-	return at, nil
+	return byDestination, nil
 }
 
 // createMount creates what a mount refers to: a volume, filled from the image, or the source

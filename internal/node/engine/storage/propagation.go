@@ -57,18 +57,18 @@ func checkPropagation(m record.Mount) error {
 	if err != nil {
 		return err
 	}
-	above, err := mountinfo.GetMounts(mountinfo.ParentsFilter(source))
+	parents, err := mountinfo.GetMounts(mountinfo.ParentsFilter(source))
 	if err != nil {
 		return err
 	}
-	on := &mountinfo.Info{}
-	for _, at := range above { // of mounts at one path, the last is on top
-		if len(at.Mountpoint) >= len(on.Mountpoint) {
-			on = at
+	innermost := &mountinfo.Info{}
+	for _, parent := range parents { // of mounts at one path, the last is on top
+		if len(parent.Mountpoint) >= len(innermost.Mountpoint) {
+			innermost = parent
 		}
 	}
-	if !slices.ContainsFunc(tags, func(tag string) bool { return strings.Contains(on.Optional, tag) }) {
-		return errs.Invalidf("path %s is mounted on %s but it is not %s", m.Source, on.Mountpoint, what)
+	if !slices.ContainsFunc(tags, func(tag string) bool { return strings.Contains(innermost.Optional, tag) }) {
+		return errs.Invalidf("path %s is mounted on %s but it is not %s", m.Source, innermost.Mountpoint, what)
 	}
 	return nil
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/skep-dev/skep/internal/node/engine/rootfs"
 )
 
-// payloads is the directory below the exec root in which the agent keeps tasks' secrets and
+// payloadDir is the directory below the exec root in which the agent keeps tasks' secrets and
 // configs.
-const payloads = "agent"
+const payloadDir = "agent"
 
 // relabel gives a mount's files the container's SELinux label if its mode has z (shared) or Z
 // (private). The daemon wrote a task's secrets and configs for that task alone: they are
 // private too.
 func (s *Store) relabel(rec record.Record, m record.Mount) error {
 	mode := strings.Split(m.Mode, ",")
-	private := slices.Contains(mode, "Z") || rec.Swarm && m.Type == mount.TypeBind && strings.HasPrefix(m.Source, filepath.Join(s.ExecRoot, payloads)+"/")
+	private := slices.Contains(mode, "Z") || rec.Swarm && m.Type == mount.TypeBind && strings.HasPrefix(m.Source, filepath.Join(s.ExecRoot, payloadDir)+"/")
 	if rec.MountLabel == "" || !private && !slices.Contains(mode, "z") {
 		return nil
 	}

@@ -96,8 +96,8 @@ func (s *Store) Delete(ctx context.Context, rec record.Record, volumes bool) err
 	return errors.Join(errs...)
 }
 
-// removeVolume removes an anonymous volume that no other container uses. A plugin that fails or hangs keeps its volume,
-// but not the container.
+// removeVolume removes an anonymous volume that no other container uses. If a plugin fails or hangs, its volume stays,
+// but the removal of the container goes on.
 func (s *Store) removeVolume(ctx context.Context, m record.Mount) error {
 	remove := func() error {
 		if err := s.Volumes.Remove(ctx, m.Name, false); !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
@@ -122,10 +122,10 @@ func (s *Store) removeVolume(ctx context.Context, m record.Mount) error {
 	return nil
 }
 
-// Sweep removes the layers that belong to containers of this daemon which are not kept.
+// Sweep removes the layers of this daemon's containers, except those for whose id keep returns true.
 func (s *Store) Sweep(ctx context.Context, keep func(id string) bool) error {
 	return s.Layers.Sweep(ctx, s.DataRoot, func(key string) bool {
-		id, _, _ := strings.Cut(key, imageMark)
+		id, _, _ := strings.Cut(key, imageKeySeparator)
 		return keep(id)
 	})
 }
@@ -147,11 +147,11 @@ func (s *Store) AdoptVolumes(ctx context.Context, running []record.Record) error
 	return s.Volumes.Adopt(ctx, holders)
 }
 
-// imageMark separates a container's id from the index of a mount, in the key of the
-// snapshot that keeps a mounted image.
-const imageMark = "-"
+// imageKeySeparator separates a container's id from the index of a mount, in the key of the snapshot that keeps a
+// mounted image.
+const imageKeySeparator = "-"
 
-func imageKey(id string, n int) string { return id + imageMark + strconv.Itoa(n) }
+func imageKey(id string, n int) string { return id + imageKeySeparator + strconv.Itoa(n) }
 
 // Layer returns the mounts of a container's layer.
 func (s *Store) Layer(ctx context.Context, rec record.Record) ([]ctrmount.Mount, error) {
@@ -210,7 +210,7 @@ func (s *Store) MakeViewPoint() error { return os.MkdirAll(s.viewPoint(), 0o700)
 // viewPoint returns the empty directory that views are mounted on.
 func (s *Store) viewPoint() string { return filepath.Join(s.ExecRoot, "view") }
 
-// ownsPath reports whether the daemon created what is bound, as a task's secrets.
+// ownsPath reports whether the source of a bind is below the daemon's own directories, as a task's secrets are.
 func (s *Store) ownsPath(source string) bool {
 	return strings.HasPrefix(source, s.DataRoot+"/") || strings.HasPrefix(source, s.ExecRoot+"/")
 }

@@ -22,7 +22,7 @@ func (s *Store) View(ctx context.Context, rec record.Record, volumes bool) (v ro
 	if v.Root, err = s.Root(ctx, rec); err != nil {
 		return v, release, err
 	}
-	if rec.State.Running() { // its root directory shows files as its users'
+	if rec.State.Running() { // in a user namespace, its root directory is mounted with mapped ids
 		if v.Users, err = rootfs.UsersOf(rec.State.Pid); err != nil {
 			return v, release, err
 		}

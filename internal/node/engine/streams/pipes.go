@@ -22,11 +22,11 @@ import (
 // Pipes are the daemon's ends of the streams of an exec.
 type Pipes struct {
 	dir            string
-	stdin          string   // the FIFO's path, or ""
-	stdout, stderr *os.File // nil if the client does not want them
-	read           sync.WaitGroup
-	written        sync.WaitGroup
-	exited         chan struct{} // closed when the process has exited
+	stdin          string         // the FIFO's path, or ""
+	stdout, stderr *os.File       // nil if the client does not want them
+	read           sync.WaitGroup // the goroutines that read the FIFOs
+	written        sync.WaitGroup // the goroutines that write to the client
+	exited         chan struct{}  // closed when the process has exited
 }
 
 // maxUnread is how many bytes an exec's output may be ahead of its client: as much as a pipe
@@ -67,6 +67,8 @@ func Open(dir string, req *taskapi.ExecProcessRequest, stdin, stdout, stderr boo
 	return p, nil
 }
 
+// openOutput creates and opens the FIFO of an output, and also returns the path to which the shim writes. If the output
+// is not wanted, there is no file, and the path is /dev/null.
 func (p *Pipes) openOutput(name string, wanted bool) (*os.File, string, error) {
 	if !wanted {
 		return nil, os.DevNull, nil
