@@ -60,8 +60,8 @@ func findInit() (path, version string) {
 			return path, version
 		}
 	}
-	if own := Self(); own != "" {
-		return own, "skep"
+	if executable := Self(); executable != "" {
+		return executable, "skep"
 	}
 	return "", ""
 }

@@ -22,14 +22,14 @@ func UnpackRestic(dir string) (path string, err error) {
 }
 
 func unpackResticFrom(files fs.FS, dir string) (string, error) {
-	end, err := fs.ReadFile(files, "restic.sum")
+	trailer, err := fs.ReadFile(files, "restic.sum")
 	if errors.Is(err, fs.ErrNotExist) {
 		return findRestic()
 	}
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(dir, hex.EncodeToString(end), resticFile)
+	path := filepath.Join(dir, hex.EncodeToString(trailer), resticFile)
 	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
 		return "", err
 	}
@@ -37,7 +37,7 @@ func unpackResticFrom(files fs.FS, dir string) (string, error) {
 	if err := Sweep(dir, []string{path}); err != nil {
 		return "", fmt.Errorf("remove other versions of restic: %w", err)
 	}
-	restic := program{file: resticFile, packed: files, source: "restic.xz", end: end}
+	restic := program{file: resticFile, packed: files, source: "restic.xz", trailer: trailer}
 	if err := restic.write(path); err != nil {
 		return "", fmt.Errorf("unpack %s: %w", path, err)
 	}

@@ -44,11 +44,11 @@ type Programs struct {
 
 // program is one of the programs and where its content comes from.
 type program struct {
-	file   string // its name on disk
-	packed fs.FS  // contains the compressed program; if nil, source is copied from disk
-	source string // path in packed, or else on disk
-	end    []byte // checksum and size of a packed program's content
-	twin   string // an earlier file in the directory with the same content, or ""
+	file    string // its name on disk
+	packed  fs.FS  // contains the compressed program; if nil, source is copied from disk
+	source  string // path in packed, or else on disk
+	trailer []byte // CRC-32 and size of a packed program's content, as at the end of a gzip file
+	twin    string // an earlier file in the directory with the same content, or ""
 }
 
 // Unpack writes the programs below dir, if necessary, and returns their paths. The directory's name includes a
@@ -94,9 +94,9 @@ const runcFile = "runc"
 // that.
 func find(files fs.FS) (p Programs, programs []program, err error) {
 	for _, x := range []struct{ name, file string }{{"runc", runcFile}, {"shim", ShimFile}, {"logger", LoggerFile}, {"init", InitFile}} {
-		end, err := gzipEnd(files, x.name+".gz")
+		trailer, err := gzipTrailer(files, x.name+".gz")
 		if err == nil {
-			programs = append(programs, program{file: x.file, packed: files, source: x.name + ".gz", end: end})
+			programs = append(programs, program{file: x.file, packed: files, source: x.name + ".gz", trailer: trailer})
 			continue
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -130,9 +130,9 @@ func find(files fs.FS) (p Programs, programs []program, err error) {
 	return p, programs, nil
 }
 
-// gzipEnd returns the last 8 bytes of a gzip file: the checksum and the size of its content (RFC 1952). It
+// gzipTrailer returns the last 8 bytes of a gzip file: the checksum and the size of its content (RFC 1952). It
 // reads nothing else, because the daemon checks 9 MB of programs at each start.
-func gzipEnd(files fs.FS, name string) ([]byte, error) {
+func gzipTrailer(files fs.FS, name string) ([]byte, error) {
 	f, err := files.Open(name)
 	if err != nil {
 		return nil, err
@@ -142,19 +142,19 @@ func gzipEnd(files fs.FS, name string) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("%s: %w", name, errors.ErrUnsupported)
 	}
-	end := make([]byte, 8)
-	if _, err := r.Seek(-int64(len(end)), io.SeekEnd); err != nil {
+	trailer := make([]byte, 8)
+	if _, err := r.Seek(-int64(len(trailer)), io.SeekEnd); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	_, err = io.ReadFull(r, end)
-	return end, err
+	_, err = io.ReadFull(r, trailer)
+	return trailer, err
 }
 
 // hash adds a fingerprint of the program's content to sum.
 func (p program) hash(sum io.Writer) error {
 	switch {
 	case p.packed != nil:
-		_, err := sum.Write(p.end)
+		_, err := sum.Write(p.trailer)
 		return err
 	case p.twin != "":
 		return nil

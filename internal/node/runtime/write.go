@@ -16,7 +16,7 @@ import (
 // write writes the program atomically and syncs it, because a partial file after a power failure would prevent
 // all container starts. An intact file is not replaced, because it may be running.
 func (p program) write(path string) error {
-	if p.written(path) {
+	if p.isIntact(path) {
 		return nil
 	}
 	if p.twin != "" {
@@ -70,9 +70,9 @@ func (p program) open() (io.ReadCloser, error) {
 	}{content, packed}, nil
 }
 
-// written reports whether the program is intact on disk. For a copy, only the size is compared, because the
+// isIntact reports whether the program is intact on disk. For a copy, only the size is compared, because the
 // directory's name covers its content.
-func (p program) written(path string) bool {
+func (p program) isIntact(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false
@@ -86,12 +86,12 @@ func (p program) written(path string) bool {
 		source, err := os.Stat(p.source)
 		return err == nil && source.Size() == st.Size()
 	}
-	if uint32(st.Size()) != binary.LittleEndian.Uint32(p.end[4:]) {
+	if uint32(st.Size()) != binary.LittleEndian.Uint32(p.trailer[4:]) {
 		return false
 	}
 	sum := crc32.NewIEEE()
 	_, err = io.Copy(sum, f)
-	return err == nil && sum.Sum32() == binary.LittleEndian.Uint32(p.end)
+	return err == nil && sum.Sum32() == binary.LittleEndian.Uint32(p.trailer)
 }
 
 // Sweep removes the directories that Unpack created below dir, except those of the programs in use. It

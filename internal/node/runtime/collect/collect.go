@@ -82,18 +82,18 @@ var common = []string{"env", "env-regex", "labels", "labels-regex", "tag"}
 
 // Validate checks the options of a driver. Its errors have Docker's text.
 func Validate(driver string, opts map[string]string) error {
-	own, unknown := map[string][]string{
+	driverOptions, unknownFormat := map[string][]string{
 		Fluentd:  fluentdOptions,
 		GELF:     gelfOptions,
 		Journald: nil,
 		Syslog:   syslogOptions,
 	}[driver], "unknown log opt '%s' for %s log driver"
 	if driver == GELF {
-		unknown = "unknown log opt %q for %s log driver"
+		unknownFormat = "unknown log opt %q for %s log driver"
 	}
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		if !slices.Contains(common, k) && !slices.Contains(own, k) {
-			return fmt.Errorf(unknown, k, driver)
+		if !slices.Contains(common, k) && !slices.Contains(driverOptions, k) {
+			return fmt.Errorf(unknownFormat, k, driver)
 		}
 	}
 	_, _, err := open(Target{Driver: driver, Options: opts})
@@ -102,32 +102,32 @@ func Validate(driver string, opts map[string]string) error {
 
 // open returns a target's driver, which is not connected yet.
 func open(t Target) (driver, policy, error) {
-	m := policy{blocks: t.Options["mode"] != "non-blocking", queue: 1e6, pause: time.Second}
+	pol := policy{blocks: t.Options["mode"] != "non-blocking", queue: 1e6, pause: time.Second}
 	if n, err := units.RAMInBytes(t.Options["max-buffer-size"]); err == nil {
-		m.queue = int(n)
+		pol.queue = int(n)
 	}
 	var d driver
 	var err error
 	switch t.Driver {
 	case Fluentd:
-		d, err = newFluentd(t, &m)
+		d, err = newFluentd(t, &pol)
 	case GELF:
-		d, err = newGELF(t, &m)
+		d, err = newGELF(t, &pol)
 	case Journald:
 		d = newJournald(t)
 	case Syslog:
-		d, err = newSyslog(t, &m)
+		d, err = newSyslog(t, &pol)
 	default:
 		if t.Plugin == nil {
-			return nil, m, fmt.Errorf("logger: no log driver named '%s' is registered", t.Driver)
+			return nil, pol, fmt.Errorf("logger: no log driver named '%s' is registered", t.Driver)
 		}
 		d = newPluginDriver(t)
 	}
-	if m.blocks {
-		m.queue = min(m.queue, 64<<10) // blocking needs little buffer, and it is lost if the logger dies
+	if pol.blocks {
+		pol.queue = min(pol.queue, 64<<10) // blocking needs little buffer, and it is lost if the logger dies
 	}
-	m.pause = max(m.pause, 10*time.Millisecond)
-	return d, m, err
+	pol.pause = max(pol.pause, 10*time.Millisecond)
+	return d, pol, err
 }
 
 // parseCount parses a non-negative integer.

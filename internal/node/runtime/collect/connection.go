@@ -25,34 +25,34 @@ const dialTimeout = 10 * time.Second
 type connection struct {
 	network, address string
 	tls              *tls.Config   // nil: no TLS
-	answers          bool          // the driver reads the collector's answers
+	readsAnswers     bool          // the driver reads the collector's answers
 	hostPorts        []string      // see Target.HostPorts
 	writeTimeout     time.Duration // 0: none
 
-	conn  net.Conn
-	stop  func() bool // unregisters the function that closes conn when ctx ends
-	since time.Time
+	conn        net.Conn
+	stop        func() bool // unregisters the function that closes conn when ctx ends
+	connectedAt time.Time
 }
 
 func (w *connection) open(ctx context.Context) error {
 	if w.conn != nil {
 		return nil
 	}
-	within, cancel := context.WithTimeout(ctx, dialTimeout)
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	conn, err := w.dial(within)
+	conn, err := w.dial(dialCtx)
 	if err != nil {
 		return err
 	}
 	w.stop = context.AfterFunc(ctx, func() { _ = conn.Close() })
-	if !w.answers && w.network != "udp" && w.network != "unixgram" {
+	if !w.readsAnswers && w.network != "udp" && w.network != "unixgram" {
 		// Detect a closed connection by reading, so that no line is lost on it.
 		go func() {
 			_, _ = io.Copy(io.Discard, conn)
 			_ = conn.Close()
 		}()
 	}
-	w.conn, w.since = conn, time.Now()
+	w.conn, w.connectedAt = conn, time.Now()
 	return nil
 }
 

@@ -34,19 +34,19 @@ type fluentd struct {
 	readTimeout time.Duration     // timeout for an acknowledgement; 0: none
 }
 
-func newFluentd(t Target, m *policy) (driver, error) {
+func newFluentd(t Target, pol *policy) (driver, error) {
 	f := &fluentd{tag: t.Tag, fields: map[string]string{"container_id": t.ID, "container_name": "/" + t.Name}}
 	f.hostPorts = t.HostPorts
 	maps.Copy(f.fields, t.Attrs)
 	if err := f.parseAddress(t.Options["fluentd-address"]); err != nil {
 		return nil, fmt.Errorf("invalid fluentd-address (%s): %w", t.Options["fluentd-address"], err)
 	}
-	if err := f.parsePolicy(t.Options, m); err != nil {
+	if err := f.parsePolicy(t.Options, pol); err != nil {
 		return nil, err
 	}
 	async := false
 	for k, to := range map[string]*bool{
-		"fluentd-async": &async, "fluentd-request-ack": &f.answers, "fluentd-sub-second-precision": &f.subSecond,
+		"fluentd-async": &async, "fluentd-request-ack": &f.readsAnswers, "fluentd-sub-second-precision": &f.subSecond,
 	} {
 		if v := t.Options[k]; v != "" {
 			var err error
@@ -56,26 +56,26 @@ func newFluentd(t Target, m *policy) (driver, error) {
 		}
 	}
 	if async {
-		m.blocks = false
+		pol.blocks = false
 	}
-	return f, f.timeouts(t.Options)
+	return f, f.parseTimeouts(t.Options)
 }
 
 // parsePolicy parses the options for buffering and retries.
-func (f *fluentd) parsePolicy(opts map[string]string, m *policy) error {
+func (f *fluentd) parsePolicy(opts map[string]string, pol *policy) error {
 	if v := opts["fluentd-buffer-limit"]; v != "" {
 		n, err := units.RAMInBytes(v)
 		if err != nil {
 			return err
 		}
-		m.queue = int(n)
+		pol.queue = int(n)
 	}
 	if v := opts["fluentd-retry-wait"]; v != "" {
 		d, err := time.ParseDuration(v)
 		if err != nil {
 			return err
 		}
-		m.pause = d
+		pol.pause = d
 	}
 	if v := opts["fluentd-max-retries"]; v != "" {
 		n, err := strconv.ParseUint(v, 10, 32)
@@ -85,12 +85,12 @@ func (f *fluentd) parsePolicy(opts map[string]string, m *policy) error {
 		if n > math.MaxInt32 {
 			return errors.New("invalid fluentd-max-retries: value out of range")
 		}
-		m.tries = 1 + int(n)
+		pol.tries = 1 + int(n)
 	}
 	return nil
 }
 
-func (f *fluentd) timeouts(opts map[string]string) error {
+func (f *fluentd) parseTimeouts(opts map[string]string) error {
 	for k, to := range map[string]*time.Duration{"fluentd-write-timeout": &f.writeTimeout, "fluentd-read-timeout": &f.readTimeout} {
 		if v := opts[k]; v != "" {
 			d, err := time.ParseDuration(v)
@@ -157,17 +157,17 @@ func (f *fluentd) parseAddress(address string) error {
 }
 
 func (f *fluentd) send(ctx context.Context, l line) error {
-	if f.maxAge > 0 && time.Since(f.since) > f.maxAge {
+	if f.maxAge > 0 && time.Since(f.connectedAt) > f.maxAge {
 		f.disconnect() // the name may resolve to another address by now
 	}
 	chunk := ""
-	if f.answers {
+	if f.readsAnswers {
 		chunk = ident.New()
 	}
 	if err := f.write(ctx, f.encode(l, chunk)); err != nil || chunk == "" {
 		return err
 	}
-	if err := f.acknowledged(chunk); err != nil {
+	if err := f.readAck(chunk); err != nil {
 		f.disconnect()
 		return err
 	}
@@ -207,24 +207,24 @@ func (f *fluentd) encode(l line, chunk string) []byte {
 // longestAnswer limits the size of the server's answer to one message.
 const longestAnswer = 4 << 10
 
-// acknowledged reads the answer to a message.
-func (f *fluentd) acknowledged(chunk string) error {
+// readAck reads the answer to a message, and returns an error unless it acknowledges chunk.
+func (f *fluentd) readAck(chunk string) error {
 	if f.readTimeout > 0 {
 		_ = f.conn.SetReadDeadline(time.Now().Add(f.readTimeout))
 	}
-	var got []byte
+	var answer []byte
 	buf := make([]byte, 512)
-	for len(got) < longestAnswer {
+	for len(answer) < longestAnswer {
 		n, err := f.conn.Read(buf)
-		got = append(got, buf[:n]...)
-		ack, bad := acked(got)
+		answer = append(answer, buf[:n]...)
+		ack, parseErr := parseAck(answer)
 		switch {
-		case bad == nil && ack == chunk:
+		case parseErr == nil && ack == chunk:
 			return nil
-		case bad == nil:
+		case parseErr == nil:
 			return errors.New("fluentd acknowledged another message")
-		case !errors.Is(bad, msgp.ErrShortBytes):
-			return bad
+		case !errors.Is(parseErr, msgp.ErrShortBytes):
+			return parseErr
 		case err != nil:
 			return err
 		}
@@ -232,8 +232,8 @@ func (f *fluentd) acknowledged(chunk string) error {
 	return errors.New("fluentd answers at too great a length")
 }
 
-// acked parses an answer and returns the chunk ID that it acknowledges.
-func acked(b []byte) (string, error) {
+// parseAck parses an answer and returns the chunk ID that it acknowledges.
+func parseAck(b []byte) (string, error) {
 	n, b, err := msgp.ReadMapHeaderBytes(b)
 	for ; err == nil && n > 0; n-- {
 		var k, v string

@@ -58,7 +58,7 @@ type forwarder struct {
 func forwardFeed(feed *stdio.Feed) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	text, anew, err := feed.Target()
+	text, starting, err := feed.Target()
 	if err != nil {
 		return err
 	}
@@ -74,13 +74,13 @@ func forwardFeed(feed *stdio.Feed) error {
 	// As in Docker, a container that must not lose lines fails to start if the collector is unreachable. After
 	// the start, the logger reconnects by itself.
 	plugin, _ := c.driver.(*pluginDriver)
-	if anew && (c.blocks || t.Driver == Journald || plugin != nil) {
+	if starting && (c.blocks || t.Driver == Journald || plugin != nil) {
 		err = c.open(ctx)
 	}
 	if plugin != nil {
 		defer plugin.close(ctx)
 		if _, refused := errors.AsType[refusedError](err); !refused && !c.blocks {
-			err = nil // only the plugin can check its options, but it need not answer
+			err = nil // it was called only to check the options: in non-blocking mode, it may be unreachable
 		}
 	}
 	if err := errors.Join(err, feed.Ready(c.blocks, err)); err != nil {
@@ -91,9 +91,9 @@ func forwardFeed(feed *stdio.Feed) error {
 		defer close(sent)
 		c.send(ctx)
 	}()
-	over := sync.OnceFunc(func() { time.AfterFunc(drainTimeout, cancel) })
-	c.receive(ctx, over)
-	over()
+	startDrainTimer := sync.OnceFunc(func() { time.AfterFunc(drainTimeout, cancel) })
+	c.receive(ctx, startDrainTimer)
+	startDrainTimer()
 	select {
 	case <-sent:
 	case <-ctx.Done(): // a write to the journal may block indefinitely
@@ -101,28 +101,30 @@ func forwardFeed(feed *stdio.Feed) error {
 	return nil
 }
 
-// receive queues lines until the feed is closed. It calls over if the container exits while the queue is full.
-func (c *forwarder) receive(ctx context.Context, over func()) {
+// receive queues lines until the feed is closed. It calls startDrainTimer if the container exits while the queue is
+// full.
+func (c *forwarder) receive(ctx context.Context, startDrainTimer func()) {
 	defer c.queue.close()
 	for {
 		at, stream, text, err := c.feed.Next()
 		if err != nil {
 			return
 		}
-		for one := range strings.Lines(text) {
-			c.enqueue(ctx, c.line(at, stream, one), over)
+		for lineText := range strings.Lines(text) {
+			c.enqueue(ctx, c.line(at, stream, lineText), startDrainTimer)
 		}
 	}
 }
 
-func (c *forwarder) enqueue(ctx context.Context, l line, over func()) {
+// enqueue queues a line. If the queue is full, it waits for room in blocking mode, and otherwise drops the line.
+func (c *forwarder) enqueue(ctx context.Context, l line, startDrainTimer func()) {
 	for !c.queue.put(l) && c.blocks && ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-c.queue.room:
 		case <-time.After(time.Second):
 			if c.feed.PeerClosed() {
-				over()
+				startDrainTimer()
 			}
 		}
 	}

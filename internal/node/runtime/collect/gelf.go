@@ -39,7 +39,7 @@ type gelf struct {
 	fields      map[string]any // added to every message
 }
 
-func newGELF(t Target, m *policy) (driver, error) {
+func newGELF(t Target, pol *policy) (driver, error) {
 	g := &gelf{compression: "gzip", level: flate.BestSpeed}
 	g.hostPorts = t.HostPorts
 	if err := g.parseAddress(t.Options["gelf-address"]); err != nil {
@@ -47,12 +47,12 @@ func newGELF(t Target, m *policy) (driver, error) {
 	}
 	if g.network == "tcp" {
 		g.compression = "none"
-		if m.blocks {
-			m.tries = 1 + 3
+		if pol.blocks {
+			pol.tries = 1 + 3 // the first attempt, and the default of gelf-tcp-max-reconnect
 		}
 	}
 	for _, k := range slices.Sorted(maps.Keys(t.Options)) {
-		if err := g.option(k, t.Options[k], m); err != nil {
+		if err := g.option(k, t.Options[k], pol); err != nil {
 			return nil, err
 		}
 	}
@@ -93,7 +93,7 @@ func (g *gelf) parseAddress(address string) error {
 }
 
 // option applies an option, if it is specific to GELF.
-func (g *gelf) option(k, v string, m *policy) error {
+func (g *gelf) option(k, v string, pol *policy) error {
 	switch k {
 	case "gelf-compression-level", "gelf-compression-type":
 		if g.network != "udp" {
@@ -117,9 +117,9 @@ func (g *gelf) option(k, v string, m *policy) error {
 			return fmt.Errorf("%q must be a positive integer", k)
 		}
 		if k == "gelf-tcp-max-reconnect" {
-			m.tries = 1 + n
+			pol.tries = 1 + n
 		} else {
-			m.pause = time.Duration(n) * time.Second
+			pol.pause = time.Duration(n) * time.Second
 		}
 	}
 	return nil

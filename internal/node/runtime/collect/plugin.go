@@ -61,7 +61,7 @@ func (e refusedError) Error() string { return string(e) }
 type pluginDriver struct {
 	Plugin
 	name     string
-	watching bool
+	watching bool // watch has been started
 
 	busy    keylock.Mutex // guards the fields below
 	fifo    *os.File      // nil while the plugin has none
@@ -104,7 +104,8 @@ func appendRecord(to []byte, l line) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(b, n, protowire.VarintType), v)
 	}
 	start := len(to)
-	to = append(to, 0, 0, 0, 0)
+	to = append(to, 0, 0, 0, 0) // the length, filled in below
+	// The fields are 1 source, 2 time, 3 line, 4 partial, and 5 its metadata: 1 last, 2 id, 3 ordinal.
 	to = text(number(text(to, 1, l.stream.String()), 2, uint64(l.at.UnixNano())), 3, l.text)
 	if p := l.part; p != nil {
 		metadata := number(text(number(nil, 1, protowire.EncodeBool(p.last)), 2, p.id), 3, uint64(p.n))
@@ -168,7 +169,7 @@ func (d *pluginDriver) connect(ctx context.Context) (err error) {
 	if err := unix.Mkfifo(path, 0o644); err != nil {
 		return &os.PathError{Op: "mkfifo", Path: path, Err: err}
 	}
-	// As a reader of its own, the driver keeps what the plugin has not read when that exits.
+	// The driver opens the FIFO for reading too, so that unread records stay in it when the plugin exits.
 	if d.fifo, err = os.OpenFile(path, os.O_RDWR|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
@@ -178,11 +179,12 @@ func (d *pluginDriver) connect(ctx context.Context) (err error) {
 	return err
 }
 
+// disconnectIfRestarted closes the FIFO if the plugin's socket is gone or has been replaced.
 func (d *pluginDriver) disconnectIfRestarted() {
 	if d.fifo == nil {
 		return
 	}
-	if now, err := os.Lstat(d.Socket); err != nil || !os.SameFile(now, d.socket) || !now.ModTime().Equal(d.socket.ModTime()) {
+	if current, err := os.Lstat(d.Socket); err != nil || !os.SameFile(current, d.socket) || !current.ModTime().Equal(d.socket.ModTime()) {
 		d.disconnect()
 	}
 }

@@ -44,13 +44,13 @@ func severity(s stdio.Stream) int {
 
 type syslog struct {
 	connection
-	facility  int
-	format    string
-	counted   bool // RFC 5425: each message is prefixed with its length
-	host, tag string
+	facility      int
+	format        string
+	octetCounting bool // RFC 5425: each message is prefixed with its length
+	host, tag     string
 }
 
-func newSyslog(t Target, m *policy) (driver, error) {
+func newSyslog(t Target, pol *policy) (driver, error) {
 	s := &syslog{format: t.Options["syslog-format"], tag: oneLine(t.Tag)}
 	s.hostPorts = t.HostPorts
 	secure, err := s.parseAddress(t.Options["syslog-address"])
@@ -65,7 +65,7 @@ func newSyslog(t Target, m *policy) (driver, error) {
 		return nil, errors.New("Invalid syslog format")
 	}
 	if secure {
-		s.counted = strings.HasPrefix(s.format, "rfc5424")
+		s.octetCounting = strings.HasPrefix(s.format, "rfc5424")
 		if s.tls, err = syslogTLS(t.Options); err != nil {
 			return nil, err
 		}
@@ -73,8 +73,8 @@ func newSyslog(t Target, m *policy) (driver, error) {
 	if s.host, err = os.Hostname(); err != nil {
 		return nil, err
 	}
-	if m.blocks {
-		m.tries = 10 // as in Docker, an unreachable server does not block the container forever
+	if pol.blocks {
+		pol.tries = 10 // as in Docker, an unreachable server does not block the container forever
 	}
 	return s, nil
 }
@@ -169,14 +169,14 @@ func (s *syslog) send(ctx context.Context, l line) error {
 
 // headerField converts text to a field of RFC 5424's header: printable ASCII of limited length. Strict servers
 // drop messages with invalid fields.
-func headerField(text string, most int) string {
+func headerField(text string, maxLen int) string {
 	text = strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' {
 			return '_'
 		}
 		return r
 	}, text)
-	return cmp.Or(text[:min(len(text), most)], "-")
+	return cmp.Or(text[:min(len(text), maxLen)], "-")
 }
 
 func (s *syslog) encode(l line) []byte {
@@ -194,7 +194,7 @@ func (s *syslog) encode(l line) []byte {
 		}
 		msg = fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, at, headerField(s.host, 255), headerField(s.tag, 48), pid, headerField(s.tag, 32), text)
 	}
-	if s.counted {
+	if s.octetCounting {
 		msg = fmt.Sprintf("%d %s", len(msg), msg)
 	}
 	return []byte(msg)

@@ -56,7 +56,7 @@ func Open(cfg Config) *Store {
 }
 
 // Take returns the sockets that an earlier daemon has put under a name, or nil. The caller closes them. It must
-// call Take and Put before Run, which drops the others.
+// call Take and Put before Run, which drops the inherited sockets that were not put again.
 func (s *Store) Take(name string) (files []*os.File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,9 +102,9 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 	defer s.disconnect()
 	for {
-		last := ctx.Err() != nil
+		isFinal := ctx.Err() != nil
 		err := s.update()
-		if s.cfg.Report(err); last {
+		if s.cfg.Report(err); isFinal {
 			return nil
 		}
 		wake, retry := s.wake, (<-chan time.Time)(nil)
@@ -164,7 +164,8 @@ func (s *Store) update() error {
 	return nil
 }
 
-// send sends fds and the descriptors of sockets, which cannot be closed meanwhile.
+// send sends fds and the descriptors of sockets. It recurses to nest one Control call for each socket, so that none
+// can be closed meanwhile. Callers pass no fds.
 func (s *Store) send(name string, sockets []syscall.Conn, fds ...int) error {
 	if len(sockets) == 0 {
 		return errors.Join(s.conn.SetWriteDeadline(time.Now().Add(answerTimeout)), send(s.conn, name, fds))

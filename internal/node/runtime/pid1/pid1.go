@@ -31,15 +31,15 @@ const child = "--child"
 // Main runs `docker-init -- COMMAND...` and returns the exit code. args are the arguments without
 // the program's name.
 func Main(args []string) int {
-	become := len(args) > 0 && args[0] == child
-	if become {
+	isChild := len(args) > 0 && args[0] == child
+	if isChild {
 		args = args[1:]
 	}
 	if len(args) < 2 || args[0] != "--" {
 		fmt.Fprintln(os.Stderr, "docker-init: usage: docker-init -- COMMAND [ARG...]")
 		return exitFailed
 	}
-	if become {
+	if isChild {
 		return execute(args[1:])
 	}
 	return supervise(args)
@@ -75,14 +75,14 @@ func supervise(args []string) int {
 func reap(pid int) (code int, ended bool) {
 	for {
 		var status unix.WaitStatus
-		got, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
+		reaped, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
 		switch {
 		case errors.Is(err, unix.EINTR):
-		case err != nil || got == 0:
+		case err != nil || reaped == 0:
 			return code, ended
-		case got == pid && status.Signaled():
+		case reaped == pid && status.Signaled():
 			code, ended = exitSignal+int(status.Signal()), true
-		case got == pid:
+		case reaped == pid:
 			code, ended = status.ExitStatus(), true
 		}
 	}

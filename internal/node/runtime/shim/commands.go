@@ -27,9 +27,9 @@ func newCommands() (*commands, error) {
 	return &commands{reaper.Default, filepath.Join(filepath.Dir(self), "runc")}, err
 }
 
-// brief is the Go environment for a program that exits within milliseconds: no garbage collection below 64 MB,
+// shortLivedEnv is the Go environment for a program that exits within milliseconds: no garbage collection below 64 MB,
 // and one thread at a time.
-var brief = []string{"GOGC=off", "GOMEMLIMIT=64MiB", "GOMAXPROCS=1"}
+var shortLivedEnv = []string{"GOGC=off", "GOMEMLIMIT=64MiB", "GOMAXPROCS=1"}
 
 // StartLocked implements runc.ProcessMonitor.
 func (c *commands) StartLocked(cmd *exec.Cmd) (chan runc.Exit, error) {
@@ -41,7 +41,7 @@ func (c *commands) StartLocked(cmd *exec.Cmd) (chan runc.Exit, error) {
 		done <- runc.Exit{}
 		return done, nil
 	}
-	cmd.Env = append(cmd.Env, brief...)
+	cmd.Env = append(cmd.Env, shortLivedEnv...)
 	return c.Monitor.StartLocked(cmd)
 }
 
@@ -84,17 +84,17 @@ func readFIFO(fifo, pidFile string) error {
 	if err != nil {
 		return err
 	}
-	ended, err := unix.PidfdOpen(n, 0)
+	pidfd, err := unix.PidfdOpen(n, 0)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(ended)
+	defer unix.Close(pidfd)
 	in, err := unix.Open(fifo, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(in)
-	wait := []unix.PollFd{{Fd: int32(in), Events: unix.POLLIN}, {Fd: int32(ended), Events: unix.POLLIN}}
+	wait := []unix.PollFd{{Fd: int32(in), Events: unix.POLLIN}, {Fd: int32(pidfd), Events: unix.POLLIN}}
 	for wait[0].Revents == 0 && wait[1].Revents == 0 {
 		if _, err := unix.Poll(wait, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return err

@@ -27,7 +27,7 @@ func hold() error {
 		return errors.New("file descriptor 3 is not a Unix socket")
 	}
 	path := l.Addr().String()
-	own, err := os.Stat(path)
+	original, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
@@ -37,9 +37,9 @@ func hold() error {
 		select {
 		case err := <-ended:
 			return err
-		case <-time.After(idle):
+		case <-time.After(idleTimeout):
 		}
-		if now, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(own, now) {
+		if current, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && !os.SameFile(original, current) {
 			return nil
 		}
 	}

@@ -20,14 +20,14 @@ type loggers struct {
 }
 
 // open implements stdio.OpenFeed.
-func (l *loggers) open(target string, anew bool) (*stdio.Feed, error) {
-	for again := true; ; again = false {
-		control, err := l.running()
+func (l *loggers) open(target string, starting bool) (*stdio.Feed, error) {
+	for mayRetry := true; ; mayRetry = false {
+		control, err := l.ensureRunning()
 		if err != nil {
 			return nil, err
 		}
-		feed, err := stdio.DialFeed(control, target, anew)
-		if err == nil || !again || !stdio.IsClosed(err) {
+		feed, err := stdio.DialFeed(control, target, starting)
+		if err == nil || !mayRetry || !stdio.IsClosed(err) {
 			return feed, err
 		}
 		l.forget(control) // the logger died but has not been reaped yet
@@ -43,7 +43,8 @@ func (l *loggers) forget(control *net.UnixConn) {
 	}
 }
 
-func (l *loggers) running() (*net.UnixConn, error) {
+// ensureRunning returns the control socket of the logger, and starts the logger if none runs.
+func (l *loggers) ensureRunning() (*net.UnixConn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.control != nil {

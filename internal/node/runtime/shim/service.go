@@ -36,6 +36,7 @@ func newService(inner taskapi.TTRPCTaskService, exits *exitWriter) *service {
 	return &service{TTRPCTaskService: inner, exits: exits, outputs: map[string]*stdio.Output{}}
 }
 
+// count returns the number of containers that are created and not deleted.
 func (s *service) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,6 +56,7 @@ func (s *service) running() int {
 	return n
 }
 
+// takeBusy returns busy and clears it.
 func (s *service) takeBusy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +75,7 @@ func (s *service) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*ta
 	if !ours {
 		resp, err := s.TTRPCTaskService.Create(ctx, r)
 		if err == nil {
-			s.keep(r.ID, nil)
+			s.addContainer(r.ID, nil)
 		}
 		return resp, err
 	}
@@ -95,16 +97,17 @@ func (s *service) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*ta
 		return nil, err
 	}
 	// Only now do the FIFOs have writers. An earlier read would return EOF.
-	if stderr == nil {
+	if stderr == nil { // a nil *os.File would not be a nil io.ReadCloser
 		out.Run(stdout, nil)
 	} else {
 		out.Run(stdout, stderr)
 	}
-	s.keep(r.ID, out)
+	s.addContainer(r.ID, out)
 	return resp, nil
 }
 
-func (s *service) keep(id string, out *stdio.Output) {
+// addContainer registers a created container. out is nil if its output is not served here.
+func (s *service) addContainer(id string, out *stdio.Output) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.outputs[id] = out

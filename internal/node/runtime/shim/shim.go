@@ -28,8 +28,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idle is how long a shim without containers waits for a daemon to reconnect.
-const idle = time.Minute
+// idleTimeout is how long a shim without containers waits for a daemon to reconnect.
+const idleTimeout = time.Minute
 
 // Main runs a shim with the arguments after the program's name and returns its exit code.
 func Main(args []string) int {
@@ -116,9 +116,9 @@ func reap(ctx context.Context, signals <-chan os.Signal) {
 // exitWhenIdle shuts the shim down when it has neither containers nor clients. It also returns free memory to
 // the OS after activity.
 func exitWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc *service) {
-	tick := time.NewTicker(idle / 2)
+	tick := time.NewTicker(idleTimeout / 2)
 	defer tick.Stop()
-	rounds := 0
+	idleTicks := 0
 	for {
 		select {
 		case <-ctx.Done():
@@ -129,10 +129,10 @@ func exitWhenIdle(ctx context.Context, sd shutdown.Service, clients *peers, svc 
 			debug.FreeOSMemory()
 		}
 		if svc.count() > 0 || clients.open() > 0 {
-			rounds = 0
+			idleTicks = 0
 			continue
 		}
-		if rounds++; rounds == 2 {
+		if idleTicks++; idleTicks == 2 {
 			sd.Shutdown()
 			return
 		}

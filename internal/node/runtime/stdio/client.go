@@ -60,7 +60,7 @@ func Split(r io.Reader, stdout, stderr io.Writer) error {
 	var head [5]byte
 	for {
 		if _, err := io.ReadFull(in, head[:]); err != nil {
-			return ended(err)
+			return ignoreEOF(err)
 		}
 		n := binary.BigEndian.Uint32(head[1:])
 		if n > 1<<20 {
@@ -74,7 +74,7 @@ func Split(r io.Reader, stdout, stderr io.Writer) error {
 			w = io.Discard
 		}
 		if _, err := io.CopyN(w, in, int64(n)); err != nil {
-			return ended(err)
+			return ignoreEOF(err)
 		}
 	}
 }
@@ -97,7 +97,8 @@ func (c *Conn) Wake() error {
 // Close closes the connection.
 func (c *Conn) Close() error { return c.c.Close() }
 
-func ended(err error) error {
+// ignoreEOF returns nil for the errors of a stream that has ended or was closed.
+func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) {
 		return nil
 	}

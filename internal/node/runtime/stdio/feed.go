@@ -23,15 +23,15 @@ const (
 // Feed carries one container's lines from its shim to the logger, the process that forwards them. It is a
 // SOCK_SEQPACKET socket, so a line, or a part of a long one, arrives completely or not at all.
 type Feed struct {
-	c     *net.UnixConn
-	waits bool   // block while the logger is full, instead of dropping lines
-	buf   []byte // the last packet read
+	c        *net.UnixConn
+	blocking bool   // block while the logger is full, instead of dropping lines
+	buf      []byte // the last packet read
 }
 
-// DialFeed opens a feed to the logger that reads control. target is the destination, in the logger's format. anew
-// is set when the container starts, and not on a reconnect. In blocking mode, the collector must then be
+// DialFeed opens a feed to the logger that reads control. target is the destination, in the logger's format.
+// starting is set when the container starts, and not on a reconnect. In blocking mode, the collector must then be
 // reachable, or DialFeed returns the logger's error.
-func DialFeed(control *net.UnixConn, target string, anew bool) (*Feed, error) {
+func DialFeed(control *net.UnixConn, target string, starting bool) (*Feed, error) {
 	ours, theirs, err := Pair()
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func DialFeed(control *net.UnixConn, target string, anew bool) (*Feed, error) {
 	_, _, err = control.WriteMsgUnix([]byte{0}, unix.UnixRights(int(theirs.Fd())), nil)
 	_ = theirs.Close()
 	if err == nil {
-		err = f.begin(target, anew)
+		err = f.begin(target, starting)
 	}
 	if err != nil {
 		return nil, errors.Join(err, ours.Close())
@@ -77,14 +77,15 @@ func unixConn(fd int) (*net.UnixConn, error) {
 	return u, nil
 }
 
-// begin sends the target and reads the logger's answer.
-func (f *Feed) begin(target string, anew bool) error {
-	first := byte('a')
-	if anew {
-		first = 'n'
+// begin sends the target after one byte: 'n' if the container is starting, and 'a' on a reconnect. The logger answers
+// 'w' if writes must wait for it, 'd' if lines may be dropped, or 'e' with the text of an error.
+func (f *Feed) begin(target string, starting bool) error {
+	kind := byte('a')
+	if starting {
+		kind = 'n'
 	}
 	_ = f.c.SetDeadline(time.Now().Add(openTimeout))
-	if _, err := f.c.Write(append([]byte{first}, target...)); err != nil {
+	if _, err := f.c.Write(append([]byte{kind}, target...)); err != nil {
 		return err
 	}
 	answer := make([]byte, 4<<10)
@@ -94,7 +95,7 @@ func (f *Feed) begin(target string, anew bool) error {
 	}
 	switch answer[0] {
 	case 'w':
-		f.waits = true
+		f.blocking = true
 	case 'd':
 	default:
 		return errors.New(string(answer[1:n]))
@@ -104,7 +105,7 @@ func (f *Feed) begin(target string, anew bool) error {
 
 // write sends a packet.
 func (f *Feed) write(packet []byte) error {
-	if !f.waits {
+	if !f.blocking {
 		_ = f.c.SetWriteDeadline(time.Now().Add(dropTimeout))
 	}
 	_, err := f.c.Write(packet)
@@ -143,7 +144,7 @@ func Accept(control *net.UnixConn) (*Feed, error) {
 const longestTarget = 256 << 10
 
 // Target reads the destination of the lines, and whether the container is starting.
-func (f *Feed) Target() (target string, anew bool, err error) {
+func (f *Feed) Target() (target string, starting bool, err error) {
 	buf := make([]byte, longestTarget)
 	n, err := f.c.Read(buf)
 	if err != nil {
@@ -152,7 +153,7 @@ func (f *Feed) Target() (target string, anew bool, err error) {
 	return string(buf[1:n]), buf[0] == 'n', nil
 }
 
-// Ready answers Offer with an error or, if cause is nil, with whether writes must block while the logger is
+// Ready answers DialFeed with an error or, if cause is nil, with whether writes must block while the logger is
 // not reading.
 func (f *Feed) Ready(wait bool, cause error) error {
 	answer := "d"
@@ -180,7 +181,7 @@ func (f *Feed) Next() (at time.Time, s Stream, text string, err error) {
 
 // PeerClosed reports whether the container's end of the feed is closed, even if there are unread packets.
 func (f *Feed) PeerClosed() bool {
-	over := false
+	hungUp := false
 	raw, err := f.c.SyscallConn()
 	if err != nil {
 		return true
@@ -188,7 +189,7 @@ func (f *Feed) PeerClosed() bool {
 	err = raw.Control(func(fd uintptr) {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 		n, err := unix.Poll(fds, 0)
-		over = err == nil && n > 0
+		hungUp = err == nil && n > 0
 	})
-	return over || err != nil
+	return hungUp || err != nil
 }

@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// OpenFeed opens a feed to the logger, and starts the logger if necessary.
-type OpenFeed func(target string, anew bool) (*Feed, error)
+// OpenFeed opens a feed to the logger, and starts the logger if necessary. starting is as for DialFeed.
+type OpenFeed func(target string, starting bool) (*Feed, error)
 
 // forwarder sends one container's lines from the shim to the logger, and reconnects if the logger dies.
 type forwarder struct {
-	open    OpenFeed
-	target  string
-	waits   bool      // block while the logger is gone or not reading
-	packets [3][]byte // a buffer for each stream, owned by the stream's goroutine
+	open     OpenFeed
+	target   string
+	blocking bool      // block while the logger is gone or not reading
+	packets  [3][]byte // a buffer for each stream, owned by the stream's goroutine
 
-	mu     sync.Mutex
-	feed   *Feed         // nil while there is no logger
-	back   chan struct{} // closed when the feed has been reopened
-	closed chan struct{}
+	mu       sync.Mutex
+	feed     *Feed         // nil while there is no logger
+	reopened chan struct{} // closed when the feed has been reopened
+	closed   chan struct{}
 }
 
 func openForwarder(open OpenFeed, target string) (*forwarder, error) {
@@ -27,7 +27,7 @@ func openForwarder(open OpenFeed, target string) (*forwarder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &forwarder{open: open, target: target, waits: f.waits, feed: f, closed: make(chan struct{})}, nil
+	return &forwarder{open: open, target: target, blocking: f.blocking, feed: f, closed: make(chan struct{})}, nil
 }
 
 // lines sends lines with the same timestamp, in as few packets as possible. In non-blocking mode, it only
@@ -44,40 +44,42 @@ func (o *forwarder) lines(t time.Time, s Stream, lines [][]byte) {
 	}
 }
 
+// send writes a packet to the feed. If the logger is gone, it waits for a new one in blocking mode, and otherwise drops
+// the packet.
 func (o *forwarder) send(packet []byte) {
 	for {
 		o.mu.Lock()
-		feed, back := o.feed, o.back
+		feed, reopened := o.feed, o.reopened
 		o.mu.Unlock()
 		switch {
 		case feed != nil && feed.write(packet) == nil:
 			return
 		case feed != nil:
-			o.lost(feed)
+			o.replaceFeed(feed)
 		}
-		if !o.waits {
+		if !o.blocking {
 			return
 		}
 		if feed != nil {
-			continue // o.back is set now
+			continue // o.reopened is set now
 		}
 		select {
-		case <-back:
+		case <-reopened:
 		case <-o.closed:
 			return
 		}
 	}
 }
 
-// lost closes a broken feed and starts to reconnect.
-func (o *forwarder) lost(feed *Feed) {
+// replaceFeed closes a broken feed and starts to reconnect.
+func (o *forwarder) replaceFeed(feed *Feed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.feed != feed {
 		return
 	}
 	_ = feed.Close()
-	o.feed, o.back = nil, make(chan struct{})
+	o.feed, o.reopened = nil, make(chan struct{})
 	go o.reopen()
 }
 
@@ -96,7 +98,7 @@ func (o *forwarder) reopen() {
 				_ = feed.Close()
 			default:
 				o.feed = feed
-				close(o.back)
+				close(o.reopened)
 			}
 			return
 		}

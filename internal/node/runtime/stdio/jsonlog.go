@@ -114,7 +114,7 @@ func (l *Log) appendEntry(b []byte, t time.Time, s Stream, line []byte) []byte {
 
 // appendText appends a line as a JSON string. Most lines need no escaping, and bypass the slower encoder.
 func appendText(b, line []byte) []byte {
-	text, ended := bytes.CutSuffix(line, []byte("\n"))
+	text, hasNewline := bytes.CutSuffix(line, []byte("\n"))
 	for _, c := range text {
 		if c < ' ' || c > '~' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
 			quoted, _ := json.Marshal(string(line)) // cannot fail for a string
@@ -122,7 +122,7 @@ func appendText(b, line []byte) []byte {
 		}
 	}
 	b = append(append(b, '"'), text...)
-	if ended {
+	if hasNewline {
 		b = append(b, `\n`...)
 	}
 	return append(b, '"')
@@ -237,9 +237,9 @@ func (l *Log) shift() error {
 
 // rotatedExists reports whether a log has an i-th file, compressed or not.
 func rotatedExists(path string, i int) bool {
-	_, plain := os.Lstat(rotated(path, i))
-	_, small := os.Lstat(rotated(path, i) + gzipSuffix)
-	return !errors.Is(plain, os.ErrNotExist) || !errors.Is(small, os.ErrNotExist)
+	_, plainErr := os.Lstat(rotated(path, i))
+	_, gzipErr := os.Lstat(rotated(path, i) + gzipSuffix)
+	return !errors.Is(plainErr, os.ErrNotExist) || !errors.Is(gzipErr, os.ErrNotExist)
 }
 
 // move replaces the file with the number to by that with the number from, compressed or not.

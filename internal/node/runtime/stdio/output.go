@@ -194,7 +194,7 @@ func split(data, part []byte) (lines [][]byte, rest []byte) {
 // stream.
 func (o *Output) pass(s Stream, data []byte, lines [][]byte) {
 	o.mu.Lock()
-	now := time.Now() // later than any attach that missed it
+	now := time.Now() // under mu, so that it is earlier than the attach of any client that misses data
 	if len(data) > 0 {
 		o.send(s, data)
 	}
@@ -225,7 +225,7 @@ func (o *Output) flush() {
 // send writes a frame (stream, length, data) to each client that wants output.
 func (o *Output) send(s Stream, data []byte) {
 	var frame []byte
-	until := time.Now().Add(writeTimeout) // for all of them together
+	deadline := time.Now().Add(writeTimeout) // for all of them together
 	for c, want := range o.clients {
 		if want != wantOutput {
 			continue
@@ -236,10 +236,10 @@ func (o *Output) send(s Stream, data []byte) {
 			binary.BigEndian.PutUint32(frame[1:], uint32(len(data)))
 			frame = append(frame, data...)
 		}
-		if least := time.Now().Add(time.Second); until.Before(least) {
-			until = least
+		if earliest := time.Now().Add(time.Second); deadline.Before(earliest) {
+			deadline = earliest
 		}
-		_ = c.SetWriteDeadline(until)
+		_ = c.SetWriteDeadline(deadline)
 		if _, err := c.Write(frame); err != nil {
 			delete(o.clients, c)
 			_ = c.Close()

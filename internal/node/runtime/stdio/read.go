@@ -86,7 +86,7 @@ func (l *Reader) advance() bool {
 		return false
 	}
 	if l.cur != nil {
-		if l.cur.more() {
+		if l.cur.hasGrown() {
 			return true // written to between the last read and the rotation
 		}
 		l.cur.close()
@@ -156,10 +156,10 @@ func decode(line []byte) (Entry, bool) {
 // that, and a reader may decode millions.
 func decodePlain(line []byte) (e Entry, ok bool) {
 	line, ok = bytes.CutPrefix(line, []byte(`{"log":"`))
-	text, line, found := bytes.Cut(line, []byte(`","stream":"`))
-	stream, line, more := bytes.Cut(line, []byte(`","time":"`))
-	line, ends := bytes.CutSuffix(line, []byte("\"}\n"))
-	if !ok || !found || !more || !ends {
+	text, line, hasStream := bytes.Cut(line, []byte(`","stream":"`))
+	stream, line, hasTime := bytes.Cut(line, []byte(`","time":"`))
+	line, hasEnd := bytes.CutSuffix(line, []byte("\"}\n"))
+	if !ok || !hasStream || !hasTime || !hasEnd {
 		return e, false
 	}
 	text, newline := bytes.CutSuffix(text, []byte(`\n`))

@@ -13,10 +13,10 @@ import (
 
 // segment is one file of a log.
 type segment struct {
-	f    *os.File
-	z    *gzip.Reader // nil if the file is not compressed
-	from string       // the inode of the original, if the file is compressed
-	r    *bufio.Reader
+	f             *os.File
+	z             *gzip.Reader // nil if the file is not compressed
+	originalInode string       // the inode of the original, if the file is compressed
+	r             *bufio.Reader
 }
 
 // openSegments opens the files of a log, the oldest first.
@@ -60,7 +60,7 @@ func openSegment(path string) (*segment, error) {
 	if p.z, err = gzip.NewReader(f); err != nil {
 		p.z = new(gzip.Reader) // corrupt: it reads as empty
 	}
-	p.from = p.z.Comment
+	p.originalInode = p.z.Comment
 	return p, nil
 }
 
@@ -75,7 +75,7 @@ func (p *segment) close() { _ = p.f.Close() }
 // is reports whether q is the same file as p, also if it was compressed since.
 func (p *segment) is(q *segment) bool {
 	if p.z == nil && q.z != nil {
-		return q.from == strconv.FormatUint(inode(p.f), 10)
+		return q.originalInode == strconv.FormatUint(inode(p.f), 10)
 	}
 	a, erra := p.f.Stat()
 	b, errb := q.f.Stat()
@@ -118,8 +118,8 @@ func (u lenientGzip) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// more reports whether the file has grown beyond the read position.
-func (p *segment) more() bool {
+// hasGrown reports whether the file has grown beyond the read position.
+func (p *segment) hasGrown() bool {
 	if p.z != nil || p.reader().Buffered() > 0 {
 		return false
 	}

@@ -63,7 +63,7 @@ func (l *Reader) seekTail(n int) error {
 	return nil
 }
 
-// takes counts the entry before those that were counted, and reports whether it is in the tail.
+// takes counts the next entry, going backwards, and reports whether it is still in the tail.
 func (t *tail) takes(kind entryKind) bool {
 	if kind == lineEnd || kind == linePart && !t.begun {
 		t.left, t.begun = t.left-1, true
