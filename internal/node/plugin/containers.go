@@ -39,6 +39,7 @@ func newContainers(cfg Config) *containers {
 
 var errClosed = errs.Unavailablef("the daemon is shutting down")
 
+// engine returns the engine, and opens it on the first call.
 func (c *containers) engine(ctx context.Context) (_ *engine.Engine, err error) {
 	c.opening.Lock()
 	defer c.opening.Unlock()
@@ -53,8 +54,9 @@ func (c *containers) engine(ctx context.Context) (_ *engine.Engine, err error) {
 	return c.opened, err
 }
 
-// ifAny calls do with the engine, unless that has no containers. It is no error if do does not find its container.
-func (c *containers) ifAny(ctx context.Context, do func(*engine.Engine) error) error {
+// ifAnyContainers calls do with the engine, unless that has no containers. It is no error if do does not find its
+// container.
+func (c *containers) ifAnyContainers(ctx context.Context, do func(*engine.Engine) error) error {
 	if entries, _ := os.ReadDir(filepath.Join(c.cfg.DataRoot, "containers")); len(entries) == 0 {
 		return nil
 	}
@@ -103,23 +105,23 @@ func (c *containers) define(ctx context.Context, name string, req container.Crea
 }
 
 func (c *containers) stop(ctx context.Context, name string) error {
-	return c.ifAny(ctx, func(e *engine.Engine) error { return e.Stop(ctx, name, engine.StopOptions{}) })
+	return c.ifAnyContainers(ctx, func(e *engine.Engine) error { return e.Stop(ctx, name, engine.StopOptions{}) })
 }
 
 func (c *containers) remove(ctx context.Context, name string) error {
-	return c.ifAny(ctx, func(e *engine.Engine) error { return e.Remove(ctx, name, engine.RemoveOptions{Force: true}) })
+	return c.ifAnyContainers(ctx, func(e *engine.Engine) error { return e.Remove(ctx, name, engine.RemoveOptions{Force: true}) })
 }
 
-// sweep removes the containers that are not in enabled, and kills those for which it is false.
+// sweep removes the containers whose names are not keys of enabled, and kills those whose value is false.
 func (c *containers) sweep(ctx context.Context, enabled map[string]bool) error {
-	return c.ifAny(ctx, func(e *engine.Engine) error {
+	return c.ifAnyContainers(ctx, func(e *engine.Engine) error {
 		all, err := e.List(ctx, engine.ListOptions{All: true})
-		for _, found := range all {
-			switch runs, known := enabled[found.Names[0][1:]]; {
+		for _, ctr := range all {
+			switch isEnabled, known := enabled[ctr.Names[0][1:]]; {
 			case !known:
-				err = errors.Join(err, c.remove(ctx, found.ID))
-			case !runs:
-				err = errors.Join(err, e.Stop(ctx, found.ID, engine.StopOptions{Timeout: new(0)}))
+				err = errors.Join(err, c.remove(ctx, ctr.ID))
+			case !isEnabled:
+				err = errors.Join(err, e.Stop(ctx, ctr.ID, engine.StopOptions{Timeout: new(0)}))
 			}
 		}
 		return err

@@ -23,7 +23,7 @@ func (p *instance) runDir() string {
 	return filepath.Join(p.store.cfg.RunDir, fmt.Sprintf("%.16x", sha256.Sum256([]byte(p.name))))
 }
 
-// A plugin can change what is in the next two directories.
+// A plugin can change what is in socketDir and mountDir.
 
 func (p *instance) socketDir() string { return filepath.Join(p.runDir(), "socket") }
 func (p *instance) mountDir() string  { return filepath.Join(p.dir(), "propagated-mount") }
@@ -50,7 +50,7 @@ func share(dir string) error {
 	mounted, err := mountinfo.Mounted(dir)
 	if err == nil && !mounted {
 		if err = unix.Mount(dir, dir, "", unix.MS_BIND, ""); err == nil {
-			err = unix.Mount("", dir, "", unix.MS_PRIVATE, "") // as a peer of its parent it would have each mount twice
+			err = unix.Mount("", dir, "", unix.MS_PRIVATE, "") // as a peer of its parent, it would get each mount twice
 		}
 	}
 	if err == nil {
@@ -76,8 +76,8 @@ func (p *instance) mounts() ([]*mountinfo.Info, error) {
 	return all, err
 }
 
-// unmountUnused unmounts the FUSE file systems that have ended with a plugin's process, and the propagated mount if it
-// has no others. Those stay for the next process, since containers may use them.
+// unmountUnused unmounts the FUSE file systems that have ended with a plugin's process, and the propagated mount if
+// nothing else is mounted in it. Other mounts stay for the plugin's next process, since containers may use them.
 func (p *instance) unmountUnused() {
 	all, _ := p.mounts() // what stays is unmounted when the plugin is removed
 	for _, m := range all {

@@ -64,6 +64,7 @@ func (f *Follower) Want(all []cluster.WantedPlugin) {
 	}
 }
 
+// run applies a job, with retries, until it succeeds, ctx ends or the host leaves the swarm.
 func (f *Follower) run(ctx context.Context, j *job) {
 	for retry := firstRetry; ; {
 		err := f.apply(ctx, j.WantedPlugin)
@@ -144,10 +145,10 @@ func (f *Follower) install(ctx context.Context, w cluster.WantedPlugin) error {
 // update applies a revision to an installed plugin. It restarts the plugin only if its version or settings change.
 func (f *Follower) update(ctx context.Context, p *instance, w cluster.WantedPlugin) error {
 	s, old := f.Store, p.record()
-	stops := old.Enabled && (w.Disabled || w.Digest != old.Digest || !maps.Equal(old.Settings, merge(old.Settings, w.Settings)))
+	needStop := old.Enabled && (w.Disabled || w.Digest != old.Digest || !maps.Equal(old.Settings, merge(old.Settings, w.Settings)))
 	checkIdle := func() error {
-		if now, _ := s.cfg.Users(p.name); stops && len(now) > 0 && !w.Force {
-			return inUseError{p.name, now}
+		if users, _ := s.cfg.Users(p.name); needStop && len(users) > 0 && !w.Force {
+			return inUseError{p.name, users}
 		}
 		return nil
 	}
@@ -159,7 +160,7 @@ func (f *Follower) update(ctx context.Context, p *instance, w cluster.WantedPlug
 		return err
 	}
 	ctx = context.WithoutCancel(ctx)
-	if err = checkIdle(); err == nil && stops { // again, since a container may have started during the download
+	if err = checkIdle(); err == nil && needStop { // again, since a container may have started during the download
 		if err = p.stop(ctx); err == nil {
 			s.event(events.ActionDisable, p)
 		}
@@ -167,16 +168,16 @@ func (f *Follower) update(ctx context.Context, p *instance, w cluster.WantedPlug
 	if err == nil {
 		err = p.replace(ctx, rec)
 	} else if rec.Files.ID != old.Files.ID {
-		_ = s.cfg.Files.Release(ctx, rec.Files.ID) // or the next daemon does
+		_ = s.cfg.Files.Release(ctx, rec.Files.ID) // after an error, the next daemon sweeps them
 	}
-	if p.record().Enabled && p.endSupervisor == nil { // after an error, it is the old version
+	if p.record().Enabled && p.endSupervisor == nil { // after an error, this starts the old version again
 		p.start(startTimeout)
 		s.event(events.ActionEnable, p)
 	}
 	return err
 }
 
-// revise returns rec with a revision, and downloads its version if necessary.
+// revise returns rec updated to the wanted revision, and downloads the plugin if its digest differs.
 func (f *Follower) revise(ctx context.Context, rec record, w cluster.WantedPlugin) (record, error) {
 	rec.Remote, rec.Revision, rec.Enabled, rec.Settings = w.Remote, w.Revision, !w.Disabled, merge(rec.Settings, w.Settings)
 	if rec.Digest == w.Digest {
@@ -198,9 +199,9 @@ func (f *Follower) revise(ctx context.Context, rec record, w cluster.WantedPlugi
 }
 
 // merge returns the settings of this host, overridden by those of the swarm.
-func merge(own, swarm cluster.PluginSettings) cluster.PluginSettings {
+func merge(local, swarm cluster.PluginSettings) cluster.PluginSettings {
 	all := cluster.PluginSettings{}
-	maps.Copy(all, own)
+	maps.Copy(all, local)
 	maps.Copy(all, swarm)
 	return all
 }

@@ -42,7 +42,7 @@ func (s *Store) resolve(ctx context.Context, remote string, auth *registry.AuthC
 	return found, named.String(), validate(&found.Config)
 }
 
-// Privileges returns those that a plugin in a registry needs.
+// Privileges returns the privileges that a plugin in a registry needs.
 func (s *Store) Privileges(ctx context.Context, remote string, auth *registry.AuthConfig) (api.Privileges, error) {
 	found, _, err := s.resolve(ctx, remote, auth)
 	if err != nil {
@@ -124,7 +124,7 @@ func (s *Store) Create(ctx context.Context, name string, archive io.Reader) erro
 	})
 }
 
-// create adds a plugin whose files fill stores.
+// create adds a plugin. fill stores the plugin's files and completes its new record.
 func (s *Store) create(ctx context.Context, name string, action events.Action, fill func(record) (record, error)) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {
@@ -195,8 +195,8 @@ func (s *Store) Upgrade(ctx context.Context, ref string, from Source, progress i
 // replace saves the record of a plugin that does not run. If that has new files, it releases the old ones, or the new
 // ones after an error.
 func (p *instance) replace(ctx context.Context, rec record) error {
-	s, unused := p.store, p.record().Files.ID
-	upgraded := rec.Files.ID != unused
+	s, oldFiles := p.store, p.record().Files.ID
+	upgraded := rec.Files.ID != oldFiles
 	err := p.save(rec)
 	if !upgraded {
 		return err
@@ -205,7 +205,7 @@ func (p *instance) replace(ctx context.Context, rec record) error {
 		return errors.Join(err, s.cfg.Files.Release(ctx, rec.Files.ID))
 	}
 	p.setStatus(status{})
-	if err := errors.Join(s.containers.remove(ctx, p.container()), s.cfg.Files.Release(ctx, unused)); err != nil {
+	if err := errors.Join(s.containers.remove(ctx, p.container()), s.cfg.Files.Release(ctx, oldFiles)); err != nil {
 		s.cfg.Log.Warn("the previous version of a plugin stays on the disk for now", "plugin", p.name, "err", err)
 	}
 	return nil

@@ -64,8 +64,8 @@ func (s *Store) Disable(ctx context.Context, ref string, force bool) error {
 		if !rec.Enabled {
 			return errs.Conflictf("plugin %s is already disabled", p.name)
 		}
-		if now, _ := s.cfg.Users(p.name); len(now) > 0 && !force {
-			return inUseError{p.name, now}
+		if users, _ := s.cfg.Users(p.name); len(users) > 0 && !force {
+			return inUseError{p.name, users}
 		}
 		rec.Enabled = false
 		if err := p.save(rec); err != nil {
@@ -90,9 +90,10 @@ func (s *Store) Remove(ctx context.Context, ref string, force bool) error {
 	})
 }
 
+// checkUnused returns an inUseError if anything needs the plugin now, or a volume will need it later.
 func (p *instance) checkUnused() error {
-	if now, later := p.store.cfg.Users(p.name); len(now)+len(later) > 0 {
-		return inUseError{p.name, slices.Concat(now, later)}
+	if currentUsers, futureUsers := p.store.cfg.Users(p.name); len(currentUsers)+len(futureUsers) > 0 {
+		return inUseError{p.name, slices.Concat(currentUsers, futureUsers)}
 	}
 	return nil
 }

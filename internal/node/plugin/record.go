@@ -67,7 +67,7 @@ func (s *Store) load(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("plugins: %w", err)
 	}
-	var left []*instance
+	var orphans []*instance
 	damaged := false
 	for _, e := range entries {
 		if id, err := hex.DecodeString(e.Name()); err != nil || len(id) != idBytes {
@@ -81,7 +81,7 @@ func (s *Store) load(ctx context.Context) error {
 		})
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			left = append(left, newInstance(s, record{ID: e.Name()}))
+			orphans = append(orphans, newInstance(s, record{ID: e.Name()}))
 		case err != nil:
 			damaged = true
 			s.cfg.Health.Set(health.Damaged, "the record of the plugin in "+dir,
@@ -93,14 +93,15 @@ func (s *Store) load(ctx context.Context) error {
 	if damaged { // it is unknown which files and container that plugin has
 		return nil
 	}
-	if err := s.sweep(ctx, left); err != nil {
+	if err := s.sweep(ctx, orphans); err != nil {
 		s.cfg.Log.Warn("cannot remove what an interrupted command has left of a plugin", "err", err)
 	}
 	return nil
 }
 
-// sweep removes the directories of plugins without a record, and the files and containers that no plugin has.
-func (s *Store) sweep(ctx context.Context, left []*instance) error {
+// sweep removes the directories of orphans, which are plugins without a record, and the files and containers that no
+// plugin has.
+func (s *Store) sweep(ctx context.Context, orphans []*instance) error {
 	var files []string
 	enabled := map[string]bool{}
 	for _, p := range s.plugins {
@@ -110,7 +111,7 @@ func (s *Store) sweep(ctx context.Context, left []*instance) error {
 		return err
 	}
 	err := s.cfg.Files.Sweep(ctx, files)
-	for _, p := range left {
+	for _, p := range orphans {
 		err = errors.Join(err, p.removeDirs())
 	}
 	return err

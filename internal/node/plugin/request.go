@@ -50,7 +50,7 @@ func (p *instance) request(rec record) (container.CreateRequest, error) {
 			return container.CreateRequest{}, err
 		case converted.Type == mount.TypeTmpfs:
 			hc.Tmpfs[m.Destination] = strings.Join(m.Options, ",")
-		case converted.Source != "": // an optional mount that was not set
+		case converted.Source != "": // without a source, it is an optional mount that was not set
 			hc.Mounts = append(hc.Mounts, converted)
 		}
 	}
@@ -81,8 +81,8 @@ func (p *instance) addOwnMounts(hc *container.HostConfig, c *api.Config) {
 	}
 	hc.NetworkMode = "host"
 	for _, file := range []string{"/etc/hosts", "/etc/resolv.conf"} { // at boot, a copy could lack the name servers
-		own := slices.ContainsFunc(hc.Mounts, func(m mount.Mount) bool { return path.Clean(m.Target) == file })
-		if _, err := os.Stat(file); err == nil && !own {
+		alreadyMounted := slices.ContainsFunc(hc.Mounts, func(m mount.Mount) bool { return path.Clean(m.Target) == file })
+		if _, err := os.Stat(file); err == nil && !alreadyMounted {
 			bind(file, file, true, "")
 		}
 	}

@@ -85,6 +85,8 @@ func (s *Store) Halt() {
 	s.containers.halt()
 }
 
+// end ends the background goroutines and waits for them. It holds mu while it cancels, so that background starts no
+// more.
 func (s *Store) end() {
 	s.mu.Lock()
 	s.stop()

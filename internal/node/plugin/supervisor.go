@@ -37,6 +37,7 @@ type supervisor struct {
 	lastErr  error
 }
 
+// report passes the result of a start to s.first. It does not block: a result is dropped while another is unread.
 func (s *supervisor) report(err error) {
 	select {
 	case s.first <- err:
@@ -44,6 +45,8 @@ func (s *supervisor) report(err error) {
 	}
 }
 
+// run restarts the plugin whenever it ends, until ctx does. A plugin that was running is restarted at once after its
+// first failure in a row; all other restarts back off.
 func (s *supervisor) run(ctx context.Context) {
 	for {
 		err := s.runOnce(ctx)
@@ -88,13 +91,13 @@ func (s *supervisor) runOnce(ctx context.Context) error {
 	}
 	var output sync.WaitGroup
 	defer output.Wait()
-	following, cancel := context.WithCancel(ctx)
+	followCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	exited, err := e.Wait(following, s.container(), container.WaitConditionNotRunning)
+	exited, err := e.Wait(followCtx, s.container(), container.WaitConditionNotRunning)
 	if err != nil {
 		return err
 	}
-	output.Go(func() { s.logOutput(following, e, since) })
+	output.Go(func() { s.logOutput(followCtx, e, since) })
 	err = s.watch(ctx, exited)
 	if ctx.Err() != nil {
 		return err
@@ -125,13 +128,13 @@ func (s *supervisor) launch(ctx context.Context, e *engine.Engine) error {
 
 // watch waits for the plugin's socket, and then probes it until the plugin exits.
 func (s *supervisor) watch(ctx context.Context, exited <-chan engine.WaitResult) error {
-	tick, late := time.NewTicker(20*time.Millisecond), time.After(s.timeout)
+	tick, startDeadline := time.NewTicker(20*time.Millisecond), time.After(s.timeout)
 	defer tick.Stop()
 	for listens := false; ; {
 		select {
 		case result := <-exited: // also when ctx ends
 			return fmt.Errorf("it has exited with code %d", result.ExitCode)
-		case <-late:
+		case <-startDeadline:
 			return fmt.Errorf("it did not listen on its socket %s within %s", s.record().Config.Interface.Socket, s.timeout)
 		case <-tick.C:
 		}
@@ -139,14 +142,16 @@ func (s *supervisor) watch(ctx context.Context, exited <-chan engine.WaitResult)
 			s.probe(ctx)
 		} else if conn, err := socketfile.Dial(ctx, s.socket()); err == nil {
 			_ = conn.Close()
-			listens, late = true, nil
+			listens, startDeadline = true, nil
 			tick.Reset(probeInterval)
-			s.listening()
+			s.markRunning()
 		}
 	}
 }
 
-func (s *supervisor) listening() {
+// markRunning records that the plugin listens on its socket. After repeated failures, the last error stays in the
+// status until the next probe.
+func (s *supervisor) markRunning() {
 	st := status{running: true}
 	if s.failures > 1 {
 		st.err = s.lastErr
@@ -162,7 +167,7 @@ func (s *supervisor) probe(ctx context.Context) {
 	if s.failures = 0; !s.answers(ctx) && ctx.Err() == nil {
 		err = errHangs
 	}
-	if was := s.currentStatus().err; !errors.Is(was, err) {
+	if previous := s.currentStatus().err; !errors.Is(previous, err) {
 		s.setStatus(status{running: true, err: err})
 	}
 }
