@@ -106,12 +106,12 @@ func (a controllerCapabilities) multiWriter() bool {
 // controller calls do with a client of a plugin's controller service and its capabilities.
 func (p *Plugins) controller(ctx context.Context, name string, do func(ctx context.Context, c csi.ControllerClient, can controllerCapabilities) error) error {
 	return p.invoke(ctx, name, operationTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		parts, err := csi.NewIdentityClient(conn).GetPluginCapabilities(ctx, &csi.GetPluginCapabilitiesRequest{})
+		pluginCaps, err := csi.NewIdentityClient(conn).GetPluginCapabilities(ctx, &csi.GetPluginCapabilitiesRequest{})
 		if err != nil {
 			return err
 		}
 		has := func(t csi.PluginCapability_Service_Type) bool {
-			return slices.ContainsFunc(parts.GetCapabilities(), func(c *csi.PluginCapability) bool { return c.GetService().GetType() == t })
+			return slices.ContainsFunc(pluginCaps.GetCapabilities(), func(c *csi.PluginCapability) bool { return c.GetService().GetType() == t })
 		}
 		c, can := csi.NewControllerClient(conn), controllerCapabilities{topology: has(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)}
 		if !has(csi.PluginCapability_Service_CONTROLLER_SERVICE) {
@@ -122,8 +122,8 @@ func (p *Plugins) controller(ctx context.Context, name string, do func(ctx conte
 			return err
 		}
 		can.rpc = map[csi.ControllerServiceCapability_RPC_Type]bool{}
-		for _, one := range resp.GetCapabilities() {
-			can.rpc[one.GetRpc().GetType()] = true
+		for _, rpcCap := range resp.GetCapabilities() {
+			can.rpc[rpcCap.GetRpc().GetType()] = true
 		}
 		return do(ctx, c, can)
 	})
@@ -161,7 +161,7 @@ var modes = map[volume.Scope]map[volume.SharingMode]csi.VolumeCapability_AccessM
 }
 
 // capability returns the access mode and access type of a volume. A plugin with the multiWriter capability
-// distinguishes one writer on a node from several, and refuses a second task for the former.
+// distinguishes one writer on a node from several, and refuses a second task in a mode for one writer.
 func capability(v *cluster.WantedVolume, multiWriter bool) *csi.VolumeCapability {
 	mode := modes[v.Access.Scope][v.Access.Sharing]
 	if multiWriter && v.Access.Scope == volume.ScopeSingleNode && (v.Access.Sharing == volume.SharingAll || v.Access.Sharing == volume.SharingOneWriter) {

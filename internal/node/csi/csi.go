@@ -66,7 +66,7 @@ func New(dir string) *Plugins { return &Plugins{dir: dir, known: map[string]*plu
 // socket is the address of a plugin.
 type socket struct {
 	path    string
-	managed bool // the plugin's container can change the directory
+	managed bool // the plugin's container can change the directory, so links are not followed
 }
 
 func (s socket) stat() (os.FileInfo, error) {
@@ -120,33 +120,33 @@ func (p *Plugins) Nodes() (all []swarm.NodeCSIInfo) {
 		if err != nil {
 			continue // it was removed meanwhile
 		}
-		k := p.known[name]
-		if k == nil || !os.SameFile(k.info, info) {
-			k = &plugin{info: info}
-			p.known[name] = k
+		cached := p.known[name]
+		if cached == nil || !os.SameFile(cached.info, info) {
+			cached = &plugin{info: info}
+			p.known[name] = cached
 		}
-		if !k.refreshing && time.Since(k.refreshed) > nodeInfoTTL {
-			k.refreshing = true
-			go p.refreshNodeInfo(k, name, found[name])
+		if !cached.refreshing && time.Since(cached.refreshed) > nodeInfoTTL {
+			cached.refreshing = true
+			go p.refreshNodeInfo(cached, name, found[name])
 		}
-		if k.node != nil {
-			all = append(all, *k.node)
+		if cached.node != nil {
+			all = append(all, *cached.node)
 		}
 	}
 	return all
 }
 
 // refreshNodeInfo calls NodeGetInfo and caches the result.
-func (p *Plugins) refreshNodeInfo(k *plugin, name string, at socket) {
+func (p *Plugins) refreshNodeInfo(cached *plugin, name string, sock socket) {
 	var node *swarm.NodeCSIInfo
-	err := call(context.Background(), at, queryTimeout, func(ctx context.Context, c *grpc.ClientConn) error {
+	err := call(context.Background(), sock, queryTimeout, func(ctx context.Context, c *grpc.ClientConn) error {
 		resp, err := csi.NewNodeClient(c).NodeGetInfo(ctx, &csi.NodeGetInfoRequest{})
 		if err != nil {
 			return err
 		}
 		node = &swarm.NodeCSIInfo{PluginName: name, NodeID: resp.GetNodeId(), MaxVolumesPerNode: resp.GetMaxVolumesPerNode()}
-		if at := resp.GetAccessibleTopology(); at != nil {
-			node.AccessibleTopology = &swarm.Topology{Segments: at.GetSegments()}
+		if topology := resp.GetAccessibleTopology(); topology != nil {
+			node.AccessibleTopology = &swarm.Topology{Segments: topology.GetSegments()}
 		}
 		return nil
 	})
@@ -155,7 +155,7 @@ func (p *Plugins) refreshNodeInfo(k *plugin, name string, at socket) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	k.node, k.refreshing, k.refreshed = node, false, time.Now()
+	cached.node, cached.refreshing, cached.refreshed = node, false, time.Now()
 }
 
 func segmentsOf(n *swarm.NodeCSIInfo) map[string]string {
@@ -166,9 +166,9 @@ func segmentsOf(n *swarm.NodeCSIInfo) map[string]string {
 }
 
 // totalSize returns the number of bytes in id and in the keys and values of the maps.
-func totalSize(id string, more ...map[string]string) int {
+func totalSize(id string, stringMaps ...map[string]string) int {
 	n := len(id)
-	for _, m := range more {
+	for _, m := range stringMaps {
 		for k, v := range m {
 			n += len(k) + len(v)
 		}
@@ -179,29 +179,29 @@ func totalSize(id string, more ...map[string]string) int {
 // invoke calls do with a connection to the named plugin. If the plugin rejects the request, the error is
 // errdefs.ErrInvalidArgument with its message. If it is unreachable or busy with the volume, the error is
 // errdefs.ErrUnavailable.
-func (p *Plugins) invoke(ctx context.Context, name string, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
+func (p *Plugins) invoke(ctx context.Context, name string, timeout time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
 	managed, err := p.Managed.Managed(ctx, name, plugins.CSI)
-	at := p.find()[plugins.ShortName(name)]
+	sock := p.find()[plugins.ShortName(name)]
 	switch {
 	case err != nil:
 		return err
 	case managed != nil:
-		at = socket{managed.Socket, true}
-	case at.path == "":
+		sock = socket{managed.Socket, true}
+	case sock.path == "":
 		return errs.Unavailablef("CSI plugin %q: there is no socket of it in %s, and it is not installed", name, p.dir)
 	}
-	err = call(ctx, at, within, do)
+	err = call(ctx, sock, timeout, do)
 	if err == nil {
 		return nil
 	}
-	resp, answered := status.FromError(err)
-	text := strings.ToValidUTF8(strings.Join(strings.Fields(resp.Message()[:min(len(resp.Message()), maxError)]), " "), "")
+	st, isStatus := status.FromError(err)
+	text := strings.ToValidUTF8(strings.Join(strings.Fields(st.Message()[:min(len(st.Message()), maxError)]), " "), "")
 	switch {
-	case !answered:
+	case !isStatus:
 		return fmt.Errorf("CSI plugin %q: %w", name, err)
-	case slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Aborted}, resp.Code()):
+	case slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled, codes.Aborted}, st.Code()):
 		return pendingError{errs.Unavailablef("CSI plugin %q: %s", name, text)}
-	case resp.Code() == codes.Unavailable:
+	case st.Code() == codes.Unavailable:
 		return errs.Unavailablef("CSI plugin %q: %s", name, text)
 	}
 	return errs.Invalidf("CSI plugin %q: %s", name, text)
@@ -213,12 +213,12 @@ type pendingError struct{ error }
 func (e pendingError) Unwrap() error { return e.error }
 
 // call opens a connection for a single operation, because the plugin may be restarted between two.
-func call(ctx context.Context, at socket, within time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func call(ctx context.Context, sock socket, timeout time.Duration, do func(context.Context, *grpc.ClientConn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := grpc.NewClient("passthrough:///csi", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)),
-		grpc.WithContextDialer(at.dial))
+		grpc.WithContextDialer(sock.dial))
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ type Mounts struct {
 	dir     string
 	plugins *Plugins
 	busy    keylock.Keyed // by volume
-	mounted func(path string) (is, readOnly bool)
+	mounted func(path string) (isMounted, readOnly bool)
 
 	mu sync.Mutex
 	// inheritable has the ended tasks whose target paths are still published, and that the plugin is
@@ -53,35 +53,35 @@ type record struct {
 }
 
 // targetName returns the name of a task's target directory.
-func (h *record) targetName(task string) string { return cmp.Or(h.At[task], task) }
+func (rec *record) targetName(task string) string { return cmp.Or(rec.At[task], task) }
 
-func (h *record) forget(task string) {
-	h.Tasks = slices.DeleteFunc(h.Tasks, func(t string) bool { return t == task })
-	delete(h.At, task)
+func (rec *record) forget(task string) {
+	rec.Tasks = slices.DeleteFunc(rec.Tasks, func(t string) bool { return t == task })
+	delete(rec.At, task)
 }
 
 // inherit gives a task the target path of an ended task, and reports whether there was a usable one. The
 // volume is still mounted there, so the plugin is not needed.
-func (m *Mounts) inherit(id string, h *record, task string, readOnly bool) bool {
+func (m *Mounts) inherit(id string, rec *record, task string, readOnly bool) bool {
 	m.mu.Lock()
 	inheritable := slices.Sorted(maps.Keys(m.inheritable[id]))
 	m.mu.Unlock()
-	for _, from := range inheritable {
-		at := h.targetName(from)
-		if is, ro := m.mounted(filepath.Join(m.dir, id, at)); !is || ro && !readOnly || !slices.Contains(h.Tasks, from) {
+	for _, ended := range inheritable {
+		target := rec.targetName(ended)
+		if isMounted, isRO := m.mounted(filepath.Join(m.dir, id, target)); !isMounted || isRO && !readOnly || !slices.Contains(rec.Tasks, ended) {
 			continue
 		}
-		if removeEmpty(filepath.Join(m.dir, id, h.targetName(task))) != nil {
+		if removeEmpty(filepath.Join(m.dir, id, rec.targetName(task))) != nil {
 			return false // an earlier attempt left something there
 		}
-		h.forget(task)
-		h.forget(from)
-		h.Tasks = append(h.Tasks, task)
-		if h.At == nil {
-			h.At = map[string]string{}
+		rec.forget(task)
+		rec.forget(ended)
+		rec.Tasks = append(rec.Tasks, task)
+		if rec.At == nil {
+			rec.At = map[string]string{}
 		}
-		h.At[task] = at
-		m.setInheritable(id, from, false)
+		rec.At[task] = target
+		m.setInheritable(id, ended, false)
 		return true
 	}
 	return false
@@ -104,13 +104,13 @@ func (m *Mounts) setInheritable(id, task string, inheritable bool) {
 }
 
 // mounted reports whether path is the mount point of a working file system, and whether that is read-only.
-func mounted(path string) (is, readOnly bool) {
-	var at unix.Statx_t
+func mounted(path string) (isMounted, readOnly bool) {
+	var stx unix.Statx_t
 	var fs unix.Statfs_t
-	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_TYPE, &at) != nil || unix.Statfs(path, &fs) != nil {
+	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_TYPE, &stx) != nil || unix.Statfs(path, &fs) != nil {
 		return false, false
 	}
-	return at.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, fs.Flags&unix.ST_RDONLY != 0
+	return stx.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, fs.Flags&unix.ST_RDONLY != 0
 }
 
 const (
@@ -123,16 +123,16 @@ func validID(id string) bool {
 	return id != "" && id != stagedDir && filepath.Base(id) == id && id[0] != '.'
 }
 
-func (m *Mounts) read(id string) (h record, err error) {
+func (m *Mounts) read(id string) (rec record, err error) {
 	raw, _, err := atomicfile.Load(filepath.Join(m.dir, id, recordFile), func(b []byte) error { return json.Unmarshal(b, &record{}) })
 	if err == nil {
-		err = json.Unmarshal(raw, &h)
+		err = json.Unmarshal(raw, &rec)
 	}
-	return h, err
+	return rec, err
 }
 
-func (m *Mounts) write(id string, h record) error {
-	raw, err := json.Marshal(h)
+func (m *Mounts) write(id string, rec record) error {
+	raw, err := json.Marshal(rec)
 	if err != nil {
 		return err
 	}
@@ -149,15 +149,15 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 		return "", err
 	}
 	defer unlock()
-	h, err := m.read(v.ID)
+	rec, err := m.read(v.ID)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	dir := filepath.Join(m.dir, v.ID)
-	if is, _ := m.mounted(filepath.Join(dir, h.targetName(task))); is && h.At[task] != "" {
-		return filepath.Join(dir, h.targetName(task)), nil // inherited by an earlier attempt
-	} else if !is && m.inherit(v.ID, &h, task, readOnly) {
-		return filepath.Join(dir, h.targetName(task)), m.write(v.ID, h)
+	if isMounted, _ := m.mounted(filepath.Join(dir, rec.targetName(task))); isMounted && rec.At[task] != "" {
+		return filepath.Join(dir, rec.targetName(task)), nil // inherited by an earlier attempt
+	} else if !isMounted && m.inherit(v.ID, &rec, task, readOnly) {
+		return filepath.Join(dir, rec.targetName(task)), m.write(v.ID, rec)
 	}
 	w, err := m.workspace(ctx, v.Driver, v.ID)
 	if err != nil {
@@ -166,10 +166,10 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 	if err := w.create(); err != nil {
 		return "", err
 	}
-	staged, target := w.inPlugin(stagedDir), w.inPlugin(h.targetName(task))
-	if h.Driver, h.PluginID = v.Driver, v.PluginID; !slices.Contains(h.Tasks, task) {
-		h.Tasks = append(h.Tasks, task)
-		if err := m.write(v.ID, h); err != nil {
+	staged, target := w.inPlugin(stagedDir), w.inPlugin(rec.targetName(task))
+	if rec.Driver, rec.PluginID = v.Driver, v.PluginID; !slices.Contains(rec.Tasks, task) {
+		rec.Tasks = append(rec.Tasks, task)
+		if err := m.write(v.ID, rec); err != nil {
 			return "", err
 		}
 	}
@@ -192,19 +192,19 @@ func (m *Mounts) Mount(ctx context.Context, v *cluster.WantedVolume, task string
 	if err != nil {
 		return "", err
 	}
-	if err := w.bind(h.targetName(task)); err != nil {
+	if err := w.bind(rec.targetName(task)); err != nil {
 		return "", errs.Invalidf("CSI plugin %q: nothing is mounted at %s: check that the plugin shares this path with the host: %v",
 			v.Driver, target, err)
 	}
-	return filepath.Join(dir, h.targetName(task)), nil
+	return filepath.Join(dir, rec.targetName(task)), nil
 }
 
 // Tasks returns the tasks for which a plugin may have mounted a volume.
 func (m *Mounts) Tasks(plugin string) (tasks []string) {
 	entries, _ := os.ReadDir(m.dir) // most hosts have none
 	for _, e := range entries {
-		if h, err := m.read(e.Name()); err == nil && cluster.SamePlugin(h.Driver, plugin) {
-			tasks = append(tasks, h.Tasks...)
+		if rec, err := m.read(e.Name()); err == nil && cluster.SamePlugin(rec.Driver, plugin) {
+			tasks = append(tasks, rec.Tasks...)
 		}
 	}
 	return tasks
@@ -223,44 +223,46 @@ func (m *Mounts) Unmount(ctx context.Context, task string) error {
 	return all
 }
 
+// release unpublishes one volume of a task. If that fails and the plugin is not still working on it, another task may
+// inherit the mount.
 func (m *Mounts) release(ctx context.Context, id, task string) error {
 	unlock, err := m.busy.Lock(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	h, err := m.read(id)
+	rec, err := m.read(id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // it was unstaged meanwhile
 	}
-	if err != nil || !slices.Contains(h.Tasks, task) {
+	if err != nil || !slices.Contains(rec.Tasks, task) {
 		return err // the task never had the volume, or another task inherited its mount
 	}
-	err = m.unpublish(ctx, id, h, task)
+	err = m.unpublish(ctx, id, rec, task)
 	_, pending := errors.AsType[pendingError](err)
 	m.setInheritable(id, task, err != nil && !pending)
 	return err
 }
 
 // unpublish unpublishes a task's target path, and unstages the volume if that was its last task.
-func (m *Mounts) unpublish(ctx context.Context, id string, h record, task string) error {
-	w, err := m.workspace(ctx, h.Driver, id)
+func (m *Mounts) unpublish(ctx context.Context, id string, rec record, task string) error {
+	w, err := m.workspace(ctx, rec.Driver, id)
 	if err != nil {
 		return err
 	}
-	name, last := h.targetName(task), len(h.Tasks) == 1
+	name, last := rec.targetName(task), len(rec.Tasks) == 1
 	staged, target := w.inPlugin(stagedDir), w.inPlugin(name)
-	err = m.plugins.node(ctx, h.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
-		if err := w.unbind(name); err != nil { // only now: while the plugin is down, the next task inherits the mount
+	err = m.plugins.node(ctx, rec.Driver, func(ctx context.Context, c csi.NodeClient, can nodeCapabilities) error {
+		if err := w.unbind(name); err != nil { // only once the plugin answers: while it is down, the next task inherits the mount
 			return err
 		}
-		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: h.PluginID, TargetPath: target}); ignoreNotFound(err) != nil {
+		if _, err := c.NodeUnpublishVolume(ctx, &csi.NodeUnpublishVolumeRequest{VolumeId: rec.PluginID, TargetPath: target}); ignoreNotFound(err) != nil {
 			return err
 		}
 		if !last || !can.stages {
 			return nil
 		}
-		_, err := c.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: h.PluginID, StagingTargetPath: staged})
+		_, err := c.NodeUnstageVolume(ctx, &csi.NodeUnstageVolumeRequest{VolumeId: rec.PluginID, StagingTargetPath: staged})
 		return ignoreNotFound(err)
 	})
 	if err != nil {
@@ -270,8 +272,8 @@ func (m *Mounts) unpublish(ctx context.Context, id string, h record, task string
 		return err
 	}
 	if !last {
-		h.forget(task)
-		return m.write(id, h)
+		rec.forget(task)
+		return m.write(id, rec)
 	}
 	if err := w.remove(stagedDir); err != nil {
 		return err

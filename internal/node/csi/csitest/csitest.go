@@ -172,8 +172,8 @@ func (p *Plugin) Nodes(id string) []string {
 
 func (p *Plugin) CreateVolume(_ context.Context, r *csi.CreateVolumeRequest) (*csi.CreateVolumeResponse, error) {
 	id := "csi-" + r.GetName()
-	if said := r.GetParameters()["refuse"]; said != "" {
-		return nil, status.Error(codes.InvalidArgument, said)
+	if message := r.GetParameters()["refuse"]; message != "" {
+		return nil, status.Error(codes.InvalidArgument, message)
 	}
 	if r.GetAccessibilityRequirements() != nil && !p.Topology {
 		return nil, status.Error(codes.InvalidArgument, "this plugin knows no topology")
@@ -194,8 +194,8 @@ func (p *Plugin) CreateVolume(_ context.Context, r *csi.CreateVolumeRequest) (*c
 }
 
 func (p *Plugin) DeleteVolume(_ context.Context, r *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	if at := p.Nodes(r.GetVolumeId()); len(at) > 0 {
-		return nil, status.Errorf(codes.FailedPrecondition, "the volume is published to %v", at)
+	if nodes := p.Nodes(r.GetVolumeId()); len(nodes) > 0 {
+		return nil, status.Errorf(codes.FailedPrecondition, "the volume is published to %v", nodes)
 	}
 	return &csi.DeleteVolumeResponse{}, os.RemoveAll(filepath.Join(p.Root, r.GetVolumeId()))
 }
@@ -234,8 +234,8 @@ func (p *Plugin) NodeStageVolume(_ context.Context, r *csi.NodeStageVolumeReques
 	if err := p.checkMode(r.GetVolumeCapability()); err != nil {
 		return nil, err
 	}
-	if at := r.GetPublishContext()["for"]; at != p.Node || r.GetVolumeContext()["made"] != "yes" {
-		return nil, status.Errorf(codes.FailedPrecondition, "the volume was published to %q, and this is %q", at, p.Node)
+	if node := r.GetPublishContext()["for"]; node != p.Node || r.GetVolumeContext()["made"] != "yes" {
+		return nil, status.Errorf(codes.FailedPrecondition, "the volume was published to %q, and this is %q", node, p.Node)
 	}
 	return &csi.NodeStageVolumeResponse{}, p.bind(p.data(r.GetVolumeId()), r.GetStagingTargetPath(), false)
 }
