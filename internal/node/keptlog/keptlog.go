@@ -17,8 +17,8 @@ import (
 const (
 	maxLogs  = 10_000  // limits the memory, and the files that a reader opens
 	overhead = 8 << 10 // bytes that a log counts beyond its size: its directory and its last block
-	// shareOfTask is the part of the budget that one task gets, so that it cannot displace all others.
-	shareOfTask = 4
+	// taskShareDivisor divides the budget into what one task gets, so that it cannot displace all others.
+	taskShareDivisor = 4
 )
 
 // Log describes the log of a task.
@@ -83,7 +83,7 @@ func (s *Store) Keep(l Log, path string) error {
 	if err := os.MkdirAll(filepath.Dir(s.Path(l)), 0o700); err != nil {
 		return err
 	}
-	err := moveNewest(path, s.Path(l), s.budget/shareOfTask-SizeOf(s.Path(l)))
+	err := moveNewest(path, s.Path(l), s.budget/taskShareDivisor-SizeOf(s.Path(l)))
 	s.add(l)
 	return errors.Join(err, s.trim())
 }

@@ -31,9 +31,9 @@ type forecast struct {
 	room      []int64   // the bytes that were free or reclaimable, at intervals of trendStep, the newest last
 	filling   bool      // there is a trend
 
-	state cluster.DiskState
-	cause string  // of state.Warning
-	at    float64 // the percentage in state.Warning
+	state         cluster.DiskState
+	cause         string  // of state.Warning
+	warnedPercent float64 // the percentage in state.Warning
 }
 
 // addRoom records how many bytes are free or reclaimable. It is called once every trendStep.
@@ -42,7 +42,7 @@ func (f *forecast) addRoom(room int64) {
 		return
 	}
 	f.room = f.room[len(f.room)-trendSteps-1:]
-	if f.filling { // it ends when the average growth leaves twice the time
+	if f.filling { // the trend ends when the average growth would not fill the disk within twice the horizon
 		f.filling = fills((f.room[0]-room)/trendSteps, room, 2*horizon)
 		return
 	}
@@ -52,7 +52,7 @@ func (f *forecast) addRoom(room int64) {
 	}
 }
 
-// fills reports whether a growth in each trendStep uses up the room within a time.
+// fills reports whether growing by growth bytes in each trendStep uses up room within the given time.
 func fills(growth, room int64, within time.Duration) bool {
 	return growth > 0 && growth*int64(within/trendStep) >= room
 }
@@ -66,14 +66,14 @@ func (f *forecast) observe(now time.Time, u Usage) cluster.DiskState {
 		f.fullSince = now
 	}
 	f.state.Full = !f.fullSince.IsZero()
-	lasts := f.state.Full && (now.Sub(f.fullSince) >= warnAfter || f.state.Warning != "")
+	staysFull := f.state.Full && (now.Sub(f.fullSince) >= warnAfter || f.state.Warning != "")
 	bytes, inodes := percentUsed(u.Size, u.Free), percentUsed(u.Inodes, u.FreeInodes)
 	free := units.CustomSize("%.1f %s", float64(u.Free), 1000, []string{"bytes", "kB", "MB", "GB", "TB"})
 	free = strings.Replace(free, ".0 bytes", " bytes", 1)
 	switch {
-	case lasts && inodes > bytes && inodes >= f.mark-hysteresis:
+	case staysFull && inodes > bytes && inodes >= f.mark-hysteresis:
 		f.warn("inodes", inodes, fmt.Sprintf("%.0f %% of the inodes of %s are used, and %d are free", inodes, f.dir, u.FreeInodes))
-	case lasts:
+	case staysFull:
 		f.warn("bytes", bytes, fmt.Sprintf("%.0f %% of %s is used, and %s are free", bytes, f.dir, free))
 	case f.filling:
 		f.warn("trend", bytes, fmt.Sprintf("%s fills within about a day at the rate of the last two hours: %.0f %% is used, and %s are free",
@@ -86,7 +86,7 @@ func (f *forecast) observe(now time.Time, u Usage) cluster.DiskState {
 
 // warn sets the warning, unless the present one says nearly the same.
 func (f *forecast) warn(cause string, percent float64, text string) {
-	if cause != f.cause || math.Abs(percent-f.at) >= rewordAt {
-		f.cause, f.at, f.state.Warning = cause, percent, text
+	if cause != f.cause || math.Abs(percent-f.warnedPercent) >= rewordAt {
+		f.cause, f.warnedPercent, f.state.Warning = cause, percent, text
 	}
 }

@@ -17,11 +17,11 @@ import (
 
 const (
 	idleInterval = 10 * time.Second // between two measurements
-	busyInterval = time.Second      // the same for busyTime after Wake or a change of the use
+	busyInterval = time.Second      // replaces idleInterval for busyTime after Wake or a change of the use
 	busyTime     = time.Minute
 	changeAt     = 0.5              // percent of the disk that count as a change
-	retryTime    = time.Minute      // between two passes while the disk is short and nothing changes
-	busyRetry    = 5 * time.Second  // the same for busyTime
+	retryTime    = time.Minute      // between two passes while space is short and nothing changes
+	busyRetry    = 5 * time.Second  // replaces retryTime for busyTime
 	fetchWait    = 30 * time.Second // for which a pass may delay a fetch
 )
 
@@ -70,15 +70,15 @@ type Reclaimer struct {
 	forecast    forecast
 	sampled     time.Time // when forecast last got the room
 	sampledFree int64
-	reclaimable int64 // when it was last computed
+	reclaimable int64 // bytes, as sample last computed them
 }
 
 // New returns a Reclaimer. A disk that is full already has its warning at once, so that a restart does not end it.
 func New(cfg Config) *Reclaimer {
 	r := &Reclaimer{cfg: cfg, marks: marksOf(cfg.Threshold), wake: make(chan struct{}, 1), passing: keylock.NewMutex()}
 	r.forecast = forecast{dir: cfg.Dir, mark: r.marks.full}
-	u, _ := cfg.Measure(cfg.Dir) // after an error it is empty; other components report a missing directory
-	r.forecast.observe(time.Now().Add(-warnAfter), u)
+	u, _ := cfg.Measure(cfg.Dir)                      // after an error it is empty; other components report a missing directory
+	r.forecast.observe(time.Now().Add(-warnAfter), u) // backdated, so that report warns at once
 	r.report(u)
 	return r
 }
@@ -94,26 +94,26 @@ func (r *Reclaimer) Wake() {
 	}
 }
 
-// Run measures the disk and removes items when it is short, until ctx ends.
+// Run measures the disk and removes items when space is short, until ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) error {
 	var (
-		last           float64 // the percentage at the last change or pass
-		changed, tried time.Time
+		lastPercent         float64 // the percentage at the last change or pass
+		changedAt, lastPass time.Time
 	)
 	for woken := false; ; {
 		r.cfg.Inventory.Refresh(ctx)
 		interval, retry := idleInterval, retryTime
 		if u, err := r.cfg.Measure(r.cfg.Dir); err == nil {
-			grown := woken || u.percent() >= last+changeAt
-			if grown || u.percent() <= last-changeAt {
-				last, changed = u.percent(), time.Now()
+			grown := woken || u.percent() >= lastPercent+changeAt
+			if grown || u.percent() <= lastPercent-changeAt {
+				lastPercent, changedAt = u.percent(), time.Now()
 			}
-			if time.Since(changed) < busyTime {
+			if time.Since(changedAt) < busyTime {
 				interval, retry = busyInterval, busyRetry
 			}
-			if r.short(u) && (grown || time.Since(tried) >= retry) {
+			if r.needsPass(u) && (grown || time.Since(lastPass) >= retry) {
 				u = r.pass(ctx, r.marks, u)
-				last, tried = u.percent(), time.Now()
+				lastPercent, lastPass = u.percent(), time.Now()
 			}
 			r.sample(ctx, u)
 			r.report(u)
@@ -129,8 +129,8 @@ func (r *Reclaimer) Run(ctx context.Context) error {
 	}
 }
 
-// short reports whether the use calls for a pass.
-func (r *Reclaimer) short(u Usage) bool { return u.percent() >= min(r.marks.high, r.marks.full) }
+// needsPass reports whether the disk is so full that items should be removed.
+func (r *Reclaimer) needsPass(u Usage) bool { return u.percent() >= min(r.marks.high, r.marks.full) }
 
 // Fetch calls fetch, which gets an image for the swarm, after making room. If the image does not fit, it removes all
 // that it may except kept logs, and calls fetch again.
@@ -149,7 +149,8 @@ func (r *Reclaimer) Fetch(ctx context.Context, fetch func() error) error {
 	if !image.IsDiskFull(err) {
 		return err
 	}
-	if makeRoom(marks{full: r.marks.full}); r.removals.Load() == before { // Run may have made room during the fetch
+	// With the low and high marks at zero, all is removed except kept logs.
+	if makeRoom(marks{full: r.marks.full}); r.removals.Load() == before { // nothing was removed, not even by Run during the fetch
 		return err
 	}
 	if err := r.cfg.Inventory.Collect(ctx); err != nil {
@@ -167,18 +168,18 @@ func (r *Reclaimer) pass(ctx context.Context, m marks, u Usage) Usage {
 	tried := map[[2]string]bool{} // an item that stays must not stop the pass
 	key := func(i Item) [2]string { return [2]string{string(i.Kind), i.ID} }
 	counts := map[Kind]int{}
-	var failure error
+	var lastErr error
 	for ctx.Err() == nil {
-		now, err := r.cfg.Measure(r.cfg.Dir)
+		measured, err := r.cfg.Measure(r.cfg.Dir)
 		if err != nil {
 			break
 		}
-		if u = now; u.percent() <= min(m.low, m.full) {
+		if u = measured; u.percent() <= min(m.low, m.full) {
 			break
 		}
 		items, err := r.cfg.Inventory.Items(ctx)
 		if err != nil {
-			failure = err
+			lastErr = err
 		}
 		todo := plan(u, m, slices.DeleteFunc(items, func(i Item) bool { return tried[key(i)] }))
 		if len(todo) == 0 {
@@ -189,12 +190,12 @@ func (r *Reclaimer) pass(ctx context.Context, m marks, u Usage) Usage {
 			counts[i.Kind]++
 		}
 		if err := r.cfg.Inventory.Remove(ctx, todo); err != nil {
-			failure = err
+			lastErr = err
 		}
 		r.removals.Add(1)
 	}
-	if failure != nil && ctx.Err() == nil {
-		r.cfg.Log.Warn("cannot clear all of the disk", "err", failure)
+	if lastErr != nil && ctx.Err() == nil {
+		r.cfg.Log.Warn("cannot clear all of the disk", "err", lastErr)
 	}
 	if len(counts) > 0 {
 		r.cfg.Log.Info("disk cleared", "images", counts[Image], "cache", counts[BuildCache], "unpacked", counts[Layers],

@@ -26,7 +26,7 @@ func (u Usage) above(mark float64) int64 { return int64((u.percent() - mark) / 1
 
 // marks are percentages of a disk.
 type marks struct {
-	low  float64 // down to which what nothing needs is removed
+	low  float64 // down to which unused images and build cache are removed
 	high float64 // above which the node begins to remove
 	full float64 // above which kept logs are removed, and the node is full
 }
@@ -60,9 +60,9 @@ type Item struct {
 	LastUsed time.Time
 }
 
-// spareLogs is the part of a disk up to which the newest kept logs stay. They would free little, and they tell what the
-// full disk has broken.
-const spareLogs = 200
+// spareLogsDivisor says how many kept logs always stay: the newest, up to 1/spareLogsDivisor of the disk. They would
+// free little, and they tell what the full disk has broken.
+const spareLogsDivisor = 200
 
 // plan returns the items to remove next, the least recently used first. What costs more to lose is only removed when
 // nothing cheaper is left, and down to a higher mark. Since sizes are estimates, the caller measures and plans again.
@@ -78,7 +78,7 @@ func plan(u Usage, m marks, items []Item) []Item {
 	} {
 		list := slices.DeleteFunc(slices.Clone(items), func(i Item) bool { return !slices.Contains(stage.kinds, i.Kind) })
 		slices.SortFunc(list, func(a, b Item) int { return cmp.Or(a.LastUsed.Compare(b.LastUsed), cmp.Compare(a.ID, b.ID)) })
-		for spare := u.Size / spareLogs; len(list) > 0 && list[0].Kind == KeptLog && list[len(list)-1].Size <= spare; {
+		for spare := u.Size / spareLogsDivisor; len(list) > 0 && list[0].Kind == KeptLog && list[len(list)-1].Size <= spare; {
 			spare, list = spare-list[len(list)-1].Size, list[:len(list)-1]
 		}
 		excess, n := u.above(stage.goal), 0

@@ -25,7 +25,7 @@ import (
 const (
 	// holdTime is how long a built image waits for its service. A deploy builds all images before it changes a service.
 	holdTime = time.Hour
-	// askPause is the time after a failed question to the leader in which none is asked, since each takes seconds.
+	// askPause is how long the leader is not asked again after a failed request, since each failure takes seconds.
 	askPause = 10 * time.Second
 )
 
@@ -40,13 +40,13 @@ type Stores struct {
 	Logs    *keptlog.Store
 	// Needed returns those of the digests and tags that services and their rollbacks need. It asks the leader.
 	Needed func(ctx context.Context, refs []string) ([]string, error)
-	// Tasks returns the ids of this node's tasks that have ended, and the images of the others.
+	// Tasks returns the ids of this node's tasks that have ended, and the images of those that have not.
 	Tasks func() (ended, images []string)
 
 	mu        sync.Mutex
 	held      map[string]time.Time // built images that no service has needed yet, by id; guarded by mu
-	askErr    error                // of the last question that has failed; guarded by mu
-	askFailed time.Time            // when; guarded by mu
+	askErr    error                // of the last call of Needed that has failed; guarded by mu
+	askFailed time.Time            // the time of askErr; guarded by mu
 }
 
 // needed calls Needed, unless that has just failed.
@@ -185,5 +185,5 @@ func (s *Stores) Remove(ctx context.Context, items []Item) error {
 		_, err := s.Builds.Prune(ctx, build.PruneOptions{All: true, KeepDuration: cacheAge})
 		errs = append(errs, err)
 	}
-	return errors.Join(append(errs, s.Collect(ctx))...) // the caller measures next
+	return errors.Join(append(errs, s.Collect(ctx))...) // collected now, since the caller measures the disk next
 }
