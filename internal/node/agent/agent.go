@@ -82,12 +82,12 @@ type Agent struct {
 	ended   chan string   // IDs of tasks whose workers have finished
 	changed chan struct{} // capacity 1
 
-	link chan bool // whether a manager is connected; capacity 1
+	connected chan bool // whether a manager is connected; capacity 1
 
-	workers       map[string]*worker // owned by Run
-	tasksOf       map[string]int     // the number of workers, by service ID; owned by Run
-	fence         fence              // owned by Run
-	dataPathItems map[itemKey]cluster.Item
+	workers       map[string]*worker       // owned by Run
+	tasksOf       map[string]int           // the number of workers, by service ID; owned by Run
+	fence         fence                    // owned by Run
+	dataPathItems map[itemKey]cluster.Item // the current items for Network.Apply, for retries; guarded by mu
 	wg            sync.WaitGroup
 	pullBackoff   pullBackoff  // has its own lock
 	pullFailures  pullFailures // has its own lock
@@ -132,7 +132,7 @@ func New(cfg Config) *Agent {
 	return &Agent{
 		cfg: cfg, log: cfg.Log,
 		assigns: make(chan assignment), ended: make(chan string), changed: make(chan struct{}, 1),
-		link: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
+		connected: make(chan bool, 1), fence: fence{after: map[string]time.Duration{}},
 		pullFailures: pullFailures{changed: make(chan struct{}, 1), registries: map[string]string{}},
 		workers:      map[string]*worker{}, tasksOf: map[string]int{}, dataPathItems: map[itemKey]cluster.Item{},
 		images:   map[string]string{},
@@ -158,22 +158,22 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.spawn(ctx, records)
 	defer a.cfg.Health.Replace(health.TaskPullsFail, nil)
 	for {
-		var again <-chan time.Time
+		var retry <-chan time.Time
 		if a.networkErr() != nil {
-			again = time.After(retryAfter)
+			retry = time.After(retryAfter)
 		}
 		select {
 		case as := <-a.assigns:
 			as.done <- a.apply(ctx, as)
 		case id := <-a.ended:
 			a.forget(id)
-		case yes := <-a.link:
-			a.fence.setConnected(yes, time.Now())
+		case connected := <-a.connected:
+			a.fence.setConnected(connected, time.Now())
 		case <-a.fence.due():
 			a.stopFenced(a.fence.takeExpired(time.Now()))
 		case <-a.pullFailures.changed:
 			a.cfg.Health.Replace(health.TaskPullsFail, a.pullFailures.list())
-		case <-again:
+		case <-retry:
 			a.setNetworkErr(a.cfg.Network.Apply(ctx, true, a.networkItems()))
 		case <-ctx.Done():
 			return nil
@@ -222,8 +222,9 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 	if err == nil {
 		return nil
 	}
-	if cluster.Concerning(err) == nil { // the error only blocks the tasks of particular networks
-		a.cfg.Health.Set(health.DataPath, dataPath, err.Error())
+	if cluster.Concerning(err) == nil { // no part of err affects all networks
+		// The error only blocks the tasks of particular networks, so the assignment does not wait for retries.
+		a.cfg.Health.Set(health.DataPath, dataPathSubject, err.Error())
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
@@ -234,7 +235,7 @@ func (a *Agent) apply(ctx context.Context, as assignment) error {
 		select {
 		case <-time.After(retryAfter):
 		case <-ctx.Done():
-			a.cfg.Health.Set(health.DataPath, dataPath, err.Error())
+			a.cfg.Health.Set(health.DataPath, dataPathSubject, err.Error())
 			return nil
 		}
 		err = a.cfg.Network.Apply(ctx, true, a.networkItems())
@@ -343,26 +344,26 @@ func (a *Agent) networkItems() []cluster.Item {
 	return all
 }
 
-// updateWorkers sends each worker the desired state of its task. The tasks that stop come first, so that a task that
-// starts knows of them.
+// updateWorkers sends each worker the desired state of its task, and starts workers for new tasks. handover is updated
+// first, so that a task that starts sees which of its predecessors are stopping.
 func (a *Agent) updateWorkers(ctx context.Context, as assignment) {
-	named := map[string]*cluster.WantedTask{} // nil for a task that is no longer assigned
+	desired := map[string]*cluster.WantedTask{} // nil for a task that is no longer assigned
 	if as.complete {
 		for id := range a.workers {
-			named[id] = nil
+			desired[id] = nil
 		}
 	}
 	for _, it := range as.items {
 		if it.Kind == cluster.ItemTask {
-			named[it.ID] = it.Task
+			desired[it.ID] = it.Task
 		}
 	}
-	for id, t := range named {
+	for id, t := range desired {
 		a.handover.update(id, t)
 	}
 	var added []record
-	for _, id := range slices.Sorted(maps.Keys(named)) {
-		if t := named[id]; t == nil || a.workers[id] != nil {
+	for _, id := range slices.Sorted(maps.Keys(desired)) {
+		if t := desired[id]; t == nil || a.workers[id] != nil {
 			a.updateWorker(id, t)
 		} else if r, ok := a.accept(t); ok {
 			added = append(added, r)
@@ -378,7 +379,7 @@ func (a *Agent) updateWorker(id string, t *cluster.WantedTask) {
 	a.send(id, taskUpdate{task: t})
 }
 
-// track notes the image of a task, and what follows from the labels of its service.
+// track records a task's image, the labels of its service, and the fence timeout that they set.
 func (a *Agent) track(t *cluster.WantedTask) {
 	a.fence.track(t)
 	a.mu.Lock()
@@ -410,7 +411,8 @@ func (a *Agent) ServiceLabels(task string) map[string]string {
 	return a.services[task]
 }
 
-func (a *Agent) send(id string, x taskUpdate) {
+// send passes an update to a task's worker, if it has one. It never blocks, because only Run sends.
+func (a *Agent) send(id string, update taskUpdate) {
 	w := a.workers[id]
 	if w == nil {
 		return
@@ -419,7 +421,7 @@ func (a *Agent) send(id string, x taskUpdate) {
 	case <-w.updates: // replace an unread update
 	default:
 	}
-	w.updates <- x
+	w.updates <- update
 }
 
 // accept records a new task. It returns false if the task is invalid.
@@ -436,7 +438,8 @@ func (a *Agent) accept(t *cluster.WantedTask) (record, bool) {
 	return r, true
 }
 
-// spawn starts the workers of tasks, after the storage of all of them is known.
+// spawn starts the workers of tasks. It first adds all tasks to handover, so that none starts before its predecessor is
+// known there.
 func (a *Agent) spawn(ctx context.Context, records []record) {
 	for _, r := range records {
 		a.handover.add(volumeUser{task: r.Task, storage: storageOf(r.Task, a.cfg.Describe), gone: r.Gone})
@@ -492,14 +495,15 @@ func (a *Agent) networkErr() error {
 	return a.netErr
 }
 
-const dataPath = "this node's part of the swarm's networks"
+// dataPathSubject is the subject of the health condition for errors of Network.Apply.
+const dataPathSubject = "this node's part of the swarm's networks"
 
 func (a *Agent) setNetworkErr(err error) {
 	a.mu.Lock()
 	a.netErr = err
 	a.mu.Unlock()
 	if err == nil { // Clear logs, which may block, so mu is not held
-		a.cfg.Health.Clear(health.DataPath, dataPath)
+		a.cfg.Health.Clear(health.DataPath, dataPathSubject)
 	}
 }
 

@@ -50,6 +50,7 @@ func (r *pullBackoff) record(ref string, err error, now time.Time) {
 		}
 		return
 	}
+	// A full map starts over with this image only.
 	if r.pauses == nil || len(r.pauses) >= maxPauses {
 		r.pauses = map[string]pause{ref: r.pauses[ref]}
 	}

@@ -24,7 +24,7 @@ import (
 func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNetwork, node *swarm.NodeDescription) (engine.CreateRequest, error) {
 	req := engine.CreateRequest{Name: t.Name, Swarm: true}
 	cs := t.Spec.ContainerSpec
-	if err := refused(cs); err != nil {
+	if err := checkSupported(cs); err != nil {
 		return req, err
 	}
 	data := templateDataOf(t, node)
@@ -54,13 +54,15 @@ func request(t *cluster.WantedTask, img Image, nets map[string]*cluster.WantedNe
 	return req, err
 }
 
-func refused(cs *swarm.ContainerSpec) error {
+// checkSupported returns an error if the spec uses a feature that Linux does not have.
+func checkSupported(cs *swarm.ContainerSpec) error {
 	if p := cs.Privileges; p != nil && p.CredentialSpec != nil {
 		return errs.NotImplementedf("credential specs are only supported on Windows")
 	}
 	return nil
 }
 
+// config returns the container's Config, with its templates expanded.
 func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Config, error) {
 	cs := t.Spec.ContainerSpec
 	env, err := f.env(cs.Env)
@@ -68,23 +70,23 @@ func config(t *cluster.WantedTask, img Image, f *templateData) (*container.Confi
 		return nil, err
 	}
 	if labels.Parse(img.Labels).EnvTemplates {
-		own, err := f.env(img.Env)
+		imageEnv, err := f.env(img.Env)
 		if err != nil {
 			return nil, fmt.Errorf("image %s: %w", cs.Image, err)
 		}
-		env = append(own, env...)
+		env = append(imageEnv, env...)
 	}
 	env = append(env, genericEnv(t.Generic)...)
 	hostname, err := f.expand(cs.Hostname)
 	if err != nil {
 		return nil, fmt.Errorf("expanding hostname failed: %w", err)
 	}
-	all, err := f.labels(t)
+	containerLabels, err := f.labels(t)
 	if err != nil {
 		return nil, err
 	}
 	c := &container.Config{
-		Image: cs.Image, Env: env, Hostname: hostname, Labels: all, User: cs.User, WorkingDir: cs.Dir,
+		Image: cs.Image, Env: env, Hostname: hostname, Labels: containerLabels, User: cs.User, WorkingDir: cs.Dir,
 		Tty: cs.TTY, OpenStdin: cs.OpenStdin, StopSignal: cs.StopSignal, StopTimeout: grace(t), Healthcheck: cs.Healthcheck,
 		Cmd: cs.Args,
 	}
@@ -140,8 +142,8 @@ func (f *templateData) labels(t *cluster.WantedTask) (all map[string]string, err
 
 func hostConfig(t *cluster.WantedTask, f *templateData) (*container.HostConfig, error) {
 	cs := t.Spec.ContainerSpec
-	own := slices.DeleteFunc(slices.Clone(cs.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeCluster }) // see volumes
-	mounts, err := f.mounts(own)
+	hostMounts := slices.DeleteFunc(slices.Clone(cs.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeCluster }) // stepRun.volumes adds those
+	mounts, err := f.mounts(hostMounts)
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +242,7 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 
 // ports converts host-mode ports to the engine's port bindings. Without a published port, any free port is
 // bound. Without an address, all addresses are bound.
-func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSet, network.PortMap, error) {
+func ports(wanted []swarm.PortConfig, publishing *cluster.Publishing) (network.PortSet, network.PortMap, error) {
 	exposed, bindings := network.PortSet{}, network.PortMap{}
 	for _, p := range wanted {
 		port, ok := network.PortFrom(uint16(p.TargetPort), network.IPProtocol(p.Protocol))
@@ -252,11 +254,11 @@ func ports(wanted []swarm.PortConfig, where *cluster.Publishing) (network.PortSe
 		if p.PublishedPort != 0 {
 			b.HostPort = fmt.Sprint(p.PublishedPort)
 		}
-		at := where.Where(p)
-		for _, b.HostIP = range at {
+		addrs := publishing.Where(p)
+		for _, b.HostIP = range addrs {
 			bindings[port] = append(bindings[port], b)
 		}
-		if len(at) == 0 {
+		if len(addrs) == 0 {
 			bindings[port] = append(bindings[port], b)
 		}
 	}
@@ -273,7 +275,7 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, 
 		n := nets[at.NetworkID]
 		name := n.ID
 		ep := &network.EndpointSettings{Aliases: at.Aliases, DriverOpts: driverOpts(t.Spec.Networks, at.NetworkID)}
-		if posesIn(n, t.Author, hostname) {
+		if hostnameSpoofs(n, t.Author, hostname) {
 			opts := map[string]string{}
 			maps.Copy(opts, ep.DriverOpts)
 			opts[cluster.OptNoHostname], ep.DriverOpts = "true", opts
@@ -290,6 +292,7 @@ func attachments(t *cluster.WantedTask, nets map[string]*cluster.WantedNetwork, 
 		if n.ConfigFrom != "" { // the host may have another network of that name
 			pinned[name] = n.ID
 		}
+		// The mode is the first network other than ingress, or ingress if there is no other.
 		if modeIsIngress {
 			mode, modeIsIngress = container.NetworkMode(name), n.Ingress
 		}

@@ -21,7 +21,7 @@ type Host struct {
 	Images *image.Store
 	// Fetch gets an image from another node or from its registry.
 	Fetch func(ctx context.Context, ref string, auth *registry.AuthConfig, progress image.Progress) error
-	// MakeRoom calls a function that has failed for lack of space, after removing what it may. It may be nil.
+	// MakeRoom frees disk space and retries a function that has failed for lack of it. It may be nil.
 	MakeRoom func(ctx context.Context, retry func() error) error
 }
 
@@ -96,6 +96,7 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 	since := time.Now()
 	ended := make(chan struct{}) // closed when the listener has returned
 	changed := make(chan struct{}, 1)
+	// Events are needed only for a health check, or to see a restart after the process has exited.
 	if last.Health == "" && !last.Gone {
 		close(ended)
 	} else {
@@ -138,10 +139,11 @@ func (h Host) Changed(ctx context.Context, ref string, last Container) (Containe
 	}
 }
 
+// events signals seen for each event of a container after since, until ctx ends. It subscribes again after an error.
 func (h Host) events(ctx context.Context, id string, since time.Time, seen chan<- struct{}) {
-	only := map[string]map[string]bool{"type": {string(events.ContainerEventType): true}, "container": {id: true}}
+	filters := map[string]map[string]bool{"type": {string(events.ContainerEventType): true}, "container": {id: true}}
 	for ctx.Err() == nil {
-		err := h.Events.Listen(ctx, since, time.Time{}, only, func(events.Message) error {
+		err := h.Events.Listen(ctx, since, time.Time{}, filters, func(events.Message) error {
 			select {
 			case seen <- struct{}{}:
 			default:

@@ -17,7 +17,8 @@ import (
 // templateData is the data for the templates of one task.
 type templateData struct {
 	task template.Task
-	// expanded has the results so far. A text keeps its result, so that the mount that is checked is the one that is used.
+	// expanded caches the results by template. Expanding one again gives the same text, so that the mount that is
+	// checked is the one that is used.
 	expanded map[string]string
 }
 
@@ -100,6 +101,7 @@ func (f *templateData) mounts(mounts []mount.Mount) ([]mount.Mount, error) {
 	return all, nil
 }
 
+// values returns a copy of a map with its values expanded.
 func (f *templateData) values(in map[string]string) (map[string]string, error) {
 	out := maps.Clone(in)
 	for k, v := range in {

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// gatewayPoll is the time between two looks at the sockets of a gateway that starts.
+// gatewayPoll is the interval at which the sockets of a starting gateway are checked.
 const gatewayPoll = 25 * time.Millisecond
 
 // prepareGateway returns the additional mounts of the task, if it is a gateway.
@@ -52,19 +52,19 @@ func (r *stepRun) awaitGateway(ctx context.Context, c Container) (Container, err
 func listensItself(pid int, ports ...uint16) bool {
 	dir := fmt.Sprintf("/proc/%d/fd/", pid)
 	files, _ := os.ReadDir(dir) // a process that has exited has none
-	own := map[string]bool{}
+	inodes := map[string]bool{}
 	for _, f := range files {
 		if to, err := os.Readlink(dir + f.Name()); err == nil && strings.HasPrefix(to, "socket:") {
-			own[strings.Trim(strings.TrimPrefix(to, "socket:"), "[]")] = true
+			inodes[strings.Trim(strings.TrimPrefix(to, "socket:"), "[]")] = true
 		}
 	}
-	if len(own) < len(ports) {
+	if len(inodes) < len(ports) {
 		return false
 	}
 	open := map[uint32]bool{}
 	err := eachSocket(pid, func(port uint32, cols []string) bool {
-		open[port] = open[port] || cols[colState] == stateListen && own[cols[colInode]]
-		return cols[colState] == stateListen // these come first, and a host may have very many others
+		open[port] = open[port] || cols[colState] == stateListen && inodes[cols[colInode]]
+		return cols[colState] == stateListen // listeners come first; skip the connections, which may be very many
 	})
 	return err == nil && !slices.ContainsFunc(ports, func(p uint16) bool { return !open[uint32(p)] })
 }

@@ -107,7 +107,7 @@ func (h *handover) obstacle(id string) (reason string, changed <-chan struct{}) 
 		if oldID == id || !old.precedes(next) {
 			continue
 		}
-		if shared := old.sharedWith(next); shared != "" { // of several, always the same one is named
+		if shared := old.sharedWith(next); shared != "" { // max makes the choice independent of the map's order
 			reason = max(reason, fmt.Sprintf("%stask %s to stop: it has %s", cluster.WaitsFor, old.task.Name, shared))
 		}
 	}
@@ -117,8 +117,8 @@ func (h *handover) obstacle(id string) (reason string, changed <-chan struct{}) 
 	return reason, h.changed
 }
 
-// precedes reports whether u is on its way out and was never meant to run beside next. Other replicas, other services
-// and start-first updates share volumes on purpose.
+// precedes reports whether u is stopping or removed, and was never meant to run beside next. Other replicas, other
+// services and start-first updates share volumes on purpose.
 func (u volumeUser) precedes(next volumeUser) bool {
 	old, t := u.task, next.task
 	stops := old.Stopping || old.Desired >= cluster.StateShutdown

@@ -25,21 +25,21 @@ func origin(t *cluster.WantedTask, req *container.CreateRequest, f *templateData
 		return o, nil
 	}
 	a := f.author(*t.Author)
-	a.Log = a.Log || t.Spec.LogDriver == nil // it has the swarm's default
+	a.Log = a.Log || t.Spec.LogDriver == nil // the swarm's default log driver is not the author's choice
 	o.Author = &a
 
 	hc := *req.HostConfig
 	hc.Mounts = nil
-	found := slices.Concat(confine.Container(&hc, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
+	violations := slices.Concat(confine.Container(&hc, &a.ClientRights), confine.Labels(t.Spec.ContainerSpec.Labels))
 	if !a.Log {
-		found = append(found, confine.Log(req.HostConfig.LogConfig.Config, &a.ClientRights)...)
+		violations = append(violations, confine.Log(req.HostConfig.LogConfig.Config, &a.ClientRights)...)
 	}
-	if err := found.Refuse(a.Name, a.Role); err != nil {
+	if err := violations.Refuse(a.Name, a.Role); err != nil {
 		return o, err
 	}
 	for _, m := range req.HostConfig.Mounts { // before the engine creates their volumes
-		for _, of := range o.OfMount(m.Target) {
-			if err := checkMount(m, of); err != nil {
+		for _, mountOrigin := range o.OfMount(m.Target) {
+			if err := checkMount(m, mountOrigin); err != nil {
 				return o, err
 			}
 		}
@@ -71,32 +71,33 @@ func checkClusterVolume(v *cluster.WantedVolume, source string, o confine.Origin
 	return o.CheckVolume(&volume.Volume{Name: name, Driver: v.Driver, Labels: v.Labels}, isGranted)
 }
 
-// posesIn reports whether the expanded hostname of a task could pass, in a network of others, for a name of another stack or
-// for one outside the swarm.
-func posesIn(n *cluster.WantedNetwork, a *cluster.Author, hostname string) bool {
+// hostnameSpoofs reports whether a task's expanded hostname could be taken for a name of another stack, or for one
+// outside the swarm, in a network that its author does not own.
+func hostnameSpoofs(n *cluster.WantedNetwork, a *cluster.Author, hostname string) bool {
 	return a.Scoped() && !a.Owns(n.Labels) && strings.ContainsAny(hostname, "._") && !a.SurelyNames(hostname)
 }
 
-// notePayloads adds to a request what follows from the task's secrets and configs. A container with a secret that only admin may
-// read gets a label, since a worker cannot look up its task.
+// notePayloads adds to the request's origin the task's secrets and configs that other limited clients have written,
+// unless the service accepts them. It also labels a container with a secret that only admin may read, since a worker
+// node cannot look up its task.
 func (r *stepRun) notePayloads(req *engine.CreateRequest) {
 	r.a.mu.Lock()
 	defer r.a.mu.Unlock()
-	note := func(noun string, o swarm.Annotations) {
+	addPayload := func(noun string, o swarm.Annotations) {
 		if a := cluster.AuthorOf(o.Labels); a.Limited() && !r.task.Author.Accepts(a, r.task.ServiceLabels) {
 			req.Origin.Payloads = append(req.Origin.Payloads, confine.Payload{Name: noun + " " + o.Name, Author: a})
 		}
 	}
 	for _, ref := range r.task.Spec.ContainerSpec.Secrets {
 		if s := r.a.secrets[ref.SecretID]; s != nil && s.Spec != nil {
-			if note("secret", s.Spec.Annotations); len(confine.Secret(s.Spec)) > 0 {
+			if addPayload("secret", s.Spec.Annotations); len(confine.Secret(s.Spec)) > 0 {
 				req.Request.Labels[confine.LabelSecret] = s.Spec.Name
 			}
 		}
 	}
 	for _, ref := range r.task.Spec.ContainerSpec.Configs {
 		if c := r.a.configs[ref.ConfigID]; c != nil && c.Spec != nil {
-			note("config", c.Spec.Annotations)
+			addPayload("config", c.Spec.Annotations)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (f *templateData) author(a cluster.Author) cluster.Author {
 	return a
 }
 
-// all expands a list, without the texts that fail.
+// all expands a list of templates, and omits those that fail to expand.
 func (f *templateData) all(texts []string) (out []string) {
 	for _, text := range texts {
 		if expanded, err := f.expand(text); err == nil {
@@ -121,7 +122,8 @@ func (f *templateData) all(texts []string) (out []string) {
 	return out
 }
 
-// paths expands the host paths of a grant. A path that leads elsewhere through the values of its templates is left out.
+// paths expands the host paths of a grant. It omits results that are not clean paths, since a template value such as
+// ".." could lead out of the granted directory.
 func (f *templateData) paths(granted []string) []string {
 	return slices.DeleteFunc(f.all(granted), func(p string) bool { return path.Clean(p) != p })
 }

@@ -159,11 +159,11 @@ func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[s
 		if err != nil {
 			return nil, fmt.Errorf("secret %s: %w", ref.SecretName, err)
 		}
-		of := providedKey{ref.SecretID, t.ServiceID, sha256.Sum256(spec)}
+		key := providedKey{ref.SecretID, t.ServiceID, sha256.Sum256(spec)}
 		a.mu.Lock()
-		known := a.provided[of]
+		value := a.provided[key]
 		a.mu.Unlock()
-		if known == nil {
+		if value == nil {
 			if a.cfg.Provided == nil {
 				return nil, errs.Unavailablef("secret %s: no manager is available to provide it", ref.SecretName)
 			}
@@ -171,16 +171,16 @@ func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[s
 			if err != nil {
 				return nil, fmt.Errorf("secret %s: %w", ref.SecretName, err)
 			}
-			if known = answer.Data; !answer.Once {
+			if value = answer.Data; !answer.Once {
 				a.mu.Lock()
 				maps.DeleteFunc(a.provided, func(p providedKey, _ []byte) bool { // values of earlier updates
-					return p.secret == of.secret && p.service == of.service
+					return p.secret == key.secret && p.service == key.service
 				})
-				a.provided[of] = known
+				a.provided[key] = value
 				a.mu.Unlock()
 			}
 		}
-		provided[ref.SecretID] = known
+		provided[ref.SecretID] = value
 	}
 	return provided, nil
 }
@@ -190,7 +190,7 @@ func (a *Agent) fetchProvided(ctx context.Context, t *cluster.WantedTask) (map[s
 func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([]payload, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	fill := func(driver *swarm.Driver, data []byte) ([]byte, error) {
+	expand := func(driver *swarm.Driver, data []byte) ([]byte, error) {
 		if driver == nil {
 			return data, nil
 		}
@@ -205,7 +205,7 @@ func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([
 		if ref.File == nil {
 			return nil, errs.Invalidf("secret %s: target file is missing", ref.SecretName)
 		}
-		data, err := fill(s.Spec.Templating, dataOf(s, provided))
+		data, err := expand(s.Spec.Templating, dataOf(s, provided))
 		if err != nil {
 			return nil, errs.Invalidf("failed to expand templated secret %s: %s", ref.SecretName, err)
 		}
@@ -221,7 +221,7 @@ func (a *Agent) payloadsOf(t *cluster.WantedTask, provided map[string][]byte) ([
 		if ref.File == nil {
 			return nil, errs.NotImplementedf("config %s: only configs that are files are supported", ref.ConfigName)
 		}
-		data, err := fill(c.Spec.Templating, c.Spec.Data)
+		data, err := expand(c.Spec.Templating, c.Spec.Data)
 		if err != nil {
 			return nil, errs.Invalidf("failed to expand templated config %s: %s", ref.ConfigName, err)
 		}
@@ -276,6 +276,7 @@ func dataOf(s *cluster.Secret, provided map[string][]byte) []byte {
 	return s.Spec.Data
 }
 
+// payloadFile returns the payload for a file target. A relative name is below dir.
 func payloadFile(f swarm.ConfigReferenceFileTarget, dir string, data []byte) payload {
 	target := f.Name
 	if !path.IsAbs(target) {

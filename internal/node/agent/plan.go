@@ -29,23 +29,23 @@ func (s step) String() string {
 // next returns the next step for a task, given its desired state, its status, and whether its container has
 // been removed. gone means that the task is no longer assigned to this node.
 func next(desired cluster.State, gone bool, st cluster.Status, removed bool) step {
-	have := st.State
+	observed := st.State
 	switch {
 	case (gone || desired >= cluster.StateRemove) && !removed:
 		return remove
-	case st.Ended != 0:
+	case st.Ended != 0: // the task has ended, but its volumes are still mounted
 		return release
 	case gone:
 		return done
-	case have.Terminal() || removed:
+	case observed.Terminal() || removed:
 		return idle
 	case desired >= cluster.StateShutdown:
 		return stop
-	case have < cluster.StateReady:
+	case observed < cluster.StateReady:
 		return prepare
-	case have == cluster.StateReady && desired < cluster.StateRunning:
+	case observed == cluster.StateReady && desired < cluster.StateRunning:
 		return idle
-	case have < cluster.StateRunning:
+	case observed < cluster.StateRunning:
 		return start
 	}
 	return watch
@@ -67,7 +67,8 @@ func (e exitError) Error() string {
 	return fmt.Sprintf("task: non-zero exit (%d)", e.code)
 }
 
-// ended returns the status of a task whose container has exited.
+// ended returns the status of a task whose container has exited. If cause is not empty, the task fails with it,
+// whatever the exit code is.
 func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	st.Serving, st.ExitCode, st.PID = false, c.ExitCode, 0
 	if c.Halted {
@@ -79,7 +80,7 @@ func ended(st cluster.Status, c Container, cause string) cluster.Status {
 		return st
 	}
 	if cause == "" && c.Err != "" {
-		st.State, st.Err = cluster.StateFailed, lost(c)
+		st.State, st.Err = cluster.StateFailed, lostMessage(c)
 		return st
 	}
 	if cause == "" && c.OOM {
@@ -89,9 +90,9 @@ func ended(st cluster.Status, c Container, cause string) cluster.Status {
 	return st
 }
 
-// lost returns the error of a task whose container did not exit by itself. The cause comes first, because `service ps`
-// cuts the text, and the exit code alone would suggest a kill.
-func lost(c Container) string { return fmt.Sprintf("%s (exit code %d)", c.Err, c.ExitCode) }
+// lostMessage returns the error of a task whose container did not exit by itself. The cause comes first, because
+// `service ps` cuts the text, and the exit code alone would suggest a kill.
+func lostMessage(c Container) string { return fmt.Sprintf("%s (exit code %d)", c.Err, c.ExitCode) }
 
 // outOfMemory returns the message for a container that the OOM killer has killed.
 func outOfMemory(limit int64) string {

@@ -25,10 +25,10 @@ func (p *progress) add(m jsonstream.Message, now time.Time) string {
 		return ""
 	}
 	p.reported = now
-	var have, all int64
+	var current, total int64
 	for _, l := range p.layers {
-		have += l.Current
-		all += l.Total
+		current += l.Current
+		total += l.Total
 	}
-	return units.HumanSize(float64(have)) + " of " + units.HumanSize(float64(all))
+	return units.HumanSize(float64(current)) + " of " + units.HumanSize(float64(total))
 }

@@ -67,8 +67,8 @@ func (r *stepRun) showStage(ctx context.Context, stage *pullStage) (stop func())
 	return func() { close(done); wg.Wait() }
 }
 
-// pullFailures has the services whose last task runs the node's own image, because its pull has failed. Managers report
-// the tasks that have no image at all.
+// pullFailures has the services whose latest task uses the node's local image because the pull has failed. Tasks that
+// have no image at all are reported by managers instead.
 type pullFailures struct {
 	changed chan struct{} // capacity 1
 

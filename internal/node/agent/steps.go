@@ -35,7 +35,7 @@ type stepRun struct {
 	status cluster.Status
 	notes  chan func(*cluster.Status)
 
-	pullFailed bool
+	pullFailed bool // a pull has failed, and the local image is used instead
 }
 
 // note changes the task's status while the step is running.
@@ -54,8 +54,9 @@ const releasePendingMessage = "it waits to give back its volumes: "
 // may use its volumes, unless they allow access from several nodes.
 func (r *stepRun) do(ctx context.Context, s step) outcome {
 	out := r.work(ctx, s)
-	again := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // whether an error is retried
-	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && again || out.err == nil && !out.status(r.status).State.Terminal() {
+	retry := s == stop || s == remove || ctx.Err() != nil || temporary(out.err) // whether an error is retried
+	// Unmount only if this step ends a task with volumes: by a permanent error, or by a terminal state.
+	if len(r.task.Volumes) == 0 || s == release || r.status.State.Terminal() || out.err != nil && retry || out.err == nil && !out.status(r.status).State.Terminal() {
 		return out
 	}
 	r.note(ctx, func(st *cluster.Status) { st.Serving = false })
@@ -75,6 +76,7 @@ func (r *stepRun) do(ctx context.Context, s step) outcome {
 	}}
 }
 
+// work runs the action of a step. The default case is remove.
 func (r *stepRun) work(ctx context.Context, s step) outcome {
 	switch s {
 	case prepare:
@@ -236,13 +238,13 @@ func (r *stepRun) networks() (map[string]*cluster.WantedNetwork, error) {
 const pullStallTimeout = 5 * time.Minute
 
 // image returns an image that the task needs, and pulls it if it is missing. A tag that is present is pulled again
-// only with registry credentials, or if it is another node's: see docs/design/images-and-builds.md.
+// only with registry credentials, or if it has come from another node: see docs/design/images-and-builds.md.
 func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
-	img, missing := r.a.cfg.Runtime.Image(ctx, ref)
+	img, lookupErr := r.a.cfg.Runtime.Image(ctx, ref)
 	switch {
-	case missing != nil && !errdefs.IsNotFound(missing):
-		return img, missing
-	case missing == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")):
+	case lookupErr != nil && !errdefs.IsNotFound(lookupErr):
+		return img, lookupErr
+	case lookupErr == nil && (r.task.RegistryAuth == "" && !img.Shared || strings.Contains(ref, "@")): // "@": a digest
 		return img, nil
 	case r.task.RegistryAuth == redactedAuth:
 		return img, errs.Unavailablef("pulling %s waits until a manager sends the registry credentials", ref)
@@ -259,20 +261,21 @@ func (r *stepRun) image(ctx context.Context, ref string) (Image, error) {
 	if err == nil {
 		return r.a.cfg.Runtime.Image(ctx, ref)
 	}
-	if missing == nil && ctx.Err() == nil {
+	if lookupErr == nil && ctx.Err() == nil {
 		r.pullFailed = true
 		r.a.pullFailures.add(r.task.ServiceID, ref)
 		r.a.log.Info("pull failed; using the local image", "task", r.task.ID, "image", ref, "err", err)
 		return img, nil
 	}
 	// Docker's text comes first, followed by the cause, which Docker only logs.
-	return Image{}, errs.NotFoundf("%v (%v)", missing, err)
+	return Image{}, errs.NotFoundf("%v (%v)", lookupErr, err)
 }
 
 // pull pulls an image and reports the progress in the task's message.
 func (r *stepRun) pull(ctx context.Context, ref string) error {
 	var auth *registry.AuthConfig
-	// The credentials may be an admin's, and a limited client can mount an image of its own registry.
+	// For a limited client's task, the credentials go only to the registry of the service's image: they may be an
+	// admin's, and the client can mount an image from a registry that it controls.
 	if r.task.RegistryAuth != "" && (r.task.Author == nil || confine.SameRegistry(ref, r.task.Spec.ContainerSpec.Image)) {
 		var err error
 		if auth, err = authconfig.Decode(r.task.RegistryAuth); err != nil {
@@ -285,16 +288,16 @@ func (r *stepRun) pull(ctx context.Context, ref string) error {
 	}
 	pullCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	giveUp := time.AfterFunc(pullStallTimeout, func() {
+	stallTimer := time.AfterFunc(pullStallTimeout, func() {
 		cancel(fmt.Errorf("pulling %s: no progress for %s", ref, pullStallTimeout))
 	})
-	defer giveUp.Stop()
+	defer stallTimer.Stop()
 	p := &progress{layers: map[string]*jsonstream.Progress{}}
 	stage := &pullStage{ref: ref}
 	defer r.showStage(ctx, stage)()
 	err := r.a.cfg.Runtime.Pull(stage.trace(pullCtx), ref, auth, func(m jsonstream.Message) {
 		stage.answered.Store(true)
-		giveUp.Reset(pullStallTimeout)
+		stallTimer.Reset(pullStallTimeout)
 		if text := p.add(m, time.Now()); text != "" {
 			r.note(ctx, func(st *cluster.Status) { st.Message = "preparing: pulling " + ref + ": " + text })
 		}
@@ -372,9 +375,9 @@ func (r *stepRun) start(ctx context.Context) outcome {
 func (r *stepRun) watch(ctx context.Context) outcome {
 	rt := r.a.cfg.Runtime
 	c, err := rt.Inspect(ctx, r.ref())
-	served := 0 // the PID of the process that may receive requests
+	servingPID := 0 // the PID of the process that may receive requests
 	if r.status.Serving {
-		served = c.PID
+		servingPID = c.PID
 	}
 	for {
 		switch {
@@ -383,20 +386,20 @@ func (r *stepRun) watch(ctx context.Context) outcome {
 		case !c.running():
 			return r.ended(c, "")
 		case c.Health == container.Unhealthy:
-			over := false
-			if c, over, err = r.unready(ctx, c); over {
+			expired := false
+			if c, expired, err = r.unready(ctx, c); expired {
 				return r.unhealthy(ctx)
 			}
-			served = 0
+			servingPID = 0
 			continue
 		}
-		if c.PID != served && c.serving() {
+		if c.PID != servingPID && c.serving() {
 			if c.Health == "" {
 				awaitListener(ctx, c.PID, r.task.TCPPorts)
 			}
-			served = c.PID
+			servingPID = c.PID
 		}
-		seen, serving := c, !c.Gone && c.PID == served // copies, because the worker runs the note while c changes
+		seen, serving := c, !c.Gone && c.PID == servingPID // copies, because the worker runs the note while c changes
 		r.note(ctx, func(st *cluster.Status) {
 			r.observe(st, seen)
 			// The container has been healthy. Its checks start over after a restart of the daemon, which is no
@@ -410,8 +413,8 @@ func (r *stepRun) watch(ctx context.Context) outcome {
 }
 
 // unready removes an unhealthy container from the load balancers. It returns when the container changes or,
-// with over set, when the grace period has passed.
-func (r *stepRun) unready(ctx context.Context, c Container) (now Container, over bool, err error) {
+// with expired set, when the grace period has passed.
+func (r *stepRun) unready(ctx context.Context, c Container) (current Container, expired bool, err error) {
 	grace := labels.Parse(r.task.ServiceLabels).UnreadyGrace
 	if grace == 0 {
 		r.note(ctx, func(st *cluster.Status) { st.Serving = false })
@@ -424,8 +427,8 @@ func (r *stepRun) unready(ctx context.Context, c Container) (now Container, over
 	})
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	now, err = r.a.cfg.Runtime.Changed(waiting, r.ref(), c)
-	return now, err != nil && ctx.Err() == nil && waiting.Err() != nil, err
+	current, err = r.a.cfg.Runtime.Changed(waiting, r.ref(), c)
+	return current, err != nil && ctx.Err() == nil && waiting.Err() != nil, err
 }
 
 // observe copies the running container's ID, PID and ports to st.
@@ -469,7 +472,7 @@ func (r *stepRun) stop(ctx context.Context) outcome {
 		st = shutdown(st)
 		if c.State == container.StateExited {
 			if st.ExitCode = c.ExitCode; c.Err != "" {
-				st.Err = lost(c)
+				st.Err = lostMessage(c)
 			}
 		}
 		return st
@@ -520,14 +523,14 @@ func (a *Agent) removeContainer(ctx context.Context, t *cluster.WantedTask) erro
 }
 
 // boundPorts returns the host-mode ports with the numbers that they were bound to.
-func boundPorts(wanted []swarm.PortConfig, have network.PortMap) []swarm.PortConfig {
+func boundPorts(wanted []swarm.PortConfig, bindings network.PortMap) []swarm.PortConfig {
 	var all []swarm.PortConfig
 	for _, p := range wanted {
 		port, ok := network.PortFrom(uint16(p.TargetPort), network.IPProtocol(p.Protocol))
 		if !ok {
 			continue
 		}
-		for _, b := range have[port] {
+		for _, b := range bindings[port] {
 			n, err := strconv.ParseUint(b.HostPort, 10, 16)
 			if err != nil || b.HostIP.IsValid() && b.HostIP == netip.IPv6Unspecified() {
 				continue

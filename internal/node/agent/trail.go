@@ -18,7 +18,7 @@ const (
 type trail struct {
 	mu    sync.Mutex
 	steps map[string][]cluster.Step
-	ended []string
+	ended []string // IDs of removed tasks, oldest first
 }
 
 // add records a step that has just finished. If began is not zero, the duration is recorded too.

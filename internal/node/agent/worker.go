@@ -17,18 +17,18 @@ type worker struct {
 	a       *Agent
 	updates chan taskUpdate // capacity 1: the latest update
 
-	task    *cluster.WantedTask
-	status  cluster.Status
-	gone    bool   // the task is no longer assigned to this node
-	removed bool   // its container has been removed
-	cut     string // if not empty, why the task is fenced
+	task     *cluster.WantedTask
+	status   cluster.Status
+	gone     bool   // the task is no longer assigned to this node
+	removed  bool   // its container has been removed
+	fenceErr string // if not empty, why the task is fenced
 }
 
-// taskUpdate is a message to a worker. If cut is not empty, the task must stop because no manager is
-// reachable, and cut is its error. Otherwise task is the assigned task, or nil if it is no longer assigned.
+// taskUpdate is a message to a worker. If fenceErr is not empty, the task must stop because no manager is reachable,
+// and fenceErr is its error. Otherwise task is the assigned task, or nil if it is no longer assigned.
 type taskUpdate struct {
-	task *cluster.WantedTask
-	cut  string
+	task     *cluster.WantedTask
+	fenceErr string
 }
 
 // outcome is the result of a step: an error, or a function that returns the new status.
@@ -39,7 +39,7 @@ type outcome struct {
 
 func (w *worker) next() step {
 	desired := w.task.Desired
-	if w.cut != "" {
+	if w.fenceErr != "" {
 		desired = max(desired, cluster.StateShutdown)
 	}
 	return next(desired, w.gone, w.status, w.removed)
@@ -52,8 +52,8 @@ func (w *worker) run(ctx context.Context) {
 		case done:
 			select {
 			case w.a.ended <- w.task.ID:
-			case x := <-w.updates: // the task may be assigned again
-				w.take(x)
+			case update := <-w.updates: // the task may be assigned again
+				w.applyUpdate(update)
 				continue
 			case <-ctx.Done():
 			}
@@ -86,8 +86,8 @@ func (w *worker) awaitHandover(ctx context.Context) bool {
 		w.publish()
 	}
 	select {
-	case x := <-w.updates:
-		w.take(x)
+	case update := <-w.updates:
+		w.applyUpdate(update)
 	case <-changed:
 	case <-ctx.Done():
 	}
@@ -97,22 +97,23 @@ func (w *worker) awaitHandover(ctx context.Context) bool {
 // wait waits for an update, or for the timer if there is one.
 func (w *worker) wait(ctx context.Context, timer <-chan time.Time) {
 	select {
-	case x := <-w.updates:
-		w.take(x)
+	case update := <-w.updates:
+		w.applyUpdate(update)
 	case <-timer:
 	case <-ctx.Done():
 	}
 }
 
-func (w *worker) take(x taskUpdate) {
-	if w.cut = x.cut; w.cut != "" {
+// applyUpdate records an update in the worker, and saves the task's record if it has changed.
+func (w *worker) applyUpdate(update taskUpdate) {
+	if w.fenceErr = update.fenceErr; w.fenceErr != "" {
 		return
 	}
 	wasGone := w.gone
-	w.gone = x.task == nil
+	w.gone = update.task == nil
 	switch {
-	case !w.gone && !reflect.DeepEqual(w.task, x.task): // a complete assignment repeats unchanged tasks
-		w.task = x.task
+	case !w.gone && !reflect.DeepEqual(w.task, update.task): // a complete assignment repeats unchanged tasks
+		w.task = update.task
 		w.persist()
 	case w.gone != wasGone && !w.status.State.Terminal():
 		w.persist()
@@ -135,16 +136,17 @@ func (w *worker) perform(ctx context.Context, s step) {
 	go func() { result <- r.doWithRecover(stepCtx, s) }()
 	for {
 		select {
-		case x := <-w.updates:
-			w.take(x)
+		case update := <-w.updates:
+			w.applyUpdate(update)
+			// watch has a copy of the service's labels, for the unready grace period, so it restarts when they change.
 			if w.next() != s || s == watch && !maps.Equal(r.task.ServiceLabels, w.task.ServiceLabels) {
 				cancel()
 			}
 		case note := <-r.notes:
-			served := w.status.Serving
+			wasServing := w.status.Serving
 			note(&w.status)
 			w.publish()
-			if w.status.Serving != served {
+			if w.status.Serving != wasServing {
 				w.persist()
 			}
 		case out := <-result:
@@ -164,8 +166,8 @@ func (w *worker) finish(ctx context.Context, s step, out outcome, canceled bool,
 		before := w.status.Outcome()
 		w.status = out.status(w.status)
 		w.removed = w.removed || s == remove
-		if w.cut != "" && w.status.State == cluster.StateShutdown {
-			w.status.State, w.status.Err = cluster.StateFailed, w.cut // so that the managers replace it if necessary
+		if w.fenceErr != "" && w.status.State == cluster.StateShutdown {
+			w.status.State, w.status.Err = cluster.StateFailed, w.fenceErr // so that the managers replace it if necessary
 		}
 		if w.status.Outcome() != before {
 			w.status.At = time.Now()
@@ -219,6 +221,7 @@ func (w *worker) recordStep(began time.Time) {
 	w.a.trail.add(w.task.ID, what, began)
 }
 
+// publish reports the task's status. If the task has ended, its successors may start.
 func (w *worker) publish() {
 	if w.status.Outcome().Terminal() {
 		w.a.handover.end(w.task.ID)

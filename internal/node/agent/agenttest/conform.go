@@ -87,11 +87,11 @@ func Conform(t *testing.T, rt agent.Runtime, image string, end func(id string, c
 	changed := make(chan result, 1)
 	watch := func() {
 		go func() {
-			now, err := rt.Changed(ctx, id, c)
-			for err == nil && now.Gone && now.State == container.StateRunning { // the exit is reported next
-				now, err = rt.Changed(ctx, id, now)
+			current, err := rt.Changed(ctx, id, c)
+			for err == nil && current.Gone && current.State == container.StateRunning { // the exit is reported next
+				current, err = rt.Changed(ctx, id, current)
 			}
-			changed <- result{now, err}
+			changed <- result{current, err}
 		}()
 	}
 	watch()

@@ -35,7 +35,7 @@ type Runtime struct {
 	log         []string
 	wake        chan struct{} // closed and replaced at each change
 	createCount int
-	ignores     bool
+	ignoresStop bool
 }
 
 type fakeContainer struct {
@@ -83,7 +83,7 @@ func (r *Runtime) Delay(op string, d time.Duration) { r.change(func() { r.delay[
 func (r *Runtime) Fail(op string, err error) { r.change(func() { r.failing[op] = err }) }
 
 // IgnoreStop makes containers ignore the stop signal, so that they run until their grace period is over.
-func (r *Runtime) IgnoreStop() { r.change(func() { r.ignores = true }) }
+func (r *Runtime) IgnoreStop() { r.change(func() { r.ignoresStop = true }) }
 
 // Exit makes a container exit.
 func (r *Runtime) Exit(name string, code int) {
@@ -290,7 +290,7 @@ func (r *Runtime) Start(ctx context.Context, ref string) error {
 func (r *Runtime) Stop(ctx context.Context, ref string, timeout *int) error {
 	r.mu.Lock()
 	c, err := r.find(ref)
-	ignores := r.ignores
+	ignoresStop := r.ignoresStop
 	r.mu.Unlock()
 	if err != nil {
 		return err
@@ -305,7 +305,7 @@ func (r *Runtime) Stop(ctx context.Context, ref string, timeout *int) error {
 		return err
 	}
 	code := 143
-	if ignores {
+	if ignoresStop {
 		grace := 10 * time.Second
 		if timeout != nil {
 			grace = time.Duration(*timeout) * time.Second
@@ -346,16 +346,16 @@ func (r *Runtime) Changed(ctx context.Context, ref string, last agent.Container)
 		r.mu.Lock()
 		c, err := r.find(ref)
 		wake := r.wake
-		var now agent.Container
+		var current agent.Container
 		if err == nil {
-			now = c.Container
+			current = c.Container
 		}
 		r.mu.Unlock()
 		if err != nil {
 			return agent.Container{}, err
 		}
-		if now.State != last.State || now.Health != last.Health || now.Gone != last.Gone {
-			return now, nil
+		if current.State != last.State || current.Health != last.Health || current.Gone != last.Gone {
+			return current, nil
 		}
 		select {
 		case <-wake:
