@@ -105,6 +105,7 @@ func (d Driver) Allocate(ctx context.Context, space string, s Subnet) (Subnet, [
 	}
 	leases := []Lease{{Pool: resp.PoolID}}
 	given, err := netip.ParsePrefix(resp.Pool)
+	// The answer must be a proper subnet of the requested family and, if one was requested, that subnet.
 	if err != nil || given != given.Masked() || given.Bits() == 0 || given.Addr().Is6() != s.IPv6 || s.Prefix.IsValid() && given != s.Prefix {
 		return s, leases, errs.Invalidf("plugin %q gives %q for a subnet", d.Name, clip(resp.Pool))
 	}
@@ -130,7 +131,7 @@ func (d Driver) Allocate(ctx context.Context, space string, s Subnet) (Subnet, [
 // maxOverlaps is how many overlapping subnets Choose tries before it gives up.
 const maxOverlaps = 16
 
-// Choose is like Take, but lets the plugin choose subnets until one is not in use. It holds the overlapping
+// Choose is like Allocate, but lets the plugin choose subnets until one is not in use. It holds the overlapping
 // ones meanwhile, because the plugin would offer them again, and returns their leases for the caller to
 // release.
 func (d Driver) Choose(ctx context.Context, space string, want Subnet, inUse func(netip.Prefix) bool) (s Subnet, leases, overlapping []Lease, err error) {
@@ -176,10 +177,10 @@ func (d Driver) address(ctx context.Context, s Subnet, wanted netip.Addr, option
 
 // Release releases leases in reverse order. If the plugin is unavailable, it returns the remaining ones with
 // the error. A lease whose release the plugin rejects counts as released.
-func (d Driver) Release(ctx context.Context, leases []Lease) (left []Lease, err error) {
-	for left = leases; len(left) > 0; left = left[:len(left)-1] {
-		if err := d.release(ctx, left[len(left)-1]); err != nil && !errdefs.IsInvalidArgument(err) {
-			return left, err
+func (d Driver) Release(ctx context.Context, leases []Lease) (remaining []Lease, err error) {
+	for remaining = leases; len(remaining) > 0; remaining = remaining[:len(remaining)-1] {
+		if err := d.release(ctx, remaining[len(remaining)-1]); err != nil && !errdefs.IsInvalidArgument(err) {
+			return remaining, err
 		}
 	}
 	return nil, nil
