@@ -88,12 +88,12 @@ func (o *Overlay) Attach(ctx context.Context, req AttachRequest) error {
 		return err
 	}
 	defer inside.Close()
-	there, err := attached(inside, req)
+	exists, err := attached(inside, req)
 	if err != nil {
 		return err
 	}
 	v := o.view(req.NetworkID)
-	if !there {
+	if !exists {
 		if v == nil {
 			return errs.NotFoundf("network %s not found", req.NetworkID)
 		}
@@ -102,12 +102,12 @@ func (o *Overlay) Attach(ctx context.Context, req AttachRequest) error {
 		}
 	}
 	if v == nil || !v.net.Ingress {
-		return o.syncSandbox(ctx, o.register(req, id, !there))
+		return o.syncSandbox(ctx, o.register(req, id, !exists))
 	}
 	if err := routeIngress(ns, inside, v, req.IfName, req.Addr, req.Gateway); err != nil {
 		return fmt.Errorf("network %s: %w", v.net.Name, err)
 	}
-	sb := o.register(req, id, !there)
+	sb := o.register(req, id, !exists)
 	return errors.Join(o.isolation.follow(false), o.syncSandbox(ctx, sb))
 }
 
@@ -141,7 +141,7 @@ func (o *Overlay) plug(v *view, ns netns.NsHandle, req AttachRequest) error {
 	o.mu.Lock()
 	d := o.devices[v.net.ID]
 	o.mu.Unlock()
-	if err := buildable(v); err != nil {
+	if err := checkBuildable(v); err != nil {
 		return err
 	}
 	if d == nil {
@@ -152,7 +152,7 @@ func (o *Overlay) plug(v *view, ns netns.NsHandle, req AttachRequest) error {
 	o.mu.Unlock()
 	name := LinkName(req.NetworkID, req.ID)
 	pair := link.Pair{Name: name, Inside: req.IfName, Bridge: d.bridge, MTU: mtu, MAC: req.mac(), Shown: link.MACFor(req.Addr),
-		Addrs: append(v.places(req.Addr), req.LinkLocal...), Pinned: true}
+		Addrs: append(v.prefixesOf(req.Addr), req.LinkLocal...), Pinned: true}
 	_, err := o.links.Plug(pair, ns)
 	if errors.Is(err, unix.EEXIST) { // left by an earlier container with this id
 		if err = o.deleteLinks(name); err == nil {
@@ -165,7 +165,7 @@ func (o *Overlay) plug(v *view, ns netns.NsHandle, req AttachRequest) error {
 			if err != nil {
 				return err
 			}
-			return onLink(h, l.Attrs().Index, v, req.Addr)
+			return addOnLinkRoutes(h, l.Attrs().Index, v, req.Addr)
 		})
 	}
 	if err != nil {
@@ -219,13 +219,13 @@ func routeAnswers(inside *link.Handle, index int, sub cluster.Subnet) error {
 	}); err != nil {
 		return err
 	}
-	ways := []*netlink.Route{{LinkIndex: index, Table: ingressTable, Gw: gw.AsSlice(), Dst: link.Everywhere(gw)}}
+	routes := []*netlink.Route{{LinkIndex: index, Table: ingressTable, Gw: gw.AsSlice(), Dst: link.Everywhere(gw)}}
 	if gw.Is6() {
 		// Sockets need a route before their packets have a mark. This one has the lowest priority.
-		ways = append(ways, &netlink.Route{LinkIndex: index, Gw: gw.AsSlice(), Dst: link.Everywhere(gw), Priority: 1 << 20})
+		routes = append(routes, &netlink.Route{LinkIndex: index, Gw: gw.AsSlice(), Dst: link.Everywhere(gw), Priority: 1 << 20})
 	}
-	for _, way := range ways {
-		if err := inside.RouteReplace(way); err != nil {
+	for _, route := range routes {
+		if err := inside.RouteReplace(route); err != nil {
 			return err
 		}
 	}
@@ -244,7 +244,8 @@ func ingressRule(family int) *netlink.Rule {
 	return r
 }
 
-// register adds the attachment before its rules are computed, so that no change in between is missed.
+// register adds the attachment before its rules are computed, so that no change in between is missed. fresh says that
+// this process has just created the interface.
 func (o *Overlay) register(req AttachRequest, id namespace.ID, fresh bool) *sandbox {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -263,10 +264,10 @@ func (o *Overlay) register(req AttachRequest, id namespace.ID, fresh bool) *sand
 func (o *Overlay) Detach(ctx context.Context, networkID, id string) error {
 	o.mu.Lock()
 	var sb *sandbox
-	var was *attachment
+	var removed *attachment
 	for _, s := range o.sandboxes {
 		if a := s.att[networkID]; a != nil && a.id == id {
-			sb, was = s, a
+			sb, removed = s, a
 			delete(s.att, networkID)
 		}
 	}
@@ -277,7 +278,7 @@ func (o *Overlay) Detach(ctx context.Context, networkID, id string) error {
 	if sb == nil {
 		return nil
 	}
-	if err := unrouteIngress(sb, was); err != nil {
+	if err := unrouteIngress(sb, removed); err != nil {
 		return err
 	}
 	if err := o.clearSandbox(ctx, sb); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
-// udpFlow matches UDP flows that do not follow from the rules any more. Its arguments are the original
+// udpFlow matches UDP flows whose destination the current rules would no longer choose. Its arguments are the original
 // destination, the address that replies, and the original port.
 type udpFlow func(to, from netip.Addr, port uint16) bool
 
@@ -21,24 +21,26 @@ const maxRenewed = 1 << 14
 
 // renewals are the UDP flows that have moved to another backend, or have to.
 type renewals struct {
-	newest map[nft.Ends]uint16 // latest conntrack zone of each flow
-	leave  map[nft.Family]map[nft.Ends]uint16
+	newest map[nft.Ends]uint16                // latest conntrack zone of each flow
+	moves  map[nft.Family]map[nft.Ends]uint16 // the new zone of each flow that has to move
 }
 
-// take decides what happens to a flow. leaves says that its backend is being removed.
-func (r *renewals) take(f *conntrack.Flow, leaves, zoneless bool) conntrack.Action {
-	ends, of := nft.Ends{From: f.OriginalSource, To: f.OriginalDest}, r.leave[nft.FamilyOf(f.OriginalDest.Addr())]
-	last, later := r.newest[ends]
+// decide returns the action for a UDP flow, and records it in moves if it needs a new zone. leaves says that its
+// backend is being removed, and zoneless that the kernel has no zones, so that such a flow can only expire.
+func (r *renewals) decide(f *conntrack.Flow, leaves, zoneless bool) conntrack.Action {
+	ends, zones := nft.Ends{From: f.OriginalSource, To: f.OriginalDest}, r.moves[nft.FamilyOf(f.OriginalDest.Addr())]
+	newestZone, seen := r.newest[ends]
 	switch {
-	case leaves && (zoneless || !later && len(r.newest) >= maxRenewed):
+	case leaves && (zoneless || !seen && len(r.newest) >= maxRenewed):
 		return conntrack.Expire
-	case !leaves && f.Zone == 0, later && f.Zone <= last, len(r.newest) >= maxRenewed && !later:
+	// Nothing to record: the flow has never moved and stays, a newer one has replaced it, or the limit is reached.
+	case !leaves && f.Zone == 0, seen && f.Zone <= newestZone, len(r.newest) >= maxRenewed && !seen:
 		return conntrack.Keep
 	}
 	r.newest[ends] = f.Zone
-	delete(of, ends)
+	delete(zones, ends)
 	if leaves {
-		of[ends] = f.Zone + 1
+		zones[ends] = f.Zone + 1
 	}
 	return conntrack.Keep
 }
@@ -47,8 +49,8 @@ func (r *renewals) take(f *conntrack.Flow, leaves, zoneless bool) conntrack.Acti
 // the load balancers before it stops, the flow moves to another one in a new conntrack zone, so that
 // replies on their way still arrive. TCP flows to addresses that vanished are deleted too: the client's
 // next connection from the same port would have the same backend.
-func (w *wire) forget(stale udpFlow, stays func(netip.Addr) bool, vanished func(netip.Addr) bool) error {
-	r := renewals{newest: map[nft.Ends]uint16{}, leave: map[nft.Family]map[nft.Ends]uint16{nft.IP4: {}, nft.IP6: {}}}
+func (w *wire) forget(stale udpFlow, stillRuns func(netip.Addr) bool, vanished func(netip.Addr) bool) error {
+	r := renewals{newest: map[nft.Ends]uint16{}, moves: map[nft.Family]map[nft.Ends]uint16{nft.IP4: {}, nft.IP6: {}}}
 	err := w.flows.ForEach(func(f *conntrack.Flow) conntrack.Action {
 		to, from := f.OriginalDest.Addr(), f.ReplySource.Addr()
 		switch {
@@ -58,12 +60,12 @@ func (w *wire) forget(stale udpFlow, stays func(netip.Addr) bool, vanished func(
 			return conntrack.Keep
 		}
 		leaves := stale(to, from, f.OriginalDest.Port())
-		if leaves && (to == from || !stays(from)) {
+		if leaves && (to == from || !stillRuns(from)) {
 			return conntrack.Delete
 		}
-		return r.take(f, leaves, w.zoneless)
+		return r.decide(f, leaves, w.zoneless)
 	})
-	for f, zones := range r.leave {
+	for f, zones := range r.moves {
 		if err != nil || len(zones) == 0 {
 			continue
 		}
@@ -71,40 +73,40 @@ func (w *wire) forget(stale udpFlow, stays func(netip.Addr) bool, vanished func(
 	}
 	if errors.Is(err, nft.ErrNoZones) {
 		w.zoneless = true
-		return w.forget(stale, stays, vanished)
+		return w.forget(stale, stillRuns, vanished)
 	}
 	return err
 }
 
-// staleVIPFlows returns a match for flows to virtual IPs that have none of the current backends, and these
-// virtual IPs. It returns nil if the change from was to now cannot have left such flows.
+// staleVIPFlows returns a match for flows to virtual IPs that lead to none of the current backends, and these backends
+// by virtual IP. It returns nil if the change from was to now cannot have left such flows.
 func staleVIPFlows(was, now *taskRules) (udpFlow, map[netip.Addr][]netip.Addr) {
-	may := map[netip.Addr][]netip.Addr{}
+	allowed := map[netip.Addr][]netip.Addr{}
 	for id, t := range now.vips {
 		if was != nil && was.vips[id] != nil && subset(was.vips[id].backends, t.backends) && was.vips[id].svc.VIP == t.svc.VIP {
 			continue
 		}
-		may[t.svc.VIP] = t.backends
+		allowed[t.svc.VIP] = t.backends
 	}
 	if was != nil {
 		for id, t := range was.vips {
-			if now.vips[id] == nil && may[t.svc.VIP] == nil {
-				may[t.svc.VIP] = nil
+			if now.vips[id] == nil && allowed[t.svc.VIP] == nil {
+				allowed[t.svc.VIP] = nil
 			}
 		}
 	}
-	if len(may) == 0 {
+	if len(allowed) == 0 {
 		return nil, nil
 	}
 	return func(to, from netip.Addr, _ uint16) bool {
-		backends, ours := may[to]
+		backends, ours := allowed[to]
 		return ours && !slices.Contains(backends, from)
-	}, may
+	}, allowed
 }
 
 // staleMeshFlows is staleVIPFlows for published ports.
 func staleMeshFlows(was, now *meshState) udpFlow {
-	may := map[hostport.Key][]netip.Addr{}
+	allowed := map[hostport.Key][]netip.Addr{}
 	for p, to := range now.ports {
 		if p.Proto != unix.IPPROTO_UDP {
 			continue
@@ -115,30 +117,31 @@ func staleMeshFlows(was, now *meshState) udpFlow {
 				continue
 			}
 			if ok && !old.like(to) { // other clients may connect now: all flows start again
-				may[p] = nil
+				allowed[p] = nil
 				continue
 			}
 		}
-		may[p] = to.backends
+		allowed[p] = to.backends
 	}
 	if was != nil {
 		for p := range was.ports {
-			if _, still := now.ports[p]; !still && p.Proto == unix.IPPROTO_UDP {
-				may[p] = nil
+			if _, exists := now.ports[p]; !exists && p.Proto == unix.IPPROTO_UDP {
+				allowed[p] = nil
 			}
 		}
 	}
-	if len(may) == 0 {
+	if len(allowed) == 0 {
 		return nil
 	}
-	return func(to, from netip.Addr, asked uint16) bool {
-		backends, ours := may[hostport.Key{Addr: to, Proto: unix.IPPROTO_UDP, Port: asked}]
-		if _, single := now.ports[hostport.Key{Addr: to, Proto: unix.IPPROTO_UDP, Port: asked}]; !ours && !single {
+	return func(to, from netip.Addr, port uint16) bool {
+		backends, ours := allowed[hostport.Key{Addr: to, Proto: unix.IPPROTO_UDP, Port: port}]
+		// Unless the port is published at this very address, use the entry for all addresses.
+		if _, single := now.ports[hostport.Key{Addr: to, Proto: unix.IPPROTO_UDP, Port: port}]; !ours && !single {
 			all := netip.IPv4Unspecified()
 			if to.Is6() {
 				all = netip.IPv6Unspecified()
 			}
-			backends, ours = may[hostport.Key{Addr: all, Proto: unix.IPPROTO_UDP, Port: asked}]
+			backends, ours = allowed[hostport.Key{Addr: all, Proto: unix.IPPROTO_UDP, Port: port}]
 		}
 		translated := now.subnets.Contains(from)
 		return ours && (translated || to == from) && !slices.Contains(backends, from)

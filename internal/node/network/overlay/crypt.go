@@ -22,7 +22,7 @@ import (
 // packets of VXLAN (package ipsec). These use a port of their own, so that unencrypted packets can be
 // recognised. All other hosts are reached by a second VXLAN device, through WireGuard (tunnel.go).
 
-// dataPort returns the swarm's port for VXLAN in clear, to which a node adds its offset.
+// dataPort returns the swarm's port for unencrypted VXLAN, to which a node adds its offset.
 func dataPort(n *cluster.WantedNetwork) uint16 {
 	if n.Port == 0 {
 		return cluster.DefaultDataPort
@@ -30,8 +30,8 @@ func dataPort(n *cluster.WantedNetwork) uint16 {
 	return uint16(n.Port)
 }
 
-// Each node has two more ports, which follow from the one for VXLAN in clear: that of
-// WireGuard, and that of VXLAN encrypted by the kernel. RDMA often has the ports between them.
+// Each node has two more ports, which follow from the one for unencrypted VXLAN: that of
+// WireGuard, and that of VXLAN encrypted by the kernel. RDMA often uses the ports between them.
 const (
 	tunnelDistance = 1
 	espDistance    = 4
@@ -46,31 +46,31 @@ func espPort(node netip.AddrPort) netip.AddrPort {
 }
 
 // hostESP has the kernel encrypt the VXLAN packets of encrypted networks to hosts whose kernels
-// have ESP too. follow and remove are for the holder of Overlay.ioLock.
+// have ESP too. Callers of follow and remove hold Overlay.ioLock.
 type hostESP struct {
-	cfg   Config
-	wire  *wire  // to the host's netfilter
-	table string // of the rules that drop unencrypted packets
-	ipsec *ipsec.Host
-	able  func() bool         // whether the kernel takes these rules; it is tried once
-	now   atomic.Pointer[esp] // what IPsec was set to last
+	cfg       Config
+	wire      *wire  // to the host's netfilter
+	table     string // of the rules that drop unencrypted packets
+	ipsec     *ipsec.Host
+	supported func() bool         // whether the kernel accepts these rules; it is tried once
+	current   atomic.Pointer[esp] // what IPsec was set to last
 }
 
 func newHostESP(ns netns.NsHandle, cfg Config, wire *wire) *hostESP {
 	h := &hostESP{cfg: cfg, wire: wire, table: firewall.ESPTable + cfg.Suffix, ipsec: ipsec.New(ns, cfg.Dir, cfg.Suffix)}
-	h.able = sync.OnceValue(func() bool { return canGuard(ns, h.table+"-try") })
-	h.now.Store(&esp{})
+	h.supported = sync.OnceValue(func() bool { return canGuard(ns, h.table+"-try") })
+	h.current.Store(&esp{})
 	return h
 }
 
 // carries reports whether the kernel encrypts VXLAN packets of a network.
-func (h *hostESP) carries(v *view) bool { return v.net.Encrypted && h.now.Load().on }
+func (h *hostESP) carries(v *view) bool { return v.net.Encrypted && h.current.Load().on }
 
 // reaches reports whether the kernel encrypts packets to a node.
-func (h *hostESP) reaches(node netip.AddrPort) bool { return h.now.Load().to[node] }
+func (h *hostESP) reaches(node netip.AddrPort) bool { return h.current.Load().to[node] }
 
-// misses reports whether a network is encrypted and has a node that IPsec does not reach.
-func (h *hostESP) misses(v *view) bool {
+// needsTunnel reports whether a network is encrypted and has a node that IPsec does not reach.
+func (h *hostESP) needsTunnel(v *view) bool {
 	if !v.net.Encrypted || !v.self.addr.IsValid() {
 		return false
 	}
@@ -89,7 +89,7 @@ type esp struct {
 	own   []byte         // the key of this host that other hosts have
 	peers []ipsec.Peer
 	keys  []cluster.DataKey
-	to    map[netip.AddrPort]bool // the nodes that it sends to, by where they receive VXLAN in clear
+	to    map[netip.AddrPort]bool // the nodes that it sends to, by where they receive unencrypted VXLAN
 }
 
 // ESP returns the key by which other hosts' kernels encrypt for this one's. It is nil if the
@@ -104,7 +104,7 @@ func (o *Overlay) ESP() []byte {
 }
 
 func (h *hostESP) key() []byte {
-	if h.cfg.NoRules || !h.able() {
+	if h.cfg.NoRules || !h.supported() {
 		return nil
 	}
 	key, err := h.ipsec.Key(h.cfg.DataAddr())
@@ -143,11 +143,11 @@ func (e *esp) same(f *esp) bool {
 }
 
 // followESP updates the host's IPsec. If nodes are now reached in another way, encrypted networks are
-// dirty. With again, the kernel is checked even if nothing has changed.
-func (o *Overlay) followESP(views map[string]*view, again bool) error {
-	was := o.esp.now.Load()
-	err := o.esp.follow(wantedESP(views), o.ESP, again)
-	if now := o.esp.now.Load(); now.on != was.on || !maps.Equal(now.to, was.to) {
+// dirty. With recheck, the kernel is checked even if nothing has changed.
+func (o *Overlay) followESP(views map[string]*view, recheck bool) error {
+	was := o.esp.current.Load()
+	err := o.esp.follow(wantedESP(views), o.ESP, recheck)
+	if current := o.esp.current.Load(); current.on != was.on || !maps.Equal(current.to, was.to) {
 		for id, v := range views {
 			if v.net.Encrypted {
 				o.dirty[id] = true
@@ -157,9 +157,10 @@ func (o *Overlay) followESP(views map[string]*view, again bool) error {
 	return err
 }
 
-// follow updates the host's IPsec. own returns the key of this host.
-func (h *hostESP) follow(want *esp, own func() []byte, again bool) error {
-	if !want.self.IsValid() || !again && want.same(h.now.Load()) || own() == nil {
+// follow updates the host's IPsec. ownKey returns the key of this host. With recheck, the kernel is checked
+// even if want has not changed.
+func (h *hostESP) follow(want *esp, ownKey func() []byte, recheck bool) error {
+	if !want.self.IsValid() || !recheck && want.same(h.current.Load()) || ownKey() == nil {
 		return nil
 	}
 	if err := errors.Join(h.ipsec.Guard(want.self), h.guard(want.self)); err != nil {
@@ -167,13 +168,14 @@ func (h *hostESP) follow(want *esp, own func() []byte, again bool) error {
 	}
 	err := h.ipsec.Set(want.self.Addr(), want.peers, want.keys)
 	want.on = true
-	if len(want.keys) == 0 || !bytes.Equal(want.own, own()) { // Set may have made a new key
+	// No node is reached by IPsec without the swarm's keys, or while other hosts have an outdated key of this one.
+	if len(want.keys) == 0 || !bytes.Equal(want.own, ownKey()) { // Set may have made a new key
 		want.to = nil
 	}
 	if err != nil {
 		want.peers = nil // so that it is tried again
 	}
-	h.now.Store(want)
+	h.current.Store(want)
 	return err
 }
 
@@ -188,7 +190,7 @@ func (h *hostESP) guard(self netip.AddrPort) error {
 	return b.Commit()
 }
 
-// canGuard reports whether the kernel takes such rules.
+// canGuard reports whether the kernel accepts the rules of guard. It tries them in a temporary table.
 func canGuard(ns netns.NsHandle, table string) bool {
 	c := nft.On(ns)
 	defer c.Close()
@@ -201,7 +203,7 @@ func canGuard(ns netns.NsHandle, table string) bool {
 
 // flushed reports whether another program removed the rules or IPsec's policies.
 func (h *hostESP) flushed() bool {
-	now := h.now.Load()
+	now := h.current.Load()
 	return now.on && (!h.wire.nft.Has(nft.FamilyOf(now.self.Addr()), h.table) || h.ipsec.Emptied())
 }
 
@@ -214,6 +216,6 @@ func (h *hostESP) remove() error {
 			b.DeleteTable(f, h.table)
 		}
 	}
-	h.now.Store(&esp{})
+	h.current.Store(&esp{})
 	return errors.Join(err, b.Commit())
 }

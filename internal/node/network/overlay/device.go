@@ -30,12 +30,12 @@ type device struct {
 	links *link.Host
 	esp   *hostESP
 	owner string // begins the aliases of this node's interfaces
-	alias string // of this network's
+	alias string // the alias of this network's interfaces
 
 	names  linkNames
 	bridge int // these three are indices of interfaces
 	vxlan  int // 0: an encrypted network on a kernel without ESP has none
-	inner  int // the VXLAN device in the WireGuard tunnel; 0 if tunnel is
+	inner  int // the VXLAN device in the WireGuard tunnel; 0 if tunnel is 0
 	tunnel int // index of the host's WireGuard interface; 0 if the network does not use it
 	mtu    int
 	hidden bool // see placement.hides
@@ -52,10 +52,10 @@ func (d *device) indices() map[string]int {
 	return all
 }
 
-// ensureDevice makes or updates a network's interfaces and forwarding entries. Entries that are no
-// longer needed stay for now.
+// ensureDevice makes or updates a network's interfaces and forwarding entries. Entries that are no longer needed stay
+// until reconcile has updated the rules and calls dropRemotes.
 func (o *Overlay) ensureDevice(v *view) error {
-	if err := buildable(v); err != nil {
+	if err := checkBuildable(v); err != nil {
 		// The other networks do not wait for it. Containers that are attached get this error.
 		o.log.Error("network is not built on this node", "network", v.net.ID, "err", err)
 		return nil
@@ -79,6 +79,7 @@ func (o *Overlay) ensureDevice(v *view) error {
 		}
 		d = nil
 	}
+	// Also make the device again after a complete set of items, or if its way of encryption has changed.
 	if d == nil || o.sweep || d.vxlan == 0 && o.esp.carries(v) || d.tunnel != o.tunnelFor(v) {
 		if d, err = o.makeDevice(v, mtu); err != nil {
 			return fmt.Errorf("network %s: %w", v.net.Name, err)
@@ -91,9 +92,9 @@ func (o *Overlay) ensureDevice(v *view) error {
 			return fmt.Errorf("network %s: %w", v.net.Name, err)
 		}
 	}
-	had, err := d.addRemotes(v)
-	if had != nil {
-		o.addGone(v, had)
+	inherited, err := d.addRemotes(v)
+	if inherited != nil {
+		o.addGone(v, inherited)
 	}
 	if err != nil {
 		return err
@@ -101,8 +102,8 @@ func (o *Overlay) ensureDevice(v *view) error {
 	return d.setProbed(v)
 }
 
-// buildable returns an error if a network is invalid and can never be built.
-func buildable(v *view) error {
+// checkBuildable returns an error if a network is invalid and can never be built.
+func checkBuildable(v *view) error {
 	switch {
 	case v.net.VNI == 0 || v.net.VNI >= 1<<24:
 		return errs.Invalidf("network %s: VXLAN id %d is out of range", v.net.Name, v.net.VNI)
@@ -132,9 +133,9 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 	}
 	changed, err := o.links.KeepBridged()
 	if err == nil && v.net.Ingress {
-		var more []string
-		more, err = o.links.Forward(false)
-		changed = append(changed, more...)
+		var forwarding []string
+		forwarding, err = o.links.Forward(false)
+		changed = append(changed, forwarding...)
 	}
 	if err != nil {
 		return nil, err
@@ -153,7 +154,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 		}
 	}
 	if v.net.Ingress && v.net.NodeAddr.IsValid() {
-		own := v.places(v.net.NodeAddr)
+		own := v.prefixesOf(v.net.NodeAddr)
 		if d.hidden {
 			own = nil
 		}
@@ -161,7 +162,7 @@ func (o *Overlay) makeDevice(v *view, mtu int) (*device, error) {
 			return nil, err
 		}
 		if !d.hidden {
-			if err := onLink(o.links.Handle, br.Attrs().Index, v, v.net.NodeAddr); err != nil {
+			if err := addOnLinkRoutes(o.links.Handle, br.Attrs().Index, v, v.net.NodeAddr); err != nil {
 				return nil, err
 			}
 		}
@@ -193,16 +194,16 @@ func reportSubnetConflict(report *health.Board, views map[string]*view, devices 
 	report.Clear(health.DataPath, about)
 }
 
-// places returns the IPv4 and IPv6 address that go with a, with the prefix lengths of their subnets.
-func (v *view) places(a netip.Addr) (all []netip.Prefix) {
+// prefixesOf returns the IPv4 and IPv6 address that go with a, with the prefix lengths of their subnets.
+func (v *view) prefixesOf(a netip.Addr) (all []netip.Prefix) {
 	for _, a := range v.inBoth(a) {
 		all = append(all, netip.PrefixFrom(a, v.subnets.Of(a).Bits()))
 	}
 	return all
 }
 
-// onLink adds routes to the network's other IPv4 subnets by the interface that has the address a.
-func onLink(h *link.Handle, index int, v *view, a netip.Addr) error {
+// addOnLinkRoutes adds routes to the network's other IPv4 subnets by the interface that has the address a.
+func addOnLinkRoutes(h *link.Handle, index int, v *view, a netip.Addr) error {
 	for _, sub := range v.subnets {
 		if sub.Is6() || sub.Prefix.Contains(a) {
 			continue

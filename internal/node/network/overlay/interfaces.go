@@ -70,13 +70,13 @@ func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 		mac = link.MACFor(v.net.NodeAddr)
 	}
 	if l, err := d.links.LinkByName(name); err == nil {
-		if err := d.mayChange(l); err != nil {
+		if err := d.checkOwner(l); err != nil {
 			return nil, err
 		}
 	}
 	b := link.Bridge{Name: name, MTU: d.mtu, MAC: mac, Alias: d.alias}
 	if v.net.Ingress && v.net.NodeAddr.IsValid() && !d.hidden {
-		b.Addrs = v.places(v.net.NodeAddr)
+		b.Addrs = v.prefixesOf(v.net.NodeAddr)
 	}
 	if _, err := d.links.Bridge(b); err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 			return nil, err
 		}
 	}
-	return l, d.settle(l)
+	return l, d.setAliasAndMTU(l)
 }
 
 // ensureVXLAN finds or makes a VXLAN device with the address, ports and lower interface of want. One that
@@ -98,7 +98,7 @@ func (d *device) ensureBridge(v *view) (netlink.Link, error) {
 func (d *device) ensureVXLAN(v *view, br netlink.Link, name string, want *netlink.Vxlan) (netlink.Link, error) {
 	l, err := d.links.LinkByName(name)
 	if err == nil {
-		if err := d.mayChange(l); err != nil {
+		if err := d.checkOwner(l); err != nil {
 			return nil, err
 		}
 		have, ok := l.(*netlink.Vxlan)
@@ -109,7 +109,7 @@ func (d *device) ensureVXLAN(v *view, br netlink.Link, name string, want *netlin
 					return nil, err
 				}
 			}
-			return l, d.settle(l)
+			return l, d.setAliasAndMTU(l)
 		}
 		if err := d.links.LinkDel(l); err != nil {
 			return nil, err
@@ -127,20 +127,20 @@ func (d *device) ensureVXLAN(v *view, br netlink.Link, name string, want *netlin
 	if l, err = d.links.LinkByName(name); err != nil {
 		return nil, err
 	}
-	return l, d.settle(l)
+	return l, d.setAliasAndMTU(l)
 }
 
-// mayChange refuses an interface of another daemon. Only releases that do not choose a place make
-// interfaces with names of another node.
-func (d *device) mayChange(l netlink.Link) error {
+// checkOwner returns an error for an interface of another daemon. Such a clash of names is only possible with a release
+// that does not choose a place; see placement.
+func (d *device) checkOwner(l netlink.Link) error {
 	if isOverlay(l) && !strings.HasPrefix(l.Attrs().Alias, d.owner) {
 		return errs.Conflictf("interface %s belongs to another swarm node in this network namespace: upgrade that node's daemon, which then takes other names", l.Attrs().Name)
 	}
 	return nil
 }
 
-// settle gives an interface its alias and MTU.
-func (d *device) settle(l netlink.Link) error {
+// setAliasAndMTU gives an interface its alias and MTU.
+func (d *device) setAliasAndMTU(l netlink.Link) error {
 	if l.Attrs().Alias != d.alias {
 		if err := d.links.LinkSetAlias(l, d.alias); err != nil {
 			return err
@@ -158,10 +158,10 @@ func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	there := map[string]bool{}
+	present := map[string]bool{}
 	for _, a := range have {
-		own := slices.ContainsFunc(want, func(p netip.Prefix) bool { return link.ToIPNet(p).String() == a.IPNet.String() })
-		if there[a.IPNet.String()] = own; own || a.IP.IsLinkLocalUnicast() {
+		wanted := slices.ContainsFunc(want, func(p netip.Prefix) bool { return link.ToIPNet(p).String() == a.IPNet.String() })
+		if present[a.IPNet.String()] = wanted; wanted || a.IP.IsLinkLocalUnicast() {
 			continue
 		}
 		if err := d.links.AddrDel(br, &a); err != nil {
@@ -169,7 +169,7 @@ func (d *device) setAddrs(br netlink.Link, want []netip.Prefix) error {
 		}
 	}
 	for _, p := range want {
-		if there[link.ToIPNet(p).String()] {
+		if present[link.ToIPNet(p).String()] {
 			continue
 		}
 		if err := d.links.AddrAdd(br, link.Address(p)); err != nil {

@@ -125,37 +125,39 @@ func (r *isolation) follow(complete bool) error {
 	return nil
 }
 
+// change updates the sets to want. If the kernel's elements are not known or there is no table, it writes the whole
+// table.
 func (r *isolation) change(want isolationElements) error {
 	sets := isolationSets(nft.TableOf(nft.Bridge, r.table))
-	was, anew := r.have, len(r.have) == 0
-	if anew {
+	previous, rebuild := r.have, len(r.have) == 0
+	if rebuild {
 		if !r.supported() {
 			return nil
 		}
 		var err error
-		if was, err = r.read(sets); err != nil {
+		if previous, err = r.read(sets); err != nil {
 			return err
 		}
 	}
 	// A port stays filtered as long as it exists, also before its task is adopted and while it is detached.
-	for e := range was {
+	for e := range previous {
 		if !want[e] && e.port() != "" {
 			if _, err := r.cfg.Links.LinkByName(e.port()); !link.Missing(err) {
 				want[e] = true
 			}
 		}
 	}
-	if !anew && maps.Equal(was, want) {
+	if !rebuild && maps.Equal(previous, want) {
 		return nil
 	}
 	b := r.nft.Batch()
-	if anew {
+	if rebuild {
 		installIsolation(b, b.RecreateTable(nft.Bridge, r.table), sets)
-		was = nil
+		previous = nil
 	}
 	for name, set := range sets {
-		b.Del(set, was.without(want, name)...)
-		b.Add(set, want.without(was, name)...)
+		b.Del(set, previous.without(want, name)...)
+		b.Add(set, want.without(previous, name)...)
 	}
 	r.have = want
 	return b.Commit()

@@ -21,24 +21,24 @@ import (
 )
 
 // mesh is this host's part of the routing mesh: the rules that redirect connections to published ports to
-// tasks, the sockets that reserve these ports, and the host's floating IPs. Except for alone, it belongs to the
-// holder of Overlay.ioLock.
+// tasks, the sockets that reserve these ports, and the host's floating IPs. Except for disconnectedAt, it belongs to
+// the holder of Overlay.ioLock.
 type mesh struct {
-	cfg    Config
-	ns     netns.NsHandle
-	wire   *wire      // to the host's netfilter
-	table  string     // of the rules
-	rules  *meshState // in the kernel; nil if they are not known
-	absent bool       // the kernel has no rules
-	ports  *meshPorts
-	floats *floatingip.Host
-	alone  atomic.Pointer[time.Time] // when the connection to the managers was lost; nil if there is one
+	cfg            Config
+	ns             netns.NsHandle
+	wire           *wire      // to the host's netfilter
+	table          string     // of the rules
+	rules          *meshState // in the kernel; nil if they are not known
+	absent         bool       // the kernel has no rules
+	ports          *meshPorts
+	floats         *floatingip.Host
+	disconnectedAt atomic.Pointer[time.Time] // when the connection to the managers was lost; nil if there is one
 }
 
 func newMesh(ns netns.NsHandle, cfg Config, wire *wire) *mesh {
 	return &mesh{
 		cfg: cfg, ns: ns, wire: wire, table: firewall.MeshTable + cfg.Suffix,
-		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, asked: map[hostport.Key]time.Time{}, activity: newActivity(cfg.InUse)},
+		ports:  &meshPorts{table: cfg.Ports, six: hostport.HasIPv6(ns), held: map[hostport.Key]bool{}, taken: map[hostport.Key]string{}, searchedAt: map[hostport.Key]time.Time{}, activity: newActivity(cfg.InUse)},
 		floats: floatingip.New(cfg.Links, ns, cfg.Log),
 	}
 }
@@ -49,7 +49,7 @@ type meshState struct {
 	addrs   []netip.Addr // of this node in the ingress network, one for each family
 	subnets cluster.Subnets
 	ports   map[hostport.Key]publication
-	gone    map[netip.Addr]bool
+	gone    map[netip.Addr]bool // addresses that were removed recently; see view.gone
 	tasks   map[netip.Addr]bool // existing tasks, serving or not
 	floats  []netip.Prefix      // assigned to this node
 }
@@ -62,7 +62,7 @@ func (m *meshState) vanished(a netip.Addr) bool { return m.subnets.Contains(a) &
 func wantedMesh(views map[string]*view, devices map[string]*device, at place) *meshState {
 	for _, id := range slices.Sorted(maps.Keys(views)) {
 		v := views[id]
-		if !v.net.Ingress || v.net.Removed || !v.net.NodeAddr.Is4() { // beside a removed one there may be its successor
+		if !v.net.Ingress || v.net.Removed || !v.net.NodeAddr.Is4() { // a removed ingress network may coexist with its successor
 			continue
 		}
 		if d := devices[id]; d != nil && d.hidden {
@@ -107,15 +107,15 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 	if complete {
 		m.holdFloats(want.floats)
 	}
-	if err := m.here(want.ports); err != nil {
+	if err := m.dropForeignAddrs(want.ports); err != nil {
 		return fmt.Errorf("routing mesh: this host's addresses: %w", err)
 	}
 	hold := m.ports.inBoth(want.ports)
 	m.ports.published.Store(&hold)
-	if err := m.ports.acquire(hold, m.served); err != nil {
+	if err := m.ports.acquire(hold, m.portsOfOtherNodes); err != nil {
 		return fmt.Errorf("routing mesh: %w", err)
 	}
-	m.noteTaken()
+	m.reportTaken()
 	redirectInnerPorts(want.ports, hold)
 	for p := range want.ports {
 		if m.ports.taken[p] != "" {
@@ -134,9 +134,9 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 	return m.ports.release(hold)
 }
 
-// served returns the ports that other swarm nodes of the network namespace publish. Their rules stay
+// portsOfOtherNodes returns the ports that other swarm nodes of the network namespace publish. Their rules stay
 // while their daemons restart, although nothing holds the ports then.
-func (m *mesh) served() (ports []hostport.Key, err error) {
+func (m *mesh) portsOfOtherNodes() (ports []hostport.Key, err error) {
 	tables, err := m.wire.nft.Tables(nft.IP4, firewall.MeshTable)
 	if err != nil {
 		return nil, err
@@ -181,11 +181,11 @@ const heldFloats = "this node's set of floating addresses"
 // holdFloats configures the host's floating IPs. Errors are reported and retried, and do not affect published
 // ports.
 func (m *mesh) holdFloats(want []netip.Prefix) {
-	var alone time.Duration
-	if since := m.alone.Load(); since != nil {
-		alone = max(1, time.Since(*since))
+	var disconnected time.Duration
+	if since := m.disconnectedAt.Load(); since != nil {
+		disconnected = max(1, time.Since(*since)) // 0 would mean that a manager is connected
 	}
-	if err := m.floats.Reconcile(want, m.cfg.DataAddr(), alone); err != nil {
+	if err := m.floats.Reconcile(want, m.cfg.DataAddr(), disconnected); err != nil {
 		m.cfg.Health.Set(health.DataPath, heldFloats, err.Error())
 	} else {
 		m.cfg.Health.Clear(health.DataPath, heldFloats)
@@ -195,14 +195,14 @@ func (m *mesh) holdFloats(want []netip.Prefix) {
 // Connected notes whether a manager answers this node. Floating addresses depend on it.
 func (o *Overlay) Connected(yes bool) {
 	if now := time.Now(); !yes {
-		o.mesh.alone.CompareAndSwap(nil, &now)
+		o.mesh.disconnectedAt.CompareAndSwap(nil, &now)
 		return
 	}
-	o.mesh.alone.Store(nil)
+	o.mesh.disconnectedAt.Store(nil)
 }
 
-// noteTaken reports which programs hold published ports that this host cannot serve.
-func (m *mesh) noteTaken() {
+// reportTaken reports which programs hold published ports that this host cannot serve.
+func (m *mesh) reportTaken() {
 	taken := make(map[string]string, len(m.ports.taken))
 	for p, owner := range m.ports.taken {
 		// IPv4 and IPv6 have one name, and the owner of only one of them may be known.
@@ -217,20 +217,24 @@ func (m *meshState) same(w *meshState) bool {
 	return m.sameBase(w) && mapsEqual(m.ports, w.ports) && mapsEqual(m.gone, w.gone)
 }
 
+// sameBase reports whether m and w differ at most in what changePorts and changeGone can update.
 func (m *meshState) sameBase(w *meshState) bool {
 	return m.bridge == w.bridge && slices.Equal(m.addrs, w.addrs) && slices.Equal(m.subnets, w.subnets)
 }
 
+// change updates the rules from was, which is nil if they are not known, to want. It then ends or moves the tracked
+// flows that the change has made stale.
 func (m *mesh) change(was, want *meshState) error {
-	anew := was == nil || !was.sameBase(want)
-	left := anew && len(want.addrs) == 1 && m.wire.nft.Has(nft.IP6, m.table)
+	rebuild := was == nil || !was.sameBase(want)
+	// left says that the kernel has an IPv6 table that is no longer needed.
+	left := rebuild && len(want.addrs) == 1 && m.wire.nft.Has(nft.IP6, m.table)
 	b := m.wire.nft.Batch()
 	m.rules, m.absent = nil, false // unknown if the transaction fails
 	if left {
 		b.DeleteTable(nft.IP6, m.table)
 	}
 	for _, addr := range want.addrs {
-		if anew {
+		if rebuild {
 			installMesh(b, m.table, addr, want, m.cfg.LocalBridges)
 			continue
 		}
@@ -242,6 +246,7 @@ func (m *mesh) change(was, want *meshState) error {
 		return err
 	}
 	m.rules = want
+	// From here on, left says that a task may have left since the last change.
 	left = was == nil
 	for a := range want.gone {
 		left = left || !was.gone[a]
@@ -281,7 +286,7 @@ func (m *mesh) remove() error {
 	m.rules, m.absent = nil, true
 	m.ports.activity.follow(nil)
 	err := m.ports.release(nil)
-	m.noteTaken()
+	m.reportTaken()
 	return err
 }
 
@@ -376,8 +381,8 @@ func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publicati
 		b.DeleteChain(t, portChain(p))
 	}
 	for p, to := range now {
-		old, had := was[p]
-		if !t.Matches(p.Addr) || had && old.like(to) && old.sameBackends(to.target) {
+		old, existed := was[p]
+		if !t.Matches(p.Addr) || existed && old.like(to) && old.sameBackends(to.target) {
 			continue
 		}
 		chain := b.EmptyChain(t, portChain(p))
@@ -391,10 +396,10 @@ func changePorts(b *nft.Batch, t *nft.Table, was, now map[hostport.Key]publicati
 		if len(to.backends) > 0 {
 			b.Balance(chain, to.weightedBackends(), to.port, to.svc.BySource)
 		}
-		if !had {
+		if !existed {
 			b.Add(portMap(t, !p.Addr.IsUnspecified()), nft.Chain(key(p), portChain(p)))
 		}
-		switch rejected := had && !old.wakes; {
+		switch rejected := existed && !old.wakes; {
 		case !rejected && !to.wakes:
 			b.Add(heldSet(t, !p.Addr.IsUnspecified()), nft.Element{Key: key(p)})
 		case rejected && to.wakes:

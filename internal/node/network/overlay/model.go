@@ -97,7 +97,7 @@ type view struct {
 	targets     map[string]*target            // by service id
 	ipv6Targets map[string]*target            // the same for IPv6, if the network has it
 	names       map[string]name
-	pointers    map[netip.Addr]string
+	pointers    map[netip.Addr]string    // names for reverse lookups, by address
 	owners      map[netip.Addr]string    // the services of tasks, by address
 	open        map[netip.Addr]openPorts // of this node's tasks, in the ingress network
 	// gone are addresses that were removed recently, oldest first. Connections to them are rejected, so that
@@ -159,7 +159,7 @@ func (n *netItems) view(old *view, self ownNode) *view {
 		v.indexNodeIDs()
 	}
 	slices.SortFunc(v.endpoints, func(a, b *cluster.Endpoint) int { return cmp.Compare(a.TaskID, b.TaskID) })
-	canaries := map[string][]*cluster.VirtualService{} // by the name of the service that they have a part of
+	canaries := map[string][]*cluster.VirtualService{} // by the name of the service whose connections they share
 	for _, s := range n.services {
 		if s.Share != nil {
 			canaries[s.Share.Of] = append(canaries[s.Share.Of], s)
@@ -196,7 +196,7 @@ func (v *view) indexNodeIDs() {
 	}
 }
 
-// at returns where a node receives VXLAN in clear.
+// at returns where a node receives unencrypted VXLAN.
 func (v *view) at(a netip.Addr, offset uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a, dataPort(&v.net)+offset)
 }
@@ -209,12 +209,12 @@ func (v *view) publishes() bool {
 	})
 }
 
-// own is at for this node.
+// own returns where this node receives unencrypted VXLAN.
 func (v *view) own() netip.AddrPort { return v.at(v.self.addr, v.self.offset) }
 
-// reaches reports whether a node is another one, to which VXLAN can send from here: the underlay
-// is of one family. Until the managers know this node's offset, only the id distinguishes
-// it from the first node at the same address.
+// reaches reports whether a node is not this one, and VXLAN can send to it: its address must be of the same family as
+// this node's. Until the managers know this node's offset, only the id distinguishes it from the first node at the same
+// address.
 func (v *view) reaches(node string, at netip.AddrPort) bool {
 	return at.IsValid() && at != v.own() && (v.self.node == "" || node != v.self.node) && at.Addr().Is4() == v.self.addr.Is4()
 }
@@ -252,19 +252,20 @@ func (t *target) equal(u *target) bool {
 		slices.Equal(t.own, u.own) && t.sameBackends(u)
 }
 
-// departed returns the addresses of old.gone and those that only old has.
+// departed returns the addresses of old.gone and of old's endpoints that no endpoint of v has, at most the newest
+// maxGone.
 func (v *view) departed(old *view) []netip.Addr {
 	if old == nil {
 		return nil
 	}
-	here := make(map[netip.Addr]bool, len(v.endpoints))
+	skip := make(map[netip.Addr]bool, len(v.endpoints))
 	for _, e := range v.endpoints {
-		here[e.Addr] = true
+		skip[e.Addr] = true
 	}
 	var gone []netip.Addr
 	add := func(a netip.Addr) {
-		if !here[a] {
-			here[a] = true // once
+		if !skip[a] {
+			skip[a] = true // add each address once
 			gone = append(gone, a)
 		}
 	}
@@ -333,6 +334,8 @@ func (v *view) published() map[hostport.Key]publication {
 			}
 			for _, a := range at {
 				to := t
+				// IPv6 clients need IPv6 backends, except with the PROXY protocol, whose relay connects over IPv4. In a
+				// network without IPv6, to becomes nil and the port is skipped.
 				if six := v.ipv6Targets[id]; a.Is6() && (six == nil || proxy == 0) {
 					to = six
 				}

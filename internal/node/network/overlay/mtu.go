@@ -83,8 +83,8 @@ func (m *pathMTUs) least(v *view) (int, error) {
 	return min(least, 65535), nil
 }
 
-// find returns the MTU of the route to an address, or of the interface that has it. It is 0 if there is none
-// at present.
+// find returns the MTU of the route to an address, or, if own is set, of this host's interface that has it.
+// It is 0 if there is none at present.
 func (m *pathMTUs) find(a netip.Addr, own bool) int {
 	index := 0
 	if own {
@@ -98,7 +98,7 @@ func (m *pathMTUs) find(a netip.Addr, own bool) int {
 			}
 		}
 	}
-	if index == 0 { // another's, or one of a whole range that is this host's, as lo's
+	if index == 0 { // another host's address, or one in a local range such as 127.0.0.0/8
 		routes, err := m.links.RouteGet(a.AsSlice())
 		if err != nil || len(routes) == 0 || own && routes[0].Type != unix.RTN_LOCAL {
 			return 0

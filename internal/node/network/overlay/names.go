@@ -64,7 +64,7 @@ func (v *view) addShared(alias string, to name) {
 	if alias == "" {
 		return
 	}
-	if bare := strings.TrimPrefix(alias, "tasks."); v.ownName(bare) {
+	if bare := strings.TrimPrefix(alias, "tasks."); v.isServiceName(bare) {
 		return
 	}
 	have := v.names[alias]
@@ -74,7 +74,9 @@ func (v *view) addShared(alias string, to name) {
 	v.names[alias] = to
 }
 
-func (v *view) ownName(n string) bool {
+// isServiceName reports whether n, in lower case, is the name of a service. The lookup of tasks.NAME only avoids the
+// search for most other names.
+func (v *view) isServiceName(n string) bool {
 	_, ok := v.names["tasks."+n]
 	if !ok {
 		return false
@@ -87,6 +89,7 @@ func (v *view) ownName(n string) bool {
 	return false
 }
 
+// name returns the record of the service's name: its virtual IP or, without one, its serving tasks.
 func (t *target) name() name {
 	if t.svc.VIP.IsValid() {
 		return name{addrs: []netip.Addr{t.svc.VIP}}
@@ -94,6 +97,7 @@ func (t *target) name() name {
 	return t.tasks()
 }
 
+// tasks returns the record of tasks.NAME.
 func (t *target) tasks() name {
 	return name{addrs: t.own, shuffle: true, services: []string{t.svc.ServiceID}}
 }

@@ -51,7 +51,7 @@ import (
 type Config struct {
 	Health *health.Board
 	Log    *slog.Logger
-	// Dir is kept until the host boots, and no longer.
+	// Dir must survive a restart of the daemon, and be cleared by a reboot.
 	Dir string
 	// DataAddr returns this node's address for VXLAN; zero while it is not known.
 	DataAddr func() netip.Addr
@@ -277,16 +277,17 @@ func (o *Overlay) choosePlace() bool {
 		moved, err := o.place.choose(dataPort(n.net))
 		if err != nil { // the next Apply tries it again
 			o.log.Warn("another swarm node of this network namespace may have the same interfaces", "err", err)
-		} else if now := o.place.get(); moved && now != (place{}) {
-			o.log.Info("this node shares its network namespace with another swarm node", "port", dataPort(n.net)+now.Offset)
+		} else if chosen := o.place.get(); moved && chosen != (place{}) {
+			o.log.Info("this node shares its network namespace with another swarm node", "port", dataPort(n.net)+chosen.Offset)
 		}
 		return moved
 	}
 	return false
 }
 
-// warnOfManagers reports that the other nodes do not know this node's ports.
-func warnOfManagers(report *health.Board, views map[string]*view) {
+// reportOldManagers reports a problem if the managers are of a release that does not tell other nodes this node's port
+// offset.
+func reportOldManagers(report *health.Board, views map[string]*view) {
 	const about = "overlay networks of a node that shares its host"
 	for _, v := range views {
 		for _, e := range v.endpoints { // managers do not send a node its own peer
@@ -310,14 +311,14 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 	}
 	var errs []error
 	failed := map[string]bool{}
-	note := func(id string, err error) {
+	fail := func(id string, err error) {
 		if err != nil {
 			failed[id] = true
 			errs = append(errs, &cluster.NetworkError{ID: id, Err: err})
 		}
 	}
 	views := o.snapshot()
-	all := func(err error) { // a failure that concerns every network
+	failAll := func(err error) { // a failure that concerns every network
 		if err != nil {
 			errs = append(errs, err)
 			for id := range o.dirty {
@@ -326,33 +327,33 @@ func (o *Overlay) reconcile(ctx context.Context) error {
 		}
 	}
 	espErr := o.followESP(views, false) // first, since it decides which networks need the tunnel
-	all(o.followSenders(views, false))
+	failAll(o.followSenders(views, false))
 	if err := o.isolation.follow(o.complete); err != nil { // Repair tries it again
 		errs = append(errs, err)
 	}
 	if err := errors.Join(espErr, o.followTunnel(views)); err != nil {
 		for id, v := range views {
 			if v.net.Encrypted {
-				note(id, err)
+				fail(id, err)
 			}
 		}
 	}
 	for id := range o.dirty {
 		if v := views[id]; v != nil {
-			note(id, o.ensureDevice(v))
+			fail(id, o.ensureDevice(v))
 		}
 	}
 	views = o.snapshot() // ensureDevice may have added addresses that are gone
-	all(o.syncSandboxes(ctx, o.dirty))
-	all(o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete))
+	failAll(o.syncSandboxes(ctx, o.dirty))
+	failAll(o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete))
 	for id := range o.dirty {
 		if v := views[id]; v != nil {
-			note(id, o.devices[id].dropRemotes(v))
+			fail(id, o.devices[id].dropRemotes(v))
 		} else {
-			note(id, o.dropDevice(id))
+			fail(id, o.dropDevice(id))
 		}
 	}
-	all(o.followSenders(views, true))
+	failAll(o.followSenders(views, true))
 	if o.sweep {
 		if err := o.sweepDevices(views); err != nil {
 			errs = append(errs, err)
@@ -395,7 +396,8 @@ func (o *Overlay) syncSandboxes(ctx context.Context, networks map[string]bool) e
 	return errors.Join(errs...)
 }
 
-const inKernel = "this node's kernel configuration for the swarm's networks"
+// kernelSubject is the subject of the health condition for errors of Repair.
+const kernelSubject = "this node's kernel configuration for the swarm's networks"
 
 // Run checks every few seconds whether other programs removed parts of the data path, and restores
 // them. It also tries again what failed and ports that were in use. It returns when ctx ends.
@@ -420,9 +422,9 @@ func (o *Overlay) Run(ctx context.Context) error {
 			round++
 		}
 		if err := o.Repair(ctx, round%10 == 0); err == nil {
-			o.cfg.Health.Clear(health.DataPath, inKernel)
+			o.cfg.Health.Clear(health.DataPath, kernelSubject)
 		} else if ctx.Err() == nil {
-			o.cfg.Health.Set(health.DataPath, inKernel, err.Error())
+			o.cfg.Health.Set(health.DataPath, kernelSubject, err.Error())
 		}
 	}
 }
@@ -437,9 +439,9 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 		return nil // whether an earlier process left too much is not known yet
 	}
 	views := o.snapshot()
-	warnOfManagers(o.cfg.Health, views)
+	reportOldManagers(o.cfg.Health, views)
 	for id, v := range views {
-		if buildable(v) == nil && (!o.devices[id].complete() || o.tunnelFor(v) != 0 && !o.tunnel.dev.Up()) {
+		if checkBuildable(v) == nil && (!o.devices[id].complete() || o.tunnelFor(v) != 0 && !o.tunnel.dev.Up()) {
 			o.log.Warn("interfaces of a network are gone, making them again", "network", id)
 			o.forgetDevice(id)
 			o.dirty[id] = true
@@ -467,14 +469,14 @@ func (o *Overlay) Repair(ctx context.Context, deep bool) error {
 			return err
 		}
 	}
-	var guarded error
+	var espErr error
 	if deep || o.esp.flushed() {
-		guarded = o.followESP(views, true)
+		espErr = o.followESP(views, true)
 	}
 	if err := o.reconcile(ctx); err != nil {
-		return errors.Join(guarded, err)
+		return errors.Join(espErr, err)
 	}
-	return errors.Join(guarded, o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete),
+	return errors.Join(espErr, o.mesh.follow(wantedMesh(views, o.devices, o.place.get()), o.complete),
 		o.followSenders(views, true), o.isolation.follow(o.complete))
 }
 

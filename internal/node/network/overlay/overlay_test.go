@@ -264,7 +264,7 @@ func testLeaveSwarm(t *testing.T, l *lab) {
 	h := l.hosts[1]
 	h.mesh.absent = false // as on a host that serves published ports
 	h.mesh.ports.taken[hostport.Key{Proto: unix.IPPROTO_TCP, Port: 22}] = "sshd"
-	h.mesh.noteTaken()
+	h.mesh.reportTaken()
 	if err := h.LeaveSwarm(context.Background()); err != nil {
 		t.Fatal(err)
 	}

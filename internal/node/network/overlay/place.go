@@ -30,7 +30,7 @@ const maxPlaces = cluster.MaxPortOffset/cluster.PortStep + 1
 // place separates the interfaces and UDP ports of the swarm nodes that share a network
 // namespace. The zero place has the plain names and the swarm's own ports.
 type place struct {
-	Number int    // ends the names of interfaces; 0: nothing does
+	Number int    // suffix of the names of interfaces; 0 means no suffix
 	Offset uint16 // cluster.Node.PortOffset
 }
 
@@ -71,12 +71,12 @@ func numberOf(name string) int {
 // placement chooses the node's place. The place is kept in a file until the host boots,
 // because interfaces outlive the daemon.
 type placement struct {
-	ns    netns.NsHandle
-	links *link.Host
-	alias string // begins the aliases of this node's interfaces
-	plain bool   // this daemon has the plain names of tables
-	file  string
-	now   atomic.Pointer[place] // nil: not chosen yet
+	ns      netns.NsHandle
+	links   *link.Host
+	alias   string // begins the aliases of this node's interfaces
+	plain   bool   // this daemon has the plain names of tables
+	file    string
+	current atomic.Pointer[place] // nil: not chosen yet
 	// claims are abstract sockets, which other daemons of the namespace see. They belong to
 	// the holder of Overlay.ioLock. A process without any has not chosen its place yet.
 	claims []net.Listener
@@ -97,20 +97,20 @@ func newPlacement(ns netns.NsHandle, cfg Config) (*placement, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.file, err)
 	}
-	p.now.Store(&was)
+	p.current.Store(&was)
 	return p, nil
 }
 
 // get returns the node's place.
 func (p *placement) get() place {
-	if now := p.now.Load(); now != nil {
-		return *now
+	if current := p.current.Load(); current != nil {
+		return *current
 	}
 	return place{}
 }
 
 // chosen reports whether this process or an earlier one has chosen the place.
-func (p *placement) chosen() bool { return p.now.Load() != nil }
+func (p *placement) chosen() bool { return p.current.Load() != nil }
 
 // choose takes a place that no other node of the namespace has, if none was taken yet. port
 // is the swarm's UDP port. It reports whether the place is another than before.
@@ -124,6 +124,7 @@ func (p *placement) choose(port uint16) (changed bool, err error) {
 	}
 	was, next := p.get(), place{}
 	next.Number, err = p.claim(was.Number, func(n int) string {
+		// The daemon with the plain names keeps a number or port that it has, even if another node has it too.
 		if others.numbers[n] && !(p.plain && own.numbers[n]) {
 			return ""
 		}
@@ -144,12 +145,12 @@ func (p *placement) choose(port uint16) (changed bool, err error) {
 		return false, err
 	}
 	next.Offset = uint16(steps * cluster.PortStep)
-	p.now.Store(&next)
+	p.current.Store(&next)
 	return next != was, p.save(next)
 }
 
-func (p *placement) save(now place) error {
-	b, err := json.Marshal(now)
+func (p *placement) save(chosen place) error {
+	b, err := json.Marshal(chosen)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(p.file), 0o700)
 	}
@@ -159,8 +160,8 @@ func (p *placement) save(now place) error {
 	return err
 }
 
-// claim takes the first number that is free, preferably the one from before. name returns the
-// socket that claims a number; "" if the number is taken.
+// claim takes the number before if it is free, and otherwise the first free one. name returns the socket that claims a
+// number, or "" if the number is taken.
 func (p *placement) claim(before int, name func(int) string) (int, error) {
 	for i := -1; i < maxPlaces; i++ {
 		n := i
@@ -223,25 +224,25 @@ func (p *placement) unclaim() {
 // leave gives the place up. The node's interfaces are gone.
 func (p *placement) leave() error {
 	p.close()
-	p.now.Store(nil)
+	p.current.Store(nil)
 	return ignoreMissing(os.Remove(p.file))
 }
 
-// neighbour is what the interfaces of swarm nodes occupy.
-type neighbour struct {
+// occupancy has the place numbers and UDP ports that the interfaces of swarm nodes use.
+type occupancy struct {
 	numbers map[int]bool
-	ports   []int // for VXLAN in clear
+	ports   []int // for unencrypted VXLAN
 }
 
 // receivesNear reports whether a node that receives VXLAN at port would use one of the ports of
 // these nodes, of which each has some up to espDistance.
-func (n neighbour) receivesNear(port int) bool {
+func (n occupancy) receivesNear(port int) bool {
 	return slices.ContainsFunc(n.ports, func(p int) bool { return p-port <= espDistance && port-p <= espDistance })
 }
 
 // neighbours returns what other nodes of the namespace occupy, also those whose daemon does
 // not run, and what this one does.
-func (p *placement) neighbours() (others, own neighbour, err error) {
+func (p *placement) neighbours() (others, own occupancy, err error) {
 	others.numbers, own.numbers = map[int]bool{}, map[int]bool{}
 	all, err := p.links.LinkList()
 	if err != nil {
@@ -258,7 +259,7 @@ func (p *placement) neighbours() (others, own neighbour, err error) {
 		of.numbers[numberOf(l.Attrs().Name)] = true
 		if vx, ok := l.(*netlink.Vxlan); ok {
 			port := vx.Port
-			if vx.PortLow == port { // see connect
+			if vx.PortLow == port { // only the device for IPsec has a fixed source port; see device.connect
 				port -= espDistance
 			}
 			of.ports = append(of.ports, port)
@@ -283,6 +284,7 @@ func (p *placement) hides(v *view) (bool, error) {
 	for _, l := range all {
 		alias := l.Attrs().Alias
 		mine := alias == p.alias+v.net.ID
+		// Skip this node's other networks, and the same network on other nodes of this swarm.
 		if !isOverlay(l) || !mine && (strings.HasPrefix(alias, p.alias) || strings.HasSuffix(alias, " "+v.net.ID)) {
 			continue
 		}

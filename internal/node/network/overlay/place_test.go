@@ -22,7 +22,7 @@ func TestOldManagersAreReported(t *testing.T) {
 			endpointItem(cluster.Endpoint{NetworkID: "app", TaskID: "t", NodeID: "n1", PortOffset: c.offset, Addr: netip.MustParseAddr("10.0.1.9")}),
 		})
 		self := ownNode{node: "n1", addr: netip.MustParseAddr("10.99.0.1"), offset: 8}
-		warnOfManagers(board, map[string]*view{"app": m["app"].view(nil, self)})
+		reportOldManagers(board, map[string]*view{"app": m["app"].view(nil, self)})
 		if got := board.Details(health.DataPath); (len(got) > 0) != c.reported {
 			t.Errorf("managers send the offset %d: %v", c.offset, got)
 		}

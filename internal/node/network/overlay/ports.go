@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 )
 
-// askAgain is the interval between searches for the program that uses a port.
-const askAgain = time.Minute
+// ownerSearchInterval is the interval between searches for the program that uses a port.
+const ownerSearchInterval = time.Minute
 
 // meshOwner is the owner of the mesh's ports in the host's table.
 const meshOwner = "the routing mesh"
@@ -28,12 +28,12 @@ const (
 
 // meshPorts reserves the published ports on this host, except for those that other programs use.
 type meshPorts struct {
-	table    *hostport.Table
-	six      bool                       // the host has IPv6
-	held     map[hostport.Key]bool      // reserved ports; true if they are relayed
-	taken    map[hostport.Key]string    // ports that others use, with the program if it is known
-	asked    map[hostport.Key]time.Time // when the program was searched for
-	activity *activity
+	table      *hostport.Table
+	six        bool                       // the host has IPv6
+	held       map[hostport.Key]bool      // reserved ports; true if they are relayed
+	taken      map[hostport.Key]string    // ports that others use, with the program if it is known
+	searchedAt map[hostport.Key]time.Time // when the program was searched for
+	activity   *activity
 	// published are the wanted ports, which the relays read.
 	published atomic.Pointer[map[hostport.Key]publication]
 }
@@ -46,9 +46,9 @@ func (h *meshPorts) at(p hostport.Key) (to publication, ok bool) {
 	return to, ok
 }
 
-// acquire reserves the ports that are not reserved yet, and finds the programs that use the others. served
-// returns the ports of other swarm nodes.
-func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]hostport.Key, error)) error {
+// acquire reserves the ports that are not reserved yet, and finds the programs that use the rest.
+// otherNodesPorts returns the ports of other swarm nodes in the network namespace.
+func (h *meshPorts) acquire(want map[hostport.Key]publication, otherNodesPorts func() ([]hostport.Key, error)) error {
 	// Release ports whose addresses or relays have changed before reserving them again.
 	var moved []hostport.Key
 	for p, relayed := range h.held {
@@ -61,9 +61,9 @@ func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]
 	err := h.table.Release(meshOwner, moved...)
 	var others []hostport.Key
 	if slices.ContainsFunc(slices.Collect(maps.Keys(want)), func(p hostport.Key) bool { _, has := h.held[p]; return !has }) {
-		var unread error
-		others, unread = served()
-		err = errors.Join(err, unread)
+		var readErr error
+		others, readErr = otherNodesPorts()
+		err = errors.Join(err, readErr)
 	}
 	var inUse []hostport.Key
 	for p, to := range want {
@@ -74,22 +74,22 @@ func (h *meshPorts) acquire(want map[hostport.Key]publication, served func() ([]
 			h.taken[p] = otherNode
 			continue
 		}
-		err, ours := h.hold(p, to), hostport.Taken{}
+		err, takenErr := h.hold(p, to), hostport.Taken{}
 		switch {
 		case err == nil:
 			h.forget(p)
 			h.held[p] = to.relayed()
-		case errors.As(err, &ours):
-			h.taken[p] = ours.Owner
+		case errors.As(err, &takenErr):
+			h.taken[p] = takenErr.Owner
 		case !errors.Is(err, unix.EADDRINUSE):
 			h.taken[p] = err.Error()
-		case time.Since(h.asked[p]) > askAgain:
+		case time.Since(h.searchedAt[p]) > ownerSearchInterval:
 			inUse = append(inUse, p)
 		}
 	}
 	owners := h.table.Owners(inUse)
 	for _, p := range inUse {
-		h.asked[p] = time.Now()
+		h.searchedAt[p] = time.Now()
 		h.taken[p] = cmp.Or(owners[p], unknownOwner)
 	}
 	for p := range h.taken {
@@ -108,16 +108,16 @@ func (h *meshPorts) hold(p hostport.Key, to publication) error {
 }
 
 // ipv4Target returns the target for IPv6 connections that no rule redirects: the same port over IPv4, which the
-// rules redirect. The task then sees the node as its client. The rules do too, so this function checks whether
-// the client may connect.
+// rules redirect. The task then sees the node as its client. So do the rules, which is why this function
+// checks whether the client may connect.
 func (h *meshPorts) ipv4Target(p hostport.Key) hostport.TargetFunc {
 	if p.Addr != netip.IPv6Unspecified() {
 		return nil
 	}
 	to := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), p.Port)
 	return func(_ hostport.Key, client netip.Addr) (netip.AddrPort, bool) {
-		what, ok := h.at(p)
-		return to, ok && (client.IsLoopback() || what.admits(client))
+		pub, ok := h.at(p)
+		return to, ok && (client.IsLoopback() || pub.admits(client))
 	}
 }
 
@@ -134,23 +134,23 @@ func (h *meshPorts) inBoth(ports map[hostport.Key]publication) map[hostport.Key]
 	return all
 }
 
-// here removes the ports that are published at an address which this host does not have.
-func (m *mesh) here(ports map[hostport.Key]publication) error {
-	elsewhere := func(p hostport.Key) bool { return !p.Addr.IsUnspecified() && !p.Addr.IsLoopback() }
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(ports)), elsewhere) {
+// dropForeignAddrs removes the ports that are published at an address which this host does not have.
+func (m *mesh) dropForeignAddrs(ports map[hostport.Key]publication) error {
+	specific := func(p hostport.Key) bool { return !p.Addr.IsUnspecified() && !p.Addr.IsLoopback() }
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(ports)), specific) {
 		return nil
 	}
 	own, err := m.cfg.Links.Addresses()
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(ports, func(p hostport.Key, _ publication) bool { return elsewhere(p) && !own[p.Addr] })
+	maps.DeleteFunc(ports, func(p hostport.Key, _ publication) bool { return specific(p) && !own[p.Addr] })
 	return nil
 }
 
 func (h *meshPorts) forget(p hostport.Key) {
 	delete(h.taken, p)
-	delete(h.asked, p)
+	delete(h.searchedAt, p)
 }
 
 // release releases all ports except for those to keep.
@@ -161,7 +161,7 @@ func (h *meshPorts) release(keep map[hostport.Key]publication) error {
 	}
 	if keep == nil {
 		clear(h.taken)
-		clear(h.asked)
+		clear(h.searchedAt)
 	}
 	return h.table.Release(meshOwner, gone...)
 }

@@ -29,8 +29,8 @@ const (
 	probeListens = probeRounds*probePause + time.Second
 	// maxEncrypted is the number of encrypted networks to test. They all use the same UDP port.
 	maxEncrypted = 4
-	maxHeard     = 4 * cluster.MaxProbed
-	gossipPort   = 7946 // TCP, on which each node listens
+	maxHeard     = 4 * cluster.MaxProbed // limits the paths that one probe records
+	gossipPort   = 7946                  // TCP, on which each node listens
 	dialTime     = 2 * time.Second
 )
 
@@ -57,9 +57,9 @@ func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 	default:
 		return cluster.Probed{}, errs.Unavailablef("another manager is trying its networks at this moment")
 	}
-	roads, err := o.testNetworks()
+	networks, err := o.testNetworks()
 	defer func() {
-		for _, r := range roads {
+		for _, r := range networks {
 			_ = r.Close()
 		}
 	}()
@@ -68,13 +68,13 @@ func (o *Overlay) Probe(ctx context.Context, req cluster.Probe) (cluster.Probed,
 	}
 	var out cluster.Probed
 	var work errgroup.Group
-	heard := &received{run: req.Run, own: req.Node, ways: map[[2]string]*cluster.ProbePath{}}
+	heard := &received{run: req.Run, own: req.Node, paths: map[[2]string]*cluster.ProbePath{}}
 	until := time.Now().Add(probeListens)
-	for _, r := range roads {
+	for _, r := range networks {
 		work.Go(func() error { return r.Receive(until, func(p probe.Packet) { heard.add(r, p) }) })
 	}
-	work.Go(func() error { out.Sent = send(ctx, roads, req); return nil })
-	work.Go(func() error { out.Unreachable = unreachable(o.ns, roads, req.To); return nil })
+	work.Go(func() error { out.Sent = send(ctx, networks, req); return nil })
+	work.Go(func() error { out.Unreachable = unreachable(o.ns, networks, req.To); return nil })
 	if req.Services {
 		work.Go(func() error { out.Services = probeServices(ctx, o.serviceProbes()); return nil })
 	}
@@ -128,17 +128,17 @@ func (v *view) host(node netip.AddrPort, inNetwork netip.Addr) net.HardwareAddr 
 }
 
 // send sends each of the requested packets several times, and returns those that were sent.
-func send(ctx context.Context, roads []*testNetwork, req cluster.Probe) (sent []cluster.ProbePath) {
+func send(ctx context.Context, networks []*testNetwork, req cluster.Probe) (sent []cluster.ProbePath) {
 	for round := range probeRounds {
-		for _, r := range roads {
+		for _, r := range networks {
 			for _, to := range req.To {
 				host := r.hosts[to.Node]
 				if host == nil {
 					continue
 				}
-				way := r.sendTo(to, host, probe.Packet{Run: req.Run, From: req.Node})
+				path := r.sendTo(to, host, probe.Packet{Run: req.Run, From: req.Node})
 				if round == 0 {
-					sent = append(sent, way)
+					sent = append(sent, path)
 				}
 			}
 		}
@@ -152,50 +152,50 @@ func send(ctx context.Context, roads []*testNetwork, req cluster.Probe) (sent []
 }
 
 func (r *testNetwork) sendTo(to cluster.ProbeTarget, host net.HardwareAddr, p probe.Packet) cluster.ProbePath {
-	way := cluster.ProbePath{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
+	path := cluster.ProbePath{Node: to.Node, Network: r.net.Name, Encrypted: r.net.Encrypted}
 	for _, size := range to.Sizes {
 		if size == 0 {
 			size = r.mtu
 		}
 		p.Size = min(max(size, probe.MinSize), r.mtu)
 		if r.Send(p, host, r.own) == nil {
-			way.Sizes = append(way.Sizes, p.Size)
+			path.Sizes = append(path.Sizes, p.Size)
 		}
 	}
 	if p.Size, p.Offload = probe.MinSize, true; !r.net.Encrypted {
-		way.Offload = r.Send(p, host, r.own) == nil
+		path.Offload = r.Send(p, host, r.own) == nil
 	}
-	return way
+	return path
 }
 
 // received collects the received packets.
 type received struct {
 	run, own string
 	mu       sync.Mutex
-	ways     map[[2]string]*cluster.ProbePath // by node and network
+	paths    map[[2]string]*cluster.ProbePath // by node and network
 }
 
 func (h *received) add(r *testNetwork, p probe.Packet) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	key := [2]string{p.From, r.net.Name}
-	way := h.ways[key]
-	if p.Run != h.run || p.From == h.own || way == nil && len(h.ways) >= maxHeard {
+	path := h.paths[key]
+	if p.Run != h.run || p.From == h.own || path == nil && len(h.paths) >= maxHeard {
 		return
 	}
-	if way == nil {
-		way = &cluster.ProbePath{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
-		h.ways[key] = way
+	if path == nil {
+		path = &cluster.ProbePath{Node: p.From, Network: r.net.Name, Encrypted: r.net.Encrypted}
+		h.paths[key] = path
 	}
 	if p.Offload {
-		way.Offload = true
-	} else if len(way.Sizes) < cluster.MaxProbeSizes && !slices.Contains(way.Sizes, p.Size) {
-		way.Sizes = append(way.Sizes, p.Size)
+		path.Offload = true
+	} else if len(path.Sizes) < cluster.MaxProbeSizes && !slices.Contains(path.Sizes, p.Size) {
+		path.Sizes = append(path.Sizes, p.Size)
 	}
 }
 
 func (h *received) all() (all []cluster.ProbePath) {
-	for _, w := range h.ways {
+	for _, w := range h.paths {
 		all = append(all, *w)
 	}
 	return all
@@ -203,30 +203,30 @@ func (h *received) all() (all []cluster.ProbePath) {
 
 // unreachable returns the nodes that do not answer TCP at the address of their data path, with the reason.
 // A refused connection is an answer.
-func unreachable(ns netns.NsHandle, roads []*testNetwork, to []cluster.ProbeTarget) map[string]string {
+func unreachable(ns netns.NsHandle, networks []*testNetwork, to []cluster.ProbeTarget) map[string]string {
 	addrs := map[string]netip.Addr{}
-	for _, r := range roads {
+	for _, r := range networks {
 		for _, p := range r.peers {
 			addrs[p.NodeID] = p.DataAddr
 		}
 	}
 	var mu sync.Mutex
-	var asking sync.WaitGroup
-	silent := map[string]string{}
+	var wg sync.WaitGroup
+	reasons := map[string]string{}
 	for _, t := range to {
 		addr := addrs[t.Node]
 		if !addr.IsValid() {
 			continue
 		}
-		asking.Go(func() {
+		wg.Go(func() {
 			err := namespace.Do(ns, func() error { return reach(netip.AddrPortFrom(addr, gossipPort)) })
 			if err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
 				mu.Lock()
 				defer mu.Unlock()
-				silent[t.Node] = err.Error()
+				reasons[t.Node] = err.Error()
 			}
 		})
 	}
-	asking.Wait()
-	return silent
+	wg.Wait()
+	return reasons
 }

@@ -15,7 +15,7 @@ import (
 
 // addRemotes adds the kernel's entries for the addresses of other nodes. It returns the addresses
 // that an earlier process had entries for, the first time that it is called.
-func (d *device) addRemotes(v *view) (had map[netip.Addr]netip.AddrPort, err error) {
+func (d *device) addRemotes(v *view) (inherited map[netip.Addr]netip.AddrPort, err error) {
 	if d.remote == nil {
 		have, err := d.readRemotes(v)
 		if err != nil {
@@ -26,7 +26,7 @@ func (d *device) addRemotes(v *view) (had map[netip.Addr]netip.AddrPort, err err
 				have[a] = netip.AddrPort{} // the bridge's entry is not known
 			}
 		}
-		d.remote, had = have, maps.Clone(have)
+		d.remote, inherited = have, maps.Clone(have)
 	}
 	for a := range v.remote {
 		node := d.destination(v, a)
@@ -34,30 +34,30 @@ func (d *device) addRemotes(v *view) (had map[netip.Addr]netip.AddrPort, err err
 			continue
 		}
 		if err := errors.Join(d.setForward(v, a, node), d.eachNeighbour(v, a, d.links.NeighSet)); err != nil {
-			return had, fmt.Errorf("network %s: entry %s behind %s: %w", v.net.Name, a, node, err)
+			return inherited, fmt.Errorf("network %s: entry %s behind %s: %w", v.net.Name, a, node, err)
 		}
 		d.remote[a] = node
 	}
-	return had, nil
+	return inherited, nil
 }
 
 // addGone adds addresses to a network's view that an earlier process had entries for and that no
 // task has any more.
-func (o *Overlay) addGone(v *view, had map[netip.Addr]netip.AddrPort) {
-	here := map[netip.Addr]bool{}
+func (o *Overlay) addGone(v *view, inherited map[netip.Addr]netip.AddrPort) {
+	known := map[netip.Addr]bool{}
 	for _, e := range v.endpoints {
-		here[e.Addr] = true
+		known[e.Addr] = true
 	}
 	for _, p := range v.peers {
-		here[p.NodeAddr] = true
+		known[p.NodeAddr] = true
 	}
 	for _, a := range v.gone {
-		here[a] = true
+		known[a] = true
 	}
 	w := *v
 	w.gone = slices.Clone(v.gone)
-	for a := range had {
-		if !here[a] && v.subnets.Contains(a) {
+	for a := range inherited {
+		if !known[a] && v.subnets.Contains(a) {
 			w.gone = append(w.gone, a)
 		}
 	}
@@ -189,7 +189,7 @@ func (d *device) readRemotes(v *view) (map[netip.Addr]netip.AddrPort, error) {
 		forwards = append(forwards, some...)
 	}
 	for _, f := range forwards {
-		if f.MAC[0] == 2 && f.MAC[1] == 0x42 {
+		if f.MAC[0] == 2 && f.MAC[1] == 0x42 { // derived from an IPv4 address; see cluster.MAC
 			have[netip.AddrFrom4([4]byte(f.MAC[2:]))] = f.To
 		}
 	}
@@ -213,7 +213,7 @@ func (d *device) neighbourLinks(v *view) []int {
 // readNeighbours adds the addresses that an interface has neighbour entries for. Those without an
 // entry in each family get the zero AddrPort.
 func (d *device) readNeighbours(v *view, link int, have map[netip.Addr]netip.AddrPort) error {
-	there := map[netip.Addr]bool{}
+	present := map[netip.Addr]bool{}
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		if family == unix.AF_INET6 && !v.subnets.IPv6().Is6() {
 			continue
@@ -225,11 +225,11 @@ func (d *device) readNeighbours(v *view, link int, have map[netip.Addr]netip.Add
 		for _, n := range neighs {
 			a, ok := netip.AddrFromSlice(n.IP)
 			if a = a.Unmap(); ok && n.State&netlink.NUD_PERMANENT != 0 && v.subnets.Contains(a) {
-				there[a] = true
+				present[a] = true
 			}
 		}
 	}
-	for a := range there {
+	for a := range present {
 		if a.Is6() {
 			a = v.subnets.IPv4For(a)
 		}
@@ -238,7 +238,7 @@ func (d *device) readNeighbours(v *view, link int, have map[netip.Addr]netip.Add
 		}
 	}
 	for a := range have {
-		if slices.ContainsFunc(v.inBoth(a), func(a netip.Addr) bool { return !there[a] }) {
+		if slices.ContainsFunc(v.inBoth(a), func(a netip.Addr) bool { return !present[a] }) {
 			have[a] = netip.AddrPort{}
 		}
 	}

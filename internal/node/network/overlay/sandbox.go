@@ -18,8 +18,8 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/nft"
 )
 
-// taskTable is the name of skep's tables in a task's namespace. waysTable does not change while the task is
-// in the ingress network.
+// taskTable is the name of skep's tables in a task's namespace. waysTable assigns conntrack zones by the node that
+// a packet came through (nft.Conn.PartByNeighbour), and does not change while the task is in the ingress network.
 const (
 	taskTable = "skep-overlay"
 	waysTable = "skep-ways"
@@ -37,7 +37,7 @@ type sandbox struct {
 	have      *taskRules       // in the kernel; nil if they are not known
 	wire      *wire            // nil if it is not open
 	hook      bool             // whether nftables can change frames at the egress of this namespace; set with wire
-	lost      bool             // the rules were written more than once
+	reopened  bool             // disconnect was called, so the next rules may not be the namespace's first ones
 	ipv4Relay *net.TCPListener // see startIPv4Relay
 }
 
@@ -86,7 +86,7 @@ func (o *Overlay) sandboxesOf(networks map[string]bool) []*sandbox {
 func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	w := &taskRules{vips: map[string]*target{}, gone: map[netip.Addr]bool{}, tracked: !sb.lost}
+	w := &taskRules{vips: map[string]*target{}, gone: map[netip.Addr]bool{}, tracked: !sb.reopened}
 	if len(sb.att) == 0 {
 		return nil, false
 	}
@@ -104,7 +104,7 @@ func (o *Overlay) wantedRules(sb *sandbox) (*taskRules, bool) {
 		if v.net.Ingress {
 			w.ingress = ingressRules{ifName: a.ifName, addr: a.addr, six: v.subnets.IPv6().Prefix, own6: v.subnets.IPv6For(a.addr)}
 			w.open = v.openAt(a.addr)
-			w.fresh = !sb.lost && !a.adopted
+			w.fresh = !sb.reopened && !a.adopted
 			if a.gateway != nil {
 				w.ingress.gateway = *a.gateway
 			}
@@ -145,9 +145,10 @@ func (o *Overlay) syncSandbox(ctx context.Context, sb *sandbox) error {
 	return nil
 }
 
+// change updates the namespace's rules to want, and then ends or moves the UDP flows that they have made stale.
 func (sb *sandbox) change(want *taskRules) error {
-	there, err := sb.dial()
-	if err != nil || !there {
+	exists, err := sb.dial()
+	if err != nil || !exists {
 		return err
 	}
 	was := sb.have
@@ -155,12 +156,12 @@ func (sb *sandbox) change(want *taskRules) error {
 		return err
 	}
 	// An earlier process may have left rules of a family that is not used any more.
-	left := was == nil && !want.tracked && !want.hasFamily(nft.IP6) && sb.wire.nft.Has(nft.IP6, taskTable)
+	staleIPv6 := was == nil && !want.tracked && !want.hasFamily(nft.IP6) && sb.wire.nft.Has(nft.IP6, taskTable)
 	b := sb.wire.nft.Batch()
 	for _, f := range families {
 		switch {
 		case !want.hasFamily(f):
-			if left || was != nil && was.hasFamily(f) {
+			if staleIPv6 || was != nil && was.hasFamily(f) {
 				b.DeleteTable(f, taskTable)
 			}
 		case was == nil || !was.hasFamily(f):
@@ -186,15 +187,15 @@ func (sb *sandbox) change(want *taskRules) error {
 	if err := sb.startIPv4Relay(want.ingress); err != nil {
 		sb.log.Info("IPv6 clients do not reach programs in this container that only listen on IPv4", "namespace", sb.path, "err", err)
 	}
-	stale, of := staleVIPFlows(was, want)
-	if stale == nil || want.tracked && !sb.wire.anyUDP(want, of) {
+	stale, vips := staleVIPFlows(was, want)
+	if stale == nil || want.tracked && !sb.wire.anyUDP(want, vips) {
 		return nil
 	}
 	return sb.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, func(netip.Addr) bool { return false })
 }
 
-// returnByMark does the work of the chain ingress-egress where nftables cannot.
-// The program is removed with its interface.
+// returnByMark attaches an eBPF program that does the work of the chain ingress-egress, if nftables has no usable
+// egress hook. The program is removed with its interface.
 func (sb *sandbox) returnByMark(was, want *taskRules) error {
 	if sb.hook || want.ingress.ifName == "" || was != nil && was.ingress == want.ingress {
 		return nil
@@ -202,15 +203,15 @@ func (sb *sandbox) returnByMark(was, want *taskRules) error {
 	return egress.ToMarked(sb.wire.ns, want.ingress.ifName)
 }
 
-// anyUDP reports whether UDP packets were sent to one of the addresses. It avoids searching the conntrack
+// anyUDP reports whether UDP packets were sent to one of the keys of vips. It avoids searching the conntrack
 // table, which takes some milliseconds because all namespaces share it: most services do not use UDP.
-func (w *wire) anyUDP(r *taskRules, of map[netip.Addr][]netip.Addr) bool {
+func (w *wire) anyUDP(r *taskRules, vips map[netip.Addr][]netip.Addr) bool {
 	for _, f := range families {
 		if !r.hasFamily(f) {
 			continue
 		}
 		seen, err := w.nft.Addrs(udpSet(nft.TableOf(f, taskTable)))
-		if err != nil || slices.ContainsFunc(seen, func(a netip.Addr) bool { _, ours := of[a]; return ours }) {
+		if err != nil || slices.ContainsFunc(seen, func(a netip.Addr) bool { _, ours := vips[a]; return ours }) {
 			return true
 		}
 	}
@@ -238,7 +239,7 @@ func (sb *sandbox) dial() (bool, error) {
 func (sb *sandbox) disconnect() {
 	sb.stopIPv4Relay()
 	sb.wire.close()
-	sb.lost = true
+	sb.reopened = true
 	sb.wire, sb.have = nil, nil
 }
 
@@ -374,7 +375,7 @@ func installIngress(b *nft.Batch, t *nft.Table, in ingressRules, hook bool) {
 		b.Reject(only, nft.Rule(nft.Oif(in.ifName), nft.OriginalDirection()), nft.HostUnreachable)
 		return
 	}
-	if in.leaves() {
+	if in.needsSNAT() {
 		b.Rule(b.BaseChain(t, "ingress-post", nft.PostroutingNAT),
 			nft.Oif(in.gateway.IfName), nft.Is(nft.Source, in.addr), nft.SNAT(in.gateway.Addr))
 	}
@@ -396,8 +397,8 @@ func (in ingressRules) families() []nft.Family {
 	return families[:1]
 }
 
-// leaves reports whether packets need SNAT to the task's address on the gateway bridge.
-func (in ingressRules) leaves() bool { return in.gateway.IfName != "" && in.gateway.Addr.Is4() }
+// needsSNAT reports whether packets need SNAT to the task's address on the gateway bridge.
+func (in ingressRules) needsSNAT() bool { return in.gateway.IfName != "" && in.gateway.Addr.Is4() }
 
 func removeIngress(b *nft.Batch, t *nft.Table, in ingressRules, hook bool) {
 	f := nft.Family(t.Family)
@@ -412,7 +413,7 @@ func removeIngress(b *nft.Batch, t *nft.Table, in ingressRules, hook bool) {
 		b.DeleteChain(t, "ingress-only")
 		return
 	}
-	if in.leaves() {
+	if in.needsSNAT() {
 		b.DeleteChain(t, "ingress-post")
 	}
 	if hook {
@@ -441,8 +442,8 @@ func (o *Overlay) clearSandbox(ctx context.Context, sb *sandbox) error {
 
 func (sb *sandbox) dropTables() error {
 	defer sb.disconnect()
-	there, err := sb.dial()
-	if err != nil || !there {
+	exists, err := sb.dial()
+	if err != nil || !exists {
 		return err
 	}
 	six := sb.wire.nft.Has(nft.IP6, taskTable)

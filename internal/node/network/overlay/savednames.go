@@ -147,7 +147,7 @@ func (s *savedNames) write(views map[string]*view) error {
 
 // namesOf returns the view that has the names of a network, or nil.
 func (o *Overlay) namesOf(networkID string) *view {
-	current := o.names.current() // before the view, which is there when this becomes true
+	current := o.names.current() // read first: Apply sets the views before this becomes true
 	if v := o.view(networkID); v != nil || current {
 		return v
 	}

@@ -11,7 +11,7 @@ import (
 
 // A VXLAN packet carries no proof of its sender: every host, and every container that
 // reaches this one, could send into the swarm's networks. The host's packet filter therefore
-// accepts the packets of a network only from the hosts that have a part in it, and not from
+// accepts the packets of a network only from the hosts that take part in it, and not from
 // a container that uses the address of such a host. The same rules keep this host from
 // forwarding a container's packets to another host, which would see them come from here.
 // VXLAN networks of other programs are not filtered.
@@ -25,7 +25,7 @@ import (
 // senders are the hosts from which a host accepts VXLAN packets.
 type senders struct {
 	tunnel string                         // name of the WireGuard interface; "" if no network uses it
-	own    []uint16                       // UDP ports of this node: for packets in clear, and for those that the kernel encrypts
+	own    []uint16                       // UDP ports of this node: for unencrypted packets, and for those that the kernel encrypts
 	others []uint16                       // ports that only other nodes have
 	hosts  map[uint32]map[netip.Addr]bool // by VNI
 }
@@ -33,12 +33,12 @@ type senders struct {
 // senderRules are the rules of the host's packet filter for senders. They belong to the holder of
 // Overlay.ioLock.
 type senderRules struct {
-	cfg      Config
-	family   nft.Family
-	wire     *wire    // to the host's netfilter
-	table    string   // of the rules
-	have     *senders // as the kernel has them; nil: not known
-	kindless bool     // the kernel cannot tell kinds of interfaces; see nft.SpoofedByBridge
+	cfg       Config
+	family    nft.Family
+	wire      *wire    // to the host's netfilter
+	table     string   // of the rules
+	have      *senders // as the kernel has them; nil: not known
+	noIifKind bool     // the kernel cannot tell kinds of interfaces; see nft.SpoofedByBridge
 }
 
 // followSenders updates the rules of both families; see senderRules.follow.
@@ -54,8 +54,8 @@ func (o *Overlay) wantedSenders(views map[string]*view, family nft.Family) *send
 	w := &senders{hosts: map[uint32]map[netip.Addr]bool{}}
 	others := map[uint16]bool{}
 	for _, v := range views {
-		direct, tunnelled := nft.FamilyOf(v.self.addr) == family, family == nft.IP6 && o.esp.misses(v)
-		if !v.self.addr.IsValid() || buildable(v) != nil || !direct && !tunnelled {
+		direct, tunnelled := nft.FamilyOf(v.self.addr) == family, family == nft.IP6 && o.esp.needsTunnel(v)
+		if !v.self.addr.IsValid() || checkBuildable(v) != nil || !direct && !tunnelled {
 			continue
 		}
 		w.own = []uint16{v.own().Port(), espPort(v.own()).Port()}
@@ -90,8 +90,8 @@ func (s *senders) sameBase(w *senders) bool {
 // with returns s with the hosts of w added.
 func (s *senders) with(w *senders) *senders {
 	all := &senders{tunnel: s.tunnel, own: s.own, others: s.others, hosts: maps.Clone(s.hosts)}
-	for vni, more := range w.hosts {
-		hosts := maps.Clone(more)
+	for vni, added := range w.hosts {
+		hosts := maps.Clone(added)
 		maps.Copy(hosts, s.hosts[vni])
 		all.hosts[vni] = hosts
 	}
@@ -121,16 +121,17 @@ func (r *senderRules) follow(want *senders, complete, drop bool) error {
 	}
 	b := r.wire.nft.Batch()
 	if !same {
-		installSenders(b, b.RecreateTable(r.family, r.table), next, !r.kindless)
+		installSenders(b, b.RecreateTable(r.family, r.table), next, !r.noIifKind)
 		was = &senders{}
 	}
 	changeSenders(b, nft.TableOf(r.family, r.table), was, next)
 	r.have = nil // unknown if the transaction fails
 	if err := b.Commit(); err != nil {
-		if same || r.kindless {
+		if same || r.noIifKind {
 			return err
 		}
-		r.kindless = true
+		// The kernel may lack the expression of the anti-spoofing rule: try again without it.
+		r.noIifKind = true
 		r.cfg.Log.Warn("containers with NET_ADMIN may send into overlay networks: this kernel cannot tell by what kind of interface packets come", "err", err)
 		return r.follow(want, complete, drop)
 	}
@@ -143,15 +144,15 @@ func senderSets(t *nft.Table) (networks, hosts *nft.Set) {
 	return t.Set("networks", nft.VNI), t.Set("hosts", nft.VNI, nft.Source)
 }
 
-// installSenders fills an empty table. spoofed adds the rules against containers that use a host's
+// installSenders fills an empty table. antiSpoofing adds the rules against containers that use a host's
 // address.
-func installSenders(b *nft.Batch, t *nft.Table, s *senders, spoofed bool) {
+func installSenders(b *nft.Batch, t *nft.Table, s *senders, antiSpoofing bool) {
 	networks, hosts := senderSets(t)
 	b.Set(networks)
 	b.Set(hosts)
 	check := b.Chain(t, "vxlan")
 	b.Rule(check, nft.In(networks), nft.NotIn(hosts), nft.Drop())
-	if spoofed {
+	if antiSpoofing {
 		b.Rule(check, nft.In(networks), nft.SpoofedByBridge(), nft.Drop())
 	}
 	in := b.BaseChain(t, "in", nft.Prerouting)

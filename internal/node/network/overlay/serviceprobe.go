@@ -83,13 +83,13 @@ func (o *Overlay) serviceProbes() (all []serviceProbe) {
 		}
 	}
 	for id, v := range views {
-		at := o.sandboxesOf(map[string]bool{id: true})
-		if v.net.Ingress || v.net.Removed || len(at) == 0 {
+		sandboxes := o.sandboxesOf(map[string]bool{id: true})
+		if v.net.Ingress || v.net.Removed || len(sandboxes) == 0 {
 			continue
 		}
 		for _, t := range v.targets {
 			if len(t.backends) > 0 {
-				all = append(all, serviceProbe{t, v.net.Name, at[0].path, ports[t.svc.ServiceID], everywhere[t.svc.ServiceID]})
+				all = append(all, serviceProbe{t, v.net.Name, sandboxes[0].path, ports[t.svc.ServiceID], everywhere[t.svc.ServiceID]})
 			}
 		}
 	}
@@ -118,9 +118,9 @@ func (q *serviceProbe) checkDNS() error {
 		return err
 	}
 	defer c.Close()
-	asked := new(dns.Msg)
-	asked.SetQuestion(dns.Fqdn(q.svc.Name), dns.TypeA)
-	answer, _, err := (&dns.Client{Timeout: dialTime}).ExchangeWithConn(asked, &dns.Conn{Conn: c})
+	query := new(dns.Msg)
+	query.SetQuestion(dns.Fqdn(q.svc.Name), dns.TypeA)
+	answer, _, err := (&dns.Client{Timeout: dialTime}).ExchangeWithConn(query, &dns.Conn{Conn: c})
 	if err != nil {
 		return err
 	}
@@ -182,8 +182,8 @@ func ping(to netip.Addr) error {
 		if n, _, err = c.ReadFrom(buf); err != nil {
 			return fmt.Errorf("ping %s: no answer", to)
 		}
-		m, bad := icmp.ParseMessage(1, buf[:n]) // ICMP's number
-		if bad != nil || m.Type != ipv4.ICMPTypeEchoReply {
+		m, parseErr := icmp.ParseMessage(1, buf[:n]) // 1: the protocol number of ICMP
+		if parseErr != nil || m.Type != ipv4.ICMPTypeEchoReply {
 			continue
 		}
 		if got, ok := m.Body.(*icmp.Echo); ok && got.ID == echo.ID {

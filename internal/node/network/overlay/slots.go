@@ -18,18 +18,18 @@ type part struct {
 // connections (skep.weight).
 func (t *target) balance(canaries []*cluster.VirtualService, serving map[string][]netip.Addr) {
 	t.backends = t.own
-	left, parts := 100, []part(nil)
+	ownPercent, parts := 100, []part(nil)
 	for _, g := range canaries {
 		if g.ServiceID == t.svc.ServiceID || len(serving[g.ServiceID]) == 0 {
 			continue
 		}
 		parts = append(parts, part{g.Share.Percent, serving[g.ServiceID]})
-		left -= g.Share.Percent
+		ownPercent -= g.Share.Percent
 	}
 	if len(parts) == 0 && !t.svc.BySource {
 		return
 	}
-	parts = append(parts, part{max(left, 0), t.own})
+	parts = append(parts, part{max(ownPercent, 0), t.own})
 	parts = slices.DeleteFunc(parts, func(p part) bool { return p.percent == 0 || len(p.tasks) == 0 })
 	if len(parts) == 0 {
 		return
@@ -63,12 +63,12 @@ func slotsFor(tasks int) int {
 func spread(parts []part) []netip.Addr {
 	type taker struct {
 		addr     netip.Addr
-		at, skip int
+		at, skip int     // Maglev's offset and skip, which define the task's order of slots
 		quota    float64 // weight: the slots that are due after each turn
 		due      float64
 	}
 	var takers []*taker
-	most := 0.0
+	maxQuota := 0.0
 	for _, p := range parts {
 		for _, a := range p.tasks {
 			h := fnv.New64a()
@@ -76,7 +76,7 @@ func spread(parts []part) []netip.Addr {
 			h.Write([]byte("skep")) // mixes the last byte of the address into all bits
 			sum := h.Sum64()
 			takers = append(takers, &taker{addr: a, at: int(sum >> 40), skip: int(sum & 0xffffff), quota: float64(p.percent) / float64(len(p.tasks))})
-			most = max(most, takers[len(takers)-1].quota)
+			maxQuota = max(maxQuota, takers[len(takers)-1].quota)
 		}
 	}
 	slices.SortFunc(takers, func(a, b *taker) int { return a.addr.Compare(b.addr) })
@@ -84,7 +84,7 @@ func spread(parts []part) []netip.Addr {
 	slots := make([]netip.Addr, size)
 	for filled := 0; ; {
 		for _, k := range takers {
-			if k.due += k.quota / most; k.due < 1 {
+			if k.due += k.quota / maxQuota; k.due < 1 {
 				continue
 			}
 			k.due--

@@ -40,7 +40,7 @@ type hostTunnel struct {
 // TunnelInterface returns the name of the WireGuard interface if an encrypted network needs it, and otherwise "".
 func (o *Overlay) TunnelInterface() string {
 	for _, v := range o.snapshot() {
-		if o.esp.misses(v) {
+		if o.esp.needsTunnel(v) {
 			return o.place.get().tunnel()
 		}
 	}
@@ -50,19 +50,19 @@ func (o *Overlay) TunnelInterface() string {
 // followTunnel opens, updates or removes the WireGuard device. Networks whose VXLAN device is not bound to the
 // present one are dirty.
 func (o *Overlay) followTunnel(views map[string]*view) error {
-	var needs *view // any network that needs the tunnel
+	var tunnelled *view // any network that needs the tunnel
 	peers, keyless := map[underlay.Key]underlay.Peer{}, map[netip.Addr]bool{}
 	for _, id := range slices.Sorted(maps.Keys(views)) {
-		if v := views[id]; o.esp.misses(v) {
-			needs = v
+		if v := views[id]; o.esp.needsTunnel(v) {
+			tunnelled = v
 			o.addTunnelPeers(v, peers, keyless)
 		}
 	}
 	reportKeyless(o.cfg.Health, keyless)
 	var err error
 	switch {
-	case needs != nil:
-		err = o.tunnel.open(o.place.get().tunnel(), needs, peers)
+	case tunnelled != nil:
+		err = o.tunnel.open(o.place.get().tunnel(), tunnelled, peers)
 	case o.tunnel.dev != nil:
 		err = o.tunnel.remove()
 	}
@@ -96,7 +96,7 @@ func (o *Overlay) addTunnelPeers(v *view, peers map[underlay.Key]underlay.Peer, 
 
 // tunnelFor returns the index of the WireGuard interface if it is open and a network needs it, and otherwise 0.
 func (o *Overlay) tunnelFor(v *view) int {
-	if o.tunnel.dev == nil || !o.esp.misses(v) {
+	if o.tunnel.dev == nil || !o.esp.needsTunnel(v) {
 		return 0
 	}
 	return o.tunnel.dev.Index()

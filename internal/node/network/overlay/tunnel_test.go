@@ -183,7 +183,7 @@ func TestEachNodeIsReachedByOneMethod(t *testing.T) {
 			for _, peer := range withESP {
 				state.to[netip.AddrPortFrom(p.data(peer), 4789)] = state.on
 			}
-			l.hosts[i].esp.now.Store(state)
+			l.hosts[i].esp.current.Store(state)
 		}
 		l.assign(p)
 		for to := 2; to <= 3; to++ {

@@ -35,11 +35,11 @@ func (p publication) relayed() bool { return p.proxy != 0 || p.wakes }
 type activity struct {
 	reportUse func(service string)
 	wake      chan struct{}           // signals a change of interval; capacity 1
-	packets   map[hostport.Key]uint64 // the counters at the last look; it belongs to the holder of Overlay.ioLock
+	packets   map[hostport.Key]uint64 // the counters at the last watchActivity; it belongs to the holder of Overlay.ioLock
 
 	mu       sync.Mutex
 	ports    map[hostport.Key]publication // as the kernel has them; only those that wake a service
-	interval time.Duration                // between two looks at the ports; zero without any
+	interval time.Duration                // between two calls of watchActivity; zero without ports
 	changed  chan struct{}                // closed when ports is replaced
 	relays   map[string]int               // open connections by service
 }
@@ -176,8 +176,8 @@ func (o *Overlay) watchActivity(ctx context.Context) <-chan time.Time {
 			used[to.svc.ServiceID] = used[to.svc.ServiceID] || len(to.backends) > 0
 		}
 	}
-	for service, is := range used {
-		if is {
+	for service, inUse := range used {
+		if inUse {
 			a.reportUse(service)
 		}
 	}
