@@ -39,15 +39,15 @@ type kernel struct {
 	legacy   *legacyLinks
 }
 
-// replace turns the sandbox of a running container into the reserved record next, or creates it for a
-// container that starts if old is nil. It adds to next what only the host can choose, the namespace and the
-// published ports, and returns it. After an error, the sandbox is as before.
+// replace turns the sandbox of a running container into the reserved record next, or creates it for a container that
+// starts if old is nil. It adds to next what only the host can choose, the namespace and the published ports, and
+// returns it. After an error, the sandbox is as before.
 func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, err error) {
-	copied := *next // others see the record that was reserved
+	copied := *next // other goroutines read the reserved record, so it must not change
 	next = &copied
-	had := old
+	previous := old
 	if old == nil {
-		had = &sandbox{}
+		previous = &sandbox{}
 		next.served = true
 		if !next.onHost() {
 			next.NetNS, err = k.spaces.Take()
@@ -57,9 +57,10 @@ func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, e
 		err = checkRoutes(old, next)
 	}
 	if err == nil {
-		next.Resolver = had.Resolver || k.files.needsResolver(next)
+		next.Resolver = previous.Resolver || k.files.needsResolver(next)
+		// Published ports follow the default routes. Records of early releases lack the request, and keep their ports.
 		if old == nil || next.Published != nil && !next.sameRoutes(old) {
-			next.Ports, err = k.ports.reserve(next, had.Ports)
+			next.Ports, err = k.ports.reserve(next, previous.Ports)
 		}
 	}
 	if err != nil && old != nil { // nothing has changed yet
@@ -81,7 +82,7 @@ func (k *kernel) replace(ctx context.Context, old, next *sandbox) (_ *sandbox, e
 // apply turns the sandbox old into next. If old is nil, it creates next for a container that starts;
 // if next is nil, it deletes old. The record is on disk before anything is created, and until
 // everything is deleted, so that a crash leaves nothing unknown. Claims to addresses are released last:
-// until then, no other host may have them.
+// until then, the addresses must not be assigned to another host.
 func (k *kernel) apply(ctx context.Context, old, next *sandbox) error {
 	// After an error, a deletion continues with the other steps, and so does the adoption of a running
 	// container. Other changes are undone.
@@ -101,10 +102,10 @@ func (k *kernel) undo(ctx context.Context, old, next *sandbox) error {
 	return errors.Join(append(errs, k.change(ctx, next, old, true))...)
 }
 
-// change is apply. everyStep says whether it continues after an error.
-func (k *kernel) change(ctx context.Context, old, next *sandbox, everyStep bool) (err error) {
+// change implements apply and undo. If bestEffort is set, it continues with the other steps after an error.
+func (k *kernel) change(ctx context.Context, old, next *sandbox, bestEffort bool) (err error) {
 	if next != nil {
-		if err = k.store.save(next); err != nil && !everyStep {
+		if err = k.store.save(next); err != nil && !bestEffort {
 			return err
 		}
 	}
@@ -116,7 +117,7 @@ func (k *kernel) change(ctx context.Context, old, next *sandbox, everyStep bool)
 			all.Go(func() { failures[i] = k.run(ctx, st, from.sandbox, to.sandbox) })
 		}
 		all.Wait()
-		if err = errors.Join(slices.Insert(failures, 0, err)...); err != nil && !everyStep {
+		if err = errors.Join(slices.Insert(failures, 0, err)...); err != nil && !bestEffort {
 			return err
 		}
 	}
@@ -183,11 +184,12 @@ func (k *kernel) run(ctx context.Context, st step, old, next *sandbox) error {
 	return nil
 }
 
-// announce tells the firewall of a sandbox that exists already.
-func (k *kernel) announce(s *sandbox) {
+// loadIntoFirewall adds an existing sandbox to the firewall's state, without writing rules.
+func (k *kernel) loadIntoFirewall(s *sandbox) {
 	k.firewall.LoadContainer(k.ports.targets(s), s.Clients, s.sources(), k.legacy.accepted(s))
 }
 
+// inNetwork wraps an error with the name of the endpoint's network. It returns nil for nil.
 func inNetwork(ep *endpoint, err error) error {
 	if err == nil {
 		return nil
@@ -195,7 +197,7 @@ func inNetwork(ep *endpoint, err error) error {
 	return fmt.Errorf("network %s: %w", ep.NetworkName, err)
 }
 
-// hasSettings reports whether configure has something to do. Most containers are spared the visit of their
+// hasSettings reports whether configure has something to do. For most containers it has not, which saves entering their
 // namespace.
 func (s *sandbox) hasSettings() bool {
 	return !s.onHost() && (len(s.sysctls) > 0 || s.inIngress())

@@ -15,9 +15,9 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 )
 
-// assign obtains the addresses of an endpoint that this host does not choose itself: in a network of
-// the swarm from a manager, in one with an IPAM plugin from that. What it returns can be reserved.
-// attachable is set for a container that is not a task and may be in attachable networks only.
+// assign obtains the addresses of an endpoint that this host does not choose itself: from a manager in a swarm network,
+// and from the IPAM plugin in a network that has one. It returns the request with them, for store.reserve. attachable
+// is set for a container that is not a task and may be in attachable networks only.
 func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointRequest, attachable bool) (_ EndpointRequest, err error) {
 	if !attachable {
 		if err := n.ensureNodeLocal(ctx, er.Network); err != nil {
@@ -30,6 +30,8 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 			return er, err
 		}
 	}
+	// Ask a manager if the network is not a local one, unless this is a task that has its address already. A container
+	// that is no task also needs an attachment to a node-local network of the swarm.
 	if n.cfg.Swarm != nil && (r == nil || r.Swarm && attachable) && (attachable || !er.Addr.IsValid()) {
 		if er, err = n.attachToSwarm(ctx, s, er); err != nil {
 			return er, err
@@ -43,13 +45,13 @@ func (n *hostNetworks) assign(ctx context.Context, s *sandbox, er EndpointReques
 	}
 	leased, err := n.leaseAddrs(ctx, s, r, er)
 	if err != nil {
-		n.claims.Release(context.WithoutCancel(ctx), er.claim) // that of the swarm, if there is one
+		n.claims.Release(context.WithoutCancel(ctx), er.claim) // the attachment to the swarm network, if there is one
 	}
 	return leased, err
 }
 
-// refuseAmbiguous returns an error if a limited client has given a local network the name of one of the swarm. Workers
-// and managers do not know each other's networks, so only a request for an attachment shows that.
+// refuseAmbiguous returns an error if a limited client has given a local network the name of a swarm network. Workers
+// and managers do not know each other's networks, so it finds that out by requesting an attachment.
 func (n *hostNetworks) refuseAmbiguous(ctx context.Context, s *sandbox, r *hostnet.Network) error {
 	a := cluster.AuthorOf(r.Labels)
 	if n.cfg.Swarm == nil || r.Swarm || !a.Scoped() || a.SurelyNames(r.Name) {
@@ -125,13 +127,13 @@ func (n *hostNetworks) leaseAddrs(ctx context.Context, s *sandbox, r *hostnet.Ne
 	if err = cmp.Or(err, r.CheckWanted(er.Addr), r.CheckWanted(er.Addr6)); err != nil {
 		return er, err
 	}
-	var wanted []bool
+	var families []bool
 	for _, ipv6 := range hostnet.Families {
 		if r.Has(ipv6) && !(ipv6 && s.NoIPv6) {
-			wanted = append(wanted, ipv6)
+			families = append(families, ipv6)
 		}
 	}
-	got, err := n.claims.Addresses(ctx, claimed(r), wanted, claims.Addresses{Addr: er.Addr, Addr6: er.Addr6, MAC: er.MAC, Claim: er.claim})
+	got, err := n.claims.Addresses(ctx, claimsNetwork(r), families, claims.Addresses{Addr: er.Addr, Addr6: er.Addr6, MAC: er.MAC, Claim: er.claim})
 	if err != nil {
 		return er, err
 	}

@@ -55,7 +55,7 @@ func (k *kernel) attach(ctx context.Context, s *sandbox, ep *endpoint) error {
 // announcement comes before a bridge forwards frames.
 func (ep *endpoint) announce(ns netns.NsHandle) error {
 	if ep.Kind == hostnet.DriverOverlay {
-		return nil // others always see the MAC address that follows from the IP address
+		return nil // other containers always see the MAC address that follows from the IP address
 	}
 	return link.Inside(ns, func(h *link.Handle) error {
 		dev, err := h.LinkByName(ep.IfName)
@@ -97,7 +97,7 @@ func attachBridge(l *link.Host, r *hostnet.Network, ep *endpoint, ns netns.NsHan
 	}
 	index := bridge.Attrs().Index
 	port, err := l.Plug(link.Pair{Name: ep.HostLink, Inside: ep.IfName, Bridge: index, MTU: r.MTU, MAC: mac,
-		Addrs: ep.allAddrs(), Isolated: !r.ICC, Pinned: ep.MAC == ep.defaultMAC()}, ns) // a chosen address may be that of another container
+		Addrs: ep.allAddrs(), Isolated: !r.ICC, Pinned: ep.MAC == ep.defaultMAC()}, ns) // a user's MAC may duplicate another container's
 	if err == nil {
 		err = routeVia(ns, ep, gateways)
 	}
@@ -157,7 +157,7 @@ func (k *kernel) detachOverlay(ctx context.Context, s *sandbox, ep *endpoint) er
 	return k.overlay.Detach(ctx, ep.NetworkID, s.ContainerID)
 }
 
-// macs returns the MAC address of an endpoint in a network of the swarm, and the one that others use. chosen
+// macs returns the MAC address of an endpoint in a network of the swarm, and the one that other containers see. chosen
 // reports that they differ, because a user has chosen the address.
 func (ep *endpoint) macs() (m firewall.MACs, chosen bool) {
 	m.Shown = link.MACFor(ep.Addr.Addr())
@@ -191,7 +191,7 @@ func (ep *endpoint) disablesIPv6() bool {
 func (ep *endpoint) setSysctls() error {
 	for _, key := range slices.Sorted(maps.Keys(ep.Sysctls)) {
 		parts := strings.Split(key, ".")
-		parts[3] = strings.ReplaceAll(ep.IfName, "/", ".")
+		parts[3] = strings.ReplaceAll(ep.IfName, "/", ".") // replaces IFNAME in net.FAMILY.conf.IFNAME.KEY
 		path := strings.Join(parts, "/")
 		_, err := os.Stat("/proc/sys/" + path)
 		if err == nil {

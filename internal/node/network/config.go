@@ -72,7 +72,7 @@ type Config struct {
 	// AcceptMark, MARK or MARK/MASK, reach every port.
 	Direct     bool
 	AcceptMark string
-	passes     *firewall.Mark
+	acceptMark *firewall.Mark // AcceptMark, parsed by Validate
 	// NoEgressHook is passed to firewall and overlay. Only tests set it.
 	NoEgressHook bool
 	// Bus is the address of the D-Bus system bus, which is used to call firewalld. If it is empty, the default
@@ -138,7 +138,7 @@ func (c *Config) Validate() error {
 		return err
 	}
 	var err error
-	if c.passes, err = parseMark(c.AcceptMark); err != nil {
+	if c.acceptMark, err = parseMark(c.AcceptMark); err != nil {
 		return err
 	}
 	for _, p := range c.AddressPools {

@@ -24,7 +24,7 @@ const (
 	ownGateway    = "skep_gwbridge"
 )
 
-// localBridges returns all bridges of this host whose addresses mean nothing on others. configured is
+// localBridges returns all bridges of this host whose addresses are meaningless on other hosts. configured is
 // Config.Bridge.
 func localBridges(configured string) []string {
 	all := []string{dockerBridge, ownBridge, dockerGateway, ownGateway, "br-*"}
@@ -124,9 +124,9 @@ func (n *hostNetworks) inherit(r, old *hostnet.Network) error {
 	return nil
 }
 
-// defaultInterface chooses the interface of the default bridge. yielded reports that it is not
-// docker0 because another engine has that. It stays so, since after a reboot the other engine may
-// start later.
+// defaultInterface chooses the interface of the default bridge. yielded reports that it is not docker0 because another
+// engine has that. A yielded name is kept even if docker0 is free, since after a reboot the other engine may start
+// later.
 func (n *hostNetworks) defaultInterface(old *hostnet.Network) (name string, yielded bool, err error) {
 	if name = n.cfg.Bridge; name != "" {
 		_, exists, err := n.links.Existing(name, false)
@@ -146,7 +146,8 @@ func (n *hostNetworks) defaultInterface(old *hostnet.Network) (name string, yiel
 	return n.interfaceFor(dockerBridge, ownBridge)
 }
 
-// interfaceFor returns Docker's name for an interface unless another engine has it.
+// interfaceFor returns the interface name docker or, if another engine has that, own or a variant of it. yielded
+// reports the second case.
 func (n *hostNetworks) interfaceFor(docker, own string) (name string, yielded bool, err error) {
 	taken, err := n.links.Taken(docker)
 	if err != nil || !taken {
@@ -157,8 +158,7 @@ func (n *hostNetworks) interfaceFor(docker, own string) (name string, yielded bo
 	return name, true, err
 }
 
-// ownInterface returns name unless another skep daemon has the interface; then one that no other
-// daemon can have.
+// ownInterface returns name or, if another skep daemon has that interface, a name with this daemon's owner mark.
 func (n *hostNetworks) ownInterface(name string) (string, error) {
 	taken, err := n.links.Taken(name)
 	if taken {

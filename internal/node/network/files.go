@@ -104,9 +104,9 @@ func (f *files) hosts(s *sandbox) ([]byte, error) {
 		}
 	}
 	b.WriteString((&legacyLinks{store: f.store}).hosts(s))
-	own := slices.ContainsFunc(s.Endpoints, func(ep endpoint) bool { return !ep.Ingress && !ep.Hidden })
+	hasOtherNetwork := slices.ContainsFunc(s.Endpoints, func(ep endpoint) bool { return !ep.Ingress && !ep.Hidden })
 	for i := range s.Endpoints {
-		if ep := &s.Endpoints[i]; !ep.Ingress || !own { // other tasks cannot reach it in the ingress network
+		if ep := &s.Endpoints[i]; !ep.Ingress || !hasOtherNetwork { // other tasks cannot reach it in the ingress network
 			b.WriteString(hostsLines(s, ep))
 		}
 	}
@@ -159,7 +159,7 @@ func editHosts(s *sandbox, edit func(text string) string) error {
 	path := filepath.Join(s.Dir, "hosts")
 	data, err := faultfs.ReadAtMost(path, maxFile)
 	if errors.Is(err, syscall.EFBIG) {
-		return nil // the container wrote that
+		return nil // only the container can have made it so large: leave it alone
 	}
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (f *files) hostGateway() (addrs []string, err error) {
 	return addrs, nil
 }
 
-// resolvConf returns the content of /etc/resolv.conf on a host with this one.
+// resolvConf returns the content of a container's /etc/resolv.conf. host is the host's resolv.conf.
 func (f *files) resolvConf(s *sandbox, host dns.ResolvConf) []byte {
 	search := firstOf(s.DNSSearch, f.cfg.DNSSearch, host.Search)
 	options := slices.Clone(firstOf(s.DNSOptions, f.cfg.DNSOptions, host.Options))

@@ -50,8 +50,8 @@ func (n *hostNetworks) ensureGateway(ctx context.Context) error {
 	return nil
 }
 
-// addGatewayLocked keeps the subnet of an interface that an earlier daemon left: if each daemon chose
-// another one, the subnets would run out.
+// addGatewayLocked adds the gateway network. It keeps the subnet of an interface that an earlier daemon left: if each
+// daemon chose another one, the subnets would run out.
 func (n *hostNetworks) addGatewayLocked(r *hostnet.Network) error {
 	addr, _, err := n.links.Existing(r.Link, false)
 	if err != nil {

@@ -28,13 +28,13 @@ import (
 type hostNetworks struct {
 	cfg      *Config
 	log      *slog.Logger
-	owner    string // of this daemon's interfaces
+	owner    string // the mark of this daemon's interfaces; see identity
 	links    *link.Host
 	firewall *firewall.Rules
 	store    *store
 	claims   *claims.Store
 	changing keylock.Mutex // held while a network is created or removed
-	creating keylock.Keyed // of node-local networks, by id
+	creating keylock.Keyed // held while a node-local network is created, by id
 
 	mu        sync.Mutex
 	nodeLocal map[string]*cluster.WantedNetwork // by id; see nodelocal.go
@@ -238,8 +238,8 @@ func (n *hostNetworks) publish(action events.Action, r *hostnet.Network) {
 	}
 }
 
-// claimed returns a network as package claims knows it.
-func claimed(r *hostnet.Network) *claims.Network {
+// claimsNetwork returns a network as package claims knows it.
+func claimsNetwork(r *hostnet.Network) *claims.Network {
 	return &claims.Network{ID: r.ID, Name: r.Name, Plugin: r.IPAM.Driver, Options: r.IPAM.Options, Subnets: r.Subnets, Claim: r.Claim,
 		NoGateway4: r.NeedsNoGateway(false), NoGateway6: r.NeedsNoGateway(true), ParentMAC: r.ParentMAC()}
 }
@@ -264,14 +264,14 @@ func (n *hostNetworks) leaseSubnets(ctx context.Context, r *hostnet.Network) err
 	if err != nil {
 		return err
 	}
-	var missing []bool
+	var missingFamilies []bool
 	for _, ipv6 := range hostnet.Families {
 		if r.Has(ipv6) && r.Subnet(ipv6) == nil {
-			missing = append(missing, ipv6)
+			missingFamilies = append(missingFamilies, ipv6)
 		}
 	}
-	with := claimed(r)
-	err = n.claims.Subnets(ctx, with, missing, slices.Concat(used, routed))
-	r.Subnets, r.Claim = with.Subnets, with.Claim
+	request := claimsNetwork(r)
+	err = n.claims.Subnets(ctx, request, missingFamilies, slices.Concat(used, routed))
+	r.Subnets, r.Claim = request.Subnets, request.Claim
 	return err
 }

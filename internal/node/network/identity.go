@@ -75,8 +75,8 @@ func Clear(cfg Config) error {
 	return firewall.DropEmptyUserTable(ns)
 }
 
-// clearLeftovers deletes what daemons that are gone for good left, and returns the
-// owners of the tables that stay.
+// clearLeftovers deletes the bridges and rules of daemons that neither run nor have running containers. It returns the
+// owners of the remaining tables, by table name.
 func clearLeftovers(ns netns.NsHandle, links *link.Host, cfg Config) (map[string]string, error) {
 	c := nft.On(ns)
 	defer c.Close()
@@ -94,11 +94,11 @@ func clearLeftovers(ns netns.NsHandle, links *link.Host, cfg Config) (map[string
 			continue
 		}
 		delete(owners, table)
-		was := identity{suffix: suffix}
+		former := identity{suffix: suffix}
 		if err := errors.Join(firewall.DropTables(ns, c, suffix), underlay.DropTables(c, suffix), ipsec.Clear(ns, suffix)); err != nil {
 			return nil, err
 		}
-		if err := firewall.OtherFirewalls(was.firewallConfig(ns, cfg)).Close(context.Background()); err != nil {
+		if err := firewall.OtherFirewalls(former.firewallConfig(ns, cfg)).Close(context.Background()); err != nil {
 			cfg.Log.Warn("rules of an earlier daemon not deleted from another firewall", "err", err)
 		}
 	}
@@ -117,7 +117,7 @@ func suffixOf(owner string, owners map[string]string) string {
 
 // firewallConfig returns the configuration of the host's firewall.
 func (id *identity) firewallConfig(ns netns.NsHandle, cfg Config) firewall.Config {
-	return firewall.Config{NS: ns, Owner: id.owner, Suffix: id.suffix, Off: cfg.NoRules, Off6: cfg.NoRules6, Passes: cfg.passes, NoEgressHook: cfg.NoEgressHook, Bus: cfg.Bus, Health: cfg.Health, Log: cfg.Log}
+	return firewall.Config{NS: ns, Owner: id.owner, Suffix: id.suffix, Off: cfg.NoRules, Off6: cfg.NoRules6, Passes: cfg.acceptMark, NoEgressHook: cfg.NoEgressHook, Bus: cfg.Bus, Health: cfg.Health, Log: cfg.Log}
 }
 
 func (id *identity) close() { _ = id.alive.Close() }
@@ -143,8 +143,8 @@ func ownerIn(dir string) (string, error) {
 	return owner, atomicfile.WriteFile(path, []byte(owner+"\n"))
 }
 
-// runs reports whether a daemon runs. Connections to its socket are never accepted, so that the backlog
-// may be full; that is another error than that of a socket without a daemon.
+// runs reports whether the daemon with an owner mark runs. Only ECONNREFUSED means that it does not: a daemon never
+// accepts connections to its socket, so a full backlog may cause other errors.
 func runs(ns netns.NsHandle, owner string) bool {
 	err := namespace.Do(ns, func() error {
 		conn, err := net.Dial("unix", aliveSocket(owner))

@@ -19,7 +19,7 @@ import (
 // Every call here holds the lock of its container, which orders a start, a disconnect meanwhile, and
 // the adoption after a restart of the daemon. It works in three steps:
 //
-//  1. Others assign their part of the addresses (hostNetworks.assign). Managers and plugins may take
+//  1. Managers and IPAM plugins assign their part of the addresses (hostNetworks.assign). They may take
 //     long, so nothing is reserved yet.
 //  2. The new record is reserved (store.reserve).
 //  3. kernel.replace reserves the host's ports and turns the old record into the new one.
@@ -48,7 +48,7 @@ func (m *Manager) Join(ctx context.Context, req SandboxRequest) (*Sandbox, error
 	if err != nil {
 		return nil, err
 	}
-	undo := context.WithoutCancel(ctx)
+	cleanupCtx := context.WithoutCancel(ctx)
 	if req.Endpoints, err = m.networks.assignAll(ctx, s, req.Endpoints, req.Plain); err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (m *Manager) Join(ctx context.Context, req SandboxRequest) (*Sandbox, error
 		err = m.store.reserve(s, req.Endpoints)
 	}
 	if err != nil {
-		m.networks.releaseAll(undo, req.Endpoints)
+		m.networks.releaseAll(cleanupCtx, req.Endpoints)
 		return nil, err
 	}
 	if s, err = m.kernel.replace(ctx, nil, s); err != nil {
@@ -98,7 +98,7 @@ func (m *Manager) Connect(ctx context.Context, containerID string, er EndpointRe
 	if er, err = m.networks.assign(ctx, old, er, true); err != nil {
 		return nil, err
 	}
-	undo := context.WithoutCancel(ctx)
+	cleanupCtx := context.WithoutCancel(ctx)
 	next := *old
 	next.Endpoints = slices.Clone(old.Endpoints)
 	if err = m.networks.gatewayFor(ctx, er); err == nil {
@@ -107,7 +107,7 @@ func (m *Manager) Connect(ctx context.Context, containerID string, er EndpointRe
 		}
 	}
 	if err != nil {
-		m.networks.releaseAll(undo, []EndpointRequest{er})
+		m.networks.releaseAll(cleanupCtx, []EndpointRequest{er})
 		return nil, err
 	}
 	connected, err := m.kernel.replace(ctx, old, &next)
@@ -151,6 +151,7 @@ func (m *Manager) Disconnect(ctx context.Context, containerID, ref string, force
 	}
 	next := *old
 	next.Endpoints = slices.DeleteFunc(slices.Clone(old.Endpoints), func(e endpoint) bool { return e.NetworkID == ep.NetworkID })
+	// The endpoint in the gateway network goes with the last swarm network that is not internal.
 	if !slices.ContainsFunc(next.Endpoints, func(e endpoint) bool { return e.External }) {
 		next.Endpoints = slices.DeleteFunc(next.Endpoints, func(e endpoint) bool { return e.Hidden })
 	}
@@ -165,9 +166,9 @@ func (m *Manager) Disconnect(ctx context.Context, containerID, ref string, force
 	if err := m.store.reserve(&next, nil); err != nil {
 		return err
 	}
-	left, err := m.kernel.replace(ctx, old, &next)
+	disconnected, err := m.kernel.replace(ctx, old, &next)
 	if err == nil {
-		m.store.detached(left)
+		m.store.detached(disconnected)
 	}
 	return err
 }
@@ -195,7 +196,7 @@ func (m *Manager) endpoint(s *sandbox, containerID, ref string) (*endpoint, erro
 	return nil, errs.Deniedf("container %s is not connected to network %s", containerID, ref)
 }
 
-// Rename changes the name by which others resolve a container.
+// Rename changes the name by which other containers resolve a container.
 func (m *Manager) Rename(ctx context.Context, containerID, name string) error {
 	unlock, err := m.locks.Lock(ctx, containerID)
 	if err != nil {
@@ -254,7 +255,7 @@ func (m *Manager) adopt(ctx context.Context, containerID string, running bool) e
 		m.log.Info("removing sandbox: its container does not run or its network namespace is gone", "container", containerID)
 		return m.kernel.apply(ctx, s, nil)
 	}
-	for _, ep := range s.Endpoints { // skep 1.0.0 left the ports open
+	for _, ep := range s.Endpoints { // skep 1.0.0 did not seal the bridge ports
 		if err := m.links.SealPort(cmp.Or(ep.HostLink, overlay.LinkName(ep.NetworkID, containerID))); err != nil {
 			m.log.Warn("the host still accepts packets at the port of a container", "container", containerID, "err", err)
 		}

@@ -34,9 +34,9 @@ type legacyLink struct{ from, to *sandbox }
 // a link is closed: the host drops what arrives by them.
 func (l *legacyLinks) open(s *sandbox) error {
 	var err error
-	for _, one := range l.of(s) {
-		one.each(func(from, to *endpoint, ipv6 bool) {
-			err = errors.Join(err, routeByHost(one.from, from, to.addr(ipv6).Addr(), ipv6), routeByHost(one.to, to, from.addr(ipv6).Addr(), ipv6))
+	for _, pair := range l.of(s) {
+		pair.each(func(from, to *endpoint, ipv6 bool) {
+			err = errors.Join(err, routeByHost(pair.from, from, to.addr(ipv6).Addr(), ipv6), routeByHost(pair.to, to, from.addr(ipv6).Addr(), ipv6))
 		})
 	}
 	return errors.Join(err, l.firewall.SetLinks(l.addrs(s), l.accepted(s)))

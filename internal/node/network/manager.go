@@ -86,7 +86,7 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// connect creates the parts of the Manager and gives them each other.
+// connect creates the parts of the Manager and wires them together.
 func (m *Manager) connect() (err error) {
 	cfg, log := &m.cfg, m.log
 	dir := func(path ...string) jsondir.Dir {
@@ -125,7 +125,7 @@ func (m *Manager) restore() error {
 	if err := m.claims.Load(m.store.claims()); err != nil {
 		return err
 	}
-	if _, err := m.links.Forward(false); err != nil {
+	if _, err := m.links.Forward(false); err != nil { // IPv4
 		return err
 	}
 	if _, err := m.links.KeepBridged(); err != nil {
@@ -147,7 +147,7 @@ func (m *Manager) restore() error {
 	// The firewall learns of the running containers before it replaces its rules, so that their
 	// published ports are not interrupted.
 	for _, s := range m.store.all() {
-		m.kernel.announce(s)
+		m.kernel.loadIntoFirewall(s)
 	}
 	defer m.firewall.AcceptInOtherFirewalls(context.Background()) // its calls have their own timeouts
 	return errors.Join(m.firewall.Restore(), m.sweep())
@@ -179,6 +179,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 	err := g.Wait()
 	m.kernel.resolver.CloseAll()
+	// The rules stay if containers or swarm networks remain.
 	m.firewall.Close(len(m.store.all())+len(m.overlay.Networks()) > 0)
 	m.id.close()
 	m.underlay.Close()

@@ -19,9 +19,9 @@ type names struct {
 	overlay *overlay.Overlay
 }
 
-// Addrs resolves a name as a container uses it: the first of its networks that has the name answers.
-// NAME.NETWORK is resolved in one network. A stack's networks come first for its names, which anyone
-// can have as an alias in another network.
+// Addrs resolves a name as a container uses it: the first of its networks that has the name answers. NAME.NETWORK is
+// resolved in one network. For a name with a stack's prefix, that stack's networks are searched first, because any
+// container in another network could have the name as an alias.
 func (n names) Addrs(container, name string) ([]netip.Addr, bool) {
 	s := n.store.sandbox(container)
 	if s == nil || name == "" {
@@ -60,7 +60,7 @@ func (s *sandbox) networkIn(name string) (ep *endpoint, short string) {
 // prefix STACK_ in common with a name.
 func (s *sandbox) searchOrder(name string) []*endpoint {
 	name = strings.TrimPrefix(strings.ToLower(name), "tasks.")
-	shared := func(ep *endpoint) int {
+	commonPrefix := func(ep *endpoint) int {
 		network := strings.ToLower(ep.NetworkName)
 		at := strings.LastIndexByte(name, '_')
 		for at >= 0 && !strings.HasPrefix(network, name[:at+1]) {
@@ -72,7 +72,7 @@ func (s *sandbox) searchOrder(name string) []*endpoint {
 	for i := range order {
 		order[i] = &s.Endpoints[i]
 	}
-	slices.SortStableFunc(order, func(a, b *endpoint) int { return shared(b) - shared(a) })
+	slices.SortStableFunc(order, func(a, b *endpoint) int { return commonPrefix(b) - commonPrefix(a) })
 	return order
 }
 
@@ -84,7 +84,7 @@ func (n names) lookup(ep *endpoint, name string) ([]netip.Addr, bool) {
 	if ep.Kind == hostnet.DriverOverlay {
 		if addrs, ok := n.overlay.Lookup(ep.NetworkID, name, ep.Addr.Addr()); ok {
 			return addrs, true
-		} // only the container's own host knows names such as its short id
+		} // otherwise try the store: only the container's own host knows names such as its short id
 	}
 	for _, l := range ep.Links {
 		if ref, alias := cutLink(l); strings.EqualFold(alias, name) && !strings.EqualFold(ref, name) {
@@ -126,7 +126,7 @@ func (n names) Fallback(container, name string) dns.Fallback {
 	s := n.store.sandbox(container)
 	internal := s != nil && n.internal(s, name)
 	switch {
-	case (internal || !strings.Contains(name, ".") || s.namesNetwork(name)) && (s == nil || n.incomplete(s)):
+	case (internal || !strings.Contains(name, ".") || s.namesNetwork(name)) && (s == nil || n.hasUnannouncedNetwork(s)):
 		return dns.Fail
 	case internal:
 		return dns.NotFound
@@ -134,8 +134,8 @@ func (n names) Fallback(container, name string) dns.Fallback {
 	return dns.Forward
 }
 
-// namesNetwork reports whether name is NAME.NETWORK for an overlay network of s, which may be nil. A network may be
-// called like a public top-level domain, whose names are outside.
+// namesNetwork reports whether name is NAME.NETWORK for an overlay network of s, which may be nil. If the network is
+// named like a public top-level domain, such names count as external.
 func (s *sandbox) namesNetwork(name string) bool {
 	if s == nil {
 		return false
@@ -145,7 +145,8 @@ func (s *sandbox) namesNetwork(name string) bool {
 	return ep != nil && ep.Kind == hostnet.DriverOverlay && !public
 }
 
-// Pending implements dns.Names. Names are pending after a daemon that did not save them, such as 1.0.0.
+// Pending implements dns.Names. Names are pending after a restart if the previous daemon did not save them, as 1.0.0
+// does not.
 func (n names) Pending(container string) <-chan struct{} {
 	s := n.store.sandbox(container)
 	if s == nil {
@@ -161,9 +162,9 @@ func (n names) Pending(container string) <-chan struct{} {
 	return nil
 }
 
-// incomplete reports whether s is in a network that the swarm has not announced yet to this daemon,
+// hasUnannouncedNetwork reports whether s is in a network that the swarm has not announced yet to this daemon,
 // which therefore cannot deny that a name exists.
-func (n names) incomplete(s *sandbox) bool {
+func (n names) hasUnannouncedNetwork(s *sandbox) bool {
 	for i := range s.Endpoints {
 		if ep := &s.Endpoints[i]; ep.Kind == hostnet.DriverOverlay && !n.overlay.Knows(ep.NetworkID) {
 			return true

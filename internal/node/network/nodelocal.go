@@ -15,7 +15,7 @@ import (
 // from a config-only network or, for bridges, without one. It does so when the first container needs
 // the network, and removes it when the swarm has no more tasks for it on the node.
 
-// setNodeLocal records which of them the swarm wants on this node.
+// setNodeLocal records which node-local networks the swarm wants on this node.
 func (n *hostNetworks) setNodeLocal(complete bool, items []cluster.Item) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -79,7 +79,7 @@ func (n *hostNetworks) ensureNodeLocal(ctx context.Context, ref string) error {
 }
 
 // removeNodeLocal removes the node-local networks that the swarm no longer wants and that have no
-// containers. The end of a container calls it again.
+// containers. Manager.Leave calls it again when a container has ended.
 func (n *hostNetworks) removeNodeLocal(ctx context.Context) {
 	for _, id := range n.unwanted() {
 		if err := n.remove(ctx, id); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsPermissionDenied(err) {
@@ -88,6 +88,7 @@ func (n *hostNetworks) removeNodeLocal(ctx context.Context) {
 	}
 }
 
+// unwanted returns the ids of the node-local networks that the swarm no longer wants and that have no containers.
 func (n *hostNetworks) unwanted() (ids []string) {
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
@@ -105,8 +106,8 @@ func (n *hostNetworks) unwanted() (ids []string) {
 // has attached one of its containers to it.
 const announceTimeout = 20 * time.Second
 
-// waitAnnounced waits until the swarm has announced an attachment to this node. The network alone is not enough: it may be
-// about to go with an earlier attachment.
+// waitAnnounced waits until the swarm has announced an attachment to this node. Knowing the network is not enough: it
+// may be about to be removed together with an earlier attachment.
 func (n *hostNetworks) waitAnnounced(ctx context.Context, at Attachment) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
@@ -126,7 +127,7 @@ func (n *hostNetworks) waitAnnounced(ctx context.Context, at Attachment) error {
 	}
 }
 
-// noteApplied wakes the callers of waitAnnounced after the overlay has followed the swarm. It must not
+// noteApplied wakes the callers of waitAnnounced after the overlay has applied the items. It must not
 // be called earlier: the overlay knows a network before it has created it.
 func (n *hostNetworks) noteApplied(complete bool, items []cluster.Item) {
 	announced := map[string]bool{}

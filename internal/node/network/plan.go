@@ -43,7 +43,7 @@ const (
 )
 
 // planSandbox returns the steps that turn the sandbox old into next. If old does not exist, the
-// container starts; if next does not, it has ended. If only next holds its sockets, the daemon was
+// container starts; if next does not, it has ended. If only next is served, the daemon was
 // restarted: the kernel has everything else. The steps of a stage run at the same time.
 //
 // What old alone has is deleted first, then what next adds is created. Within that, the order is:
@@ -52,7 +52,7 @@ const (
 //   - Ports are withdrawn before their endpoint is detached, and published last: no rule leads to an
 //     address that is not there.
 //   - The firewall knows the container's addresses before an interface is attached, so that it cannot
-//     send from others.
+//     send from other addresses.
 //   - Overlay networks are attached after the others, since they use the gateway network's interface.
 //   - Settings, routes and the resolver need the interfaces.
 //   - The host's ports are released last: while a rule leads to the container, no other program may
@@ -61,7 +61,7 @@ const (
 // Before a container's first process and after its last one, nothing sends packets. Then steps that
 // mostly wait for the kernel share a stage, although a running container needs them in order.
 func planSandbox(old, next planned) (stages [][]step) {
-	then := func(steps ...step) {
+	addStage := func(steps ...step) {
 		if len(steps) > 0 {
 			stages = append(stages, steps)
 		}
@@ -76,7 +76,7 @@ func planSandbox(old, next planned) (stages [][]step) {
 	}
 
 	if old.Resolver && !next.Resolver {
-		then(step{action: closeResolver})
+		addStage(step{action: closeResolver})
 	}
 	var steps []step
 	if len(withdrawn) > 0 || !starts && len(gone)+len(added) > 0 {
@@ -91,50 +91,50 @@ func planSandbox(old, next planned) (stages [][]step) {
 	created := attachments(added)
 	switch {
 	case ends:
-		then(steps...)
+		addStage(steps...)
 	case starts && len(created) > 0:
-		then(append(steps, created[0])...)
+		addStage(append(steps, created[0])...)
 		created = created[1:]
 	default:
 		for _, st := range steps {
-			then(st)
+			addStage(st)
 		}
 	}
 	for _, st := range created {
-		then(st)
+		addStage(st)
 	}
 
 	if resumes {
 		for i := range next.Endpoints {
 			if ep := &next.Endpoints[i]; ep.Kind == hostnet.DriverOverlay && old.in(ep.NetworkID) != nil {
-				then(step{action: reattach, endpoint: ep})
+				addStage(step{action: reattach, endpoint: ep})
 			}
 		}
-		then(step{action: holdPorts})
+		addStage(step{action: holdPorts})
 	}
 	if starts && next.hasSettings() {
-		then(step{action: configure})
+		addStage(step{action: configure})
 	}
 	if rerouted {
-		then(step{action: setRoutes})
+		addStage(step{action: setRoutes})
 	}
 	if next.Resolver && (!old.Resolver || resumes) {
-		then(step{action: openResolver})
+		addStage(step{action: openResolver})
 	}
 	switch {
 	case starts:
-		then(step{action: writeFiles})
+		addStage(step{action: writeFiles})
 	case !ends && (len(gone)+len(added) > 0 || next.Resolver != old.Resolver):
-		then(step{action: updateFiles})
+		addStage(step{action: updateFiles})
 	}
 	if len(published) > 0 || !ends && len(gone)+len(added) > 0 {
-		then(step{action: publishPorts, ports: published})
+		addStage(step{action: publishPorts, ports: published})
 	}
 	if ends && old.NetNS != "" {
-		then(step{action: removeNamespace})
+		addStage(step{action: removeNamespace})
 	}
 	if slices.ContainsFunc(old.Ports, func(b binding) bool { return !slices.Contains(next.Ports, b) }) {
-		then(step{action: releasePorts})
+		addStage(step{action: releasePorts})
 	}
 	return stages
 }

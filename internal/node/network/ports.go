@@ -61,28 +61,28 @@ func (b binding) key() hostport.Key {
 // reserve binds the published ports of s, as far as its networks have a gateway by which packets reach
 // them. Bindings that the sandbox had before are kept where they still match the request; the caller
 // releases the others.
-func (p *ports) reserve(s *sandbox, had []binding) ([]binding, error) {
+func (p *ports) reserve(s *sandbox, previous []binding) ([]binding, error) {
 	gateways := s.gateways()
 	if len(gateways) == 0 {
 		return nil, nil
 	}
 	requests, err := parsePorts(s.Published, p.hostAddrs(s, gateways))
-	var kept, added []binding
+	var reused, added []binding
 	if err == nil {
-		requests, kept = reuse(requests, had)
+		requests, reused = reuse(requests, previous)
 		added, err = p.bind(s.ContainerID, requests)
 	}
 	if err != nil { // Docker's words
-		return had, fmt.Errorf("driver failed programming external connectivity on endpoint %s (%s): %w", s.Name, gateways[0].EndpointID, err)
+		return previous, fmt.Errorf("driver failed programming external connectivity on endpoint %s (%s): %w", s.Name, gateways[0].EndpointID, err)
 	}
-	return sorted(slices.Concat(kept, added)), nil
+	return sorted(slices.Concat(reused, added)), nil
 }
 
 // hostAddrs returns the host's addresses at which ports of s can be published. gateways are those of s.
 func (p *ports) hostAddrs(s *sandbox, gateways []*endpoint) hostAddrs {
-	four, six := s.portAddrs()
-	out := hostAddrs{defaultIP: netip.IPv4Unspecified(), ipv4: four.IsValid(), ipv6: six.IsValid(), dualStack: p.ipv6,
-		noRules: p.cfg.NoRules, relayed6: !six.Is6() || p.cfg.NoRules6}
+	addr4, addr6 := s.portAddrs()
+	out := hostAddrs{defaultIP: netip.IPv4Unspecified(), ipv4: addr4.IsValid(), ipv6: addr6.IsValid(), dualStack: p.ipv6,
+		noRules: p.cfg.NoRules, relayed6: !addr6.Is6() || p.cfg.NoRules6}
 	for i, gw := range gateways {
 		r := p.store.network(gw.NetworkID)
 		if r == nil {
@@ -98,8 +98,8 @@ func (p *ports) hostAddrs(s *sandbox, gateways []*endpoint) hostAddrs {
 		}
 	}
 	// Without an IPv6 address of the container, a relay would translate from IPv6. A routed network
-	// does not want that, and it would hide the client's address where only some may connect.
-	if !six.Is6() && len(out.routed) > 0 || len(s.Clients) > 0 && out.relayed6 {
+	// does not want that, and it would hide the client's address where only some clients may connect.
+	if !addr6.Is6() && len(out.routed) > 0 || len(s.Clients) > 0 && out.relayed6 {
 		out.ipv6 = false
 	}
 	return out
@@ -120,9 +120,9 @@ type hostAddrs struct {
 	defaultIP  netip.Addr // for requests without an address
 	ipv4, ipv6 bool       // packets of the family reach the container
 	dualStack  bool       // requests without an address get [::] in addition to 0.0.0.0
-	routed     []bool     // families in which no port of the host is used
-	noRules    bool       // a relay copies all packets to the container
-	relayed6   bool       // and this those of IPv6
+	routed     []bool     // families (true is IPv6) in gateway mode routed, in which no port of the host is used
+	noRules    bool       // there are no firewall rules: a relay copies all packets to the container
+	relayed6   bool       // a relay copies the IPv6 packets to the container
 }
 
 // resolve returns the addresses at which a request publishes a port.
@@ -158,7 +158,7 @@ func parsePorts(published network.PortMap, host hostAddrs) ([]portRequest, error
 			}
 			host.ipv6 = host.ipv6 && !host.relayed6
 		}
-		var own []portRequest // stays empty if the port is exposed, not published
+		var requests []portRequest // stays empty if the port is exposed, not published
 		for _, h := range hosts {
 			r := portRequest{proto: string(port.Proto()), containerPort: port.Num(), hostIPs: host.resolve(h.HostIP)}
 			var err error
@@ -172,9 +172,9 @@ func parsePorts(published network.PortMap, host hostAddrs) ([]portRequest, error
 					r.hostIPs = slices.DeleteFunc(r.hostIPs, inFamily)
 				}
 			}
-			own = merge(own, r)
+			requests = merge(requests, r)
 		}
-		out = append(out, own...)
+		out = append(out, requests...)
 	}
 	// Requests for one port come before those for a range, which could take it.
 	slices.SortFunc(out, func(a, b portRequest) int {
@@ -211,25 +211,25 @@ func union(a, b []netip.Addr) []netip.Addr {
 
 // reuse finds the existing bindings that match the requests. It returns them and what is still to be
 // bound: the same port at the other addresses.
-func reuse(requests []portRequest, had []binding) (left []portRequest, kept []binding) {
+func reuse(requests []portRequest, previous []binding) (unbound []portRequest, reused []binding) {
 	for _, r := range requests {
 		var at []netip.Addr
 		for _, a := range r.hostIPs {
-			i := slices.IndexFunc(had, func(b binding) bool {
+			i := slices.IndexFunc(previous, func(b binding) bool {
 				return b.HostIP == a && b.Proto == r.proto && b.ContainerPort == r.containerPort && b.HostPort != 0 &&
-					(r.from == 0 || r.from <= b.HostPort && b.HostPort <= r.to) && !slices.Contains(kept, b)
+					(r.from == 0 || r.from <= b.HostPort && b.HostPort <= r.to) && !slices.Contains(reused, b)
 			})
 			if i < 0 {
 				at = append(at, a)
 				continue
 			}
-			kept = append(kept, had[i])
-			r.from, r.to = had[i].HostPort, had[i].HostPort
+			reused = append(reused, previous[i])
+			r.from, r.to = previous[i].HostPort, previous[i].HostPort
 		}
 		r.hostIPs = at
-		left = append(left, r)
+		unbound = append(unbound, r)
 	}
-	return left, kept
+	return unbound, reused
 }
 
 // ParseHostPort reads a port of the host or a range of them. Zeros stand for any ephemeral port.
@@ -271,25 +271,25 @@ func (p *ports) bind(container string, requests []portRequest) ([]binding, error
 
 // bindFirstFree binds the first port of a request that is free at all of its addresses.
 func (p *ports) bindFirstFree(container string, r portRequest) ([]binding, error) {
-	var at binding
-	var last error
+	var failed binding
+	var lastErr error
 	for _, n := range p.candidates(r) {
 		var got []binding
-		if got, at, last = p.bindAll(container, r, n); last == nil {
+		if got, failed, lastErr = p.bindAll(container, r, n); lastErr == nil {
 			return got, nil
 		}
-		if !inUse(last) {
+		if !inUse(lastErr) {
 			break // another port would fail in the same way
 		}
 	}
-	if (r.from == 0 || r.from != r.to) && (last == nil || inUse(last)) {
+	if (r.from == 0 || r.from != r.to) && (lastErr == nil || inUse(lastErr)) {
 		return nil, errs.Conflictf("Bind for %s failed: all ports are allocated", r.hostIPs[0])
 	}
-	host := netip.AddrPortFrom(at.HostIP, at.HostPort)
-	if errors.As(last, new(hostport.Taken)) {
+	host := netip.AddrPortFrom(failed.HostIP, failed.HostPort)
+	if errors.As(lastErr, new(hostport.Taken)) {
 		return nil, errs.Conflictf("Bind for %s failed: port is already allocated", host)
 	}
-	return nil, errs.Conflictf("failed to bind host port for %s: %v", host, last)
+	return nil, errs.Conflictf("failed to bind host port for %s: %v", host, lastErr)
 }
 
 // bindAll binds one port at all addresses of a request, or returns the binding that failed.
@@ -329,6 +329,7 @@ func (p *ports) candidates(r portRequest) []uint16 {
 		}
 		out = append(out, uint16(n))
 	}
+	// p.next is 0 after an overflow.
 	if p.next++; p.next > lastEphemeral || p.next == 0 {
 		p.next = firstEphemeral
 	}
@@ -413,15 +414,15 @@ func (p *ports) withdraw(s *sandbox, to firewall.Ports) error {
 	return errors.Join(p.firewall.Withdraw(to, s.Clients), p.endFlows(to, false))
 }
 
-// endFlows ends the tracked flows that lead to the targets of ports and, if also is set, those that
+// endFlows ends the tracked flows that lead to the targets of ports and, if toPublished is set, those that
 // were sent to the published ports themselves.
-func (p *ports) endFlows(ports firewall.Ports, also bool) error {
+func (p *ports) endFlows(ports firewall.Ports, toPublished bool) error {
 	if len(ports) == 0 {
 		return nil
 	}
 	return p.flows.Add(func(f *conntrack.Flow) bool {
 		for k, to := range ports {
-			if f.Proto == k.Proto && (f.ReplySource == to || also && f.OriginalDest.Port() == k.Port && f.OriginalDest.Addr().Is4() == k.Addr.Is4()) {
+			if f.Proto == k.Proto && (f.ReplySource == to || toPublished && f.OriginalDest.Port() == k.Port && f.OriginalDest.Addr().Is4() == k.Addr.Is4()) {
 				return true
 			}
 		}

@@ -21,7 +21,7 @@ import (
 func (st *store) reserve(s *sandbox, requests []EndpointRequest) error {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	// The first interface of a task in the ingress network is the one there.
+	// The ingress network comes first, so that it gets a task's first interface.
 	ingress := func(er EndpointRequest) int {
 		if n := st.swarmNetwork(er.Network); n != nil && n.Ingress {
 			return 0
@@ -52,7 +52,8 @@ func (st *store) reserve(s *sandbox, requests []EndpointRequest) error {
 // endpointLocked chooses the addresses and the interface of a new endpoint of s.
 func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, error) {
 	r, err := st.findLocked(er.Network)
-	// The name of a local network stays its own: managers do not know it, so a network of the swarm can get it too.
+	// If a local network and a swarm network have the same name, the name means the local one. That can happen because
+	// managers do not know local networks.
 	if n := st.swarmNetwork(er.Network); n != nil && (err != nil || r.Name != er.Network || n.ID == er.Network || n.ID == r.ID) {
 		return newSwarmEndpoint(s, n, er)
 	}
@@ -86,7 +87,7 @@ func (st *store) endpointLocked(s *sandbox, er EndpointRequest) (*endpoint, erro
 	}
 	ep.HostLink = vethPrefix + ep.EndpointID[:link.MaxName-len(vethPrefix)]
 	switch ep.MAC = er.MAC; {
-	case ep.MAC == "" && r.ParentMAC():
+	case ep.MAC == "" && r.ParentMAC(): // it has the parent interface's
 	case ep.MAC == "":
 		ep.MAC = ep.defaultMAC()
 	default:
@@ -157,7 +158,7 @@ func (st *store) addressLocked(r *hostnet.Network, wanted netip.Addr, ipv6 bool)
 			return addr, gateway, err
 		}
 	}
-	taken, full := st.takenLocked(r.ID), false
+	taken, hasFamily := st.takenLocked(r.ID), false
 	for _, sub := range r.Subnets {
 		if sub.Prefix.Addr().Is6() != ipv6 {
 			continue
@@ -166,11 +167,11 @@ func (st *store) addressLocked(r *hostnet.Network, wanted netip.Addr, ipv6 bool)
 		if picked, err = sub.Pick(taken, wanted); err == nil && picked.IsValid() {
 			return netip.PrefixFrom(picked, sub.Prefix.Bits()), r.Gateway(sub), nil
 		}
-		if full = true; wanted.IsValid() && sub.Prefix.Contains(wanted) {
+		if hasFamily = true; wanted.IsValid() && sub.Prefix.Contains(wanted) {
 			return addr, gateway, err
 		}
 	}
-	if full && err == nil {
+	if hasFamily && err == nil {
 		err = errs.Deniedf("no available %s addresses on this network's address pools: %s (%s)", hostnet.FamilyName(ipv6), r.Name, r.ID)
 	}
 	return addr, gateway, err

@@ -22,30 +22,30 @@ const resolvConfInterval = 5 * time.Second
 // followHost copies changes of the host's DNS servers and search domains to running containers until
 // ctx ends.
 func (f *files) followHost(ctx context.Context) error {
-	was := dns.ReadResolvConf(f.cfg.ResolvConf)
+	previous := dns.ReadResolvConf(f.cfg.ResolvConf)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(resolvConfInterval):
 		}
-		now := dns.ReadResolvConf(f.cfg.ResolvConf)
-		if len(now.Servers) == 0 || bytes.Equal(now.Text(), was.Text()) {
+		current := dns.ReadResolvConf(f.cfg.ResolvConf)
+		if len(current.Servers) == 0 || bytes.Equal(current.Text(), previous.Text()) {
 			continue // without servers, another program may be writing it
 		}
 		for _, s := range f.store.all() {
-			if err := f.changeResolvConf(s, was, now); err != nil {
+			if err := f.changeResolvConf(s, previous, current); err != nil {
 				f.log.Warn("DNS servers of a container not updated", "container", s.Name, "err", err)
 			}
 		}
-		was = now
+		previous = current
 	}
 }
 
 // changeResolvConf updates a container's resolv.conf, unless something else than this daemon has
 // changed it.
-func (f *files) changeResolvConf(s *sandbox, was, now dns.ResolvConf) error {
-	if s.Dir == "" || !s.Resolver && !s.onHost() && slices.ContainsFunc(now.Servers, netip.Addr.IsLoopback) {
+func (f *files) changeResolvConf(s *sandbox, previous, current dns.ResolvConf) error {
+	if s.Dir == "" || !s.Resolver && !s.onHost() && slices.ContainsFunc(current.Servers, netip.Addr.IsLoopback) {
 		return nil // the container does not reach the new servers
 	}
 	path := filepath.Join(s.Dir, "resolv.conf")
@@ -53,7 +53,7 @@ func (f *files) changeResolvConf(s *sandbox, was, now dns.ResolvConf) error {
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.EFBIG) {
 		return nil // the container has ended, or has written the file itself
 	}
-	if want := f.resolvConf(s, now); err == nil && bytes.Equal(have, f.resolvConf(s, was)) && !bytes.Equal(have, want) {
+	if want := f.resolvConf(s, current); err == nil && bytes.Equal(have, f.resolvConf(s, previous)) && !bytes.Equal(have, want) {
 		err = os.WriteFile(path, want, 0o644)
 	}
 	return err

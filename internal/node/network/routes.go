@@ -35,12 +35,12 @@ func checkRoutes(old, next *sandbox) error {
 		if ep == nil || old.in(ep.NetworkID) != nil {
 			continue
 		}
-		inside, gw := "", netip.Addr{}
-		if had := old.gateway(ipv6); had != nil {
-			inside, gw = had.IfName, had.gateway(ipv6)
+		ifName, gw := "", netip.Addr{}
+		if previous := old.gateway(ipv6); previous != nil {
+			ifName, gw = previous.IfName, previous.gateway(ipv6)
 		}
 		err := namespace.DoAt(old.NetNS, func(ns netns.NsHandle) error {
-			other, err := link.OtherDefaultRoute(ns, ipv6, inside, gw)
+			other, err := link.OtherDefaultRoute(ns, ipv6, ifName, gw)
 			if other {
 				return errs.Conflictf("the container has set its own default route for %s: delete it, or connect with a lower --gw-priority",
 					hostnet.FamilyName(ipv6))

@@ -261,7 +261,7 @@ func (s *sandbox) freeIfName(prefix string) string {
 	}
 }
 
-// dnsNames returns the names by which others in a network resolve a container.
+// dnsNames returns the names by which other containers in a network resolve a container.
 func (s *sandbox) dnsNames(aliases []string, withHostname bool) []string {
 	var out []string
 	all := slices.Concat([]string{s.Name}, aliases, []string{s.ContainerID[:min(12, len(s.ContainerID))]})
@@ -281,7 +281,7 @@ func (er EndpointRequest) dnsNames(s *sandbox) []string {
 	return s.dnsNames(er.Aliases, er.Opts[cluster.OptNoHostname] != "true")
 }
 
-// is reports whether ref is the name of the container or begins its id.
+// is reports whether ref is the name of the container, or a prefix of its id with at least 12 characters.
 func (s *sandbox) is(ref string) bool {
 	return ref != "" && (s.Name == ref || len(ref) >= 12 && strings.HasPrefix(s.ContainerID, ref))
 }

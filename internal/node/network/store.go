@@ -24,7 +24,7 @@ import (
 // whose name ends in Locked are called with the lock held.
 type store struct {
 	networkFiles jsondir.Dir // survive a reboot
-	sandboxFiles jsondir.Dir // do not
+	sandboxFiles jsondir.Dir // are deleted by a reboot
 	overlay      *overlay.Overlay
 
 	mu        sync.Mutex

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/hostnet"
 )
 
-// Apply makes the host follow the swarm's networks: items of the kinds host, network, peer, endpoint
+// Apply updates the host to the swarm's networks: items of the kinds host, network, peer, endpoint
 // and service; it ignores others. If complete is set, items are all of them, otherwise those that
 // changed. When it returns, packets take the new paths. It is idempotent.
 func (m *Manager) Apply(ctx context.Context, complete bool, items []cluster.Item) error {

@@ -22,18 +22,18 @@ func (n *hostNetworks) setDefaultSubnet(r, old *hostnet.Network, ipv6 bool, own,
 	if err != nil && !link.Missing(err) {
 		return err
 	}
-	var last netip.Prefix
+	var lastGateway netip.Prefix
 	if old != nil && old.Link == r.Link {
 		if sub := old.Subnet(ipv6); sub != nil {
-			last = netip.PrefixFrom(sub.Gateway, sub.Prefix.Bits())
+			lastGateway = netip.PrefixFrom(sub.Gateway, sub.Prefix.Bits())
 		}
 	}
-	own, ok := bridgeAddress(addrs, last, fixed)
+	own, ok := bridgeAddress(addrs, lastGateway, fixed)
 	if !ok && ipv6 {
 		return errs.Invalidf("--fixed-cidr-v6 %s is in no subnet of the bridge %s, which has the addresses %s", fixed, r.Link, addrs)
 	}
-	if !ok { // Docker starts too
-		own, _ = bridgeAddress(addrs, last, netip.Prefix{})
+	if !ok { // Docker does not fail in this case either: ignore the range and warn
+		own, _ = bridgeAddress(addrs, lastGateway, netip.Prefix{})
 		n.cfg.Health.Set(health.RangeOffBridge, fixed.String(), own.Masked().String())
 		fixed = netip.Prefix{}
 	}

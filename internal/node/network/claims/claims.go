@@ -1,5 +1,5 @@
-// Package claims records which addresses and subnets others have assigned to this host: the swarm's
-// managers and IPAM plugins. A claim is on disk before anything uses it and until it has been
+// Package claims records which addresses and subnets the swarm's managers and IPAM plugins have assigned
+// to this host. A claim is on disk before anything uses it and until it has been
 // released, so that a crash leaks no address.
 package claims
 
@@ -131,13 +131,14 @@ func (s *Store) Release(ctx context.Context, ids ...string) {
 	}
 }
 
+// tryRelease is release with ReleaseTimeout.
 func (s *Store) tryRelease(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, ReleaseTimeout)
 	defer cancel()
 	return s.release(ctx, id)
 }
 
-// release returns without an error if nothing is left of a claim.
+// release gives a claim back to its plugin and to the swarm, and deletes its record. An unknown id is no error.
 func (s *Store) release(ctx context.Context, id string) error {
 	unlock, err := s.releasing.Lock(ctx, id)
 	if err != nil {
@@ -187,9 +188,9 @@ func (s *Store) releaseLeases(ctx context.Context, c Claim) error {
 	}
 	s.mu.Unlock()
 	c.Leases = slices.DeleteFunc(slices.Clone(c.Leases), func(l ipam.Lease) bool { return reassigned[l] })
-	left, err := s.driver(c.Plugin).Release(ctx, c.Leases)
-	if len(left) < len(c.Leases) {
-		c.Leases = left
+	remaining, err := s.driver(c.Plugin).Release(ctx, c.Leases)
+	if len(remaining) < len(c.Leases) {
+		c.Leases = remaining
 		err = errors.Join(err, s.save(c))
 	}
 	return err
@@ -249,11 +250,11 @@ func (s *Store) releasePending(ctx context.Context, networkID string) error {
 }
 
 // addLeases records that a claim has more leases.
-func (s *Store) addLeases(c *Claim, more []ipam.Lease) error {
-	if len(more) == 0 {
+func (s *Store) addLeases(c *Claim, leases []ipam.Lease) error {
+	if len(leases) == 0 {
 		return nil
 	}
-	c.Leases = slices.Concat(c.Leases, more)
+	c.Leases = slices.Concat(c.Leases, leases)
 	return s.save(*c)
 }
 

@@ -30,7 +30,7 @@ type Network struct {
 	Plugin  string // the IPAM driver
 	Options map[string]string
 	Subnets []pool.Subnet
-	Claim   string // that has the subnets
+	Claim   string // id of the claim that has the subnets
 	// NoGateway4 and NoGateway6 are set if containers need no gateway of the family.
 	NoGateway4, NoGateway6 bool
 	// ParentMAC is set if containers have the MAC address of a host interface.
@@ -112,9 +112,9 @@ func (s *Store) Subnets(ctx context.Context, n *Network, missing []bool, inUse [
 
 // freeSubnet lets a plugin choose a subnet that is not in use on this host.
 func (s *Store) freeSubnet(ctx context.Context, d ipam.Driver, space string, want ipam.Subnet, claim *Claim, inUse []netip.Prefix) (ipam.Subnet, error) {
-	sub, leases, unusable, err := d.Choose(ctx, space, want, func(p netip.Prefix) bool { return pool.Overlaps(p, inUse) })
+	sub, leases, overlapping, err := d.Choose(ctx, space, want, func(p netip.Prefix) bool { return pool.Overlaps(p, inUse) })
 	rejected := Claim{Attachment: Attachment{TaskID: ident.Hex(), NetworkID: claim.NetworkID}, Plugin: d.Name}
-	err = errors.Join(s.addLeases(claim, leases), s.addLeases(&rejected, unusable), err)
+	err = errors.Join(s.addLeases(claim, leases), s.addLeases(&rejected, overlapping), err)
 	s.Release(context.WithoutCancel(ctx), rejected.TaskID)
 	return sub, err
 }
@@ -226,8 +226,8 @@ func (s *Store) replay(ctx context.Context, n *Network, d ipam.Driver) (needs ip
 	return needs, nil
 }
 
-// replayAll fails if the plugin does not answer, and can be repeated. What the plugin refuses is only
-// logged: it may know it already.
+// replayAll requests a network's subnets and the addresses in leases from the plugin again. It fails if the plugin does
+// not answer, and can be repeated. Refusals are only logged: the plugin may still know the allocation.
 func (s *Store) replayAll(ctx context.Context, n *Network, d ipam.Driver, leases []ipam.Lease) error {
 	space, _, err := d.AddressSpaces(ctx)
 	if err != nil {
@@ -238,7 +238,7 @@ func (s *Store) replayAll(ctx context.Context, n *Network, d ipam.Driver, leases
 		var addrs []netip.Addr
 		if _, _, err := d.Allocate(ctx, space, want); errdefs.IsInvalidArgument(err) {
 			s.cfg.Log.Warn("IPAM plugin refuses a subnet that it assigned earlier", "network", n.Name, "subnet", sub.Prefix, "err", err)
-			addrs = slices.Clone(want.Reserved) // Take may have ended before them and the gateway
+			addrs = slices.Clone(want.Reserved) // Allocate may have failed before it requested these and the gateway
 			if want.Gateway.IsValid() {
 				addrs = append(addrs, want.Gateway)
 			}

@@ -65,8 +65,8 @@ type Flow struct {
 	ReplySource    netip.AddrPort // source of the replies: the destination after DNAT
 	Zone           uint16         // of the direction of the first packet
 	orig           []byte         // the original tuple, as encoded by the kernel
-	state          uint32
-	closed         bool // TCP, closed by both sides
+	state          uint32         // the status bits (ctaStatus)
+	closed         bool           // TCP, closed by both sides
 }
 
 // Action is what ForEach does with a flow.
@@ -163,7 +163,7 @@ func (c *Conn) forEach(decide func(*Flow) Action) error {
 func (c *Conn) dump(do func(*Flow)) error {
 	m := message(ctGet, unix.AF_UNSPEC)
 	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
-	return c.ask(m, m, func(m syscall.NetlinkMessage) {
+	return c.request(m, m, func(m syscall.NetlinkMessage) {
 		var f Flow
 		if f.parse(m.Data) {
 			do(&f)
@@ -176,11 +176,12 @@ func (c *Conn) send(messages [][]byte) error {
 	last := messages[len(messages)-1]
 	binary.NativeEndian.PutUint16(last[6:], unix.NLM_F_REQUEST|unix.NLM_F_ACK)
 	all := slices.Concat(messages...)
-	return c.ask(all, all[len(all)-len(last):], nil)
+	return c.request(all, all[len(all)-len(last):], nil)
 }
 
-// ask sends messages and reads the replies to the last one.
-func (c *Conn) ask(messages, last []byte, do func(syscall.NetlinkMessage)) error {
+// request sends messages and reads the replies to the last one. last is the part of messages that holds it; it gets the
+// sequence number. do is called for each reply of a dump, and is nil for changes.
+func (c *Conn) request(messages, last []byte, do func(syscall.NetlinkMessage)) error {
 	c.seq++
 	binary.NativeEndian.PutUint32(last[8:], c.seq)
 	if err := unix.Sendto(c.fd, messages, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
@@ -205,7 +206,7 @@ func (c *Conn) receive(do func(syscall.NetlinkMessage)) error {
 		}
 		for _, m := range msgs {
 			switch {
-			case m.Header.Seq != c.seq: // of a message without a number
+			case m.Header.Seq != c.seq: // an error for an earlier message of the batch, which has no sequence number
 			case m.Header.Type == unix.NLMSG_DONE:
 				return nil
 			case m.Header.Type == unix.NLMSG_ERROR:

@@ -65,7 +65,7 @@ func TestClosedConnectionsAreLeftAlone(t *testing.T) {
 		m := message(ctNew, unix.AF_INET, flowMessage(unix.IPPROTO_TCP, asked, asked)[4:], attribute(ctaTimeout, []byte{0, 0, 0, 100}),
 			attribute(ctaProtoInfo|unix.NLA_F_NESTED, attribute(ctaInfoTCP|unix.NLA_F_NESTED, attribute(ctaTCPState, []byte{state}))))
 		binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|unix.NLM_F_CREATE|unix.NLM_F_ACK)
-		if err := c.ask(m, m, func(syscall.NetlinkMessage) {}); err != unix.Errno(0) {
+		if err := c.request(m, m, func(syscall.NetlinkMessage) {}); err != unix.Errno(0) {
 			t.Fatal(err)
 		}
 	}

@@ -113,7 +113,7 @@ func (r *Resolver) try(ctx context.Context, up Upstream, timeout time.Duration, 
 	defer cancel()
 	a, err := r.exchange(ctx, up, q, overTCP)
 	if err != nil {
-		if ctx.Err() != context.Canceled { // another server was faster
+		if ctx.Err() != context.Canceled { // canceled means that another server was faster
 			r.log.Debug("name server does not answer", "server", up.Addr, "err", err)
 		}
 		return nil

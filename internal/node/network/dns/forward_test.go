@@ -191,16 +191,16 @@ func TestAnswersMirrorEDNS(t *testing.T) {
 	r := New(names{Upstreams{[]Upstream{old}, ParseOptions(nil)}}, o.ns, slog.New(slog.DiscardHandler))
 	for name, rcode := range map[string]int{"web.": dns.RcodeSuccess, "nobody.": dns.RcodeNameError, "example.org.": dns.RcodeSuccess} {
 		q := new(dns.Msg).SetQuestion(name, dns.TypeTXT)
-		if a := r.reply(t.Context(), newAsker("c"), q, false); a.Rcode != rcode || a.IsEdns0() != nil {
+		if a := r.reply(t.Context(), newClient("c"), q, false); a.Rcode != rcode || a.IsEdns0() != nil {
 			t.Errorf("%s without EDNS: %v", name, a)
 		}
 		q.SetEdns0(4096, true)
-		a := r.reply(t.Context(), newAsker("c"), q, false)
+		a := r.reply(t.Context(), newClient("c"), q, false)
 		if opt := a.IsEdns0(); a.Rcode != rcode || opt == nil || !opt.Do() || opt.UDPSize() != maxQuery {
 			t.Errorf("%s with EDNS: %v", name, a)
 		}
 		q.IsEdns0().SetVersion(1)
-		a = r.reply(t.Context(), newAsker("c"), q, false)
+		a = r.reply(t.Context(), newClient("c"), q, false)
 		if opt := a.IsEdns0(); a.Rcode != dns.RcodeBadVers || opt == nil || opt.Version() != 0 {
 			t.Errorf("%s with a later version of EDNS: %v", name, a)
 		}

@@ -28,9 +28,9 @@ const (
 	namesPort = 61053
 	// namesTTL is short, since a container's address may change.
 	namesTTL = 1
-	// closing limits how long queries are still answered when the daemon ends.
-	closing = 2 * time.Second
-	// firstQuery is how long a client that has just connected may then take to send its query.
+	// shutdownTimeout limits how long queries are still answered when the daemon ends.
+	shutdownTimeout = 2 * time.Second
+	// firstQuery is how long a client that has just connected may take to send its query when the daemon ends.
 	firstQuery = 50 * time.Millisecond
 	// A query waits at most maxPending for names that this daemon does not know yet, which is less than the timeout of
 	// clients. It does so only until startup has passed, so that other names resolve quickly if no manager answers.
@@ -99,33 +99,33 @@ type nameServer struct {
 	done    sync.WaitGroup
 }
 
-// asker limits the forwarded queries of one container.
-type asker struct {
-	container string
-	own, more chan struct{} // one token for each that waits for an answer
+// client limits the forwarded queries of one container.
+type client struct {
+	container   string
+	own, shared chan struct{} // semaphores for its ownForwards and for its half of sharedForwards
 }
 
-func newAsker(container string) *asker {
-	return &asker{container, make(chan struct{}, ownForwards), make(chan struct{}, sharedForwards/2)}
+func newClient(container string) *client {
+	return &client{container, make(chan struct{}, ownForwards), make(chan struct{}, sharedForwards/2)}
 }
 
-// admit reserves a place for a forwarded query, or returns nil if the limits are reached.
-func (r *Resolver) admit(a *asker) (release func()) {
+// admit reserves a slot for a forwarded query, or returns nil if the limits are reached.
+func (r *Resolver) admit(a *client) (release func()) {
 	select {
 	case a.own <- struct{}{}:
 		return func() { <-a.own }
 	default:
 	}
 	select {
-	case a.more <- struct{}{}:
+	case a.shared <- struct{}{}:
 	default:
 		return nil
 	}
 	select {
 	case r.forwards <- struct{}{}:
-		return func() { <-r.forwards; <-a.more }
+		return func() { <-r.forwards; <-a.shared }
 	default:
-		<-a.more
+		<-a.shared
 		return nil
 	}
 }
@@ -157,9 +157,9 @@ func (r *Resolver) Open(container string, ns netns.NsHandle) error {
 	if r.Store != nil {
 		r.Store.Put(socks.name, udp, tcp)
 	}
-	who := newAsker(container)
+	from := newClient(container)
 	ctx, cancel := context.WithCancel(context.Background())
-	h := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { r.serve(ctx, who, w, q) })
+	h := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { r.serve(ctx, from, w, q) })
 	s := &nameServer{sockets: socks, cancel: cancel, servers: []*dns.Server{{PacketConn: udp, UDPSize: maxQuery, Handler: h},
 		{Listener: netutil.LimitListener(tcp, maxConns), Handler: h}}}
 	for _, srv := range s.servers {
@@ -196,7 +196,7 @@ func (r *Resolver) Close(container string) {
 	r.end(container, s)
 }
 
-// CloseAll stops to answer queries in all containers, which run on. Queries in progress have until closing
+// CloseAll stops to answer queries in all containers, which run on. Queries in progress have shutdownTimeout
 // to be answered, and later ones wait in the Store's sockets for the next daemon.
 func (r *Resolver) CloseAll() {
 	r.mu.Lock()
@@ -216,10 +216,10 @@ func (r *Resolver) CloseAll() {
 
 // end accepts no more queries and waits until those in progress have been answered.
 func (r *Resolver) end(container string, s *nameServer) {
-	over, cancel := context.WithTimeout(context.Background(), closing)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	for _, srv := range s.servers {
-		if err := srv.ShutdownContext(over); err != nil {
+		if err := srv.ShutdownContext(ctx); err != nil {
 			r.log.Debug("resolver is slow to end", "container", container, "err", err)
 		}
 	}
@@ -240,22 +240,22 @@ func redirectNames(ns netns.NsHandle, udp, tcp netip.AddrPort) error {
 }
 
 // serve answers one query.
-func (r *Resolver) serve(ctx context.Context, who *asker, w dns.ResponseWriter, q *dns.Msg) {
+func (r *Resolver) serve(ctx context.Context, from *client, w dns.ResponseWriter, q *dns.Msg) {
 	_, overTCP := w.RemoteAddr().(*net.TCPAddr)
-	if err := w.WriteMsg(r.reply(ctx, who, q, overTCP)); err != nil {
-		r.log.Debug("answer not sent", "container", who.container, "err", err)
+	if err := w.WriteMsg(r.reply(ctx, from, q, overTCP)); err != nil {
+		r.log.Debug("answer not sent", "container", from.container, "err", err)
 	}
 }
 
 // reply answers a query. The answer has an EDNS record if the query has one (RFC 6891, 6.1.1), and is
 // truncated to the size that the client accepts.
-func (r *Resolver) reply(ctx context.Context, who *asker, q *dns.Msg, overTCP bool) *dns.Msg {
+func (r *Resolver) reply(ctx context.Context, from *client, q *dns.Msg, overTCP bool) *dns.Msg {
 	size, opt := dns.MinMsgSize, q.IsEdns0()
 	var a *dns.Msg
 	if opt != nil && opt.Version() != 0 {
 		a = new(dns.Msg).SetRcode(q, dns.RcodeBadVers)
 	} else {
-		a = r.answer(ctx, who, q, overTCP)
+		a = r.answer(ctx, from, q, overTCP)
 	}
 	if opt != nil {
 		size = max(size, int(opt.UDPSize()))
@@ -269,16 +269,16 @@ func (r *Resolver) reply(ctx context.Context, who *asker, q *dns.Msg, overTCP bo
 	return a
 }
 
-func (r *Resolver) answer(ctx context.Context, who *asker, q *dns.Msg, overTCP bool) *dns.Msg {
-	container := who.container
+func (r *Resolver) answer(ctx context.Context, from *client, q *dns.Msg, overTCP bool) *dns.Msg {
+	container := from.container
 	if q.Opcode != dns.OpcodeQuery || len(q.Question) != 1 {
 		return new(dns.Msg).SetRcode(q, dns.RcodeNotImplemented)
 	}
-	r.awaitNames(ctx, who)
-	ask := q.Question[0]
-	name := strings.TrimSuffix(strings.ToLower(ask.Name), ".")
-	if ask.Qclass == dns.ClassINET {
-		if ask.Qtype == dns.TypePTR {
+	r.awaitNames(ctx, from)
+	question := q.Question[0]
+	name := strings.TrimSuffix(strings.ToLower(question.Name), ".")
+	if question.Qclass == dns.ClassINET {
+		if question.Qtype == dns.TypePTR {
 			if addr, ok := FromArpa(name); ok {
 				if known, ok := r.names.Name(container, addr); ok {
 					return ptrReply(q, known)
@@ -294,7 +294,7 @@ func (r *Resolver) answer(ctx context.Context, who *asker, q *dns.Msg, overTCP b
 	case NotFound:
 		return new(dns.Msg).SetRcode(q, dns.RcodeNameError)
 	}
-	release := r.admit(who)
+	release := r.admit(from)
 	if release == nil { // the container has too many queries in progress
 		return new(dns.Msg).SetRcode(q, dns.RcodeServerFailure)
 	}
@@ -304,15 +304,15 @@ func (r *Resolver) answer(ctx context.Context, who *asker, q *dns.Msg, overTCP b
 
 // awaitNames waits while a daemon that has just started does not know the names of a container's networks. Any name
 // may be an alias there, which a server outside would deny.
-func (r *Resolver) awaitNames(ctx context.Context, who *asker) {
+func (r *Resolver) awaitNames(ctx context.Context, from *client) {
 	if time.Since(r.started) > startup {
 		return
 	}
-	known := r.names.Pending(who.container)
+	known := r.names.Pending(from.container)
 	if known == nil {
 		return
 	}
-	release := r.admit(who)
+	release := r.admit(from)
 	if release == nil {
 		return
 	}

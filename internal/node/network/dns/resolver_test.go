@@ -9,7 +9,7 @@ import (
 // can still send its own.
 func TestEachContainerHasItsShareOfQueries(t *testing.T) {
 	r := New(nil, 0, nil)
-	flood := func(a *asker) (held []func()) {
+	flood := func(a *client) (held []func()) {
 		for {
 			release := r.admit(a)
 			if release == nil {
@@ -20,7 +20,7 @@ func TestEachContainerHasItsShareOfQueries(t *testing.T) {
 	}
 	var all []func()
 	for i, want := range []int{ownForwards + sharedForwards/2, ownForwards + sharedForwards/2, ownForwards, ownForwards} {
-		held := flood(newAsker("c"))
+		held := flood(newClient("c"))
 		if len(held) != want {
 			t.Errorf("container %d: %d questions at a time, want %d", i, len(held), want)
 		}
@@ -29,7 +29,7 @@ func TestEachContainerHasItsShareOfQueries(t *testing.T) {
 	for _, release := range all {
 		release()
 	}
-	if n := len(flood(newAsker("c"))); n != ownForwards+sharedForwards/2 {
+	if n := len(flood(newClient("c"))); n != ownForwards+sharedForwards/2 {
 		t.Errorf("after all were answered: %d", n)
 	}
 }

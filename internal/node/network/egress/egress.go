@@ -27,7 +27,7 @@ const (
 	priority = 0x5ce9 // other programs usually start at 1 or 49152
 )
 
-// offsets in struct __sk_buff, linux/bpf.h.
+// mark is the offset of the packet's mark in struct __sk_buff, linux/bpf.h.
 const mark = 8
 
 // macLow is the offset of the last four bytes of the destination in an Ethernet header. For nodes and tasks
@@ -82,11 +82,11 @@ func Translate(ns netns.NsHandle, dev string, from, to net.HardwareAddr) error {
 var out = asm.Instructions{asm.Mov.Imm(asm.R0, -1).WithSymbol("out"), asm.Return()}
 
 // attach attaches a program to the egress of a device and replaces an earlier one of this package.
-func attach(ns netns.NsHandle, dev string, does asm.Instructions) error {
-	prog, err := load(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, Instructions: append(does, out...), License: "GPL"})
+func attach(ns netns.NsHandle, dev string, program asm.Instructions) error {
+	prog, err := load(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, Instructions: append(program, out...), License: "GPL"})
 	if err == nil {
 		defer prog.Close() // the filter holds it
-		err = at(ns, dev, func(h *link.Handle, index int) error { return hook(h, index, prog.FD()) })
+		err = withDevice(ns, dev, func(h *link.Handle, index int) error { return hook(h, index, prog.FD()) })
 	}
 	if err != nil {
 		return fmt.Errorf("egress of %s: nftables cannot change frames there in this kernel, so eBPF and the modules sch_ingress and cls_bpf are needed: %w", dev, err)
@@ -117,19 +117,20 @@ func filter(index int) *netlink.BpfFilter {
 }
 
 // Attached reports whether a device has a program of this package.
-func Attached(ns netns.NsHandle, dev string) (there bool, err error) {
-	err = at(ns, dev, func(h *link.Handle, index int) error {
+func Attached(ns netns.NsHandle, dev string) (attached bool, err error) {
+	err = withDevice(ns, dev, func(h *link.Handle, index int) error {
 		l := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}
 		all, err := h.FilterList(l, netlink.HANDLE_MIN_EGRESS)
 		for _, f := range all {
-			there = there || f.Type() == "bpf" && f.Attrs().Priority == priority
+			attached = attached || f.Type() == "bpf" && f.Attrs().Priority == priority
 		}
 		return err
 	})
-	return there, err
+	return attached, err
 }
 
-func at(ns netns.NsHandle, dev string, do func(h *link.Handle, index int) error) error {
+// withDevice calls do with a netlink handle for ns and the index of the device.
+func withDevice(ns netns.NsHandle, dev string, do func(h *link.Handle, index int) error) error {
 	h, err := link.NewHandle(ns)
 	if err != nil {
 		return err
@@ -157,13 +158,13 @@ func load(spec *ebpf.ProgramSpec) (*ebpf.Program, error) {
 	defer raising.Unlock()
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	var was unix.Rlimit
-	if err := unix.Prlimit(0, unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}, &was); err != nil {
+	var previous unix.Rlimit
+	if err := unix.Prlimit(0, unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}, &previous); err != nil {
 		return nil, fmt.Errorf("limit on locked memory: %w", err)
 	}
 	prog, err = ebpf.NewProgram(spec)
-	if restored := unix.Prlimit(0, unix.RLIMIT_MEMLOCK, &was, nil); restored != nil {
-		return nil, errors.Join(err, restored, prog.Close())
+	if restoreErr := unix.Prlimit(0, unix.RLIMIT_MEMLOCK, &previous, nil); restoreErr != nil {
+		return nil, errors.Join(err, restoreErr, prog.Close())
 	}
 	return prog, err
 }

@@ -90,15 +90,15 @@ type Rules struct {
 	input  atomic.Pointer[[]string] // see AcceptInput
 	ioLock keylock.Mutex
 
-	nets    map[string]Bridge // by interface
-	forward Ports
-	sources Sources
-	clients clients
-	linked  Links
-	macs    map[string]MACs // by port
-	built   *ruleset        // nil if the rules are not in the kernel
-	bridged *bool           // see filtersBridged
-	hook    func() bool     // reports whether nftables has an egress hook; it is tested once
+	nets          map[string]Bridge // by interface
+	forward       Ports             // the published ports
+	sources       Sources
+	clients       clients
+	linked        Links
+	macs          map[string]MACs // by port
+	built         *ruleset        // nil if the rules are not in the kernel
+	bridged       *bool           // see filtersBridged
+	hasEgressHook func() bool     // reports whether nftables has an egress hook; it is tested once
 
 	changes *keylock.Batcher[change]
 }
@@ -113,7 +113,7 @@ type ruleset struct {
 // New returns Rules that are not in the kernel yet; Restore writes them.
 func New(cfg Config) *Rules {
 	r := &Rules{cfg: cfg, nft: nft.On(cfg.NS), Others: OtherFirewalls(cfg), ioLock: keylock.NewMutex(), nets: map[string]Bridge{}, forward: Ports{}, sources: Sources{}, clients: clients{}, linked: Links{}, macs: map[string]MACs{}}
-	r.hook = sync.OnceValue(func() bool { return !cfg.NoEgressHook && r.nft.HasEgress(r.table()+"-try") })
+	r.hasEgressHook = sync.OnceValue(func() bool { return !cfg.NoEgressHook && r.nft.HasEgress(r.table()+"-try") })
 	r.changes = keylock.NewBatcher(r.change)
 	return r
 }
@@ -129,7 +129,7 @@ func (r *Rules) LoadBridge(b Bridge) { r.nets[b.Link] = b }
 func (r *Rules) LoadContainer(ports Ports, clients []netip.Prefix, sources Sources, links Links) {
 	maps.Copy(r.forward, ports)
 	maps.Copy(r.sources, sources)
-	maps.Copy(r.clients, ports.to(clients))
+	maps.Copy(r.clients, ports.clientLimits(clients))
 	maps.Copy(r.linked, links)
 }
 
@@ -194,7 +194,7 @@ func (r *Rules) build() error {
 		return nil
 	}
 	bridged := r.filtersBridged()
-	was := r.built
+	previous := r.built
 	r.built = nil
 	rs := &ruleset{families: r.families(), rules: map[nft.Family]map[string]int{}}
 	b := r.nft.Batch()
@@ -215,7 +215,7 @@ func (r *Rules) build() error {
 	if bridged {
 		rs.rules[nft.Bridge] = r.writeSources(b)
 	}
-	if was != nil && len(was.families) > len(rs.families) {
+	if previous != nil && len(previous.families) > len(rs.families) {
 		b.DeleteTable(nft.IP6, r.table())
 	}
 	if err := b.Commit(); err != nil {
@@ -277,7 +277,7 @@ func (r *Rules) Restore() error {
 func (r *Rules) Check() (restored bool, err error) {
 	r.lock()
 	defer r.unlock()
-	if err := r.keepMACs(); err != nil {
+	if err := r.restoreMACTables(); err != nil {
 		return false, err
 	}
 	if r.built != nil && r.intact() {
@@ -287,9 +287,10 @@ func (r *Rules) Check() (restored bool, err error) {
 	return true, r.build()
 }
 
+// intact reports whether the kernel still has the operator's table, and as many rules in each chain as build wrote.
 func (r *Rules) intact() bool {
-	now, known := r.nft.Generation()
-	if known && now == r.built.intactAt {
+	generation, known := r.nft.Generation()
+	if known && generation == r.built.intactAt {
 		return true
 	}
 	for _, f := range r.built.families {
@@ -304,7 +305,7 @@ func (r *Rules) intact() bool {
 			}
 		}
 	}
-	r.built.intactAt = now
+	r.built.intactAt = generation
 	return true
 }
 
@@ -368,12 +369,12 @@ func stopLoopback(ns netns.NsHandle, c *nft.Conn, suffix string) error {
 		return nil
 	}
 	var names []string
-	for _, of := range bridgeSets(nft.TableOf(nft.IP4, Table+suffix)) {
-		some, err := c.Interfaces(of)
+	for _, set := range bridgeSets(nft.TableOf(nft.IP4, Table+suffix)) {
+		members, err := c.Interfaces(set)
 		if err != nil {
 			return err
 		}
-		names = append(names, some...)
+		names = append(names, members...)
 	}
 	return link.RouteLoopback(ns, false, names...)
 }

@@ -60,7 +60,7 @@ func fromContainer(f MACs) []nft.Exprs {
 }
 
 func (r *Rules) translate(port string, f MACs) error {
-	hook := r.hook()
+	hook := r.hasEgressHook()
 	b := r.nft.Batch()
 	t := b.RecreateTable(nft.Netdev, macTable(port))
 	in := b.BaseChain(t, "in", nft.Ingress(port))
@@ -79,20 +79,20 @@ func (r *Rules) translated(port string, f MACs) bool {
 	if r.nft.Rules(nft.Netdev, macTable(port), "in") != len(fromContainer(f)) {
 		return false
 	}
-	if r.hook() {
+	if r.hasEgressHook() {
 		return r.nft.Rules(nft.Netdev, macTable(port), "out") == 1
 	}
 	there, err := egress.Attached(r.cfg.NS, port)
 	return there && err == nil
 }
 
-// keepMACs restores tables that another program has deleted.
-func (r *Rules) keepMACs() (err error) {
+// restoreMACTables restores tables that another program has deleted.
+func (r *Rules) restoreMACTables() (err error) {
 	for port, f := range r.macs {
 		if r.translated(port, f) {
 			continue
 		}
-		if e := r.translate(port, f); !errors.Is(e, unix.ENOENT) { // its container has ended
+		if e := r.translate(port, f); !errors.Is(e, unix.ENOENT) { // ENOENT: the port is gone because its container has ended
 			err = errors.Join(err, e)
 		}
 	}

@@ -41,6 +41,7 @@ func (r *Rules) AcceptInOtherFirewalls(ctx context.Context) {
 // AcceptInput has other firewalls accept packets to ports of the host itself, such as "80/tcp", and from
 // interfaces. Until the first call, the rules of an earlier process stay.
 func (r *Rules) AcceptInput(ctx context.Context, ports []string) {
+	// Update the other firewalls only if the ports have changed.
 	if old := r.input.Swap(&ports); old == nil && len(ports) > 0 || old != nil && !slices.Equal(*old, ports) {
 		r.AcceptInOtherFirewalls(ctx)
 	}

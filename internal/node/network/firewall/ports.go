@@ -25,7 +25,7 @@ func (r *Rules) Publish(ports Ports, clients []netip.Prefix) error {
 	if len(ports) == 0 {
 		return nil
 	}
-	if err := r.changeClients(ports.to(clients), true); err != nil {
+	if err := r.changeClients(ports.clientLimits(clients), true); err != nil {
 		return err
 	}
 	return r.changes.Add(change{ports: ports, add: true})
@@ -36,14 +36,14 @@ func (r *Rules) Withdraw(ports Ports, clients []netip.Prefix) error {
 	if len(ports) == 0 {
 		return nil
 	}
-	return errors.Join(r.changes.Add(change{ports: ports}), r.changeClients(ports.to(clients), false))
+	return errors.Join(r.changes.Add(change{ports: ports}), r.changeClients(ports.clientLimits(clients), false))
 }
 
 // change adds or removes published ports, or replaces sources.
 type change struct {
-	ports   Ports
-	add     bool
-	was, is Sources
+	ports                  Ports
+	add                    bool
+	oldSources, newSources Sources
 }
 
 // change updates single elements of the sets in the kernel. If the rules there are not as expected, it
@@ -51,12 +51,12 @@ type change struct {
 func (r *Rules) change(changes []change) error {
 	r.lock()
 	defer r.unlock()
-	was, from := maps.Clone(r.forward), maps.Clone(r.sources)
+	oldPorts, oldSources := maps.Clone(r.forward), maps.Clone(r.sources)
 	for _, ch := range changes {
-		for port := range ch.was {
+		for port := range ch.oldSources {
 			delete(r.sources, port)
 		}
-		maps.Copy(r.sources, ch.is)
+		maps.Copy(r.sources, ch.newSources)
 		for k, v := range ch.ports {
 			if ch.add {
 				r.forward[k] = v
@@ -68,24 +68,24 @@ func (r *Rules) change(changes []change) error {
 	if r.built == nil || !slices.Equal(r.families(), r.built.families) {
 		return r.build()
 	}
-	gone, come := was.Without(r.forward), r.forward.Without(was)
-	before, after := was.atContainers(), r.forward.atContainers()
-	shut, opened := without(from, r.sources, slices.Equal), without(r.sources, from, slices.Equal)
-	if len(gone)+len(come)+len(shut)+len(opened) == 0 {
+	removedPorts, addedPorts := oldPorts.Without(r.forward), r.forward.Without(oldPorts)
+	before, after := oldPorts.atContainers(), r.forward.atContainers()
+	removedSources, addedSources := without(oldSources, r.sources, slices.Equal), without(r.sources, oldSources, slices.Equal)
+	if len(removedPorts)+len(addedPorts)+len(removedSources)+len(addedSources) == 0 {
 		return nil
 	}
 	b := r.nft.Batch()
 	for _, f := range r.built.families {
 		t := nft.TableOf(f, r.table())
-		eachPort(t, gone, b.Del)
-		eachPort(t, come, b.Add)
+		eachPort(t, removedPorts, b.Del)
+		eachPort(t, addedPorts, b.Add)
 		eachPublished(t, before.Without(after), b.Del)
 		eachPublished(t, after.Without(before), b.Add)
 	}
 	if r.filtersBridged() {
 		t := nft.TableOf(nft.Bridge, r.table())
-		eachSource(t, shut, b.Del)
-		eachSource(t, opened, b.Add)
+		eachSource(t, removedSources, b.Del)
+		eachSource(t, addedSources, b.Add)
 	}
 	if err := b.Commit(); err != nil {
 		r.cfg.Log.Info("firewall rules written again", "err", err)
@@ -152,8 +152,9 @@ func eachPort(t *nft.Table, ports Ports, do func(*nft.Set, ...nft.Element)) {
 // accept any client.
 type clients map[hostport.Key][]netip.Prefix
 
-// to returns the entries for the targets of published ports.
-func (p Ports) to(limit []netip.Prefix) clients {
+// clientLimits returns entries that restrict the targets of the published ports to the networks in limit. If limit is
+// empty, there are none.
+func (p Ports) clientLimits(limit []netip.Prefix) clients {
 	out := clients{}
 	for at, to := range p {
 		if len(limit) > 0 {
@@ -199,7 +200,7 @@ func (r *Rules) Target(key hostport.Key, client netip.Addr) (netip.AddrPort, boo
 	r.lock()
 	defer r.unlock()
 	to, ok := r.forward[key]
-	only := r.clients[hostport.Key{Addr: to.Addr(), Proto: key.Proto, Port: to.Port()}]
-	may := func(p netip.Prefix) bool { return p.Contains(client) }
-	return to, ok && (len(only) == 0 || client.IsLoopback() || slices.ContainsFunc(only, may))
+	allowed := r.clients[hostport.Key{Addr: to.Addr(), Proto: key.Proto, Port: to.Port()}]
+	containsClient := func(p netip.Prefix) bool { return p.Contains(client) }
+	return to, ok && (len(allowed) == 0 || client.IsLoopback() || slices.ContainsFunc(allowed, containsClient))
 }

@@ -15,13 +15,13 @@ type builder struct {
 	f                 nft.Family
 	t                 *nft.Table
 	nets              []Bridge // sorted by interface
-	passes            *Mark
+	passes            *Mark    // see Config.Passes
 	bridges, internal *nft.Set
 	anyAddr, addr     *nft.Set
 	open, published   *nft.Set
 	clients           clients
 	linked            Links
-	rules             map[string]int
+	rules             map[string]int // number of rules written, by chain
 }
 
 // bridgeSets returns the sets of the bridges that are not internal, and of those that are.
@@ -33,11 +33,11 @@ func (b *builder) sets(ports Ports) {
 	all := bridgeSets(b.t)
 	b.bridges, b.internal = b.Set(all[0]), b.Set(all[1])
 	for _, n := range b.nets {
-		of := b.bridges
+		set := b.bridges
 		if n.Internal {
-			of = b.internal
+			set = b.internal
 		}
-		b.Add(of, nft.Element{Key: nft.IfKey(n.Link)})
+		b.Add(set, nft.Element{Key: nft.IfKey(n.Link)})
 	}
 	b.anyAddr, b.addr = portMaps(b.t)
 	b.open, b.published = openPorts(b.t), publishedPorts(b.t)
@@ -77,7 +77,8 @@ func (b *builder) nat() {
 	}
 	b.rule(out, nft.ToHost(), nft.Jump(pub.Name))
 
-	// NAT keeps the source port. With one of the host's own, the packets that others send there would count as answers.
+	// NAT keeps the source port. If that is the host's port for SSH, the API or the swarm, packets that other hosts
+	// send to it would count as answers, so such connections get a random one.
 	remap := b.Chain(b.t, "remap")
 	for _, port := range cluster.ReservedPorts() {
 		for _, proto := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
@@ -90,21 +91,21 @@ func (b *builder) nat() {
 		// the other container, with an address that the client did not use.
 		b.rule(post, nft.Iif(n.Link), nft.Oif(n.Link), nft.StatusDNAT(), nft.Masquerade())
 		b.rule(post, nft.Oif(n.Link), nft.Within(nft.Source, nft.Loopback(b.f)), nft.Masquerade())
-		for _, sub := range b.of(n) {
+		for _, sub := range b.subnetsOf(n) {
 			if sub.Masquerade && !n.Internal {
-				as := nft.Masquerade()
+				snat := nft.Masquerade()
 				if sub.From.IsValid() {
-					as = nft.SNAT(sub.From)
+					snat = nft.SNAT(sub.From)
 				}
 				b.rule(post, nft.Within(nft.Source, sub.Prefix), nft.NotOif(n.Link), nft.Jump(remap.Name))
-				b.rule(post, nft.Within(nft.Source, sub.Prefix), nft.NotOif(n.Link), as)
+				b.rule(post, nft.Within(nft.Source, sub.Prefix), nft.NotOif(n.Link), snat)
 			}
 		}
 	}
 }
 
-// of returns the subnets of a bridge in this family.
-func (b *builder) of(n Bridge) []Subnet {
+// subnetsOf returns the subnets of a bridge in this family.
+func (b *builder) subnetsOf(n Bridge) []Subnet {
 	return slices.DeleteFunc(slices.Clone(n.Subnets), func(s Subnet) bool { return nft.FamilyOf(s.Addr()) != b.f })
 }
 
@@ -114,7 +115,7 @@ func (b *builder) acceptRouted(fwd nft.ChainRef, n Bridge) {
 	if b.f == nft.IP6 {
 		icmp = unix.IPPROTO_ICMPV6
 	}
-	for _, s := range b.of(n) {
+	for _, s := range b.subnetsOf(n) {
 		switch {
 		case s.Open:
 			b.rule(fwd, nft.Oif(n.Link), nft.Accept())

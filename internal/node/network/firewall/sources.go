@@ -15,12 +15,12 @@ import (
 // without an entry accept any.
 type Sources map[string][]netip.Addr
 
-// SetSources replaces the sources was by is.
-func (r *Rules) SetSources(was, is Sources) error {
-	if r.cfg.Off || len(was)+len(is) == 0 {
+// SetSources replaces the entries in old by those in next.
+func (r *Rules) SetSources(old, next Sources) error {
+	if r.cfg.Off || len(old)+len(next) == 0 {
 		return nil
 	}
-	return r.changes.Add(change{was: was, is: is})
+	return r.changes.Add(change{oldSources: old, newSources: next})
 }
 
 // sourceSets returns the sets of the ports with an entry, and of their addresses.
@@ -51,12 +51,12 @@ func (r *Rules) filtersBridged() bool {
 	b := r.nft.Batch()
 	b.BaseChain(b.RecreateTable(nft.Bridge, r.table()), "sources", nft.BridgePrerouting)
 	err := b.Commit()
-	can := err == nil
-	if !can {
+	supported := err == nil
+	if !supported {
 		r.cfg.Log.Warn("source addresses of containers not checked: this kernel has no nftables for bridges", "err", err)
 	}
-	r.bridged = &can
-	return can
+	r.bridged = &supported
+	return supported
 }
 
 // writeSources writes the rules that drop packets with a source address of another container, also in ARP

@@ -31,8 +31,8 @@ func watchRules(ctx context.Context, ns netns.NsHandle, wake chan<- struct{}) er
 		}
 		return err
 	}
-	closed := context.AfterFunc(ctx, func() { sock.Close() })
-	defer closed()
+	stop := context.AfterFunc(ctx, func() { sock.Close() })
+	defer stop()
 	buf := make([]byte, 1<<16)
 	for {
 		n, err := sock.Read(buf)

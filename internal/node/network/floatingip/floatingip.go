@@ -55,14 +55,14 @@ func (h *Host) Reset() {
 
 // Reconcile assigns exactly the wanted floating addresses to the host. It must be called every few seconds to
 // renew their lifetimes. Addresses in none of the host's subnets are added to the interface of self, the
-// host's own address. alone is how long no manager has answered. As the addresses may have been assigned to
+// host's own address. disconnected is how long no manager has answered. As the addresses may have been assigned to
 // other nodes since, Reconcile then removes those that another host uses and, after MaxDisconnected, all.
-func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, alone time.Duration) error {
+func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, disconnected time.Duration) error {
 	// An address that was assigned to another node meanwhile may be used again when it returns.
 	maps.DeleteFunc(h.yielded, func(a netip.Addr, _ bool) bool {
 		return !slices.ContainsFunc(want, func(f netip.Prefix) bool { return f.Addr() == a })
 	})
-	if alone > MaxDisconnected {
+	if disconnected > MaxDisconnected {
 		want = nil
 	}
 	same := slices.Equal(want, h.wanted) && !h.checked.IsZero()
@@ -73,19 +73,19 @@ func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, alone time.Durati
 	if err != nil {
 		return err
 	}
-	had := map[netip.Addr]bool{}
+	present := map[netip.Addr]bool{}
 	var errs []error
 	for _, a := range all {
 		if !isFloating(a) {
 			continue
 		}
-		had[addrOf(a)] = true
+		present[addrOf(a)] = true
 		if !slices.ContainsFunc(want, func(f netip.Prefix) bool { return f.Addr() == addrOf(a) }) {
 			errs = append(errs, h.drop(a, "it is not assigned to this node any more"))
 		}
 	}
 	for _, f := range want {
-		errs = append(errs, h.hold(f, all, self, had[f.Addr()], alone > 0))
+		errs = append(errs, h.hold(f, all, self, present[f.Addr()], disconnected > 0))
 	}
 	h.wanted, h.checked = slices.Clone(want), time.Now()
 	if err := errors.Join(errs...); err != nil {
@@ -95,10 +95,11 @@ func (h *Host) Reconcile(want []netip.Prefix, self netip.Addr, alone time.Durati
 	return nil
 }
 
-// hold adds an address to its interface or renews its lifetime, and announces it to neighbours.
-func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, alone bool) error {
+// hold adds an address to its interface or renews its lifetime, and announces it to neighbours. all are the host's
+// addresses, present says that f is among them as a floating one, and disconnected that no manager answers.
+func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, present, disconnected bool) error {
 	if h.yielded[f.Addr()] || slices.ContainsFunc(all, func(a netlink.Addr) bool { return addrOf(a) == f.Addr() && !isFloating(a) }) {
-		return nil // it is a permanent address of the host
+		return nil // another host has taken it over, or it is a permanent address of this one
 	}
 	index := interfaceFor(f, all, self)
 	dev, err := h.links.LinkByIndex(index)
@@ -108,17 +109,17 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	a := link.Address(f)
 	a.LinkIndex, a.ValidLft = index, int(lease/time.Second)
 	n := neighbour.On(h.ns, dev.Attrs())
-	if alone && had && n.AnyHas(f.Addr()) {
+	if disconnected && present && n.AnyHas(f.Addr()) {
 		h.yielded[f.Addr()] = true
 		return h.drop(*a, "no manager answers, and another host has it")
 	}
 	if err := h.links.AddrReplace(dev, a); err != nil {
 		return fmt.Errorf("floating address %s on %s: %w", f, dev.Attrs().Name, err)
 	}
-	if !had {
+	if !present {
 		h.log.Info("floating address added", "addr", f, "interface", dev.Attrs().Name)
 	}
-	if alone {
+	if disconnected {
 		return nil // do not compete with a node that managers may have chosen since
 	}
 	if err := n.Announce(f.Addr()); err != nil {
@@ -127,7 +128,7 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, had, al
 	return nil
 }
 
-func (h *Host) drop(a netlink.Addr, why string) error {
+func (h *Host) drop(a netlink.Addr, reason string) error {
 	dev, err := h.links.LinkByIndex(a.LinkIndex)
 	if err == nil {
 		err = h.links.AddrDel(dev, &a)
@@ -135,7 +136,7 @@ func (h *Host) drop(a netlink.Addr, why string) error {
 	if err != nil && !link.Missing(err) && !errors.Is(err, unix.EADDRNOTAVAIL) {
 		return fmt.Errorf("floating address %s: %w", a.IPNet, err)
 	}
-	h.log.Info("floating address removed", "addr", a.IPNet, "why", why)
+	h.log.Info("floating address removed", "addr", a.IPNet, "why", reason)
 	return nil
 }
 

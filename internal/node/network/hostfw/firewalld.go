@@ -22,8 +22,8 @@ const (
 	fwPath      = "/org/fedoraproject/FirewallD1"
 	fwZone      = fwName + ".zone"
 	trustedZone = "trusted"
-	// fwPatience limits all calls of one accept, so that a container does not wait for a daemon that hangs.
-	fwPatience = 5 * time.Second
+	// fwTimeout limits all calls of one accept, so that a container does not wait for a daemon that hangs.
+	fwTimeout = 5 * time.Second
 )
 
 // firewalld adds links to the trusted zone of firewalld, until that is reloaded or restarted. The bus reports
@@ -34,12 +34,12 @@ type firewalld struct {
 	changed chan struct{} // capacity 1
 	stale   atomic.Bool   // firewalld has changed since the last call
 
-	conn    *dbus.Conn        // nil if it is not connected
-	asked   bool              // running is known
-	running bool              // firewalld runs
-	bound   map[string]bool   // links that were added to the zone
-	ports   map[zonePort]bool // ports that skep has opened
-	opened  []string          // the argument of the last acceptPorts that succeeded
+	conn         *dbus.Conn        // nil if it is not connected
+	runningKnown bool              // the bus was asked whether firewalld runs
+	running      bool              // firewalld runs
+	bound        map[string]bool   // links that were added to the zone
+	ports        map[zonePort]bool // ports that skep has opened
+	opened       []string          // the argument of the last acceptPorts that succeeded
 }
 
 func newFirewalld(addr string, log *slog.Logger) *firewalld {
@@ -55,20 +55,21 @@ func (f *firewalld) isRunning(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if f.stale.Swap(false) {
-		f.asked, f.bound, f.opened = false, nil, nil
+		f.runningKnown, f.bound, f.opened = false, nil, nil
 	}
-	if !f.asked {
+	if !f.runningKnown {
 		err := f.conn.BusObject().CallWithContext(ctx, "org.freedesktop.DBus.NameHasOwner", 0, fwName).Store(&f.running)
 		if err != nil {
 			return false, fmt.Errorf("firewalld: %w", err)
 		}
-		f.asked = true
+		f.runningKnown = true
 	}
 	return f.running, nil
 }
 
+// accept adds the links to the trusted zone, and removes those of earlier calls. It does nothing unless firewalld runs.
 func (f *firewalld) accept(ctx context.Context, links []string) error {
-	ctx, cancel := context.WithTimeout(ctx, fwPatience)
+	ctx, cancel := context.WithTimeout(ctx, fwTimeout)
 	defer cancel()
 	if running, err := f.isRunning(ctx); !running {
 		return err
@@ -86,7 +87,7 @@ func (f *firewalld) accept(ctx context.Context, links []string) error {
 	}
 	err := errors.Join(errs...)
 	if f.bound = want; err != nil {
-		f.bound = nil // all of it again next time
+		f.bound = nil // the next call adds all links again
 	}
 	return err
 }
@@ -96,7 +97,7 @@ type zonePort struct{ zone, port string }
 
 // acceptPorts opens ports in the default zone and in the active ones. It closes only ports that it has opened.
 func (f *firewalld) acceptPorts(ctx context.Context, ports []string) error {
-	ctx, cancel := context.WithTimeout(ctx, fwPatience)
+	ctx, cancel := context.WithTimeout(ctx, fwTimeout)
 	defer cancel()
 	if running, err := f.isRunning(ctx); !running || len(ports)+len(f.ports) == 0 || f.opened != nil && slices.Equal(ports, f.opened) {
 		return err
@@ -146,8 +147,8 @@ func (f *firewalld) close() {
 	}
 }
 
-// note signals a change.
-func (f *firewalld) note() {
+// signalChange marks what is known of firewalld as stale, and signals changed.
+func (f *firewalld) signalChange() {
 	f.stale.Store(true)
 	select {
 	case f.changed <- struct{}{}:
@@ -184,7 +185,7 @@ func (f *firewalld) connect(ctx context.Context) error {
 	if f.conn != nil && f.conn.Connected() {
 		return nil
 	}
-	f.conn, f.asked, f.bound, f.opened = nil, false, nil, nil
+	f.conn, f.runningKnown, f.bound, f.opened = nil, false, nil, nil
 	if path, ok := strings.CutPrefix(f.addr, "unix:path="); ok {
 		if _, err := os.Stat(path); err != nil {
 			return nil // a host without a bus has no firewalld
@@ -196,7 +197,7 @@ func (f *firewalld) connect(ctx context.Context) error {
 		return fmt.Errorf("firewalld: %w", err)
 	}
 	setup := make(chan error, 1)
-	go func() { setup <- f.greet(conn) }()
+	go func() { setup <- f.subscribe(conn) }()
 	select {
 	case err = <-setup:
 	case <-ctx.Done():
@@ -209,8 +210,8 @@ func (f *firewalld) connect(ctx context.Context) error {
 	return nil
 }
 
-// greet authenticates with the bus and subscribes to starts, ends and reloads of firewalld.
-func (f *firewalld) greet(conn *dbus.Conn) error {
+// subscribe authenticates with the bus and subscribes to starts, ends and reloads of firewalld.
+func (f *firewalld) subscribe(conn *dbus.Conn) error {
 	if err := conn.Auth(nil); err != nil {
 		return err
 	}
@@ -225,11 +226,11 @@ func (f *firewalld) greet(conn *dbus.Conn) error {
 	if err != nil {
 		return err
 	}
-	told := make(chan *dbus.Signal, 16)
-	conn.Signal(told)
+	signals := make(chan *dbus.Signal, 16)
+	conn.Signal(signals)
 	go func() {
-		for range told { // until the connection closes
-			f.note()
+		for range signals { // until the connection closes
+			f.signalChange()
 		}
 	}()
 	return nil

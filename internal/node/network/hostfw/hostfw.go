@@ -33,13 +33,13 @@ type Config struct {
 // Host manages skep's rules in the other firewalls of a host. Its methods may be called from several
 // goroutines.
 type Host struct {
-	cfg    Config
-	ioLock keylock.Mutex // held across I/O while rules are changed
-	rules  *nft.Conn     // detects changes while rules are read
-	fwd    *firewalld
-	old    []*legacy // one for each family
-	oldIn  []*legacy // the same for ports
-	closed bool      // it is known that no ports are accepted
+	cfg           Config
+	ioLock        keylock.Mutex // held across I/O while rules are changed
+	rules         *nft.Conn     // detects changes while rules are read
+	fwd           *firewalld    // the client of firewalld
+	legacyForward []*legacy     // one for each family
+	legacyInput   []*legacy     // the same for ports
+	noPorts       bool          // it is known that no ports are accepted
 }
 
 // Links contains the interfaces whose packets are accepted, by family. A trailing * in a name is a wildcard.
@@ -52,8 +52,8 @@ var families = []nft.Family{nft.IP4, nft.IP6}
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg, ioLock: keylock.NewMutex(), rules: nft.On(cfg.NS), fwd: newFirewalld(cfg.Bus, cfg.Log)}
 	for _, f := range families {
-		h.old = append(h.old, &legacy{ns: cfg.NS, f: f, chain: cfg.Chain, log: cfg.Log})
-		h.oldIn = append(h.oldIn, &legacy{ns: cfg.NS, f: f, chain: cfg.InputChain, input: true, log: cfg.Log})
+		h.legacyForward = append(h.legacyForward, &legacy{ns: cfg.NS, f: f, chain: cfg.Chain, log: cfg.Log})
+		h.legacyInput = append(h.legacyInput, &legacy{ns: cfg.NS, f: f, chain: cfg.InputChain, input: true, log: cfg.Log})
 	}
 	return h
 }
@@ -72,7 +72,7 @@ func (h *Host) Accept(ctx context.Context, links Links) error {
 	var errs []error
 	for i, f := range families {
 		t := iptables{c: c, rules: h.rules, f: f, chain: h.cfg.Chain, log: h.cfg.Log}
-		errs = append(errs, t.accept(links[f]), h.old[i].accept(ctx, links[f]))
+		errs = append(errs, t.accept(links[f]), h.legacyForward[i].accept(ctx, links[f]))
 	}
 	all := slices.Concat(links[nft.IP4], links[nft.IP6]) // firewalld's zones have no family
 	slices.Sort(all)
@@ -87,7 +87,7 @@ func (h *Host) AcceptPorts(ctx context.Context, ports []string) error {
 		return err
 	}
 	defer h.ioLock.Unlock()
-	if h.closed && len(ports) == 0 || h.cfg.InputChain == "" {
+	if h.noPorts && len(ports) == 0 || h.cfg.InputChain == "" {
 		return nil
 	}
 	c, err := h.conn()
@@ -97,10 +97,10 @@ func (h *Host) AcceptPorts(ctx context.Context, ports []string) error {
 	var errs []error
 	for i, f := range families {
 		t := iptables{c: c, rules: h.rules, f: f, chain: h.cfg.InputChain, input: true, log: h.cfg.Log}
-		errs = append(errs, t.accept(ports), h.oldIn[i].accept(ctx, ports))
+		errs = append(errs, t.accept(ports), h.legacyInput[i].accept(ctx, ports))
 	}
 	err = errors.Join(append(errs, h.fwd.acceptPorts(ctx, slices.DeleteFunc(slices.Clone(ports), isInterface)))...)
-	h.closed = err == nil && len(ports) == 0
+	h.noPorts = err == nil && len(ports) == 0
 	return err
 }
 

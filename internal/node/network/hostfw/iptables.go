@@ -59,21 +59,21 @@ func baseChain(input bool) string {
 // accept maintains a chain that accepts the packets of the links or ports, and a jump to it at the beginning of
 // the base chain, if that chain has other rules or drops by default.
 func (t *iptables) accept(links []string) error {
-	var now state
-	err := t.rules.Steady(func() (err error) { now, err = t.read(); return err })
+	var current state
+	err := t.rules.Steady(func() (err error) { current, err = t.read(); return err })
 	if err != nil {
 		return fmt.Errorf("%s: %w", command(t.f), err)
 	}
-	if now.base == nil {
+	if current.base == nil {
 		return nil // iptables is not used
 	}
-	want := t.accepts(links, now.user)
+	want := t.accepts(links, current.hasUserChain)
 	switch {
-	case now.idle() && !now.there, len(links) == 0 && !now.there:
+	case current.idle() && !current.hasChain, len(links) == 0 && !current.hasChain:
 		return nil
-	case now.idle(), len(links) == 0:
-		return t.remove(now.jumps)
-	case now.there && len(now.jumps) > 0 && same(now.ours, want): // a saved and restored table may have the jump twice
+	case current.idle(), len(links) == 0:
+		return t.remove(current.jumps)
+	case current.hasChain && len(current.jumps) > 0 && same(current.ours, want): // a saved and restored table may have the jump twice
 		return nil
 	}
 	ours := t.ours()
@@ -82,8 +82,8 @@ func (t *iptables) accept(links []string) error {
 	for _, exprs := range want {
 		t.c.AddRule(marked(ours, exprs))
 	}
-	if len(now.jumps) == 0 {
-		t.c.InsertRule(marked(now.base, counted(nft.Jump(t.chain))))
+	if len(current.jumps) == 0 {
+		t.c.InsertRule(marked(current.base, counted(nft.Jump(t.chain))))
 	}
 	if err := t.c.Flush(); err != nil {
 		return fmt.Errorf("%s: %w", command(t.f), err)
@@ -94,12 +94,12 @@ func (t *iptables) accept(links []string) error {
 
 // state is the content of the table.
 type state struct {
-	base   *nftables.Chain // nil if the table is not used
-	jumps  []*nftables.Rule
-	others int // rules in base that are not ours
-	there  bool
-	ours   []*nftables.Rule
-	user   bool // there is a chain for operators' rules
+	base         *nftables.Chain  // nil if the table is not used
+	jumps        []*nftables.Rule // rules in base that jump to skep's chain
+	others       int              // rules in base that are not ours
+	hasChain     bool             // skep's chain exists
+	ours         []*nftables.Rule // rules in skep's chain
+	hasUserChain bool             // there is a chain for operators' rules
 }
 
 // idle reports whether the base chain accepts everything without skep's rules.
@@ -121,12 +121,12 @@ func (t *iptables) read() (s state, err error) {
 	}
 	s.jumps = slices.DeleteFunc(slices.Clone(rules), func(r *nftables.Rule) bool { return !t.isJump(r) })
 	s.others = len(rules) - len(s.jumps)
-	if s.there = t.exists(t.ours()); s.there {
+	if s.hasChain = t.exists(t.ours()); s.hasChain {
 		if s.ours, err = t.c.GetRules(base.Table, t.ours()); err != nil {
 			return s, err
 		}
 	}
-	s.user = t.exists(&nftables.Chain{Table: base.Table, Name: userChain})
+	s.hasUserChain = t.exists(&nftables.Chain{Table: base.Table, Name: userChain})
 	return s, nil
 }
 
@@ -144,7 +144,7 @@ func (t *iptables) isJump(r *nftables.Rule) bool {
 
 // accepts returns the rules of skep's chain. The operator's rules for containers apply first, also without
 // Docker.
-func (t *iptables) accepts(links []string, user bool) []nft.Exprs {
+func (t *iptables) accepts(links []string, hasUserChain bool) []nft.Exprs {
 	var out []nft.Exprs
 	if t.input {
 		for _, port := range links {
@@ -152,7 +152,7 @@ func (t *iptables) accepts(links []string, user bool) []nft.Exprs {
 		}
 		return out
 	}
-	if user {
+	if hasUserChain {
 		out = append(out, counted(nft.Jump(userChain)))
 	}
 	for _, l := range links {
@@ -175,8 +175,10 @@ func (t *iptables) remove(jumps []*nftables.Rule) error {
 	return nil
 }
 
+// counted puts a counter before the expressions.
 func counted(w nft.Exprs) nft.Exprs { return append(nft.Exprs{&expr.Counter{}}, w...) }
 
+// marked returns a rule with skep's comment.
 func marked(ch *nftables.Chain, exprs nft.Exprs) *nftables.Rule {
 	return &nftables.Rule{Table: ch.Table, Chain: ch, Exprs: exprs, UserData: userdata.AppendString(nil, userdata.TypeComment, comment)}
 }

@@ -26,13 +26,13 @@ type packet struct {
 
 // Bits of the conntrack state, as nftables and as the conntrack module of iptables have them.
 const (
-	ctNew     = 8
-	ctDNAT    = 1 << 5
-	xtNew     = 1 << 3
-	xtDNAT    = 1 << 7
-	maxDepth  = 16
-	maxRules  = 100_000 // of a table; later ones are ignored
-	outsiders = "skep-outside"
+	ctNew            = 8
+	ctDNAT           = 1 << 5
+	xtNew            = 1 << 3
+	xtDNAT           = 1 << 7
+	maxDepth         = 16             // of nested jumps; a packet that gets deeper counts as accepted
+	maxRules         = 100_000        // of a table; later ones are ignored
+	outsideInterface = "skep-outside" // a made-up name that stands for the host's external interfaces
 )
 
 // drops follows two packets through all base chains of other programs at the forward hook: one that leaves a
@@ -48,10 +48,10 @@ func drops(c *nftables.Conn, link string, f nft.Family, ours func(string) bool) 
 			ch.Table.Family != nftables.TableFamily(f) && ch.Table.Family != nftables.TableFamilyINet {
 			continue
 		}
-		for _, p := range []packet{{f: f, iif: link, oif: outsiders}, {f: f, iif: outsiders, oif: link, dnat: true}} {
+		for _, p := range []packet{{f: f, iif: link, oif: outsideInterface}, {f: f, iif: outsideInterface, oif: link, dnat: true}} {
 			j := judge{c: c, packet: p, rules: map[string][]*nftables.Rule{}}
-			if why := j.base(ch); why != "" {
-				out = append(out, why)
+			if rule := j.base(ch); rule != "" {
+				out = append(out, rule)
 				break
 			}
 		}
@@ -63,15 +63,15 @@ func drops(c *nftables.Conn, link string, f nft.Family, ours func(string) bool) 
 type judge struct {
 	c *nftables.Conn
 	packet
-	rules map[string][]*nftables.Rule
-	read  int
+	rules map[string][]*nftables.Rule // cache, by chain
+	read  int                         // number of rules read so far; see maxRules
 }
 
 // verdict is the result of a chain.
 type verdict int
 
 const (
-	goesOn verdict = iota // no rule has decided
+	undecided verdict = iota // no rule has decided
 	accepted
 	dropped
 	ended // by a return or a goto: the calling chain continues
@@ -102,6 +102,8 @@ func tableName(t *nftables.Table) string {
 	return "ip " + t.Name
 }
 
+// chain evaluates a chain for the packet. It returns the verdict and, if that is accepted or dropped, the deciding
+// rule.
 func (j *judge) chain(t *nftables.Table, name string, depth int) (verdict, *nftables.Rule) {
 	rules, ok := j.rules[name]
 	if !ok && j.read < maxRules {
@@ -134,7 +136,7 @@ func (j *judge) chain(t *nftables.Table, name string, depth int) (verdict, *nfta
 			}
 		}
 	}
-	return goesOn, nil
+	return undecided, nil
 }
 
 // rule returns the verdict of a rule that certainly matches the packet, or nil.
@@ -181,6 +183,7 @@ func (j *judge) rule(t *nftables.Table, r *nftables.Rule) *expr.Verdict {
 	return nil
 }
 
+// meta returns the packet's value for a meta key, or nil if it is not known.
 func (j *judge) meta(key expr.MetaKey) []byte {
 	switch key {
 	case expr.MetaKeyIIFNAME:
@@ -198,6 +201,7 @@ func (j *judge) meta(key expr.MetaKey) []byte {
 	return nil
 }
 
+// ct returns the packet's value for a conntrack key, or nil if it is not known.
 func (j *judge) ct(key expr.CtKey) []byte {
 	switch key {
 	case expr.CtKeySTATE:
@@ -211,6 +215,7 @@ func (j *judge) ct(key expr.CtKey) []byte {
 	return nil
 }
 
+// masked applies a bitwise expression to a register's value. It returns nil if the value is not known.
 func masked(in []byte, e *expr.Bitwise) []byte {
 	if len(in) < len(e.Mask) || len(e.Mask) != len(e.Xor) {
 		return nil
@@ -222,6 +227,7 @@ func masked(in []byte, e *expr.Bitwise) []byte {
 	return out
 }
 
+// compares reports whether a comparison certainly holds for a register's value, which is nil if it is not known.
 func compares(known []byte, e *expr.Cmp) bool {
 	if len(known) < len(e.Data) || known == nil {
 		return false
@@ -256,11 +262,11 @@ func (j *judge) match(e *expr.Match) bool {
 	if base.MatchFlags&^uint16(xt.ConntrackState|xt.ConntrackStateAlias) != 0 {
 		return false
 	}
-	is := uint16(xtNew)
+	packetState := uint16(xtNew)
 	if j.dnat {
-		is |= xtDNAT
+		packetState |= xtDNAT
 	}
-	return (state&is != 0) != (base.InvertFlags&uint16(xt.ConntrackState) != 0)
+	return (state&packetState != 0) != (base.InvertFlags&uint16(xt.ConntrackState) != 0)
 }
 
 // lookup reports whether a known value is in a set, and returns its verdict if the set is a verdict map.

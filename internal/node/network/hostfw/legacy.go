@@ -32,7 +32,7 @@ type legacy struct {
 	input bool // see iptables
 	log   *slog.Logger
 
-	links   []string
+	links   []string // the argument of the last accept that succeeded
 	checked time.Time
 }
 
@@ -74,6 +74,8 @@ func (l *legacy) hasFilterTable() (used bool, err error) {
 	return used, err
 }
 
+// change does for iptables-legacy what iptables.accept does: it writes skep's chain and the jump to it, or removes both
+// if they are not needed.
 func (l *legacy) change(ctx context.Context, links []string) error {
 	out, err := l.run(ctx, "", l.command(), "-w", "5", "-S")
 	if err != nil {
@@ -91,22 +93,22 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 			others = append(others, rule)
 		}
 	}
-	jumps, there := slices.Contains(have, jump), slices.Contains(have, "-N "+l.chain)
+	hasJump, hasChain := slices.Contains(have, jump), slices.Contains(have, "-N "+l.chain)
 	script := "*filter\n"
 	switch {
 	case len(links) == 0 || len(others) == 0:
-		if !there {
+		if !hasChain {
 			return nil
 		}
-		if jumps {
+		if hasJump {
 			script += strings.Replace(jump, "-A", "-D", 1) + "\n"
 		}
 		script += "-F " + l.chain + "\n-X " + l.chain + "\n"
-	case jumps && slices.Equal(ours, want):
+	case hasJump && slices.Equal(ours, want):
 		return nil
 	default:
 		script += ":" + l.chain + " - [0:0]\n" + strings.Join(want, "\n") + "\n" // empties the chain first
-		if !jumps {
+		if !hasJump {
 			script += strings.Replace(jump, "-A "+base, "-I "+base+" 1", 1) + "\n"
 		}
 		l.log.Info("accepting container traffic in the "+base+" chain", "command", l.command(), "chain", l.chain, "links", links)
@@ -116,7 +118,7 @@ func (l *legacy) change(ctx context.Context, links []string) error {
 }
 
 // rules returns the rules of our chain, as iptables lists them.
-func (l *legacy) rules(links []string, user bool) []string {
+func (l *legacy) rules(links []string, hasUserChain bool) []string {
 	var out []string
 	mark := " -m comment --comment " + comment
 	if l.input {
@@ -130,7 +132,7 @@ func (l *legacy) rules(links []string, user bool) []string {
 		}
 		return out
 	}
-	if user {
+	if hasUserChain {
 		out = append(out, "-A "+l.chain+mark+" -j "+userChain)
 	}
 	for _, link := range links {
@@ -141,18 +143,18 @@ func (l *legacy) rules(links []string, user bool) []string {
 }
 
 // run runs a command in the host's network namespace.
-func (l *legacy) run(ctx context.Context, in, name string, args ...string) (string, error) {
+func (l *legacy) run(ctx context.Context, stdin, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stdin = strings.NewReader(in)
-	var out, said strings.Builder
-	cmd.Stdout, cmd.Stderr = &out, &said
+	cmd.Stdin = strings.NewReader(stdin)
+	var out, stderr strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &stderr
 	// The child is in the namespace of the thread that starts it.
 	err := namespace.Do(l.ns, cmd.Start)
 	if err == nil {
 		err = cmd.Wait()
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(said.String()))
+		return "", fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(stderr.String()))
 	}
 	return out.String(), nil
 }

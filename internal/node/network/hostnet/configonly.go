@@ -15,17 +15,17 @@ import (
 
 // checkConfig refuses settings that a config-only network, or one created from it, cannot have.
 func checkConfig(req network.CreateRequest) error {
-	from := req.ConfigFrom != nil && req.ConfigFrom.Network != ""
-	own := req.IPAM != nil && (len(req.IPAM.Config) > 0 || len(req.IPAM.Options) > 0 || req.IPAM.Driver != "" && req.IPAM.Driver != OwnIPAM) ||
+	hasConfigFrom := req.ConfigFrom != nil && req.ConfigFrom.Network != ""
+	hasOwnSettings := req.IPAM != nil && (len(req.IPAM.Config) > 0 || len(req.IPAM.Options) > 0 || req.IPAM.Driver != "" && req.IPAM.Driver != OwnIPAM) ||
 		req.EnableIPv4 != nil && !*req.EnableIPv4 || req.EnableIPv6 != nil && *req.EnableIPv6 || len(req.Labels) > 0
 	switch {
 	case req.ConfigOnly && (req.Ingress || req.Internal || req.Attachable || req.Scope != ""):
 		return errs.Deniedf("configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.")
-	case req.ConfigOnly && from:
+	case req.ConfigOnly && hasConfigFrom:
 		return errs.Deniedf("a configuration network cannot depend on another configuration network")
-	case from && own:
+	case hasConfigFrom && hasOwnSettings:
 		return errs.Deniedf("user specified configurations are not supported if the network depends on a configuration network")
-	case from && len(req.Options) > 0:
+	case hasConfigFrom && len(req.Options) > 0:
 		return errs.Deniedf("network driver options are not supported if the network depends on a configuration network")
 	}
 	return nil

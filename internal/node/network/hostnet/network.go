@@ -112,7 +112,7 @@ func (r *Network) Prefixes() (all []netip.Prefix) {
 	return all
 }
 
-// Read reads a stored network, also one of an early release, which had one subnet for each.
+// Read reads a stored network, also one of an early release, which had only one subnet, in fields of its own.
 func Read(data []byte) (*Network, error) {
 	var r struct {
 		Network

@@ -242,32 +242,32 @@ func FamilyName(ipv6 bool) string {
 
 // CheckSubnet returns, in Docker's words, everything that is wrong with a requested subnet.
 func CheckSubnet(c network.IPAMConfig) (failures []error) {
-	ipv6, room := c.Subnet.Addr().Is6(), c.Subnet.Addr().BitLen()-c.Subnet.Bits()
-	wrong := func(format string, args ...any) { failures = append(failures, fmt.Errorf(format, args...)) }
+	ipv6, hostBits := c.Subnet.Addr().Is6(), c.Subnet.Addr().BitLen()-c.Subnet.Bits()
+	addFailure := func(format string, args ...any) { failures = append(failures, fmt.Errorf(format, args...)) }
 	if c.Subnet != c.Subnet.Masked() {
-		wrong("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
+		addFailure("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
 	}
 	linkLocal := netip.MustParsePrefix("fe80::/64")
 	switch {
 	case c.Subnet.Addr().IsUnspecified() && (c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0):
-		wrong("invalid subnet %s: it stands for any of its size, which cannot have a range, a gateway or an auxiliary address", c.Subnet)
-	case room < 1:
-		wrong("invalid subnet %s: it has no room for a gateway and a container", c.Subnet)
+		addFailure("invalid subnet %s: it stands for any of its size, which cannot have a range, a gateway or an auxiliary address", c.Subnet)
+	case hostBits < 1:
+		addFailure("invalid subnet %s: it has no room for a gateway and a container", c.Subnet)
 	case c.Subnet.Addr().IsMulticast():
-		wrong("multicast subnet '%s' is not allowed", c.Subnet)
+		addFailure("multicast subnet '%s' is not allowed", c.Subnet)
 	case c.Subnet != linkLocal && c.Subnet.Overlaps(linkLocal):
-		wrong("'%s' clashes with the Link-Local prefix 'fe80::/64'", c.Subnet)
+		addFailure("'%s' clashes with the Link-Local prefix 'fe80::/64'", c.Subnet)
 	}
-	if in := c.IPRange; in.IsValid() {
+	if ipRange := c.IPRange; ipRange.IsValid() {
 		switch {
-		case in.Addr().Is6() != ipv6:
-			wrong("invalid ip-range %s: parent subnet is an %s block", in, FamilyName(ipv6))
-		case in.Bits() < c.Subnet.Bits():
-			wrong("invalid ip-range %s: CIDR block is bigger than its parent subnet %s", in, c.Subnet)
-		case in != in.Masked():
-			wrong("invalid ip-range %s: it should be %s", in, in.Masked())
-		case !c.Subnet.Overlaps(in):
-			wrong("invalid ip-range %s: parent subnet %s doesn't contain ip-range", in, c.Subnet)
+		case ipRange.Addr().Is6() != ipv6:
+			addFailure("invalid ip-range %s: parent subnet is an %s block", ipRange, FamilyName(ipv6))
+		case ipRange.Bits() < c.Subnet.Bits():
+			addFailure("invalid ip-range %s: CIDR block is bigger than its parent subnet %s", ipRange, c.Subnet)
+		case ipRange != ipRange.Masked():
+			addFailure("invalid ip-range %s: it should be %s", ipRange, ipRange.Masked())
+		case !c.Subnet.Overlaps(ipRange):
+			addFailure("invalid ip-range %s: parent subnet %s doesn't contain ip-range", ipRange, c.Subnet)
 		}
 	}
 	checkAddr := func(a netip.Addr) error {
@@ -281,12 +281,12 @@ func CheckSubnet(c network.IPAMConfig) (failures []error) {
 	}
 	if c.Gateway.IsValid() {
 		if err := checkAddr(c.Gateway); err != nil {
-			wrong("invalid gateway %s: %w", c.Gateway, err)
+			addFailure("invalid gateway %s: %w", c.Gateway, err)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.AuxAddress)) {
 		if err := checkAddr(c.AuxAddress[name]); err != nil {
-			wrong("invalid auxiliary address %s: %w", name, err)
+			addFailure("invalid auxiliary address %s: %w", name, err)
 		}
 	}
 	return failures

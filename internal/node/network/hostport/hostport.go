@@ -51,7 +51,7 @@ func protocolName(proto uint8) string {
 // connections that rules cannot redirect: those from ::1, and all of them if the rules are disabled.
 type Table struct {
 	ns      netns.NsHandle
-	leads   TargetFunc
+	target  TargetFunc
 	noRules bool
 
 	mu    sync.Mutex
@@ -62,9 +62,9 @@ type Table struct {
 // TargetFunc returns the target of a port for a client, or false if the client is refused.
 type TargetFunc func(at Key, client netip.Addr) (netip.AddrPort, bool)
 
-// New returns the table of the host's network namespace ns. Relays connect to the targets that leads returns.
-func New(ns netns.NsHandle, noRules bool, leads TargetFunc) *Table {
-	return &Table{ns: ns, noRules: noRules, leads: leads, owner: map[Key]string{}, held: map[Key]io.Closer{}}
+// New returns the table of the host's network namespace ns. Relays connect to the targets that target returns.
+func New(ns netns.NsHandle, noRules bool, target TargetFunc) *Table {
+	return &Table{ns: ns, noRules: noRules, target: target, owner: map[Key]string{}, held: map[Key]io.Closer{}}
 }
 
 // HasIPv6 reports whether a namespace has IPv6.
@@ -85,10 +85,11 @@ func (e Taken) Error() string { return "port is held by " + e.Owner }
 
 // Hold binds a port for an owner. The error is Taken or a unix.Errno.
 func (t *Table) Hold(owner string, key Key) error {
-	if t.leads == nil || !t.noRules && !key.Addr.Is6() {
+	// If there are firewall rules, they redirect all IPv4 connections, so these need no relay.
+	if t.target == nil || !t.noRules && !key.Addr.Is6() {
 		return t.HoldFor(owner, key, nil)
 	}
-	return t.HoldFor(owner, key, t.leads)
+	return t.HoldFor(owner, key, t.target)
 }
 
 // HoldFor is Hold with a relay to the targets that to returns. If to is nil, there is no relay.
@@ -99,12 +100,13 @@ func (t *Table) HoldFor(owner string, key Key, to TargetFunc) error {
 	return t.hold(owner, key, &relay{ns: t.ns, target: func(client netip.Addr) (netip.AddrPort, bool) { return to(key, client) }})
 }
 
-// HoldEach binds a TCP port with a relay that calls of for each connection. If of returns false, the
+// HoldEach binds a TCP port with a relay that calls onward for each connection. If onward returns false, the
 // connection is refused.
-func (t *Table) HoldEach(owner string, key Key, of func(*net.TCPConn) (Onward, bool)) error {
-	return t.hold(owner, key, &relay{ns: t.ns, each: of})
+func (t *Table) HoldEach(owner string, key Key, onward func(*net.TCPConn) (Onward, bool)) error {
+	return t.hold(owner, key, &relay{ns: t.ns, each: onward})
 }
 
+// hold binds a port for an owner and serves its socket with r, which may be nil.
 func (t *Table) hold(owner string, key Key, r *relay) error {
 	if other, free := t.claim(owner, key); !free {
 		return Taken{other}
@@ -146,6 +148,7 @@ func resetEarly(l *net.TCPListener) {
 	}
 }
 
+// claim records the owner of a port. If a conflicting port is held, it returns that port's owner and false.
 func (t *Table) claim(owner string, key Key) (other string, free bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 
 // Limits on the file descriptors that Owners reads, of all processes and of one.
 const (
-	maxLooks     = 1 << 17
-	maxLooksEach = 1 << 12
+	maxDescriptors     = 1 << 17
+	maxDescriptorsEach = 1 << 12
 )
 
 // Owners returns the programs that use ports, with their process ids. A port may be missing: the search is
@@ -42,14 +42,14 @@ func (t *Table) Owners(ports []Key) map[Key]string {
 	if err != nil || len(sockets) == 0 {
 		return nil
 	}
-	out, looks := map[Key]string{}, maxLooks
+	out, budget := map[Key]string{}, maxDescriptors
 	procs, _ := os.ReadDir("/proc")
 	for _, proc := range procs {
-		if _, err := strconv.Atoi(proc.Name()); err != nil || looks <= 0 || len(out) == len(ports) {
+		if _, err := strconv.Atoi(proc.Name()); err != nil || budget <= 0 || len(out) == len(ports) {
 			continue
 		}
-		links := descriptors("/proc/"+proc.Name(), min(looks, maxLooksEach))
-		looks -= len(links)
+		links := descriptors("/proc/"+proc.Name(), min(budget, maxDescriptorsEach))
+		budget -= len(links)
 		for _, to := range links {
 			if p, ok := sockets[to]; ok && out[p] == "" {
 				comm, _ := os.ReadFile("/proc/" + proc.Name() + "/comm")
@@ -61,13 +61,13 @@ func (t *Table) Owners(ports []Key) map[Key]string {
 }
 
 // descriptors returns the links of the first descriptors of a process.
-func descriptors(proc string, most int) (links []string) {
+func descriptors(proc string, limit int) (links []string) {
 	dir, err := os.Open(proc + "/fd")
 	if err != nil {
 		return nil // it has ended
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(most)
+	names, _ := dir.Readdirnames(limit)
 	for _, fd := range names {
 		to, _ := os.Readlink(proc + "/fd/" + fd)
 		links = append(links, to)

@@ -17,7 +17,7 @@ import (
 
 // Limits of a relay.
 const (
-	maxRelayed   = 4096 // connections, or clients over UDP, a port
+	maxRelayed   = 4096 // connections, or clients over UDP, for each port
 	relayIdle    = 90 * time.Second
 	relayConnect = 10 * time.Second
 )
@@ -41,7 +41,7 @@ type Onward struct {
 // ListenIPv4Relay forwards IPv6 connections to a container's port that only listens on IPv4 to its IPv4 address.
 // It returns the port to which firewall rules have to redirect them. The container sees itself as its
 // client.
-func ListenIPv4Relay(ns netns.NsHandle, four netip.Addr) (l *net.TCPListener, at uint16, err error) {
+func ListenIPv4Relay(ns netns.NsHandle, addr4 netip.Addr) (l *net.TCPListener, at uint16, err error) {
 	var sock io.Closer
 	err = namespace.Do(ns, func() error {
 		sock, err = Key{Addr: netip.IPv6Unspecified(), Proto: unix.IPPROTO_TCP}.listen()
@@ -50,17 +50,17 @@ func ListenIPv4Relay(ns netns.NsHandle, four netip.Addr) (l *net.TCPListener, at
 	if err != nil {
 		return nil, 0, err
 	}
-	own, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0)
+	nsCopy, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, 0, errors.Join(err, sock.Close())
 	}
 	l = sock.(*net.TCPListener)
 	at = uint16(l.Addr().(*net.TCPAddr).Port)
 	go func() {
-		defer unix.Close(own)
-		relay{ns: netns.NsHandle(own), each: func(c *net.TCPConn) (Onward, bool) {
+		defer unix.Close(nsCopy)
+		relay{ns: netns.NsHandle(nsCopy), each: func(c *net.TCPConn) (Onward, bool) {
 			port, err := originalPort(c)
-			return Onward{To: netip.AddrPortFrom(four, port)}, err == nil && port != at
+			return Onward{To: netip.AddrPortFrom(addr4, port)}, err == nil && port != at
 		}}.run(l)
 	}()
 	return l, at, nil
@@ -74,8 +74,8 @@ func originalPort(c *net.TCPConn) (port uint16, err error) {
 	}
 	const originalDst = 80   // IP6T_SO_ORIGINAL_DST
 	var to *unix.IPv6MTUInfo // which begins with an address and its port
-	no := raw.Control(func(fd uintptr) { to, err = unix.GetsockoptIPv6MTUInfo(int(fd), unix.SOL_IPV6, originalDst) })
-	if err = errors.Join(err, no); err != nil {
+	controlErr := raw.Control(func(fd uintptr) { to, err = unix.GetsockoptIPv6MTUInfo(int(fd), unix.SOL_IPV6, originalDst) })
+	if err = errors.Join(err, controlErr); err != nil {
 		return 0, err
 	}
 	b := binary.NativeEndian.AppendUint16(nil, to.Addr.Port)
@@ -103,6 +103,7 @@ func (r relay) onward(client *net.TCPConn) (Onward, bool) {
 
 func addrOf(a netip.AddrPort) netip.Addr { return a.Addr().Unmap().WithZone("") }
 
+// dial connects to on.To and sends on.Hello. If ok is false, the client was refused, and dial returns an error.
 func (r relay) dial(network string, on Onward, ok bool) (conn net.Conn, err error) {
 	if !ok {
 		return nil, net.ErrClosed
@@ -123,6 +124,7 @@ func (r relay) dial(network string, on Onward, ok bool) (conn net.Conn, err erro
 	return conn, err
 }
 
+// connections relays the TCP connections of l, at most maxRelayed at once, until l is closed.
 func (r relay) connections(l *net.TCPListener) {
 	slots := make(chan struct{}, maxRelayed)
 	for {
@@ -148,26 +150,27 @@ func (r relay) connections(l *net.TCPListener) {
 				return
 			}
 			defer server.Close()
-			both(client, server.(*net.TCPConn))
+			copyBoth(client, server.(*net.TCPConn))
 		}()
 	}
 }
 
-// both copies in both directions until both have ended.
-func both(a, b *net.TCPConn) {
-	var ways sync.WaitGroup
-	one := func(to, from *net.TCPConn) {
+// copyBoth copies in both directions until both have ended.
+func copyBoth(a, b *net.TCPConn) {
+	var wg sync.WaitGroup
+	copyOne := func(to, from *net.TCPConn) {
 		if _, err := io.Copy(to, from); err != nil {
 			to.Close() // so that the other direction ends too
 			from.Close()
 		}
 		to.CloseWrite()
 	}
-	ways.Go(func() { one(a, b) })
-	ways.Go(func() { one(b, a) })
-	ways.Wait()
+	wg.Go(func() { copyOne(a, b) })
+	wg.Go(func() { copyOne(b, a) })
+	wg.Wait()
 }
 
+// packets relays UDP packets until sock is closed. Each client gets its own socket to the container.
 func (r relay) packets(sock *net.UDPConn) {
 	var mu sync.Mutex
 	clients := map[netip.AddrPort]net.Conn{}
@@ -202,7 +205,7 @@ func (r relay) packets(sock *net.UDPConn) {
 			clients[from] = c
 			mu.Unlock()
 			go func() {
-				answers(sock, from, c.(*net.UDPConn))
+				relayAnswers(sock, from, c.(*net.UDPConn))
 				mu.Lock()
 				defer mu.Unlock()
 				delete(clients, from)
@@ -215,28 +218,28 @@ func (r relay) packets(sock *net.UDPConn) {
 // buffers hold one packet each. A client that sends nothing has none.
 var buffers = sync.Pool{New: func() any { return new([1 << 16]byte) }}
 
-// answers sends a client the packets of the container, until there is none for relayIdle.
-func answers(sock *net.UDPConn, client netip.AddrPort, from *net.UDPConn) {
+// relayAnswers sends a client the packets of the container, until there is none for relayIdle.
+func relayAnswers(sock *net.UDPConn, client netip.AddrPort, from *net.UDPConn) {
 	defer from.Close()
 	raw, err := from.SyscallConn()
 	if err != nil {
 		return
 	}
-	var failed error
-	one := func(fd uintptr) (done bool) { // called again when there is something to read
+	var readErr error
+	relayOne := func(fd uintptr) (done bool) { // called again when there is something to read
 		buf := buffers.Get().(*[1 << 16]byte)
 		defer buffers.Put(buf)
 		n, err := unix.Read(int(fd), buf[:])
 		if errors.Is(err, unix.EAGAIN) {
 			return false
 		}
-		if failed = err; err == nil {
+		if readErr = err; err == nil {
 			_, _ = sock.WriteToUDPAddrPort(buf[:n], client)
 		}
 		return true
 	}
-	for failed == nil {
-		if from.SetReadDeadline(time.Now().Add(relayIdle)) != nil || raw.Read(one) != nil {
+	for readErr == nil {
+		if from.SetReadDeadline(time.Now().Add(relayIdle)) != nil || raw.Read(relayOne) != nil {
 			return
 		}
 	}

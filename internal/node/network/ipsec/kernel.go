@@ -24,13 +24,13 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 )
 
-// spent is the age after which states are deleted, because their keys are gone.
-const spent = 40 * time.Hour
+// maxStateAge is the age after which states are deleted, because their keys are gone.
+const maxStateAge = 40 * time.Hour
 
 // window is the size of the replay window.
 const window = 4096
 
-var errNone = errors.New("the kernel has no ESP")
+var errNoESP = errors.New("the kernel has no ESP")
 
 // Host manages the IPsec states and policies of a host. Its methods may be called from several goroutines.
 type Host struct {
@@ -39,11 +39,11 @@ type Host struct {
 	file   string // has the host's own key
 	mark   int    // of skep's states and policies
 
-	mu     sync.Mutex       // guards the following
-	asked  bool             // whether the kernel has ESP was tested
-	kernel *link.Handle     // nil if it is not open
-	own    *ecdh.PrivateKey // nil if the kernel has no ESP
-	made   map[state]bool   // skep's states in the kernel at the last check
+	mu        sync.Mutex       // guards the following
+	probed    bool             // whether the kernel has ESP was tested
+	kernel    *link.Handle     // nil if it is not open
+	own       *ecdh.PrivateKey // nil if the kernel has no ESP
+	installed map[state]bool   // skep's states in the kernel at the last check
 }
 
 // New returns the Host of the namespace ns, which must stay open as long as it is used. dir is deleted by a
@@ -61,7 +61,7 @@ func (h *Host) Close() {
 	if h.kernel != nil {
 		h.kernel.Close()
 	}
-	h.asked, h.kernel, h.own = true, nil, nil
+	h.probed, h.kernel, h.own = true, nil, nil
 }
 
 // Key returns the public key from which other hosts derive the keys for ESP to this host. It is nil if the
@@ -69,48 +69,48 @@ func (h *Host) Close() {
 func (h *Host) Key(self netip.Addr) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.ask(self); err != nil || h.own == nil {
+	if err := h.ensureProbed(self); err != nil || h.own == nil {
 		return nil, err
 	}
 	return h.own.PublicKey().Bytes(), nil
 }
 
-// ask tests once whether the kernel has ESP, and loads the host's key.
-func (h *Host) ask(self netip.Addr) (err error) {
-	if h.asked {
+// ensureProbed tests once whether the kernel has ESP, and loads the host's key.
+func (h *Host) ensureProbed(self netip.Addr) (err error) {
+	if h.probed {
 		return nil
 	}
 	if h.kernel == nil {
 		if h.kernel, err = link.NewHandle(h.ns, unix.NETLINK_XFRM); err != nil {
-			h.asked = true
+			h.probed = true
 			return nil
 		}
 	}
 	// A state for the test, which is never used. The kernel loads its modules for it.
-	here := netip.IPv6Loopback()
+	loopback := netip.IPv6Loopback()
 	if !self.Is6() {
-		here = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+		loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
-	trial := h.entry(state{here, here, 1 << 8}, sealing{})
+	trial := h.entry(state{loopback, loopback, 1 << 8}, stateKey{})
 	if err := h.kernel.XfrmStateAdd(trial); err != nil && !errors.Is(err, unix.EEXIST) {
-		h.asked = true
+		h.probed = true
 		return nil
 	}
 	if err := h.kernel.XfrmStateDel(trial); err != nil {
 		return fmt.Errorf("IPsec states: %w", err)
 	}
-	there, err := h.states()
+	existing, err := h.states()
 	if err != nil {
 		return err
 	}
-	if err := h.load(len(there) > 0); err != nil {
+	if err := h.load(len(existing) > 0); err != nil {
 		return fmt.Errorf("this host's key for IPsec: %w", err)
 	}
-	h.asked = true
+	h.probed = true
 	return nil
 }
 
-// load reads the host's key. If the kernel has no states with it, load creates a new one: the sequence
+// load reads the host's key. If the kernel has no states with it (used is false), load creates a new one: the sequence
 // numbers would start again, and other hosts would drop the packets as replays.
 func (h *Host) load(used bool) error {
 	if b, err := os.ReadFile(h.file); err == nil && used {
@@ -121,11 +121,12 @@ func (h *Host) load(used bool) error {
 	return h.renew()
 }
 
+// renew replaces the host's key by a new one and stores it.
 func (h *Host) renew() (err error) {
 	if h.own, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
 		return err
 	}
-	h.made = nil
+	h.installed = nil
 	if err := os.MkdirAll(filepath.Dir(h.file), 0o700); err != nil {
 		return err
 	}
@@ -137,8 +138,8 @@ func (h *Host) renew() (err error) {
 func (h *Host) Guard(self netip.AddrPort) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.ask(self.Addr()); err != nil || h.own == nil {
-		return cmp.Or(err, errNone)
+	if err := h.ensureProbed(self.Addr()); err != nil || h.own == nil {
+		return cmp.Or(err, errNoESP)
 	}
 	if err := h.setPolicies(self); err != nil {
 		return fmt.Errorf("IPsec policies: %w", err)
@@ -161,15 +162,15 @@ func (h *Host) Emptied() bool {
 func (h *Host) Set(self netip.Addr, peers []Peer, keys []cluster.DataKey) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.ask(self); err != nil || h.own == nil {
-		return cmp.Or(err, errNone)
+	if err := h.ensureProbed(self); err != nil || h.own == nil {
+		return cmp.Or(err, errNoESP)
 	}
-	there, err := h.states()
+	existing, err := h.states()
 	if err != nil {
 		return err
 	}
-	for s := range h.made {
-		if _, ok := there[s]; !ok {
+	for s := range h.installed {
+		if _, ok := existing[s]; !ok {
 			// Another program has flushed the states.
 			if err := h.renew(); err != nil {
 				return err
@@ -181,32 +182,32 @@ func (h *Host) Set(self netip.Addr, peers []Peer, keys []cluster.DataKey) error 
 	if err != nil {
 		return err
 	}
-	h.made = map[state]bool{}
+	h.installed = map[state]bool{}
 	var errs []error
-	for s, by := range want {
-		if _, ok := there[s]; !ok {
-			if err := h.kernel.XfrmStateAdd(h.entry(s, by)); err != nil {
+	for s, key := range want {
+		if _, ok := existing[s]; !ok {
+			if err := h.kernel.XfrmStateAdd(h.entry(s, key)); err != nil {
 				errs = append(errs, fmt.Errorf("IPsec from %s to %s: %w", s.src, s.dst, err))
 				continue
 			}
 		}
-		h.made[s] = true
+		h.installed[s] = true
 	}
-	for s, have := range there {
-		if _, ok := want[s]; !ok && time.Since(time.Unix(int64(have.Statistics.AddTime), 0)) > spent {
-			errs = append(errs, gone(h.kernel.XfrmStateDel(&have)))
+	for s, have := range existing {
+		if _, ok := want[s]; !ok && time.Since(time.Unix(int64(have.Statistics.AddTime), 0)) > maxStateAge {
+			errs = append(errs, ignoreMissing(h.kernel.XfrmStateDel(&have)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // entry returns a state for netlink.
-func (h *Host) entry(s state, by sealing) *netlink.XfrmState {
+func (h *Host) entry(s state, key stateKey) *netlink.XfrmState {
 	return &netlink.XfrmState{
 		Src: s.src.AsSlice(), Dst: s.dst.AsSlice(), Spi: int(s.spi), Reqid: h.mark,
 		Proto: netlink.XFRM_PROTO_ESP, Mode: netlink.XFRM_MODE_TRANSPORT,
 		ESN: true, ReplayWindow: window,
-		Aead: &netlink.XfrmStateAlgo{Name: "rfc4106(gcm(aes))", Key: by[:], ICVLen: 128},
+		Aead: &netlink.XfrmStateAlgo{Name: "rfc4106(gcm(aes))", Key: key[:], ICVLen: 128},
 	}
 }
 
@@ -268,7 +269,7 @@ func (h *Host) setPolicies(self netip.AddrPort) error {
 	}
 	for _, have := range ours {
 		if !slices.ContainsFunc(want, func(p netlink.XfrmPolicy) bool { return same(&have, &p) }) {
-			if err := gone(h.kernel.XfrmPolicyDel(&have)); err != nil {
+			if err := ignoreMissing(h.kernel.XfrmPolicyDel(&have)); err != nil {
 				return err
 			}
 		}
@@ -333,16 +334,16 @@ func (h *Host) clear() error {
 	}
 	var errs []error
 	for _, p := range policies {
-		errs = append(errs, gone(h.kernel.XfrmPolicyDel(&p)))
+		errs = append(errs, ignoreMissing(h.kernel.XfrmPolicyDel(&p)))
 	}
 	for _, s := range states {
-		errs = append(errs, gone(h.kernel.XfrmStateDel(&s)))
+		errs = append(errs, ignoreMissing(h.kernel.XfrmStateDel(&s)))
 	}
 	return errors.Join(errs...)
 }
 
-// gone returns nil for errors that say that a state or policy does not exist.
-func gone(err error) error {
+// ignoreMissing returns nil for errors that say that a state or policy does not exist.
+func ignoreMissing(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) {
 		return nil
 	}

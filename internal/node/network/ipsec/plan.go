@@ -25,15 +25,15 @@ type state struct {
 	spi      uint32
 }
 
-// sealing is the key of a state: an AES-256 key and the GCM salt.
-type sealing [36]byte
+// stateKey is the key of a state: an AES-256 key and the GCM salt.
+type stateKey [36]byte
 
 // plan returns the states of a host. It receives with all keys of the swarm and sends with the second
 // newest, which all hosts have. The key of a state is derived from the swarm's key and from the keys of
 // both hosts, so that no third host can compute it. Hosts change their own key whenever sequence numbers
 // start again.
-func plan(self netip.Addr, own *ecdh.PrivateKey, peers []Peer, keys []cluster.DataKey) (map[state]sealing, error) {
-	all := map[state]sealing{}
+func plan(self netip.Addr, own *ecdh.PrivateKey, peers []Peer, keys []cluster.DataKey) (map[state]stateKey, error) {
+	all := map[state]stateKey{}
 	for _, p := range peers {
 		theirs, err := ecdh.X25519().NewPublicKey(p.Key[:])
 		if err != nil {
@@ -58,14 +58,16 @@ func plan(self netip.Addr, own *ecdh.PrivateKey, peers []Peer, keys []cluster.Da
 	return all, nil
 }
 
-func add(all map[state]sealing, src, dst netip.Addr, shared, generation, from, to []byte) error {
-	way := slices.Concat([]byte("skep esp "), from, src.AsSlice(), to, dst.AsSlice())
-	made, err := hkdf.Key(sha256.New, shared, generation, string(way), len(sealing{})+4)
+// add derives the state for packets from src to dst and adds it to all. shared is the ECDH secret of the two hosts,
+// generation a key of the swarm, and from and to are the public keys of src and dst.
+func add(all map[state]stateKey, src, dst netip.Addr, shared, generation, from, to []byte) error {
+	info := slices.Concat([]byte("skep esp "), from, src.AsSlice(), to, dst.AsSlice())
+	derived, err := hkdf.Key(sha256.New, shared, generation, string(info), len(stateKey{})+4)
 	if err != nil {
 		return err
 	}
 	// SPIs below 256 are reserved (RFC 4303).
-	spi := binary.BigEndian.Uint32(made[len(sealing{}):]) | 1<<8
-	all[state{src, dst, spi}] = sealing(made)
+	spi := binary.BigEndian.Uint32(derived[len(stateKey{}):]) | 1<<8
+	all[state{src, dst, spi}] = stateKey(derived)
 	return nil
 }

@@ -31,7 +31,7 @@ func newHost(t *testing.T, addr string) host {
 	return host{Peer{netip.MustParseAddr(addr), [32]byte(own.PublicKey().Bytes())}, own}
 }
 
-func (h host) plan(t *testing.T, keys []cluster.DataKey, peers ...host) map[state]sealing {
+func (h host) plan(t *testing.T, keys []cluster.DataKey, peers ...host) map[state]stateKey {
 	t.Helper()
 	var all []Peer
 	for _, p := range peers {
@@ -86,7 +86,7 @@ func TestKeysAreNeverReused(t *testing.T) {
 	a, b := newHost(t, "10.0.0.1"), newHost(t, "10.0.0.2")
 	booted, moved := newHost(t, "10.0.0.1"), a
 	moved.Addr = netip.MustParseAddr("10.0.0.9")
-	seen := map[sealing]state{}
+	seen := map[stateKey]state{}
 	for _, h := range []host{a, booted, moved} {
 		for s, by := range h.plan(t, generations(1, 2, 3), b) {
 			if was, again := seen[by]; again {

@@ -59,7 +59,7 @@ func (d Dir) Load(each func(data []byte) error) error {
 			if err := os.RemoveAll(filepath.Join(d.Path, f.Name())); err != nil {
 				return err
 			}
-		case strings.HasSuffix(rest, ".torn") || seen[id]:
+		case strings.HasSuffix(rest, ".torn") || seen[id]: // set aside as damaged, or loaded already
 		default:
 			seen[id] = true
 			if err := d.load(path, each); err != nil {
@@ -70,10 +70,11 @@ func (d Dir) Load(each func(data []byte) error) error {
 	return nil
 }
 
+// load passes the content of one file to each. If that fails, it reports the file and sets it aside.
 func (d Dir) load(path string, each func(data []byte) error) error {
-	data, mended, err := atomicfile.Load(path, func(b []byte) error { return json.Unmarshal(b, &struct{}{}) })
-	if mended != nil {
-		d.Log.Warn("damaged record replaced by its copy", "err", mended)
+	data, damage, err := atomicfile.Load(path, func(b []byte) error { return json.Unmarshal(b, &struct{}{}) })
+	if damage != nil {
+		d.Log.Warn("damaged record replaced by its copy", "err", damage)
 	}
 	if err == nil {
 		err = each(data)

@@ -55,34 +55,34 @@ func (l *Host) Bridge(b Bridge) (existed bool, err error) {
 }
 
 func (l *Host) configureBridge(link netlink.Link, b Bridge) error {
-	if disableIPv6Value(b.Addrs) == "0" {
+	if disableIPv6Value(b.Addrs) == "0" { // the bridge has an IPv6 address: forward IPv6
 		if _, err := l.Forward(true); err != nil {
 			return err
 		}
 	}
 	if link.Attrs().Alias == l.mark.alias() && b.Alias == "" {
-		if err := l.forget(link, b.Addrs); err != nil {
+		if err := l.removeAddrsExcept(link, b.Addrs); err != nil {
 			return err
 		}
 	}
 	return l.Raise(link, b.Addrs...)
 }
 
-// forget removes all addresses from a bridge except for those to keep. For IPv6, the kernel ignores the
+// removeAddrsExcept removes all addresses from a bridge except for those to keep. For IPv6, the kernel ignores the
 // prefix length when it compares addresses.
-func (l *Host) forget(link netlink.Link, keep []netip.Prefix) error {
+func (l *Host) removeAddrsExcept(link netlink.Link, keep []netip.Prefix) error {
 	have, err := l.AddrList(link, unix.AF_UNSPEC)
 	if err != nil {
 		return err
 	}
 	for i := range have {
-		was := ToPrefix(have[i].IPNet)
-		stays := func(p netip.Prefix) bool { return p == was || p.Addr() == was.Addr() && was.Addr().Is6() }
+		addr := ToPrefix(have[i].IPNet)
+		stays := func(p netip.Prefix) bool { return p == addr || p.Addr() == addr.Addr() && addr.Addr().Is6() }
 		if slices.ContainsFunc(keep, stays) || have[i].Scope == unix.RT_SCOPE_LINK {
 			continue
 		}
 		if err := l.AddrDel(link, &have[i]); err != nil && !Missing(err) && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("address %s: %w", was, err)
+			return fmt.Errorf("address %s: %w", addr, err)
 		}
 	}
 	return nil
@@ -105,9 +105,9 @@ func (l *Host) Raise(link netlink.Link, addrs ...netip.Prefix) error {
 	return l.LinkSetUp(link)
 }
 
-// RaiseBare sets an interface up without addresses. If six is set, IPv6 is enabled all the same.
-func (l *Host) RaiseBare(link netlink.Link, six bool) error {
-	if !six {
+// RaiseBare sets an interface up without addresses. If ipv6 is set, IPv6 is enabled all the same.
+func (l *Host) RaiseBare(link netlink.Link, ipv6 bool) error {
+	if !ipv6 {
 		return l.Raise(link)
 	}
 	name := link.Attrs().Name
@@ -177,13 +177,14 @@ func (l *Host) Pin(index int, mac net.HardwareAddr) error {
 	})
 }
 
+// configureInside gives the container's interface its addresses and sets it up.
 func configureInside(ns netns.NsHandle, p Pair) error {
 	return Inside(ns, func(h *Handle) error {
 		link, err := h.LinkByName(p.Inside)
 		if err != nil {
 			return err
 		}
-		if disableIPv6Value(p.Addrs) == "0" {
+		if disableIPv6Value(p.Addrs) == "0" { // the interface has an IPv6 address
 			if _, err := namespace.SetAll(ns, ipv6Sysctls(p.Inside, p.Addrs)); err != nil {
 				return err
 			}
@@ -263,9 +264,9 @@ func (h *Handle) defaultRoute(inside string, gw netip.Addr) (*netlink.Route, err
 
 // OtherDefaultRoute reports whether RouteVia would replace a route of a family other than the one that it set with the
 // arguments inside and gw. If it set none, inside is empty.
-func OtherDefaultRoute(ns netns.NsHandle, six bool, inside string, gw netip.Addr) (found bool, err error) {
+func OtherDefaultRoute(ns netns.NsHandle, ipv6 bool, inside string, gw netip.Addr) (found bool, err error) {
 	family, metric := unix.AF_INET, 0
-	if six {
+	if ipv6 {
 		family, metric = unix.AF_INET6, 1024 // the kernel's default
 	}
 	err = Inside(ns, func(h *Handle) error {

@@ -46,13 +46,13 @@ func (l *Host) Forwards(index int, port uint16) ([]Forward, error) {
 	return dump(func() (all []Forward, err error) {
 		messages, err := l.forwarding(unix.RTM_GETNEIGH, unix.NLM_F_DUMP, index).Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
 		for _, m := range messages {
-			n, bad := netlink.NeighDeserialize(m)
-			if bad != nil || n.LinkIndex != index || n.Family != unix.AF_BRIDGE || len(n.HardwareAddr) != 6 {
+			n, parseErr := netlink.NeighDeserialize(m)
+			if parseErr != nil || n.LinkIndex != index || n.Family != unix.AF_BRIDGE || len(n.HardwareAddr) != 6 {
 				continue
 			}
 			to, ok := netip.AddrFromSlice(n.IP)
-			attrs, bad := nl.ParseRouteAttr(m[unix.SizeofNdMsg:])
-			if !ok || bad != nil {
+			attrs, parseErr := nl.ParseRouteAttr(m[unix.SizeofNdMsg:])
+			if !ok || parseErr != nil {
 				continue
 			}
 			f := Forward{MAC: n.HardwareAddr, To: netip.AddrPortFrom(to.Unmap(), port)}

@@ -109,14 +109,14 @@ func (l *Host) Towards(to netip.Addr) (netip.Addr, error) {
 }
 
 // Existing returns the first address of a family that an interface has, without link-local ones of IPv6.
-// there reports whether the interface exists.
-func (l *Host) Existing(name string, six bool) (addr netip.Prefix, there bool, err error) {
-	addrs, err := l.AddressesOf(name, six)
+// exists reports whether the interface exists.
+func (l *Host) Existing(name string, ipv6 bool) (addr netip.Prefix, exists bool, err error) {
+	addrs, err := l.AddressesOf(name, ipv6)
 	if Missing(err) {
 		return addr, false, nil
 	}
 	for _, p := range addrs {
-		if !six || !p.Addr().IsLinkLocalUnicast() {
+		if !ipv6 || !p.Addr().IsLinkLocalUnicast() {
 			return p, true, err
 		}
 	}
@@ -124,13 +124,13 @@ func (l *Host) Existing(name string, six bool) (addr netip.Prefix, there bool, e
 }
 
 // AddressesOf returns all addresses of a family that an interface has.
-func (l *Host) AddressesOf(name string, six bool) (all []netip.Prefix, err error) {
+func (l *Host) AddressesOf(name string, ipv6 bool) (all []netip.Prefix, err error) {
 	link, err := l.LinkByName(name)
 	if err != nil {
 		return nil, err
 	}
 	family := unix.AF_INET
-	if six {
+	if ipv6 {
 		family = unix.AF_INET6
 	}
 	addrs, err := l.AddrList(link, family)
@@ -244,21 +244,21 @@ var noBridged = map[string]string{
 
 // Forward enables IP forwarding for a family and returns the settings that it changed. A host that forwards
 // IPv6 ignores router advertisements unless accept_ra is 2, so it would lose its default route.
-func (l *Host) Forward(six bool) (changed []string, err error) {
+func (l *Host) Forward(ipv6 bool) (changed []string, err error) {
 	if l.NoForwarding {
 		return nil, nil
 	}
-	if !six {
+	if !ipv6 {
 		return namespace.SetAll(l.ns, map[string]string{"net/ipv4/ip_forward": "1"})
 	}
 	err = namespace.Do(l.ns, func() error {
 		links, _ := os.ReadDir("/proc/sys/net/ipv6/conf") // none without IPv6
 		for _, link := range links {
 			key := "net/ipv6/conf/" + link.Name()
-			if listens, _ := os.ReadFile("/proc/sys/" + key + "/accept_ra"); strings.TrimSpace(string(listens)) != "1" {
+			if acceptRA, _ := os.ReadFile("/proc/sys/" + key + "/accept_ra"); strings.TrimSpace(string(acceptRA)) != "1" {
 				continue
 			}
-			if forwards, _ := os.ReadFile("/proc/sys/" + key + "/forwarding"); strings.TrimSpace(string(forwards)) == "0" {
+			if forwarding, _ := os.ReadFile("/proc/sys/" + key + "/forwarding"); strings.TrimSpace(string(forwarding)) == "0" {
 				if _, err := namespace.Set(key+"/accept_ra", "2"); err != nil {
 					return err
 				}

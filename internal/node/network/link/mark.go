@@ -60,15 +60,15 @@ func (l *Host) Marked(name string) (bool, error) {
 	return err == nil && link.Attrs().Alias != "", err
 }
 
-// sweep deletes the interfaces for which left returns true.
-func (l *Host) sweep(left func(netlink.Link) bool) error {
+// sweep deletes the interfaces for which leftover returns true.
+func (l *Host) sweep(leftover func(netlink.Link) bool) error {
 	all, err := l.LinkList()
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, link := range all {
-		if left(link) {
+		if leftover(link) {
 			if err := l.LinkDel(link); err != nil && !Missing(err) {
 				errs = append(errs, fmt.Errorf("interface %s: %w", link.Attrs().Name, err))
 			}
@@ -85,8 +85,7 @@ func (l *Host) SweepPairs(keep map[string]bool) error {
 	})
 }
 
-// PluggedByOthers reports whether another daemon has plugged a container into a bridge whose alias begins
-// so.
+// PluggedByOthers reports whether another daemon has plugged a container into a bridge whose alias has this prefix.
 func (l *Host) PluggedByOthers(alias string) (bool, error) {
 	all, err := l.LinkList()
 	if err != nil {
@@ -122,7 +121,7 @@ func (l *Host) SweepOwners(tables map[string]string, runs func(owner string) boo
 	}
 	used := map[string]bool{l.mark.Owner: true}
 	for _, owner := range tables {
-		used[owner] = used[owner] || false
+		used[owner] = used[owner] || false // adds the key, so that the owner is checked below
 	}
 	for _, link := range all {
 		if owner, ours := strings.CutPrefix(link.Attrs().Alias, bridgeAlias); ours {

@@ -107,14 +107,14 @@ func Unplug(ns netns.NsHandle, inside string) error {
 }
 
 // Parent makes sure that the parent interface of a network exists: one of the host's, a VLAN of one
-// (eth0.10), or for an internal network (nowhere) a dummy. It reports whether it created the interface.
-func (l *Host) Parent(name string, nowhere bool) (made bool, err error) {
+// (eth0.10), or, if dummy is set, a dummy for an internal network. It reports whether it created the interface.
+func (l *Host) Parent(name string, dummy bool) (created bool, err error) {
 	if _, err := l.LinkByName(name); !Missing(err) {
 		return false, err
 	}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name
-	if nowhere {
+	if dummy {
 		err := l.bringUpNew(&netlink.Dummy{LinkAttrs: attrs})
 		if errors.Is(err, unix.EOPNOTSUPP) { // without the module dummy, use a veth pair
 			peer := netlink.NewVeth(attrs)
@@ -125,7 +125,7 @@ func (l *Host) Parent(name string, nowhere bool) (made bool, err error) {
 		}
 		return err == nil, err
 	}
-	of, tag, ok := strings.Cut(name, ".")
+	baseName, tag, ok := strings.Cut(name, ".")
 	id, err := strconv.Atoi(tag)
 	switch {
 	case !ok:
@@ -135,11 +135,11 @@ func (l *Host) Parent(name string, nowhere bool) (made bool, err error) {
 	case id < 1 || id > 4094:
 		return false, errs.Invalidf("vlan id must be between 1-4094, received: %d", id)
 	}
-	over, err := l.LinkByName(of)
+	base, err := l.LinkByName(baseName)
 	if err != nil {
-		return false, errs.Invalidf("-o parent interface was not found on the host: %s", of)
+		return false, errs.Invalidf("-o parent interface was not found on the host: %s", baseName)
 	}
-	attrs.ParentIndex = over.Attrs().Index
+	attrs.ParentIndex = base.Attrs().Index
 	err = l.bringUpNew(&netlink.Vlan{LinkAttrs: attrs, VlanId: id, VlanProtocol: netlink.VLAN_PROTOCOL_8021Q})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return false, errs.NotImplementedf("failed to create %s vlan link: this kernel has no VLANs (modprobe 8021q)", name)

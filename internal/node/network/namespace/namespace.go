@@ -102,12 +102,12 @@ func Close(ns netns.NsHandle) {
 
 // Exists reports whether a namespace is mounted at path. Without one, path is missing or an empty file.
 func Exists(path string) bool {
-	here, err := os.Stat(path)
-	if err != nil || here.Size() != 0 || !here.Mode().IsRegular() {
+	info, err := os.Stat(path)
+	if err != nil || info.Size() != 0 || !info.Mode().IsRegular() {
 		return false
 	}
-	var there, ours unix.Statfs_t
-	return unix.Statfs(path, &there) == nil && unix.Statfs(ofThread, &ours) == nil && there.Type == ours.Type
+	var pathFS, namespaceFS unix.Statfs_t
+	return unix.Statfs(path, &pathFS) == nil && unix.Statfs(ofThread, &namespaceFS) == nil && pathFS.Type == namespaceFS.Type
 }
 
 // Set sets a value below /proc/sys in the calling thread's namespace and reports whether that has changed
@@ -132,11 +132,11 @@ func Set(key, value string) (changed bool, err error) {
 func SetAll(ns netns.NsHandle, values map[string]string) (changed []string, err error) {
 	err = Do(ns, func() error {
 		for _, key := range slices.Sorted(maps.Keys(values)) {
-			was, err := Set(key, values[key])
+			didChange, err := Set(key, values[key])
 			if err != nil {
 				return err
 			}
-			if was {
+			if didChange {
 				changed = append(changed, key)
 			}
 		}

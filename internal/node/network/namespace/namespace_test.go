@@ -100,7 +100,7 @@ func TestPool(t *testing.T) {
 	ended := make(chan error)
 	go func() { ended <- p.Run(ctx) }()
 	full := func() {
-		for end := time.Now().Add(10 * time.Second); p.short(); runtime.Gosched() {
+		for end := time.Now().Add(10 * time.Second); p.needsMore(); runtime.Gosched() {
 			if time.Now().After(end) {
 				t.Fatal("the pool was not refilled")
 			}

@@ -21,10 +21,10 @@ import (
 // Pool creates network namespaces in advance. Creating one takes milliseconds and the kernel's network lock,
 // for which the start of a container should not wait.
 type Pool struct {
-	dir  string
-	keep int
-	wake chan struct{} // capacity 1
-	left []string      // files of an earlier process
+	dir       string
+	size      int           // how many namespaces Run keeps ready
+	wake      chan struct{} // capacity 1
+	leftovers []string      // files of an earlier process
 
 	users hostinfo.Users // owners of the namespaces
 
@@ -34,11 +34,11 @@ type Pool struct {
 
 // NewPool returns a pool that binds its namespaces to files in dir. While Run runs, it keeps the given number
 // of them ready. users own them.
-func NewPool(dir string, keep int, users hostinfo.Users) *Pool {
-	p := &Pool{dir: dir, keep: keep, users: users, wake: make(chan struct{}, 1)}
+func NewPool(dir string, count int, users hostinfo.Users) *Pool {
+	p := &Pool{dir: dir, size: count, users: users, wake: make(chan struct{}, 1)}
 	files, _ := os.ReadDir(dir) // none yet, at the first start
 	for _, f := range files {
-		p.left = append(p.left, filepath.Join(dir, f.Name()))
+		p.leftovers = append(p.leftovers, filepath.Join(dir, f.Name()))
 	}
 	return p
 }
@@ -64,7 +64,7 @@ func (p *Pool) Take() (string, error) {
 // Run keeps the pool filled until ctx ends, then empties it.
 func (p *Pool) Run(ctx context.Context) error {
 	for {
-		for ctx.Err() == nil && p.short() {
+		for ctx.Err() == nil && p.needsMore() {
 			path, err := makeIn(p.dir, p.users)
 			if err != nil {
 				return fmt.Errorf("network namespace: %w", err)
@@ -81,10 +81,10 @@ func (p *Pool) Run(ctx context.Context) error {
 	}
 }
 
-func (p *Pool) short() bool {
+func (p *Pool) needsMore() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.ready) < p.keep
+	return len(p.ready) < p.size
 }
 
 func (p *Pool) drain() error {
@@ -102,7 +102,7 @@ func (p *Pool) drain() error {
 // Sweep removes the namespaces of an earlier process except for those to keep. It is idempotent.
 func (p *Pool) Sweep(keep map[string]bool) error {
 	var errs []error
-	for _, path := range p.left {
+	for _, path := range p.leftovers {
 		if !keep[path] {
 			errs = append(errs, Remove(path))
 		}
@@ -150,8 +150,8 @@ func bindNewOf(users hostinfo.Users, path string) error {
 	}
 	err = unix.Mount(fmt.Sprintf("/proc/%d/ns/net", p.Pid), path, "bind", unix.MS_BIND, "")
 	_ = p.Kill()
-	_, waited := p.Wait()
-	if err := errors.Join(err, waited); err != nil {
+	_, waitErr := p.Wait()
+	if err := errors.Join(err, waitErr); err != nil {
 		return err
 	}
 	return DoAt(path, func(netns.NsHandle) error { return configure() })

@@ -53,7 +53,7 @@ func (n Link) Announce(a netip.Addr) error {
 	if a.Is6() {
 		all := netip.MustParseAddr("ff02::1")
 		const override = 1 << 5
-		frame, err = n.discovery(ipv6.ICMPTypeNeighborAdvertisement, override, a, all, a, 2)
+		frame, err = n.discovery(ipv6.ICMPTypeNeighborAdvertisement, override, a, all, a, 2) // 2: target link-layer address
 	}
 	if err == nil {
 		_, err = sock.Write(frame)
@@ -74,6 +74,7 @@ func (n Link) AnyHas(a netip.Addr) bool {
 	frame := n.arp(netip.IPv4Unspecified(), a)
 	if a.Is6() {
 		b := a.As16()
+		// The solicited-node multicast address of a (RFC 4291).
 		group := netip.AddrFrom16([16]byte{0: 0xff, 1: 2, 11: 1, 12: 0xff, 13: b[13], 14: b[14], 15: b[15]})
 		frame, err = n.discovery(ipv6.ICMPTypeNeighborSolicitation, 0, netip.IPv6Unspecified(), group, a, 0)
 	}
@@ -85,11 +86,11 @@ func (n Link) AnyHas(a netip.Addr) bool {
 	}
 	b := make([]byte, 2048)
 	for {
-		got, err := sock.Read(b)
+		size, err := sock.Read(b)
 		if err != nil {
 			return false
 		}
-		if who := claims(b[:got], a); who != nil && !bytes.Equal(who, n.mac) {
+		if mac := claimant(b[:size], a); mac != nil && !bytes.Equal(mac, n.mac) {
 			return true
 		}
 	}
@@ -119,21 +120,21 @@ func protocol(a netip.Addr) uint16 {
 	return unix.ETH_P_ARP
 }
 
-const ethernet = 14
+const ethernetLen = 14
 
 // arp returns an ARP request.
-func (n Link) arp(from, of netip.Addr) []byte {
+func (n Link) arp(from, target netip.Addr) []byte {
 	b := append(bytes.Repeat([]byte{0xff}, 6), n.mac...)
 	b = binary.BigEndian.AppendUint16(b, unix.ETH_P_ARP)
-	b = append(b, 0, 1, 8, 0, 6, 4, 0, 1)
+	b = append(b, 0, 1, 8, 0, 6, 4, 0, 1) // Ethernet, IPv4, the lengths of their addresses, request
 	b = append(append(b, n.mac...), from.AsSlice()...)
-	return append(append(b, make([]byte, 6)...), of.AsSlice()...)
+	return append(append(b, make([]byte, 6)...), target.AsSlice()...)
 }
 
 // discovery returns a message of neighbour discovery to a multicast group. option is the type of the option
 // with this interface's MAC address, or 0.
-func (n Link) discovery(kind ipv6.ICMPType, flags byte, from, group, of netip.Addr, option byte) ([]byte, error) {
-	body := append([]byte{flags, 0, 0, 0}, of.AsSlice()...)
+func (n Link) discovery(kind ipv6.ICMPType, flags byte, from, group, target netip.Addr, option byte) ([]byte, error) {
+	body := append([]byte{flags, 0, 0, 0}, target.AsSlice()...)
 	if option != 0 {
 		body = append(append(body, option, 1), n.mac...)
 	}
@@ -149,12 +150,12 @@ func (n Link) discovery(kind ipv6.ICMPType, flags byte, from, group, of netip.Ad
 	return append(append(append(b, from.AsSlice()...), to[:]...), msg...), nil
 }
 
-// claims returns the MAC address of the sender if a frame says that it has the address a, otherwise nil.
-func claims(frame []byte, a netip.Addr) net.HardwareAddr {
+// claimant returns the MAC address of the sender if a frame says that it has the address a, otherwise nil.
+func claimant(frame []byte, a netip.Addr) net.HardwareAddr {
 	const (
-		sender = ethernet + 8 // in ARP: its MAC, then its address
-		header = 40           // of IPv6
-		target = ethernet + header + 8
+		sender = ethernetLen + 8 // in ARP: its MAC, then its address
+		header = 40              // of IPv6
+		target = ethernetLen + header + 8
 	)
 	if len(frame) < sender+10 || binary.BigEndian.Uint16(frame[12:]) != protocol(a) {
 		return nil
@@ -165,8 +166,8 @@ func claims(frame []byte, a netip.Addr) net.HardwareAddr {
 		}
 		return frame[sender : sender+6]
 	}
-	if len(frame) < target+16 || frame[ethernet+6] != unix.IPPROTO_ICMPV6 ||
-		frame[ethernet+header] != byte(ipv6.ICMPTypeNeighborAdvertisement) || !bytes.Equal(frame[target:target+16], a.AsSlice()) {
+	if len(frame) < target+16 || frame[ethernetLen+6] != unix.IPPROTO_ICMPV6 ||
+		frame[ethernetLen+header] != byte(ipv6.ICMPTypeNeighborAdvertisement) || !bytes.Equal(frame[target:target+16], a.AsSlice()) {
 		return nil
 	}
 	return frame[6:12]

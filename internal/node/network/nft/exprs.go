@@ -43,9 +43,10 @@ func IifLike(name string) Exprs { return Exprs{meta(expr.MetaKeyIIFNAME), eq(ste
 // OifLike is Oif with the same wildcard.
 func OifLike(name string) Exprs { return Exprs{meta(expr.MetaKeyOIFNAME), eq(stem(name))} }
 
+// stem returns the bytes to compare for an interface's name: with a trailing *, only those before it.
 func stem(name string) []byte {
 	key := IfKey(name)
-	if stem, more := strings.CutSuffix(name, "*"); more {
+	if stem, wildcard := strings.CutSuffix(name, "*"); wildcard {
 		key = key[:min(len(stem), len(key))]
 	}
 	return key
@@ -177,6 +178,7 @@ func Established() Exprs {
 	return tracked(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
 }
 
+// tracked matches packets for which a conntrack key has any of the bits set.
 func tracked(key expr.CtKey, bits uint32) Exprs {
 	return Exprs{
 		&expr.Ct{Key: key, Register: 1},
@@ -313,6 +315,8 @@ func SolicitFrom(mac net.HardwareAddr) Exprs { return neighbour(135, 1, mac) }
 // AdvertiseAt does the same for a neighbour advertisement.
 func AdvertiseAt(mac net.HardwareAddr) Exprs { return neighbour(136, 2, mac) }
 
+// neighbour writes mac into the first option of a neighbour discovery message of the ICMPv6 type kind, if that option
+// has the given type: 1 is the source link-layer address, and 2 that of the target.
 func neighbour(kind, option byte, mac net.HardwareAddr) Exprs {
 	return Rule(Transport(unix.IPPROTO_ICMPV6),
 		Exprs{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Len: 1}, eq([]byte{kind})},

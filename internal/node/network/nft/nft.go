@@ -226,8 +226,8 @@ func (c *Conn) Owners(f Family) (map[string]string, error) {
 // Batch is an atomic transaction. It must be committed before the next one on its Conn begins.
 type Batch struct {
 	conn *Conn
-	to   *nftables.Conn
-	sets uint32
+	to   *nftables.Conn // collects the messages
+	sets uint32         // the last set ID that was assigned
 	err  error
 }
 
@@ -251,7 +251,8 @@ func (b *Batch) Commit() error {
 	return b.err
 }
 
-func (b *Batch) note(err error) {
+// recordErr keeps the first error of the batch for Commit.
+func (b *Batch) recordErr(err error) {
 	if b.err == nil {
 		b.err = err
 	}
@@ -384,6 +385,7 @@ func (b *Batch) Set(s *Set, elements ...Element) *Set {
 	return s
 }
 
+// add creates a set, which may be anonymous, with its elements.
 func (b *Batch) add(s *nftables.Set, elements []Element) {
 	// The library numbers sets by a global that is not safe between goroutines.
 	b.sets++
@@ -391,12 +393,12 @@ func (b *Batch) add(s *nftables.Set, elements []Element) {
 	if s.Anonymous {
 		s.Name, s.Size = "__map%d", uint32(len(elements))
 	}
-	b.note(b.to.AddSet(s, nil))
+	b.recordErr(b.to.AddSet(s, nil))
 	// The library adds nothing to an anonymous set. The kernel does, until a rule uses it.
 	named := *s
 	named.Anonymous = false
 	for part := range messages(elements) {
-		b.note(b.to.SetAddElements(&named, part))
+		b.recordErr(b.to.SetAddElements(&named, part))
 	}
 }
 
@@ -406,14 +408,14 @@ func (b *Batch) DeleteSet(s *Set) { b.to.DelSet(s.Set) }
 // Add adds elements to a set.
 func (b *Batch) Add(s *Set, e ...Element) {
 	for part := range messages(e) {
-		b.note(b.to.SetAddElements(s.Set, part))
+		b.recordErr(b.to.SetAddElements(s.Set, part))
 	}
 }
 
 // Del removes elements that are in a set.
 func (b *Batch) Del(s *Set, e ...Element) {
 	for part := range messages(e) {
-		b.note(b.to.SetDeleteElements(s.Set, part))
+		b.recordErr(b.to.SetDeleteElements(s.Set, part))
 	}
 }
 
@@ -434,9 +436,9 @@ func (u Unreachable) code(f Family) uint8 {
 }
 
 // Reject rejects matching packets: TCP with a reset, others with ICMP.
-func (b *Batch) Reject(c ChainRef, match Exprs, why Unreachable) {
+func (b *Batch) Reject(c ChainRef, match Exprs, reason Unreachable) {
 	b.Rule(c, match, Transport(unix.IPPROTO_TCP), Exprs{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}})
-	b.Rule(c, match, Exprs{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: why.code(Family(c.Table.Family))}})
+	b.Rule(c, match, Exprs{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: reason.code(Family(c.Table.Family))}})
 }
 
 // Balance adds DNAT of new connections to one of the addresses and, if port is not zero, to that port. The

@@ -231,8 +231,8 @@ func Chain(key []byte, chain string) Element {
 	return Element{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}}
 }
 
-// look loads the given fields for a lookup in the set. Without fields, it loads those of the set.
-func (s *Set) look(fields []Field) (w Exprs) {
+// loadKey loads the given fields for a lookup in the set. Without fields, it loads those of the set.
+func (s *Set) loadKey(fields []Field) (w Exprs) {
 	if len(fields) == 0 {
 		fields = s.fields
 	}
@@ -251,22 +251,22 @@ func In(s *Set, fields ...Field) Exprs {
 	if s.IsMap {
 		l.IsDestRegSet = true // register 0: the verdict
 	}
-	return append(s.look(fields), l)
+	return append(s.loadKey(fields), l)
 }
 
 // NotIn matches packets whose fields are not in a set.
 func NotIn(s *Set, fields ...Field) Exprs {
-	return append(s.look(fields), &expr.Lookup{SourceRegister: 1, SetID: s.ID, SetName: s.Name, Invert: true})
+	return append(s.loadKey(fields), &expr.Lookup{SourceRegister: 1, SetID: s.ID, SetName: s.Name, Invert: true})
 }
 
 // DNATByMap changes the destination of connections to their element in a map from Targets.
 func DNATByMap(s *Set) Exprs {
-	return append(s.look(nil),
+	return append(s.loadKey(nil),
 		&expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: s.Name, SetID: s.ID},
 		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(s.family), RegAddrMin: 1, RegProtoMin: register(s.family.parts())})
 }
 
 // AddToSet adds a packet's fields to a set.
 func AddToSet(s *Set) Exprs {
-	return append(s.look(nil), &expr.Dynset{SrcRegKey: 1, SetID: s.ID, SetName: s.Name, Operation: unix.NFT_DYNSET_OP_ADD})
+	return append(s.loadKey(nil), &expr.Dynset{SrcRegKey: 1, SetID: s.ID, SetName: s.Name, Operation: unix.NFT_DYNSET_OP_ADD})
 }

@@ -10,13 +10,13 @@ import (
 // readTries is how often rules are read if they change meanwhile.
 const readTries = 5
 
-// Steady calls look, which reads rules, and repeats it if any rule of the namespace has changed meanwhile. The
+// Steady calls readRules, and repeats it if any rule of the namespace has changed meanwhile. The
 // kernel sends a long list in parts, and then leaves out or repeats entries. The library ignores the flag that
 // reports it. After readTries, the last result is used.
-func (c *Conn) Steady(look func() error) (err error) {
+func (c *Conn) Steady(readRules func() error) (err error) {
 	for range readTries {
 		before, known := c.Generation()
-		err = look()
+		err = readRules()
 		if after, _ := c.Generation(); !known || after == before {
 			return err
 		}
@@ -43,13 +43,13 @@ func (c *Conn) Generation() (uint32, bool) {
 const genID = 8
 
 // read reads a list from the kernel.
-func read[T any](c *Conn, ask func(*nftables.Conn) (T, error)) (all T, err error) {
+func read[T any](c *Conn, list func(*nftables.Conn) (T, error)) (all T, err error) {
 	err = c.Steady(func() error {
 		s, err := c.dial()
 		if err != nil {
 			return err
 		}
-		if all, err = ask(s); err != nil {
+		if all, err = list(s); err != nil {
 			c.Close() // it may contain unread answers
 		}
 		return err

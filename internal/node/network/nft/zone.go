@@ -23,7 +23,7 @@ func (c *Conn) PartByNeighbour(f Family, table, dev string) error {
 		return err
 	}
 	// The zone is the low bytes of the neighbour's MAC.
-	err := c.zoned(chain, Iif(dev), Exprs{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 6 + 4, Len: 2}})
+	err := c.addZoneRule(chain, Iif(dev), Exprs{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 6 + 4, Len: 2}})
 	if errors.Is(err, ErrNoZones) {
 		return nil
 	}
@@ -33,9 +33,9 @@ func (c *Conn) PartByNeighbour(f Family, table, dev string) error {
 // ErrNoZones is returned if the kernel does not support conntrack zones for one direction.
 var ErrNoZones = errors.New("connection tracking without zones")
 
-// zoned adds a rule that sets the conntrack zone of the original direction to the value that the expressions leave
+// addZoneRule adds a rule that sets the conntrack zone of the original direction to the value that the expressions leave
 // in register 1.
-func (c *Conn) zoned(chain ChainRef, parts ...Exprs) error {
+func (c *Conn) addZoneRule(chain ChainRef, parts ...Exprs) error {
 	rule, err := zoneRule(chain, Rule(parts...))
 	if err == nil {
 		err = c.transact(rule)
@@ -71,14 +71,14 @@ func (c *Conn) Renew(f Family, table string, zones map[Ends]uint16, known func(E
 			return err
 		}
 	}
-	there, err := c.elements(set)
+	existing, err := c.elements(set)
 	if err != nil {
 		return err
 	}
 	b := c.Batch()
-	for _, e := range there {
+	for _, e := range existing {
 		ends := endsOf(f, e.Key)
-		if _, anew := zones[ends]; anew || !known(ends) {
+		if _, replaced := zones[ends]; replaced || !known(ends) {
 			b.Del(set, Element{Key: e.Key})
 		}
 	}
@@ -102,6 +102,7 @@ func endsOf(f Family, key []byte) (e Ends) {
 	return e
 }
 
+// makeZones creates the table of Renew: the map set, and rules that assign UDP packets the zone that it has for them.
 func (c *Conn) makeZones(f Family, table string, set *Set) error {
 	b := c.Batch()
 	t := b.RecreateTable(f, table)
@@ -110,9 +111,9 @@ func (c *Conn) makeZones(f Family, table string, set *Set) error {
 	if err := b.Commit(); err != nil {
 		return err
 	}
-	look := append(set.look(nil), &expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: set.Name})
+	lookup := append(set.loadKey(nil), &expr.Lookup{SourceRegister: 1, DestRegister: 1, IsDestRegSet: true, SetName: set.Name})
 	for _, chain := range []ChainRef{in, out} {
-		if err := c.zoned(chain, Transport(unix.IPPROTO_UDP), look); err != nil {
+		if err := c.addZoneRule(chain, Transport(unix.IPPROTO_UDP), lookup); err != nil {
 			b := c.Batch()
 			b.DeleteTable(f, table)
 			return errors.Join(err, b.Commit())

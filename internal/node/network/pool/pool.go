@@ -31,8 +31,8 @@ func Docker() []Pool {
 func Own(id string) Pool { return Pool{cluster.UniqueLocal(id), 64} }
 
 // Has reports whether one of the pools is of a family.
-func Has(pools []Pool, six bool) bool {
-	return slices.ContainsFunc(pools, func(p Pool) bool { return p.Base.Addr().Is6() == six })
+func Has(pools []Pool, ipv6 bool) bool {
+	return slices.ContainsFunc(pools, func(p Pool) bool { return p.Base.Addr().Is6() == ipv6 })
 }
 
 // Sized returns the pools that have subnets of the size of a prefix, with that size. If the prefix is zero,
@@ -53,9 +53,9 @@ func Sized(pools []Pool, size netip.Prefix) (out []Pool) {
 }
 
 // Free returns the first subnet of a family in the pools that does not overlap one in use.
-func Free(pools []Pool, six bool, used []netip.Prefix) (netip.Prefix, error) {
+func Free(pools []Pool, ipv6 bool, used []netip.Prefix) (netip.Prefix, error) {
 	for _, p := range pools {
-		if p.Base.Addr().Is6() != six {
+		if p.Base.Addr().Is6() != ipv6 {
 			continue
 		}
 		if sub := cluster.FreeSubnet(p.Base, p.Size, used); sub.IsValid() {
@@ -95,16 +95,16 @@ func (s Subnet) Pick(taken map[netip.Addr]bool, wanted netip.Addr) (netip.Addr, 
 		}
 		return wanted, nil
 	}
-	kept := map[netip.Addr]bool{}
+	auxiliary := map[netip.Addr]bool{}
 	for _, a := range s.Aux {
-		kept[a] = true
+		auxiliary[a] = true
 	}
 	from := s.Prefix
 	if s.Range.IsValid() {
 		from = s.Range
 	}
 	for a := from.Masked().Addr(); from.Contains(a); a = a.Next() {
-		if !unusable(a) && !kept[a] {
+		if !unusable(a) && !auxiliary[a] {
 			return a, nil
 		}
 	}

@@ -22,23 +22,23 @@ type Packet struct {
 }
 
 const (
-	offloads = 10 // struct virtio_net_hdr, before each frame
-	ethernet = 14
-	ip       = 20
-	udp      = 8
+	vnetHeader = 10 // struct virtio_net_hdr, before each frame
+	ethernet   = 14
+	ip         = 20
+	udp        = 8
 	// MinSize is enough for all fields.
 	MinSize = 160
-	word    = "skep-probe"
+	magic   = "skep-probe" // begins the text of each packet
 )
 
 // frame encodes a packet for a packet socket. In unencrypted networks it is a UDP packet from and to port 0 of
 // 0.0.0.0, which no program receives and no kernel answers or forwards. Devices handle its checksum as usual.
 func (p Packet) frame(to, from []byte, encrypted bool) []byte {
-	b := make([]byte, offloads+ethernet+max(p.Size, MinSize))
-	eth := b[offloads:]
+	b := make([]byte, vnetHeader+ethernet+max(p.Size, MinSize))
+	eth := b[vnetHeader:]
 	copy(eth, to)
 	copy(eth[6:], from)
-	text := fmt.Sprintln(word, p.Run, p.From, p.Size, p.Offload)
+	text := fmt.Sprintln(magic, p.Run, p.From, p.Size, p.Offload)
 	if encrypted {
 		binary.BigEndian.PutUint16(eth[12:], EtherType)
 		copy(eth[ethernet:], text)
@@ -66,11 +66,11 @@ func (p Packet) frame(to, from []byte, encrypted bool) []byte {
 
 // read decodes a frame. It returns false for other packets and for wrong checksums.
 func read(b []byte) (p Packet, ok bool) {
-	if len(b) < offloads+ethernet+MinSize {
+	if len(b) < vnetHeader+ethernet+MinSize {
 		return p, false
 	}
-	text := b[offloads+ethernet:]
-	if binary.BigEndian.Uint16(b[offloads+12:]) == unix.ETH_P_IP {
+	text := b[vnetHeader+ethernet:]
+	if binary.BigEndian.Uint16(b[vnetHeader+12:]) == unix.ETH_P_IP {
 		seg := text[ip:]
 		// A packet that did not leave this machine may have no checksum yet.
 		if b[0]&unix.VIRTIO_NET_HDR_F_NEEDS_CSUM == 0 && sum(seg, uint32(unix.IPPROTO_UDP+len(seg))) != 0xffff {
@@ -80,7 +80,7 @@ func read(b []byte) (p Packet, ok bool) {
 	}
 	var head string
 	n, _ := fmt.Sscanln(string(text[:MinSize-ip-udp]), &head, &p.Run, &p.From, &p.Size, &p.Offload)
-	return p, n == 5 && head == word && p.Size == len(b)-offloads-ethernet
+	return p, n == 5 && head == magic && p.Size == len(b)-vnetHeader-ethernet
 }
 
 // sum returns the Internet checksum (RFC 1071) before the final complement.
@@ -99,6 +99,6 @@ func sum(b []byte, s uint32) uint16 {
 
 // Fits reports whether these strings fit into a packet.
 func Fits(words ...string) bool {
-	const numbers = len(word) + len("65535") + len("false") + 5
+	const numbers = len(magic) + len("65535") + len("false") + 5
 	return len(strings.Join(words, " ")) <= MinSize-ip-udp-numbers && !strings.ContainsAny(strings.Join(words, ""), " \t\r\n")
 }

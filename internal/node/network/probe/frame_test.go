@@ -22,7 +22,7 @@ func TestFrame(t *testing.T) {
 			if _, ok := read(b[:len(b)-1]); ok {
 				t.Errorf("truncated packet %+v is accepted", p)
 			}
-			if b[offloads+ethernet+ip+udp]++; !encrypted {
+			if b[vnetHeader+ethernet+ip+udp]++; !encrypted {
 				if _, ok := read(b); ok {
 					t.Errorf("%+v passes with another checksum", p)
 				}

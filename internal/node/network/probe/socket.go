@@ -59,7 +59,7 @@ func Open(index int, encrypted bool) (*Socket, error) {
 	return s, nil
 }
 
-// Close closes the socket, which also ends Hear.
+// Close closes the socket, which also ends Receive.
 func (s *Socket) Close() error { return s.file.Close() }
 
 // Send sends a packet between two hardware addresses.
@@ -68,8 +68,8 @@ func (s *Socket) Send(p Packet, to, from net.HardwareAddr) error {
 	return err
 }
 
-// Receive calls heard for each test packet that arrives until a time.
-func (s *Socket) Receive(until time.Time, heard func(Packet)) error {
+// Receive calls handle for each test packet that arrives until a time.
+func (s *Socket) Receive(until time.Time, handle func(Packet)) error {
 	if err := s.file.SetReadDeadline(until); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (s *Socket) Receive(until time.Time, heard func(Packet)) error {
 			return err
 		}
 		if p, ok := read(b[:n]); ok {
-			heard(p)
+			handle(p)
 		}
 	}
 }

@@ -15,48 +15,49 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/namespace"
 )
 
-// carried is a WireGuard device in this process, for kernels without WireGuard.
-type carried struct {
+// userspace is a WireGuard device in this process, for kernels without WireGuard.
+type userspace struct {
 	*wireguard.Device
 	ns netns.NsHandle
 }
 
-func carry(ns netns.NsHandle, name string, mtu int, log *slog.Logger) (driver, error) {
-	c := &carried{ns: ns}
+// newUserspace creates a TUN interface in ns, and runs WireGuard on it in this process.
+func newUserspace(ns netns.NsHandle, name string, mtu int, log *slog.Logger) (driver, error) {
+	c := &userspace{ns: ns}
 	return c, namespace.Do(ns, func() error {
 		t, err := tun.CreateTUN(name, mtu)
 		if err != nil {
 			return err
 		}
-		tell := func(format string, args ...any) { log.Debug(name + ": " + fmt.Sprintf(format, args...)) }
-		c.Device = wireguard.NewDevice(t, conn.NewDefaultBind(), &wireguard.Logger{Verbosef: wireguard.DiscardLogf, Errorf: tell})
+		logf := func(format string, args ...any) { log.Debug(name + ": " + fmt.Sprintf(format, args...)) }
+		c.Device = wireguard.NewDevice(t, conn.NewDefaultBind(), &wireguard.Logger{Verbosef: wireguard.DiscardLogf, Errorf: logf})
 		return nil
 	})
 }
 
 // set configures the device by its text protocol: https://www.wireguard.com/xplatform.
-func (c *carried) set(cfg wgtypes.Config) error {
+func (c *userspace) set(cfg wgtypes.Config) error {
 	var b strings.Builder
-	say := func(key string, value any) { fmt.Fprintf(&b, "%s=%v\n", key, value) }
+	write := func(key string, value any) { fmt.Fprintf(&b, "%s=%v\n", key, value) }
 	if cfg.PrivateKey != nil {
-		say("private_key", hex.EncodeToString(cfg.PrivateKey[:]))
+		write("private_key", hex.EncodeToString(cfg.PrivateKey[:]))
 	}
 	if cfg.ListenPort != nil {
-		say("listen_port", *cfg.ListenPort)
+		write("listen_port", *cfg.ListenPort)
 	}
 	for _, p := range cfg.Peers {
-		say("public_key", hex.EncodeToString(p.PublicKey[:]))
+		write("public_key", hex.EncodeToString(p.PublicKey[:]))
 		if p.Remove {
-			say("remove", true)
+			write("remove", true)
 			continue
 		}
 		if p.Endpoint != nil {
-			say("endpoint", p.Endpoint)
+			write("endpoint", p.Endpoint)
 		}
-		say("persistent_keepalive_interval", int(p.PersistentKeepaliveInterval.Seconds()))
-		say("replace_allowed_ips", p.ReplaceAllowedIPs)
+		write("persistent_keepalive_interval", int(p.PersistentKeepaliveInterval.Seconds()))
+		write("replace_allowed_ips", p.ReplaceAllowedIPs)
 		for _, a := range p.AllowedIPs {
-			say("allowed_ip", &a)
+			write("allowed_ip", &a)
 		}
 	}
 	return namespace.Do(c.ns, func() error { // its socket is opened here
@@ -67,6 +68,6 @@ func (c *carried) set(cfg wgtypes.Config) error {
 	})
 }
 
-func (c *carried) peers() ([]wgtypes.Peer, error) { return nil, nil } // it is new
+func (c *userspace) peers() ([]wgtypes.Peer, error) { return nil, nil } // it ends with its process, so it inherits none
 
-func (c *carried) leave() { c.Close() }
+func (c *userspace) leave() { c.Close() }

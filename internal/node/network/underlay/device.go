@@ -85,7 +85,7 @@ func (d *Device) create() (err error) {
 	attrs.Name, attrs.MTU = name, d.spec.MTU
 	err = links.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		d.driver, err = carry(d.cfg.NS, name, d.spec.MTU, d.cfg.Log)
+		d.driver, err = newUserspace(d.cfg.NS, name, d.spec.MTU, d.cfg.Log)
 		return err
 	}
 	if err != nil {

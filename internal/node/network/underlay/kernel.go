@@ -17,7 +17,7 @@ type kernel struct {
 	name string
 }
 
-// control returns an existing device.
+// control opens a client that configures the kernel's device with this name.
 func control(ns netns.NsHandle, name string) (*kernel, error) {
 	k := &kernel{name: name}
 	return k, namespace.Do(ns, func() (err error) { k.Client, err = wgctrl.New(); return err })

@@ -20,8 +20,8 @@ const keepalive = 25 * time.Second
 // hosts are the hosts of the underlay by node, including this one.
 type hosts map[string]cluster.Host
 
-// take applies items and reports whether a host has changed.
-func (h hosts) take(complete bool, items []cluster.Item) (changed bool) {
+// apply applies items and reports whether a host has changed.
+func (h hosts) apply(complete bool, items []cluster.Item) (changed bool) {
 	if complete {
 		changed = len(h) > 0
 		clear(h)
@@ -67,7 +67,7 @@ func (h hosts) relays(self netip.Addr) bool {
 // the other host. Both compute the same relay.
 func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 	own, _ := h.at(self)
-	hidden := !own.Endpoint.IsValid()
+	behindNAT := !own.Endpoint.IsValid()
 	out := map[wgtypes.Key]Peer{}
 	add := func(o cluster.Host, a netip.Addr) {
 		key, err := wgtypes.ParseKey(o.Key)
@@ -81,9 +81,9 @@ func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 			continue
 		}
 		via := o
-		if hidden && !o.Endpoint.IsValid() {
-			var any bool
-			if via, any = h.between(self, o.Addr); !any {
+		if behindNAT && !o.Endpoint.IsValid() {
+			var found bool
+			if via, found = h.relayBetween(self, o.Addr); !found {
 				continue
 			}
 		}
@@ -95,8 +95,8 @@ func (h hosts) peers(self netip.Addr) map[wgtypes.Key]Peer {
 	return out
 }
 
-// between returns the relay of two hosts by rendezvous hashing, which spreads the pairs over all relays.
-func (h hosts) between(a, b netip.Addr) (via cluster.Host, any bool) {
+// relayBetween returns the relay of two hosts by rendezvous hashing, which spreads the pairs over all relays.
+func (h hosts) relayBetween(a, b netip.Addr) (via cluster.Host, found bool) {
 	if b.Less(a) {
 		a, b = b, a
 	}
@@ -109,11 +109,11 @@ func (h hosts) between(a, b netip.Addr) (via cluster.Host, any bool) {
 		for _, addr := range []netip.Addr{a, b, o.Addr} {
 			sum.Write(addr.AsSlice())
 		}
-		if rank := sum.Sum64(); !any || rank > best {
-			via, any, best = o, true, rank
+		if rank := sum.Sum64(); !found || rank > best {
+			via, found, best = o, true, rank
 		}
 	}
-	return via, any
+	return via, found
 }
 
 // diffPeers returns the configuration that changes the peers of a device from has to want. It leaves out the

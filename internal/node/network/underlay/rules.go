@@ -37,7 +37,7 @@ func (u *Underlay) writeRelay() error {
 	}
 	b := u.nft.Batch()
 	t := b.RecreateTable(nft.Netdev, Table+u.cfg.Suffix)
-	if u.hub {
+	if u.isRelay {
 		relay := b.BaseChain(t, "relay", nft.Ingress(u.name))
 		elsewhere := []nft.Exprs{nft.EtherType(unix.ETH_P_IPV6), nft.NotWithin(nft.Dest, netip.PrefixFrom(u.at, 128)), nft.Within(nft.Dest, cluster.TunnelNet(u.at))}
 		b.Rule(relay, append(elsewhere, nft.DupTo(l.Attrs().Index), nft.Drop())...)

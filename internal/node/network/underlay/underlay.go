@@ -28,8 +28,8 @@ import (
 // Ethernet, because the path to other hosts is not known.
 const (
 	overhead = 80
-	largest  = 1500 - overhead
-	smallest = 1280 // the minimum for IPv6
+	maxMTU   = 1500 - overhead
+	minMTU   = 1280 // the minimum for IPv6
 )
 
 // Config configures an Underlay or a Device.
@@ -46,12 +46,12 @@ type Underlay struct {
 	name string // of the device
 	nft  *nft.Conn
 
-	ioLock keylock.Mutex // guards the following
-	at     netip.Addr
-	port   uint16
-	dev    *Device // nil if it is not open
-	all    hosts
-	hub    bool // this host relays packets between others
+	ioLock  keylock.Mutex // guards the following
+	at      netip.Addr    // this host's address in the tunnel
+	port    uint16
+	dev     *Device // nil if it is not open
+	all     hosts
+	isRelay bool // this host relays packets between others
 }
 
 // New returns an Underlay that is not open.
@@ -119,7 +119,7 @@ func (u *Underlay) mtu() (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	mtu := largest
+	mtu := maxMTU
 	for _, r := range routes {
 		if r.Dst != nil && !r.Dst.IP.IsUnspecified() || r.LinkIndex == 0 {
 			continue
@@ -128,7 +128,7 @@ func (u *Underlay) mtu() (int, error) {
 			mtu = min(mtu, l.Attrs().MTU-overhead)
 		}
 	}
-	return max(mtu, smallest), nil
+	return max(mtu, minMTU), nil
 }
 
 // InKernel reports whether the tunnel is open, and whether WireGuard runs in the kernel.
@@ -143,8 +143,8 @@ func (u *Underlay) InKernel() (kernel, open bool) {
 func (u *Underlay) Apply(complete bool, items []cluster.Item) error {
 	u.ioLock.Lock()
 	defer u.ioLock.Unlock()
-	if !u.all.take(complete, items) || u.dev == nil {
-		return nil // Open follows
+	if !u.all.apply(complete, items) || u.dev == nil {
+		return nil // Open sets the peers of a device that is not open yet
 	}
 	return u.follow()
 }
@@ -157,8 +157,8 @@ func (u *Underlay) follow() error {
 	if err := u.dev.SetPeers(u.all.peers(u.at)); err != nil {
 		return fmt.Errorf("the swarm's WireGuard underlay: %w", err)
 	}
-	if hub := u.all.relays(u.at); hub != u.hub {
-		u.hub = hub
+	if relays := u.all.relays(u.at); relays != u.isRelay {
+		u.isRelay = relays
 		return u.writeRelay()
 	}
 	return nil
@@ -176,7 +176,7 @@ func (u *Underlay) close() {
 	if u.dev != nil {
 		u.dev.Close()
 	}
-	u.dev, u.hub = nil, false
+	u.dev, u.isRelay = nil, false
 }
 
 // Remove deletes the device and the rules, when the node leaves the swarm.
