@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds skep as it was released: build-release.sh COMMIT FILE. The tests of upgrades call this.
+# build-release.sh COMMIT FILE: builds the daemon of a release, or its package if FILE ends with .deb.
+# The tests of upgrades call this.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=$1 out=$2
@@ -13,8 +14,14 @@ git archive "$commit" | tar x -C "$src"
 if [ -d "$src/internal/embedded" ]; then
 	arch=$(go env GOARCH)
 	cp -a --parents "bin/runtime/$arch" "internal/embedded/$arch"/*/* "$src"
-	make -C "$src" build COMMIT="${commit:0:7}" BUILT="$(git show -s --format=%cI "$commit")"
-	mv "$src/bin/skepd" "$out"
+	make=(make -C "$src" COMMIT="${commit:0:7}" BUILT="$(git show -s --format=%cI "$commit")")
+	if [[ $out = *.deb ]]; then
+		PARTS=deb "${make[@]}" packages ARCHS="$arch"
+		mv "$src"/dist/*.deb "$out"
+	else
+		"${make[@]}" build
+		mv "$src/bin/skepd" "$out"
+	fi
 	exit
 fi
 

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Tests the package in stock Debian guests: it is installed beside Docker, used, rebooted, upgraded under load
-# and removed. `make test-vm PART=package` calls this for Debian 11, 12 and 13, or only for SUITE.
+# Tests the package in stock Debian guests: it is installed beside Docker, upgrades the last release under load,
+# is rebooted and removed. `make test-vm PART=package` calls this for Debian 11, 12 and 13, or only for SUITE.
 if [ -z "${SUITE:-}" ]; then
 	failed=0
 	for suite in bullseye bookworm trixie; do
@@ -10,14 +10,16 @@ if [ -z "${SUITE:-}" ]; then
 	exit $failed
 fi
 . "$(dirname "$0")/checks.sh"
-next=1.0.1 # newer than VERSION, for the package manager
+version=$(cat VERSION)
+release=$(tail -1 test/hosts/testdata/releases) # the commit of the last release
+old=.cache/releases/skep-$release.deb
 
 packages() {
 	export PARTS=deb
-	make --no-print-directory packages ARCHS=amd64 && # the next one is built from the same sources
-		XZ_OPT=-0 make --no-print-directory packages ARCHS=amd64 VERSION=$next DIST=.cache/vm/next OUT=.cache/vm/next/bin || exit 1
-	$vm put 1 "dist/skep_$(cat VERSION)_amd64.deb" /root/skep.deb
-	$vm put 1 ".cache/vm/next/skep_${next}_amd64.deb" /root/next.deb
+	make --no-print-directory packages ARCHS=amd64 DESKTOP= || exit 1
+	[ -f "$old" ] || scripts/build-release.sh "$release" "$old" || exit 1
+	$vm put 1 "dist/skep_${version}_amd64.deb" /root/skep.deb
+	$vm put 1 "$old" /root/old.deb
 }
 
 apt() { on 1 "export DEBIAN_FRONTEND=noninteractive; apt-get -q -y $*"; }
@@ -46,6 +48,15 @@ beside() {
 	check 'and skep has its own' 1 on 1 'skep info >/dev/null'
 	check 'Docker is removed' 1 apt purge docker.io '$(dpkg-query -W -f "\${Package}\n" | grep -x docker-cli)'
 	check "the docker command and Docker's address are skep's" 60 on 1 'docker version | grep -i skep'
+}
+
+# The guest starts again with the last release, and none of this version's data.
+last_release() {
+	check 'apt purge' 1 apt purge skep
+	check 'its data is deleted' 1 on 1 'rm -r /var/lib/skep'
+	check 'apt install of the last release' 1 apt install ./old.deb
+	ready 1 'it answers'
+	check 'it is not this version' 1 on 1 "docker version -f '{{.Server.Version}}' | grep -vx $version"
 }
 
 use() {
@@ -78,8 +89,8 @@ upgrade() {
 		done >.cache/vm/run/asked$port 2>&1 &
 		clients+=($!)
 	done
-	check 'apt install of the next version, while clients ask' 1 apt install ./next.deb
-	check 'it runs' 60 is $next on 1 'docker version -f "{{.Server.Version}}"'
+	check 'apt install of this version, while clients ask' 1 apt install ./skep.deb
+	check 'it runs' 60 is "$version" on 1 'docker version -f "{{.Server.Version}}"'
 	answer 1
 	rm .cache/vm/run/asking
 	wait "${clients[@]}"
@@ -94,7 +105,7 @@ remove() {
 	check 'its containers go on' 1 get 1 8080
 	check 'nothing of it runs but them' 1 is '' on 1 'pgrep -x "skep|skepd"; command -v skep docker; true'
 	check 'skep install takes over' 1 on 1 './skep install && skep ps | grep web'
-	check 'and apt install again' 1 apt install ./next.deb
+	check 'and apt install again' 1 apt install ./skep.deb
 	ready 1 'it has its containers again'
 	answer 60
 	check 'the containers are removed' 1 on 1 'docker swarm leave --force && docker rm -f $(docker ps -aq)'
@@ -108,5 +119,5 @@ traces='pgrep -l skep; ip -o link | grep -v " lo:\| en\| eth"; grep skep /proc/m
 	find /run /sys/fs/cgroup -iname "*skep*"; ls /run/docker.sock 2>/dev/null; true'
 
 $vm boot 1 || exit 1
-for part in ${STEPS:-packages move beside use reboot upgrade remove}; do $part; done
+for part in ${STEPS:-packages move beside last_release use upgrade reboot remove}; do $part; done
 finish
