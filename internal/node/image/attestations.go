@@ -24,34 +24,34 @@ const predicateType = "in-toto.io/predicate-type"
 
 // Attestations returns the attestations of an image, such as its provenance.
 func (s *Store) Attestations(ctx context.Context, ref string, opts AttestationOptions) ([]image.AttestationStatement, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	f, err := s.index.find(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
-	of, err := f.forPlatform(ref, opts.Platform)
+	subject, err := f.forPlatform(ref, opts.Platform)
 	if err != nil {
 		return nil, err
 	}
 	var all []image.AttestationStatement
-	read := 0
+	totalBytes := 0
 	for i := range f.parts {
 		p := &f.parts[i]
-		if !p.isAttestation() || p.desc.Annotations[refDigest] != of.desc.Digest.String() {
+		if !p.isAttestation() || p.desc.Annotations[refDigest] != subject.desc.Digest.String() {
 			continue
 		}
 		for _, layer := range p.manifest.Layers {
-			is := layer.Annotations[predicateType]
-			if is == "" || len(opts.Types) > 0 && !slices.Contains(opts.Types, is) {
+			typ := layer.Annotations[predicateType]
+			if typ == "" || len(opts.Types) > 0 && !slices.Contains(opts.Types, typ) {
 				continue
 			}
-			statement := image.AttestationStatement{Descriptor: layer, PredicateType: is}
+			statement := image.AttestationStatement{Descriptor: layer, PredicateType: typ}
 			if opts.Statements {
 				raw, err := content.ReadBlob(ctx, s.blobs.limited(), layer)
 				if err != nil {
 					return nil, err
 				}
-				if read += len(raw); read > maxIndexed {
+				if totalBytes += len(raw); totalBytes > maxIndexed {
 					return nil, errs.Invalidf("the statements about %s are longer than %d bytes", ref, maxIndexed)
 				}
 				statement.Statement = (*json.RawMessage)(&raw)

@@ -22,6 +22,7 @@ import (
 // blobs reads and writes the content of images: indexes, manifests, configurations and layers.
 type blobs struct{ client *containerd.Client }
 
+// limited returns the content store for blobs that are read into memory. It refuses those above maxManifest.
 func (b blobs) limited() limitedProvider { return limitedProvider{b.client.ContentStore()} }
 
 // manifests returns the manifests in an index.
@@ -38,12 +39,12 @@ func (b blobs) manifests(ctx context.Context, index ocispec.Descriptor) ([]ocisp
 }
 
 // labelChildren labels content with references to its children, so that the garbage collector keeps
-// them as long as the image exists. If lax is set, content for other platforms may be missing.
-func (b blobs) labelChildren(ctx context.Context, d ocispec.Descriptor, lax bool) error {
+// them as long as the image exists. If allowMissing is set, content for other platforms may be missing.
+func (b blobs) labelChildren(ctx context.Context, d ocispec.Descriptor, allowMissing bool) error {
 	cs := b.client.ContentStore()
 	children := images.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		kids, err := images.Children(ctx, b.limited(), desc)
-		if lax && errdefs.IsNotFound(err) {
+		if allowMissing && errdefs.IsNotFound(err) {
 			return nil, images.ErrSkipDesc
 		}
 		return kids, err

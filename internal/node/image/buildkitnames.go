@@ -18,11 +18,12 @@ const Dangling = "dangling"
 // the previous image of a name becomes a dangling one.
 func (s *Store) Names() images.Store { return names{s} }
 
+// names is the images.Store that Names returns.
 type names struct{ s *Store }
 
 // Get also finds an image by its id, which BuildKit has converted to the form of a name.
 func (n names) Get(ctx context.Context, name string) (images.Image, error) {
-	ctx = n.s.space(ctx)
+	ctx = n.s.withNamespace(ctx)
 	img, err := n.s.client.ImageService().Get(ctx, name)
 	if !errdefs.IsNotFound(err) {
 		return img, err
@@ -39,7 +40,7 @@ func (n names) Get(ctx context.Context, name string) (images.Image, error) {
 }
 
 func (n names) List(ctx context.Context, filters ...string) ([]images.Image, error) {
-	return n.s.client.ImageService().List(n.s.space(ctx), filters...)
+	return n.s.client.ImageService().List(n.s.withNamespace(ctx), filters...)
 }
 
 func (n names) Create(ctx context.Context, img images.Image) (images.Image, error) {
@@ -47,12 +48,12 @@ func (n names) Create(ctx context.Context, img images.Image) (images.Image, erro
 }
 
 func (n names) Delete(ctx context.Context, name string, opts ...images.DeleteOpt) error {
-	return n.s.client.ImageService().Delete(n.s.space(ctx), name, opts...)
+	return n.s.client.ImageService().Delete(n.s.withNamespace(ctx), name, opts...)
 }
 
 // Update sets a name, which need not exist.
 func (n names) Update(ctx context.Context, img images.Image, _ ...string) (images.Image, error) {
-	ctx = n.s.space(ctx)
+	ctx = n.s.withNamespace(ctx)
 	if ctx.Value(forSwarm{}) != nil && n.s.built != nil {
 		n.s.built(img.Target.Digest.String())
 	}
@@ -75,7 +76,7 @@ func (s *Store) Hosts(host string) ([]docker.RegistryHost, error) {
 	hosts, err := s.hosts(host, nil)
 	for _, h := range hosts {
 		if t, ok := h.Client.Transport.(limitedTransport); ok {
-			t.caller = ""
+			t.caller = "" // the user is not known here, so rate limits go by each request's credentials
 			h.Client.Transport = t
 		}
 	}
@@ -84,7 +85,7 @@ func (s *Store) Hosts(host string) ([]docker.RegistryHost, error) {
 
 // Triggers returns the number of an image's ONBUILD instructions.
 func (s *Store) Triggers(ctx context.Context, ref string) int {
-	f, err := s.index.find(s.space(ctx), ref)
+	f, err := s.index.find(s.withNamespace(ctx), ref)
 	if err != nil {
 		return 0
 	}
@@ -93,7 +94,7 @@ func (s *Store) Triggers(ctx context.Context, ref string) int {
 
 // ShortID returns the short id of an image, or "" if it does not exist.
 func (s *Store) ShortID(ctx context.Context, ref string) string {
-	f, err := s.index.find(s.space(ctx), ref)
+	f, err := s.index.find(s.withNamespace(ctx), ref)
 	if err != nil {
 		return ""
 	}

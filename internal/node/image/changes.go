@@ -50,6 +50,7 @@ func parseChanges(c dockerspec.DockerOCIImageConfig, changes []string) (dockersp
 	return c, nil
 }
 
+// copyOf is maps.Clone, but never returns nil.
 func copyOf[V any](m map[string]V) map[string]V {
 	if m == nil {
 		return map[string]V{}
@@ -118,7 +119,7 @@ func (c *changer) apply(command instructions.Command) error {
 	return nil
 }
 
-// expose parses ports. One variable can have several.
+// expose adds the ports of an EXPOSE instruction. A variable may expand to several ports.
 func (c *changer) expose(ports []string) error {
 	var all []string
 	for _, p := range ports {
@@ -140,11 +141,11 @@ func (c *changer) commandLine(line instructions.ShellDependantCmdLine) []string 
 	if !line.PrependShell {
 		return line.CmdLine
 	}
-	with := c.config.Shell
-	if len(with) == 0 {
-		with = []string{"/bin/sh", "-c"}
+	shellCmd := c.config.Shell
+	if len(shellCmd) == 0 {
+		shellCmd = []string{"/bin/sh", "-c"}
 	}
-	return append(slices.Clone(with), line.CmdLine...)
+	return append(slices.Clone(shellCmd), line.CmdLine...)
 }
 
 func setEnv(env []string, k, v string) []string {

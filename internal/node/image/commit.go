@@ -29,7 +29,7 @@ var emptyLayer = digest.FromBytes(make([]byte, 1024))
 
 // Commit creates an image and returns its id.
 func (s *Store) Commit(ctx context.Context, req CommitRequest) (id string, err error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	name, familiar := "", ""
 	if req.Ref != "" {
 		named, err := parseTarget(req.Ref)

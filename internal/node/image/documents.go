@@ -47,16 +47,16 @@ type archiveStore struct {
 
 // Writer implements content.Ingester.
 func (a archiveStore) Writer(ctx context.Context, opts ...content.WriterOpt) (content.Writer, error) {
-	var to content.WriterOpts
+	var options content.WriterOpts
 	for _, opt := range opts {
-		if err := opt(&to); err != nil {
+		if err := opt(&options); err != nil {
 			return nil, err
 		}
 	}
-	return a.Store.Writer(ctx, content.WithRef(a.prefix+to.Ref), content.WithDescriptor(to.Desc))
+	return a.Store.Writer(ctx, content.WithRef(a.prefix+options.Ref), content.WithDescriptor(options.Desc))
 }
 
-// dropPartial removes the incomplete writes of an archive that was cut off.
+// dropPartial removes the incomplete writes of a truncated archive.
 func (a archiveStore) dropPartial(ctx context.Context) error {
 	partial, err := a.ListStatuses(ctx, `ref~="^`+a.prefix+`"`)
 	for _, p := range partial {
@@ -72,6 +72,7 @@ func (a archiveStore) ReaderAt(ctx context.Context, desc ocispec.Descriptor) (co
 	return a.Store.ReaderAt(ctx, desc)
 }
 
+// isDocument reports whether desc describes an index, a manifest or a configuration.
 func isDocument(desc ocispec.Descriptor) bool {
 	return images.IsManifestType(desc.MediaType) || images.IsIndexType(desc.MediaType) || images.IsConfigType(desc.MediaType)
 }
@@ -107,7 +108,7 @@ func checkChildren(desc ocispec.Descriptor, children []ocispec.Descriptor) ([]oc
 type limitedTransport struct {
 	http.RoundTripper
 	limits *limits
-	caller string // if empty, it is derived from the credentials of each request
+	caller string // key of the rate limit; if empty, it is derived from the credentials of each request
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -134,6 +135,7 @@ func (a limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
+// boundedBody is a response body that fails after maxManifest bytes.
 type boundedBody struct {
 	io.ReadCloser
 	what string

@@ -117,7 +117,7 @@ func TestInterruptedLoadLeavesNothing(t *testing.T) {
 	if err := s.Load(t.Context(), bytes.NewReader(data[:2<<20]), nil); err == nil {
 		t.Fatal("half an archive was loaded")
 	}
-	left, err := s.client.ContentStore().ListStatuses(s.space(t.Context()))
+	left, err := s.client.ContentStore().ListStatuses(s.withNamespace(t.Context()))
 	if err != nil || len(left) > 0 {
 		t.Errorf("parts left: %v %v", left, err)
 	}
@@ -239,7 +239,7 @@ func TestProgressIsNotConcurrent(t *testing.T) {
 			w.WriteHeader(http.StatusNotFound)
 		}
 	})
-	ctx := s.space(t.Context())
+	ctx := s.withNamespace(t.Context())
 	part, err := content.OpenWriter(ctx, s.client.ContentStore(), content.WithRef(remotes.MakeRefKey(ctx, layers[0])), content.WithDescriptor(layers[0]))
 	if err != nil {
 		t.Fatal(err)
@@ -266,7 +266,7 @@ func TestProgressIsNotConcurrent(t *testing.T) {
 // TestStatementsAreBounded covers a malicious image that lists one large statement many times.
 func TestStatementsAreBounded(t *testing.T) {
 	s := newStore(t)
-	ctx, done, err := s.client.WithLease(s.space(t.Context()))
+	ctx, done, err := s.client.WithLease(s.withNamespace(t.Context()))
 	if err != nil {
 		t.Fatal(err)
 	}

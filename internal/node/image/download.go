@@ -26,11 +26,11 @@ const (
 	firstPause       = time.Second // it doubles with each attempt
 )
 
-// retrier is the resolver of one pull. It retries what may be a passing fault of the registry or the network.
+// retrier is the resolver of one pull. It retries what may be a transient fault of the registry or the network.
 type retrier struct {
 	remotes.ResolverWithOptions
 	named    reference.Named
-	pause    time.Duration // the first one
+	pause    time.Duration // before the first retry
 	progress Progress      // is called concurrently
 }
 
@@ -74,7 +74,7 @@ func (r retrier) wait(ctx context.Context, id string, attempt int, cause error) 
 	}
 }
 
-// download reads a blob or a manifest. After an error it asks for the rest.
+// download reads a blob or a manifest. After an error it requests the remaining bytes again.
 type download struct {
 	retrier retrier
 	ctx     context.Context
@@ -121,7 +121,7 @@ func (d *download) read(p []byte) (int, error) {
 	return d.body.Read(p)
 }
 
-// Seek implements io.Seeker, with which containerd resumes what an earlier pull has left.
+// Seek implements io.Seeker, with which containerd resumes the partial download of an earlier pull.
 func (d *download) Seek(offset int64, whence int) (int64, error) {
 	if whence != io.SeekStart {
 		return d.offset, errors.ErrUnsupported

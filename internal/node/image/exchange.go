@@ -31,7 +31,7 @@ func (e *entry) pulled(repository reference.Named) bool {
 	})
 }
 
-// Exchange is the part of a Store that takes images from other nodes and gives them to others.
+// Exchange is the part of a Store that fetches images from other nodes and serves images to them.
 type Exchange struct{ store *Store }
 
 // NewExchange returns the Exchange of a Store.
@@ -46,10 +46,10 @@ type Holding struct {
 	Tagged    time.Time // zero if Ref has a digest
 }
 
-// Holdings returns those of the images that this host has. A digest is found under any name. Tags that have come from
-// other nodes, and the images that ship with the daemon, do not count.
+// Holdings returns those of the images in refs that this host has. A digest is found under any name. Tags that have
+// come from other nodes, and the images that ship with the daemon, do not count.
 func (x Exchange) Holdings(ctx context.Context, refs []string) (held []Holding, err error) {
-	all, err := x.store.index.entries(x.store.space(ctx))
+	all, err := x.store.index.entries(x.store.withNamespace(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (x Exchange) Holdings(ctx context.Context, refs []string) (held []Holding, 
 // Adopt makes an image that this host has under another name, or under none, available by a reference with its digest.
 // It reports whether the host has it.
 func (x Exchange) Adopt(ctx context.Context, ref reference.Canonical) (bool, error) {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	if err := x.store.nameLock.LockContext(ctx); err != nil {
 		return false, err
 	}
@@ -116,9 +116,9 @@ type Shared struct {
 }
 
 // Receive fetches an image from other nodes. Until it returns, CopyBlob passes on what has arrived. It calls attempts,
-// which calls try for one source after another; each continues where the last one has stopped.
+// which calls try for one source after another; each try resumes the downloads of the previous one.
 func (x Exchange) Receive(ctx context.Context, img Shared, progress Progress, attempts func(try func(BlobSource) error) error) error {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	if err := img.Digest.Validate(); err != nil {
 		return errs.Invalidf("digest %q: %v", img.Digest, err)
 	}
@@ -178,13 +178,14 @@ func (x Exchange) receive(ctx context.Context, img Shared, from sourceResolver, 
 	return err
 }
 
-// neededBySwarm returns those of the images that the swarm needs and cannot pull again. If the swarm does not answer, these
-// are all that no registry is known to have.
+// neededBySwarm returns those of the images that the swarm needs and cannot pull again. If the swarm does not
+// answer, it returns all that no registry is known to have.
 func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest.Digest]bool {
 	var refs []string
 	ids := map[string]digest.Digest{}
 	for _, e := range unused {
 		names := e.refs()
+		// An image that has been pulled under each of its names can be pulled again.
 		if x.store.needed == nil || len(names) > 0 && !slices.ContainsFunc(names, func(n reference.Named) bool { return !e.pulled(n) }) {
 			continue
 		}
@@ -201,9 +202,9 @@ func (x Exchange) neededBySwarm(ctx context.Context, unused []*entry) map[digest
 		x.store.log.Warn("prune keeps the images without a registry, since the swarm does not say which it needs", "err", err)
 		needed = refs
 	}
-	keep := map[digest.Digest]bool{}
+	neededIDs := map[digest.Digest]bool{}
 	for _, ref := range needed {
-		keep[ids[ref]] = true
+		neededIDs[ids[ref]] = true
 	}
-	return keep
+	return neededIDs
 }

@@ -76,7 +76,7 @@ type Store struct {
 	ns          string
 	snapshotter string
 	downloads   int
-	bundled     []string
+	bundled     []string // Config.Keep
 	needed      func(context.Context, []string) ([]string, error)
 	built       func(string)
 	ingestDir   string
@@ -86,8 +86,8 @@ type Store struct {
 	log         *slog.Logger
 	metrics     *counters.Set
 
-	nameLock keylock.Mutex // held while names are read and then changed
-	unpacks  singleflight.Group
+	nameLock keylock.Mutex      // held while names are read and then changed
+	unpacks  singleflight.Group // merges concurrent calls of unpack for one image
 	mu       sync.Mutex
 	fetching map[digest.Digest]chan struct{} // closed when the pull of a target ends; guarded by mu
 }

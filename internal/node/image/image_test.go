@@ -145,7 +145,7 @@ func TestLoadResolveInspect(t *testing.T) {
 		if img.ID != id || img.Config.Config.Cmd[0] != "/bin/show" || img.Ext.Healthcheck == nil {
 			t.Errorf("%s: got %+v", ref, img)
 		}
-		if _, err := s.client.SnapshotService(s.snapshotter).Stat(s.space(t.Context()), img.ChainID); err != nil {
+		if _, err := s.client.SnapshotService(s.snapshotter).Stat(s.withNamespace(t.Context()), img.ChainID); err != nil {
 			t.Errorf("%s is not unpacked: %v", ref, err)
 		}
 	}

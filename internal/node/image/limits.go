@@ -40,9 +40,9 @@ const (
 // registry's error.
 func (l *limits) wait(req *http.Request, caller string) (*http.Response, error) {
 	l.mu.Lock()
-	at := l.all[caller]
+	lim := l.all[caller]
 	l.mu.Unlock()
-	left := time.Until(at.until)
+	left := time.Until(lim.until)
 	if left <= 0 {
 		return nil, nil
 	}
@@ -50,7 +50,7 @@ func (l *limits) wait(req *http.Request, caller string) (*http.Response, error) 
 		if req.Body != nil {
 			req.Body.Close()
 		}
-		return at.response(req), nil
+		return lim.response(req), nil
 	}
 	select {
 	case <-time.After(left):
@@ -66,7 +66,7 @@ func (l *limits) add(resp *http.Response, caller string) {
 	resp.Body.Close()
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	now := time.Now()
-	at := limit{until: now.Add(pause(resp.Header.Get("Retry-After"), now)), message: reason(body, "too many requests")}
+	lim := limit{until: now.Add(parseRetryAfter(resp.Header.Get("Retry-After"), now)), message: errorMessage(body, "too many requests")}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for k, old := range l.all {
@@ -77,15 +77,15 @@ func (l *limits) add(resp *http.Response, caller string) {
 	if l.all == nil || len(l.all) >= maxLimits {
 		l.all = map[string]limit{}
 	}
-	l.all[caller] = at
+	l.all[caller] = lim
 }
 
-// pause parses the header Retry-After, which has seconds or a time.
-func pause(after string, now time.Time) time.Duration {
+// parseRetryAfter parses the header Retry-After, which has seconds or a time.
+func parseRetryAfter(header string, now time.Time) time.Duration {
 	wait := defaultPause
-	if n, err := strconv.Atoi(strings.TrimSpace(after)); err == nil {
+	if n, err := strconv.Atoi(strings.TrimSpace(header)); err == nil {
 		wait = time.Duration(min(int64(n), int64(maxPause/time.Second))) * time.Second
-	} else if t, err := http.ParseTime(after); err == nil {
+	} else if t, err := http.ParseTime(header); err == nil {
 		wait = t.Sub(now)
 	}
 	return min(max(wait, defaultPause), maxPause)
@@ -93,12 +93,12 @@ func pause(after string, now time.Time) time.Duration {
 
 // response returns a response like the registry's, with the time at which requests are allowed
 // again.
-func (at limit) response(req *http.Request) *http.Response {
+func (lim limit) response(req *http.Request) *http.Response {
 	type registryError struct {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 	}
-	message := at.message + " (the registry is not asked before " + at.until.UTC().Format(time.DateTime) + " UTC)"
+	message := lim.message + " (the registry is not asked before " + lim.until.UTC().Format(time.DateTime) + " UTC)"
 	body, _ := json.Marshal(map[string][]registryError{"errors": {{"TOOMANYREQUESTS", message}}}) // strings are always JSON
 	return &http.Response{
 		Status: "429 Too Many Requests", StatusCode: http.StatusTooManyRequests, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
+// created returns the image's creation time, or the Unix epoch if it has none.
 func (p *part) created() time.Time {
 	if p.config.Created == nil {
 		return time.Unix(0, 0).UTC()
@@ -37,36 +38,36 @@ func sorted(all map[digest.Digest]*entry) []*entry {
 // List returns the images for image ls, newest first. An unknown filter is
 // errdefs.ErrInvalidArgument.
 func (s *Store) List(ctx context.Context, opts ListOptions) ([]image.Summary, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	all, err := s.index.entries(ctx)
 	if err != nil {
 		return nil, err
 	}
-	keep, err := s.filter(ctx, opts.Filters)
+	selectNames, err := s.filter(ctx, opts.Filters)
 	if err != nil {
 		return nil, err
 	}
-	users, takes, times := s.users(), map[digest.Digest]pieces{}, map[string]int{}
+	users, piecesOf, refCount := s.users(), map[digest.Digest]pieces{}, map[string]int{}
 	for id, e := range all {
-		takes[id] = s.sizes.pieces(ctx, e.meta)
-		for name := range takes[id] {
-			times[name]++
+		piecesOf[id] = s.sizes.pieces(ctx, e.meta)
+		for name := range piecesOf[id] {
+			refCount[name]++
 		}
 	}
 	list := []image.Summary{}
 	for _, e := range sorted(all) {
-		tags, digests, ok := keep(e)
+		tags, digests, ok := selectNames(e)
 		if !ok {
 			continue
 		}
 		sum := image.Summary{
 			ID: e.id.String(), ParentID: e.parent, RepoTags: tags, RepoDigests: digests, Created: e.created().Unix(), Descriptor: &e.target,
-			Labels: e.config.Config.Labels, Size: takes[e.id].size(), SharedSize: -1, Containers: int64(len(users[e.id.String()])),
+			Labels: e.config.Config.Labels, Size: piecesOf[e.id].size(), SharedSize: -1, Containers: int64(len(users[e.id.String()])),
 		}
 		if opts.SharedSize {
 			sum.SharedSize = 0
-			for name, n := range takes[e.id] {
-				if times[name] > 1 {
+			for name, n := range piecesOf[e.id] {
+				if refCount[name] > 1 {
 					sum.SharedSize += n
 				}
 			}
@@ -89,7 +90,7 @@ func (s *Store) Usage(ctx context.Context) (*image.DiskUsage, error) {
 	list = slices.DeleteFunc(list, func(i image.Summary) bool {
 		return i.Containers == 0 && slices.ContainsFunc(i.RepoTags, func(t string) bool { return slices.Contains(s.bundled, t) })
 	})
-	all, err := s.index.entries(s.space(ctx))
+	all, err := s.index.entries(s.withNamespace(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -100,11 +101,11 @@ func (s *Store) Usage(ctx context.Context) (*image.DiskUsage, error) {
 		if e == nil {
 			continue // removed just now
 		}
-		takes := s.sizes.pieces(s.space(ctx), e.meta)
-		maps.Copy(total, takes)
+		imagePieces := s.sizes.pieces(s.withNamespace(ctx), e.meta)
+		maps.Copy(total, imagePieces)
 		if i.Containers > 0 {
 			u.ActiveCount++
-			maps.Copy(used, takes)
+			maps.Copy(used, imagePieces)
 		}
 	}
 	u.TotalSize = total.size()
@@ -114,7 +115,7 @@ func (s *Store) Usage(ctx context.Context) (*image.DiskUsage, error) {
 
 // filter converts the API's filters to a function that selects images and the names to show.
 func (s *Store) filter(ctx context.Context, f filters.Filters) (func(*entry) (tags, digests []string, ok bool), error) {
-	tests := []func(*entry) bool{func(e *entry) bool { return filters.MatchesPrune(f, e.config.Config.Labels) }}
+	predicates := []func(*entry) bool{func(e *entry) bool { return filters.MatchesPrune(f, e.config.Config.Labels) }}
 	var patterns []string
 	for key, values := range f {
 		for v := range values {
@@ -126,16 +127,16 @@ func (s *Store) filter(ctx context.Context, f filters.Filters) (func(*entry) (ta
 				}
 				patterns = append(patterns, v)
 			default:
-				t, err := s.test(ctx, key, v)
+				t, err := s.predicate(ctx, key, v)
 				if err != nil {
 					return nil, err
 				}
-				tests = append(tests, t)
+				predicates = append(predicates, t)
 			}
 		}
 	}
 	return func(e *entry) (tags, digests []string, ok bool) {
-		for _, t := range tests {
+		for _, t := range predicates {
 			if !t(e) {
 				return nil, nil, false
 			}
@@ -156,7 +157,8 @@ func (s *Store) filter(ctx context.Context, f filters.Filters) (func(*entry) (ta
 	}, nil
 }
 
-func (s *Store) test(ctx context.Context, key, v string) (func(*entry) bool, error) {
+// predicate returns the function that selects images for one filter: dangling, before, since or until.
+func (s *Store) predicate(ctx context.Context, key, v string) (func(*entry) bool, error) {
 	switch key {
 	case "dangling":
 		want, err := strconv.ParseBool(v)
@@ -183,6 +185,7 @@ func (s *Store) test(ctx context.Context, key, v string) (func(*entry) bool, err
 	return nil, errs.Invalidf("invalid filter '%s'", key)
 }
 
+// matches reports whether a name matches one of the patterns. Without patterns, every name matches.
 func matches(patterns []string, n reference.Named) bool {
 	if len(patterns) == 0 {
 		return true
@@ -212,7 +215,7 @@ func matchesSpelling(pattern string, n reference.Named) bool {
 // Inspect returns the details of an image. If a platform is given, they describe the image for that
 // platform.
 func (s *Store) Inspect(ctx context.Context, ref string, opts InspectOptions) (Inspected, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	f, err := s.index.findWithAllNames(ctx, ref)
 	if err != nil {
 		return Inspected{}, err
@@ -256,7 +259,7 @@ func (s *Store) Inspect(ctx context.Context, ref string, opts InspectOptions) (I
 
 // History returns the steps in which an image was built, newest first.
 func (s *Store) History(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	f, err := s.index.findWithAllNames(ctx, ref)
 	if err != nil {
 		return nil, err

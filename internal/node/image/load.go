@@ -31,15 +31,15 @@ import (
 // them.
 func (s *Store) Load(ctx context.Context, tar io.Reader, progress Progress, only ...ocispec.Platform) error {
 	defer s.metrics.Observe(counters.Images, "load", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	ctx, done, err := s.client.WithLease(ctx)
 	if err != nil {
 		return err
 	}
 	defer done(context.WithoutCancel(ctx))
-	from := archiveStore{s.client.ContentStore(), "load-" + ident.New() + "-"}
+	store := archiveStore{s.client.ContentStore(), "load-" + ident.New() + "-"}
 	defer func() {
-		if err := from.dropPartial(context.WithoutCancel(ctx)); err != nil {
+		if err := store.dropPartial(context.WithoutCancel(ctx)); err != nil {
 			s.log.Warn("cannot remove the partial blobs of an interrupted load", "err", err)
 		}
 	}()
@@ -48,7 +48,7 @@ func (s *Store) Load(ctx context.Context, tar io.Reader, progress Progress, only
 		return errs.Invalidf("unrecognized image format")
 	}
 	defer stream.Close()
-	index, err := archive.ImportIndex(ctx, from, stream)
+	index, err := archive.ImportIndex(ctx, store, stream)
 	if err != nil {
 		return errs.Invalidf("%v", err)
 	}
@@ -72,7 +72,7 @@ func (s *Store) register(ctx context.Context, d ocispec.Descriptor, only []ocisp
 			name = n.String()
 		}
 	}
-	if err := s.blobs.labelChildren(ctx, d, true); err != nil {
+	if err := s.blobs.labelChildren(ctx, d, true); err != nil { // an archive may lack some platforms
 		return err
 	}
 	s.index.invalidate(d.Digest) // the archive may add platforms to an existing image
@@ -134,17 +134,17 @@ func (s *Store) keepUnusable(ctx context.Context, named reference.Named, target 
 // platforms that are present.
 func (s *Store) Save(ctx context.Context, refs []string, w io.Writer, only ...ocispec.Platform) error {
 	defer s.metrics.Observe(counters.Images, "save", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	cs := s.client.ContentStore()
 	opts := []archive.ExportOpt{archive.WithSkipMissing(cs)}
-	var takes platformSet
+	var included platformSet
 	for _, ref := range refs {
-		images, err := s.saved(ctx, ref)
+		images, err := s.imagesToSave(ctx, ref)
 		if err != nil {
 			return err
 		}
 		for _, f := range images {
-			if err := takes.add(ref, f, only); err != nil {
+			if err := included.add(ref, f, only); err != nil {
 				return err
 			}
 			if isTagged(f.name) {
@@ -155,16 +155,16 @@ func (s *Store) Save(ctx context.Context, refs []string, w io.Writer, only ...oc
 			s.event(events.ActionSave, f.id.String(), ref, nil)
 		}
 	}
-	return archive.Export(ctx, cs, w, append(opts, archive.WithPlatform(takes))...)
+	return archive.Export(ctx, cs, w, append(opts, archive.WithPlatform(included))...)
 }
 
-// saved returns the images for an argument of save: one image or, for a repository without a tag,
+// imagesToSave returns the images for an argument of save: one image or, for a repository without a tag,
 // all of its tags.
-func (s *Store) saved(ctx context.Context, ref string) ([]found, error) {
+func (s *Store) imagesToSave(ctx context.Context, ref string) ([]found, error) {
 	f, err := s.index.find(ctx, ref)
 	named, perr := reference.ParseNormalizedNamed(ref)
-	if perr != nil || !reference.IsNameOnly(named) || err == nil && f.record == nil { // ref is an id
-		return []found{f}, err // of an id, too
+	if perr != nil || !reference.IsNameOnly(named) || err == nil && f.record == nil { // ref is an id, or has a tag or digest
+		return []found{f}, err
 	}
 	tagged, terr := s.index.tagged(ctx, named)
 	if terr != nil || len(tagged) == 0 {
@@ -177,6 +177,7 @@ func (s *Store) saved(ctx context.Context, ref string) ([]found, error) {
 // older clients load the first one.
 type platformSet []ocispec.Platform
 
+// add adds the platforms in only, which the image must have. If only is empty, it adds all that are present.
 func (s *platformSet) add(ref string, f found, only []ocispec.Platform) error {
 	for _, want := range only {
 		p, err := f.forPlatform(ref, &want)
@@ -211,7 +212,7 @@ func isTagged(n reference.Named) bool {
 // instructions such as CMD, ENV and EXPOSE. It returns the image's id.
 func (s *Store) Import(ctx context.Context, tar io.Reader, ref, message string, changes []string, platform *ocispec.Platform) (id string, err error) {
 	defer s.metrics.Observe(counters.Images, "import", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	name := ""
 	if ref != "" {
 		named, err := parseTarget(ref)
@@ -268,10 +269,11 @@ func (s *Store) createImage(ctx context.Context, name string, cfg dockerspec.Doc
 	return m, s.setName(ctx, name, target)
 }
 
-// unpackError distinguishes errors of the user's archive from errors of the host.
+// unpackError returns err unchanged if the host or a cancellation has caused it. Otherwise the user's archive is at
+// fault, and the error is errdefs.ErrInvalidArgument.
 func unpackError(ctx context.Context, err error) error {
-	for _, ours := range []error{unix.ENOSPC, unix.EDQUOT, unix.EIO, unix.EROFS, unix.EMFILE, unix.ENOMEM, context.Canceled, context.DeadlineExceeded} {
-		if ctx.Err() != nil || errors.Is(err, ours) {
+	for _, hostErr := range []error{unix.ENOSPC, unix.EDQUOT, unix.EIO, unix.EROFS, unix.EMFILE, unix.ENOMEM, context.Canceled, context.DeadlineExceeded} {
+		if ctx.Err() != nil || errors.Is(err, hostErr) {
 			return err
 		}
 	}

@@ -20,9 +20,9 @@ func KeepLocal(ctx context.Context) context.Context {
 	return context.WithValue(ctx, keepsLocal{}, true)
 }
 
-// keptTag returns a tag of the image that ctx protects, or nil. A tag is local if its repository has no name with a digest,
-// which pulls and pushes record. If only is not empty, other tags do not count.
-func (e *entry) keptTag(ctx context.Context, only string) reference.Named {
+// protectedTag returns a tag of the image that ctx protects, or nil. A tag is local if its repository has no name with
+// a digest, which pulls and pushes record. If only is not empty, other tags do not count.
+func (e *entry) protectedTag(ctx context.Context, only string) reference.Named {
 	for _, t := range e.tags {
 		if ctx.Value(keepsLocal{}) != nil && !e.pulled(t) && (only == "" || t.String() == only) {
 			return t
@@ -38,10 +38,10 @@ func LocalID(ctx context.Context, s *Store, ref string) (string, error) {
 		return "", nil // it is an id
 	}
 	name := named.String()
-	if d, pinned := named.(reference.Digested); pinned { // it may have lost its name
+	if d, pinned := named.(reference.Digested); pinned { // look it up by id: the image may have lost its name
 		name = d.Digest().String()
 	}
-	f, err := s.index.findWithAllNames(s.space(ctx), name)
+	f, err := s.index.findWithAllNames(s.withNamespace(ctx), name)
 	if err != nil || f.pulled(named) {
 		return "", err
 	}
@@ -54,27 +54,29 @@ func (f found) checkRemove(ctx context.Context) error {
 	if f.record != nil {
 		only = f.record.Name
 	}
-	return refuseLocal("removing", f.keptTag(ctx, only))
+	return refuseLocal("removing", f.protectedTag(ctx, only))
 }
 
-// checkReplace returns an error if a pull may not move a tag to another image.
-func checkReplace(ctx context.Context, s *Store, named reference.Named, by digest.Digest) error {
+// checkReplace returns an error if ctx protects the tag named, and a pull would move it to another image, newID.
+func checkReplace(ctx context.Context, s *Store, named reference.Named, newID digest.Digest) error {
 	if ctx.Value(keepsLocal{}) == nil || !isTagged(named) {
 		return nil
 	}
 	f, err := s.index.findWithAllNames(ctx, named.String())
-	if errdefs.IsNotFound(err) || err == nil && f.id == by {
+	if errdefs.IsNotFound(err) || err == nil && f.id == newID {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return refuseLocal("replacing", f.keptTag(ctx, named.String()))
+	return refuseLocal("replacing", f.protectedTag(ctx, named.String()))
 }
 
-// distrust looks at what a limited client's registry has answered. For an image that is present it returns the known descriptor,
-// which all its names share. local means that the image has a protected tag in that repository, which must not come to look pulled.
-func distrust(ctx context.Context, s *Store, named reference.Named, desc ocispec.Descriptor) (_ ocispec.Descriptor, local bool, err error) {
+// trustedTarget returns the descriptor to use for what a registry has answered. Under KeepLocal the registry is not
+// trusted: for an image that is present, the result is the stored descriptor, which all its names share. local means
+// that the image has a protected tag in that repository, so no digest may be recorded there: the tag would then count
+// as pulled.
+func trustedTarget(ctx context.Context, s *Store, named reference.Named, desc ocispec.Descriptor) (_ ocispec.Descriptor, local bool, err error) {
 	if ctx.Value(keepsLocal{}) == nil {
 		return desc, false, nil
 	}
@@ -84,10 +86,11 @@ func distrust(ctx context.Context, s *Store, named reference.Named, desc ocispec
 		return desc, false, err
 	}
 	return e.target, slices.ContainsFunc(e.tags, func(t reference.NamedTagged) bool {
-		return t.Name() == named.Name() && e.keptTag(ctx, t.String()) != nil
+		return t.Name() == named.Name() && e.protectedTag(ctx, t.String()) != nil
 	}), nil
 }
 
+// refuseLocal returns the error for an action on a protected tag, or nil if tag is nil.
 func refuseLocal(action string, tag reference.Named) error {
 	if tag == nil {
 		return nil

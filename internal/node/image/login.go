@@ -29,21 +29,21 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 	if err != nil {
 		return out, err
 	}
-	if err := checkWriter(ctx, r, host); err != nil {
+	if err := checkMayWrite(ctx, r, host); err != nil {
 		return out, err
 	}
 	hosts, err := r.hosts(host, &auth)
 	if err != nil {
 		return out, err
 	}
-	at := hosts[len(hosts)-1]
+	upstream := hosts[len(hosts)-1]
 	if auth.RegistryToken == "" {
-		at.Authorizer = docker.NewDockerAuthorizer(docker.WithAuthClient(at.Client), docker.WithAuthHeader(at.Header),
+		upstream.Authorizer = docker.NewDockerAuthorizer(docker.WithAuthClient(upstream.Client), docker.WithAuthHeader(upstream.Header),
 			docker.WithAuthCreds(func(string) (string, string, error) { return credentials(&auth) }),
 			docker.WithFetchRefreshToken(func(_ context.Context, token string, _ *http.Request) { out.IdentityToken = token }))
 	}
-	base := at.Scheme + "://" + at.Host + at.Path + "/"
-	resp, err := getPage(ctx, at, base)
+	base := upstream.Scheme + "://" + upstream.Host + upstream.Path + "/"
+	resp, err := getPage(ctx, upstream, base)
 	if err != nil {
 		return out, loginError(err, base)
 	}
@@ -51,7 +51,7 @@ func (r *Registries) Login(ctx context.Context, auth registry.AuthConfig) (regis
 	if resp.StatusCode != http.StatusOK {
 		err := fmt.Errorf("login attempt to %s failed with status: %d %s", base, resp.StatusCode, http.StatusText(resp.StatusCode))
 		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
-		if message := reason(body, ""); message != "" && !slices.Contains(noReasons, strings.ToLower(message)) {
+		if message := errorMessage(body, ""); message != "" && !slices.Contains(genericMessages, strings.ToLower(message)) {
 			err = fmt.Errorf("%w: %s", err, message)
 		}
 		if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
@@ -88,27 +88,27 @@ func registryHost(address string) (string, error) {
 
 // getPage requests a page of a registry. If the registry requires credentials, it repeats the
 // request with them.
-func getPage(ctx context.Context, at docker.RegistryHost, page string) (*http.Response, error) {
-	for again := false; ; again = true {
+func getPage(ctx context.Context, host docker.RegistryHost, page string) (*http.Response, error) {
+	for retried := false; ; retried = true {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, page, nil)
 		if err != nil {
 			return nil, err
 		}
-		for k, v := range at.Header {
+		for k, v := range host.Header {
 			req.Header[k] = v
 		}
-		if at.Authorizer != nil {
-			if err := at.Authorizer.Authorize(ctx, req); err != nil {
+		if host.Authorizer != nil {
+			if err := host.Authorizer.Authorize(ctx, req); err != nil {
 				return nil, err
 			}
 		}
-		resp, err := at.Client.Do(req)
-		if err != nil || resp.StatusCode != http.StatusUnauthorized || again || at.Authorizer == nil {
+		resp, err := host.Client.Do(req)
+		if err != nil || resp.StatusCode != http.StatusUnauthorized || retried || host.Authorizer == nil {
 			return resp, err
 		}
 		_, _ = io.Copy(io.Discard, resp.Body) // limitedTransport limits the size of the body
 		resp.Body.Close()
-		if err := at.Authorizer.AddResponses(ctx, []*http.Response{resp}); err != nil {
+		if err := host.Authorizer.AddResponses(ctx, []*http.Response{resp}); err != nil {
 			return nil, err
 		}
 	}
@@ -120,7 +120,8 @@ func loginError(err error, page string) error {
 	var request *url.Error
 	switch {
 	case errors.As(err, &status) && (status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden):
-		return errdefs.ErrUnauthenticated.WithMessage(fmt.Sprintf("Get %q: unauthorized: %s", page, reason(status.Body, "incorrect username or password")))
+		return errdefs.ErrUnauthenticated.WithMessage(fmt.Sprintf("Get %q: unauthorized: %s", page,
+			errorMessage(status.Body, "incorrect username or password")))
 	case errors.As(err, &status):
 		return fmt.Errorf("Get %q: received unexpected HTTP status: %s", page, status.Status) //nolint:staticcheck // Docker's words
 	case errors.Is(err, docker.ErrInvalidAuthorization):
@@ -131,8 +132,8 @@ func loginError(err error, page string) error {
 	return err
 }
 
-// reason returns the message in an error response of a registry or its token server.
-func reason(body []byte, otherwise string) string {
+// errorMessage returns the message in an error response of a registry or its token server, or fallback if it has none.
+func errorMessage(body []byte, fallback string) string {
 	var answer struct {
 		Errors []struct {
 			Message string
@@ -149,11 +150,11 @@ func reason(body []byte, otherwise string) string {
 			return e.Message
 		}
 	}
-	return cmp.Or(answer.Details, otherwise)
+	return cmp.Or(answer.Details, fallback)
 }
 
-// maxFound is the maximum number of search results.
-const maxFound = 100
+// maxSearchResults is the maximum number of search results.
+const maxSearchResults = 100
 
 // Search searches for images in a registry that supports this: Docker Hub and registries with
 // version 1 of the protocol. The registry is the host in term.
@@ -164,8 +165,8 @@ func (r *Registries) Search(ctx context.Context, term string, limit int, auth *r
 	if limit == 0 {
 		limit = 25
 	}
-	if limit < 0 || limit > maxFound {
-		return nil, errs.Invalidf("limit %d is outside the range of [1, %d]", limit, maxFound)
+	if limit < 0 || limit > maxSearchResults {
+		return nil, errs.Invalidf("limit %d is outside the range of [1, %d]", limit, maxSearchResults)
 	}
 	host := "docker.io"
 	if first, rest, cut := strings.Cut(term, "/"); cut && (strings.ContainsAny(first, ".:") || first == "localhost") {
@@ -179,13 +180,13 @@ func (r *Registries) Search(ctx context.Context, term string, limit int, auth *r
 	if err != nil {
 		return nil, err
 	}
-	at := hosts[len(hosts)-1]
+	upstream := hosts[len(hosts)-1]
 	if host == "docker.io" {
-		at.Host = "index." + host
+		upstream.Host = "index." + host
 		term = strings.TrimPrefix(term, "library/")
 	}
-	page := at.Scheme + "://" + at.Host + "/v1/search?" + url.Values{"q": {term}, "n": {fmt.Sprint(limit)}}.Encode()
-	resp, err := getPage(ctx, at, page)
+	page := upstream.Scheme + "://" + upstream.Host + "/v1/search?" + url.Values{"q": {term}, "n": {fmt.Sprint(limit)}}.Encode()
+	resp, err := getPage(ctx, upstream, page)
 	if err != nil {
 		return nil, loginError(err, page)
 	}
@@ -195,7 +196,7 @@ func (r *Registries) Search(ctx context.Context, term string, limit int, auth *r
 	}
 	var found registry.SearchResults
 	if err := json.NewDecoder(resp.Body).Decode(&found); err != nil {
-		return nil, errs.Unavailablef("the answer of %s: %v", at.Host, err)
+		return nil, errs.Unavailablef("the answer of %s: %v", upstream.Host, err)
 	}
 	return found.Results[:min(len(found.Results), limit)], nil
 }

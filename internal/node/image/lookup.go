@@ -44,6 +44,7 @@ type entry struct {
 	digests []reference.Canonical
 }
 
+// refs returns all names of the image: its tags, then its names with a digest.
 func (e *entry) refs() []reference.Named {
 	var all []reference.Named
 	for _, t := range e.tags {
@@ -80,8 +81,8 @@ type index struct {
 	metas map[digest.Digest]*meta // by the target's digest; guarded by mu
 }
 
-// space adds containerd's namespace to ctx, unless the caller has set one.
-func (s *Store) space(ctx context.Context) context.Context {
+// withNamespace adds containerd's namespace to ctx, unless the caller has set one.
+func (s *Store) withNamespace(ctx context.Context) context.Context {
 	if _, ok := namespaces.Namespace(ctx); ok && s.ns == "" {
 		return ctx
 	}
@@ -164,6 +165,7 @@ func (x *index) entries(ctx context.Context) (map[digest.Digest]*entry, error) {
 	return all, nil
 }
 
+// add adds a record, and its name unless it is dangling.
 func (e *entry) add(r images.Image) {
 	e.records = append(e.records, r)
 	if strings.HasPrefix(r.Name, danglingPrefix) {
@@ -220,6 +222,8 @@ func (x *index) find(ctx context.Context, ref string) (found, error) {
 	return found{}, errs.NotFoundf("No such image: %s", reference.FamiliarString(reference.TagNameOnly(named)))
 }
 
+// findName looks for an image by a name with a tag or a digest. A digest is also found through the tags of its
+// repository. The result may lack the image's other names.
 func (x *index) findName(ctx context.Context, named reference.Named) (found, error) {
 	name := named.String()
 	d, byDigest := named.(reference.Digested)
@@ -253,19 +257,20 @@ func (x *index) findName(ctx context.Context, named reference.Named) (found, err
 	return found{}, errdefs.ErrNotFound
 }
 
+// findID looks for an image by its id, by the digest of its configuration, or by a unique prefix of its id.
 func (x *index) findID(ctx context.Context, ref string) (found, error) {
 	all, err := x.entries(ctx)
 	if err != nil {
 		return found{}, err
 	}
 	prefix := strings.TrimPrefix(ref, "sha256:")
-	if e := all[digest.Digest("sha256:"+prefix)]; e != nil { // any image can have this digest as its configuration
+	if e := all[digest.Digest("sha256:"+prefix)]; e != nil { // first: another image may claim it as its configuration's digest
 		return found{entry: e}, nil
 	}
 	var hit *entry
 	for _, e := range sorted(all) {
-		// Other image stores use the digest of the configuration as the id. An image that was both pulled and loaded has
-		// it twice, with the same files.
+		// Other image stores use the digest of the configuration as the id. If an image was both pulled and loaded, two
+		// entries have that configuration. Either will do, since they have the same files.
 		if e.manifest.Config.Digest.Encoded() == prefix {
 			return found{entry: e}, nil
 		}
@@ -317,7 +322,7 @@ func (x *index) findWithAllNames(ctx context.Context, ref string) (found, error)
 
 // ID returns the id of the image ref. If it does not exist, the error is errdefs.ErrNotFound.
 func (s *Store) ID(ctx context.Context, ref string) (string, error) {
-	f, err := s.index.find(s.space(ctx), ref)
+	f, err := s.index.find(s.withNamespace(ctx), ref)
 	if err != nil {
 		return "", err
 	}
@@ -328,16 +333,16 @@ func (s *Store) ID(ctx context.Context, ref string) (string, error) {
 // configuration. Earlier versions used the configuration's digest as the image's id. If several
 // images contain it, the one with the given name is preferred.
 func (s *Store) OfConfig(ctx context.Context, config, name string) (id string, manifest ocispec.Descriptor, err error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	all, err := s.index.entries(ctx)
 	if err != nil {
 		return "", manifest, err
 	}
-	named, _ := s.index.find(ctx, name)
+	byName, _ := s.index.find(ctx, name)
 	var best *entry
 	for _, e := range sorted(all) {
 		i := slices.IndexFunc(e.parts, func(p part) bool { return p.present && p.manifest.Config.Digest.String() == config })
-		if i >= 0 && (best == nil || named.entry != nil && named.id == e.id) {
+		if i >= 0 && (best == nil || byName.entry != nil && byName.id == e.id) {
 			best, manifest = e, e.parts[i].desc
 		}
 	}
@@ -350,7 +355,7 @@ func (s *Store) OfConfig(ctx context.Context, config, name string) (id string, m
 // Descendants returns the ids of the image ref and of all images that were built from it: their first layers
 // are those of ref. If ref does not exist, the error is errdefs.ErrNotFound.
 func (s *Store) Descendants(ctx context.Context, ref string) ([]string, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	f, err := s.index.find(ctx, ref)
 	if err != nil {
 		return nil, err
@@ -378,7 +383,7 @@ func (s *Store) Resolve(ctx context.Context, ref string) (Image, error) {
 // ResolveFor is Resolve for a platform. Nil stands for this host's. If some of the image's content
 // for the platform is missing, the error is errdefs.ErrNotFound.
 func (s *Store) ResolveFor(ctx context.Context, ref string, platform *ocispec.Platform) (Image, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	f, err := s.index.find(ctx, ref)
 	if err != nil {
 		return Image{}, err

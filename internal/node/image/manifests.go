@@ -71,15 +71,16 @@ func (b blobs) parts(ctx context.Context, target ocispec.Descriptor) ([]part, er
 	return parts, nil
 }
 
+// part reads one manifest and its configuration, and finds out which of its blobs are present.
 func (b blobs) part(ctx context.Context, desc ocispec.Descriptor) (part, error) {
 	p := part{desc: desc, blobs: map[digest.Digest]int64{}}
-	there, err := b.readHere(ctx, &p, desc, &p.manifest)
-	if !there || err != nil || !images.IsManifestType(desc.MediaType) {
+	hasManifest, err := b.readIfPresent(ctx, &p, desc, &p.manifest)
+	if !hasManifest || err != nil || !images.IsManifestType(desc.MediaType) {
 		return p, err
 	}
 	if p.isAttestation() {
 		p.present = true
-	} else if p.present, err = b.readHere(ctx, &p, p.manifest.Config, &p.config); err != nil {
+	} else if p.present, err = b.readIfPresent(ctx, &p, p.manifest.Config, &p.config); err != nil {
 		return p, err
 	}
 	p.complete = p.present
@@ -101,8 +102,8 @@ func (b blobs) part(ctx context.Context, desc ocispec.Descriptor) (part, error) 
 	return p, nil
 }
 
-// readHere reads a document of p into v. It returns false if the document is missing.
-func (b blobs) readHere(ctx context.Context, p *part, desc ocispec.Descriptor, v any) (there bool, err error) {
+// readIfPresent reads a document of p into v. It returns false if the document is missing.
+func (b blobs) readIfPresent(ctx context.Context, p *part, desc ocispec.Descriptor, v any) (present bool, err error) {
 	raw, err := content.ReadBlob(ctx, b.limited(), desc)
 	if errdefs.IsNotFound(err) {
 		return false, nil
@@ -117,15 +118,15 @@ func (b blobs) readHere(ctx context.Context, p *part, desc ocispec.Descriptor, v
 	return true, nil
 }
 
-// pick returns the present manifest that matches a platform best, or nil.
-func pick(parts []part, fits platforms.MatchComparer) *part {
+// pick returns the present manifest that matches a platform best, or nil. It prefers one with all its layers.
+func pick(parts []part, matcher platforms.MatchComparer) *part {
 	var best *part
 	for i := range parts {
 		p := &parts[i]
-		if !p.present || p.isAttestation() || !fits.Match(*p.desc.Platform) {
+		if !p.present || p.isAttestation() || !matcher.Match(*p.desc.Platform) {
 			continue
 		}
-		if best == nil || p.complete && !best.complete || p.complete == best.complete && fits.Less(*p.desc.Platform, *best.desc.Platform) {
+		if best == nil || p.complete && !best.complete || p.complete == best.complete && matcher.Less(*p.desc.Platform, *best.desc.Platform) {
 			best = p
 		}
 	}
@@ -184,7 +185,7 @@ func chains(p *part) []digest.Digest {
 // RemovePlatforms removes the content of an image for some platforms. The image keeps its names and
 // other platforms.
 func (s *Store) RemovePlatforms(ctx context.Context, ref string, which []ocispec.Platform, force bool) ([]image.DeleteResponse, error) {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	if err := s.nameLock.LockContext(ctx); err != nil {
 		return nil, err
 	}
@@ -193,14 +194,14 @@ func (s *Store) RemovePlatforms(ctx context.Context, ref string, which []ocispec
 	if err != nil {
 		return nil, err
 	}
-	if err := refuseLocal("removing", f.keptTag(ctx, "")); err != nil {
+	if err := refuseLocal("removing", f.protectedTag(ctx, "")); err != nil {
 		return nil, err
 	}
-	var gone []*part
-	left := 0
+	var toRemove []*part
+	present := 0
 	for i := range f.parts {
 		if f.parts[i].present && !f.parts[i].isAttestation() {
-			left++
+			present++
 		}
 	}
 	for _, platform := range which {
@@ -208,20 +209,20 @@ func (s *Store) RemovePlatforms(ctx context.Context, ref string, which []ocispec
 		if err != nil {
 			return nil, err
 		}
-		if slices.Contains(gone, p) {
+		if slices.Contains(toRemove, p) {
 			continue
 		}
-		if err := s.conflict(p.desc.Digest, force); err != nil {
+		if err := s.checkNotInUse(p.desc.Digest, force); err != nil {
 			return nil, err
 		}
-		gone = append(gone, p)
+		toRemove = append(toRemove, p)
 	}
-	if len(gone) == left {
+	if len(toRemove) == present {
 		return nil, errs.Conflictf("conflict: unable to delete the only platforms that are here of %s: remove the image", ref)
 	}
 	defer s.index.invalidate(f.id)
 	var lines []image.DeleteResponse
-	for _, p := range gone {
+	for _, p := range toRemove {
 		// The garbage collector also removes the content to which only this manifest refers.
 		if err := ignoreNotFound(s.client.ContentStore().Delete(ctx, p.desc.Digest)); err != nil {
 			return lines, err

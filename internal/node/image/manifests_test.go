@@ -229,7 +229,7 @@ func TestIndexWithRepeatedManifest(t *testing.T) {
 	s := newStore(t)
 	data, _ := twoPlatformArchive(t, "bee:1")
 	load(t, s, data)
-	ctx := s.space(t.Context())
+	ctx := s.withNamespace(t.Context())
 	f, err := s.index.find(ctx, "bee:1")
 	if err != nil {
 		t.Fatal(err)
@@ -260,7 +260,7 @@ func TestResolveFor(t *testing.T) {
 		if err != nil || img.ID != id || p != nil && (img.Config.Architecture != p.Architecture || img.Manifest.Platform.Architecture != p.Architecture) {
 			t.Errorf("%v: %+v %v", p, img, err)
 		}
-		if _, err := s.client.SnapshotService(s.snapshotter).Stat(s.space(t.Context()), img.ChainID); err != nil {
+		if _, err := s.client.SnapshotService(s.snapshotter).Stat(s.withNamespace(t.Context()), img.ChainID); err != nil {
 			t.Errorf("%v: its layers: %v", p, err)
 		}
 		chains[img.ChainID] = true

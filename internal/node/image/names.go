@@ -21,7 +21,7 @@ import (
 // Tag adds a name to an image.
 func (s *Store) Tag(ctx context.Context, ref, target string) error {
 	defer s.metrics.Observe(counters.Images, "tag", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	named, err := parseTarget(target)
 	if err != nil {
 		return err
@@ -78,23 +78,25 @@ func (s *Store) setRecord(ctx context.Context, rec images.Image) error {
 	if err := NewSwarmStore(s).noteOwner(ctx, rec.Target.Digest); err != nil {
 		return err
 	}
-	is := s.client.ImageService()
+	imageService := s.client.ImageService()
 	rec.Target.Annotations = nil
-	old, err := is.Get(ctx, rec.Name)
+	old, err := imageService.Get(ctx, rec.Name)
 	switch {
 	case errdefs.IsNotFound(err):
-		_, err = is.Create(ctx, rec)
+		_, err = imageService.Create(ctx, rec)
 	case err == nil && old.Target.Digest != rec.Target.Digest:
-		if err = s.keepUnnamed(ctx, old); err == nil {
-			_, err = is.Update(ctx, rec, "target", "labels")
+		if err = s.keepAsDangling(ctx, old); err == nil {
+			_, err = imageService.Update(ctx, rec, "target", "labels")
 		}
-	case err == nil && (isShared(old) || !strings.Contains(rec.Name, "@")): // the newest tag among the managers counts
-		_, err = is.Update(ctx, rec, "labels")
+	case err == nil && (isShared(old) || !strings.Contains(rec.Name, "@")):
+		// The target is the same. The update replaces labelShared, and renews a tag's UpdatedAt: if managers have
+		// different images for a tag, the one that was tagged last is used.
+		_, err = imageService.Update(ctx, rec, "labels")
 	}
 	if err != nil {
 		return err
 	}
-	return ignoreNotFound(is.Delete(ctx, danglingPrefix+rec.Target.Digest.String()))
+	return ignoreNotFound(imageService.Delete(ctx, danglingPrefix+rec.Target.Digest.String()))
 }
 
 // setNameless creates a dangling record for an image that has no name.
@@ -113,8 +115,8 @@ func (s *Store) setNameless(ctx context.Context, target ocispec.Descriptor) erro
 	return s.createDangling(ctx, target)
 }
 
-// keepUnnamed creates a dangling record for the image of rec, if rec is its last name.
-func (s *Store) keepUnnamed(ctx context.Context, rec images.Image) error {
+// keepAsDangling creates a dangling record for the image of rec, if rec is its last name.
+func (s *Store) keepAsDangling(ctx context.Context, rec images.Image) error {
 	all, err := s.index.entries(ctx)
 	if err != nil {
 		return err

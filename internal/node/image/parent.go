@@ -27,7 +27,7 @@ func (s *Store) PublishCreated(id string) { s.event(events.ActionCreate, id, id,
 // SetParent sets the parent of a built image: the image with the longest history that is the
 // beginning of the built image's history.
 func (s *Store) SetParent(ctx context.Context, id string) error {
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	all, err := s.index.entries(ctx)
 	if err != nil {
 		return err
@@ -51,11 +51,11 @@ func (s *Store) SetParent(ctx context.Context, id string) error {
 }
 
 func sameStep(a, b ocispec.History) bool {
-	at := func(t *time.Time) time.Time {
+	orZero := func(t *time.Time) time.Time {
 		if t == nil {
 			return time.Time{}
 		}
 		return *t
 	}
-	return a.CreatedBy == b.CreatedBy && a.EmptyLayer == b.EmptyLayer && at(a.Created).Equal(at(b.Created))
+	return a.CreatedBy == b.CreatedBy && a.EmptyLayer == b.EmptyLayer && orZero(a.Created).Equal(orZero(b.Created))
 }

@@ -151,26 +151,26 @@ func (p Plugins) Create(ctx context.Context, read func(rootfs io.Writer) (*plugi
 		if err != nil {
 			return nil, err
 		}
-		// Docker has the digest of the compressed layer here.
+		// As in Docker, the diff id is the digest of the compressed layer.
 		config.Rootfs = &plugin.RootFS{Type: "layers", DiffIds: []string{layer.Digest.String()}}
 		if raw, err := json.Marshal(config); err != nil || len(raw) > MaxPluginConfig {
 			return nil, errs.Invalidf("the configuration is invalid, or has more than %d bytes", MaxPluginConfig)
 		}
-		stored, err := p.Store.blobs.writeJSON(ctx, mediaTypePluginConfig, config)
+		configDesc, err := p.Store.blobs.writeJSON(ctx, mediaTypePluginConfig, config)
 		if err != nil {
 			return nil, err
 		}
 		manifest, err := p.Store.blobs.writeJSON(ctx, images.MediaTypeDockerSchema2Manifest, ocispec.Manifest{
 			Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: images.MediaTypeDockerSchema2Manifest,
-			Config: stored, Layers: []ocispec.Descriptor{layer},
+			Config: configDesc, Layers: []ocispec.Descriptor{layer},
 		})
-		return []ocispec.Descriptor{manifest, stored, layer}, err
+		return []ocispec.Descriptor{manifest, configDesc, layer}, err
 	})
 }
 
 // add creates a lease, has store write the manifest, the configuration and the layers, and unpacks the layers.
 func (p Plugins) add(ctx context.Context, store func(context.Context) ([]ocispec.Descriptor, error)) (PluginFiles, error) {
-	ctx = p.Store.space(ctx)
+	ctx = p.Store.withNamespace(ctx)
 	id := "plugin-" + ident.New()
 	_, err := p.Store.client.LeasesService().Create(ctx, leases.WithID(id), leases.WithLabel(pluginOwnerLabel, p.Owner))
 	if err != nil {
@@ -204,8 +204,8 @@ func (p Plugins) unpack(ctx context.Context, name string, layers []ocispec.Descr
 
 // Push sends a plugin to the registry in its name.
 func (p Plugins) Push(ctx context.Context, named reference.Named, files PluginFiles, auth *registry.AuthConfig, progress Progress) error {
-	ctx = pluginScope(p.Store.space(ctx), named, "pull,push")
-	if err := checkWriter(ctx, p.Store.Registries, reference.Domain(named)); err != nil {
+	ctx = pluginScope(p.Store.withNamespace(ctx), named, "pull,push")
+	if err := checkMayWrite(ctx, p.Store.Registries, reference.Domain(named)); err != nil {
 		return err
 	}
 	sendProgress(progress, jsonstream.Message{Status: fmt.Sprintf("The push refers to repository [%s]", named.Name())})
@@ -224,12 +224,12 @@ func (p Plugins) Push(ctx context.Context, named reference.Named, files PluginFi
 
 // Release lets the garbage collector remove the files with that id.
 func (p Plugins) Release(ctx context.Context, id string) error {
-	return ignoreNotFound(p.Store.client.LeasesService().Delete(p.Store.space(ctx), leases.Lease{ID: id}))
+	return ignoreNotFound(p.Store.client.LeasesService().Delete(p.Store.withNamespace(ctx), leases.Lease{ID: id}))
 }
 
 // Sweep releases all files but those with the ids in keep.
 func (p Plugins) Sweep(ctx context.Context, keep []string) error {
-	all, err := p.Store.client.LeasesService().List(p.Store.space(ctx))
+	all, err := p.Store.client.LeasesService().List(p.Store.withNamespace(ctx))
 	for _, l := range all {
 		if strings.HasPrefix(l.ID, "plugin-") && l.Labels[pluginOwnerLabel] == p.Owner && !slices.Contains(keep, l.ID) {
 			err = errors.Join(err, p.Release(ctx, l.ID))

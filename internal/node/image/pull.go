@@ -41,7 +41,7 @@ func checkNotShipped(ctx context.Context, s *Store, named reference.Named) error
 // Docker's messages.
 func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {
 	defer s.metrics.Observe(counters.Images, "pull", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
 		return errs.Invalidf("%v", err)
@@ -65,7 +65,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 		return err
 	}
 	sendProgress(progress, jsonstream.Message{ID: tagOrDigest(named), Status: "Pulling from " + reference.Path(named)})
-	desc, local, err := distrust(ctx, s, named, desc)
+	desc, local, err := trustedTarget(ctx, s, named, desc)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 		return err
 	}
 	defer release()
-	ctx, done, err := s.client.WithLease(ctx) // until the image has a name
+	ctx, done, err := s.client.WithLease(ctx) // keeps the content until the image has a name
 	if err != nil {
 		return err
 	}
@@ -92,10 +92,10 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	if err != nil {
 		return platformError(registryError(err, named), platform)
 	}
-	fresh, names := fetched, []string{byDigest}
+	changed, names := fetched, []string{byDigest}
 	if isTagged(named) {
 		old, err := s.client.ImageService().Get(ctx, named.String())
-		fresh = fresh || err != nil || old.Target.Digest != desc.Digest
+		changed = changed || err != nil || old.Target.Digest != desc.Digest
 		names = append(names, named.String())
 	}
 	for _, name := range names {
@@ -103,13 +103,13 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 			return err
 		}
 	}
-	if !fetched { // before it had a name, the content may have been removed
+	if !fetched { // nothing was missing, but the image may have been removed before it got its name
 		if _, err := s.fetch(ctx, r, byDigest, desc, matcher, progress); err != nil {
 			return platformError(registryError(err, named), platform)
 		}
 	}
 	sendProgress(progress, jsonstream.Message{Status: "Digest: " + desc.Digest.String()})
-	sendProgress(progress, pullResult(named, fresh))
+	sendProgress(progress, pullResult(named, changed))
 	var labels map[string]string
 	if m, err := s.index.meta(ctx, desc); err == nil {
 		labels = m.config.Config.Labels
@@ -118,9 +118,9 @@ func (s *Store) Pull(ctx context.Context, ref string, platform *ocispec.Platform
 	return nil
 }
 
-// pullResult returns the last message of a pull. fresh says whether anything has changed.
-func pullResult(named reference.Named, fresh bool) jsonstream.Message {
-	if fresh {
+// pullResult returns the last message of a pull. changed says whether content was fetched or the tag has moved.
+func pullResult(named reference.Named, changed bool) jsonstream.Message {
+	if changed {
 		return jsonstream.Message{Status: "Status: Downloaded newer image for " + reference.FamiliarString(named)}
 	}
 	return jsonstream.Message{Status: "Status: Image is up to date for " + reference.FamiliarString(named)}
@@ -180,8 +180,8 @@ func platformError(err error, p *ocispec.Platform) error {
 
 // fetch pulls and unpacks name@digest and stores it under that name. It reports whether anything was missing.
 func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc ocispec.Descriptor, matcher platforms.MatchComparer,
-	progress Progress, more ...containerd.RemoteOpt,
-) (fresh bool, err error) {
+	progress Progress, opts ...containerd.RemoteOpt,
+) (fetched bool, err error) {
 	if rec, err := s.client.ImageService().Get(ctx, name); err == nil {
 		ok, _, _, missing, err := images.Check(ctx, s.client.ContentStore(), desc, matcher)
 		if err == nil && ok && len(missing) == 0 {
@@ -192,10 +192,10 @@ func (s *Store) fetch(ctx context.Context, r remotes.Resolver, name string, desc
 			return false, s.ensureUnpacked(ctx, rec, m)
 		}
 	}
-	defer s.index.invalidate(desc.Digest) // the cache only has what was pulled for another platform
+	defer s.index.invalidate(desc.Digest) // a cached entry lacks the platform that is pulled now
 	t := newPullProgress(s, progress)
 	stop := watch(ctx, t.report)
-	_, err = s.client.Pull(ctx, name, append(more, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
+	_, err = s.client.Pull(ctx, name, append(opts, containerd.WithResolver(r), containerd.WithPlatformMatcher(matcher),
 		containerd.WithPullUnpack, containerd.WithPullSnapshotter(s.snapshotter),
 		containerd.WithUnpackOpts([]containerd.UnpackOpt{containerd.WithUnpackFetchAllContent()}),
 		containerd.WithMaxConcurrentDownloads(s.downloads),
@@ -251,6 +251,7 @@ func (t *pullProgress) wrap(h images.Handler) images.Handler {
 	})
 }
 
+// add records a layer with its first status, unless it is known.
 func (t *pullProgress) add(ctx context.Context, layer ocispec.Descriptor) {
 	status := "Pulling fs layer"
 	if _, err := t.store.client.ContentStore().Info(ctx, layer.Digest); err == nil {
@@ -267,15 +268,15 @@ func (t *pullProgress) add(ctx context.Context, layer ocispec.Descriptor) {
 // reportNew reports the first status of each new layer.
 func (t *pullProgress) reportNew() {
 	t.mu.Lock()
-	var fresh []jsonstream.Message
+	var msgs []jsonstream.Message
 	for _, l := range t.layers {
 		if t.lastStatus[l.Digest] == "" {
 			t.lastStatus[l.Digest] = t.initialStatus[l.Digest]
-			fresh = append(fresh, jsonstream.Message{ID: short(l.Digest.String()), Status: t.initialStatus[l.Digest]})
+			msgs = append(msgs, jsonstream.Message{ID: short(l.Digest.String()), Status: t.initialStatus[l.Digest]})
 		}
 	}
 	t.mu.Unlock()
-	for _, m := range fresh {
+	for _, m := range msgs {
 		sendProgress(t.progress, m)
 	}
 }
@@ -299,6 +300,7 @@ func watch(ctx context.Context, report func(context.Context)) (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
+// report reports the layers whose status or downloaded size has changed.
 func (t *pullProgress) report(ctx context.Context) {
 	t.reportNew()
 	t.mu.Lock()

@@ -35,12 +35,12 @@ import (
 // If an image has several platforms, all that are present are pushed, or only the given one.
 func (s *Store) Push(ctx context.Context, ref string, platform *ocispec.Platform, auth *registry.AuthConfig, progress Progress) error {
 	defer s.metrics.Observe(counters.Images, "push", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
 		return errs.Invalidf("%v", err)
 	}
-	if err := checkWriter(ctx, s.Registries, reference.Domain(named)); err != nil {
+	if err := checkMayWrite(ctx, s.Registries, reference.Domain(named)); err != nil {
 		return err
 	}
 	var tags []reference.Named
@@ -70,9 +70,9 @@ func (s *Store) Push(ctx context.Context, ref string, platform *ocispec.Platform
 // pushTries is the number of tries if the registry receives damaged content.
 const pushTries = 3
 
-// damaged reports whether the registry received other content than was announced. It happens when
+// isDigestMismatch reports whether the registry received other content than was announced. It happens when
 // several clients push the same image at once.
-func damaged(err error) bool {
+func isDigestMismatch(err error) bool {
 	var status remoteerrors.ErrUnexpectedStatus
 	return errors.As(err, &status) && bytes.Contains(status.Body, []byte("DIGEST_INVALID"))
 }
@@ -85,12 +85,12 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	if err != nil {
 		return err
 	}
-	ctx, done, err := s.client.WithLease(ctx) // keeps a new index
+	ctx, done, err := s.client.WithLease(ctx) // keeps the index that pushTarget may create
 	if err != nil {
 		return err
 	}
 	defer done(context.WithoutCancel(ctx))
-	target, missing, err := s.pushed(ctx, f, reference.FamiliarString(named), platform)
+	target, missing, err := s.pushTarget(ctx, f, reference.FamiliarString(named), platform)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 		stop := watch(ctx, func(context.Context) { up.report() })
 		err = s.client.Push(ctx, named.String(), target, containerd.WithResolver(s.resolver(auth, up)), containerd.WithImageHandlerWrapper(up.wrap))
 		stop()
-		if !damaged(err) || try == pushTries {
+		if !isDigestMismatch(err) || try == pushTries {
 			break
 		}
 	}
@@ -121,7 +121,8 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	if target.Digest != f.target.Digest && platform == nil && len(missing) == 0 {
 		sendAux(progress, auxprogress.ManifestPushedInsteadOfIndex{ManifestPushedInsteadOfIndex: true, OriginalIndex: f.target, SelectedManifest: target})
 	}
-	if target.Digest == f.target.Digest && ctx.Value(keepsLocal{}) == nil { // with that name a local tag would look pulled
+	// Record the name with the digest, except under KeepLocal: with that name a local tag would count as pulled.
+	if target.Digest == f.target.Digest && ctx.Value(keepsLocal{}) == nil {
 		if _, err := s.tag(ctx, f.id.String(), named.Name()+"@"+target.Digest.String()); ignoreNotFound(err) != nil {
 			return err // if it was removed meanwhile, it needs no name
 		}
@@ -131,9 +132,9 @@ func (s *Store) push(ctx context.Context, named reference.Named, platform *ocisp
 	return nil
 }
 
-// pushed returns the descriptor to push, and the names of missing parts. If only some platforms are
+// pushTarget returns the descriptor to push, and the names of missing parts. If only some platforms are
 // present, it creates an index of these.
-func (s *Store) pushed(ctx context.Context, f found, ref string, platform *ocispec.Platform) (target ocispec.Descriptor, missing []string, err error) {
+func (s *Store) pushTarget(ctx context.Context, f found, ref string, platform *ocispec.Platform) (target ocispec.Descriptor, missing []string, err error) {
 	if platform != nil {
 		p, err := f.forPlatform(ref, platform)
 		if err != nil {
@@ -141,21 +142,21 @@ func (s *Store) pushed(ctx context.Context, f found, ref string, platform *ocisp
 		}
 		return p.desc, nil, nil
 	}
-	var whole []ocispec.Descriptor
-	here := map[digest.Digest]bool{}
+	var complete []ocispec.Descriptor
+	isComplete := map[digest.Digest]bool{}
 	for i := range f.parts {
 		p := &f.parts[i]
-		if here[p.desc.Digest] = p.complete; !p.complete {
+		if isComplete[p.desc.Digest] = p.complete; !p.complete {
 			missing = append(missing, p.name())
 		} else if !p.isAttestation() {
-			whole = append(whole, p.desc)
+			complete = append(complete, p.desc)
 		}
 	}
 	switch {
-	case len(missing) == 0 || len(whole) == 0:
+	case len(missing) == 0 || len(complete) == 0:
 		return f.target, nil, nil
-	case len(whole) == 1:
-		return whole[0], nil, nil // docker's client prints which platform it is
+	case len(complete) == 1:
+		return complete[0], nil, nil // docker's client prints which platform it is
 	}
 	raw, err := content.ReadBlob(ctx, s.blobs.limited(), f.target)
 	if err != nil {
@@ -166,8 +167,8 @@ func (s *Store) pushed(ctx context.Context, f found, ref string, platform *ocisp
 		return target, nil, errs.Invalidf("image index %s: %v", f.target.Digest, err)
 	}
 	index.Manifests = slices.DeleteFunc(index.Manifests, func(d ocispec.Descriptor) bool {
-		of, attests := d.Annotations[refDigest]
-		return !here[d.Digest] || attests && !here[digest.Digest(of)]
+		subject, attests := d.Annotations[refDigest]
+		return !isComplete[d.Digest] || attests && !isComplete[digest.Digest(subject)]
 	})
 	target, err = s.blobs.writeJSON(ctx, f.target.MediaType, index)
 	return target, missing, err

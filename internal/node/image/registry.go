@@ -42,7 +42,7 @@ type Registries struct {
 	limits   limits
 	log      *slog.Logger
 
-	stallTime, firstPause time.Duration // as the constants; tests shorten them
+	stallTime, firstPause time.Duration // the constants of these names; tests shorten them
 }
 
 // registrySettings are settings that can change while the daemon runs.
@@ -150,10 +150,10 @@ func parseMirror(mirror string) (*url.URL, error) {
 }
 
 // configureClient limits the size of a host's responses and the rate of requests. If the registry is insecure
-// and no certificates are known for it, its certificate is not verified, and plain HTTP is the fallback.
-func (r *Registries) configureClient(h *docker.RegistryHost, known bool, caller string) {
+// and the swarm has no certificates for it (hasCerts), its certificate is not verified, and plain HTTP is the fallback.
+func (r *Registries) configureClient(h *docker.RegistryHost, hasCerts bool, caller string) {
 	transport := h.Client.Transport
-	if t, plain := transport.(*http.Transport); plain && !known && r.isInsecure(h.Host) {
+	if t, plain := transport.(*http.Transport); plain && !hasCerts && r.isInsecure(h.Host) {
 		t = t.Clone()
 		if t.TLSClientConfig == nil {
 			t.TLSClientConfig = &tls.Config{}
@@ -164,6 +164,7 @@ func (r *Registries) configureClient(h *docker.RegistryHost, known bool, caller 
 	h.Client = &http.Client{Transport: limitedTransport{stallTransport{transport, r.stallTime}, &r.limits, caller}}
 }
 
+// credentials returns the user and the secret in auth. An identity token is a secret without a user.
 func credentials(auth *registry.AuthConfig) (user, secret string, err error) {
 	switch {
 	case auth == nil:
@@ -187,15 +188,15 @@ func (r *Registries) isInsecure(host string) bool {
 	if err != nil {
 		name = strings.Trim(host, "[]")
 	}
-	known := r.settings.Load()
-	if known.insecure[host] || known.insecure[name] || name == "localhost" {
+	settings := r.settings.Load()
+	if settings.insecure[host] || settings.insecure[name] || name == "localhost" {
 		return true
 	}
 	addr, err := netip.ParseAddr(name)
 	if err != nil {
 		return false
 	}
-	for _, p := range known.cidrs {
+	for _, p := range settings.cidrs {
 		if p.Contains(addr.Unmap()) {
 			return true
 		}
@@ -203,6 +204,7 @@ func (r *Registries) isInsecure(host string) bool {
 	return false
 }
 
+// noPlatform is the text of the error for an image that lacks a platform. platformError recognizes it.
 const noPlatform = "no matching manifest in the manifest list entries"
 
 // RemoteDigest returns the digest to which a name leads in its registry. It sends a HEAD request and
@@ -214,7 +216,7 @@ func (s *Store) RemoteDigest(ctx context.Context, ref string, auth *registry.Aut
 	}
 	named = reference.TagNameOnly(named)
 	if slices.Contains(s.bundled, reference.FamiliarString(named)) {
-		own, err := s.ownDigest(ctx, named)
+		own, err := s.shippedDigest(ctx, named)
 		return own.Descriptor.Digest, err
 	}
 	_, desc, err := s.resolver(auth, nil).Resolve(ctx, named.String())
@@ -234,7 +236,7 @@ func (s *Store) Digest(ctx context.Context, ref string, auth *registry.AuthConfi
 	}
 	named = reference.TagNameOnly(named)
 	if slices.Contains(s.bundled, reference.FamiliarString(named)) {
-		return s.ownDigest(ctx, named)
+		return s.shippedDigest(ctx, named)
 	}
 	r := s.resolver(auth, nil)
 	full, desc, err := r.Resolve(ctx, named.String())
@@ -253,10 +255,10 @@ func (s *Store) Digest(ctx context.Context, ref string, auth *registry.AuthConfi
 	return out, nil
 }
 
-// ownDigest is Digest for an image that is shipped with skep. It returns no platforms, because
+// shippedDigest is Digest for an image that is shipped with skep. It returns no platforms, because
 // every node has the image for its own platform.
-func (s *Store) ownDigest(ctx context.Context, named reference.Named) (out registry.DistributionInspect, err error) {
-	f, err := s.index.findName(s.space(ctx), named)
+func (s *Store) shippedDigest(ctx context.Context, named reference.Named) (out registry.DistributionInspect, err error) {
+	f, err := s.index.findName(s.withNamespace(ctx), named)
 	if err != nil {
 		return out, fmt.Errorf("image %s: %w", reference.FamiliarString(named), err)
 	}
@@ -315,7 +317,7 @@ func fetchJSON(ctx context.Context, f remotes.Fetcher, desc ocispec.Descriptor, 
 	return json.Unmarshal(raw, v)
 }
 
-func notThere(named reference.Named, message string) error {
+func pullDenied(named reference.Named, message string) error {
 	return accessDenied("pull", named, message)
 }
 
@@ -335,23 +337,23 @@ func errorOf(verb string, err error, named reference.Named) error {
 	var status remoteerrors.ErrUnexpectedStatus
 	var request *url.Error
 	denied := func(message string) error { return accessDenied(verb, named, message) }
-	const refused = "denied: requested access to the resource is denied"
+	const deniedText = "denied: requested access to the resource is denied"
 	switch {
 	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
 	case strings.Contains(err.Error(), "no basic auth credentials"):
 		return denied("no basic auth credentials")
 	case errors.Is(err, docker.ErrInvalidAuthorization):
-		return denied(refused)
+		return denied(deniedText)
 	case errors.As(err, &status):
 		if status.StatusCode == http.StatusUnauthorized && strings.Contains(err.Error(), "oauth token") {
 			return errdefs.ErrUnauthenticated.WithMessage("unauthorized: incorrect username or password")
 		}
-		message := reason(status.Body, "")
+		message := errorMessage(status.Body, "")
 		noAccess := status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden
 		switch {
-		case noAccess && (message == "" || slices.Contains(noReasons, strings.ToLower(message))):
-			return denied(refused)
+		case noAccess && (message == "" || slices.Contains(genericMessages, strings.ToLower(message))):
+			return denied(deniedText)
 		case message == "":
 			return fmt.Errorf("received unexpected HTTP status: %s", status.Status)
 		case noAccess:
@@ -372,5 +374,6 @@ func errorOf(verb string, err error, named reference.Named) error {
 	return err
 }
 
-// noReasons are messages of registries that only repeat their status.
-var noReasons = []string{"requested access to the resource is denied", "authentication required", "unauthorized", "access denied", "denied", "forbidden"}
+// genericMessages are messages of registries that only repeat their status.
+var genericMessages = []string{"requested access to the resource is denied", "authentication required",
+	"unauthorized", "access denied", "denied", "forbidden"}

@@ -20,7 +20,7 @@ import (
 
 const (
 	// arrivalGrace is how long a request waits for a fetch to begin. The leader names a node as a source as soon as that
-	// has asked for the image itself.
+	// node has asked for the image itself.
 	arrivalGrace = 2 * time.Second
 	relayPoll    = 10 * time.Millisecond
 	relayBuffer  = 256 << 10
@@ -29,18 +29,18 @@ const (
 // CopyBlob writes a blob of an image from an offset. While the image is being fetched, it writes the bytes as they arrive,
 // before their digest is checked. If the image has no such blob, the error is errdefs.ErrNotFound.
 func (x Exchange) CopyBlob(ctx context.Context, w io.Writer, id, blob digest.Digest, offset int64) error {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	buf := make([]byte, relayBuffer)
-	belongs := false
+	inImage := false
 	for began := time.Now(); ; {
 		arriving := x.isFetching(id) // before the store is read, so that the end of a fetch is not missed
-		belongs = belongs || (arriving || x.hasRecord(ctx, id)) && x.store.blobs.refersTo(ctx, id, blob)
+		inImage = inImage || (arriving || x.hasRecord(ctx, id)) && x.store.blobs.refersTo(ctx, id, blob)
 		var partial int64
-		if belongs {
-			whole, err := x.store.client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: blob})
+		if inImage {
+			complete, err := x.store.client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: blob})
 			if err == nil {
-				defer whole.Close()
-				_, err = io.CopyBuffer(w, io.NewSectionReader(whole, offset, max(whole.Size()-offset, 0)), buf)
+				defer complete.Close()
+				_, err = io.CopyBuffer(w, io.NewSectionReader(complete, offset, max(complete.Size()-offset, 0)), buf)
 				return err
 			}
 			if !errdefs.IsNotFound(err) {
@@ -78,7 +78,7 @@ func (x Exchange) hasRecord(ctx context.Context, id digest.Digest) bool {
 // copyPartial writes what has arrived of a blob. containerd has no call for that, so it reads the files of the local
 // content store: a directory for each write, with its reference in "ref" and its bytes in "data".
 func (x Exchange) copyPartial(w io.Writer, blob digest.Digest, offset int64, buf []byte) (int64, error) {
-	writes, _ := os.ReadDir(x.store.ingestDir) // without them, the blob is sent when it is complete
+	writes, _ := os.ReadDir(x.store.ingestDir) // if this fails, the blob is sent when it is complete
 	for _, dir := range writes {
 		ref, err := os.ReadFile(filepath.Join(x.store.ingestDir, dir.Name(), "ref"))
 		if err != nil || !strings.HasSuffix(string(ref), "-"+blob.String()) {

@@ -23,7 +23,7 @@ import (
 // its names.
 func (s *Store) Remove(ctx context.Context, ref string, force, prune bool) ([]image.DeleteResponse, error) {
 	defer s.metrics.Observe(counters.Images, "delete", time.Now())
-	ctx = s.space(ctx)
+	ctx = s.withNamespace(ctx)
 	if err := s.nameLock.LockContext(ctx); err != nil {
 		return nil, err
 	}
@@ -38,36 +38,39 @@ func (s *Store) Remove(ctx context.Context, ref string, force, prune bool) ([]im
 	if f.record != nil {
 		return s.removeName(ctx, ref, f, force)
 	}
-	if err := s.conflict(f.id, force); err != nil {
+	if err := s.checkNotInUse(f.id, force); err != nil {
 		return nil, err
 	}
-	if !force && !single(f.refs()) {
+	if !force && !isSingleReference(f.refs()) {
 		return nil, errs.Conflictf("conflict: unable to delete %s (must be forced) - image is referenced in multiple repositories", short(f.id.String()))
 	}
 	var lines []image.DeleteResponse
 	for _, n := range f.refs() {
 		lines = append(lines, s.untag(f.id, n))
 	}
-	gone, err := s.deleteImage(ctx, f.entry)
-	return append(lines, gone...), err
+	deleted, err := s.deleteImage(ctx, f.entry)
+	return append(lines, deleted...), err
 }
 
+// untag publishes the event for a removed name and returns its line for the client. It deletes no record.
 func (s *Store) untag(id digest.Digest, n reference.Named) image.DeleteResponse {
 	s.event(events.ActionUnTag, id.String(), reference.FamiliarString(n), nil)
 	return image.DeleteResponse{Untagged: reference.FamiliarString(n)}
 }
 
+// removeName removes the name by which f was found. With the last name it deletes the image, or leaves it dangling if a
+// container prevents that. The caller holds nameLock.
 func (s *Store) removeName(ctx context.Context, ref string, f found, force bool) ([]image.DeleteResponse, error) {
-	if c, _ := s.inUse(f.id.String()); c != "" && !force && single(f.refs()) {
+	if c, _ := s.inUse(f.id.String()); c != "" && !force && isSingleReference(f.refs()) {
 		return nil, errs.Conflictf("conflict: unable to remove repository reference %q (must force) - container %s is using its referenced image %s", ref, short(c), short(f.id.String()))
 	}
-	gone, rest := f.without(f.record.Name)
+	removed, rest := f.splitNames(f.record.Name)
 	var lines []image.DeleteResponse
-	for _, n := range gone {
+	for _, n := range removed {
 		lines = append(lines, s.untag(f.id, n))
 	}
 	if len(rest) == 0 {
-		if s.conflict(f.id, force) == nil {
+		if s.checkNotInUse(f.id, force) == nil {
 			deleted, err := s.deleteImage(ctx, f.entry)
 			return append(lines, deleted...), err
 		}
@@ -75,7 +78,7 @@ func (s *Store) removeName(ctx context.Context, ref string, f found, force bool)
 			return nil, err
 		}
 	}
-	for _, n := range gone {
+	for _, n := range removed {
 		if err := ignoreNotFound(s.client.ImageService().Delete(ctx, n.String())); err != nil {
 			return nil, err
 		}
@@ -83,9 +86,9 @@ func (s *Store) removeName(ctx context.Context, ref string, f found, force bool)
 	return lines, nil
 }
 
-// without splits the names into those that are removed with name and those that stay. With a
+// splitNames splits the names into those that are removed with name and those that stay. With a
 // repository's last tag, its digests are removed.
-func (e *entry) without(name string) (gone, rest []reference.Named) {
+func (e *entry) splitNames(name string) (removed, rest []reference.Named) {
 	repo, lastTag := "", true
 	for _, t := range e.tags {
 		if t.String() == name {
@@ -100,16 +103,16 @@ func (e *entry) without(name string) (gone, rest []reference.Named) {
 	for _, n := range e.refs() {
 		_, isDigest := n.(reference.Canonical)
 		if n.String() == name || (isDigest && repo != "" && lastTag && n.Name() == repo) {
-			gone = append(gone, n)
+			removed = append(removed, n)
 		} else {
 			rest = append(rest, n)
 		}
 	}
-	return gone, rest
+	return removed, rest
 }
 
-// conflict returns an error if an image, or one of its manifests, cannot be deleted.
-func (s *Store) conflict(id digest.Digest, force bool) error {
+// checkNotInUse returns an error if an image, or one of its manifests, cannot be deleted.
+func (s *Store) checkNotInUse(id digest.Digest, force bool) error {
 	c, running := s.inUse(id.String())
 	switch {
 	case c == "":
@@ -144,13 +147,13 @@ func (s *Store) deleteImage(ctx context.Context, e *entry) ([]image.DeleteRespon
 		_, err := s.client.SnapshotService(s.snapshotter).Stat(ctx, c.String())
 		return errdefs.IsNotFound(err) // it was never unpacked
 	})
-	is := s.client.ImageService()
+	imageService := s.client.ImageService()
 	for i, r := range e.records {
 		var opts []images.DeleteOpt
 		if i == len(e.records)-1 {
 			opts = append(opts, images.SynchronousDelete())
 		}
-		if err := ignoreNotFound(is.Delete(ctx, r.Name, opts...)); err != nil {
+		if err := ignoreNotFound(imageService.Delete(ctx, r.Name, opts...)); err != nil {
 			return nil, err
 		}
 	}
@@ -162,17 +165,17 @@ func (s *Store) deleteImage(ctx context.Context, e *entry) ([]image.DeleteRespon
 	return lines, nil
 }
 
-// Prune removes dangling images or, with all, unused ones. goes selects them by their labels and
+// Prune removes dangling images or, with all, unused ones. selected filters them by their labels and
 // the time of their creation.
-func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string]string, created int64) bool) (image.PruneReport, error) {
-	ctx = s.space(ctx)
+func (s *Store) Prune(ctx context.Context, all bool, selected func(labels map[string]string, created int64) bool) (image.PruneReport, error) {
+	ctx = s.withNamespace(ctx)
 	entries, err := s.index.entries(ctx)
 	if err != nil {
 		return image.PruneReport{}, err
 	}
-	takes, times := s.sizes.ofAll(ctx, entries)
+	piecesOf, refCount := s.sizes.ofAll(ctx, entries)
 	unused := func(e *entry) bool {
-		if !all && !e.dangling() || !goes(e.config.Config.Labels, e.created().Unix()) || e.keptTag(ctx, "") != nil {
+		if !all && !e.dangling() || !selected(e.config.Config.Labels, e.created().Unix()) || e.protectedTag(ctx, "") != nil {
 			return false
 		}
 		if slices.ContainsFunc(e.refs(), func(n reference.Named) bool { return slices.Contains(s.bundled, reference.FamiliarString(n)) }) {
@@ -195,8 +198,8 @@ func (s *Store) Prune(ctx context.Context, all bool, goes func(labels map[string
 		if len(lines) == 0 {
 			continue // it was removed or is used meanwhile
 		}
-		for name, n := range takes[e.id] {
-			if times[name]--; times[name] == 0 {
+		for name, n := range piecesOf[e.id] {
+			if refCount[name]--; refCount[name] == 0 {
 				report.SpaceReclaimed += uint64(n)
 			}
 		}
@@ -223,13 +226,13 @@ func (s *Store) deleteIfUnused(ctx context.Context, id digest.Digest, unused fun
 	for _, n := range e.refs() {
 		lines = append(lines, s.untag(id, n))
 	}
-	gone, err := s.deleteImage(ctx, e)
-	return append(lines, gone...), err
+	deleted, err := s.deleteImage(ctx, e)
+	return append(lines, deleted...), err
 }
 
-// single reports whether an image can be deleted by its id without force: it has at most one tag,
+// isSingleReference reports whether an image can be deleted by its id without force: it has at most one tag,
 // and all names are in one repository.
-func single(refs []reference.Named) bool {
+func isSingleReference(refs []reference.Named) bool {
 	tags := 0
 	for _, r := range refs {
 		if r.Name() != refs[0].Name() {

@@ -34,6 +34,7 @@ func (z *sizes) unpackedSizes(ctx context.Context, p *part) map[digest.Digest]in
 	if len(sizes) == len(ids) {
 		return sizes
 	}
+	// The upper layers may not be unpacked: find the highest one that is.
 	for ; len(ids) > 0; ids = ids[:len(ids)-1] {
 		if z.measure(ctx, ids, sizes) {
 			break
@@ -86,15 +87,15 @@ type pieces map[string]int64
 const unpackedPrefix = "unpacked "
 
 // ofAll returns the pieces of each image, and how many images have each piece.
-func (z *sizes) ofAll(ctx context.Context, all map[digest.Digest]*entry) (takes map[digest.Digest]pieces, times map[string]int) {
-	takes, times = map[digest.Digest]pieces{}, map[string]int{}
+func (z *sizes) ofAll(ctx context.Context, all map[digest.Digest]*entry) (piecesOf map[digest.Digest]pieces, refCount map[string]int) {
+	piecesOf, refCount = map[digest.Digest]pieces{}, map[string]int{}
 	for id, e := range all {
-		takes[id] = z.pieces(ctx, e.meta)
-		for name := range takes[id] {
-			times[name]++
+		piecesOf[id] = z.pieces(ctx, e.meta)
+		for name := range piecesOf[id] {
+			refCount[name]++
 		}
 	}
-	return takes, times
+	return piecesOf, refCount
 }
 
 func (z *sizes) pieces(ctx context.Context, m *meta) pieces {

@@ -49,7 +49,7 @@ func (x SwarmStore) setLabel(ctx context.Context, blob digest.Digest, key, value
 	return ignoreNotFound(err)
 }
 
-// noteOwner records whose an image is, before it gets a name. The caller holds nameLock.
+// noteOwner records whether an image belongs to the swarm or to a user, before it gets a name. The caller holds nameLock.
 func (x SwarmStore) noteOwner(ctx context.Context, id digest.Digest) error {
 	last, err := x.lastUse(ctx, id)
 	switch bySwarm := ctx.Value(forSwarm{}) != nil; {
@@ -59,7 +59,7 @@ func (x SwarmStore) noteOwner(ctx context.Context, id digest.Digest) error {
 		return x.setLabel(ctx, id, labelSwarm, "")
 	case last.IsZero():
 		if names, err := x.store.client.ImageService().List(ctx, "target.digest=="+id.String()); err != nil || len(names) > 0 {
-			return err // it is a user's
+			return err // it already has a name, so it belongs to a user
 		}
 	}
 	return x.setLabel(ctx, id, labelSwarm, time.Now().UTC().Format(time.RFC3339Nano))
@@ -86,8 +86,8 @@ func (x SwarmStore) notingOwner(target digest.Digest, inner func(images.Handler)
 
 // Used records that a container has used an image until a time, if the image is the swarm's.
 func (x SwarmStore) Used(ctx context.Context, id string, until time.Time) error {
-	ctx = x.store.space(ctx)
-	due := func() (bool, error) { // the replicas of a service share one write
+	ctx = x.store.withNamespace(ctx)
+	due := func() (bool, error) { // at most one write a minute, however many replicas report
 		last, err := x.lastUse(ctx, digest.Digest(id))
 		return !last.IsZero() && until.Sub(last) > time.Minute, err
 	}
@@ -98,7 +98,7 @@ func (x SwarmStore) Used(ctx context.Context, id string, until time.Time) error 
 		return err
 	}
 	defer x.store.nameLock.Unlock()
-	if ok, err := due(); !ok { // a user may have taken it meanwhile
+	if ok, err := due(); !ok { // it may have become a user's image meanwhile
 		return err
 	}
 	return x.setLabel(ctx, digest.Digest(id), labelSwarm, until.UTC().Format(time.RFC3339Nano))
@@ -122,12 +122,12 @@ func (i SwarmImage) Among(refs []string) bool {
 
 // Unused returns the swarm's images that no container has.
 func (x SwarmStore) Unused(ctx context.Context) (unused []SwarmImage, err error) {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	all, err := x.store.index.entries(ctx)
 	if err != nil {
 		return nil, err
 	}
-	takes, times := x.store.sizes.ofAll(ctx, all)
+	piecesOf, refCount := x.store.sizes.ofAll(ctx, all)
 	users := x.store.users()
 	for id, e := range all {
 		last, err := x.lastUse(ctx, id)
@@ -141,8 +141,8 @@ func (x SwarmStore) Unused(ctx context.Context) (unused []SwarmImage, err error)
 		for _, t := range e.tags {
 			img.Refs = append(img.Refs, t.String())
 		}
-		for name, size := range takes[id] {
-			if times[name] > 1 {
+		for name, size := range piecesOf[id] {
+			if refCount[name] > 1 {
 				continue
 			}
 			if img.Size += size; e.complete && strings.HasPrefix(name, unpackedPrefix) {
@@ -154,9 +154,9 @@ func (x SwarmStore) Unused(ctx context.Context) (unused []SwarmImage, err error)
 	return unused, nil
 }
 
-// Remove removes an image that Unused has returned, unless it has been used or taken by a user since.
+// Remove removes an image that Unused has returned, unless it has been used since, or has become a user's image.
 func (x SwarmStore) Remove(ctx context.Context, id string, lastUsed time.Time) error {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	_, err := x.store.deleteIfUnused(ctx, digest.Digest(id), func(e *entry) bool {
 		last, _ := x.lastUse(ctx, e.id)
 		user, _ := x.store.inUse(id)
@@ -168,7 +168,7 @@ func (x SwarmStore) Remove(ctx context.Context, id string, lastUsed time.Time) e
 // RemoveLayers leaves the unpacked layers of an image to the garbage collector. The image stays complete, and Resolve
 // unpacks it again.
 func (x SwarmStore) RemoveLayers(ctx context.Context, id string) error {
-	ctx = x.store.space(ctx)
+	ctx = x.store.withNamespace(ctx)
 	f, err := x.store.index.findID(ctx, id)
 	if err != nil {
 		return err

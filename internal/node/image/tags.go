@@ -55,14 +55,14 @@ func (r *Registries) tags(ctx context.Context, named reference.Named, auth *regi
 	if err != nil {
 		return nil, err
 	}
-	at := hosts[len(hosts)-1]
-	page, err := url.Parse(at.Scheme + "://" + at.Host + at.Path + "/" + reference.Path(named) + "/tags/list")
+	upstream := hosts[len(hosts)-1]
+	page, err := url.Parse(upstream.Scheme + "://" + upstream.Host + upstream.Path + "/" + reference.Path(named) + "/tags/list")
 	if err != nil {
 		return nil, err
 	}
 	var all []string
 	for page != nil {
-		resp, err := getPage(ctx, at, page.String())
+		resp, err := getPage(ctx, upstream, page.String())
 		if err != nil {
 			return nil, registryError(err, named)
 		}
@@ -71,7 +71,7 @@ func (r *Registries) tags(ctx context.Context, named reference.Named, auth *regi
 		case http.StatusOK:
 			err = json.NewDecoder(resp.Body).Decode(&list)
 		case http.StatusNotFound:
-			err = notThere(named, "name unknown: repository name not known to registry")
+			err = pullDenied(named, "name unknown: repository name not known to registry")
 		default:
 			err = registryError(remoteerrors.NewUnexpectedStatusErr(resp), named)
 		}
@@ -106,8 +106,8 @@ func nextPage(page *url.URL, link string) *url.URL {
 	return next
 }
 
-// fetchAnswer is the timeout for the headers of a response.
-const fetchAnswer = 30 * time.Second
+// fetchHeaderTimeout is the timeout for the headers of a response.
+const fetchHeaderTimeout = 30 * time.Second
 
 // Fetch downloads an archive for Import.
 func (s *Store) Fetch(ctx context.Context, address string, progress Progress) (io.ReadCloser, error) {
@@ -122,9 +122,9 @@ func (s *Store) Fetch(ctx context.Context, address string, progress Progress) (i
 	if err != nil {
 		return nil, errs.Invalidf("%v", err)
 	}
-	server := http.DefaultTransport.(*http.Transport).Clone()
-	server.ResponseHeaderTimeout, server.DisableKeepAlives = fetchAnswer, true
-	resp, err := (&http.Client{Transport: server}).Do(req)
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.ResponseHeaderTimeout, transport.DisableKeepAlives = fetchHeaderTimeout, true
+	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		var urlErr *url.Error
 		if errors.As(err, &urlErr) && ctx.Err() == nil {
@@ -138,7 +138,7 @@ func (s *Store) Fetch(ctx context.Context, address string, progress Progress) (i
 		return nil, fetchError(resp.StatusCode, fmt.Sprintf("failed to GET %s with status %s: %s", u.Redacted(), resp.Status, strings.TrimSpace(string(body))))
 	}
 	sendProgress(progress, jsonstream.Message{Status: "Downloading from " + u.Redacted()})
-	return &fetched{ReadCloser: resp.Body, total: resp.ContentLength, progress: progress}, nil
+	return &progressBody{ReadCloser: resp.Body, total: resp.ContentLength, progress: progress}, nil
 }
 
 // fetchError returns an error of the kind that fits a status code.
@@ -156,15 +156,15 @@ func fetchError(code int, message string) error {
 	return errors.New(message)
 }
 
-// fetched is a download that reports its progress.
-type fetched struct {
+// progressBody is a download that reports its progress.
+type progressBody struct {
 	io.ReadCloser
 	progress    Progress
 	read, total int64
-	last        time.Time
+	last        time.Time // of the last progress message
 }
 
-func (f *fetched) Read(p []byte) (int, error) {
+func (f *progressBody) Read(p []byte) (int, error) {
 	n, err := f.ReadCloser.Read(p)
 	f.read += int64(n)
 	if err == io.EOF && f.total > f.read {

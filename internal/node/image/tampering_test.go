@@ -99,7 +99,7 @@ func TestTamperedLayersAreRejected(t *testing.T) {
 			if err := from.Push(t.Context(), ref, nil, nil, nil); err != nil {
 				t.Fatal(err)
 			}
-			f, err := from.index.find(from.space(t.Context()), ref)
+			f, err := from.index.find(from.withNamespace(t.Context()), ref)
 			if err != nil {
 				t.Fatal(err)
 			}

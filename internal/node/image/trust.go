@@ -15,25 +15,26 @@ import (
 // replaces earlier values.
 func (r *Registries) Trust(registries map[string][]byte) {
 	all := make(map[string]*tls.Config, len(registries))
-	for at, blocks := range registries {
+	for addr, blocks := range registries {
 		c := &tls.Config{RootCAs: x509.NewCertPool()}
 		if !c.RootCAs.AppendCertsFromPEM(blocks) {
-			r.log.Warn("the swarm's secret for a registry has no certificate", "registry", at)
+			r.log.Warn("the swarm's secret for a registry has no certificate", "registry", addr)
 			continue
 		}
 		if hasKey(blocks) {
-			own, err := tls.X509KeyPair(blocks, blocks)
+			clientCert, err := tls.X509KeyPair(blocks, blocks)
 			if err != nil {
-				r.log.Warn("the swarm's secret for a registry has no certificate for its key", "registry", at, "err", err)
+				r.log.Warn("the swarm's secret for a registry has no certificate for its key", "registry", addr, "err", err)
 				continue
 			}
-			c.Certificates = []tls.Certificate{own}
+			c.Certificates = []tls.Certificate{clientCert}
 		}
-		all[at] = c
+		all[addr] = c
 	}
 	r.trusted.Store(&all)
 }
 
+// hasKey reports whether there is a PEM block other than a certificate.
 func hasKey(blocks []byte) bool {
 	for {
 		b, rest := pem.Decode(blocks)
@@ -63,13 +64,13 @@ func (r *Registries) trust(host string) (*tls.Config, error) {
 type refusalKey struct{}
 
 // WithoutNodeRights returns a context in which Login and Push return refusal for a registry that knows this node by the
-// swarm's certificate. Such a registry takes any push of a node, and stores any password that it logs in with.
+// swarm's certificate. Such a registry accepts any push from a node, and stores any password that a node logs in with.
 func WithoutNodeRights(ctx context.Context, refusal error) context.Context {
 	return context.WithValue(ctx, refusalKey{}, refusal)
 }
 
-// checkWriter returns the refusal of WithoutNodeRights if it applies to a registry.
-func checkWriter(ctx context.Context, r *Registries, host string) error {
+// checkMayWrite returns the refusal of WithoutNodeRights if it applies to a registry.
+func checkMayWrite(ctx context.Context, r *Registries, host string) error {
 	trust, err := r.trust(host)
 	if err != nil || trust == nil || len(trust.Certificates) == 0 {
 		return err

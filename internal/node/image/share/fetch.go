@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// registryPatience is the time that a registry has for an image that another node has.
-	registryPatience = 5 * time.Second
+	// registryTimeout limits the pull from a registry if another node can supply the image instead.
+	registryTimeout = 5 * time.Second
 	// maxRounds limits how often all sources are tried. The pause between two rounds doubles.
 	maxRounds  = 4
 	firstPause = time.Second
@@ -56,9 +56,9 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 		return f.orRegistry(ctx, f.fromPeers(ctx, found), fromRegistry)
 	}
 	limited := ctx
-	if pinned && found.Source.NodeID != "" { // a tag may mean a newer image than the other nodes have
+	if pinned && found.Source.NodeID != "" { // no timeout for a tag: the registry may have a newer image
 		var cancel context.CancelFunc
-		limited, cancel = context.WithTimeoutCause(ctx, registryPatience, errSlow)
+		limited, cancel = context.WithTimeoutCause(ctx, registryTimeout, errSlow)
 		defer cancel()
 	}
 	err := fromRegistry(limited)
@@ -72,7 +72,7 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 	switch {
 	case found.Image.Digest == "" && pinned:
 		return fmt.Errorf("%w; no node that is up has the image either", err)
-	case found.Image.Digest == "" || !found.Image.Local && refused(err):
+	case found.Image.Digest == "" || !found.Image.Local && isRefusal(err):
 		return err
 	}
 	if peersErr := f.fromPeers(ctx, found); peersErr != nil {
@@ -81,8 +81,8 @@ func (s *Service) pull(ctx context.Context, ref string, auth *registry.AuthConfi
 	return nil
 }
 
-// refused reports whether a registry has answered that the client does not get an image. Other nodes do not help then.
-func refused(err error) bool {
+// isRefusal reports whether a registry has answered that the client does not get an image. Other nodes do not help then.
+func isRefusal(err error) bool {
 	return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err)
 }
 
@@ -102,7 +102,7 @@ func (f fetch) orRegistry(ctx context.Context, err error, fromRegistry func(cont
 	return err
 }
 
-// source asks the leader for a source. If it does not answer, the result is zero.
+// source asks the leader for a source. It names none of the nodes in avoid. If it does not answer, the result is zero.
 func (f fetch) source(ctx context.Context, avoid []string) cluster.ImageAnswer {
 	q := cluster.ImageQuery{Op: cluster.ImageSource, Ref: f.ref, Platform: platforms.Format(platforms.DefaultSpec()), Avoid: avoid}
 	if f.platform != nil {
@@ -143,7 +143,7 @@ func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try fun
 			if err = f.tryPeer(from, try); err == nil || ctx.Err() != nil || image.IsDiskFull(err) {
 				return err
 			}
-			if from.cutMidway.Load() { // the next attempt has less to do
+			if from.cutMidway.Load() { // the attempt has made progress, which the next one resumes
 				failures = 0
 			}
 			avoid = append(avoid, next.Source.NodeID)
@@ -159,7 +159,7 @@ func (f fetch) trySources(ctx context.Context, next cluster.ImageAnswer, try fun
 	}
 }
 
-// tryPeer is one attempt.
+// tryPeer calls try with one node as the source, and reports the result.
 func (f fetch) tryPeer(from *peer, try func(image.BlobSource) error) error {
 	defer from.transport.CloseIdleConnections()
 	if f.progress != nil {

@@ -16,7 +16,7 @@ import (
 
 const (
 	maxMessage  = 300     // bytes of an error that are read
-	minProgress = 1 << 20 // bytes of a layer before a cut; containerd writes less only at the end
+	minProgress = 1 << 20 // bytes before a lost connection that count as progress; containerd buffers less
 )
 
 // peer reads the blobs of one image from another node.
@@ -55,13 +55,13 @@ func (p *peer) open(ctx context.Context, blob digest.Digest, offset int64) (io.R
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxMessage))
 		return nil, fmt.Errorf("it answers %q", text)
 	}
-	if blob == p.image { // it is not resumed
+	if blob == p.image { // the index or manifest is not resumed, so a part of it is no progress
 		return resp.Body, nil
 	}
 	return &blobBody{ReadCloser: resp.Body, ctx: ctx, peer: p}, nil
 }
 
-// blobBody sets cutMidway.
+// blobBody is the body of a blob. It sets its peer's cutMidway if it fails after more than minProgress bytes.
 type blobBody struct {
 	io.ReadCloser
 	ctx  context.Context

@@ -17,29 +17,29 @@ import (
 // Digest returns the image that a service of this manager would run: one that was built or loaded on a manager, or else
 // the registry's. Clients pin what it returns.
 func (s *Service) Digest(ctx context.Context, ref string, auth *registry.AuthConfig) (registry.DistributionInspect, error) {
-	own := s.findLocal(ctx, ref)
-	if own.Digest != "" && !registryFirst(own.Ref) {
-		return inspectOf(own), nil
+	local := s.findLocal(ctx, ref)
+	if local.Digest != "" && !registryFirst(local.Ref) {
+		return inspectOf(local), nil
 	}
 	remote, err := s.Images.Digest(ctx, ref, auth)
-	if err != nil && own.Digest != "" {
-		return inspectOf(own), nil
+	if err != nil && local.Digest != "" {
+		return inspectOf(local), nil
 	}
 	return remote, err
 }
 
-// Rebuilt returns a reference with a tag and a digest with the digest that the tag has now, if both images were built or
-// loaded in the swarm. Otherwise it returns ref.
+// Rebuilt replaces the digest in NAME:TAG@DIGEST by the one that the tag has now, if both images were built or loaded
+// in the swarm. Otherwise it returns ref.
 func (s *Service) Rebuilt(ctx context.Context, ref string) string {
 	name, old, pinned := strings.Cut(ref, "@")
 	if named, err := reference.ParseNormalizedNamed(name); !pinned || err != nil || reference.IsNameOnly(named) {
 		return ref
 	}
-	now := s.findLocal(ctx, name)
-	if now.Digest == "" || now.Digest == old || s.findLocal(ctx, ref).Digest == "" {
+	current := s.findLocal(ctx, name)
+	if current.Digest == "" || current.Digest == old || s.findLocal(ctx, ref).Digest == "" {
 		return ref
 	}
-	return name + "@" + now.Digest
+	return name + "@" + current.Digest
 }
 
 // findLocal returns an image of the swarm that no registry is known to have, or zero.

@@ -28,7 +28,7 @@ type Config struct {
 	Ask func(context.Context, cluster.ImageQuery) (cluster.ImageAnswer, error)
 	// Dial connects to Accept of another node.
 	Dial func(context.Context, cluster.ImagePeer) (net.Conn, error)
-	// MakeRoom calls a function that fetches an image, and sees to the space that it needs.
+	// MakeRoom calls a function that fetches an image, and frees the disk space that it needs.
 	MakeRoom func(ctx context.Context, fetch func() error) error
 	Log      *slog.Logger
 }
@@ -82,7 +82,7 @@ func (s *Service) Answer(ctx context.Context, decode func(any) error, send func(
 	return send(raw)
 }
 
-// held returns those of the images that this host has.
+// held returns those of the images in refs that this host has.
 func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.HeldImage, err error) {
 	all, err := s.exchange.Holdings(ctx, refs)
 	for _, h := range all {
@@ -100,8 +100,8 @@ func (s *Service) held(ctx context.Context, refs ...string) (list []cluster.Held
 
 // Needed implements image.Config.Needed.
 func (s *Service) Needed(ctx context.Context, refs []string) (needed []string, err error) {
-	for some := range slices.Chunk(refs, cluster.MaxImageRefs) {
-		answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageNeeded, Refs: some})
+	for chunk := range slices.Chunk(refs, cluster.MaxImageRefs) {
+		answer, err := s.ask(ctx, cluster.ImageQuery{Op: cluster.ImageNeeded, Refs: chunk})
 		if err != nil {
 			return nil, err
 		}
