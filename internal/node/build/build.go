@@ -71,7 +71,7 @@ type Builder struct {
 	cfg      Config
 	jobs     jobs
 	contexts contexts
-	told     told
+	reported reportedSteps
 
 	mu     sync.Mutex
 	kit    *kit // nil until it is needed
@@ -108,12 +108,13 @@ func (b *Builder) open() (*kit, error) {
 		return nil, fmt.Errorf("BuildKit: %w", err)
 	}
 	b.kit = k
-	b.told.load(filepath.Join(b.cfg.Root, toldFile))
+	b.reported.load(filepath.Join(b.cfg.Root, reportedFile))
 	return k, nil
 }
 
-// opened is open for questions about the cache. It returns nil if there is no cache.
-func (b *Builder) opened() (*kit, error) {
+// openIfCached is open for callers that only read or prune the cache. If there is no cache, it returns nil and does not
+// start BuildKit.
+func (b *Builder) openIfCached() (*kit, error) {
 	if _, err := os.Stat(filepath.Join(b.cfg.Root, cacheFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -128,5 +129,5 @@ func (b *Builder) Close() error {
 	if b.kit == nil {
 		return nil
 	}
-	return errors.Join(b.kit.close(), b.told.save(filepath.Join(b.cfg.Root, toldFile)))
+	return errors.Join(b.kit.close(), b.reported.save(filepath.Join(b.cfg.Root, reportedFile)))
 }

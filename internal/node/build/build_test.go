@@ -301,12 +301,12 @@ func TestVertexNamesMapToSteps(t *testing.T) {
 
 // TestCachedStepsOutliveTheDaemon covers steps without a layer, which BuildKit's cache does not have.
 func TestCachedStepsOutliveTheDaemon(t *testing.T) {
-	file := filepath.Join(t.TempDir(), toldFile)
+	file := filepath.Join(t.TempDir(), reportedFile)
 	for daemon, want := range []bool{false, true, true} {
-		var steps told
+		var steps reportedSteps
 		steps.load(file)
 		for _, step := range []string{"LABEL a=b", "USER me"} {
-			if got := steps.before(digest.FromString(step)); got != want {
+			if got := steps.checkAndAdd(digest.FromString(step)); got != want {
 				t.Errorf("daemon %d: step %s seen before = %t, want the opposite", daemon, step, got)
 			}
 		}

@@ -14,7 +14,7 @@ type PruneOptions = client.PruneInfo
 // DiskUsage returns the records of the build cache with their sizes.
 func (b *Builder) DiskUsage(ctx context.Context) (build.DiskUsage, error) {
 	du := build.DiskUsage{Items: []build.CacheRecord{}}
-	k, err := b.opened()
+	k, err := b.openIfCached()
 	if err != nil || k == nil {
 		return du, err
 	}
@@ -41,20 +41,20 @@ func (b *Builder) DiskUsage(ctx context.Context) (build.DiskUsage, error) {
 // Prune deletes the records that opts selects and that are not in use.
 func (b *Builder) Prune(ctx context.Context, opts PruneOptions) (build.CachePruneReport, error) {
 	var report build.CachePruneReport
-	k, err := b.opened()
+	k, err := b.openIfCached()
 	if err != nil || k == nil {
 		return report, err
 	}
-	gone, counted := make(chan client.UsageInfo), make(chan struct{})
+	deleted, counted := make(chan client.UsageInfo), make(chan struct{})
 	go func() {
 		defer close(counted)
-		for u := range gone {
+		for u := range deleted {
 			report.CachesDeleted = append(report.CachesDeleted, u.ID)
 			report.SpaceReclaimed += uint64(u.Size)
 		}
 	}()
-	err = k.client.Prune(ctx, gone, allPruneOptions(opts))
-	close(gone)
+	err = k.client.Prune(ctx, deleted, allPruneOptions(opts))
+	close(deleted)
 	<-counted
 	return report, err
 }
@@ -67,15 +67,15 @@ func (w allPruneOptions) SetPruneOption(to *client.PruneInfo) { *to = client.Pru
 // CacheFilter converts a filter of the Docker API to BuildKit's syntax. Records in use are never
 // deleted, so inuse=false has no effect and becomes "".
 func CacheFilter(key, value string) string {
-	no := value == "false" || value == "0"
+	negated := value == "false" || value == "0"
 	switch key {
 	case "inuse":
-		if no {
+		if negated {
 			return ""
 		}
 		return key
 	case "shared", "private": // they are opposites, and BuildKit's filters have no negation
-		if no == (key == "shared") {
+		if negated == (key == "shared") {
 			return "private"
 		}
 		return "shared"

@@ -36,10 +36,10 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 	if err != nil {
 		return err
 	}
-	conclusion := progress
+	resultProgress := progress
 	if r.Quiet {
-		quiet := &held{say: progress}
-		progress = quiet.take
+		quiet := &heldProgress{progress: progress}
+		progress = quiet.add
 		defer func() { quiet.end(err) }()
 	}
 	// Docker's classic builder takes its cache only from the named images, and does not pull them.
@@ -52,10 +52,10 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 		return err
 	}
 	var show func(context.Context, chan *client.SolveStatus) error
-	var told *console
+	var con *console
 	if r.Remote != "" {
 		opt.FrontendAttrs["context"] = r.Remote
-		show = plain(progress)
+		show = showPlain(progress)
 	} else {
 		dir, err := b.context(ctx, &r)
 		if err != nil {
@@ -66,30 +66,30 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 		if err != nil {
 			return err
 		}
-		opt.SharedKey = b.contexts.of(text)
-		if told, err = b.follow(ctx, text, &r, progress); err != nil {
+		opt.SharedKey = b.contexts.keyFor(text)
+		if con, err = b.follow(ctx, text, &r, progress); err != nil {
 			return err
 		}
-		plain, err := fsutil.NewFS(dir)
+		dirFS, err := fsutil.NewFS(dir)
 		if err != nil {
 			return err
 		}
-		files := contextFiles{plain, dir}
-		opt.LocalMounts = map[string]fsutil.FS{"context": files, "dockerfile": dockerfileIn{files, r.Dockerfile, told.forBuildKit(text)}}
-		inParcels, err := filebatch.NewProvider(opt.LocalMounts)
+		files := contextFiles{dirFS, dir}
+		opt.LocalMounts = map[string]fsutil.FS{"context": files, "dockerfile": dockerfileIn{files, r.Dockerfile, con.forBuildKit(text)}}
+		batched, err := filebatch.NewProvider(opt.LocalMounts)
 		if err != nil {
 			return err
 		}
-		opt.Session = append(opt.Session, inParcels)
-		show = told.show
+		opt.Session = append(opt.Session, batched)
+		show = con.show
 	}
 	steps := k.worker.runs.watch(r.KeepContainers)
 	defer steps.close()
 	res, err := k.solve(ctx, opt, show)
-	if told != nil {
-		step := told.end(err != nil)
+	if con != nil {
+		step := con.end(err != nil)
 		if b.cfg.Keep != nil && !r.ForceRemove && ctx.Err() == nil {
-			b.keepContainers(ctx, k, &r, told, steps)
+			b.keepContainers(ctx, k, &r, con, steps)
 		}
 		if err != nil {
 			err = classicError(err, step)
@@ -98,13 +98,13 @@ func (b *Builder) Classic(ctx context.Context, r Request, progress Progress) (er
 	if err != nil {
 		return err
 	}
-	if told != nil {
-		told.tellUnused(r.Args)
+	if con != nil {
+		con.printUnusedArgs(r.Args)
 	}
 	if err := b.cfg.Images.SetParent(ctx, builtImageID(res.ExporterResponse)); err != nil {
 		return err
 	}
-	return conclude(&r, res.ExporterResponse, conclusion)
+	return reportResult(&r, res.ExporterResponse, resultProgress)
 }
 
 // solveOpt translates a request to the options of BuildKit's client.
@@ -136,11 +136,11 @@ func (b *Builder) solveOpt(r *Request) (client.SolveOpt, error) {
 
 // context unpacks the build context into a new directory, which the caller removes.
 func (b *Builder) context(ctx context.Context, r *Request) (string, error) {
-	all := filepath.Join(b.cfg.Root, contextsDir)
-	if err := os.MkdirAll(all, 0o700); err != nil {
+	parent := filepath.Join(b.cfg.Root, contextsDir)
+	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}
-	dir, err := os.MkdirTemp(all, "")
+	dir, err := os.MkdirTemp(parent, "")
 	if err != nil {
 		return "", err
 	}
@@ -168,7 +168,7 @@ func (b *Builder) follow(ctx context.Context, dockerfile []byte, r *Request, pro
 	}
 	c.chain = digest.FromBytes(args)
 	if !r.NoCache {
-		c.before = b.told.before
+		c.reportedBefore = b.reported.checkAndAdd
 	}
 	return c, nil
 }
@@ -177,52 +177,53 @@ func (b *Builder) follow(ctx context.Context, dockerfile []byte, r *Request, pro
 // the build.
 func (k *kit) solve(ctx context.Context, opt client.SolveOpt, show func(context.Context, chan *client.SolveStatus) error) (res *client.SolveResponse, err error) {
 	group, ctx := errgroup.WithContext(ctx)
-	news := make(chan *client.SolveStatus)
+	statuses := make(chan *client.SolveStatus)
 	group.Go(func() (err error) {
-		res, err = k.client.Solve(ctx, nil, opt, news)
+		res, err = k.client.Solve(ctx, nil, opt, statuses)
 		return err
 	})
 	group.Go(func() error {
 		defer func() {
-			for range news { // otherwise the sender blocks
+			for range statuses { // otherwise the sender blocks
 			}
 		}()
-		return show(context.WithoutCancel(ctx), news)
+		return show(context.WithoutCancel(ctx), statuses)
 	})
 	err = group.Wait()
 	return res, err
 }
 
-func (c *console) show(_ context.Context, news chan *client.SolveStatus) error {
-	for s := range news {
-		if c.take(s); c.err != nil {
+// show reports the statuses of a build until they end or the client is gone.
+func (c *console) show(_ context.Context, statuses chan *client.SolveStatus) error {
+	for s := range statuses {
+		if c.update(s); c.err != nil {
 			return c.err
 		}
 	}
 	return nil
 }
 
-// plain reports a build whose Dockerfile is not known in the plain format of BuildKit's clients.
-func plain(progress Progress) func(context.Context, chan *client.SolveStatus) error {
-	return func(ctx context.Context, news chan *client.SolveStatus) error {
-		d, err := progressui.NewDisplay(lines(progress), progressui.PlainMode)
+// showPlain reports a build whose Dockerfile is not known in the plain format of BuildKit's clients.
+func showPlain(progress Progress) func(context.Context, chan *client.SolveStatus) error {
+	return func(ctx context.Context, statuses chan *client.SolveStatus) error {
+		d, err := progressui.NewDisplay(progressWriter(progress), progressui.PlainMode)
 		if err != nil {
 			return err
 		}
-		_, err = d.UpdateFrom(ctx, news)
+		_, err = d.UpdateFrom(ctx, statuses)
 		return err
 	}
 }
 
-// lines is a Progress as an io.Writer.
-type lines Progress
+// progressWriter is a Progress as an io.Writer.
+type progressWriter Progress
 
-func (l lines) Write(p []byte) (int, error) {
+func (l progressWriter) Write(p []byte) (int, error) {
 	return len(p), l(jsonstream.Message{Stream: string(p)})
 }
 
-// conclude reports the id and the names of the new image.
-func conclude(r *Request, res map[string]string, progress Progress) error {
+// reportResult reports the id and the names of the new image.
+func reportResult(r *Request, res map[string]string, progress Progress) error {
 	id, err := digest.Parse(builtImageID(res))
 	if err != nil {
 		return fmt.Errorf("the image was built without an id: %w", err)
@@ -250,20 +251,21 @@ func conclude(r *Request, res map[string]string, progress Progress) error {
 	return err
 }
 
-// held buffers progress messages and sends them only if the build fails.
-type held struct {
-	say  Progress
-	back []jsonstream.Message
+// heldProgress buffers progress messages and sends them only if the build fails.
+type heldProgress struct {
+	progress Progress
+	messages []jsonstream.Message
 }
 
-func (h *held) take(m jsonstream.Message) error {
-	h.back = append(h.back, m)
+func (h *heldProgress) add(m jsonstream.Message) error {
+	h.messages = append(h.messages, m)
 	return nil
 }
 
-func (h *held) end(err error) {
-	for _, m := range h.back {
-		if err == nil || h.say(m) != nil {
+// end sends the buffered messages if the build has failed with err.
+func (h *heldProgress) end(err error) {
+	for _, m := range h.messages {
+		if err == nil || h.progress(m) != nil {
 			return
 		}
 	}
@@ -274,8 +276,8 @@ var (
 	noFile   = regexp.MustCompile(`"/?([^"]*)": not found$`)
 )
 
-// classicError converts an error of BuildKit to the message of Docker's classic builder.
-func classicError(err error, at *step) error {
+// classicError converts an error of BuildKit to the message of Docker's classic builder. failedStep may be nil.
+func classicError(err error, failedStep *step) error {
 	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
 	if m := exitCode.FindStringSubmatch(text); m != nil {
 		command, uerr := strconv.Unquote(m[1])
@@ -284,8 +286,8 @@ func classicError(err error, at *step) error {
 			return &jsonstream.Error{Code: code, Message: fmt.Sprintf("The command '%s' returned a non-zero code: %d", command, code)}
 		}
 	}
-	if m := noFile.FindStringSubmatch(text); m != nil && at != nil {
-		if verb, _, _ := strings.Cut(strings.ToUpper(at.text), " "); verb == "COPY" || verb == "ADD" {
+	if m := noFile.FindStringSubmatch(text); m != nil && failedStep != nil {
+		if verb, _, _ := strings.Cut(strings.ToUpper(failedStep.text), " "); verb == "COPY" || verb == "ADD" {
 			text = fmt.Sprintf("%s failed: file not found in build context or excluded by .dockerignore: stat %s: file does not exist", verb, m[1])
 		}
 	}

@@ -80,7 +80,7 @@ func (b *Builder) keepContainer(ctx context.Context, k *kit, r *Request, c *cons
 	if err != nil {
 		return fmt.Errorf("changed files: %w", err)
 	}
-	kept := StepContainer{
+	ctr := StepContainer{
 		ID: w.container, ExitCode: run.exitCode, Started: run.started, Finished: run.finished,
 		Config: &container.Config{
 			Image: image, Cmd: run.meta.Args, Env: run.meta.Env, User: run.meta.User, WorkingDir: workingDir(run),
@@ -98,10 +98,10 @@ func (b *Builder) keepContainer(ctx context.Context, k *kit, r *Request, c *cons
 			return nil
 		},
 	}
-	for _, l := range w.told {
-		kept.Output = append(kept.Output, StepOutput{l.Timestamp, l.Stream == 2, l.Data})
+	for _, l := range w.output {
+		ctr.Output = append(ctr.Output, StepOutput{l.Timestamp, l.Stream == 2, l.Data})
 	}
-	return b.cfg.Keep(ctx, kept)
+	return b.cfg.Keep(ctx, ctr)
 }
 
 // workingDir returns the directory that an instruction ran in, in the form in which containers
@@ -126,11 +126,11 @@ func (w *builtWorker) imageBefore(ctx context.Context, run *stepRun, args map[st
 	if err != nil {
 		return "", err
 	}
-	to, err := w.Exporter(mobyExporter, nil)
+	imageExp, err := w.Exporter(mobyExporter, nil)
 	if err != nil {
 		return "", err
 	}
-	export, err := to.Resolve(ctx, 0, nil)
+	export, err := imageExp.Resolve(ctx, 0, nil)
 	if err != nil {
 		return "", err
 	}

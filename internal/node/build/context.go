@@ -49,7 +49,7 @@ func unpack(ctx context.Context, dir string, body io.Reader) error {
 		archive.WithFilter(room.admit),
 		archive.WithConvertWhiteout(func(*tar.Header, string) (bool, error) { return true, nil })) // whiteouts are normal files here
 	if err == nil { // detect clients that disconnect after the last file
-		err = errors.Join(toEnd(plain), toEnd(body))
+		err = errors.Join(drain(plain), drain(body))
 	}
 	var full *fullError
 	switch {
@@ -111,7 +111,8 @@ func (d dockerfileIn) Open(name string) (io.ReadCloser, error) {
 // maxPadding is the maximum number of bytes after the end of an archive.
 const maxPadding = 16 << 20
 
-func toEnd(r io.Reader) error {
+// drain reads r to its end. It fails after maxPadding bytes.
+func drain(r io.Reader) error {
 	n, err := io.Copy(io.Discard, io.LimitReader(r, maxPadding+1))
 	if n > maxPadding {
 		return errors.New("too much data after the end of the archive")
@@ -121,12 +122,13 @@ func toEnd(r io.Reader) error {
 
 // room is the disk space and the number of files that a context may use: nine tenths of what is
 // free, so that it cannot fill the disk.
-type room struct{ bytes, files, hadBytes int64 }
+type room struct{ bytes, files, maxBytes int64 }
 
-type fullError struct{ had int64 }
+// fullError is the error for a context that exceeds its room.
+type fullError struct{ maxBytes int64 }
 
 func (e *fullError) Error() string {
-	return fmt.Sprintf("the build context takes more than %s, nine tenths of what is free on the disk: leave files out by .dockerignore", units.HumanSize(float64(e.had)))
+	return fmt.Sprintf("the build context takes more than %s, nine tenths of what is free on the disk: leave files out by .dockerignore", units.HumanSize(float64(e.maxBytes)))
 }
 
 func roomIn(dir string) (*room, error) {
@@ -138,15 +140,16 @@ func roomIn(dir string) (*room, error) {
 	if st.Files == 0 {
 		r.files = r.bytes / st.Bsize // the file system has no fixed number of inodes
 	}
-	r.hadBytes = r.bytes
+	r.maxBytes = r.bytes
 	return r, nil
 }
 
+// admit is a filter for archive.Apply. It subtracts a file from the room, and fails if none is left.
 func (r *room) admit(h *tar.Header) (bool, error) {
 	r.bytes -= h.Size
 	r.files--
 	if r.bytes < 0 || r.files < 0 {
-		return false, &fullError{r.hadBytes}
+		return false, &fullError{r.maxBytes}
 	}
 	return true, nil
 }
@@ -156,31 +159,31 @@ func (r *room) admit(h *tar.Header) (bool, error) {
 // less often than tags.
 type contexts struct {
 	mu   sync.Mutex
-	all  [8]struct{ dockerfile, used uint64 }
-	uses uint64
+	all  [8]struct{ dockerfile, used uint64 } // the Dockerfile's hash, and the value of uses at the last use
+	uses uint64                               // number of calls of keyFor
 	seed maphash.Seed
 }
 
-// of returns the key of the copy for a Dockerfile, or of the one that was not used for the longest
+// keyFor returns the key of the copy for a Dockerfile, or of the one that was not used for the longest
 // time.
-func (c *contexts) of(dockerfile []byte) string {
+func (c *contexts) keyFor(dockerfile []byte) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.uses++; c.uses == 1 {
 		c.seed = maphash.MakeSeed()
 	}
-	sum, at := maphash.Bytes(c.seed, dockerfile), 0
-	for i, one := range c.all {
-		if one.used > 0 && one.dockerfile == sum {
-			at = i
+	sum, slot := maphash.Bytes(c.seed, dockerfile), 0
+	for i, entry := range c.all {
+		if entry.used > 0 && entry.dockerfile == sum {
+			slot = i
 			break
 		}
-		if one.used < c.all[at].used {
-			at = i
+		if entry.used < c.all[slot].used {
+			slot = i
 		}
 	}
-	c.all[at].dockerfile, c.all[at].used = sum, c.uses
-	return "classic:" + strconv.Itoa(at)
+	c.all[slot].dockerfile, c.all[slot].used = sum, c.uses
+	return "classic:" + strconv.Itoa(slot)
 }
 
 // defaultDockerfile is the default name of the Dockerfile. The file may also have this name in

@@ -29,18 +29,18 @@ import (
 // files relative to their directory. BuildKit handles all other copies.
 
 // ResolveOp returns the operation that executes a step.
-func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, all *session.Manager, o worker.ProxyOpt) (solver.Op, error) {
-	if is, ok := v.Sys().(*pb.Op); ok && !o.Network {
-		if exec, ok := is.Op.(*pb.Op_Exec); ok {
-			return w.recordedExec(v, exec, is.Platform, all)
+func (w *builtWorker) ResolveOp(v solver.Vertex, s frontend.FrontendLLBBridge, sessions *session.Manager, o worker.ProxyOpt) (solver.Op, error) {
+	if def, ok := v.Sys().(*pb.Op); ok && !o.Network {
+		if exec, ok := def.Op.(*pb.Op_Exec); ok {
+			return w.recordedExec(v, exec, def.Platform, sessions)
 		}
 	}
-	op, err := w.Worker.ResolveOp(v, s, all, o)
+	op, err := w.Worker.ResolveOp(v, s, sessions, o)
 	if err != nil {
 		return nil, err
 	}
-	if is, ok := v.Sys().(*pb.Op); ok && len(is.GetFile().GetActions()) == 1 && isPlainCopy(is.GetFile().Actions[0].GetCopy()) {
-		return &copyStep{op, is.GetFile().Actions, w.Worker, file.NewRefManager(w.CacheMgr, v.Name())}, nil
+	if def, ok := v.Sys().(*pb.Op); ok && len(def.GetFile().GetActions()) == 1 && isPlainCopy(def.GetFile().Actions[0].GetCopy()) {
+		return &copyStep{op, def.GetFile().Actions, w.Worker, file.NewRefManager(w.CacheMgr, v.Name())}, nil
 	}
 	return op, nil
 }
@@ -67,13 +67,13 @@ func (c *copyStep) Exec(ctx context.Context, job solver.JobContext, inputs []sol
 		}
 		refs = append(refs, ref.ImmutableRef)
 	}
-	own, err := file.NewFileOpBackend(func(*pb.ChownOpt, snapshot.Mountable, snapshot.Mountable) (*fsutilcopy.User, error) { return nil, nil })
+	backend, err := file.NewFileOpBackend(func(*pb.ChownOpt, snapshot.Mountable, snapshot.Mountable) (*fsutilcopy.User, error) { return nil, nil })
 	if err != nil {
 		return nil, err
 	}
-	made, err := ops.NewFileOpSolver(c.worker, copier{own}, c.refs).Solve(ctx, refs, c.actions, job.Session())
+	outputs, err := ops.NewFileOpSolver(c.worker, copier{backend}, c.refs).Solve(ctx, refs, c.actions, job.Session())
 	var out []solver.Result
-	for _, ref := range made {
+	for _, ref := range outputs {
 		out = append(out, worker.NewWorkerRefResult(ref.(cache.ImmutableRef), c.worker))
 	}
 	return out, err
@@ -83,19 +83,19 @@ func (c *copyStep) Exec(ctx context.Context, job solver.JobContext, inputs []sol
 type copier struct{ *file.Backend }
 
 func (c copier) Copy(ctx context.Context, from, to, user, group fileoptypes.Mount, a *pb.FileActionCopy) error {
-	all := func() error { return c.Backend.Copy(ctx, from, to, user, group, a) }
+	copyByBuildKit := func() error { return c.Backend.Copy(ctx, from, to, user, group, a) }
 	src, done, err := open(from, a.Src)
 	if err != nil {
-		return all() // BuildKit reports the error in its usual form
+		return copyByBuildKit() // BuildKit reports the error in its usual form
 	}
 	defer done()
-	if !large(src) {
-		return all()
+	if !isLarge(src) {
+		return copyByBuildKit()
 	}
 	// BuildKit creates the directory itself, and reports errors about the destination.
-	alone := a.CloneVT()
-	alone.ExcludePatterns = []string{"*"}
-	if err := c.Backend.Copy(ctx, from, to, user, group, alone); err != nil {
+	dirOnly := a.CloneVT()
+	dirOnly.ExcludePatterns = []string{"*"}
+	if err := c.Backend.Copy(ctx, from, to, user, group, dirOnly); err != nil {
 		return err
 	}
 	empty, err := fill(ctx, src, to, a.Dest)
@@ -103,16 +103,16 @@ func (c copier) Copy(ctx context.Context, from, to, user, group fileoptypes.Moun
 	case err != nil:
 		return err
 	case !empty:
-		return all()
+		return copyByBuildKit()
 	}
-	return c.Backend.Copy(ctx, from, to, user, group, alone) // restores the directory's modification time
+	return c.Backend.Copy(ctx, from, to, user, group, dirOnly) // restores the directory's modification time
 }
 
 // open mounts an input or output of a step and opens a path in it.
-func open(at fileoptypes.Mount, path string) (_ *os.File, done func(), err error) {
-	m, ok := at.(*file.Mount)
+func open(mnt fileoptypes.Mount, path string) (_ *os.File, done func(), err error) {
+	m, ok := mnt.(*file.Mount)
 	if !ok {
-		return nil, nil, fmt.Errorf("a step's files are a %T", at)
+		return nil, nil, fmt.Errorf("a step's files are a %T", mnt)
 	}
 	mounted := snapshot.LocalMounter(m.Mountable())
 	root, err := mounted.Mount()
@@ -129,14 +129,14 @@ func open(at fileoptypes.Mount, path string) (_ *os.File, done func(), err error
 	return f, func() { f.Close(); mounted.Unmount() }, nil
 }
 
-// large reports whether a concurrent copy pays off: the directory has subdirectories or many files.
-func large(dir *os.File) bool {
-	const few = 32
-	all, err := dir.ReadDir(few)
-	if _, back := dir.Seek(0, io.SeekStart); err != nil || back != nil {
+// isLarge reports whether a concurrent copy pays off: the directory has subdirectories or many files.
+func isLarge(dir *os.File) bool {
+	const many = 32
+	entries, err := dir.ReadDir(many)
+	if _, seekErr := dir.Seek(0, io.SeekStart); err != nil || seekErr != nil {
 		return false
 	}
-	return len(all) == few || slices.ContainsFunc(all, os.DirEntry.IsDir)
+	return len(entries) == many || slices.ContainsFunc(entries, os.DirEntry.IsDir)
 }
 
 // fill copies the entries of src to a directory. If that is not empty, fill copies nothing and returns false.

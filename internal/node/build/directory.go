@@ -39,7 +39,7 @@ import (
 type directories struct {
 	source.Source // BuildKit's local source
 	cache         cache.Accessor
-	life          string // random for each daemon process: after a power cut a copy may be incomplete
+	salt          string // of checksums; random for each daemon process: after a power cut a copy may be incomplete
 }
 
 func newDirectories(c cache.Accessor) (directories, error) {
@@ -47,20 +47,21 @@ func newDirectories(c cache.Accessor) (directories, error) {
 	return directories{s, c, ident.New()}, err
 }
 
-func (d directories) Resolve(ctx context.Context, id source.Identifier, all *session.Manager, v solver.Vertex) (source.SourceInstance, error) {
-	one, err := d.Source.Resolve(ctx, id, all, v)
-	of, ok := id.(*local.LocalIdentifier)
-	if err != nil || !ok || of.MetadataOnly || d.cache.IdentityMapping() != nil {
-		return one, err
+func (d directories) Resolve(ctx context.Context, id source.Identifier, sessions *session.Manager, v solver.Vertex) (source.SourceInstance, error) {
+	instance, err := d.Source.Resolve(ctx, id, sessions, v)
+	localID, ok := id.(*local.LocalIdentifier)
+	if err != nil || !ok || localID.MetadataOnly || d.cache.IdentityMapping() != nil {
+		return instance, err
 	}
-	return &directory{one, of, all, d}, nil
+	return &directory{instance, localID, sessions, d}, nil
 }
 
+// directory is one directory of a client in one build.
 type directory struct {
 	source.SourceInstance // BuildKit's local source
-	of                    *local.LocalIdentifier
+	localID               *local.LocalIdentifier
 	sessions              *session.Manager
-	kept                  directories
+	dirs                  directories
 }
 
 // sessionTime is how long a build waits for its client's session.
@@ -68,15 +69,15 @@ const sessionTime = 5 * time.Second
 
 // Snapshot returns the directory as the client has it now.
 func (d *directory) Snapshot(ctx context.Context, job solver.JobContext) (ref cache.ImmutableRef, err error) {
-	if d.of.SessionID != "" {
-		waits, cancel := context.WithTimeout(ctx, sessionTime)
+	if d.localID.SessionID != "" {
+		waitCtx, cancel := context.WithTimeout(ctx, sessionTime)
 		defer cancel()
-		if c, err := d.sessions.Get(waits, d.of.SessionID, false); err == nil {
-			return d.from(ctx, c)
+		if c, err := d.sessions.Get(waitCtx, d.localID.SessionID, false); err == nil {
+			return d.snapshotFrom(ctx, c)
 		}
 	}
 	err = d.sessions.Any(ctx, job.Session(), func(ctx context.Context, _ string, c session.Caller) error {
-		ref, err = d.from(ctx, c)
+		ref, err = d.snapshotFrom(ctx, c)
 		return err
 	})
 	return ref, err
@@ -89,22 +90,23 @@ const (
 	keyListingSum = "skep.told"
 )
 
-func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.ImmutableRef, err error) {
-	owner := d.of.Name + ":" + d.of.SharedKeyHint + ":" + c.SharedKey()
-	copies, err := d.kept.cache.Search(ctx, keyOwner+":"+owner, false)
+// snapshotFrom returns a copy of the directory of the client c: an unchanged earlier one, or an updated one.
+func (d *directory) snapshotFrom(ctx context.Context, c session.Caller) (_ cache.ImmutableRef, err error) {
+	owner := d.localID.Name + ":" + d.localID.SharedKeyHint + ":" + c.SharedKey()
+	copies, err := d.dirs.cache.Search(ctx, keyOwner+":"+owner, false)
 	if err != nil {
 		return nil, err
 	}
-	called, cancel := context.WithCancel(metadata.NewOutgoingContext(c.Context(ctx), d.requestMetadata()))
+	callCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(c.Context(ctx), d.requestMetadata()))
 	defer cancel()
-	stream, end, err := filebatch.Open(called, c)
+	stream, end, err := filebatch.Open(callCtx, c)
 	if err != nil {
 		return nil, err
 	}
-	in := &fileStream{Stream: stream, sum: sha256.New(), show: showTransfer(ctx, d.of.Name)}
-	in.sum.Write([]byte(d.kept.life))
+	in := &fileStream{Stream: stream, sum: sha256.New(), show: showTransfer(ctx, d.localID.Name)}
+	in.sum.Write([]byte(d.dirs.salt))
 	defer in.show(0, true)
-	if d.of.Differ == fsutil.DiffMetadata && slices.ContainsFunc(copies, func(m cache.RefMetadata) bool { return m.GetString(keyListingSum) != "" }) {
+	if d.localID.Differ == fsutil.DiffMetadata && slices.ContainsFunc(copies, func(m cache.RefMetadata) bool { return m.GetString(keyListingSum) != "" }) {
 		if err := in.readListing(); err != nil {
 			return nil, err
 		}
@@ -124,8 +126,8 @@ func (d *directory) from(ctx context.Context, c session.Caller) (_ cache.Immutab
 
 // requestMetadata returns the gRPC metadata that tells a BuildKit client which files to send.
 func (d *directory) requestMetadata() metadata.MD {
-	all := metadata.MD{"dir-name": {d.of.Name}}
-	for k, v := range map[string][]string{"include-patterns": d.of.IncludePatterns, "exclude-patterns": d.of.ExcludePatterns, "followpaths": d.of.FollowPaths} {
+	all := metadata.MD{"dir-name": {d.localID.Name}}
+	for k, v := range map[string][]string{"include-patterns": d.localID.IncludePatterns, "exclude-patterns": d.localID.ExcludePatterns, "followpaths": d.localID.FollowPaths} {
 		if v != nil {
 			all[k] = v
 		}
@@ -149,7 +151,7 @@ func (d *directory) findUnchanged(ctx context.Context, copies []cache.RefMetadat
 		if listingSum == "" || m.GetString(keyListingSum) != listingSum {
 			continue
 		}
-		ref, err := d.kept.cache.Get(ctx, m.ID(), nil)
+		ref, err := d.dirs.cache.Get(ctx, m.ID(), nil)
 		if err != nil {
 			continue // another build is changing it
 		}
@@ -165,14 +167,14 @@ func (d *directory) findUnchanged(ctx context.Context, copies []cache.RefMetadat
 func (d *directory) update(ctx context.Context, owner string, copies []cache.RefMetadata, in *fileStream) (_ cache.ImmutableRef, err error) {
 	var copied cache.MutableRef
 	for _, m := range copies {
-		if copied, err = d.kept.cache.GetMutable(ctx, m.ID()); err == nil { // fails if the copy is in use
+		if copied, err = d.dirs.cache.GetMutable(ctx, m.ID()); err == nil { // fails if the copy is in use
 			in.restore(copied.GetString(keyFiles))
 			break
 		}
 	}
 	if copied == nil {
-		copied, err = d.kept.cache.New(ctx, nil, nil, cache.CachePolicyRetain, cache.WithRecordType(client.UsageRecordTypeLocalSource),
-			cache.WithDescription("local source for "+d.of.Name))
+		copied, err = d.dirs.cache.New(ctx, nil, nil, cache.CachePolicyRetain, cache.WithRecordType(client.UsageRecordTypeLocalSource),
+			cache.WithDescription("local source for "+d.localID.Name))
 		if err != nil {
 			return nil, err
 		}
@@ -184,20 +186,21 @@ func (d *directory) update(ctx context.Context, owner string, copies []cache.Ref
 			err = errors.Join(err, copied.Release(context.WithoutCancel(ctx)))
 		}
 	}()
-	note := func(key, value string) error {
+	setMeta := func(key, value string) error {
 		if copied.GetString(key) == value {
 			return nil
 		}
 		return copied.SetString(key, value, "")
 	}
-	if err := errors.Join(note(keyListingSum, ""), note(keyFiles, "")); err != nil {
+	// While the copy changes, no other build may take it for unchanged.
+	if err := errors.Join(setMeta(keyListingSum, ""), setMeta(keyFiles, "")); err != nil {
 		return nil, err
 	}
 	if err := d.receive(ctx, copied, in); err != nil {
 		return nil, err
 	}
-	if d.of.Differ == fsutil.DiffMetadata {
-		if err := errors.Join(note(keyListingSum, in.listingSum), note(keyFiles, in.note())); err != nil {
+	if d.localID.Differ == fsutil.DiffMetadata {
+		if err := errors.Join(setMeta(keyListingSum, in.listingSum), setMeta(keyFiles, in.encode())); err != nil {
 			return nil, err
 		}
 	}
@@ -225,7 +228,7 @@ func (d *directory) receive(ctx context.Context, to cache.MutableRef, in *fileSt
 	if err != nil {
 		return err
 	}
-	err = fsutil.Receive(in.Context(), in, dir, fsutil.ReceiveOpt{NotifyHashed: sums.HandleChange, ContentHasher: contentHash, Differ: d.of.Differ})
+	err = fsutil.Receive(in.Context(), in, dir, fsutil.ReceiveOpt{NotifyHashed: sums.HandleChange, ContentHasher: contentHash, Differ: d.localID.Differ})
 	if err != nil {
 		return err
 	}
@@ -242,7 +245,7 @@ type fileStream struct {
 	changed
 	sum        hash.Hash
 	listingSum string // set when the listing is complete
-	held       []*types.Stat
+	buffered   []*types.Stat
 	show       func(bytes int, last bool)
 }
 
@@ -257,7 +260,7 @@ func (in *fileStream) readListing() error {
 		if p.Type != types.PACKET_STAT {
 			return errors.New("error from sender: " + string(p.Data))
 		}
-		in.held = append(in.held, p.Stat)
+		in.buffered = append(in.buffered, p.Stat)
 	}
 	return nil
 }
@@ -280,16 +283,17 @@ func (in *fileStream) finish() error {
 // RecvMsg returns the buffered listing first, and then the packets from the client.
 func (in *fileStream) RecvMsg(m any) error {
 	p := m.(*types.Packet)
-	if len(in.held) > 0 {
-		p.Type, p.Stat = types.PACKET_STAT, in.held[0]
-		in.held = in.held[1:]
+	if len(in.buffered) > 0 {
+		p.Type, p.Stat = types.PACKET_STAT, in.buffered[0]
+		in.buffered = in.buffered[1:]
 	} else if err := in.next(p); err != nil {
 		return err
 	}
-	in.look(p.Stat)
+	in.markIfChanged(p.Stat)
 	return nil
 }
 
+// next receives a packet and adds it to the checksum. A STAT packet without a file ends the listing.
 func (in *fileStream) next(p *types.Packet) error {
 	if err := in.Stream.RecvMsg(p); err != nil {
 		return err
@@ -323,19 +327,19 @@ func hashStat(to hash.Hash, s *types.Stat) {
 
 // showTransfer returns a function that counts received bytes and reports them at a limited rate.
 func showTransfer(ctx context.Context, name string) func(int, bool) {
-	const pace = 100 * time.Millisecond
+	const interval = 100 * time.Millisecond
 	w, _, _ := progress.NewFromContext(ctx)
 	began := time.Now()
-	state, said := progress.Status{Started: &began, Action: "transferring"}, began
+	state, lastReport := progress.Status{Started: &began, Action: "transferring"}, began
 	id := "transferring " + name + ":"
 	_ = w.Write(id, state)
 	return func(n int, last bool) {
 		state.Current += n
 		now := time.Now()
-		if !last && now.Sub(said) < pace {
+		if !last && now.Sub(lastReport) < interval {
 			return
 		}
-		said = now
+		lastReport = now
 		if last {
 			state.Completed = &now
 		}

@@ -20,7 +20,7 @@ type jobs struct {
 }
 
 type job struct {
-	users  int
+	users  int // callers of join that have not left
 	cancel context.CancelFunc
 	bodies chan *uploadBody
 }
@@ -62,16 +62,16 @@ func (j *jobs) join(id string) (_ *job, leave func()) {
 	if j.all == nil {
 		j.all = map[string]*job{}
 	}
-	one := j.all[id]
-	if one == nil {
-		one = &job{bodies: make(chan *uploadBody)}
-		j.all[id] = one
+	entry := j.all[id]
+	if entry == nil {
+		entry = &job{bodies: make(chan *uploadBody)}
+		j.all[id] = entry
 	}
-	one.users++
-	return one, func() {
+	entry.users++
+	return entry, func() {
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		if one.users--; one.users == 0 {
+		if entry.users--; entry.users == 0 {
 			delete(j.all, id)
 		}
 	}

@@ -52,7 +52,7 @@ const (
 	cacheFile    = "cache.db"    // maps cache keys to results
 	historyFile  = "history.db"  // the build history, for buildx
 	metadataFile = "metadata.db" // the metadata of results
-	toldFile     = "told"        // steps without a layer that are cached
+	reportedFile = "told"        // steps without a layer that count as cached; see reportedSteps
 	executorDir  = "run"         // running containers of RUN
 	contextsDir  = "contexts"    // the contexts of running builds
 	networksDir  = "net"         // files of containers' networks
@@ -132,7 +132,7 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 	if err := workers.Add(w); err != nil {
 		return nil, err
 	}
-	images, err := gateway.NewGatewayFrontend(workers.Infos(), nil)
+	gatewayFrontend, err := gateway.NewGatewayFrontend(workers.Infos(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -144,12 +144,12 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	kept := int64(50)
+	maxHistory := int64(50)
 	c, err := control.NewController(control.Opt{
 		SessionManager: sessions, WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
 			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
-			"gateway.v0":    images,
+			"gateway.v0":    gatewayFrontend,
 		},
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)), CacheStore: store,
 		ResolveCacheExporterFuncs: map[string]remotecache.ResolveCacheExporterFunc{
@@ -162,7 +162,7 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 			"registry": registrycache.ResolveCacheImporterFunc(sessions, w.ContentStore(), cfg.Images.Hosts),
 		},
 		Entitlements: []string{string(entitlements.EntitlementNetworkHost)},
-		HistoryDB:    history, HistoryConfig: &config.HistoryConfig{MaxEntries: &kept},
+		HistoryDB:    history, HistoryConfig: &config.HistoryConfig{MaxEntries: &maxHistory},
 		LeaseManager: w.LeaseManager(), ContentStore: w.ContentStore(), GarbageCollect: w.GarbageCollect,
 	})
 	if err != nil { // if they stayed open, the next attempt would block on their locks
@@ -242,13 +242,13 @@ func addExecutor(cfg Config, opt *base.WorkerOpt) error {
 
 // garbageCollector returns a function that triggers containerd's garbage collection by deleting a lease
 // synchronously.
-func garbageCollector(all *leaseutil.Manager) func(context.Context) (gc.Stats, error) {
+func garbageCollector(manager *leaseutil.Manager) func(context.Context) (gc.Stats, error) {
 	return func(ctx context.Context) (gc.Stats, error) {
-		l, err := all.Create(ctx, leases.WithRandomID())
+		l, err := manager.Create(ctx, leases.WithRandomID())
 		if err != nil {
 			return nil, err
 		}
-		return nil, all.Delete(ctx, l, leases.SynchronousDelete)
+		return nil, manager.Delete(ctx, l, leases.SynchronousDelete)
 	}
 }
 

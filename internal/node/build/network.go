@@ -21,15 +21,15 @@ import (
 
 // networkProviders returns the providers for the network modes of RUN.
 func networkProviders(cfg Config) map[pb.NetMode]bknet.Provider {
-	all := map[pb.NetMode]bknet.Provider{
+	providers := map[pb.NetMode]bknet.Provider{
 		pb.NetMode_UNSET: networkProvider{cfg}, pb.NetMode_HOST: bknet.NewHostProvider(), pb.NetMode_NONE: bknet.NewNoneProvider(),
 	}
 	if cfg.PrivateCgroups {
-		for mode, p := range all {
-			all[mode] = cgroupProvider{p}
+		for mode, p := range providers {
+			providers[mode] = cgroupProvider{p}
 		}
 	}
-	return all
+	return providers
 }
 
 // networkSuffix ends the name of an extra host that stands for the network of a build. BuildKit knows no named
@@ -68,7 +68,7 @@ func (o networkProvider) New(ctx context.Context, hostname string, opts bknet.Na
 		return bknet.NewNoneProvider().New(ctx, hostname, opts)
 	}
 	id := ident.New()
-	p := &netNamespace{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), all: o.cfg.Networks}
+	p := &netNamespace{id: id, dir: filepath.Join(o.cfg.Root, networksDir, id), networks: o.cfg.Networks}
 	if err := os.MkdirAll(p.dir, 0o711); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (o networkProvider) New(ctx context.Context, hostname string, opts bknet.Na
 // netNamespace is one container's network namespace.
 type netNamespace struct {
 	id, dir, path string
-	all           Networks
+	networks      Networks
 }
 
 // Set puts the namespace and its network's resolv.conf into a container's spec.
@@ -110,7 +110,7 @@ func (p *netNamespace) Set(s *specs.Spec) error {
 
 // Close disconnects the container from its network. It is idempotent.
 func (p *netNamespace) Close() error {
-	return errors.Join(p.all.Leave(context.Background(), p.id), os.RemoveAll(p.dir))
+	return errors.Join(p.networks.Leave(context.Background(), p.id), os.RemoveAll(p.dir))
 }
 
 // Sample returns nil: the traffic of builds is not measured.

@@ -194,11 +194,11 @@ func (r *Request) credentials(host string) registry.AuthConfig {
 	if host == dockerHub || host == "docker.io" || host == "index.docker.io" {
 		names = append(names, "docker.io", "index.docker.io", "https://index.docker.io/v1/")
 	}
-	at := slices.IndexFunc(names, func(n string) bool { _, ok := r.Auth[n]; return ok })
-	if at < 0 {
+	i := slices.IndexFunc(names, func(n string) bool { _, ok := r.Auth[n]; return ok })
+	if i < 0 {
 		return registry.AuthConfig{}
 	}
-	return r.Auth[names[at]]
+	return r.Auth[names[i]]
 }
 
 // dockerHub is the registry of image names without a host.

@@ -88,19 +88,19 @@ func (b *Builder) WithSession(ctx context.Context, r Request, progress Progress)
 		req.FrontendAttrs["context"] = r.Remote
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	followed, stop := context.WithCancel(context.WithoutCancel(ctx)) // the final statuses are reported too
-	defer stop()
+	traceCtx, stopTrace := context.WithCancel(context.WithoutCancel(ctx)) // outlives the build, for its final statuses
+	defer stopTrace()
 	var res *controlapi.SolveResponse
-	solving, solved := context.WithCancel(ctx)
-	defer solved()
-	group.Go(func() error { return k.watchSession(solving, r.Session) })
+	watchCtx, stopWatch := context.WithCancel(ctx)
+	defer stopWatch()
+	group.Go(func() error { return k.watchSession(watchCtx, r.Session) })
 	group.Go(func() (err error) {
-		defer solved()
+		defer stopWatch()
 		res, err = k.client.ControlClient().Solve(ctx, req)
-		time.AfterFunc(statusTimeout, stop)
+		time.AfterFunc(statusTimeout, stopTrace)
 		return err
 	})
-	group.Go(func() error { return k.trace(followed, req.Ref, progress) })
+	group.Go(func() error { return k.trace(traceCtx, req.Ref, progress) })
 	if err := group.Wait(); err != nil {
 		return err
 	}

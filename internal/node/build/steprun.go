@@ -53,6 +53,7 @@ type stepWatcher struct {
 	runs       map[digest.Digest]*stepRun // by vertex; from.mu guards it
 }
 
+// watch returns a watcher of failed executions and, if successful is set, of all others too. The caller closes it.
 func (s *stepRuns) watch(successful bool) *stepWatcher {
 	w := &stepWatcher{from: s, successful: successful, runs: map[digest.Digest]*stepRun{}}
 	s.mu.Lock()
@@ -114,13 +115,14 @@ type stepRecorder struct {
 	runs   *stepRuns
 	vertex digest.Digest
 	run    stepRun
-	exited bool
+	exited bool // the process has ended with an exit code, and was not cancelled
 }
 
 func (r *stepRecorder) reset() {
 	r.run, r.exited = stepRun{meta: r.run.meta, platform: r.run.platform}, false
 }
 
+// recordingCache records the root file system from which an execution starts.
 type recordingCache struct {
 	cache.Manager
 	to *stepRecorder
@@ -136,6 +138,7 @@ func (c recordingCache) New(ctx context.Context, parent cache.ImmutableRef, g se
 	return recordingLayer{layer, c.to}, nil
 }
 
+// recordingExecutor records the times and the exit code of an execution. It also selects the step's network.
 type recordingExecutor struct {
 	executor.Executor
 	to *stepRecorder
@@ -158,6 +161,7 @@ func (e recordingExecutor) Run(ctx context.Context, id string, root executor.Mou
 	return rec, err
 }
 
+// recordingLayer is the new layer of the root file system. Its Commit passes the execution to the watchers.
 type recordingLayer struct {
 	cache.MutableRef
 	to *stepRecorder

@@ -25,9 +25,9 @@ type step struct {
 
 // plan is a Dockerfile up to the stage that is built.
 type plan struct {
-	steps  []step
-	stages []instructions.Stage
-	works  []int // by stage: the number of steps that BuildKit executes
+	steps    []step
+	stages   []instructions.Stage
+	executed []int // by stage: the number of steps that BuildKit executes
 	// triggers has, by stage, the number of the base image's ONBUILD instructions that BuildKit executes.
 	triggers []int
 	args     map[string]bool // the names that ARG declares
@@ -86,7 +86,7 @@ func (p *plan) addStage(i int) {
 	p.steps = append(p.steps, from)
 	for _, c := range s.Commands {
 		st := step{text: fmt.Sprint(c), stage: i}
-		if runsNothing(c) {
+		if isEmptyRun(c) {
 			p.steps = append(p.steps, st)
 			continue
 		}
@@ -99,11 +99,11 @@ func (p *plan) addStage(i int) {
 		}
 		p.steps = append(p.steps, st)
 	}
-	p.works, p.triggers = append(p.works, n), append(p.triggers, 0)
+	p.executed, p.triggers = append(p.executed, n), append(p.triggers, 0)
 }
 
-// runsNothing reports whether an instruction is `RUN []`, which BuildKit refuses.
-func runsNothing(c instructions.Command) bool {
+// isEmptyRun reports whether an instruction is `RUN []`, which BuildKit refuses.
+func isEmptyRun(c instructions.Command) bool {
 	run, ok := c.(*instructions.RunCommand)
 	return ok && !run.PrependShell && len(run.CmdLine) == 0
 }
@@ -114,7 +114,7 @@ func (p *plan) forBuildKit(dockerfile []byte) []byte {
 	lines := bytes.Split(text, []byte("\n")) // they share text's memory
 	for _, s := range p.stages {
 		for _, c := range s.Commands {
-			if !runsNothing(c) {
+			if !isEmptyRun(c) {
 				continue
 			}
 			for _, at := range c.Location() {
@@ -142,14 +142,14 @@ func findStage(all []instructions.Stage, ref string) int {
 	return -1
 }
 
-// label matches the prefix of a vertex name in BuildKit, as "[stage 2/5] ". The stage is only named if there
+// vertexPrefix matches the prefix of a vertex name in BuildKit, as "[stage 2/5] ". The stage is only named if there
 // are several.
-var label = regexp.MustCompile(`^\[(?:([^\]\s]+) )? *(\d+)/(\d+)\] `)
+var vertexPrefix = regexp.MustCompile(`^\[(?:([^\]\s]+) )? *(\d+)/(\d+)\] `)
 
 // find returns the index of the step that a vertex name belongs to, or -1. The triggers of a base image
 // (ONBUILD) are counted between FROM and the other steps, and belong to FROM.
 func (p *plan) find(name string) int {
-	m := label.FindStringSubmatch(name)
+	m := vertexPrefix.FindStringSubmatch(name)
 	if m == nil {
 		return -1
 	}
@@ -160,7 +160,7 @@ func (p *plan) find(name string) int {
 			stage = findStage(p.stages, n)
 		}
 	}
-	if stage < 0 || stage >= len(p.works) {
+	if stage < 0 || stage >= len(p.executed) {
 		return -1
 	}
 	position, err := strconv.Atoi(m[2])
@@ -171,7 +171,7 @@ func (p *plan) find(name string) int {
 	if err != nil {
 		return -1
 	}
-	triggers := total - p.works[stage]
+	triggers := total - p.executed[stage]
 	p.triggers[stage] = max(p.triggers[stage], triggers)
 	if position > 1 {
 		position = max(1, position-triggers)

@@ -30,12 +30,12 @@ func (b *Builder) sweep() error {
 	if _, err := os.Stat(root); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	left, err := filepath.Glob(filepath.Join(root, executorDir, "*", "config.json"))
+	configs, err := filepath.Glob(filepath.Join(root, executorDir, "*", "config.json"))
 	if err != nil {
 		return err
 	}
-	for _, c := range left {
-		if err := b.end(filepath.Base(filepath.Dir(c))); err != nil {
+	for _, c := range configs {
+		if err := b.deleteContainer(filepath.Base(filepath.Dir(c))); err != nil {
 			b.cfg.Log.Warn("cannot delete the container of an earlier build", "err", err)
 		}
 	}
@@ -68,12 +68,13 @@ func dropDamaged(ctx context.Context, cfg Config) error {
 		return nil
 	}
 	cfg.Log.Warn("the build cache is damaged and is discarded", "err", errors.Join(damage...))
-	// Leases go first: once the databases are gone, nothing would cause them to be deleted.
+	// Leases go first: once the databases are gone, nothing would cause them to be deleted. BuildKit's cache labels its
+	// leases with gc.flat.
 	errs = append(errs, deleteLeases(ctx, cfg, cfg.Namespace, `labels."containerd.io/gc.flat"`), deleteLeases(ctx, cfg, cfg.Namespace+"_history"))
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	for _, name := range append(all, toldFile) {
+	for _, name := range append(all, reportedFile) {
 		errs = append(errs, os.RemoveAll(filepath.Join(cfg.Root, name)))
 	}
 	return errors.Join(errs...)
@@ -83,9 +84,9 @@ func dropDamaged(ctx context.Context, cfg Config) error {
 // and blobs.
 func deleteLeases(ctx context.Context, cfg Config, namespace string, filters ...string) error {
 	ctx = namespaces.WithNamespace(ctx, namespace)
-	held, err := cfg.Client.LeasesService().List(ctx, filters...)
+	leases, err := cfg.Client.LeasesService().List(ctx, filters...)
 	errs := []error{err}
-	for _, l := range held {
+	for _, l := range leases {
 		if err := cfg.Client.LeasesService().Delete(ctx, l); !errdefs.IsNotFound(err) {
 			errs = append(errs, err)
 		}
@@ -93,7 +94,7 @@ func deleteLeases(ctx context.Context, cfg Config, namespace string, filters ...
 	return errors.Join(errs...)
 }
 
-func (b *Builder) end(id string) error {
+func (b *Builder) deleteContainer(id string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), sweepTime)
 	defer cancel()
 	return exec.CommandContext(ctx, b.cfg.Runc, "delete", "--force", id).Run()

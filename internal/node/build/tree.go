@@ -72,8 +72,8 @@ func (t *tree) copyDir(ctx context.Context, src, dst *os.File) error {
 			break
 		}
 	}
-	if failed := parallel.Wait(); failed != nil {
-		return failed
+	if waitErr := parallel.Wait(); waitErr != nil {
+		return waitErr
 	}
 	return err
 }
@@ -94,7 +94,7 @@ func (e *entry) copy(ctx context.Context, t *tree) error {
 		return fsutilcopy.Copy(ctx, e.from.Name(), e.name, e.to.Name(), e.name, fsutilcopy.AllowXAttrErrors)
 	}
 	if e.st.Nlink > 1 {
-		t.mu.Lock() // until the copy exists, to which the other hard links lead
+		t.mu.Lock() // held until the copy exists, because the file's other names are linked to it
 		defer t.mu.Unlock()
 		id, path := [2]uint64{uint64(e.st.Dev), e.st.Ino}, filepath.Join(e.to.Name(), e.name)
 		if first := t.links[id]; first != "" {

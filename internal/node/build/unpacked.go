@@ -41,27 +41,27 @@ func (s snapshotter) Stat(ctx context.Context, name string) (snapshots.Info, err
 	if !errdefs.IsNotFound(err) {
 		return info, err
 	}
-	var same string
+	var existing string
 	if chain, ok := snapshot.ParseLayerSnapshotID(name); ok {
-		same = chain.String()
-	} else if of, ok := ctx.Value(exportSourceKey{}).(*exporter.Source); ok {
-		same = s.result(ctx, name, of)
+		existing = chain.String()
+	} else if built, ok := ctx.Value(exportSourceKey{}).(*exporter.Source); ok {
+		existing = s.resultSnapshot(ctx, name, built)
 	}
-	if same == "" || s.alias(ctx, name, same) != nil {
+	if existing == "" || s.alias(ctx, name, existing) != nil {
 		return info, err // BuildKit then unpacks the layer
 	}
 	return s.Snapshotter.Stat(ctx, name)
 }
 
-// alias gives a snapshot another name, by committing an empty snapshot on top of it.
-func (s snapshotter) alias(ctx context.Context, name, same string) error {
+// alias makes the snapshot existing available as name, by committing an empty snapshot on top of it.
+func (s snapshotter) alias(ctx context.Context, name, existing string) error {
 	ctx, done, err := leaseutil.WithLease(ctx, s.leases, leaseutil.MakeTemporary)
 	if err != nil {
 		return err
 	}
 	defer done(context.WithoutCancel(ctx))
 	key := name + "-" + ident.New()
-	if _, err := s.Prepare(ctx, key, same); err != nil {
+	if _, err := s.Prepare(ctx, key, existing); err != nil {
 		return err
 	}
 	err = s.Commit(ctx, name, key, snapshots.WithLabels(map[string]string{image.SameAsParent: "true"}))
@@ -77,9 +77,9 @@ type exportSourceKey struct{}
 // keySnapshot is BuildKit's metadata key for the snapshot of a result.
 const keySnapshot = "cache.snapshot"
 
-// result returns the snapshot of a build result that has this chain id and one snapshot for each layer, or
+// resultSnapshot returns the snapshot of a build result that has this chain id and one snapshot for each layer, or
 // "".
-func (s snapshotter) result(ctx context.Context, chain string, built *exporter.Source) (same string) {
+func (s snapshotter) resultSnapshot(ctx context.Context, chain string, built *exporter.Source) (name string) {
 	_ = built.EachRef(func(ref cache.ImmutableRef) error {
 		remotes, err := ref.GetRemotes(ctx, false, config.RefConfig{}, false, nil)
 		if err != nil {
@@ -91,11 +91,11 @@ func (s snapshotter) result(ctx context.Context, chain string, built *exporter.S
 		}
 		top := ref.GetString(keySnapshot)
 		if identity.ChainID(ids).String() == chain && s.depth(ctx, top) == len(ids) {
-			same = top
+			name = top
 		}
 		return nil
 	})
-	return same
+	return name
 }
 
 // depth returns the number of layers of a snapshot, without aliases.
