@@ -62,7 +62,7 @@ func (c *Client) Attach(ctx context.Context, req AttachRequest) (AttachReply, er
 	return *rep, err
 }
 
-// Detach releases the address of such a container. Idempotent.
+// Detach releases the address of a container that Attach has connected. Idempotent.
 func (c *Client) Detach(ctx context.Context, taskID string) error {
 	return c.Call(ctx, "Detach", &detachRequest{TaskID: taskID}, new(empty))
 }
@@ -92,7 +92,7 @@ func JoinSwarm(ctx context.Context, dial clusterport.Dialer, addr string, req Is
 	if err != nil {
 		return nil, err
 	}
-	for range 4 {
+	for range 4 { // follows a few redirects to the leader
 		out, err := joinAt(ctx, cd, dial, addr, tok, &req)
 		if err != nil {
 			return nil, err
@@ -106,8 +106,10 @@ func JoinSwarm(ctx context.Context, dial clusterport.Dialer, addr string, req Is
 	return nil, ErrNoLeader
 }
 
+// joinAt checks the root certificate of the manager at addr against the token, and requests a certificate there. The
+// result may be a redirect.
 func joinAt(ctx context.Context, cd *clusterport.Codec, dial clusterport.Dialer, addr string, tok pki.Token, req *IssueRequest) (*Issued, error) {
-	raw, err := dial(ctx, addr) // dial first, for an exact error
+	raw, err := dial(ctx, addr) // dial and handshake without gRPC first, which would hide the kind of an error
 	if err != nil {
 		return nil, err
 	}

@@ -24,8 +24,8 @@ import (
 // Timeouts of calls.
 const (
 	attachTimeout = 10 * time.Second
-	dialBack      = 3 * time.Second
-	staleRetries  = 8
+	dialBack      = 3 * time.Second // for the connection to a manager that joins; see checkReachable
+	staleRetries  = 8               // how often a write is repeated after errs.ErrStale
 )
 
 // issue signs a certificate for a new node, which has a join token, or for a known node, which has
@@ -103,6 +103,7 @@ func (s *Server) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	return rep.Cert, nil
 }
 
+// sign issues a node's certificate with the swarm's root key, or through an external CA.
 func (s *Server) sign(ctx context.Context, csr []byte, nodeID string, role swarm.NodeRole) (*IssueReply, error) {
 	c := s.Store.View().Cluster()
 	if c == nil {
@@ -115,8 +116,8 @@ func (s *Server) sign(ctx context.Context, csr []byte, nodeID string, role swarm
 	}
 	sub := pki.Subject{NodeID: nodeID, Role: role, ClusterID: c.ID}
 	var cert []byte
-	if outside := pki.Externals(c.Spec.CAConfig.ExternalCAs, root, s.Identity); len(outside) > 0 || len(key) == 0 {
-		cert, err = pki.First(outside, func(e *pki.External) ([]byte, error) { return e.Issue(ctx, csr, sub) })
+	if external := pki.Externals(c.Spec.CAConfig.ExternalCAs, root, s.Identity); len(external) > 0 || len(key) == 0 {
+		cert, err = pki.First(external, func(e *pki.External) ([]byte, error) { return e.Issue(ctx, csr, sub) })
 	} else {
 		cert, err = root.Issue(csr, sub, time.Now(), c.Spec.CAConfig.NodeCertExpiry)
 	}
@@ -133,14 +134,14 @@ func (s *Server) join(ctx context.Context, caller clusterport.Caller, in *JoinRe
 	if err != nil || leader != "" {
 		return &empty{Redirect: leader}, err
 	}
-	if err := l.isHolder(ctx, caller.NodeID, in.Run); err != nil {
+	if err := l.checkHolder(ctx, caller.NodeID, in.Run); err != nil {
 		return nil, err
 	}
 	n := s.Store.View().Node(caller.NodeID)
 	if n == nil || n.Spec.Role != swarm.NodeRoleManager {
 		return nil, errs.Deniedf("node %s is not to be a manager", caller.NodeID)
 	}
-	if err := cmp.Or(checkAddr(in.Addr), readsState(s.Store.View(), in.SupportedFormat)); err != nil {
+	if err := cmp.Or(checkAddr(in.Addr), checkReadsFormat(s.Store.View(), in.SupportedFormat)); err != nil {
 		return nil, err
 	}
 	if err := s.checkReachable(ctx, caller.NodeID, in.Addr); err != nil {
@@ -153,15 +154,15 @@ func (s *Server) join(ctx context.Context, caller clusterport.Caller, in *JoinRe
 	if err := s.Members.AddVoter(ctx, caller.NodeID, in.Addr, record); err != nil {
 		return nil, err
 	}
-	return &empty{}, record() // a member may have a new address
+	return &empty{}, record() // again for an existing member, which may have a new address
 }
 
 // recordManager records the address of a node in the Raft group, unless the node has been demoted.
 func (s *Server) recordManager(ctx context.Context, nodeID, addr string) error {
-	var demoted error
+	var demotedErr error
 	err := s.editNode(ctx, nodeID, func(n *cluster.Node) bool {
 		if n.Spec.Role != swarm.NodeRoleManager {
-			demoted = errs.Deniedf("node %s is not to be a manager", nodeID)
+			demotedErr = errs.Deniedf("node %s is not to be a manager", nodeID)
 			return false
 		}
 		if n.Manager != nil && n.Manager.Addr == addr {
@@ -170,7 +171,7 @@ func (s *Server) recordManager(ctx context.Context, nodeID, addr string) error {
 		n.Manager = &cluster.Manager{RaftID: n.ID, Addr: addr}
 		return true
 	})
-	return cmp.Or(err, demoted)
+	return cmp.Or(err, demotedErr)
 }
 
 // checkAddr refuses addresses that managers cannot have.
@@ -205,7 +206,7 @@ func (s *Server) leave(ctx context.Context, caller clusterport.Caller, in *leave
 	if err != nil || leader != "" {
 		return &empty{Redirect: leader}, err
 	}
-	if err := l.isHolder(ctx, caller.NodeID, in.Run); err != nil {
+	if err := l.checkHolder(ctx, caller.NodeID, in.Run); err != nil {
 		return nil, err
 	}
 	n := s.Store.View().Node(caller.NodeID)
@@ -234,7 +235,7 @@ func (s *Server) halt(ctx context.Context, caller clusterport.Caller, in *leaveR
 	if err != nil || leader != "" {
 		return &empty{Redirect: leader}, err
 	}
-	if err := l.isHolder(ctx, caller.NodeID, in.Run); err != nil {
+	if err := l.checkHolder(ctx, caller.NodeID, in.Run); err != nil {
 		return nil, err
 	}
 	return &empty{}, s.drainNode(ctx, l, caller.NodeID, messageHalted, func(*cluster.Node) {})
@@ -274,7 +275,7 @@ func (s *Server) drainNode(ctx context.Context, l *lead, id, reason string, edit
 	}
 	select {
 	case <-h.gone:
-	case <-l.done: // the next leader reads it from the log
+	case <-l.done: // the next leader reads from the log that the node is down
 	case <-ctx.Done():
 	}
 	return nil
@@ -319,12 +320,12 @@ func (s *Server) attach(ctx context.Context, caller clusterport.Caller, in *Atta
 	}
 	for _, t := range v.TasksIn(n.ID) { // from an earlier call whose answer was lost
 		if t.Attach != nil && t.NodeID == caller.NodeID && t.Attach.ContainerID == in.ContainerID {
-			if err := s.forget(ctx, caller.NodeID, t.ID); err != nil {
+			if err := s.deleteAttachment(ctx, caller.NodeID, t.ID); err != nil {
 				return nil, err
 			}
 		}
 	}
-	if attachments(s.Store.View(), caller.NodeID) >= maxAttachments {
+	if countAttachments(s.Store.View(), caller.NodeID) >= maxAttachments {
 		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("node %s has %d containers in attachable networks, "+
 			"and may not have more", caller.NodeID, maxAttachments))
 	}
@@ -336,18 +337,18 @@ func (s *Server) attach(ctx context.Context, caller clusterport.Caller, in *Atta
 	if err := s.Propose.Propose(ctx, store.CreateTask(t)); err != nil {
 		return nil, err
 	}
-	rep, err := s.attached(ctx, t.ID, n)
+	rep, err := s.awaitAttachment(ctx, t.ID, n)
 	if err != nil {
-		return nil, errors.Join(err, s.forget(context.WithoutCancel(ctx), caller.NodeID, t.ID))
+		return nil, errors.Join(err, s.deleteAttachment(context.WithoutCancel(ctx), caller.NodeID, t.ID))
 	}
 	return rep, nil
 }
 
-// maxAttachments limits the containers of a node that are attached in this way. Each of them is in
+// maxAttachments limits the containers of a node that are attached with Attach. Each of them is in
 // the log and is sent to all nodes of its network.
 const maxAttachments = 1000
 
-func attachments(v store.View, node string) (n int) {
+func countAttachments(v store.View, node string) (n int) {
 	for _, t := range v.TasksOn(node) {
 		if t.Attach != nil {
 			n++
@@ -356,9 +357,9 @@ func attachments(v store.View, node string) (n int) {
 	return n
 }
 
-// attached waits for the address of an attachment and marks it as running. Tasks of services wait
+// awaitAttachment waits for the address of an attachment and marks it as running. Tasks of services wait
 // if there is no free address, but users get the error at once.
-func (s *Server) attached(ctx context.Context, taskID string, n *cluster.Network) (*AttachReply, error) {
+func (s *Server) awaitAttachment(ctx context.Context, taskID string, n *cluster.Network) (*AttachReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
 	changed, stop := s.Store.Watch(store.KindTask)
@@ -393,11 +394,11 @@ func (s *Server) detach(ctx context.Context, caller clusterport.Caller, in *deta
 	if err != nil || leader != "" {
 		return &empty{Redirect: leader}, err
 	}
-	return &empty{}, s.forget(ctx, caller.NodeID, in.TaskID)
+	return &empty{}, s.deleteAttachment(ctx, caller.NodeID, in.TaskID)
 }
 
-// forget deletes an attachment of a node, if it exists.
-func (s *Server) forget(ctx context.Context, nodeID, taskID string) error {
+// deleteAttachment deletes an attachment of a node, if it exists.
+func (s *Server) deleteAttachment(ctx context.Context, nodeID, taskID string) error {
 	for i := 0; ; i++ {
 		t := s.Store.View().Task(taskID)
 		if t == nil {
@@ -423,11 +424,11 @@ func (s *Server) forward(ctx context.Context, _ clusterport.Caller, in *forwardR
 	return &forwardReply{Body: b, Err: clusterport.ToWire(err)}, nil
 }
 
-// electionWait limits how long a call waits for a leader. electionLook is the interval of the
+// electionWait limits how long a call waits for a leader. electionPoll is the interval of the
 // checks.
 const (
 	electionWait = 4 * time.Second
-	electionLook = 25 * time.Millisecond
+	electionPoll = 25 * time.Millisecond
 )
 
 // Forward sends a call of package control to the leader. It waits for a leader up to electionWait
@@ -447,13 +448,13 @@ func (s *Server) Forward(ctx context.Context, name string, writes bool, body []b
 			return nil, err
 		}
 		if s.Identity.Peer().Role != swarm.NodeRoleManager {
-			return nil, errs.ErrDemoted // and so it hears of no leader
+			return nil, errs.ErrDemoted // a demoted manager does not learn of a new leader
 		}
 		if time.Now().After(deadline) {
 			return nil, ErrNoLeader
 		}
 		select {
-		case <-time.After(electionLook):
+		case <-time.After(electionPoll):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -494,7 +495,7 @@ func (s *Server) forwardOnce(ctx context.Context, name string, body []byte) ([]b
 	case errors.Is(context.Cause(ctx), errLeaderLost), errors.Is(err, clusterport.ErrBroken):
 		return nil, errLeaderLost
 	case errdefs.IsPermissionDenied(err):
-		return nil, finalError{errs.ErrDemoted} // its new certificate is about to arrive
+		return nil, finalError{errs.ErrDemoted} // this node's worker certificate is about to arrive
 	case err != nil:
 		return nil, err
 	case rep.Redirect != "":
@@ -514,19 +515,19 @@ func (s *Server) forwardOnce(ctx context.Context, name string, body []byte) ([]b
 // leading. A host without power never answers, and the call would wait for its timeout.
 func (s *Server) whileLeads(ctx context.Context, addr string) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	looks := time.AfterFunc(electionLook, func() { // most calls have ended by then
+	poll := time.AfterFunc(electionPoll, func() { // most calls have ended by then
 		for ctx.Err() == nil {
-			if _, now := s.Leader(); now != addr {
+			if _, current := s.Leader(); current != addr {
 				cancel(errLeaderLost)
 			}
 			select {
 			case <-ctx.Done():
-			case <-time.After(electionLook):
+			case <-time.After(electionPoll):
 			}
 		}
 	})
 	return ctx, func() {
-		looks.Stop()
+		poll.Stop()
 		cancel(nil)
 	}
 }

@@ -17,10 +17,10 @@ import (
 
 // Timeouts for hosts with the same identity.
 const (
-	rivalProof = time.Second      // a host that asks again after this time is still running
-	restartOld = 30 * time.Second // by then the host before a restart would have asked again
-	rivalGone  = time.Minute      // a refused host that has not asked for this time is forgotten
-	refusedAsk = 15 * time.Second // interval at which a refused host asks again, so that managers keep reporting it
+	rivalProofTime    = time.Second      // how long two hosts must overlap to prove that both are running
+	restartSettleTime = 30 * time.Second // if an apparent restart was a copy, the original reconnects within this time
+	rivalExpiry       = time.Minute      // a refused host that has not asked for this time is forgotten
+	refusedRetry      = 15 * time.Second // interval at which a refused host asks again, so that managers keep reporting it
 )
 
 // RefusedError is returned to a host whose identity is in use by another host. Retries do not
@@ -38,7 +38,7 @@ func Refusal(node, addr string) *RefusedError {
 // claim decides whether a host may have the session of a node. It returns a *RefusedError if it
 // may not, and errdefs.ErrUnavailable as long as that is not known.
 func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello, now time.Time) error {
-	holder, present := cmp.Or(li.run, n.Run), l.sessions[sess.node]
+	holder, current := cmp.Or(li.run, n.Run), l.sessions[sess.node]
 	switch {
 	case hello.Refused:
 		l.noteRival(sess, li, now)
@@ -56,16 +56,17 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 	if li.rival != hello.Run {
 		li.rival, li.rivalSince = hello.Run, now
 	}
-	if present == nil || !li.heard.After(li.rivalSince) || now.Sub(li.rivalSince) < rivalProof {
+	// Two hosts are known to run only once the holder has been heard since the other one first asked.
+	if current == nil || !li.heard.After(li.rivalSince) || now.Sub(li.rivalSince) < rivalProofTime {
 		return errs.Unavailablef("another host had the identity of node %s a moment ago: checking whether it still runs", sess.node)
 	}
 	if hello.Run != li.former {
 		l.noteRival(sess, li, now)
-		return Refusal(sess.node, parseHost(present.addr).String())
+		return Refusal(sess.node, parseHost(current.addr).String())
 	}
 	// The host that seemed to have restarted is a copy, since the first one is still running.
-	l.noteRival(present, li, now)
-	present.close(Refusal(sess.node, parseHost(sess.addr).String()))
+	l.noteRival(current, li, now)
+	current.close(Refusal(sess.node, parseHost(sess.addr).String()))
 	li.run, li.former = hello.Run, ""
 	return nil
 }
@@ -74,7 +75,7 @@ func (l *lead) claim(sess *session, n *cluster.Node, li *liveness, hello *Hello,
 // earlier one. If the leader is lost before the first host asks again, the next leader can still
 // recognise a copy.
 func (li *liveness) runToRecord(now time.Time) string {
-	if li.former != "" && now.Sub(li.restarted) < restartOld {
+	if li.former != "" && now.Sub(li.restarted) < restartSettleTime {
 		return li.former
 	}
 	return li.run
@@ -97,7 +98,7 @@ func (l *lead) noteRival(refused *session, li *liveness, now time.Time) {
 // forgetRivals removes the addresses of refused hosts that have stopped asking.
 func (l *lead) forgetRivals(now time.Time) {
 	for id, li := range l.nodes {
-		if li.rivalSeen.IsZero() || now.Sub(li.rivalSeen) < rivalGone {
+		if li.rivalSeen.IsZero() || now.Sub(li.rivalSeen) < rivalExpiry {
 			continue
 		}
 		li.rivalSeen = time.Time{}
@@ -109,8 +110,8 @@ func (l *lead) forgetRivals(now time.Time) {
 	}
 }
 
-// isHolder returns an error unless the daemon start run has the session of the node.
-func (l *lead) isHolder(ctx context.Context, node, run string) error {
+// checkHolder returns an error if the node's session belongs to another start of its daemon than run; see Hello.Run.
+func (l *lead) checkHolder(ctx context.Context, node, run string) error {
 	holder := ""
 	if err := l.do(ctx, func() {
 		if li := l.nodes[node]; li != nil {

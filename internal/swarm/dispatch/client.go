@@ -43,12 +43,12 @@ type StreamHandler func(ctx context.Context, decode func(any) error, send func([
 
 // Timeouts and intervals of the client.
 const (
-	minRetry    = 100 * time.Millisecond
-	maxRetry    = 3 * time.Second
-	answerTime  = 3 * time.Second // for the answer to a heartbeat
-	checkTime   = time.Second     // the same if the manager is suspected to be down
-	sessionOpen = 8 * time.Second // for the first message of a session
-	failedFor   = 10 * time.Second
+	minRetry      = 100 * time.Millisecond
+	maxRetry      = 3 * time.Second
+	answerTimeout = 3 * time.Second  // for the answer to a heartbeat
+	checkTimeout  = time.Second      // for that answer if the manager is suspected to be down
+	sessionOpen   = 8 * time.Second  // for the first message of a session
+	failedFor     = 10 * time.Second // how long a manager is tried last after a failure
 	// statusInterval limits how often a node sends statuses after a burst of statusBurst. Managers
 	// limit the rate of messages, and heartbeats would be delayed.
 	statusInterval = 50 * time.Millisecond
@@ -97,8 +97,8 @@ type Client struct {
 	peers *clusterport.Conns
 	bulk  *clusterport.Conns // for connections from managers, so that their data does not delay the session
 	conns atomic.Int32       // open connections from managers
-	check chan struct{}
-	held  assign.Held // what the agent has; nil if that is unknown; only the goroutine of apply uses it
+	check chan struct{}      // signals a call of Check; capacity 1
+	held  assign.Held        // what the agent has; nil if that is unknown; only the goroutine of apply uses it
 
 	mu       sync.Mutex
 	managers []Manager
@@ -160,7 +160,7 @@ func (c *Client) Run(ctx context.Context) error {
 			wait = minRetry
 		}
 		if errors.As(err, new(*RefusedError)) {
-			wait = 2 * refusedAsk
+			wait = 2 * refusedRetry // the jitter above takes off up to half
 		}
 	}
 	return nil
@@ -191,17 +191,17 @@ func (c *Client) markFailed(addr string) {
 func (c *Client) targets() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var out, last []string
+	var out, failed []string
 	for _, i := range rand.Perm(len(c.managers)) {
 		addr := c.managers[i].Addr
 		if t, ok := c.failed[addr]; ok && time.Since(t) < failedFor {
-			last = append(last, addr)
+			failed = append(failed, addr)
 		} else {
 			out = append(out, addr)
 		}
 	}
-	slices.SortFunc(last, func(a, b string) int { return c.failed[a].Compare(c.failed[b]) })
-	out = append(out, last...)
+	slices.SortFunc(failed, func(a, b string) int { return c.failed[a].Compare(c.failed[b]) })
+	out = append(out, failed...)
 	if c.leader != "" {
 		out = append([]string{c.leader}, slices.DeleteFunc(out, func(a string) bool { return a == c.leader })...)
 	}
@@ -232,7 +232,7 @@ func (c *Client) session(ctx context.Context) error {
 		return fmt.Errorf("manager at %s: %w", addr, clusterport.FromGRPC(err))
 	}
 	s := &clientSession{c: c, addr: addr, cc: cc, stream: stream, sent: map[string]cluster.Status{}, queued: make(chan struct{}, 1), ack: make(chan uint64),
-		newPeriod: make(chan struct{}, 1), opened: opening}
+		newPeriod: make(chan struct{}, 1), openTimer: opening}
 	if p, ok := peer.FromContext(stream.Context()); ok && p.LocalAddr != nil {
 		s.from = parseHost(p.LocalAddr.String())
 	}
@@ -247,7 +247,7 @@ func (c *Client) session(ctx context.Context) error {
 
 // Call calls the leader. It tries all managers, again and again, until ctx ends.
 func (c *Client) Call(ctx context.Context, name string, in any, out redirecter) error {
-	wait, last := minRetry, error(ErrNoLeader)
+	wait, lastErr := minRetry, error(ErrNoLeader)
 	for ctx.Err() == nil {
 		targets := c.targets()
 		for hops := 0; len(targets) > 0 && hops < 8; hops++ {
@@ -262,7 +262,7 @@ func (c *Client) Call(ctx context.Context, name string, in any, out redirecter) 
 				targets = append([]string{out.redirect()}, targets...)
 				continue
 			}
-			if last = err; !errdefs.IsUnavailable(err) && !errors.Is(err, context.DeadlineExceeded) {
+			if lastErr = err; !errdefs.IsUnavailable(err) && !errors.Is(err, context.DeadlineExceeded) {
 				return err
 			}
 		}
@@ -272,5 +272,5 @@ func (c *Client) Call(ctx context.Context, name string, in any, out redirecter) 
 		}
 		wait = min(2*wait, maxRetry)
 	}
-	return last
+	return lastErr
 }

@@ -25,17 +25,17 @@ import (
 // clientSession is one session of a Client. The fields sent, hello, usage and draining belong
 // to the goroutine of send.
 type clientSession struct {
-	c      *Client
-	addr   string // of the manager
-	cc     *grpc.ClientConn
-	stream grpc.ClientStream
-	opened *time.Timer
-	from   netip.Addr
+	c         *Client
+	addr      string // of the manager
+	cc        *grpc.ClientConn
+	stream    grpc.ClientStream
+	openTimer *time.Timer // ends the session if the manager's first message is late
+	from      netip.Addr  // local address of the connection; zero if it is not known
 
-	sent      map[string]cluster.Status
-	queued    chan struct{} // signals that queue has an assignment; capacity 1
-	ack       chan uint64
-	newPeriod chan struct{} // signals a new heartbeat period; capacity 1
+	sent      map[string]cluster.Status // as last sent, by task id
+	queued    chan struct{}             // signals that queue has an assignment; capacity 1
+	ack       chan uint64               // versions that the agent has applied
+	newPeriod chan struct{}             // signals a new heartbeat period; capacity 1
 
 	hello    Hello // as last sent
 	usage    history.Reported
@@ -46,8 +46,8 @@ type clientSession struct {
 	lastMessage time.Time // time of the last message from the manager
 	period      time.Duration
 	queue       []*assignment
-	partial     *assignment
-	version     uint64
+	partial     *assignment // the parts received of an assignment that spans several messages
+	version     uint64      // of the last queued assignment
 }
 
 func (s *clientSession) run(ctx context.Context, cancel context.CancelFunc, renewed <-chan struct{}) error {
@@ -62,15 +62,15 @@ func (s *clientSession) run(ctx context.Context, cancel context.CancelFunc, rene
 	}
 	var wg sync.WaitGroup
 	errs := make(chan error, 3)
-	part := func(f func(context.Context) error) {
+	start := func(f func(context.Context) error) {
 		wg.Go(func() {
 			errs <- f(ctx)
 			cancel()
 		})
 	}
-	part(func(ctx context.Context) error { return s.receive(ctx, &wg) })
-	part(s.apply)
-	part(func(ctx context.Context) error { return s.send(ctx, renewed) })
+	start(func(ctx context.Context) error { return s.receive(ctx, &wg) })
+	start(s.apply)
+	start(func(ctx context.Context) error { return s.send(ctx, renewed) })
 	err := <-errs
 	cancel()
 	wg.Wait()
@@ -80,8 +80,8 @@ func (s *clientSession) run(ctx context.Context, cancel context.CancelFunc, rene
 // receive handles messages from the manager until the stream ends.
 func (s *clientSession) receive(ctx context.Context, wg *sync.WaitGroup) error {
 	for first := true; ; first = false {
-		d := new(toNode)
-		if err := s.stream.RecvMsg(d); err != nil {
+		msg := new(toNode)
+		if err := s.stream.RecvMsg(msg); err != nil {
 			if errors.Is(err, io.EOF) {
 				return errors.New("the manager ended the session")
 			}
@@ -90,35 +90,35 @@ func (s *clientSession) receive(ctx context.Context, wg *sync.WaitGroup) error {
 		s.mu.Lock()
 		s.lastMessage = time.Now()
 		s.mu.Unlock()
-		if d.Redirect != "" {
-			return &redirected{addr: d.Redirect}
+		if msg.Redirect != "" {
+			return &redirected{addr: msg.Redirect}
 		}
-		if d.Refused != "" {
-			return &RefusedError{d.Refused}
+		if msg.Refused != "" {
+			return &RefusedError{msg.Refused}
 		}
 		if first {
-			s.opened.Stop()
+			s.openTimer.Stop()
 			s.c.setLeader(s.addr) // the list of managers may still have an earlier address of it
 			s.c.OnConnect(nil)
 		}
-		if d.Session != nil {
-			s.handleInfo(d.Session)
+		if msg.Session != nil {
+			s.handleInfo(msg.Session)
 		}
-		if d.Beat != 0 {
+		if msg.Beat != 0 {
 			s.mu.Lock()
-			s.answered = max(s.answered, d.Beat)
+			s.answered = max(s.answered, msg.Beat)
 			s.mu.Unlock()
-			if d.Now != 0 {
-				s.compareClock(time.Until(time.Unix(0, d.Now)))
+			if msg.Now != 0 {
+				s.compareClock(time.Until(time.Unix(0, msg.Now)))
 			}
 		}
-		if d.Assign != nil {
-			if err := s.assigned(d.Assign); err != nil {
+		if msg.Assign != nil {
+			if err := s.queueAssignment(msg.Assign); err != nil {
 				return err
 			}
 		}
-		if d.Open != nil {
-			wg.Go(func() { s.open(ctx, d.Open) })
+		if msg.Open != nil {
+			wg.Go(func() { s.open(ctx, msg.Open) })
 		}
 	}
 }
@@ -154,9 +154,9 @@ func (s *clientSession) handleInfo(info *Session) {
 	s.c.OnSession(*info)
 }
 
-// assigned queues an assignment. If a version is missing, the session ends, and the next one
+// queueAssignment queues an assignment. If a version is missing, the session ends, and the next one
 // begins with the complete set.
-func (s *clientSession) assigned(a *assignment) error {
+func (s *clientSession) queueAssignment(a *assignment) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.partial; p != nil {
@@ -246,15 +246,15 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 	var deadline <-chan time.Time // for the answer to beat
 	var sendTime, due time.Time   // when it was sent, and when the timeout ends
 	await := func(d time.Duration) { sendTime, due, deadline = time.Now(), time.Now().Add(d), time.After(d) }
-	next := time.NewTimer(s.interval()) // the first message of a busy manager may take longer
-	defer next.Stop()
-	observe := true // all statuses at the start
-	changed, gathered := s.c.Agent.Changed(), (<-chan time.Time)(nil)
-	free := rate.NewLimiter(rate.Every(statusInterval), statusBurst)
+	beatTimer := time.NewTimer(s.interval()) // no heartbeat at once: a busy manager's first message may take long
+	defer beatTimer.Stop()
+	sendStatuses := true // all statuses at the start
+	changed, throttleEnd := s.c.Agent.Changed(), (<-chan time.Time)(nil)
+	limiter := rate.NewLimiter(rate.Every(statusInterval), statusBurst)
 	for {
 		u := new(fromNode)
-		if observe {
-			u.Statuses, observe = s.news(), false
+		if sendStatuses {
+			u.Statuses, sendStatuses = s.changedStatuses(), false
 		}
 		select {
 		case u.Ack = <-s.ack:
@@ -269,46 +269,46 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 		case <-renewed:
 			return errRenewed
 		case <-changed:
-			if observe = free.Allow(); !observe {
-				changed, gathered = nil, time.After(statusInterval)
+			if sendStatuses = limiter.Allow(); !sendStatuses {
+				changed, throttleEnd = nil, time.After(statusInterval)
 			}
 		case <-s.c.Traffic.Changed(): // post sends it
-		case <-gathered:
-			changed, gathered, observe = s.c.Agent.Changed(), nil, true
+		case <-throttleEnd:
+			changed, throttleEnd, sendStatuses = s.c.Agent.Changed(), nil, true
 		case <-s.newPeriod:
-			next.Reset(s.interval())
+			beatTimer.Reset(s.interval())
 		case v := <-s.ack:
-			if err := s.post(ctx, &fromNode{Ack: v, Hello: s.changed()}); err != nil {
+			if err := s.post(ctx, &fromNode{Ack: v, Hello: s.changedHello()}); err != nil {
 				return err
 			}
 		case <-s.c.Redescribe:
-			if err := s.post(ctx, &fromNode{Hello: s.changed()}); err != nil {
+			if err := s.post(ctx, &fromNode{Hello: s.changedHello()}); err != nil {
 				return err
 			}
 		case <-s.c.check:
 			beat++
-			await(checkTime)
-			if err := s.post(ctx, &fromNode{Beat: beat, Hello: s.changed()}); err != nil {
+			await(checkTimeout)
+			if err := s.post(ctx, &fromNode{Beat: beat, Hello: s.changedHello()}); err != nil {
 				return err
 			}
-		case <-next.C:
+		case <-beatTimer.C:
 			beat++
 			if deadline == nil {
-				await(answerTime)
+				await(answerTimeout)
 			}
-			next.Reset(s.interval())
-			if err := s.post(ctx, &fromNode{Beat: beat, Hello: s.changed(), Usage: s.used()}); err != nil {
+			beatTimer.Reset(s.interval())
+			if err := s.post(ctx, &fromNode{Beat: beat, Hello: s.changedHello(), Usage: s.unsentUsage()}); err != nil {
 				return err
 			}
 		case <-deadline:
 			deadline = nil
 			s.mu.Lock()
-			late, spoke := s.answered < beat, s.lastMessage.After(sendTime)
+			unanswered, heard := s.answered < beat, s.lastMessage.After(sendTime)
 			s.mu.Unlock()
 			switch {
-			case !late:
-			case time.Since(due) > suspendedFor, spoke: // this host was suspended, or the manager is busy
-				await(checkTime)
+			case !unanswered:
+			case time.Since(due) > suspendedFor, heard: // this host was suspended, or the manager is busy
+				await(checkTimeout)
 			default:
 				return errors.New("the manager does not answer")
 			}
@@ -316,8 +316,8 @@ func (s *clientSession) send(ctx context.Context, renewed <-chan struct{}) error
 	}
 }
 
-// changed returns the node's description if it has changed since it was sent.
-func (s *clientSession) changed() *Hello {
+// changedHello returns the node's description if it has changed since it was sent.
+func (s *clientSession) changedHello() *Hello {
 	hello := s.c.Hello(s.from)
 	if reflect.DeepEqual(hello, s.hello) {
 		return nil
@@ -326,8 +326,8 @@ func (s *clientSession) changed() *Hello {
 	return &hello
 }
 
-// used returns what the node and its tasks have used and the manager does not know yet.
-func (s *clientSession) used() []history.Part {
+// unsentUsage returns what the node and its tasks have used and the manager does not know yet.
+func (s *clientSession) unsentUsage() []history.Part {
 	if s.c.Usage == nil {
 		return nil
 	}
@@ -348,6 +348,8 @@ func (s *clientSession) interval() time.Duration {
 	return p - p/10 + rand.N(p/5+1)
 }
 
+// post sends u, unless it is empty. Statuses and usage that exceed one message, and the traffic report if it has
+// changed, are sent before it.
 func (s *clientSession) post(ctx context.Context, u *fromNode) error {
 	for rest := u.Statuses; len(rest) > 0; {
 		n := statusesPerMessage(rest)
@@ -387,11 +389,11 @@ func (s *clientSession) transmit(ctx context.Context, u *fromNode) error {
 	return clusterport.FromGRPC(err)
 }
 
-// news returns the statuses that have changed since they were sent in this session.
-func (s *clientSession) news() []TaskStatus {
-	now := s.c.Agent.Statuses()
+// changedStatuses returns the statuses that have changed since they were sent in this session.
+func (s *clientSession) changedStatuses() []TaskStatus {
+	current := s.c.Agent.Statuses()
 	var out []TaskStatus
-	for id, st := range now {
+	for id, st := range current {
 		truncateStatus(&st)
 		if old, ok := s.sent[id]; !ok || !sameStatus(old, st) {
 			out = append(out, TaskStatus{ID: id, Status: st})
@@ -399,7 +401,7 @@ func (s *clientSession) news() []TaskStatus {
 		}
 	}
 	for id := range s.sent {
-		if _, ok := now[id]; !ok {
+		if _, ok := current[id]; !ok {
 			delete(s.sent, id)
 		}
 	}

@@ -62,7 +62,7 @@ func newConn(stream messages, peer string, reason func(error) error, end func())
 func (c *conn) receive() {
 	defer c.end()
 	defer close(c.lost)
-	for over := false; ; {
+	for sawEnd := false; ; {
 		f := new(frame)
 		err := c.stream.RecvMsg(f)
 		if err == nil && f.Err != nil {
@@ -72,7 +72,7 @@ func (c *conn) receive() {
 			c.err = c.reason(err)
 			return
 		}
-		if len(f.Data) > 0 && !over {
+		if len(f.Data) > 0 && !sawEnd {
 			select {
 			case c.received <- f.Data:
 			case <-c.closed: // as with TCP, the other end must not go on sending
@@ -80,8 +80,8 @@ func (c *conn) receive() {
 				return
 			}
 		}
-		if (f.End || f.Closed) && !over {
-			over = true
+		if (f.End || f.Closed) && !sawEnd {
+			sawEnd = true
 			close(c.eof)
 		}
 		if f.Closed { // everything before it was read
@@ -128,7 +128,7 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) Write(p []byte) (n int, err error) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	defer c.bound()()
+	defer c.watchWrite()()
 	for len(p) > 0 {
 		data := p[:min(len(p), maxData)]
 		if err := c.send(&frame{Data: data}); err != nil {
@@ -139,9 +139,9 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// bound ends the stream at the write deadline or when c is closed, unless the returned function is
-// called before. Nothing else ends a call that waits for the other end.
-func (c *conn) bound() (stop func()) {
+// watchWrite ends the stream at the write deadline or when c is closed, unless the returned function is
+// called before. Only the end of the stream interrupts a SendMsg that waits for the other end.
+func (c *conn) watchWrite() (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		select {
@@ -158,7 +158,7 @@ func (c *conn) bound() (stop func()) {
 
 // send sends a frame. The caller holds writing.
 func (c *conn) send(f *frame) error {
-	broken := func() error {
+	writeErr := func() error {
 		switch {
 		case isClosed(c.closed):
 			return net.ErrClosed
@@ -171,7 +171,7 @@ func (c *conn) send(f *frame) error {
 		}
 		return nil
 	}
-	if err := broken(); err != nil {
+	if err := writeErr(); err != nil {
 		return err
 	}
 	err := c.stream.SendMsg(f)
@@ -181,7 +181,7 @@ func (c *conn) send(f *frame) error {
 	if errors.Is(err, io.EOF) { // the stream has ended, and receive gets the reason
 		<-c.lost
 	}
-	if cause := broken(); cause != nil {
+	if cause := writeErr(); cause != nil {
 		return cause
 	}
 	return c.reason(err)
@@ -194,7 +194,7 @@ func (c *conn) CloseWrite() error {
 	if c.ended {
 		return nil
 	}
-	defer c.bound()()
+	defer c.watchWrite()()
 	err := c.send(&frame{End: true})
 	c.ended = true
 	return err
@@ -267,14 +267,14 @@ func (d *deadline) set(t time.Time) {
 		<-d.passed // the timer is closing it
 	}
 	d.timer = nil
-	over, left := isClosed(d.passed), time.Until(t)
+	expired, left := isClosed(d.passed), time.Until(t)
 	if !t.IsZero() && left <= 0 {
-		if !over {
+		if !expired {
 			close(d.passed)
 		}
 		return
 	}
-	if over {
+	if expired {
 		d.passed = make(chan struct{})
 	}
 	if passed := d.passed; !t.IsZero() {

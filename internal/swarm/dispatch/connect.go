@@ -45,7 +45,7 @@ func (s *Server) Connect(ctx context.Context, nodeID, kind string) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return newConn(r.stream, nodeID, func(error) error { return lostNode(l, nodeID) }, endedWith(r, sess)), nil
+	return newConn(r.stream, nodeID, func(error) error { return lostNode(l, nodeID) }, endWithSession(r, sess)), nil
 }
 
 // connectHere makes a node open a stream to the leader and waits until the node has accepted the
@@ -76,9 +76,9 @@ func (s *Server) connectHere(ctx context.Context, l *lead, nodeID, kind string) 
 	return r, sess, nil
 }
 
-// endedWith returns a function that ends a stream. The stream also ends with the node's session:
+// endWithSession returns a function that ends a stream. The stream also ends with the node's session:
 // without it, a lost host would be noticed much later.
-func endedWith(r *reverse, sess *session) (end func()) {
+func endWithSession(r *reverse, sess *session) (end func()) {
 	go func() {
 		select {
 		case <-sess.over:
@@ -132,7 +132,7 @@ func (s *Server) connectThrough(ctx context.Context, leader string, req *watchRe
 		return nil, err
 	}
 	return newConn(stream, req.NodeID, func(err error) error {
-		if known := new(clusterport.RemoteError); errors.As(err, &known) { // the leader has sent the reason
+		if remote := new(clusterport.RemoteError); errors.As(err, &remote) { // the leader has sent the reason
 			return err
 		}
 		return errLostLeader(req.NodeID)
@@ -154,12 +154,12 @@ func (s *Server) serveConnect(_ clusterport.Caller, stream grpc.ServerStream) er
 	if err != nil {
 		return stream.SendMsg(&frame{Err: clusterport.ToWire(err)})
 	}
-	end := endedWith(r, sess)
+	end := endWithSession(r, sess)
 	defer end()
 	if err := stream.SendMsg(&frame{Ready: true}); err != nil {
 		return err
 	}
-	go func() { // returns after this handler at the latest
+	go func() { // ends at the latest when this handler has returned
 		defer end()
 		_, _ = relay(r.stream, stream)
 	}()
@@ -190,7 +190,7 @@ func relay(to, from messages) (closed bool, err error) {
 func (s *clientSession) accept(ctx context.Context, o *open, take func(net.Conn)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := s.answer(ctx, cancel, o)
+	stream, err := s.openReverse(ctx, cancel, o)
 	if err != nil {
 		s.c.Log.Debug("connection from a manager failed", "kind", o.Kind, "err", err)
 		return
@@ -209,10 +209,10 @@ func (s *clientSession) accept(ctx context.Context, o *open, take func(net.Conn)
 	<-ctx.Done()
 }
 
-// answer opens the stream that a manager asks for. cancel ends ctx, which is that of the stream.
-func (s *clientSession) answer(ctx context.Context, cancel func(), o *open) (grpc.ClientStream, error) {
-	late := time.AfterFunc(openTimeout, cancel)
-	defer late.Stop()
+// openReverse opens the stream that a manager asks for. cancel ends ctx, which is that of the stream.
+func (s *clientSession) openReverse(ctx context.Context, cancel func(), o *open) (grpc.ClientStream, error) {
+	timeout := time.AfterFunc(openTimeout, cancel)
+	defer timeout.Stop()
 	cc, err := s.c.bulk.To(s.addr)
 	if err != nil {
 		return nil, err

@@ -12,9 +12,9 @@ import (
 // Limits of texts from a node. The node applies them before it sends a status, because the manager
 // closes the session of a node that exceeds them.
 const (
-	maxText     = 4 << 10
-	chunkUp     = 32 << 10 // approximate size of a message from a node
-	maxOfStatus = 64 << 10
+	maxText       = 4 << 10
+	nodeChunkLen  = 32 << 10 // approximate size of a message from a node
+	maxStatusSize = 64 << 10
 	// partsPerMessage limits the usage in a message. A part has at most 0.6 KB.
 	partsPerMessage = 100
 )
@@ -60,7 +60,7 @@ func fitDisk(d cluster.DiskState) cluster.DiskState {
 // names are removed, not the ports.
 func truncateStatus(st *cluster.Status) {
 	st.Message, st.Err = clip(st.Message), clip(st.Err)
-	if statusSize(st) <= maxOfStatus {
+	if statusSize(st) <= maxStatusSize {
 		return
 	}
 	ports := make([]swarm.PortConfig, len(st.Ports))
@@ -83,7 +83,7 @@ func statusSize(st *cluster.Status) int {
 // statusesPerMessage returns how many statuses fit into one message, at least one.
 func statusesPerMessage(all []TaskStatus) (n int) {
 	for size := 0; n < len(all); n++ {
-		if size += statusSize(&all[n].Status); size > chunkUp && n > 0 {
+		if size += statusSize(&all[n].Status); size > nodeChunkLen && n > 0 {
 			return n
 		}
 	}

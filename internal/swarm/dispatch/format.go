@@ -15,11 +15,11 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// readsState refuses a manager that cannot read the format of the replicated state.
-func readsState(v store.View, reads uint32) error {
-	if reads = max(reads, store.FormatFirst); reads < v.Format() {
+// checkReadsFormat returns an error if a manager that reads formats up to supported cannot read the replicated state.
+func checkReadsFormat(v store.View, supported uint32) error {
+	if supported = max(supported, store.FormatFirst); supported < v.Format() {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-			"the swarm's state is in format %d, and the skep of this node reads up to %d: install the other managers' version", v.Format(), reads))
+			"the swarm's state is in format %d, and the skep of this node reads up to %d: install the other managers' version", v.Format(), supported))
 	}
 	return nil
 }
@@ -43,15 +43,15 @@ func noteCertificate(n *cluster.Node, sess *session) bool {
 // recorded when the format rises.
 func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 	run, key := l.nodes[n.ID].runToRecord(time.Now()), l.nodes[n.ID].wireGuard
-	same := func(n *cluster.Node) bool {
+	upToDate := func(n *cluster.Node) bool {
 		return n.SupportedFormat == sess.supportedFormat && n.Run == run && n.PortOffset == uint16(sess.offset.Load()) &&
 			(len(n.WireGuard) > 0 || key == nil)
 	}
-	if same(n) || l.srv.Store.View().Format() < store.FormatSecond {
+	if upToDate(n) || l.srv.Store.View().Format() < store.FormatSecond {
 		return
 	}
 	l.writer.node(n.ID, func(n *cluster.Node) bool {
-		changed := noteCertificate(n, sess) || !same(n)
+		changed := noteCertificate(n, sess) || !upToDate(n)
 		n.SupportedFormat, n.Run, n.PortOffset = sess.supportedFormat, run, uint16(sess.offset.Load())
 		if len(n.WireGuard) == 0 {
 			n.WireGuard = key
@@ -60,9 +60,9 @@ func (l *lead) noteDaemon(sess *session, n *cluster.Node) {
 	})
 }
 
-// raise changes the state to the newest format that all managers can read. Every manager, also one
+// raiseFormat changes the state to the newest format that all managers can read. Every manager, also one
 // that is being promoted, must be connected.
-func (l *lead) raise(ctx context.Context, g *errgroup.Group) {
+func (l *lead) raiseFormat(ctx context.Context, g *errgroup.Group) {
 	v := l.srv.Store.View()
 	for id, sess := range l.sessions {
 		if n := v.Node(id); n != nil {

@@ -47,7 +47,7 @@ func FuzzMessages(f *testing.F) {
 		d := new(toNode)
 		if c.Unmarshal(data, d) == nil && d.Assign != nil {
 			s := &clientSession{queued: make(chan struct{}, 1)}
-			if s.assigned(d.Assign) == nil && s.partial == nil {
+			if s.queueAssignment(d.Assign) == nil && s.partial == nil {
 				_, _ = assign.Decode(d.Assign.Items, c.Decode)
 			}
 		}

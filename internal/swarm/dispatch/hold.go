@@ -10,15 +10,15 @@ import (
 // hold delays the stop of a task, or the end of a node that leaves, until no node sends
 // connections to its tasks and no gateway has open requests at them.
 type hold struct {
-	pass     uint64
-	until    time.Time
+	pass     uint64    // the planner's pass that took the tasks out of the load balancers
+	until    time.Time // when it is released in any case
 	tasks    []string
 	networks []string
 	released bool
 	gone     chan struct{} // closed on release, for a node that leaves
 }
 
-// hold reports whether the node must not stop t yet.
+// hold reports whether the node must not stop t yet. The first call for a task starts its hold.
 func (l *lead) hold(t *cluster.Task, now time.Time) bool {
 	h := l.holds[t.ID]
 	if h == nil {
@@ -49,11 +49,11 @@ func (l *lead) releaseHolds(now time.Time) {
 	}
 	behind, draining := l.behind(), l.draining()
 	l.holding = slices.DeleteFunc(l.holding, func(h *hold) bool {
-		sends := func(network string) bool {
-			pass, late := behind[network]
-			return late && pass <= h.pass
+		stillSends := func(network string) bool {
+			pass, lagging := behind[network]
+			return lagging && pass <= h.pass
 		}
-		if !h.released && (!now.Before(h.until) || !slices.ContainsFunc(h.networks, sends) && !slices.ContainsFunc(h.tasks, draining)) {
+		if !h.released && (!now.Before(h.until) || !slices.ContainsFunc(h.networks, stillSends) && !slices.ContainsFunc(h.tasks, draining)) {
 			h.released, l.passDue = true, true
 			if h.gone != nil {
 				close(h.gone)
@@ -72,13 +72,13 @@ func (l *lead) behind() map[string]uint64 {
 		dead = l.srv.Suspects.Dead()
 	}
 	for id, sess := range l.sessions {
-		first, late := sess.behind()
-		if !late || slices.Contains(dead, id) {
+		oldest, lagging := sess.behind()
+		if !lagging || slices.Contains(dead, id) {
 			continue
 		}
 		for _, n := range l.plan.Networks(id) {
-			if pass, known := out[n]; !known || first < pass {
-				out[n] = first
+			if pass, known := out[n]; !known || oldest < pass {
+				out[n] = oldest
 			}
 		}
 	}

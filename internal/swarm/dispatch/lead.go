@@ -24,22 +24,22 @@ import (
 // Timeouts and intervals. Those of heartbeats are Docker's.
 const (
 	defaultPeriod   = 5 * time.Second
-	missedPeriods   = 3
-	gracePeriods    = 6 // after a change of leader
+	missedPeriods   = 3 // without a heartbeat, after which a node is down
+	gracePeriods    = 6 // replaces missedPeriods after a change of leader, and for new nodes
 	registerWindow  = 8 * time.Second
-	maxRegistered   = 3
+	maxRegistered   = 3                // sessions that a node may open within registerWindow
 	holdTime        = 10 * time.Second // how long the stop of a task waits for nodes that do not acknowledge it
 	leaveTime       = 3 * time.Second  // the same for a node that leaves
-	probeAgain      = time.Second
+	probeAgain      = time.Second      // between the probes of a suspected node
 	messageDown     = "heartbeat failure"
 	messageLeft     = cluster.NodeLeft
 	messageHalted   = cluster.NodeHalted
 	messageLost     = "the host does not answer"
-	planShare       = 4 // planning takes at most 1/planShare of the time
-	firstIdle       = 250 * time.Microsecond
-	longestIdle     = 10 * time.Millisecond
+	planShare       = 4                      // planning takes at most 1/planShare of the time
+	firstIdle       = 250 * time.Microsecond // lower bound of lead.idle, unless that is zero
+	longestIdle     = 10 * time.Millisecond  // upper bound of lead.idle
 	sendPause       = 200 * time.Microsecond // delay of the next pass for each node that was sent something
-	longestInterval = time.Hour
+	longestInterval = time.Hour              // initial deadline of a node that is known to be down
 	renewalShare    = 100 * time.Millisecond // for each node, when all nodes renew their certificates
 	checkInterval   = time.Second            // a longer gap between checks means that this process was suspended
 )
@@ -59,12 +59,12 @@ type lead struct {
 	spread     time.Duration // see Session
 	sessions   map[string]*session
 	nodes      map[string]*liveness
-	holds      map[string]*hold
-	holding    []*hold   // holds that are not released yet
-	lastReturn time.Time // when the last node reconnected after the change of leader
+	holds      map[string]*hold // by task id
+	holding    []*hold          // holds that are not released yet
+	lastReturn time.Time        // when the last node reconnected after the change of leader
 	probes     chan probeResult
-	passDue    bool // assignments must be computed again
-	nextPass   time.Time
+	passDue    bool          // assignments must be computed again
+	nextPass   time.Time     // earliest time of the next pass
 	idle       time.Duration // delay of the next pass; grows while passes change nothing
 	checkAt    time.Time     // no deadline is earlier
 	raising    bool          // a change of the state's format is being proposed
@@ -74,14 +74,14 @@ type lead struct {
 // liveness is what the leader knows about the connection of a node.
 type liveness struct {
 	until      time.Time // deadline of the next heartbeat
-	heard      time.Time
+	heard      time.Time // time of the node's last message
 	down       bool
-	unknown    bool
-	registered []time.Time
-	probing    bool
-	probeAfter time.Time
-	run        string // Run of the daemon that has, or last had, the session; see Hello
-	former     string // the run before a restart, which was at restarted
+	unknown    bool        // the node has not connected since the change of leader
+	registered []time.Time // when it opened sessions, within registerWindow
+	probing    bool        // a probe of its host is running
+	probeAfter time.Time   // time of the next probe; zero if none is planned
+	run        string      // Run of the daemon that has, or last had, the session; see Hello
+	former     string      // the run before a restart, which was at restarted
 	restarted  time.Time
 	rival      string // another run that asks for the session, since rivalSince
 	rivalSince time.Time
@@ -93,7 +93,7 @@ type liveness struct {
 
 type probeResult struct {
 	node  string
-	since time.Time
+	since time.Time // when the probe began
 	alive bool
 }
 
@@ -117,7 +117,7 @@ func (l *lead) run(ctx context.Context, g *errgroup.Group) error {
 	changed, stop := l.srv.Store.Watch(store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindNetwork, store.KindSecret,
 		store.KindVolume, store.KindGatewayFile, store.KindPlugin)
 	defer stop()
-	for l.srv.Store.View().Cluster() == nil { // a new swarm would refuse its own founder
+	for l.srv.Store.View().Cluster() == nil { // until a new swarm is in the log, it would refuse its first node
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -353,6 +353,7 @@ func (l *lead) register(ctx context.Context, sess *session, hello *Hello) error 
 	return err
 }
 
+// admit is register in the goroutine of run. It returns an error if the node may not have a session now.
 func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	n := l.srv.Store.View().Node(sess.node)
 	if n == nil {
@@ -387,11 +388,12 @@ func (l *lead) admit(sess *session, hello *Hello, now time.Time) error {
 	}
 	l.sessions[sess.node], sess.supportedFormat = sess, hello.SupportedFormat
 	li.wireGuard = validKey(hello.WireGuard)
-	l.alive(sess.node)
+	l.markAlive(sess.node)
+	// The zero status removes the state "unknown" that startGracePeriod has set.
 	l.srv.Store.ObserveNode(sess.node, cluster.NodeStatus{})
 	l.writer.node(sess.node, l.registration(sess, hello, now))
 	l.noteDaemon(sess, n)
-	l.sendChanges(sess, n) // the result of the last pass; other nodes get this node with the next one
+	l.sendChanges(sess, n) // sends the last pass; the next one tells other nodes about this one
 	l.passDue = true
 	return nil
 }
@@ -419,7 +421,7 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 		}
 	}
 	hello.DataAddr = cluster.TunnelAddr(c.ID, sess.node)
-	if seen := parseHost(sess.addr); hello.From.IsValid() && hello.From != seen {
+	if seen := parseHost(sess.addr); hello.From.IsValid() && hello.From != seen { // the node is behind NAT
 		hello.Addr, hello.Tunnel.Endpoint = seen, netip.AddrPort{}
 	}
 	return nil
@@ -427,7 +429,7 @@ func (l *lead) checkTunnel(sess *session, hello *Hello) error {
 
 // registration returns the change to the record of a node when it connects.
 func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit {
-	kept := l.keepsFields()
+	keepsFields := l.keepsFields()
 	subnets := l.srv.Store.View().Cluster().InPools(hello.HostSubnets)
 	if cluster.ValidPortOffset(hello.PortOffset) {
 		sess.offset.Store(uint32(hello.PortOffset))
@@ -439,9 +441,9 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 			addr = parseHost(sess.addr)
 		}
 		n.Role, n.Description, n.DataAddr, n.ESP = sess.peer.Role, hello.Description, hello.DataAddr, validKey(hello.ESP)
-		n.Replaced = n.Replaced && n.Role != n.Spec.Role // until it is a worker, or was promoted
-		shown := kept && noteCertificate(n, sess)
-		if kept {
+		n.Replaced = n.Replaced && n.Role != n.Spec.Role // cleared when its certificate has the role of its spec
+		certChanged := keepsFields && noteCertificate(n, sess)
+		if keepsFields {
 			n.PortOffset, n.HostSubnets, n.Disk = uint16(sess.offset.Load()), subnets, fitDisk(hello.Disk)
 			n.WireGuard = validKey(hello.WireGuard)
 		}
@@ -452,7 +454,7 @@ func (l *lead) registration(sess *session, hello *Hello, now time.Time) nodeEdit
 		if n.Status.State != swarm.NodeStateReady || n.Status.Addr != addr.String() {
 			n.Status = cluster.NodeStatus{State: swarm.NodeStateReady, Addr: addr.String(), Since: now}
 		}
-		return shown || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
+		return certChanged || n.Replaced != old.Replaced || n.Role != old.Role || n.DataAddr != old.DataAddr ||
 			n.PortOffset != old.PortOffset || n.Tunnel != old.Tunnel || n.Status != old.Status || n.Disk != old.Disk ||
 			!bytes.Equal(n.ESP, old.ESP) || !bytes.Equal(n.WireGuard, old.WireGuard) ||
 			!slices.Equal(n.HostSubnets, old.HostSubnets) || !reflect.DeepEqual(n.Description, old.Description)
@@ -467,6 +469,7 @@ func validKey(key []byte) []byte {
 	return key
 }
 
+// parseHost returns the IP address in HOST:PORT, or zero if that is invalid.
 func parseHost(hostport string) netip.Addr {
 	ap, err := netip.ParseAddrPort(hostport)
 	if err != nil {
@@ -486,8 +489,8 @@ func (l *lead) unregister(sess *session) {
 	})
 }
 
-// alive extends the heartbeat deadline of a node.
-func (l *lead) alive(node string) {
+// markAlive extends the heartbeat deadline of a node.
+func (l *lead) markAlive(node string) {
 	if li := l.nodes[node]; li != nil && l.sessions[node] != nil {
 		now := time.Now()
 		li.heard, li.until = now, now.Add(missedPeriods*l.period())

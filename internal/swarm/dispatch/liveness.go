@@ -30,9 +30,9 @@ func (s *Server) watchSuspects() (<-chan struct{}, func()) {
 
 // extendDeadlines adds the time in which this process was suspended to the heartbeat deadline of
 // every node. Heartbeats from that time may still wait to be read.
-func (l *lead) extendDeadlines(held time.Duration) {
+func (l *lead) extendDeadlines(suspended time.Duration) {
 	for _, li := range l.nodes {
-		li.until = li.until.Add(held)
+		li.until = li.until.Add(suspended)
 	}
 }
 
@@ -53,7 +53,7 @@ func (l *lead) tick(ctx context.Context, g *errgroup.Group, now time.Time) {
 	}
 	l.releaseHolds(now)
 	l.forgetRivals(now)
-	l.raise(ctx, g)
+	l.raiseFormat(ctx, g)
 }
 
 // markDown sets a node's state to down, so that its tasks are replaced.
@@ -64,7 +64,7 @@ func (l *lead) markDown(id string, li *liveness, reason string, now time.Time) {
 		delete(l.sessions, id)
 	}
 	l.srv.Log.Info("node is down", "node", id, "hostname", l.hostname(id), "why", reason)
-	l.srv.Store.ObserveNode(id, cluster.NodeStatus{})
+	l.srv.Store.ObserveNode(id, cluster.NodeStatus{}) // removes the state "unknown", if it is set
 	l.writer.node(id, func(n *cluster.Node) bool {
 		if n.Status.State == swarm.NodeStateDown {
 			return false

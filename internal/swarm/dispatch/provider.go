@@ -18,7 +18,7 @@ import (
 // Secrets with a driver are stored by a Docker secret plugin on the managers. The leader calls the
 // plugin, so that a node gets only the secrets of its own tasks.
 
-// Plugins calls plugins on this host by Docker's plugin protocol. Ask returns
+// Plugins calls plugins on this host by Docker's plugin protocol. Call returns
 // errdefs.ErrInvalidArgument if the plugin refuses the request, and errdefs.ErrUnavailable if
 // there is no such plugin or it does not answer in time.
 type Plugins interface {
@@ -122,9 +122,10 @@ func (s *Server) secret(ctx context.Context, caller clusterport.Caller, in *secr
 	return &secretReply{Value: value, Err: clusterport.ToWire(err)}, nil
 }
 
+// provided checks that a task of the node needs the secret, and reads it from its plugin.
 func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (none cluster.Provided, err error) {
 	v := s.Store.View()
-	sec, ask := question(v, node, in)
+	sec, req := secretFor(v, node, in)
 	switch {
 	case sec == nil:
 		return none, errs.Deniedf("no task %s of node %s needs the secret %s", in.TaskID, node, in.SecretID)
@@ -134,7 +135,7 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 		return none, errs.Unavailablef("secret %s: this manager has no plugins", sec.Spec.Name)
 	}
 	var answer secretAnswer
-	if err := s.Plugins.Call(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, ask, &answer); err != nil {
+	if err := s.Plugins.Call(ctx, sec.Spec.Driver.Name, secretProvider, getSecret, provideWithin, req, &answer); err != nil {
 		return none, err
 	}
 	if len(answer.Value) == 0 || len(answer.Value) >= maxProvided {
@@ -144,18 +145,18 @@ func (s *Server) provided(ctx context.Context, node string, in *secretRequest) (
 	return cluster.Provided{Data: answer.Value, Once: answer.DoNotReuse}, nil
 }
 
-// question returns a secret that an active task of the node refers to, and the request to its
+// secretFor returns a secret that an active task of the node refers to, and the request to its
 // plugin; nil if there is no such task.
-func question(v store.View, node string, in *secretRequest) (*cluster.Secret, *secretQuestion) {
+func secretFor(v store.View, node string, in *secretRequest) (*cluster.Secret, *secretQuestion) {
 	t := v.Task(in.TaskID)
 	if t == nil || t.NodeID != node || !t.Active() {
 		return nil, nil
 	}
-	of := v.SpecOf(t.ServiceID, t.SpecVersion)
-	if of == nil || of.Spec.TaskTemplate.ContainerSpec == nil {
+	version := v.SpecOf(t.ServiceID, t.SpecVersion)
+	if version == nil || version.Spec.TaskTemplate.ContainerSpec == nil {
 		return nil, nil
 	}
-	spec, c := of.Spec, of.Spec.TaskTemplate.ContainerSpec
+	spec, c := version.Spec, version.Spec.TaskTemplate.ContainerSpec
 	sec := store.Secrets.Get(v, in.SecretID)
 	if sec == nil || !slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r != nil && r.SecretID == in.SecretID }) {
 		return nil, nil

@@ -130,7 +130,7 @@ func (s *Server) leading() (*lead, string, error) {
 	return nil, addr, nil
 }
 
-// leadingSoon does the same, but waits up to electionWait for an election to end.
+// leadingSoon is leading, but waits up to electionWait for an election to end.
 func (s *Server) leadingSoon(ctx context.Context) (*lead, string, error) {
 	deadline := time.Now().Add(electionWait)
 	for {
@@ -139,7 +139,7 @@ func (s *Server) leadingSoon(ctx context.Context) (*lead, string, error) {
 			return l, addr, err
 		}
 		select {
-		case <-time.After(electionLook):
+		case <-time.After(electionPoll):
 		case <-ctx.Done():
 			return nil, "", err
 		case <-s.stop:

@@ -52,11 +52,11 @@ type session struct {
 	mu         sync.Mutex
 	heldDigest []byte   // digest of the items that the node has from an earlier session, until they were compared
 	info       *Session // not sent yet
-	beat       uint64
-	opens      []*open
+	beat       uint64   // number of the heartbeat to answer; 0 if there is none
+	opens      []*open  // requests for streams, not sent yet
 	batch      *batch
 	unacked    []sentVersion // sent, not acknowledged
-	version    uint64
+	version    uint64        // of the last assignment that was sent
 }
 
 // chunkLen is the approximate size of a message with assignments.
@@ -125,20 +125,20 @@ func (s *session) add(items []*assign.Item, complete bool, pass uint64) bool {
 	return ok
 }
 
-// behind returns the oldest pass that the node has not acknowledged; late is false if there is
+// behind returns the oldest pass that the node has not acknowledged; lagging is false if there is
 // none.
-func (s *session) behind() (pass uint64, late bool) {
+func (s *session) behind() (pass uint64, lagging bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.batch != nil {
-		pass, late = s.batch.first, true
+		pass, lagging = s.batch.first, true
 	}
 	for _, m := range s.unacked {
-		if !late || m.first < pass {
-			pass, late = m.first, true
+		if !lagging || m.first < pass {
+			pass, lagging = m.first, true
 		}
 	}
-	return pass, late
+	return pass, lagging
 }
 
 // acked handles the acknowledgement of a version.
@@ -216,11 +216,11 @@ func (s *Server) serveSession(caller clusterport.Caller, stream grpc.ServerStrea
 	defer cancel()
 	// The goroutine ends after this handler, because only the return of the handler makes RecvMsg
 	// fail.
-	ups := make(chan *fromNode)
+	incoming := make(chan *fromNode)
 	recvErr := make(chan error, 1)
-	go func() { recvErr <- receive(ctx, stream, ups) }()
+	go func() { recvErr <- receive(ctx, stream, incoming) }()
 
-	first, err := firstHello(ctx, ups, recvErr)
+	first, err := firstHello(ctx, incoming, recvErr)
 	if err != nil {
 		return err
 	}
@@ -228,7 +228,7 @@ func (s *Server) serveSession(caller clusterport.Caller, stream grpc.ServerStrea
 	defer close(sess.over)
 	sess.heldDigest = first.Holds
 	if err := l.register(ctx, sess, first.Hello); err != nil {
-		return refused(stream, err)
+		return sendRefusal(stream, err)
 	}
 	defer l.unregister(sess)
 	sent := make(chan error, 1)
@@ -239,35 +239,35 @@ func (s *Server) serveSession(caller clusterport.Caller, stream grpc.ServerStrea
 	}()
 	for {
 		select {
-		case u := <-ups:
+		case u := <-incoming:
 			if err := l.receive(ctx, sess, u); err != nil {
 				return err
 			}
 		case err := <-recvErr:
 			return err
 		case err := <-sent:
-			sent <- err
+			sent <- err // for the deferred function, which waits for it
 			return err
 		case err := <-sess.end:
 			cancel()
 			sent <- <-sent // waits for send, because a stream may have only one sender
-			return refused(stream, err)
+			return sendRefusal(stream, err)
 		case <-l.done:
 			return errs.ErrNotLeader
 		}
 	}
 }
 
-// refused sends the reason to the node if err is a *RefusedError, and returns err.
-func refused(stream grpc.ServerStream, err error) error {
-	if no := new(RefusedError); errors.As(err, &no) {
-		return errors.Join(err, stream.SendMsg(&toNode{Refused: no.Text}))
+// sendRefusal sends the reason to the node if err is a *RefusedError, and returns err.
+func sendRefusal(stream grpc.ServerStream, err error) error {
+	if refusal := new(RefusedError); errors.As(err, &refusal) {
+		return errors.Join(err, stream.SendMsg(&toNode{Refused: refusal.Text}))
 	}
 	return err
 }
 
 // receive passes on the messages of a node until the stream ends.
-func receive(ctx context.Context, stream grpc.ServerStream, ups chan<- *fromNode) error {
+func receive(ctx context.Context, stream grpc.ServerStream, incoming chan<- *fromNode) error {
 	for {
 		u := new(fromNode)
 		if err := stream.RecvMsg(u); err != nil {
@@ -277,18 +277,18 @@ func receive(ctx context.Context, stream grpc.ServerStream, ups chan<- *fromNode
 			makePrintable(u.Hello.Description)
 		}
 		select {
-		case ups <- u:
+		case incoming <- u:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-func firstHello(ctx context.Context, ups <-chan *fromNode, recvErr <-chan error) (*fromNode, error) {
+func firstHello(ctx context.Context, incoming <-chan *fromNode, recvErr <-chan error) (*fromNode, error) {
 	timer := time.NewTimer(helloTimeout)
 	defer timer.Stop()
 	select {
-	case u := <-ups:
+	case u := <-incoming:
 		if u.Hello == nil || u.Hello.Description == nil {
 			return nil, errs.Invalidf("a session begins with the node's description")
 		}
@@ -344,7 +344,7 @@ func (l *lead) receive(ctx context.Context, sess *session, u *fromNode) error {
 		sess.put(func() { sess.beat = u.Beat })
 	}
 	return l.do(ctx, func() {
-		l.alive(sess.node)
+		l.markAlive(sess.node)
 		if u.Traffic != nil {
 			sess.draining = u.Traffic.Draining
 		}
@@ -358,7 +358,7 @@ func (l *lead) receive(ctx context.Context, sess *session, u *fromNode) error {
 // earlier states are kept in the leader's memory.
 func (l *lead) statuses(node string, in []TaskStatus) error {
 	v := l.srv.Store.View()
-	var soft []store.Observation
+	var observed []store.Observation
 	for _, ts := range in {
 		t := v.Task(ts.ID)
 		if t == nil {
@@ -377,14 +377,15 @@ func (l *lead) statuses(node string, in []TaskStatus) error {
 		if !t.Status.Outcome().Terminal() && endedByItself(t, st) {
 			l.usage.Ended(time.Now(), time.Now(), t)
 		}
+		// Status.Ended is never written to the log.
 		if st.State >= cluster.StateRunning && st.Ended == 0 {
 			l.writer.status(ts.ID, st)
 		} else {
-			soft = append(soft, store.Observation{TaskID: ts.ID, Status: st})
+			observed = append(observed, store.Observation{TaskID: ts.ID, Status: st})
 		}
 	}
-	if len(soft) > 0 {
-		l.srv.Store.ObserveAll(soft)
+	if len(observed) > 0 {
+		l.srv.Store.ObserveAll(observed)
 	}
 	return nil
 }

@@ -38,9 +38,9 @@ func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files
 	for range storageTimeout / storageAttempt {
 		attempt, cancel := context.WithTimeout(ctx, storageAttempt)
 		err = c.Call(attempt, "Storage", &req, rep)
-		late := attempt.Err() != nil
+		timedOut := attempt.Err() != nil
 		cancel()
-		if err == nil || !late || ctx.Err() != nil {
+		if err == nil || !timedOut || ctx.Err() != nil {
 			break
 		}
 	}
@@ -66,7 +66,7 @@ func (s *Server) storage(ctx context.Context, caller clusterport.Caller, in *clu
 	}
 	files, err := s.askControl(ctx, caller.NodeID, in)
 	if errors.Is(err, errs.ErrNotLeader) || errdefs.IsUnavailable(err) {
-		return nil, ErrNoLeader // the caller tries the next one
+		return nil, ErrNoLeader // the caller tries the next manager
 	}
 	return &storageReply{Files: files, Err: clusterport.ToWire(err)}, nil
 }

@@ -33,7 +33,7 @@ type waiter struct {
 // reverse is a stream that a node has opened.
 type reverse struct {
 	stream grpc.ServerStream
-	first  *frame
+	first  *frame        // the frame with the stream's id, until directFrames has read it
 	over   chan struct{} // closed by end
 	once   sync.Once
 }
@@ -74,7 +74,7 @@ func (s *Server) openHere(ctx context.Context, l *lead, nodeID, kind string, bod
 	if err != nil {
 		return nil, err
 	}
-	h := &hereFrames{r: r, lost: l.done}
+	h := &directFrames{r: r, lost: l.done}
 	// Closing the stream ends a pending read.
 	h.stop = context.AfterFunc(ctx, r.end)
 	return h, nil
@@ -91,10 +91,10 @@ func (s *Server) reverse(ctx context.Context, l *lead, nodeID, kind string, body
 	taken := false
 	defer func() {
 		s.mu.Lock()
-		_, still := s.waiting[id]
+		_, unclaimed := s.waiting[id]
 		delete(s.waiting, id)
 		s.mu.Unlock()
-		if !still && !taken { // the stream was opened after the timeout
+		if !unclaimed && !taken { // the stream was opened after the timeout
 			(<-w.got).end()
 		}
 	}()
@@ -118,28 +118,28 @@ func (s *Server) reverse(ctx context.Context, l *lead, nodeID, kind string, body
 }
 
 // askToOpen asks a node for a stream and returns the session of the node. If the node has not found
-// this leader yet, askToOpen waits for it until late.
-func (l *lead) askToOpen(ctx context.Context, late <-chan time.Time, nodeID string, o *open) (*session, error) {
+// this leader yet, askToOpen waits for it until timeout fires.
+func (l *lead) askToOpen(ctx context.Context, timeout <-chan time.Time, nodeID string, o *open) (*session, error) {
 	for {
 		var sess *session
-		comes := false
+		expected := false
 		if err := l.do(ctx, func() {
 			if sess = l.sessions[nodeID]; sess != nil {
 				sess.put(func() { sess.opens = append(sess.opens, o) })
 			} else if li := l.nodes[nodeID]; li != nil {
-				comes = li.unknown
+				expected = li.unknown
 			}
 		}); err != nil || sess != nil {
 			return sess, err
 		}
-		gone := errs.Unavailablef("node %s is not available", nodeID)
-		if !comes {
-			return nil, gone
+		unavailable := errs.Unavailablef("node %s is not available", nodeID)
+		if !expected {
+			return nil, unavailable
 		}
 		select {
-		case <-time.After(electionLook):
-		case <-late:
-			return nil, gone
+		case <-time.After(electionPoll):
+		case <-timeout:
+			return nil, unavailable
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-l.done:
@@ -173,17 +173,17 @@ func (s *Server) serveReverse(caller clusterport.Caller, stream grpc.ServerStrea
 	}
 }
 
-// hereFrames reads the stream of a node on the leader.
-type hereFrames struct {
+// directFrames reads the stream of a node on the leader.
+type directFrames struct {
 	r    *reverse
 	lost <-chan struct{} // closed when this manager stops leading
 	stop func() bool
 }
 
 // Next implements Frames.
-func (h *hereFrames) Next() ([]byte, error) { return nextData(h.recv) }
+func (h *directFrames) Next() ([]byte, error) { return nextData(h.recv) }
 
-func (h *hereFrames) recv(f *frame) error {
+func (h *directFrames) recv(f *frame) error {
 	if first := h.r.first; first != nil {
 		h.r.first, *f = nil, *first
 		return nil
@@ -219,7 +219,7 @@ func nextData(recv func(*frame) error) ([]byte, error) {
 }
 
 // Close implements Frames.
-func (h *hereFrames) Close() {
+func (h *directFrames) Close() {
 	h.stop()
 	h.r.end()
 }
@@ -242,17 +242,17 @@ func (s *Server) openThrough(ctx context.Context, leader string, req *watchReque
 		cancel()
 		return nil, clusterport.FromGRPC(err)
 	}
-	return &thereFrames{stream: stream, cancel: cancel}, nil
+	return &relayedFrames{stream: stream, cancel: cancel}, nil
 }
 
-// thereFrames reads the stream of a node through the leader.
-type thereFrames struct {
+// relayedFrames reads the stream of a node through the leader.
+type relayedFrames struct {
 	stream grpc.ClientStream
 	cancel context.CancelFunc
 }
 
 // Next implements Frames.
-func (t *thereFrames) Next() ([]byte, error) {
+func (t *relayedFrames) Next() ([]byte, error) {
 	return nextData(func(f *frame) error {
 		err := t.stream.RecvMsg(f)
 		if status.Code(err) == codes.Unavailable { // errors of the node come in a frame
@@ -263,7 +263,7 @@ func (t *thereFrames) Next() ([]byte, error) {
 }
 
 // Close implements Frames.
-func (t *thereFrames) Close() { t.cancel() }
+func (t *relayedFrames) Close() { t.cancel() }
 
 // serveWatch forwards the stream of a node to another manager.
 func (s *Server) serveWatch(_ clusterport.Caller, stream grpc.ServerStream) error {

@@ -61,7 +61,7 @@ func TestSuspendedNodeKeepsItsSession(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		_, n1, _ := oneLeader(w)
 		n1.mu.Lock()
-		n1.held = 2 * answerTime
+		n1.held = 2 * answerTimeout
 		n1.mu.Unlock()
 		settle(30 * time.Second)
 		if lost := n1.losses(); len(lost) > 0 || n1.completes() != 1 {

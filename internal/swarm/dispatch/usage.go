@@ -35,6 +35,7 @@ func (l *lead) addUsage(node string, all []history.Part) {
 // endedByItself reports whether a status means that a container of a service has ended without a request
 // to stop.
 func endedByItself(t *cluster.Task, st cluster.Status) bool {
+	// For the task of a job, whose Iteration is not 0, completion is the expected end.
 	ended := st.Outcome() == cluster.StateFailed || st.Outcome() == cluster.StateComplete && t.Iteration == 0
 	return ended && t.ServiceID != "" && t.Desired <= cluster.StateRunning
 }

@@ -28,9 +28,9 @@ func (s *Server) volumes(ctx context.Context, caller clusterport.Caller, in *clu
 	}
 	switch _, err = s.Control(ctx, "data.report", body); {
 	case errors.Is(err, errs.ErrNotLeader):
-		return nil, ErrNoLeader // the caller tries the next one
+		return nil, ErrNoLeader // the caller tries the next manager
 	case err != nil:
-		return nil, errs.Conflictf("%v", err) // it tries again later
+		return nil, errs.Conflictf("%v", err) // the caller tries again later, not with the next manager
 	}
 	return &empty{}, nil
 }

@@ -127,7 +127,7 @@ type open struct {
 	Body   cbor.RawMessage
 }
 
-// frame is a message in such a stream. Err is the last message if the transfer fails. The other
+// frame is a message in a stream that was requested with open. Err is the last message if the transfer fails. The other
 // fields are for connections; see conn.
 type frame struct {
 	Stream string              `cbor:",omitempty"` // in the first frame

@@ -200,6 +200,7 @@ func (w *writer) flushNodes(ctx context.Context, nodes map[string][]nodeEdit) er
 	return nil
 }
 
+// flushEach is flushNodes with one entry for each node. It repeats a write until it is not stale.
 func (w *writer) flushEach(ctx context.Context, ids []string, nodes map[string][]nodeEdit) error {
 	for _, id := range ids {
 		for {
@@ -220,6 +221,8 @@ func (w *writer) flushEach(ctx context.Context, ids []string, nodes map[string][
 	return nil
 }
 
+// edit applies the queued edits to the current records of the nodes in ids, and returns the updates of those that
+// change.
 func (w *writer) edit(ids []string, nodes map[string][]nodeEdit) []store.Change {
 	v := w.store.View()
 	var out []store.Change
