@@ -8,9 +8,9 @@ import (
 
 // Cursor is the position of one session in the planner's changes.
 type Cursor struct {
-	started bool
-	own     uint64
-	nets    map[string]uint64
+	started bool              // the complete set has been returned
+	own     uint64            // generation of the node's own items
+	nets    map[string]uint64 // generation of the items of each of its networks
 }
 
 // Next returns the changes for a node since the last call with its cursor, and whether they are
@@ -21,7 +21,7 @@ func (p *Planner) Next(node string, c *Cursor) (items []*Item, complete bool) {
 		return nil, false
 	}
 	if c.started {
-		if p.still(node, own, c) {
+		if p.unchanged(node, own, c) {
 			return nil, false
 		}
 		items, ok := p.changes(node, own, c)
@@ -40,8 +40,8 @@ func (p *Planner) Next(node string, c *Cursor) (items []*Item, complete bool) {
 	return withoutSelf(node, items), true
 }
 
-// still reports whether nothing has changed for a node.
-func (p *Planner) still(node string, own *itemSet, c *Cursor) bool {
+// unchanged reports whether nothing has changed for a node.
+func (p *Planner) unchanged(node string, own *itemSet, c *Cursor) bool {
 	networks := p.networksByNode[node]
 	if own.gen != c.own || len(networks) != len(c.nets) {
 		return false
@@ -58,25 +58,26 @@ func (p *Planner) still(node string, own *itemSet, c *Cursor) bool {
 // changes returns the changes for a node that has the complete set. It returns false if the
 // history does not go back far enough.
 func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) {
-	more, ok := own.since(c.own)
+	delta, ok := own.since(c.own)
 	if !ok {
 		return nil, false
 	}
-	items := slices.Clone(more)
+	items := slices.Clone(delta)
 	for id, gen := range c.nets {
 		set := p.nets[id]
 		if set == nil {
 			return nil, false
 		}
-		more, ok := set.since(gen)
+		delta, ok := set.since(gen)
 		if !ok {
 			return nil, false
 		}
 		if slices.Contains(p.networksByNode[node], id) {
-			items = append(items, more...)
+			items = append(items, delta...)
 			continue
 		}
-		for _, it := range more {
+		// The node has left the network: it deletes all items that it may have of it.
+		for _, it := range delta {
 			items = append(items, &Item{Kind: it.Kind, ID: it.ID})
 		}
 		for k := range set.items {
@@ -98,7 +99,7 @@ func (p *Planner) changes(node string, own *itemSet, c *Cursor) ([]*Item, bool) 
 	return withoutSelf(node, items), true
 }
 
-// withoutSelf removes the node itself from the list of peers.
+// withoutSelf removes the node itself from the list of peers, whose ids are NETWORK/NODE.
 func withoutSelf(node string, items []*Item) []*Item {
 	return slices.DeleteFunc(items, func(it *Item) bool {
 		return it.Kind == cluster.ItemPeer && len(it.ID) > len(node) &&

@@ -79,7 +79,7 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			Name: s.Spec.Name, Created: s.CreatedAt, Compiled: compiled.Encode(), Port: cluster.DefaultHTTPPort(s.Spec),
 			Backends: backends, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0,
 		}
-		if !compiled.Restricted { // a gateway of 1.0.0 runs on after an upgrade
+		if !compiled.Restricted { // a gateway of 1.0.0, which reads the labels, may still run after an upgrade
 			r.Labels = route.GatewayLabels(s.Spec.Labels)
 		}
 		return r

@@ -13,10 +13,11 @@ type Held map[key]mark
 
 // mark identifies the content of an item.
 type mark struct {
-	part uint8 // of the digest; does not depend on the body
+	part uint8 // the part of the digest that the item counts in; depends on kind and id only
 	sum  uint64
 }
 
+// parts is the number of sums in a digest.
 const parts = 128
 
 func markOf(it *Item) mark {
@@ -36,7 +37,7 @@ func (h Held) Take(complete bool, items []*Item) {
 		clear(h)
 	}
 	for _, it := range items {
-		if k := (key{it.Kind, it.ID}); it.forgotten() {
+		if k := (key{it.Kind, it.ID}); it.isDeletion() {
 			delete(h, k)
 		} else {
 			h[k] = markOf(it)
@@ -66,15 +67,15 @@ func (d *digest) bytes() []byte {
 
 // Differing returns the parts of a complete set that differ from a node's digest, and the items in
 // them.
-func Differing(items []*Item, said []byte) (which []byte, out []*Item) {
+func Differing(items []*Item, nodeDigest []byte) (differing []byte, out []*Item) {
 	var d digest
 	for _, it := range items {
 		d[it.mark.part] += it.mark.sum
 	}
-	is, differs := d.bytes(), [parts]bool{}
+	ownDigest, differs := d.bytes(), [parts]bool{}
 	for p := range parts {
-		if differs[p] = len(said) != len(is) || !bytes.Equal(said[8*p:8*p+8], is[8*p:8*p+8]); differs[p] {
-			which = append(which, byte(p))
+		if differs[p] = len(nodeDigest) != len(ownDigest) || !bytes.Equal(nodeDigest[8*p:8*p+8], ownDigest[8*p:8*p+8]); differs[p] {
+			differing = append(differing, byte(p))
 		}
 	}
 	for _, it := range items {
@@ -82,17 +83,17 @@ func Differing(items []*Item, said []byte) (which []byte, out []*Item) {
 			out = append(out, it)
 		}
 	}
-	return which, out
+	return differing, out
 }
 
 // Changes converts the result of Differing into changes to the items that the node has.
-func (h Held) Changes(which []byte, items []*Item) []*Item {
-	named := make(map[key]bool, len(items))
+func (h Held) Changes(differing []byte, items []*Item) []*Item {
+	received := make(map[key]bool, len(items))
 	for _, it := range items {
-		named[key{it.Kind, it.ID}] = true
+		received[key{it.Kind, it.ID}] = true
 	}
 	for k, m := range h {
-		if !named[k] && bytes.IndexByte(which, m.part) >= 0 {
+		if !received[k] && bytes.IndexByte(differing, m.part) >= 0 {
 			items = append(items, &Item{Kind: k.kind, ID: k.id})
 		}
 	}

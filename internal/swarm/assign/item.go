@@ -11,7 +11,7 @@ func Decode(in []*Item, body func([]byte, any) error) ([]cluster.Item, error) {
 	out := make([]cluster.Item, len(in))
 	for i, w := range in {
 		out[i] = cluster.Item{Kind: w.Kind, ID: w.ID}
-		if w.forgotten() {
+		if w.isDeletion() {
 			continue
 		}
 		if err := decode(&out[i], w.Body, body); err != nil {
@@ -25,35 +25,35 @@ func decode(it *cluster.Item, from []byte, body func([]byte, any) error) error {
 	var v any
 	switch it.Kind {
 	case cluster.ItemTask:
-		v = fresh(&it.Task)
+		v = allocate(&it.Task)
 	case cluster.ItemNetwork:
-		v = fresh(&it.Network)
+		v = allocate(&it.Network)
 	case cluster.ItemPeer:
-		v = fresh(&it.Peer)
+		v = allocate(&it.Peer)
 	case cluster.ItemEndpoint:
-		v = fresh(&it.Endpoint)
+		v = allocate(&it.Endpoint)
 	case cluster.ItemService, cluster.ItemGuarded, cluster.ItemProxied:
-		v = fresh(&it.Service)
+		v = allocate(&it.Service)
 	case cluster.ItemSecret, cluster.ItemProvided, cluster.ItemCertificate:
-		v = fresh(&it.Secret)
+		v = allocate(&it.Secret)
 	case cluster.ItemConfig:
-		v = fresh(&it.Config)
+		v = allocate(&it.Config)
 	case cluster.ItemVolume:
-		v = fresh(&it.Volume)
+		v = allocate(&it.Volume)
 	case cluster.ItemHost:
-		v = fresh(&it.Host)
+		v = allocate(&it.Host)
 	case cluster.ItemGateway:
-		v = fresh(&it.Gateway)
+		v = allocate(&it.Gateway)
 	case cluster.ItemRoute:
-		v = fresh(&it.Route)
+		v = allocate(&it.Route)
 	default:
 		return nil // from another version
 	}
 	return body(from, v)
 }
 
-// fresh sets a field to a new value and returns it.
-func fresh[T any](field **T) *T {
+// allocate sets a field to a new value and returns it.
+func allocate[T any](field **T) *T {
 	*field = new(T)
 	return *field
 }

@@ -32,8 +32,8 @@ type Item struct {
 	mark mark // only on the leader
 }
 
-// forgotten reports whether the node deletes the item.
-func (it *Item) forgotten() bool { return len(it.Body) == 0 || string(it.Body) == "\xf6" } // null
+// isDeletion reports whether the node deletes the item.
+func (it *Item) isDeletion() bool { return len(it.Body) == 0 || string(it.Body) == "\xf6" } // CBOR's null
 
 // Planner computes the items of every node from the store. Items that the nodes of a network have
 // in common (peers, endpoints and services) are kept once. A pass only looks at what has changed
@@ -42,7 +42,7 @@ type Planner struct {
 	encode         func(any) ([]byte, error)
 	pass           uint64
 	last           store.View          // of the last pass
-	nets           map[string]*itemSet // by network: items for all of its nodes
+	nets           map[string]*itemSet // by network, allHosts or allGateways: items for all of its nodes
 	nodes          map[string]*itemSet // by node: items for this node only
 	nodesByNetwork map[string]map[string]bool
 	networksByNode map[string][]string // sorted
@@ -69,6 +69,7 @@ func (p *Planner) Plan(v store.View, hold func(*cluster.Task) bool) error {
 			w.registries = append(w.registries, s)
 		}
 	}
+	// These two keys are not networks. hosts and gateway compute their items.
 	delete(w.todo.nets, allHosts)
 	delete(w.todo.nets, allGateways)
 	for id := range w.todo.nets {
@@ -109,39 +110,39 @@ type planning struct {
 // members finds the nodes of a network: those with active tasks in it, and for the ingress network
 // all nodes with an address in it.
 func (w *planning) members(id string) {
-	in := map[string]bool{}
+	current := map[string]bool{}
 	if n := w.v.Network(id); n != nil && usable(n) {
 		if n.Spec.Ingress {
 			for _, node := range w.v.Nodes() {
 				if node.Addrs[id].IsValid() {
-					in[node.ID] = true
+					current[node.ID] = true
 				}
 			}
 		}
 		for _, t := range w.v.TasksIn(id) {
-			if placeIn(t, id) >= 0 && t.Status.State >= cluster.StateAssigned && !t.Status.State.Terminal() && w.v.Node(t.NodeID) != nil {
-				in[t.NodeID] = true
+			if attachmentIndex(t, id) >= 0 && t.Status.State >= cluster.StateAssigned && !t.Status.State.Terminal() && w.v.Node(t.NodeID) != nil {
+				current[t.NodeID] = true
 			}
 		}
 	}
-	was := w.nodesByNetwork[id]
-	for node := range was {
-		if !in[node] {
+	previous := w.nodesByNetwork[id]
+	for node := range previous {
+		if !current[node] {
 			w.todo.nodes[node] = true
 		}
 	}
-	for node := range in {
-		if !was[node] {
+	for node := range current {
+		if !previous[node] {
 			w.todo.nodes[node] = true
 		}
 	}
-	if w.nodesByNetwork[id] = in; len(in) == 0 {
+	if w.nodesByNetwork[id] = current; len(current) == 0 {
 		delete(w.nodesByNetwork, id)
 	}
 }
 
-// placeIn returns the index of a task's attachment to a network, or -1.
-func placeIn(t *cluster.Task, network string) int {
+// attachmentIndex returns the index of a task's attachment to a network, or -1.
+func attachmentIndex(t *cluster.Task, network string) int {
 	return slices.IndexFunc(t.Networks, func(a cluster.Attachment) bool { return a.NetworkID == network })
 }
 
@@ -204,12 +205,14 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	if node == nil || t.Status.State < cluster.StateAssigned || t.Status.State.Terminal() {
 		return
 	}
-	i := placeIn(t, n.ID)
+	i := attachmentIndex(t, n.ID)
 	if i < 0 || !t.Networks[i].Addr.IsValid() {
 		return
 	}
-	at, svc := t.Networks[i], w.v.Service(t.ServiceID)
-	if svc != nil && t.Desired > cluster.StateRunning && cluster.DNSRR(svc.Spec) && svc.Spec.Labels[labels.IP] != "" && w.inherited(t, at) {
+	attachment, svc := t.Networks[i], w.v.Service(t.ServiceID)
+	// With DNSRR and a fixed address, a task passes its address to its successor. Only the successor gets an endpoint
+	// then.
+	if svc != nil && t.Desired > cluster.StateRunning && cluster.DNSRR(svc.Spec) && svc.Spec.Labels[labels.IP] != "" && w.addressReused(t, attachment) {
 		return
 	}
 	var version uint64
@@ -219,7 +222,7 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	serving := serves(t, node)
 	put(set, key{cluster.ItemEndpoint, n.ID + "/" + t.ID}, endpointInputs{t.DesiredVersion, version, node.DataAddr, node.PortOffset, serving}, w.body(func() any {
 		e := &cluster.Endpoint{
-			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: at.Addr,
+			NetworkID: n.ID, TaskID: t.ID, NodeID: t.NodeID, DataAddr: node.DataAddr, Addr: attachment.Addr,
 			ServiceID: t.ServiceID, Serving: serving, PortOffset: node.PortOffset,
 		}
 		if svc != nil {
@@ -228,7 +231,7 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 				e.RoutedPorts = routedPorts(svc.Spec)
 			}
 		}
-		// at.Aliases are names of the service, not of the task; see service.
+		// attachment.Aliases are names of the service, not of the task; see service.
 		if t.Attach != nil {
 			e.Names = append(e.Names, t.Attach.Names...)
 		}
@@ -236,11 +239,11 @@ func (w *planning) endpoint(set *itemSet, n *cluster.Network, t *cluster.Task) {
 	}))
 }
 
-// inherited reports whether the next task of the service has the address of a lost one.
-func (w *planning) inherited(t *cluster.Task, at cluster.Attachment) bool {
-	return slices.ContainsFunc(w.v.TasksOf(t.ServiceID), func(o *cluster.Task) bool {
-		i := placeIn(o, at.NetworkID)
-		return o.Desired <= cluster.StateRunning && !o.Status.State.Terminal() && i >= 0 && o.Networks[i].Addr == at.Addr
+// addressReused reports whether the next task of the service has the address of a lost one.
+func (w *planning) addressReused(t *cluster.Task, attachment cluster.Attachment) bool {
+	return slices.ContainsFunc(w.v.TasksOf(t.ServiceID), func(other *cluster.Task) bool {
+		i := attachmentIndex(other, attachment.NetworkID)
+		return other.Desired <= cluster.StateRunning && !other.Status.State.Terminal() && i >= 0 && other.Networks[i].Addr == attachment.Addr
 	})
 }
 
@@ -359,7 +362,7 @@ func (w *planning) keysOf(n *cluster.Network) []cluster.DataKey {
 }
 
 // networkKeys derives the keys of a network from those of the swarm, so that a node only has the
-// keys of its networks. The first key in the result is shared by all networks.
+// keys of its networks. With an empty networkID it derives the keys that all networks share.
 func networkKeys(keys []cluster.DataKey, networkID string) (own []cluster.DataKey) {
 	for _, k := range keys {
 		// Key only fails if the requested length is too large for the hash.
@@ -485,6 +488,7 @@ func taskSpec(own, current *swarm.ServiceSpec) *swarm.TaskSpec {
 	return &template
 }
 
+// set returns the item set with an id, which it creates if necessary, and starts this pass in it.
 func (w *planning) set(in map[string]*itemSet, id string) *itemSet {
 	s := in[id]
 	if s == nil {

@@ -16,7 +16,7 @@ type key struct {
 // itemSet is a set of items with the history of its changes, so that a node that has an earlier
 // generation gets only the difference.
 type itemSet struct {
-	pass  uint64
+	pass  uint64 // the current pass
 	items map[key]*setItem
 	log   []*Item // the last changes, oldest first
 	gen   uint64  // the number of changes
@@ -24,8 +24,8 @@ type itemSet struct {
 
 type setItem struct {
 	wire   *Item
-	inputs any // a struct of inputs.go
-	pass   uint64
+	inputs any    // a struct of inputs.go
+	pass   uint64 // the last pass in which put was called for it
 }
 
 // put adds or changes an item. It calls body only if the inputs differ from those of the last pass. It is not
@@ -52,7 +52,7 @@ func put[Inputs comparable](s *itemSet, k key, in Inputs, body func() []byte) {
 	s.change(w)
 }
 
-// sweep removes the items that put was not called for in this pass.
+// sweep removes the items that put was not called for in this pass, and shortens the history.
 func (s *itemSet) sweep() {
 	for k, it := range s.items {
 		if it.pass != s.pass {
@@ -60,8 +60,8 @@ func (s *itemSet) sweep() {
 			s.change(&Item{Kind: k.kind, ID: k.id})
 		}
 	}
-	if keep := len(s.items) + 64; len(s.log) > 2*keep {
-		s.log = slices.Clone(s.log[len(s.log)-keep:])
+	if logLen := len(s.items) + 64; len(s.log) > 2*logLen {
+		s.log = slices.Clone(s.log[len(s.log)-logLen:])
 	}
 }
 

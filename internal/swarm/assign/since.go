@@ -17,9 +17,9 @@ type changed struct {
 // pass would be spent on unchanged items.
 func (p *Planner) since(v store.View) changed {
 	c := changed{nets: map[string]bool{}, nodes: map[string]bool{}}
-	tasks, known := v.TasksSince(p.last)
-	services, also := v.ServicesSince(p.last)
-	if !known || !also || v.Cluster() != p.last.Cluster() || p.othersSince(v) {
+	tasks, tasksKnown := v.TasksSince(p.last)
+	services, servicesKnown := v.ServicesSince(p.last)
+	if !tasksKnown || !servicesKnown || v.Cluster() != p.last.Cluster() || p.affectsAllNodes(v) {
 		c.markAll(p, v)
 		return c
 	}
@@ -30,9 +30,9 @@ func (p *Planner) since(v store.View) changed {
 		c.task(m.Old)
 		c.task(m.New)
 	}
-	nodes, gone := store.Diff(p.last.Nodes(), v.Nodes(), func(n *cluster.Node) string { return n.ID })
-	c.hosts = len(nodes)+len(gone) > 0
-	for _, n := range append(nodes, gone...) {
+	nodes, deletedNodes := store.Diff(p.last.Nodes(), v.Nodes(), func(n *cluster.Node) string { return n.ID })
+	c.hosts = len(nodes)+len(deletedNodes) > 0
+	for _, n := range append(nodes, deletedNodes...) {
 		c.nodes[n.ID] = true
 		for _, id := range p.networksByNode[n.ID] {
 			c.nets[id] = true
@@ -44,12 +44,12 @@ func (p *Planner) since(v store.View) changed {
 			c.task(t)
 		}
 	}
-	// If a volume leaves a node, no task there uses it.
-	volumes, less := store.Diff(store.Volumes.List(p.last), store.Volumes.List(v), func(o *cluster.Volume) string { return o.ID })
+	// A node that a volume has left need not be marked: no task there uses the volume.
+	volumes, deletedVolumes := store.Diff(store.Volumes.List(p.last), store.Volumes.List(v), func(o *cluster.Volume) string { return o.ID })
 	for _, m := range services {
 		c.service(m.Old, m.New, v)
 	}
-	for _, vols := range [][]*cluster.Volume{volumes, less} {
+	for _, vols := range [][]*cluster.Volume{volumes, deletedVolumes} {
 		for _, o := range vols {
 			for _, at := range o.Published {
 				c.nodes[at.NodeID] = true
@@ -62,26 +62,26 @@ func (p *Planner) since(v store.View) changed {
 	return c
 }
 
-// othersSince reports whether something has changed that affects all nodes. New secrets and
+// affectsAllNodes reports whether something has changed that affects all nodes. New secrets and
 // configs do not, because nothing refers to them yet.
-func (p *Planner) othersSince(v store.View) bool {
-	nets, gone := store.Diff(p.last.Networks(), v.Networks(), func(n *cluster.Network) string { return n.ID })
-	if len(nets)+len(gone) > 0 {
+func (p *Planner) affectsAllNodes(v store.View) bool {
+	nets, deletedNets := store.Diff(p.last.Networks(), v.Networks(), func(n *cluster.Network) string { return n.ID })
+	if len(nets)+len(deletedNets) > 0 {
 		return true
 	}
-	secrets, less := store.Diff(store.Secrets.List(p.last), store.Secrets.List(v), func(s *cluster.Secret) string { return s.ID })
+	secrets, deletedSecrets := store.Diff(store.Secrets.List(p.last), store.Secrets.List(v), func(s *cluster.Secret) string { return s.ID })
 	for _, s := range secrets {
 		if store.Secrets.Get(p.last, s.ID) != nil || len(s.Registries()) > 0 || s.GatewayCertificate() {
 			return true
 		}
 	}
-	configs, fewer := store.Diff(store.Configs.List(p.last), store.Configs.List(v), func(c *cluster.Config) string { return c.ID })
+	configs, deletedConfigs := store.Diff(store.Configs.List(p.last), store.Configs.List(v), func(c *cluster.Config) string { return c.ID })
 	for _, c := range configs {
 		if store.Configs.Get(p.last, c.ID) != nil {
 			return true
 		}
 	}
-	return len(less)+len(fewer) > 0
+	return len(deletedSecrets)+len(deletedConfigs) > 0
 }
 
 // markAll marks all networks and nodes as changed: those in v, and those that only the planner still has, so that
@@ -120,18 +120,19 @@ func (c *changed) task(t *cluster.Task) {
 
 // service adds what depends on a service: its networks, and the nodes of its tasks, whose items
 // contain its name and registry credentials.
-func (c *changed) service(was, is *cluster.Service, v store.View) {
-	for _, s := range []*cluster.Service{was, is} {
+func (c *changed) service(old, current *cluster.Service, v store.View) {
+	for _, s := range []*cluster.Service{old, current} {
 		if s != nil {
 			for _, vip := range s.VIPs {
 				c.nets[vip.NetworkID] = true
 			}
 		}
 	}
-	if was != nil && is != nil && was.SpecVersion == is.SpecVersion && was.RegistryAuth == is.RegistryAuth && was.PreviousAuth == is.PreviousAuth {
+	if old != nil && current != nil && old.SpecVersion == current.SpecVersion &&
+		old.RegistryAuth == current.RegistryAuth && old.PreviousAuth == current.PreviousAuth {
 		return
 	}
-	for _, s := range []*cluster.Service{was, is} {
+	for _, s := range []*cluster.Service{old, current} {
 		if s != nil {
 			for _, t := range v.TasksOf(s.ID) {
 				c.task(t)

@@ -21,7 +21,7 @@ const (
 )
 
 // Call is a row in the table of calls. The port checks these limits before it runs the handler;
-// see visit. Port has the limits that apply before the handshake.
+// see Service.admitCall and Service.receive. Port has the limits that apply before the handshake.
 type Call struct {
 	Name    string
 	Access  Access
@@ -53,13 +53,13 @@ var workers = [accessLevels]uint32{Managers: 32}
 func weight(bytes int) int { return 1 + bytes>>12 }
 
 // largest returns the size of the largest message that callers with this access may send.
-func largest(rows map[string]*Call, access Access) (most int) {
+func largest(rows map[string]*Call, access Access) (size int) {
 	for _, c := range rows {
 		if c.Access <= access {
-			most = max(most, c.Message)
+			size = max(size, c.Message)
 		}
 	}
-	return most
+	return size
 }
 
 const serviceName = "skep.Cluster"
@@ -78,15 +78,15 @@ func rowsOf(all []*Call) map[string]*Call {
 
 // Handler handles a call. Unary and Stream create handlers.
 type Handler struct {
-	unary  func(ctx context.Context, v *openCall, take func(any) error) (any, error)
+	unary  func(ctx context.Context, v *openCall, receive func(any) error) (any, error)
 	stream func(Caller, grpc.ServerStream) error
 }
 
 // Unary returns a handler for a call with one request and one reply.
 func Unary[Req, Rep any](f func(context.Context, Caller, *Req) (*Rep, error)) Handler {
-	return Handler{unary: func(ctx context.Context, v *openCall, take func(any) error) (any, error) {
+	return Handler{unary: func(ctx context.Context, v *openCall, receive func(any) error) (any, error) {
 		in := new(Req)
-		if err := take(in); err != nil {
+		if err := receive(in); err != nil {
 			return nil, err
 		}
 		return f(ctx, v.caller, in)
@@ -112,7 +112,7 @@ func (s *Service) describe() *grpc.ServiceDesc {
 func (s *Service) unary(c *Call) func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
 	return func(_ any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		v := openCallOf(ctx)
-		rep, err := guarded(s, c.Name, func() (any, error) {
+		rep, err := recovering(s, c.Name, func() (any, error) {
 			return c.Do.unary(ctx, v, func(m any) error { return s.receive(ctx, v, m, dec) })
 		})
 		if err != nil {
@@ -125,7 +125,7 @@ func (s *Service) unary(c *Call) func(any, context.Context, func(any) error, grp
 func (s *Service) stream(c *Call) grpc.StreamHandler {
 	return func(_ any, raw grpc.ServerStream) error {
 		v := openCallOf(raw.Context())
-		_, err := guarded(s, c.Name, func() (none struct{}, err error) {
+		_, err := recovering(s, c.Name, func() (none struct{}, err error) {
 			return none, c.Do.stream(v.caller, &checkedStream{ServerStream: raw, svc: s, openCall: v})
 		})
 		return grpcError(err)

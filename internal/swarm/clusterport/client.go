@@ -97,9 +97,9 @@ func (c *Conns) Call(ctx context.Context, addr, name string, in, out any) error 
 	if err != nil {
 		return err
 	}
-	var met peer.Peer // the manager that got the call, if any
-	err = cc.Invoke(ctx, Method(name), in, out, grpc.MaxCallRecvMsgSize(maxAnswer), grpc.Peer(&met))
-	if status.Code(err) == codes.Unavailable && met.Addr != nil {
+	var manager peer.Peer // the manager that got the call, if any
+	err = cc.Invoke(ctx, Method(name), in, out, grpc.MaxCallRecvMsgSize(maxAnswer), grpc.Peer(&manager))
+	if status.Code(err) == codes.Unavailable && manager.Addr != nil {
 		return fmt.Errorf("%w: %w", ErrBroken, FromGRPC(err))
 	}
 	return FromGRPC(err)

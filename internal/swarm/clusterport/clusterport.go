@@ -26,7 +26,7 @@ import (
 )
 
 // Limits of connections. A node has a session, a few calls and, on managers, connections for Raft.
-// When there are too many, the oldest are closed first, which a broken network may have left.
+// When there are too many, the oldest are closed first, since they may be left over from a network failure.
 const (
 	HandshakeTimeout       = 10 * time.Second
 	maxHandshakes          = 2048             // all nodes reconnect at once after the leader was lost
@@ -106,13 +106,13 @@ func (p *Port) Run(ctx context.Context) error {
 		}
 		from := inbound.From(c)
 		known := p.guard.Known != nil && p.guard.Known(from)
-		leave, ok := p.handshakes.Acquire(from.String(), known, func() { c.Close() })
+		release, ok := p.handshakes.Acquire(from.String(), known, func() { c.Close() })
 		if !ok {
 			c.Close()
 			continue
 		}
 		wg.Go(func() {
-			defer leave()
+			defer release()
 			p.admit(ctx, c, known)
 		})
 	}
@@ -160,7 +160,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn, known bool) (*admitt
 		a.reserve(&p.rafts, peer.NodeID, true)
 		p.trackRaft(a) // before Guard is asked, so that Recheck sees the connection in any case
 		if err := p.guard.Raft(peer); err != nil {
-			a.leave()
+			a.release()
 			return nil, nil, err
 		}
 		return a, p.raft, nil
@@ -170,7 +170,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn, known bool) (*admitt
 		if !a.reserve(&p.unauthenticated, host, known) {
 			return nil, nil, errors.New("too many connections without a certificate")
 		}
-		a.late = time.AfterFunc(UnauthenticatedTimeout, a.cut)
+		a.expiry = time.AfterFunc(UnauthenticatedTimeout, a.cut)
 		return a, p.calls[AnyHost], nil
 	case peer.Role == swarm.NodeRoleManager:
 		a.reserve(&p.nodes, peer.NodeID, true)
@@ -185,12 +185,12 @@ func (p *Port) trackRaft(a *admitted) {
 	p.mu.Lock()
 	p.raftConns[a] = true
 	p.mu.Unlock()
-	leave := a.leave
-	a.leave = func() {
+	release := a.release
+	a.release = func() {
 		p.mu.Lock()
 		delete(p.raftConns, a)
 		p.mu.Unlock()
-		leave()
+		release()
 	}
 }
 
@@ -210,14 +210,15 @@ func (p *Port) Recheck() {
 // admitted is a connection after its handshake.
 type admitted struct {
 	*tls.Conn
-	caller Caller
-	leave  func()
-	late   *time.Timer // closes connections that may only stay for UnauthenticatedTimeout
+	caller  Caller
+	release func()      // frees its slot in a limit; see reserve
+	expiry  *time.Timer // closes connections that may only stay for UnauthenticatedTimeout
 }
 
-// reserve counts the connection towards a limit. It returns false if the limit is reached.
-func (a *admitted) reserve(in *inbound.ConnLimit, caller string, known bool) (ok bool) {
-	a.leave, ok = in.Acquire(caller, known, a.cut)
+// reserve counts the connection towards a limit. It returns false if the limit is reached and no other connection can
+// be evicted. Known callers take precedence over others.
+func (a *admitted) reserve(limit *inbound.ConnLimit, caller string, known bool) (ok bool) {
+	a.release, ok = limit.Acquire(caller, known, a.cut)
 	return ok
 }
 
@@ -226,9 +227,9 @@ func (a *admitted) cut() { a.NetConn().Close() }
 
 // Close implements net.Conn.
 func (a *admitted) Close() error {
-	a.leave()
-	if a.late != nil {
-		a.late.Stop()
+	a.release()
+	if a.expiry != nil {
+		a.expiry.Stop()
 	}
 	return a.Conn.Close()
 }

@@ -59,8 +59,8 @@ func (c *Codec) Marshal(v any) (mem.BufferSlice, error) {
 // Unmarshal implements gRPC's codec.
 func (c *Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if in, ok := v.(*limitedMessage); ok {
-		if in.size, v = data.Len(), in.into; in.size > in.most {
-			return nil // the reader detects it
+		if in.size, v = data.Len(), in.into; in.size > in.maxSize {
+			return nil // Service.receive compares the sizes and returns the error
 		}
 	}
 	if err := c.dec.Unmarshal(data.Materialize(), v); err != nil {

@@ -101,6 +101,7 @@ func FromGRPC(err error) error {
 		return err
 	}
 	for _, k := range kinds {
+		// ErrStale and ErrNotLeader share their codes with more general kinds, which are returned instead.
 		if k.code == st.Code() && k.err != errs.ErrStale && k.err != errs.ErrNotLeader {
 			return &RemoteError{Text: st.Message(), Kind: k.err}
 		}

@@ -46,7 +46,7 @@ type callerInfo struct {
 type openCall struct {
 	call   *Call
 	caller Caller
-	late   *time.Timer // ends the call if its first message is late
+	expiry *time.Timer // ends the call after Call.Within; a stream's first message stops it
 }
 
 type openCallKey struct{}
@@ -56,7 +56,7 @@ func openCallOf(ctx context.Context) *openCall { return ctx.Value(openCallKey{})
 // admitCall checks whether the caller may make a call before its first message is read. It is gRPC's
 // tap handler and must not block.
 func (s *Service) admitCall(ctx context.Context, info *tap.Info) (context.Context, error) {
-	c := s.named(info.FullMethodName)
+	c := s.callByName(info.FullMethodName)
 	if c == nil {
 		return ctx, status.Errorf(codes.Unimplemented, "there is no call %.100q", info.FullMethodName)
 	}
@@ -68,7 +68,7 @@ func (s *Service) admitCall(ctx context.Context, info *tap.Info) (context.Contex
 	if !ok {
 		return ctx, status.Error(codes.PermissionDenied, "the call comes without TLS")
 	}
-	if err := s.allowed(c, from.caller, time.Now()); err != nil {
+	if err := s.checkAccess(c, from.caller, time.Now()); err != nil {
 		return ctx, grpcError(err)
 	}
 	if !s.count(from.caller, 1) {
@@ -76,11 +76,11 @@ func (s *Service) admitCall(ctx context.Context, info *tap.Info) (context.Contex
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	v := &openCall{call: c, caller: from.caller}
-	v.late = time.AfterFunc(c.Within, func() {
+	v.expiry = time.AfterFunc(c.Within, func() {
 		cancel(fmt.Errorf("%s: not within %v: %w", c.Name, c.Within, context.DeadlineExceeded))
 	})
 	context.AfterFunc(ctx, func() {
-		v.late.Stop()
+		v.expiry.Stop()
 		s.count(from.caller, -1)
 	})
 	return context.WithValue(ctx, openCallKey{}, v), nil
@@ -93,19 +93,19 @@ func (s *Service) count(g Caller, n int) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch now := s.open[g.NodeID] + n; {
-	case now > maxOpenOfNode:
+	switch total := s.open[g.NodeID] + n; {
+	case total > maxOpenOfNode:
 		return false
-	case now <= 0:
+	case total <= 0:
 		delete(s.open, g.NodeID)
 	default:
-		s.open[g.NodeID] = now
+		s.open[g.NodeID] = total
 	}
 	return true
 }
 
-// allowed returns an error if the caller may not make a call now.
-func (s *Service) allowed(c *Call, g Caller, now time.Time) error {
+// checkAccess returns an error if the caller may not make a call now.
+func (s *Service) checkAccess(c *Call, g Caller, now time.Time) error {
 	role := g.Role
 	if !g.Zero() {
 		if own := s.id.Peer().ClusterID; g.ClusterID != own {
@@ -132,7 +132,7 @@ func (s *Service) allowed(c *Call, g Caller, now time.Time) error {
 
 // receive reads a message into m and checks the limits of the call.
 func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any) error) error {
-	in := &limitedMessage{into: m, most: v.call.Message}
+	in := &limitedMessage{into: m, maxSize: v.call.Message}
 	if err := dec(in); err != nil {
 		if cause := context.Cause(ctx); cause != nil && ctx.Err() != nil {
 			return cause
@@ -142,8 +142,8 @@ func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any)
 		}
 		return err
 	}
-	if in.size > in.most {
-		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("%s: a message of %d bytes is larger than %d", v.call.Name, in.size, in.most))
+	if in.size > in.maxSize {
+		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("%s: a message of %d bytes is larger than %d", v.call.Name, in.size, in.maxSize))
 	}
 	if err := inbound.Fields(m, v.call.Field, v.call.Count); err != nil {
 		return fmt.Errorf("%s: %w", v.call.Name, err)
@@ -153,8 +153,8 @@ func (s *Service) receive(ctx context.Context, v *openCall, m any, dec func(any)
 
 // limitedMessage decodes a message unless it is too large.
 type limitedMessage struct {
-	into       any
-	size, most int
+	into          any
+	size, maxSize int
 }
 
 // checkedStream is a stream whose incoming messages are checked against the limits of the call.
@@ -167,6 +167,6 @@ type checkedStream struct {
 // RecvMsg implements grpc.ServerStream.
 func (i *checkedStream) RecvMsg(m any) error {
 	err := i.svc.receive(i.Context(), i.openCall, m, i.ServerStream.RecvMsg)
-	i.openCall.late.Stop()
+	i.openCall.expiry.Stop()
 	return err
 }

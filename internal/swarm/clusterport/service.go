@@ -100,9 +100,9 @@ func (s *Service) serve(ctx context.Context, access Access, lis net.Listener) er
 	return err
 }
 
-// guarded runs a handler and returns a panic as an error. gRPC would let the panic end the daemon,
+// recovering runs a handler and returns a panic as an error. gRPC would let the panic end the daemon,
 // and clients would then send the same call to the next manager.
-func guarded[Rep any](s *Service, name string, f func() (Rep, error)) (rep Rep, err error) {
+func recovering[Rep any](s *Service, name string, f func() (Rep, error)) (rep Rep, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.log.Error("panic in a call from another node", "call", name, "err", p, "stack", string(debug.Stack()))
@@ -112,8 +112,8 @@ func guarded[Rep any](s *Service, name string, f func() (Rep, error)) (rep Rep, 
 	return f()
 }
 
-// named returns the call with a full gRPC name, or nil.
-func (s *Service) named(full string) *Call {
+// callByName returns the call with a full gRPC name, or nil.
+func (s *Service) callByName(full string) *Call {
 	name, ok := strings.CutPrefix(full, "/"+serviceName+"/")
 	if !ok {
 		return nil
