@@ -19,7 +19,7 @@ const (
 	Writes // a manager's writes to the Raft log
 	Snapshots
 	Scheduling // from the creation of a task until it runs
-	works
+	works      // number of kinds
 )
 
 // Event is a kind of event that is counted but not timed.
@@ -29,7 +29,7 @@ type Event int
 const (
 	HealthChecks Event = iota
 	HealthChecksFailed
-	events
+	events // number of kinds
 )
 
 // Bounds are the upper bounds of the histogram buckets, in seconds. Longer durations appear only in the sum

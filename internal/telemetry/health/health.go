@@ -145,16 +145,16 @@ func (b *Board) change(do func() []transition) {
 }
 
 func (b *Board) set(kind Kind, about, detail string) []transition {
-	now := Condition{Kind: kind, About: about, Detail: detail, Since: time.Now()}
-	was, exists := b.all[key{kind, about}]
+	cond := Condition{Kind: kind, About: about, Detail: detail, Since: time.Now()}
+	old, exists := b.all[key{kind, about}]
 	if exists {
-		now.Since = was.Since
+		cond.Since = old.Since
 	}
-	b.all[key{kind, about}] = now
-	if exists && (was.Detail == detail || slices.Contains(ServiceKinds(), kind)) { // each task may bring another detail
+	b.all[key{kind, about}] = cond
+	if exists && (old.Detail == detail || slices.Contains(ServiceKinds(), kind)) { // not logged: it may change with each task
 		return nil
 	}
-	return []transition{{Condition: now}}
+	return []transition{{Condition: cond}}
 }
 
 func (b *Board) clear(k key) []transition {

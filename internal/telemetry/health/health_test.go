@@ -99,7 +99,7 @@ func TestClockJumpsAndSkew(t *testing.T) {
 		{103*time.Hour + time.Minute, time.Hour + 3*time.Minute, 0},
 		{99 * time.Hour, time.Hour + 4*time.Minute, -4*time.Hour - 2*time.Minute},
 	} {
-		if by := c.moved(at.wall, at.boot); (by - at.by).Abs() > 2*time.Second {
+		if by := c.jump(at.wall, at.boot); (by - at.by).Abs() > 2*time.Second {
 			t.Errorf("%d: moved by %s, want %s", i, by, at.by)
 		}
 	}

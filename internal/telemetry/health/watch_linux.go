@@ -23,7 +23,7 @@ func (b *Board) Watch(ctx context.Context, dir string) error {
 	var clock clock
 	for {
 		b.checkDisk(dir)
-		if by := clock.moved(now(unix.CLOCK_REALTIME), now(unix.CLOCK_BOOTTIME)); by != 0 {
+		if by := clock.jump(readClock(unix.CLOCK_REALTIME), readClock(unix.CLOCK_BOOTTIME)); by != 0 {
 			b.Set(ClockJumped, hostClock, "was set "+formatShift(by, "forward", "back")+" at "+time.Now().Format(time.DateTime))
 			clock.warnUntil = time.Now().Add(jumpWarningTime)
 		} else if !clock.warnUntil.IsZero() && time.Now().After(clock.warnUntil) {
@@ -58,11 +58,11 @@ func (b *Board) checkDisk(dir string) {
 // shortage describes what a file system is running out of, or returns "". The threshold is less than 1% free
 // and also less than 1 GiB or 100,000 inodes. It is doubled if wasFull is set.
 func shortage(st *unix.Statfs_t, wasFull bool) string {
-	scarce := func(left, of, few uint64) bool {
+	scarce := func(left, total, threshold uint64) bool {
 		if wasFull {
 			left /= 2
 		}
-		return of > 0 && left < of/100 && left < few
+		return total > 0 && left < total/100 && left < threshold
 	}
 	if free := st.Bavail * uint64(st.Bsize); scarce(free, st.Blocks*uint64(st.Bsize), 1<<30) {
 		return units.BytesSize(float64(free)) + " are left"
@@ -80,8 +80,8 @@ type clock struct {
 	warnUntil time.Time // when the warning about a jump is cleared
 }
 
-// moved returns how far the wall clock has jumped since the last call.
-func (c *clock) moved(wall, boot time.Duration) time.Duration {
+// jump returns how far the wall clock has jumped since the last call.
+func (c *clock) jump(wall, boot time.Duration) time.Duration {
 	offset := wall - boot
 	by := offset - c.offset
 	known := c.known
@@ -92,7 +92,8 @@ func (c *clock) moved(wall, boot time.Duration) time.Duration {
 	return by
 }
 
-func now(id int32) time.Duration {
+// readClock returns the time of a clock of clock_gettime(2), or 0 if it cannot be read.
+func readClock(id int32) time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(id, &ts); err != nil {
 		return 0
@@ -100,11 +101,12 @@ func now(id int32) time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-func formatShift(by time.Duration, more, less string) string {
+// formatShift returns a text such as "forward by 5s", with the word for the sign of by.
+func formatShift(by time.Duration, positive, negative string) string {
 	if by < 0 {
-		more = less
+		positive = negative
 	}
-	return more + " by " + by.Abs().Round(time.Second).String()
+	return positive + " by " + by.Abs().Round(time.Second).String()
 }
 
 // maxClockSkew is how far the clocks of two hosts may differ. Managers tolerate the same.

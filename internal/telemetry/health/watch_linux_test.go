@@ -12,8 +12,8 @@ func TestClockIsReportedFromItsLimitsOn(t *testing.T) {
 	for _, sign := range []time.Duration{1, -1} {
 		for jump, want := range map[time.Duration]bool{1900 * time.Millisecond: false, 2100 * time.Millisecond: true} {
 			var c clock
-			c.moved(100*time.Hour, time.Hour)
-			if got := c.moved(100*time.Hour+sign*jump, time.Hour) != 0; got != want {
+			c.jump(100*time.Hour, time.Hour)
+			if got := c.jump(100*time.Hour+sign*jump, time.Hour) != 0; got != want {
 				t.Errorf("a jump by %v is reported: %v", sign*jump, got)
 			}
 		}

@@ -146,8 +146,8 @@ func TestRingsAreLimited(t *testing.T) {
 	for i := range 20 {
 		table.get(fmt.Sprint("old", i), owner{}, at).set(at, v)
 	}
-	if table.rings != 16 || table.of["old19"].ring != nil || table.of["old19"].latest != v {
-		t.Fatalf("%d rings, %+v", table.rings, table.of["old19"])
+	if table.rings != 16 || table.byID["old19"].ring != nil || table.byID["old19"].latest != v {
+		t.Fatalf("%d rings, %+v", table.rings, table.byID["old19"])
 	}
 	at += 3 * perMinute
 	for i := range 10 {
@@ -158,17 +158,17 @@ func TestRingsAreLimited(t *testing.T) {
 		table.get(fmt.Sprint("new", i), owner{}, at).set(at, v)
 	}
 	rings := 0
-	for _, s := range table.of {
+	for _, s := range table.byID {
 		if s.ring != nil {
 			rings++
 		}
 	}
-	if rings != table.rings || rings > 16 || table.of["new9"].ring == nil {
+	if rings != table.rings || rings > 16 || table.byID["new9"].ring == nil {
 		t.Errorf("%d rings, %d counted", rings, table.rings)
 	}
 	table.get("last", owner{}, at+2*hour)
-	if len(table.of) != 1 {
-		t.Errorf("%d series are left after two hours", len(table.of))
+	if len(table.byID) != 1 {
+		t.Errorf("%d series are left after two hours", len(table.byID))
 	}
 }
 

@@ -26,9 +26,9 @@ type Counters struct {
 
 // Limits of what a host keeps and sends.
 const (
-	maxContainers = 4096 // rings, of 1 KB
-	pastDelay     = time.Minute
-	pastAtOnce    = 16 // tasks whose last hour is in one report
+	maxContainers = 4096        // containers with a ring, which takes 1 KB
+	pastDelay     = time.Minute // longest random delay before the values from before a session are sent
+	pastAtOnce    = 16          // tasks whose last hour is in one report
 )
 
 // Recorder measures a host and its containers. Run measures until its context ends.
@@ -37,9 +37,9 @@ type Recorder struct {
 	Read func() []Counters
 
 	mu         sync.Mutex
-	ahead      time.Duration // of the leader's clock
-	before     map[string]Counters
-	measured   time.Time
+	ahead      time.Duration       // of the leader's clock
+	previous   map[string]Counters // of the latest measurement, by container
+	measuredAt time.Time
 	last       int64 // interval of the latest measurement
 	host       series
 	containers table
@@ -81,7 +81,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 func (r *Recorder) record(now time.Time, all []Counters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at, since := intervalOf(now.Add(r.ahead)), now.Sub(r.measured)
+	at, elapsed := intervalOf(now.Add(r.ahead)), now.Sub(r.measuredAt)
 	switch {
 	case at > r.last:
 	case at > r.last-perMinute: // another leader, whose clock is a little behind that of the last one
@@ -89,12 +89,12 @@ func (r *Recorder) record(now time.Time, all []Counters) {
 	default: // a clock was set back
 		r.host, r.containers = series{ring: &ring{}}, newTable(maxContainers)
 	}
-	before := r.before
-	r.before, r.measured, r.last = make(map[string]Counters, len(all)), now, at
+	previous := r.previous
+	r.previous, r.measuredAt, r.last = make(map[string]Counters, len(all)), now, at
 	for _, c := range all {
-		old, known := before[c.Container]
-		v := c.since(old, since, known)
-		r.before[c.Container] = c
+		old, known := previous[c.Container]
+		v := c.since(old, elapsed, known)
+		r.previous[c.Container] = c
 		if c.Container == "" {
 			r.host.set(at, v)
 			continue
@@ -103,14 +103,15 @@ func (r *Recorder) record(now time.Time, all []Counters) {
 	}
 }
 
-// since returns the use of resources since older counters, if there are any.
+// since returns the use of resources since the counters old, which were read took ago. Unless known is set, there are
+// no old counters, and the rates are unknown.
 func (c Counters) since(old Counters, took time.Duration, known bool) Values {
 	v := Values{1: compact(c.Memory)}
-	rate := func(now, before uint64, unit float64) number {
-		if !known || now < before || took <= 0 {
+	rate := func(current, previous uint64, unit float64) number {
+		if !known || current < previous || took <= 0 {
 			return 0
 		}
-		return compact(uint64(float64(now-before)*unit/took.Seconds() + .5))
+		return compact(uint64(float64(current-previous)*unit/took.Seconds() + .5))
 	}
 	v[0] = rate(uint64(c.CPU), uint64(old.CPU), 1e-3) // ns in a second to millionths
 	if !c.NoNetwork {
@@ -130,9 +131,9 @@ type Part struct {
 
 // Reported says what a leader has received in a session.
 type Reported struct {
-	last int64
+	last int64     // the latest interval that was sent; 0 before the first report
 	past []string  // containers of tasks whose last hour has to be sent; "" is the node
-	due  time.Time // when that begins
+	due  time.Time // when the sending of past begins
 }
 
 // Report returns what a leader does not have yet. The values from before the session follow after a
@@ -145,7 +146,7 @@ func (r *Recorder) Report(to *Reported, now time.Time) (out []Part) {
 	}
 	if to.last == 0 {
 		to.last, to.due, to.past = r.last-1, now.Add(rand.N(pastDelay)), []string{""}
-		for id, s := range r.containers.of {
+		for id, s := range r.containers.byID {
 			if s.task != "" {
 				to.past = append(to.past, id)
 			}
@@ -154,7 +155,7 @@ func (r *Recorder) Report(to *Reported, now time.Time) (out []Part) {
 	if r.last != to.last {
 		first := min(max(to.last+1, r.last-recent+1), r.last)
 		out = append(out, r.host.part(first))
-		for _, s := range r.containers.of {
+		for _, s := range r.containers.byID {
 			if s.task != "" && s.at == r.last {
 				out = append(out, s.part(first))
 			}
@@ -168,7 +169,7 @@ func (r *Recorder) Report(to *Reported, now time.Time) (out []Part) {
 	for _, id := range to.past[:n] {
 		s := &r.host
 		if id != "" {
-			s = r.containers.of[id]
+			s = r.containers.byID[id]
 		}
 		if s != nil && s.ring != nil {
 			out = append(out, s.ring.parts(s.task)...)
@@ -212,13 +213,13 @@ func (r *ring) parts(task string) []Part {
 func (r *Recorder) Usage(node string, q cluster.UsageQuery) (cluster.Usage, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	end := max(r.last, hour) // nothing was measured yet
+	end := max(r.last, hour) // before the first measurement last is 0, and the hour must not begin below 0
 	if q.All() {
 		p := latest(end)
 		out := p.usage()
 		out.Nodes = append(out.Nodes, cluster.NodeUsage{ID: node, Measured: r.host.measured(p)})
-		for _, id := range slices.Sorted(maps.Keys(r.containers.of)) {
-			if s := r.containers.of[id]; s.at == end {
+		for _, id := range slices.Sorted(maps.Keys(r.containers.byID)) {
+			if s := r.containers.byID[id]; s.at == end {
 				out.Containers = append(out.Containers, cluster.ContainerUsage{ID: id, Measured: s.measured(p)})
 			}
 		}
@@ -244,15 +245,15 @@ func (r *Recorder) Usage(node string, q cluster.UsageQuery) (cluster.Usage, erro
 
 // container returns the series of the container with an id or a unique prefix of it.
 func (r *Recorder) container(ref string) (id string, s *series) {
-	if s := r.containers.of[ref]; s != nil || ref == "" {
+	if s := r.containers.byID[ref]; s != nil || ref == "" {
 		return ref, s
 	}
-	for known, of := range r.containers.of {
-		if strings.HasPrefix(known, ref) {
+	for candidate, candidateSeries := range r.containers.byID {
+		if strings.HasPrefix(candidate, ref) {
 			if s != nil {
 				return "", nil
 			}
-			id, s = known, of
+			id, s = candidate, candidateSeries
 		}
 	}
 	return id, s

@@ -11,10 +11,11 @@ import "time"
 const Interval = 10 * time.Second
 
 const (
+	// Durations in intervals.
 	perMinute = int64(time.Minute / Interval)
 	hour      = 60 * perMinute
 	recent    = 10 * perMinute
-	minutes   = 61 // an hour touches one more
+	minutes   = 61 // number of minutes that an hour can overlap
 )
 
 func intervalOf(t time.Time) int64 { return t.UnixNano() / int64(Interval) }
@@ -28,7 +29,7 @@ type ring struct {
 	minutes [minutes]Values
 }
 
-// set stores the values of an interval, unless they are known.
+// set stores the values of an interval, unless it already has some, and updates the mean of its minute.
 func (r *ring) set(at int64, v Values) {
 	r.advance(at)
 	if at <= r.last-hour {
@@ -38,7 +39,7 @@ func (r *ring) set(at int64, v Values) {
 		*old = v
 	}
 	minute, first := &r.minutes[at/perMinute%minutes], at-at%perMinute
-	if !r.isRecent(first) { // a part of the minute is in minutes only
+	if !r.isRecent(first) { // recent no longer has the whole minute, so its mean cannot be computed
 		if *minute == (Values{}) {
 			*minute = v
 		}
@@ -53,7 +54,7 @@ func (r *ring) set(at int64, v Values) {
 	*minute = mean(all[:])
 }
 
-// setMinute stores the mean of a minute, unless it is known.
+// setMinute stores the mean of a minute, unless it already has one.
 func (r *ring) setMinute(minute int64, v Values) {
 	r.advance(minute * perMinute)
 	if old := &r.minutes[minute%minutes]; minute > r.last/perMinute-minutes && *old == (Values{}) {
@@ -61,7 +62,7 @@ func (r *ring) setMinute(minute int64, v Values) {
 	}
 }
 
-// advance makes at the latest interval if it is later, and clears those that it replaces.
+// advance makes at the latest interval if it is later, and clears the slots that the new intervals and minutes reuse.
 func (r *ring) advance(at int64) {
 	if at <= r.last {
 		return

@@ -11,16 +11,16 @@ const endedAfter = perMinute
 
 // table has the series of containers, tasks or nodes, by id.
 type table struct {
-	most  int // number of rings, which are nearly all of the memory
-	rings int
-	swept int64 // last interval in which sweep ran
-	of    map[string]*series
+	maxRings int // rings take nearly all of the memory
+	rings    int
+	swept    int64 // last interval in which sweep ran
+	byID     map[string]*series
 }
 
 // series is what one container, task or node has used. Without a ring, only the latest values are known.
 type series struct {
 	owner
-	at     int64
+	at     int64 // interval of latest
 	latest Values
 	ring   *ring
 }
@@ -28,34 +28,34 @@ type series struct {
 // owner says to what a series belongs: a container to a task, and a task to a service and a node.
 type owner struct {
 	task, service, node string
-	place               cluster.SlotKey
+	slot                cluster.SlotKey
 }
 
-func newTable(most int) table { return table{most: most, of: map[string]*series{}} }
+func newTable(maxRings int) table { return table{maxRings: maxRings, byID: map[string]*series{}} }
 
 // get returns the series with an id, which it creates if necessary.
 func (t *table) get(id string, by owner, now int64) *series {
 	if now-t.swept >= perMinute {
 		t.sweep(now)
 	}
-	s := t.of[id]
+	s := t.byID[id]
 	if s == nil {
 		s = &series{owner: by}
-		t.of[id] = s
+		t.byID[id] = s
 	}
-	if s.ring == nil && t.rings < t.most {
+	if s.ring == nil && t.rings < t.maxRings {
 		s.ring = &ring{}
 		t.rings++
 	}
 	return s
 }
 
-// sweep removes the series that ended an hour ago. If more than 7/8 of the rings are in use, it also
-// removes ended ones, those that ended first before others.
+// sweep removes the series that ended an hour ago. If more than 7/8 of the rings are in use, or there are
+// more than twice as many series as maxRings, it also removes other ended ones, the oldest first.
 func (t *table) sweep(now int64) {
 	t.swept = now
 	var ended []string
-	for id, s := range t.of {
+	for id, s := range t.byID {
 		switch {
 		case s.at <= now-hour:
 			t.remove(id)
@@ -63,9 +63,9 @@ func (t *table) sweep(now int64) {
 			ended = append(ended, id)
 		}
 	}
-	slices.SortFunc(ended, func(a, b string) int { return int(t.of[a].at - t.of[b].at) })
+	slices.SortFunc(ended, func(a, b string) int { return int(t.byID[a].at - t.byID[b].at) })
 	for _, id := range ended {
-		if t.rings <= t.most/8*7 && len(t.of) <= 2*t.most {
+		if t.rings <= t.maxRings/8*7 && len(t.byID) <= 2*t.maxRings {
 			return
 		}
 		t.remove(id)
@@ -73,10 +73,10 @@ func (t *table) sweep(now int64) {
 }
 
 func (t *table) remove(id string) {
-	if t.of[id].ring != nil {
+	if t.byID[id].ring != nil {
 		t.rings--
 	}
-	delete(t.of, id)
+	delete(t.byID, id)
 }
 
 func (s *series) set(at int64, v Values) {
@@ -95,7 +95,8 @@ type span struct{ from, step, n int64 }
 // maxDetailed is the number of series that an answer contains in full resolution.
 const maxDetailed = 128
 
-// lastHour returns the span of an answer with a number of series that ends with an interval.
+// lastHour returns the span of the hour up to the interval end, for an answer with count series. Above maxDetailed
+// series, it has one value a minute.
 func lastHour(end int64, count int) span {
 	if count > maxDetailed {
 		return span{(end/perMinute - hour/perMinute + 1) * perMinute, perMinute, hour / perMinute}
@@ -103,7 +104,7 @@ func lastHour(end int64, count int) span {
 	return span{end - hour + 1, 1, hour}
 }
 
-// latest returns a span for the last values.
+// latest returns the span for only the latest values of each series, which n == 0 stands for.
 func latest(end int64) span { return span{end, 1, 0} }
 
 func (p span) usage() cluster.Usage {
@@ -135,5 +136,5 @@ func (s *series) measured(p span) cluster.Measured {
 	return measured(out)
 }
 
-// runs reports whether the series has values of the last minute.
-func (s *series) runs(now int64) bool { return s.at >= now-endedAfter }
+// isActive reports whether the series has values of the last minute.
+func (s *series) isActive(now int64) bool { return s.at >= now-endedAfter }

@@ -19,6 +19,7 @@ const (
 	exact    = 2 << mantissa
 )
 
+// compact rounds v to a number.
 func compact(v uint64) number {
 	v = min(v, 1<<62)
 	if v < exact {
@@ -47,7 +48,7 @@ type Values [4]number
 
 const valuesLen = 2 * len(Values{})
 
-// units is what one of each value is in the units of the API.
+// units has the factors that convert each of the Values to the units of the API.
 var units = [len(Values{})]float64{1e-6, 1, 1, 1}
 
 func (v Values) appendTo(b []byte) []byte {

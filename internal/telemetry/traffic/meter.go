@@ -10,10 +10,11 @@ import (
 const (
 	// window is the time over which rates are averaged. Nodes report once a second.
 	window = 6 * time.Second
-	// shortest is the least time by which requests are divided, so that the first reports give no high rate.
-	shortest = 4 * time.Second
-	// merged is the time within which the reports of a node count as one, which limits their number.
-	merged = 200 * time.Millisecond
+	// minRateTime is the shortest time by which a count of requests is divided, so that the first reports give no high
+	// rate.
+	minRateTime = 4 * time.Second
+	// mergeTime is the time within which the reports of a node count as one, which limits their number.
+	mergeTime = 200 * time.Millisecond
 	// maxCores is more than any task can use.
 	maxCores = 1 << 16
 )
@@ -63,7 +64,7 @@ func (m *Meter) Add(now time.Time, node string, l Load) {
 		return
 	}
 	samples := recent(s.nodes[node], now)
-	if n := len(samples); n > 0 && now.Sub(samples[n-1].at) < merged {
+	if n := len(samples); n > 0 && now.Sub(samples[n-1].at) < mergeTime {
 		samples[n-1].requests += l.Requests
 	} else {
 		samples = append(samples, sample{now, l.Requests})
@@ -71,6 +72,7 @@ func (m *Meter) Add(now time.Time, node string, l Load) {
 	s.nodes[node] = samples
 }
 
+// recent removes the samples that are older than window.
 func recent(samples []sample, now time.Time) []sample {
 	return slices.DeleteFunc(samples, func(s sample) bool { return now.Sub(s.at) > window })
 }
@@ -95,7 +97,7 @@ func (m *Meter) Use(now time.Time, service string) Use {
 		for _, x := range samples[1:] {
 			sum += float64(x.requests)
 		}
-		u.Rate += sum / max(samples[len(samples)-1].at.Sub(samples[0].at), shortest).Seconds()
+		u.Rate += sum / max(samples[len(samples)-1].at.Sub(samples[0].at), minRateTime).Seconds()
 	}
 	return u
 }

@@ -9,8 +9,8 @@ const (
 	// sampleInterval is the time between two readings of the tasks. Package history reads all containers, but
 	// too seldom to follow a load.
 	sampleInterval = 2 * time.Second
-	// averaged is the number of intervals over which the CPU time is averaged.
-	averaged = 2
+	// averagedIntervals is the number of intervals over which the CPU time is averaged.
+	averagedIntervals = 2
 	// startTime is the age up to which a task may still be busy with its own start.
 	startTime = 30 * time.Second
 )
@@ -89,7 +89,7 @@ func (r *readings) add(now time.Time, all []Counters) (used []TaskUse) {
 	for _, c := range all {
 		latest.tasks[c.Task] = c
 	}
-	if *r = append(*r, latest); len(*r) <= averaged {
+	if *r = append(*r, latest); len(*r) <= averagedIntervals {
 		return nil
 	}
 	oldest := (*r)[0]

@@ -65,12 +65,12 @@ func TestOnlyTasksOfSampledServicesAreReported(t *testing.T) {
 		}
 		n.SetSampled([]string{"web"})
 		old, young := TaskUse{"old", 0.5, 7, false}, TaskUse{"young", 0.5, 7, true}
-		after(averaged*sampleInterval, old)
+		after(averagedIntervals*sampleInterval, old)
 		after(0)
 		n.mu.Lock() // orders the write before the next reading
 		started["young"] = time.Now()
 		n.mu.Unlock()
-		after(averaged*sampleInterval, old)
+		after(averagedIntervals*sampleInterval, old)
 		after(sampleInterval, old, young)
 		n.SetSampled(nil)
 		after(time.Minute)
