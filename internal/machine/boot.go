@@ -32,7 +32,7 @@ func (f *Fleet) boot(m *Machine) error {
 	if err := enterCgroup(f.cgroup(m)); err != nil {
 		return err
 	}
-	if err := f.fileSystems(m); err != nil {
+	if err := f.mountFileSystems(m); err != nil {
 		return err
 	}
 	if err := unix.Sethostname([]byte(m.Name)); err != nil {
@@ -73,8 +73,8 @@ func (f *Fleet) configureNetwork(m *Machine) error {
 
 // supervise restarts the daemon whenever it ends, until SIGTERM, and reaps orphaned processes.
 func (f *Fleet) supervise(m *Machine) error {
-	stop := make(chan os.Signal, 1)
-	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	ended := make(chan int, 1)
 	go reap(ended)
 	var daemon int
@@ -96,7 +96,7 @@ func (f *Fleet) supervise(m *Machine) error {
 				return f.killAll(m)
 			}
 			restart = time.After(300*time.Millisecond - time.Since(began)) // at once, unless the daemon has just been started
-		case <-stop:
+		case <-signals:
 			stopping = true
 			// This file tells the daemon that the host is shutting down, so that it stops
 			// containers.

@@ -47,7 +47,8 @@ func enterCgroup(path string) error {
 		if err := os.MkdirAll(group, 0o755); err != nil {
 			return err
 		}
-		inherit(d, filepath.Join(path, "daemon"))
+		inheritCpuset(d, filepath.Join(path, "daemon"))
+		// The pid 0 stands for the writing process.
 		if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte("0"), 0o644); err != nil {
 			return fmt.Errorf("cgroup %s: %w", group, err)
 		}
@@ -55,9 +56,9 @@ func enterCgroup(path string) error {
 	return nil
 }
 
-// inherit copies the settings of cpuset to child groups. On cgroup v1, a new group accepts no
+// inheritCpuset copies the settings of cpuset to child groups. On cgroup v1, a new group accepts no
 // processes until it has CPUs and memory nodes.
-func inherit(mount, path string) {
+func inheritCpuset(mount, path string) {
 	dir := mount
 	for part := range strings.SplitSeq(strings.Trim(path, "/"), "/") {
 		child := filepath.Join(dir, part)
@@ -78,15 +79,15 @@ func groups(path string) ([]string, error) {
 	}
 	var all []string
 	for _, d := range dirs {
-		var here []string
+		var inMount []string
 		filepath.WalkDir(filepath.Join(d, path), func(p string, e fs.DirEntry, err error) error {
 			if err == nil && e.IsDir() {
-				here = append(here, p)
+				inMount = append(inMount, p)
 			}
 			return nil
 		})
-		slices.Reverse(here)
-		all = append(all, here...)
+		slices.Reverse(inMount)
+		all = append(all, inMount...)
 	}
 	return all, nil
 }
@@ -111,15 +112,15 @@ func thawGroup(group string) {
 
 // removeCgroups kills the processes in the machine's cgroups and removes the cgroups.
 func removeCgroups(path string) error {
-	busy := removeGroups(path)
-	for end := time.Now().Add(busyTime); busy != nil && time.Now().Before(end); busy = removeGroups(path) {
+	removeErr := removeGroups(path)
+	for end := time.Now().Add(busyTime); removeErr != nil && time.Now().Before(end); removeErr = removeGroups(path) {
 		pause()
 	}
 	dirs, err := cgroupMounts()
 	for _, d := range dirs {
 		os.Remove(filepath.Dir(filepath.Join(d, path))) // the fleet's cgroup, if it is empty
 	}
-	return errors.Join(busy, err)
+	return errors.Join(removeErr, err)
 }
 
 // busyTime is how long to wait for killed processes to end. On a busy host this takes a while.

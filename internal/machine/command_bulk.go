@@ -20,7 +20,7 @@ func each(cmd *cobra.Command, args []string, all bool, do func(*Fleet, *Machine)
 	if len(args) == 0 && !all {
 		return errs.Invalidf("which machine? Name at least one, or use --all; see: skep machine ls")
 	}
-	ms, err := f.names(args, all)
+	ms, err := f.byNames(args, all)
 	if err != nil {
 		return err
 	}

@@ -10,54 +10,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fileSystems gives the machine its own /proc, /sys, /run and /etc. It shares all other files with
+// mountFileSystems gives the machine its own /proc, /sys, /run and /etc. It shares all other files with
 // the host. As on a host with systemd, mounts are shared (mount_namespaces(7)), but only with the
 // machine's own mount namespaces.
-func (f *Fleet) fileSystems(m *Machine) error {
+func (f *Fleet) mountFileSystems(m *Machine) error {
 	if err := mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
 		return err
 	}
-	if err := mount("proc", "/proc", "proc", virtual, ""); err != nil {
+	if err := mount("proc", "/proc", "proc", virtualFlags, ""); err != nil {
 		return err
 	}
-	if err := sys(m); err != nil {
+	if err := mountSys(m); err != nil {
 		return err
 	}
-	if err := f.run(); err != nil {
+	if err := f.mountRun(); err != nil {
 		return err
 	}
-	if err := f.etc(m); err != nil {
+	if err := f.mountEtc(m); err != nil {
 		return err
 	}
 	return mount("", "/", "", unix.MS_SHARED|unix.MS_REC, "")
 }
 
-// virtual has the mount options of /proc, /sys and similar file systems.
-const virtual = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+// virtualFlags has the mount options of /proc, /sys and similar file systems.
+const virtualFlags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
-// sys mounts a sysfs for this network namespace, with the host's cgroups or, if the machine is so
+// mountSys mounts a sysfs for this network namespace, with the host's cgroups or, if the machine is so
 // configured, cgroup v2. The latter only has the controllers that the host does not use with v1.
-func sys(m *Machine) error {
+func mountSys(m *Machine) error {
 	if m.Unified {
-		if err := mount("sysfs", "/sys", "sysfs", virtual, ""); err != nil {
+		if err := mount("sysfs", "/sys", "sysfs", virtualFlags, ""); err != nil {
 			return err
 		}
-		return mount("cgroup2", "/sys/fs/cgroup", "cgroup2", virtual, "")
+		return mount("cgroup2", "/sys/fs/cgroup", "cgroup2", virtualFlags, "")
 	}
-	keep := filepath.Join(m.dir, "cgroup")
-	if err := os.MkdirAll(keep, 0o755); err != nil {
+	// The new sysfs hides the host's cgroup mounts, so they are bound elsewhere first and then bound back.
+	stash := filepath.Join(m.dir, "cgroup")
+	if err := os.MkdirAll(stash, 0o755); err != nil {
 		return err
 	}
-	if err := mount("/sys/fs/cgroup", keep, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+	if err := mount("/sys/fs/cgroup", stash, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return err
 	}
-	if err := mount("sysfs", "/sys", "sysfs", virtual, ""); err != nil {
+	if err := mount("sysfs", "/sys", "sysfs", virtualFlags, ""); err != nil {
 		return err
 	}
-	if err := mount(keep, "/sys/fs/cgroup", "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+	if err := mount(stash, "/sys/fs/cgroup", "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return err
 	}
-	return unix.Unmount(keep, unix.MNT_DETACH)
+	return unix.Unmount(stash, unix.MNT_DETACH)
 }
 
 func mount(source, target, fstype string, flags uintptr, data string) error {
@@ -79,14 +80,14 @@ var runDirs = []struct {
 	{"/run/systemd/sessions", 0o755}, {"/run/systemd/users", 0o755},
 }
 
-// run mounts the machine's /run. Its mount options are those of Debian and Ubuntu, which are the
+// mountRun mounts the machine's /run. Its mount options are those of Debian and Ubuntu, which are the
 // strictest of the common distributions.
-func (f *Fleet) run() error {
+func (f *Fleet) mountRun() error {
 	resolvers, path, err := resolversInRun()
 	if err != nil {
 		return err
 	}
-	if err := mount("tmpfs", "/run", "tmpfs", virtual, "mode=755"); err != nil {
+	if err := mount("tmpfs", "/run", "tmpfs", virtualFlags, "mode=755"); err != nil {
 		return err
 	}
 	for _, d := range runDirs {
@@ -97,7 +98,7 @@ func (f *Fleet) run() error {
 	if err := os.Mkdir("/run/lock", 0o755); err != nil {
 		return err
 	}
-	if err := mount("tmpfs", "/run/lock", "tmpfs", virtual, "mode=1777,size=5m"); err != nil {
+	if err := mount("tmpfs", "/run/lock", "tmpfs", virtualFlags, "mode=1777,size=5m"); err != nil {
 		return err
 	}
 	if path == "" {
@@ -131,8 +132,8 @@ func resolversInRun() (conf []byte, path string, err error) {
 	return conf, path, err
 }
 
-// etc mounts an overlay on the host's /etc, so that the machine can have its own changes.
-func (f *Fleet) etc(m *Machine) error {
+// mountEtc mounts an overlay on the host's /etc, so that the machine can have its own changes.
+func (f *Fleet) mountEtc(m *Machine) error {
 	upper, work := filepath.Join(m.dir, "etc"), filepath.Join(m.dir, "etc.work")
 	for _, d := range []string{upper, work} {
 		if err := os.MkdirAll(d, 0o755); err != nil {

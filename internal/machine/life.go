@@ -94,6 +94,7 @@ func (f *Fleet) Start(ctx context.Context, m *Machine) error {
 	return m.waitReady(ctx)
 }
 
+// startLocked takes the fleet's lock and powers a machine on, unless it is running.
 func (f *Fleet) startLocked(m *Machine) error {
 	unlock, err := f.lock()
 	if err != nil {
@@ -117,6 +118,7 @@ func (f *Fleet) startLocked(m *Machine) error {
 
 // powerOn starts the machine's first process in new namespaces and connects its network interface.
 func (f *Fleet) powerOn(m *Machine) error {
+	// The first process waits on this pipe until its network interface exists; see boot.
 	gateR, gateW, err := os.Pipe()
 	if err != nil {
 		return err
@@ -303,13 +305,14 @@ func (f *Fleet) RemoveAll(ctx context.Context) error {
 // Partition separates machines from all others. They still reach each other, and the host still
 // reaches all of them.
 func (f *Fleet) Partition(ms []*Machine) error {
-	return f.sides(ms, ms[0].Name)
+	return f.setSide(ms, ms[0].Name)
 }
 
 // Heal connects machines to the others again.
-func (f *Fleet) Heal(ms []*Machine) error { return f.sides(ms, "") }
+func (f *Fleet) Heal(ms []*Machine) error { return f.setSide(ms, "") }
 
-func (f *Fleet) sides(ms []*Machine, side string) error {
+// setSide moves machines to a side of a partition and updates the firewall; see Machine.Side.
+func (f *Fleet) setSide(ms []*Machine, side string) error {
 	unlock, err := f.lock()
 	if err != nil {
 		return err

@@ -189,11 +189,12 @@ func startTime(pid int) string {
 	if len(fields) < 20 || fields[0] == "Z" || fields[0] == "X" {
 		return ""
 	}
-	return fields[19]
+	return fields[19] // starttime, field 22 in proc_pid_stat(5)
 }
 
-// names returns the machines with the given names, or an error if one does not exist.
-func (f *Fleet) names(names []string, all bool) ([]*Machine, error) {
+// byNames returns the machines with the given names, or an error if one does not exist. With all, it returns all
+// machines.
+func (f *Fleet) byNames(names []string, all bool) ([]*Machine, error) {
 	if all {
 		return f.List()
 	}

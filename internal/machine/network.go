@@ -22,6 +22,7 @@ import (
 
 const firstHost = 11 // last byte of the first machine's address; the host has 1
 
+// addrOf returns the address in subnet whose last byte is n.
 func addrOf(subnet netip.Prefix, n int) netip.Addr {
 	b := subnet.Addr().As4()
 	b[3] = byte(n)
@@ -42,10 +43,10 @@ func (f *Fleet) ensureBridge() error {
 		}
 		f.Subnet = subnet
 	}
-	// Without an address of its own, a bridge takes the lowest one of its ports. When that port is
+	// Without a MAC address of its own, a bridge takes the lowest one of its ports. When that port is
 	// removed, packets from machines to the host are lost for a while.
-	own := cluster.MAC(addrOf(f.Subnet, 1))
-	br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: f.Bridge, HardwareAddr: own[:]}}
+	mac := cluster.MAC(addrOf(f.Subnet, 1))
+	br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: f.Bridge, HardwareAddr: mac[:]}}
 	if err := netlink.LinkAdd(br); err != nil && !errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("bridge %s: %w", f.Bridge, err)
 	}
@@ -198,7 +199,7 @@ func (f *Fleet) writeTables(c *nftables.Conn) error {
 		Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource})
 	net4, mask := f.Subnet.Masked().Addr().AsSlice(), net.CIDRMask(f.Subnet.Bits(), 32)
 	c.AddRule(&nftables.Rule{Table: ip, Chain: post, Exprs: []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}, // source address
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: mask, Xor: make([]byte, 4)},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: net4},
 		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
@@ -213,7 +214,7 @@ func (f *Fleet) writeTables(c *nftables.Conn) error {
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(f.Bridge)},
 		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: ifname(f.Bridge)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(bridgePrefix)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(bridgePrefix)}, // unpadded, so it matches as a prefix
 		&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED},
 	}})
 	l2 := c.AddTable(&nftables.Table{Family: nftables.TableFamilyBridge, Name: f.Bridge})
@@ -236,6 +237,7 @@ func (f *Fleet) writeTables(c *nftables.Conn) error {
 	return c.Flush()
 }
 
+// ifname pads the name of an interface to IFNAMSIZ, so that nftables compares the whole name.
 func ifname(s string) []byte {
 	b := make([]byte, 16)
 	copy(b, s)

@@ -37,6 +37,7 @@ func Save(path string, b []byte) error {
 	return writeCopy(path, sealed)
 }
 
+// seal returns b with its checksum.
 func seal(b []byte) []byte {
 	sum := crc32.Checksum(b, sumTable())
 	if bytes.HasPrefix(b, []byte(pemMark)) {
@@ -51,7 +52,7 @@ func unseal(raw []byte) (text []byte, ok bool) {
 	var stored []byte
 	if at := bytes.LastIndex(raw, []byte(sumMark)); at >= 0 {
 		text, stored = raw[:at], bytes.TrimSpace(raw[at+len(sumMark):])
-	} else if at := bytes.Index(raw, []byte(pemMark)); at > 0 && (raw[0] != '{' && raw[0] != '[') {
+	} else if at := bytes.Index(raw, []byte(pemMark)); at > 0 && (raw[0] != '{' && raw[0] != '[') { // JSON may have PEM in a string
 		var marked bool
 		text = raw[at:]
 		stored, marked = bytes.CutPrefix(raw[:at], []byte(pemSumMark))
@@ -88,7 +89,7 @@ func writeCopy(path string, sealed []byte) error {
 func Load(path string, valid func([]byte) error) (b []byte, damage, err error) {
 	b, raw, loadErr := load(path, valid)
 	if loadErr == nil {
-		if have, err := os.ReadFile(path + copySuffix); err != nil || !bytes.Equal(have, raw) {
+		if copied, err := os.ReadFile(path + copySuffix); err != nil || !bytes.Equal(copied, raw) {
 			_ = writeCopy(path, raw) // the next start tries again
 		}
 		return b, nil, nil

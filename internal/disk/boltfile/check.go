@@ -62,15 +62,15 @@ func Check(path string) (State, error) {
 }
 
 func check(r io.ReaderAt, size int64) (State, error) {
-	m, half, err := newestMeta(r)
+	m, otherDamaged, err := newestMeta(r)
 	if err != nil {
 		return State{}, err
 	}
-	s := State{Tx: m.tx, MetaDamaged: half}
+	s := State{Tx: m.tx, MetaDamaged: otherDamaged}
 	if m.pages > uint64(size/m.pageSize) {
 		return s, fmt.Errorf("it has %d bytes, its pages need %d", size, m.pages*uint64(m.pageSize))
 	}
-	w := &walk{r: r, meta: m, seen: map[uint64]bool{0: true, 1: true}}
+	w := &walk{r: r, meta: m, seen: map[uint64]bool{0: true, 1: true}} // the meta pages
 	if err := w.page(m.root, nil, 0); err != nil {
 		return s, err
 	}
@@ -87,7 +87,7 @@ type meta struct {
 }
 
 // newestMeta returns the meta page that bbolt uses, and whether the other one is damaged.
-func newestMeta(r io.ReaderAt) (best meta, half bool, err error) {
+func newestMeta(r io.ReaderAt) (best meta, otherDamaged bool, err error) {
 	found := 0
 	// The second meta page is at an offset of one page, but only the meta pages record the page size.
 	sizes := []int64{int64(os.Getpagesize())}
@@ -160,6 +160,7 @@ func (w *walk) read(id uint64) ([]byte, error) {
 	return b, err
 }
 
+// page validates a branch or leaf page and all pages below it. None of its keys may be less than minKey.
 func (w *walk) page(id uint64, minKey []byte, depth int) error {
 	b, err := w.read(id)
 	if err != nil {
@@ -224,6 +225,8 @@ func keyValue(e []byte, pos, keySize, valueSize uint32) (key, value []byte, ok b
 	return e[from:mid], e[mid:end], true
 }
 
+// bucket validates the bucket in a leaf's value. If its root page is 0, the bucket is inline: its page follows the
+// header.
 func (w *walk) bucket(v []byte, depth int) error {
 	if len(v) < headerSize {
 		return errors.New("a bucket does not fit")
@@ -244,7 +247,7 @@ func (w *walk) freelist(id uint64) error {
 		return err
 	}
 	count, ids := uint64(order.Uint16(b[10:])), b[headerSize:]
-	if count == 0xFFFF {
+	if count == 0xFFFF { // the count is too large for the header, and precedes the ids
 		count, ids = order.Uint64(ids), ids[8:]
 	}
 	if order.Uint16(b[8:]) != flagFreelist || count > uint64(len(ids)/8) {

@@ -21,7 +21,7 @@ const (
 func Backup(path string) error {
 	before, err := Check(path)
 	if err != nil || before.MetaDamaged {
-		return err // may be caused by a transaction in progress
+		return err // no copy of a damaged file; a transaction in progress may cause this too
 	}
 	if last, err := Check(path + copySuffix); err == nil && last == before {
 		return nil
@@ -62,31 +62,35 @@ func Repair(path string) (*Repaired, error) {
 	if isLocked(path) {
 		return nil, nil // another daemon has it open; opening it will report that
 	}
-	now, why := Check(path)
-	old, copyErr := Check(path + copySuffix)
-	missing := errors.Is(why, fs.ErrNotExist)
+	current, damage := Check(path)
+	backup, copyErr := Check(path + copySuffix)
+	missing := errors.Is(damage, fs.ErrNotExist)
 	switch {
 	case missing && errors.Is(copyErr, fs.ErrNotExist):
 		return nil, nil // the first start
-	case why == nil && (copyErr != nil || now.Sum == old.Sum || now.Tx != old.Tx) && !(now.MetaDamaged && copyErr == nil && old.Tx > now.Tx):
+	// A file that passes Check is still damaged if its copy has other content for the same transaction, or if it has
+	// lost a meta page and the copy is newer.
+	case damage == nil && (copyErr != nil || current.Sum == backup.Sum || current.Tx != backup.Tx) &&
+		!(current.MetaDamaged && copyErr == nil && backup.Tx > current.Tx):
 		return nil, nil // no damage was detected
-	case why == nil:
-		why = fmt.Errorf("%s: the content does not match its copy", path)
+	case damage == nil:
+		damage = fmt.Errorf("%s: the content does not match its copy", path)
 	}
-	m := &Repaired{Why: why, Torn: path + tornSuffix, Lost: copyErr != nil, Exact: copyErr == nil && !now.MetaDamaged && now.Tx == old.Tx}
+	result := &Repaired{Why: damage, Torn: path + tornSuffix, Lost: copyErr != nil,
+		Exact: copyErr == nil && !current.MetaDamaged && current.Tx == backup.Tx}
 	if missing {
-		m.Torn = ""
-	} else if err := errors.Join(os.RemoveAll(m.Torn), os.Rename(path, m.Torn)); err != nil { // either may be a directory
+		result.Torn = ""
+	} else if err := errors.Join(os.RemoveAll(result.Torn), os.Rename(path, result.Torn)); err != nil { // either may be a directory
 		return nil, err
 	}
-	if m.Lost {
-		return m, nil
+	if result.Lost {
+		return result, nil
 	}
 	b, err := os.ReadFile(path + copySuffix)
 	if err != nil {
 		return nil, err
 	}
-	return m, os.WriteFile(path, b, 0o600)
+	return result, os.WriteFile(path, b, 0o600)
 }
 
 // isLocked reports whether a process has the database open.

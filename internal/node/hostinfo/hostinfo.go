@@ -87,6 +87,7 @@ func Read(log *slog.Logger) Host {
 		h.Capabilities[c] = true
 	}
 	h.OnlineCPUs, h.MemoryNodes = online("cpu"), online("node")
+	// The call is invalid on purpose: it only shows whether the kernel has mount_setattr(2).
 	h.RecursiveReadOnly = !errors.Is(unix.MountSetattr(-1, "", 0, &unix.MountAttr{}), unix.ENOSYS)
 	if data, err := os.ReadFile("/proc/self/oom_score_adj"); err == nil {
 		h.OOMScore, _ = strconv.Atoi(strings.TrimSpace(string(data)))
@@ -94,6 +95,7 @@ func Read(log *slog.Logger) Host {
 	return h
 }
 
+// online returns the kernel's list of the online CPUs ("cpu") or memory nodes ("node"), or "".
 func online(kind string) string {
 	list, _ := os.ReadFile("/sys/devices/system/" + kind + "/online") // not on every kernel
 	return strings.TrimSpace(string(list))

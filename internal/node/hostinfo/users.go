@@ -32,7 +32,7 @@ func parseUsers(value, subuid, subgid string) (Users, error) {
 	if value == "" {
 		return Users{}, nil
 	}
-	name, group, both := strings.Cut(value, ":")
+	name, group, hasGroup := strings.Cut(value, ":")
 	if value == "default" {
 		name = remapUser
 		if err := ensureRemapUser(); err != nil {
@@ -44,7 +44,7 @@ func parseUsers(value, subuid, subgid string) (Users, error) {
 		return Users{}, errs.Invalidf("--userns-remap=%s: no user %q", value, name)
 	}
 	owner, gid := u.Name, u.Gid
-	if both {
+	if hasGroup {
 		g, err := lookup(group, user.LookupGroup, user.LookupGid)
 		if err != nil {
 			return Users{}, errs.Invalidf("--userns-remap=%s: no group %q", value, group)
@@ -127,7 +127,7 @@ func (u Users) Remapped() bool { return !u.Empty() }
 // flags. The process stops before its first instruction and only exists so that its namespaces can be opened.
 // The caller must be locked to its thread, and must kill the process and wait for it.
 func (u Users) Start(flags uintptr) (*os.Process, error) {
-	to := func(from []user.IDMap) (all []syscall.SysProcIDMap) {
+	convert := func(from []user.IDMap) (all []syscall.SysProcIDMap) {
 		for _, m := range from {
 			all = append(all, syscall.SysProcIDMap{ContainerID: int(m.ID), HostID: int(m.ParentID), Size: int(m.Count)})
 		}
@@ -135,7 +135,7 @@ func (u Users) Start(flags uintptr) (*os.Process, error) {
 	}
 	p, err := os.StartProcess("/proc/self/exe", []string{"namespace"}, &os.ProcAttr{Sys: &syscall.SysProcAttr{
 		Ptrace: true, Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWUSER | flags,
-		UidMappings: to(u.UIDMaps), GidMappings: to(u.GIDMaps), GidMappingsEnableSetgroups: true,
+		UidMappings: convert(u.UIDMaps), GidMappings: convert(u.GIDMaps), GidMappingsEnableSetgroups: true,
 	}})
 	if err != nil {
 		return nil, fmt.Errorf("user namespace: %w", err)

@@ -17,12 +17,12 @@ import (
 // code under test inside of faulty, and check the result.
 func EachOnce(t *testing.T, dir string, try func(t *testing.T, faulty func(func()))) {
 	t.Helper()
-	for at := int64(1); ; at++ {
+	for nth := int64(1); ; nth++ {
 		var calls atomic.Int64
 		var failed string
 		faulty := func(do func()) {
 			defer faultfs.Fail(func(op, path string) error {
-				if !strings.HasPrefix(path, dir) || calls.Add(1) != at {
+				if !strings.HasPrefix(path, dir) || calls.Add(1) != nth {
 					return nil
 				}
 				failed = fmt.Sprintf("%s %s", op, strings.TrimPrefix(path, dir))
@@ -30,7 +30,7 @@ func EachOnce(t *testing.T, dir string, try func(t *testing.T, faulty func(func(
 			})()
 			do()
 		}
-		t.Run(fmt.Sprint(at), func(t *testing.T) {
+		t.Run(fmt.Sprint(nth), func(t *testing.T) {
 			defer func() {
 				if t.Failed() {
 					t.Logf("the call that failed: %s", failed)
@@ -39,7 +39,7 @@ func EachOnce(t *testing.T, dir string, try func(t *testing.T, faulty func(func(
 			try(t, faulty)
 		})
 		if failed == "" || t.Failed() {
-			if at == 1 && failed == "" {
+			if nth == 1 && failed == "" {
 				t.Error("no file below " + dir + " was changed")
 			}
 			return

@@ -57,7 +57,7 @@ func (p *Plugin) Call(ctx context.Context, method string, within time.Duration, 
 }
 
 func (p *Plugin) post(ctx context.Context, method string, in, out any) error {
-	to, err := p.endpoint()
+	ep, err := p.endpoint()
 	if err != nil {
 		return err
 	}
@@ -67,13 +67,13 @@ func (p *Plugin) post(ctx context.Context, method string, in, out any) error {
 			return err
 		}
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.base+"/"+method, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, ep.base+"/"+method, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Accept", "application/vnd.docker.plugins.v1.2+json")
 	req.Header.Set("Content-Type", "application/vnd.docker.plugins.v1.2+json")
-	resp, err := to.client().Do(req)
+	resp, err := ep.client().Do(req)
 	var wrapped *url.Error
 	if errors.As(err, &wrapped) {
 		err = wrapped.Err // omit the URL, which the user does not know
@@ -86,23 +86,23 @@ func (p *Plugin) post(ctx context.Context, method string, in, out any) error {
 	if err != nil {
 		return err
 	}
-	return read(method, resp.StatusCode, answer, out)
+	return parseResponse(method, resp.StatusCode, answer, out)
 }
 
-// read decodes a response, or returns the error in it.
-func read(method string, status int, answer []byte, out any) error {
+// parseResponse decodes a response, or returns the error in it.
+func parseResponse(method string, status int, answer []byte, out any) error {
 	if len(answer) > maxAnswer {
 		return fmt.Errorf("%s: the answer is longer than %d bytes", method, maxAnswer)
 	}
-	var failure struct{ Err, Error string } // address plugins use the second one
-	notJSON := decode(answer, &failure)
+	var failure struct{ Err, Error string } // IPAM plugins use Error
+	decodeErr := decode(answer, &failure)
 	switch {
 	case failure.Err+failure.Error != "":
 		return Refused(clip(cmp.Or(failure.Err, failure.Error)))
 	case status != http.StatusOK:
 		return Refused(clip(fmt.Sprintf("%s: %d %s", method, status, strings.TrimSpace(string(answer)))))
-	case notJSON != nil:
-		return fmt.Errorf("%s: the answer is not valid JSON: %w", method, notJSON)
+	case decodeErr != nil:
+		return fmt.Errorf("%s: the answer is not valid JSON: %w", method, decodeErr)
 	}
 	if err := decode(answer, out); err != nil {
 		return fmt.Errorf("%s: %w", method, err)

@@ -61,20 +61,20 @@ func (r *Registry) scan() []*Plugin {
 	found := r.dirs.find()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := map[string]*Plugin{}
+	current := map[string]*Plugin{}
 	for name, path := range found {
 		info, err := os.Stat(path)
 		if err != nil {
 			continue // it was removed meanwhile
 		}
 		if p := r.known[name]; p != nil && p.path == path && os.SameFile(p.info, info) && p.info.ModTime().Equal(info.ModTime()) {
-			now[name] = p
+			current[name] = p
 		} else {
-			now[name] = &Plugin{Name: name, path: path, info: info}
+			current[name] = &Plugin{Name: name, path: path, info: info}
 		}
 	}
-	r.known = now
-	all := slices.Collect(maps.Values(now))
+	r.known = current
+	all := slices.Collect(maps.Values(current))
 	for _, p := range r.managed {
 		if !p.Managed.Disabled && slices.Contains(p.Managed.Kinds, Volume) {
 			all = append(all, p)
@@ -101,7 +101,7 @@ func (d Dirs) find() map[string]string {
 			for _, path := range paths {
 				ext := filepath.Ext(path)
 				name := strings.TrimSuffix(filepath.Base(path), ext)
-				if name != "" && found[name] == "" && slices.Contains(exts, ext) && fits(path) {
+				if name != "" && found[name] == "" && slices.Contains(exts, ext) && typeMatchesExt(path) {
 					found[name] = path
 				}
 			}
@@ -116,8 +116,8 @@ func (d Dirs) find() map[string]string {
 
 const socketExt = ".sock"
 
-// fits reports whether the type of the file at path matches its extension.
-func fits(path string) bool {
+// typeMatchesExt reports whether the type of the file at path matches its extension.
+func typeMatchesExt(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && (info.Mode().Type() == os.ModeSocket) == (filepath.Ext(path) == socketExt)
 }
@@ -257,7 +257,7 @@ func (p *Plugin) requestKinds() {
 		var resp struct{ Implements []string }
 		err := p.Call(context.Background(), activate, activateTimeout, nil, &resp)
 		if _, refused := errors.AsType[Refused](err); p.Managed != nil && (err == nil || refused) {
-			resp.Implements, err = p.Managed.Kinds, nil // it need not implement the call
+			resp.Implements, err = p.Managed.Kinds, nil // a managed plugin need not implement activate
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -279,13 +279,13 @@ func (p *Plugin) retry() {
 // awaitKinds waits until a running request for the plugin's interfaces has ended.
 func (p *Plugin) awaitKinds(ctx context.Context) {
 	p.mu.Lock()
-	asking := p.requesting
+	requesting := p.requesting
 	p.mu.Unlock()
-	if asking == nil {
+	if requesting == nil {
 		return
 	}
 	select {
-	case <-asking:
+	case <-requesting:
 	case <-ctx.Done():
 	}
 }
@@ -301,7 +301,7 @@ func (p *Plugin) recordFailure(err error) {
 	}
 }
 
-// recordSuccess records that a call has succeeded.
+// recordSuccess resets the backoff after the plugin has answered a call.
 func (p *Plugin) recordSuccess() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

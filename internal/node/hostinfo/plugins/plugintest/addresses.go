@@ -20,12 +20,12 @@ type Addresses struct {
 	Socket string
 
 	mu          sync.Mutex
-	free        []netip.Prefix // to choose from, in order
-	pools       map[string]int // number of allocations of each pool
-	given       map[string]string
-	badReleases []string // rejected releases
-	hung        chan struct{}
-	wait        int // number of blocked requests
+	free        []netip.Prefix    // to choose from, in order
+	pools       map[string]int    // number of allocations of each pool
+	given       map[string]string // allocated addresses, each with the MAC address of its request
+	badReleases []string          // rejected releases
+	hung        chan struct{}     // requests block until it is closed; nil if they do not block
+	wait        int               // number of blocked requests
 	needs       map[string]bool
 	spaces      []string // address spaces of the pool requests
 	opts        map[string]string
