@@ -20,13 +20,14 @@ const (
 type accessLog struct {
 	out  io.Writer
 	log  *slog.Logger
-	full chan struct{}
+	full chan struct{} // wakes run when lines has more than logBatch bytes
 
 	mu      sync.Mutex
 	lines   []byte
 	dropped int
 }
 
+// add queues the line for a request that has ended.
 func (l *accessLog) add(x *exchange, took time.Duration) {
 	service := ""
 	if x.router != nil {
@@ -56,7 +57,8 @@ func (l *accessLog) add(x *exchange, took time.Duration) {
 	}
 }
 
-// appendField appends a value with \xNN for the bytes that could end it, or "-" for an empty one.
+// appendField appends a value with \xNN for the bytes that could end the field, or "-" for an empty value.
+// escapeSpace is for fields that a space would end.
 func appendField(line []byte, value string, escapeSpace bool) []byte {
 	if value == "" {
 		return append(line, '-')
@@ -72,6 +74,7 @@ func appendField(line []byte, value string, escapeSpace bool) []byte {
 	return line
 }
 
+// run writes the queued lines until ctx ends, and then once more.
 func (l *accessLog) run(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

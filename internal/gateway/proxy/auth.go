@@ -28,13 +28,14 @@ type basicAuth struct {
 	*route.BasicAuth
 	salt     string
 	decoy    string        // a hash to check for unknown users, so that they take as long as known ones
-	hashing  chan struct{} // wrong passwords occupy one core at most
+	hashing  chan struct{} // a semaphore, so that wrong passwords occupy one core at most
 	verified sync.Map      // salted SHA-256 of the password, by user
 }
 
 func newBasicAuth(m *route.BasicAuth) *basicAuth {
 	a := &basicAuth{BasicAuth: m, salt: rand.Text(), hashing: make(chan struct{}, 1)}
 	for _, hash := range m.Users {
+		// Any hash will do; max makes the choice independent of the order of the map.
 		a.decoy = max(a.decoy, hash)
 	}
 	return a
@@ -73,6 +74,7 @@ func hyphenated(name string) string {
 	}, name))
 }
 
+// verify reports whether the password is the user's. It reports false if the client leaves before its turn to hash.
 func (a *basicAuth) verify(x *exchange, user, password string) bool {
 	sum := sha256.Sum256([]byte(a.salt + password))
 	remembered := func() bool {
@@ -88,7 +90,7 @@ func (a *basicAuth) verify(x *exchange, user, password string) bool {
 	case <-x.Context().Done():
 		return false
 	}
-	if remembered() { // a browser sends many requests at once
+	if remembered() { // another request may have verified the password while this one waited
 		return true
 	}
 	hash, exists := a.Users[user]

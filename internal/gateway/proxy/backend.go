@@ -41,15 +41,15 @@ type backend struct {
 	task     feed.Backend
 	upstream *route.Upstream
 	address  string
-	cookie   string // the same on all nodes
+	cookie   string // the value of the sticky cookie for this task, the same on all nodes
 	added    time.Time
 	log      *slog.Logger
 
-	direct    connPool
+	direct    connPool        // plain HTTP/1.1, for requests with a short body or none
 	transport *http.Transport // HTTP/1.1, or what TLS negotiates
 	h2c       *http.Transport
 
-	open       atomic.Int64
+	open       atomic.Int64 // requests between acquire and release
 	avoidUntil atomic.Int64 // in Unix nanoseconds; 0 after a success
 	reached    atomic.Bool  // it has accepted a connection at some time
 	refused    atomic.Bool  // its last failure was a refused connection
@@ -57,7 +57,7 @@ type backend struct {
 	checkErr   atomic.Pointer[string] // of the last health check that failed
 	retired    atomic.Bool
 	stopChecks context.CancelFunc
-	finish     func()        // closes the connections and drained, once
+	finish     func()        // closes the idle connections and the channel drained, once
 	drained    chan struct{} // closed when the backend is retired and has no requests
 }
 
@@ -104,14 +104,14 @@ type dialError struct{ error }
 
 func (e dialError) Unwrap() error { return e.error }
 
-// dial connects to a task. The connection fails if the task's host acknowledges nothing for the given time.
-func dial(ctx context.Context, address string, silence time.Duration) (net.Conn, error) {
+// dial connects to a task. The connection fails if the task's host acknowledges nothing for userTimeout.
+func dial(ctx context.Context, address string, userTimeout time.Duration) (net.Conn, error) {
 	d := net.Dialer{
 		Timeout:         dialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second},
 		Control: func(_, _ string, raw syscall.RawConn) error {
 			return control(raw, func(fd int) error {
-				return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
+				return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout.Milliseconds()))
 			})
 		},
 	}
@@ -152,11 +152,12 @@ func (b *backend) retire() {
 }
 
 func (b *backend) closeIdle() {
-	b.direct.closeIdle(0)
+	b.direct.closeIdle(0) // of any age
 	b.transport.CloseIdleConnections()
 	b.h2c.CloseIdleConnections()
 }
 
+// avoided reports whether a connection has failed so recently that other backends are preferred.
 func (b *backend) avoided() bool {
 	until := b.avoidUntil.Load()
 	return until != 0 && time.Now().UnixNano() < until
@@ -199,6 +200,7 @@ func (b *backend) send(req *http.Request, h2c bool) (*http.Response, error) {
 	return b.transport.RoundTrip(req)
 }
 
+// checkHealth probes the task until ctx ends, keeps b.unhealthy up to date and logs its changes.
 func (b *backend) checkHealth(ctx context.Context) {
 	for alive := true; alive; alive = pause(ctx, b.healthInterval()) {
 		err := b.probe(ctx)
@@ -224,6 +226,7 @@ func (b *backend) healthInterval() time.Duration {
 	return b.upstream.Health.Interval
 }
 
+// probe runs the health check once.
 func (b *backend) probe(ctx context.Context) error {
 	check := &b.upstream.Health
 	ctx, cancel := context.WithTimeout(ctx, check.Timeout)

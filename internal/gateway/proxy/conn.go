@@ -30,14 +30,14 @@ type outgoing struct {
 	client  interface{ sendHints(http.Header) }
 }
 
-// connPool sends requests with a short body or none over kept HTTP/1.1 connections, in the goroutine of the
+// connPool sends requests with a short body or none over keep-alive HTTP/1.1 connections, in the goroutine of the
 // caller. http.Transport passes each request through two more goroutines.
 type connPool struct {
 	address string
 
 	mu    sync.Mutex
 	idle  []*conn     // the most recently used one is last
-	sweep *time.Timer // nil if none is pending
+	sweep *time.Timer // closes connections that are idle for too long; nil if no sweep is pending
 }
 
 // conn is a connection of a connPool, and the body of its current response.
@@ -49,18 +49,18 @@ type conn struct {
 	reader    *bufio.Reader
 	writer    *bufio.Writer
 	idleSince time.Time
-	abort     func()
+	abort     func() // closes the socket; called when the request's context ends
 
 	body     io.Reader
 	ended    bool // body has returned io.EOF
 	reusable bool
-	detach   func() bool // from the context of the request
+	detach   func() bool // stops the request's context from calling abort; false if it is too late
 }
 
 var (
-	// errStale means that a kept connection was closed or had unsolicited data. Nothing was sent on it.
+	// errStale means that an idle connection was closed or had unsolicited data. Nothing was sent on it.
 	errStale = errors.New("stale connection")
-	// errNoResponse means that a kept connection failed before the first byte of a response.
+	// errNoResponse means that a reused connection failed before the first byte of a response.
 	errNoResponse = errors.New("no response on a kept connection")
 )
 
@@ -128,7 +128,7 @@ func (p *connPool) putIdle(c *conn) bool {
 	return true
 }
 
-// scheduleSweep needs p.mu.
+// scheduleSweep starts the timer that closes old idle connections, unless it is running. The caller holds p.mu.
 func (p *connPool) scheduleSweep() {
 	if p.sweep == nil && len(p.idle) > 0 {
 		p.sweep = time.AfterFunc(backendIdle/2, func() { p.closeIdle(backendIdle) })
@@ -155,6 +155,8 @@ func (p *connPool) closeIdle(age time.Duration) {
 	}
 }
 
+// roundTrip sends a request and reads the header of the final response. reused means that c has served a request
+// before, so the task may have closed it: a failure before the first byte then wraps errNoResponse.
 func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 	c.limit.N = maxResponseHeader
 	err := c.send(req)
@@ -176,7 +178,7 @@ func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 			if resp.StatusCode == http.StatusEarlyHints {
 				req.client.sendHints(resp.Header)
 			}
-			continue // informational responses count towards the limit
+			continue // c.limit is not reset, so it also bounds the number of informational responses
 		}
 		c.limit.N = math.MaxInt64
 		c.body, c.ended, c.reusable = resp.Body, resp.Body == http.NoBody, !resp.Close && resp.StatusCode >= http.StatusOK
@@ -186,7 +188,8 @@ func (c *conn) roundTrip(req outgoing, reused bool) (*http.Response, error) {
 }
 
 // send writes a request and waits until the socket is readable. Data that is there before the request would be
-// taken for its response, so send checks for it. The check replaces the read that would fail with EAGAIN.
+// taken for its response, so send checks for it with a read. That costs no extra system call: otherwise the first
+// read of the response would fail with EAGAIN.
 func (c *conn) send(req outgoing) (err error) {
 	written := false
 	waitErr := c.raw.Read(func(fd uintptr) (done bool) {
@@ -227,7 +230,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close keeps the connection if exactly one whole response was read from it.
+// Close returns the connection to the pool if exactly one whole response was read from it.
 func (c *conn) Close() error {
 	c.body = nil
 	if c.detach() && c.ended && c.reusable && c.reader.Buffered() == 0 && c.pool.putIdle(c) {

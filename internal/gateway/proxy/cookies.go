@@ -42,8 +42,8 @@ func removeDashboardSetCookies(h http.Header) {
 	}
 }
 
-// isDashboardCookie looks at the name in NAME=VALUE. Browsers send a cookie without a name as its value alone, so
-// =NAME=VALUE counts as well.
+// isDashboardCookie reports whether NAME=VALUE is a cookie of the dashboard or of a login. Browsers send a cookie
+// without a name as its value alone, so =NAME=VALUE counts as well.
 func isDashboardCookie(pair string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(pair, "= \t"), "=")
 	return route.DashboardCookie(strings.TrimSpace(name)) || strings.HasPrefix(name, route.LoginCookie)
@@ -62,7 +62,7 @@ func removeCredentials(h http.Header) {
 // isUserHeader reports whether a task may take a header for one that describes the user. CGI and its successors replace
 // hyphens, and some also dots and other signs, with underscores.
 func isUserHeader(name string) bool {
-	if len(name) < len(headerUser) || !strings.EqualFold(name[2:6], "skep") {
+	if len(name) < len(headerUser) || !strings.EqualFold(name[2:6], "skep") { // a fast path: X?Skep…
 		return false
 	}
 	name = http.CanonicalHeaderKey(strings.Map(func(r rune) rune {

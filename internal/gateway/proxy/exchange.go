@@ -21,7 +21,7 @@ type exchange struct {
 	w      http.ResponseWriter
 	began  time.Time
 	router *router
-	pool   *pool // of the router's, the one for this request
+	pool   *pool // the one of router.pools that was chosen for this request
 
 	secure  bool         // the client uses HTTPS, to the gateway or to a trusted proxy
 	upgrade string       // the protocol that the client asks for
@@ -29,15 +29,15 @@ type exchange struct {
 	payload []byte       // a short body
 	cookies []string     // the lines of Cookie as the client sent them, for the login
 
-	restorePath func() // nil unless the task may get the path as it was sent
+	restorePath func() // undoes the cleaning of the path, see keepSentPath; nil if the task gets the cleaned one
 
 	// Middlewares set these.
 	user     string
-	edits    []edit   // run in reverse order
+	edits    []edit   // change the header of the response; run in reverse order
 	releases []func() // run when the request has ended
 	compress *route.Compress
 
-	status int
+	status int   // 0 until the request is answered
 	sent   int64 // bytes of the body
 }
 
@@ -102,6 +102,7 @@ func (x *exchange) serve() {
 	x.forward()
 }
 
+// finish releases what the request holds, and records it in the statistics and the access log.
 func (x *exchange) finish() {
 	if x.body != nil {
 		x.body.end()
@@ -159,7 +160,7 @@ func (x *exchange) fail(status int) {
 	io.WriteString(x, cmp.Or(http.StatusText(status), "Client Closed Request")+"\n")
 }
 
-// failBecause is fail with an explanation, which anybody may read.
+// failBecause is fail with a reason in the body. Anonymous clients see it, so it must not contain secrets.
 func (x *exchange) failBecause(status int, reason string) {
 	x.w.Header().Set("Cache-Control", "no-store")
 	x.w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -167,7 +168,7 @@ func (x *exchange) failBecause(status int, reason string) {
 	io.WriteString(x, reason+"\n")
 }
 
-// redirect answers with a status that keeps the method.
+// redirect answers with a permanent or temporary redirect, with a status for which clients keep the method.
 func (x *exchange) redirect(location string, permanent bool) {
 	x.w.Header().Set("Location", location)
 	switch get := x.Method == http.MethodGet || x.Method == http.MethodHead; {

@@ -50,18 +50,20 @@ func (x *exchange) forward() {
 		if err == nil {
 			return
 		}
-		_, unsent := errors.AsType[dialError](err)
+		_, dialFailed := errors.AsType[dialError](err)
 		switch {
 		case x.Context().Err() != nil:
 			x.fail(statusClientGone)
-		case time.Since(x.began) < x.g.bounds.wait && unsent && (x.body == nil || !x.body.touched.Load()):
+		// Nothing was sent and the body is unread, so any request can be tried again.
+		case time.Since(x.began) < x.g.bounds.wait && dialFailed && (x.body == nil || !x.body.touched.Load()):
 			continue
+		// The task may have received the request, so only a safe one is repeated.
 		case repeats < maxRepeats && errors.Is(err, errNoResponse) && isSafe(x.Method) && x.payload == nil:
 			repeats++
 			continue
 		default:
 			x.g.log.Debug("request failed", "service", x.router.serviceName, "task", b.task.Task, "err", err)
-			if status := x.statusOf(unsent); status == http.StatusServiceUnavailable {
+			if status := x.statusOf(dialFailed); status == http.StatusServiceUnavailable {
 				x.failBecause(status, m.reason())
 			} else {
 				x.fail(status)
@@ -71,21 +73,22 @@ func (x *exchange) forward() {
 	}
 }
 
-// statusOf returns the status for a request that got no response.
-func (x *exchange) statusOf(unsent bool) int {
+// statusOf returns the status for a request that got no response. dialFailed means that no task was connected to.
+func (x *exchange) statusOf(dialFailed bool) int {
 	if x.body != nil && x.body.failure.Load() != nil {
-		if _, large := errors.AsType[*http.MaxBytesError](*x.body.failure.Load()); large {
+		if _, tooLarge := errors.AsType[*http.MaxBytesError](*x.body.failure.Load()); tooLarge {
 			return http.StatusRequestEntityTooLarge
 		}
 		return http.StatusBadRequest
 	}
-	if unsent {
+	if dialFailed {
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusBadGateway
 }
 
-// try sends the request to an acquired backend. If it returns an error, the client has got nothing.
+// try sends the request to an acquired backend. cookie is the value of the request's sticky cookie.
+// If try returns an error, nothing has been written to the client.
 func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	defer b.release()
 	resp, err := x.roundTrip(b)
@@ -107,6 +110,7 @@ func (x *exchange) try(b *backend, cookie string, w *waiter) error {
 	return nil
 }
 
+// roundTrip sends the request through the backend's connPool if that can carry it, and otherwise through net/http.
 func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 	host := x.Host
 	if b.upstream.RewriteHost || host == "" {
@@ -138,12 +142,13 @@ func (x *exchange) roundTrip(b *backend) (*http.Response, error) {
 	return b.send(req, h2c)
 }
 
-// isGRPC is false for gRPC-Web, which works over HTTP/1.1.
+// isGRPC reports whether a request is gRPC, which needs HTTP/2. It is false for gRPC-Web, which works over HTTP/1.1.
 func isGRPC(h http.Header) bool {
 	rest, is := strings.CutPrefix(h.Get("Content-Type"), "application/grpc")
 	return is && !strings.HasPrefix(rest, "-")
 }
 
+// stickyValue returns the value of the request's sticky cookie, or "".
 func (x *exchange) stickyValue(sticky *route.Cookie) string {
 	if sticky.Name != "" {
 		if c, err := x.Cookie(sticky.Name); err == nil {
@@ -153,6 +158,7 @@ func (x *exchange) stickyValue(sticky *route.Cookie) string {
 	return ""
 }
 
+// stickyCookie returns the value of the Set-Cookie header that binds the client to a task.
 func (x *exchange) stickyCookie(sticky *route.Cookie, value string) string {
 	c := http.Cookie{
 		Name: sticky.Name, Value: value, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge,
@@ -166,8 +172,8 @@ func (x *exchange) stickyCookie(sticky *route.Cookie, value string) string {
 type waiter struct {
 	x       *exchange
 	service *service
-	counted bool
-	step    time.Duration
+	counted bool          // between enter and leave
+	step    time.Duration // the last pause between attempts, which grows
 }
 
 // Steps between the attempts of a waiting request.
@@ -181,11 +187,13 @@ const (
 func (w *waiter) wait(m *members) bool {
 	x, g := w.x, w.x.g
 	left := g.bounds.wait - time.Since(x.began)
+	// Give up if too many requests wait, if the time is up, or if the router's only pool has never worked.
 	if !w.counted && !w.enter() || left <= 0 || len(x.router.pools) <= 1 && m.hopeless(2*g.bounds.wait) {
 		x.w.Header().Set("Retry-After", "5")
 		x.failBecause(http.StatusServiceUnavailable, m.reason())
 		return false
 	}
+	// Poll if a backend may recover or another pool may get one: m.replaced signals neither.
 	if len(m.backends) > 0 || len(x.router.pools) > 1 {
 		w.step = min(max(firstStep, w.step*3/2), longestStep)
 		left = min(left, w.step)
@@ -204,11 +212,11 @@ func (w *waiter) wait(m *members) bool {
 func (w *waiter) enter() bool {
 	g := w.x.g
 	w.counted = true
-	all, own := g.waiting.Add(1), w.service.waiting.Add(1)
-	if own == 1 {
-		signal(g.reportNow)
+	total, ofService := g.waiting.Add(1), w.service.waiting.Add(1)
+	if ofService == 1 {
+		signal(g.reportNow) // the service may be scaled to zero
 	}
-	return all <= g.bounds.allWaiting && own <= g.bounds.waiting
+	return total <= g.bounds.allWaiting && ofService <= g.bounds.waiting
 }
 
 func (w *waiter) leave() {

@@ -33,7 +33,7 @@ type forwardAuth struct {
 	url             *url.URL
 	transport       *http.Transport
 	responseHeaders map[string]bool // the hyphenated ResponseHeaders
-	failing         atomic.Bool
+	failing         atomic.Bool     // the last call to the server has failed
 }
 
 func newForwardAuth(m *route.ForwardAuth) *forwardAuth {
@@ -78,7 +78,7 @@ func (a *forwardAuth) check(x *exchange) {
 		return
 	}
 	if a.Target.Service == "" {
-		x.router.service.failedAuth.Store(a)
+		x.router.service.failedAuth.Store(a) // for authOutages
 	}
 	if !a.failing.Swap(true) {
 		x.g.log.Warn("the server of a forwardauth does not answer", "service", x.router.serviceName, "host", a.url.Host, "err", err)
@@ -104,7 +104,7 @@ func (a *forwardAuth) askService(x *exchange) error {
 		}
 		b := p.pick(m, "")
 		if (b == nil || b.avoided()) && !w.wait(m) {
-			return nil
+			return nil // wait has answered the request
 		}
 		if b == nil || !b.acquire() {
 			continue
@@ -116,13 +116,14 @@ func (a *forwardAuth) askService(x *exchange) error {
 		if x.Context().Err() == nil {
 			b.observe(err)
 		}
-		if _, unsent := errors.AsType[dialError](err); !unsent || x.Context().Err() != nil || time.Since(x.began) > 2*x.g.bounds.wait {
+		if _, dialFailed := errors.AsType[dialError](err); !dialFailed || x.Context().Err() != nil || time.Since(x.began) > 2*x.g.bounds.wait {
 			return err
 		}
 	}
 }
 
-// ask asks the server at an address, and then admits or answers the request. If it returns an error, the client has got nothing.
+// ask asks the server at an address, and then admits or answers the request. If it returns an error, nothing has been
+// written to the client.
 func (a *forwardAuth) ask(x *exchange, address string) error {
 	ctx, cancel := context.WithTimeout(x.Context(), x.g.bounds.wait)
 	defer cancel()
@@ -179,18 +180,19 @@ func (a *forwardAuth) requestHeader(x *exchange) http.Header {
 	return h
 }
 
-// admit passes on the headers and cookies of the server's response.
+// admit copies the configured headers of the server's response to the request, in place of the client's, and adds
+// the configured cookies to the response for the client.
 func (a *forwardAuth) admit(x *exchange, h http.Header) {
 	removeHopHeaders(h)
 	for _, name := range [...]string{"Content-Length", "Expect", "Host"} {
 		delete(h, name)
 	}
 	if len(a.responseHeaders) > 0 || a.ResponsePattern != nil {
-		maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return a.takes(name) })
-		x.removeHeaders(a.takes)
+		maps.DeleteFunc(x.Header, func(name string, _ []string) bool { return a.copiesHeader(name) })
+		x.removeHeaders(a.copiesHeader)
 	}
 	for name, values := range h {
-		if a.takes(name) {
+		if a.copiesHeader(name) {
 			x.Header[name] = values
 		}
 	}
@@ -209,8 +211,8 @@ func (a *forwardAuth) admit(x *exchange, h http.Header) {
 	}
 }
 
-// takes reports whether tasks get a header from the server.
-func (a *forwardAuth) takes(name string) bool {
+// copiesHeader reports whether tasks get a header from the server's response, and never from the client.
+func (a *forwardAuth) copiesHeader(name string) bool {
 	return a.responseHeaders[hyphenated(name)] || a.ResponsePattern != nil && a.ResponsePattern.MatchString(name)
 }
 

@@ -31,8 +31,8 @@ func (x *exchange) setForwarded() {
 		hops = x.followProxies()
 		client = x.Client.String()
 		x.followScheme()
-		if named := firstValue(h, "X-Forwarded-Host"); named != "" && httpguts.ValidHostHeader(named) {
-			host = named
+		if forwardedHost := firstValue(h, "X-Forwarded-Host"); forwardedHost != "" && httpguts.ValidHostHeader(forwardedHost) {
+			host = forwardedHost
 		}
 		port = firstValue(h, "X-Forwarded-Port")
 	}
@@ -58,8 +58,8 @@ func isForwarded(name string) bool {
 	return strings.HasPrefix(name, "X-Forwarded-") || name == "Forwarded" || name == "X-Real-Ip"
 }
 
-// followProxies takes the last entry of X-Forwarded-For that is not a trusted proxy for the client. It returns the
-// header without the entries before that one, which the client may have written, and with the peer.
+// followProxies sets x.Client to the last entry of X-Forwarded-For that is not a trusted proxy. It returns the new
+// value of the header: without the entries before that one, which the client may have written, and with the peer.
 func (x *exchange) followProxies() string {
 	hops, lines := x.Peer.String(), x.Header["X-Forwarded-For"]
 	x.ForwardedFor = lines
@@ -122,15 +122,16 @@ func firstValue(h http.Header, name string) string {
 	return strings.TrimSpace(first)
 }
 
-// publicPort returns the port that the client has connected to: that in host, or else the one that a proxy has named,
-// or else that of the scheme. A proxy that names the port of the other scheme is behind another, and means its own.
-func publicPort(host, named string, secure bool) string {
+// publicPort returns the port that the client has connected to: that in host, or else forwardedPort, which a proxy has
+// sent, or else that of the scheme. A forwardedPort of 80 or 443 is ignored: if it contradicts the scheme, the proxy
+// is behind another proxy and has sent its own port.
+func publicPort(host, forwardedPort string, secure bool) string {
 	if colon := strings.LastIndexByte(host, ':'); colon > strings.LastIndexByte(host, ']') && isPort(host[colon+1:]) {
 		return host[colon+1:]
 	}
 	switch {
-	case named != "" && named != "80" && named != "443" && isPort(named):
-		return named
+	case forwardedPort != "" && forwardedPort != "80" && forwardedPort != "443" && isPort(forwardedPort):
+		return forwardedPort
 	case secure:
 		return "443"
 	}

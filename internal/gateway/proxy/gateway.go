@@ -40,7 +40,8 @@ type Config struct {
 	Source       feed.Source
 	Leader       feed.Leader
 	Certificates Certificates
-	// Name is that of the gateway's service. With Routing, it is needed only while the leader is of 1.0.0.
+	// Name is the name of the gateway's own service. It is needed only while the leader runs skep 1.0.0: the gateway
+	// then compiles the labels itself, with Name and Routing.
 	Name    string
 	Routing route.Settings
 	// HTTP and HTTPS are the addresses to listen on. HTTP/3 uses the UDP port of HTTPS.
@@ -56,15 +57,15 @@ type Config struct {
 
 // bounds are limits that tests change.
 type bounds struct {
-	wait        time.Duration // of a request for a task
+	wait        time.Duration // how long a request waits for a task
 	waiting     int64         // requests of one service that wait
-	allWaiting  int64
+	allWaiting  int64         // requests of all services that wait
 	connections int64         // of clients, for TCP and for QUIC each
-	stall       time.Duration // in a body of known length
+	stall       time.Duration // the longest pause in a request body of known length
 	header      time.Duration // for each of the PROXY protocol, the TLS handshake and the header of a request
 	idle        time.Duration // of a client's connection
 	handshakes  time.Duration // for TCP handshakes to complete before a listener closes
-	lastCall    time.Duration // for the last request of a kept connection in a drain
+	lastCall    time.Duration // for the last request of a keep-alive connection in a drain
 	drain       time.Duration
 }
 
@@ -82,9 +83,9 @@ type Gateway struct {
 
 	connections atomic.Int64 // TCP connections of clients, without tunnels
 	tunnels     atomic.Int64
-	waiting     atomic.Int64
-	reportNow   chan struct{}
-	unrouted    stats
+	waiting     atomic.Int64  // requests that wait for a task
+	reportNow   chan struct{} // wakes report
+	unrouted    stats         // of the requests that had no router
 	sessions    sessions
 }
 
@@ -153,7 +154,7 @@ func (g *Gateway) report(ctx context.Context) {
 		for _, s := range g.table.Load().services {
 			load := feed.Load{Service: s.id, Requests: s.began.Load() - s.reported, Open: int(s.open.Load())}
 			if !s.counted.Load() && s.waiting.Load() == 0 {
-				s.reported += load.Requests
+				s.reported += load.Requests // the daemon does not need this service's load
 			} else if load.Requests > 0 || load.Open > 0 {
 				loads, services = append(loads, load), append(services, s)
 			}

@@ -43,7 +43,7 @@ func setHeaders(h http.Header, values map[string]string) {
 	}
 }
 
-// secureBy reports whether the client uses HTTPS, or the request has one of the headers.
+// secureBy reports whether the client uses HTTPS, or the request has one of the headers with the given value.
 func (x *exchange) secureBy(headers map[string]string) bool {
 	for name, value := range headers {
 		if value != "" && x.Header.Get(name) == value {
@@ -53,7 +53,7 @@ func (x *exchange) secureBy(headers map[string]string) bool {
 	return x.secure
 }
 
-// hostBy returns the first of the headers that the request has, or else its host.
+// hostBy returns the value of the first of the headers that the request has, or else its host.
 func (x *exchange) hostBy(headers []string) string {
 	for _, name := range headers {
 		if host := x.Header.Get(name); host != "" {

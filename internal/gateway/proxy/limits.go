@@ -15,7 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
-// address returns the address that a strategy chooses. It is zero, and so in no network, if there is none.
+// address returns the address that a strategy chooses. If there is none, it returns the zero address, which no
+// network contains.
 func (x *exchange) address(s *route.IPStrategy) netip.Addr {
 	addr := x.Client
 	if s.Peer {
@@ -29,6 +30,8 @@ func (x *exchange) address(s *route.IPStrategy) netip.Addr {
 	return addr
 }
 
+// forwardedAddress returns the entry of X-Forwarded-For at s.Depth from the right, or without a depth the last one
+// outside s.Excluded.
 func forwardedAddress(lines []string, s *route.IPStrategy) netip.Addr {
 	hops := strings.Split(strings.Join(lines, ","), ",")
 	for i, hop := range slices.Backward(hops) {
@@ -78,6 +81,7 @@ func (l *inFlightLimiter) check(x *exchange) {
 	}
 }
 
+// add adds n to the open requests of a group, and returns the new number.
 func (l *inFlightLimiter) add(group netip.Addr, n int) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,17 +119,17 @@ func (l *rateLimiter) take(client netip.Addr, at time.Time) (wait float64) {
 	if l.current == nil || len(l.current) == maxClients {
 		l.previous, l.current = l.current, map[netip.Addr]float64{}
 	}
-	full, known := l.current[client]
+	fullAt, known := l.current[client]
 	if !known {
-		full, known = l.previous[client]
+		fullAt, known = l.previous[client]
 	}
-	if !known || full < now {
-		full = now
+	if !known || fullAt < now {
+		fullAt = now
 	}
 	const rounding = 1e-6
-	if wait = full - now - float64(l.limit.Burst-1)*interval; wait < rounding {
-		full, wait = full+interval, 0
+	if wait = fullAt - now - float64(l.limit.Burst-1)*interval; wait < rounding {
+		fullAt, wait = fullAt+interval, 0
 	}
-	l.current[client] = full
+	l.current[client] = fullAt
 	return wait
 }

@@ -56,12 +56,13 @@ func newLogin(m *route.Login) step {
 				x.Header[headerGroups] = []string{strings.Join(groups, ",")}
 			}
 			x.endWithSession(key)
-			x.Trailer = nil // some servers add them to the header
+			x.Trailer = nil // some servers merge trailers into the header
 		}
 	}
 }
 
-// demandHTTPS answers a request over plain HTTP, for which browsers keep no session.
+// demandHTTPS redirects a request over plain HTTP to HTTPS, or refuses it if HTTPS has no router for it. Browsers
+// send the session cookie only over HTTPS.
 func (x *exchange) demandHTTPS() {
 	if x.g.table.Load().find(&x.Request, true) == nil {
 		x.failBecause(http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
@@ -70,11 +71,11 @@ func (x *exchange) demandHTTPS() {
 	x.redirect(x.url("https", x.g.ports.https), false)
 }
 
-// crossOrigin reports whether a page of another origin sends a change or opens a WebSocket. Browsers add the cookie if
-// that page is in the same domain, as other services often are.
+// crossOrigin reports whether a page of another origin sends an unsafe request, such as a POST, or opens a WebSocket.
+// Browsers add the cookie if that page is in the same domain, as other services often are.
 func (x *exchange) crossOrigin(origins *http.CrossOriginProtection) bool {
 	r := x.Request.Request
-	if x.upgrade != "" {
+	if x.upgrade != "" { // Check admits every GET, so an upgrade is checked as a POST
 		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
 	}
 	return origins.Check(r) != nil
@@ -130,8 +131,8 @@ func (x *exchange) sendToSignIn(page string) {
 	x.answerWithCookies(http.StatusFound, "")
 }
 
-// serveLogin answers the requests for the gateway's own paths, and reports whether the request was one. They have no
-// route, so that no task gets a code.
+// serveLogin answers the requests for the gateway's own paths, and reports whether the request was one. These paths
+// are never routed, so that no task sees a sign-in code.
 func (x *exchange) serveLogin() bool {
 	switch {
 	case x.Path != route.SignInPath && x.Path != route.SignOutPath:
@@ -193,8 +194,8 @@ func (x *exchange) loginCookie(name string) string {
 	return c.Value
 }
 
-// setLoginCookie sets a cookie, or removes it if age is negative. Browsers would not send a strict one after a link
-// from another site.
+// setLoginCookie sets a cookie, or removes it if age is negative. It is SameSite=Lax, because browsers would not send
+// a Strict one after a link from another site.
 func (x *exchange) setLoginCookie(name, value string, age time.Duration) {
 	http.SetCookie(x.w, &http.Cookie{
 		Name: name, Value: value, Path: "/", MaxAge: int(age.Seconds()), Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode,

@@ -34,7 +34,8 @@ func (g *Gateway) reportOutages(ctx context.Context) {
 	}
 }
 
-// findOutages connects to the pools that are not known to work. A pool that works costs one connection in all.
+// findOutages connects to the pools that are not known to work. Once one connection to a pool has
+// succeeded, it is not probed again until its backends fail.
 func (g *Gateway) findOutages(ctx context.Context) (outages []feed.Outage) {
 	ctx, cancel := context.WithTimeout(ctx, feed.OutageTime/2)
 	defer cancel()
@@ -76,35 +77,36 @@ func authOutages(t *table) (outages []feed.Outage) {
 	return outages
 }
 
-// unusedPools tells for the pools of routers whether perhaps no request gets there. Traefik needs a port even for a router that
-// only redirects, so people make one up.
+// unusedPools reports for each pool of a router whether it may never get a request, because all its routers refuse or
+// redirect. Traefik needs a port even for a router that only redirects, so people make one up.
 func unusedPools(t *table) map[*pool]bool {
 	unused := map[*pool]bool{}
-	note := func(routers []ranked) {
+	markPools := func(routers []ranked) {
 		for _, r := range routers {
-			answers := r.Refuse || slices.ContainsFunc(r.Middlewares, func(m route.Middleware) bool {
+			answersItself := r.Refuse || slices.ContainsFunc(r.Middlewares, func(m route.Middleware) bool {
 				_, regex := m.(*route.RedirectRegex)
 				_, scheme := m.(*route.RedirectScheme)
 				return regex || scheme && !r.HTTPS
 			})
 			for _, p := range r.pools {
-				before, seen := unused[p]
-				unused[p] = answers && (before || !seen)
+				unusedSoFar, seen := unused[p]
+				unused[p] = answersItself && (unusedSoFar || !seen)
 			}
 		}
 	}
-	note(t.anyHost)
+	markPools(t.anyHost)
 	for _, routers := range t.byHost {
-		note(routers)
+		markPools(routers)
 	}
 	return unused
 }
 
-// failingBackend tries some backends that have at least the given age. It returns one of them if none works.
-func failingBackend(ctx context.Context, backends []*backend, age time.Duration) (failing *backend) {
+// failingBackend connects to up to maxTried backends that are at least minAge old. It returns one of them if none
+// works, and otherwise nil.
+func failingBackend(ctx context.Context, backends []*backend, minAge time.Duration) (failing *backend) {
 	tried := 0
 	for _, b := range backends {
-		if time.Since(b.added) < age || tried == maxTried {
+		if time.Since(b.added) < minAge || tried == maxTried {
 			continue
 		}
 		if tried++; !b.unhealthy.Load() {
@@ -124,6 +126,7 @@ func failingBackend(ctx context.Context, backends []*backend, age time.Duration)
 	return failing
 }
 
+// works reports whether the backend has accepted a connection at some time, and is not failing now.
 func (b *backend) works() bool { return b.reached.Load() && !b.fails() }
 
 // fails reports whether the last health check or the last connection has failed.
@@ -140,9 +143,9 @@ func (b *backend) outage(service string) feed.Outage {
 }
 
 // hopeless reports whether all tasks fail, have never worked, and have had the given time to start.
-func (m *members) hopeless(start time.Duration) bool {
+func (m *members) hopeless(startPeriod time.Duration) bool {
 	return len(m.backends) > 0 && !slices.ContainsFunc(m.backends, func(b *backend) bool {
-		return b.reached.Load() || !b.fails() || time.Since(b.added) < start
+		return b.reached.Load() || !b.fails() || time.Since(b.added) < startPeriod
 	})
 }
 

@@ -86,16 +86,17 @@ func (r *router) replaces(plain *router) bool {
 // readings returns the decoded paths that a server may take u for. Tomcat drops the parameters of segments before it
 // decodes the path, others do so afterwards, and Windows takes backslashes for slashes. Many do not split at %2F.
 func readings(u *url.URL) []string {
-	early := withoutParameters(u.EscapedPath())
+	strippedBeforeDecoding := withoutParameters(u.EscapedPath())
 	return []string{
-		cleanPath(unescape(early)),
+		cleanPath(unescape(strippedBeforeDecoding)),
 		cleanPath(withoutParameters(u.Path)),
 		cleanPath(withoutParameters(strings.ReplaceAll(u.Path, `\`, "/"))),
 		cleanPath(unescapeExceptSlashes(u.EscapedPath())),
-		cleanPath(unescapeExceptSlashes(early)),
+		cleanPath(unescapeExceptSlashes(strippedBeforeDecoding)),
 	}
 }
 
+// hasParameters reports whether a path has a semicolon, which begins the parameters of a segment, or a backslash.
 func hasParameters(path string) bool {
 	return strings.IndexByte(path, ';') >= 0 || strings.IndexByte(path, '\\') >= 0
 }
@@ -108,7 +109,7 @@ func withoutParameters(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// protectsLike reports whether m keeps from the tasks all requests that other keeps from them.
+// protectsLike reports whether m is at least as strict as other: it forwards nothing, or has all of other's guards.
 func (m match) protectsLike(other match) bool {
 	if !m.forwards() || !other.forwards() {
 		return !m.forwards()

@@ -10,7 +10,7 @@ import (
 )
 
 // cleanURL removes dot segments and empty segments from the path of u, and returns the decoded path for rules. It
-// fails for a path in which some servers would still find a parent directory.
+// reports false for a path in which some servers would still find a parent directory.
 func cleanURL(u *url.URL) (string, bool) {
 	clean := cleanPath(u.Path)
 	if clean != u.Path {
@@ -35,13 +35,14 @@ func cleanPath(p string) string {
 	if clean == "/" || !strings.HasSuffix(p, "/") {
 		return clean
 	}
-	if len(p) == len(clean)+1 {
+	if len(p) == len(clean)+1 { // only the trailing slash was removed: avoid an allocation
 		return p
 	}
 	return clean + "/"
 }
 
-// hasDotSegment also finds segments between backslashes, as Windows does, and with parameters, as Tomcat does.
+// hasDotSegment reports whether a path has a segment "." or "..". It also finds them between backslashes, as Windows
+// does, and with parameters, as Tomcat does.
 func hasDotSegment(p string) bool {
 	if !strings.Contains(p, "/.") && !strings.Contains(p, `\.`) {
 		return false
@@ -80,7 +81,7 @@ func (x *exchange) sentPath(raw bool) string {
 }
 
 // keepSentPath lets the task get the path as it was sent, although rules and middlewares see the cleaned one. Servers
-// differ in what they make of it, so the task gets the cleaned path unless each reading has the router m.
+// differ in how they interpret it, so the task gets the cleaned path unless each interpretation routes to m.
 func (x *exchange) keepSentPath(t *table, m match) {
 	sent := x.sentPath(m.router.RawPath)
 	if sent == "" {
@@ -90,11 +91,11 @@ func (x *exchange) keepSentPath(t *table, m match) {
 	cleaned := x.URL.EscapedPath()
 	head := commonSegments(sent, cleaned)
 	tail, cleanedTail := sent[len(head):], cleaned[len(head):]
-	dots := hasDotSegment(unescape(tail))
-	if strings.HasPrefix(path.Clean("."+unescape(tail))+"/", "../") || dots && hasParameters(unescape(sent)) {
+	tailHasDots := hasDotSegment(unescape(tail))
+	if strings.HasPrefix(path.Clean("."+unescape(tail))+"/", "../") || tailHasDots && hasParameters(unescape(sent)) {
 		return
 	}
-	defer func(own string) { x.Path = own }(x.Path)
+	defer func(original string) { x.Path = original }(x.Path) // the loop sets x.Path, which lookUp reads
 	for _, x.Path = range sentReadings(head, tail) {
 		if x.lookUp(t) != m {
 			return
@@ -103,7 +104,7 @@ func (x *exchange) keepSentPath(t *table, m match) {
 	x.restorePath = func() {
 		prefix, intact := strings.CutSuffix(x.URL.EscapedPath(), cleanedTail)
 		restored := prefix + tail
-		ambiguous := dots || strings.HasPrefix(restored, "//")
+		ambiguous := tailHasDots || strings.HasPrefix(restored, "//")
 		if intact && !(ambiguous && slices.ContainsFunc(m.router.Middlewares, decidesByPath)) {
 			x.URL.Path, x.URL.RawPath = unescape(restored), restored
 		}

@@ -17,14 +17,14 @@ type pool struct {
 	upstream route.Upstream
 	log      *slog.Logger
 	members  atomic.Pointer[members]
-	next     atomic.Uint32
+	next     atomic.Uint32 // the round-robin position
 }
 
 // members are the backends of a pool at one time.
 type members struct {
 	backends []*backend
 	replaced chan struct{} // closed when the pool has other members
-	closed   bool
+	closed   bool          // the pool is no longer in use, see successors
 	// successors are the pools that take over the requests of a closed one, by the name of their router.
 	successors map[string]*pool
 }
@@ -58,6 +58,7 @@ func (p *pool) close(successors map[string]*pool) []*backend {
 	return p.replace(&members{closed: true, successors: successors}, p.members.Load().backends)
 }
 
+// replace publishes the next members and wakes the waiting requests. It retires the given backends and returns them.
 func (p *pool) replace(next *members, retired []*backend) []*backend {
 	next.replaced = make(chan struct{})
 	close(p.members.Swap(next).replaced)

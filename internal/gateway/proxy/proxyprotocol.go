@@ -18,7 +18,7 @@ type proxyListener struct {
 	trusted  []netip.Prefix
 	timeout  time.Duration
 	log      *slog.Logger
-	warnings *rate.Sometimes // about headers of other peers
+	warnings *rate.Sometimes // limits the warnings about PROXY headers from untrusted peers
 }
 
 func (g *Gateway) newProxyListener(l *net.TCPListener, https bool) *proxyListener {
@@ -48,7 +48,7 @@ func (c proxyConn) CloseWrite() error { return c.socket.CloseWrite() }
 type untrustedConn struct {
 	*net.TCPConn
 	listener *proxyListener
-	checked  bool
+	checked  bool // the first Read has looked for the header
 }
 
 func (c *untrustedConn) Read(b []byte) (int, error) {

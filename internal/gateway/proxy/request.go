@@ -62,6 +62,7 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
+// removeHopHeaders removes the hop-by-hop headers of the request, and notes in x.upgrade the protocol it asks for.
 func (x *exchange) removeHopHeaders() {
 	h := x.Header
 	// An upgrade to h2c would be a tunnel for requests that no router has seen.
@@ -83,10 +84,11 @@ func (x *exchange) removeHopHeaders() {
 func removeHopHeaders(h http.Header) {
 	for _, value := range h["Connection"] {
 		for name := range strings.SplitSeq(value, ",") {
-			if name == "keep-alive" { // the usual value, which would be converted for nothing
+			if name == "keep-alive" { // the usual value; the loop below removes that header anyway
 				continue
 			}
-			// A proxy may pass on the client's Connection. Without X-Forwarded-For, it would count as the client.
+			// A proxy may pass on the client's Connection header. If that could remove X-Forwarded-For, the proxy
+			// would count as the client.
 			if name = http.CanonicalHeaderKey(strings.TrimSpace(name)); !isForwarded(name) {
 				delete(h, name)
 			}
@@ -105,7 +107,7 @@ func removeHopHeaders(h http.Header) {
 type requestBody struct {
 	reader                 io.ReadCloser
 	trailer                http.Header // net/http fills it at the end of the body
-	touched, ended, closed atomic.Bool
+	touched, ended, closed atomic.Bool // Read was called; Read has returned io.EOF; end was called
 	failure                atomic.Pointer[error]
 
 	stall   time.Duration // the time limit of a Read
@@ -121,7 +123,7 @@ func (b *requestBody) setDeadline(t time.Time) {
 	}
 }
 
-// end is called before the handler returns. http.Transport may still be reading then.
+// end makes further reads fail. It is called before the handler returns, when http.Transport may still be reading.
 func (b *requestBody) end() {
 	b.closed.Store(true)
 	b.mu.Lock()

@@ -48,7 +48,8 @@ func (x *exchange) respond(resp *http.Response) {
 	}
 }
 
-// copyBody flushes before each read that may block. A short response leaves in one piece with its header.
+// copyBody copies the body to the client, through compressor unless that is nil. It flushes before each read that may
+// block, but sends a short response in one piece with its header.
 func (x *exchange) copyBody(resp *http.Response, compressor *gzip.Writer) error {
 	if x.Method == http.MethodHead || resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotModified {
 		return nil
@@ -150,11 +151,11 @@ func (x *exchange) tunnel(resp *http.Response) error {
 	if buffered.Flush() != nil {
 		return nil
 	}
-	early, _ := buffered.Peek(buffered.Reader.Buffered())
+	clientData, _ := buffered.Peek(buffered.Reader.Buffered())
 	var upstream sync.WaitGroup
 	upstream.Go(func() {
-		if len(early) > 0 {
-			task.Write(early) // after an error the copy fails too
+		if len(clientData) > 0 {
+			task.Write(clientData) // after an error the copy fails too
 		}
 		relay(task, client)
 	})
@@ -164,7 +165,8 @@ func (x *exchange) tunnel(resp *http.Response) error {
 	return nil
 }
 
-// relay copies one direction of a tunnel and passes its end on.
+// relay copies one direction of a tunnel, and then half-closes the destination, or closes it if that is not possible.
+// It returns the number of bytes copied.
 func relay(to io.WriteCloser, from io.Reader) int64 {
 	n, err := io.Copy(to, from)
 	if half, can := to.(interface{ CloseWrite() error }); err != nil || !can || half.CloseWrite() != nil {

@@ -42,7 +42,8 @@ func (x *exchange) cutPrefix(prefix string) bool {
 	return true
 }
 
-// replacePath refuses a result with a dot segment, by which a client would leave the directory of the replacement.
+// replacePath rewrites the path. It refuses a result with a dot segment, by which a client would leave the directory
+// of the replacement.
 func replacePath(x *exchange, m *route.ReplacePath) {
 	from, to := decodeUnreserved(x.URL.EscapedPath()), m.Replacement
 	if m.Regex != nil {
@@ -66,7 +67,7 @@ func replacePath(x *exchange, m *route.ReplacePath) {
 // encodedUnreserved matches the encodings of letters, digits and "-._~", which RFC 3986 makes equal to these.
 var encodedUnreserved = regexp.MustCompile(`(?i)%(2[de]|3[0-9]|[46][1-9a-f]|[57][0-9a]|5f|7e)`)
 
-// decodeUnreserved keeps a client from avoiding a match by encoding a letter.
+// decodeUnreserved decodes the unreserved characters, so that a client cannot avoid a match by encoding a letter.
 func decodeUnreserved(path string) string {
 	return encodedUnreserved.ReplaceAllStringFunc(path, func(code string) string {
 		plain, _ := url.PathUnescape(code)

@@ -16,8 +16,8 @@ import (
 
 const maxRequestHeader = 64 << 10
 
-// serverContext is the key of a context that ends with the drain. That of a request also ends when its client
-// closes one direction of a tunnel.
+// serverContext is the key of a context value: a context that ends with the drain. Tunnels use it, because the
+// request's own context also ends when the client closes one direction.
 type serverContext struct{}
 
 // serve listens until ctx ends, and then drains.

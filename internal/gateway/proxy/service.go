@@ -14,38 +14,38 @@ import (
 type service struct {
 	id      string
 	stats   stats
-	counted atomic.Bool
+	counted atomic.Bool   // its replicas depend on the requests, so its load is reported
 	began   atomic.Uint64 // requests that passed the middlewares
 	open    atomic.Int64  // those of them that have not ended
 	waiting atomic.Int64  // those of them that wait for a task
 
-	reported      uint64        // of began; owned by Gateway.report
-	reportedStats feed.Requests // of stats; owned by Gateway.reportRequests
+	reported      uint64        // the part of began that was reported; owned by Gateway.report
+	reportedStats feed.Requests // the part of stats that was reported; owned by Gateway.reportRequests
 
 	// The updater owns the rest.
 	spec     feed.Service
 	compiled *route.Service
-	encoded  []byte // compiled, as it came
-	name     string // with which compiled was applied
+	encoded  []byte // the bytes from which compiled was decoded
+	name     string // spec.Name at the time that compiled was applied
 	limits   []step
 	routers  []*router // one for each of compiled.Routes
 	pools    map[route.Upstream]*pool
-	retired  []*backend // by the current update
+	retired  []*backend // retired by the update that is being applied
 
 	failedAuth atomic.Pointer[forwardAuth] // the last one whose server outside the swarm has failed
 }
 
-// router is a route.Route with its state. It does not change.
+// router is a route.Route with its state. It is immutable: link replaces it with a copy.
 type router struct {
 	*route.Route
 	service     *service
 	serviceName string
 	hosts       []string
-	anyHost     bool
+	anyHost     bool               // the rule also matches hosts that are not in hosts
 	guards      []route.Middleware // those of the limits and middlewares that can refuse a request
 	steps       []step
-	pools       []*pool // of its targets
-	turn        *atomic.Uint32
+	pools       []*pool        // of its targets
+	turn        *atomic.Uint32 // the round-robin position among the tasks of several pools
 }
 
 // configure applies the routes of a service, and reports whether the table has to be rebuilt.
@@ -93,7 +93,7 @@ func (s *service) replacePools(log *slog.Logger) {
 	}
 }
 
-// link creates the routers that are new, and gives all the present pools of their targets.
+// link creates the routers that are new, and gives every router the current pools of its targets.
 func (s *service) link(pools map[route.Target]*pool) {
 	for i, old := range s.routers {
 		r, linked := &s.compiled.Routes[i], router{}

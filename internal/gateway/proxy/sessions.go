@@ -16,7 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/limit/inbound"
 )
 
-// Times of sessions. An open request ends within recheckTime + watchInterval + callTimeout after its user's access.
+// Times of sessions. An open request ends within recheckTime + watchInterval + callTimeout after its user has lost
+// access.
 const (
 	recheckTime   = 30 * time.Second // after which the leader is asked again
 	watchInterval = 10 * time.Second // between the checks of an open request
@@ -41,7 +42,8 @@ type sessions struct {
 	calls   chan struct{} // a semaphore
 }
 
-// sessionKey has the login too, so that no answer outlasts a change of the label.
+// sessionKey identifies a cached answer. It includes the login middleware, so that no answer outlasts a change of the
+// label skep.http.login.
 type sessionKey struct {
 	login *route.Login
 	route.SessionCheck
@@ -119,7 +121,7 @@ func (s *sessions) redeem(leader feed.Leader, code route.CodeRedemption, client 
 	return s.call(leader, route.CallRedeemCode, code)
 }
 
-// call runs a call on the leader. It follows allow, which has made the semaphore.
+// call runs a call on the leader. allow must have been called before, because it creates the semaphore.
 func (s *sessions) call(leader feed.Leader, name string, request any) (answer route.LoginAnswer, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -156,9 +158,10 @@ func (s *sessions) add(key sessionKey) *session {
 	if len(s.known) >= maxSessions {
 		now := time.Now()
 		maps.DeleteFunc(s.known, func(_ sessionKey, e *session) bool { return e.answer.User.ID == "" || !e.usable(now) })
+		// If that was not enough, drop arbitrary ones down to 90%.
 		maps.DeleteFunc(s.known, func(sessionKey, *session) bool { return len(s.known) > maxSessions*9/10 })
 	}
-	key.Host, key.Session = strings.Clone(key.Host), strings.Clone(key.Session) // without the rest of their headers
+	key.Host, key.Session = strings.Clone(key.Host), strings.Clone(key.Session) // substrings would keep whole headers alive
 	e := &session{}
 	s.known[key] = e
 	return e

@@ -81,6 +81,8 @@ func (r ranked) before(other ranked, https bool) bool {
 	return r.rank < other.rank
 }
 
+// first returns the first of the routers that is served on the port and matches the request, or the zero value. On
+// HTTPS, a router that yields is returned only if no other matches.
 func first(routers []ranked, req *route.Request, https bool) (yielding ranked) {
 	for _, r := range routers {
 		switch {

@@ -23,7 +23,7 @@ type updater struct {
 	services map[string]*service // by id
 	names    map[string]string   // the last argument of Certificates.Manage
 	complete chan struct{}       // closed after the first complete update
-	wake     chan struct{}
+	wake     chan struct{}       // wakes acknowledge
 
 	mu      sync.Mutex
 	pending []removal // oldest first
@@ -31,8 +31,8 @@ type updater struct {
 
 // removal is an update that has not been acknowledged.
 type removal struct {
-	version  uint64
-	backends []*backend
+	version  uint64     // 0 if the update is of an earlier stream, and so is not acknowledged
+	backends []*backend // that the update has retired
 	deadline time.Time
 }
 
@@ -65,6 +65,7 @@ func (u *updater) watch(ctx context.Context) {
 	}
 }
 
+// apply applies an update, and queues it to be acknowledged when the backends that it retires have drained.
 func (u *updater) apply(update feed.Update) {
 	gone := map[string]*service{}
 	if update.Complete {
@@ -106,12 +107,12 @@ func (u *updater) apply(update feed.Update) {
 		u.g.config.Certificates.StorageChanged(update.StorageVersion)
 	}
 
-	done := removal{version: update.Version, deadline: time.Now().Add(removalTime)}
+	unacked := removal{version: update.Version, deadline: time.Now().Add(removalTime)}
 	for _, s := range u.services {
-		done.backends, s.retired = append(done.backends, s.retired...), nil
+		unacked.backends, s.retired = append(unacked.backends, s.retired...), nil
 	}
 	for _, s := range gone {
-		done.backends = append(done.backends, s.close()...)
+		unacked.backends = append(unacked.backends, s.close()...)
 	}
 	u.mu.Lock()
 	if update.Complete { // the versions of an earlier stream mean nothing in this one
@@ -119,7 +120,7 @@ func (u *updater) apply(update feed.Update) {
 			u.pending[i].version = 0
 		}
 	}
-	u.pending = append(u.pending, done)
+	u.pending = append(u.pending, unacked)
 	u.mu.Unlock()
 	signal(u.wake)
 }
@@ -131,7 +132,8 @@ func (u *updater) byAge() []*service {
 	})
 }
 
-// compileLabels does what a leader of 1.0.0 has not done, and reports whether the table has to be rebuilt.
+// compileLabels compiles the routes of the services that came without them, as they do from a leader that runs skep
+// 1.0.0. It reports whether the table has to be rebuilt.
 func (u *updater) compileLabels() (changed bool) {
 	var sources []route.Source
 	for _, s := range u.byAge() {
@@ -202,6 +204,7 @@ func (u *updater) takeDrained() uint64 {
 	return version
 }
 
+// await waits until the backends have drained, the deadline has passed or ctx ends.
 func (r removal) await(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, r.deadline)
 	defer cancel()
