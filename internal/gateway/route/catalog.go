@@ -74,26 +74,26 @@ func (c Catalog) Sharable(name string) bool {
 type precedence int
 
 const (
-	hidden precedence = iota
-	fallback
-	swarmWide
-	ofStack
-	shared
-	local
+	hidden    precedence = iota // the user does not find the definition
+	fallback                    // private, in the user's stack, of a client that has only a part of the stack
+	swarmWide                   // neither the definer nor the user is private
+	ofStack                     // private, in the stack of a user that is not private
+	shared                      // an admin has shared it
+	local                       // in the stack of a private user
 )
 
-// precedenceOf returns how the middlewares of definer count for the routers of user.
+// precedenceOf returns the precedence of definer's middlewares for the routers of user, which is a service too.
 func precedenceOf(definer, user *Config) precedence {
 	d, u := definer.Sharing, user.Sharing
-	near := definer.Stack == user.Stack && (user.Stack != "" || d.Group == u.Group)
+	sameStack := definer.Stack == user.Stack && (user.Stack != "" || d.Group == u.Group)
 	switch {
-	case d.Private() && (!near || u.Shared): // the chains of a shared service are for everyone
+	case d.Private() && (!sameStack || u.Shared): // the chains of a shared service are for everyone
 		return hidden
 	case d.Private() && d.Group != user.Stack && d.Group != u.Group: // its client has only a part of the stack
 		return fallback
-	case near && u.Private():
+	case sameStack && u.Private():
 		return local
-	case near && d.Private(): // a client must not replace a shared middleware in front of routes that others have written
+	case sameStack && d.Private(): // a client must not replace a shared middleware in front of routes that others have written
 		return ofStack
 	case d.Shared:
 		return shared
@@ -158,8 +158,9 @@ func (c Catalog) Resolve(user *Config, names []string) ([]Middleware, error) {
 	return all, err
 }
 
-// chainUser returns the service for which the members of a chain are found. A private chain must not reach further
-// than its service does, and a shared one must work for services that could not find its members themselves.
+// chainUser returns the service from whose point of view the members of a chain are looked up. A private chain must
+// not reach further than its service does, and a shared one must work for services that could not find its members
+// themselves.
 func chainUser(definer, user *Config) *Config {
 	if definer.Sharing.Private() && !user.Sharing.Private() || definer.Sharing.Shared && user.Sharing.Private() {
 		return definer

@@ -113,7 +113,8 @@ func Compile(settings Settings, sources []Source) map[string]*Service {
 	return all
 }
 
-// add makes the definitions of a service known to the others.
+// add adds a unit for a service, notes the problems of its labels, and makes its middlewares and upstreams known to
+// the other services.
 func (c *compilation) add(s Source) {
 	if s.Gateway {
 		s.Config = s.Config.asGateway()
@@ -122,14 +123,14 @@ func (c *compilation) add(s Source) {
 	u := &unit{Source: s, out: &Service{}}
 	c.units = append(c.units, u)
 	config := s.Config
-	hidden, unsafe := c.settings.visibility(config)
-	routed := slices.ContainsFunc(config.Routers, func(r Router) bool { return r.Claim.Host == "" })
-	if u.hidden = hidden != ""; u.hidden && routed {
-		u.problem("its routers are not served, because %s", hidden)
-	} else if unsafe != "" && routed {
-		u.out.Unsafe = append(u.out.Unsafe, unsafe)
+	hiddenReason, unsafeReason := c.settings.visibility(config)
+	hasTraefikRouters := slices.ContainsFunc(config.Routers, func(r Router) bool { return r.Claim.Host == "" })
+	if u.hidden = hiddenReason != ""; u.hidden && hasTraefikRouters {
+		u.problem("its routers are not served, because %s", hiddenReason)
+	} else if unsafeReason != "" && hasTraefikRouters {
+		u.out.Unsafe = append(u.out.Unsafe, unsafeReason)
 	}
-	if !u.hidden || !routed || len(config.options.HTTPHost) > 0 {
+	if !u.hidden || !hasTraefikRouters || len(config.options.HTTPHost) > 0 {
 		for _, p := range config.Problems {
 			u.problem("%s", p)
 		}
@@ -137,7 +138,7 @@ func (c *compilation) add(s Source) {
 	if s.Unreachable && !s.Gateway && Wanted(config.labels) {
 		u.problem("the gateway does not reach tasks in the network host or none")
 	}
-	u.out.Restricted = u.hidden && routed || len(c.settings.Plain.Middlewares)+len(c.settings.Secure.Middlewares) > 0
+	u.out.Restricted = u.hidden && hasTraefikRouters || len(c.settings.Plain.Middlewares)+len(c.settings.Secure.Middlewares) > 0
 	for _, m := range config.Limits {
 		_, login := m.(*Login)
 		u.out.Restricted = u.out.Restricted || login
@@ -163,8 +164,8 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	if route.OnlyClaimed = u.hidden && r.Claim.Host == ""; route.OnlyClaimed && len(u.Config.options.HTTPHost) == 0 {
 		return
 	}
-	own, ok := c.resolve(u, u.Config, r.Middlewares)
-	if !c.choosePorts(u, r, own, &route) {
+	routerMiddlewares, ok := c.resolve(u, u.Config, r.Middlewares)
+	if !c.choosePorts(u, r, routerMiddlewares, &route) {
 		return
 	}
 	if name := r.TLSOptions; name != "" && name != "default" && !slices.Contains(c.settings.TLSOptions, name) {
@@ -179,8 +180,8 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	route.Targets, found = c.targets(u, r)
 	route.Refuse = route.Refuse || !ok || !found
 	add := func(route Route, port Port) {
-		first, ok := c.resolve(u, c.gateway, port.Middlewares)
-		route.Middlewares, route.Refuse = slices.Concat(first, own), route.Refuse || !ok
+		portMiddlewares, ok := c.resolve(u, c.gateway, port.Middlewares)
+		route.Middlewares, route.Refuse = slices.Concat(portMiddlewares, routerMiddlewares), route.Refuse || !ok
 		route.Middlewares = c.keepPlain(u, route)
 		u.out.Routes = append(u.out.Routes, route)
 	}
@@ -191,18 +192,18 @@ func (c *compilation) compileRouter(u *unit, r Router) {
 	case !route.HTTP || route.ToHTTPS || slices.Equal(plain.Middlewares, secure.Middlewares):
 		add(route, secure)
 	default:
-		other := route
-		route.HTTP, other.HTTPS = false, false
+		httpRoute := route
+		route.HTTP, httpRoute.HTTPS = false, false
 		add(route, secure)
-		add(other, plain)
+		add(httpRoute, plain)
 	}
 }
 
-// resolve returns the middlewares with the given names. If it reports false, it has noted why in u.
+// resolve returns the middlewares with the given names. If it reports false, the reason is among u's problems.
 func (c *compilation) resolve(u *unit, user *Config, names []string) ([]Middleware, bool) {
 	all, err := c.catalog.Resolve(user, names)
 	if e, failed := errors.AsType[*Unresolved](err); failed {
-		if e.Definer != u.Config { // whose Problems have the reason
+		if e.Definer != u.Config { // otherwise u.Config.Problems has the reason already
 			u.problem("routers that use the middleware %s answer with status 503 %s", e.Name, c.explain(e))
 		}
 		return nil, false
@@ -220,7 +221,7 @@ func (c *compilation) resolve(u *unit, user *Config, names []string) ([]Middlewa
 
 // explain says why a middleware is not found, and what to do.
 func (c *compilation) explain(e *Unresolved) string {
-	hidden := slices.IndexFunc(c.units, func(u *unit) bool {
+	hiddenDefiner := slices.IndexFunc(c.units, func(u *unit) bool {
 		_, defines := u.Config.Middlewares[e.Name]
 		return defines && u.hidden
 	})
@@ -238,7 +239,7 @@ func (c *compilation) explain(e *Unresolved) string {
 			labels.Middlewares, labels.MiddlewaresShared)
 	case len(c.catalog[e.Name]) > 0:
 		return "until a service defines it (private definitions of other stacks do not count)"
-	case hidden >= 0:
+	case hiddenDefiner >= 0:
 		return "until the service that defines it is served (traefik.enable=true)"
 	}
 	return fmt.Sprintf("until a service defines it (one of Traefik's own service goes to the gateway: skep service update --label-add %s%s.…=… skep-gateway)",

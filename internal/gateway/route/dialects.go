@@ -43,7 +43,7 @@ func (p *parser) noteTraefik1(top *section) {
 		}
 	}
 	effect := "its labels are ignored"
-	if _, set := traefikEnabled(p.labels); len(p.Routers) == 0 && !hasPrefix(p.labels, routerPrefix) && !(set && wantsDefaultRouter(p.labels)) {
+	if _, explicit := traefikEnabled(p.labels); len(p.Routers) == 0 && !hasPrefix(p.labels, routerPrefix) && !(explicit && wantsDefaultRouter(p.labels)) {
 		effect = notServedHint(host)
 	}
 	top.dismiss("the gateway does not read the labels of Traefik 1", effect, keys...)
@@ -51,7 +51,8 @@ func (p *parser) noteTraefik1(top *section) {
 
 var traefik1 = regexp.MustCompile(`^traefik\.([^.]+\.)?(frontend\.|redirectorservice\.|backend(\.|$)|(port|protocol|tags|weight|domain)$)`)
 
-// notServedHint returns the effect for labels that are not read. host may be the name that they give.
+// notServedHint returns the Problem.Effect for labels of another proxy, which says what to write instead. host is the
+// host name from these labels; a placeholder is shown if it is not valid.
 func notServedHint(host string) string {
 	if host = strings.TrimSpace(host); !labels.ValidHost(host) {
 		host = "NAME"

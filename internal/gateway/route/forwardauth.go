@@ -58,13 +58,13 @@ func parseForwardAuth(s *section) *ForwardAuth {
 		return v, err
 	})
 	m.CA, m.SkipVerify = read(s, "tls.ca", "", certificates), s.boolean("tls.insecureskipverify", false)
-	s.boolean("tls.caoptional", false) // it has no meaning for a client
+	s.boolean("tls.caoptional", false) // accepted and ignored: it has no meaning for a TLS client
 	m.RequestHeaders, m.ResponseHeaders = read(s, "authrequestheaders", nil, tokens), read(s, "authresponseheaders", nil, tokens)
 	m.TrustForwarded, m.KeepMethod = s.boolean("trustforwardheader", false), s.boolean("preserverequestmethod", false)
 	if patterns := s.labels["authresponseheadersregex"]; patterns.value != "" {
 		m.ResponsePattern = s.regexp("authresponseheadersregex")
 	}
-	s.take("authresponseheadersregex")
+	s.take("authresponseheadersregex") // an empty value is accepted
 	if m.UserHeader = read(s, "headerfield", "", token); m.UserHeader != "" {
 		m.ResponseHeaders = append(m.ResponseHeaders, m.UserHeader)
 	}
@@ -76,11 +76,11 @@ func parseForwardAuth(s *section) *ForwardAuth {
 	if l := s.labels["forwardbody"]; s.boolean("forwardbody", false) {
 		s.fail(l.name, unsupported+": the server gets no body, so remove the label if it does not need one")
 	}
-	s.take("maxbodysize") // of forwardbody
+	s.take("maxbodysize") // accepted and ignored: it only applies to forwardbody
 	return m
 }
 
-// parseAuthURL returns errors without the URL, which may have a password.
+// parseAuthURL parses the address of a forwardauth. Its errors leave out the URL, which may have a password.
 func parseAuthURL(address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Contains(u.RawQuery, " ") || authPort(u) == 0 {
@@ -92,7 +92,7 @@ func parseAuthURL(address string) (*url.URL, error) {
 	return u, nil
 }
 
-// authPort returns 0 for a port that is not valid.
+// authPort returns the port of a URL or the default of its scheme, or 0 if the port is not valid.
 func authPort(u *url.URL) uint16 {
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]), 10, 16)
 	if err != nil {
@@ -120,6 +120,7 @@ func AuthService(address string) string {
 	return match[1]
 }
 
+// tokens parses a list of names of headers or cookies.
 func tokens(list string) ([]string, error) {
 	names := splitList(list)
 	for _, name := range names {
@@ -130,6 +131,7 @@ func tokens(list string) ([]string, error) {
 	return names, nil
 }
 
+// certificates accepts PEM text with at least one certificate.
 func certificates(pem string) (string, error) {
 	if !x509.NewCertPool().AppendCertsFromPEM([]byte(pem)) {
 		return "", errors.New("the gateway reads no files: write the certificate itself, from -----BEGIN CERTIFICATE-----")
@@ -160,22 +162,22 @@ func (m *ForwardAuth) link(c *compilation) (Middleware, error) {
 // findAuthServer returns the service that a definition means by a name. A limited client must not be able to put a service
 // of its own in the place of another's server, so a private one counts only within its stack or under that stack's name.
 func (c *compilation) findAuthServer(definer *Config, name string) (*unit, error) {
-	own, full := c.unitNamed(definer.Stack+"_"+name), c.unitNamed(name)
+	inStack, byFullName := c.unitNamed(definer.Stack+"_"+name), c.unitNamed(name)
 	switch private := definer.Sharing.Private(); {
-	case definer.Stack != "" && own != nil && (!Wanted(own.Config.labels) ||
-		related(definer, own.Config) && !(definer.Sharing.Shared && own.Config.Sharing.Private())):
-		return own, nil
-	case private && full != nil && related(definer, full.Config):
-		return full, nil
-	case private && full != nil && !Wanted(full.Config.labels) && strings.HasPrefix(name, strings.ToLower(definer.Stack)+"_"):
-		return full, nil
+	case definer.Stack != "" && inStack != nil && (!Wanted(inStack.Config.labels) ||
+		related(definer, inStack.Config) && !(definer.Sharing.Shared && inStack.Config.Sharing.Private())):
+		return inStack, nil
+	case private && byFullName != nil && related(definer, byFullName.Config):
+		return byFullName, nil
+	case private && byFullName != nil && !Wanted(byFullName.Config.labels) && strings.HasPrefix(name, strings.ToLower(definer.Stack)+"_"):
+		return byFullName, nil
 	case private:
 		return nil, fmt.Errorf("its stack has no service %s with the label %s, and a private middleware reaches no others", name, labels.HTTPPort)
-	case full != nil && (!full.Config.Sharing.Private() || full.Config.namedAfterStack()):
-		return full, nil
-	case own != nil || full != nil:
+	case byFullName != nil && (!byFullName.Config.Sharing.Private() || byFullName.Config.namedAfterStack()):
+		return byFullName, nil
+	case inStack != nil || byFullName != nil:
 		return nil, fmt.Errorf("a limited client has written the service %s: if it is the right one, write its full name STACK_NAME or share it (%s=%s)",
-			cmp.Or(own, full).Config.Name, labels.Middlewares, labels.MiddlewaresShared)
+			cmp.Or(inStack, byFullName).Config.Name, labels.Middlewares, labels.MiddlewaresShared)
 	}
 	return nil, c.missingAuthServer(name)
 }
@@ -210,7 +212,7 @@ func (c *Config) namedAfterStack() bool {
 	return c.Sharing.Group == c.Stack && strings.HasPrefix(c.Name, c.Stack+"_")
 }
 
-// checkAuthPort returns why the gateway cannot ask a port of the service's tasks.
+// checkAuthPort returns an error if a forwardauth cannot use a port of the service's tasks as its server.
 func (u *unit) checkAuthPort(port uint16) error {
 	config := u.Config
 	switch reached := Wanted(config.labels) && slices.Contains(config.Ports(cmp.Or(u.Port, 80)), port); {

@@ -134,8 +134,8 @@ func settable(name string) bool {
 	return err == nil && name != "content-length" && name != "transfer-encoding"
 }
 
-// keepPlain returns the middlewares of a route. skep 1.0.0 ignored SSLRedirect, and a site that it served on HTTP may have no
-// certificate, so the redirect waits until an admin has chosen how the gateway uses HTTPS.
+// keepPlain returns the middlewares of a route, without SSLRedirect if the route is served on HTTP and no admin has set
+// Settings.HTTPS yet. skep 1.0.0 ignored SSLRedirect, and a site that it served on HTTP may have no certificate.
 func (c *compilation) keepPlain(u *unit, route Route) []Middleware {
 	redirects := func(m Middleware) bool {
 		_, is := m.(*SSLRedirect)

@@ -35,13 +35,14 @@ func parseIPStrategy(s *section, prefix string) IPStrategy {
 	}
 }
 
-// parseCriterion returns usual if no option is set or one is not valid. The limit holds either way.
-func parseCriterion(s *section, usual Criterion) Criterion {
+// parseCriterion reads the options sourcecriterion.… of a limit. It returns otherwise if none is set or one is not
+// valid; the limit applies in both cases.
+func parseCriterion(s *section, otherwise Criterion) Criterion {
 	for _, options := range s.split("sourcecriterion", "the requests are grouped as without a sourcecriterion") {
 		c := Criterion{options.boolean("requesthost", false), read(options, "requestheadername", "", token), parseIPStrategy(options, "ipstrategy.")}
 		if options.close(); !options.failed {
 			return c
 		}
 	}
-	return usual
+	return otherwise
 }

@@ -128,7 +128,7 @@ var replacements = []struct{ option, advice string }{
 	{"forwardauth.tls.key", "the gateway has no client certificate; make the server a service that publishes no port"},
 }
 
-// parseKind returns nil for a middleware that does nothing.
+// parseKind converts the options of one kind of middleware. It returns nil for a middleware that does nothing.
 func parseKind(kind string, s *section) Middleware {
 	switch kind {
 	case "redirectscheme":
@@ -142,7 +142,7 @@ func parseKind(kind string, s *section) Middleware {
 		return &BasicAuth{read(s, "users", nil, users), s.text("realm", "skep"), s.boolean("removeheader", false), read(s, "headerfield", "", token)}
 	case "stripprefix":
 		s.require("prefixes")
-		s.boolean("forceslash", true) // a path is never empty
+		s.boolean("forceslash", true) // accepted and ignored: the stripped path is never empty
 		return &StripPrefix{s.list("prefixes")}
 	case "addprefix":
 		s.require("prefix")
@@ -214,6 +214,7 @@ func token(s string) (string, error) {
 	return s, nil
 }
 
+// prefixes parses networks. A single address counts as a network of that address alone.
 func prefixes(list []string) (all []netip.Prefix, err error) {
 	for _, s := range list {
 		p, err := netip.ParsePrefix(s)

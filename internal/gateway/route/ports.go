@@ -16,14 +16,14 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 		return true
 	}
 	route.HTTP, route.HTTPS = c.entryPoints(u, r)
-	redirects, own := slices.ContainsFunc(middlewares, redirectsAll), r.Choice
+	redirects, tlsLabel := slices.ContainsFunc(middlewares, redirectsAll), r.Choice
 	switch mode := c.settings.HTTPS; {
 	case r.Issuer != "" && route.HTTP && !route.HTTPS:
 		u.problem("router %s is not served, because it asks for TLS on the port for HTTP: give it an entry point for HTTPS", r.Name)
 		return false
 	case r.Issuer != "":
 		route.HTTP = false
-	case route.HTTP && !route.HTTPS && mode == HTTPSAlways && own != labels.TLSOff:
+	case route.HTTP && !route.HTTPS && mode == HTTPSAlways && tlsLabel != labels.TLSOff:
 		if !redirects && !slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Name != r.Name && sameRule(o, r) }) {
 			u.problem("router %s is not served, because the gateway redirects all HTTP (--https always): give it an entry point for HTTPS", r.Name)
 		}
@@ -39,17 +39,17 @@ func (c *compilation) choosePorts(u *unit, r Router, middlewares []Middleware, r
 // chooseForBoth applies Settings.HTTPS to a router that is on both ports and has no label for TLS.
 func (c *compilation) chooseForBoth(u *unit, r Router, middlewares []Middleware, route *Route) {
 	mode := c.settings.HTTPS
-	twin := slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Issuer != "" && sameRule(o, r) })
-	switch own := r.Choice; {
-	case own == labels.TLSOff:
+	hasTLSTwin := slices.ContainsFunc(u.Config.Routers, func(o Router) bool { return o.Issuer != "" && sameRule(o, r) })
+	switch tlsLabel := r.Choice; {
+	case tlsLabel == labels.TLSOff:
 		mode = HTTPSExplicit
-	case own != "" && mode != HTTPSOptional:
+	case tlsLabel != "" && mode != HTTPSOptional:
 		mode = HTTPSPreferred
 	}
-	// In Traefik it gets TLS connections only if the entry point has TLS. Where that is not known, a router that
-	// protects keeps its priority, so that neither reading loses a password.
+	// In Traefik such a router gets TLS connections only if the entry point has TLS. Where that is not known, a router
+	// with guards keeps its priority on HTTPS, so that its password check applies in either case.
 	guards := slices.ContainsFunc(middlewares, Guards)
-	route.Yields = onlyRedirects(middlewares) || twin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
+	route.Yields = onlyRedirects(middlewares) || hasTLSTwin || !guards && mode != HTTPSAlways && mode != HTTPSOptional
 	route.ToHTTPS = mode == HTTPSAlways || mode == HTTPSPreferred
 	// A claim of the service may have HTTPS, and the router may protect one of its paths.
 	route.HTTPS = mode != HTTPSExplicit || len(u.Config.options.HTTPHost) > 0
@@ -121,11 +121,11 @@ func (i issuer) beats(other issuer) bool {
 	return i.name == labels.TLSACME
 }
 
-// askForCertificates adds the names of a router that is served on HTTPS.
+// askForCertificates records the names that need a certificate for a router on HTTPS, and its choice of their issuer.
 func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
-	own := r.Choice
-	unasked := r.Issuer == "" && own == "" && len(r.EntryPoints) == 0 && c.settings.HTTPS == ""
-	if own == labels.TLSOff || unasked {
+	tlsLabel := r.Choice
+	unasked := r.Issuer == "" && tlsLabel == "" && len(r.EntryPoints) == 0 && c.settings.HTTPS == ""
+	if tlsLabel == labels.TLSOff || unasked {
 		return
 	}
 	names := slices.Clip(r.Domains)
@@ -134,7 +134,7 @@ func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
 		switch {
 		case !wildcard || !labels.ValidHost(base):
 			u.problem("router %s: no certificate can be ordered for %.255q, which is no host name", r.Name, name)
-		case cmp.Or(own, r.Issuer) == labels.TLSLocal: // a secret may have it
+		case cmp.Or(tlsLabel, r.Issuer) == labels.TLSLocal: // no problem is reported: a secret may have the certificate
 		case c.settings.CA.Wildcards:
 			names = append(names, name)
 		default:
@@ -143,7 +143,7 @@ func (c *compilation) askForCertificates(u *unit, r Router, route Route) {
 		}
 	}
 	for _, name := range names {
-		choice := issuer{name: cmp.Or(own, r.Issuer, c.settings.defaultIssuer(name)), weak: own == "" && route.Yields}
+		choice := issuer{name: cmp.Or(tlsLabel, r.Issuer, c.settings.defaultIssuer(name)), weak: tlsLabel == "" && route.Yields}
 		if choice.beats(c.issuers[name]) {
 			c.issuers[name] = choice
 		}

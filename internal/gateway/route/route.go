@@ -127,8 +127,8 @@ func Labels(all map[string]string) map[string]string {
 	return subset
 }
 
-// traefikEnabled reports whether Traefik's labels count, and whether traefik.enable says so. An invalid value
-// disables them.
+// traefikEnabled reports whether Traefik's labels count, and whether the label traefik.enable is set. An invalid
+// value disables them.
 func traefikEnabled(all map[string]string) (enabled, set bool) {
 	enabled = true
 	for name, value := range all {
@@ -181,7 +181,7 @@ func Parse(service string, all map[string]string) *Config {
 
 type parser struct {
 	Config
-	refuseAll bool
+	refuseAll bool // a problem has the effect allRefuse
 	regexps   budget
 }
 
@@ -266,8 +266,9 @@ func (c *Config) Domains() (names []string) {
 	return slices.Compact(names)
 }
 
-// Ports returns the sorted ports of the tasks to which the gateway may connect. usual is that of DefaultHTTPPort.
-func (c *Config) Ports(usual uint16) (ports []uint16) {
+// Ports returns the sorted ports of the tasks to which the gateway may connect. defaultPort, from DefaultHTTPPort,
+// is used where the labels name none.
+func (c *Config) Ports(defaultPort uint16) (ports []uint16) {
 	if c.options.HTTPPort != 0 {
 		ports = append(ports, uint16(c.options.HTTPPort))
 	}
@@ -277,7 +278,7 @@ func (c *Config) Ports(usual uint16) (ports []uint16) {
 	}
 	for _, u := range upstreams {
 		if u != nil {
-			ports = append(ports, cmp.Or(u.Port, usual), cmp.Or(u.Health.Port, u.Port, usual))
+			ports = append(ports, cmp.Or(u.Port, defaultPort), cmp.Or(u.Health.Port, u.Port, defaultPort))
 		}
 	}
 	slices.Sort(ports)

@@ -64,6 +64,7 @@ func claimRule(claim labels.HostPath) *Rule {
 // the request could match.
 func (r *Rule) Match(req *Request) bool { return r.match(req, true) }
 
+// match evaluates the rule. assumed is the result of matchers that are not understood; it flips below a negation.
 func (r *Rule) match(req *Request, assumed bool) bool {
 	switch r.op {
 	case leaf:
@@ -74,6 +75,7 @@ func (r *Rule) match(req *Request, assumed bool) bool {
 		return !r.operands[0].match(req, !assumed)
 	}
 	for _, operand := range r.operands {
+		// The first true operand decides an or, and the first false one an and.
 		if operand.match(req, assumed) == (r.op == or) {
 			return r.op == or
 		}
@@ -134,6 +136,8 @@ func (r *Rule) places() (all []labels.HostPath) {
 	return all
 }
 
+// intersect returns hosts and paths that cover the requests which both lists cover. If there would be too many, it
+// returns left, which covers them too.
 func intersect(left, right []labels.HostPath) (all []labels.HostPath) {
 	if len(left)*len(right) > maxPlaces {
 		return left

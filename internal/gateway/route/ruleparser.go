@@ -99,6 +99,7 @@ func (p *ruleParser) operand(depth int) (*Rule, error) {
 		}
 		return rule, err
 	}
+	// The name of a matcher is ASCII letters; |0x20 converts them to lower case.
 	end := strings.IndexFunc(p.rest, func(r rune) bool { return r|0x20 < 'a' || r|0x20 > 'z' })
 	if end <= 0 {
 		return nil, p.expected("a matcher such as Host(`example.com`)")
@@ -265,7 +266,7 @@ func hasParameter(query, key string, value *regexp.Regexp) bool {
 // that is anchored at the start. It reports whether the text has variables.
 func expandTemplate(text, defaultPattern string) (pattern string, found bool) {
 	pattern = "^"
-	done, open, depth := 0, 0, 0
+	copied, open, depth := 0, 0, 0
 	for i, c := range text {
 		if c == '{' {
 			if depth++; depth == 1 {
@@ -278,14 +279,14 @@ func expandTemplate(text, defaultPattern string) (pattern string, found bool) {
 		if depth--; depth > 0 {
 			continue
 		}
-		name, own, _ := strings.Cut(text[open+1:i], ":")
+		name, varPattern, _ := strings.Cut(text[open+1:i], ":")
 		if name == "" || name[0] < 'A' || strings.HasSuffix(strings.ToLower(text[:open]), `\p`) {
 			continue // a repetition or a Unicode class
 		}
-		pattern += regexp.QuoteMeta(text[done:open]) + "(?:" + cmp.Or(own, defaultPattern) + ")"
-		done, found = i+1, true
+		pattern += regexp.QuoteMeta(text[copied:open]) + "(?:" + cmp.Or(varPattern, defaultPattern) + ")"
+		copied, found = i+1, true
 	}
-	return pattern + regexp.QuoteMeta(text[done:]), found
+	return pattern + regexp.QuoteMeta(text[copied:]), found
 }
 
 // compile compiles a regular expression of bounded size.

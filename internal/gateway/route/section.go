@@ -48,12 +48,14 @@ func (s *section) split(prefix, effect string) func(yield func(string, *section)
 	}
 }
 
+// take removes a label and returns it. Called for that alone, it accepts a label that has no effect.
 func (s *section) take(key string) (label, bool) {
 	l, has := s.labels[key]
 	delete(s.labels, key)
 	return l, has
 }
 
+// fail reports a problem with a label, with the section's effect, and marks the section as failed.
 func (s *section) fail(label, reason string) {
 	s.p.problem(label, reason, s.effect)
 	s.failed = true
@@ -78,8 +80,8 @@ func (s *section) refuse(reason, prefix string) {
 
 // tolerate runs read, whose problems have another effect and do not fail the section. It reports whether there were none.
 func (s *section) tolerate(effect string, read func()) bool {
-	usual, failed := s.effect, s.failed
-	defer func() { s.effect, s.failed = usual, failed }()
+	oldEffect, oldFailed := s.effect, s.failed
+	defer func() { s.effect, s.failed = oldEffect, oldFailed }()
 	s.effect, s.failed = effect, false
 	read()
 	return !s.failed

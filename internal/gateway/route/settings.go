@@ -140,16 +140,16 @@ func (s *Settings) visibility(c *Config) (hidden, unsafe string) {
 	value, constrained := c.labels[constraintLabel]
 	matches := slices.ContainsFunc(s.Constraints, func(constraint string) bool {
 		key, want, _ := strings.Cut(constraint, "=")
-		has, found := c.labels[key]
-		return constraint == AnyConstraint || found && has == want
+		got, found := c.labels[key]
+		return constraint == AnyConstraint || found && got == want
 	})
-	_, enabled := traefikEnabled(c.labels)
+	_, enabled := traefikEnabled(c.labels) // only an explicit label counts here
 	enabled = enabled || len(c.options.HTTPHost) > 0
-	ask := fmt.Sprintf("`skep gateway enable --serve-label %s`", strings.Join(append(slices.Clip(s.Constraints), constraintLabel+"="+value), ","))
+	command := fmt.Sprintf("`skep gateway enable --serve-label %s`", strings.Join(append(slices.Clip(s.Constraints), constraintLabel+"="+value), ","))
 	switch {
 	case matches:
 	case constrained && (s.Expose != "" || len(s.Constraints) > 0):
-		return fmt.Sprintf("it has %s=%s, which may be meant for an inner proxy: if it is for the public, run %s", constraintLabel, value, ask), ""
+		return fmt.Sprintf("it has %s=%s, which may be meant for an inner proxy: if it is for the public, run %s", constraintLabel, value, command), ""
 	case len(s.Constraints) > 0:
 		return fmt.Sprintf("the gateway serves only services with the label %s: add it", strings.Join(s.Constraints, " or ")), ""
 	case constrained:

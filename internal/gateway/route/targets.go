@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// targets returns where the requests of a router go. If it reports false, it has noted why in u.
+// targets returns where the requests of a router go. If it reports false, it has added the reason to u's problems.
 func (c *compilation) targets(u *unit, r Router) (all []Target, ok bool) {
 	if r.Upstream != nil && !u.Gateway {
 		all = append(all, u.target(*r.Upstream))
@@ -20,6 +20,7 @@ func (c *compilation) targets(u *unit, r Router) (all []Target, ok bool) {
 		usable := other.Config.Sharing.Shared || related(u.Config, other.Config) || u.Gateway && !other.Config.Sharing.Private()
 		switch {
 		case other == u || upstream == nil:
+		// The router has no upstream of its own and uses the other service's, or both services share its requests.
 		case r.Upstream == nil && usable && keepsLimits(u.Config, other.Config),
 			r.Upstream != nil && related(u.Config, other.Config) && keepsLimits(u.Config, other.Config) && other.Config.joins(r):
 			all = append(all, other.target(*upstream))
@@ -46,11 +47,11 @@ func (u *unit) target(upstream Upstream) Target {
 
 // related reports whether two services are in one stack, or in none, and whoever writes one may also write the other.
 func related(a, b *Config) bool {
-	whole := func(c *Config) bool { return !c.Sharing.Private() || c.Sharing.Group == c.Stack }
-	return a.Stack == b.Stack && (a.Sharing.Group == b.Sharing.Group || a.Stack != "" && whole(a) && whole(b))
+	writesWholeStack := func(c *Config) bool { return !c.Sharing.Private() || c.Sharing.Group == c.Stack }
+	return a.Stack == b.Stack && (a.Sharing.Group == b.Sharing.Group || a.Stack != "" && writesWholeStack(a) && writesWholeStack(b))
 }
 
-// keepsLimits reports whether requests that pass the limits of user have passed those of other.
+// keepsLimits reports whether the routers of user can send requests to other without bypassing other's Limits.
 func keepsLimits(user, other *Config) bool {
 	return len(other.Limits) == 0 || reflect.DeepEqual(user.Limits, other.Limits)
 }

@@ -13,9 +13,9 @@ import (
 
 // parseTraefik converts the labels traefik.….
 func (p *parser) parseTraefik(all map[string]string) {
-	top, whole := p.traefikLabels(all)
+	top, complete := p.traefikLabels(all)
 	top.effect = "all labels traefik.… are ignored"
-	top.boolean("traefik.enable", true)
+	top.boolean("traefik.enable", true) // only to report an invalid value
 	enabled, set := traefikEnabled(all)
 	if !enabled {
 		return
@@ -32,7 +32,7 @@ func (p *parser) parseTraefik(all map[string]string) {
 
 	p.Middlewares = map[string][]Middleware{}
 	for name, s := range top.split(middlewarePrefix, usersRefuse) {
-		if p.Middlewares[name] = parseMiddleware(s); !whole { // the label that protects may be the missing one
+		if p.Middlewares[name] = parseMiddleware(s); !complete { // the label that protects may be the missing one
 			p.Middlewares[name] = []Middleware{&Invalid{}}
 		}
 	}
@@ -55,26 +55,26 @@ func (p *parser) parseTraefik(all map[string]string) {
 }
 
 // traefikLabels returns the labels traefik.… that are within the limits, and whether that is all of them.
-func (p *parser) traefikLabels(all map[string]string) (top *section, whole bool) {
-	top, whole = &section{p: p, labels: map[string]label{}}, true
+func (p *parser) traefikLabels(all map[string]string) (top *section, complete bool) {
+	top, complete = &section{p: p, labels: map[string]label{}}, true
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		key, value := strings.ToLower(name), strings.TrimSpace(all[name])
-		switch other, twice := top.labels[key]; {
+		switch other, duplicate := top.labels[key]; {
 		case !hasPrefixFold(name, traefikPrefix): // as Labels selects them
 		case len(top.labels) == maxLabels:
 			p.problem(name, fmt.Sprintf("the service has more than %d labels traefik.…", maxLabels), allRefuse)
 			return top, false
 		case len(value) > maxValue:
 			p.problem(name, fmt.Sprintf("the value has more than %d bytes", maxValue), allRefuse)
-			whole = false
-		case twice && other.value != value:
+			complete = false
+		case duplicate && other.value != value:
 			p.problem(name, "it contradicts "+other.name, allRefuse)
-			whole = false
+			complete = false
 		default:
 			top.labels[key] = label{name, value}
 		}
 	}
-	return top, whole
+	return top, complete
 }
 
 func (p *parser) parseRouter(name string, s *section) {
@@ -98,7 +98,7 @@ func (p *parser) parseRouter(name string, s *section) {
 		r.Rule = nil
 		p.problem(rule.name, err.Error(), notServed)
 	}
-	s.word("rulesyntax", "", "v2", "v3", "default") // the two are told apart by their form
+	s.word("rulesyntax", "", "v2", "v3", "default") // only validated: parseRule tells v2 from v3 by itself
 	r.Priority = cmp.Or(s.number("priority", 0, math.MinInt64, claimPriority-1), int64(len(rule.value)))
 	served := p.chooseUpstream(&r, s)
 	entries, _ := s.take("entrypoints")
@@ -161,7 +161,7 @@ func parseTLS(r *Router, s *section) {
 	if l, has := s.take("options"); has {
 		r.TLSOptions = strings.TrimSuffix(localName(l.value), "@file")
 	}
-	if s.labels[""].value == "" {
+	if s.labels[""].value == "" { // the label ….tls itself: an empty value means true
 		s.take("")
 	}
 	on, resolver := s.boolean("", true), s.text("certresolver", "")

@@ -67,12 +67,12 @@ func (s *Service) Encode() []byte {
 // then returns an error, and a service in which the routes concerned refuse.
 func Decode(data []byte) (*Service, error) {
 	var w wireService
-	whole := decodeStrictly(data, &w)
-	if whole != nil {
+	strictErr := decodeStrictly(data, &w)
+	if strictErr != nil {
 		w = wireService{}
-		_ = json.Unmarshal(data, &w) // for the rules
+		_ = json.Unmarshal(data, &w) // leniently, to learn the rules of the routes that must refuse
 	}
-	problems, middlewares := []error{whole}, make([]Middleware, len(w.Middlewares))
+	problems, middlewares := []error{strictErr}, make([]Middleware, len(w.Middlewares))
 	for i, m := range w.Middlewares {
 		var err error
 		middlewares[i], err = m.decode()
@@ -87,8 +87,8 @@ func Decode(data []byte) (*Service, error) {
 		}
 		return list, true
 	}
-	limits, limited := pick(w.Limits)
-	s, regexps, refuseAll := &Service{Limits: limits, Upstreams: w.Upstreams, Certificates: w.Certificates}, new(budget), whole != nil || !limited
+	limits, limitsOK := pick(w.Limits)
+	s, regexps, refuseAll := &Service{Limits: limits, Upstreams: w.Upstreams, Certificates: w.Certificates}, new(budget), strictErr != nil || !limitsOK
 	for _, wr := range w.Routes {
 		r, ok := wr.Route, false
 		r.Middlewares, ok = pick(wr.Steps)
