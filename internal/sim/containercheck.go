@@ -9,8 +9,9 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// checkContainers checks the containers themselves. On disconnected machines, the managers may have replaced
-// containers that still run.
+// checkContainers fails the test if two containers have the same address, host port or slot. Unlike Invariants, it
+// looks at the machines and not at the store. On disconnected machines, the managers may have replaced containers
+// that still run.
 func (f *Fleet) checkContainers(v store.View) {
 	if !f.s.checksContainers {
 		return
@@ -47,12 +48,12 @@ func (f *Fleet) checkContainers(v store.View) {
 
 // claim records that a container uses something, and fails the test if another container uses it
 // too.
-func claim[K comparable](f *Fleet, by map[K]string, k K, task, what string) {
-	if other := by[k]; other != "" {
+func claim[K comparable](f *Fleet, owners map[K]string, k K, task, what string) {
+	if other := owners[k]; other != "" {
 		f.s.T.Errorf("the containers of %s and %s both %s\n%s", f.describeTask(other), f.describeTask(task), what, f.s.Dump())
 		f.s.checksContainers = false // once is enough
 	}
-	by[k] = task
+	owners[k] = task
 }
 
 func (f *Fleet) describeTask(task string) string {

@@ -43,8 +43,8 @@ type container struct {
 	ports   []swarm.PortConfig
 	state   cluster.State
 	serving bool
-	stop    bool // a stop was requested
-	due     time.Time
+	stop    bool      // a stop was requested
+	due     time.Time // when advance changes its state next
 	ended   time.Time
 	begun   time.Time
 	err     string
@@ -70,7 +70,7 @@ func newFleet(s *Swarm) *Fleet {
 	return &Fleet{s: s, random: newRandomSource(s.seed, "fleet"), orders: make(chan func()), machines: map[string]*machine{}, names: map[string]string{}}
 }
 
-// do runs f in the fleet's goroutine and waits for it.
+// do runs a function in the fleet's goroutine and waits for it.
 func (f *Fleet) do(do func()) {
 	done := make(chan struct{})
 	select {
@@ -85,7 +85,7 @@ func (f *Fleet) run(ctx context.Context) {
 	defer stop()
 	for {
 		next := f.pass(ctx, time.Now())
-		select { // orders first: of several that are ready, the next select takes any, and no seed would replay
+		select { // orders first: the select below picks at random among ready cases, so a seed would not replay
 		case do := <-f.orders:
 			do()
 			continue
@@ -109,18 +109,18 @@ func (f *Fleet) run(ctx context.Context) {
 func (f *Fleet) pass(ctx context.Context, now time.Time) time.Time {
 	next := now.Add(time.Hour)
 	v := f.s.View()
-	var soft []store.Observation
-	var hard []store.Change
+	var observed []store.Observation
+	var logged []store.Change
 	for _, id := range slices.Sorted(maps.Keys(f.machines)) {
 		m := f.machines[id]
 		if m.reregister && !m.disconnected {
-			hard = append(hard, f.fullReport(m, v)...)
-			if f.s.propose(ctx, f.random, f.s.leader(), hard...) != nil {
+			logged = append(logged, f.fullReport(m, v)...)
+			if f.s.propose(ctx, f.random, f.s.leader(), logged...) != nil {
 				next = minTime(next, now.Add(100*time.Millisecond))
-				hard = nil
+				logged = nil
 				continue // no leader: report again later
 			}
-			hard, m.reregister = nil, false
+			logged, m.reregister = nil, false
 			v = f.s.View()
 		}
 		if !m.disconnected {
@@ -128,7 +128,7 @@ func (f *Fleet) pass(ctx context.Context, now time.Time) time.Time {
 		}
 		for _, task := range slices.Sorted(maps.Keys(m.containers)) {
 			c := m.containers[task]
-			for c.due.Before(now.Add(1)) && !c.state.Terminal() && !m.poweredOff {
+			for c.due.Before(now.Add(1)) && !c.state.Terminal() && !m.poweredOff { // due at or before now
 				f.advance(c, now)
 			}
 			if !c.due.IsZero() && c.due.Before(next) && !c.state.Terminal() && !m.poweredOff {
@@ -136,23 +136,23 @@ func (f *Fleet) pass(ctx context.Context, now time.Time) time.Time {
 			}
 			if t := v.Task(task); t != nil && !m.disconnected && !m.poweredOff && behind(t.Status, c) {
 				if st := f.status(m, c); st.State < cluster.StateRunning {
-					soft = append(soft, store.Observation{TaskID: task, Status: st})
+					observed = append(observed, store.Observation{TaskID: task, Status: st})
 				} else {
-					hard = append(hard, store.SetStatus(task, st))
+					logged = append(logged, store.SetStatus(task, st))
 				}
 			}
 		}
 	}
 	f.checkContainers(v)
-	if len(soft) > 0 {
-		f.s.Store.ObserveAll(soft)
+	if len(observed) > 0 {
+		f.s.Store.ObserveAll(observed)
 	}
-	for len(hard) > 0 {
-		n := min(len(hard), 500)
-		if err := f.s.propose(ctx, f.random, f.s.leader(), hard[:n]...); err != nil {
+	for len(logged) > 0 {
+		n := min(len(logged), 500)
+		if err := f.s.propose(ctx, f.random, f.s.leader(), logged[:n]...); err != nil {
 			return minTime(next, now.Add(100*time.Millisecond)) // no leader: report again later
 		}
-		hard = hard[n:]
+		logged = logged[n:]
 	}
 	return next
 }
@@ -171,12 +171,12 @@ func behind(st cluster.Status, c *container) bool {
 
 // receiveAssignments applies the managers' assignments to a machine.
 func (f *Fleet) receiveAssignments(m *machine, v store.View, now time.Time) {
-	told := map[string]bool{}
+	assigned := map[string]bool{}
 	for _, t := range v.TasksOn(m.id) {
 		if t.Status.State < cluster.StateAssigned || t.Attach != nil {
 			continue
 		}
-		told[t.ID] = true
+		assigned[t.ID] = true
 		c := m.containers[t.ID]
 		switch {
 		case c == nil && t.Status.State.Terminal():
@@ -206,7 +206,7 @@ func (f *Fleet) receiveAssignments(m *machine, v store.View, now time.Time) {
 		}
 	}
 	for task := range m.containers {
-		if !told[task] {
+		if !assigned[task] {
 			delete(m.containers, task)
 		}
 	}
@@ -259,7 +259,7 @@ func (f *Fleet) advance(c *container, now time.Time) {
 		}
 	case cluster.StateReady:
 		if c.desired != cluster.StateRunning {
-			c.due = now.Add(time.Hour) // listening wakes it
+			c.due = now.Add(time.Hour) // receiveAssignments resets due when the desired state changes
 			return
 		}
 		c.state = cluster.StateStarting

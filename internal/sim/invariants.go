@@ -21,6 +21,7 @@ func Invariants(v store.View) error {
 	return nil
 }
 
+// held is an address in a network.
 type held struct {
 	network string
 	addr    netip.Addr
@@ -28,18 +29,18 @@ type held struct {
 
 // addresses checks that no address is used twice.
 func addresses(v store.View) error {
-	by := map[held]string{}
-	take := func(network string, a netip.Addr, who string) error {
+	owners := map[held]string{}
+	take := func(network string, a netip.Addr, owner string) error {
 		if !a.IsValid() {
 			return nil
 		}
 		k := held{network, a}
-		if other := by[k]; other != "" {
-			return fmt.Errorf("%s and %s both hold %s in %s", other, who, a, network)
+		if other := owners[k]; other != "" {
+			return fmt.Errorf("%s and %s both hold %s in %s", other, owner, a, network)
 		}
-		by[k] = who
+		owners[k] = owner
 		if n := v.Network(network); n != nil && !n.Subnets().Contains(a) {
-			return fmt.Errorf("%s holds %s, which is not in %s", who, a, n.Subnet)
+			return fmt.Errorf("%s holds %s, which is not in %s", owner, a, n.Subnet)
 		}
 		return nil
 	}
@@ -77,17 +78,17 @@ func addresses(v store.View) error {
 
 // ports checks that no two services publish the same port.
 func ports(v store.View) error {
-	by := map[string]string{}
+	owners := map[string]string{}
 	for _, s := range v.Services() {
 		for _, p := range s.Ports {
 			if cluster.HostPort(p) || p.PublishedPort == 0 {
 				continue
 			}
 			k := fmt.Sprintf("%d/%s", p.PublishedPort, p.Protocol)
-			if other := by[k]; other != "" {
+			if other := owners[k]; other != "" {
 				return fmt.Errorf("services %s and %s both publish %s", other, s.ID, k)
 			}
-			by[k] = s.ID
+			owners[k] = s.ID
 		}
 	}
 	return nil
@@ -102,27 +103,28 @@ func uniqueSlots(v store.View) error {
 		version uint64
 		run     uint64
 	}
-	by := map[key]string{}
+	owners := map[key]string{}
 	for _, t := range v.Tasks() {
 		if t.Desired > cluster.StateRunning || t.Status.State.Terminal() || t.Attach != nil || startsFirst(v.Service(t.ServiceID)) {
 			continue
 		}
 		k := key{t.ServiceID, t.Key(), t.SpecVersion, overlapping(v, t)}
-		if other := by[k]; other != "" {
+		if other := owners[k]; other != "" {
 			return fmt.Errorf("tasks %s and %s both have place %v of service %s", other, t.ID, t.Key(), t.ServiceID)
 		}
-		by[k] = t.ID
+		owners[k] = t.ID
 	}
 	return nil
 }
 
+// startsFirst reports whether a service has the update order start-first. It is also true for a removed service (nil).
 func startsFirst(s *cluster.Service) bool {
 	return s == nil || s.Spec.UpdateConfig != nil && s.Spec.UpdateConfig.Order == swarm.UpdateOrderStartFirst
 }
 
 // hostPorts checks that no two tasks use the same port of a node.
 func hostPorts(v store.View) error {
-	by := map[string]string{}
+	owners := map[string]string{}
 	for _, t := range v.Tasks() {
 		sv := v.SpecOf(t.ServiceID, t.SpecVersion)
 		if !t.MayBeAlive() || sv == nil || sv.Spec.EndpointSpec == nil {
@@ -133,10 +135,10 @@ func hostPorts(v store.View) error {
 				continue
 			}
 			k := fmt.Sprintf("%s %d/%s", t.NodeID, p.PublishedPort, p.Protocol)
-			if other := by[k]; other != "" {
+			if other := owners[k]; other != "" {
 				return fmt.Errorf("tasks %s and %s both have port %s", other, t.ID, k)
 			}
-			by[k] = t.ID
+			owners[k] = t.ID
 		}
 	}
 	return nil

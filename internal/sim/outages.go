@@ -36,6 +36,7 @@ func (o outages) check(before, after store.View, byRollout bool, changes []store
 			continue
 		}
 		was := before.Task(c.ID)
+		// Count only changes that stop a serving task and leave its slot without one.
 		if was == nil || was.Desired != cluster.StateRunning || !was.Status.Serving || c.Task.Desired <= cluster.StateRunning ||
 			!out(after, was.ServiceID, was.Key()) {
 			continue
@@ -45,8 +46,8 @@ func (o outages) check(before, after store.View, byRollout bool, changes []store
 		}
 		o[was.ServiceID][was.Key()] = true
 		svc := after.Service(was.ServiceID)
-		if n, most := len(o[was.ServiceID]), mayBeOut(svc); n > most {
-			return fmt.Errorf("the update of service %s has %d places out of service; %d are allowed", svc.Spec.Name, n, most)
+		if n, limit := len(o[was.ServiceID]), mayBeOut(svc); n > limit {
+			return fmt.Errorf("the update of service %s has %d places out of service; %d are allowed", svc.Spec.Name, n, limit)
 		}
 	}
 	return nil

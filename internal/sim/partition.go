@@ -38,6 +38,7 @@ func (f *Fleet) Partition(ids ...string) {
 	})
 }
 
+// awaitDown waits as long as managers take to notice the loss, and marks the nodes as down.
 func (f *Fleet) awaitDown(ids ...string) {
 	time.Sleep(detection)
 	f.Down(ids...)
@@ -91,18 +92,18 @@ func (f *Fleet) register() {
 // even if they were reported before or their tasks should stop. It skips containers of deleted
 // tasks.
 func (f *Fleet) fullReport(m *machine, v store.View) (out []store.Change) {
-	var soft []store.Observation
+	var observed []store.Observation
 	for _, task := range slices.Sorted(maps.Keys(m.containers)) {
 		if t := v.Task(task); t == nil || t.NodeID != m.id {
 			continue
 		}
 		st := f.status(m, m.containers[task])
 		if st.State < cluster.StateRunning {
-			soft = append(soft, store.Observation{TaskID: task, Status: st})
+			observed = append(observed, store.Observation{TaskID: task, Status: st})
 			continue
 		}
 		out = append(out, store.SetStatus(task, st))
 	}
-	f.s.Store.ObserveAll(soft)
+	f.s.Store.ObserveAll(observed)
 	return out
 }

@@ -35,14 +35,14 @@ type Swarm struct {
 	Store *store.Store
 	Fleet *Fleet
 
-	log              chan struct{} // capacity 1: its holder guards the next fields. It is not a mutex, because those stop the fake clock
+	log              chan struct{} // a lock for the fields below; waiting for a sync.Mutex would stop the fake clock
 	check            func(store.View) error
 	checksContainers bool // also check the containers themselves; set before anything runs
 	outages          outages
-	flaky            int
-	index            uint64
-	bytes            int
-	term             int // term of the leader; -1: none
+	flaky            int    // percentage of proposals that fail, see Flaky
+	index            uint64 // of the last entry
+	bytes            int    // of all entries
+	term             int    // term of the leader; -1: none
 
 	lastTerm int
 
@@ -320,6 +320,7 @@ func (s *Swarm) Dump() (out string) {
 	return out
 }
 
+// line describes a task in one line.
 func (s *Swarm) line(t *cluster.Task) string {
 	host := "-"
 	if n := s.View().Node(t.NodeID); n != nil {

@@ -49,12 +49,12 @@ type Host struct {
 	done      chan error
 }
 
-// newHost creates a host and starts its daemon.
-func newHost(t testing.TB, lan *LAN, seen *monitor, n int) *Host {
+// newHost creates the host with the number n, which determines its name and address, and starts its daemon.
+func newHost(t testing.TB, lan *LAN, mon *monitor, n int) *Host {
 	ip := netip.AddrFrom4([4]byte{10, 9, 0, byte(n)})
 	h := &Host{
 		t: t, lan: lan, name: fmt.Sprintf("host%d", n), ip: ip, dir: diskDir(t), Containers: agenttest.New(Image),
-		transport: lan.newTransport(netip.AddrPortFrom(ip, 7946)), monitor: seen,
+		transport: lan.newTransport(netip.AddrPortFrom(ip, 7946)), monitor: mon,
 	}
 	disks.Store(h.dir, h)
 	t.Cleanup(func() { disks.Delete(h.dir) })
@@ -66,7 +66,8 @@ func newHost(t testing.TB, lan *LAN, seen *monitor, n int) *Host {
 // is global, so it needs the hosts of all simulations that run at the same time.
 var disks sync.Map
 
-var failing = sync.OnceFunc(func() {
+// installDiskFaults installs the global hook that fails file operations with ENOSPC on hosts whose disk is full.
+var installDiskFaults = sync.OnceFunc(func() {
 	faultfs.Fail(func(op, path string) error {
 		var err error
 		disks.Range(func(dir, h any) bool {
@@ -154,7 +155,7 @@ func (h *Host) Cut() {
 
 // Power starts the host again.
 func (h *Host) Power() {
-	h.lan.move(0, h.ip)
+	h.lan.move(0, h.ip) // back to the main partition
 	h.off = false
 	h.Start()
 }
@@ -183,7 +184,7 @@ type Swarm struct {
 // New creates a swarm.
 func New(t testing.TB, managers, workers int) *Swarm {
 	t.Helper()
-	failing()
+	installDiskFaults()
 	s := &Swarm{LAN: newLAN(), t: t, monitor: newMonitor(t)}
 	for i := range managers + workers {
 		h := newHost(t, s.LAN, s.monitor, i+1)

@@ -56,16 +56,16 @@ func (l *LAN) Noisy(host netip.Addr, yes bool) {
 }
 
 // faults returns the delay of a packet and the offset of its corrupted byte, or -1.
-func (l *LAN) faults(a, b netip.Addr) (late time.Duration, noise int) {
+func (l *LAN) faults(a, b netip.Addr) (delay time.Duration, corruptAt int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if most := max(l.delays[a], l.delays[b]); most > 0 {
-		late = time.Duration(l.rng.Int64N(int64(most)))
+	if maxDelay := max(l.delays[a], l.delays[b]); maxDelay > 0 {
+		delay = time.Duration(l.rng.Int64N(int64(maxDelay)))
 	}
 	if (l.corrupted[a] || l.corrupted[b]) && l.rng.IntN(50) == 0 {
-		return late, l.rng.IntN(1 << 16)
+		return delay, l.rng.IntN(1 << 16)
 	}
-	return late, -1
+	return delay, -1
 }
 
 // reaches reports whether packets from a reach b. mu is held.
@@ -77,7 +77,8 @@ func (l *LAN) reaches(a, b netip.Addr) bool {
 // One-way partitions: hosts in sendOnly receive nothing, and hosts in receiveOnly cannot send.
 const sendOnly, receiveOnly = -1, -2
 
-// move moves hosts to a partition.
+// move moves hosts to a partition; 0 is the main one. Connections that this cuts are closed after connTimeout, unless
+// their link is restored by then.
 func (l *LAN) move(part int, hosts ...netip.Addr) {
 	l.mu.Lock()
 	for _, h := range hosts {
@@ -94,9 +95,9 @@ func (l *LAN) move(part int, hosts ...netip.Addr) {
 	time.AfterFunc(connTimeout, func() {
 		for _, c := range cut {
 			l.mu.Lock()
-			still := !l.reaches(c.local.Addr(), c.remote.Addr())
+			stillCut := !l.reaches(c.local.Addr(), c.remote.Addr())
 			l.mu.Unlock()
-			if still {
+			if stillCut {
 				c.Close()
 			}
 		}
@@ -133,9 +134,9 @@ func (l *LAN) stopped(host netip.Addr) {
 // answers reports whether a host's kernel responds; see gossip.HostAnswers.
 func (l *LAN) answers(from, host netip.Addr) bool {
 	l.mu.Lock()
-	there := l.reaches(from, host)
+	reachable := l.reaches(from, host)
 	l.mu.Unlock()
-	if there {
+	if reachable {
 		return true
 	}
 	time.Sleep(500 * time.Millisecond)
@@ -159,9 +160,9 @@ func (l *LAN) dial(ctx context.Context, from netip.Addr, addr string) (net.Conn,
 		return nil, err
 	}
 	l.mu.Lock()
-	li, hears := l.lis[addr], l.reaches(from, to.Addr()) && l.reaches(to.Addr(), from)
+	li, reachable := l.lis[addr], l.reaches(from, to.Addr()) && l.reaches(to.Addr(), from)
 	l.mu.Unlock()
-	if !hears {
+	if !reachable {
 		select {
 		case <-time.After(2 * time.Second):
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
@@ -231,6 +232,7 @@ func (r *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return r.addr.Addr().AsSlice(), int(r.addr.Port()), nil
 }
 
+// to returns the transport at an address, or nil if packets do not reach it.
 func (r *transport) to(addr string) *transport {
 	ap, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -248,9 +250,9 @@ func (r *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	now := time.Now()
 	if to := r.to(addr); to != nil {
 		p := &memberlist.Packet{Buf: slices.Clone(b), From: net.UDPAddrFromAddrPort(r.addr)}
-		late, noise := r.lan.faults(r.addr.Addr(), to.addr.Addr())
-		if noise >= 0 && len(b) > 0 {
-			p.Buf[noise%len(b)] ^= 0x10
+		delay, corruptAt := r.lan.faults(r.addr.Addr(), to.addr.Addr())
+		if corruptAt >= 0 && len(b) > 0 {
+			p.Buf[corruptAt%len(b)] ^= 0x10
 		}
 		deliver := func() {
 			p.Timestamp = time.Now()
@@ -259,10 +261,10 @@ func (r *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 			default: // datagrams may get lost
 			}
 		}
-		if late == 0 {
+		if delay == 0 {
 			deliver()
 		} else {
-			time.AfterFunc(late, deliver)
+			time.AfterFunc(delay, deliver)
 		}
 	}
 	return now, nil

@@ -24,12 +24,12 @@ import (
 type monitor struct {
 	t testing.TB
 
-	mu       sync.Mutex // guards the fields below
-	leaders  map[int]string
+	mu       sync.Mutex          // guards the fields below
+	leaders  map[int]string      // host names by term
 	states   map[uint64]uint64   // hashes by the index of the last entry
 	tasks    map[string]string   // the node of each task in the log; short-lived tasks may be missing
 	received map[placed]struct{} // tasks that agents have received
-	wrong    map[string]bool
+	reported map[string]bool     // the messages that report has issued
 }
 
 // placed is a task with its node.
@@ -40,14 +40,14 @@ type placed struct {
 func newMonitor(t testing.TB) *monitor {
 	return &monitor{
 		t: t, leaders: map[int]string{}, states: map[uint64]uint64{}, tasks: map[string]string{}, received: map[placed]struct{}{},
-		wrong: map[string]bool{},
+		reported: map[string]bool{},
 	}
 }
 
 // report fails the test, once for each message. mu is held.
 func (w *monitor) report(format string, args ...any) {
-	if what := fmt.Sprintf(format, args...); !w.wrong[what] && len(w.wrong) < 10 {
-		w.wrong[what] = true
+	if what := fmt.Sprintf(format, args...); !w.reported[what] && len(w.reported) < 10 {
+		w.reported[what] = true
 		w.t.Error(what)
 	}
 }
@@ -70,7 +70,7 @@ func (w *monitor) follow(ctx context.Context, n *membership.Node, st *store.Stor
 	changed, stop := st.Watch()
 	defer stop()
 	for {
-		w.see(st.View())
+		w.checkState(st.View())
 		select {
 		case <-changed:
 		case <-time.After(5 * time.Second):
@@ -83,7 +83,8 @@ func (w *monitor) follow(ctx context.Context, n *membership.Node, st *store.Stor
 	}
 }
 
-func (w *monitor) see(v store.View) {
+// checkState checks a state against those of other managers at the same index and against the invariants, and records its tasks.
+func (w *monitor) checkState(v store.View) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	d := digest(v)

@@ -37,6 +37,7 @@ type segment struct {
 	due time.Time
 }
 
+// change runs f with the lock held, and wakes the blocked readers.
 func (s *stream) change(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,15 +60,15 @@ func (l *LAN) pair(a, b netip.AddrPort) (near, far *conn) {
 // Read implements net.Conn.
 func (c *conn) Read(b []byte) (int, error) {
 	for {
-		n, wake, again, err := c.tryRead(b)
+		n, wake, retryAfter, err := c.tryRead(b)
 		if n > 0 || err != nil {
 			return n, err
 		}
-		if again == 0 {
+		if retryAfter == 0 {
 			<-wake
 			continue
 		}
-		t := time.NewTimer(again)
+		t := time.NewTimer(retryAfter)
 		select {
 		case <-wake:
 		case <-t.C:
@@ -77,8 +78,8 @@ func (c *conn) Read(b []byte) (int, error) {
 }
 
 // tryRead reads data that has arrived. If there is none, it returns when to try again: when wake is
-// closed or, unless it is 0, after again.
-func (c *conn) tryRead(b []byte) (n int, wake chan struct{}, again time.Duration, err error) {
+// closed or, unless it is 0, after retryAfter.
+func (c *conn) tryRead(b []byte) (n int, wake chan struct{}, retryAfter time.Duration, err error) {
 	s, now := c.in, time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,23 +98,23 @@ func (c *conn) tryRead(b []byte) (n int, wake chan struct{}, again time.Duration
 	case linked && len(s.segments) == 0 && s.ended:
 		return 0, nil, 0, io.EOF
 	case linked && len(s.segments) > 0:
-		again = s.segments[0].due.Sub(now)
+		retryAfter = s.segments[0].due.Sub(now)
 	}
 	if !s.deadline.IsZero() {
-		if left := s.deadline.Sub(now); again == 0 || left < again {
-			again = left
+		if left := s.deadline.Sub(now); retryAfter == 0 || left < retryAfter {
+			retryAfter = left
 		}
 	}
-	return 0, s.wake, again, nil
+	return 0, s.wake, retryAfter, nil
 }
 
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (int, error) {
 	linked := c.linked()
-	late, noise := c.lan.faults(c.local.Addr(), c.remote.Addr())
+	delay, corruptAt := c.lan.faults(c.local.Addr(), c.remote.Addr())
 	sent := slices.Clone(b)
-	if noise >= 0 && len(sent) > 0 {
-		sent[noise%len(sent)] ^= 0x10
+	if corruptAt >= 0 && len(sent) > 0 {
+		sent[corruptAt%len(sent)] ^= 0x10
 	}
 	var err error
 	c.out.change(func() {
@@ -123,7 +124,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		case c.out.closed && linked:
 			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.ECONNRESET}
 		case len(b) > 0:
-			due := time.Now().Add(late)
+			due := time.Now().Add(delay)
 			if n := len(c.out.segments); n > 0 && due.Before(c.out.segments[n-1].due) {
 				due = c.out.segments[n-1].due
 			}
