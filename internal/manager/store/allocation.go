@@ -32,12 +32,13 @@ func (x *tx) sameNeeds(a, b specText) bool {
 	if x.Format() < FormatSecond {
 		a.text, b.text = logged{}, logged{}
 	}
-	in, err1 := a.needs()
-	of, err2 := b.needs()
-	return err1 == nil && err2 == nil && bytes.Equal(in.TaskTemplate.Networks, of.TaskTemplate.Networks) &&
-		bytes.Equal(in.EndpointSpec, of.EndpointSpec) && (x.Format() < FormatSecond || in.sameLabels(of))
+	needsA, err1 := a.needs()
+	needsB, err2 := b.needs()
+	return err1 == nil && err2 == nil && bytes.Equal(needsA.TaskTemplate.Networks, needsB.TaskTemplate.Networks) &&
+		bytes.Equal(needsA.EndpointSpec, needsB.EndpointSpec) && (x.Format() < FormatSecond || needsA.sameLabels(needsB))
 }
 
+// needs has the parts of a spec's JSON that determine ports and addresses.
 type needs struct {
 	TaskTemplate struct{ Networks json.RawMessage }
 	EndpointSpec json.RawMessage
@@ -45,9 +46,9 @@ type needs struct {
 }
 
 // sameLabels compares the labels that determine ports and addresses.
-func (n needs) sameLabels(of needs) bool {
+func (n needs) sameLabels(other needs) bool {
 	for _, l := range []string{labels.PublishAddress, labels.PublishSources, labels.IP, labels.Weight, labels.PublishFloat, labels.PublishProxy} {
-		if n.Labels[l] != of.Labels[l] {
+		if n.Labels[l] != other.Labels[l] {
 			return false
 		}
 	}

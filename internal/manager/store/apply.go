@@ -16,11 +16,11 @@ import (
 // tx is a transaction. Its tables share unchanged data with the published ones.
 type tx struct {
 	tables
-	gen     uint64
-	now     time.Time
-	touched kindSet
-	refs    map[specRef]*refDelta
-	// steps has the changes for followers, if there are any.
+	gen     uint64                // identifies the transaction, which may change in place the trees that have its gen
+	now     time.Time             // of the entry
+	touched kindSet               // the kinds whose watchers are woken
+	refs    map[specRef]*refDelta // pending changes of reference counts, see settleSpecs
+	// steps has the changes for followers. It is filled only if hasFollowers is set.
 	steps        []Step
 	hasFollowers bool
 }
@@ -30,6 +30,7 @@ type specRef struct {
 	version uint64
 }
 
+// refDelta is the change, n, of the number of references to a version of a spec.
 type refDelta struct {
 	specText // set if the version is new in this transaction
 	n        int
@@ -59,10 +60,10 @@ func (x *tx) change(c *Change) error {
 	return errs.Invalidf("a log entry names the unknown table %d", c.Kind)
 }
 
-// current returns an error if the change was made for another version of the object.
-func current(c *Change, found bool, version func() uint64, noun string) error {
+// checkVersion returns an error if the object does not exist, or the change was made for another version of it.
+func checkVersion(c *Change, found bool, currentVersion func() uint64, noun string) error {
 	switch {
-	case found && (c.Expect == 0 || c.Expect == version()):
+	case found && (c.Expect == 0 || c.Expect == currentVersion()):
 		return nil
 	case found || c.Expect != 0:
 		return fmt.Errorf("%s %s: %w", noun, c.ID, errs.ErrStale)
@@ -89,7 +90,7 @@ func (x *tx) putCluster(c *Change) error {
 		n.CreatedAt, n.Format = old.CreatedAt, max(old.Format, n.Format)
 	}
 	x.cluster = &n
-	x.keep(KindCluster, n.ID, c.unread)
+	x.setUnknownFields(KindCluster, n.ID, c.unread)
 	x.touch(KindCluster)
 	return nil
 }
@@ -108,16 +109,16 @@ func (x *tx) settleNode(_ *Change, old, n *cluster.Node) error {
 	if old == nil {
 		return nil
 	}
-	h, observed := x.loggedNodeStatuses.bt.Get(loggedStatus[cluster.NodeStatus]{id: old.ID})
+	saved, observed := x.loggedNodeStatuses.bt.Get(loggedStatus[cluster.NodeStatus]{id: old.ID})
 	if n == nil {
 		if observed {
-			x.loggedNodeStatuses.del(x.gen, h)
+			x.loggedNodeStatuses.del(x.gen, saved)
 		}
 		return nil
 	}
 	logged := old.Status
 	if observed {
-		logged = h.logged
+		logged = saved.logged
 	}
 	if n.Status.State == swarm.NodeStateUnknown {
 		n.Status = logged
@@ -126,7 +127,7 @@ func (x *tx) settleNode(_ *Change, old, n *cluster.Node) error {
 		return nil
 	}
 	if n.Status.State != logged.State {
-		x.loggedNodeStatuses.del(x.gen, h)
+		x.loggedNodeStatuses.del(x.gen, saved)
 		return nil
 	}
 	x.loggedNodeStatuses.put(x.gen, loggedStatus[cluster.NodeStatus]{old.ID, n.Status})
@@ -156,6 +157,8 @@ func sameNodeSpec(a, b *swarm.NodeSpec) bool {
 	return a.Name == b.Name && a.Role == b.Role && a.Availability == b.Availability && maps.Equal(a.Labels, b.Labels)
 }
 
+// ref adds n to the references to a version of a service's spec; settleSpecs applies the sum. sp is the spec, for a
+// version that may not be stored yet, and otherwise zero.
 func (x *tx) ref(service string, version uint64, sp specText, n int) {
 	if version == 0 || service == "" {
 		return
@@ -175,7 +178,8 @@ func (x *tx) ref(service string, version uint64, sp specText, n int) {
 	}
 }
 
-// settleSpecs deletes versions of specs without references.
+// settleSpecs applies the reference counts of the transaction: it stores new versions of specs, and deletes those
+// without references.
 func (x *tx) settleSpecs() {
 	for k, d := range x.refs {
 		old, found := x.specs.bt.Get(specKey(k.service, k.version))
@@ -203,6 +207,7 @@ func (x *tx) hasSpec(service string, version uint64) bool {
 	return x.specs.bt.Has(specKey(service, version))
 }
 
+// task applies a change of a task.
 func (x *tx) task(c *Change) error {
 	old := x.Task(c.ID)
 	if c.Op == OpStatus {
@@ -211,7 +216,7 @@ func (x *tx) task(c *Change) error {
 	if c.Op == OpCreate {
 		return x.createTask(old, c)
 	}
-	if err := current(c, old != nil, func() uint64 { return old.DesiredVersion }, "task"); err != nil {
+	if err := checkVersion(c, old != nil, func() uint64 { return old.DesiredVersion }, "task"); err != nil {
 		return err
 	}
 	if c.Op == OpDelete {
@@ -274,9 +279,9 @@ func (x *tx) setStatus(old *cluster.Task, c *Change) error {
 		return nil
 	}
 	logged := old.Status
-	h, observed := x.loggedTaskStatuses.bt.Get(loggedStatus[cluster.Status]{id: old.ID})
+	saved, observed := x.loggedTaskStatuses.bt.Get(loggedStatus[cluster.Status]{id: old.ID})
 	if observed {
-		logged = h.logged
+		logged = saved.logged
 	}
 	st := old.StatusToRecord(*c.Status)
 	if st.At.IsZero() {
@@ -296,7 +301,7 @@ func (x *tx) setStatus(old *cluster.Task, c *Change) error {
 	} else {
 		n.Status = st
 		if observed {
-			x.loggedTaskStatuses.del(x.gen, h)
+			x.loggedTaskStatuses.del(x.gen, saved)
 		}
 	}
 	x.putTask(x.gen, old, &n)
@@ -316,6 +321,7 @@ func observedIsNewer(observed, logged cluster.Status) bool {
 	return observed.State > logged.State || observed.State == logged.State && observed.At.After(logged.At)
 }
 
+// observe sets the observed status of a task, and saves its logged one; see Store.Observe.
 func (x *tx) observe(id string, st cluster.Status) {
 	old := x.Task(id)
 	if old == nil {
@@ -336,20 +342,21 @@ func (x *tx) observe(id string, st cluster.Status) {
 	x.touch(KindTask)
 }
 
+// observeNode sets the observed status of a node, or restores the logged one if st is zero.
 func (x *tx) observeNode(id string, st cluster.NodeStatus) {
 	old := x.Node(id)
 	if old == nil {
 		return
 	}
-	h, observed := x.loggedNodeStatuses.bt.Get(loggedStatus[cluster.NodeStatus]{id: id})
+	saved, observed := x.loggedNodeStatuses.bt.Get(loggedStatus[cluster.NodeStatus]{id: id})
 	n := *old
 	switch {
 	case st == cluster.NodeStatus{}:
 		if !observed {
 			return
 		}
-		n.Status = h.logged
-		x.loggedNodeStatuses.del(x.gen, h)
+		n.Status = saved.logged
+		x.loggedNodeStatuses.del(x.gen, saved)
 	case st == old.Status:
 		return
 	default:

@@ -37,7 +37,7 @@ func (t *changeCursor[T]) publish() {
 }
 
 // since returns the objects that differ from an older state of the table, in the order of their
-// first change.
+// first change. known is false if the chain of change lists does not lead from older to t.
 func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (changes []ObjectChange[T], known bool) {
 	n := 0
 	for m := older.last; m != t.last; n += len(m.objects) {
@@ -49,18 +49,18 @@ func (t changeCursor[T]) since(older changeCursor[T], id func(*T) string) (chang
 		return nil, true
 	}
 	changes = make([]ObjectChange[T], 0, n)
-	at := make(map[string]int, n) // in changes, by id
+	indexOf := make(map[string]int, n) // in changes, by id
 	for m := older.last; m != t.last; {
 		m = m.next.Load()
 		for _, o := range m.objects {
-			of := o.New
-			if of == nil {
-				of = o.Old
+			obj := o.New
+			if obj == nil {
+				obj = o.Old
 			}
-			if i, known := at[id(of)]; known {
+			if i, known := indexOf[id(obj)]; known {
 				changes[i].New = o.New
 			} else {
-				at[id(of)] = len(changes)
+				indexOf[id(obj)] = len(changes)
 				changes = append(changes, o)
 			}
 		}

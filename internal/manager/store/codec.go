@@ -149,7 +149,7 @@ func (t *tables) fromWire(c *Change, w *wireChange) error {
 	c.Object = obj
 	switch o := obj.(type) {
 	case *cluster.Cluster:
-		return readable(o.Format)
+		return checkFormat(o.Format)
 	case *cluster.Service:
 		c.logged = w.Object
 	}
@@ -169,18 +169,18 @@ func (t *tables) blank(k Kind) any {
 
 // marshal returns the encoded form of an object in the log and in snapshots.
 func (t *tables) marshal(k Kind, id string, obj any) ([]byte, error) {
-	of := obj
+	form := obj
 	if s, is := obj.(*cluster.Service); is && t.Service(id) != nil {
 		var err error
-		if of, err = t.logged(s); err != nil {
+		if form, err = t.logged(s); err != nil {
 			return nil, err
 		}
 	}
-	b, err := json.Marshal(of)
+	b, err := json.Marshal(form)
 	if err != nil {
 		return nil, err
 	}
-	return t.complete(k, id, b)
+	return t.withUnknownFields(k, id, b)
 }
 
 // nanos and instant convert times to and from Unix nanoseconds. The zero time is 0.

@@ -113,7 +113,7 @@ func (t *tables) ServiceNameOf(task *cluster.Task) string {
 func (s *Store) Summaries(v View) [][]*Summary {
 	all := make([][]*Summary, len(s.rows))
 	for i, r := range s.rows {
-		all[i] = v.byKind[r.kind()].told()
+		all[i] = v.byKind[r.kind()].summaries()
 	}
 	return all
 }

@@ -41,8 +41,8 @@ func (t *tables) Format() uint32 {
 	return max(t.cluster.Format, FormatFirst)
 }
 
-// readable returns an error if this version does not support a format.
-func readable(format uint32) error {
+// checkFormat returns an error if this version does not support a format.
+func checkFormat(format uint32) error {
 	if format > Format {
 		return errs.Invalidf("the swarm's state is in format %d, and this skep reads up to %d", format, Format)
 	}

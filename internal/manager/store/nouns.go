@@ -62,7 +62,7 @@ var (
 		Head: func(o *cluster.Node) Head {
 			return headOf(o.ID, &o.Meta, o.Spec, func(s *swarm.NodeSpec) string { return s.Name })
 		},
-		Summarize: tellNode, settle: (*tx).settleNode, logged: (*tables).loggedNode,
+		Summarize: summarizeNode, settle: (*tx).settleNode, logged: (*tables).loggedNode,
 	}
 	Networks = &Noun[cluster.Network]{
 		Kind: KindNetwork, Name: "network", Taken: "network with name %s already exists",
@@ -106,18 +106,18 @@ var (
 		Head: func(o *cluster.Service) Head {
 			return headOf(o.ID, &o.Meta, o.Spec, func(s *swarm.ServiceSpec) string { return s.Name })
 		},
-		Summarize: tellService, settle: (*tx).settleService, loaded: (*tx).loadedService,
+		Summarize: summarizeService, settle: (*tx).settleService, loaded: (*tx).loadedService,
 		recordChange: func(t *tables, was, is *cluster.Service) { t.serviceChanges.add(was, is) },
 	}
 	Grants = &Noun[cluster.Grant]{
 		Kind: KindGrant, Name: "access", Taken: "access %s already exists",
 		Head:      func(o *cluster.Grant) Head { return Head{o.ID, o.Name, &o.Meta} },
-		Summarize: func(_ *cluster.Grant, t *Summary) { t.Gone = true }, // the audit log has the changes
+		Summarize: func(_ *cluster.Grant, t *Summary) { t.Gone = true }, // no events: the audit log has the changes
 	}
 	Audits = &Noun[cluster.AuditBatch]{
 		Kind: KindAudit, Name: "audit", Taken: "audit %s already exists",
 		Head:      func(o *cluster.AuditBatch) Head { return Head{ID: o.ID, Meta: &o.Meta} },
-		Summarize: func(_ *cluster.AuditBatch, t *Summary) { t.Gone = true }, // eventbus has the records
+		Summarize: func(_ *cluster.AuditBatch, t *Summary) { t.Gone = true }, // no events here: eventbus has the records
 	}
 	GatewayFiles = &Noun[cluster.GatewayFile]{
 		Kind: KindGatewayFile, Name: "file", Taken: "file %s already exists",
@@ -140,7 +140,7 @@ func headOf[Spec any](id string, meta *cluster.Meta, spec *Spec, name func(*Spec
 	return h
 }
 
-func tellNode(o *cluster.Node, t *Summary) {
+func summarizeNode(o *cluster.Node, t *Summary) {
 	t.Version, t.Facts = o.SpecVersion, map[string]string{"state": string(o.Status.State)}
 	if o.Spec != nil {
 		t.Facts["availability"], t.Facts["role"] = string(o.Spec.Availability), string(o.Spec.Role)
@@ -150,7 +150,7 @@ func tellNode(o *cluster.Node, t *Summary) {
 	}
 }
 
-func tellService(o *cluster.Service, t *Summary) {
+func summarizeService(o *cluster.Service, t *Summary) {
 	t.Version, t.Facts = o.SpecVersion, map[string]string{}
 	if c := o.Spec.TaskTemplate.ContainerSpec; c != nil {
 		t.Facts["image"] = c.Image
@@ -192,6 +192,7 @@ func (n *Noun[T]) Named(v View, name string) *T { return n.in(v.tables).named(na
 // List returns all objects, sorted by id.
 func (n *Noun[T]) List(v View) []*T { return n.in(v.tables).list() }
 
+// in returns the noun's table.
 func (n *Noun[T]) in(t *tables) *objects[T] { return t.byKind[n.Kind].(*objects[T]) }
 
 // Row is a Noun of any type.

@@ -20,8 +20,8 @@ type table interface {
 	save(t *tables, put func(id string, obj any))
 	// load adds an object from a snapshot.
 	load(x *tx, id string, b []byte) error
-	// told returns the description of each object for events.
-	told() []*Summary
+	// summaries returns the description of each object for events.
+	summaries() []*Summary
 	// fork returns a copy of the table for another store.
 	fork(gen uint64) table
 }
@@ -47,6 +47,7 @@ type listing[T any] struct {
 	list []*T
 }
 
+// of returns the list. The first call builds it from the size objects that each passes to add.
 func (l *listing[T]) of(size int, each func(add func(*T))) []*T {
 	l.once.Do(func() {
 		out := make([]*T, 0, size)
@@ -113,14 +114,14 @@ func (o *objects[T]) put(x *tx, old, obj *T) {
 func (o *objects[T]) write(x *tx, c *Change) error {
 	n, old := o.noun, o.get(c.ID)
 	if c.Op != OpCreate {
-		if err := current(c, old != nil, func() uint64 { return n.Head(old).Meta.Version }, n.Name); err != nil {
+		if err := checkVersion(c, old != nil, func() uint64 { return n.Head(old).Meta.Version }, n.Name); err != nil {
 			return err
 		}
 	}
-	was := o.news(x, old)
+	was := o.summaryForFollowers(x, old)
 	if c.Op == OpDelete {
 		o.put(x, old, nil)
-		x.keep(n.Kind, c.ID, nil)
+		x.setUnknownFields(n.Kind, c.ID, nil)
 		x.step(was, nil)
 		if n.settle != nil {
 			return n.settle(x, c, old, nil)
@@ -149,24 +150,25 @@ func (o *objects[T]) write(x *tx, c *Change) error {
 		}
 	}
 	o.put(x, old, &obj)
-	x.keep(n.Kind, c.ID, c.unread)
-	x.step(was, o.news(x, &obj))
+	x.setUnknownFields(n.Kind, c.ID, c.unread)
+	x.step(was, o.summaryForFollowers(x, &obj))
 	return nil
 }
 
-// news returns the description of an object for followers, or nil if there is no object or no
+// summaryForFollowers returns the description of an object for followers, or nil if there is no object or no
 // follower.
-func (o *objects[T]) news(x *tx, obj *T) *Summary {
+func (o *objects[T]) summaryForFollowers(x *tx, obj *T) *Summary {
 	if obj == nil || !x.hasFollowers {
 		return nil
 	}
 	if o.noun.logged != nil {
 		obj = o.noun.logged(&x.tables, obj)
 	}
-	return o.noun.told(obj)
+	return o.noun.summary(obj)
 }
 
-func (n *Noun[T]) told(obj *T) *Summary {
+// summary returns the description of an object for events, or nil if events treat it as gone.
+func (n *Noun[T]) summary(obj *T) *Summary {
 	h := n.Head(obj)
 	t := &Summary{Noun: n.Name, ID: h.ID, Name: h.Name, CreatedAt: h.Meta.CreatedAt, Version: h.Meta.Version}
 	if n.Summarize != nil {
@@ -178,9 +180,9 @@ func (n *Noun[T]) told(obj *T) *Summary {
 	return t
 }
 
-func (o *objects[T]) told() (out []*Summary) {
+func (o *objects[T]) summaries() (out []*Summary) {
 	for _, obj := range o.list() {
-		if t := o.noun.told(obj); t != nil {
+		if t := o.noun.summary(obj); t != nil {
 			out = append(out, t)
 		}
 	}
@@ -201,7 +203,7 @@ func (o *objects[T]) save(t *tables, put func(id string, obj any)) {
 
 func (o *objects[T]) load(x *tx, id string, b []byte) error {
 	obj := new(T)
-	more, err := unmarshal(b, obj)
+	unknownFields, err := unmarshal(b, obj)
 	if err != nil {
 		return err
 	}
@@ -209,7 +211,7 @@ func (o *objects[T]) load(x *tx, id string, b []byte) error {
 		return fmt.Errorf("a %s without its id", o.noun.Name)
 	}
 	o.put(x, o.get(id), obj)
-	x.keep(o.noun.Kind, id, more)
+	x.setUnknownFields(o.noun.Kind, id, unknownFields)
 	if o.noun.loaded != nil {
 		return o.noun.loaded(x, obj, b)
 	}

@@ -57,10 +57,10 @@ func (v View) RoutesOf(spec *swarm.ServiceSpec) *route.Service {
 	if i := slices.IndexFunc(services, func(s *cluster.Service) bool { return s.Spec.Name == spec.Name }); i >= 0 {
 		draft.ID, draft.CreatedAt, services[i] = services[i].ID, services[i].CreatedAt, draft
 	} else {
-		draft.CreatedAt, services = time.Unix(1<<40, 0), append(services, draft)
+		draft.CreatedAt, services = time.Unix(1<<40, 0), append(services, draft) // younger than all others
 	}
 	v.routes.mu.Lock()
-	known := v.routes.configs // which is replaced, never changed
+	known := v.routes.configs // safe to read without the lock: Routes replaces the map and never changes it
 	v.routes.mu.Unlock()
 	compiled, _ := v.compile(services, known)
 	return compiled[draft.ID]

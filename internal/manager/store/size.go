@@ -6,10 +6,10 @@ import "encoding/json"
 // entries delay the writes of others on every manager.
 const goodEntry = 1 << 20
 
-// Fit returns how many of the first changes should go into one entry, up to most. It returns at
+// Fit returns how many of the first changes should go into one entry, up to limit. It returns at
 // least one if there is any. The changes must be independent of each other.
-func Fit(changes []Change, most int) (n int) {
-	for size := 0; n < len(changes) && n < most; n++ {
+func Fit(changes []Change, limit int) (n int) {
+	for size := 0; n < len(changes) && n < limit; n++ {
 		if size += changes[n].Size(); size > goodEntry && n > 0 {
 			return n
 		}
@@ -47,7 +47,7 @@ func (c *Change) Size() int {
 	if c.Object != nil && c.Op != OpDelete {
 		b, err := json.Marshal(c.Object)
 		if err != nil {
-			return n // EncodeEntry returns the error
+			return n // Store.Encode returns the error
 		}
 		n += len(b)
 	}

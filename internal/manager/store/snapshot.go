@@ -225,15 +225,15 @@ func (x *tx) load(rec *record) error {
 		return nil
 	case KindCluster:
 		x.cluster = &cluster.Cluster{}
-		more, err := unmarshal(rec.Object, x.cluster)
-		x.keep(KindCluster, id, more)
-		return errors.Join(err, readable(x.cluster.Format))
+		unknownFields, err := unmarshal(rec.Object, x.cluster)
+		x.setUnknownFields(KindCluster, id, unknownFields)
+		return errors.Join(err, checkFormat(x.cluster.Format))
 	case recordSpec:
 		sp := specKey(id, rec.Number)
 		if err := json.Unmarshal(rec.Object, &sp.Spec); err != nil {
 			return err
 		}
-		x.ref(id, rec.Number, specText{sp.Spec, logged{json: rec.Object}}, 0)
+		x.ref(id, rec.Number, specText{sp.Spec, logged{json: rec.Object}}, 0) // its tasks add the references
 		return nil
 	case KindTask:
 		if rec.Task == nil || id == "" {

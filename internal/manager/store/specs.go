@@ -72,20 +72,22 @@ func (t *tables) logged(s *cluster.Service) (loggedService, error) {
 	return loggedService{(*plainService)(s), spec, previous}, err
 }
 
-func (t *tables) textOf(s *cluster.Service, of *swarm.ServiceSpec) (json.RawMessage, error) {
-	if of == nil {
+// textOf returns the JSON of one of a service's specs: the logged text of the stored version that is the same or has
+// the same known fields, or else a new encoding.
+func (t *tables) textOf(s *cluster.Service, target *swarm.ServiceSpec) (json.RawMessage, error) {
+	if target == nil {
 		return nil, nil
 	}
 	var versions []*spec
 	for _, version := range [2]uint64{s.SpecVersion, s.PrevVersion} {
 		if k, found := t.specs.bt.Get(specKey(s.ID, version)); found && k.text.known() {
-			if k.Spec == of {
+			if k.Spec == target {
 				return k.text.spec()
 			}
 			versions = append(versions, k)
 		}
 	}
-	b, err := json.Marshal(of)
+	b, err := json.Marshal(target)
 	for _, k := range versions { // a user may have written an earlier spec again
 		if known, err := json.Marshal(k.Spec); err == nil && bytes.Equal(known, b) {
 			return k.text.spec()
@@ -108,6 +110,7 @@ func (x *tx) settleService(c *Change, old, n *cluster.Service) error {
 	n.SpecVersion, n.PrevVersion = x.index, 0
 	if old != nil {
 		was, oldPrevious := x.specText(old.ID, old.SpecVersion), x.specText(old.ID, old.PrevVersion)
+		// A spec that has not changed keeps its version and its logged text.
 		if x.same(was, spec) {
 			n.Spec, n.SpecVersion, spec = old.Spec, old.SpecVersion, was
 		}
@@ -150,9 +153,9 @@ func (x *tx) same(a, b specText) bool {
 	if x.Format() < FormatSecond {
 		a.text, b.text = logged{}, logged{}
 	}
-	in, err1 := a.json()
-	of, err2 := b.json()
-	return err1 == nil && err2 == nil && bytes.Equal(in, of)
+	textA, err1 := a.json()
+	textB, err2 := b.json()
+	return err1 == nil && err2 == nil && bytes.Equal(textA, textB)
 }
 
 // specText returns a version of a service's spec that is stored or new in this transaction.

@@ -26,6 +26,7 @@ func newIndex[T any](less btree.LessFunc[T]) index[T] {
 	return index[T]{bt: btree.NewG(degree, less)}
 }
 
+// own makes the tree writable for the transaction gen, by cloning it if it belongs to another.
 func (x *index[T]) own(gen uint64) {
 	if x.gen != gen {
 		x.bt, x.gen = x.bt.Clone(), gen

@@ -27,8 +27,8 @@ func lessUnread(a, b unread) bool {
 	return a.id < b.id
 }
 
-// keep replaces the unknown fields of an object.
-func (x *tx) keep(k Kind, id string, fields json.RawMessage) {
+// setUnknownFields replaces the unknown fields of an object.
+func (x *tx) setUnknownFields(k Kind, id string, fields json.RawMessage) {
 	switch u := (unread{k, id, fields}); {
 	case fields != nil:
 		x.unread.put(x.gen, u)
@@ -37,8 +37,8 @@ func (x *tx) keep(k Kind, id string, fields json.RawMessage) {
 	}
 }
 
-// complete returns the JSON of an object with its unknown fields.
-func (t *tables) complete(k Kind, id string, b []byte) ([]byte, error) {
+// withUnknownFields returns the JSON of an object with its unknown fields.
+func (t *tables) withUnknownFields(k Kind, id string, b []byte) ([]byte, error) {
 	if t.unread.bt.Len() == 0 {
 		return b, nil
 	}
@@ -77,59 +77,59 @@ func unmarshal(b []byte, obj any) (json.RawMessage, error) {
 
 // without returns the fields of b that are not in known, or nil.
 func without(b, known json.RawMessage) json.RawMessage {
-	var in, of map[string]json.RawMessage
-	if parse(b, &in) && parse(known, &of) {
-		for name, field := range in {
-			if of[name] != nil {
-				field = without(field, of[name])
+	var object, knownObject map[string]json.RawMessage
+	if parse(b, &object) && parse(known, &knownObject) {
+		for name, field := range object {
+			if knownObject[name] != nil {
+				field = without(field, knownObject[name])
 			}
-			if in[name] = field; field == nil {
-				delete(in, name)
+			if object[name] = field; field == nil {
+				delete(object, name)
 			}
 		}
-		return asJSON(in, len(in) > 0)
+		return asJSON(object, len(object) > 0)
 	}
-	var list, ofList []json.RawMessage
-	if !parse(b, &list) || !parse(known, &ofList) || len(list) != len(ofList) {
+	var list, knownList []json.RawMessage
+	if !parse(b, &list) || !parse(known, &knownList) || len(list) != len(knownList) {
 		return nil
 	}
-	any := false
+	found := false
 	for i := range list {
-		list[i] = without(list[i], ofList[i])
-		any = any || list[i] != nil
+		list[i] = without(list[i], knownList[i])
+		found = found || list[i] != nil
 	}
-	return asJSON(list, any)
+	return asJSON(list, found)
 }
 
-// with adds fields to b. without has returned them for was, an earlier version of b. Elements of
-// lists are matched by their known fields. Parts of b without unknown fields stay the same byte by
+// with adds unknown fields to b. fields is the result of the function without for was, an earlier version of b.
+// Elements of lists are matched by their known fields. Parts of b that have no unknown fields stay the same byte by
 // byte.
 func with(b, was, fields json.RawMessage) json.RawMessage {
-	var in, of, add map[string]json.RawMessage
+	var object, oldObject, add map[string]json.RawMessage
 	changed := false
-	if parse(b, &in) && parse(was, &of) && parse(fields, &add) {
+	if parse(b, &object) && parse(was, &oldObject) && parse(fields, &add) {
 		for name, field := range add {
-			if in[name] != nil && of[name] != nil {
-				field = with(in[name], of[name], field)
-			} else if in[name] != nil || of[name] != nil {
+			if object[name] != nil && oldObject[name] != nil {
+				field = with(object[name], oldObject[name], field)
+			} else if object[name] != nil || oldObject[name] != nil {
 				continue // the field is known now, or its object is gone
 			}
-			changed = changed || !bytes.Equal(in[name], field)
-			in[name] = field
+			changed = changed || !bytes.Equal(object[name], field)
+			object[name] = field
 		}
 		if changed {
-			return asJSON(in, true)
+			return asJSON(object, true)
 		}
 		return b
 	}
-	var list, ofList, addList []json.RawMessage
-	if !parse(b, &list) || !parse(was, &ofList) || !parse(fields, &addList) || len(addList) != len(ofList) {
+	var list, oldList, addList []json.RawMessage
+	if !parse(b, &list) || !parse(was, &oldList) || !parse(fields, &addList) || len(addList) != len(oldList) {
 		return b
 	}
 	for i := range list {
-		at := slices.IndexFunc(ofList, func(old json.RawMessage) bool { return bytes.Equal(old, list[i]) })
+		at := slices.IndexFunc(oldList, func(old json.RawMessage) bool { return bytes.Equal(old, list[i]) })
 		if at >= 0 && !bytes.Equal(addList[at], null) {
-			list[i], changed = with(list[i], ofList[at], addList[at]), true
+			list[i], changed = with(list[i], oldList[at], addList[at]), true
 		}
 	}
 	if changed {
@@ -145,8 +145,9 @@ func parse[T map[string]json.RawMessage | []json.RawMessage](b json.RawMessage, 
 	return json.Unmarshal(b, into) == nil && *into != nil
 }
 
-func asJSON(v any, some bool) json.RawMessage {
-	if !some {
+// asJSON encodes v, or returns nil if nonEmpty is false.
+func asJSON(v any, nonEmpty bool) json.RawMessage {
+	if !nonEmpty {
 		return nil
 	}
 	b, err := json.Marshal(v)

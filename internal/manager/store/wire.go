@@ -237,6 +237,7 @@ func (p *packedID) UnmarshalCBOR(b []byte) error {
 	return err
 }
 
+// text decodes a CBOR text string, which has the major type 3.
 func text(b []byte) (string, error) {
 	if len(b) == 0 || b[0]>>5 != 3 {
 		return "", errPacked
@@ -246,6 +247,7 @@ func text(b []byte) (string, error) {
 	return s, err
 }
 
+// parse36 converts an id of ident.Len base-36 digits to 128 bits. ok is false if s is no such id or does not fit.
 func parse36(s string) (hi, lo uint64, ok bool) {
 	if len(s) != ident.Len {
 		return 0, 0, false
@@ -301,7 +303,7 @@ func (p packedHex) MarshalCBOR() ([]byte, error) {
 
 // UnmarshalCBOR implements cbor.Unmarshaler.
 func (p *packedHex) UnmarshalCBOR(b []byte) error {
-	if len(b) == 34 && b[0] == 0x58 && b[1] == 32 {
+	if len(b) == 34 && b[0] == 0x58 && b[1] == 32 { // a CBOR byte string of 32
 		*p = packedHex(hex.EncodeToString(b[2:]))
 		return nil
 	}
