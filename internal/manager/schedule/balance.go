@@ -66,7 +66,7 @@ type balancer struct {
 	*ledger
 	now   time.Time
 	v     store.View
-	again time.Time
+	again time.Time // when a task or node will have settled, and so the next check is due
 	// load has the tasks that pending moves add to each host, or remove from it.
 	load map[*host]int
 }
@@ -75,12 +75,14 @@ type balancer struct {
 type balance struct {
 	svc    *cluster.Service
 	need   *requirements
-	free   int // how many more tasks may start to move
-	steady []*cluster.Task
-	at     map[*host]int
-	below  map[string]int // tasks in each branch of the spread preferences
+	free   int             // how many more tasks may start to move
+	steady []*cluster.Task // running and serving, and alone in their places
+	at     map[*host]int   // tasks on each host
+	below  map[string]int  // tasks in each branch of the spread preferences
 }
 
+// standing returns where the tasks of a service will be, and adds its pending moves to b.load. budget is how many of
+// its tasks may be moving or missing at a time.
 func (b *balancer) standing(svc *cluster.Service, budget int) *balance {
 	s := &balance{svc: svc, need: b.need(version{svc.ID, svc.SpecVersion}, b.v), at: map[*host]int{}, below: map[string]int{}}
 	outdated := slot.NewOutdated(svc, b.v)
@@ -88,14 +90,14 @@ func (b *balancer) standing(svc *cluster.Service, budget int) *balance {
 	if r := svc.Spec.Mode.Replicated; r != nil && r.Replicas != nil {
 		want = int(*r.Replicas)
 	}
-	current := true
+	upToDate := true
 	for _, pl := range slot.Places(b.v.TasksOf(svc.ID)) {
 		wanted := pl.Wanted()
 		if len(wanted) == 0 {
 			continue
 		}
 		for _, t := range wanted {
-			current = current && !outdated.Has(t)
+			upToDate = upToDate && !outdated.Has(t)
 			if k := b.tasks[t.ID]; k != nil && k.active {
 				b.load[k.host]--
 			}
@@ -109,7 +111,7 @@ func (b *balancer) standing(svc *cluster.Service, budget int) *balance {
 			s.steady = append(s.steady, last)
 		}
 	}
-	if current {
+	if upToDate {
 		s.free = budget - max(0, want-len(s.steady))
 	}
 	return s
@@ -143,8 +145,8 @@ func (s *balance) add(h *host, n int) {
 
 // move moves the task that gains most from another node, if there is one.
 func (b *balancer) move(s *balance) []store.Change {
-	first := s.svc.Spec.UpdateConfig != nil && s.svc.Spec.UpdateConfig.Order == swarm.UpdateOrderStartFirst
-	if s.free <= 0 || !first && len(s.steady) < 2 { // never stop the last serving task
+	startFirst := s.svc.Spec.UpdateConfig != nil && s.svc.Spec.UpdateConfig.Order == swarm.UpdateOrderStartFirst
+	if s.free <= 0 || !startFirst && len(s.steady) < 2 { // never stop the last serving task
 		return nil
 	}
 	movers := map[*host]*cluster.Task{}
@@ -157,12 +159,12 @@ func (b *balancer) move(s *balance) []store.Change {
 		return nil
 	}
 	var from, to *host
-	var most []int
+	var bestGain []int
 	targets := b.candidates(s, b.targets(s), 1)
 	for _, h := range b.candidates(s, slices.DeleteFunc(slices.Clone(b.order), func(h *host) bool { return movers[h] == nil }), -1) {
 		for _, other := range targets {
-			if g := b.gain(s, h, other); slices.Compare(g, most) > 0 && slices.Compare(g, make([]int, len(g))) > 0 {
-				from, to, most = h, other, g
+			if g := b.gain(s, h, other); slices.Compare(g, bestGain) > 0 && slices.Compare(g, make([]int, len(g))) > 0 {
+				from, to, bestGain = h, other, g
 			}
 		}
 	}
@@ -171,25 +173,25 @@ func (b *balancer) move(s *balance) []store.Change {
 	}
 	b.load[from]--
 	b.assume(to, version{s.svc.ID, s.svc.SpecVersion}, s.need)
-	return relocate(s.svc, movers[from], to.node.ID, first)
+	return relocate(s.svc, movers[from], to.node.ID, startFirst)
 }
 
 // relocate replaces a task as a rolling update does, but the new task already has a node.
-func relocate(svc *cluster.Service, t *cluster.Task, node string, first bool) []store.Change {
+func relocate(svc *cluster.Service, t *cluster.Task, node string, startFirst bool) []store.Change {
 	old, desired := *t, cluster.StateRunning
-	if !first {
+	if !startFirst {
 		old.Desired, desired = cluster.StateShutdown, cluster.StateReady // package services starts it when the old task has ended
 	}
-	heir := slot.NewTask(svc, t.Key(), desired, time.Time{})
-	heir.NodeID = node
+	replacement := slot.NewTask(svc, t.Key(), desired, time.Time{})
+	replacement.NodeID = node
 	// The old task is written even if nothing changes in it. If another loop replaces it at the
 	// same time, one of the two writes fails.
-	return []store.Change{store.UpdateTask(&old), store.CreateTask(heir)}
+	return []store.Change{store.UpdateTask(&old), store.CreateTask(replacement)}
 }
 
-// settled reports whether a state has lasted for long enough.
-func (b *balancer) settled(start time.Time, long time.Duration) bool {
-	at := reconcile.After(start, long, b.now)
+// settled reports whether a state that began at start has lasted for minAge. If not, it schedules a check for then.
+func (b *balancer) settled(start time.Time, minAge time.Duration) bool {
+	at := reconcile.After(start, minAge, b.now)
 	if at.After(b.now) {
 		b.again = reconcile.Sooner(b.again, at)
 		return false
@@ -236,18 +238,18 @@ func (b *balancer) candidates(s *balance, hosts []*host, sign int) (out []*host)
 // gain returns, for each criterion in the order of placement, how much smaller the value of host
 // to is than that of host from. The task itself is not counted.
 func (b *balancer) gain(s *balance, from, to *host) (out []int) {
-	less := func(same bool, at, there int) {
+	addGain := func(same bool, atFrom, atTo int) {
 		if same {
-			at = there + 1
+			atFrom = atTo + 1
 		}
-		out = append(out, at-1-there)
+		out = append(out, atFrom-1-atTo)
 	}
 	x, y := s.branches(from), s.branches(to)
 	for i := range x {
-		less(x[i] == y[i], s.below[x[i]], s.below[y[i]])
+		addGain(x[i] == y[i], s.below[x[i]], s.below[y[i]])
 	}
-	less(from == to, s.at[from], s.at[to])
-	less(from == to, from.total+b.load[from], to.total+b.load[to])
+	addGain(from == to, s.at[from], s.at[to])
+	addGain(from == to, from.total+b.load[from], to.total+b.load[to])
 	return out
 }
 

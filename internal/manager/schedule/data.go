@@ -16,18 +16,19 @@ import (
 
 const recovering = "the swarm is being restored: 'skep backup restore --all' goes on with it"
 
-// placeWithData places the tasks of a group whose volumes decide their node, or says why they wait. It returns the others.
+// placeWithData places the tasks of a group whose volumes decide their node, or writes why they wait. It returns the
+// tasks that may run on any node.
 func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task) {
 	if p.v.Service(g.of.service) == nil { // its tasks are about to be deleted, and would make empty volumes
 		return nil
 	}
 	for _, t := range g.tasks {
 		uses := slot.Uses(p.v, t)
-		h, reason := (*host)(nil), p.held(uses)
+		h, reason := (*host)(nil), p.volumesBlocked(uses)
 		switch {
 		case reason != "":
 		case slices.ContainsFunc(uses, func(u slot.Use) bool { return u.Keep }):
-			if h, reason = p.pinned(g.of, n, uses); h == nil && reason == "" {
+			if h, reason = p.homeHost(g.of, n, uses); h == nil && reason == "" {
 				p.placeFirst(g.of, n, t, uses)
 				continue
 			}
@@ -47,8 +48,8 @@ func (p *planner) placeWithData(g *group, n *requirements) (rest []*cluster.Task
 	return rest
 }
 
-// held returns why one of the volumes cannot be used now, or "".
-func (p *planner) held(uses []slot.Use) string {
+// volumesBlocked returns why one of the volumes cannot be used now, or "".
+func (p *planner) volumesBlocked(uses []slot.Use) string {
 	for _, u := range uses {
 		switch {
 		case u.Volume == nil:
@@ -68,9 +69,9 @@ func (p *planner) held(uses []slot.Use) string {
 	return ""
 }
 
-// pinned returns the node that has the volumes which a task keeps, or why the task waits. If no node has any, it
+// homeHost returns the node that has the volumes which a task keeps, or why the task waits. If no node has any, it
 // returns neither.
-func (p *planner) pinned(of version, n *requirements, uses []slot.Use) (h *host, obstacle string) {
+func (p *planner) homeHost(of version, n *requirements, uses []slot.Use) (h *host, obstacle string) {
 	var first slot.Use
 	home := ""
 	for _, u := range uses {
@@ -90,7 +91,7 @@ func (p *planner) pinned(of version, n *requirements, uses []slot.Use) (h *host,
 		return nil, ""
 	}
 	if h = p.hosts[home]; h == nil || h.node.Down() {
-		return nil, p.lost(first, home)
+		return nil, p.lostVolumeReason(first, home)
 	}
 	if n.obstacleOn(h, p.running(of.service, h)) == none {
 		return h, ""
@@ -114,8 +115,8 @@ func (p *planner) transferOf(name string) (last *cluster.Transfer) {
 	return last
 }
 
-// lost says what can be done about a volume whose node is lost.
-func (p *planner) lost(u slot.Use, home string) string {
+// lostVolumeReason returns why a task waits whose volume is on a node that is down or removed, and what users can do.
+func (p *planner) lostVolumeReason(u slot.Use, home string) string {
 	if t := p.transferOf(u.Name); t != nil && t.Busy() && t.Source != cluster.FromNode {
 		return cluster.WaitsFor + "volume " + u.Name + ", which is being restored"
 	}
@@ -247,6 +248,7 @@ func (p *planner) versionsOf(t *cluster.Transfer) (all []version) {
 	return all
 }
 
+// reserve counts one task of each of the transfer's services on its destination h, unless h is also its source.
 func (p *planner) reserve(t *cluster.Transfer, h *host) {
 	for _, of := range p.versionsOf(t) {
 		if t.From != h.node.ID {

@@ -27,9 +27,9 @@ type ledger struct {
 	needs   map[version]*requirements
 	// failing contains the times at which tasks of a version failed on a node, oldest first.
 	failing            map[version]map[string][]time.Time
-	round              uint64
-	tentative          []taskUsage
-	grants             []grant // of tentative tasks
+	round              uint64      // counts the calls of followNodes
+	tentative          []taskUsage // tasks that the last pass has placed; the next one subtracts them
+	grants             []grant     // of tentative tasks
 	volumes            *volumeUsage
 	lastBalance        time.Time
 	rebalancedServices reconcile.ServiceSet // services with the label skep.rebalance
@@ -41,29 +41,29 @@ type version struct {
 	version uint64
 }
 
-// host is a node with the resources that its tasks use.
+// host is a node with the resources that its tasks have left free.
 type host struct {
 	node     *cluster.Node
 	index    int // index in the order of ids, the last criterion of placement
 	class    *class
-	total    int // active tasks
-	cpu, mem int64
-	generic  map[string]int64
-	pieces   map[piece]int // number of tasks that have each named resource
+	total    int              // active tasks
+	cpu, mem int64            // free, in nano CPUs and bytes
+	generic  map[string]int64 // free, by kind
+	pieces   map[piece]int    // number of tasks that have each named resource
 	ports    map[hostPort]int
 	volumes  *volumeUsage // shared by all hosts
 	promises [][]string   // volumes of tasks that this pass has placed here
-	round    uint64
-	returns  int       // how often it was lost and came back recently
-	cameBack time.Time // when it last came back
+	round    uint64       // the last ledger.round in which the node existed
+	returns  int          // how often it was lost and came back recently
+	cameBack time.Time    // when it last came back
 }
 
 // class is a set of nodes with the same attributes. Constraints and filters that depend neither on
 // the node's id nor on its tasks have the same result for all of them.
 type class struct {
-	like  *cluster.Node
-	hosts []*host // a heap by total tasks, once sorted
-	stale bool
+	like  *cluster.Node // one of the nodes, which stands for all
+	hosts []*host       // a heap by total tasks, unless stale
+	stale bool          // the heap must be rebuilt
 }
 
 // taskUsage is what a task uses on its host.
@@ -141,7 +141,7 @@ func (l *ledger) follow(now time.Time, v store.View) {
 	}
 	l.grants = l.grants[:0]
 	l.volumes.all = store.Volumes.List(v)
-	moved := l.followNodes(v)
+	nodesChanged := l.followNodes(v)
 	updates, removals := l.changes.Since(v)
 	for _, t := range removals {
 		delete(l.waiting, t.ID)
@@ -153,7 +153,7 @@ func (l *ledger) follow(now time.Time, v store.View) {
 	for _, t := range updates {
 		l.followTask(t, v)
 	}
-	if moved {
+	if nodesChanged {
 		for _, k := range l.tasks {
 			if h := l.hosts[k.task.NodeID]; k.host != h {
 				l.updateUsage(k, k.task, h, v)
@@ -162,7 +162,7 @@ func (l *ledger) follow(now time.Time, v store.View) {
 	}
 	for of, n := range l.needs {
 		if n.refs == 0 {
-			delete(l.needs, of) // no task of this version waits any more
+			delete(l.needs, of) // no task with a node has this version; need computes it again
 		}
 	}
 	l.forgetFailures(now)
@@ -186,7 +186,7 @@ func (l *ledger) followTask(t *cluster.Task, v store.View) {
 }
 
 // followNodes updates the hosts, and reports whether nodes were added or removed.
-func (l *ledger) followNodes(v store.View) (moved bool) {
+func (l *ledger) followNodes(v store.View) (changed bool) {
 	l.round++
 	added := false
 	for _, n := range v.Nodes() {
@@ -201,16 +201,16 @@ func (l *ledger) followNodes(v store.View) (moved bool) {
 			l.describe(h, n)
 		}
 	}
-	removals := func(h *host) bool { return h.round != l.round }
-	moved = added || slices.ContainsFunc(l.order, removals)
-	if moved {
+	isRemoved := func(h *host) bool { return h.round != l.round }
+	changed = added || slices.ContainsFunc(l.order, isRemoved)
+	if changed {
 		for _, h := range l.order {
-			if removals(h) {
+			if isRemoved(h) {
 				h.class.leave(h)
 				delete(l.hosts, h.node.ID)
 			}
 		}
-		l.order = slices.DeleteFunc(l.order, removals)
+		l.order = slices.DeleteFunc(l.order, isRemoved)
 		slices.SortFunc(l.order, func(a, b *host) int { return strings.Compare(a.node.ID, b.node.ID) })
 		for i, h := range l.order {
 			h.index = i
@@ -222,7 +222,7 @@ func (l *ledger) followNodes(v store.View) (moved bool) {
 			delete(l.classes, sig)
 		}
 	}
-	return moved
+	return changed
 }
 
 // describe updates the class and the resources of a host.
@@ -250,6 +250,7 @@ func (l *ledger) describe(h *host, n *cluster.Node) {
 	}
 }
 
+// resize adds the resources of a node to what is free on the host (sign 1), or removes them (sign -1).
 func (h *host) resize(n *cluster.Node, sign int64) {
 	if n.Description == nil {
 		return
@@ -319,7 +320,8 @@ func writeLabels(b *strings.Builder, labels map[string]string) {
 	b.WriteString("}")
 }
 
-// updateUsage updates what a task uses.
+// updateUsage replaces what k uses by what the task t uses on the host h. t is nil for a deleted task, and h is nil if
+// its node is not known.
 func (l *ledger) updateUsage(k *taskUsage, t *cluster.Task, h *host, v store.View) {
 	l.drop(k)
 	if k.need != nil {
@@ -347,6 +349,7 @@ func (l *ledger) updateUsage(k *taskUsage, t *cluster.Task, h *host, v store.Vie
 	l.add(k)
 }
 
+// need returns the requirements of a version, from a cache.
 func (l *ledger) need(of version, v store.View) *requirements {
 	n := l.needs[of]
 	if n == nil {
@@ -406,6 +409,7 @@ func (l *ledger) drop(k *taskUsage) {
 	k.active, k.holds, k.left = false, false, false
 }
 
+// hold reserves the resources and ports of a task (sign 1), or releases them (sign -1).
 func (h *host) hold(n *requirements, sign int) {
 	h.cpu -= int64(sign) * n.cpu
 	h.mem -= int64(sign) * n.mem

@@ -31,7 +31,7 @@ type requirements struct {
 	volumes     []mount.Mount
 	named       bool // the tasks have named volumes on their node
 	anyNode     bool // drained and paused nodes can run the tasks too
-	refs        int
+	refs        int  // number of taskUsages that refer to it
 }
 
 type hostPort struct {
@@ -68,6 +68,7 @@ func needOf(spec *swarm.ServiceSpec) *requirements {
 	return n
 }
 
+// place sets the constraints, platforms, replica limit and spread preferences from a spec.
 func (n *requirements) place(spec *swarm.ServiceSpec) {
 	cs, err := cluster.ParseConstraints(cluster.ConstraintsOf(spec))
 	n.unreadable = err != nil
@@ -155,7 +156,8 @@ func (n *requirements) classObstacle(c *class) obstacle {
 	return none
 }
 
-// hostObstacle returns why one node cannot run the task although its class can.
+// hostObstacle returns why one node cannot run the task although its class can. ofService is the number of the
+// service's active tasks on the node.
 func (n *requirements) hostObstacle(h *host, ofService int) obstacle {
 	switch {
 	case !h.hasRoom(n):

@@ -8,8 +8,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// placePinned places the tasks of a group for which the swarm's label skep.pin names a node, or says why they wait. It
-// returns the others.
+// placePinned places the tasks of a group for which the swarm's label skep.pin names a node, or writes why they wait. It
+// returns the tasks that are not pinned.
 func (p *planner) placePinned(g *group, n *requirements) (rest []*cluster.Task) {
 	c, s := p.v.Cluster(), p.v.Service(g.of.service)
 	if c == nil || c.Spec == nil || c.Spec.Labels[labels.Pin] == "" || s == nil {
@@ -23,7 +23,7 @@ func (p *planner) placePinned(g *group, n *requirements) (rest []*cluster.Task) 
 			continue
 		}
 		uses := slot.Uses(p.v, t)
-		switch h, obstacle := p.hosts[node], p.held(uses); {
+		switch h, obstacle := p.hosts[node], p.volumesBlocked(uses); {
 		case obstacle != "":
 			p.explain(t, obstacle, n)
 		case h == nil:

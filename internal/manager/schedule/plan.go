@@ -120,14 +120,14 @@ type planner struct {
 
 // scratch is memory that is reused during a pass, which may place a hundred thousand tasks.
 type scratch struct {
-	left           int // how many tasks may still be placed
-	copies         []cluster.Task
-	writes         []store.Change
+	left           int            // how many tasks may still be placed
+	copies         []cluster.Task // allocated in batches for assign
+	writes         []store.Change // likewise, two for each task
 	assignedStatus cluster.Status
-	out            []*host
-	seen           []*host
-	fits           []*class
-	rest           heap[ranked]
+	out            []*host      // the result of leastLoaded
+	seen           []*host      // the hosts that leastLoaded has taken from the heaps
+	fits           []*class     // the result of fitting
+	rest           heap[ranked] // the hosts in leastLoaded that have tasks of the service or failures
 }
 
 func newScratch(waiting int) scratch {
@@ -140,9 +140,9 @@ func newScratch(waiting int) scratch {
 // assign returns the write that assigns a task to a node.
 func (p *planner) assign(t *cluster.Task, h *host, n *requirements) []store.Change {
 	if len(p.copies) == 0 {
-		more := max(1, min(p.left, 512))
-		p.left -= more
-		p.copies, p.writes = make([]cluster.Task, more), make([]store.Change, 2*more)
+		batch := max(1, min(p.left, 512))
+		p.left -= batch
+		p.copies, p.writes = make([]cluster.Task, batch), make([]store.Change, 2*batch)
 	}
 	c, group := &p.copies[0], p.writes[:2:2]
 	p.copies, p.writes = p.copies[1:], p.writes[2:]
@@ -166,7 +166,7 @@ func (p *planner) confirm(t *cluster.Task) {
 	of := version{t.ServiceID, t.SpecVersion}
 	n := p.need(of, p.v)
 	if n.named {
-		if reason := p.held(slot.Uses(p.v, t)); reason != "" {
+		if reason := p.volumesBlocked(slot.Uses(p.v, t)); reason != "" {
 			p.explain(t, reason, n)
 			return
 		}
@@ -185,7 +185,7 @@ func (p *planner) confirm(t *cluster.Task) {
 	p.todo.Add(write...)
 }
 
-// assume adds a task to the ledger that this pass places.
+// assume counts a task that this pass places on a host, until the next pass.
 func (l *ledger) assume(h *host, of version, n *requirements) {
 	vols := l.volumes.choose(h, n.volumes)
 	if vols != nil {
@@ -234,7 +234,7 @@ func (p *planner) explainAll(g group) {
 	if node != "" {
 		hosts = []*host{p.hosts[node]}
 	}
-	reason, full := p.obstaclesOf(g.of, n, hosts)
+	reason, lackResources := p.obstaclesOf(g.of, n, hosts)
 	switch {
 	case node != "":
 	case reason == "":
@@ -242,13 +242,13 @@ func (p *planner) explainAll(g group) {
 	default:
 		reason = "no suitable node (" + reason + ")"
 	}
-	needs, free := n.shortage(full)
-	long, short := reason+needs+free, reason+needs
+	needs, free := n.shortage(lackResources)
+	withFree, withoutFree := reason+needs+free, reason+needs
 	for i, t := range g.tasks {
 		if i < maxWithFree {
-			p.explain(t, long, n)
+			p.explain(t, withFree, n)
 		} else {
-			p.explain(t, short, n)
+			p.explain(t, withoutFree, n)
 		}
 	}
 }
@@ -285,8 +285,9 @@ func (p *planner) fitsWithout(k *taskUsage, t *cluster.Task, n *requirements) bo
 
 // leastLoaded selects hosts for up to count tasks: those with the fewest tasks of the service, then
 // those with the fewest tasks in total. Hosts without a task of the service are taken from the
-// heaps of the classes, so that placing a small group does not look at every node. Full disks count only with fullToo.
-func (p *planner) leastLoaded(of version, n *requirements, count int, fullToo bool) []*host {
+// heaps of the classes, so that placing a small group does not look at every node. Hosts with a full disk are
+// skipped unless allowFullDisk is set.
+func (p *planner) leastLoaded(of version, n *requirements, count int, allowFullDisk bool) []*host {
 	classes := p.fitting(n)
 	out, seen, rest := p.out[:0], p.seen[:0], &p.rest // seen: hosts that were removed from their heaps
 	rest.items = rest.items[:0]
@@ -296,7 +297,7 @@ func (p *planner) leastLoaded(of version, n *requirements, count int, fullToo bo
 			break
 		}
 		seen = append(seen, h)
-		if h.diskFull() && !fullToo {
+		if h.diskFull() && !allowFullDisk {
 			continue
 		}
 		ofService, failures := p.running(of.service, h), p.failures(of, h)
@@ -366,6 +367,7 @@ func popLeastLoaded(classes []*class) *host {
 	return top
 }
 
+// put returns a host to the heap of its class.
 func (c *class) put(x *host) {
 	h := heap[*host]{items: c.hosts, less: lessLoaded}
 	h.push(x)
@@ -413,15 +415,15 @@ func explanation(counts [obstacles]int, n *requirements, otherPlatform ...*host)
 // obstaclesOf returns why none of the hosts can run the task, and those that lack resources.
 func (p *planner) obstaclesOf(of version, n *requirements, hosts []*host) (reason string, full []*host) {
 	var counts [obstacles]int
-	var others []*host
+	var otherPlatform []*host
 	for _, h := range hosts {
 		o := n.obstacleOn(h, p.running(of.service, h))
 		switch counts[o]++; o {
 		case platform:
-			others = append(others, h)
+			otherPlatform = append(otherPlatform, h)
 		case resources:
 			full = append(full, h)
 		}
 	}
-	return explanation(counts, n, others...), full
+	return explanation(counts, n, otherPlatform...), full
 }

@@ -17,6 +17,7 @@ type ranked struct {
 	failures, ofService int
 }
 
+// better reports whether a task should go to a rather than b.
 func better(a, b ranked) bool {
 	switch {
 	case a.failures != b.failures:

@@ -35,9 +35,9 @@ func (n *requirements) unmetOn(h *host) []demand {
 	return slices.DeleteFunc(all, func(d demand) bool { return d.need <= d.free })
 }
 
-// shortage describes what the best of the hosts without room lacks: what the task needs, and what is free. Both
-// continue an explanation, and are "" without hosts. Hosts that the task could not use anyway count only if there
-// are no others.
+// shortage takes the hosts that lack resources, and describes the one that comes closest: what the task needs, and what
+// is free. Both texts are appended to an explanation, and are "" without hosts. Hosts that the task could not use
+// anyway count only if there are no others.
 func (n *requirements) shortage(full []*host) (needs, free string) {
 	usable := slices.DeleteFunc(slices.Clone(full), func(h *host) bool {
 		return n.classObstacle(h.class) != none || !cluster.MatchAll(n.ofOneNode, h.node)

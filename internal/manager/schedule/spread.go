@@ -17,12 +17,13 @@ type branch struct {
 }
 
 // spreadEvenly selects hosts for up to count tasks, so that the branches of each level have the
-// same number of tasks. If a branch is full, its siblings get the rest. Full disks count only with fullToo.
-func (p *planner) spreadEvenly(of version, n *requirements, count int, fullToo bool) []*host {
+// same number of tasks. If a branch is full, its siblings get the rest. Hosts with a full disk are skipped unless
+// allowFullDisk is set.
+func (p *planner) spreadEvenly(of version, n *requirements, count int, allowFullDisk bool) []*host {
 	root := &branch{}
 	for _, h := range p.order {
 		ofService := p.running(of.service, h)
-		if n.obstacleOn(h, ofService) != none || h.diskFull() && !fullToo {
+		if n.obstacleOn(h, ofService) != none || h.diskFull() && !allowFullDisk {
 			continue
 		}
 		b := root
@@ -90,6 +91,7 @@ func (p *planner) descend(b *branch, of version, n *requirements) *host {
 	}
 }
 
+// leaf places one task on the best host of a leaf. If no host can run it, it marks the leaf as full and returns nil.
 func (p *planner) leaf(b *branch, of version, n *requirements) *host {
 	for len(b.hosts.items) > 0 {
 		r := b.hosts.pop()

@@ -42,9 +42,9 @@ func (u *volumeUsers) elsewhere(h *host) bool {
 // nil if there are no cluster volumes to mount, or one of them is not available.
 func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (ids []string) {
 	for _, m := range mounts {
-		group, any := strings.CutPrefix(m.Source, cluster.GroupPrefix)
+		group, isGroup := strings.CutPrefix(m.Source, cluster.GroupPrefix)
 		i := slices.IndexFunc(s.all, func(v *cluster.Volume) bool {
-			if any && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(ids, v.ID)) || !any && v.Spec.Name != m.Source && v.ID != m.Source {
+			if isGroup && (v.Spec.ClusterVolumeSpec.Group != group || slices.Contains(ids, v.ID)) || !isGroup && v.Spec.Name != m.Source && v.ID != m.Source {
 				return false
 			}
 			return s.free(v, h, m.ReadOnly)
@@ -59,15 +59,15 @@ func (s *volumeUsage) choose(h *host, mounts []mount.Mount) (ids []string) {
 
 // free reports whether another task on a host can use a volume.
 func (s *volumeUsage) free(v *cluster.Volume, h *host, readOnly bool) bool {
-	at, has, mode := h.node.PluginAt(v.Spec.Driver), s.of(v.ID), v.Spec.ClusterVolumeSpec.AccessMode
-	here := has.left[h].writers > 0 || readOnly && has.left[h].tasks > 0
-	if at == nil && !here || !v.Usable() {
+	csiNode, users, mode := h.node.PluginAt(v.Spec.Driver), s.of(v.ID), v.Spec.ClusterVolumeSpec.AccessMode
+	stillMounted := users.left[h].writers > 0 || readOnly && users.left[h].tasks > 0
+	if csiNode == nil && !stillMounted || !v.Usable() {
 		return false
 	}
-	if at != nil && at.MaxVolumesPerNode > 0 && has.hosts[h] == 0 && s.has(h, v.Spec.Driver) >= at.MaxVolumesPerNode {
+	if csiNode != nil && csiNode.MaxVolumesPerNode > 0 && users.hosts[h] == 0 && s.has(h, v.Spec.Driver) >= csiNode.MaxVolumesPerNode {
 		return false
 	}
-	if mode.Scope != volume.ScopeMultiNode && len(has.hosts) > 0 && has.hosts[h] == 0 {
+	if mode.Scope != volume.ScopeMultiNode && len(users.hosts) > 0 && users.hosts[h] == 0 {
 		return false
 	}
 	switch mode.Sharing {
@@ -76,21 +76,21 @@ func (s *volumeUsage) free(v *cluster.Volume, h *host, readOnly bool) bool {
 			return false
 		}
 	case volume.SharingOneWriter:
-		if !readOnly && (has.writers > 0 || has.elsewhere(h)) {
+		if !readOnly && (users.writers > 0 || users.elsewhere(h)) {
 			return false
 		}
 	case volume.SharingAll:
 	default:
-		if has.tasks > 0 {
+		if users.tasks > 0 {
 			return false
 		}
 	}
-	if here || len(v.Info.AccessibleTopology) == 0 {
+	if stillMounted || len(v.Info.AccessibleTopology) == 0 {
 		return true
 	}
-	return at.AccessibleTopology != nil && slices.ContainsFunc(v.Info.AccessibleTopology, func(t volume.Topology) bool {
+	return csiNode.AccessibleTopology != nil && slices.ContainsFunc(v.Info.AccessibleTopology, func(t volume.Topology) bool {
 		for domain, segment := range t.Segments {
-			if at.AccessibleTopology.Segments[domain] != segment {
+			if csiNode.AccessibleTopology.Segments[domain] != segment {
 				return false
 			}
 		}
@@ -154,7 +154,7 @@ func (s *volumeUsage) count(k *taskUsage, n int, add func(u *volumeUsers, writer
 	}
 }
 
-// promised returns the volumes of the next task that this pass has placed on the host.
+// promised removes and returns the volumes of the next task that this pass has placed on the host.
 func (h *host) promised() (vols []string) {
 	if len(h.promises) > 0 {
 		vols, h.promises = h.promises[0], h.promises[1:]
