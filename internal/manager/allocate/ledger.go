@@ -29,10 +29,10 @@ type ledger struct {
 	tasks          map[string]*hold
 	waiting        map[string]*cluster.Task // tasks without addresses
 	changes        reconcile.Changes
-	round          uint64
-	tentative      []addr
-	promises       []*claim // like tentative
-	refusals       []refusal
+	round          uint64    // counts the passes; 1 in the first pass of a leader
+	tentative      []addr    // assigned by the last pass; the next one frees them
+	promises       []*claim  // the same for ports
+	refusals       []refusal // of the last pass, for the log
 }
 
 type port struct {
@@ -43,7 +43,7 @@ type port struct {
 // claim is the use of a port by a service, at some addresses or, if there are none, at all.
 type claim struct {
 	port
-	by string
+	by string // id of the service
 	at []netip.Addr
 }
 
@@ -55,11 +55,12 @@ type addr struct {
 // hold has the addresses and ports of one service, task or node.
 type hold struct {
 	version uint64 // of a node, when it was last read
-	round   uint64
+	round   uint64 // the last ledger.round in which the node existed
 	addrs   []addr
 	ports   []*claim
 }
 
+// netHold is a network as it was last read, with the last ledger.round in which it existed.
 type netHold struct {
 	net   *cluster.Network
 	round uint64
@@ -179,6 +180,7 @@ func (l *ledger) followTasks(v store.View) {
 	}
 }
 
+// continueAfter calls pool.continueAfter for each address of a task.
 func (l *ledger) continueAfter(t *cluster.Task) {
 	for _, at := range t.Networks {
 		if p := l.pools[at.NetworkID]; p != nil {
@@ -224,6 +226,7 @@ func (l *ledger) followNetworks(v store.View) {
 	}
 }
 
+// hold records in h and in the network's pool that an object, created at createdAt, uses an address.
 func (l *ledger) hold(h *hold, networkID string, a netip.Addr, createdAt time.Time) {
 	if !a.IsValid() {
 		return
@@ -267,6 +270,7 @@ func (l *ledger) holder(k port, at []netip.Addr, self string) (by string) {
 	return by
 }
 
+// release frees all addresses and ports of h, which may be nil.
 func (l *ledger) release(h *hold) {
 	if h == nil {
 		return

@@ -188,9 +188,9 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 	if s.Ports, err = p.published(s); err != nil {
 		return false, err
 	}
-	had := map[string]netip.Addr{}
+	oldVIPs := map[string]netip.Addr{}
 	for _, vip := range s.VIPs {
-		had[vip.NetworkID] = vip.Addr
+		oldVIPs[vip.NetworkID] = vip.Addr
 	}
 	options := s.Options()
 	if err := options.Err(labels.IP); err != nil {
@@ -205,12 +205,12 @@ func (p *planner) service(s *cluster.Service) (ready bool, err error) {
 		want := p.chosen(n.id, options.IP)
 		switch {
 		case cluster.DNSRR(s.Spec):
-		case want.IsValid() && want != had[n.id]:
+		case want.IsValid() && want != oldVIPs[n.id]:
 			if vip.Addr, err = p.ask(p.v.Network(n.id), want); err != nil {
 				return false, err
 			}
-		case had[n.id].IsValid():
-			vip.Addr = had[n.id]
+		case oldVIPs[n.id].IsValid():
+			vip.Addr = oldVIPs[n.id]
 		default:
 			var ok bool
 			if vip.Addr, ok = p.give(n.id); !ok {
@@ -238,7 +238,7 @@ func (p *planner) chosen(networkID string, addrs []netip.Addr) netip.Addr {
 
 // ask assigns the address that a user has requested.
 func (p *planner) ask(n *cluster.Network, a netip.Addr) (netip.Addr, error) {
-	if err := p.mayHave(n, &a); err != nil {
+	if err := p.checkAddress(n, &a); err != nil {
 		return a, err
 	}
 	if n.Plugin() != "" && !p.pools[n.ID].inAutoRange(number(a)) {
@@ -292,13 +292,13 @@ func (p *planner) networksOf(spec *swarm.ServiceSpec, routed bool) (needs []need
 		if nd.subnetless || p.pools[nd.id] != nil {
 			continue
 		}
-		return nil, false, p.waits(p.v.Network(nd.id))
+		return nil, false, p.subnetError(p.v.Network(nd.id))
 	}
 	return needs, true, nil
 }
 
-// waits returns why a network has no subnet, or nil if it is about to get one.
-func (p *planner) waits(n *cluster.Network) error {
+// subnetError returns why a network has no subnet, or nil if it is about to get one.
+func (p *planner) subnetError(n *cluster.Network) error {
 	if n.AllocErr == "" || p.newSubnets[n.ID] {
 		return nil
 	}
@@ -316,8 +316,8 @@ func exhausted(n *cluster.Network) error {
 	return fmt.Errorf("could not find an available IP: network %s (%s) has no free address left", n.Spec.Name, n.Subnet)
 }
 
-// soon reports whether err only means that the plugin has not answered yet.
-func (p *planner) soon(n *cluster.Network, err error) bool {
+// awaitsPlugin reports whether err only means that the plugin has not answered yet.
+func (p *planner) awaitsPlugin(n *cluster.Network, err error) bool {
 	return n.Plugin() != "" && n.Leased.Err == "" && err.Error() == p.waitReason[n.ID]
 }
 
@@ -357,7 +357,7 @@ func (p *planner) published(s *cluster.Service) ([]swarm.PortConfig, error) {
 		if cluster.HostPort(ports[i]) || ports[i].PublishedPort != 0 {
 			continue
 		}
-		if err := p.dynamic(s, &ports[i], ownPorts); err != nil {
+		if err := p.assignDynamicPort(s, &ports[i], ownPorts); err != nil {
 			return nil, err
 		}
 		ownPorts[portOf(ports[i])] = true
@@ -372,7 +372,9 @@ func (p *planner) nameOf(serviceID string) string {
 	return serviceID
 }
 
-func (p *planner) dynamic(s *cluster.Service, pc *swarm.PortConfig, ownPorts map[port]bool) error {
+// assignDynamicPort chooses the published port of pc: the one that the service has, or else the lowest free one. ownPorts are the
+// ports that other entries of the spec have taken.
+func (p *planner) assignDynamicPort(s *cluster.Service, pc *swarm.PortConfig, ownPorts map[port]bool) error {
 	for _, old := range s.Ports { // keep the current port
 		same := old.TargetPort == pc.TargetPort && old.Protocol == pc.Protocol && !cluster.HostPort(old)
 		free := !ownPorts[portOf(old)] && p.holder(portOf(old), s.Publishing.Where(old), s.ID) == "" // its addresses may be new
@@ -417,20 +419,20 @@ func (p *planner) hostPorts() map[port]bool {
 // deleted networks.
 func (p *planner) nodes() {
 	for _, n := range p.v.Nodes() {
-		lacks := p.ingress != nil && n.Status.State == swarm.NodeStateReady && !n.Addrs[p.ingress.ID].IsValid()
-		removals := 0
+		lacksIngress := p.ingress != nil && n.Status.State == swarm.NodeStateReady && !n.Addrs[p.ingress.ID].IsValid()
+		staleAddrs := 0
 		for id := range n.Addrs {
 			if p.v.Network(id) == nil {
-				removals++
+				staleAddrs++
 			}
 		}
-		if !lacks && removals == 0 {
+		if !lacksIngress && staleAddrs == 0 {
 			continue // nothing to do, as for most nodes
 		}
 		c := *n
 		c.Addrs = maps.Clone(n.Addrs)
 		maps.DeleteFunc(c.Addrs, func(id string, _ netip.Addr) bool { return p.v.Network(id) == nil })
-		if lacks {
+		if lacksIngress {
 			if a, ok := p.give(p.ingress.ID); ok {
 				if c.Addrs == nil {
 					c.Addrs = map[string]netip.Addr{}
@@ -444,7 +446,7 @@ func (p *planner) nodes() {
 	}
 }
 
-// tasks assigns addresses to new tasks and returns those that are ready for scheduling.
+// tasks assigns addresses to new tasks, and adds those that are ready for scheduling to p.ready.
 func (p *planner) tasks() {
 	var wait []*cluster.Task
 	for _, t := range p.waiting {
@@ -477,6 +479,8 @@ func (p *planner) tasks() {
 	}
 }
 
+// task returns the attachments to write to a new task, and whether it has all it needs. With ready false and no error,
+// the task waits for its service or a network.
 func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, err error) {
 	if len(t.Networks) > 0 {
 		return nil, true, nil // already assigned
@@ -500,7 +504,7 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 		return nil, false, err
 	}
 	var fixedAddrs []netip.Addr
-	if cluster.DNSRR(sv.Spec) { // otherwise they are the virtual IPs of the service
+	if cluster.DNSRR(sv.Spec) { // otherwise skep.ip names the virtual IPs of the service
 		options := sv.Options()
 		if err := options.Err(labels.IP); err != nil {
 			return nil, false, err
@@ -531,14 +535,15 @@ func (p *planner) task(t *cluster.Task) (at []cluster.Attachment, ready bool, er
 // inherit assigns the requested address of a service with one task to its next task, after the
 // last one has ended or its node is down.
 func (p *planner) inherit(t *cluster.Task, n *cluster.Network, a netip.Addr) (netip.Addr, error) {
-	losses := 0
+	lostHolders := 0
 	for _, o := range p.v.TasksOf(t.ServiceID) {
 		if i := slices.IndexFunc(o.Networks, func(at cluster.Attachment) bool { return at.NetworkID == n.ID }); i >= 0 &&
 			o.Networks[i].Addr == a && !o.Status.State.Terminal() && o.Desired > cluster.StateRunning && p.v.Node(o.NodeID).Down() {
-			losses++
+			lostHolders++
 		}
 	}
-	if losses == 0 || p.pools[n.ID].held[number(a)] > losses {
+	// The address is shared only if all its holders are replaced tasks on nodes that are down.
+	if lostHolders == 0 || p.pools[n.ID].held[number(a)] > lostHolders {
 		return p.ask(n, a)
 	}
 	p.pools[n.ID].take(a)
@@ -556,7 +561,7 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 		return []cluster.Attachment{{NetworkID: n.ID}}, true, nil
 	}
 	if p.pools[n.ID] == nil {
-		if p.waits(n) == nil {
+		if p.subnetError(n) == nil {
 			return nil, false, nil
 		}
 		return nil, false, errors.New(n.AllocErr) // the caller knows the network
@@ -564,14 +569,14 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 	a := t.Attach.Wanted
 	if a.IsValid() {
 		var err error
-		if a, err = p.ask(n, a); err != nil && p.soon(n, err) {
+		if a, err = p.ask(n, a); err != nil && p.awaitsPlugin(n, err) {
 			return nil, false, nil
 		} else if err != nil {
 			return nil, false, err
 		}
 	} else {
 		var ok bool
-		if a, ok = p.give(n.ID); !ok && n.Plugin() != "" && p.soon(n, p.exhausted(n.ID)) {
+		if a, ok = p.give(n.ID); !ok && n.Plugin() != "" && p.awaitsPlugin(n, p.exhausted(n.ID)) {
 			return nil, false, nil
 		} else if !ok {
 			return nil, false, exhausted(n) // containers do not wait; the caller gets the error
@@ -580,17 +585,17 @@ func (p *planner) attach(t *cluster.Task) ([]cluster.Attachment, bool, error) {
 	return []cluster.Attachment{{NetworkID: n.ID, Addr: a}}, true, nil
 }
 
-// mayHave checks that a requested address can be used in n, and replaces an IPv6 address by the
+// checkAddress checks that a requested address can be used in n, and replaces an IPv6 address by the
 // IPv4 address that belongs to it.
-func (p *planner) mayHave(n *cluster.Network, a *netip.Addr) error {
-	attachment, subnets := *a, n.Subnets()
-	if *a = p.pools[n.ID].four(attachment); !a.IsValid() && subnets.Contains(attachment) {
-		return fmt.Errorf("network %s: address %s has no corresponding IPv4 address: only the first addresses of %s are paired, in order, with those of %s", n.Spec.Name, attachment, subnets.Of(attachment), n.Subnet)
+func (p *planner) checkAddress(n *cluster.Network, a *netip.Addr) error {
+	requested, subnets := *a, n.Subnets()
+	if *a = p.pools[n.ID].four(requested); !a.IsValid() && subnets.Contains(requested) {
+		return fmt.Errorf("network %s: address %s has no corresponding IPv4 address: only the first addresses of %s are paired, in order, with those of %s", n.Spec.Name, requested, subnets.Of(requested), n.Subnet)
 	}
 	if in := subnets.Of(*a); in.IsValid() {
 		if lo, hi := bounds(in); number(*a) != lo && number(*a) != hi {
 			return nil
 		}
 	}
-	return fmt.Errorf("network %s: no configured subnet contains IP address %s", n.Spec.Name, attachment)
+	return fmt.Errorf("network %s: no configured subnet contains IP address %s", n.Spec.Name, requested)
 }

@@ -17,10 +17,10 @@ type pool struct {
 	spans         []span          // ranges for automatic assignment, in order
 	reservedAddrs map[uint32]bool // addresses in spans that are reserved
 	room          int             // number of addresses for automatic assignment
-	next          uint32
-	held          map[uint32]int // number of users; more than one only after an error
-	inRange       int            // how many of room are in use
-	lastUsed      int64          // creation time of the newest user
+	next          uint32          // where the search for a free address continues
+	held          map[uint32]int  // number of users; more than one only after an error
+	inRange       int             // how many of room are in use
+	lastUsed      int64           // creation time of the newest user
 }
 
 type span struct{ lo, hi uint32 }
@@ -163,7 +163,7 @@ func (p *pool) give() (a netip.Addr, ok bool) {
 	if p.inRange >= p.room {
 		return netip.Addr{}, false
 	}
-	for n := p.onward(p.next); ; n = p.onward(n + 1) {
+	for n := p.nextInSpans(p.next); ; n = p.nextInSpans(n + 1) {
 		if p.held[n] == 0 && !p.reservedAddrs[n] {
 			p.take(address(n))
 			p.next = n + 1
@@ -172,9 +172,9 @@ func (p *pool) give() (a netip.Addr, ok bool) {
 	}
 }
 
-// onward returns the first address in spans that is not before n. After the last one it starts
+// nextInSpans returns the first address in spans that is not before n. After the last one it starts
 // again.
-func (p *pool) onward(n uint32) uint32 {
+func (p *pool) nextInSpans(n uint32) uint32 {
 	for _, s := range p.spans {
 		if n <= s.hi {
 			return max(n, s.lo)

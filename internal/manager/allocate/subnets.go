@@ -21,34 +21,34 @@ func prefixes(n *cluster.Network) (all []netip.Prefix) {
 // then free ones for the sizes that the user asked for, and one of the default size for each
 // address family that the network needs and that has none yet.
 func (p *planner) subnets(n *cluster.Network, usedSubnets []netip.Prefix) error {
-	had := prefixes(n)
-	usedSubnets = slices.DeleteFunc(slices.Clone(usedSubnets), func(u netip.Prefix) bool { return slices.Contains(had, u) })
-	var four, six cluster.Subnets
+	ownSubnets := prefixes(n)
+	usedSubnets = slices.DeleteFunc(slices.Clone(usedSubnets), func(u netip.Prefix) bool { return slices.Contains(ownSubnets, u) })
+	var ipv4, ipv6 cluster.Subnets
 	for _, sub := range named(n) {
 		switch {
 		case slices.ContainsFunc(usedSubnets, sub.Prefix.Overlaps):
 			return errs.Conflictf("Pool overlaps with other one on this address space")
 		case sub.Is6():
-			six = append(six, sub)
+			ipv6 = append(ipv6, sub)
 		case sub.Prefix.Bits() > 30:
 			return fmt.Errorf("subnet %s is too small", sub.Prefix)
 		default:
-			four = append(four, sub)
+			ipv4 = append(ipv4, sub)
 		}
 	}
 	sizes := slices.Clone(n.Sizes)
 	isRequested := func(is6 bool) bool {
 		return slices.ContainsFunc(sizes, func(size netip.Prefix) bool { return size.Addr().Is6() == is6 })
 	}
-	if len(four) == 0 && n.Subnet.IsValid() {
-		four = cluster.Subnets{{Prefix: n.Subnet}}
-	} else if len(four) == 0 && !isRequested(false) {
+	if len(ipv4) == 0 && n.Subnet.IsValid() {
+		ipv4 = cluster.Subnets{{Prefix: n.Subnet}}
+	} else if len(ipv4) == 0 && !isRequested(false) {
 		sizes = append(sizes, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
 	}
-	if len(six) == 0 && n.Spec.IPv6Enabled && !isRequested(true) {
+	if len(ipv6) == 0 && n.Spec.IPv6Enabled && !isRequested(true) {
 		sizes = append(sizes, netip.PrefixFrom(netip.IPv6Unspecified(), 0))
 	}
-	for _, sub := range slices.Concat(four, six) {
+	for _, sub := range slices.Concat(ipv4, ipv6) {
 		usedSubnets = append(usedSubnets, sub.Prefix)
 	}
 	for _, size := range sizes {
@@ -58,14 +58,14 @@ func (p *planner) subnets(n *cluster.Network, usedSubnets []netip.Prefix) error 
 		}
 		usedSubnets = append(usedSubnets, sub)
 		if sub.Addr().Is6() {
-			six = append(six, cluster.Subnet{Prefix: sub})
+			ipv6 = append(ipv6, cluster.Subnet{Prefix: sub})
 		} else {
-			four = append(four, cluster.Subnet{Prefix: sub})
+			ipv4 = append(ipv4, cluster.Subnet{Prefix: sub})
 		}
 	}
-	all := append(four, six...)
+	all := append(ipv4, ipv6...)
 	if !all.Fits() {
-		return fmt.Errorf("subnet %s is too small: each address of %s needs one in it", six[0].Prefix, four[0].Prefix)
+		return fmt.Errorf("subnet %s is too small: each address of %s needs one in it", ipv6[0].Prefix, ipv4[0].Prefix)
 	}
 	if err := gateways(all); err != nil {
 		return err
