@@ -18,7 +18,7 @@ import (
 const (
 	pace       = time.Second // between two messages to one receiver, which is what chats allow
 	firstRetry = 5 * time.Second
-	lastRetry  = 5 * time.Minute
+	lastRetry  = 5 * time.Minute // the longest delay between retries
 )
 
 // Deliverer sends the messages that are due and the heartbeats, on the leader. Each receiver has a goroutine of its own, so
@@ -91,8 +91,9 @@ func (o *outbox) run(ctx context.Context) {
 			} else {
 				wait, retry = max(pace, r.Every), firstRetry
 			}
-			if now := store.Receivers.Get(o.Store.View(), o.id); now != nil && now.URL == r.URL {
-				last = now
+			// deliver may have written the receiver's Err. That change must not reset the delay.
+			if current := store.Receivers.Get(o.Store.View(), o.id); current != nil && current.URL == r.URL {
+				last = current
 			}
 			next = time.Now().Add(wait)
 			continue
@@ -108,10 +109,11 @@ func (o *outbox) run(ctx context.Context) {
 // Waits reports whether a receiver has yet to get a message of an alert.
 func Waits(r *cluster.Receiver, a *cluster.Alert) bool {
 	d := a.Deliveries[r.ID]
-	return gets(r, &a.Problem) && (d == cluster.DeliveryDue || d == cluster.DeliveryTold && !a.Open())
+	return receives(r, &a.Problem) && (d == cluster.DeliveryDue || d == cluster.DeliveryTold && !a.Open())
 }
 
-// pick returns the oldest alert with a message for the receiver, or nil. Those that have failed take turns.
+// pick returns the oldest alert with a message for the receiver, or nil. Alerts whose delivery has failed come last, and
+// take turns.
 func (o *outbox) pick(v store.View, r *cluster.Receiver) (first *cluster.Alert) {
 	oldest := map[string]*cluster.Alert{} // by key: a problem must end before it begins again
 	for _, a := range store.Alerts.List(v) {
@@ -132,7 +134,7 @@ func (o *outbox) deliver(ctx context.Context, v store.View, r *cluster.Receiver,
 	if a == nil {
 		err = o.Sender.Send(ctx, &r.ReceiverSpec, send.Message{})
 	} else {
-		err = o.Sender.tell(ctx, v, r, a)
+		err = o.Sender.sendNext(ctx, v, r, a)
 	}
 	for ctx.Err() == nil { // nothing else is sent before this is written
 		changes := RecordResult(o.Store.View(), r, err)
@@ -142,12 +144,12 @@ func (o *outbox) deliver(ctx context.Context, v store.View, r *cluster.Receiver,
 		if len(changes) == 0 {
 			break
 		}
-		failed := o.Propose(ctx, changes...)
-		if failed == nil {
+		writeErr := o.Propose(ctx, changes...)
+		if writeErr == nil {
 			o.log(r, a, err)
 			break
 		}
-		if !errors.Is(failed, errs.ErrStale) {
+		if !errors.Is(writeErr, errs.ErrStale) {
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
@@ -166,8 +168,8 @@ func (o *outbox) log(r *cluster.Receiver, a *cluster.Alert, err error) {
 	}
 }
 
-// RecordResult returns the write that stores the result of a message to a receiver, if that is news. Errors often differ in a
-// port only, so an error replaces another only after a while.
+// RecordResult returns the write that stores the result of a message to a receiver, if it has changed. Errors often
+// differ in a port only, so an error replaces another only after an hour.
 func RecordResult(v store.View, sentTo *cluster.Receiver, err error) []store.Change {
 	r, text := store.Receivers.Get(v, sentTo.ID), ""
 	if err != nil {
@@ -181,7 +183,8 @@ func RecordResult(v store.View, sentTo *cluster.Receiver, err error) []store.Cha
 	return []store.Change{store.Receivers.Update(&changed)}
 }
 
-// recordDelivery returns the write that says that a receiver has taken the message which was due when sent was read.
+// recordDelivery returns the write that records a delivery to a receiver. sent is the alert as it was when its message
+// was sent.
 func recordDelivery(v store.View, r *cluster.Receiver, sent *cluster.Alert) []store.Change {
 	a := store.Alerts.Get(v, sent.ID)
 	if a == nil {
@@ -192,7 +195,8 @@ func recordDelivery(v store.View, r *cluster.Receiver, sent *cluster.Alert) []st
 	return []store.Change{store.Alerts.Update(a)}
 }
 
-// advance moves a delivery on from the state in which its message was sent.
+// advance records that the message for the state from was delivered: after the firing message the receiver is
+// DeliveryTold, and after the resolved message its entry is removed.
 func advance(a *cluster.Alert, receiverID string, from cluster.Delivery) {
 	if from == cluster.DeliveryDue {
 		a.Deliveries[receiverID] = cluster.DeliveryTold

@@ -32,27 +32,27 @@ type Leaderless struct {
 
 // Run watches the leader until ctx ends.
 func (l *Leaderless) Run(ctx context.Context) error {
-	var since, retry time.Time
+	var since, retryAt time.Time
 	for {
 		select {
 		case <-time.After(leaderPoll):
 		case <-ctx.Done():
 			return nil
 		}
-		has, managers := l.HasLeader()
+		hasLeader, managers := l.HasLeader()
 		now := time.Now()
-		if has {
+		if hasLeader {
 			since = time.Time{}
 		} else if since.IsZero() {
 			since = now
 		}
-		if has && l.Alert == nil || now.Before(retry) {
+		if hasLeader && l.Alert == nil || now.Before(retryAt) {
 			continue
 		}
 		v, err := l.View()
 		if err != nil {
 			l.Log.Warn("cannot read the receivers of alerts, will retry", "err", err)
-			retry = now.Add(time.Minute)
+			retryAt = now.Add(time.Minute)
 			continue
 		}
 		delay := delayOf(v)
@@ -60,13 +60,13 @@ func (l *Leaderless) Run(ctx context.Context) error {
 			delay = tolerant.delay(delay)
 		}
 		switch {
-		case !has && now.Sub(since) >= delay:
+		case !hasLeader && now.Sub(since) >= delay:
 			l.begin(v, since, now)
-		case has && l.Alert.Open():
+		case hasLeader && l.Alert.Open():
 			l.change(func(a *cluster.Alert) { a.Ended = now })
 		}
 		if l.Alert != nil && !l.deliver(ctx, v, now) {
-			retry = time.Now().Add(time.Minute)
+			retryAt = time.Now().Add(time.Minute)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (l *Leaderless) begin(v store.View, since, now time.Time) {
 		}
 	}
 	for _, r := range store.Receivers.List(v) {
-		if (l.Alert.Deliveries[r.ID] == "" || !l.Alert.Open()) && gets(r, &l.Alert.Problem) && !Muted(v, &l.Alert.Problem, now) {
+		if (l.Alert.Deliveries[r.ID] == "" || !l.Alert.Open()) && receives(r, &l.Alert.Problem) && !Muted(v, &l.Alert.Problem, now) {
 			l.change(func(a *cluster.Alert) {
 				a.Ended, a.Deliveries[r.ID] = time.Time{}, cmp.Or(a.Deliveries[r.ID], cluster.DeliveryDue)
 			})
@@ -99,6 +99,7 @@ func (l *Leaderless) begin(v store.View, since, now time.Time) {
 	}
 }
 
+// change applies f to a copy of the alert, and saves the result.
 func (l *Leaderless) change(f func(*cluster.Alert)) {
 	l.Alert = edit(l.Alert)
 	f(l.Alert)
@@ -108,11 +109,11 @@ func (l *Leaderless) change(f func(*cluster.Alert)) {
 // deliver sends the messages that are due to all receivers at the same time, and reports whether all took them.
 func (l *Leaderless) deliver(ctx context.Context, v store.View, now time.Time) (ok bool) {
 	a, receivers := l.Alert, store.Receivers.List(v)
-	failed, left := make([]error, len(receivers)), false
+	failed, pending := make([]error, len(receivers)), false
 	var all sync.WaitGroup
 	for i, r := range receivers {
 		if Waits(r, a) {
-			all.Go(func() { failed[i] = l.Sender.tell(ctx, v, r, a) })
+			all.Go(func() { failed[i] = l.Sender.sendNext(ctx, v, r, a) })
 		}
 	}
 	all.Wait()
@@ -124,9 +125,9 @@ func (l *Leaderless) deliver(ctx context.Context, v store.View, now time.Time) (
 		} else if Waits(r, a) {
 			l.change(func(next *cluster.Alert) { advance(next, r.ID, a.Deliveries[r.ID]) })
 		}
-		left = left || Waits(r, l.Alert)
+		pending = pending || Waits(r, l.Alert)
 	}
-	if !a.Open() && (!left || now.Sub(a.Ended) > flapWindow) {
+	if !a.Open() && (!pending || now.Sub(a.Ended) > flapWindow) {
 		l.Alert = nil
 		l.Save(nil)
 	}

@@ -27,7 +27,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		Kinds: []store.Kind{store.KindCluster, store.KindNode, store.KindReceiver, store.KindMute},
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
-			return p.plan(now, v, findProblems(v, l.Health.List())), now.Add(min(max(delayOf(v)/12, time.Second/2), 10*time.Second)) // the board wakes no loop
+			// The loop polls, since a change of l.Health does not wake it.
+			return p.plan(now, v, findProblems(v, l.Health.List())), now.Add(min(max(delayOf(v)/12, time.Second/2), 10*time.Second))
 		},
 	}.Run(ctx)
 }

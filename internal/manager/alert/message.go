@@ -45,8 +45,8 @@ func (s *Sender) message(v store.View, a *cluster.Alert, event send.Event) send.
 	return m
 }
 
-// tell sends a receiver the next message of an alert.
-func (s *Sender) tell(ctx context.Context, v store.View, r *cluster.Receiver, a *cluster.Alert) error {
+// sendNext sends a receiver the next message of an alert.
+func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver, a *cluster.Alert) error {
 	if a.Deliveries[r.ID] == cluster.DeliveryTold {
 		return s.Send(ctx, &r.ReceiverSpec, s.message(v, a, send.Resolved))
 	}

@@ -92,7 +92,7 @@ func (x *pass) observe(problems []problem) {
 	}
 	for key, s := range x.seen {
 		switch a := x.open[key]; {
-		case x.now.Sub(s.last) < x.calm(key):
+		case x.now.Sub(s.last) < x.resolveDelay(key):
 		case a == nil:
 			delete(x.seen, key)
 		case !x.present[key]:
@@ -108,8 +108,8 @@ func (x *pass) observe(problems []problem) {
 	}
 }
 
-// calm returns how long a problem must be gone before it has ended.
-func (x *pass) calm(key string) time.Duration {
+// resolveDelay returns how long a problem must be gone before it counts as ended. The time grows if its alert has flapped.
+func (x *pass) resolveDelay(key string) time.Duration {
 	if x.open[key] == nil {
 		return x.delay
 	}
@@ -128,7 +128,8 @@ func (x *pass) begin(problems []problem) {
 	for _, p := range problems { // those of nodes come first
 		key := p.Key()
 		if a := x.open[key]; a != nil {
-			if p.updateBegan.After(a.Since.Add(boardLag)) && x.now.Sub(p.updateBegan) >= max(p.delay, boardLag) { // the next pass opens another in its place
+			if p.updateBegan.After(a.Since.Add(boardLag)) && x.now.Sub(p.updateBegan) >= max(p.delay, boardLag) { // a later update has failed too
+				// End this alert without a message; the next pass opens another in its place.
 				a.Ended, a.Deliveries = x.now, map[string]cluster.Delivery{}
 				x.seen[key] = sighting{x.now, x.now}
 			}
@@ -149,7 +150,7 @@ func (x *pass) begin(problems []problem) {
 
 // lostWith returns the key of a lost node that may be the cause of a problem and has not been reported yet, or "".
 func (x *pass) lostWith(p *problem) (key string) {
-	if p.ServiceID == "" || p.Kind == kindUpdate || p.Kind == kindHook { // these stay when the node is back
+	if p.ServiceID == "" || p.Kind == kindUpdate || p.Kind == kindHook { // these failures persist when the node is back
 		return ""
 	}
 	const detection = 30 * time.Second // for which services may fail before their node is found to be down
@@ -178,7 +179,7 @@ func (x *pass) ranOn(node string, p *problem, after time.Time) bool {
 	})
 }
 
-// update decides who is told of an open alert.
+// update sets the deliveries that are due for an open alert, and clears its Cause once the node's alert has ended.
 func (x *pass) update(a *cluster.Alert) {
 	if cause := store.Alerts.Get(x.v, a.Cause); a.Version > 0 && x.present[a.Key()] && (cause == nil || !cause.Open()) {
 		a.Cause = "" // it outlasts the loss of the node
@@ -189,14 +190,14 @@ func (x *pass) update(a *cluster.Alert) {
 	})
 	for _, r := range store.Receivers.List(x.v) {
 		covered := a.Cause != "" && len(r.Stacks) == 0
-		if a.Deliveries[r.ID] == "" && a.Open() && x.present[a.Key()] && gets(r, &a.Problem) && !covered && !muted {
+		if a.Deliveries[r.ID] == "" && a.Open() && x.present[a.Key()] && receives(r, &a.Problem) && !covered && !muted {
 			a.Deliveries[r.ID] = cluster.DeliveryDue
 		}
 	}
 }
 
-// gets reports whether a receiver is for a problem.
-func gets(r *cluster.Receiver, p *cluster.Problem) bool {
+// receives reports whether a receiver is for a problem.
+func receives(r *cluster.Receiver, p *cluster.Problem) bool {
 	itself := p.Kind == kindReceiver && p.Name == r.Name
 	return r.Type != cluster.ReceiverHeartbeat && !itself && (len(r.Stacks) == 0 || slices.Contains(r.Stacks, p.Stack))
 }
@@ -206,7 +207,7 @@ func Muted(v store.View, p *cluster.Problem, now time.Time) bool {
 	return slices.ContainsFunc(store.Mutes.List(v), func(m *cluster.Mute) bool { return m.Covers(p, now) })
 }
 
-// expire deletes mutes that are over and old alerts. Beyond maxHistory, those that all receivers know go first.
+// expire deletes mutes that are over and old alerts. Beyond maxHistory, those without pending deliveries go first.
 func expire(now time.Time, v store.View) (todo reconcile.Todo) {
 	for _, m := range store.Mutes.List(v) {
 		if !now.Before(m.Until) {

@@ -157,11 +157,11 @@ func departed(n *cluster.Node) bool {
 
 // lostNode returns the problem of a node that is down, or of a manager that takes no part in decisions.
 func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, delay time.Duration) (p problem, lost bool) {
-	at := slices.IndexFunc(conditions, func(c health.Condition) bool {
+	unreachable := slices.IndexFunc(conditions, func(c health.Condition) bool {
 		return n.Manager != nil && c.Kind == health.ManagerUnreachable && c.About == n.Hostname()
 	})
-	neverThere := n.Description == nil && n.Manager == nil // the answer to its join was lost
-	if !n.Down() && at < 0 || departed(n) || neverThere {
+	neverJoined := n.Description == nil && n.Manager == nil // the answer to its join was lost
+	if !n.Down() && unreachable < 0 || departed(n) || neverJoined {
 		return p, false
 	}
 	name := n.Hostname()
@@ -171,7 +171,7 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	}
 	switch {
 	case !n.Down():
-		p.Reason, p.Since = clip(conditions[at].Detail, maxReason), conditions[at].Since
+		p.Reason, p.Since = clip(conditions[unreachable].Detail, maxReason), conditions[unreachable].Since
 	case n.Status.Message == cluster.NodeHalted:
 		p.delay, p.Reason = max(p.delay, tolerant.delay(delay)), "the host was shut down and has not returned"
 	}
@@ -184,7 +184,7 @@ func lostNode(v store.View, n *cluster.Node, conditions []health.Condition, dela
 	return p, true
 }
 
-// quorum says how many managers are left without one.
+// quorum returns a text that says how many managers are up apart from lost, and how many the swarm needs.
 func quorum(v store.View, lost *cluster.Node) string {
 	managers, up := 0, 0
 	for _, n := range v.Nodes() {

@@ -31,7 +31,7 @@ var mailPorts = map[string]string{schemeStartTLS: "587", schemeTLS: "465", schem
 // maxMail limits the text of a mail, and all answers of its server.
 const maxMail = 64 << 10
 
-// mailTo sends a message by SMTP. A recipient that is refused does not keep it from the others.
+// mailTo sends a message by SMTP. If the server refuses some recipients, the others still get it, unless it is a test.
 func mailTo(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 	u, err := url.Parse(r.URL)
 	if err != nil {
@@ -52,16 +52,16 @@ func mailTo(ctx context.Context, r *cluster.ReceiverSpec, m *Message) error {
 		return fmt.Errorf("sender %s: %w", from.Address, err)
 	}
 	var to []string
-	var refused []error
+	var rcptErrs []error
 	for _, text := range r.To {
 		a, _ := mail.ParseAddress(text)
 		to = append(to, a.String())
 		if err := c.Rcpt(a.Address); err != nil {
-			refused = append(refused, fmt.Errorf("recipient %s: %w", a.Address, err))
+			rcptErrs = append(rcptErrs, fmt.Errorf("recipient %s: %w", a.Address, err))
 		}
 	}
-	if len(refused) == len(to) || len(refused) > 0 && m.Event == Test {
-		return refused[0]
+	if len(rcptErrs) == len(to) || len(rcptErrs) > 0 && m.Event == Test {
+		return rcptErrs[0]
 	}
 	w, err := c.Data()
 	if err != nil {
@@ -136,7 +136,7 @@ func (a *loginAuth) Next(_ []byte, more bool) (answer []byte, err error) {
 	return answer, nil
 }
 
-// compose returns a mail. The one about the end of a problem answers the one about its beginning.
+// compose returns a mail. The mail about the end of a problem is a reply to the one about its beginning.
 func compose(from *mail.Address, to []string, m *Message) []byte {
 	var b bytes.Buffer
 	domain := from.Address[strings.LastIndex(from.Address, "@"):]

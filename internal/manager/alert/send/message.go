@@ -28,7 +28,7 @@ const (
 	Test     Event = "test"
 )
 
-// Message is the JSON that a webhook gets. docs/alerts.md describes it, and its fields stay.
+// Message is the JSON that a webhook gets. docs/alerts.md describes it, so its fields must not be removed or renamed.
 type Message struct {
 	Event Event
 	ID    string // of the alert
