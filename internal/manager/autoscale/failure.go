@@ -25,7 +25,7 @@ func (w *watched) failure(now time.Time, v store.View, s *cluster.Service, m mea
 	return "no node reports the CPU and memory usage of its tasks"
 }
 
-// unmeasured reports whether a service scales by usage and has running tasks, but a measurement of none.
+// unmeasured reports whether a service scales by CPU or memory and has running tasks, none of which has a measurement.
 func (w *watched) unmeasured(tasks []*cluster.Task, m measurements) (missing bool) {
 	if w.options.ScaleCPU == 0 && w.options.ScaleMemory == 0 {
 		return false

@@ -42,12 +42,12 @@ func (l *Load) Add(node string, r traffic.Report) {
 	if len(r.Tasks) > 0 {
 		l.meter.SetTasks(now, node, r.Tasks)
 	}
-	for _, of := range r.Load {
-		s := v.Service(of.Service)
+	for _, load := range r.Load {
+		s := v.Service(load.Service)
 		if s == nil || !scaled(s) {
 			continue
 		}
-		l.meter.Add(now, node, of)
+		l.meter.Add(now, node, load)
 		if *s.Spec.Mode.Replicated.Replicas == 0 {
 			select {
 			case l.wake <- struct{}{}:

@@ -42,8 +42,8 @@ type measurements struct {
 
 // wish is a number of replicas that the load of a service asked for.
 type wish struct {
-	at     time.Time
-	n, had uint64
+	at          time.Time
+	n, replicas uint64 // the number that was asked for, and the number of replicas at that time
 }
 
 // watched is what the planner remembers about a service.
@@ -77,7 +77,8 @@ func (p *planner) follow(now time.Time, v store.View) (removedIDs []string) {
 			p.services[s.ID] = &watched{}
 		}
 		w, o := p.services[s.ID], s.Options()
-		if w.options == nil || cluster.IdleTime(o) != cluster.IdleTime(w.options) { // nodes reported by other rules
+		// With another idle time, nodes have reported use by other rules, so the idle period starts again.
+		if w.options == nil || cluster.IdleTime(o) != cluster.IdleTime(w.options) {
 			w.blind = now
 		}
 		w.options = o
@@ -124,14 +125,14 @@ func (p *planner) plan(now time.Time, v store.View, m measurements) (todo reconc
 func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m measurements) (n uint64, cause string) {
 	o, current, requests := w.options, *s.Spec.Mode.Replicated.Replicas, m.requests(s.ID)
 	if idle := cluster.IdleTime(o); idle > 0 {
-		wakes := cluster.WakesByPort(s.Spec) || v.RoutedIn(s.Spec) != nil
-		if !wakes {
+		canWake := cluster.WakesByPort(s.Spec) || v.RoutedIn(s.Spec) != nil
+		if !canWake {
 			w.blind = now
 		}
 		quiet := idle + cluster.ActivityInterval(idle) + reportDelay
 		inUse := now.Sub(requests.Last) < quiet
 		switch {
-		case current == 0 && !wakes:
+		case current == 0 && !canWake:
 			return 1, "no gateway and no published TCP port could start it"
 		case current == 0 && inUse:
 			return 1, "a request or connection waits"
@@ -145,6 +146,7 @@ func (w *watched) replicas(now time.Time, v store.View, s *cluster.Service, m me
 		desiredReplicas, cause, known = demand(v, s, o, current, m)
 	}
 	if o.ScaleRequests > 0 {
+		// The highest demand wins. While the usage of the tasks is unknown, requests can only add replicas.
 		if n, reason := demandOfRequests(requests.Rate, o.ScaleRequests, current); !known && n > current || known && (cause == "" || n > desiredReplicas) {
 			desiredReplicas, cause, known = n, reason, true
 		}
@@ -241,8 +243,8 @@ func totalMemory(usage []traffic.TaskUse) (total float64) {
 	return total
 }
 
-// steady returns the number of replicas to have now: a higher wish at once, in steps, and a lower one only if it is the
-// highest of the last minutes.
+// steady records desiredReplicas and returns the number of replicas to have now. The number rises at once, within the
+// limit for each stepTime, and falls only to the highest number that was desired during the period calm.
 func (w *watched) steady(now time.Time, current, desiredReplicas uint64) uint64 {
 	all := append(w.wishes, wish{now, desiredReplicas, current})
 	for len(all) > 1 && !all[1].at.After(now.Add(-calm)) {
@@ -253,7 +255,7 @@ func (w *watched) steady(now time.Time, current, desiredReplicas uint64) uint64 
 	for _, x := range all {
 		highest = max(highest, x.n)
 		if now.Sub(x.at) < stepTime {
-			base = min(base, x.had)
+			base = min(base, x.replicas)
 		}
 	}
 	switch {

@@ -62,7 +62,7 @@ func (p *planner) service(svc *cluster.Service, tasks []*cluster.Task) time.Time
 	}
 	times, err := s.Parse()
 	if err != nil {
-		return time.Time{} // a label of swarm-cronjob, which are not checked
+		return time.Time{} // the labels of swarm-cronjob are not validated when a service is written
 	}
 	state := svc.Scheduled
 	if state == nil || state.Times != s.Times || state.Since.Sub(p.now) > maxAhead {
@@ -132,10 +132,11 @@ func (p *planner) suspend(svc *cluster.Service, zone string) {
 	}
 }
 
-// last returns the last time after lastDue that is due, or zero, and the first one that is not.
+// last returns the last time of the schedule after lastDue that is not after now, or zero, and the first one after now.
+// late is Schedule.Late; it only shortens the search.
 func last(times *cronspec.Schedule, lastDue time.Time, late time.Duration, now time.Time) (due, next time.Time) {
 	start := now.Add(-late)
-	if lastDue.Before(start) && !times.Next(start).After(now) { // there may be many times before
+	if lastDue.Before(start) && !times.Next(start).After(now) { // a later time is due, so skip the possibly many before start
 		lastDue = start
 	}
 	for next = times.Next(lastDue); !next.IsZero() && !next.After(now); next = times.Next(next) {

@@ -16,7 +16,7 @@ import (
 const maxErr = 400
 
 // withFailures returns a copy of a service with the current failures of its registry and of its last update, or nil if
-// it has them already. Every manager shows them from there.
+// it has them already. They are stored in the service so that every manager can show them.
 func withFailures(v store.View, s *cluster.Service, ref string, a answer) *cluster.Service {
 	c := *s
 	if a.digest != "" {
@@ -58,10 +58,10 @@ func paused(s *cluster.Service) bool {
 // happen, or if a user rolled back an image that worked.
 func updateFailure(v store.View, s *cluster.Service) string {
 	digest := s.Followed.Digest
-	switch stays := current(s) == digest; {
-	case stays && !s.Hook.Before() && (s.Previous == nil || slot.DigestOf(s.Previous) == digest):
+	switch hasDigest := current(s) == digest; {
+	case hasDigest && !s.Hook.Before() && (s.Previous == nil || slot.DigestOf(s.Previous) == digest):
 		return "" // the update has changed something else
-	case stays && s.Hook != nil && s.Hook.Failure != "":
+	case hasDigest && s.Hook != nil && s.Hook.Failure != "":
 		return firstLine(s.Hook.Failure)
 	case s.Update == nil || s.Update.State == swarm.UpdateStateUpdating || s.Update.State == swarm.UpdateStateCompleted:
 		return ""
@@ -70,7 +70,7 @@ func updateFailure(v store.View, s *cluster.Service) string {
 	}
 	reason := ""
 	for _, t := range v.TasksOf(s.ID) {
-		if of := v.SpecOf(s.ID, t.SpecVersion); of == nil || slot.DigestOf(of.Spec) != digest {
+		if taskSpec := v.SpecOf(s.ID, t.SpecVersion); taskSpec == nil || slot.DigestOf(taskSpec.Spec) != digest {
 			continue
 		}
 		if t = t.Seen(); t.EndedByItself() {

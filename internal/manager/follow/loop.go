@@ -49,7 +49,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		deadline := time.Now().Add(askTime)
 		for img, every := range ask {
 			if time.Now().After(deadline) {
-				break // the next pass asks about the others
+				break // the next pass asks about the remaining images
 			}
 			answers[img] = l.ask(ctx, img, every, answers[img])
 		}
@@ -86,7 +86,8 @@ func (l *Loop) Run(ctx context.Context) error {
 	}
 }
 
-// ask asks a registry about an image.
+// ask asks a registry about an image. every is the usual interval of requests; after a failure, the interval of the last
+// answer doubles.
 func (l *Loop) ask(ctx context.Context, img image, every time.Duration, last answer) answer {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()

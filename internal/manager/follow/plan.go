@@ -33,7 +33,7 @@ type answer struct {
 	every  time.Duration // until the next request; longer after failures
 }
 
-// involved reports whether a service follows its image, or has done so.
+// involved reports whether a service follows its image, or still has state from doing so.
 func involved(s *cluster.Service) bool {
 	spec, _ := s.Written()
 	return s.Followed != nil || s.FollowErr != "" || slot.FollowOf(s, spec) != nil
@@ -45,6 +45,7 @@ func involved(s *cluster.Service) bool {
 func Plan(now time.Time, v store.View, services []*cluster.Service, answers map[image]answer) (todo reconcile.Todo,
 	ask map[image]time.Duration, wakeAt time.Time) {
 	ask = map[image]time.Duration{}
+	// busy means that the update of a service to a followed image is under way, so the other services wait.
 	busy := slices.ContainsFunc(services, func(s *cluster.Service) bool {
 		return s.Followed != nil && s.Followed.Used && !overdue(s, now) &&
 			(s.Update == nil && current(s) == s.Followed.Digest && !settled(v, s) || updating(s))
@@ -158,7 +159,7 @@ func updating(s *cluster.Service) bool {
 // maxTurn is how long the update of one service holds up those of others. It may never end, for example without a node.
 const maxTurn = 15 * time.Minute
 
-// overdue reports whether the update of a service, or the command before it, has had its turn.
+// overdue reports whether the update of a service, or the command before it, began more than maxTurn ago.
 func overdue(s *cluster.Service, now time.Time) bool {
 	if s.Hook.Before() {
 		return now.Sub(s.Hook.Since) > maxTurn

@@ -39,12 +39,12 @@ func newMemory() *memory { return &memory{memo: reconcile.NewMemo()} }
 func (m *memory) Plan(now time.Time, v store.View) (todo reconcile.Todo, wakeAt time.Time) {
 	m.memo.Begin(v)
 	p := &planner{now: now, v: v, deletedIDs: map[string]bool{}}
-	for _, t := range m.look(now, v) {
+	for _, t := range m.tasksToCheck(now, v) {
 		p.task(t)
 	}
 	m.wakeAt = reconcile.Sooner(m.wakeAt, p.wakeAt)
-	m.memo.Services(now, v, &p.todo, func(s *cluster.Service, of []*cluster.Task) time.Time {
-		if p.history(s, of) {
+	m.memo.Services(now, v, &p.todo, func(s *cluster.Service, tasks []*cluster.Task) time.Time {
+		if p.history(s, tasks) {
 			return now // check again in the next pass
 		}
 		return time.Time{}
@@ -55,10 +55,10 @@ func (m *memory) Plan(now time.Time, v store.View) (todo reconcile.Todo, wakeAt 
 	return p.todo, m.wakeAt
 }
 
-// look returns the tasks to check: those that have changed, and those whose node or service has.
+// tasksToCheck returns the tasks to check: those that have changed, and those whose node or service has.
 // When a node has been down for long enough, it returns all tasks.
-func (m *memory) look(now time.Time, v store.View) []*cluster.Task {
-	look, _ := m.changes.Since(v)
+func (m *memory) tasksToCheck(now time.Time, v store.View) []*cluster.Task {
+	tasks, _ := m.changes.Since(v)
 	nodes, goneNodes := store.Diff(m.nodes, v.Nodes(), func(n *cluster.Node) string { return n.ID })
 	_, goneServices := m.services.Since(v)
 	m.nodes = v.Nodes()
@@ -67,17 +67,17 @@ func (m *memory) look(now time.Time, v store.View) []*cluster.Task {
 		return v.Tasks()
 	}
 	if len(nodes)+len(goneNodes)+len(goneServices) == 0 {
-		return look
+		return tasks
 	}
-	look = slices.Clone(look) // it may be a list of the store
+	tasks = slices.Clone(tasks) // it may be a list of the store
 	for _, n := range slices.Concat(nodes, goneNodes) {
-		look = append(look, v.TasksOn(n.ID)...)
+		tasks = append(tasks, v.TasksOn(n.ID)...)
 	}
 	for _, s := range goneServices {
-		look = append(look, v.TasksOf(s.ID)...)
+		tasks = append(tasks, v.TasksOf(s.ID)...)
 	}
-	slices.SortFunc(look, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
-	return slices.Compact(look)
+	slices.SortFunc(tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
+	return slices.Compact(tasks)
 }
 
 type planner struct {
@@ -88,6 +88,8 @@ type planner struct {
 	deletedIDs map[string]bool
 }
 
+// task deletes a task that is removed or has no history, orphans one whose node is lost, and removes one whose service
+// is gone.
 func (p *planner) task(t *cluster.Task) {
 	ended := t.Status.State.Terminal()
 	switch {
@@ -126,6 +128,7 @@ func (p *planner) lost(t *cluster.Task) bool {
 	return true
 }
 
+// forget deletes a task, once in a pass.
 func (p *planner) forget(t *cluster.Task) {
 	if !p.deletedIDs[t.ID] {
 		p.deletedIDs[t.ID] = true
@@ -135,7 +138,7 @@ func (p *planner) forget(t *cluster.Task) {
 
 // history deletes the oldest ended tasks of a place beyond the task history limit, and reports
 // whether there were any.
-func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (went bool) {
+func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (deleted bool) {
 	limit := p.limit(s)
 	if limit < 0 {
 		return false
@@ -145,19 +148,20 @@ func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (went bool)
 		if len(pl.Wanted()) == 0 {
 			keep = max(keep, 1) // the last task says how the place ended
 		}
-		over := p.remaining(pl) - keep
-		if over <= 0 {
+		excess := p.remaining(pl) - keep
+		if excess <= 0 {
 			continue
 		}
 		lastFailure := lastFailed(s, pl)
 		for _, t := range pl.Tasks[:len(pl.Tasks)-1] {
-			if over > 0 && t != lastFailure && t.Desired > cluster.StateRunning && t.Status.State.Terminal() && t.Status.Ended == 0 && !p.deletedIDs[t.ID] {
+			// Status.Ended is set while the node still has the task's volumes mounted.
+			if excess > 0 && t != lastFailure && t.Desired > cluster.StateRunning && t.Status.State.Terminal() && t.Status.Ended == 0 && !p.deletedIDs[t.ID] {
 				p.forget(t)
-				over, went = over-1, true
+				excess, deleted = excess-1, true
 			}
 		}
 	}
-	return went
+	return deleted
 }
 
 // lastFailed returns the last task that failed in a place of a scheduled service, or nil. It stays in the
@@ -180,7 +184,7 @@ func (p *planner) remaining(pl slot.Place) (n int) {
 
 // limit returns how many tasks of a place are kept; negative means all. A limit of restart
 // attempts needs one more, because attempts are counted from the history. Updates also read
-// failures from it, so during an update the limit is not low.
+// failures from it, so during an update the limit is at least defaultHistory.
 func (p *planner) limit(s *cluster.Service) int {
 	if r := slot.RestartOf(s.Spec); r.MaxAttempts > 0 {
 		return r.MaxAttempts + 1

@@ -117,24 +117,24 @@ func (p *planner) start(s *cluster.Service) {
 
 // jobSpec returns the spec of a job that runs a command once, like a task of the service. It has no ports and no
 // aliases, so that it gets none of the service's connections.
-func jobSpec(id string, of *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
+func jobSpec(serviceID string, service *swarm.ServiceSpec, command []string) *swarm.ServiceSpec {
 	one := uint64(1)
 	spec := &swarm.ServiceSpec{
-		TaskTemplate: of.TaskTemplate,
+		TaskTemplate: service.TaskTemplate,
 		Mode:         swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &one, TotalCompletions: &one}},
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
 	}
-	spec.Labels = map[string]string{labels.HookOf: id} // with the label of the stack, a deploy would remove it
+	spec.Labels = map[string]string{labels.HookOf: serviceID} // not the stack's label, or a deploy would remove the job
 	for _, name := range []string{labels.SecretEnv, labels.Author, labels.KeepData} {
-		if value := of.Labels[name]; value != "" {
+		if value := service.Labels[name]; value != "" {
 			spec.Labels[name] = value
 		}
 	}
-	t, c := &spec.TaskTemplate, *of.TaskTemplate.ContainerSpec
-	if a := cluster.AuthorOf(of.Labels); a.Scoped() { // its volumes belong to the same part of the swarm
+	t, c := &spec.TaskTemplate, *service.TaskTemplate.ContainerSpec
+	if a := cluster.AuthorOf(service.Labels); a.Scoped() { // its volumes belong to the same part of the swarm
 		c.Labels = maps.Collect(maps.All(c.Labels))
-		maps.Copy(c.Labels, a.Selected(of.Labels))
-		if stack := of.Labels[cluster.LabelStack]; stack != "" {
+		maps.Copy(c.Labels, a.Selected(service.Labels))
+		if stack := service.Labels[cluster.LabelStack]; stack != "" {
 			c.Labels[cluster.LabelStack] = stack
 		}
 	}
@@ -152,7 +152,7 @@ type result struct {
 	ended   bool
 	failure string // "" if it has succeeded or not ended
 	task    string // id; "" if there is none
-	keep    bool   // the job has failed and no task of it runs
+	keep    bool   // the job stays for its log: it has failed and no task of it runs
 	lost    bool   // its host went down
 }
 
@@ -205,9 +205,9 @@ func (p *planner) watch(s *cluster.Service) {
 	case r.lost && h.Lost+1 >= maxLost: // the command may be the cause
 		p.fail(&c, result{failure: fmt.Sprintf("its host went down %d times while it ran", maxLost)})
 	case r.lost:
-		wakeAt := *h
-		wakeAt.Lost++
-		wakeAt.Job, c.Hook = "", &wakeAt // the next pass starts another job
+		retry := *h
+		retry.Lost++
+		retry.Job, c.Hook = "", &retry // the next pass starts another job
 	case h.Before():
 		slot.Release(&c, slot.WithScale(h.Next, s.Spec), h.NextAuth, p.now)
 	default:

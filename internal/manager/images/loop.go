@@ -17,7 +17,7 @@ const (
 	settleTime  = 3 * time.Second
 	recheckTime = 10 * time.Minute // users can remove images
 	retryTime   = 30 * time.Second
-	passSurvey  = 30 * time.Second
+	passSurvey  = 30 * time.Second // for the nodes' lists of images in a pass
 	copyTime    = time.Hour
 	maxTried    = 3 // nodes for one copy in a pass
 )
@@ -42,8 +42,8 @@ func (t *Tracker) Run(ctx context.Context) error {
 		}
 		if !slices.Equal(inputs, last) {
 			last, due = inputs, nil
-			if again := t.pass(ctx, v, refs); again > 0 {
-				due = time.After(again)
+			if interval := t.pass(ctx, v, refs); interval > 0 {
+				due = time.After(interval)
 			}
 		}
 		select {
@@ -91,6 +91,7 @@ func (t *Tracker) copy(ctx context.Context, s shortage) (err error) {
 	return err
 }
 
+// permitCopy lets a node fetch an image for which it has no task; see check. Empty arguments withdraw the permission.
 func (t *Tracker) permitCopy(node, ref string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

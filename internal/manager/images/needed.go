@@ -68,7 +68,7 @@ func revisionImages(data []byte) (refs []string) {
 	return refs
 }
 
-// among returns the digests and tags that are needed.
+// among returns those of the asked digests and tags that are needed.
 func (n *needs) among(v store.View, asked []string) []string {
 	needed := map[string]bool{}
 	for _, ref := range n.list(v) {

@@ -88,8 +88,8 @@ func (t *Tracker) locate(ctx context.Context, ref string) holdings {
 }
 
 // survey asks nodes which of the images they have. Nodes that do not answer in time are left out.
-func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []string, within time.Duration) holdings {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []string, timeout time.Duration) holdings {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var (
 		mu   sync.Mutex
@@ -103,8 +103,8 @@ func (t *Tracker) survey(ctx context.Context, nodes []*cluster.Node, refs []stri
 		}
 		asks.Go(func() error {
 			var all []cluster.HeldImage
-			for some := range slices.Chunk(refs, cluster.MaxImageRefs) {
-				list, err := t.ask(ctx, n.ID, cluster.ImageRequest{Refs: some})
+			for chunk := range slices.Chunk(refs, cluster.MaxImageRefs) {
+				list, err := t.ask(ctx, n.ID, cluster.ImageRequest{Refs: chunk})
 				if err != nil {
 					if !errdefs.IsNotImplemented(err) {
 						t.Log.Debug("node does not list its images", "node", n.ID, "err", err)

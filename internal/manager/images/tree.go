@@ -51,8 +51,8 @@ func (t *tree) update(held holdings) {
 	}
 }
 
-// assign returns the node from which another one should fetch, or "". A node that is still fetching only serves later
-// ones, so that no two wait for each other.
+// assign returns the source from which node should fetch, or "". local means that no registry has the image. A node that
+// is still fetching only serves nodes that became members after it, so that no two wait for each other.
 func (t *tree) assign(node string, q cluster.ImageQuery, local bool, usable func(node string) bool) string {
 	if !slices.ContainsFunc(t.members, func(m *member) bool { return usable(m.node) && runsOn(q.Platform, m.has...) }) {
 		return ""
@@ -87,10 +87,10 @@ func (t *tree) assign(node string, q cluster.ImageQuery, local bool, usable func
 	return best.node
 }
 
-// runsOn reports whether a host of a platform can run an image for one of the others.
-func runsOn(host string, others ...string) bool {
+// runsOn reports whether a host of a platform can run an image for one of imagePlatforms.
+func runsOn(host string, imagePlatforms ...string) bool {
 	own, err := platforms.Parse(host)
-	return err == nil && slices.ContainsFunc(others, func(other string) bool {
+	return err == nil && slices.ContainsFunc(imagePlatforms, func(other string) bool {
 		p, err := platforms.Parse(other)
 		return err == nil && platforms.Only(own).Match(p)
 	})

@@ -33,7 +33,7 @@ type Loop struct {
 	floats   map[string][]netip.Prefix // by service
 
 	mu     sync.Mutex
-	silent map[string]bool // guarded by mu
+	silent map[string]bool // ids of the nodes whose hosts did not answer the last probe; guarded by mu
 }
 
 // Run plans and writes until ctx ends or this manager stops leading (errs.ErrNotLeader).
@@ -50,7 +50,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			Kinds: []store.Kind{store.KindNode, store.KindService},
 			Plan: func(time.Time) (todo reconcile.Todo, again time.Time) {
 				v := l.Store.View()
-				if changes := Plan(v.Nodes(), l.wanted(v), l.unheard()); len(changes) > 0 {
+				if changes := Plan(v.Nodes(), l.wanted(v), l.silentNodes()); len(changes) > 0 {
 					todo.Add(changes...)
 				}
 				return todo, again
@@ -79,7 +79,7 @@ func (l *Loop) wanted(v store.View) (all []netip.Prefix) {
 	return slices.CompactFunc(all, func(a, b netip.Prefix) bool { return a.Addr() == b.Addr() })
 }
 
-func (l *Loop) unheard() map[string]bool {
+func (l *Loop) silentNodes() map[string]bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.silent)
@@ -92,23 +92,23 @@ func (l *Loop) ask(ctx context.Context, wake chan<- struct{}) error {
 	for ctx.Err() == nil {
 		asked, silent := l.round(ctx)
 		l.mu.Lock()
-		news := !maps.Equal(silent, l.silent)
+		silentChanged := !maps.Equal(silent, l.silent)
 		l.silent = silent
 		l.mu.Unlock()
-		if news {
+		if silentChanged {
 			select {
 			case wake <- struct{}{}:
 			default:
 			}
 		}
-		var again <-chan time.Time
+		var nextRound <-chan time.Time
 		wait := changed
 		if asked {
-			again, wait = time.After(askEvery), nil
+			nextRound, wait = time.After(askEvery), nil
 		}
 		select {
 		case <-wait:
-		case <-again:
+		case <-nextRound:
 		case <-ctx.Done():
 		}
 	}
@@ -120,10 +120,10 @@ func (l *Loop) ask(ctx context.Context, wake chan<- struct{}) error {
 func (l *Loop) round(ctx context.Context) (asked bool, silent map[string]bool) {
 	var all errgroup.Group
 	var mu sync.Mutex
-	was := l.unheard()
+	wasSilent := l.silentNodes()
 	silent = map[string]bool{}
 	for _, n := range l.Store.View().Nodes() {
-		if n.Down() || len(n.Floats) == 0 && !was[n.ID] {
+		if n.Down() || len(n.Floats) == 0 && !wasSilent[n.ID] {
 			continue
 		}
 		asked = true

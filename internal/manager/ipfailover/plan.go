@@ -18,17 +18,17 @@ import (
 func Plan(nodes []*cluster.Node, wanted []netip.Prefix, silent map[string]bool) (todo []store.Change) {
 	held := map[string][]netip.Prefix{}
 	for _, f := range wanted {
-		had := slices.IndexFunc(nodes, func(n *cluster.Node) bool {
+		holder := slices.IndexFunc(nodes, func(n *cluster.Node) bool {
 			return slices.ContainsFunc(n.Floats, func(h netip.Prefix) bool { return h.Addr() == f.Addr() })
 		})
 		var to *cluster.Node
-		if had >= 0 && able(nodes[had], silent) {
-			to = nodes[had]
+		if holder >= 0 && canKeep(nodes[holder], silent) {
+			to = nodes[holder]
 		} else {
 			to = next(nodes, f, silent, held)
 		}
-		if to == nil && had >= 0 {
-			to = nodes[had]
+		if to == nil && holder >= 0 {
+			to = nodes[holder]
 		}
 		if to != nil {
 			held[to.ID] = append(held[to.ID], f)
@@ -44,26 +44,26 @@ func Plan(nodes []*cluster.Node, wanted []netip.Prefix, silent map[string]bool) 
 	return todo
 }
 
-// able reports whether a node can keep an address. A node that is still reconnecting to a new
+// canKeep reports whether a node can keep an address. A node that is still reconnecting to a new
 // leader can.
-func able(n *cluster.Node, silent map[string]bool) bool {
+func canKeep(n *cluster.Node, silent map[string]bool) bool {
 	return !n.Down() && !n.Draining() && !silent[n.ID]
 }
 
 // next returns the node that gets an address: the one with the fewest addresses, if possible in
 // the subnet of the address. It returns nil if there is none.
 func next(nodes []*cluster.Node, f netip.Prefix, silent map[string]bool, held map[string][]netip.Prefix) *cluster.Node {
-	near := func(n *cluster.Node) bool { return f.Contains(n.DataAddr.Unmap()) }
-	var can []*cluster.Node
+	inSubnet := func(n *cluster.Node) bool { return f.Contains(n.DataAddr.Unmap()) }
+	var candidates []*cluster.Node
 	for _, n := range nodes {
-		if n.Ready() && !silent[n.ID] && n.SupportedFormat >= store.FormatSecond && (near(n) || !slices.ContainsFunc(nodes, near)) {
-			can = append(can, n)
+		if n.Ready() && !silent[n.ID] && n.SupportedFormat >= store.FormatSecond && (inSubnet(n) || !slices.ContainsFunc(nodes, inSubnet)) {
+			candidates = append(candidates, n)
 		}
 	}
-	if len(can) == 0 {
+	if len(candidates) == 0 {
 		return nil
 	}
-	return slices.MinFunc(can, func(a, b *cluster.Node) int {
+	return slices.MinFunc(candidates, func(a, b *cluster.Node) int {
 		return cmp.Or(len(held[a.ID])-len(held[b.ID]), cmp.Compare(a.ID, b.ID))
 	})
 }

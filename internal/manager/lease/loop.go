@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	resync = time.Minute      // interval of checks for unused addresses
-	retry  = 5 * time.Second  // delay after a plugin has failed
-	ending = time.Second      // interval of checks whether a removed network is unused
-	within = 30 * time.Second // timeout for all calls of one pass over a network
+	resync       = time.Minute      // interval of checks for unused addresses
+	retry        = 5 * time.Second  // delay after a plugin has failed
+	removalPoll  = time.Second      // interval of checks whether a removed network is unused
+	callsTimeout = 30 * time.Second // timeout for all calls of one pass over a network
 )
 
 // Loop requests and releases addresses. The leader runs it.
@@ -63,7 +63,7 @@ func (l *Loop) follow(ctx context.Context, d ipam.Driver) error {
 	defer stop()
 	droppedAt := map[string]time.Time{} // since when a network has addresses to release
 	for {
-		patience, heard := resync, wake
+		timeout, changed := resync, wake
 		for _, n := range l.Store.View().Networks() {
 			if n.Plugin() != d.Name {
 				continue
@@ -82,21 +82,21 @@ func (l *Loop) follow(ctx context.Context, d ipam.Driver) error {
 				return err
 			case err != nil:
 				l.Log.Debug("call to an IPAM plugin failed, will retry", "network", n.Spec.Name, "err", err)
-				patience, heard = retry, nil
+				timeout, changed = retry, nil // changes of networks must not cut the delay short
 			case n.PendingDelete: // the end of its last tasks does not change the network
-				patience = min(patience, ending)
+				timeout = min(timeout, removalPoll)
 			}
 		}
 		select {
-		case <-heard:
-		case <-time.After(patience):
+		case <-changed:
+		case <-time.After(timeout):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// serve makes the calls that a network needs and writes the result.
+// serve makes the calls that a network needs and writes the result. rested is passed to Plan.
 func (l *Loop) serve(ctx context.Context, d ipam.Driver, n *cluster.Network, rested bool) error {
 	v := l.Store.View()
 	o := Plan(v, n, rested)
@@ -114,8 +114,9 @@ func (l *Loop) serve(ctx context.Context, d ipam.Driver, n *cluster.Network, res
 	return errors.Join(l.write(ctx, d, n.ID, next), err)
 }
 
+// ask makes the calls to the plugin that an order needs, and records their results in next, also if one fails.
 func (l *Loop) ask(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network, next *cluster.Leased, o order) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, callsTimeout)
 	defer cancel()
 	if o.end {
 		_, err := d.Release(ctx, leases(next))
@@ -128,7 +129,7 @@ func (l *Loop) ask(ctx context.Context, d ipam.Driver, v store.View, n *cluster.
 		if err := begin(ctx, d, v, n, next); err != nil {
 			return err
 		}
-		o.more = ahead
+		o.more = stockSize
 	}
 	next.Addrs = slices.DeleteFunc(next.Addrs, func(a netip.Addr) bool { return slices.Contains(o.drop, a) })
 	next.Back = append(next.Back, o.drop...)
@@ -165,8 +166,8 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 			return o.ID != n.ID && slices.ContainsFunc(o.Subnets(), func(s cluster.Subnet) bool { return s.Prefix.Overlaps(p) })
 		})
 	}
-	var all, over []ipam.Lease
-	note := func(s ipam.Subnet, leases []ipam.Lease) {
+	var all, toRelease []ipam.Lease
+	record := func(s ipam.Subnet, leases []ipam.Lease) {
 		all = append(all, leases...)
 		next.Subnets, next.Pools = append(next.Subnets, cluster.Subnet{Prefix: s.Prefix, Gateway: s.Gateway}), append(next.Pools, s.Pool)
 		for _, l := range leases {
@@ -175,24 +176,24 @@ func begin(ctx context.Context, d ipam.Driver, v store.View, n *cluster.Network,
 			}
 		}
 	}
-	wishes := wanted(n)
-	for i := 0; i < len(wishes) && err == nil; i++ {
+	requests := wanted(n)
+	for i := 0; i < len(requests) && err == nil; i++ {
 		var s ipam.Subnet
-		var got, rest []ipam.Lease
-		if wishes[i].Prefix.IsValid() {
-			s, got, err = d.Allocate(ctx, space, wishes[i])
+		var got, unused []ipam.Lease
+		if requests[i].Prefix.IsValid() {
+			s, got, err = d.Allocate(ctx, space, requests[i])
 		} else {
-			s, got, rest, err = d.Choose(ctx, space, wishes[i], inUse)
+			s, got, unused, err = d.Choose(ctx, space, requests[i], inUse)
 		}
-		over = append(over, rest...)
-		note(s, got)
+		toRelease = append(toRelease, unused...)
+		record(s, got)
 	}
 	if err != nil { // release everything and try again later
-		over = append(over, all...)
+		toRelease = append(toRelease, all...)
 		*next = cluster.Leased{}
 	}
-	if len(over) > 0 {
-		_, releaseErr := d.Release(context.WithoutCancel(ctx), over)
+	if len(toRelease) > 0 {
+		_, releaseErr := d.Release(context.WithoutCancel(ctx), toRelease)
 		err = errors.Join(err, releaseErr)
 	}
 	return err
@@ -220,7 +221,7 @@ func wanted(n *cluster.Network) (all []ipam.Subnet) {
 	return all
 }
 
-// choose requests a particular address.
+// choose requests a particular address, and records in next.Chosen "" or the reason why the plugin has refused it.
 func choose(ctx context.Context, d ipam.Driver, next *cluster.Leased, a netip.Addr) error {
 	_, err := d.Address(ctx, subnetOf(next, a), a, "")
 	reason := ""
@@ -251,14 +252,15 @@ func subnetOf(l *cluster.Leased, a netip.Addr) ipam.Subnet {
 	return ipam.Subnet{Prefix: l.Subnets.Of(a), Pool: l.Pool(a)}
 }
 
+// giveBack releases addresses, and removes from next.Back those that the plugin has taken back.
 func giveBack(ctx context.Context, d ipam.Driver, next *cluster.Leased, addrs []netip.Addr) error {
-	var some []ipam.Lease
+	var toRelease []ipam.Lease
 	for _, a := range addrs {
-		some = append(some, ipam.Lease{Pool: next.Pool(a), Addr: a})
+		toRelease = append(toRelease, ipam.Lease{Pool: next.Pool(a), Addr: a})
 	}
-	rest, err := d.Release(ctx, some)
+	unreleased, err := d.Release(ctx, toRelease)
 	next.Back = slices.DeleteFunc(next.Back, func(a netip.Addr) bool {
-		return slices.Contains(addrs, a) && !slices.Contains(rest, ipam.Lease{Pool: next.Pool(a), Addr: a})
+		return slices.Contains(addrs, a) && !slices.Contains(unreleased, ipam.Lease{Pool: next.Pool(a), Addr: a})
 	})
 	return err
 }

@@ -15,28 +15,28 @@ import (
 )
 
 const (
-	ahead  = 16  // addresses to have in stock
-	atOnce = 256 // the most to request before any of them is used
-	spare  = 64  // release unused addresses beyond this number
+	stockSize    = 16  // addresses to have in stock
+	maxRequested = 256 // the most to request before any of them is used
+	maxUnused    = 64  // release unused addresses beyond this number
 )
 
 // order is what a network needs from its plugin.
 type order struct {
-	end        bool // release everything
-	begin      bool // request subnets and the first addresses
-	more       int  // number of addresses to request
-	fixedAddrs []netip.Addr
+	end        bool         // release everything
+	begin      bool         // request subnets and the first addresses
+	more       int          // number of addresses to request
+	fixedAddrs []netip.Addr // particular addresses that users have asked for
 	drop       []netip.Addr // unused addresses that must not be assigned any more
 	back       []netip.Addr // addresses to release
-	keep       []netip.Addr // addresses that were assigned after all
+	keep       []netip.Addr // dropped addresses that were assigned after all, and return to the stock
 }
 
 func (o *order) nothing() bool {
 	return !o.end && !o.begin && o.more+len(o.fixedAddrs)+len(o.drop)+len(o.back)+len(o.keep) == 0
 }
 
-// Plan returns what a network needs from its plugin. rested means that the addresses to release
-// were unavailable for longer than a pass of the allocator takes.
+// Plan returns what a network needs from its plugin. rested means that the addresses in Leased.Back were dropped
+// longer ago than a pass of the allocator takes, so that it cannot assign them any more and they can be released.
 func Plan(v store.View, n *cluster.Network, rested bool) (o order) {
 	l := n.Leased
 	holders := usedAddresses(v, n)
@@ -55,10 +55,10 @@ func Plan(v store.View, n *cluster.Network, rested bool) (o order) {
 		}
 	}
 	if n.AllocErr != "" && len(free) == 0 {
-		o.more = min(max(ahead, len(l.Addrs)), atOnce)
+		o.more = min(max(stockSize, len(l.Addrs)), maxRequested)
 	}
-	if len(free) > spare {
-		o.drop = free[ahead:]
+	if len(free) > maxUnused {
+		o.drop = free[stockSize:]
 	}
 	for _, a := range l.Back {
 		switch {

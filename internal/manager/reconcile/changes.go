@@ -17,8 +17,8 @@ type Changes struct{ last store.View }
 func (c *Changes) Since(v store.View) (changed, gone []*cluster.Task) {
 	last := c.last
 	c.last = v
-	moved, known := v.TasksSince(last)
-	return split(moved, known, last, v, store.View.Tasks, func(t *cluster.Task) string { return t.ID })
+	changes, known := v.TasksSince(last)
+	return split(changes, known, last, v, store.View.Tasks, func(t *cluster.Task) string { return t.ID })
 }
 
 // ServiceChanges does the same for services.
@@ -28,20 +28,20 @@ type ServiceChanges struct{ last store.View }
 func (c *ServiceChanges) Since(v store.View) (changed, gone []*cluster.Service) {
 	last := c.last
 	c.last = v
-	moved, known := v.ServicesSince(last)
-	return split(moved, known, last, v, store.View.Services, func(s *cluster.Service) string { return s.ID })
+	changes, known := v.ServicesSince(last)
+	return split(changes, known, last, v, store.View.Services, func(s *cluster.Service) string { return s.ID })
 }
 
 // split separates changed from deleted objects. If the store does not know what has changed, it
 // compares the complete lists.
-func split[T any](moved []store.ObjectChange[T], known bool, last, v store.View, list func(store.View) []*T, id func(*T) string) (changed, gone []*T) {
+func split[T any](changes []store.ObjectChange[T], known bool, last, v store.View, list func(store.View) []*T, id func(*T) string) (changed, gone []*T) {
 	switch {
 	case !last.Valid():
 		return list(v), nil
 	case !known:
 		return store.Diff(list(last), list(v), id)
 	}
-	for _, m := range moved {
+	for _, m := range changes {
 		if m.New == nil {
 			gone = append(gone, m.Old)
 		} else {

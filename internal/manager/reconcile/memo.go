@@ -26,8 +26,8 @@ type Memo struct {
 	gone     []*cluster.Task // deleted since the last pass
 	// touched has the services to check in this pass, unless all are checked.
 	touched map[string]bool
-	every   bool
-	open    map[string]open
+	every   bool            // all services are checked in this pass
+	open    map[string]open // by service
 	wide    map[string]bool // services that depend on all nodes
 	last    time.Time       // wall-clock time of the last pass
 }
@@ -107,9 +107,9 @@ func (m *Memo) followNodes(v store.View) {
 
 // followVolumes checks services whose tasks may have to stop using a volume.
 func (m *Memo) followVolumes(v store.View) {
-	now := store.Volumes.List(v)
-	changed, gone := store.Diff(m.volumes, now, func(o *cluster.Volume) string { return o.ID })
-	m.volumes = now
+	volumes := store.Volumes.List(v)
+	changed, gone := store.Diff(m.volumes, volumes, func(o *cluster.Volume) string { return o.ID })
+	m.volumes = volumes
 	for _, o := range slices.Concat(changed, gone) {
 		for _, p := range o.Published {
 			m.touch(v.TasksOn(p.NodeID))
@@ -131,12 +131,14 @@ func (m *Memo) followVolumes(v store.View) {
 	}
 }
 
+// touch marks the services of the tasks to be checked in this pass.
 func (m *Memo) touch(tasks []*cluster.Task) {
 	for _, t := range tasks {
 		m.touched[t.ServiceID] = true
 	}
 }
 
+// touchMayLeave marks those services with tasks on a node for which mayLeaveNode is true.
 func (m *Memo) touchMayLeave(v store.View, n *cluster.Node) {
 	for _, t := range v.TasksOn(n.ID) {
 		if svc := v.Service(t.ServiceID); svc != nil && mayLeaveNode(svc) {
@@ -197,9 +199,9 @@ func (m *Memo) Services(now time.Time, v store.View, todo *Todo, plan func(*clus
 // due returns the services to check, sorted by id.
 func (m *Memo) due(now time.Time, v store.View) []*cluster.Service {
 	wall := now.Round(0)
-	back := wall.Before(m.last) // the clock was set back, which restarts all waits
+	clockSetBack := wall.Before(m.last) // the clock was set back, which restarts all waits
 	m.last = wall
-	if m.every || back {
+	if m.every || clockSetBack {
 		return v.Services()
 	}
 	for id, o := range m.open {

@@ -38,7 +38,7 @@ const maxSplits = 64
 // split and both halves are tried, so that one stale group does not block the others. Apply then
 // returns ErrStale at the end, and the next pass plans the rest. Other errors end Apply.
 func Apply(ctx context.Context, propose Propose, todo Todo) error {
-	var stale, refused error
+	var staleErr, invalidErr error
 	splits := 0
 	var write func(groups Todo) error
 	write = func(groups Todo) error {
@@ -52,9 +52,9 @@ func Apply(ctx context.Context, propose Propose, todo Todo) error {
 		err := propose(ctx, entry...)
 		switch {
 		case errors.Is(err, errs.ErrStale):
-			stale = err
+			staleErr = err
 		case errdefs.IsInvalidArgument(err):
-			refused = fmt.Errorf("%s: %w", entry[0].ID, err)
+			invalidErr = fmt.Errorf("%s: %w", entry[0].ID, err)
 		default:
 			return err
 		}
@@ -81,10 +81,10 @@ func Apply(ctx context.Context, propose Propose, todo Todo) error {
 		}
 		todo = todo[end:]
 	}
-	if refused != nil {
-		return refused
+	if invalidErr != nil {
+		return invalidErr
 	}
-	return stale
+	return staleErr
 }
 
 func sizeOf(group []store.Change) (n int) {
@@ -145,13 +145,13 @@ type Loop struct {
 }
 
 const (
-	resync     = time.Minute
+	resync     = time.Minute // the longest time between two passes
 	staleRetry = 10 * time.Millisecond
 	errorRetry = time.Second
 	// Planning takes at most a quarter of the time. A single change is handled at once, and many
 	// changes are handled together.
 	planShare = 4
-	maxGather = 250 * time.Millisecond
+	maxGather = 250 * time.Millisecond // the longest pause after a pass, in which changes accumulate
 )
 
 // Run plans and writes until ctx ends (nil) or this manager stops leading (errs.ErrNotLeader).

@@ -90,7 +90,7 @@ func Edit(ctx context.Context, st *store.Store, propose Propose, f func(store.Vi
 	return context.Cause(ctx)
 }
 
-// Await returns when done reports true or an error, which it is asked after each change of the kinds.
+// Await calls done at once and after each change of the kinds, until it reports true or an error, or ctx ends.
 func Await(ctx context.Context, st *store.Store, done func(store.View) (bool, error), kinds ...store.Kind) error {
 	wake, stop := st.Watch(kinds...)
 	defer stop()

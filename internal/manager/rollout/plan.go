@@ -40,7 +40,7 @@ const (
 	backPausedFor = "rollback paused due to failure or early termination of task %s"
 )
 
-// stopsFirst is added to them if an update with the order start-first had to stop tasks first.
+// stopsFirst is appended to the message if an update with the order start-first had to stop tasks first.
 const stopsFirst = ", stopping tasks first where no node has room for the old and the new one"
 
 // CheckRollback returns an error if a service cannot return to its previous spec.
@@ -153,7 +153,7 @@ type outdatedPlace struct {
 	slot.Place
 	wantedTasks []*cluster.Task
 	frozen      bool // the node must not be changed now
-	serves      bool
+	serves      bool // one of wantedTasks is serving
 }
 
 // survey returns the outdated places. In places with a new task and old ones, it stops the old ones
@@ -161,19 +161,19 @@ type outdatedPlace struct {
 func (r *rollout) survey() (dirty []outdatedPlace) {
 	for _, pl := range r.places {
 		d := outdatedPlace{Place: pl}
-		clean, cleanServes, stuck := false, false, false
+		hasNew, newServes, stuck := false, false, false
 		for _, t := range pl.Wanted() {
 			if r.outdated.Has(t) {
 				d.wantedTasks = append(d.wantedTasks, t)
 				d.serves = d.serves || t.Status.Serving
 				d.frozen = d.frozen || r.frozen(t)
 			} else {
-				clean, cleanServes, stuck = true, cleanServes || t.Status.Serving, stuck || r.stuck(t)
+				hasNew, newServes, stuck = true, newServes || t.Status.Serving, stuck || r.stuck(t)
 			}
 		}
-		if clean {
+		if hasNew {
 			r.noRoom = r.noRoom || stuck && len(d.wantedTasks) > 0
-			if cleanServes || stuck || r.cfg.Order == swarm.UpdateOrderStopFirst {
+			if newServes || stuck || r.cfg.Order == swarm.UpdateOrderStopFirst {
 				r.stop(d.wantedTasks)
 			}
 			continue
@@ -189,8 +189,8 @@ func (r *rollout) survey() (dirty []outdatedPlace) {
 // restarts reports whether the new spec starts a place whose task has ended. With a schedule only a forced update does.
 func (r *rollout) restarts(last *cluster.Task) bool {
 	if s := slot.ScheduleOf(r.svc); s != nil && !s.Cronjob {
-		of := r.v.SpecOf(last.ServiceID, last.SpecVersion)
-		return of != nil && of.Spec.TaskTemplate.ForceUpdate != r.svc.Spec.TaskTemplate.ForceUpdate
+		lastSpec := r.v.SpecOf(last.ServiceID, last.SpecVersion)
+		return lastSpec != nil && lastSpec.Spec.TaskTemplate.ForceUpdate != r.svc.Spec.TaskTemplate.ForceUpdate
 	}
 	return r.outdated.Has(last)
 }
@@ -209,6 +209,7 @@ func (r *rollout) stuck(t *cluster.Task) bool {
 	return true
 }
 
+// policy returns the restart policy of a task's own version of the spec.
 func (r *rollout) policy(t *cluster.Task) slot.Restart {
 	if sv := r.v.SpecOf(t.ServiceID, t.SpecVersion); sv != nil {
 		return slot.RestartOf(sv.Spec)
@@ -291,6 +292,7 @@ func (r *rollout) step(dirty []outdatedPlace) {
 	r.complete()
 }
 
+// tooMany reports whether the share of failed places exceeds MaxFailureRatio.
 func (r *rollout) tooMany(failures, total int) bool {
 	return total > 0 && float32(failures)/float32(total) > r.cfg.MaxFailureRatio
 }
@@ -344,23 +346,23 @@ func (r *rollout) replace(d outdatedPlace) {
 // handleFailure pauses or rolls back the update after failures. It returns false if the update
 // continues.
 func (r *rollout) handleFailure(failedTask *cluster.Task) bool {
-	back := state(r.svc) == swarm.UpdateStateRollbackStarted
+	inRollback := state(r.svc) == swarm.UpdateStateRollbackStarted
 	st := *r.svc.Update
 	switch r.cfg.FailureAction {
 	case swarm.UpdateFailureActionContinue:
 		return false
 	case swarm.UpdateFailureActionRollback:
-		if !back && r.svc.Previous != nil {
+		if !inRollback && r.svc.Previous != nil {
 			r.rollBack(failedTask)
 			return true
 		}
 		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
-		if back { // a rollback is never rolled back
+		if inRollback { // a rollback is never rolled back
 			st.State, st.Message = swarm.UpdateStateRollbackPaused, fmt.Sprintf(backPausedFor, failedTask.ID)
 		}
 	default:
 		st.State, st.Message = swarm.UpdateStatePaused, fmt.Sprintf(pausedFor, failedTask.ID)
-		if back {
+		if inRollback {
 			st.State = swarm.UpdateStateRollbackPaused
 		}
 	}
@@ -384,13 +386,14 @@ func (r *rollout) rollBack(failedTask *cluster.Task) {
 	r.todo.Add(store.Services.Update(&c))
 }
 
+// complete writes that the update or rollback has completed.
 func (r *rollout) complete() {
 	st := *r.svc.Update
 	st.CompletedAt = &r.now
 	st.State, st.Message = swarm.UpdateStateCompleted, updated
 	if state(r.svc) == swarm.UpdateStateRollbackStarted {
 		st.State, st.Message = swarm.UpdateStateRollbackCompleted, rolledBack
-		if reason := r.svc.Update.Message; cluster.HookFailed(reason) { // no task of the service shows it
+		if reason := r.svc.Update.Message; cluster.HookFailed(reason) { // keep the reason, since no task of the service shows it
 			st.Message += ": " + strings.TrimSuffix(reason, stopsFirst)
 		}
 	}

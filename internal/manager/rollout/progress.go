@@ -20,7 +20,7 @@ type progress struct {
 	watchUntil time.Time
 }
 
-// evaluate returns the progress at r.now. It also records when tasks began to serve, and sets r.again
+// evaluate returns the progress at r.now. It also records when tasks began to serve, and sets r.wakeAt
 // to the next time to check.
 func (r *rollout) evaluate() progress {
 	var f progress
@@ -140,8 +140,8 @@ func (r *rollout) deadline() time.Duration {
 	return ProgressDeadline + slot.StopWait(r.svc.Spec, r.svc.Spec)
 }
 
-// deadlineOf returns when a new task must serve. The time begins anew with a leader, since the task may have had none
-// to place it or to hear from it.
+// deadlineOf returns when a new task must serve. The period restarts at each election, since there may have been no
+// leader to place the task or to receive its status.
 func (r *rollout) deadlineOf(t *cluster.Task) time.Time {
 	if r.electedAt.After(t.CreatedAt) {
 		return reconcile.After(r.electedAt, r.deadline(), r.now)

@@ -42,15 +42,16 @@ func Uses(v DataView, t *cluster.Task) (all []Use) {
 	if len(mounts) == 0 {
 		return nil
 	}
-	o, next := s.Options(), *t
-	next.Slot++
+	o, nextSlot := s.Options(), *t
+	nextSlot.Slot++
 	for _, m := range mounts {
 		u := Use{Name: cluster.VolumeName(m.Source, s, t, v.Node(t.NodeID))}
 		if u.Volume = v.LocalVolume(u.Name); u.Name == "" || u.Volume.External() {
 			continue
 		}
+		// A volume can follow its task if the task has a slot and the name does not depend on the node.
 		portable := t.Slot > 0 && cluster.VolumeName(m.Source, s, t, nil) == u.Name
-		u.Own = portable && (single(s, o) || cluster.VolumeName(m.Source, s, &next, nil) != u.Name)
+		u.Own = portable && (single(s, o) || cluster.VolumeName(m.Source, s, &nextSlot, nil) != u.Name)
 		if o.KeepData != nil {
 			u.Keep = *o.KeepData && portable
 		} else {
@@ -74,6 +75,7 @@ func single(s *cluster.Service, o *labels.Options) bool {
 	return (replicas == nil || *replicas <= 1) && o.Scale.Highest <= 1
 }
 
+// keepsByDefault reports whether the swarm's label skep.keep-data is true. c may be nil.
 func keepsByDefault(c *cluster.Cluster) bool {
 	if c == nil || c.Spec == nil {
 		return false

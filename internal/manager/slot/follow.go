@@ -40,7 +40,8 @@ func DigestOf(spec *swarm.ServiceSpec) string {
 const CronjobProgram = "swarm-cronjob"
 
 // Running returns the service that runs a program, by the last part of its image's name, or nil. skep leaves
-// services with that program's labels to it. That of a client of some stacks does not count, since it cannot serve the others.
+// services with that program's labels to it. A service written by a client that is limited to some stacks does not
+// count, since it cannot serve the other stacks.
 func Running(services []*cluster.Service, program string) *cluster.Service {
 	for _, s := range services {
 		c := s.Spec.TaskTemplate.ContainerSpec

@@ -24,20 +24,20 @@ const (
 
 // compareSpecs compares a spec with the current one. Only the task template, the endpoint and
 // labels that affect tasks count.
-func compareSpecs(cur, of *swarm.ServiceSpec) specChange {
-	if cur == of {
+func compareSpecs(cur, other *swarm.ServiceSpec) specChange {
+	if cur == other {
 		return specSame
 	}
-	if !sameEndpoint(cur.EndpointSpec, of.EndpointSpec) || cur.Labels[labels.SecretEnv] != of.Labels[labels.SecretEnv] ||
-		cluster.Shares(cur) != cluster.Shares(of) || // their tasks are in the ingress network
-		cluster.DNSRR(cur) && cur.Labels[labels.IP] != of.Labels[labels.IP] || // the address of the task
-		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != of.Labels[labels.PublishAddress] || cur.Labels[labels.PublishSources] != of.Labels[labels.PublishSources]) {
+	if !sameEndpoint(cur.EndpointSpec, other.EndpointSpec) || cur.Labels[labels.SecretEnv] != other.Labels[labels.SecretEnv] ||
+		cluster.Shares(cur) != cluster.Shares(other) || // their tasks are in the ingress network
+		cluster.DNSRR(cur) && cur.Labels[labels.IP] != other.Labels[labels.IP] || // the address of the task
+		cluster.HostPorts(cur) && (cur.Labels[labels.PublishAddress] != other.Labels[labels.PublishAddress] || cur.Labels[labels.PublishSources] != other.Labels[labels.PublishSources]) {
 		return specDifferent
 	}
-	if same(cur.TaskTemplate, of.TaskTemplate) {
+	if same(cur.TaskTemplate, other.TaskTemplate) {
 		return specSame
 	}
-	a, b := cur.TaskTemplate, of.TaskTemplate
+	a, b := cur.TaskTemplate, other.TaskTemplate
 	a.Placement, b.Placement = placementButConstraints(a.Placement), placementButConstraints(b.Placement)
 	if same(a, b) {
 		return specConstraints
@@ -74,10 +74,10 @@ func (o Outdated) Has(t *cluster.Task) bool {
 	c, known := o.changes[t.SpecVersion]
 	if !known {
 		c = specDifferent // also if the version is not in the store any more
-		if of := o.v.SpecOf(t.ServiceID, t.SpecVersion); of != nil {
-			c = compareSpecs(o.svc.Spec, of.Spec)
-			if c != specSame && of.Spec.TaskTemplate.ForceUpdate == o.svc.Spec.TaskTemplate.ForceUpdate &&
-				RunsByForce(o.svc) && runsByForce(of.Spec, of.Options()) {
+		if taskSpec := o.v.SpecOf(t.ServiceID, t.SpecVersion); taskSpec != nil {
+			c = compareSpecs(o.svc.Spec, taskSpec.Spec)
+			if c != specSame && taskSpec.Spec.TaskTemplate.ForceUpdate == o.svc.Spec.TaskTemplate.ForceUpdate &&
+				RunsByForce(o.svc) && runsByForce(taskSpec.Spec, taskSpec.Options()) {
 				c = specSame // the task belongs to the current run
 			}
 		}
@@ -121,6 +121,7 @@ func sameEndpoint(a, b *swarm.EndpointSpec) bool {
 	return reflect.DeepEqual(norm(a), norm(b))
 }
 
+// placementButConstraints returns a copy of a placement without its constraints, normalized for comparison.
 func placementButConstraints(p *swarm.Placement) *swarm.Placement {
 	if p == nil {
 		return &swarm.Placement{}

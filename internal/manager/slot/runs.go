@@ -35,9 +35,9 @@ func Runs(s *cluster.Service, tasks []*cluster.Task, v view) []Run {
 		return s.Spec
 	}
 	job, byRun := cluster.Job(s.Spec), map[uint64][]*cluster.Task{}
-	current, first := s.JobIteration, Run{Number: s.JobIteration, Started: s.JobStarted}
+	current, taskless := s.JobIteration, Run{Number: s.JobIteration, Started: s.JobStarted}
 	if !job {
-		current, first = s.Spec.TaskTemplate.ForceUpdate, Run{Number: s.SpecVersion, Started: s.UpdatedAt}
+		current, taskless = s.Spec.TaskTemplate.ForceUpdate, Run{Number: s.SpecVersion, Started: s.UpdatedAt}
 	}
 	for _, t := range tasks {
 		key := t.Iteration
@@ -47,29 +47,29 @@ func Runs(s *cluster.Service, tasks []*cluster.Task, v view) []Run {
 		byRun[key] = append(byRun[key], t)
 	}
 	var runs []Run
-	for key, of := range byRun {
-		oldest := slices.MinFunc(of, func(a, b *cluster.Task) int { return cmp.Compare(a.SpecVersion, b.SpecVersion) })
-		places := Places(of)
+	for key, runTasks := range byRun {
+		oldest := slices.MinFunc(runTasks, func(a, b *cluster.Task) int { return cmp.Compare(a.SpecVersion, b.SpecVersion) })
+		places := Places(runTasks)
 		r := summarize(places, specOf, v)
 		r.Number, r.Current = key, key == current
 		if !job {
 			r.Number = oldest.SpecVersion
 		}
-		// Places may get their tasks one after the other.
+		// The current run is not over while some of its places have yet to get their task.
 		if r.Current && r.Over() && (len(places) < min(size(s.Spec), size(specOf(oldest))) || s.Spec.Mode.Global != nil && s.Updating()) {
 			r.State, r.Ended = swarm.TaskStateRunning, time.Time{}
 		}
 		runs = append(runs, r)
 	}
 	if byRun[current] == nil && !Idle(s) && !noReplicas(s.Spec) {
-		first.Current, first.State = true, swarm.TaskStateRunning
+		taskless.Current, taskless.State = true, swarm.TaskStateRunning
 		if s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
-			first.State, first.Err = swarm.TaskStatePending, "no suitable node has a task yet"
+			taskless.State, taskless.Err = swarm.TaskStatePending, "no suitable node has a task yet"
 		}
 		if j := s.Spec.Mode.ReplicatedJob; j != nil && j.TotalCompletions != nil && *j.TotalCompletions == 0 {
-			first.State, first.Err = swarm.TaskStatePending, "the job has 0 replicas"
+			taskless.State, taskless.Err = swarm.TaskStatePending, "the job has 0 replicas"
 		}
-		runs = append(runs, first)
+		runs = append(runs, taskless)
 	}
 	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(b.Number, a.Number) })
 	return runs

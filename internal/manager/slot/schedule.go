@@ -127,8 +127,9 @@ func runsByForce(spec *swarm.ServiceSpec, o *labels.Options) bool {
 	return !cluster.Job(spec) && RestartOf(spec).Condition != swarm.RestartPolicyConditionAny && schedule(spec, o) != nil
 }
 
-// keepRun returns a new spec with the replicas of the last run. Stack files have 0 for a service that a schedule
-// starts, which would stop the run and delete the history. A spec that changes nothing but the number is meant to.
+// keepRun returns spec with the replicas of the last run in place of 0. Stack files have 0 for a service that a schedule
+// starts, which would stop the run and delete the history. A spec that changes nothing but the number is meant to stop
+// the run, and is returned as it is.
 func keepRun(s *cluster.Service, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	if !noReplicas(spec) || !runsByForce(spec, s.OptionsOf(spec)) || !RunsByForce(s) || ScheduleIn(spec).Cronjob && s.Scheduled == nil {
 		return spec // swarm-cronjob scales to 0 itself

@@ -85,10 +85,10 @@ func UpdateOf(config *swarm.UpdateConfig) swarm.UpdateConfig {
 // starts anyway, unless its node finds that the old task has one of its volumes.
 const OldTaskTimeout = time.Minute
 
-// StopWait returns how much of its stop grace period a task with the spec own is waited for: all that users have set,
-// or nothing if the service's current spec lets tasks overlap.
-func StopWait(own, current *swarm.ServiceSpec) time.Duration {
-	if period := cluster.StopGracePeriod(own, current); period != nil && !cluster.StartsFirst(current) {
+// StopWait returns how long a replacement waits for a task with taskSpec to stop: the whole stop grace period that users
+// have set, or 0 if they have set none or the service's current spec lets tasks overlap.
+func StopWait(taskSpec, current *swarm.ServiceSpec) time.Duration {
+	if period := cluster.StopGracePeriod(taskSpec, current); period != nil && !cluster.StartsFirst(current) {
 		return *period
 	}
 	return 0

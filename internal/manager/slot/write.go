@@ -12,8 +12,8 @@ import (
 
 // The functions below change a copy of a service, which the caller writes to the store.
 
-// Update gives a service a new spec. If the spec replaces the tasks and has a command to run before that, it waits in
-// the service's Hook, and only its number of replicas counts at once.
+// Update gives a service a new spec. If the spec replaces the tasks and has a command to run before that, the spec
+// waits in the service's Hook, and only its number of replicas applies at once.
 func Update(s *cluster.Service, spec *swarm.ServiceSpec, auth string, now time.Time) {
 	spec = keepRun(s, spec)
 	if spec.Labels[labels.HookPre] == "" || !hooked(s, spec) {
@@ -92,7 +92,7 @@ func RollBack(s *cluster.Service, message string, now time.Time) {
 	waiting.PostDue, s.Hook = false, &waiting
 }
 
-// WithScale returns spec with the number of replicas of current, if it follows the load in both.
+// WithScale returns spec with the number of replicas of current, if both have the label skep.scale.
 func WithScale(spec, current *swarm.ServiceSpec) *swarm.ServiceSpec {
 	if spec.Labels[labels.Scale] == "" || current.Labels[labels.Scale] == "" || current.Mode.Replicated == nil {
 		return spec
