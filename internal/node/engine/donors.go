@@ -39,7 +39,7 @@ func (d *deps) donorsOf(hc *container.HostConfig) donors {
 // check returns an error unless each donor still has the same process. It asks the shims, since records lag behind.
 func (all donors) check(ctx context.Context) error {
 	for id, r := range all {
-		if r != nil {
+		if r != nil && r.shim != nil {
 			st, err := r.shim.Tasks.State(ctx, &taskapi.StateRequest{ID: r.c.ID})
 			if err == nil && st.Status != task.Status_STOPPED && !isClosed(r.exited) {
 				continue

@@ -13,6 +13,13 @@ import (
 	"github.com/skep-dev/skep/internal/node/hostinfo"
 )
 
+// After a reboot, the last run of a container has no shim.
+func TestDonorWithoutAShimLendsNothing(t *testing.T) {
+	if err := (donors{"db": &run{c: &Container{}}}).check(t.Context()); err == nil {
+		t.Error("a container may join the namespaces of a run that has ended")
+	}
+}
+
 // TestDonorThatEndsDuringAStartLendsNothing lets a process of the host get the donor's PID while the log collector holds the
 // start up.
 func TestDonorThatEndsDuringAStartLendsNothing(t *testing.T) {
