@@ -124,6 +124,11 @@ func sameContent(upperPath, lowerPath string) (bool, error) {
 	for {
 		n, err := io.ReadFull(upper, x)
 		m, lowerErr := io.ReadFull(lower, y)
+		for _, err := range []error{err, lowerErr} {
+			if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+				return false, err
+			}
+		}
 		if !bytes.Equal(x[:n], y[:m]) {
 			return false, nil
 		}
