@@ -21,7 +21,7 @@ import (
 const maxManifest = 8 << 20 // bytes of such a document
 
 func tooLarge(what string, size int64) error {
-	return errs.Invalidf("%s weighs %d bytes, more than the %d that such a document may", what, size, maxManifest)
+	return errs.Invalidf("%s has %d bytes, more than the limit of %d", what, size, maxManifest)
 }
 
 // limitedProvider limits the size of blobs. It is used for those that are read into memory. The
@@ -83,7 +83,10 @@ func checkDescriptor(desc ocispec.Descriptor) error {
 	if err := desc.Digest.Validate(); err != nil {
 		return errs.Invalidf("digest %q: %v", desc.Digest, err)
 	}
-	if desc.Size <= 0 || desc.Size > maxManifest {
+	if desc.Size <= 0 {
+		return errs.Invalidf("%s: invalid size %d", desc.Digest, desc.Size)
+	}
+	if desc.Size > maxManifest {
 		return tooLarge(desc.Digest.String(), desc.Size)
 	}
 	return nil

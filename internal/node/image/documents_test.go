@@ -97,11 +97,11 @@ func TestLoadRefusesLargeDocuments(t *testing.T) {
 		"OCI's configuration":    layout(t, "config"),
 	} {
 		err := s.Load(t.Context(), bytes.NewReader(data), nil)
-		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "such a document may") {
+		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "more than the limit of") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := s.Load(t.Context(), bytes.NewReader(layout(t, "none")), nil); err != nil && strings.Contains(err.Error(), "such a document may") {
+	if err := s.Load(t.Context(), bytes.NewReader(layout(t, "none")), nil); err != nil && strings.Contains(err.Error(), "more than the limit of") {
 		t.Errorf("a document of normal size was refused: %v", err)
 	}
 	if got := tags(t, s, nil); len(got) > 1 {
