@@ -124,6 +124,7 @@ func (f *Fleet) powerOn(m *Machine) error {
 		return err
 	}
 	defer gateR.Close()
+	defer gateW.Close()
 	log, err := os.OpenFile(m.LogFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
@@ -143,10 +144,9 @@ func (f *Fleet) powerOn(m *Machine) error {
 	err = errors.Join(m.save(), f.plug(m, m.Pid))
 	if err != nil {
 		gateW.Write([]byte("x")) // makes the first process exit
-		gateW.Close()
 		return err
 	}
-	return errors.Join(gateW.Close(), cmd.Process.Release())
+	return cmd.Process.Release()
 }
 
 // waitReady waits until the machine's Engine API responds.

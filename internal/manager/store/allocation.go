@@ -60,5 +60,6 @@ func (s specText) needs() (n needs, err error) {
 	if err != nil {
 		return n, err
 	}
-	return n, json.Unmarshal(b, &n)
+	err = json.Unmarshal(b, &n)
+	return n, err
 }

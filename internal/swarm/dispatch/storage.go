@@ -52,7 +52,8 @@ func (c *Client) Storage(ctx context.Context, req cluster.StorageRequest) (files
 	case rep.Err != nil:
 		return nil, clusterport.FromWire(rep.Err)
 	}
-	return files, json.Unmarshal(rep.Files, &files)
+	err = json.Unmarshal(rep.Files, &files)
+	return files, err
 }
 
 // storage passes the call of a node with a gateway to package gateways.

@@ -226,11 +226,10 @@ func (m *meshState) sameBase(w *meshState) bool {
 // flows that the change has made stale.
 func (m *mesh) change(was, want *meshState) error {
 	rebuild := was == nil || !was.sameBase(want)
-	// left says that the kernel has an IPv6 table that is no longer needed.
-	left := rebuild && len(want.addrs) == 1 && m.wire.nft.Has(nft.IP6, m.table)
+	unusedIPv6 := rebuild && len(want.addrs) == 1 && m.wire.nft.Has(nft.IP6, m.table)
 	b := m.wire.nft.Batch()
 	m.rules, m.absent = nil, false // unknown if the transaction fails
-	if left {
+	if unusedIPv6 {
 		b.DeleteTable(nft.IP6, m.table)
 	}
 	for _, addr := range want.addrs {
@@ -246,12 +245,11 @@ func (m *mesh) change(was, want *meshState) error {
 		return err
 	}
 	m.rules = want
-	// From here on, left says that a task may have left since the last change.
-	left = was == nil
+	taskLeft := was == nil // unknown counts as yes
 	for a := range want.gone {
-		left = left || !was.gone[a]
+		taskLeft = taskLeft || !was.gone[a]
 	}
-	if stale := staleMeshFlows(was, want); stale != nil || left {
+	if stale := staleMeshFlows(was, want); stale != nil || taskLeft {
 		return m.wire.forget(stale, func(a netip.Addr) bool { return !want.gone[a] }, want.vanished)
 	}
 	return nil
