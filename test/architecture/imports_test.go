@@ -21,7 +21,7 @@ var layers = []string{"front", "manager", "swarm", "node", "api", "specs", "volu
 
 // basic lists the packages that every other one may import.
 var basic = []string{"errs", "ident", "keylock", "faultfs", "template", "health", "unlockkey", "counters", "filebatch",
-	"labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize"}
+	"labels", "cronspec", "embedded", "route", "testenv", "socketfile", "sanitize", "wakeup"}
 
 var loops = []string{"services", "rollout", "allocate", "lease", "schedule", "gc", "ipfailover", "carotation", "volumes", "cron",
 	"hooks", "follow", "autoscale", "localca", "conditions", "placement", "backup", "images", "alert"}
@@ -47,6 +47,7 @@ var packages = []importRule{
 	{"counters", nil, "it counts what other packages report"},
 	{"filebatch", nil, "it encodes what clients and builds send each other"},
 	{"template", nil, "it expands templates with the values that it is given"},
+	{"wakeup", nil, "it only makes timers"},
 	{"gctune", nil, "it only sets limits of the garbage collector"},
 	{"eventbus", []string{"filters"}, "it delivers events that other packages make"},
 	{"cronspec", nil, "it computes times, whatever happens at them"},

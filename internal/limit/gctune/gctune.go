@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 )
 
 // At a high allocation rate, the heap may grow further before it is collected. A manager under many writes
@@ -66,11 +68,9 @@ func Tune(ctx context.Context) error {
 	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(samples)
 	h := heap{percent: idlePercent} // counts the allocations of the start too
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-wakeup.After(time.Second):
 		case <-ctx.Done():
 			return nil
 		}

@@ -57,6 +57,9 @@ func (w *leaderWatch) run(ctx context.Context) {
 // check checks the leader once and returns the time until the next check.
 func (w *leaderWatch) check(ctx context.Context) time.Duration {
 	l := w.log
+	if l.raft.State() == raft.Leader {
+		return l.cfg.Tick
+	}
 	if l.raft.State() != raft.Follower || l.mark.get().Lost {
 		return l.silence()
 	}

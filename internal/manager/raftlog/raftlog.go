@@ -213,7 +213,7 @@ func (l *Log) raftConfig() *raft.Config {
 	c.HeartbeatTimeout = l.cfg.Tick
 	c.ElectionTimeout = l.cfg.Tick
 	c.LeaderLeaseTimeout = l.cfg.Tick
-	c.CommitTimeout = max(l.cfg.Tick/10, time.Millisecond) // see pipeline
+	c.CommitTimeout = max(l.cfg.Tick/4, time.Millisecond) // see pipeline
 	c.MaxAppendEntries = 64
 	c.BatchApplyCh = false     // frames are batches already
 	c.ShutdownOnRemove = false // the daemon stops a demoted manager itself

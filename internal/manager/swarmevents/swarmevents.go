@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -31,17 +32,15 @@ type Watcher struct {
 // Run publishes events until ctx ends. Objects that existed before this node became a manager
 // cause none.
 func (w *Watcher) Run(ctx context.Context) error {
-	tick := time.NewTicker(lookAgain)
-	defer tick.Stop()
 	looked := time.Now()
 	for ctx.Err() == nil {
 		if st, err := w.State(); err == nil {
-			looked = w.follow(ctx, st, looked, tick.C)
+			looked = w.follow(ctx, st, looked)
 			continue // there may be a new store already
 		}
 		looked = time.Now()
 		select {
-		case <-tick.C:
+		case <-wakeup.After(lookAgain):
 		case <-w.Woken:
 		case <-ctx.Done():
 		}
@@ -52,7 +51,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 // follow publishes the changes of one store as long as this node uses it, and returns when it was
 // last in use. Changes after since are published. Older entries, which a manager that joins or
 // restarts applies again, are not.
-func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time, tick <-chan time.Time) (seen time.Time) {
+func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time) (seen time.Time) {
 	stop := st.Follow(store.Follower{
 		Whole: func(old, now store.View) {
 			last, is := st.Summaries(old), st.Summaries(now)
@@ -77,7 +76,7 @@ func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time, 
 	defer stop()
 	for seen = time.Now(); ; seen = time.Now() {
 		select {
-		case <-tick:
+		case <-wakeup.After(lookAgain):
 		case <-w.Woken:
 		case <-ctx.Done():
 			return seen

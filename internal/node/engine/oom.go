@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/events"
+
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 )
 
 // oomInterval is how often running containers are checked for processes that the kernel has killed.
@@ -12,11 +14,9 @@ const oomInterval = 2 * time.Second
 // watchMemory publishes, until the engine closes, which running containers have lost a process to
 // their memory limit. Without a limit, a container is checked only at its exit.
 func (e *Engine) watchMemory() {
-	tick := time.NewTicker(oomInterval)
-	defer tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-wakeup.After(oomInterval):
 		case <-e.deps.ctx.Done():
 			return
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/node/image"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
@@ -121,7 +122,7 @@ func (r *Reclaimer) Run(ctx context.Context) error {
 		select {
 		case <-r.wake:
 			woken = true
-		case <-time.After(interval):
+		case <-wakeup.After(interval):
 			woken = false
 		case <-ctx.Done():
 			return nil

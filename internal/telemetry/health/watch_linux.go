@@ -7,6 +7,8 @@ import (
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 )
 
 const (
@@ -33,7 +35,7 @@ func (b *Board) Watch(ctx context.Context, dir string) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(checkInterval):
+		case <-wakeup.After(checkInterval):
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/eventbus"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/front/access"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/grants"
 )
 
@@ -115,11 +116,9 @@ func (l *Log) Run(ctx context.Context) error {
 	writing, stop := context.WithCancel(context.WithoutCancel(ctx)) // ends after the last sweep
 	var writer sync.WaitGroup
 	writer.Go(func() { l.write(writing) })
-	tick := time.NewTicker(sweepTime)
-	defer tick.Stop()
 	for last := false; !last; {
 		select {
-		case <-tick.C:
+		case <-wakeup.After(sweepTime):
 		case <-ctx.Done():
 			last = true
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/access"
 	"github.com/skep-dev/skep/internal/front/access/listeners"
 	"github.com/skep-dev/skep/internal/front/access/openid"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
@@ -46,15 +47,13 @@ const checkInterval = time.Second
 // Run opens and closes the port, and closes the connections of clients whose rights have ended or changed, until
 // ctx ends.
 func (s *Server) Run(ctx context.Context) error {
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
 	defer s.close()
 	for ctx.Err() == nil {
 		st, err := s.State()
 		if err != nil {
 			s.close()
 			select {
-			case <-tick.C:
+			case <-wakeup.After(checkInterval):
 			case <-ctx.Done():
 			}
 			continue
@@ -64,7 +63,7 @@ func (s *Server) Run(ctx context.Context) error {
 			s.apply(st.View())
 			select {
 			case <-changed:
-			case <-tick.C:
+			case <-wakeup.After(checkInterval):
 				now, err := s.State()
 				same = err == nil && now == st
 			case <-ctx.Done():

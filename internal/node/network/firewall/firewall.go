@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/node/network/hostfw"
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/nft"
@@ -246,7 +247,7 @@ func (r *Rules) Run(ctx context.Context) error {
 				return nil
 			case <-wake:
 			case <-r.Others.Changed():
-			case <-time.After(checkInterval):
+			case <-wakeup.After(checkInterval):
 			}
 			if _, err := r.Check(); err != nil {
 				r.cfg.Health.Set(health.RulesGone, r.table(), err.Error())

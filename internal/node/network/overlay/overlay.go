@@ -38,6 +38,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/limit/keylock"
+	"github.com/skep-dev/skep/internal/limit/wakeup"
 	"github.com/skep-dev/skep/internal/node/network/firewall"
 	"github.com/skep-dev/skep/internal/node/network/hostport"
 	"github.com/skep-dev/skep/internal/node/network/link"
@@ -405,8 +406,8 @@ func (o *Overlay) Run(ctx context.Context) error {
 	var saving sync.WaitGroup
 	defer saving.Wait()
 	saving.Go(func() { o.names.run(ctx, o.snapshot, o.cfg.Health) })
-	tick := time.NewTicker(3 * time.Second)
-	defer tick.Stop()
+	const interval = 3 * time.Second
+	tick := wakeup.After(interval)
 	var watch <-chan time.Time // nil unless a service with published ports scales to zero
 	for round := 0; ; {
 		select {
@@ -418,7 +419,8 @@ func (o *Overlay) Run(ctx context.Context) error {
 		case <-watch:
 			watch = o.watchActivity(ctx)
 			continue
-		case <-tick.C:
+		case <-tick:
+			tick = wakeup.After(interval)
 			round++
 		}
 		if err := o.Repair(ctx, round%10 == 0); err == nil {
