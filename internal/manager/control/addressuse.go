@@ -19,11 +19,11 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 	out := network.SubnetStatuses{}
 	addrs := usedAddresses(v, n)
 	for _, sub := range subnets {
-		from := sub.Prefix.Masked()
+		pool := sub.Prefix.Masked()
 		if o := n.Spec.IPAMOptions; o != nil {
 			for _, c := range o.Configs {
 				if c.Subnet == sub.Prefix && c.Range.IsValid() {
-					from = c.Range
+					pool = c.Range
 				}
 			}
 		}
@@ -33,11 +33,11 @@ func inUse(v store.View, n *cluster.Network) *network.Status {
 			if sub.Prefix.Contains(a) {
 				st.IPsInUse++
 			}
-			if from.Contains(a) {
+			if pool.Contains(a) {
 				inRange++
 			}
 		}
-		st.DynamicIPsAvailable = cluster.FreeAddresses(from, inRange)
+		st.DynamicIPsAvailable = cluster.FreeAddresses(pool, inRange)
 		out[sub.Prefix] = st
 	}
 	return &network.Status{IPAM: network.IPAMStatus{Subnets: out}}

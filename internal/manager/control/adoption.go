@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// checkAdoption refuses a service that would adopt what a limited client has prepared under the names that it uses. Nodes do
-// the same for volumes.
+// checkAdoption refuses a service that would adopt a service, network, secret or config that a limited client has
+// created under a name in the spec. Nodes do the same for volumes.
 func (d *draft) checkAdoption() {
 	d.checkShareOwners()
 	d.checkPayloadAuthors()
@@ -25,12 +25,12 @@ func (d *draft) checkAdoption() {
 	}
 	check := func(noun string, o swarm.Annotations) {
 		if a := cluster.Squatter(o.Name, o.Labels, d.spec.Labels); a != nil {
-			or := ""
+			hint := ""
 			if len(a.Labels) > 0 {
-				or = ". If the stack is theirs, give its services (deploy.labels), secrets and configs the label " + a.Labels[0] + " in the file"
+				hint = ". If the stack is theirs, give its services (deploy.labels), secrets and configs the label " + a.Labels[0] + " in the file"
 			}
 			d.addConflict(errs.Deniedf("the %s %s was created by %s, who is limited to another part of the swarm: "+
-				"remove it, or choose another name%s", noun, o.Name, a.Name, or))
+				"remove it, or choose another name%s", noun, o.Name, a.Name, hint))
 		}
 	}
 	if _, hasAuthor := d.spec.Labels[labels.Author]; d.self != nil && !d.rollback && !hasAuthor { // a deploy replaces the whole spec
@@ -62,15 +62,16 @@ func (d *draft) exceeds(a *cluster.Author) bool {
 func (d *draft) checkPayloadAuthors() {
 	author := cluster.AuthorOf(d.spec.Labels)
 	d.eachPayload(func(noun string, o swarm.Annotations, createdAt time.Time) {
-		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.asToday(a, createdAt)) {
+		if a := cluster.AuthorOf(o.Labels); d.exceeds(a) && !author.Accepts(a, d.spec.Labels) && d.exceeds(d.withCurrentRights(a, createdAt)) {
 			d.addConflict(confine.Payload{Name: noun + " " + o.Name, Author: a}.Refusal())
 		}
 	})
 }
 
-// asToday returns the author of an object with the rights that its grant has now. A later grant of that name is another client.
-func (d *draft) asToday(a *cluster.Author, wrote time.Time) *cluster.Author {
-	if g := store.Grants.Named(d.v, cluster.GrantOf(a.Name)); g != nil && !g.CreatedAt.After(wrote) && !strings.Contains(a.Name, " and ") {
+// withCurrentRights returns the author of an object with the rights that its grant has now. It returns a unchanged if
+// the grant is newer than the object, and so another client's, or if a stands for several clients ("A and B").
+func (d *draft) withCurrentRights(a *cluster.Author, createdAt time.Time) *cluster.Author {
+	if g := store.Grants.Named(d.v, cluster.GrantOf(a.Name)); g != nil && !g.CreatedAt.After(createdAt) && !strings.Contains(a.Name, " and ") {
 		return &cluster.Author{Name: a.Name, ClientRights: g.ClientRights}
 	}
 	return a
@@ -91,7 +92,8 @@ func (d *draft) eachPayload(f func(noun string, o swarm.Annotations, createdAt t
 }
 
 // checkShareOwners refuses a service whose connections a limited client would take although it could not change the service.
-// The label skep.weight has a name, which may have been that of another service when it was checked.
+// The label skep.weight refers to a service by name, and another service may have had that name when the label was
+// checked.
 func (d *draft) checkShareOwners() {
 	for _, s := range d.v.Services() {
 		latestSpec, _ := s.Written()

@@ -10,7 +10,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// showAutomation adds to the update status of a service what its schedule and its followed image have done.
+// showAutomation adds to the update status of a service the state of its last scheduled run, and the failure of an
+// update to its followed image.
 func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
 	if cluster.Job(s.Spec) && slot.ScheduleOf(s) != nil || slot.RunsByForce(s) {
 		showRun(out, v, s)
@@ -28,18 +29,18 @@ func showAutomation(out *swarm.Service, v store.View, s *cluster.Service) {
 // started a run waits for it, and gets its failure.
 func showRun(out *swarm.Service, v store.View, s *cluster.Service) {
 	runs := slot.Runs(s, v.TasksOf(s.ID), v)
-	waits := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: cluster.WaitsForSchedule}
+	idle := &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, Message: cluster.WaitsForSchedule}
 	if len(runs) == 0 || !runs[0].Current {
-		out.UpdateStatus = waits
+		out.UpdateStatus = idle
 		return
 	}
 	r := runs[0]
 	switch t := v.Task(r.Task); {
 	case t != nil && t.SpecVersion != s.SpecVersion:
-		out.UpdateStatus = waits
-	case cluster.Job(s.Spec):
+		out.UpdateStatus = idle
+	case cluster.Job(s.Spec): // serviceAPI has set the status of a job
 	case r.State == swarm.TaskStateComplete:
-		out.UpdateStatus = waits
+		out.UpdateStatus = idle
 	case r.State == swarm.TaskStateFailed:
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &r.Started, Message: "job failed: " + r.Err}
 	}

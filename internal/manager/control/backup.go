@@ -17,7 +17,7 @@ const backupWait = 15 * time.Second
 // this manager has on disk, including entries that no majority has confirmed, because the lost
 // leader may have confirmed them to clients.
 func (a *Swarm) Backup(ctx context.Context) (state store.Frozen, err error) {
-	switch follows, err := a.calls.Follow(ctx, backupWait); {
+	switch caughtUp, err := a.calls.Follow(ctx, backupWait); {
 	case errdefs.IsUnavailable(err), errdefs.IsDeadlineExceeded(err):
 		a.log.Warn("there is no leader: the backup contains what this manager has on disk", "err", err)
 		if state, err = a.raft.OnDisk(); err != nil {
@@ -25,7 +25,7 @@ func (a *Swarm) Backup(ctx context.Context) (state store.Frozen, err error) {
 		}
 	case err != nil:
 		return state, err
-	case !follows:
+	case !caughtUp:
 		return state, errs.Unavailablef("this manager is far behind the leader: make the backup on another one")
 	default:
 		state = a.store.Freeze()

@@ -84,11 +84,11 @@ func (a *Services) check(ctx context.Context, s cluster.ProposedService, opts Se
 		_, err := a.create(ctx, createService{Spec: s.Spec, Opts: opts})
 		return err
 	}
-	now, err := findService(v, s.ID)
+	current, err := findService(v, s.ID)
 	if err != nil {
 		return err
 	}
-	_, err = a.update(ctx, updateService{Ref: s.ID, Version: now.Version, Spec: s.Spec, Opts: opts})
+	_, err = a.update(ctx, updateService{Ref: s.ID, Version: current.Version, Spec: s.Spec, Opts: opts})
 	return err
 }
 

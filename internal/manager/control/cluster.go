@@ -19,8 +19,8 @@ import (
 	"github.com/skep-dev/skep/internal/swarm/unlockkey"
 )
 
-// longest limits durations, because longer ones overflow.
-const longest = 10 * 365 * 24 * time.Hour
+// maxDuration limits durations, because longer ones overflow.
+const maxDuration = 10 * 365 * 24 * time.Hour
 
 // UpdateFlags select the tokens and keys to replace.
 type UpdateFlags struct{ RotateWorkerToken, RotateManagerToken, RotateUnlockKey bool }
@@ -113,9 +113,10 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 		return nil, outOfSequence()
 	}
 	n := *c
-	n.SpecVersion = 0
+	n.SpecVersion = 0 // zero makes this write the user's last update; see Cluster.UserVersion
 	spec := mergeSpec(*c.Spec, r.Spec)
-	if pins, set := spec.Labels[labels.Pin]; set && pins == "" { // an update without labels keeps the last one
+	// An empty value removes the label. Leaving it out does not if it is the only one: mergeSpec ignores empty labels.
+	if pins, set := spec.Labels[labels.Pin]; set && pins == "" {
 		spec.Labels = maps.Clone(spec.Labels)
 		delete(spec.Labels, labels.Pin)
 	}
@@ -137,14 +138,15 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 	if spec.Labels[labels.KeepData] != c.Spec.Labels[labels.KeepData] && v.Format() < store.FormatFifth {
 		return nil, errs.Unavailablef("--keep-data needs a newer skep on every manager")
 	}
-	spec.CAConfig.ExternalCAs = signFor(c.RootCA.Cert, spec.CAConfig.ExternalCAs)
+	spec.CAConfig.ExternalCAs = withDefaultRoot(c.RootCA.Cert, spec.CAConfig.ExternalCAs)
 	root, err := a.nextRoot(ctx, spec.CAConfig)
 	if err != nil {
 		return nil, err
 	}
 	n.RootCA = *root
+	// The gossip key is derived from the root key. Store it before that key is replaced or dropped, so it stays the same.
 	if n.GossipKey == nil && (n.RootCA.Next != nil || len(n.RootCA.Key) == 0) {
-		if n.GossipKey, err = pki.GossipKey(c.RootCA.Key, c.ID); err != nil { // the gossip key stays the same
+		if n.GossipKey, err = pki.GossipKey(c.RootCA.Key, c.ID); err != nil {
 			return nil, err
 		}
 	}
@@ -168,12 +170,12 @@ func (a *Swarm) updated(ctx context.Context, v store.View, r updateSwarm) (*clus
 
 // DefaultSpec returns the default settings of a swarm.
 func DefaultSpec() swarm.Spec {
-	history, old := int64(5), uint64(0)
+	history, oldSnapshots := int64(5), uint64(0)
 	return swarm.Spec{
 		Annotations:   swarm.Annotations{Name: "default", Labels: map[string]string{}},
 		Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &history},
 		Raft: swarm.RaftConfig{
-			SnapshotInterval: 10000, KeepOldSnapshots: &old, LogEntriesForSlowFollowers: 500,
+			SnapshotInterval: 10000, KeepOldSnapshots: &oldSnapshots, LogEntriesForSlowFollowers: 500,
 			ElectionTick: 10, HeartbeatTick: 1,
 		},
 		Dispatcher: swarm.DispatcherConfig{HeartbeatPeriod: 5 * time.Second},
@@ -181,48 +183,48 @@ func DefaultSpec() swarm.Spec {
 	}
 }
 
-// mergeSpec returns cur with the fields that are set in by.
-func mergeSpec(cur, by swarm.Spec) swarm.Spec {
+// mergeSpec returns cur with the fields that are set in update.
+func mergeSpec(cur, update swarm.Spec) swarm.Spec {
 	m := cur
-	if by.Name != "" {
-		m.Name = by.Name
+	if update.Name != "" {
+		m.Name = update.Name
 	}
-	if len(by.Labels) > 0 {
-		m.Labels = by.Labels
+	if len(update.Labels) > 0 {
+		m.Labels = update.Labels
 	}
-	if by.Orchestration.TaskHistoryRetentionLimit != nil {
-		m.Orchestration = by.Orchestration
+	if update.Orchestration.TaskHistoryRetentionLimit != nil {
+		m.Orchestration = update.Orchestration
 	}
-	if by.Raft.SnapshotInterval != 0 {
-		m.Raft.SnapshotInterval = by.Raft.SnapshotInterval
+	if update.Raft.SnapshotInterval != 0 {
+		m.Raft.SnapshotInterval = update.Raft.SnapshotInterval
 	}
-	if by.Raft.KeepOldSnapshots != nil {
-		m.Raft.KeepOldSnapshots = by.Raft.KeepOldSnapshots
+	if update.Raft.KeepOldSnapshots != nil {
+		m.Raft.KeepOldSnapshots = update.Raft.KeepOldSnapshots
 	}
-	if by.Raft.LogEntriesForSlowFollowers != 0 {
-		m.Raft.LogEntriesForSlowFollowers = by.Raft.LogEntriesForSlowFollowers
+	if update.Raft.LogEntriesForSlowFollowers != 0 {
+		m.Raft.LogEntriesForSlowFollowers = update.Raft.LogEntriesForSlowFollowers
 	}
-	if by.Raft.ElectionTick != 0 {
-		m.Raft.ElectionTick = by.Raft.ElectionTick
+	if update.Raft.ElectionTick != 0 {
+		m.Raft.ElectionTick = update.Raft.ElectionTick
 	}
-	if by.Raft.HeartbeatTick != 0 {
-		m.Raft.HeartbeatTick = by.Raft.HeartbeatTick
+	if update.Raft.HeartbeatTick != 0 {
+		m.Raft.HeartbeatTick = update.Raft.HeartbeatTick
 	}
-	if by.Dispatcher.HeartbeatPeriod != 0 {
-		m.Dispatcher = by.Dispatcher
+	if update.Dispatcher.HeartbeatPeriod != 0 {
+		m.Dispatcher = update.Dispatcher
 	}
-	if by.CAConfig.NodeCertExpiry != 0 {
-		m.CAConfig.NodeCertExpiry = by.CAConfig.NodeCertExpiry
+	if update.CAConfig.NodeCertExpiry != 0 {
+		m.CAConfig.NodeCertExpiry = update.CAConfig.NodeCertExpiry
 	}
-	m.CAConfig.ExternalCAs = by.CAConfig.ExternalCAs
-	m.CAConfig.SigningCACert, m.CAConfig.SigningCAKey = by.CAConfig.SigningCACert, by.CAConfig.SigningCAKey
-	if by.CAConfig.ForceRotate != 0 {
-		m.CAConfig.ForceRotate = by.CAConfig.ForceRotate
+	m.CAConfig.ExternalCAs = update.CAConfig.ExternalCAs
+	m.CAConfig.SigningCACert, m.CAConfig.SigningCAKey = update.CAConfig.SigningCACert, update.CAConfig.SigningCAKey
+	if update.CAConfig.ForceRotate != 0 {
+		m.CAConfig.ForceRotate = update.CAConfig.ForceRotate
 	}
-	if by.TaskDefaults.LogDriver != nil {
-		m.TaskDefaults = by.TaskDefaults
+	if update.TaskDefaults.LogDriver != nil {
+		m.TaskDefaults = update.TaskDefaults
 	}
-	m.EncryptionConfig = by.EncryptionConfig
+	m.EncryptionConfig = update.EncryptionConfig
 	return m
 }
 
@@ -239,8 +241,8 @@ func specViolations(s swarm.Spec) (found violations) {
 	}
 	if e := s.CAConfig.NodeCertExpiry; e < pki.MinValidity {
 		found.add(invalid("minimum certificate expiry time is: %v", pki.MinValidity))
-	} else if e > longest {
-		found.add(invalid("maximum certificate expiry time is: %v", longest))
+	} else if e > maxDuration {
+		found.add(invalid("maximum certificate expiry time is: %v", maxDuration))
 	}
 	if s.Raft.ElectionTick <= s.Raft.HeartbeatTick {
 		found.add(invalid("invalid election tick %d: it must be larger than the heartbeat tick (%d)", s.Raft.ElectionTick, s.Raft.HeartbeatTick))
@@ -280,7 +282,7 @@ func Bootstrap(f Founding) ([]store.Change, error) {
 	if err := specViolations(spec).first(); err != nil {
 		return nil, err
 	}
-	spec.CAConfig.ExternalCAs = signFor(f.RootCA.Cert, spec.CAConfig.ExternalCAs)
+	spec.CAConfig.ExternalCAs = withDefaultRoot(f.RootCA.Cert, spec.CAConfig.ExternalCAs)
 	c := &cluster.Cluster{
 		ID: f.ClusterID, Spec: &spec, RootCA: f.RootCA, UnlockKey: f.UnlockKey, Format: store.Format,
 		DefaultAddrPool: f.Request.DefaultAddrPool, SubnetSize: f.Request.SubnetSize, DataPathPort: f.Request.DataPathPort,
@@ -371,17 +373,17 @@ func ForceNewCluster(v store.View, nodeID, addr string) []store.Change {
 }
 
 // Restored returns the changes that make a new manager the only one of a restored swarm. It gets
-// the labels and the availability of the node place, which made the backup. That node is removed,
+// the labels and the availability of the node formerID, which made the backup. That node is removed,
 // so that the old host is refused if it comes back.
-func Restored(v store.View, place string, f Founding, now time.Time) []store.Change {
+func Restored(v store.View, formerID string, f Founding, now time.Time) []store.Change {
 	spec := swarm.NodeSpec{Annotations: swarm.Annotations{Labels: map[string]string{}}, Availability: swarm.NodeAvailabilityActive}
 	var out []store.Change
 	for _, c := range ForceNewCluster(v, f.NodeID, f.Addr) {
-		if c.ID != place {
+		if c.ID != formerID {
 			out = append(out, c)
 		}
 	}
-	if old := v.Node(place); old != nil {
+	if old := v.Node(formerID); old != nil {
 		spec = *old.Spec
 		c := *v.Cluster()
 		forgetNode(&c, old, now)

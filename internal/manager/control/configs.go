@@ -19,6 +19,6 @@ func newConfigs(t *calls.Table) *Configs {
 		asSecret: func(c *swarm.ConfigSpec) *swarm.SecretSpec {
 			return &swarm.SecretSpec{Annotations: c.Annotations, Data: c.Data, Templating: c.Templating}
 		},
-		notes: func(c *swarm.ConfigSpec) *swarm.Annotations { return &c.Annotations },
+		annotations: func(c *swarm.ConfigSpec) *swarm.Annotations { return &c.Annotations },
 	}
 }

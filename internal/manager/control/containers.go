@@ -71,13 +71,14 @@ func (a *Tasks) container(_ context.Context, r refReq) (cluster.TaskContainer, e
 		names = append(names, cmp.Or(taskName(v, t), t.ID))
 	}
 	slices.Sort(names)
-	if more := len(names) - maxNamed; more > 0 {
-		return cluster.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s and %d others", r.Ref, strings.Join(names[:maxNamed], ", "), more)
+	if omitted := len(names) - maxNamed; omitted > 0 {
+		return cluster.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s and %d others", r.Ref, strings.Join(names[:maxNamed], ", "), omitted)
 	}
 	return cluster.TaskContainer{}, errs.Invalidf("%s is ambiguous: it can be %s", r.Ref, strings.Join(names, " or "))
 }
 
-// precedence orders the tasks that a reference can mean: 0 for those that have ended.
+// precedence ranks the tasks that a reference can mean. The highest wins: 3 if the task runs, 2 if it starts, 1 if it
+// is being stopped, and 0 if it has ended.
 func precedence(t *cluster.Task) int {
 	switch {
 	case t.Status.State > cluster.StateRunning:
@@ -99,11 +100,12 @@ func refersTo(v store.View, t *cluster.Task, ref string) bool {
 	if s == nil || !strings.HasPrefix(ref, s.Spec.Name+".") {
 		return false
 	}
-	place, exact := strings.CutSuffix(ref, "."+t.ID)
+	withoutID, hasID := strings.CutSuffix(ref, "."+t.ID)
 	name := strings.TrimSuffix(t.Name(s.Spec.Name), "."+t.ID)
-	if place == name {
+	if withoutID == name {
 		return true
 	}
+	// The task of a global service can also be named SERVICE.HOSTNAME.
 	n := v.Node(t.NodeID)
-	return !exact && t.Slot == 0 && n != nil && ref == s.Spec.Name+"."+hostname(n)
+	return !hasID && t.Slot == 0 && n != nil && ref == s.Spec.Name+"."+hostname(n)
 }

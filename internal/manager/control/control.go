@@ -97,8 +97,9 @@ type updateReq[Spec any] struct {
 
 // stale reports whether the spec has changed since the user read the object. Control loops also
 // create versions of an object, for example with the state of a node, but they do not change its
-// spec.
-func stale(read, spec, now uint64) bool { return read < spec || read > now }
+// spec. The arguments are versions of the object: the one that the user read, the one that last
+// changed the spec, and the current one.
+func stale(read, spec, current uint64) bool { return read < spec || read > current }
 
 // Errors of Docker's managers start with the gRPC code, because Docker's daemon passes them on
 // unchanged.

@@ -69,6 +69,7 @@ func orEmpty(labels map[string]string) map[string]string {
 	return labels
 }
 
+// serviceAPI returns a service for clients. If defaults is set, the defaults of its spec are filled in.
 func serviceAPI(v store.View, s *cluster.Service, defaults bool) swarm.Service {
 	out := swarm.Service{
 		ID: s.ID, Meta: s.API(), Spec: *s.Spec, PreviousSpec: s.Previous, UpdateStatus: s.Update,
@@ -114,7 +115,7 @@ func failedTask(v store.View, s *cluster.Service) (failure *cluster.Task) {
 	doneSlots, failedSlots := map[cluster.SlotKey]bool{}, map[cluster.SlotKey]bool{}
 	for _, t := range v.TasksOf(s.ID) {
 		switch t = t.Seen(); {
-		case t.Iteration != s.JobIteration:
+		case t.Iteration != s.JobIteration: // from an earlier run
 		case t.Status.State == cluster.StateComplete:
 			doneSlots[t.Key()] = true
 		case t.Desired <= cluster.StateRunning:
@@ -152,8 +153,8 @@ func desiredAPI(t *cluster.Task) swarm.TaskState {
 	return t.Desired.API()
 }
 
-// ownOfTask returns a task without its spec and networks, which it shares with other tasks.
-func ownOfTask(v store.View, t *cluster.Task) swarm.Task {
+// bareTaskAPI returns a task without its spec and networks, which it shares with other tasks.
+func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 	t = t.Seen()
 	out := swarm.Task{
 		ID:          t.ID,
@@ -198,7 +199,7 @@ func taskSpec(v store.View, t *cluster.Task) swarm.TaskSpec {
 }
 
 func taskAPI(v store.View, t *cluster.Task) swarm.Task {
-	out := ownOfTask(v, t)
+	out := bareTaskAPI(v, t)
 	out.Spec = taskSpec(v, t)
 	if t.Attach != nil {
 		out.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: t.Attach.ContainerID}
@@ -218,8 +219,8 @@ func taskAPI(v store.View, t *cluster.Task) swarm.Task {
 	return out
 }
 
-// waits is the network option that shows why a network is not ready. The API has no field for it.
-const waits = "skep.waits"
+// optionWaits is the network option that shows why a network is not ready. The API has no field for it.
+const optionWaits = "skep.waits"
 
 // networkOptions returns the options of a network, with its VNI as in Docker, and with the reason
 // if it is not ready.
@@ -232,7 +233,7 @@ func networkOptions(n *cluster.Network) map[string]string {
 		out["com.docker.network.driver.overlay.vxlanid_list"] = strconv.FormatUint(uint64(n.VNI), 10)
 	}
 	if n.AllocErr != "" {
-		out[waits] = n.AllocErr
+		out[optionWaits] = n.AllocErr
 	}
 	return out
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // inheritedAuth returns the stored registry credentials for an update that brings none. They may be an admin's, so a limited
-// client does not get them sent to another registry.
+// client does not get them sent to another registry. from is ServiceOptions.AuthFrom.
 func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) string {
 	old, auth := s.Written()
 	previous := from == string(swarm.RegistryAuthFromPreviousSpec) // a client can ask for it without becoming the author
@@ -21,7 +21,7 @@ func inheritedAuth(s *cluster.Service, spec *swarm.ServiceSpec, from string) str
 		return auth
 	}
 	oldContainer := cmp.Or(old, &swarm.ServiceSpec{}).TaskTemplate.ContainerSpec
-	if now := spec.TaskTemplate.ContainerSpec; oldContainer == nil || now == nil || !confine.SameRegistry(oldContainer.Image, now.Image) {
+	if newContainer := spec.TaskTemplate.ContainerSpec; oldContainer == nil || newContainer == nil || !confine.SameRegistry(oldContainer.Image, newContainer.Image) {
 		return ""
 	}
 	return auth

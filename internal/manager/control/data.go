@@ -14,18 +14,18 @@ import (
 
 // checkDataLabels refuses labels about data that would have no effect.
 func (d *draft) checkDataLabels() {
-	o, named := d.options(), len(cluster.NamedVolumes(d.spec)) > 0
+	o, hasNamedVolume := d.options(), len(cluster.NamedVolumes(d.spec)) > 0
 	keeps, backsUp := o.KeepData != nil && *o.KeepData, o.Backup != ""
 	const needsVolume = "the label %s needs a named volume on the node's disk: bind mounts, anonymous volumes, and volumes " +
 		"with a plugin or mount options are not covered"
 	switch {
 	case (keeps || backsUp) && d.v.Format() < store.FormatFifth:
 		d.add(errs.Unavailablef("the labels %s and %s need a newer skep on every manager", labels.KeepData, labels.Backup))
-	case keeps && !named:
+	case keeps && !hasNamedVolume:
 		d.add(invalid(needsVolume, labels.KeepData))
 	case keeps && (d.spec.Mode.Global != nil || d.spec.Mode.GlobalJob != nil):
 		d.add(invalid("the label %s is for replicated services: the tasks of a global one never change their node", labels.KeepData))
-	case backsUp && !named && o.BackupCommand == nil:
+	case backsUp && !hasNamedVolume && o.BackupCommand == nil:
 		d.add(invalid(needsVolume, labels.Backup))
 	case o.BackupCommand != nil && (o.BackupMethod != "" || o.BackupPause != 0):
 		d.add(invalid("the label %s copies no volume, so %s and %s have no effect", labels.BackupCommand, labels.BackupMethod, labels.BackupPause))
@@ -39,7 +39,8 @@ func (d *draft) checkDataLabels() {
 	}
 }
 
-// showMove shows an update as running while a task waits for its data to follow a constraint. No task shows that.
+// showMove shows an update as running while an outdated task waits for its volumes to move to a node that meets the
+// constraints. The status of the task does not show that wait.
 func showMove(out *swarm.Service, v store.View, s *cluster.Service) {
 	for _, t := range store.Transfers.List(v) {
 		waits := func(task *cluster.Task) bool {

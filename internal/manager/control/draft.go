@@ -45,11 +45,11 @@ func (d draft) settle() error {
 	if self == nil || len(found) == 0 {
 		return found.first()
 	}
-	now := *self.Spec
-	if err := normalize(&now); err != nil {
+	current := *self.Spec
+	if err := normalize(&current); err != nil {
 		return err
 	}
-	oldViolations := check(&now, false)
+	oldViolations := check(&current, false)
 	// Clients older than Docker 17.04 roll back by writing the previous spec themselves.
 	if self.Previous != nil {
 		previous := *self.Previous
@@ -58,7 +58,8 @@ func (d draft) settle() error {
 		}
 		oldViolations = append(oldViolations, check(&previous, true)...)
 	}
-	if !equalJSON(spec.TaskTemplate, now.TaskTemplate) { // new tasks may have more that a limited client must not get
+	// An old denial does not excuse a changed task template, which may give a limited client further rights.
+	if !equalJSON(spec.TaskTemplate, current.TaskTemplate) {
 		oldViolations = slices.DeleteFunc(oldViolations, errdefs.IsPermissionDenied)
 	}
 	return found.beyond(oldViolations)

@@ -61,7 +61,7 @@ func hostname(n *cluster.Node) string {
 	return n.Description.Hostname
 }
 
-// findNoun does the same for objects whose names are in the store.
+// findNoun is find for the kinds of objects that the store can look up by name.
 func findNoun[T any](v store.View, n *store.Noun[T], ref string) (*T, error) {
 	if o := n.Get(v, ref); o != nil {
 		return o, nil

@@ -14,6 +14,7 @@ import (
 
 // foreignWarnings says what skep does with a service's labels for programs that run schedules or update images.
 func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
+	// leftTo reports whether program runs as a service. If so, it adds a warning that skep leaves the work to it.
 	leftTo := func(program, what string) bool {
 		other := slot.Running(v.Services(), program)
 		if other != nil {
@@ -41,7 +42,7 @@ func foreignWarnings(v store.View, spec *swarm.ServiceSpec) (all []string) {
 	case err != nil:
 		all = append(all, fmt.Sprintf("skep does not follow the image of %s, because of %v", spec.Name, err))
 	case f == nil || f.Program == "" || leftTo(f.Program, "image updates"):
-	case cluster.Job(spec) && slot.ScheduleIn(spec) == nil && !f.Jobs:
+	case cluster.Job(spec) && slot.ScheduleIn(spec) == nil && !f.Jobs: // such a job is not updated
 	case len(f.Ignored) > 0:
 		all = append(all, fmt.Sprintf("skep follows the image of %s in place of %s; these labels have no effect: %s", spec.Name, f.Program, strings.Join(f.Ignored, ", ")))
 	default:

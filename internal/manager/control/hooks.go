@@ -39,12 +39,12 @@ func showHook(out *swarm.Service, v store.View, s *cluster.Service) {
 	case h.Failure != "":
 		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &h.Since, Message: h.Failure}
 	case h.Before() || s.Update == nil || s.Update.State == swarm.UpdateStateCompleted:
-		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting(noNode(v, h.Job))}
+		out.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, StartedAt: &h.Since, Message: h.Waiting(unassignedReason(v, h.Job))}
 	}
 }
 
-// noNode returns why the task of a hook's job has no node, or "".
-func noNode(v store.View, job string) string {
+// unassignedReason returns why the task of a hook's job has no node, or "".
+func unassignedReason(v store.View, job string) string {
 	if job == "" {
 		return ""
 	}
@@ -67,6 +67,7 @@ func (a *Services) BehindHooks(ctx context.Context) ([]swarm.Service, error) {
 func hookJobs(v store.View, s *cluster.Service) (jobs []*cluster.Service) {
 	for _, name := range []string{s.Spec.Name + "-pre-update", s.Spec.Name + "-post-update"} {
 		job := v.ServiceByName(name)
+		// The job may have another name if this one is too long or belongs to another service, or during a hook.
 		if len(name) > maxNameLen || s.Hook != nil || job != nil && (job.HookOf == nil || job.HookOf.Service != s.ID) {
 			return slot.HookJobs(v.Services(), s)
 		}

@@ -32,12 +32,12 @@ func (a *Services) pushed(ctx context.Context, r imagePushed) (names []string, e
 		if c == nil || slot.FollowOf(s, s.Spec) == nil {
 			return false
 		}
-		of, err := reference.ParseNormalizedNamed(c.Image)
-		if err != nil || of.Name() != image.Name() {
+		serviceImage, err := reference.ParseNormalizedNamed(c.Image)
+		if err != nil || serviceImage.Name() != image.Name() {
 			return false
 		}
-		has, ok := reference.TagNameOnly(of).(reference.Tagged)
-		return !tagged || ok && has.Tag() == tag.Tag()
+		serviceTag, ok := reference.TagNameOnly(serviceImage).(reference.Tagged)
+		return !tagged || ok && serviceTag.Tag() == tag.Tag()
 	}
 	if !slices.ContainsFunc(a.store.View().Services(), follows) {
 		return []string{}, nil

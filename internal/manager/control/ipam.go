@@ -60,9 +60,9 @@ func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 	}
 	out := &swarm.IPAMOptions{Driver: swarm.Driver{Name: cmp.Or(in.Driver, ownIPAM), Options: in.Options}}
 	var all cluster.Subnets
-	names := 0
+	auxAddresses := 0
 	for _, c := range in.Config {
-		names += len(c.AuxAddress)
+		auxAddresses += len(c.AuxAddress)
 		if !c.Subnet.IsValid() {
 			if c.Gateway.IsValid() || c.IPRange.IsValid() || len(c.AuxAddress) > 0 {
 				return nil, errs.Invalidf("every ip-range or gateway must have a corresponding subnet")
@@ -74,7 +74,7 @@ func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 		}
 		sub := cluster.Subnet{Prefix: c.Subnet.Masked(), Gateway: c.Gateway}
 		for _, other := range all {
-			if !anywhere(other.Prefix) && !anywhere(sub.Prefix) && other.Prefix.Overlaps(sub.Prefix) {
+			if !isSizeOnly(other.Prefix) && !isSizeOnly(sub.Prefix) && other.Prefix.Overlaps(sub.Prefix) {
 				return nil, errs.Invalidf("the subnets %s and %s overlap", other.Prefix, sub.Prefix)
 			}
 		}
@@ -82,7 +82,7 @@ func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 		out.Configs = append(out.Configs, swarm.IPAMConfig{Subnet: sub.Prefix, Range: c.IPRange, Gateway: c.Gateway})
 	}
 	switch {
-	case len(reserved(in)) < names:
+	case len(reserved(in)) < auxAddresses:
 		return nil, errs.Invalidf("two reserved addresses (--aux-address) have one name")
 	case len(in.Options)+len(out.Configs) == 0 && out.Driver.Name == ownIPAM:
 		return nil, nil
@@ -91,19 +91,19 @@ func ipamOf(r *network.CreateRequest) (*swarm.IPAMOptions, error) {
 }
 
 func checkSubnet(c network.IPAMConfig) error {
-	least, most := 8, 29
+	minBits, maxBits := 8, 29
 	if c.Subnet.Addr().Is6() {
-		least, most = 16, 125
+		minBits, maxBits = 16, 125
 	}
 	switch a := c.Subnet.Addr(); {
-	case anywhere(c.Subnet) && (c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0):
+	case isSizeOnly(c.Subnet) && (c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0):
 		return errs.Invalidf("invalid subnet %s: it stands for any of its size, which cannot have a range, a gateway or an auxiliary address", c.Subnet)
-	case anywhere(c.Subnet) && c.Subnet.Bits() == 0: // of the default size
+	case isSizeOnly(c.Subnet) && c.Subnet.Bits() == 0: // of the default size
 		return nil
 	case a.Is4In6():
 		return errs.Invalidf("the subnet %s is an IPv4-mapped IPv6 address", c.Subnet)
-	case c.Subnet.Bits() < least || c.Subnet.Bits() > most:
-		return errs.Invalidf("the subnet %s must have a prefix of %d to %d bits", c.Subnet, least, most)
+	case c.Subnet.Bits() < minBits || c.Subnet.Bits() > maxBits:
+		return errs.Invalidf("the subnet %s must have a prefix of %d to %d bits", c.Subnet, minBits, maxBits)
 	case a.IsLoopback() || a.IsMulticast() || a.IsLinkLocalUnicast():
 		return errs.Invalidf("the subnet %s cannot be a network's", c.Subnet)
 	case c.Gateway.IsValid() && !c.Subnet.Contains(c.Gateway):
@@ -129,12 +129,12 @@ func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm
 	if len(all) > maxSubnets {
 		return errs.Invalidf("a network of %d subnets: it may have %d", len(all), maxSubnets)
 	}
-	sixes := 0
+	ipv6Subnets := 0
 	for i, sub := range all {
 		if !sub.Is6() {
 			continue
 		}
-		if sixes++; sixes > 1 {
+		if ipv6Subnets++; ipv6Subnets > 1 {
 			return errs.Invalidf("a swarm's network can have only one IPv6 subnet, because each IPv6 address is derived from an IPv4 address")
 		}
 		if disablesIPv6(r) {
@@ -142,10 +142,10 @@ func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm
 		}
 		// An IPv6 address has the same offset in its subnet as its IPv4 address.
 		inRange := append(cluster.Subnets{}, all...)
-		if rang := configs[i].Range; rang.IsValid() {
-			inRange[i].Prefix = rang
-			if rang.Masked().Addr() != sub.Prefix.Addr() {
-				return errs.Invalidf("the range %s must begin where its subnet %s does", rang, sub.Prefix)
+		if ipRange := configs[i].Range; ipRange.IsValid() {
+			inRange[i].Prefix = ipRange
+			if ipRange.Masked().Addr() != sub.Prefix.Addr() {
+				return errs.Invalidf("the range %s must begin where its subnet %s does", ipRange, sub.Prefix)
 			}
 		}
 		if !inRange.Fits() {
@@ -155,8 +155,8 @@ func checkSubnets(r *network.CreateRequest, all cluster.Subnets, configs []swarm
 	return nil
 }
 
-// anywhere reports whether a subnet such as 0.0.0.0/24 or ::/64 stands for any free one of its size.
-func anywhere(subnet netip.Prefix) bool { return subnet.Addr().IsUnspecified() }
+// isSizeOnly reports whether a subnet such as 0.0.0.0/24 or ::/64 stands for any free one of its size.
+func isSizeOnly(subnet netip.Prefix) bool { return subnet.Addr().IsUnspecified() }
 
 // takeSizes removes the subnets from ipam for which the user gave only a size and returns
 // them. The allocator replaces them by free subnets of the swarm's address pools.
@@ -167,7 +167,7 @@ func takeSizes(ipam *swarm.IPAMOptions, c *cluster.Cluster) (sizes []netip.Prefi
 	var configs []swarm.IPAMConfig
 	for _, config := range ipam.Configs {
 		size := config.Subnet
-		if !anywhere(size) {
+		if !isSizeOnly(size) {
 			configs = append(configs, config)
 			continue
 		}

@@ -11,7 +11,8 @@ import (
 )
 
 // withoutLogPlugin returns a task's spec without its log driver if that is a managed plugin, which checks its options
-// itself. A name that neither the swarm nor a node knows stays, so that a misspelt driver stops no task.
+// itself. A driver that neither the swarm nor a node knows stays in the spec, so that a misspelt name is refused before
+// an update stops any task.
 func withoutLogPlugin(v store.View, t swarm.TaskSpec) *swarm.TaskSpec {
 	if t.LogDriver != nil && hasPlugin(v, t.LogDriver.Name) {
 		t.LogDriver = nil
@@ -19,6 +20,7 @@ func withoutLogPlugin(v store.View, t swarm.TaskSpec) *swarm.TaskSpec {
 	return &t
 }
 
+// hasPlugin reports whether name is a plugin of the swarm, or a managed plugin of a node that may be a log driver.
 func hasPlugin(v store.View, name string) bool {
 	ofSwarm := func(p *cluster.Plugin) bool { return !p.Removed && cluster.SamePlugin(p.Name, name) }
 	ofNode := func(p swarm.PluginDescription) bool {

@@ -121,8 +121,8 @@ func (a *Networks) create(ctx context.Context, r network.CreateRequest) (string,
 		Internal:            r.Internal, Attachable: r.Attachable, Ingress: r.Ingress, IPAMOptions: ipam, Scope: "swarm",
 		IPv6Enabled: wantsIPv6(&r), ConfigFrom: r.ConfigFrom,
 	}}
-	special := !n.Overlay() || n.Spec.IPv6Enabled || n.Encrypted() || len(n.Reserved)+len(sizes) > 0 || ipam != nil && len(ipam.Configs) > 1 || n.Plugin() != ""
-	if special && v.Format() < store.FormatSecond {
+	needsNewFormat := !n.Overlay() || n.Spec.IPv6Enabled || n.Encrypted() || len(n.Reserved)+len(sizes) > 0 || ipam != nil && len(ipam.Configs) > 1 || n.Plugin() != ""
+	if needsNewFormat && v.Format() < store.FormatSecond {
 		return "", errs.Unavailablef("networks with IPv6, several subnets, subnets given by their size, reserved addresses, encryption, another driver or another IPAM driver need a newer skep on every manager")
 	}
 	err = a.calls.Propose(ctx, store.Networks.Create(n))
@@ -131,14 +131,14 @@ func (a *Networks) create(ctx context.Context, r network.CreateRequest) (string,
 	}
 	if err == nil && n.Overlay() {
 		a.awaitSubnet(ctx, n.ID)
-		err = a.refusedByPlugin(ctx, n.ID)
+		err = a.removeIfRefused(ctx, n.ID)
 	}
 	return n.ID, err
 }
 
-// refusedByPlugin removes a new network and returns the error if its IPAM plugin has already
+// removeIfRefused removes a new network and returns the error if its IPAM plugin has already
 // refused it.
-func (a *Networks) refusedByPlugin(ctx context.Context, id string) error {
+func (a *Networks) removeIfRefused(ctx context.Context, id string) error {
 	n := a.store.View().Network(id)
 	if n == nil || n.Plugin() == "" || n.Subnet.IsValid() || n.AllocErr == "" {
 		return nil
@@ -153,19 +153,19 @@ func (a *Networks) refusedByPlugin(ctx context.Context, id string) error {
 // creates networks with a driver other than overlay itself: a bridge without further settings, and
 // others from a config-only network.
 func checkDriver(r *network.CreateRequest) error {
-	from := r.ConfigFrom != nil && r.ConfigFrom.Network != ""
-	own := r.IPAM != nil && (len(r.IPAM.Config) > 0 || cmp.Or(r.IPAM.Driver, ownIPAM) != ownIPAM)
+	hasConfigFrom := r.ConfigFrom != nil && r.ConfigFrom.Network != ""
+	hasIPAM := r.IPAM != nil && (len(r.IPAM.Config) > 0 || cmp.Or(r.IPAM.Driver, ownIPAM) != ownIPAM)
 	switch r.Driver {
 	case "", "overlay":
 		return nil
 	case "host", "null":
 		return errs.Deniedf("only one instance of %q network is allowed", r.Driver)
 	case "bridge":
-		if own || from && len(r.Options) > 0 {
+		if hasIPAM || hasConfigFrom && len(r.Options) > 0 {
 			return invalid("each node makes a swarm's network of driver bridge itself, with a subnet of its own: make a network with --config-only there that says more, and name it with --config-from")
 		}
 	case "macvlan", "ipvlan":
-		if !from || own || len(r.Options) > 0 {
+		if !hasConfigFrom || hasIPAM || len(r.Options) > 0 {
 			return invalid("each node makes a swarm's network of driver %s itself, of a network that was made there with --config-only: say which with --config-from, and nothing else of it", r.Driver)
 		}
 	default:
@@ -177,14 +177,15 @@ func checkDriver(r *network.CreateRequest) error {
 	return nil
 }
 
-// subnetAnswer limits how long Create waits for the subnet, which takes some milliseconds.
+// subnetWait limits how long Create waits for the subnet, which takes some milliseconds.
 // The next request of the client can then see it.
-const subnetAnswer = 500 * time.Millisecond
+const subnetWait = 500 * time.Millisecond
 
+// awaitSubnet waits up to subnetWait until a network has a subnet or an allocation error, or is removed.
 func (a *Networks) awaitSubnet(ctx context.Context, id string) {
 	wake, stop := a.store.Watch(store.KindNetwork)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, subnetAnswer)
+	ctx, cancel := context.WithTimeout(ctx, subnetWait)
 	defer cancel()
 	for {
 		if n := a.store.View().Network(id); n == nil || n.Subnet.IsValid() || n.AllocErr != "" {
@@ -229,15 +230,15 @@ func networkRemoval(v store.View, ref string) ([]store.Change, error) {
 			}
 		}
 	}
-	ending := n.Leased != nil // the plugin must release the addresses first
+	mustWait := n.Leased != nil // the plugin must release the addresses first
 	for _, t := range v.TasksIn(n.ID) {
 		orphan := t.Attach == nil && v.Service(t.ServiceID) == nil // a task of a removed service, which is about to end
 		if t.Active() && !orphan {
 			return nil, precondition("network %s is in use by task %s", n.ID, t.ID)
 		}
-		ending = ending || !t.Status.State.Terminal()
+		mustWait = mustWait || !t.Status.State.Terminal()
 	}
-	if !ending {
+	if !mustWait {
 		return []store.Change{store.Networks.Delete(n)}, nil
 	}
 	tombstone := *n

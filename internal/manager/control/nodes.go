@@ -248,11 +248,11 @@ func (a *Nodes) inRaft(n *cluster.Node) bool {
 // forgetNode adds a removed node to RemovedNodes until its certificates have expired, including
 // one that may have been issued just now.
 func forgetNode(c *cluster.Cluster, n *cluster.Node, now time.Time) {
-	ends := now.Add(c.Spec.CAConfig.NodeCertExpiry + time.Hour)
-	if n.CertificateEnds.After(ends) { // issued with an earlier, longer validity
-		ends = n.CertificateEnds
+	expires := now.Add(c.Spec.CAConfig.NodeCertExpiry + time.Hour)
+	if n.CertificateEnds.After(expires) { // issued with an earlier, longer validity
+		expires = n.CertificateEnds
 	}
-	expiries := map[string]time.Time{n.ID: ends}
+	expiries := map[string]time.Time{n.ID: expires}
 	for id, expiry := range c.RemovedNodes {
 		if expiry.After(now) {
 			expiries[id] = expiry

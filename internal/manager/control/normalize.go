@@ -45,8 +45,8 @@ func normalize(s *swarm.ServiceSpec) error {
 }
 
 func normalizeMode(m *swarm.ServiceMode) {
-	none := m.Replicated == nil && m.Global == nil && m.ReplicatedJob == nil && m.GlobalJob == nil
-	if none || m.Replicated != nil && m.Replicated.Replicas == nil {
+	noMode := m.Replicated == nil && m.Global == nil && m.ReplicatedJob == nil && m.GlobalJob == nil
+	if noMode || m.Replicated != nil && m.Replicated.Replicas == nil {
 		one := uint64(1)
 		m.Replicated = &swarm.ReplicatedService{Replicas: &one}
 	}

@@ -18,15 +18,15 @@ import (
 // Payloads implements the calls about secrets and configs, which only differ in whether users can
 // read the content. T is the stored object, Spec is what users write, and Shown is what they read.
 type Payloads[T, Spec, Shown any] struct {
-	calls    *calls.Table
-	store    *store.Store
-	noun     *store.Noun[T]
-	limit    int // one more than the largest size
-	object   func(id string, spec *Spec) *T
-	spec     func(*T) *Spec
-	asSecret func(*Spec) *swarm.SecretSpec
-	notes    func(*Spec) *swarm.Annotations
-	toAPI    func(*T) Shown
+	calls       *calls.Table
+	store       *store.Store
+	noun        *store.Noun[T]
+	limit       int // one more than the largest size
+	object      func(id string, spec *Spec) *T
+	spec        func(*T) *Spec
+	asSecret    func(*Spec) *swarm.SecretSpec
+	annotations func(*Spec) *swarm.Annotations
+	toAPI       func(*T) Shown
 }
 
 // List lists the objects that match the filters.
@@ -40,7 +40,7 @@ func (p *Payloads[T, Spec, Shown]) list(_ context.Context, r listReq) ([]Shown, 
 	}
 	var out []Shown
 	for _, o := range p.noun.List(p.store.View()) {
-		if payloadPasses(r.Filters, p.noun.Head(o).ID, p.notes(p.spec(o))) {
+		if payloadMatches(r.Filters, p.noun.Head(o).ID, p.annotations(p.spec(o))) {
 			out = append(out, p.toAPI(o))
 		}
 	}
@@ -97,7 +97,7 @@ func (p *Payloads[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]
 	if err := checkRelabelling(p.asSecret(p.spec(old)), p.asSecret(&r.Spec)); err != nil {
 		return none{}, err
 	}
-	if err := labels.Check(nounOf[p.noun.Name], p.notes(&r.Spec).Labels, p.notes(p.spec(old)).Labels); err != nil {
+	if err := labels.Check(nounOf[p.noun.Name], p.annotations(&r.Spec).Labels, p.annotations(p.spec(old)).Labels); err != nil {
 		return none{}, err
 	}
 	head := p.noun.Head(old)
@@ -105,13 +105,13 @@ func (p *Payloads[T, Spec, Shown]) update(ctx context.Context, r updateReq[Spec]
 		return none{}, outOfSequence()
 	}
 	spec := *p.spec(old)
-	p.notes(&spec).Labels = p.notes(&r.Spec).Labels
+	p.annotations(&spec).Labels = p.annotations(&r.Spec).Labels
 	if err := checkCertificate(p.asSecret(&spec)); err != nil {
 		return none{}, err
 	}
-	now := p.object(head.ID, &spec)
-	*p.noun.Head(now).Meta = *head.Meta
-	return none{}, p.calls.Propose(ctx, p.noun.Update(now))
+	updated := p.object(head.ID, &spec)
+	*p.noun.Head(updated).Meta = *head.Meta
+	return none{}, p.calls.Propose(ctx, p.noun.Update(updated))
 }
 
 // Remove removes an object that no service uses.
@@ -130,7 +130,7 @@ func (p *Payloads[T, Spec, Shown]) remove(ctx context.Context, r refReq) (none, 
 		return none{}, err
 	}
 	c := p.noun.Delete(o)
-	c.Expect = 0
+	c.Expect = 0 // delete whichever version it has by now
 	return none{}, p.calls.Propose(ctx, c)
 }
 
@@ -142,7 +142,7 @@ func checkPayload(noun string, limit int, s *swarm.SecretSpec) error {
 		return invalid("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")
 	}
 	if s.Driver != nil {
-		return checkProvided(s)
+		return checkDriverSecret(s)
 	}
 	if len(s.Data) == 0 || len(s.Data) >= limit {
 		return invalid("%s data must be larger than 0 and less than %d bytes", noun, limit)
@@ -153,9 +153,9 @@ func checkPayload(noun string, limit int, s *swarm.SecretSpec) error {
 	return checkLabels(s.Labels)
 }
 
-// checkProvided validates a secret with a driver. The driver is called only when a task needs the
+// checkDriverSecret validates a secret with a driver. The driver is called only when a task needs the
 // secret.
-func checkProvided(s *swarm.SecretSpec) error {
+func checkDriverSecret(s *swarm.SecretSpec) error {
 	switch {
 	case s.Driver.Name == "":
 		return invalid("secret driver must have a name")
@@ -171,14 +171,14 @@ func checkProvided(s *swarm.SecretSpec) error {
 }
 
 // checkRelabelling returns an error if an update changes more than labels.
-func checkRelabelling(old, by *swarm.SecretSpec) error {
-	if by.Name != old.Name || len(by.Data) > 0 && !bytes.Equal(by.Data, old.Data) {
+func checkRelabelling(old, updated *swarm.SecretSpec) error {
+	if updated.Name != old.Name || len(updated.Data) > 0 && !bytes.Equal(updated.Data, old.Data) {
 		return invalid("only updates to Labels are allowed")
 	}
-	return checkEachLabel(by.Labels).beyond(checkEachLabel(old.Labels))
+	return checkEachLabel(updated.Labels).beyond(checkEachLabel(old.Labels))
 }
 
-func payloadPasses(f Filters, id string, a *swarm.Annotations) bool {
+func payloadMatches(f Filters, id string, a *swarm.Annotations) bool {
 	return filters.Exact(f, "names", a.Name) && filters.Prefixed(f, "name", a.Name) &&
 		filters.Prefixed(f, "id", id) && filters.Labels(f, "label", a.Labels)
 }

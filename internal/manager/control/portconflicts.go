@@ -17,7 +17,8 @@ import (
 // takenPorts has, by published port, messages about nodes on which another program uses the port.
 type takenPorts map[string][]string
 
-func takenOn(v store.View) takenPorts {
+// findTakenPorts returns the port conflicts that nodes report in their engine labels. It skips nodes that are down.
+func findTakenPorts(v store.View) takenPorts {
 	out := takenPorts{}
 	for _, n := range v.Nodes() {
 		if n.Down() || n.Description == nil {
@@ -46,22 +47,23 @@ func (t takenPorts) warnings(ports []swarm.PortConfig) (out []string) {
 	return out
 }
 
-// nodesAnswer limits how long Services.Create waits for nodes that cannot publish a port. They
+// portConflictWait limits how long Services.Create waits for nodes that cannot publish a port. They
 // usually answer in half that time.
-const nodesAnswer = 150 * time.Millisecond
+const portConflictWait = 150 * time.Millisecond
 
-// unserved returns messages from nodes that cannot publish the ports of a new service.
-func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []string {
+// awaitPortConflicts waits up to portConflictWait for nodes that cannot publish the ports of a new service, and returns
+// their messages.
+func awaitPortConflicts(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []string {
 	isFixed := func(p swarm.PortConfig) bool { return p.PublishedPort != 0 && !cluster.HostPort(p) }
 	if !slices.ContainsFunc(ports, isFixed) || !slices.ContainsFunc(st.View().Nodes(), (*cluster.Node).Ready) {
 		return nil
 	}
 	wake, stop := st.Watch(store.KindNode)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, nodesAnswer)
+	ctx, cancel := context.WithTimeout(ctx, portConflictWait)
 	defer cancel()
 	for {
-		if warnings := takenOn(st.View()).warnings(ports); len(warnings) > 0 {
+		if warnings := findTakenPorts(st.View()).warnings(ports); len(warnings) > 0 {
 			return warnings
 		}
 		select {
@@ -72,9 +74,9 @@ func unserved(ctx context.Context, st *store.Store, ports []swarm.PortConfig) []
 	}
 }
 
-// orErr returns the error of a task. If there is none and the task is running, it returns the
-// messages about its published ports. For a replacement, it returns which task that waits for.
-func (t takenPorts) orErr(v store.View, task *cluster.Task) string {
+// taskErr returns the error of a task. If there is none and the task is running, it returns the
+// messages about its published ports. For a replacement that waits, it names the old task.
+func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
 	task = task.Seen()
 	if reason := awaitedTask(v, task); reason != "" {
 		return reason

@@ -40,7 +40,7 @@ func (d *draft) checkPublishing() {
 // checkPublished checks the labels for one published port.
 func (d *draft) checkPublished(p *cluster.Publishing, pc swarm.PortConfig) {
 	if !cluster.HostPort(pc) {
-		if at := p.Where(pc); slices.ContainsFunc(at, netip.Addr.Is6) && !ingressHasSix(d.v) {
+		if at := p.Where(pc); slices.ContainsFunc(at, netip.Addr.Is6) && !ingressHasIPv6(d.v) {
 			d.addConflict(invalid("port %d cannot be published at an IPv6 address, because the ingress network has no IPv6: create it again with IPv6 (network rm ingress; network create -d overlay --ingress --ipv6 ingress)", pc.PublishedPort))
 		}
 		return
@@ -56,26 +56,26 @@ func (d *draft) checkPublished(p *cluster.Publishing, pc swarm.PortConfig) {
 // checkIngress returns an error if the service publishes ports in the routing mesh and there is no
 // ingress network.
 func (d *draft) checkIngress() {
-	is := func(n *cluster.Network) bool { return n.Spec.Ingress && !n.PendingDelete }
-	if cluster.IngressPorts(d.spec) && !slices.ContainsFunc(d.v.Networks(), is) {
+	isIngress := func(n *cluster.Network) bool { return n.Spec.Ingress && !n.PendingDelete }
+	if cluster.IngressPorts(d.spec) && !slices.ContainsFunc(d.v.Networks(), isIngress) {
 		d.addConflict(precondition("service needs ingress network, but no ingress network is present (network create -d overlay --ingress ingress makes one)"))
 	}
 }
 
-func ingressHasSix(v store.View) bool {
+func ingressHasIPv6(v store.View) bool {
 	return slices.ContainsFunc(v.Networks(), func(n *cluster.Network) bool {
 		return n.Spec.Ingress && !n.PendingDelete && n.Spec.IPv6Enabled
 	})
 }
 
-// checkChosen checks requested virtual IPs. Package allocate reports an address that is in use.
-func (d *draft) checkChosen() {
+// checkRequestedIPs checks requested virtual IPs. Package allocate reports an address that is in use.
+func (d *draft) checkRequestedIPs() {
 	addrs := d.options().IP
 	if len(addrs) > 0 && d.v.Format() < store.FormatSecond {
 		d.add(errs.Unavailablef("chosen virtual IPs need a newer skep on every manager"))
 	}
 	if len(addrs) > 0 && cluster.DNSRR(d.spec) {
-		d.checkInherited()
+		d.checkInheritedIP()
 	}
 	byNetwork := map[string]netip.Addr{}
 	for _, a := range addrs {
@@ -94,9 +94,9 @@ func (d *draft) checkChosen() {
 	}
 }
 
-// checkInherited checks an address for the only task of a service without a virtual IP. Each task
+// checkInheritedIP checks an address for the only task of a service without a virtual IP. Each task
 // gets it from the one before, so two tasks can never run at the same time.
-func (d *draft) checkInherited() {
+func (d *draft) checkInheritedIP() {
 	if r := d.spec.Mode.Replicated; r == nil || r.Replicas != nil && *r.Replicas > 1 {
 		d.add(invalid("without a virtual address (--endpoint-mode dnsrr) the label %s is for the service's one task: it can have one replica", labels.IP))
 	}
@@ -120,7 +120,7 @@ func (d *draft) checkSharing() {
 		return
 	}
 	// The other service may be created later, as in a stack.
-	if of := d.v.ServiceByName(share.Of); of != nil && (cluster.DNSRR(of.Spec) || cluster.Shares(of.Spec)) {
+	if target := d.v.ServiceByName(share.Of); target != nil && (cluster.DNSRR(target.Spec) || cluster.Shares(target.Spec)) {
 		d.addConflict(invalid("the connections of service %s cannot be shared: it has no virtual address, or takes a part of another's itself", share.Of))
 	}
 }

@@ -173,7 +173,7 @@ func (d *draft) checkPortConflicts() {
 // checkPortsOf compares the ports with those in a spec of another service, and with those that it was given.
 func (d *draft) checkPortsOf(publishing *cluster.Publishing, s *cluster.Service, spec *swarm.ServiceSpec, assignedPorts []swarm.PortConfig) {
 	ports := append(slices.Clip(assignedPorts), portsOf(spec)...)
-	otherPublishing, _ := cluster.PublishingIn(s.OptionsOf(spec)) // it was read when they were written
+	otherPublishing, _ := cluster.PublishingIn(s.OptionsOf(spec)) // checked when the spec was written
 	for _, p := range portsOf(d.spec) {
 		disjoint := func(q swarm.PortConfig) bool {
 			return !cluster.AtOneAddress(publishing.Where(p), otherPublishing.Where(q))
@@ -199,43 +199,43 @@ func portConflict(p swarm.PortConfig, s *cluster.Service, ports []swarm.PortConf
 
 // checkUnused returns an error if services use the object.
 func checkUnused[T any](v store.View, n *store.Noun[T], o *T) error {
-	is := n.Head(o)
+	head := n.Head(o)
 	var users []string
 	for _, s := range v.Services() {
 		uses := func(spec *swarm.ServiceSpec) bool {
 			c := spec.TaskTemplate.ContainerSpec
-			return c != nil && n.Used(c, is.ID)
+			return c != nil && n.Used(c, head.ID)
 		}
 		if uses(s.Spec) || s.Hook.Before() && uses(s.Hook.Next) {
 			users = append(users, s.Spec.Name)
 		}
 	}
-	if n.Kind == store.KindSecret && gateways.UsesSecret(v, is.Name) {
+	if n.Kind == store.KindSecret && gateways.UsesSecret(v, head.Name) {
 		users = append(users, cluster.GatewayService)
 	}
 	slices.Sort(users)
 	if len(users) == 0 && n.Kind == store.KindSecret {
-		return checkUnusedByVolumes(v, is)
+		return checkUnusedByVolumes(v, head)
 	}
 	switch len(users) {
 	case 0:
 		return nil
 	case 1:
-		return invalid("%s '%s' is in use by the following service: %s", n.Name, is.Name, users[0])
+		return invalid("%s '%s' is in use by the following service: %s", n.Name, head.Name, users[0])
 	}
-	return invalid("%s '%s' is in use by the following services: %s", n.Name, is.Name, strings.Join(users, ", "))
+	return invalid("%s '%s' is in use by the following services: %s", n.Name, head.Name, strings.Join(users, ", "))
 }
 
 // checkPermissions refuses a service if no node allows the rights that its tasks ask for.
 func (d *draft) checkPermissions() {
 	rights, err := cluster.RightsOf(&d.spec.TaskTemplate)
-	gates := rights.Permissions()
-	if err != nil || len(gates) == 0 { // checkRights has reported the error
+	permissions := rights.Permissions()
+	if err != nil || len(permissions) == 0 { // checkRights has reported the error
 		return
 	}
-	if slices.ContainsFunc(d.v.Nodes(), func(n *cluster.Node) bool { return cluster.MissingPermission(n.Description, gates) == "" }) {
+	if slices.ContainsFunc(d.v.Nodes(), func(n *cluster.Node) bool { return cluster.MissingPermission(n.Description, permissions) == "" }) {
 		return
 	}
 	d.addConflict(precondition("no node allows its tasks %s: set the daemon's option --label %s=%s on a node",
-		strings.Join(gates, " and "), labels.Allow, strings.Join(gates, ",")))
+		strings.Join(permissions, " and "), labels.Allow, strings.Join(permissions, ",")))
 }

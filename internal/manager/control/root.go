@@ -28,11 +28,11 @@ func (a *Swarm) nextRoot(ctx context.Context, want swarm.CAConfig) (*cluster.Roo
 	}
 	if want.SigningCACert == "" && want.ForceRotate == c.Spec.CAConfig.ForceRotate {
 		if cert, key, _ := ca.Signing(); len(key) == 0 && !reflect.DeepEqual(want.ExternalCAs, c.Spec.CAConfig.ExternalCAs) {
-			return &ca, a.reachable(ctx, want, cert, "current")
+			return &ca, a.checkExternalReachable(ctx, want, cert, "current")
 		}
 		return &ca, nil
 	}
-	if err := mayRotate(v); err != nil {
+	if err := checkRotatable(v); err != nil {
 		return nil, err
 	}
 	root, err := a.wantedRoot(ctx, want)
@@ -78,8 +78,8 @@ func (a *Swarm) crossSign(ctx context.Context, want swarm.CAConfig, ca *cluster.
 	return crossSigned, nil
 }
 
-// mayRotate returns an error if some nodes do not support a rotation.
-func mayRotate(v store.View) error {
+// checkRotatable returns an error if some nodes do not support a rotation.
+func checkRotatable(v store.View) error {
 	if v.Format() < store.FormatSecond {
 		return errs.Unavailablef("rotating the root CA needs a newer skep on every manager")
 	}
@@ -105,13 +105,14 @@ func (a *Swarm) wantedRoot(ctx context.Context, want swarm.CAConfig) (*pki.Root,
 		return nil, invalid("CA certificate expires too soon")
 	}
 	if want.SigningCAKey == "" {
-		return root, a.reachable(ctx, want, root.CertPEM(), "desired")
+		return root, a.checkExternalReachable(ctx, want, root.CertPEM(), "desired")
 	}
 	return root, nil
 }
 
-// reachable returns an error if no external CA signs for a root without a key.
-func (a *Swarm) reachable(ctx context.Context, want swarm.CAConfig, cert []byte, which string) error {
+// checkExternalReachable returns an error if no external CA signs for a root without a key. which names the root in
+// the error: "current" or "desired".
+func (a *Swarm) checkExternalReachable(ctx context.Context, want swarm.CAConfig, cert []byte, which string) error {
 	root, err := pki.ParseRoot(cert, nil)
 	if err != nil {
 		return err
@@ -122,15 +123,15 @@ func (a *Swarm) reachable(ctx context.Context, want swarm.CAConfig, cert []byte,
 	return nil
 }
 
-// signFor sets the root of external CAs that do not name one. The current root may be replaced
+// withDefaultRoot sets the root of external CAs that do not name one. The current root may be replaced
 // later.
-func signFor(root []byte, cas []*swarm.ExternalCA) (out []*swarm.ExternalCA) {
+func withDefaultRoot(root []byte, cas []*swarm.ExternalCA) (out []*swarm.ExternalCA) {
 	for _, ca := range cas {
-		known := *ca
-		if known.CACert == "" {
-			known.CACert = string(root)
+		withRoot := *ca
+		if withRoot.CACert == "" {
+			withRoot.CACert = string(root)
 		}
-		out = append(out, &known)
+		out = append(out, &withRoot)
 	}
 	return out
 }

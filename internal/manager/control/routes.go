@@ -25,7 +25,7 @@ func (d *draft) checkRoutes() {
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
-			if strings.HasPrefix(name, "skep.http.") && !routed && name != labels.HTTPPort { // which a forwardauth may need
+			if strings.HasPrefix(name, "skep.http.") && !routed && name != labels.HTTPPort { // a forwardauth may need the port
 				d.add(invalid("the label %s has no effect without %s (--host) or a router of Traefik: set one, or remove this label", name, labels.HTTPHost))
 			}
 		}
@@ -52,13 +52,13 @@ func (d *draft) checkDashboardNames() {
 	if len(names) == 0 {
 		return
 	}
-	wants, has := route.Parse(d.spec.Name, d.spec.Labels), &route.Config{}
+	newRoutes, oldRoutes := route.Parse(d.spec.Name, d.spec.Labels), &route.Config{}
 	if d.self != nil {
-		has = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
+		oldRoutes = route.Parse(d.self.Spec.Name, d.self.Spec.Labels)
 	}
-	domains, had := wants.Domains(), has.Domains()
+	domains, oldDomains := newRoutes.Domains(), oldRoutes.Domains()
 	for _, name := range names {
-		if !gateways.RoutesName(has, name) && (gateways.RoutesName(wants, name) || slices.Contains(domains, name) && !slices.Contains(had, name)) {
+		if !gateways.RoutesName(oldRoutes, name) && (gateways.RoutesName(newRoutes, name) || slices.Contains(domains, name) && !slices.Contains(oldDomains, name)) {
 			d.addConflict(invalid("the host name %s belongs to the dashboard (skep access enable): choose another one", name))
 		}
 	}
@@ -93,8 +93,8 @@ func claimConflict(claim labels.HostPath, s *cluster.Service) error {
 	return invalid("the host name %s is already in use by service '%s' (%s)", claim, s.Spec.Name, s.ID)
 }
 
-// mayTakeFrom reports whether a service is in the same stack, and the client may write it too. A client that has only a
-// label in the stack may not.
+// mayTakeFrom reports whether the draft may take over host names of s: s is in the same stack, and the client may write
+// it too. A client that is limited to a label within the stack may not.
 func (d *draft) mayTakeFrom(s *cluster.Service) bool {
 	stack, own := d.spec.Labels[cluster.LabelStack], d.options().Middlewares
 	return stack != "" && s.Spec.Labels[cluster.LabelStack] == stack &&
@@ -130,6 +130,7 @@ func claimsOf(spec *swarm.ServiceSpec) []labels.HostPath {
 // checkGatewayPortsFree refuses to publish a port at which the gateway listens.
 func (d *draft) checkGatewayPortsFree() {
 	g := d.v.Gateway()
+	// A gateway that waits to take over the ports of this service does not conflict with it.
 	if g == nil || cluster.AwaitedService(g.Spec) == d.spec.Name && d.spec.Name != "" {
 		return
 	}

@@ -139,8 +139,8 @@ var serviceRules = []rule{
 
 	{"restart delay and window", func(d *draft) {
 		if p := d.spec.TaskTemplate.RestartPolicy; p != nil {
-			d.checkSpan("restart-delay", p.Delay)
-			d.checkSpan("restart-window", p.Window)
+			d.checkDuration("restart-delay", p.Delay)
+			d.checkDuration("restart-window", p.Window)
 		}
 	}},
 	{"restart attempts", func(d *draft) {
@@ -240,7 +240,7 @@ var serviceRules = []rule{
 			targets[m.Target] = true
 		}
 	}},
-	{"stop grace period", func(d *draft) { d.checkSpan("stop-grace-period", d.container().StopGracePeriod) }},
+	{"stop grace period", func(d *draft) { d.checkDuration("stop-grace-period", d.container().StopGracePeriod) }},
 	{"templates", func(d *draft) { d.checkTemplates(d.container()) }},
 	{"health check times", func(d *draft) {
 		h := d.health()
@@ -251,8 +251,8 @@ var serviceRules = []rule{
 			if t.value != 0 && t.value < time.Millisecond {
 				d.add(invalid("ContainerSpec: %s in HealthConfig cannot be less than %s", t.field, time.Millisecond))
 			}
-			if t.value > longest {
-				d.add(invalid("ContainerSpec: %s in HealthConfig cannot be longer than %v", t.field, longest))
+			if t.value > maxDuration {
+				d.add(invalid("ContainerSpec: %s in HealthConfig cannot be longer than %v", t.field, maxDuration))
 			}
 		}
 	}},
@@ -270,8 +270,8 @@ var serviceRules = []rule{
 	}},
 	{"update settings", func(d *draft) {
 		for _, u := range d.updates() {
-			d.checkSpan("update-delay", &u.Delay)
-			d.checkSpan("update-monitor", &u.Monitor)
+			d.checkDuration("update-delay", &u.Delay)
+			d.checkDuration("update-monitor", &u.Monitor)
 			if !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1) { // also refuses NaN
 				d.add(invalid("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"))
 			}
@@ -328,7 +328,7 @@ var serviceRules = []rule{
 	}},
 	{"network attachments", (*draft).checkAttachments},
 	{"shared connections", (*draft).checkSharing},
-	{"chosen addresses", (*draft).checkChosen},
+	{"chosen addresses", (*draft).checkRequestedIPs},
 	{"secret references", (*draft).checkSecretReferences},
 	{"config references", (*draft).checkConfigReferences},
 	{"secrets exist", func(d *draft) { d.addConflict(missing("secret", d.missingSecrets())) }},

@@ -175,7 +175,7 @@ func labelAndLimitCases() []ruleCase {
 		{"reservations within limits", withLimits(swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}, Reservations: &swarm.Resources{NanoCPUs: 2e9}}),
 			inv + "invalid cpu reservation: 2 are more than the limit of 1", withLimits(swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 2e9}})},
 		{"restart delay and window", restart(swarm.RestartPolicy{Delay: ptr(-time.Second)}), inv + "TaskSpec: restart-delay cannot be negative", restart(swarm.RestartPolicy{Delay: new(time.Duration)})},
-		{"restart delay and window", restart(swarm.RestartPolicy{Window: ptr(longest + 1)}), inv + "TaskSpec: restart-window cannot be longer than 87600h0m0s", restart(swarm.RestartPolicy{Window: ptr(longest)})},
+		{"restart delay and window", restart(swarm.RestartPolicy{Window: ptr(maxDuration + 1)}), inv + "TaskSpec: restart-window cannot be longer than 87600h0m0s", restart(swarm.RestartPolicy{Window: ptr(maxDuration)})},
 		{"restart attempts", attempts(1 << 31), inv + "TaskSpec: restart-max-attempts cannot be larger than 2147483647", attempts(1<<31 - 1)},
 		{"tasks on a node", withPlacement(swarm.Placement{MaxReplicas: 1 << 31}), inv + "TaskSpec: replicas-max-per-node cannot be larger than 2147483647", withPlacement(swarm.Placement{MaxReplicas: 1})},
 		{"number of placement rules", constraints(257), inv + "TaskSpec: 257 placement rules are more than 256", constraints(256)},
@@ -213,7 +213,7 @@ func containerCases() []ruleCase {
 		{"stop grace period", grace(-1), inv + "TaskSpec: stop-grace-period cannot be negative", grace(0)},
 		{"templates", host("{{.Bogus}}"), inv + `expanding hostname failed: template: expansion:1:2: executing "expansion" at <.Bogus>: can't evaluate field Bogus in type *template.Context`, host("{{.Task.ID}}")},
 		{"health check times", withHealth(container.HealthConfig{Interval: 1}), inv + "ContainerSpec: Interval in HealthConfig cannot be less than 1ms", withHealth(container.HealthConfig{Interval: time.Millisecond})},
-		{"health check times", withHealth(container.HealthConfig{StartPeriod: longest + 1}), inv + "ContainerSpec: StartPeriod in HealthConfig cannot be longer than 87600h0m0s", withHealth(container.HealthConfig{StartPeriod: longest})},
+		{"health check times", withHealth(container.HealthConfig{StartPeriod: maxDuration + 1}), inv + "ContainerSpec: StartPeriod in HealthConfig cannot be longer than 87600h0m0s", withHealth(container.HealthConfig{StartPeriod: maxDuration})},
 		{"health check retries", withHealth(container.HealthConfig{Retries: -1}), inv + "ContainerSpec: Retries in HealthConfig cannot be negative", withHealth(container.HealthConfig{Retries: 1})},
 		{"health check test", withHealth(container.HealthConfig{Test: []string{"CMD"}}), `Test in Healthcheck has no command after "CMD"`, withHealth(container.HealthConfig{Test: []string{"CMD", "true"}})},
 	}
@@ -235,7 +235,7 @@ func modeAndPortCases() []ruleCase {
 	return []ruleCase{
 		{"no updates of jobs", both(job, inUpdates(func(*swarm.UpdateConfig) {})), inv + "Jobs may not have an update config", job},
 		{"update settings", inUpdates(func(u *swarm.UpdateConfig) { u.Delay = -1 }), inv + "TaskSpec: update-delay cannot be negative", inUpdates(func(u *swarm.UpdateConfig) { u.Delay = 1 })},
-		{"update settings", inUpdates(func(u *swarm.UpdateConfig) { u.Monitor = longest + 1 }), inv + "TaskSpec: update-monitor cannot be longer than 87600h0m0s", inUpdates(func(u *swarm.UpdateConfig) { u.Monitor = longest })},
+		{"update settings", inUpdates(func(u *swarm.UpdateConfig) { u.Monitor = maxDuration + 1 }), inv + "TaskSpec: update-monitor cannot be longer than 87600h0m0s", inUpdates(func(u *swarm.UpdateConfig) { u.Monitor = maxDuration })},
 		{"update settings", inUpdates(func(u *swarm.UpdateConfig) { u.MaxFailureRatio = 2 }), inv + "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1", inUpdates(func(u *swarm.UpdateConfig) { u.MaxFailureRatio = 1 })},
 		{"update settings", inUpdates(func(u *swarm.UpdateConfig) { u.Parallelism = 1 << 31 }), inv + "TaskSpec: update-parallelism cannot be larger than 2147483647", inUpdates(func(u *swarm.UpdateConfig) { u.Parallelism = 1 })},
 		{"port numbers", withPorts(swarm.PortConfig{}), inv + "EndpointSpec: the port 0:0 is not between 1 and 65535", withPorts(swarm.PortConfig{TargetPort: 65535})},

@@ -37,9 +37,9 @@ func (d *draft) checkScale() {
 	const share = "is a part of the reservation, and the service has none "
 	targets := 0
 	for _, t := range []struct {
-		label    string
-		set, has bool
-		problem  string
+		label           string
+		set, measurable bool
+		problem         string
 	}{
 		{labels.ScaleCPU, o.ScaleCPU > 0, r.NanoCPUs > 0, share + "(--reserve-cpu)"},
 		{labels.ScaleMemory, o.ScaleMemory > 0, r.MemoryBytes > 0, share + "(--reserve-memory)"},
@@ -50,7 +50,7 @@ func (d *draft) checkScale() {
 			continue
 		case o.Scale == (labels.Range{}):
 			d.add(invalid("the label %s has no effect without %s (--scale)", t.label, labels.Scale))
-		case !t.has:
+		case !t.measurable:
 			d.add(invalid("the label %s %s", t.label, t.problem))
 		}
 		targets++

@@ -14,9 +14,9 @@ type Secrets = Payloads[cluster.Secret, swarm.SecretSpec, swarm.Secret]
 func newSecrets(t *calls.Table) *Secrets {
 	return &Secrets{
 		calls: t, store: t.Store, noun: store.Secrets, limit: 500 << 10, toAPI: secretAPI,
-		object:   func(id string, s *swarm.SecretSpec) *cluster.Secret { return &cluster.Secret{ID: id, Spec: s} },
-		spec:     func(s *cluster.Secret) *swarm.SecretSpec { return s.Spec },
-		asSecret: func(s *swarm.SecretSpec) *swarm.SecretSpec { return s },
-		notes:    func(s *swarm.SecretSpec) *swarm.Annotations { return &s.Annotations },
+		object:      func(id string, s *swarm.SecretSpec) *cluster.Secret { return &cluster.Secret{ID: id, Spec: s} },
+		spec:        func(s *cluster.Secret) *swarm.SecretSpec { return s.Spec },
+		asSecret:    func(s *swarm.SecretSpec) *swarm.SecretSpec { return s },
+		annotations: func(s *swarm.SecretSpec) *swarm.Annotations { return &s.Annotations },
 	}
 }

@@ -157,7 +157,7 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 	if err := (draft{Rules: a.Rules, v: v, spec: &spec, handover: r.Opts.Handover}).settle(); err != nil {
 		return swarm.ServiceCreateResponse{}, err
 	}
-	scaledReplicas(&spec, nil)
+	setScaledReplicas(&spec, nil)
 	s := &cluster.Service{ID: ident.New(), Spec: &spec, RegistryAuth: r.Opts.RegistryAuth}
 	if slot.ScheduleIn(&spec) == nil {
 		s.Run(time.Now())
@@ -166,7 +166,7 @@ func (a *Services) create(ctx context.Context, r createService) (swarm.ServiceCr
 		return swarm.ServiceCreateResponse{}, err
 	}
 	a.log.Info("service created", "service", s.ID, "name", spec.Name)
-	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), unserved(ctx, a.store, portsOf(&spec))...)}, nil
+	return swarm.ServiceCreateResponse{ID: s.ID, Warnings: append(labelWarnings(v, &spec), awaitPortConflicts(ctx, a.store, portsOf(&spec))...)}, nil
 }
 
 // Update changes the spec of a service, or restores the previous one. An unchanged spec
@@ -181,7 +181,8 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		if err != nil {
 			return nil, err
 		}
-		if (old.Hook.Before() || r.Opts.ExactVersion) && r.Version != old.Version { // the version of the spec does not cover the one that waits
+		// SpecVersion does not cover a spec that waits for its hook, so the version must then match exactly.
+		if (old.Hook.Before() || r.Opts.ExactVersion) && r.Version != old.Version {
 			return nil, outOfSequence()
 		}
 		n := *old
@@ -193,11 +194,12 @@ func (a *Services) update(ctx context.Context, r updateService) (resp swarm.Serv
 		if err != nil {
 			return nil, err
 		}
+		// A write starts a new run of a job. If there is a schedule, only a forced update does.
 		if slot.ScheduleOf(&n) == nil || n.Spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate && r.Opts.Rollback != "previous" {
 			n.Run(time.Now())
 		}
 		latestSpec, _ := n.Written()
-		resp.Warnings = append(labelWarnings(v, latestSpec), takenOn(v).warnings(portsOf(latestSpec))...)
+		resp.Warnings = append(labelWarnings(v, latestSpec), findTakenPorts(v).warnings(portsOf(latestSpec))...)
 		if n.Spec.Labels[labels.Scale] != "" && r.Opts.Rollback != "previous" && replicasOf(&r.Spec) != replicasOf(n.Spec) {
 			resp.Warnings = append(resp.Warnings, fmt.Sprintf("the service has %d replicas, because their number follows the load (%s)", replicasOf(n.Spec), labels.Scale))
 		}
@@ -239,7 +241,7 @@ func rollBack(rules Rules, v store.View, n *cluster.Service, r updateService) er
 	n.Spec, n.Previous, n.Hook = n.Previous, n.Spec, nil
 	n.RegistryAuth, n.PreviousAuth = n.PreviousAuth, n.RegistryAuth
 	spec := *n.Spec
-	scaledReplicas(&spec, n.Previous)
+	setScaledReplicas(&spec, n.Previous)
 	n.Spec = &spec
 	if cluster.Job(n.Spec) {
 		return nil // the job runs again
@@ -266,7 +268,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 	if auth == "" {
 		auth = inheritedAuth(n, &spec, r.Opts.AuthFrom)
 	}
-	scaledReplicas(&spec, n.Spec)
+	setScaledReplicas(&spec, n.Spec)
 	if equalJSON(&spec, n.Spec) {
 		n.RegistryAuth = auth
 		if n.Hook.Before() {
@@ -280,9 +282,9 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 	return nil
 }
 
-// scaledReplicas sets the number of replicas of a service whose number follows the load. A deploy of the same
-// stack file must not reset it, so it stays as it is in old, within the limits.
-func scaledReplicas(spec, old *swarm.ServiceSpec) {
+// setScaledReplicas sets the number of replicas of a service whose number follows the load. A deploy of the same
+// stack file must not reset it, so it stays as it is in old, within the limits. old is nil for a new service.
+func setScaledReplicas(spec, old *swarm.ServiceSpec) {
 	limits := labels.Parse(spec.Labels).Scale
 	if limits == (labels.Range{}) || spec.Mode.Replicated == nil {
 		return

@@ -35,7 +35,7 @@ func (a *Tasks) listJSON(_ context.Context, r listReq) (json.RawMessage, error) 
 	if err != nil {
 		return nil, err
 	}
-	l := taskLister{v: v, conflicts: takenOn(v), specs: map[specOf]jsontext.Value{}, networks: map[string]jsontext.Value{}}
+	l := taskLister{v: v, conflicts: findTakenPorts(v), specs: map[specKey]jsontext.Value{}, networks: map[string]jsontext.Value{}}
 	var out bytes.Buffer
 	enc := jsontext.NewEncoder(&out, apiJSON)
 	if err := enc.WriteToken(jsontext.BeginArray); err != nil {
@@ -67,8 +67,8 @@ type attachmentEntry struct {
 	Addresses []netip.Prefix `json:",omitempty"`
 }
 
-// specOf identifies a version of a service's spec.
-type specOf struct {
+// specKey identifies a version of a service's spec.
+type specKey struct {
 	service string
 	version uint64
 }
@@ -77,20 +77,20 @@ type specOf struct {
 type taskLister struct {
 	v         store.View
 	conflicts takenPorts
-	specs     map[specOf]jsontext.Value
+	specs     map[specKey]jsontext.Value
 	networks  map[string]jsontext.Value // by id
 }
 
-// entry returns what taskWith returns, for the list.
+// entry returns what showTask returns, for the list.
 func (l *taskLister) entry(t *cluster.Task) (e taskEntry, err error) {
-	key := specOf{t.ServiceID, t.SpecVersion}
+	key := specKey{t.ServiceID, t.SpecVersion}
 	if l.specs[key] == nil {
 		if l.specs[key], err = jsonv2.Marshal(taskSpec(l.v, t), apiJSON); err != nil {
 			return e, err
 		}
 	}
-	e = taskEntry{Task: ownOfTask(l.v, t), Spec: l.specs[key]}
-	e.Status.Err = l.conflicts.orErr(l.v, t)
+	e = taskEntry{Task: bareTaskAPI(l.v, t), Spec: l.specs[key]}
+	e.Status.Err = l.conflicts.taskErr(l.v, t)
 	for _, at := range t.Networks {
 		n := l.v.Network(at.NetworkID)
 		if n == nil {

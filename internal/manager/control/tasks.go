@@ -33,9 +33,9 @@ func (a *Tasks) list(_ context.Context, r listReq) ([]swarm.Task, error) {
 		return nil, err
 	}
 	var out []swarm.Task
-	conflicts := takenOn(v)
+	conflicts := findTakenPorts(v)
 	for _, t := range tasks {
-		out = append(out, taskWith(v, t, conflicts))
+		out = append(out, showTask(v, t, conflicts))
 	}
 	return out, nil
 }
@@ -45,7 +45,7 @@ func findTasks(v store.View, f Filters) ([]*cluster.Task, error) {
 	if err := filters.Check(f, filters.Tasks); err != nil {
 		return nil, err
 	}
-	services, err := refs(f["service"], func(ref string) (string, error) {
+	services, err := resolveRefs(f["service"], func(ref string) (string, error) {
 		s, err := findService(v, ref)
 		if err != nil {
 			return "", err
@@ -55,7 +55,7 @@ func findTasks(v store.View, f Filters) ([]*cluster.Task, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := refs(f["node"], func(ref string) (string, error) {
+	nodes, err := resolveRefs(f["node"], func(ref string) (string, error) {
 		n, err := findNode(v, ref)
 		if err != nil {
 			return "", err
@@ -79,15 +79,15 @@ func findTasks(v store.View, f Filters) ([]*cluster.Task, error) {
 	all := candidates(v, services, nodes)
 	out := make([]*cluster.Task, 0, len(all))
 	for _, t := range all {
-		if t.Attach == nil && (services == nil || services[t.ServiceID]) && (nodes == nil || nodes[t.NodeID]) && passes(v, f, t) {
+		if t.Attach == nil && (services == nil || services[t.ServiceID]) && (nodes == nil || nodes[t.NodeID]) && taskMatches(v, f, t) {
 			out = append(out, t)
 		}
 	}
 	return out, nil
 }
 
-// refs returns the ids for the values of a filter, or nil without the filter.
-func refs(values map[string]bool, find func(string) (string, error)) (map[string]bool, error) {
+// resolveRefs returns the ids for the values of a filter, or nil without the filter.
+func resolveRefs(values map[string]bool, find func(string) (string, error)) (map[string]bool, error) {
 	if len(values) == 0 {
 		return nil, nil
 	}
@@ -120,7 +120,8 @@ func candidates(v store.View, services, nodes map[string]bool) []*cluster.Task {
 	return out
 }
 
-func passes(v store.View, f Filters, t *cluster.Task) bool {
+// taskMatches applies the filters id, name, desired-state, label and up-to-date to a task.
+func taskMatches(v store.View, f Filters, t *cluster.Task) bool {
 	if !filters.Prefixed(f, "id", t.ID) || len(f["name"]) > 0 && !filters.Prefixed(f, "name", taskName(v, t)) {
 		return false
 	}
@@ -165,13 +166,13 @@ func (a *Tasks) get(_ context.Context, r refReq) (swarm.Task, error) {
 	if err != nil {
 		return swarm.Task{}, err
 	}
-	return taskWith(v, t, takenOn(v)), nil
+	return showTask(v, t, findTakenPorts(v)), nil
 }
 
-// taskWith returns a task for the API. Its error may be about the published ports of the service.
-func taskWith(v store.View, t *cluster.Task, conflicts takenPorts) swarm.Task {
+// showTask returns a task for the API. Its error may be about the published ports of the service.
+func showTask(v store.View, t *cluster.Task, conflicts takenPorts) swarm.Task {
 	out := taskAPI(v, t)
-	out.Status.Err = conflicts.orErr(v, t)
+	out.Status.Err = conflicts.taskErr(v, t)
 	return out
 }
 

@@ -50,10 +50,11 @@ func (d *draft) checkTemplates(c *swarm.ContainerSpec) {
 	}
 }
 
-func checkValues(of map[string]string) error {
-	for _, k := range slices.Sorted(maps.Keys(of)) {
-		if err := checkExpansion(of[k]); err != nil {
-			return fmt.Errorf("%q=%q: %w", k, of[k], err)
+// checkValues checks the templates in the values of a map.
+func checkValues(values map[string]string) error {
+	for _, k := range slices.Sorted(maps.Keys(values)) {
+		if err := checkExpansion(values[k]); err != nil {
+			return fmt.Errorf("%q=%q: %w", k, values[k], err)
 		}
 	}
 	return nil
@@ -70,7 +71,7 @@ func checkExpansion(s string) error {
 	return t.Check()
 }
 
-// checkPayloadTemplate does the same for the template of a secret or config.
+// checkPayloadTemplate returns an error if no node can expand the template of a secret or config.
 func checkPayloadTemplate(driver *swarm.Driver, data []byte) error {
 	if driver == nil {
 		return nil

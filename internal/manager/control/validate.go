@@ -131,7 +131,7 @@ func checkEachLabel(labels map[string]string) (found violations) {
 // checkGeneric checks reservations of generic resources. Only numbers can be reserved. The
 // scheduler selects the names.
 func (d *draft) checkGeneric(resources []swarm.GenericResource) {
-	const most = 1 << 40
+	const maxCount = 1 << 40
 	if len(resources) > 100 {
 		d.add(invalid("a service can reserve 100 generic resources at the most"))
 	}
@@ -140,7 +140,7 @@ func (d *draft) checkGeneric(resources []swarm.GenericResource) {
 		switch {
 		case v == nil || r.NamedResourceSpec != nil:
 			d.add(invalid("invalid argument for a generic resource: only a number of them can be reserved"))
-		case v.Kind == "" || v.Value < 1 || v.Value > most:
+		case v.Kind == "" || v.Value < 1 || v.Value > maxCount:
 			d.add(invalid("invalid argument for resource %s: %d", v.Kind, v.Value))
 		}
 	}
@@ -155,14 +155,14 @@ func (d *draft) checkAmounts(nanoCPUs, memory int64) {
 	}
 }
 
-// checkSpan checks a duration. what is Docker's name for it in the error.
-func (d *draft) checkSpan(what string, t *time.Duration) {
+// checkDuration checks a duration. what is Docker's name for it in the error.
+func (d *draft) checkDuration(what string, t *time.Duration) {
 	switch {
 	case t == nil:
 	case *t < 0:
 		d.add(invalid("TaskSpec: %s cannot be negative", what))
-	case *t > longest:
-		d.add(invalid("TaskSpec: %s cannot be longer than %v", what, longest))
+	case *t > maxDuration:
+		d.add(invalid("TaskSpec: %s cannot be longer than %v", what, maxDuration))
 	}
 }
 

@@ -25,7 +25,7 @@ type Volumes struct {
 }
 
 // volumesWait limits how long reads wait for the leader. Most clients only want the volumes of
-// this host, and then the state of this manager is sufficient for the others.
+// this host, so this manager's own state is sufficient for the cluster volumes.
 const volumesWait = 2 * time.Second
 
 // noVolumes reports whether the format of the state does not allow cluster volumes yet. Older
@@ -89,22 +89,22 @@ func (a *Volumes) Create(ctx context.Context, req volume.CreateRequest) (volume.
 	return calls.Ask(ctx, a.calls, "volume.create", req, a.create)
 }
 
-func (a *Volumes) create(ctx context.Context, req volume.CreateRequest) (none volume.Volume, err error) {
+func (a *Volumes) create(ctx context.Context, req volume.CreateRequest) (zero volume.Volume, err error) {
 	v := a.store.View()
 	if v.Format() < store.FormatSecond {
-		return none, errs.Unavailablef("cluster volumes need a newer skep on every manager")
+		return zero, errs.Unavailablef("cluster volumes need a newer skep on every manager")
 	}
 	spec, err := checkVolume(v, &req)
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	if err := labels.Check(labels.Volume, req.Labels, nil); err != nil {
-		return none, err
+		return zero, err
 	}
 	req.ClusterVolumeSpec = spec
 	o := &cluster.Volume{ID: ident.New(), Spec: &req}
 	if err := a.calls.Propose(ctx, store.Volumes.Create(o)); err != nil {
-		return none, err
+		return zero, err
 	}
 	return a.get(ctx, refReq{o.ID})
 }
@@ -143,19 +143,19 @@ func checkVolume(v store.View, req *volume.CreateRequest) (*volume.ClusterVolume
 	mode := *spec.AccessMode
 	spec.AccessMode = &mode
 	for _, w := range []struct {
-		field string
-		value *string
-		may   []string // the first one is the default
+		field   string
+		value   *string
+		allowed []string // the first one is the default
 	}{
 		{"Scope", (*string)(&mode.Scope), []string{string(volume.ScopeSingleNode), string(volume.ScopeMultiNode)}},
 		{"Sharing", (*string)(&mode.Sharing), []string{string(volume.SharingNone), string(volume.SharingReadOnly), string(volume.SharingOneWriter), string(volume.SharingAll)}},
 		{"Availability", (*string)(&spec.Availability), availabilities},
 	} {
 		if *w.value == "" {
-			*w.value = w.may[0]
+			*w.value = w.allowed[0]
 		}
-		if !slices.Contains(w.may, *w.value) {
-			return nil, invalid("invalid %s: %q (one of %s)", w.field, *w.value, strings.Join(w.may, ", "))
+		if !slices.Contains(w.allowed, *w.value) {
+			return nil, invalid("invalid %s: %q (one of %s)", w.field, *w.value, strings.Join(w.allowed, ", "))
 		}
 	}
 	if c := spec.CapacityRange; c != nil && (c.RequiredBytes < 0 || c.LimitBytes < 0 || c.LimitBytes > 0 && c.LimitBytes < c.RequiredBytes) {
@@ -245,10 +245,10 @@ func (a *Volumes) update(ctx context.Context, r updateReq[*volume.ClusterVolumeS
 		case !slices.Contains(availabilities, string(r.Spec.Availability)):
 			return nil, invalid("invalid Availability: %q (one of %s)", r.Spec.Availability, strings.Join(availabilities, ", "))
 		}
-		now, spec, own := *o, *o.Spec, *o.Spec.ClusterVolumeSpec
-		own.Availability = r.Spec.Availability
-		spec.ClusterVolumeSpec, now.Spec = &own, &spec
-		return []store.Change{store.Volumes.Update(&now)}, nil
+		updated, spec, clusterSpec := *o, *o.Spec, *o.Spec.ClusterVolumeSpec
+		clusterSpec.Availability = r.Spec.Availability
+		spec.ClusterVolumeSpec, updated.Spec = &clusterSpec, &spec
+		return []store.Change{store.Volumes.Update(&updated)}, nil
 	})
 }
 
@@ -281,8 +281,8 @@ func (a *Volumes) remove(ctx context.Context, r removeVolumeReq) (none, error) {
 		case o.PendingDelete:
 			return nil, nil
 		}
-		now := *o
-		now.PendingDelete = true
-		return []store.Change{store.Volumes.Update(&now)}, nil
+		updated := *o
+		updated.PendingDelete = true
+		return []store.Change{store.Volumes.Update(&updated)}, nil
 	})
 }

@@ -30,7 +30,7 @@ func TestAReplacementSaysWhichTaskItWaitsFor(t *testing.T) {
 	}
 	shows := func(want string) {
 		t.Helper()
-		if got := taskWith(s.View(), s.View().Task("next"), nil).Status.Err; got != want {
+		if got := showTask(s.View(), s.View().Task("next"), nil).Status.Err; got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
