@@ -22,7 +22,7 @@ type backlog struct {
 }
 
 // begin records the last entry in the log at the start. A manager that has not joined yet has only
-// a part of the log.
+// a part of the log, so member is false for it.
 func (b *backlog) begin(last uint64, member bool) {
 	if last == 0 || !member {
 		last = math.MaxUint64
@@ -62,7 +62,7 @@ func (l *Log) Complete() error {
 			break // only in a snapshot
 		}
 		if e.Type == raft.LogCommand {
-			if l.fsm.at.Load() < i {
+			if l.fsm.applied.Load() < i {
 				return errIncomplete
 			}
 			break
@@ -86,40 +86,41 @@ func (l *Log) OnDisk() (state store.Frozen, err error) {
 	return state, err
 }
 
-func (l *Log) readAll() (none store.Frozen, err error) {
+// readAll builds the state from the newest snapshot and all later entries on disk.
+func (l *Log) readAll() (zero store.Frozen, err error) {
 	if last, err := l.sealed.LastIndex(); err != nil || l.backlog.until.Load() > max(last, l.snaps.newest.Load()) {
-		return none, cmp.Or(err, errIncomplete)
+		return zero, cmp.Or(err, errIncomplete)
 	}
-	all := newFSM(store.New(), nil)
+	scratch := newFSM(store.New(), nil)
 	from := uint64(1)
 	metas, err := l.snaps.List()
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	if len(metas) > 0 {
 		m, r, err := l.snaps.Open(metas[0].ID)
 		if err != nil {
-			return none, err
+			return zero, err
 		}
-		if err := all.Restore(r); err != nil {
-			return none, err
+		if err := scratch.Restore(r); err != nil {
+			return zero, err
 		}
 		from = m.Index + 1
 	}
 	last, err := l.sealed.LastIndex()
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	for i := from; i <= last; i++ {
 		var e raft.Log
 		if err := l.sealed.GetLog(i, &e); err != nil {
-			return none, fmt.Errorf("log entry %d: %w", i, err)
+			return zero, fmt.Errorf("log entry %d: %w", i, err)
 		}
 		if e.Type == raft.LogCommand {
-			if all.Apply(&e); all.why != nil {
-				return none, all.why
+			if scratch.Apply(&e); scratch.err != nil {
+				return zero, scratch.err
 			}
 		}
 	}
-	return all.store.Freeze(), nil
+	return scratch.store.Freeze(), nil
 }

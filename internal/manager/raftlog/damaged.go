@@ -33,8 +33,8 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 // damaged returns err as a *DamagedError, unless the machine is out of resources and the log may be
 // intact.
 func (l *Log) damaged(err error) error {
-	for _, no := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM} {
-		if errors.Is(err, no) {
+	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM} {
+		if errors.Is(err, errno) {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (s *snapshots) newestWhole() (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	torn := error(nil)
+	readErr := error(nil)
 	for _, m := range metas {
 		_, r, err := s.Open(m.ID)
 		if err == nil {
@@ -139,22 +139,23 @@ func (s *snapshots) newestWhole() (uint64, error) {
 			s.newest.Store(m.Index)
 			return m.Index, nil
 		}
-		torn = err
+		readErr = err
 	}
 	files, err := os.ReadDir(s.dir)
 	if err != nil {
 		return 0, err
 	}
 	for _, f := range files {
-		if id, ok := strings.CutSuffix(f.Name(), snapSuffix); ok && torn == nil {
-			_, _, torn = s.Open(id)
+		if id, ok := strings.CutSuffix(f.Name(), snapSuffix); ok && readErr == nil {
+			_, _, readErr = s.Open(id)
 		}
 	}
-	return 0, torn
+	return 0, readErr
 }
 
 // check compares the log with the mark before Raft starts. If the log has less than was
-// acknowledged, this manager has no vote until the log is filled.
+// acknowledged, this manager has no vote until the log is filled. known is false if there was no
+// valid mark.
 func (l *Log) check(logs raft.LogStore, stable *markedStable, known bool) error {
 	last, bad, err := inspect(logs, l.snaps)
 	defer func() { l.backlog.begin(last, l.cfg.WasMember) }()
@@ -192,7 +193,7 @@ func (l *Log) check(logs raft.LogStore, stable *markedStable, known bool) error 
 		if p, err = stable.acknowledged(last); err != nil {
 			return l.damaged(err)
 		}
-		err = l.mark.change(true, func(now *acknowledged) { *now = p })
+		err = l.mark.change(true, func(stored *acknowledged) { *stored = p })
 	}
 	return errors.Join(err, stable.restore())
 }
@@ -221,12 +222,14 @@ type gate struct {
 	log  *Log
 	stop chan struct{}
 	once sync.Once
-	// later is the first entry of a later term, or MaxUint64 if there is none yet. seen is the
-	// leader's commit index.
-	later, seen uint64
+	// firstLater is the first entry of a later term than the lost ones, or MaxUint64 if there is none
+	// yet. leaderCommit is the leader's commit index.
+	firstLater, leaderCommit uint64
 }
 
-func newGate(l *Log) *gate { return &gate{log: l, stop: make(chan struct{}), later: math.MaxUint64} }
+func newGate(l *Log) *gate {
+	return &gate{log: l, stop: make(chan struct{}), firstLater: math.MaxUint64}
+}
 
 func (g *gate) close() { g.once.Do(func() { close(g.stop) }) }
 
@@ -240,11 +243,11 @@ func (g *gate) run(from <-chan raft.RPC, to chan<- raft.RPC) {
 			return
 		}
 		g.log.backlog.hear(rpc)
-		before := g.seen // this request is not applied yet, and a busy leader always sends more
+		before := g.leaderCommit // this request is not applied yet, and a busy leader always sends more
 		if g.log.mark.get().Lost && g.refuse(rpc) {
 			continue
 		}
-		if req, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && g.log.lookout.answer(rpc, req) {
+		if req, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && g.log.leaderWatch.answer(rpc, req) {
 			continue
 		}
 		if req, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && g.answerInstalled(rpc, req) {
@@ -256,7 +259,7 @@ func (g *gate) run(from <-chan raft.RPC, to chan<- raft.RPC) {
 			rpc.Respond(nil, raft.ErrRaftShutdown)
 			return
 		}
-		g.look(before)
+		g.restoreVoteIfComplete(before)
 	}
 }
 
@@ -268,7 +271,7 @@ func (g *gate) waitForDisk(rpc raft.RPC) raft.RPC {
 	if !appends || g.log.WriteError() == nil {
 		return rpc
 	}
-	asked, answers := rpc.RespChan, make(chan raft.RPCResponse, 1)
+	toLeader, answers := rpc.RespChan, make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answers
 	go func() { // ends with the gate
 		select {
@@ -276,7 +279,7 @@ func (g *gate) waitForDisk(rpc raft.RPC) raft.RPC {
 			if resp, is := a.Response.(*raft.AppendEntriesResponse); is && !resp.Success && resp.Term == req.Term && a.Error == nil {
 				a.Error = g.log.WriteError()
 			}
-			asked <- a
+			toLeader <- a
 		case <-g.stop:
 		}
 	}()
@@ -298,7 +301,7 @@ func (g *gate) answerInstalled(rpc raft.RPC, req *raft.InstallSnapshotRequest) b
 }
 
 // refuse answers requests that a manager without a vote must not follow, and records the leader's
-// commit index.
+// commit index. It reports whether it has answered.
 func (g *gate) refuse(rpc raft.RPC) bool {
 	head := g.log.header()
 	switch req := rpc.Command.(type) {
@@ -313,7 +316,7 @@ func (g *gate) refuse(rpc raft.RPC) bool {
 		for _, e := range req.Entries {
 			g.noteEntry(e.Index, e.Term)
 		}
-		g.seen = max(g.seen, req.LeaderCommitIndex)
+		g.leaderCommit = max(g.leaderCommit, req.LeaderCommitIndex)
 		return false
 	case *raft.InstallSnapshotRequest:
 		g.noteEntry(req.LastLogIndex, req.LastLogTerm)
@@ -324,24 +327,24 @@ func (g *gate) refuse(rpc raft.RPC) bool {
 	return true
 }
 
+// noteEntry updates firstLater with an entry that the leader has.
 func (g *gate) noteEntry(index, term uint64) {
 	switch later := term > g.log.mark.get().LostTerm; {
 	case later:
-		g.later = min(g.later, index)
-	case index >= g.later: // another leader has replaced them
-		g.later = math.MaxUint64
+		g.firstLater = min(g.firstLater, index)
+	case index >= g.firstLater: // another leader has replaced the entries of the later term
+		g.firstLater = math.MaxUint64
 	}
 }
 
-// look restores the vote of this manager when its log is complete. seen is the leader's commit
-// index.
-func (g *gate) look(seen uint64) {
+// restoreVoteIfComplete restores the vote of this manager if its log is complete; see gate.
+func (g *gate) restoreVoteIfComplete(leaderCommit uint64) {
 	p := g.log.mark.get()
 	if !p.Lost {
 		return
 	}
-	has := g.log.raft.AppliedIndex()
-	if has < g.later && (seen == 0 || has < max(seen, p.LostLast)) {
+	applied := g.log.raft.AppliedIndex()
+	if applied < g.firstLater && (leaderCommit == 0 || applied < max(leaderCommit, p.LostLast)) {
 		return
 	}
 	if err := g.log.restoreVote(); err != nil {
@@ -349,7 +352,7 @@ func (g *gate) look(seen uint64) {
 	}
 }
 
-// restoreVote restores the vote.
+// restoreVote clears the loss in the mark, lets Raft start elections again, and deletes the log that was set aside.
 func (l *Log) restoreVote() error {
 	if err := l.mark.change(true, func(p *acknowledged) { p.Lost, p.LostTerm, p.LostLast = false, 0, 0 }); err != nil {
 		return err

@@ -62,13 +62,13 @@ func decodeFrame(b []byte, f func(entry []byte)) error {
 // of an entry becomes the version of the objects that it changes.
 type fsm struct {
 	store    *store.Store
-	ahead    atomic.Pointer[frame] // the last one that this manager has proposed
-	at       atomic.Uint64         // the last log entry in the store, unless a snapshot has it
-	measured *counters.Set
-	// stopped is closed when an entry or a snapshot cannot be read, and why is the reason. Nothing
+	proposed atomic.Pointer[frame] // the last one that this manager has proposed
+	applied  atomic.Uint64         // the last log entry in the store, unless a snapshot has it
+	metrics  *counters.Set
+	// stopped is closed when an entry or a snapshot cannot be read, and err is the reason. Nothing
 	// is applied after that, because the state would differ from that of other managers.
 	stopped chan struct{}
-	why     error
+	err     error
 }
 
 // UnreadError means that this version cannot read the log or a snapshot from another manager,
@@ -82,50 +82,50 @@ func (e *UnreadError) Error() string {
 // Unwrap returns the cause.
 func (e *UnreadError) Unwrap() error { return e.Err }
 
-func newFSM(st *store.Store, measured *counters.Set) *fsm {
-	return &fsm{store: st, measured: measured, stopped: make(chan struct{})}
+func newFSM(st *store.Store, metrics *counters.Set) *fsm {
+	return &fsm{store: st, metrics: metrics, stopped: make(chan struct{})}
 }
 
-// stop returns why no more entries are applied, or nil. Raft does not call the methods below
-// concurrently.
+// stop ends the applying of entries because of err, and returns the first such error. It needs no
+// lock: Raft does not call the methods below concurrently.
 func (f *fsm) stop(err error) error {
-	if f.why == nil {
-		f.why = &UnreadError{err}
+	if f.err == nil {
+		f.err = &UnreadError{err}
 		close(f.stopped)
 	}
-	return f.why
+	return f.err
 }
 
 // Apply implements raft.FSM. It returns an error or nil for each store entry.
 func (f *fsm) Apply(l *raft.Log) any {
-	if f.why != nil {
-		return []error{f.why}
+	if f.err != nil {
+		return []error{f.err}
 	}
 	entries, err := f.read(l.Data)
 	if err != nil {
 		return []error{f.stop(fmt.Errorf("log entry %d: %w", l.Index, err))}
 	}
-	defer f.at.Store(l.Index)
+	defer f.applied.Store(l.Index)
 	return f.store.ApplyAll(entries)
 }
 
 func (f *fsm) read(data []byte) (entries []store.Entry, err error) {
 	// On the leader, Raft passes the same slice that was proposed.
-	if a := f.ahead.Swap(nil); a != nil && len(data) > 0 && &a.data[0] == &data[0] {
+	if a := f.proposed.Swap(nil); a != nil && len(data) > 0 && &a.data[0] == &data[0] {
 		return a.entries, nil
 	}
-	var unread error
+	var decodeErr error
 	err = decodeFrame(data, func(b []byte) {
 		e, err := f.store.Decode(b)
-		unread = cmp.Or(unread, err)
+		decodeErr = cmp.Or(decodeErr, err)
 		entries = append(entries, e)
 	})
-	return entries, cmp.Or(err, unread)
+	return entries, cmp.Or(err, decodeErr)
 }
 
 // Snapshot implements raft.FSM.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	return frozen{f.store.Freeze(), f.measured}, f.why
+	return frozen{f.store.Freeze(), f.metrics}, f.err
 }
 
 // Restore implements raft.FSM.
@@ -139,12 +139,12 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 
 type frozen struct {
 	store.Frozen
-	measured *counters.Set
+	metrics *counters.Set
 }
 
 // Persist implements raft.FSMSnapshot.
 func (f frozen) Persist(sink raft.SnapshotSink) error {
-	defer f.measured.Observe(counters.Snapshots, "", time.Now())
+	defer f.metrics.Observe(counters.Snapshots, "", time.Now())
 	if err := f.Write(sink); err != nil {
 		sink.Cancel()
 		return err

@@ -145,9 +145,9 @@ func (k *Keys) Relock(key unlockkey.Key, since uint64) error {
 	return nil
 }
 
-// keep deletes all keys except the newest and those in used, and reports whether only the newest
+// deleteUnused deletes all keys except the newest and those in used, and reports whether only the newest
 // is left.
-func (k *Keys) keep(used map[uint32]bool) (alone bool, err error) {
+func (k *Keys) deleteUnused(used map[uint32]bool) (onlyNewest bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	newest := k.keys[len(k.keys)-1].id
@@ -169,13 +169,14 @@ func (k *Keys) count() int {
 	return len(k.keys)
 }
 
-func (k *Keys) save(keys []dataKey, by unlockkey.Key, since uint64) error {
-	f := keysFile{Version: 1, Wrapped: by != nil, Since: since}
+// save writes the file. It encrypts the keys with lock, unless that is nil.
+func (k *Keys) save(keys []dataKey, lock unlockkey.Key, since uint64) error {
+	f := keysFile{Version: 1, Wrapped: lock != nil, Since: since}
 	for _, d := range keys {
 		fk := fileKey{ID: d.id, Key: d.key}
-		if by != nil {
+		if lock != nil {
 			var err error
-			if fk.Key, err = by.Seal(d.key, purpose(d.id)); err != nil {
+			if fk.Key, err = lock.Seal(d.key, purpose(d.id)); err != nil {
 				return err
 			}
 		}

@@ -46,6 +46,7 @@ func (w *leaderWatch) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		// A timer that fires this late means that this manager was suspended, so the silence is not the leader's.
 		if time.Since(began) > wait+w.log.silence()/2 {
 			w.mu.Lock()
 			w.resumedAt = time.Now()
@@ -101,12 +102,12 @@ func (w *leaderWatch) leaderGone(ctx context.Context, leader Member, limit time.
 	l := w.log
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	said := make(chan bool, 2)
+	verdict := make(chan bool, 2)
 	go func() { // ends with ctx, or after the timeout of the transport
 		for ctx.Err() == nil {
 			agrees, err := w.askVote(leader)
 			if err == nil || errors.Is(err, syscall.ECONNREFUSED) {
-				said <- agrees || err != nil
+				verdict <- agrees || err != nil
 				return
 			}
 			select { // it may have been an old connection
@@ -118,13 +119,13 @@ func (w *leaderWatch) leaderGone(ctx context.Context, leader Member, limit time.
 	if l.cfg.Answers != nil {
 		go func() { // ends with ctx
 			if !l.cfg.Answers(ctx, leader.Addr) && ctx.Err() == nil {
-				said <- true
+				verdict <- true
 			}
 		}()
 	}
 	select {
-	case is := <-said:
-		return is
+	case gone := <-verdict:
+		return gone
 	case <-ctx.Done():
 		return false
 	}
@@ -180,7 +181,8 @@ func (w *leaderWatch) majority(ctx context.Context, lost string) bool {
 	return member && agree > voters/2
 }
 
-// reserve reserves this manager's agreement for its own election.
+// reserve reserves this manager's agreement for its own election. It reports false if the agreement is promised to
+// another manager.
 func (w *leaderWatch) reserve() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -196,7 +198,7 @@ func (w *leaderWatch) release() {
 
 // answer agrees to the election of another manager if this one does not hear from the leader
 // either. Raft itself would refuse until its timeout. Only one manager at a time gets the
-// agreement.
+// agreement. It reports whether it has answered the request.
 func (w *leaderWatch) answer(rpc raft.RPC, req *raft.RequestPreVoteRequest) bool {
 	l := w.log
 	if l.raft.State() != raft.Follower || w.unheard() < l.silence() {
@@ -205,7 +207,7 @@ func (w *leaderWatch) answer(rpc raft.RPC, req *raft.RequestPreVoteRequest) bool
 	index, term := l.lastEntry()
 	behind := req.LastLogTerm < term || req.LastLogTerm == term && req.LastLogIndex < index
 	resp := &raft.RequestPreVoteResponse{RPCHeader: l.header(), Term: req.Term}
-	if !behind && req.Term > l.raft.CurrentTerm() && l.member(string(req.ID)) {
+	if !behind && req.Term > l.raft.CurrentTerm() && l.isVoter(string(req.ID)) {
 		w.mu.Lock()
 		if now := time.Now(); !w.asking && now.After(w.promisedUntil) {
 			w.promisedUntil, resp.Granted = now.Add(l.silence()/2), true

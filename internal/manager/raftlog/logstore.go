@@ -16,7 +16,8 @@ type sealedLog struct {
 	snaps *snapshots
 }
 
-func place(l *raft.Log) []byte {
+// additionalData returns the additional data of the AEAD, which binds an entry to its index, term and type.
+func additionalData(l *raft.Log) []byte {
 	b := binary.BigEndian.AppendUint64(nil, l.Index)
 	b = binary.BigEndian.AppendUint64(b, l.Term)
 	return append(b, byte(l.Type))
@@ -44,7 +45,7 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	if err := s.LogStore.GetLog(index, l); err != nil || len(l.Data) == 0 {
 		return err
 	}
-	plain, err := s.keys.open(l.Data, place(l))
+	plain, err := s.keys.open(l.Data, additionalData(l))
 	if err != nil {
 		return fmt.Errorf("log entry %d: %w", index, err)
 	}
@@ -60,7 +61,7 @@ func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 	for i, l := range logs {
 		sealed[i] = *l // Raft still uses its own copy
 		if len(l.Data) > 0 {
-			sealed[i].Data = s.keys.seal(l.Data, place(l))
+			sealed[i].Data = s.keys.seal(l.Data, additionalData(l))
 		}
 		out[i] = &sealed[i]
 	}

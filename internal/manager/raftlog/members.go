@@ -78,7 +78,7 @@ func (l *Log) AddVoter(ctx context.Context, id, addr string, admit func() error)
 	}
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
 	l.transport.forget(sid)
-	if id != l.cfg.ID && !l.member(id) {
+	if id != l.cfg.ID && !l.isVoter(id) {
 		if err := l.wait(l.raft.AddNonvoter(sid, saddr, 0, enqueueWait)); err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (l *Log) AddVoter(ctx context.Context, id, addr string, admit func() error)
 	return l.wait(l.raft.AddVoter(sid, saddr, 0, enqueueWait))
 }
 
-func (l *Log) member(id string) bool {
+func (l *Log) isVoter(id string) bool {
 	for _, m := range l.Members() {
 		if m.ID == id && m.Voter {
 			return true

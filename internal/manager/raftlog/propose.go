@@ -156,7 +156,7 @@ func (l *Log) batch(ctx context.Context) {
 			entries[i], read[i] = p.entry, p.read
 		}
 		data := encodeFrame(entries)
-		l.fsm.ahead.Store(&frame{data, read})
+		l.fsm.proposed.Store(&frame{data, read})
 		start := time.Now()
 		l.answer(group, l.raft.Apply(data, enqueueWait))
 		writers, patience = len(group)+l.proposals.len(), min(time.Since(start), maxGather)
@@ -180,23 +180,24 @@ func (l *Log) gather(ctx context.Context, writers int, patience time.Duration) b
 		return true
 	}
 	l.proposals.want(writers)
-	enough := time.NewTimer(patience)
-	defer enough.Stop()
+	timeout := time.NewTimer(patience)
+	defer timeout.Stop()
 	select {
 	case <-l.proposals.enough:
-	case <-enough.C:
+	case <-timeout.C:
 	case <-ctx.Done():
 		return false
 	}
 	return true
 }
 
+// answer waits until a frame is applied, and gives each of its proposals its result.
 func (l *Log) answer(group []*proposal, f raft.ApplyFuture) {
 	err := l.wait(f)
-	var each []error
+	var results []error
 	if err == nil {
-		each, _ = f.Response().([]error)
-		if len(each) != len(group) {
+		results, _ = f.Response().([]error)
+		if len(results) != len(group) {
 			err = errors.New("the number of results differs from the number of proposed entries")
 		}
 	}
@@ -204,7 +205,7 @@ func (l *Log) answer(group []*proposal, f raft.ApplyFuture) {
 		if err != nil {
 			p.answer <- err
 		} else {
-			p.answer <- each[i]
+			p.answer <- results[i]
 		}
 	}
 }

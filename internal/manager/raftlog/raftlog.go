@@ -86,26 +86,26 @@ const cachedEntries = 128
 // Log is this manager's member of the Raft group. Its methods are safe for concurrent use from New
 // until Run returns.
 type Log struct {
-	cfg       Config
-	raft      *raft.Raft
-	fsm       *fsm
-	transport *transport
-	wal       *reopeningWAL
-	meta      *metadb.BoltMetaDB // database of the WAL, which does not close it
-	snaps     *snapshots
-	mark      *mark
-	sealed    *sealedLog
-	backlog   backlog
-	gate      *gate
-	lookout   *leaderWatch
-	fresh     bool
-	reloading sync.Mutex
-	changing  keylock.Keyed // by manager; held while it gets its vote or is removed
+	cfg         Config
+	raft        *raft.Raft
+	fsm         *fsm
+	transport   *transport
+	wal         *reopeningWAL
+	meta        *metadb.BoltMetaDB // database of the WAL, which does not close it
+	snaps       *snapshots
+	mark        *mark
+	sealed      *sealedLog
+	backlog     backlog
+	gate        *gate
+	leaderWatch *leaderWatch
+	fresh       bool
+	reloading   sync.Mutex
+	changing    keylock.Keyed // by manager; held while it gets its vote or is removed
 
 	leadership chan bool
 	since      atomic.Pointer[time.Time] // start of the current term as leader, or nil
 	current    atomic.Uint64             // the last term in which this manager led with a current store
-	refused    *writeError
+	writeErr   *writeError
 	proposals  *queue
 	closing    chan struct{} // closed when Raft must stop
 	down       chan struct{} // closed when Raft has stopped
@@ -122,9 +122,9 @@ func New(cfg Config) (*Log, error) {
 	cfg.Limits = cfg.Limits.withDefaults()
 	l := &Log{
 		cfg: cfg, leadership: make(chan bool, 1),
-		proposals: newQueue(), closing: make(chan struct{}), down: make(chan struct{}), meta: &metadb.BoltMetaDB{}, refused: &writeError{health: cfg.Health, dir: cfg.Dir},
+		proposals: newQueue(), closing: make(chan struct{}), down: make(chan struct{}), meta: &metadb.BoltMetaDB{}, writeErr: &writeError{health: cfg.Health, dir: cfg.Dir},
 	}
-	l.gate, l.lookout = newGate(l), &leaderWatch{log: l}
+	l.gate, l.leaderWatch = newGate(l), &leaderWatch{log: l}
 	if err := l.open(); err != nil {
 		if l.wal != nil {
 			err = errors.Join(err, l.wal.Close())
@@ -155,7 +155,7 @@ func (l *Log) open() error {
 		alone := raft.Configuration{Servers: []raft.Server{l.self()}}
 		scratch := newFSM(store.New(), nil)
 		if err := raft.RecoverCluster(conf, scratch, sealed, stable, l.snaps, l.transport, alone); err != nil {
-			return errors.Join(cmp.Or(scratch.why, err), l.transport.Close())
+			return errors.Join(cmp.Or(scratch.err, err), l.transport.Close())
 		}
 	}
 	if l.mark.get().Lost {
@@ -164,7 +164,7 @@ func (l *Log) open() error {
 	l.fsm = newFSM(l.cfg.Store, l.cfg.Measured)
 	l.raft, err = raft.NewRaft(conf, l.fsm, logs, stable, l.snaps, l.transport)
 	if err != nil {
-		return errors.Join(cmp.Or(l.fsm.why, err), l.transport.Close())
+		return errors.Join(cmp.Or(l.fsm.err, err), l.transport.Close())
 	}
 	go l.gate.run(l.transport.NetworkTransport.Consumer(), l.transport.incoming) // ends with the gate
 	return nil
@@ -196,9 +196,9 @@ func (l *Log) openFiles(logger hclog.Logger) (*sealedLog, *markedStable, error) 
 	if err := l.begin(); err != nil {
 		return nil, nil, err
 	}
-	l.wal.refused = l.refused
+	l.wal.writeErr = l.writeErr
 	sealed := &sealedLog{LogStore: l.wal, keys: l.cfg.Keys, mark: l.mark, snaps: l.snaps}
-	stable := &markedStable{StableStore: stableStore{l.meta}, mark: l.mark, closing: l.closing, log: l.cfg.Log, writeErr: l.refused}
+	stable := &markedStable{StableStore: stableStore{l.meta}, mark: l.mark, closing: l.closing, log: l.cfg.Log, writeErr: l.writeErr}
 	has, err := raft.HasExistingState(sealed, stable, l.snaps)
 	if err != nil {
 		return nil, nil, err
@@ -241,9 +241,9 @@ func (l *Log) Bootstrap() error {
 // read an entry.
 func (l *Log) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var batcher sync.WaitGroup
-	batcher.Go(func() { l.batch(ctx) })
-	batcher.Go(func() { l.lookout.run(ctx) })
+	var workers sync.WaitGroup
+	workers.Go(func() { l.batch(ctx) })
+	workers.Go(func() { l.leaderWatch.run(ctx) })
 	err := l.follow(ctx)
 	cancel()
 	l.handOver()
@@ -251,7 +251,7 @@ func (l *Log) Run(ctx context.Context) error {
 	err = errors.Join(err, l.raft.Shutdown().Error())
 	l.gate.close()
 	close(l.down) // ends waits in batch
-	batcher.Wait()
+	workers.Wait()
 	l.cfg.Store.ForgetObserved()
 	return errors.Join(err, l.transport.Close(), l.wal.Close(), l.meta.Close(), l.mark.close())
 }
@@ -265,7 +265,7 @@ func (l *Log) follow(ctx context.Context) error {
 			return nil
 		case <-l.fsm.stopped:
 			l.announce(false)
-			return l.fsm.why
+			return l.fsm.err
 		case leads := <-l.raft.LeaderCh():
 			l.since.Store(nil)
 			if leads {
@@ -287,7 +287,7 @@ func (l *Log) follow(ctx context.Context) error {
 	}
 }
 
-// announce replaces a value that was not read yet.
+// announce sends leads on the channel of Leadership. It replaces a value that was not read yet.
 func (l *Log) announce(leads bool) {
 	select {
 	case <-l.leadership:

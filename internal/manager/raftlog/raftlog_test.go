@@ -581,7 +581,7 @@ func TestKeysAreWrapped(t *testing.T) {
 	if _, err := k.open(old, []byte("elsewhere")); err == nil {
 		t.Error("sealed text opens in another place")
 	}
-	if alone, err := k.keep(nil); err != nil || !alone {
+	if alone, err := k.deleteUnused(nil); err != nil || !alone {
 		t.Fatal(alone, err)
 	}
 	if _, err := k.open(old, []byte("place")); err == nil {

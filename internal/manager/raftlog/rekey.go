@@ -30,7 +30,7 @@ func (l *Log) ForgetKeys() (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	return l.cfg.Keys.keep(used)
+	return l.cfg.Keys.deleteUnused(used)
 }
 
 // usedKeys returns the keys that data on disk needs.

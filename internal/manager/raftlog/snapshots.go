@@ -102,6 +102,7 @@ func (l *Log) begin() error {
 	if have, err := l.snaps.List(); err != nil || len(have) > 0 {
 		return err
 	}
+	// The version of the snapshot, its index and term, and the index of its configuration are all 1.
 	sink, err := l.snaps.Create(1, 1, 1, raft.Configuration{Servers: []raft.Server{l.self()}}, 1, nil)
 	if err != nil {
 		return err
@@ -192,7 +193,7 @@ func (k *sink) Cancel() error {
 	return errors.Join(k.f.Close(), faultfs.Remove(k.f.Name()))
 }
 
-// deleteOld deletes the oldest snapshots. It keeps the newest one and those in old.
+// deleteOld deletes the oldest snapshots. It keeps the newest one and s.old more.
 func (s *snapshots) deleteOld() error {
 	metas, err := s.List()
 	if err != nil {
@@ -281,8 +282,8 @@ func (s *snapshots) read(f *os.File) (*raft.SnapshotMeta, *snapReader, error) {
 	if err := json.Unmarshal(plain, m); err != nil {
 		return nil, nil, err
 	}
-	full := (r.left + chunkSize + overhead - 1) / (chunkSize + overhead)
-	m.Size = r.left - full*overhead
+	chunkCount := (r.left + chunkSize + overhead - 1) / (chunkSize + overhead)
+	m.Size = r.left - chunkCount*overhead
 	return m, r, nil
 }
 

@@ -92,12 +92,12 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddr
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	told := &pipeline{AppendPipeline: p, repeat: t.repeat, patience: 2 * t.timeout, ioLock: keylock.NewMutex(), news: make(chan uint64, 1), cancel: cancel, ended: ctx.Done()}
+	wrapped := &pipeline{AppendPipeline: p, repeat: t.repeat, patience: 2 * t.timeout, ioLock: keylock.NewMutex(), news: make(chan uint64, 1), cancel: cancel, ended: ctx.Done()}
 	t.mu.Lock()
-	t.pipelines[id] = told
+	t.pipelines[id] = wrapped
 	t.mu.Unlock()
-	go told.run(ctx) // ends with Close
-	return told, nil
+	go wrapped.run(ctx) // ends with Close
+	return wrapped, nil
 }
 
 // committed sends the commit index to the followers.
@@ -125,11 +125,11 @@ type pipeline struct {
 	ended    <-chan struct{}
 	suspect  atomic.Bool // a heartbeat has failed since the last request
 
-	ioLock keylock.Mutex // held while sending; guards the fields below
-	last   raft.AppendEntriesRequest
-	at     time.Time
-	// spared is the time at which the last request was left out.
-	spared time.Time
+	ioLock keylock.Mutex             // held while sending; guards the fields below
+	last   raft.AppendEntriesRequest // the last request, as if its entries were in the follower's log already
+	at     time.Time                 // when it was sent
+	// skippedAt is the time at which the last request was left out.
+	skippedAt time.Time
 }
 
 // AppendEntries implements raft.AppendPipeline. Requests that are left out need no result, because
@@ -141,13 +141,13 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		args.LeaderCommitIndex <= p.last.LeaderCommitIndex && time.Since(p.at) < p.repeat {
 		// During a transfer of leadership, Raft repeats the request without delay until the
 		// follower answers.
-		if time.Since(p.spared) < time.Millisecond {
+		if time.Since(p.skippedAt) < time.Millisecond {
 			select {
 			case <-time.After(time.Millisecond):
 			case <-p.ended:
 			}
 		}
-		p.spared = time.Now()
+		p.skippedAt = time.Now()
 		return nil, nil
 	}
 	return p.send(args, resp)

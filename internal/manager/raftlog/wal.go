@@ -80,7 +80,7 @@ func (m walFiles) Load(dir string) (types.PersistentState, error) {
 
 // writeError has the last error of a write to the log, or nil if it succeeded.
 type writeError struct {
-	why    atomic.Pointer[error]
+	err    atomic.Pointer[error]
 	health *health.Board
 	dir    string // of the log
 }
@@ -90,11 +90,11 @@ func (r *writeError) note(err error) error {
 	switch {
 	case r == nil:
 	case err == nil:
-		if r.why.Swap(nil) != nil {
+		if r.err.Swap(nil) != nil {
 			r.health.Clear(health.LogRefused, r.dir)
 		}
 	default:
-		r.why.Store(&err)
+		r.err.Store(&err)
 		r.health.Set(health.LogRefused, r.dir, err.Error())
 	}
 	return err
@@ -102,51 +102,51 @@ func (r *writeError) note(err error) error {
 
 // WriteError returns the error of the last write to disk, or nil if it succeeded.
 func (l *Log) WriteError() error {
-	if why := l.refused.why.Load(); why != nil {
-		return *why
+	if err := l.writeErr.err.Load(); err != nil {
+		return *err
 	}
 	return nil
 }
 
 // reopeningWAL is a WAL that is reopened after a failed change.
 type reopeningWAL struct {
-	open    func() (*wal.WAL, error)
-	refused *writeError
+	open     func() (*wal.WAL, error)
+	writeErr *writeError
 
 	mu     sync.RWMutex // locked for writing when w is replaced
 	w      *wal.WAL
 	failed bool // it refuses changes
-	shut   bool // it could not be reopened
+	closed bool // it could not be reopened
 }
 
 // change changes the log and reopens it first if necessary. Raft makes one change at a time.
 func (s *reopeningWAL) change(do func(*wal.WAL) error) error {
 	s.mu.RLock()
-	w, sick := s.w, s.failed
+	w, failed := s.w, s.failed
 	s.mu.RUnlock()
 	var err error
-	if !sick {
+	if !failed {
 		if err = do(w); err == nil {
 			return nil
 		}
 	}
-	w, again := s.reopen()
-	if again == nil {
-		again = do(w)
+	w, retryErr := s.reopen()
+	if retryErr == nil {
+		retryErr = do(w)
 	}
-	if s.refused.note(again) == nil {
+	if s.writeErr.note(retryErr) == nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failed = true
-	return errors.Join(err, again)
+	return errors.Join(err, retryErr)
 }
 
 func (s *reopeningWAL) reopen() (*wal.WAL, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.failed, s.shut = true, true
+	s.failed, s.closed = true, true
 	if err := s.w.Close(); err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (s *reopeningWAL) reopen() (*wal.WAL, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.w, s.failed, s.shut = w, false, false
+	s.w, s.failed, s.closed = w, false, false
 	return w, nil
 }
 
@@ -187,7 +187,7 @@ func (s *reopeningWAL) DeleteRange(from, to uint64) error {
 	}
 	if to >= last {
 		if _, err := s.reopen(); err != nil {
-			return s.refused.note(err)
+			return s.writeErr.note(err)
 		}
 	}
 	return s.change(func(w *wal.WAL) error { return w.DeleteRange(from, to) })
@@ -200,7 +200,7 @@ func (s *reopeningWAL) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.
 // Raft reads before it writes.
 func (s *reopeningWAL) read() (w *wal.WAL, done func()) {
 	s.mu.RLock()
-	if s.shut {
+	if s.closed {
 		s.mu.RUnlock()
 		_, _ = s.reopen() // if it fails, reads return that the log is closed
 		s.mu.RLock()
