@@ -80,7 +80,7 @@ func (l *Loop) edit(ctx context.Context, f func(store.View) []store.Change) erro
 	return reconcile.Edit(ctx, l.Store, l.Propose, func(v store.View) ([]store.Change, error) { return f(v), nil })
 }
 
-// drive does a run and records its result.
+// drive executes a run and records its result.
 func (l *Loop) drive(ctx context.Context, id string) {
 	v := l.Store.View()
 	backup := store.Backups.Get(v, id)
@@ -93,16 +93,17 @@ func (l *Loop) drive(ctx context.Context, id string) {
 		r.b.State, r.b.Err = cluster.BackupFailed, datacall.Clip(err.Error())
 	}
 	r.b.Ended = time.Now().UTC()
-	// If the cause of a failure is that this manager has stopped leading, the write fails, and the next one tries again.
+	// If the cause of a failure is that this manager has stopped leading, the write fails, and the next leader repeats
+	// the run.
 	err := l.edit(ctx, func(v store.View) []store.Change {
-		if now := store.Backups.Get(v, id); now == nil || now.Version != backup.Version {
+		if current := store.Backups.Get(v, id); current == nil || current.Version != backup.Version {
 			return nil
 		}
 		return []store.Change{store.Backups.Update(&r.b)}
 	})
 	switch log := l.Log.With("kind", r.b.Kind, "repository", r.b.Repository, "service", r.b.Service); {
 	case err != nil:
-		reconcile.Sleep(ctx, time.Minute)
+		reconcile.Sleep(ctx, time.Minute) // the run still counts as running, so the loop would start it again at once
 	case r.b.Err != "":
 		log.Warn("backup has failed", "err", r.b.Err)
 	default:

@@ -27,7 +27,7 @@ const (
 	pruneEvery  = "@every 24h"
 	// checkPercent is the part of the data that a scheduled check reads.
 	checkPercent = 10
-	// Of the runs without a snapshot, the last keepRuns of each series stay, for keepFor.
+	// Of the runs without a snapshot, the last keepRuns of each series stay for keepFor, and the very last one longer.
 	keepRuns = 3
 	keepFor  = 35 * 24 * time.Hour
 )
@@ -65,10 +65,11 @@ type planner struct {
 	past  []*cluster.Backup // without those that a wrong clock has put into the future
 	newID func() string
 	todo  reconcile.Todo
-	again time.Time
+	again time.Time // of the next check; zero if none is needed
 }
 
 // due reports whether a schedule needs another run after its last batch, or after start. Missed times lead to one run.
+// If the next run is in the future, due moves p.again up to it.
 func (p *planner) due(schedule string, start time.Time, batch []*cluster.Backup) bool {
 	if slices.ContainsFunc(batch, func(b *cluster.Backup) bool { return !b.Over() }) {
 		return false
@@ -111,15 +112,15 @@ func TargetOf(v store.View, s *cluster.Service) *cluster.BackupTarget {
 // OfService returns the runs that back up a service: one for each replica with a dump command, and otherwise one for each
 // set of volumes on a node. A replica without a node also gets a run, which fails at its start and so reports the reason.
 func OfService(v store.View, s *cluster.Service, target *cluster.BackupTarget) (runs []*cluster.Backup) {
-	like := cluster.Backup{
+	template := cluster.Backup{
 		Kind: cluster.BackupVolumes, Target: target.Name, Repository: cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels),
 		Service: s.Spec.Name, Labels: cluster.OwnerLabels(s.Spec.Labels),
 	}
 	if s.Spec.Labels[labels.BackupCommand] != "" {
-		like.Kind = cluster.BackupDump
+		template.Kind = cluster.BackupDump
 	}
 	for _, t := range replicas(v, s) {
-		b := like
+		b := template
 		b.Slot, b.NodeID = slotOf(v, t), t.NodeID
 		if b.Kind == cluster.BackupVolumes {
 			b.NodeID, b.Volumes = volumesOf(v, s, t)
@@ -151,6 +152,7 @@ func replicas(v store.View, s *cluster.Service) (tasks []*cluster.Task) {
 	return tasks
 }
 
+// slotOf returns the name of a task's replica: its slot number, or the name of its node for a global service.
 func slotOf(v store.View, t *cluster.Task) string {
 	if t.Slot == 0 {
 		return slot.NodeName(v, nil, t.NodeID)
@@ -185,7 +187,7 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 			return b.Kind == kind && b.Target == target.Name && b.Repository == repository
 		})
 	}
-	// The state lists the backups of services, so it follows each of them.
+	// The swarm's state lists the backups of services, so it is backed up again after each of them.
 	state := last(cluster.BackupSwarm, cluster.SwarmRepository)
 	outdated := len(state) == 0 || state[0].Snapshot != "" && slices.ContainsFunc(p.all, func(b *cluster.Backup) bool {
 		return b.OfService() && b.State == cluster.BackupDone && b.Target == target.Name && b.Ended.After(state[0].Started) && b.Ended.Before(p.now)
@@ -203,7 +205,7 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 	}
 }
 
-// Repositories returns those of a target that have snapshots, sorted.
+// Repositories returns the repositories of a target that have snapshots, sorted.
 func Repositories(all []*cluster.Backup, target string) []string {
 	found := map[string]bool{}
 	for _, b := range all {
@@ -227,8 +229,9 @@ func PossibleRepositories(v store.View, target *cluster.BackupTarget) []string {
 	return slices.Compact(all)
 }
 
-// needs returns what a run has for itself: its repository, and the host on which restic runs.
-func needs(b *cluster.Backup) [2]string {
+// resources returns what a run uses exclusively: its repository, and the host on which restic runs. All checks and
+// prunes count as one host, and another run without a node shares a host with none.
+func resources(b *cluster.Backup) [2]string {
 	host := b.NodeID
 	if b.Kind == cluster.BackupCheck || b.Kind == cluster.BackupPrune {
 		host = "maintenance"
@@ -241,7 +244,7 @@ func (p *planner) start() {
 	busy := map[string]bool{}
 	var waiting []*cluster.Backup
 	for _, b := range p.all {
-		if n := needs(b); b.State == cluster.BackupRunning {
+		if n := resources(b); b.State == cluster.BackupRunning {
 			busy[n[0]], busy[n[1]] = true, true
 		} else if b.State == cluster.BackupPending {
 			waiting = append(waiting, b)
@@ -251,7 +254,7 @@ func (p *planner) start() {
 	for _, old := range waiting {
 		b := *old
 		reason := p.locate(&b)
-		switch n := needs(&b); {
+		switch n := resources(&b); {
 		case reason == "" && !busy[n[0]] && !busy[n[1]] && !p.awaitsServices(&b):
 			busy[n[0]], busy[n[1]] = true, true
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
@@ -267,9 +270,9 @@ func (p *planner) start() {
 // locate finds the node and the volumes of a run again, since they may have moved. It returns what the run waits for.
 func (p *planner) locate(b *cluster.Backup) (reason string) {
 	if s, target := p.v.ServiceByName(b.Service), p.v.Target(b.Target); s != nil && target != nil && b.OfService() {
-		for _, now := range OfService(p.v, s, target) {
-			if now.Slot == b.Slot && now.Kind == b.Kind && now.Repository == b.Repository {
-				b.NodeID, b.Volumes = now.NodeID, now.Volumes
+		for _, current := range OfService(p.v, s, target) {
+			if current.Slot == b.Slot && current.Kind == b.Kind && current.Repository == b.Repository {
+				b.NodeID, b.Volumes = current.NodeID, current.Volumes
 			}
 		}
 	}
@@ -279,9 +282,9 @@ func (p *planner) locate(b *cluster.Backup) (reason string) {
 		}
 	}
 	for _, t := range store.Transfers.List(p.v) {
-		from := store.Backups.Get(p.v, t.Backup)
-		reads := b.Kind == cluster.BackupPrune && from != nil && from.Repository == b.Repository
-		if t.Busy() && (reads || slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return t.Has(x.Name) })) {
+		restoredBackup := store.Backups.Get(p.v, t.Backup)
+		prunesSource := b.Kind == cluster.BackupPrune && restoredBackup != nil && restoredBackup.Repository == b.Repository
+		if t.Busy() && (prunesSource || slices.ContainsFunc(b.Volumes, func(x cluster.TransferVolume) bool { return t.Has(x.Name) })) {
 			return cluster.WaitsFor + "the move or restore of " + slot.Volumes(t.Names())
 		}
 	}
@@ -304,11 +307,11 @@ func (p *planner) forget() {
 	newer := map[series]int{}
 	byAge := slices.SortedStableFunc(slices.Values(p.all), func(a, b *cluster.Backup) int { return b.Requested.Compare(a.Requested) })
 	for _, b := range byAge {
-		switch of := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot}); {
+		switch key := (series{b.Kind, b.Target, b.Repository, b.Service + b.Image, b.Slot}); {
 		case p.v.Target(b.Target) == nil && b.Over():
 			p.todo.Add(store.Backups.Delete(b))
 		case b.Over() && b.Snapshot == "":
-			if newer[of]++; newer[of] > keepRuns || newer[of] > 1 && p.now.Sub(b.Ended) > keepFor ||
+			if newer[key]++; newer[key] > keepRuns || newer[key] > 1 && p.now.Sub(b.Ended) > keepFor ||
 				b.OfService() && p.v.ServiceByName(b.Service) == nil && p.now.Sub(b.Ended) > time.Hour {
 				p.todo.Add(store.Backups.Delete(b))
 			}

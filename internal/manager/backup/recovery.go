@@ -26,7 +26,7 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 		slices.SortFunc(plan.Nodes, func(a, b cluster.FormerNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
 	plan.Services, plan.Secrets, plan.Configs = len(v.Services()), len(store.Secrets.List(v)), len(store.Configs.List(v))
-	stacks, lostVolumes := map[string]bool{}, map[string]bool{}
+	stacks, lost := map[string]bool{}, map[string]bool{}
 	for _, b := range newest(v) {
 		plan.Backups = append(plan.Backups, *b)
 	}
@@ -37,7 +37,7 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 		for _, t := range replicas(v, s) {
 			for _, u := range slot.Uses(v, t) {
 				if v.LastBackup(u.Name) == nil {
-					lostVolumes[u.Name] = true
+					lost[u.Name] = true
 				}
 			}
 		}
@@ -47,10 +47,10 @@ func PlanRecovery(v store.View) (plan cluster.RecoveryPlan) {
 	}
 	for _, b := range store.Backups.List(v) {
 		if b.Kind == cluster.BackupImage && b.State == cluster.BackupFailed && !slices.Contains(plan.Images, b.Image) {
-			lostVolumes["image "+b.Image] = true
+			lost["image "+b.Image] = true
 		}
 	}
-	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lostVolumes))
+	plan.Stacks, plan.Lost = slices.Sorted(maps.Keys(stacks)), slices.Sorted(maps.Keys(lost))
 	return plan
 }
 
@@ -106,7 +106,7 @@ func (l *Loop) recover(ctx context.Context) {
 		return
 	}
 	err := l.prepareNodes(ctx)
-	written := l.edit(ctx, func(v store.View) []store.Change {
+	writeErr := l.edit(ctx, func(v store.View) []store.Change {
 		if v.Recovery() == nil {
 			return nil
 		}
@@ -118,7 +118,7 @@ func (l *Loop) recover(ctx context.Context) {
 		r.Started, r.Err, c.Recovery = false, datacall.Clip(err.Error()), &r
 		return []store.Change{store.PutCluster(&c)}
 	})
-	if written != nil {
+	if writeErr != nil {
 		reconcile.Sleep(ctx, time.Minute)
 	}
 }
@@ -134,7 +134,7 @@ func (l *Loop) prepareNodes(ctx context.Context) error {
 	}
 	for _, path := range PossibleRepositories(v, target) { // there may be backups that are newer than the state
 		if _, err := l.sync(ctx, l.Restic.Open(target.Repository(path)), target); err != nil {
-			l.Log.Warn("cannot list the backups of a repository", "repository", path, "err", err) // its restores will tell
+			l.Log.Warn("cannot list the backups of a repository", "repository", path, "err", err) // its restores will report the error
 		}
 	}
 	repo := l.Restic.Open(target.Repository(cluster.SwarmRepository))

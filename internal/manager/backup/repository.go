@@ -21,8 +21,8 @@ import (
 // keepUnusedImage is how long the backup of an image stays after it was made, if no service has the image.
 const keepUnusedImage = 35 * 24 * time.Hour
 
-// check checks a repository, and that it has every snapshot that is listed. After damage it reads all data, since a part
-// says nothing about that.
+// check checks a repository, and that it has every snapshot that is listed. If the last check found damage, it reads
+// all data, since a sample cannot show that the damage is repaired.
 func (r *run) check(ctx context.Context) error {
 	last := slot.LastBatch(store.Backups.List(r.Store.View()), func(b *cluster.Backup) bool {
 		return b.Kind == cluster.BackupCheck && b.Target == r.b.Target && b.Repository == r.b.Repository && b.Over()
@@ -47,31 +47,31 @@ func (r *run) check(ctx context.Context) error {
 	return nil
 }
 
-// prune applies the retention of the services that have the label. The backups of other services stay.
+// prune applies the retention of the services that are Wanted. The backups of other services stay.
 func (r *run) prune(ctx context.Context) error {
 	v := r.Store.View()
 	swarmTag := "swarm=" + v.Cluster().ID
-	keep := map[string]labels.Retention{}
+	retentionByTags := map[string]labels.Retention{}
 	var unusedIDs []string
 	if r.b.Repository == cluster.SwarmRepository {
-		keep[swarmTag+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
-		keep[swarmTag+",kind=image"] = labels.Retention{"last": 2}
+		retentionByTags[swarmTag+",kind=swarm"] = labels.Retention{"last": 10, "hourly": 24, "daily": 7, "weekly": 4, "monthly": 6}
+		retentionByTags[swarmTag+",kind=image"] = labels.Retention{"last": 2}
 		for _, b := range store.Backups.List(v) {
-			has := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
+			usesImage := func(s *cluster.Service) bool { return imageOf(s) == b.Image }
 			if b.Kind == cluster.BackupImage && b.Snapshot != "" && b.Target == r.b.Target &&
-				time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), has) {
+				time.Since(b.Ended) > keepUnusedImage && !slices.ContainsFunc(v.Services(), usesImage) {
 				unusedIDs = append(unusedIDs, b.Snapshot)
 			}
 		}
 	}
 	for _, s := range v.Services() {
 		if Wanted(s) && cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels) == r.b.Repository {
-			keep[swarmTag+",service="+s.Spec.Name] = s.Options().Retention()
+			retentionByTags[swarmTag+",service="+s.Spec.Name] = s.Options().Retention()
 		}
 	}
-	err := r.unlocked(ctx, func() error {
-		for _, tags := range slices.Sorted(maps.Keys(keep)) {
-			if err := r.repo.Retain(ctx, tags, keep[tags]); err != nil {
+	err := r.withLockRetry(ctx, func() error {
+		for _, tags := range slices.Sorted(maps.Keys(retentionByTags)) {
+			if err := r.repo.Retain(ctx, tags, retentionByTags[tags]); err != nil {
 				return err
 			}
 		}
@@ -86,10 +86,11 @@ func (r *run) prune(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.unlocked(ctx, func() error { return r.repo.Prune(ctx) })
+	return r.withLockRetry(ctx, func() error { return r.repo.Prune(ctx) })
 }
 
-// sync makes the list of backups that of the repository's snapshots, and returns how many were missing there.
+// sync updates the backups in the store to match the snapshots in a repository. It returns how many backups it has
+// deleted because their snapshots were missing.
 func (l *Loop) sync(ctx context.Context, repo *restic.Repo, target *cluster.BackupTarget) (missing int, err error) {
 	snapshots, err := repo.Snapshots(ctx)
 	if err != nil {

@@ -55,7 +55,7 @@ func (r *run) do(ctx context.Context) (err error) {
 	return fmt.Errorf("runs of the kind %q need a newer skep on the leader", r.b.Kind)
 }
 
-// open returns a repository that works, which it creates if it is that of a new stack.
+// open returns a repository that works. It creates the repository of a new stack.
 func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path string) (*restic.Repo, error) {
 	repo := l.Restic.Open(target.Repository(path))
 	if key, known := l.keys.Load(target.ID + path); known || path == cluster.SwarmRepository {
@@ -94,9 +94,10 @@ func (l *Loop) open(ctx context.Context, target *cluster.BackupTarget, path stri
 
 var lockHolder = regexp.MustCompile(`locked (?:exclusively )?by PID \d+ on (\S+) by`)
 
-// unlocked calls do, and again without the locks that power cuts have left. The swarm uses a repository for one run at
-// a time, so a lock of one of its nodes is such a one. Those of other hosts count for half an hour.
-func (r *run) unlocked(ctx context.Context, do func() error) error {
+// withLockRetry calls do. If the repository is locked, it removes stale locks, such as power cuts leave, and calls do
+// again. The swarm uses a repository for one run at a time, so a lock of one of its nodes is always stale. A lock of
+// another host is stale after half an hour.
+func (r *run) withLockRetry(ctx context.Context, do func() error) error {
 	err := do()
 	if restic.Code(err) != restic.CodeLocked {
 		return err
@@ -160,12 +161,12 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 		req.Op, req.Command = datacall.Dump, o.BackupCommand
 		req.Container, err = r.container(v, s)
 	} else {
-		err = r.makeStill(ctx, o)
+		err = r.makeStillCopy(ctx, o)
 	}
 	if err != nil {
 		return err
 	}
-	return r.unlocked(ctx, func() error {
+	return r.withLockRetry(ctx, func() error {
 		reply, err := r.call(ctx, req)
 		if err == nil && !snapshotID.MatchString(reply.Snapshot) {
 			return fmt.Errorf("node %s has named no snapshot", r.b.Node)
@@ -177,7 +178,8 @@ func (r *run) backUpService(ctx context.Context) (err error) {
 	})
 }
 
-// checkData returns an error if the replica has started without its data. Its backups would push out those of the data.
+// checkData returns an error if the replica has started without its data. Retention would otherwise replace the
+// backups of the real data by new ones without it.
 func (r *run) checkData(v store.View, s *cluster.Service, o *labels.Options) error {
 	for _, t := range replicas(v, s) {
 		if slotOf(v, t) != r.b.Slot || o.KeepData != nil && !*o.KeepData {
@@ -195,7 +197,7 @@ func (r *run) checkData(v store.View, s *cluster.Service, o *labels.Options) err
 
 var errNoTask = errors.New("the dump command needs a task that runs")
 
-// container returns that of the replica whose dump is made. A limited client's command does not run in an outdated
+// container returns the container of the replica to dump. A limited client's command does not run in an outdated
 // task, which may have more rights.
 func (r *run) container(v store.View, s *cluster.Service) (string, error) {
 	for _, t := range replicas(v, s) {
@@ -210,8 +212,8 @@ func (r *run) container(v store.View, s *cluster.Service) (string, error) {
 	return "", errNoTask
 }
 
-// makeStill has the node copy the volumes, the last changes while their tasks are frozen or stopped.
-func (r *run) makeStill(ctx context.Context, o *labels.Options) (err error) {
+// makeStillCopy has the node copy the volumes, the last changes while their tasks are frozen or stopped.
+func (r *run) makeStillCopy(ctx context.Context, o *labels.Options) (err error) {
 	if _, err := r.call(ctx, datacall.Request{Op: datacall.Stage}); err != nil {
 		return err
 	}
@@ -232,6 +234,7 @@ func (r *run) makeStill(ctx context.Context, o *labels.Options) (err error) {
 
 func (r *run) names() []string { return (&cluster.Transfer{Volumes: r.b.Volumes}).Names() }
 
+// stopTasks puts a hold on the volumes, and waits until the tasks that use them on the run's node have stopped.
 func (r *run) stopTasks(ctx context.Context) error {
 	hold := &cluster.Hold{By: r.b.ID, Nodes: []string{r.b.NodeID}, Reason: "is being copied for a backup"}
 	for free := false; ; {
@@ -252,6 +255,7 @@ func (r *run) stopTasks(ctx context.Context) error {
 	}, store.KindTask, store.KindNode)
 }
 
+// release removes the hold of stopTasks.
 func (r *run) release(ctx context.Context) error {
 	return r.edit(ctx, func(v store.View) []store.Change { return v.ReleaseVolumes(r.names(), r.b.ID) })
 }

@@ -40,15 +40,16 @@ func (r *run) backUpSwarm(ctx context.Context) error {
 	return failure
 }
 
+// stream stores the output of write as the only file of a snapshot with the tags of b.
 func (r *run) stream(ctx context.Context, b *cluster.Backup, file string, write func(io.Writer) error) (summary restic.Summary, err error) {
-	err = r.unlocked(ctx, func() (err error) {
+	err = r.withLockRetry(ctx, func() (err error) {
 		summary, err = r.repo.BackupStream(ctx, tags(r.Store.View(), b), file, write)
 		return err
 	})
 	return summary, err
 }
 
-// imageOf returns the image of a service, or "" if skep brings it along.
+// imageOf returns the image of a service, or "" if it is embedded in skep.
 func imageOf(s *cluster.Service) string {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && !cluster.IsGateway(s.Spec) && c.Image != "skep/whoami" && c.Image != "skep/whoami:latest" {
 		return c.Image
@@ -56,7 +57,8 @@ func imageOf(s *cluster.Service) string {
 	return ""
 }
 
-// imageHolders returns the nodes to ask for each image of the services: first those on which it has run, then the managers.
+// imageHolders returns the nodes to ask for each image of the services: first those on which it has run, then the
+// managers. Nodes that are not up, or too old for the request, are left out.
 func imageHolders(v store.View) map[string][]*cluster.Node {
 	holders := map[string][]*cluster.Node{}
 	add := func(image string, n *cluster.Node) {

@@ -84,7 +84,8 @@ func withVolumes(v store.View) []*cluster.Service {
 	return slices.DeleteFunc(slices.Clone(v.Services()), func(s *cluster.Service) bool { return !slot.HasVolumes(s) })
 }
 
-// findNode returns the node with an id, a host name or the beginning of an id. Of those with one name, one that is up counts.
+// findNode returns the node with an id, a host name or the beginning of an id. If several nodes have the host name,
+// it prefers the one that is up.
 func findNode(v store.View, ref string) (*cluster.Node, error) {
 	if ref == "" {
 		return nil, errs.Invalidf("a node must be named")

@@ -62,7 +62,7 @@ func findBackup(v store.View, ref string, kind cluster.BackupKind, rights *clust
 
 // Dump writes the backup that a command has made. This manager reads it from the target.
 func (a *API) Dump(ctx context.Context, id string, rights *cluster.ClientRights, w io.Writer) error {
-	if follows, err := a.calls.Follow(ctx, time.Second); !follows {
+	if caughtUp, err := a.calls.Follow(ctx, time.Second); !caughtUp {
 		return cmp.Or(err, errs.Unavailablef("this manager is behind the leader: try again, or ask another manager"))
 	}
 	v := a.calls.Store.View()
@@ -88,8 +88,8 @@ type RunRequest struct {
 // maxBackups is how many backups a service may have before more can be requested.
 const maxBackups = 2000
 
-// Run requests runs, and returns them. One that still waits is returned instead of a second one. Of all services, one
-// that cannot have a run is returned as failed, without an id.
+// Run requests runs, and returns them. If an equal run is still pending, it is returned instead of a second one. In a
+// request for all services, a service that cannot have a run gets a failed one without an id.
 func (a *API) Run(ctx context.Context, r RunRequest) ([]cluster.Backup, error) {
 	return calls.Ask(ctx, a.calls, "backup.run", r, a.run)
 }
@@ -100,22 +100,22 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 		if err != nil {
 			return nil, err
 		}
-		var backups []*cluster.Backup
+		var newRuns []*cluster.Backup
 		for i, b := range runs {
 			if b.Over() { // it was refused
 				continue
 			}
-			waits := func(x *cluster.Backup) bool {
+			samePending := func(x *cluster.Backup) bool {
 				return x.State == cluster.BackupPending && x.Kind == b.Kind && x.Target == b.Target && x.Repository == b.Repository &&
 					x.Service == b.Service && x.Slot == b.Slot && x.Percent == b.Percent && b.Kind != cluster.BackupSwarm
 			}
-			if at := slices.IndexFunc(store.Backups.List(v), waits); at >= 0 {
+			if at := slices.IndexFunc(store.Backups.List(v), samePending); at >= 0 {
 				runs[i] = store.Backups.List(v)[at]
 			} else {
-				backups = append(backups, b)
+				newRuns = append(newRuns, b)
 			}
 		}
-		changes := backup.Request(backups, time.Now(), ident.New)
+		changes := backup.Request(newRuns, time.Now(), ident.New)
 		if list = values(runs); len(changes) == 0 {
 			return nil, errWaiting
 		}
@@ -127,8 +127,10 @@ func (a *API) run(ctx context.Context, r RunRequest) (list []cluster.Backup, err
 	return list, err
 }
 
+// errWaiting ends the edit in API.run without a write. Clients do not get it.
 var errWaiting = errors.New("all runs wait already")
 
+// runsOf returns the runs that a request asks for, without ids.
 func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	switch {
 	case v.Recovery() != nil:
@@ -147,11 +149,11 @@ func runsOf(v store.View, r RunRequest) (runs []*cluster.Backup, err error) {
 	}
 	for _, s := range v.Services() {
 		if r.Kind == cluster.BackupSwarm && backup.Wanted(s) {
-			of, err := runsOfService(v, s)
-			if err != nil { // the others go on
-				of = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
+			serviceRuns, err := runsOfService(v, s)
+			if err != nil { // the other services are still backed up
+				serviceRuns = []*cluster.Backup{{Kind: cluster.BackupVolumes, Service: s.Spec.Name, State: cluster.BackupFailed, Err: err.Error()}}
 			}
-			runs = append(runs, of...)
+			runs = append(runs, serviceRuns...)
 		}
 	}
 	for _, target := range store.BackupTargets.List(v) {

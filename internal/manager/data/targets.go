@@ -24,7 +24,7 @@ import (
 
 const (
 	maxTargets = 16
-	// minPassphrase is in characters. Every node with a backup can guess at it.
+	// minPassphrase is in characters. Every node that makes a backup can try to guess the passphrase.
 	minPassphrase = 12
 	// never is the schedule of a target without checks.
 	never = "never"
@@ -111,7 +111,8 @@ func checkTarget(t *cluster.BackupTarget) error {
 	return restic.CheckAccess(&t.TargetAccess)
 }
 
-// tryTarget opens a target, which it may create, and checks that all nodes have one that is a path.
+// tryTarget opens a target, and initializes an empty one if create is set. If the target is a path, it checks that all
+// nodes that are up have it.
 func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create bool) error {
 	if st, err := os.Stat(t.URL); restic.IsPath(&t.TargetAccess) && (err != nil || !st.IsDir()) {
 		return errs.Invalidf("the leader has no directory %s: a path must be a share that is mounted on all nodes", t.URL)
@@ -149,7 +150,7 @@ func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTar
 	case err != nil:
 		return nil, errs.Invalidf("%s: %s", t.URL, datacall.Clip(err.Error()))
 	}
-	// A node has a password that follows from this, which must not make guesses at the passphrase cheap.
+	// Nodes get passwords that are derived from Secret. PBKDF2 makes it expensive to guess the passphrase from them.
 	if t.Secret, err = pbkdf2.Key(sha256.New, t.Passphrase, []byte(id), 600_000, 32); err != nil {
 		return nil, fmt.Errorf("deriving a key: %w", err)
 	}

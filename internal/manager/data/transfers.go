@@ -96,7 +96,7 @@ func planMove(v store.View, r moveReq) (*cluster.Transfer, error) {
 		return nil, errs.Invalidf("volume %s has a plugin or mount options, so its data is on no node's disk", o.Name)
 	}
 	suffix := ""
-	if at := strings.LastIndex(o.Name, cluster.AsideMark); at > 0 && r.Source == cluster.FromExisting { // go back to it
+	if at := strings.LastIndex(o.Name, cluster.AsideMark); at > 0 && r.Source == cluster.FromExisting { // restores a copy that was set aside
 		o, suffix = v.EditVolume(o.Name[:at]), o.Name[at:]
 	}
 	t := placement.Together(v, withVolumes(v), slot.Home(v, o), []string{o.Name})
@@ -155,7 +155,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 	if err := checkRights(v, t, rights); err != nil {
 		return nil, err
 	}
-	awaitedIDs := map[string]bool{}
+	awaitedNames := map[string]bool{}
 	for _, old := range store.Transfers.List(v) {
 		if !old.Busy() || !old.Has(t.Names()...) {
 			continue
@@ -167,7 +167,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 		case stuck && t.Source != cluster.FromNode:
 			changes = append(changes, store.Transfers.Update(abandon(old, t)))
 			for _, name := range old.Names() {
-				awaitedIDs[name] = true
+				awaitedNames[name] = true
 			}
 		case old.Phase == cluster.TransferRequested && old.Automatic:
 			changes = append(changes, store.Transfers.Delete(old))
@@ -175,7 +175,7 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 			return nil, errs.Conflictf("a move or restore of %s is under way (%s)", slot.Volumes(old.Names()), old.Phase)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(awaitedIDs)) { // their home may have no data, so tasks wait even if t fails
+	for _, name := range slices.Sorted(maps.Keys(awaitedNames)) { // their home may have no data, so tasks wait even if t fails
 		o := v.EditVolume(name)
 		o.Awaited = true
 		changes = append(changes, store.PutVolume(o))
@@ -183,8 +183,8 @@ func begin(v store.View, t *cluster.Transfer, rights *cluster.ClientRights) (cha
 	return append(changes, store.Transfers.Create(t)), nil
 }
 
-// abandon returns the end of a transfer that cannot install its volumes. What it has installed is set aside, unless the
-// next transfer chooses that. Its source stays sealed unless it is chosen again.
+// abandon returns old, a transfer that cannot install its volumes, as failed. The copies that it has installed are set
+// aside, unless next chooses them as the existing data. Its source stays sealed unless it is chosen again.
 func abandon(old, next *cluster.Transfer) *cluster.Transfer {
 	failure := old.Fail("its node has not put the data in place, and another transfer has replaced it", time.Now())
 	failure.Chores = slices.Clone(old.Chores)
@@ -246,7 +246,7 @@ func planRestore(v store.View, b *cluster.Backup, r restoreReq) (*cluster.Transf
 	case len(t.Volumes) == 0:
 		return nil, errs.NotFoundf("the backup has no volume %.255s", r.Volume)
 	case r.As == "":
-		err := inPlace(v, b, t)
+		err := planInPlace(v, b, t)
 		return t.In(cluster.TransferRequested, time.Now()), err
 	case len(t.Volumes) > 1:
 		return nil, errs.Invalidf("the backup has the %s: choose one with --volume", slot.Volumes(t.Names()))
@@ -269,19 +269,19 @@ func perNode(v store.View, service, name string) bool {
 	})
 }
 
-// inPlace makes a restore replace the volumes that tasks use. It stays on their node, unless that is lost or the user
+// planInPlace makes a restore replace the volumes that tasks use. It stays on their node, unless that is lost or the user
 // has named another.
-func inPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
+func planInPlace(v store.View, b *cluster.Backup, t *cluster.Transfer) error {
 	o := v.LocalVolume(t.Volumes[0].Name)
 	if t.From = slot.Home(v, o); o.CopyOn(b.NodeID) != nil && (t.From == "" || perNode(v, b.Service, o.Name)) {
 		t.From = b.NodeID
 	}
-	with := placement.Together(v, withVolumes(v), t.From, t.Names())
-	if t.Services = with.Services; t.To == "" && !v.Node(t.From).Down() {
+	together := placement.Together(v, withVolumes(v), t.From, t.Names())
+	if t.Services = together.Services; t.To == "" && !v.Node(t.From).Down() {
 		t.To = t.From
 	}
-	if t.To != t.From && !v.Node(t.From).Down() && len(with.Volumes) > len(t.Volumes) {
-		return errs.Conflictf("the %s must stay together: restore in place, then use 'skep volume move'", slot.Volumes(with.Names()))
+	if t.To != t.From && !v.Node(t.From).Down() && len(together.Volumes) > len(t.Volumes) {
+		return errs.Conflictf("the %s must stay together: restore in place, then use 'skep volume move'", slot.Volumes(together.Names()))
 	}
 	return nil
 }

@@ -69,6 +69,7 @@ func (a *API) volumes(context.Context, none) ([]cluster.NodeVolume, error) {
 			if row.Kept = o.Kept && home; len(row.Services) == 0 && home && o.Service != "" {
 				row.Services = []string{o.Service}
 			}
+			// A backup counts for the node that made it, and for the home unless it is of the copy that was left behind.
 			if b := v.LastBackup(o.Name); b != nil && (b.NodeID == c.NodeID || home && (o.Left == "" || o.Left != b.NodeID)) {
 				row.LastBackup = b.Started
 			} else if home {
@@ -161,8 +162,8 @@ func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
 	for i := range list {
 		rows[list[i].NodeID] = append(rows[list[i].NodeID], &list[i])
 	}
-	var asking errgroup.Group
-	asking.SetLimit(32)
+	var requests errgroup.Group
+	requests.SetLimit(32)
 	for id, rows := range rows {
 		req := datacall.Request{Op: datacall.Sizes}
 		for _, row := range rows {
@@ -172,7 +173,7 @@ func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
 		if n.Down() {
 			continue
 		}
-		asking.Go(func() error {
+		requests.Go(func() error {
 			reply, _ := a.Nodes.Call(ctx, n, req, nil, nil) // the sizes stay unknown
 			for _, row := range rows {
 				if size, known := reply.Sizes[row.Name]; known {
@@ -182,5 +183,5 @@ func (a *API) AddSizes(ctx context.Context, list []cluster.NodeVolume) {
 			return nil
 		})
 	}
-	_ = asking.Wait()
+	_ = requests.Wait()
 }
