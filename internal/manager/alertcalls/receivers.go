@@ -100,15 +100,15 @@ func (a *API) testReceiver(ctx context.Context, name string) (status cluster.Rec
 	if err != nil {
 		return status, err
 	}
-	failed := a.sender.Test(ctx, v, r, ident.New())
+	sendErr := a.sender.Test(ctx, v, r, ident.New())
 	if ctx.Err() != nil {
 		return status, ctx.Err()
 	}
 	status = statusOf(v, r)
-	if status.Err = ""; failed != nil {
-		status.Err = failed.Error()
+	if status.Err = ""; sendErr != nil {
+		status.Err = sendErr.Error()
 	}
-	if changes := alert.RecordResult(a.calls.Store.View(), r, failed); len(changes) > 0 {
+	if changes := alert.RecordResult(a.calls.Store.View(), r, sendErr); len(changes) > 0 {
 		_ = a.calls.Propose(ctx, changes...) // a delivery may have recorded its own result meanwhile
 	}
 	return status, nil

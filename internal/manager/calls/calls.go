@@ -153,8 +153,8 @@ func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f f
 	var resp Resp
 	var err error
 	if k.Replicated {
-		var follows bool
-		if follows, err = t.Follow(ctx, followWait); follows {
+		var caughtUp bool
+		if caughtUp, err = t.Follow(ctx, followWait); caughtUp {
 			return f(ctx, req)
 		}
 	}
@@ -175,9 +175,9 @@ func noLeader(err error) bool {
 	return errdefs.IsUnavailable(err) && !errors.Is(err, errs.ErrDemoted) || errdefs.IsDeadlineExceeded(err)
 }
 
-// diskRead is how long the state from disk is used before it is read again. Without a leader it
+// diskCacheTime is how long the state from disk is used before it is read again. Without a leader it
 // does not change.
-const diskRead = 5 * time.Second
+const diskCacheTime = 5 * time.Second
 
 // onDisk caches the state with all entries in this manager's log.
 type onDisk struct {
@@ -203,7 +203,7 @@ func fromDisk[Req, Resp any](ctx context.Context, t *Table, name string, req Req
 		if err != nil {
 			return resp, err
 		}
-		t.disk.state, t.disk.until = New(st, t.raft, t.Forwarder), now.Add(diskRead)
+		t.disk.state, t.disk.until = New(st, t.raft, t.Forwarder), now.Add(diskCacheTime)
 		for _, build := range t.parts {
 			build(t.disk.state)
 		}
@@ -246,9 +246,9 @@ func forward[Req, Resp any](ctx context.Context, t *Table, name string, writes b
 
 // Timeouts and intervals of followers.
 const (
-	followWait = 500 * time.Millisecond // to catch up with the leader, which can answer instead
-	followLook = time.Millisecond       // doubles up to followRest
-	followRest = 50 * time.Millisecond
+	followWait    = 500 * time.Millisecond // to catch up with the leader, which can answer instead
+	minFollowPoll = time.Millisecond       // between two checks of the store; doubles up to maxFollowPoll
+	maxFollowPoll = 50 * time.Millisecond
 )
 
 // index returns the number of the leader's last entry.
@@ -262,12 +262,12 @@ func (t *Table) Follow(ctx context.Context, within time.Duration) (bool, error) 
 		return false, err
 	}
 	end := time.Now().Add(within)
-	for look := followLook; t.Store.View().Index() < index; look = min(2*look, followRest) {
-		if time.Now().Add(look).After(end) {
+	for poll := minFollowPoll; t.Store.View().Index() < index; poll = min(2*poll, maxFollowPoll) {
+		if time.Now().Add(poll).After(end) {
 			return false, nil
 		}
 		select {
-		case <-time.After(look):
+		case <-time.After(poll):
 		case <-ctx.Done():
 			return false, ctx.Err()
 		}

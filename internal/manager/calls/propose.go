@@ -22,8 +22,8 @@ func (t *Table) Propose(ctx context.Context, changes ...store.Change) error {
 	return DockerError(t.raft.Propose(ctx, changes...))
 }
 
-// edits limits how often Edit retries.
-const edits = 20
+// maxEditRetries limits how often Edit retries.
+const maxEditRetries = 20
 
 // Edit writes the changes that f returns, and calls f again if the state has changed meanwhile. It
 // is for writes that do not depend on the exact version of an object.
@@ -36,7 +36,7 @@ func (t *Table) Edit(ctx context.Context, f func(v store.View) ([]store.Change, 
 			return err
 		}
 		err = t.raft.Propose(ctx, changes...)
-		if !errors.Is(err, errs.ErrStale) || i == edits {
+		if !errors.Is(err, errs.ErrStale) || i == maxEditRetries {
 			return DockerError(err)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 const gossipStep = 20 * time.Second
 
 // Gossip returns the cluster object with the next step of a change of the gossip key, or nil if
-// none is due, and the time of the next check. present returns the current key. All nodes accept
+// none is due, and the time of the next check. currentKey returns the key in use. All nodes accept
 // the next key before any of them uses it, and the old one until none uses it any more. Older
 // versions support only one key and change it with the second step.
-func Gossip(now time.Time, v store.View, present func(*cluster.Cluster) []byte, fresh func() []byte) (*cluster.Cluster, time.Time) {
+func Gossip(now time.Time, v store.View, currentKey func(*cluster.Cluster) []byte, generateKey func() []byte) (*cluster.Cluster, time.Time) {
 	c := v.Cluster()
 	if c == nil || c.Gossip.Idle() {
 		return nil, time.Time{}
@@ -27,13 +27,13 @@ func Gossip(now time.Time, v store.View, present func(*cluster.Cluster) []byte, 
 	case g.Next != nil && waits, g.Last != nil && waits:
 		return nil, due
 	case g.Next != nil:
-		g.Last, next.GossipKey, g.Next = present(c), g.Next, nil
+		g.Last, next.GossipKey, g.Next = currentKey(c), g.Next, nil
 	case g.Last != nil:
 		g.Last = nil
-	case len(present(c)) == 0:
+	case len(currentKey(c)) == 0:
 		return nil, time.Time{}
 	default:
-		g.Next, g.Stale = fresh(), false
+		g.Next, g.Stale = generateKey(), false
 	}
 	next.Gossip.At = now
 	if next.Gossip.Idle() {

@@ -16,8 +16,8 @@ const (
 )
 
 // Rotate returns the cluster object with a new key for encrypted networks, or nil if the newest
-// one is still valid, and the time of the next check. fresh creates keys.
-func Rotate(now time.Time, v store.View, fresh func() []byte) (*cluster.Cluster, time.Time) {
+// one is still valid, and the time of the next check. generateKey creates keys.
+func Rotate(now time.Time, v store.View, generateKey func() []byte) (*cluster.Cluster, time.Time) {
 	c := v.Cluster()
 	if c == nil || !slices.ContainsFunc(v.Networks(), (*cluster.Network).Encrypted) {
 		return nil, time.Time{}
@@ -32,11 +32,11 @@ func Rotate(now time.Time, v store.View, fresh func() []byte) (*cluster.Cluster,
 	}
 	next := *c
 	next.DataKeys = slices.Clone(c.DataKeys)
-	if paused(v, last.At.Add(keyLife)) {
+	if keysUnused(v, last.At.Add(keyLife)) {
 		next.DataKeys = nil
 	}
 	for id := last.ID + 1; ; id++ {
-		next.DataKeys = append(next.DataKeys, cluster.DataKey{ID: id, At: now, Key: fresh()})
+		next.DataKeys = append(next.DataKeys, cluster.DataKey{ID: id, At: now, Key: generateKey()})
 		if len(next.DataKeys) >= generations {
 			break
 		}
@@ -45,10 +45,10 @@ func Rotate(now time.Time, v store.View, fresh func() []byte) (*cluster.Cluster,
 	return &next, now.Add(keyLife)
 }
 
-// paused reports whether all encrypted networks were created after due, the time at which the last
+// keysUnused reports whether all encrypted networks were created after due, the time at which the last
 // key expired. No network then uses the old keys, and removed nodes may know them, so all keys are
 // replaced at once.
-func paused(v store.View, due time.Time) bool {
+func keysUnused(v store.View, due time.Time) bool {
 	return !slices.ContainsFunc(v.Networks(), func(n *cluster.Network) bool {
 		return n.Encrypted() && !n.CreatedAt.After(due)
 	})

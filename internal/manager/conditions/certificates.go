@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// notice is how long before its end a certificate in a secret is reported, unless a third of its lifetime is shorter.
-const notice = 14 * 24 * time.Hour
+// expiryNotice is how long before its end a certificate in a secret is reported, unless a third of its lifetime is shorter.
+const expiryNotice = 14 * 24 * time.Hour
 
 // failedOrders returns why services get no new certificate, by their names. Wildcards of the settings count for the
 // gateway's service.
@@ -79,7 +79,7 @@ func expiringSecrets(now time.Time, v store.View) (found map[string]string, wake
 			_, parent, _ := strings.Cut(name, ".")
 			return !lastEnd[name].After(leaf.NotAfter) && !lastEnd["*."+parent].After(leaf.NotAfter)
 		})
-		if from := leaf.NotAfter.Add(-min(notice, leaf.NotAfter.Sub(leaf.NotBefore)/3)); now.Before(from) {
+		if from := leaf.NotAfter.Add(-min(expiryNotice, leaf.NotAfter.Sub(leaf.NotBefore)/3)); now.Before(from) {
 			wakeAt = reconcile.Sooner(wakeAt, from)
 		} else if needed {
 			texts = append(texts, fmt.Sprintf("the certificate in secret %s is valid only until %s", secret, leaf.NotAfter.UTC().Format(time.DateOnly)))

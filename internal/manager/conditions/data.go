@@ -68,7 +68,7 @@ func backups(now time.Time, v store.View, s *cluster.Service) (detail string, ag
 	detail, again = runs(now, v, schedule, func(b *cluster.Backup) bool {
 		return b.OfService() && b.Service == s.Spec.Name && !b.Requested.Before(s.CreatedAt)
 	})
-	return cmp.Or(detail, upkeep(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
+	return cmp.Or(detail, maintenanceFailure(v, target, cluster.RepositoryOf(s.Spec.Name, s.Spec.Labels))), again
 }
 
 // overdue is how long a run may wait, or last beyond the next time of its schedule.
@@ -84,20 +84,20 @@ func runs(now time.Time, v store.View, schedule string, match func(*cluster.Back
 		if !match(b) || b.Over() {
 			continue
 		}
-		due, why := b.Requested, cmp.Or(b.Err, "waits for other backups")
+		due, reason := b.Requested, cmp.Or(b.Err, "waits for other backups")
 		if b.State == cluster.BackupRunning {
-			due, why = slot.NextBackup(schedule, b.Requested), "still runs"
+			due, reason = slot.NextBackup(schedule, b.Requested), "still runs"
 		}
 		if due = due.Add(overdue); !due.After(now) {
-			return fmt.Sprintf("its backup of %s is overdue: it %s", b.Requested.UTC().Format(cluster.BackupTime), why), again
+			return fmt.Sprintf("its backup of %s is overdue: it %s", b.Requested.UTC().Format(cluster.BackupTime), reason), again
 		}
 		again = reconcile.Sooner(again, due)
 	}
 	return "", again
 }
 
-// upkeep returns how the last check or prune of a repository has failed.
-func upkeep(v store.View, target *cluster.BackupTarget, repository string) string {
+// maintenanceFailure returns how the last check or prune of a repository has failed.
+func maintenanceFailure(v store.View, target *cluster.BackupTarget, repository string) string {
 	for _, kind := range []cluster.BackupKind{cluster.BackupCheck, cluster.BackupPrune} {
 		batch := slot.LastBatch(store.Backups.List(v), func(b *cluster.Backup) bool {
 			return b.Kind == kind && b.Target == target.Name && b.Repository == repository && b.Over()
@@ -117,7 +117,7 @@ func swarmBackups(now time.Time, v store.View) (found map[string]string, again t
 			continue
 		}
 		detail, at := runs(now, v, target.Schedule, func(b *cluster.Backup) bool { return b.Kind == cluster.BackupSwarm && b.Target == target.Name })
-		if detail = cmp.Or(detail, upkeep(v, target, cluster.SwarmRepository)); detail != "" {
+		if detail = cmp.Or(detail, maintenanceFailure(v, target, cluster.SwarmRepository)); detail != "" {
 			found[target.Name] = detail
 		}
 		again = reconcile.Sooner(again, at)

@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
-// gather is the time between two passes at least, so that many changes are handled together.
-const gather = time.Second
+// minInterval is the shortest time between two passes, so that many changes are handled together.
+const minInterval = time.Second
 
 // outagePoll is the time between two passes at most while there is a gateway, since its outages are not in the store.
 const outagePoll = 10 * time.Second
@@ -40,12 +40,12 @@ func (l *Loop) Run(ctx context.Context) error {
 	for {
 		var due <-chan time.Time
 		if l.Complete() != nil {
-			due = time.After(gather)
+			due = time.After(minInterval)
 		} else if wakeAt := l.pass(memo, failing); !wakeAt.IsZero() {
 			due = time.After(time.Until(wakeAt))
 		}
 		select {
-		case <-time.After(gather):
+		case <-time.After(minInterval):
 		case <-ctx.Done():
 			return nil
 		}

@@ -66,7 +66,7 @@ func (m *manager) run(state cluster.State, err string) string {
 // shows checks the only warning after some seconds. If want is empty, there must be none.
 func (m *manager) shows(want string) {
 	m.t.Helper()
-	time.Sleep(3 * gather)
+	time.Sleep(3 * minInterval)
 	synctest.Wait()
 	got := m.board.Warnings()
 	if want == "" && len(got) == 0 {

@@ -45,10 +45,10 @@ func plan(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.Task
 		wakeAt = reconcile.Sooner(wakeAt, at)
 	}
 	add(health.Follow, follow(s))
-	failure, over := hook(now, s)
+	failure, expires := hook(now, s)
 	add(health.Hook, failure)
-	wakeAt = reconcile.Sooner(wakeAt, over)
-	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // these say more
+	wakeAt = reconcile.Sooner(wakeAt, expires)
+	if failure == "" && (s.Followed == nil || s.Followed.Failure == "") { // a failed hook or followed image says more
 		detail, at := update(now, s, tasks)
 		add(health.Update, detail)
 		wakeAt = reconcile.Sooner(wakeAt, at)
@@ -71,7 +71,7 @@ func schedule(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 		}
 	}
 	if times.Cronjob && s.Scheduled == nil {
-		wakeAt = now.Add(time.Minute) // that program may be removed
+		wakeAt = now.Add(time.Minute) // swarm-cronjob may be removed, which does not change this service
 	}
 	if !runsOnSchedule(s) {
 		return "", wakeAt
@@ -110,6 +110,7 @@ func lastSkip(s *cluster.Service) cluster.Skip {
 	return s.Scheduled.Skips[len(s.Scheduled.Skips)-1]
 }
 
+// follow returns why the image of a service cannot be followed or why the update to it has failed, or "".
 func follow(s *cluster.Service) string {
 	switch {
 	case s.FollowErr != "":
@@ -121,19 +122,19 @@ func follow(s *cluster.Service) string {
 }
 
 // hook returns the failure of the command of the last update, without the lines of its log. A day after a rollback it
-// returns none: over is that time.
-func hook(now time.Time, s *cluster.Service) (failure string, over time.Time) {
+// returns none: expires is that time.
+func hook(now time.Time, s *cluster.Service) (failure string, expires time.Time) {
 	switch {
 	case s.Hook != nil:
 		failure = s.Hook.Failure
 	case s.Update != nil && cluster.HookFailed(s.Update.Message):
 		failure = s.Update.Message
 		if u := s.Update; u.State == swarm.UpdateStateRollbackCompleted && u.StartedAt != nil {
-			if over = reconcile.After(*u.StartedAt, rollbackAge, now); !over.After(now) {
+			if expires = reconcile.After(*u.StartedAt, rollbackAge, now); !expires.After(now) {
 				return "", time.Time{}
 			}
 		}
 	}
 	failure, _, _ = strings.Cut(failure, "\n")
-	return failure, over
+	return failure, expires
 }

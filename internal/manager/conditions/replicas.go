@@ -45,7 +45,7 @@ func replicas(now time.Time, v store.View, s *cluster.Service, tasks []*cluster.
 			var end time.Time
 			switch {
 			case unplaced(t) && !queued:
-				end, detail = reconcile.After(t.CreatedAt, patience, now), "a replica waits"+waitsWhy(t.Status.Err)
+				end, detail = reconcile.After(t.CreatedAt, patience, now), "a replica waits"+waitSuffix(t.Status.Err)
 			case starting(t):
 				end, detail = reconcile.After(t.UpdatedAt, startTime(s), now), fmt.Sprintf("a replica has not started within %v", startTime(s))
 			default:
@@ -72,39 +72,40 @@ func startTime(s *cluster.Service) time.Duration {
 	return slowStart
 }
 
-func waitsWhy(err string) string {
+// waitSuffix turns the error of a task without a node into the rest of the sentence "a replica waits".
+func waitSuffix(err string) string {
 	if what, found := strings.CutPrefix(err, cluster.WaitsFor); found {
 		return " for " + what
 	}
 	return ": " + err
 }
 
-// failing returns how the tasks of a place fail, and when that is over if the running one lasts.
-func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, over time.Time) {
+// failing returns how the tasks of a place fail, and when that condition expires if the running task keeps running.
+func failing(now time.Time, s *cluster.Service, pl slot.Place) (detail string, expires time.Time) {
 	endedTasks := slices.DeleteFunc(slices.Clone(pl.Tasks), func(t *cluster.Task) bool { return !t.Status.State.Terminal() })
 	if len(endedTasks) == 0 || s.HookOf != nil { // a hook has its own condition
-		return "", over
+		return "", expires
 	}
 	last, wanted := endedTasks[len(endedTasks)-1], pl.Wanted()
 	if len(wanted) == 0 {
 		if failed(last) && pl.Finished(func(*cluster.Task) slot.Restart { return slot.RestartOf(s.Spec) }) != nil {
 			detail = "a replica has failed and is not restarted: " + reason(last)
 		}
-		return detail, over
+		return detail, expires
 	}
 	next := wanted[len(wanted)-1]
 	switch {
 	case allOfLast(endedTasks, 2, crashed), allOfLast(endedTasks, 3, crashedLate):
 		if next.Status.State == cluster.StateRunning {
-			if over = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !over.After(now) {
+			if expires = reconcile.After(next.Status.At, max(patience, 2*lifetime(last)), now); !expires.After(now) {
 				return "", time.Time{}
 			}
 		}
-		return "a replica keeps failing: " + reason(last), over
+		return "a replica keeps failing: " + reason(last), expires
 	case failed(last) && next.Desired == cluster.StateReady && next.NotBefore.Sub(next.CreatedAt) > patience:
-		return "a replica has failed and waits for its restart delay: " + reason(last), over
+		return "a replica has failed and waits for its restart delay: " + reason(last), expires
 	}
-	return "", over
+	return "", expires
 }
 
 // allOfLast reports whether there are n tasks, and the last n match.
@@ -130,6 +131,7 @@ func lifetime(t *cluster.Task) time.Duration {
 	return t.Status.At.Sub(t.CreatedAt)
 }
 
+// unplaced reports whether a task has no node yet, and an error that says why.
 func unplaced(t *cluster.Task) bool {
 	return t.Status.State < cluster.StateAssigned && t.Status.Err != ""
 }

@@ -25,7 +25,7 @@ const (
 
 // Limits of the work for a full log.
 const (
-	// auditSlack is the number of places that are freed at once, because that needs all records decoded.
+	// auditSlack is how far below maxAudited a trim goes. It keeps trims rare, since each decodes all records.
 	auditSlack = 500
 	// maxRewritten limits the bytes of older batches in one write. Batches beyond it are trimmed the next time.
 	maxRewritten = 2 << 20
@@ -87,10 +87,10 @@ func (a *API) addAudit(ctx context.Context, records []cluster.Audited) (none, er
 
 // planAudit returns the changes that add records to the log and keep it within its limits.
 func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes []store.Change, err error) {
-	expired, total := now.Add(-auditFor(v.Cluster())), len(records)
+	cutoff, total := now.Add(-auditFor(v.Cluster())), len(records)
 	var batches []*cluster.AuditBatch // the oldest first
 	for _, b := range store.Audits.List(v) {
-		if b.CreatedAt.Before(expired) {
+		if b.CreatedAt.Before(cutoff) {
 			changes = append(changes, store.Audits.Delete(b))
 		} else {
 			batches, total = append(batches, b), total+b.Count
@@ -104,7 +104,7 @@ func planAudit(v store.View, records []cluster.Audited, now time.Time) (changes 
 		}
 		changes = append(changes, trims...)
 	}
-	notes := slices.DeleteFunc(Notes(dropped), func(r cluster.Audited) bool { return r.Time.Before(expired) })
+	notes := slices.DeleteFunc(Notes(dropped), func(r cluster.Audited) bool { return r.Time.Before(cutoff) })
 	for _, part := range [][]cluster.Audited{records, notes} { // the next trim deletes the batch of the notes
 		if len(part) == 0 {
 			continue
@@ -124,7 +124,7 @@ func trim(batches []*cluster.AuditBatch, added []cluster.Audited) (changes []sto
 	all := make([]cluster.Audited, 0, maxAudited+len(added))
 	starts := []int{0} // batch i is all[starts[i]:starts[i+1]]
 	for _, b := range batches {
-		records, _ := decodeRecords(b) // a damaged batch is deleted, or no record could be written again
+		records, _ := decodeRecords(b) // a damaged batch is deleted, since an error would block all writes
 		all = append(all, records...)
 		starts = append(starts, len(all))
 	}

@@ -124,7 +124,7 @@ func needsUpgrade(err error, feature string) error {
 // put creates a grant, or replaces the secrets of one that has been read.
 func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 	v := a.calls.Store.View()
-	if err := grantable(v); err != nil {
+	if err := checkGrantable(v); err != nil {
 		return none{}, err
 	}
 	if !labels.GrantName.MatchString(g.Name) {
@@ -149,7 +149,7 @@ func (a *API) put(ctx context.Context, g cluster.Grant) (none, error) {
 		return none{}, a.calls.Propose(ctx, store.Grants.Update(&g))
 	}
 	if len(store.Grants.List(v)) >= maxGrants {
-		return none{}, unmet("there are %d accesses, which is the maximum: remove some", maxGrants)
+		return none{}, precondition("there are %d accesses, which is the maximum: remove some", maxGrants)
 	}
 	return none{}, a.calls.Propose(ctx, store.Grants.Create(&g))
 }
@@ -165,13 +165,13 @@ func checkGroupRole(g *cluster.Grant) error {
 	return nil
 }
 
-// unmet returns an error that says what must be done first.
-func unmet(format string, args ...any) error {
+// precondition returns an error that says what must be done first.
+func precondition(format string, args ...any) error {
 	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// grantable returns an error if clients on the network could not use a grant.
-func grantable(v store.View) error {
+// checkGrantable returns an error if clients on the network could not use a grant.
+func checkGrantable(v store.View) error {
 	c := v.Cluster()
 	switch {
 	case c == nil:
@@ -179,7 +179,7 @@ func grantable(v store.View) error {
 	case v.Format() < store.FormatThird:
 		return errs.Unavailablef("access over the network needs a newer skep on every manager")
 	case c.Remote.Port == 0:
-		return unmet("access over the network is off: turn it on with 'skep access enable'")
+		return precondition("access over the network is off: turn it on with 'skep access enable'")
 	}
 	return nil
 }

@@ -122,7 +122,7 @@ func (a *API) setOIDC(ctx context.Context, r oidcReq) (none, error) {
 			return nil, calls.ErrNoCluster
 		}
 		if r.Provider != nil {
-			if err := cmp.Or(grantable(v), r.Provider.Validate()); err != nil {
+			if err := cmp.Or(checkGrantable(v), r.Provider.Validate()); err != nil {
 				return nil, err
 			}
 		}
@@ -144,7 +144,7 @@ func checkRemote(r cluster.RemoteAPI, c *cluster.Cluster) error {
 	case (r.CertFile == "") != (r.KeyFile == "") || r.CertFile != "" && !(filepath.IsAbs(r.CertFile) && filepath.IsAbs(r.KeyFile)):
 		return errs.Invalidf("a certificate needs the absolute paths of two files: the certificate and its key")
 	case r.CertFile == "" && len(key) == 0:
-		return unmet("the swarm's root key is an external CA's, so the managers need certificates in files: --tls-cert and --tls-key")
+		return precondition("the swarm's root key is an external CA's, so the managers need certificates in files: --tls-cert and --tls-key")
 	}
 	for _, n := range r.Names {
 		if !hostName.MatchString(n) && net.ParseIP(n) == nil {

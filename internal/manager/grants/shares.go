@@ -21,8 +21,8 @@ const (
 // Limits of a client's failed requests in a full log.
 const (
 	maxFailures = 1000
-	// The first reservedFailures take one place in failureEvery. The others get only what the client's successful
-	// requests leave.
+	// In the order in which a client's records are kept, every failureEvery-th one is a failure, up to
+	// reservedFailures. Further failures come after all of its successful requests.
 	reservedFailures = 100
 	failureEvery     = 10
 )
@@ -147,24 +147,25 @@ func takeTurns(all []*ranked, key func(*ranked) string, rank func([]*ranked) []*
 
 // rankClient orders the records of a client, and omits its failures beyond maxFailures.
 func rankClient(all []*ranked) (out []*ranked) {
-	var changes, failures []*ranked
+	var successes, failures []*ranked
 	for _, r := range all {
 		if r.failed {
 			failures = append(failures, r)
 		} else {
-			changes = append(changes, r)
+			successes = append(successes, r)
 		}
 	}
-	changes, failures = rankUsers(changes), rankUsers(failures)
+	successes, failures = rankUsers(successes), rankUsers(failures)
 	failures = failures[:min(len(failures), maxFailures)]
 	for range min(len(failures), reservedFailures) {
-		n := min(len(changes), failureEvery-1)
-		out = append(append(out, changes[:n]...), failures[0])
-		changes, failures = changes[n:], failures[1:]
+		n := min(len(successes), failureEvery-1)
+		out = append(append(out, successes[:n]...), failures[0])
+		successes, failures = successes[n:], failures[1:]
 	}
-	return slices.Concat(out, changes, failures)
+	return slices.Concat(out, successes, failures)
 }
 
+// rankUsers orders records so that users take turns, and so do the actions of each user.
 func rankUsers(all []*ranked) []*ranked {
 	return takeTurns(all, func(r *ranked) string { return r.user }, func(ofUser []*ranked) []*ranked {
 		return takeTurns(ofUser, func(r *ranked) string { return r.action }, nil)

@@ -46,6 +46,7 @@ func SessionVersion(g *cluster.Grant) uint64 {
 	return g.Version
 }
 
+// secretsOf returns a hash that changes with the token or the password of a grant.
 func secretsOf(g *cluster.Grant) []byte {
 	return HashSecret(slices.Concat(g.TokenHash, g.PasswordHash))
 }

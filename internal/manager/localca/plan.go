@@ -76,8 +76,8 @@ func (p *planner) names(v store.View) (names []string) {
 	}
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		_, parent, below := strings.Cut(name, ".")
-		return covered[name] || below && covered["*."+parent]
+		_, parent, hasParent := strings.Cut(name, ".")
+		return covered[name] || hasParent && covered["*."+parent]
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 // endRuns stops the tasks of earlier runs and keeps ended ones as history. It reports whether
 // there were any to stop. If runs may overlap, it leaves the tasks on available nodes alone and removes
 // them from the plan.
-func (s *servicePlan) endRuns() (were bool) {
+func (s *servicePlan) endRuns() (stoppedAny bool) {
 	if s.svc.JobIteration == 0 {
 		return false
 	}
@@ -29,18 +29,18 @@ func (s *servicePlan) endRuns() (were bool) {
 			s.places[i].Tasks = slices.DeleteFunc(slices.Clone(pl.Tasks), continues)
 		}
 		for _, t := range s.places[i].Tasks {
-			over := cluster.StateRemove
+			desired := cluster.StateRemove
 			if t.Status.State.Terminal() {
-				over = cluster.StateComplete
+				desired = cluster.StateComplete
 			}
-			if t.Iteration == s.svc.JobIteration || t.Desired >= over || left == 0 {
+			if t.Iteration == s.svc.JobIteration || t.Desired >= desired || left == 0 {
 				continue
 			}
-			s.want(t, over)
-			were, left = true, left-1
+			s.want(t, desired)
+			stoppedAny, left = true, left-1
 		}
 	}
-	return were
+	return stoppedAny
 }
 
 // replicatedJob creates tasks until enough have completed, up to MaxConcurrent at a time.
@@ -49,8 +49,8 @@ func (s *servicePlan) replicatedJob(j *swarm.ReplicatedJob) {
 	if slot.ScheduleOf(s.svc) != nil { // more replicas count from the next run on
 		for _, pl := range s.places {
 			for _, t := range s.ofRun(pl).Tasks {
-				if of := s.spec(t).Mode.ReplicatedJob; of != nil {
-					total = min(total, int(*of.TotalCompletions))
+				if job := s.spec(t).Mode.ReplicatedJob; job != nil {
+					total = min(total, int(*job.TotalCompletions))
 				}
 			}
 		}
@@ -70,8 +70,8 @@ func (s *servicePlan) replicatedJob(j *swarm.ReplicatedJob) {
 		}
 		taken[pl.Key.Slot] = true
 	}
-	most := min(int(*j.MaxConcurrent), busy+maxPerPass)
-	for free := 1; free <= total && busy < most; free++ {
+	maxBusy := min(int(*j.MaxConcurrent), busy+maxPerPass)
+	for free := 1; free <= total && busy < maxBusy; free++ {
 		if !taken[free] {
 			busy++
 			s.fill(cluster.SlotKey{Slot: free})

@@ -21,6 +21,7 @@ const (
 	misfit           // its node does not meet the requirements any more
 )
 
+// judge returns whether a wanted task can stay, or why not.
 func (s *servicePlan) judge(t *cluster.Task) verdict {
 	if t.Status.State == cluster.StateOrphaned || t.Status.State == cluster.StateShutdown {
 		return stranded
@@ -40,7 +41,7 @@ func (s *servicePlan) judge(t *cluster.Task) verdict {
 		return stranded
 	case placed && s.hasNoNode(t): // it was created for this node, which has no room for it
 		return stranded
-	case t.NodeID != "" && t.MayBeAlive() && n.Ready() && (s.misfits[t.ID] || !s.parsed(s.spec(t)).match(n) || s.withdrawn(t)):
+	case t.NodeID != "" && t.MayBeAlive() && n.Ready() && (s.misfits[t.ID] || !s.matcherOf(s.spec(t)).match(n) || s.withdrawn(t)):
 		return misfit
 	}
 	return fine
@@ -82,7 +83,7 @@ func (s *servicePlan) replace(pl slot.Place, good, deadTasks []*cluster.Task, ve
 		return
 	}
 	runs := func(t *cluster.Task) bool { return verdicts[t] != ended }
-	if !s.allocated() && (!s.refused() || slices.ContainsFunc(deadTasks, runs)) {
+	if !s.allocated() && (!s.allocationFailed() || slices.ContainsFunc(deadTasks, runs)) {
 		return // nothing can be created yet, and stopping the task now would lose the reason
 	}
 	// A task that failed during its restart delay has not used up the delay.
@@ -94,7 +95,7 @@ func (s *servicePlan) replace(pl slot.Place, good, deadTasks []*cluster.Task, ve
 		}
 	}
 	var group []store.Change
-	wakeAt, delay := false, time.Duration(0)
+	needsSuccessor, delay := false, time.Duration(0)
 	for _, t := range deadTasks {
 		end := s.desire(t, cluster.StateShutdown)
 		if verdicts[t] == misfit { // it still runs and uses its host ports and its place
@@ -106,16 +107,16 @@ func (s *servicePlan) replace(pl slot.Place, good, deadTasks []*cluster.Task, ve
 		}
 		policy := s.policy(t)
 		if verdicts[t] != ended {
-			wakeAt = true
+			needsSuccessor = true
 		} else if policy.ShouldReplace(t, pl.Tasks) {
-			wakeAt = true
+			needsSuccessor = true
 			// The restart delay is for failed tasks, not for lost hosts.
 			if n := s.v.Node(t.NodeID); !n.Down() && !n.Draining() {
 				delay = max(delay, slot.PauseAfter(t, s.svc, policy.Delay))
 			}
 		}
 	}
-	if wakeAt {
+	if needsSuccessor {
 		group = append(group, store.CreateTask(s.successor(pl, deadTasks, delay)))
 	}
 	s.todo.Add(group...)
@@ -201,24 +202,24 @@ func (s *servicePlan) hasNoNode(t *cluster.Task) bool {
 // others stay until the newest one serves. Tasks of an old spec belong to an update and are
 // handled by package rollout.
 func (s *servicePlan) stopDuplicates(good []*cluster.Task) {
-	var clean []*cluster.Task
+	var upToDate []*cluster.Task
 	for _, t := range good {
 		if !s.outdated.Has(t) {
-			clean = append(clean, t)
+			upToDate = append(upToDate, t)
 		}
 	}
-	if len(clean) < 2 {
+	if len(upToDate) < 2 {
 		return
 	}
-	best := slices.MinFunc(clean, func(a, b *cluster.Task) int { return int(b.Status.State) - int(a.Status.State) })
-	if heir := clean[len(clean)-1]; s.startFirst() && heir != best {
-		if heir.Status.Serving {
-			best = heir
-		} else if !s.hasNoNode(heir) {
-			clean = clean[:len(clean)-1]
+	best := slices.MinFunc(upToDate, func(a, b *cluster.Task) int { return int(b.Status.State) - int(a.Status.State) })
+	if newest := upToDate[len(upToDate)-1]; s.startFirst() && newest != best {
+		if newest.Status.Serving {
+			best = newest
+		} else if !s.hasNoNode(newest) {
+			upToDate = upToDate[:len(upToDate)-1]
 		}
 	}
-	for _, t := range clean {
+	for _, t := range upToDate {
 		if t != best {
 			s.want(t, cluster.StateShutdown)
 		}

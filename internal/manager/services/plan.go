@@ -87,9 +87,9 @@ type servicePlan struct {
 // spec need.
 func (s *servicePlan) allocated() bool { return s.svc.Allocated == s.svc.SpecVersion }
 
-// refused reports whether it cannot get them. If there is no task left, one is created anyway to
-// show the reason.
-func (s *servicePlan) refused() bool { return !s.allocated() && s.svc.AllocErr != "" }
+// allocationFailed reports whether the service cannot get its addresses and ports. If there is no task left, one is
+// created anyway to show the reason.
+func (s *servicePlan) allocationFailed() bool { return !s.allocated() && s.svc.AllocErr != "" }
 
 func (s *servicePlan) spec(t *cluster.Task) *swarm.ServiceSpec {
 	if sv := s.v.SpecOf(t.ServiceID, t.SpecVersion); sv != nil {
@@ -113,9 +113,9 @@ func (s *servicePlan) replicated(want int) {
 	}
 	if len(usedPlaces) > want {
 		order := s.removalOrder(usedPlaces)
-		over := order[:len(usedPlaces)-want]
-		usedPlaces = order[len(over):]
-		for _, pl := range over[:min(len(over), maxPerPass)] { // these writes start another pass
+		surplus := order[:len(usedPlaces)-want]
+		usedPlaces = order[len(surplus):]
+		for _, pl := range surplus[:min(len(surplus), maxPerPass)] { // these writes start another pass
 			s.remove(pl)
 		}
 		slices.SortFunc(usedPlaces, func(a, b slot.Place) int { return cmp.Compare(a.Key.Slot, b.Key.Slot) })
@@ -194,7 +194,7 @@ func (s *servicePlan) remove(pl slot.Place) {
 
 // fill creates a task in an empty place. The task starts when the old one has stopped.
 func (s *servicePlan) fill(key cluster.SlotKey) {
-	if !s.allocated() && !s.refused() {
+	if !s.allocated() && !s.allocationFailed() {
 		return
 	}
 	desired := cluster.StateRunning
@@ -219,7 +219,7 @@ func (s *servicePlan) global() {
 			s.remove(pl)
 		}
 	}
-	constraints := s.parsed(s.svc.Spec)
+	constraints := s.matcherOf(s.svc.Spec)
 	gateway := cluster.IsGateway(s.svc.Spec) // like published ports, it also answers on drained and paused nodes
 	for _, n := range s.v.Nodes() {
 		key := cluster.SlotKey{NodeID: n.ID}
@@ -256,7 +256,8 @@ type matcher struct {
 
 func (m matcher) match(n *cluster.Node) bool { return !m.bad && cluster.MatchAll(m.cs, n) }
 
-func (p *planner) parsed(spec *swarm.ServiceSpec) matcher {
+// matcherOf returns the constraints of a spec. It parses them once in a pass.
+func (p *planner) matcherOf(spec *swarm.ServiceSpec) matcher {
 	m, known := p.constraints[spec]
 	if !known {
 		cs, err := cluster.ParseConstraints(cluster.ConstraintsOf(spec))
@@ -287,20 +288,20 @@ func (p *planner) overcommitted(memo *reconcile.Memo) map[string]bool {
 	out := map[string]bool{}
 	for _, n := range p.v.Nodes() {
 		if n.Down() || n.Draining() || n.Description == nil || !memo.NodeChanged(n) {
-			continue // the scheduler never overcommits, so the node has shrunk
+			continue // the scheduler never overcommits, so only a node that has changed can have too little
 		}
-		left, things := n.Description.Resources, stock{}
-		things.add(left.GenericResources, 1)
+		left, generic := n.Description.Resources, stock{}
+		generic.add(left.GenericResources, 1)
 		for _, t := range p.reserving(n.ID) {
 			r := cluster.ReservationsOf(p.v.SpecOf(t.ServiceID, t.SpecVersion).Spec)
-			if r.NanoCPUs > left.NanoCPUs || r.MemoryBytes > left.MemoryBytes || !things.has(t.Generic) {
+			if r.NanoCPUs > left.NanoCPUs || r.MemoryBytes > left.MemoryBytes || !generic.has(t.Generic) {
 				out[t.ID] = true
 				memo.RecheckNode(n) // until the node has enough resources again
 				continue
 			}
 			left.NanoCPUs -= r.NanoCPUs
 			left.MemoryBytes -= r.MemoryBytes
-			things.add(t.Generic, -1)
+			generic.add(t.Generic, -1)
 		}
 	}
 	return out
@@ -328,7 +329,8 @@ func (p *planner) reserving(nodeID string) []*cluster.Task {
 // stock counts generic resources: by name, or as a number.
 type stock map[swarm.NamedGenericResource]int64
 
-func thing(r swarm.GenericResource) (swarm.NamedGenericResource, int64) {
+// stockEntry returns the key of a resource in a stock, and its amount.
+func stockEntry(r swarm.GenericResource) (swarm.NamedGenericResource, int64) {
 	if p := r.NamedResourceSpec; p != nil {
 		return *p, 1
 	}
@@ -338,16 +340,17 @@ func thing(r swarm.GenericResource) (swarm.NamedGenericResource, int64) {
 	return swarm.NamedGenericResource{}, 0
 }
 
+// add adds resources if sign is 1, and subtracts them if it is -1.
 func (s stock) add(rs []swarm.GenericResource, sign int64) {
 	for _, r := range rs {
-		what, n := thing(r)
+		what, n := stockEntry(r)
 		s[what] += sign * n
 	}
 }
 
 func (s stock) has(rs []swarm.GenericResource) bool {
 	return !slices.ContainsFunc(rs, func(r swarm.GenericResource) bool {
-		what, n := thing(r)
+		what, n := stockEntry(r)
 		return n > s[what]
 	})
 }

@@ -10,35 +10,35 @@ import (
 )
 
 // diff returns the events for the changes between two states.
-func diff(last, now [][]*store.Summary) (out []events.Message) {
-	for i := range now {
-		out = append(out, diffNoun(last[i], now[i])...)
+func diff(old, current [][]*store.Summary) (out []events.Message) {
+	for i := range current {
+		out = append(out, diffNoun(old[i], current[i])...)
 	}
 	return out
 }
 
 // diffNoun compares two lists, which must be sorted by id.
-func diffNoun(last, now []*store.Summary) (out []events.Message) {
-	for len(last) > 0 || len(now) > 0 {
+func diffNoun(old, current []*store.Summary) (out []events.Message) {
+	for len(old) > 0 || len(current) > 0 {
 		var was, is *store.Summary
-		if len(now) == 0 || len(last) > 0 && last[0].ID <= now[0].ID {
-			was = last[0]
+		if len(current) == 0 || len(old) > 0 && old[0].ID <= current[0].ID {
+			was = old[0]
 		}
-		if len(last) == 0 || len(now) > 0 && now[0].ID <= last[0].ID {
-			is = now[0]
+		if len(old) == 0 || len(current) > 0 && current[0].ID <= old[0].ID {
+			is = current[0]
 		}
 		if was != nil {
-			last = last[1:]
+			old = old[1:]
 		}
 		if is != nil {
-			now = now[1:]
+			current = current[1:]
 		}
 		out = append(out, compare(was, is)...)
 	}
 	return out
 }
 
-// compare returns the events for the change of an object.
+// compare returns the events for the change of an object. was is nil for a new object, and is for a removed one.
 func compare(was, is *store.Summary) (out []events.Message) {
 	add := func(action events.Action, o *store.Summary, attrs map[string]string) {
 		if attrs == nil {
@@ -65,10 +65,10 @@ func compare(was, is *store.Summary) (out []events.Message) {
 }
 
 // changes returns the attributes that have changed, with the new and the old value.
-func changes(last, now *store.Summary) (attrs map[string]string, changed bool) {
+func changes(old, current *store.Summary) (attrs map[string]string, changed bool) {
 	attrs = map[string]string{}
-	for _, key := range slices.Sorted(maps.Keys(now.Facts)) {
-		was, is := last.Facts[key], now.Facts[key]
+	for _, key := range slices.Sorted(maps.Keys(current.Facts)) {
+		was, is := old.Facts[key], current.Facts[key]
 		if was == is || is == "" {
 			continue
 		}
@@ -77,5 +77,5 @@ func changes(last, now *store.Summary) (attrs map[string]string, changed bool) {
 			attrs[key+".old"] = was
 		}
 	}
-	return attrs, len(attrs) > 0 || last.Version != now.Version || last.Settled != now.Settled || last.Name != now.Name
+	return attrs, len(attrs) > 0 || old.Version != current.Version || old.Settled != current.Settled || old.Name != current.Name
 }

@@ -13,16 +13,16 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// lookAgain is the interval at which a node that is not a manager checks whether it has become
+// pollInterval is the interval at which a node that is not a manager checks whether it has become
 // one.
-const lookAgain = time.Second
+const pollInterval = time.Second
 
 // Watcher publishes events.
 type Watcher struct {
 	// State returns the state of the swarm, or an error if this node is not a manager.
 	State func() (*store.Store, error)
 	// Woken is signalled when this node has created a swarm. Without it, the watcher only finds
-	// out within lookAgain, and then existing objects cause no events.
+	// out within pollInterval, and then existing objects cause no events.
 	Woken <-chan struct{}
 	// Publish publishes an event; see engine.Engine.PublishSwarm. Writes to the store wait for it,
 	// so it must return quickly.
@@ -32,15 +32,15 @@ type Watcher struct {
 // Run publishes events until ctx ends. Objects that existed before this node became a manager
 // cause none.
 func (w *Watcher) Run(ctx context.Context) error {
-	looked := time.Now()
+	lastCheck := time.Now()
 	for ctx.Err() == nil {
 		if st, err := w.State(); err == nil {
-			looked = w.follow(ctx, st, looked)
+			lastCheck = w.follow(ctx, st, lastCheck)
 			continue // there may be a new store already
 		}
-		looked = time.Now()
+		lastCheck = time.Now()
 		select {
-		case <-wakeup.After(lookAgain):
+		case <-wakeup.After(pollInterval):
 		case <-w.Woken:
 		case <-ctx.Done():
 		}
@@ -51,15 +51,15 @@ func (w *Watcher) Run(ctx context.Context) error {
 // follow publishes the changes of one store as long as this node uses it, and returns when it was
 // last in use. Changes after since are published. Older entries, which a manager that joins or
 // restarts applies again, are not.
-func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time) (seen time.Time) {
+func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time) (lastUsed time.Time) {
 	stop := st.Follow(store.Follower{
-		Whole: func(old, now store.View) {
-			last, is := st.Summaries(old), st.Summaries(now)
+		Whole: func(old, current store.View) {
+			oldSummaries, summaries := st.Summaries(old), st.Summaries(current)
 			if old.Index() == 0 {
-				last = before(is, since)
+				oldSummaries = before(summaries, since)
 			}
-			w.publish(diff(last, is))
-			w.publish(diffTasks(old, now, since))
+			w.publish(diff(oldSummaries, summaries))
+			w.publish(diffTasks(old, current, since))
 		},
 		Steps: func(steps []store.Step) {
 			for _, s := range steps {
@@ -74,15 +74,15 @@ func (w *Watcher) follow(ctx context.Context, st *store.Store, since time.Time) 
 		},
 	})
 	defer stop()
-	for seen = time.Now(); ; seen = time.Now() {
+	for lastUsed = time.Now(); ; lastUsed = time.Now() {
 		select {
-		case <-wakeup.After(lookAgain):
+		case <-wakeup.After(pollInterval):
 		case <-w.Woken:
 		case <-ctx.Done():
-			return seen
+			return lastUsed
 		}
 		if cur, err := w.State(); err != nil || cur != st {
-			return seen
+			return lastUsed
 		}
 	}
 }

@@ -56,12 +56,12 @@ func TestServiceLifecycleEvents(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- w.Run(ctx) }()
 
-		time.Sleep(lookAgain * 3 / 2)
+		time.Sleep(pollInterval * 3 / 2)
 		apply(store.Nodes.Create(&cluster.Node{ID: "n0", Spec: &swarm.NodeSpec{Availability: "active", Role: "worker"}, Description: &swarm.NodeDescription{Hostname: "host"}}))
-		time.Sleep(lookAgain) // the node exists before this one becomes a manager
+		time.Sleep(pollInterval) // the node exists before this one becomes a manager
 		manager.Store(true)
 		apply(store.Services.Create(&cluster.Service{ID: "q0", Spec: &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "quick"}}}))
-		time.Sleep(2 * lookAgain)
+		time.Sleep(2 * pollInterval)
 		synctest.Wait()
 
 		apply(store.Services.Create(&cluster.Service{ID: "s0", Spec: service("a:1", 1)}))
@@ -202,7 +202,7 @@ func TestNewSwarmIsWatchedFromTheStart(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- w.Run(ctx) }()
-		time.Sleep(lookAgain * 5 / 4)
+		time.Sleep(pollInterval * 5 / 4)
 		for range 2 {
 			st := store.New()
 			cur.Store(st)
@@ -230,7 +230,7 @@ func TestNewSwarmIsWatchedFromTheStart(t *testing.T) {
 			apply(store.Networks.Create(&cluster.Network{
 				ID: "n1", Spec: &swarm.NetworkSpec{Annotations: swarm.Annotations{Name: "at once"}}, Subnet: netip.MustParsePrefix("10.0.2.0/24"),
 			}))
-			time.Sleep(lookAgain / 10)
+			time.Sleep(pollInterval / 10)
 		}
 		once := []string{"config create conf", "config remove conf", "network create later", "network update later",
 			"network create at once", "network update at once"}

@@ -40,17 +40,17 @@ func ofTask(s *store.TaskStep) events.Message {
 
 // diffTasks returns the events for the changes between two states of the tasks. If the first one
 // is empty, only tasks created at since or later cause events.
-func diffTasks(old, now store.View, since time.Time) (out []events.Message) {
+func diffTasks(old, current store.View, since time.Time) (out []events.Message) {
 	for _, t := range old.Tasks() {
-		if now.Task(t.ID) == nil {
+		if current.Task(t.ID) == nil {
 			out = append(out, ofTask(&store.TaskStep{Task: t, Service: old.ServiceNameOf(t), Gone: true}))
 		}
 	}
-	for _, t := range now.Tasks() {
+	for _, t := range current.Tasks() {
 		was := old.Task(t.ID)
-		news := was == nil && (old.Index() > 0 || !t.CreatedAt.Before(since))
-		if news || was != nil && store.IsNews(was, t) {
-			out = append(out, ofTask(&store.TaskStep{Task: t, Service: now.ServiceNameOf(t), New: was == nil}))
+		created := was == nil && (old.Index() > 0 || !t.CreatedAt.Before(since))
+		if created || was != nil && store.IsNews(was, t) {
+			out = append(out, ofTask(&store.TaskStep{Task: t, Service: current.ServiceNameOf(t), New: was == nil}))
 		}
 	}
 	return out

@@ -176,15 +176,15 @@ func (w *work) do(ctx context.Context, c call, wanted *cluster.WantedVolume) err
 		w.Log.Info("operation on a cluster volume failed, will retry", "volume", c.volume.Spec.Name, "operation", string(c.operation), "err", err)
 		text := err.Error()
 		return errors.Join(err, w.write(ctx, c.volume.ID, func(o *cluster.Volume) *cluster.Volume {
-			now := *o
-			now.Err = text[:min(len(text), maxErr)]
-			return &now
+			updated := *o
+			updated.Err = text[:min(len(text), maxErr)]
+			return &updated
 		}))
 	}
 	return w.write(ctx, c.volume.ID, func(o *cluster.Volume) *cluster.Volume { return after(o, c, info, publishContext) })
 }
 
-// write changes a volume. It retries after concurrent writes.
+// write changes a volume, or deletes it if change returns nil. It retries after concurrent writes.
 func (w *work) write(ctx context.Context, id string, change func(*cluster.Volume) *cluster.Volume) error {
 	var err error
 	for range maxAttempts {
@@ -192,14 +192,14 @@ func (w *work) write(ctx context.Context, id string, change func(*cluster.Volume
 		if o == nil {
 			return nil // removed by force
 		}
-		to := store.Volumes.Delete(o)
-		if now := change(o); now != nil {
-			if now.Err == o.Err && now.Err != "" {
+		write := store.Volumes.Delete(o)
+		if updated := change(o); updated != nil {
+			if updated.Err == o.Err && updated.Err != "" {
 				return nil // nothing has changed
 			}
-			to = store.Volumes.Update(now)
+			write = store.Volumes.Update(updated)
 		}
-		if err = w.Propose(ctx, to); !errors.Is(err, errs.ErrStale) {
+		if err = w.Propose(ctx, write); !errors.Is(err, errs.ErrStale) {
 			return err
 		}
 	}

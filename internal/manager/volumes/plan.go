@@ -67,10 +67,10 @@ func (u users) at(id string) map[string]bool {
 // Plan returns writes to volumes, and the next calls to plugins.
 func Plan(v store.View, u users) (todo reconcile.Todo, calls []call) {
 	for _, o := range store.Volumes.List(v) {
-		now := *o
-		now.Published = states(v, o, u.at(o.ID))
-		if !slices.EqualFunc(now.Published, o.Published, func(a, b cluster.Publication) bool { return a.NodeID == b.NodeID && a.State == b.State }) {
-			todo.Add(store.Volumes.Update(&now))
+		updated := *o
+		updated.Published = states(v, o, u.at(o.ID))
+		if !slices.EqualFunc(updated.Published, o.Published, func(a, b cluster.Publication) bool { return a.NodeID == b.NodeID && a.State == b.State }) {
+			todo.Add(store.Volumes.Update(&updated))
 			continue // this write starts another pass
 		}
 		calls = append(calls, next(o)...)
@@ -78,7 +78,8 @@ func Plan(v store.View, u users) (todo reconcile.Todo, calls []call) {
 	return todo, calls
 }
 
-// states returns where a volume should be published, and the state of each publication.
+// states returns where a volume should be published, and the state of each publication. wanted is the result of
+// users.at.
 func states(v store.View, o *cluster.Volume, wanted map[string]bool) (out []cluster.Publication) {
 	for _, p := range o.Published {
 		runs, used := wanted[p.NodeID]
@@ -97,12 +98,12 @@ func states(v store.View, o *cluster.Volume, wanted map[string]bool) (out []clus
 		return out
 	}
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
-		alone := o.Spec.ClusterVolumeSpec.AccessMode.Scope != volume.ScopeMultiNode
-		at := v.Node(id).PluginAt(o.Spec.Driver)
-		if o.At(id) != nil || at == nil || alone && len(out) > 0 {
+		singleNode := o.Spec.ClusterVolumeSpec.AccessMode.Scope != volume.ScopeMultiNode
+		plugin := v.Node(id).PluginAt(o.Spec.Driver)
+		if o.At(id) != nil || plugin == nil || singleNode && len(out) > 0 {
 			continue
 		}
-		out = append(out, cluster.Publication{NodeID: id, PluginNode: at.NodeID, State: volume.StatePending})
+		out = append(out, cluster.Publication{NodeID: id, PluginNode: plugin.NodeID, State: volume.StatePending})
 	}
 	return out
 }
@@ -111,12 +112,12 @@ func states(v store.View, o *cluster.Volume, wanted map[string]bool) (out []clus
 // for publishing.
 func next(o *cluster.Volume) (calls []call) {
 	for _, d := range []struct {
-		deed operation
-		in   volume.PublishState
+		op operation
+		in volume.PublishState
 	}{{unpublish, volume.StatePendingUnpublish}, {publish, volume.StatePending}} {
 		for _, p := range o.Published {
 			if p.State == d.in {
-				calls = append(calls, call{d.deed, o, p.NodeID})
+				calls = append(calls, call{d.op, o, p.NodeID})
 			}
 		}
 	}
@@ -131,19 +132,19 @@ func next(o *cluster.Volume) (calls []call) {
 
 // after returns a volume after a successful call, or nil if the call has deleted it.
 func after(o *cluster.Volume, c call, info *volume.Info, context map[string]string) *cluster.Volume {
-	now := *o
-	now.Err, now.Published = "", slices.Clone(o.Published)
+	updated := *o
+	updated.Err, updated.Published = "", slices.Clone(o.Published)
 	switch c.operation {
 	case remove:
 		return nil
 	case create:
-		now.Info = info
+		updated.Info = info
 	case publish:
-		if p := now.At(c.node); p != nil && p.State == volume.StatePending {
+		if p := updated.At(c.node); p != nil && p.State == volume.StatePending {
 			p.State, p.Context = volume.StatePublished, context
 		}
 	case unpublish:
-		now.Published = slices.DeleteFunc(now.Published, func(p cluster.Publication) bool { return p.NodeID == c.node })
+		updated.Published = slices.DeleteFunc(updated.Published, func(p cluster.Publication) bool { return p.NodeID == c.node })
 	}
-	return &now
+	return &updated
 }

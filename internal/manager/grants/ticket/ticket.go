@@ -44,11 +44,11 @@ func LoginOf(v store.View, service, host string) (*route.Login, error) {
 		return nil, errs.Unavailablef("signing in is off: an admin turns it on with `skep access enable`")
 	}
 	// A pattern does not count. It may match the name of any server, which would then get the user's code.
-	names := func(r route.Route) bool {
+	namesHost := func(r route.Route) bool {
 		hosts, _ := r.Rule.Hosts()
 		return slices.Contains(hosts, host)
 	}
-	if s := v.Routes()[service]; s != nil && s.Login() != nil && slices.ContainsFunc(s.Routes, names) {
+	if s := v.Routes()[service]; s != nil && s.Login() != nil && slices.ContainsFunc(s.Routes, namesHost) {
 		return s.Login(), nil
 	}
 	return nil, errs.NotFoundf("%.255s is not among the host names of a service with a login", host)
@@ -69,8 +69,9 @@ func (t *Ticket) admit(v store.View) error {
 	return nil
 }
 
-// key returns a hash of all on which the ticket depends besides the label, or nil if the user's access has ended. It
-// differs from the keys of the dashboard's sessions, and only managers know its secrets.
+// key returns the key that signs the ticket, or nil if the ticket or the user's access has ended. It is a hash of all
+// that the ticket depends on besides the service's login label, so a change of any of it invalidates the ticket. It
+// differs from the keys of the dashboard's sessions, and only managers know the secrets in it.
 func (t *Ticket) key(v store.View, now time.Time) []byte {
 	swarm := v.Cluster()
 	if swarm == nil || !now.Before(t.Until) {
