@@ -54,7 +54,8 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 	return reply, err
 }
 
-// update brings the still copies up to date, and returns the bytes that have changed.
+// update brings the still copies up to date, and returns the bytes that have changed. frozen means that no
+// container writes to the volumes meanwhile.
 func (s *Server) update(ctx context.Context, names []string, frozen bool) (changed int64, err error) {
 	for _, name := range names {
 		data, err := s.Volumes.Data(name)

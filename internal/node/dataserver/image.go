@@ -35,7 +35,7 @@ func (s *Server) imageStep(ctx context.Context, req datacall.Request, in io.Read
 	return reply, err
 }
 
-// pull pulls an image that is missing.
+// pull pulls an image that is missing. header has the registry credentials as in the API's header, or is empty.
 func (s *Server) pull(ctx context.Context, ref, header string) (err error) {
 	if _, err := s.Images.Resolve(ctx, ref); !errdefs.IsNotFound(err) {
 		return err

@@ -55,6 +55,7 @@ func (s *Server) report(ctx context.Context, send Report) {
 	}
 }
 
+// sweep deletes unneeded still copies in the background, unless a backup step or another sweep is running.
 func (s *Server) sweep() {
 	if !s.backingUp.TryLock() {
 		return // the next change or the timer does it

@@ -86,7 +86,8 @@ func (s *Server) volumeStep(ctx context.Context, req datacall.Request, v cluster
 	return unknown(req.Op)
 }
 
-// whenUnmounted repeats do for a while if a volume is in use, since a task is reported as ended before that is over.
+// whenUnmounted repeats do for a while if a volume is in use, since a task is reported as ended before its volumes are
+// unmounted.
 func whenUnmounted(ctx context.Context, do func() error) error {
 	for end := time.Now().Add(3 * time.Second); ; {
 		if err := do(); !errdefs.IsUnavailable(err) || time.Now().After(end) {
@@ -119,6 +120,7 @@ func (s *Server) send(ctx context.Context, req datacall.Request, out io.Writer) 
 	if err != nil {
 		return datacall.Reply{}, fmt.Errorf("volume %s: %w", name, err)
 	}
+	// It must still be the same volume. For a still pass, this transfer's seal must have kept containers out all along.
 	if after, err := s.Volumes.Data(name); err != nil || after.ID != data.ID || req.Still && (data.SealedBy != req.Transfer || after.SealedBy != req.Transfer) {
 		return datacall.Reply{}, fmt.Errorf("volume %s was removed or used during the copy", name)
 	}

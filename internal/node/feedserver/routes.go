@@ -18,7 +18,7 @@ const (
 	drainTime = 15 * time.Second
 )
 
-// routes is what the gateways of a node serve, and how far each has followed.
+// routes is what the gateways of a node serve, and which version each gateway has applied.
 type routes struct {
 	traffic *traffic.Node
 
@@ -26,7 +26,7 @@ type routes struct {
 	version      uint64
 	services     map[string]*cluster.Route
 	certificates map[string]*cluster.Secret
-	storage      uint64
+	storage      uint64 // the gateway's StorageVersion
 	watchers     map[*watcher]struct{}
 	removed      []removal // backends at which a gateway may have open requests, the oldest first
 }
@@ -55,12 +55,12 @@ func newRoutes(t *traffic.Node) *routes {
 	}
 }
 
-// apply updates the routes and wakes the watchers.
+// apply updates the routes and wakes the watchers. If complete is set, items replace all routes and certificates.
 func (r *routes) apply(complete bool, items []cluster.Item) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	changes := map[string]*cluster.Route{}
-	certificates, storage := complete, r.storage
+	certificates, oldStorage := complete, r.storage
 	if complete {
 		clear(r.certificates)
 		for id := range r.services {
@@ -80,7 +80,7 @@ func (r *routes) apply(complete bool, items []cluster.Item) {
 			certificates = true
 		}
 	}
-	if len(changes) == 0 && !certificates && storage == r.storage {
+	if len(changes) == 0 && !certificates && oldStorage == r.storage {
 		return
 	}
 	r.version++
@@ -121,7 +121,8 @@ func (r *routes) replace(id string, s *cluster.Route) {
 	}
 }
 
-// reportDraining forgets the removals that all watchers have applied, and reports the others. r.mu must be held.
+// reportDraining forgets the removals that all watchers have applied, and reports the tasks of the remaining ones as
+// draining. r.mu must be held.
 func (r *routes) reportDraining() {
 	applied := r.version
 	for w := range r.watchers {

@@ -97,7 +97,7 @@ func (s *Server) listen() error {
 	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
 		return err
 	}
-	// The path may be too long for the address of a socket.
+	// The path may be too long for the address of a socket, so the directory is named by its descriptor.
 	dir, err := os.Open(s.cfg.Dir)
 	if err != nil {
 		return err

@@ -102,6 +102,8 @@ func (b Borrower) TakeOver(ctx context.Context, fallback string) error {
 	})
 }
 
+// rename moves the borrowed data into the Store. If that is another file system, it moves the data below fallback,
+// after it has saved the new Path in the record.
 func (b Borrower) rename(r *record, fallback string) error {
 	err := os.Rename(r.Borrowed, cmp.Or(r.Path, b.Store.data(r.Name)))
 	if !errors.Is(err, unix.EXDEV) {
@@ -127,14 +129,14 @@ func (b Borrower) each(ctx context.Context, do func(record) error) error {
 		if r.Borrowed == "" {
 			continue
 		}
-		failed := b.Store.edit(ctx, r.Name, func(r record) error {
+		editErr := b.Store.edit(ctx, r.Name, func(r record) error {
 			if r.Borrowed == "" {
 				return nil
 			}
 			return do(r)
 		})
-		if failed != nil {
-			err = errors.Join(err, fmt.Errorf("volume %s: %w", r.Name, failed))
+		if editErr != nil {
+			err = errors.Join(err, fmt.Errorf("volume %s: %w", r.Name, editErr))
 		}
 	}
 	return err

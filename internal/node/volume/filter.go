@@ -12,7 +12,7 @@ import (
 )
 
 // filter converts the API's filters to a predicate. The values of one key are alternatives, except those of
-// label and label!, which are evaluated together.
+// label and label!, which are evaluated together. Keys that are not in known are an error.
 func (s *Store) filter(f filters.Filters, known ...string) (func(record) bool, error) {
 	tests := []func(record) bool{func(r record) bool { return filters.MatchesPrune(f, r.Labels) }}
 	for key, values := range f {

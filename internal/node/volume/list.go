@@ -21,7 +21,7 @@ import (
 // List returns the volumes that match the filters, sorted by name. If a plugin does not respond, its recorded
 // volumes are listed, with a warning.
 func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (volume.ListResponse, error) {
-	pass, err := s.filter(filters, "dangling", "driver", "label", "name")
+	matches, err := s.filter(filters, "dangling", "driver", "label", "name")
 	if err != nil {
 		return volume.ListResponse{}, err
 	}
@@ -37,7 +37,7 @@ func (s *Store) List(ctx context.Context, filters map[string]map[string]bool) (v
 	slices.SortStableFunc(all, func(a, b record) int { return strings.Compare(a.Name, b.Name) })
 	resp := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}
 	for _, r := range all {
-		if pass(r) {
+		if matches(r) {
 			resp.Volumes = append(resp.Volumes, s.api(r))
 		}
 	}
@@ -52,16 +52,16 @@ func (r record) onDisk() bool { return r.Driver == "" && len(r.Options) == 0 }
 // with all=true. As in Docker, its purpose is to reclaim disk space, so it keeps volumes whose data is not on
 // this host's disk, and those in keep.
 func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, keep []string) (volume.PruneReport, error) {
-	pass, err := s.filter(filters, "label", "label!", "all")
+	matches, err := s.filter(filters, "label", "label!", "all")
 	if err != nil {
 		return volume.PruneReport{}, err
 	}
 	if len(filters["all"]) > 1 {
 		return volume.PruneReport{}, errs.Invalidf("invalid filter 'all': only one value is expected")
 	}
-	every := false
+	includeNamed := false
 	for v := range filters["all"] {
-		every, _ = strconv.ParseBool(v) // the filter has checked it
+		includeNamed, _ = strconv.ParseBool(v) // the filter has checked it
 	}
 	records, _, err := s.all()
 	if err != nil {
@@ -69,7 +69,7 @@ func (s *Store) Prune(ctx context.Context, filters map[string]map[string]bool, k
 	}
 	prunable := func(r record) bool {
 		_, anonymous := r.Labels[Anonymous]
-		return (anonymous || every) && r.onDisk() && pass(r) && len(s.users(r.Name)) == 0 && !slices.Contains(keep, r.Name)
+		return (anonymous || includeNamed) && r.onDisk() && matches(r) && len(s.users(r.Name)) == 0 && !slices.Contains(keep, r.Name)
 	}
 	report := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, r := range records {

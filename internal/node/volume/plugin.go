@@ -43,14 +43,14 @@ func (s *Store) chooseDriver(ctx context.Context, r *record, name string) error 
 	if err != nil {
 		return err
 	}
-	now, err := d.get(ctx, r.Name)
-	if err == nil && now == nil {
-		now, err = &pluginVolume{}, d.create(ctx, r.Name, r.Options)
+	described, err := d.get(ctx, r.Name)
+	if err == nil && described == nil {
+		described, err = &pluginVolume{}, d.create(ctx, r.Name, r.Options)
 	}
 	if err != nil {
 		return err
 	}
-	r.Driver, r.Scope, r.now = d.Name, d.scope(ctx), *now
+	r.Driver, r.Scope, r.described = d.Name, d.scope(ctx), *described
 	return nil
 }
 
@@ -61,17 +61,17 @@ func (s *Store) probe(ctx context.Context, r *record) (found bool) {
 		return false
 	}
 	all := s.plugins.Of(ctx, plugins.Volume)
-	has := make([]*pluginVolume, len(all))
+	answers := make([]*pluginVolume, len(all))
 	var calls sync.WaitGroup
 	for i, p := range all {
-		calls.Go(func() { has[i], _ = driver{p}.get(ctx, r.Name) })
+		calls.Go(func() { answers[i], _ = driver{p}.get(ctx, r.Name) })
 	}
 	calls.Wait()
-	i := slices.IndexFunc(has, func(k *pluginVolume) bool { return k != nil })
+	i := slices.IndexFunc(answers, func(k *pluginVolume) bool { return k != nil })
 	if i < 0 {
 		return false
 	}
-	r.Driver, r.Scope, r.now = all[i].Name, driver{all[i]}.scope(ctx), *has[i]
+	r.Driver, r.Scope, r.described = all[i].Name, driver{all[i]}.scope(ctx), *answers[i]
 	return true
 }
 
@@ -82,17 +82,17 @@ func (s *Store) describe(ctx context.Context, r *record) (exists bool, err error
 		return true, nil
 	}
 	d, err := s.driver(ctx, r.Driver)
-	var now *pluginVolume
+	var described *pluginVolume
 	if err == nil {
-		now, err = d.get(ctx, r.Name)
+		described, err = d.get(ctx, r.Name)
 	}
 	if err != nil {
 		return false, fmt.Errorf("error while checking if volume %q exists in driver %q: %w", r.Name, r.Driver, err)
 	}
-	if now != nil {
-		r.now = *now
+	if described != nil {
+		r.described = *described
 	}
-	return now != nil, nil
+	return described != nil, nil
 }
 
 // inPlugin reports whether the plugin of a volume still has it. It returns an error if the plugin cannot tell.
@@ -160,11 +160,11 @@ func merge(recorded []record, listings map[string]listed) (all []record, warning
 				listing.err = errs.NotFoundf("plugin %q not found", r.Driver)
 				listings[r.Driver] = listing
 			}
-			now, exists := listing.volumes[r.Name]
+			described, exists := listing.volumes[r.Name]
 			if listing.err == nil && !exists {
 				continue // the plugin or another host has removed it
 			}
-			r.now = now
+			r.described = described
 		}
 		all = append(all, r)
 	}
@@ -176,7 +176,7 @@ func merge(recorded []record, listings map[string]listed) (all []record, warning
 		for _, v := range slices.Sorted(maps.Keys(listing.volumes)) {
 			if !known[v] {
 				known[v] = true
-				all = append(all, record{Name: v, Driver: name, Scope: listing.scope, now: listing.volumes[v]})
+				all = append(all, record{Name: v, Driver: name, Scope: listing.scope, described: listing.volumes[v]})
 			}
 		}
 	}

@@ -45,7 +45,7 @@ type record struct {
 	// plugin has responded. It is stored because containers outlive the daemon.
 	Mounted map[string]string `json:",omitempty"`
 
-	now pluginVolume // as the plugin describes it, if it was asked
+	described pluginVolume // as the plugin describes it, if it was asked
 }
 
 // driver returns the name of the volume's driver.
@@ -208,14 +208,14 @@ func (s *Store) repairRecords() error {
 
 func (s *Store) api(r record) volume.Volume {
 	v := volume.Volume{
-		Name: r.Name, Driver: r.driver(), Scope: cmp.Or(r.Scope, scopeLocal), Mountpoint: r.now.Mountpoint,
-		Labels: r.Labels, Options: r.Options, Status: r.now.Status,
+		Name: r.Name, Driver: r.driver(), Scope: cmp.Or(r.Scope, scopeLocal), Mountpoint: r.described.Mountpoint,
+		Labels: r.Labels, Options: r.Options, Status: r.described.Status,
 	}
 	if r.Driver == "" {
 		v.Mountpoint = s.dataOf(r)
 	}
 	created := r.Created
-	if at, err := time.Parse(time.RFC3339, r.now.CreatedAt); err == nil && !at.IsZero() {
+	if at, err := time.Parse(time.RFC3339, r.described.CreatedAt); err == nil && !at.IsZero() {
 		created = at
 	}
 	if !created.IsZero() {

@@ -35,7 +35,7 @@ func (r record) sealed() bool { return r.Sealed != nil && r.Sealed.Name == r.Nam
 
 func (r record) sealedBy(transfer string) bool { return r.sealed() && r.Sealed.Transfer == transfer }
 
-// id tells the volume from others that this host has had under its name.
+// id distinguishes the volume from other volumes that this host has had under its name.
 func (r record) id() string {
 	if r.ID != "" {
 		return r.ID
@@ -237,9 +237,9 @@ func (s *Store) Install(ctx context.Context, name, transfer, suffix string) erro
 
 // Reinstall is Install for a volume that has been set aside.
 func (s *Store) Reinstall(ctx context.Context, aside, name, transfer, suffix string) error {
-	done := false
+	found := false
 	err := s.edit(ctx, aside, func(r record) error {
-		r.ID, r.Sealed, done = transfer, nil, true
+		r.ID, r.Sealed, found = transfer, nil, true
 		if err := s.checkUnmounted(aside); err != nil {
 			return err
 		}
@@ -248,13 +248,14 @@ func (s *Store) Reinstall(ctx context.Context, aside, name, transfer, suffix str
 		}
 		return s.replace(ctx, name, transfer, suffix, s.dir(aside))
 	})
-	if done || err != nil {
+	if found || err != nil {
 		return err
 	}
 	return s.replace(ctx, name, transfer, suffix, s.dir(aside)) // it has been renamed already, or this fails
 }
 
-// replace renames the directory of a volume whose id is that of the transfer.
+// replace renames dir into place as the volume name, and sets an existing volume of that name aside. It does nothing if
+// the existing volume has the id of the transfer, since the step is then done.
 func (s *Store) replace(ctx context.Context, name, transfer, suffix, dir string) error {
 	unlock, err := s.busy.Lock(ctx, name)
 	if err != nil {

@@ -207,7 +207,8 @@ func withLabel(labels map[string]string, key string) map[string]string {
 	return all
 }
 
-func (s *Store) event(action events.Action, r record, more map[string]string) {
+// event publishes an event about a volume. For a named volume it also signals Changed.
+func (s *Store) event(action events.Action, r record, extraAttrs map[string]string) {
 	if _, anonymous := r.Labels[Anonymous]; !anonymous {
 		select {
 		case s.changed <- struct{}{}:
@@ -215,7 +216,7 @@ func (s *Store) event(action events.Action, r record, more map[string]string) {
 		}
 	}
 	attrs := map[string]string{"driver": r.driver()}
-	for k, v := range more {
+	for k, v := range extraAttrs {
 		attrs[k] = v
 	}
 	s.publish(events.VolumeEventType, action, events.Actor{ID: r.Name, Attributes: attrs})

@@ -34,7 +34,7 @@ const (
 
 const (
 	headSize = 5
-	maxData  = 127 << 10 // with its head, four messages of the connection
+	maxData  = 127 << 10 // with its head, a frame fits into four messages of the connection
 	maxJSON  = 2 << 20
 	maxText  = 1000
 
@@ -114,7 +114,7 @@ func Serve(ctx context.Context, conn net.Conn, handle Handler) {
 	go func() { // ends with conn
 		defer cancel()
 		feed.CloseWithError(r.copyData(feed))
-		_, _ = io.Copy(io.Discard, r.from)
+		_, _ = io.Copy(io.Discard, r.from) // blocks until the connection ends, which then cancels the work
 	}()
 	reply, err := handle(ctx, req, in, w)
 	in.Close()

@@ -65,7 +65,7 @@ func CheckAccess(a *cluster.TargetAccess) error {
 	return nil
 }
 
-// Fingerprint returns that of a host key, or "".
+// Fingerprint returns the SHA-256 fingerprint of a host key, or "".
 func Fingerprint(hostKey string) string {
 	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(hostKey))
 	if err != nil {
@@ -132,7 +132,7 @@ func sshError(dir string) string {
 	return text[strings.LastIndexByte(text, '\n')+1:]
 }
 
-// learnHostKey sets HostKey to the one that ssh has met, if there was none.
+// learnHostKey sets HostKey to the key that ssh has recorded for the server, unless it is set.
 func (r *Repo) learnHostKey(dir string) {
 	known, _ := os.ReadFile(filepath.Join(dir, "known_hosts")) // other targets have none
 	line, _, _ := strings.Cut(string(known), "\n")

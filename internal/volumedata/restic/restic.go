@@ -74,11 +74,11 @@ func (r *Repo) runShort(ctx context.Context, c command) error {
 func decode[T any](ctx context.Context, run func(context.Context, command) error, c command) (v T, err error) {
 	out := &Tail{Limit: 64 << 20}
 	c.stdout, c.args = out, append(c.args, "--json", "--quiet")
-	failed := run(ctx, c)
-	if err := json.Unmarshal(out.Data, &v); err != nil && failed == nil {
+	runErr := run(ctx, c)
+	if err := json.Unmarshal(out.Data, &v); err != nil && runErr == nil {
 		return v, fmt.Errorf("the output of restic: %w", err)
 	}
-	return v, failed
+	return v, runErr
 }
 
 // Init creates the repository.

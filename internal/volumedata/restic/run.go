@@ -28,7 +28,7 @@ type command struct {
 	dir    string
 	write  func(io.Writer) error // writes its standard input; may be nil
 	stdout io.Writer
-	// retries is how often a request may fail. If it is zero, that is for about a minute.
+	// retries is how often a request may fail. If it is zero, restic retries for about a minute.
 	retries int
 	// patient means that restic may have to wait for the reader of its output.
 	patient bool
@@ -107,13 +107,13 @@ func execute(ctx context.Context, cancel context.CancelCauseFunc, cmd *exec.Cmd,
 			return err
 		}
 	}
-	runtime.LockOSThread() // the signal comes when the thread ends
+	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 10) // services come first
+	_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, 10) // nice 10, so that services get the CPU first
 	limit := stallTimeout
 	if c.patient || c.write != nil {
 		limit = patientTimeout
@@ -144,7 +144,7 @@ func (in *input) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// watchProgress cancels a process that has hardly read anything for limit.
+// watchProgress cancels a process that has read and written hardly anything for limit.
 func watchProgress(ctx context.Context, cancel context.CancelCauseFunc, pid int, limit time.Duration) {
 	for last := int64(0); ; {
 		select {
@@ -154,7 +154,7 @@ func watchProgress(ctx context.Context, cancel context.CancelCauseFunc, pid int,
 		}
 		var read, written int64
 		counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
-		if _, unreadable := fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read, &written); err != nil || unreadable != nil {
+		if _, scanErr := fmt.Sscanf(string(counters), "rchar: %d\nwchar: %d", &read, &written); err != nil || scanErr != nil {
 			return // the kernel does not count
 		}
 		if read+written-last < 256<<10 {
@@ -176,11 +176,11 @@ func (r *Repo) redact(text string) string {
 
 // errorLog reads restic's standard error.
 type errorLog struct {
-	first   []string
-	last    string
-	retried string // why the last request that restic repeats has failed
-	retries map[string]int
-	limit   int
+	first   []string       // the first two distinct messages
+	last    string         // the last message after those
+	retried string         // why the last request that restic repeats has failed
+	retries map[string]int // failures by request
+	limit   int            // failures of one request at which giveUp is called
 	giveUp  context.CancelCauseFunc
 }
 

@@ -38,6 +38,7 @@ func (c *Copies) files(name string) (copy, manifest, mark string) {
 func (c *Copies) Update(ctx context.Context, name, source string, frozen bool) (transfer.Stats, error) {
 	dest, manifest, mark := c.files(name)
 	pass := transfer.Pass{Point: c.Point, Source: source, Before: manifest, After: manifest + ".new", Still: frozen}
+	// The mark is removed for the time of the pass. If there is none, the copy cannot be trusted and is made anew.
 	if os.Remove(mark) != nil {
 		pass.Before = ""
 		if err := errors.Join(c.Remove(name), os.MkdirAll(dest, 0o700), os.MkdirAll(c.RunDir, 0o700)); err != nil {
@@ -63,8 +64,8 @@ func (c *Copies) Remove(name string) (err error) {
 	return err
 }
 
-// unused is how long a copy is kept without a backup. It covers a weekly schedule.
-const unused = 8 * 24 * time.Hour
+// maxUnused is how long a copy is kept without a backup. It covers a weekly schedule.
+const maxUnused = 8 * 24 * time.Hour
 
 // Sweep deletes the copies that are incomplete or unused, and those of volumes that do not exist.
 func (c *Copies) Sweep(exists func(name string) bool) error {
@@ -74,7 +75,7 @@ func (c *Copies) Sweep(exists func(name string) bool) error {
 	}
 	for _, e := range entries {
 		_, _, mark := c.files(e.Name())
-		if st, missing := os.Stat(mark); missing != nil || time.Since(st.ModTime()) > unused || !exists(e.Name()) {
+		if st, statErr := os.Stat(mark); statErr != nil || time.Since(st.ModTime()) > maxUnused || !exists(e.Name()) {
 			err = errors.Join(err, c.Remove(e.Name()))
 		}
 	}

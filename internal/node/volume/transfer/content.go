@@ -27,7 +27,7 @@ type content struct {
 // regular handles a regular file that may have changed.
 //
 // A write through a mapping updates the ctime only if the page is clean. So the version covers later writes only if
-// each page was clean at some time between the reading of the status and its own.
+// each page was clean at some time after the file's status was read and before the page is read.
 func (w *walker) regular(f *file, e entry) error {
 	fd, err := f.open(unix.O_RDONLY)
 	if err != nil {
@@ -36,7 +36,7 @@ func (w *walker) regular(f *file, e entry) error {
 	defer unix.Close(fd)
 	a, err := w.attrs(f.dir, f.name, f.stat)
 	if err != nil {
-		return vanished(err)
+		return markVanished(err)
 	}
 	size, old := e.version.size, f.old.version
 	e.reread = e.reread || !w.tracksMmap || w.still && !isClean(fd, size)
@@ -56,7 +56,7 @@ func (w *walker) regular(f *file, e entry) error {
 	if size, err = c.scan(size); err != nil {
 		return err
 	}
-	w.after.block(block{})
+	w.after.block(block{}) // ends the blocks of the file
 	if err := w.emit(operation{code: opClose, length: size}); err != nil {
 		return err
 	}

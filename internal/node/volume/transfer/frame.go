@@ -74,6 +74,7 @@ func (e *encoder) wait() {
 	}
 }
 
+// flush hands the current frame to the goroutine and begins the next one. flags is 0 or lastFrame.
 func (e *encoder) flush(flags uint32) {
 	if e.wait(); e.err != nil {
 		return
@@ -222,6 +223,7 @@ func (d *decoder) upTo(limit int64) int64 {
 	return v
 }
 
+// string reads a string of at most limit bytes.
 func (d *decoder) string(limit int64) string {
 	var s strings.Builder
 	for n := d.upTo(limit); int64(s.Len()) < n && d.err == nil; {

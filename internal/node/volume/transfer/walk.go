@@ -75,7 +75,7 @@ func (w *walker) walk() error {
 	if err := w.children(root, w.root); err != nil {
 		return fileError(w.path, err)
 	}
-	w.after.entry(entry{})
+	w.after.entry(entry{}) // ends the manifest
 	return w.before.err()
 }
 
@@ -140,7 +140,7 @@ func (w *walker) children(dir int, st unix.Statx_t) error {
 		}
 		w.path = w.path[:depth]
 	}
-	if w.entered < depth {
+	if w.entered < depth { // nothing has changed here, so the destination has not entered this directory
 		return nil
 	}
 	a, err := w.attrs(dir, ".", st)
@@ -166,8 +166,8 @@ func (w *walker) child(f *file) error {
 	return w.change(operation{code: opRemove})
 }
 
-// vanished marks the errors that a container can cause by removing, replacing or leasing a file.
-func vanished(err error) error {
+// markVanished wraps in errVanished the errors that a container can cause by removing, replacing or leasing a file.
+func markVanished(err error) error {
 	var errno unix.Errno
 	errors.As(err, &errno)
 	switch errno {
@@ -183,7 +183,7 @@ func (w *walker) visit(f *file) (err error) {
 		return errs.Invalidf("directories are nested more than %d deep", maxDepth)
 	}
 	if f.stat, err = stat(f.dir, f.name); err != nil {
-		return vanished(err)
+		return markVanished(err)
 	}
 	if w.isMountPoint(f.stat) {
 		return errs.Invalidf("it is a mount point; unmount it first")
@@ -238,9 +238,9 @@ func (w *walker) entry(f *file) entry {
 	}
 }
 
-// describes reports whether the file of the new entry is known to be the one that e was made of.
-func (e entry) describes(now entry) bool {
-	return e.typ == now.typ && e.version == now.version && !e.reread
+// describes reports whether the file of the current entry is known to be unchanged since e was made.
+func (e entry) describes(current entry) bool {
+	return e.typ == current.typ && e.version == current.version && !e.reread
 }
 
 // unchanged copies an entry with its blocks to the next manifest.
@@ -264,7 +264,7 @@ func (w *walker) attrs(dir int, name string, st unix.Statx_t) (attrs, error) {
 func (f *file) open(flags int) (int, error) {
 	fd, err := open(f.dir, f.name, flags)
 	if err != nil {
-		return -1, vanished(err)
+		return -1, markVanished(err)
 	}
 	st, err := stat(fd, "")
 	if err == nil && (st.Ino != f.stat.Ino || device(st) != device(f.stat) || fileType(st.Mode) != fileType(f.stat.Mode)) {
@@ -302,13 +302,13 @@ func (w *walker) directory(f *file) error {
 func (w *walker) special(f *file, e entry) (created bool, err error) {
 	a, err := w.attrs(f.dir, f.name, f.stat)
 	if err != nil {
-		return false, vanished(err)
+		return false, markVanished(err)
 	}
 	op := operation{code: opMknod, offset: e.device, attrs: attrs{mode: e.typ}}
 	if e.typ == unix.S_IFLNK {
 		n, err := unix.Readlinkat(f.dir, f.name, w.buf)
 		if err != nil {
-			return false, vanished(os.NewSyscallError("readlink", err))
+			return false, markVanished(os.NewSyscallError("readlink", err))
 		}
 		e.target = string(w.buf[:n])
 		op = operation{code: opSymlink, target: e.target}
