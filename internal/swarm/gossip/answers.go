@@ -14,10 +14,10 @@ import (
 // A host must answer within half a second. Time in which this host was too busy to check does not
 // count, up to a limit.
 const (
-	lookEvery = 50 * time.Millisecond
-	looks     = 10
-	mostLooks = 3 * looks
-	askEvery  = 3 // checks; the kernel repeats a lost first packet only after a second
+	checkInterval = 50 * time.Millisecond
+	timelyChecks  = 10
+	maxChecks     = 3 * timelyChecks
+	connectEvery  = 3 // checks; the kernel repeats a lost first packet only after a second
 )
 
 // HostAnswers reports whether there is a running host at addr. It connects to the gossip port; a
@@ -28,39 +28,39 @@ const (
 // It uses sockets directly. With net.Dialer, an expired timeout is reported even if the answer has
 // arrived, and after a suspension of this process both are true.
 func HostAnswers(ctx context.Context, addr netip.Addr, port uint16) bool {
-	var asked []int
+	var sockets []int
 	defer func() {
-		for _, fd := range asked {
+		for _, fd := range sockets {
 			_ = unix.Close(fd)
 		}
 	}()
-	for all, inTime := 0, 0; inTime < looks && all < mostLooks; all++ {
-		if all%askEvery == 0 {
-			fd, err := ask(addr.Unmap(), port)
+	for checks, inTime := 0, 0; inTime < timelyChecks && checks < maxChecks; checks++ {
+		if checks%connectEvery == 0 {
+			fd, err := startConnect(addr.Unmap(), port)
 			if err != nil {
 				return true
 			}
-			asked = append(asked, fd)
+			sockets = append(sockets, fd)
 		}
 		began := time.Now()
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(checkInterval):
 		case <-ctx.Done():
 			return true
 		}
-		if slices.ContainsFunc(asked, answered) {
+		if slices.ContainsFunc(sockets, answered) {
 			return true
 		}
-		if time.Since(began) < 2*lookEvery {
+		if time.Since(began) < 2*checkInterval {
 			inTime++
 		}
 	}
 	return false
 }
 
-// ask starts to connect and returns the socket. An error does not mean that the host is lost: it
+// startConnect starts to connect and returns the socket. An error does not mean that the host is lost: it
 // refused at once, or this host could not send.
-func ask(addr netip.Addr, port uint16) (int, error) {
+func startConnect(addr netip.Addr, port uint16) (int, error) {
 	var to unix.Sockaddr
 	family := unix.AF_INET6
 	if addr.Is4() {

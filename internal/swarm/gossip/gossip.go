@@ -30,10 +30,10 @@ const Port = 7946
 // A host is probed at least every half second, has half a second to answer, directly or through
 // other nodes, and one more second to refute the suspicion.
 const (
-	probeInterval = 500 * time.Millisecond
-	probeTimeout  = 250 * time.Millisecond
-	suspicionMult = 2
-	rejoin        = 5 * time.Second
+	probeInterval  = 500 * time.Millisecond
+	probeTimeout   = 250 * time.Millisecond
+	suspicionMult  = 2
+	rejoinInterval = 5 * time.Second
 )
 
 // Config configures Gossip.
@@ -123,6 +123,7 @@ func (g *Gossip) Watch() (<-chan struct{}, func()) {
 	}
 }
 
+// set records a node as dead or alive, and signals the watchers if that changes Dead.
 func (g *Gossip) set(node, addr string, dead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -214,7 +215,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("gossip: %w", errors.Join(err, conf.Transport.Shutdown()))
 	}
-	ticker := time.NewTicker(rejoin)
+	ticker := time.NewTicker(rejoinInterval)
 	defer ticker.Stop()
 	for {
 		g.join(m)

@@ -153,7 +153,7 @@ func TestHostThatIsSilent(t *testing.T) {
 			if HostAnswers(t.Context(), addr, port) {
 				continue // the connection stays in the queue
 			}
-			if took := time.Since(began); took != looks*lookEvery {
+			if took := time.Since(began); took != timelyChecks*checkInterval {
 				t.Errorf("HostAnswers took %v, want looks*lookEvery", took)
 			}
 			return

@@ -35,16 +35,16 @@ const receiveBuffer = 2 << 20
 // for unknown peers, and allocates no more for a packet than its size: 64 KB each were most of the
 // garbage of an idle node.
 type transport struct {
-	tcp     net.Listener
-	udp     *net.UDPConn
-	tls     func(net.Conn) // see Config.TLS
-	log     *log.Logger
-	places  inbound.ConnLimit
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	done    chan struct{} // closed by Shutdown
-	work    sync.WaitGroup
-	once    sync.Once
+	tcp       net.Listener
+	udp       *net.UDPConn
+	tls       func(net.Conn) // see Config.TLS
+	log       *log.Logger
+	connLimit inbound.ConnLimit
+	packets   chan *memberlist.Packet
+	streams   chan net.Conn
+	done      chan struct{} // closed by Shutdown
+	work      sync.WaitGroup
+	once      sync.Once
 }
 
 func newTransport(addr string, port int, tls func(net.Conn), log *log.Logger) (*transport, error) {
@@ -60,7 +60,7 @@ func newTransport(addr string, port int, tls func(net.Conn), log *log.Logger) (*
 	if err := udp.SetReadBuffer(receiveBuffer); err != nil {
 		log.Printf("packets may be lost under load: %v", err)
 	}
-	t := &transport{tcp: tcp, udp: udp, tls: tls, log: log, places: inbound.ConnLimit{Max: maxStreams},
+	t := &transport{tcp: tcp, udp: udp, tls: tls, log: log, connLimit: inbound.ConnLimit{Max: maxStreams},
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), done: make(chan struct{})}
 	t.work.Go(t.receive)
 	t.work.Go(t.accept)
@@ -97,12 +97,12 @@ func (t *transport) accept() {
 			}
 			continue
 		}
-		leave, _ := t.places.Acquire(inbound.From(c).String(), false, func() { c.Close() })
+		leave, _ := t.connLimit.Acquire(inbound.From(c).String(), false, func() { c.Close() })
 		go t.route(c, leave) // ends within firstByteTime and a handshake
 	}
 }
 
-// route passes on a connection according to its first byte.
+// route passes on a connection according to its first byte. leave releases the connection's share of connLimit.
 func (t *transport) route(c net.Conn, leave func()) {
 	first := make([]byte, 1)
 	_ = c.SetReadDeadline(time.Now().Add(firstByteTime))

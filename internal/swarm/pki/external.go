@@ -30,8 +30,8 @@ type External struct {
 
 // Externals returns the external CAs that sign for root. as is the identity for connections to
 // them.
-func Externals(of []*swarm.ExternalCA, root *Root, as *Identity) (out []*External) {
-	for _, ca := range of {
+func Externals(cas []*swarm.ExternalCA, root *Root, as *Identity) (out []*External) {
+	for _, ca := range cas {
 		if r, err := ParseRoot([]byte(ca.CACert), nil); err == nil && r.Digest() == root.Digest() {
 			out = append(out, &External{URL: ca.URL, Root: root, As: as})
 		}
@@ -40,9 +40,9 @@ func Externals(of []*swarm.ExternalCA, root *Root, as *Identity) (out []*Externa
 }
 
 // First calls do for each CA until one succeeds, and returns the last error if none does.
-func First(of []*External, do func(*External) ([]byte, error)) (out []byte, err error) {
+func First(cas []*External, do func(*External) ([]byte, error)) (out []byte, err error) {
 	err = errors.New("the swarm's root key is an external CA's, and none is configured (--external-ca)")
-	for _, e := range of {
+	for _, e := range cas {
 		if out, err = do(e); err == nil {
 			return out, nil
 		}

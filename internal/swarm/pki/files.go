@@ -43,24 +43,24 @@ func Load(dir string, key unlockkey.Key) (id *Identity, damage, err error) {
 	return id, damage, err
 }
 
-// Settle rewrites the key file if a crash has left it with more than one key.
+// Settle rewrites the key file if a crash has left it with a key that is not encrypted as Lock says.
 func (id *Identity) Settle() error {
 	b, _, err := atomicfile.Load(filepath.Join(id.dir, fileKey), func([]byte) error { return nil })
 	if err != nil {
 		return err
 	}
-	if f, err := parseKeys(b, id.Lock()); err != nil || f.even {
+	if f, err := parseKeys(b, id.Lock()); err != nil || f.consistent {
 		return err
 	}
 	return id.Relock(id.Lock(), func() error { return nil })
 }
 
-// Save writes the identity to its directory. The key is encrypted with by, unless by is nil.
-func (id *Identity) Save(by unlockkey.Key) error {
+// Save writes the identity to its directory. The key is encrypted with lock, unless lock is nil.
+func (id *Identity) Save(lock unlockkey.Key) error {
 	id.saving.Lock()
 	defer id.saving.Unlock()
 	id.mu.Lock()
-	id.lock = by
+	id.lock = lock
 	id.mu.Unlock()
 	return id.saveTo(id.dir, nil)
 }
@@ -104,9 +104,9 @@ func (id *Identity) certsPEM() (out []byte) {
 }
 
 // keyPEM returns the node's key, encrypted with each of the unlock keys.
-func (id *Identity) keyPEM(by ...unlockkey.Key) ([]byte, error) {
+func (id *Identity) keyPEM(locks ...unlockkey.Key) ([]byte, error) {
 	var out []byte
-	for _, key := range by {
+	for _, key := range locks {
 		k, err := sealedPEM(id.tlsCert().PrivateKey.(crypto.Signer), key)
 		if err != nil {
 			return nil, fmt.Errorf("node key: %w", err)
@@ -124,12 +124,12 @@ func (id *Identity) Lock() unlockkey.Key {
 }
 
 // Relock encrypts the node's key with another unlock key, or stores it unencrypted if key is nil.
-// It calls then while both unlock keys work.
-func (id *Identity) Relock(key unlockkey.Key, then func() error) error {
+// It calls whileBothWork while both unlock keys open the file.
+func (id *Identity) Relock(key unlockkey.Key, whileBothWork func() error) error {
 	id.saving.Lock()
 	defer id.saving.Unlock()
-	save := func(by ...unlockkey.Key) error {
-		b, err := id.keyPEM(by...)
+	save := func(locks ...unlockkey.Key) error {
+		b, err := id.keyPEM(locks...)
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (id *Identity) Relock(key unlockkey.Key, then func() error) error {
 	if err := save(key, id.Lock()); err != nil {
 		return err
 	}
-	if err := then(); err != nil {
+	if err := whileBothWork(); err != nil {
 		return err
 	}
 	if err := save(key); err != nil {

@@ -40,8 +40,8 @@ func NewIdentity(dir string, root *Root, cert, key []byte) (*Identity, error) {
 	return newIdentity(dir, root, cert, key, nil)
 }
 
-func newIdentity(dir string, root *Root, cert, key []byte, by unlockkey.Key) (*Identity, error) {
-	id := &Identity{dir: dir, saving: keylock.NewMutex(), lock: by, changed: make(chan struct{})}
+func newIdentity(dir string, root *Root, cert, key []byte, lock unlockkey.Key) (*Identity, error) {
+	id := &Identity{dir: dir, saving: keylock.NewMutex(), lock: lock, changed: make(chan struct{})}
 	if err := id.set(root, cert, key); err != nil {
 		return nil, err
 	}
@@ -73,16 +73,16 @@ func (id *Identity) set(root *Root, cert, key []byte) error {
 	if peer.Role != swarm.NodeRoleManager {
 		id.lock = nil // a worker has no secrets of the swarm to protect
 	}
-	id.cert = &tls.Certificate{Certificate: shown(chain, root), PrivateKey: k, Leaf: leaf}
+	id.cert = &tls.Certificate{Certificate: handshakeChain(chain, root), PrivateKey: k, Leaf: leaf}
 	id.peer, id.chain, id.issuer, id.root = peer, chain, issuer, root
 	close(id.changed)
 	id.changed = make(chan struct{})
 	return nil
 }
 
-// shown returns the chain for handshakes. It includes the root, because a host that joins only
+// handshakeChain returns the chain for handshakes. It includes the root, because a host that joins only
 // knows its digest.
-func shown(chain []*x509.Certificate, root *Root) (out [][]byte) {
+func handshakeChain(chain []*x509.Certificate, root *Root) (out [][]byte) {
 	for _, c := range chain {
 		out = append(out, c.Raw)
 	}
@@ -113,7 +113,7 @@ func (id *Identity) Trust(root []byte) (changed bool, err error) {
 			return false, err
 		}
 	}
-	cert.Certificate = shown(chain, r)
+	cert.Certificate = handshakeChain(chain, r)
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	id.root, id.issuer, id.cert = r, issuer, &cert

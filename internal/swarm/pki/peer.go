@@ -56,9 +56,9 @@ func verify(chain []*x509.Certificate, root *Root, now time.Time) (Peer, *x509.C
 	if len(chain) > maxChain {
 		return Peer{}, nil, errs.Deniedf("a chain of %d certificates is too long", len(chain))
 	}
-	leaf, between := chain[0], x509.NewCertPool()
+	leaf, intermediates := chain[0], x509.NewCertPool()
 	for _, c := range chain[1:] {
-		between.AddCert(c)
+		intermediates.AddCert(c)
 	}
 	p := Peer{NodeID: leaf.Subject.CommonName, Issued: leaf.NotBefore.Add(backdate), NotAfter: leaf.NotAfter}
 	if now.After(leaf.NotAfter) {
@@ -66,7 +66,7 @@ func verify(chain []*x509.Certificate, root *Root, now time.Time) (Peer, *x509.C
 	}
 	paths, err := leaf.Verify(x509.VerifyOptions{
 		Roots:         root.pool,
-		Intermediates: between,
+		Intermediates: intermediates,
 		CurrentTime:   now,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
@@ -157,6 +157,8 @@ func (id *Identity) PeerTLS(nodeID string) *tls.Config {
 	return cfg
 }
 
+// checkManager returns an error unless p is a manager whose certificate has not expired. An empty clusterID or nodeID
+// accepts any.
 func checkManager(p Peer, clusterID, nodeID string) error {
 	switch {
 	case p.Zero() || p.Role != swarm.NodeRoleManager:

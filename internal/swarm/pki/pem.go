@@ -47,18 +47,18 @@ func parseCerts(b []byte) (out []*x509.Certificate, err error) {
 	return out, nil
 }
 
-// An encrypted key is encrypted as a whole.
+// typeSealed is the type of a PEM block that holds another one, that of a private key, encrypted as a whole.
 const typeSealed = "SEALED PRIVATE KEY"
 
-var sealedFor = []byte("node key")
+var keyPurpose = []byte("node key")
 
 // sealedPEM returns the key in PEM, encrypted with the unlock key if there is one.
-func sealedPEM(k crypto.Signer, by unlockkey.Key) ([]byte, error) {
+func sealedPEM(k crypto.Signer, lock unlockkey.Key) ([]byte, error) {
 	b, err := keyPEM(k)
-	if err != nil || by == nil {
+	if err != nil || lock == nil {
 		return b, err
 	}
-	if b, err = by.Seal(b, sealedFor); err != nil {
+	if b, err = lock.Seal(b, keyPurpose); err != nil {
 		return nil, err
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: typeSealed, Bytes: b}), nil
@@ -66,23 +66,23 @@ func sealedPEM(k crypto.Signer, by unlockkey.Key) ([]byte, error) {
 
 // keyFileContent is the content of a key file.
 type keyFileContent struct {
-	keys   []crypto.Signer
-	locked bool // some keys need another unlock key
-	even   bool // all keys are encrypted as by says
+	keys       []crypto.Signer
+	locked     bool // some keys need another unlock key
+	consistent bool // the unlock key encrypts all keys, or there is no unlock key and none is encrypted
 }
 
-// parseKeys returns the private keys in b that are not encrypted or can be decrypted with by.
-func parseKeys(b []byte, by unlockkey.Key) (keyFileContent, error) {
+// parseKeys returns the private keys in b that are not encrypted or can be decrypted with lock.
+func parseKeys(b []byte, lock unlockkey.Key) (keyFileContent, error) {
 	if len(b) > maxPEM {
 		return keyFileContent{}, errors.New("too long")
 	}
-	f := keyFileContent{even: true}
+	f := keyFileContent{consistent: true}
 	for block, rest := pem.Decode(b); block != nil; block, rest = pem.Decode(rest) {
-		f.even = f.even && (block.Type == typeSealed) == (by != nil)
+		f.consistent = f.consistent && (block.Type == typeSealed) == (lock != nil)
 		if block.Type == typeSealed {
-			plain, err := by.Open(block.Bytes, sealedFor)
+			plain, err := lock.Open(block.Bytes, keyPurpose)
 			if err != nil {
-				f.locked, f.even = true, false
+				f.locked, f.consistent = true, false
 				continue
 			}
 			if block, _ = pem.Decode(plain); block == nil {

@@ -142,7 +142,7 @@ func (r *Root) CrossSign(next *Root) ([]byte, error) {
 // AddCrossSigned adds a cross-signed certificate to those of earlier rotations, and limits them to what a
 // peer may show. A node that missed the last rotation still trusts an earlier root.
 func AddCrossSigned(newest, older []byte) []byte {
-	for range maxChain - 3 { // the others are the peer's own certificate, the newest and the root
+	for range maxChain - 3 { // leaves room for the peer's own certificate, newest and the root
 		var b *pem.Block
 		if b, older = pem.Decode(older); b == nil {
 			break

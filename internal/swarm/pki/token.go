@@ -72,7 +72,7 @@ func isBase36(s string) bool {
 // Fingerprint returns the digest in hexadecimal, as Docker prints it.
 func (t Token) Fingerprint() string { return hex.EncodeToString(t.Digest[:]) }
 
-// SameToken compares two tokens in constant time.
-func SameToken(shown, right string) bool {
-	return right != "" && subtle.ConstantTimeCompare([]byte(shown), []byte(right)) == 1
+// SameToken compares two tokens in constant time. An empty want matches nothing.
+func SameToken(got, want string) bool {
+	return want != "" && subtle.ConstantTimeCompare([]byte(got), []byte(want)) == 1
 }
