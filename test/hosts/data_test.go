@@ -57,6 +57,18 @@ func prefersItsData(f *fleet) {
 		f.t.Errorf("the file has %q", got)
 	}
 	f.warns("m1", false, "without the data")
+
+	f.do("m1", "backup run plain")
+	f.do("m1", "node update --availability drain w1")
+	f.warns("m1", true, "service plain: it runs on node w2 without the data")
+	f.do("m1", "backup restore plain")
+	f.do("m1", "backup run plain")
+	f.do("m1", "node update --availability active w1")
+	f.do("m1", "backup restore --node w1 plain")
+	f.do("m1", "backup run plain")
+	if got := f.do("m1", "exec plain.1 cat /data/file"); got != "old" {
+		f.t.Errorf("after the restores, the file has %q", got)
+	}
 	f.do("m1", "service rm plain")
 }
 

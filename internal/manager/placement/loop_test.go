@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/data/datatest"
 	"github.com/skep-dev/skep/internal/manager/slot"
@@ -234,4 +236,30 @@ func TestAChosenCopyThatDisappearsDoesNotReplaceTheData(t *testing.T) {
 		w.run(time.Minute)
 		w.wantHome("a")
 	})
+}
+
+// A service that does not keep its data has started empty on node b, and the user replaces that volume.
+func TestNewDataEndsTheChoiceBetweenCopies(t *testing.T) {
+	for _, source := range []cluster.TransferSource{cluster.FromBackup, cluster.FromEmpty} {
+		simulate(t, func(w *world) {
+			s := *w.View().Service("db")
+			s.Spec = &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "db"}, Mode: s.Spec.Mode, TaskTemplate: s.Spec.TaskTemplate}
+			w.Write(store.Services.Update(&s), store.BackupTargets.Create(&cluster.BackupTarget{ID: "t", Name: "t"}),
+				store.Backups.Create(&cluster.Backup{ID: "backup", Target: "t"}))
+			w.disks["b"].id = "b"
+			w.Start("db", 1, "b", cluster.StateRunning)
+			w.run(5 * time.Second)
+			if o := w.View().LocalVolume("dbdata"); o.Left != "a" {
+				t.Fatalf("volume %+v, want its data left on node a", o)
+			}
+			w.Write(store.Transfers.Create(&cluster.Transfer{
+				ID: "new", Source: source, Backup: "backup", From: "b", To: "b", Services: []string{"db"},
+				Volumes: []cluster.TransferVolume{{Name: "dbdata"}}, Phase: cluster.TransferCopying,
+			}))
+			w.run(time.Minute)
+			if o := w.View().LocalVolume("dbdata"); o.Left != "" || len(o.Copies) != 1 || o.CopyOn("b").ID != "new" {
+				t.Errorf("from %s: volume %+v, want only the new copy", source, o)
+			}
+		})
+	}
 }

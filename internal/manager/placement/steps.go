@@ -265,10 +265,10 @@ func (r *run) commit(ctx context.Context) error {
 			if t.Source != cluster.FromNode && t.From != t.To { // the source of a move waits for the health of its services
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, t.From, []string{name}))
 			}
-			if t.Source == cluster.FromExisting && o.Left != t.To && o.Left != t.From {
+			if t.Source != cluster.FromNode && o.Left != t.To && o.Left != t.From {
 				next.Chores = slices.Concat(next.Chores, chores(v, cluster.ChoreSetAside, o.Left, []string{name}))
 			}
-			if o.Left == t.To || t.Source == cluster.FromExisting {
+			if o.Left == t.To || t.Source != cluster.FromNode { // the user has chosen the data that counts
 				o.Left = ""
 			}
 			o.Home, o.Awaited = t.To, false
