@@ -48,6 +48,11 @@ func (r *Request) Permit(req *http.Request, body any) error {
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
 	case *container.CreateRequest:
+		if v.Config != nil {
+			if err := r.id.checkLabelNames(labels.Container, v.Labels, nil); err != nil {
+				return err
+			}
+		}
 		err := containerCheck{r.scope}.create(ctx, req.URL.Query().Get("name"), v, &r.origin)
 		if errdefs.IsNotFound(err) { // clients take that status to mean the image, and pull it
 			return errs.Deniedf("%v", err)
@@ -118,6 +123,15 @@ func (r *Request) asLimited(ctx context.Context, of map[string]string, check fun
 	})
 }
 
+// checkLabelNames returns the error that an admin would get for the labels of an object, if the client may not set them. A
+// misspelt label would otherwise seem to need the role admin.
+func (id *Identity) checkLabelNames(on labels.Noun, of, before map[string]string) error {
+	if id.Refuse(confine.Labels(of)) == nil {
+		return nil
+	}
+	return labels.Check(on, of, before)
+}
+
 // secretOptions returns why only admin may write a secret.
 func secretOptions(s *swarm.SecretSpec) confine.Options {
 	found := slices.Concat(confine.Labels(s.Labels), confine.Reserved("secret", s.Name))
@@ -151,7 +165,7 @@ func (r *Request) writeSecret(ctx context.Context, id string, v *swarm.SecretSpe
 		v.Labels = keepAuthor(v.Labels, old.Spec.Labels)
 		return err
 	}
-	if err := r.id.Refuse(secretOptions(v)); err != nil {
+	if err := cmp.Or(r.id.checkLabelNames(labels.Secret, v.Labels, nil), r.id.Refuse(secretOptions(v))); err != nil {
 		return err
 	}
 	if id == "" {
@@ -180,7 +194,7 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 		v.Labels = keepAuthor(v.Labels, old.Spec.Labels)
 		return err
 	}
-	if err := r.id.Refuse(confine.Labels(v.Labels)); err != nil {
+	if err := cmp.Or(r.id.checkLabelNames(labels.Config, v.Labels, nil), r.id.Refuse(confine.Labels(v.Labels))); err != nil {
 		return err
 	}
 	var old swarm.Config
@@ -196,6 +210,9 @@ func (r *Request) writeConfig(ctx context.Context, id string, v *swarm.ConfigSpe
 }
 
 func (r *Request) newNetwork(ctx context.Context, v *network.CreateRequest) (err error) {
+	if err := r.id.checkLabelNames(labels.Network, v.Labels, nil); err != nil {
+		return err
+	}
 	result := *v
 	if v.ConfigFrom != nil && v.ConfigFrom.Network != "" {
 		config, err := r.network(ctx, v.ConfigFrom.Network, "", true)
@@ -246,7 +263,7 @@ func (r *Request) checkSubnet(ctx context.Context, subnet netip.Prefix) error {
 }
 
 func (r *Request) newVolume(ctx context.Context, v *volume.CreateRequest) (err error) {
-	if err := r.id.Refuse(confine.NewVolume(v, &r.id.ClientRights)); err != nil {
+	if err := cmp.Or(r.id.checkLabelNames(labels.Volume, v.Labels, nil), r.id.Refuse(confine.NewVolume(v, &r.id.ClientRights))); err != nil {
 		return err
 	}
 	if spec := v.ClusterVolumeSpec; spec != nil {

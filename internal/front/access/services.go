@@ -81,6 +81,9 @@ func (r serviceCheck) check(ctx context.Context, current *swarm.Service, spec *s
 		err = r.id.Refuse(confine.Named("the gateway"))
 	case old.Labels[labels.HookOf] != "":
 		err = r.id.Refuse(confine.Named("a change of the job of a hook"))
+	default:
+		err = cmp.Or(r.id.checkLabelNames(labels.Service, spec.Labels, old.Labels),
+			r.id.checkLabelNames(labels.Task, taskLabelsOf(spec), taskLabelsOf(old)))
 	}
 	if err != nil {
 		return err

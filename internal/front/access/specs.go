@@ -197,3 +197,7 @@ func withoutEmpty(v any) any {
 	}
 	return v
 }
+
+func taskLabelsOf(spec *swarm.ServiceSpec) map[string]string {
+	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Labels
+}
