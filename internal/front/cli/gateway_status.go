@@ -23,7 +23,8 @@ func gatewayStatusCommand(docker command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "status", Short: "Show the gateways, and the URLs of services with their certificates", Args: dockercli.NoArgs,
 		Long: "Show the gateways, and the URLs of services with their certificates.\n\n" +
-			"It exits with 2 if a gateway, a certificate or the routes of a service fail.",
+			"It exits with 2 if a gateway, a certificate or the routes of a service fail, or if a\n" +
+			"service with routes should have a running task and has none.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			status, err := gatewayStatus(cmd.Context(), docker)
 			if err != nil {

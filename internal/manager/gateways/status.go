@@ -3,6 +3,7 @@ package gateways
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,6 +41,9 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	for _, s := range v.Services() {
 		routing := cmp.Or(routes[s.ID], &route.Service{})
 		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec, s.Options()))
+		if out.Enabled && len(routing.Routes) > 0 && lacksTasks(v, s) {
+			failures = append(failures, "it has no running task that takes requests: see `skep service ps "+s.Spec.Name+"`")
+		}
 		problems := slices.Concat(routing.Problems, specProblems(s.Spec), dashboardProblems(s.Spec, dashboard), failures)
 		if len(problems) > 0 || route.Relevant(s.Spec.Labels) {
 			service := routedService(v, s, routing, own)
@@ -92,15 +96,9 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) cluster.Gatewa
 }
 
 func routedService(v store.View, s *cluster.Service, routing *route.Service, own []ownCertificate) cluster.RoutedService {
-	ingress := v.Ingress()
 	out := cluster.RoutedService{
-		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, ingress),
-		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec),
-	}
-	for _, t := range v.TasksOf(s.ID) {
-		if ingress != nil && t.Active() && t.Status.Serving && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {
-			out.Serving++
-		}
+		ID: s.ID, Name: s.Spec.Name, URLs: []cluster.RoutedURL{}, Unsafe: routing.Unsafe, Unattached: Unattached(v, s, v.Ingress()),
+		Idle: cluster.IdleTime(s.Options()) > 0 && scaledToZero(s.Spec), Serving: len(backends(v, s)),
 	}
 	for _, url := range routing.URLs() {
 		u := cluster.RoutedURL{URL: url}
@@ -114,6 +112,27 @@ func routedService(v store.View, s *cluster.Service, routing *route.Service, own
 		out.URLs = append(out.URLs, u)
 	}
 	return out
+}
+
+// backends returns the addresses of the tasks of a service that get requests.
+func backends(v store.View, s *cluster.Service) (all []netip.Addr) {
+	ingress := v.Ingress()
+	for _, t := range v.TasksOf(s.ID) {
+		if ingress != nil && t.Active() && t.Status.Serving && t.AddrIn(ingress.ID).IsValid() && !v.Node(t.NodeID).Down() {
+			all = append(all, t.AddrIn(ingress.ID))
+		}
+	}
+	return all
+}
+
+// lacksTasks reports whether a service should have a task that gets requests, and has none. An idle service that a request
+// has woken counts only if a task has failed or cannot be placed.
+func lacksTasks(v store.View, s *cluster.Service) bool {
+	if s.Spec.Mode.Global == nil && scaledToZero(s.Spec) || len(backends(v, s)) > 0 {
+		return false
+	}
+	return cluster.IdleTime(s.Options()) == 0 ||
+		slices.ContainsFunc(v.TasksOf(s.ID), func(t *cluster.Task) bool { return t.EndedByItself() || t.Status.Err != "" })
 }
 
 // wildcardFor returns a name that a HostRegexp matches and a wildcard in a secret covers, or "".
