@@ -59,6 +59,7 @@ func TestForwardAuth(t *testing.T) {
 	if status := f.try("manager1", "gateway status"); strings.Contains(status.out+status.err, "port 3000") {
 		t.Errorf("the problem stays:\n%s%s", status.out, status.err)
 	}
+	t.Run("a deploy with a wrong port", func(t *testing.T) { deployWrongPort(f.in(t)) })
 	t.Run("settings that break routes", func(t *testing.T) {
 		f.in(t).refused(1, "nothing was changed", "manager1", "gateway enable --http-middlewares typo@file")
 	})
@@ -75,6 +76,22 @@ func TestForwardAuth(t *testing.T) {
 		f.refused(2, "0 of 2 nodes", "manager1", "gateway status")
 		f.prints("manager1", "info", "no host name is served")
 	})
+}
+
+func deployWrongPort(f *fleet) {
+	deploy := func(port string) string {
+		return "stack deploy --resolve-image never port -c " + f.file(`services: {web: {image: skep/whoami, deploy: {
+  placement: {constraints: [node.role==worker]}, labels: {skep.http.host: port.test, skep.http.tls: "off", skep.http.port: "`+port+`"}}}}`)
+	}
+	r := f.try("manager1", deploy("3001"))
+	if !strings.Contains(r.out, "Stack port runs, but") || !strings.Contains(r.err, "port_web: its tasks refuse connections on port 3001") {
+		f.t.Errorf("the deploy said:\n%s%s", r.out, r.err)
+	}
+	f.says("Stack port serves", "manager1", deploy("80"))
+	f.do("manager1", "service update -d --no-resolve-image --constraint-add node.labels.a==b port_web")
+	f.prints("manager1", "gateway status", "Service port_web: it has no running task")
+	f.refused(2, "it has no running task", "manager1", "gateway status")
+	f.do("manager1", "stack rm port")
 }
 
 func authServerDown(f *fleet) {

@@ -10,7 +10,7 @@ import (
 
 // Gateway contains the state of the swarm's gateway and its certificates. *gateways.API implements it.
 type Gateway interface {
-	Status(ctx context.Context) (cluster.GatewayStatus, error)
+	Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error)
 	CA(ctx context.Context) (pem string, err error)
 	RetryCertificates(ctx context.Context, names []string) (retried []string, err error)
 	ImportCertificates(ctx context.Context, r cluster.CertificateImport) (cluster.ImportedCertificates, error)
@@ -35,7 +35,7 @@ func (h *gatewayHandlers) status(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	status, err := c.Status(r.Context())
+	status, err := c.Status(r.Context(), r.URL.Query()["probe"]...)
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,8 @@ var notes = map[string]string{
 	"GET /skep/jobs/{id}":                    "skep only. Returns one of them, as `skep job history` does.",
 	"GET /skep/services/{id}/scaling":        "skep only. Returns the last ten changes of the number of replicas with the load, with their reasons.",
 	"GET /skep/gateway": "skep only. Returns the gateway's settings, its state on each node, " +
-		"and the URLs of services with their certificates, as `skep gateway status` does.",
+		"and the URLs of services with their certificates, as `skep gateway status` does. " +
+		"For each service named in `probe`, the leader first tries the ports of its routes.",
 	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local authority.",
 	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all.",
 	"POST /skep/gateway/certificates":   "skep only. Stores certificates that another ACME client has ordered, which the gateway then serves and renews.",

@@ -449,11 +449,14 @@ func (f *runFlags) apply(ctx context.Context, docker command.Cli, plan *Plan, ha
 	}
 	result = served
 	if !f.quiet {
-		tasks := 0
+		tasks, state := 0, "serves"
+		if !a.checkSites(ctx, plan) {
+			state = "runs, but not all of its sites work"
+		}
 		for _, name := range servicesOf(plan) {
 			tasks += w.state[name].Serving
 		}
-		fmt.Fprintf(docker.Out(), "Stack %s serves: %s, %s%s\n", plan.Stack.Name, count(len(plan.Stack.Services), "service"), count(tasks, "task"), unchanged(plan))
+		fmt.Fprintf(docker.Out(), "Stack %s %s: %s, %s%s\n", plan.Stack.Name, state, count(len(plan.Stack.Services), "service"), count(tasks, "task"), unchanged(plan))
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func (p *progress) show(w *watcher, names []string) {
 		st := w.state[n]
 		colour, note := yellow, cmp.Or(st.Why, st.Now)
 		if st.serves() {
-			colour, note = green, "serves"
+			colour, note = green, "runs"
 			if st.Job {
 				note = "complete"
 			}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
@@ -79,7 +80,7 @@ func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 		}
 	}
 	if len(routed) > 0 {
-		if status, err := a.gatewayStatus(ctx); err == nil && status.Enabled {
+		if status, err := a.gatewayStatus(ctx, nil); err == nil && status.Enabled {
 			a.postponed = nil
 			for _, s := range status.Services {
 				for _, problem := range s.Problems {
@@ -94,8 +95,44 @@ func (a *applier) warnOfRoutes(ctx context.Context, plan *Plan) {
 	a.postponed = nil
 }
 
-func (a *applier) gatewayStatus(ctx context.Context) (status cluster.GatewayStatus, err error) {
-	body, err := rawapi.Do(ctx, a.api, "GET", "/skep/gateway", nil, nil)
+// listenTime is how long running tasks get to open their ports.
+const listenTime = 5 * time.Second
+
+// checkSites reports whether the gateway knows of no failure of the stack's services, and otherwise prints their problems.
+// It cannot tell a wrong port from a program that starts slowly, so the deployment does not fail.
+func (a *applier) checkSites(ctx context.Context, plan *Plan) bool {
+	var routed, problems []string
+	for _, s := range plan.Stack.Services {
+		if route.Meant(s.Spec.Labels) {
+			routed = append(routed, s.Spec.Name)
+		}
+	}
+	if len(routed) == 0 {
+		return true
+	}
+	end := time.Now().Add(listenTime)
+	_ = poll(ctx, time.Second, func() (bool, error) { // an error leaves the last answer
+		status, err := a.gatewayStatus(ctx, url.Values{"probe": routed})
+		if err != nil || !status.Enabled {
+			return true, err
+		}
+		problems = nil
+		for _, s := range status.Services {
+			if s.Failing && slices.Contains(routed, s.Name) {
+				for _, problem := range s.Problems {
+					problems = append(problems, fmt.Sprintf("service %s: %s", s.Name, problem))
+				}
+			}
+		}
+		return len(problems) == 0 || time.Now().After(end), nil
+	})
+	fine := len(problems) == 0
+	a.warn(slices.DeleteFunc(problems, unserved.MatchString)) // warnOfRoutes has printed those
+	return fine
+}
+
+func (a *applier) gatewayStatus(ctx context.Context, query url.Values) (status cluster.GatewayStatus, err error) {
+	body, err := rawapi.Do(ctx, a.api, "GET", "/skep/gateway", query, nil)
 	if err != nil {
 		return status, err
 	}

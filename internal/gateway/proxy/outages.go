@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/gateway/feed"
-	"github.com/skep-dev/skep/internal/gateway/route"
 )
 
 const (
@@ -78,19 +77,14 @@ func authOutages(t *table) (outages []feed.Outage) {
 }
 
 // unusedPools reports for each pool of a router whether it may never get a request, because all its routers refuse or
-// redirect. Traefik needs a port even for a router that only redirects, so people make one up.
+// redirect.
 func unusedPools(t *table) map[*pool]bool {
 	unused := map[*pool]bool{}
 	markPools := func(routers []ranked) {
 		for _, r := range routers {
-			answersItself := r.Refuse || slices.ContainsFunc(r.Middlewares, func(m route.Middleware) bool {
-				_, regex := m.(*route.RedirectRegex)
-				_, scheme := m.(*route.RedirectScheme)
-				return regex || scheme && !r.HTTPS
-			})
 			for _, p := range r.pools {
 				unusedSoFar, seen := unused[p]
-				unused[p] = answersItself && (unusedSoFar || !seen)
+				unused[p] = r.MayAnswerAll() && (unusedSoFar || !seen)
 			}
 		}
 	}

@@ -61,6 +61,16 @@ type Route struct {
 	Refuse bool `json:",omitempty"`
 }
 
+// MayAnswerAll reports whether the route may answer all requests itself. Traefik needs a port even for a router that only
+// redirects, so people make one up.
+func (r *Route) MayAnswerAll() bool {
+	return r.Refuse || slices.ContainsFunc(r.Middlewares, func(m Middleware) bool {
+		_, regex := m.(*RedirectRegex)
+		_, scheme := m.(*RedirectScheme)
+		return regex || scheme && !r.HTTPS
+	})
+}
+
 // Target is an upstream of a service. Its port is set.
 type Target struct {
 	Service  string // id

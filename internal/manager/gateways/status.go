@@ -19,12 +19,19 @@ import (
 	"github.com/skep-dev/skep/internal/manager/store"
 )
 
-// Status returns the state of the gateways, and the services with routes.
-func (a *API) Status(ctx context.Context) (cluster.GatewayStatus, error) {
-	return calls.Ask(ctx, a.calls, "gateway", none{}, a.status)
+type statusReq struct {
+	Probe []string `json:",omitempty"`
 }
 
-func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
+// Status returns the state of the gateways, and the services with routes. The leader connects to the tasks of the services
+// named in probe, since gateways need about ten seconds to report a wrong port.
+func (a *API) Status(ctx context.Context, probe ...string) (cluster.GatewayStatus, error) {
+	return calls.Ask(ctx, a.calls, "gateway", statusReq{probe}, a.status)
+}
+
+func (a *API) status(ctx context.Context, r statusReq) (cluster.GatewayStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
 	v := a.calls.Store.View()
 	out := cluster.GatewayStatus{Nodes: []cluster.GatewayNode{}, Services: []cluster.RoutedService{}, CountsRequests: true}
 	if g := v.Gateway(); g != nil {
@@ -40,7 +47,11 @@ func (a *API) status(context.Context, none) (cluster.GatewayStatus, error) {
 	own, routes, dashboard := ownCertificates(v), v.Routes(), sync.OnceValue(func() []string { return DashboardNames(v) })
 	for _, s := range v.Services() {
 		routing := cmp.Or(routes[s.ID], &route.Service{})
-		failures := slices.Concat(a.backendProblems(v, s), loginProblems(v, s.Spec, s.Options()))
+		outages := a.backendProblems(v, s)
+		if out.Enabled && len(outages) == 0 && slices.Contains(r.Probe, s.Spec.Name) {
+			outages = refusedPorts(ctx, v, s, routing)
+		}
+		failures := slices.Concat(outages, loginProblems(v, s.Spec, s.Options()))
 		if out.Enabled && len(routing.Routes) > 0 && lacksTasks(v, s) {
 			failures = append(failures, "it has no running task that takes requests: see `skep service ps "+s.Spec.Name+"`")
 		}
