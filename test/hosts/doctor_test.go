@@ -13,7 +13,7 @@ func TestNetworkDoctor(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "m1", "w1", "w2")
 	f.swarm([]string{"m1"}, []string{"w1", "w2"})
-	f.do("m1", "network create -d overlay app")
+	f.says(`network app ignores "encrpyted"`, "m1", "network create -d overlay --opt encrpyted app")
 	f.do("m1", "network create -d overlay --opt encrypted secret")
 	f.do("m1", "service create -d --name web --mode global --network app --network secret -p 8080:80 skep/whoami")
 	f.running("m1", "web", 3)

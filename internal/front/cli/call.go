@@ -50,6 +50,9 @@ func extendGroups(root *cobra.Command, docker *command.DockerCli) {
 		listsNodes(docker, child(volume, "ls"))
 		removesOnNodes(docker, child(volume, "rm"))
 	}
+	if network := child(root, "network"); network != nil {
+		showsNetworkWarnings(docker, child(network, "create"))
+	}
 	if plugin := child(root, "plugin"); plugin != nil {
 		managesAllNodes(docker, plugin)
 	}

@@ -6,8 +6,11 @@ package networks
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -224,7 +227,25 @@ func (n *Networks) Create(ctx context.Context, req network.CreateRequest) (netwo
 		return none, err
 	}
 	id, err := s.Create(ctx, req)
-	return network.CreateResponse{ID: id}, err
+	return network.CreateResponse{ID: id, Warning: optionWarning(&req)}, err
+}
+
+// overlayOptions are the options that have an effect on an overlay network.
+var overlayOptions = []string{"encrypted", "com.docker.network.driver.mtu", "com.docker.network.enable_ipv6"}
+
+// optionWarning names the options of an overlay network that have no effect, or returns "". Docker accepts any option.
+func optionWarning(req *network.CreateRequest) string {
+	var unknown []string
+	for _, key := range slices.Sorted(maps.Keys(req.Options)) {
+		if !slices.Contains(overlayOptions, key) {
+			unknown = append(unknown, strconv.Quote(key))
+		}
+	}
+	if len(unknown) == 0 || cmp.Or(req.Driver, overlay) != overlay {
+		return ""
+	}
+	return fmt.Sprintf("network %s ignores %s: the options of an overlay network are %s",
+		req.Name, strings.Join(unknown, ", "), strings.Join(overlayOptions, ", "))
 }
 
 // applyConfigFrom copies the settings of the config-only network that req.ConfigFrom names into req, a request

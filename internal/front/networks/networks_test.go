@@ -3,11 +3,14 @@ package networks
 import (
 	"context"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
 )
@@ -48,3 +51,26 @@ func TestPruneWaitsForTheFirstContainer(t *testing.T) {
 type noSwarm struct{ Swarm }
 
 func (noSwarm) List(context.Context) ([]network.Inspect, error) { return nil, nil }
+
+func (noSwarm) Create(context.Context, network.CreateRequest) (string, error) { return "id", nil }
+
+func (noSwarm) Get(context.Context, string) (network.Inspect, error) {
+	return network.Inspect{}, errs.NotFoundf("no such network")
+}
+
+func (agingHost) Inspect(context.Context, string) (network.Inspect, error) {
+	return network.Inspect{}, errs.NotFoundf("no such network")
+}
+
+func TestUnknownOptionsOfAnOverlayAreNamed(t *testing.T) {
+	n := Networks{
+		Host: agingHost{}, Swarm: func() (Swarm, error) { return noSwarm{}, nil },
+		SwarmInfo: func(context.Context) swarm.Info { return swarm.Info{} },
+	}
+	for option, unknown := range map[string]bool{"encrpyted": true, "mtu": true, "encrypted": false, "com.docker.network.driver.mtu": false} {
+		r, err := n.Create(t.Context(), network.CreateRequest{Name: "n", Driver: "overlay", Options: map[string]string{option: "1400"}})
+		if err != nil || (r.Warning != "") != unknown || unknown && !strings.Contains(r.Warning, strconv.Quote(option)) {
+			t.Errorf("%s: warning %q, %v", option, r.Warning, err)
+		}
+	}
+}

@@ -145,6 +145,7 @@ func (a *applier) create(ctx context.Context, s Step) error {
 			return err
 		})
 		if err == nil {
+			a.warn(r.Warning)
 			a.warnOfWaiting(ctx, r.ID)
 		}
 		return err

@@ -145,6 +145,12 @@ func differences(want *network.CreateRequest, have network.Summary) (out []strin
 			out = append(out, name)
 		}
 	}
+	for _, key := range slices.Concat(slices.Collect(maps.Keys(want.Options)), slices.Collect(maps.Keys(have.Options))) {
+		state := strings.HasPrefix(key, "skep.") || key == "com.docker.network.driver.overlay.vxlanid_list" // set by the daemon
+		if !state && key != "encrypted" && want.Options[key] != have.Options[key] {
+			out = append(out, "its option "+key)
+		}
+	}
 	if want.IPAM != nil {
 		for _, c := range want.IPAM.Config {
 			if !slices.ContainsFunc(have.IPAM.Config, func(h network.IPAMConfig) bool { return fits(h.Subnet, c.Subnet) }) {
@@ -153,7 +159,7 @@ func differences(want *network.CreateRequest, have network.Summary) (out []strin
 		}
 	}
 	slices.Sort(out)
-	return out
+	return slices.Compact(out)
 }
 
 // fits reports whether a network has the wanted subnet. An unspecified address matches any subnet

@@ -476,3 +476,24 @@ func TestARollbackRemovesOnlyServicesThatCameLater(t *testing.T) {
 		t.Errorf("%d services are left, want before and listed", len(s.Services))
 	}
 }
+
+func TestChangedOptionsOfANetworkAreNamed(t *testing.T) {
+	const mtu = "com.docker.network.driver.mtu"
+	type options = map[string]string
+	for _, c := range []struct {
+		want, have options
+		named      string
+	}{
+		{options{mtu: "1400"}, options{mtu: "1300"}, "its option " + mtu},
+		{options{mtu: "1400"}, nil, "its option " + mtu},
+		{nil, options{mtu: "1400"}, "its option " + mtu},
+		{options{"encrypted": ""}, nil, "its encryption"},
+		{options{"encrypted": "true", mtu: "1400"}, options{"encrypted": "", mtu: "1400"}, ""},
+		{nil, options{"com.docker.network.driver.overlay.vxlanid_list": "4097", "skep.waits": "x", "skep.encrypted.port": "x"}, ""},
+	} {
+		have := network.Summary{Network: network.Network{Options: c.have}}
+		if got := strings.Join(differences(&network.CreateRequest{Options: c.want}, have), ", "); got != c.named {
+			t.Errorf("from %v to %v: got %q, want %q", c.have, c.want, got, c.named)
+		}
+	}
+}
