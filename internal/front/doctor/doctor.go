@@ -94,7 +94,7 @@ func (d *Doctor) Examine(ctx context.Context) []Finding {
 			[]health.Kind{health.SubnetOverlap, health.NodeOverlap, health.Path, health.HostDead, health.ResolverRestart}, nothing},
 		{"certificate", "this host has no expired or expiring node certificate", nil,
 			func() []Finding { return certificate(d.Member.Certificate(), time.Now()) }},
-		{"managers", "all managers are reachable", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced},
+		{"managers", "all managers are reachable", []health.Kind{health.SameIdentity, health.FormerManager, health.SwarmReplaced, health.Removed},
 			func() []Finding { return d.quorum(ctx, info) }},
 		{"services", "", append(health.ServiceKinds(), health.TaskPullsFail), nothing},
 	} {

@@ -85,8 +85,8 @@ func (d *Doctor) quorum(ctx context.Context, info swarm.Info) []Finding {
 		}
 		return []Finding{{Level: OK, Text: "this host is not a manager"}}
 	}
-	if len(d.Health.Details(health.SwarmReplaced)) > 0 {
-		return nil // that condition is the finding: more managers would only strengthen the second swarm
+	if len(d.Health.Details(health.SwarmReplaced)) > 0 || len(d.Health.Details(health.Removed)) > 0 {
+		return nil // that condition is the finding: more managers or a new cluster would only make a second swarm
 	}
 	nodes, err := api.Nodes.List(ctx, control.Filters{"role": {string(swarm.NodeRoleManager): true}})
 	if err != nil {

@@ -27,7 +27,7 @@ func (mgr *manager) alertLeaderless(ctx context.Context) error {
 	return (&alert.Leaderless{
 		HasLeader: func() (bool, int) {
 			leader, _ := mgr.raft.Leader()
-			return leader != "", len(mgr.raft.Members())
+			return leader != "" || m.removed.Load(), len(mgr.raft.Members()) // the swarm of a removed manager needs no help
 		},
 		DiskError: mgr.raft.WriteError,
 		View: func() (store.View, error) {

@@ -22,9 +22,10 @@ func (m *member) ticks(n time.Duration) time.Duration {
 }
 
 // reportNoLeader sets health.NoLeader while this node has no session. Only a leader serves sessions, so this covers
-// managers and workers.
+// managers and workers. A manager that knows of its removal has health.Removed instead.
 func (m *member) reportNoLeader(ctx context.Context) error {
 	defer m.cfg.Health.Clear(health.NoLeader, thisNode)
+	defer m.cfg.Health.Clear(health.Removed, thisNode)
 	last := errors.New("no manager has answered yet")
 	overdue := time.After(m.ticks(noLeaderTicks))
 	for {
@@ -34,6 +35,11 @@ func (m *member) reportNoLeader(ctx context.Context) error {
 			case err == nil:
 				overdue = nil
 				m.cfg.Health.Clear(health.NoLeader, thisNode)
+				m.cfg.Health.Clear(health.Removed, thisNode)
+			case m.removed.Load():
+				overdue = nil
+				m.cfg.Health.Clear(health.NoLeader, thisNode)
+				m.cfg.Health.Set(health.Removed, thisNode, "")
 			case last == nil:
 				overdue = time.After(m.ticks(noLeaderTicks))
 			}
@@ -59,7 +65,9 @@ func (mgr *manager) reportUnreachable(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		reasons = mgr.unreachable(reasons)
+		if reasons = mgr.unreachable(reasons); mgr.m.removed.Load() { // the others refuse it
+			reasons = nil
+		}
 		v, byName := mgr.store.View(), map[string]string{}
 		for id, reason := range reasons {
 			name := id

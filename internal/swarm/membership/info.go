@@ -108,7 +108,9 @@ func ended(ch <-chan struct{}) bool {
 func (mgr *manager) info(ctx context.Context, info *api.Info) {
 	info.ControlAvailable = true
 	if id, _ := mgr.raft.Leader(); id == "" {
-		info.Error = dispatch.ErrNoLeader.Error()
+		if info.Error = dispatch.ErrNoLeader.Error(); mgr.m.removed.Load() {
+			info.Error = errRemoved.Error()
+		}
 		return
 	}
 	if err := cmp.Or(mgr.writeError(), mgr.raft.MissingEntries()); err != nil {

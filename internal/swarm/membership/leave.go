@@ -2,8 +2,11 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
+
+	api "github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/telemetry/health"
@@ -43,7 +46,7 @@ func (n *Node) leave(run context.Context, force bool) error {
 		return *torn
 	}
 	if mgr != nil && !force {
-		return mgr.mayNotLeave()
+		return mgr.mayNotLeave(run)
 	}
 	m.announceEnd(run, mgr, m.client.Leave)
 	n.end(m)
@@ -111,8 +114,32 @@ func (m *member) announceEnd(ctx context.Context, mgr *manager, say func(context
 	}
 }
 
-// mayNotLeave returns Docker's error if a manager should not leave.
-func (mgr *manager) mayNotLeave() error {
+var errStillManager = errs.Unavailablef("This node has been demoted, but is still a manager. Wait a moment and try again, without `--force`.")
+
+// isDemoted reports whether this manager is about to become a worker. It also asks the leader, which learns that first.
+func (mgr *manager) isDemoted(ctx context.Context) bool {
+	st, session, _ := mgr.m.snapshot()
+	n := mgr.store.View().Node(st.NodeID)
+	if session.Role == api.NodeRoleWorker || n != nil && n.Spec.Role == api.NodeRoleWorker && mgr.raft.Complete() == nil {
+		return true
+	}
+	if leader, _ := mgr.raft.Leader(); leader == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, goodbyeWait)
+	defer cancel()
+	self, err := mgr.control.Nodes.Get(ctx, st.NodeID)
+	return errors.Is(err, errs.ErrDemoted) || err == nil && self.Spec.Role == api.NodeRoleWorker
+}
+
+// mayNotLeave returns why a manager should not leave. For a member of the Raft group that is Docker's error.
+func (mgr *manager) mayNotLeave(ctx context.Context) error {
+	if mgr.m.removed.Load() {
+		return errRemoved
+	}
+	if mgr.isDemoted(ctx) {
+		return errStillManager
+	}
 	msg := "You are attempting to leave the swarm on a node that is participating as a manager. "
 	if id, _ := mgr.raft.Leader(); id != "" {
 		reachable, unreachable := 0, 0

@@ -211,7 +211,7 @@ func (m *member) newManager() (*manager, error) {
 	if err != nil {
 		return nil, errors.Join(err, lis.Close())
 	}
-	mgr.control = control.New(mgr.store, mgr.raft, mgr.server, m.cfg.Log)
+	mgr.control = control.New(mgr.store, mgr.raft, mgr, m.cfg.Log)
 	mgr.control.Swarm.Identity, mgr.control.Usage.Source = m.id, mgr.server.Usage
 	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
 	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)

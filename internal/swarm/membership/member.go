@@ -59,6 +59,7 @@ type member struct {
 
 	manager atomic.Pointer[manager] // set while the manager part is running
 	failure atomic.Pointer[error]   // why the manager part is not running
+	removed atomic.Bool             // set when this manager has learnt of its removal; see removed.go
 
 	mu      sync.Mutex
 	state   state
@@ -233,6 +234,7 @@ func (m *member) connected(err error) {
 	if no := new(dispatch.RefusedError); errors.As(err, &no) {
 		m.refuse(no.Text)
 	}
+	m.noteRemoval(err)
 	m.setErr(err)
 	replace(m.sessionErr, err)
 	m.agent.Connected(err == nil)

@@ -12,6 +12,9 @@ var (
 	NoLeader = Kind{"no-leader", slog.LevelError,
 		"%[1]s reaches no leader of the swarm, so its tasks keep running but nothing is changed or replaced; " +
 			"more than half of the managers must be up and reachable: %[2]s"}
+	// Removed is about this node, if it is a manager that was removed while it was down.
+	Removed = Kind{"removed", slog.LevelError,
+		"%[1]s was removed from the swarm; run 'skep swarm leave --force' here and join again if you need it, but do not use --force-new-cluster"}
 	// ManagerUnreachable is about the host name of a manager. The detail is the reason.
 	ManagerUnreachable = Kind{"manager-unreachable", slog.LevelWarn,
 		"manager %[1]s is unreachable (%[2]s); start it, or demote it if it is permanently lost"}

@@ -1,0 +1,40 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	api "github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/swarm/dispatch"
+)
+
+// A manager that was removed while it was down still has its log, and waits for an election. Only the answer of another
+// manager tells it why there is none.
+
+var errRemoved = errs.Unavailablef("This node was removed from the swarm. Run `skep swarm leave --force` here, and join again if you " +
+	"need the node. Do not use `--force-new-cluster`: the swarm goes on without it.")
+
+// noteRemoval updates removed with the result of an attempt to begin a session. Other errors leave it as it is, since this
+// manager also asks itself.
+func (m *member) noteRemoval(err error) {
+	switch {
+	case err == nil:
+		m.removed.Store(false)
+	case m.id.Peer().Role == api.NodeRoleManager && errdefs.IsPermissionDenied(err) &&
+		strings.Contains(err.Error(), m.id.Peer().NodeID+" was removed from the swarm"): // the text of all versions
+		m.removed.Store(true)
+	}
+}
+
+// Forward implements calls.Forwarder.
+func (mgr *manager) Forward(ctx context.Context, name string, writes bool, body []byte) ([]byte, error) {
+	out, err := mgr.server.Forward(ctx, name, writes, body)
+	if errors.Is(err, dispatch.ErrNoLeader) && mgr.m.removed.Load() {
+		return nil, errRemoved
+	}
+	return out, err
+}
