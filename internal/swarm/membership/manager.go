@@ -307,20 +307,26 @@ func (mgr *manager) allowRaft(p pki.Peer) error {
 func (mgr *manager) closeDemoted(ctx context.Context) error {
 	changed, stop := mgr.store.Watch(store.KindNode, store.KindCluster)
 	defer stop()
+	recheckAfterChanges(ctx, changed, mgr.raft.Complete, mgr.port.Recheck)
+	return nil
+}
+
+// recheckAfterChanges calls recheck after each change, at the first multiple of demotedGrace at which complete returns nil.
+func recheckAfterChanges(ctx context.Context, changed <-chan struct{}, complete func() error, recheck func()) {
 	for {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil
+			return
 		}
-		select {
-		case <-time.After(demotedGrace):
-		case <-ctx.Done():
-			return nil
+		for due := false; !due; due = complete() == nil {
+			select {
+			case <-time.After(demotedGrace):
+			case <-ctx.Done():
+				return
+			}
 		}
-		if mgr.raft.Complete() == nil {
-			mgr.port.Recheck()
-		}
+		recheck()
 	}
 }
 
