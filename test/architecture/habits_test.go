@@ -190,3 +190,19 @@ func TestTheVersionIsThreeNumbers(t *testing.T) {
 		t.Errorf("VERSION is %q", text)
 	}
 }
+
+// TestMessagesSayCA refuses the word "authority" in strings. The name of the local CA keeps it, since clients have its root.
+func TestMessagesSayCA(t *testing.T) {
+	set, all := source(t)
+	word := regexp.MustCompile(`(?i) authorit(y|ies)\b`)
+	for _, files := range all {
+		for _, f := range files {
+			ast.Inspect(f, func(n ast.Node) bool {
+				if s, ok := n.(*ast.BasicLit); ok && word.MatchString(s.Value) && s.Value != `"skep local authority "` {
+					t.Errorf("%s: write CA, which is what people search for", set.Position(n.Pos()))
+				}
+				return true
+			})
+		}
+	}
+}

@@ -142,7 +142,7 @@ func markCredentials(ctx context.Context, api client.APIClient, names []string) 
 
 // printCertificates prints the lines of `gateway status` about orders.
 func printCertificates(out io.Writer, s cluster.CertificateSettings, o cluster.CertificateOverview) {
-	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets and the local authority only")))
+	fmt.Fprintf(out, "Certificates: %s\n", sanitize.Line(cmp.Or(s.Directory, "from secrets and the local CA only")))
 	if o.Account != "" {
 		fmt.Fprintf(out, "Account:      %s\n", sanitize.Line(o.Account))
 	}

@@ -327,7 +327,7 @@ func (t *takeover) print(out io.Writer) {
 		fmt.Fprintf(out, "Nodes:        those with %s, as for Traefik; --constraint '' selects all\n", sanitize.Line(strings.Join(nodes, " and ")))
 	}
 	fmt.Fprintf(out, "Certificates: %d come along; new ones are from %s\n\n", len(t.stored)+len(t.own),
-		sanitize.Line(cmp.Or(s.Directory, "the local authority only")))
+		sanitize.Line(cmp.Or(s.Directory, "the local CA only")))
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "HOST\tSERVICE\tROUTER\tHTTP\tHTTPS\tCERTIFICATE\tMIDDLEWARES")
 	for _, r := range t.preview.Rows {

@@ -49,10 +49,10 @@ var notes = map[string]string{
 	"GET /skep/gateway": "skep only. Returns the gateway's settings, its state on each node, " +
 		"and the URLs of services with their certificates, as `skep gateway status` does. " +
 		"For each service named in `probe`, the leader first tries the ports of its routes.",
-	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local authority.",
+	"GET /skep/gateway/ca":              "skep only. Returns the root certificate of the gateway's local CA.",
 	"POST /skep/gateway/retry":          "skep only. Ends the wait after failed orders of certificates: for each `name`, or for all.",
 	"POST /skep/gateway/certificates":   "skep only. Stores certificates that another ACME client has ordered, which the gateway then serves and renews.",
-	"DELETE /skep/gateway/certificates": "skep only. Deletes the certificates, accounts and local authority of a gateway that is disabled.",
+	"DELETE /skep/gateway/certificates": "skep only. Deletes the certificates, accounts and local CA of a gateway that is disabled.",
 	"GET /tasks/{id}/trace":             "skep only. Returns the steps of a task with their times, as `skep task trace` does.",
 	"POST /swarm/backup":                "skep only. Streams the state of the swarm, not encrypted: `skep swarm backup` encrypts it.",
 	"POST /swarm/restore":               "skep only. Creates a swarm from such a state, with this host as its only manager.",

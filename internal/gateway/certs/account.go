@@ -106,7 +106,7 @@ func (a *acmeAuthority) register(ctx context.Context, client *acme.Client) (s st
 			return s, err
 		}
 	} else if directory.Meta != nil && directory.Meta.ExternalAccountRequired {
-		return s, errors.New("the certificate authority requires an external account: run `skep gateway enable --acme-eab-id ID --acme-eab-secret SECRET`")
+		return s, errors.New("the CA requires an external account: run `skep gateway enable --acme-eab-id ID --acme-eab-secret SECRET`")
 	}
 	if account, err = client.NewAccount(ctx, account); err != nil {
 		return s, fmt.Errorf("new account: %w", err)

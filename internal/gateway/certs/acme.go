@@ -122,7 +122,7 @@ type refusal struct {
 }
 
 func (r refusal) Error() string {
-	text := fmt.Sprintf("the certificate authority refused: %s (%s)", r.problem.Detail, r.problem.Type)
+	text := fmt.Sprintf("the CA refused: %s (%s)", r.problem.Detail, r.problem.Type)
 	if r.problem.Type == acme.ProblemTypeRateLimited {
 		text += "; this is a rate limit: many new names of one domain need a wildcard (skep gateway enable --wildcard)"
 	}
@@ -184,7 +184,7 @@ func (a *acmeAuthority) obtain(ctx context.Context, client *acmez.Client, params
 		problem, refused := errors.AsType[acme.Problem](err)
 		switch {
 		case err == nil && len(chains) == 0:
-			return nil, errors.New("the certificate authority sent no certificate")
+			return nil, errors.New("the CA sent no certificate")
 		case err == nil:
 			return chains[0].ChainPEM, nil
 		case problem.Type == acme.ProblemTypeAccountDoesNotExist && lost == "":

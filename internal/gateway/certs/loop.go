@@ -262,7 +262,7 @@ func (q *queue) write(ctx context.Context, s status.Status) error {
 func (q *queue) noteUnreachable(ctx context.Context, err error) {
 	if q.unreachableSince.IsZero() && ctx.Err() == nil {
 		q.unreachableSince = time.Now()
-		q.m.log.Warn("certificate authority is unreachable from this node; orders are left to other nodes", "err", err)
+		q.m.log.Warn("CA is unreachable from this node; orders are left to other nodes", "err", err)
 	}
 }
 

@@ -109,7 +109,7 @@ func (h host) obstacle() string {
 	case h.directory == "":
 		return "the gateway has no ACME directory: configure one, " + localHint
 	case h.publicOnly && !labels.PublicHost(h.name):
-		return "a public certificate authority cannot certify this name: " + localHint
+		return "a public CA cannot certify this name: " + localHint
 	}
 	return ""
 }
@@ -160,7 +160,7 @@ func notListening(p acme.Problem) bool {
 func (h host) unreachable(err error, node string, now time.Time) status.Status {
 	s := h.describe(now)
 	if s.Error = err.Error(); h.source == status.SourceACME {
-		s.Error = shorten("no node can reach the certificate authority; " + node + ": " + s.Error)
+		s.Error = shorten("no node can reach the CA; " + node + ": " + s.Error)
 	}
 	s.Unreachable, s.Failures = true, h.failures()
 	return s

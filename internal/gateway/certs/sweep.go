@@ -122,7 +122,7 @@ func (m *Manager) checkRenewals(ctx context.Context, names []string) error {
 		if err != nil || !info.SuggestedWindow.End.Before(h.renewAt) {
 			continue
 		}
-		m.log.Info("certificate authority requests an early renewal", "host", name, "at", info.SelectedTime, "explanation", info.ExplanationURL)
+		m.log.Info("CA requests an early renewal", "host", name, "at", info.SelectedTime, "explanation", info.ExplanationURL)
 		data, err := json.Marshal(renewal{Serial: h.cert.Leaf.SerialNumber.String(), At: info.SelectedTime})
 		if err != nil {
 			return err

@@ -79,7 +79,7 @@ func (a *API) CA(ctx context.Context) (string, error) {
 func (a *API) authority(context.Context, none) (string, error) {
 	f := store.GatewayFiles.Get(a.calls.Store.View(), status.RootKey)
 	if f == nil {
-		return "", errs.NotFoundf("the local authority does not exist yet: " +
+		return "", errs.NotFoundf("the local CA does not exist yet: " +
 			"it is created for the first service with --http-tls local while the gateway is enabled")
 	}
 	return string(f.Data), nil
