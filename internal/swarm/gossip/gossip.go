@@ -184,7 +184,7 @@ func (g *Gossip) Use(key []byte, others ...[]byte) error {
 	if err := g.ring.UseKey(key); err != nil {
 		return err
 	}
-	for _, k := range g.ring.GetKeys() {
+	for _, k := range slices.Clone(g.ring.GetKeys()) { // RemoveKey shifts the elements of that slice
 		if !slices.ContainsFunc(all, func(wanted []byte) bool { return bytes.Equal(k, wanted) }) {
 			if err := g.ring.RemoveKey(k); err != nil {
 				return err

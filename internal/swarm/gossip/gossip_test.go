@@ -154,7 +154,7 @@ func TestHostThatIsSilent(t *testing.T) {
 				continue // the connection stays in the queue
 			}
 			if took := time.Since(began); took != timelyChecks*checkInterval {
-				t.Errorf("HostAnswers took %v, want looks*lookEvery", took)
+				t.Errorf("HostAnswers took %v, want timelyChecks*checkInterval", took)
 			}
 			return
 		}
@@ -244,6 +244,17 @@ func (w *tap) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, erro
 func TestKeyLength(t *testing.T) {
 	if err := New(Config{}).Use([]byte("short")); err == nil {
 		t.Error("a short key was taken")
+	}
+}
+
+func TestAllRetiredKeysAreDropped(t *testing.T) {
+	key := func(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
+	g := New(Config{})
+	if err := errors.Join(g.Use(key(1), key(2)), g.Use(key(3), key(4))); err != nil {
+		t.Fatal(err)
+	}
+	if got := g.ring.GetKeys(); !slices.EqualFunc(got, [][]byte{key(3), key(4)}, bytes.Equal) {
+		t.Errorf("the keys are %x, want only the two new ones", got)
 	}
 }
 
