@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -24,6 +25,14 @@ func TestAPushReachesServicesWithTheLabelsOfOtherUpdaters(t *testing.T) {
 	got, err := a.Services.ImagePushed(t.Context(), "localhost:5999/app")
 	if slices.Sort(got); err != nil || !slices.Equal(got, []string{"own", "shepherd"}) {
 		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestAnInvalidImageIsNotFollowed(t *testing.T) {
+	spec := webSpec("web")
+	spec.Labels, spec.TaskTemplate.ContainerSpec.Image = map[string]string{labels.Follow: "1h"}, "a@b/c"
+	if _, err := newSwarm(t).apis["m1"].Services.Create(t.Context(), spec, ServiceOptions{}); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("got %v, want an invalid argument", err)
 	}
 }
 

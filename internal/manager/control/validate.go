@@ -84,7 +84,9 @@ func (d *draft) checkFollow() {
 	if cluster.Job(d.spec) && d.options().Schedule == "" {
 		d.add(invalid("a job can follow its image only if it has a schedule (%s): each update would run it", labels.Schedule))
 	}
-	if ref := d.container().Image; strings.Contains(ref, "@") && !strings.Contains(ref[strings.LastIndexByte(ref, '/')+1:strings.IndexByte(ref, '@')], ":") {
+	ref := d.container().Image
+	name, _, pinned := strings.Cut(ref, "@")
+	if pinned && !strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
 		d.add(invalid("the image %s has no tag to follow", ref))
 	}
 }
