@@ -16,7 +16,7 @@ type abilities struct {
 	Administer             bool
 }
 
-// can returns the abilities of the client. If the daemon does not tell them, it offers everything.
+// can returns the abilities of the client. If the daemon does not report the client's rights, it returns all abilities.
 func (s *source) can(ctx context.Context) abilities {
 	all := cluster.ClientRights{Role: cluster.RoleAdmin}
 	rights, err := cached(ctx, s, "rights", func(ctx context.Context) (r cluster.ClientRights, err error) {
@@ -28,10 +28,10 @@ func (s *source) can(ctx context.Context) abilities {
 	if err != nil {
 		rights = all
 	}
-	whole, change := !rights.Scoped(), rights.Role.Includes(cluster.RoleOperate)
+	wholeSwarm, canChange := !rights.Scoped(), rights.Role.Includes(cluster.RoleOperate)
 	return abilities{
-		Logs: rights.Role.Includes(cluster.RoleLogs), Change: change,
-		ReadSwarm: whole, ChangeSwarm: whole && change, Administer: whole && rights.Role == cluster.RoleAdmin,
+		Logs: rights.Role.Includes(cluster.RoleLogs), Change: canChange,
+		ReadSwarm: wholeSwarm, ChangeSwarm: wholeSwarm && canChange, Administer: wholeSwarm && rights.Role == cluster.RoleAdmin,
 	}
 }
 

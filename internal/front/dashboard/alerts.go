@@ -22,7 +22,7 @@ type alertRow struct {
 	cluster.AlertStatus
 	Mark   overview.Mark
 	URL    string // of the service or the node; it may be empty
-	Target string // by which it is muted; empty if only a mute of the whole swarm does that
+	Target string // to name in a mute request; empty if the alert can only be muted with the whole swarm
 }
 
 func newAlertRow(a cluster.AlertStatus) alertRow {
@@ -77,14 +77,14 @@ func showAlerts(ctx context.Context, v *visit) (*view, error) {
 func muteAlerts(_ context.Context, v *visit) (*change, error) {
 	req := cluster.MuteRequest{Target: v.PostFormValue("target")}
 	name, argument := cmp.Or(req.Target, "the whole swarm"), cmp.Or(req.Target, "--all")
-	c := &change{Title: "Unmute " + name, Button: "Unmute", Commands: same("alert", "unmute", argument), Said: "The mute has ended"}
+	c := &change{Title: "Unmute " + name, Button: "Unmute", Commands: equivalentCommand("alert", "unmute", argument), Said: "The mute has ended"}
 	if text := v.PostFormValue("for"); text != "" {
 		var err error
 		if req.For, err = time.ParseDuration(text); err != nil || req.For <= 0 {
 			return nil, errs.Invalidf("a mute lasts for a time such as 8h, not %q", text)
 		}
 		c = &change{
-			Title: "Mute " + name + " for " + shortDuration(req.For), Button: "Mute", Commands: same("alert", "mute", "--for", text, argument),
+			Title: "Mute " + name + " for " + shortDuration(req.For), Button: "Mute", Commands: equivalentCommand("alert", "mute", "--for", text, argument),
 			Notes: []string{"Its alerts are held back. What is still wrong afterwards is sent then."}, Said: "The alerts are muted",
 		}
 	}
@@ -97,7 +97,7 @@ func muteAlerts(_ context.Context, v *visit) (*change, error) {
 func testReceiver(_ context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
 	return &change{
-		Title: "Test " + name, Button: "Send", Commands: same("alert", "test", name), Said: name + " has taken the test",
+		Title: "Test " + name, Button: "Send", Commands: equivalentCommand("alert", "test", name), Said: name + " has taken the test",
 		Notes: []string{"The receiver gets a message that says that it is a test."},
 		apply: func(ctx context.Context) ([]string, error) {
 			var status cluster.ReceiverStatus
@@ -113,7 +113,7 @@ func testReceiver(_ context.Context, v *visit) (*change, error) {
 func removeReceiver(_ context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: same("alert", "rm", name), Said: name + " is removed",
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("alert", "rm", name), Said: name + " is removed",
 		Notes: []string{"It gets no more messages. To add it again you need its URL, which the swarm does not show."},
 		apply: func(ctx context.Context) ([]string, error) {
 			return nil, v.call(ctx, "DELETE", pathReceivers+"/"+url.PathEscape(name), nil, nil, nil)

@@ -11,7 +11,7 @@ import (
 
 const (
 	maxAnswer = 32 << 20 // bytes of an answer for which Docker's client has no method
-	// detailTime is how long a page waits for a list that only adds details. Without a leader it would not come.
+	// detailTime is how long a page waits for a list that only adds details. Without a leader no answer would come.
 	detailTime = 2 * time.Second
 )
 

@@ -20,7 +20,7 @@ var embeddedPages embed.FS
 
 var files, pages fs.FS = embedded, embeddedPages
 
-// version names the content of all static files. It is in their addresses, so that browsers keep
+// version returns a hash of all static files. It is part of their URLs, so that browsers cache
 // them until another build serves the page.
 var version = sync.OnceValue(func() string {
 	sum := sha256.New()
@@ -41,7 +41,8 @@ var version = sync.OnceValue(func() string {
 	return hex.EncodeToString(sum.Sum(nil)[:6])
 })
 
-var types = map[string]string{
+// contentTypes has the Content-Type for each extension of a static file. Other files are not served.
+var contentTypes = map[string]string{
 	".js": "text/javascript; charset=utf-8", ".mjs": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
 }
 
@@ -53,12 +54,12 @@ func serveStatic(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		data, err = fs.ReadFile(files, "libraries/"+name)
 	}
-	kind := types[path.Ext(name)]
-	if err != nil || kind == "" {
+	contentType := contentTypes[path.Ext(name)]
+	if err != nil || contentType == "" {
 		http.NotFound(w, r)
 		return
 	}
-	w.Header().Set("Content-Type", kind)
+	w.Header().Set("Content-Type", contentType)
 	if r.PathValue("version") == version() {
 		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	}

@@ -23,12 +23,12 @@ type automatic struct {
 // automation returns a service's host names, backups, followed image, scaling and hooks.
 func (s *source) automation(ctx context.Context, svc swarm.Service) (all []automatic) {
 	all = s.routes(ctx, svc)
-	set := svc.Spec.Labels
+	serviceLabels := svc.Spec.Labels
 	// add adds a line if the first label is set. The arguments are pairs of a label and a format for its value.
 	add := func(name string, pairs ...string) {
 		var parts []string
-		for i := 0; i < len(pairs) && set[pairs[0]] != ""; i += 2 {
-			if value := set[pairs[i]]; value != "" {
+		for i := 0; i < len(pairs) && serviceLabels[pairs[0]] != ""; i += 2 {
+			if value := serviceLabels[pairs[i]]; value != "" {
 				parts = append(parts, strings.Replace(pairs[i+1], "%s", value, 1))
 			}
 		}
@@ -37,7 +37,7 @@ func (s *source) automation(ctx context.Context, svc swarm.Service) (all []autom
 		}
 	}
 	add("Backups", labels.Backup, "%s", labels.BackupTarget, "to %s")
-	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(set).Follow), labels.FollowAge, "used after %s", labels.FollowWindow, "%s")
+	add("New images", labels.Follow, "checked every "+shortDuration(labels.Parse(serviceLabels).Follow), labels.FollowAge, "used after %s", labels.FollowWindow, "%s")
 	add("Scale", labels.Scale, "%s tasks", labels.ScaleCPU, "at %s CPU", labels.ScaleMemory, "at %s memory",
 		labels.ScaleRequests, "at %s requests a second", labels.ScaleIdle, "none after %s without requests")
 	add("Before updates", labels.HookPre, "%s")
@@ -72,7 +72,7 @@ func (s *source) routes(ctx context.Context, svc swarm.Service) (all []automatic
 			continue
 		}
 		for _, u := range service.URLs {
-			if _, pattern, is := strings.Cut(u.URL, "://~"); is {
+			if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp {
 				all = append(all, automatic{Name: "Host names", Text: pattern})
 				continue
 			}

@@ -17,12 +17,12 @@ func backUpService(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 	return runBackups(v, "/skep/services/"+url.PathEscape(svc.ID)+"/backup", &change{
-		Title: "Back up " + svc.Spec.Name, Commands: same("backup", "run", svc.Spec.Name),
+		Title: "Back up " + svc.Spec.Name, Commands: equivalentCommand("backup", "run", svc.Spec.Name),
 	}), nil
 }
 
 func backUpSwarm(_ context.Context, v *visit) (*change, error) {
-	return runBackups(v, pathBackups+"/run", &change{Title: "Back up all services and the swarm", Commands: same("backup", "run")}), nil
+	return runBackups(v, pathBackups+"/run", &change{Title: "Back up all services and the swarm", Commands: equivalentCommand("backup", "run")}), nil
 }
 
 // runBackups completes a change that requests backups. It fails if the manager refuses one of them.
@@ -64,7 +64,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	}
 	slices.Sort(users)
 	return &change{
-		Title: "Restore " + b.Subject(), Button: "Restore", Danger: true, Commands: same("backup", "restore", b.ID),
+		Title: "Restore " + b.Subject(), Button: "Restore", Danger: true, Commands: equivalentCommand("backup", "restore", b.ID),
 		Warning: fmt.Sprintf("This overwrites the data in %s with the backup that was made on %s at %s. "+
 			"The service loses what it has written since.", volumeNames(b.Volumes), b.Node, b.Time().UTC().Format(cluster.BackupTime)),
 		Notes: []string{

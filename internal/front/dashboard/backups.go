@@ -92,11 +92,11 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 			list.Restores = append(list.Restores, t)
 		}
 	}
-	last, failure := map[string]time.Time{}, map[string]string{}
+	lastDone, failure := map[string]time.Time{}, map[string]string{}
 	for _, b := range slices.Backward(backups) {
-		if b.State == cluster.BackupDone && last[b.Service].IsZero() {
-			last[b.Service] = b.Time()
-		} else if b.State == cluster.BackupFailed && last[b.Service].IsZero() {
+		if b.State == cluster.BackupDone && lastDone[b.Service].IsZero() {
+			lastDone[b.Service] = b.Time()
+		} else if b.State == cluster.BackupFailed && lastDone[b.Service].IsZero() {
 			failure[b.Service] = cmp.Or(failure[b.Service], b.Err)
 		}
 		row, listed := backupRow{b}, list.All || b.OfService() || b.State == cluster.BackupFailed
@@ -106,7 +106,7 @@ func showBackups(ctx context.Context, v *visit) (*view, error) {
 	}
 	for _, s := range services {
 		if name, schedule := s.Spec.Name, s.Spec.Labels[labels.Backup]; schedule != "" && matches(list.Query, name) {
-			list.Services = append(list.Services, scheduledBackup{s.ID, name, schedule, last[name], failure[name]})
+			list.Services = append(list.Services, scheduledBackup{s.ID, name, schedule, lastDone[name], failure[name]})
 		}
 	}
 	list.Rows, list.Truncated = firstRows(list.Rows)

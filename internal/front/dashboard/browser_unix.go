@@ -18,6 +18,6 @@ func openBrowser(link string) {
 		}
 	}
 	open := exec.Command(program, link)
-	open.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Ctrl-C is not for the browser
-	_ = open.Start()                                      // the link is there to be clicked
+	open.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Ctrl-C does not end the browser
+	_ = open.Start()                                      // if it fails, the user has the printed link
 }

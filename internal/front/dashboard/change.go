@@ -19,25 +19,28 @@ import (
 // change is what a form asks for. The page shows it first, and makes it when the user agrees.
 type change struct {
 	Title       string
-	Commands    []labelled // do the same
+	Commands    []labelled // command lines that make the same change
 	Differences []stack.Change
 	Steps       []step // of a stack
 	Notes       []string
 	Warning     string // stands out from the notes
 	Button      string // that makes the change
 	Danger      bool   // it cannot be undone
-	Said        string // when it is made
-	URL         string // of the page to open then; "" stays
+	Said        string // the message to show after the change is made
+	URL         string // of the page to open afterwards; if it is empty, the current page stays
 
-	// apply makes the change and returns what else there is to say. If it is nil, there is nothing
-	// to make.
+	// apply makes the change and returns further notes for the user, such as warnings. If it is nil, there is
+	// nothing to change.
 	apply func(context.Context) ([]string, error)
 }
 
 // labelled is a command line with what it is for.
 type labelled struct{ Label, Command string }
 
-func same(words ...string) []labelled { return []labelled{{Command: commandLine(words...)}} }
+// equivalentCommand returns the value of change.Commands for a change that one skep command with these arguments makes.
+func equivalentCommand(words ...string) []labelled {
+	return []labelled{{Command: commandLine(words...)}}
+}
 
 // step is a part of a stack that changes.
 type step struct {
@@ -45,23 +48,24 @@ type step struct {
 	Differences                  []stack.Change
 }
 
-// CanApply reports whether there is something to make.
+// CanApply reports whether there is something to change.
 func (c *change) CanApply() bool { return c.apply != nil }
 
-// stamp names what the user has seen, so that nothing else is made.
+// stamp returns a hash of the preview. The confirmation sends it back, so that only the change that the user has seen
+// is applied.
 func (c *change) stamp() string {
-	data, _ := json.Marshal([]any{c.Title, c.Warning, c.Commands, c.Differences, c.Steps}) // only texts
+	data, _ := json.Marshal([]any{c.Title, c.Warning, c.Commands, c.Differences, c.Steps}) // strings always marshal
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:12])
 }
 
-// planned is the data of the template.
+// planned is the data of the template that previews a change.
 type planned struct {
 	*change
 	Action string
 	Fields []field
 	Stamp  string
-	Differ bool // the user has seen another one
+	Differ bool // the user has confirmed a preview that is out of date
 }
 
 // field is a field of the form that is sent again with the user's consent.
@@ -70,7 +74,8 @@ type field struct{ Name, Value string }
 // changeTime is the time that a change may take. A stack waits for services that others depend on.
 const changeTime = 10 * time.Minute
 
-// change returns the handler of a form.
+// change returns the handler of a form. The first POST gets a preview of what plan returns; a POST whose field apply
+// has the stamp of that preview applies the change.
 func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) http.HandlerFunc {
 	return h.signedIn(func(w http.ResponseWriter, r *http.Request, v *visit) {
 		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
@@ -87,36 +92,37 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 			h.fail(w, v, err)
 			return
 		}
-		stamp, seen := c.stamp(), r.PostFormValue("apply")
-		if c.apply == nil || seen != stamp {
-			h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: stamp, Differ: seen != ""})
+		stamp, confirmed := c.stamp(), r.PostFormValue("apply")
+		if c.apply == nil || confirmed != stamp {
+			h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: stamp, Differ: confirmed != ""})
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), changeTime) // also if the browser goes
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), changeTime) // outlasts a disconnect
 		defer cancel()
-		more, err := c.apply(ctx)
+		notes, err := c.apply(ctx)
 		v.renew()
 		if err != nil {
 			h.fail(w, v, err)
 			return
 		}
 		if r.Header.Get(headerPart) == "" {
-			http.Redirect(w, r, next(c.URL, r), http.StatusSeeOther)
+			http.Redirect(w, r, pageAfterChange(c.URL, r), http.StatusSeeOther)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(map[string]any{"text": c.Said, "notes": more, "url": c.URL}) // the browser may have gone
+		_ = json.NewEncoder(w).Encode(map[string]any{"text": c.Said, "notes": notes, "url": c.URL}) // the browser may have gone
 	})
 }
 
-// next returns the page after a change that was made without scripts.
-func next(url string, r *http.Request) string {
+// pageAfterChange returns the page after a change that was made without scripts.
+func pageAfterChange(url string, r *http.Request) string {
 	if url != "" {
 		return url
 	}
 	return strings.TrimSuffix(r.URL.Path, r.URL.Path[strings.LastIndexByte(r.URL.Path, '/'):])
 }
 
+// fieldsOf returns the posted fields that the confirmation must send again: all but the token and the stamp.
 func fieldsOf(r *http.Request) (out []field) {
 	for _, name := range slices.Sorted(maps.Keys(r.PostForm)) {
 		if name == fieldToken || name == "apply" {

@@ -27,7 +27,7 @@ import (
 func Command(read stack.Reader) func(command.Cli) *cobra.Command {
 	return func(docker command.Cli) *cobra.Command {
 		var port uint16
-		var quiet bool
+		var noBrowser bool
 		cmd := &cobra.Command{
 			Use: "dashboard [OPTIONS]", Short: "Open the web dashboard of the swarm",
 			Long: `Serve the web dashboard for the swarm of the current context on a local port, and print
@@ -35,11 +35,11 @@ a sign-in link that works once. Nothing has to be enabled on the nodes, and cont
 ssh:// work too. The dashboard is available until the command ends.`,
 			Args: dockercli.NoArgs, ValidArgsFunction: cobra.NoFileCompletions,
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				return serveLocal(cmd.Context(), docker, read, port, !quiet)
+				return serveLocal(cmd.Context(), docker, read, port, !noBrowser)
 			},
 		}
 		cmd.Flags().Uint16VarP(&port, "port", "p", 0, "Port on localhost (0: any free one)")
-		cmd.Flags().BoolVar(&quiet, "no-browser", false, "Print the link without opening a browser")
+		cmd.Flags().BoolVar(&noBrowser, "no-browser", false, "Print the link without opening a browser")
 		return cmd
 	}
 }
@@ -72,7 +72,7 @@ func serveLocal(ctx context.Context, docker command.Cli, read stack.Reader, port
 	return nil
 }
 
-// user is the one of a page on localhost. Other users of the computer can reach the port too, so
+// user is the only user of a dashboard on localhost. Other users of the computer can reach the port too, so
 // a link signs in once, and a cookie is needed afterwards.
 type user struct {
 	port    int
@@ -97,14 +97,14 @@ func (u *user) cookie() string { return "skep-session-" + strconv.Itoa(u.port) }
 
 // ServeHTTP implements http.Handler.
 func (u *user) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // of an earlier stream on this connection
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // clears that of an earlier stream on this connection
 	port := strconv.Itoa(u.port)
 	switch {
-	case r.Host != "127.0.0.1:"+port && r.Host != "localhost:"+port: // a name that another site made lead here
+	case r.Host != "127.0.0.1:"+port && r.Host != "localhost:"+port: // against DNS rebinding
 		http.Error(w, "this page is at http://127.0.0.1:"+port, http.StatusMisdirectedRequest)
 	case r.URL.Path == "/":
 		http.Redirect(w, r, Path, http.StatusFound)
-	case r.URL.Path == Path+"login" && u.take(r.FormValue("key")):
+	case r.URL.Path == Path+"login" && u.redeem(r.FormValue("key")):
 		http.SetCookie(w, &http.Cookie{Name: u.cookie(), Value: u.session, Path: Path, HttpOnly: true, SameSite: http.SameSiteLaxMode})
 		http.Redirect(w, r, Path, http.StatusSeeOther)
 	default:
@@ -112,8 +112,8 @@ func (u *user) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// take reports whether a key is that of the link, which is then used up.
-func (u *user) take(key string) bool {
+// redeem reports whether a key is that of the link, which is then used up.
+func (u *user) redeem(key string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.key == "" || subtle.ConstantTimeCompare([]byte(key), []byte(u.key)) != 1 {

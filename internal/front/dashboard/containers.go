@@ -15,7 +15,7 @@ import (
 )
 
 // tasksElsewhere returns the running tasks of other nodes than the manager that answers. The API lists only that
-// manager's containers and images, so the tasks stand for those of the others.
+// manager's containers and images, so these tasks stand in for the containers and images of the other nodes.
 func tasksElsewhere(ctx context.Context, v *visit) ([]taskRow, error) {
 	info, err := v.info(ctx)
 	if err != nil || !info.Swarm.ControlAvailable {

@@ -122,7 +122,7 @@ func (h *Handler) routes() {
 	}))
 }
 
-// policy allows only what comes from this handler, and no script or style within pages.
+// policy is the Content-Security-Policy. It allows only what comes from this handler, and no inline script or style.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 

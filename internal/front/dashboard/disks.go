@@ -24,13 +24,14 @@ type diskList struct {
 	Err    string // why they are not known
 }
 
-// disks returns the last known disks. It does not wait for the nodes, which read all their volumes for the details.
+// disks returns the last known disks. It does not wait for the nodes. If details is set, it also asks what takes up
+// the space, for which they read all their volumes.
 func disks(s *source, details bool) diskList {
 	query := url.Values{}
 	if details {
 		query.Set("details", "1")
 	}
-	return later(s, "disks "+query.Encode(), disksEvery, func(ctx context.Context) (list diskList, _ error) {
+	return cachedInBackground(s, "disks "+query.Encode(), disksEvery, func(ctx context.Context) (list diskList, _ error) {
 		if !s.can(ctx).ReadSwarm {
 			return list, nil
 		}

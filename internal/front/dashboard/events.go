@@ -40,17 +40,17 @@ func showEvents(ctx context.Context, v *visit) (*view, error) {
 		return nil, err
 	}
 	seen, _ := lastVisit(v.Request)
-	query, news, last := v.FormValue("q"), 0, ""
+	query, newCount, lastActor := v.FormValue("q"), 0, ""
 	var rows []eventRow
 	for _, e := range slices.Backward(all) {
-		if detail(e) || e.Type == taskEvent && e.Actor.ID == last { // a task that has failed changes once more
+		if isRedundant(e) || e.Type == taskEvent && e.Actor.ID == lastActor { // a task that has failed changes once more
 			continue
 		}
-		last = e.Actor.ID
+		lastActor = e.Actor.ID
 		row := eventOf(e)
 		row.New = !seen.IsZero() && row.At.After(seen)
 		if row.New {
-			news++
+			newCount++
 		}
 		if !matches(query, row.Kind, row.Name, row.What, row.Detail) {
 			continue
@@ -65,14 +65,14 @@ func showEvents(ctx context.Context, v *visit) (*view, error) {
 		rows = append(rows, row)
 	}
 	return &view{
-		Title: "Events", Section: "events", Template: "events", Data: map[string]any{"Rows": rows, "News": news, "Seen": seen, "Query": query},
+		Title: "Events", Section: "events", Template: "events", Data: map[string]any{"Rows": rows, "News": newCount, "Seen": seen, "Query": query},
 		Search: search{Action: Path + "events", Label: "Filter events", Value: query, Live: true},
 	}, nil
 }
 
-// detail reports whether another event says the same to users: of the steps of a task only its
-// failure is shown, and nothing of its container.
-func detail(e events.Message) bool {
+// isRedundant reports whether the page omits an event because another one tells users the same. Of a task's state
+// changes only its failure is shown, and no event of its container.
+func isRedundant(e events.Message) bool {
 	switch e.Type {
 	case taskEvent:
 		return !slices.Contains([]string{"failed", "rejected", "orphaned"}, e.Actor.Attributes["state"]) || e.Action == events.ActionRemove
@@ -88,20 +88,20 @@ func detail(e events.Message) bool {
 
 // lastVisit returns when the browser had the page of events open before this visit, and the cookie
 // that remembers this one. Requests within an hour are one visit.
-func lastVisit(r *http.Request) (before time.Time, keep *http.Cookie) {
-	var last, this int64
+func lastVisit(r *http.Request) (before time.Time, cookie *http.Cookie) {
+	var previousVisit, lastRequest int64
 	if c, err := r.Cookie(cookieSeen); err == nil {
-		_, _ = fmt.Sscanf(c.Value, "%d.%d", &last, &this) // another value is none
+		_, _ = fmt.Sscanf(c.Value, "%d.%d", &previousVisit, &lastRequest) // a malformed cookie counts as no visit
 	}
 	now := time.Now().Unix()
-	if now-this > 3600 {
-		last = this
+	if now-lastRequest > 3600 {
+		previousVisit = lastRequest
 	}
-	if last > 0 {
-		before = time.Unix(last, 0)
+	if previousVisit > 0 {
+		before = time.Unix(previousVisit, 0)
 	}
 	return before, &http.Cookie{
-		Name: cookieSeen, Value: fmt.Sprintf("%d.%d", last, now), Path: Path, MaxAge: 365 * 86400,
+		Name: cookieSeen, Value: fmt.Sprintf("%d.%d", previousVisit, now), Path: Path, MaxAge: 365 * 86400,
 		HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: r.TLS != nil,
 	}
 }
@@ -111,11 +111,12 @@ func (s *source) pastEvents(ctx context.Context) (all []events.Message, err erro
 	ctx, cancel := context.WithTimeout(ctx, eventTime)
 	defer cancel()
 	now := time.Now()
+	// Since is one second after the epoch. With Until, the stream ends instead of waiting for new events.
 	r := s.api.Events(ctx, client.EventsListOptions{Since: "1", Until: fmt.Sprintf("%d.%09d", now.Unix(), now.Nanosecond()), Filters: eventTypes()})
 	for {
 		select {
 		case e := <-r.Messages:
-			if !noise(e) {
+			if !isNoise(e) {
 				all = append(all, e)
 			}
 		case err := <-r.Err:
@@ -131,8 +132,8 @@ func (s *source) pastEvents(ctx context.Context) (all []events.Message, err erro
 // revision matches the names of the configs in which stacks keep their history.
 var revision = regexp.MustCompile(`^(.+)\.revision\.(\d+)$`)
 
-// past returns an action as what has happened, such as "created" for "create".
-func past(action string) string {
+// pastTense returns the past tense of an action, such as "created" for "create".
+func pastTense(action string) string {
 	switch {
 	case action == "tag" || action == "untag" || action == "stop":
 		return action + action[len(action)-1:] + "ed"
@@ -149,7 +150,7 @@ func eventOf(e events.Message) eventRow {
 	attrs := e.Actor.Attributes
 	row := eventRow{
 		ID: fmt.Sprintf("e%d-%s", e.TimeNano, e.Actor.ID[:min(12, len(e.Actor.ID))]), At: time.Unix(0, e.TimeNano), Times: 1,
-		Kind: string(e.Type), Name: cmp.Or(attrs["name"], e.Actor.ID), What: past(string(e.Action)),
+		Kind: string(e.Type), Name: cmp.Or(attrs["name"], e.Actor.ID), What: pastTense(string(e.Action)),
 	}
 	if m := revision.FindStringSubmatch(row.Name); m != nil && e.Type == events.ConfigEventType {
 		row.Kind, row.Name, row.URL, row.What = "stack", m[1], Path+"stacks/"+m[1], "deployed as revision "+m[2]

@@ -55,19 +55,20 @@ func when(t time.Time) template.HTML {
 	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `">` + t.Format("Jan 2 15:04:05") + ` UTC</time>`) //nolint:gosec // only digits and names of months
 }
 
-var bare = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
+// shellSafe matches the words that need no quotes in a shell.
+var shellSafe = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
 
 // commandLine returns a command that a shell reads as these words.
 func commandLine(words ...string) string {
 	for i, w := range words {
-		if !bare.MatchString(w) {
+		if !shellSafe.MatchString(w) {
 			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 	}
 	return "skep " + strings.Join(words, " ")
 }
 
-// The token proves that a change was sent by a page of ours: a form has it, and so has a cookie,
+// The CSRF token proves that a change was sent by a page of ours: a form has it, and so has a cookie,
 // which other sites cannot read.
 const (
 	cookieToken = "skep-token"
@@ -77,7 +78,7 @@ const (
 
 // tokenOf returns the token of a browser, which gets one if it has none.
 func tokenOf(w http.ResponseWriter, r *http.Request) string {
-	if c, err := r.Cookie(cookieToken); err == nil && len(c.Value) >= 26 {
+	if c, err := r.Cookie(cookieToken); err == nil && len(c.Value) >= 26 { // the length of rand.Text
 		return c.Value
 	}
 	token := rand.Text()

@@ -24,7 +24,7 @@ func routed(s swarm.Service) bool {
 
 // addressOf returns a link to an address of a service. One that stands for many host names has no URL.
 func addressOf(u cluster.RoutedURL) link {
-	if _, pattern, is := strings.Cut(u.URL, "://~"); is {
+	if _, pattern, isRegexp := strings.Cut(u.URL, "://~"); isRegexp {
 		return link{Text: pattern}
 	}
 	if strings.Contains(u.URL, "*") {
@@ -127,7 +127,7 @@ func showHostNames(ctx context.Context, v *visit) (*view, error) {
 func retryCertificate(_ context.Context, v *visit) (*change, error) {
 	name := v.PostFormValue("name")
 	return &change{
-		Title: "Order the certificate of " + name + " again", Button: "Retry", Commands: same("gateway", "retry", name),
+		Title: "Order the certificate of " + name + " again", Button: "Retry", Commands: equivalentCommand("gateway", "retry", name),
 		Notes: []string{"Correct the cause first: a CA limits the number of failed orders."}, Said: "The certificate is being ordered",
 		apply: func(ctx context.Context) ([]string, error) {
 			var retried struct{ Names []string }

@@ -71,7 +71,7 @@ func jobsOf(ctx context.Context, s *source, services []swarm.Service) map[string
 	if !slices.ContainsFunc(services, func(s swarm.Service) bool { return compose.Job(&s.Spec) || scheduleOf(s) != "" }) {
 		return nil
 	}
-	all, _ := readDetails[[]*job](ctx, s, "/skep/jobs") // after an error the labels tell the schedules
+	all, _ := readDetails[[]*job](ctx, s, "/skep/jobs") // after an error, the schedules are still known from the labels
 	byID := map[string]*job{}
 	for _, j := range all {
 		byID[j.ID] = j
@@ -96,7 +96,7 @@ func runJob(ctx context.Context, v *visit) (*change, error) {
 		*r.Replicas = 1
 	}
 	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
-		Title: "Run " + spec.Name + " now", Button: "Run now", Commands: same("job", "run", spec.Name), Said: spec.Name + " is starting",
+		Title: "Run " + spec.Name + " now", Button: "Run now", Commands: equivalentCommand("job", "run", spec.Name), Said: spec.Name + " is starting",
 	})
 }
 
@@ -117,11 +117,11 @@ func pauseJob(paused bool) func(context.Context, *visit) (*change, error) {
 			spec.Labels[labels.SchedulePaused] = "true"
 		}
 		c, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
-			Title: verb + " " + spec.Name, Button: verb, Commands: same("job", strings.ToLower(verb), spec.Name),
+			Title: verb + " " + spec.Name, Button: verb, Commands: equivalentCommand("job", strings.ToLower(verb), spec.Name),
 			Said: spec.Name + outcome,
 		})
 		if err == nil {
-			c.Notes = []string{note} // instead of the one about the next deploy, which keeps a pause
+			c.Notes = []string{note} // replaces the note that the next deploy reverts the change: a deploy keeps a pause
 		}
 		return c, err
 	}

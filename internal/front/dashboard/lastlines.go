@@ -35,7 +35,7 @@ func addLastLines(s *source, rows []serviceRow) {
 
 // lastLinesOf returns the last lines of a service that crashes. It does not wait for the node, which may be slow.
 func lastLinesOf(s *source, service string) lastLines {
-	return later(s, "last lines "+service, linesEvery, func(ctx context.Context) (lines lastLines, err error) {
+	return cachedInBackground(s, "last lines "+service, linesEvery, func(ctx context.Context) (lines lastLines, err error) {
 		if !s.can(ctx).Logs {
 			return lines, nil
 		}

@@ -2,7 +2,8 @@ package dashboard
 
 import "sync"
 
-// limiter limits how many streams are open. A user gets at most as many as stay free, so that the others find room.
+// limiter limits how many streams are open. A user gets another only while having fewer than are free, so that
+// one user cannot take all.
 type limiter struct {
 	mu     sync.Mutex
 	free   int
@@ -11,7 +12,8 @@ type limiter struct {
 
 func newLimiter(size int) *limiter { return &limiter{free: size, byUser: map[string]int{}} }
 
-// enter reports whether a user may open one more. leave has to be called when it ends. If user is empty, there is no other.
+// enter reports whether a user may open one more stream, and counts it. The caller calls leave when the stream ends.
+// An empty user is the only user, and may take all streams.
 func (l *limiter) enter(user string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -98,12 +98,12 @@ func (s *source) users(ctx context.Context, refs func(*swarm.ServiceSpec) []stri
 	return out, nil
 }
 
-const maxUsers = 5 // that a cell names
+const maxNames = 5 // that joinNames lists
 
 // joinNames returns the first names of a list, and how many more there are.
 func joinNames(all []string) string {
-	if more := len(all) - maxUsers; more > 1 {
-		all = append(slices.Clone(all[:maxUsers]), fmt.Sprintf("%d more", more))
+	if more := len(all) - maxNames; more > 1 {
+		all = append(slices.Clone(all[:maxNames]), fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(all, ", ")
 }

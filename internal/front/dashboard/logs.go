@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	batch     = 500                    // lines that are sent at once
+	maxBatch  = 500                    // lines that are sent at once
 	batchTime = 100 * time.Millisecond // after which fewer are sent
 	maxTail   = 5000                   // lines that a browser shows
 	maxText   = 10_000                 // characters of a line
@@ -43,7 +43,7 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	s := newStream(w)
-	last := r.Header.Get("Last-Event-ID") // of a browser that was cut off
+	last := r.Header.Get("Last-Event-ID") // set by a browser that reconnects: the time of its last line
 	log, err := v.openLog(ctx, last)
 	if err != nil {
 		_ = s.write(fmt.Appendf(nil, "event: fail\ndata: %s\n\n", strings.Join(strings.Fields(message(err)), " ")))
@@ -84,7 +84,7 @@ func (h *Handler) logs(w http.ResponseWriter, r *http.Request, v *visit) {
 			if text := plain(l.Text); strings.Contains(strings.ToLower(text), query) {
 				out = append(out, logLine{At: l.Stamp, Who: log.taskName(ctx, l.Task), Errors: l.Errors, Text: text})
 			}
-			if len(out) >= batch {
+			if len(out) >= maxBatch {
 				err = send()
 			}
 		case <-tick.C:
@@ -105,7 +105,7 @@ type openedLog struct {
 	io.ReadCloser
 	format loglines.Format
 	source *source
-	of     string            // the service
+	of     string            // the ID of the service; empty for the log of a task or a container
 	tasks  map[string]string // names by ID
 }
 
@@ -123,9 +123,9 @@ func (v *visit) openLog(ctx context.Context, after string) (*openedLog, error) {
 	var err error
 	switch service, task, container := v.FormValue("service"), v.FormValue("task"), v.FormValue("container"); {
 	case service != "":
-		svc, failed := v.service(ctx, service)
-		if failed != nil {
-			return nil, failed
+		svc, errInspect := v.service(ctx, service)
+		if errInspect != nil {
+			return nil, errInspect
 		}
 		c := svc.Spec.TaskTemplate.ContainerSpec
 		log.of, log.format = svc.ID, loglines.Format{Raw: c != nil && c.TTY, Details: c == nil || !c.TTY}
@@ -133,9 +133,9 @@ func (v *visit) openLog(ctx context.Context, after string) (*openedLog, error) {
 			ShowStdout: true, ShowStderr: true, Timestamps: true, Details: log.format.Details, Follow: true, Tail: tail, Since: after,
 		})
 	case task != "":
-		t, failed := v.API.TaskInspect(ctx, task, client.TaskInspectOptions{})
-		if failed != nil {
-			return nil, failed
+		t, errInspect := v.API.TaskInspect(ctx, task, client.TaskInspectOptions{})
+		if errInspect != nil {
+			return nil, errInspect
 		}
 		c := t.Task.Spec.ContainerSpec
 		log.format.Raw = c != nil && c.TTY
@@ -143,9 +143,9 @@ func (v *visit) openLog(ctx context.Context, after string) (*openedLog, error) {
 			ShowStdout: true, ShowStderr: true, Timestamps: true, Follow: true, Tail: tail, Since: after,
 		})
 	case container != "":
-		c, failed := v.API.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
-		if failed != nil {
-			return nil, failed
+		c, errInspect := v.API.ContainerInspect(ctx, container, client.ContainerInspectOptions{})
+		if errInspect != nil {
+			return nil, errInspect
 		}
 		log.format.Raw = c.Container.Config != nil && c.Container.Config.Tty
 		log.ReadCloser, err = v.API.ContainerLogs(ctx, container, client.ContainerLogsOptions{

@@ -5,7 +5,7 @@ import "context"
 // section is an entry of the menu.
 type section struct {
 	Name, Title string
-	Key         string // which opens it after g
+	Key         string // the keyboard shortcut is g followed by this key
 	First       string // heading before the entry
 	Needs       string // one of the words of abilities.Missing, or empty
 }

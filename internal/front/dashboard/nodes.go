@@ -124,7 +124,8 @@ func labelLines(labels map[string]string) (out []string) {
 	return out
 }
 
-// updateNode returns the change of a node, as it is now.
+// updateNode returns the change that updates the node of the request. edit gets the node's current spec and its name;
+// it modifies the spec and describes the change.
 func (v *visit) updateNode(ctx context.Context, edit func(*swarm.NodeSpec, string) (*change, error)) (*change, error) {
 	r, err := v.API.NodeInspect(ctx, v.PathValue("id"), client.NodeInspectOptions{})
 	if err != nil {
@@ -146,11 +147,11 @@ func setAvailability(ctx context.Context, v *visit) (*change, error) {
 	return v.updateNode(ctx, func(spec *swarm.NodeSpec, name string) (*change, error) {
 		to := swarm.NodeAvailability(v.PostFormValue("availability"))
 		spec.Availability = to
-		c := &change{Commands: same("node", "update", "--availability", string(to), name)}
+		c := &change{Commands: equivalentCommand("node", "update", "--availability", string(to), name)}
 		switch to {
 		case swarm.NodeAvailabilityDrain:
 			c.Title, c.Button, c.Said = "Drain "+name, "Drain", name+" is being drained"
-			c.Commands = same("node", "update", "--availability", "drain", "--wait", name)
+			c.Commands = equivalentCommand("node", "update", "--availability", "drain", "--wait", name)
 			c.Notes = []string{"Its tasks move to other nodes. The page of the node shows when the last one has left."}
 			if volumes := v.drainedVolumes(ctx, v.PathValue("id"), cluster.DrainMoves); volumes != "" {
 				c.Notes = append(c.Notes, "These volumes move with their services: "+volumes+".")
@@ -174,13 +175,13 @@ func setRole(ctx context.Context, v *visit) (*change, error) {
 		if spec.Role == swarm.NodeRoleManager {
 			spec.Role = swarm.NodeRoleWorker
 			return &change{
-				Title: "Make " + name + " a worker", Button: "Demote", Commands: same("node", "demote", name), Said: name + " becomes a worker",
+				Title: "Make " + name + " a worker", Button: "Demote", Commands: equivalentCommand("node", "demote", name), Said: name + " becomes a worker",
 				Notes: []string{"The swarm needs more than half of its managers to be up. Three or five are good numbers."},
 			}, nil
 		}
 		spec.Role = swarm.NodeRoleManager
 		return &change{
-			Title: "Make " + name + " a manager", Button: "Promote", Commands: same("node", "promote", name), Said: name + " becomes a manager",
+			Title: "Make " + name + " a manager", Button: "Promote", Commands: equivalentCommand("node", "promote", name), Said: name + " becomes a manager",
 			Notes: []string{"It will hold the whole state of the swarm. Three or five managers are good numbers."},
 		}, nil
 	})
@@ -200,7 +201,7 @@ func setLabels(ctx context.Context, v *visit) (*change, error) {
 			return nil, errs.Invalidf("the labels are as they were")
 		}
 		return &change{
-			Title: "Change the labels of " + name, Button: "Change", Commands: same(append(append([]string{"node", "update"}, flags...), name)...),
+			Title: "Change the labels of " + name, Button: "Change", Commands: equivalentCommand(append(append([]string{"node", "update"}, flags...), name)...),
 			Notes: []string{"Tasks whose constraints the node no longer meets move to other nodes."}, Said: "The labels of " + name + " are changed",
 		}, nil
 	})
@@ -213,7 +214,7 @@ func removeNode(ctx context.Context, v *visit) (*change, error) {
 	}
 	name := cmp.Or(r.Node.Description.Hostname, r.Node.ID)
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: same("node", "rm", name), Said: name + " is removed", URL: Path + "nodes",
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("node", "rm", name), Said: name + " is removed", URL: Path + "nodes",
 		Notes: []string{"A host that comes back has to join again."},
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.NodeRemove(ctx, r.Node.ID, client.NodeRemoveOptions{})

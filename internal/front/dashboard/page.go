@@ -25,7 +25,7 @@ type visit struct {
 	*http.Request
 	Session
 	*source
-	token string // which every change has to send
+	token string // the CSRF token, which every change has to send
 }
 
 // view is what a page shows.
@@ -61,7 +61,7 @@ func listView(section, title, query string, data any) *view {
 type frame struct {
 	*view
 	Main  template.HTML
-	Sum   string // of Main, so that a browser gets it once
+	Sum   string // hash of Main, so that the stream does not send the same content again
 	Theme string
 	Token string
 	User  string
@@ -109,7 +109,7 @@ type content struct {
 	Token string
 }
 
-// show writes a whole page.
+// show writes a whole page. If live is set, the browser then follows its updates.
 func (h *Handler) show(w http.ResponseWriter, v *visit, shown *view, live bool) {
 	html, sum, err := h.main(v, shown)
 	if err != nil {
@@ -169,10 +169,10 @@ func message(err error) string {
 }
 
 const (
-	soonest   = 300 * time.Millisecond // between two looks at a page
-	look      = 5 * time.Second        // without an event
-	writeTime = 30 * time.Second       // for a browser to take a part of a stream
-	beat      = 15 * time.Second       // finds connections that are gone
+	minRenderInterval  = 300 * time.Millisecond // between two renderings of a page
+	idleRenderInterval = 5 * time.Second        // between renderings while no event comes
+	writeTime          = 30 * time.Second       // for a browser to take a part of a stream
+	beatInterval       = 15 * time.Second       // between keep-alives, which detect dead connections
 )
 
 // follow sends the main part of a page whenever it changes. The more a page costs, the less often
@@ -186,9 +186,9 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 	woken, leave := v.listen()
 	defer leave()
 	s := newStream(w)
-	last := v.Header.Get("Last-Event-ID")
-	if last == "" {
-		last = v.FormValue("seen")
+	lastSum := v.Header.Get("Last-Event-ID")
+	if lastSum == "" {
+		lastSum = v.FormValue("seen")
 	}
 	for {
 		began := time.Now()
@@ -204,14 +204,14 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 			h.Log.Error("the page cannot be written", "err", err)
 			return
 		}
-		if sum != last {
+		if sum != lastSum {
 			err = s.send(sum, map[string]string{"title": shown.Title, "main": string(html)})
-			last = sum
+			lastSum = sum
 		} else {
 			err = s.beat()
 		}
 		took := time.Since(began)
-		if err != nil || !wait(v.Context(), woken, max(soonest, costs*took), idleInterval(look, took)) {
+		if err != nil || !wait(v.Context(), woken, max(minRenderInterval, costFactor*took), idleInterval(idleRenderInterval, took)) {
 			return
 		}
 	}
@@ -238,7 +238,7 @@ func wait(ctx context.Context, woken <-chan struct{}, least, most time.Duration)
 type stream struct {
 	w    http.ResponseWriter
 	rc   *http.ResponseController
-	last time.Time
+	last time.Time // of the last write
 }
 
 // wantsStream reports whether a request is from a script that follows a page or a log.
@@ -255,18 +255,18 @@ func (s *stream) send(id string, value any) error {
 		fmt.Fprintf(&out, "id: %s\n", id)
 	}
 	out.WriteString("data: ")
-	to := json.NewEncoder(&out)
-	to.SetEscapeHTML(false) // which would double the size of a page
-	if err := to.Encode(value); err != nil {
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false) // which would double the size of a page
+	if err := encoder.Encode(value); err != nil {
 		return err
 	}
-	out.WriteByte('\n') // after the one of the encoder
+	out.WriteByte('\n') // with the encoder's newline, the empty line that ends an event
 	return s.write(out.Bytes())
 }
 
-// beat writes a comment from time to time.
+// beat writes a comment as a keep-alive, if nothing was written for beatInterval.
 func (s *stream) beat() error {
-	if time.Since(s.last) < beat {
+	if time.Since(s.last) < beatInterval {
 		return nil
 	}
 	return s.write([]byte(":\n\n"))

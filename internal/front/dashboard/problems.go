@@ -32,20 +32,20 @@ func problems(ctx context.Context, v *visit) (list problemList) {
 		return list
 	}
 	info, _ := v.info(ctx) // after an error there are no warnings
-	findings := later(v.source, "doctor", examineEvery, func(ctx context.Context) (found []overview.Finding, err error) {
-		if v.can(ctx).ReadSwarm { // a refusal would be in the audit log
+	findings := cachedInBackground(v.source, "doctor", examineEvery, func(ctx context.Context) (found []overview.Finding, err error) {
+		if v.can(ctx).ReadSwarm { // otherwise the denied request would be in the audit log
 			err = v.get(ctx, "/doctor", nil, &found)
 		}
 		return found, err
 	})
-	cookie, noCookie := v.Cookie(cookieAcknowledged)
+	cookie, errCookie := v.Cookie(cookieAcknowledged)
 	for _, p := range overview.Problems(nodes, info, findings) {
 		row := problemRow{Problem: p}
 		if p.Mark != overview.Bad {
 			sum := sha256.Sum256([]byte(p.Title + "\n" + p.Text))
 			row.Key = hex.EncodeToString(sum[:6])
 		}
-		if row.Key != "" && noCookie == nil && strings.Contains(cookie.Value, row.Key) {
+		if row.Key != "" && errCookie == nil && strings.Contains(cookie.Value, row.Key) {
 			list.Acknowledged = append(list.Acknowledged, row)
 		} else {
 			list.Open = append(list.Open, row)

@@ -25,7 +25,8 @@ func (r requestRow) Share(n uint64) string {
 	return fmt.Sprintf("%d (%.1f\u00a0%%)", n, 100*float64(n)/float64(r.Count))
 }
 
-// latencyText returns a percentile of cluster.RequestSummary, or "" if there is none.
+// latencyText returns a percentile of cluster.RequestSummary, or "" if there is none. A negative d means
+// that the requests took longer than -d.
 func latencyText(d time.Duration) string {
 	switch {
 	case d == 0:
@@ -41,7 +42,7 @@ func latencyText(d time.Duration) string {
 // requestList is the page of requests.
 type requestList struct {
 	Enabled    bool
-	OldGateway bool // 1.0.0 has enabled it, and it reports nothing
+	OldGateway bool // the gateway was enabled by skep 1.0.0, and reports no requests
 	Recent     bool // the period is cluster.RecentRequests
 	Rows       []requestRow
 	Query      string

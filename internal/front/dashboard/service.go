@@ -23,17 +23,17 @@ type serviceView struct {
 	Volumes   []nodeVolumeRow
 	Automatic []automatic
 	Settings  map[string]string
-	Values    bool // those of variables are shown
+	Values    bool // the values of environment variables are shown
 	Edit      editable
 	Version   uint64
 	CanScale  bool
 	Replicas  uint64
-	Previous  bool // a rollback has where to go
+	Previous  bool // there is a previous spec to roll back to
 }
 
 func (s *source) service(ctx context.Context, id string) (swarm.Service, error) {
 	return cached(ctx, s, "service "+id, func(ctx context.Context) (swarm.Service, error) {
-		// The list has the number of tasks, which the service alone has not.
+		// Only ServiceList returns the numbers of tasks, so the service is listed after its ID is known.
 		r, err := s.api.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
 		if err != nil {
 			return swarm.Service{}, err

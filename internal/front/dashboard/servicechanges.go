@@ -21,7 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/stack/compose"
 )
 
-// current returns the service that a form is about, as it is now.
+// current returns the service that a form is about, read past the cache, and a deep copy of its spec to modify.
 func (v *visit) current(ctx context.Context) (svc swarm.Service, spec swarm.ServiceSpec, err error) {
 	r, err := v.API.ServiceInspect(ctx, v.PathValue("id"), client.ServiceInspectOptions{})
 	if err != nil {
@@ -34,7 +34,7 @@ func (v *visit) current(ctx context.Context) (svc swarm.Service, spec swarm.Serv
 	return r.Service, spec, json.Unmarshal(raw, &spec)
 }
 
-// update returns the change of a service to another spec.
+// update completes c as the change that updates a service with o: it adds the differences and the apply function.
 func (v *visit) update(ctx context.Context, svc swarm.Service, o client.ServiceUpdateOptions, c *change) (*change, error) {
 	networks, err := v.networkNames(ctx)
 	if err != nil {
@@ -75,7 +75,7 @@ func scaleService(ctx context.Context, v *visit) (*change, error) {
 		return nil, errs.Invalidf("the service %s has a task on each node: constraints say on which", svc.Spec.Name)
 	}
 	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
-		Title: "Scale " + svc.Spec.Name, Button: "Scale", Commands: same("service", "scale", fmt.Sprintf("%s=%d", svc.Spec.Name, n)),
+		Title: "Scale " + svc.Spec.Name, Button: "Scale", Commands: equivalentCommand("service", "scale", fmt.Sprintf("%s=%d", svc.Spec.Name, n)),
 		Said: fmt.Sprintf("%s is being scaled to %d", svc.Spec.Name, n),
 	})
 }
@@ -87,7 +87,7 @@ func restartService(ctx context.Context, v *visit) (*change, error) {
 	}
 	spec.TaskTemplate.ForceUpdate++
 	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec}, &change{
-		Title: "Restart " + svc.Spec.Name, Button: "Restart", Commands: same("service", "update", "--force", svc.Spec.Name),
+		Title: "Restart " + svc.Spec.Name, Button: "Restart", Commands: equivalentCommand("service", "update", "--force", svc.Spec.Name),
 		Notes: []string{"All tasks are replaced, " + pace(spec.UpdateConfig) + "."}, Said: svc.Spec.Name + " is being restarted",
 	})
 }
@@ -112,7 +112,7 @@ func rollbackService(ctx context.Context, v *visit) (*change, error) {
 		return nil, errs.Invalidf("the service %s has not been updated: there is nothing to return to", svc.Spec.Name)
 	}
 	return v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec, Rollback: "previous"}, &change{
-		Title: "Roll back " + svc.Spec.Name, Button: "Roll back", Commands: same("service", "rollback", svc.Spec.Name),
+		Title: "Roll back " + svc.Spec.Name, Button: "Roll back", Commands: equivalentCommand("service", "rollback", svc.Spec.Name),
 		Said: svc.Spec.Name + " is being rolled back",
 	})
 }
@@ -123,7 +123,7 @@ func removeService(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 	return &change{
-		Title: "Remove " + svc.Spec.Name, Button: "Remove", Danger: true, Commands: same("service", "rm", svc.Spec.Name),
+		Title: "Remove " + svc.Spec.Name, Button: "Remove", Danger: true, Commands: equivalentCommand("service", "rm", svc.Spec.Name),
 		Notes: []string{"Its tasks end. Volumes stay."}, Said: svc.Spec.Name + " is removed", URL: Path + "services",
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.ServiceRemove(ctx, svc.ID, client.ServiceRemoveOptions{})
@@ -132,7 +132,8 @@ func removeService(ctx context.Context, v *visit) (*change, error) {
 	}, nil
 }
 
-// hidden stands for the value of a variable until the user asks for it. One that is sent back stays as it is.
+// hidden stands for the value of an environment variable until the user asks for it. A variable that the form sends
+// back with this value keeps its real one.
 const hidden = "(hidden)"
 
 // editable is what the form of a service's settings has.
@@ -202,9 +203,9 @@ func updateService(ctx context.Context, v *visit) (*change, error) {
 	if c == nil {
 		return nil, errs.Invalidf("the service %s runs no containers", svc.Spec.Name)
 	}
-	now, words := editableOf(spec, false), []string{"service", "update"}
+	current, words := editableOf(spec, false), []string{"service", "update"}
 	image := strings.TrimSpace(v.PostFormValue("image"))
-	newImage := image != "" && image != now.Image
+	newImage := image != "" && image != current.Image
 	if newImage {
 		c.Image, words = image, append(words, "--image", image)
 	}
@@ -213,11 +214,11 @@ func updateService(ctx context.Context, v *visit) (*change, error) {
 		name, _, _ := strings.Cut(env, "=")
 		return name
 	})...)
-	more, err := v.limits(&spec, now)
+	flags, err := v.limits(&spec, current)
 	if err != nil {
 		return nil, err
 	}
-	words = append(words, more...)
+	words = append(words, flags...)
 	if spec.TaskTemplate.Placement == nil {
 		spec.TaskTemplate.Placement = &swarm.Placement{}
 	}
@@ -225,26 +226,26 @@ func updateService(ctx context.Context, v *visit) (*change, error) {
 	constraints := v.lines("constraints")
 	words = append(words, listFlags("--constraint", spec.TaskTemplate.Placement.Constraints, constraints, whole)...)
 	spec.TaskTemplate.Placement.Constraints = constraints
-	if more, err = v.ports(&spec); err != nil {
+	if flags, err = v.ports(&spec); err != nil {
 		return nil, err
 	}
-	words = append(words, more...)
-	done, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec, QueryRegistry: newImage}, &change{
-		Title: "Update " + svc.Spec.Name, Button: "Update", Commands: same(append(words, svc.Spec.Name)...), Said: svc.Spec.Name + " is being updated",
+	words = append(words, flags...)
+	update, err := v.update(ctx, svc, client.ServiceUpdateOptions{Spec: spec, QueryRegistry: newImage}, &change{
+		Title: "Update " + svc.Spec.Name, Button: "Update", Commands: equivalentCommand(append(words, svc.Spec.Name)...), Said: svc.Spec.Name + " is being updated",
 	})
-	if err == nil && len(done.Differences) == 0 {
+	if err == nil && len(update.Differences) == 0 {
 		return nil, errs.Invalidf("nothing was changed in the form")
 	}
-	return done, err
+	return update, err
 }
 
-// keepHidden returns the variables of the form with the values that it does not have.
-func keepHidden(env, now []string) []string {
+// keepHidden returns the form's variables, env, with each hidden value replaced by the one in current.
+func keepHidden(env, current []string) []string {
 	for i, e := range env {
 		name, value, _ := strings.Cut(e, "=")
-		at := slices.IndexFunc(now, func(n string) bool { return strings.HasPrefix(n, name+"=") })
+		at := slices.IndexFunc(current, func(n string) bool { return strings.HasPrefix(n, name+"=") })
 		if value == hidden && at >= 0 {
-			env[i] = now[at]
+			env[i] = current[at]
 		}
 	}
 	return env
@@ -266,10 +267,10 @@ func listFlags(flag string, from, to []string, key func(string) string) (out []s
 	return out
 }
 
-// limits sets the limits of the form and returns their flags.
-func (v *visit) limits(spec *swarm.ServiceSpec, now editable) (flags []string, err error) {
+// limits copies the form's CPU and memory limits to spec, and returns the flags of `service update` that do the same.
+func (v *visit) limits(spec *swarm.ServiceSpec, current editable) (flags []string, err error) {
 	cpus, memory := strings.TrimSpace(v.PostFormValue("cpus")), strings.TrimSpace(v.PostFormValue("memory"))
-	if cpus == now.CPUs && memory == now.Memory {
+	if cpus == current.CPUs && memory == current.Memory {
 		return nil, nil
 	}
 	if spec.TaskTemplate.Resources == nil {
@@ -279,7 +280,7 @@ func (v *visit) limits(spec *swarm.ServiceSpec, now editable) (flags []string, e
 	if r.Limits == nil {
 		r.Limits = &swarm.Limit{}
 	}
-	if cpus != now.CPUs {
+	if cpus != current.CPUs {
 		n, err := strconv.ParseFloat(cmp.Or(cpus, "0"), 64)
 		if err != nil || n < 0 || n > 1e6 {
 			return nil, errs.Invalidf("the limit of CPUs must be a number such as 0.5, not %q", cpus)
@@ -287,7 +288,7 @@ func (v *visit) limits(spec *swarm.ServiceSpec, now editable) (flags []string, e
 		r.Limits.NanoCPUs = int64(n * 1e9)
 		flags = append(flags, "--limit-cpu", cmp.Or(cpus, "0"))
 	}
-	if memory != now.Memory {
+	if memory != current.Memory {
 		n, err := units.RAMInBytes(cmp.Or(memory, "0"))
 		if err != nil || n < 0 {
 			return nil, errs.Invalidf("the limit of memory must be a size such as 256M, not %q", memory)
@@ -298,16 +299,17 @@ func (v *visit) limits(spec *swarm.ServiceSpec, now editable) (flags []string, e
 	return flags, nil
 }
 
+// portText matches [PUBLISHED:]TARGET[/PROTOCOL][ host], as portLine writes it.
 var portText = regexp.MustCompile(`^(?:(\d+):)?(\d+)(?:/(tcp|udp|sctp))?( host)?$`)
 
-// ports sets the published ports of the form and returns their flags.
+// ports copies the form's published ports to spec, and returns the flags of `service update` that do the same.
 func (v *visit) ports(spec *swarm.ServiceSpec) (flags []string, err error) {
 	if spec.EndpointSpec == nil {
 		spec.EndpointSpec = &swarm.EndpointSpec{}
 	}
-	had := map[string]swarm.PortConfig{}
+	oldPorts := map[string]swarm.PortConfig{}
 	for _, p := range spec.EndpointSpec.Ports {
-		had[portLine(p)] = p
+		oldPorts[portLine(p)] = p
 	}
 	var ports []swarm.PortConfig
 	for _, line := range v.lines("ports") {
@@ -325,9 +327,9 @@ func (v *visit) ports(spec *swarm.ServiceSpec) (flags []string, err error) {
 			p.PublishMode = swarm.PortConfigPublishModeHost
 		}
 		line = portLine(p)
-		if old, ok := had[line]; ok {
+		if old, ok := oldPorts[line]; ok {
 			p = old
-			delete(had, line)
+			delete(oldPorts, line)
 		} else {
 			flags = append(flags, "--publish-add", strings.TrimSuffix(line, " host"))
 			if m[4] != "" {
@@ -336,8 +338,8 @@ func (v *visit) ports(spec *swarm.ServiceSpec) (flags []string, err error) {
 		}
 		ports = append(ports, p)
 	}
-	for _, line := range slices.Sorted(maps.Keys(had)) {
-		flags = append([]string{"--publish-rm", strconv.Itoa(int(had[line].TargetPort)) + "/" + string(cmp.Or(had[line].Protocol, network.TCP))}, flags...)
+	for _, line := range slices.Sorted(maps.Keys(oldPorts)) {
+		flags = append([]string{"--publish-rm", strconv.Itoa(int(oldPorts[line].TargetPort)) + "/" + string(cmp.Or(oldPorts[line].Protocol, network.TCP))}, flags...)
 	}
 	spec.EndpointSpec.Ports = ports
 	return flags, nil

@@ -32,7 +32,7 @@ type Sessions interface {
 	SignOut(w http.ResponseWriter)
 
 	// These sign a browser in to a service behind the gateway, and not to the dashboard. service has the parameters of
-	// route.LoginPage. ServiceHost checks them, and the others return the URL at which the browser goes on.
+	// route.LoginPage. ServiceHost checks them; the other two methods return the URL to redirect the browser to.
 	ServiceHost(service url.Values) (string, error)
 	ServiceByPassword(r *http.Request, service url.Values, name, password string) (string, error)
 	ServiceByProvider(w http.ResponseWriter, r *http.Request, service url.Values, redirect string) (string, error)

@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	maxAge      = 5 * time.Second  // of a list, even if no event says that it has changed
-	forget      = 30 * time.Second // after which unused lists are dropped
-	costs       = 25               // a list that took a second to read is used for at least 25
-	unusedCheck = 5 * time.Minute  // after which a value of later is dropped; one in use is renewed sooner
-	tryAgain    = 2 * time.Second  // to subscribe to events
+	maxAge           = 5 * time.Second  // of a list, even if no event says that it has changed
+	idleExpiry       = 30 * time.Second // after which unused lists are dropped
+	costFactor       = 25               // a list that took a second to read is used for at least 25 seconds
+	backgroundExpiry = 5 * time.Minute  // after which a value of cachedInBackground is dropped, unless renewed
+	resubscribeDelay = 2 * time.Second  // to subscribe to events
 )
 
-// idleInterval returns the time until work is repeated although no event has asked for it. It is least for cheap
-// work, and otherwise keeps it below 0.25 % of a core, but is not longer than a minute.
+// idleInterval returns the time until work is repeated although no event has asked for it. For cheap work that is
+// least. Otherwise it is long enough to keep the work below 0.25 % of a core, but at most a minute.
 func idleInterval(least, took time.Duration) time.Duration {
 	return max(least, min(400*took, time.Minute))
 }
@@ -35,14 +35,14 @@ type source struct {
 	raw    *rawapi.Sender
 	flight singleflight.Group
 
-	mu        sync.Mutex
-	lists     map[string]list
-	checks    map[string]list // what later reads
-	changes   uint64
-	listeners map[chan struct{}]bool
-	end       context.CancelFunc // of the subscription to events, which lasts as long as there are listeners
-	used      time.Time
-	expiry    *time.Timer
+	mu          sync.Mutex
+	lists       map[string]list
+	background  map[string]list // the values of cachedInBackground
+	changes     uint64          // counts the calls of wake
+	listeners   map[chan struct{}]bool
+	unsubscribe context.CancelFunc // of the subscription to events, which lasts as long as there are listeners
+	used        time.Time
+	expiry      *time.Timer
 }
 
 // list is an answer of the API.
@@ -50,12 +50,12 @@ type list struct {
 	value   any
 	read    time.Time
 	took    time.Duration
-	changes uint64
+	changes uint64 // source.changes when the read began
 }
 
 func newSource(api client.APIClient) *source {
-	s := &source{api: api, raw: rawapi.New(api), lists: map[string]list{}, checks: map[string]list{}, listeners: map[chan struct{}]bool{}, used: time.Now()}
-	s.expiry = time.AfterFunc(forget, s.expire)
+	s := &source{api: api, raw: rawapi.New(api), lists: map[string]list{}, background: map[string]list{}, listeners: map[chan struct{}]bool{}, used: time.Now()}
+	s.expiry = time.AfterFunc(idleExpiry, s.expire)
 	return s
 }
 
@@ -74,7 +74,7 @@ func cached[T any](ctx context.Context, s *source, key string, load func(context
 		began := time.Now()
 		v, err := load(ctx)
 		if err == nil {
-			s.keep(key, list{v, began, time.Since(began), changes})
+			s.storeList(key, list{v, began, time.Since(began), changes})
 		}
 		return v, err
 	})
@@ -96,19 +96,20 @@ func (s *source) cachedList(key string) (any, bool) {
 	s.used = time.Now()
 	l, ok := s.lists[key]
 	age := time.Since(l.read)
-	return l.value, ok && (age < costs*l.took || l.changes == s.changes && age < maxAge)
+	return l.value, ok && (age < costFactor*l.took || l.changes == s.changes && age < maxAge)
 }
 
-func (s *source) keep(key string, l list) {
+// storeList caches a list, and drops those that have expired.
+func (s *source) storeList(key string, l list) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for k, old := range s.lists {
-		if time.Since(old.read) > max(maxAge, costs*old.took) {
+		if time.Since(old.read) > max(maxAge, costFactor*old.took) {
 			delete(s.lists, k)
 		}
 	}
 	s.lists[key] = l
-	s.expiry.Reset(forget)
+	s.expiry.Reset(idleExpiry)
 }
 
 // renew makes the next reads ask the daemon, after a change by a user of the page.
@@ -139,7 +140,7 @@ func (s *source) notify() {
 func (s *source) idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.listeners) == 0 && time.Since(s.used) > forget
+	return len(s.listeners) == 0 && time.Since(s.used) > idleExpiry
 }
 
 // expire drops the lists when no page has used them for a while.
@@ -148,11 +149,11 @@ func (s *source) expire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !idle {
-		s.expiry.Reset(forget)
+		s.expiry.Reset(idleExpiry)
 		return
 	}
 	clear(s.lists)
-	clear(s.checks)
+	clear(s.background)
 }
 
 // listen returns a channel that receives after changes, until leave is called.
@@ -161,9 +162,9 @@ func (s *source) listen() (woken <-chan struct{}, leave func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.listeners[c] = true
-	if s.end == nil {
+	if s.unsubscribe == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		s.end = cancel
+		s.unsubscribe = cancel
 		go s.subscribe(ctx)
 	}
 	return c, func() {
@@ -171,8 +172,8 @@ func (s *source) listen() (woken <-chan struct{}, leave func()) {
 		defer s.mu.Unlock()
 		delete(s.listeners, c)
 		if len(s.listeners) == 0 {
-			s.end()
-			s.end = nil
+			s.unsubscribe()
+			s.unsubscribe = nil
 		}
 	}
 }
@@ -184,7 +185,7 @@ func (s *source) subscribe(ctx context.Context) {
 		for open := true; open; {
 			select {
 			case e := <-r.Messages:
-				if !noise(e) {
+				if !isNoise(e) {
 					s.mu.Lock()
 					s.wake()
 					s.mu.Unlock()
@@ -195,7 +196,7 @@ func (s *source) subscribe(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(tryAgain):
+		case <-time.After(resubscribeDelay):
 		}
 	}
 }
@@ -213,19 +214,19 @@ func eventTypes() client.Filters {
 // taskEvent is the type of the events that skep has for tasks. Docker has none.
 const taskEvent events.Type = "task"
 
-// noise reports whether an event changes nothing that the page shows. Health checks cause three
+// isNoise reports whether an event changes nothing that the page shows. Health checks cause three
 // events each.
-func noise(e events.Message) bool {
+func isNoise(e events.Message) bool {
 	action := string(e.Action)
 	return e.Type == events.ContainerEventType && (strings.HasPrefix(action, "exec_") || action == "top" || action == "resize" || action == "attach")
 }
 
-// later returns what load returned last. It never waits: load runs in the background if the value
+// cachedInBackground returns what load returned last. It never waits: load runs in the background if the value
 // is older than every, and the listeners are woken when it has returned. The last value is kept
 // if load fails.
-func later[T any](s *source, key string, every time.Duration, load func(context.Context) (T, error)) T {
+func cachedInBackground[T any](s *source, key string, every time.Duration, load func(context.Context) (T, error)) T {
 	s.mu.Lock()
-	l := s.checks[key]
+	l := s.background[key]
 	s.mu.Unlock()
 	last, _ := l.value.(T)
 	if time.Since(l.read) < idleInterval(every, l.took) {
@@ -241,8 +242,8 @@ func later[T any](s *source, key string, every time.Duration, load func(context.
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		maps.DeleteFunc(s.checks, func(_ string, old list) bool { return time.Since(old.read) > unusedCheck })
-		s.checks[key] = list{value: v, read: time.Now(), took: time.Since(began)}
+		maps.DeleteFunc(s.background, func(_ string, old list) bool { return time.Since(old.read) > backgroundExpiry })
+		s.background[key] = list{value: v, read: time.Now(), took: time.Since(began)}
 		s.notify()
 		return v, nil
 	})

@@ -55,13 +55,13 @@ func showStacks(ctx context.Context, v *visit) (*view, error) {
 	query := v.FormValue("q")
 	var rows []stackRow
 	for _, name := range names {
-		of, err := v.rows(ctx, services[name])
+		serviceRows, err := v.rows(ctx, services[name])
 		if err != nil {
 			return nil, err
 		}
 		row := stackRow{Name: name}
 		for i, s := range services[name] {
-			row.Add(s, of[i].Service)
+			row.Add(s, serviceRows[i].Service)
 			if s.UpdatedAt.After(row.Updated) {
 				row.Updated = s.UpdatedAt
 			}
@@ -149,10 +149,10 @@ func (s *stackView) history(ctx context.Context, v *visit, stacks stack.Client) 
 
 // selfContained reports whether the text of a revision can be deployed as it was written.
 func selfContained(ctx context.Context, v *visit, stacks stack.Client, r stack.Revision) bool {
-	is, _ := cached(ctx, v.source, "self-contained "+r.ID, func(ctx context.Context) (bool, error) {
+	ok, _ := cached(ctx, v.source, "self-contained "+r.ID, func(ctx context.Context) (bool, error) {
 		return stacks.SelfContained(ctx, r), nil
 	})
-	return is
+	return ok
 }
 
 // showDeploy is the page for a new stack.
@@ -172,7 +172,7 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	prune := v.PostFormValue("prune") != ""
 	file := strings.ReplaceAll(v.PostFormValue("file"), "\r\n", "\n")
 	revision := v.PostFormValue("from")
-	if v.PostFormValue("own") != "" {
+	if v.PostFormValue("own") != "" { // deploy with the user's own rights, not those of the revision's author
 		revision = ""
 	}
 	plan, err := h.stackClient(v).Deploy(ctx, name, file, revision, prune)
@@ -183,7 +183,7 @@ func (h *Handler) deployStack(ctx context.Context, v *visit) (*change, error) {
 	if prune {
 		words = append(words, "--prune")
 	}
-	return ofPlan(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: same(append(words, name)...), Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
+	return withDeployment(plan, &change{Title: "Deploy " + name, Button: "Deploy", Commands: equivalentCommand(append(words, name)...), Said: name + " is being deployed", URL: Path + "stacks/" + name}), nil
 }
 
 func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) {
@@ -196,8 +196,8 @@ func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) 
 	if err != nil {
 		return nil, err
 	}
-	return ofPlan(plan, &change{
-		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back", Commands: same("stack", "rollback", name, strconv.Itoa(n)),
+	return withDeployment(plan, &change{
+		Title: fmt.Sprintf("Roll back %s to revision %d", name, n), Button: "Roll back", Commands: equivalentCommand("stack", "rollback", name, strconv.Itoa(n)),
 		Said: name + " is being rolled back", URL: Path + "stacks/" + name,
 	}), nil
 }
@@ -205,14 +205,14 @@ func (h *Handler) rollbackStack(ctx context.Context, v *visit) (*change, error) 
 func (h *Handler) removeStack(_ context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
 	return &change{
-		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: same("stack", "rm", name), Said: name + " is removed", URL: Path + "stacks",
+		Title: "Remove " + name, Button: "Remove", Danger: true, Commands: equivalentCommand("stack", "rm", name), Said: name + " is removed", URL: Path + "stacks",
 		Notes: []string{"All its services, networks, secrets and configs go, and so does its history. Volumes stay."},
 		apply: func(ctx context.Context) ([]string, error) { return nil, h.stackClient(v).Remove(ctx, name) },
 	}, nil
 }
 
-// ofPlan fills in what a deployment changes.
-func ofPlan(d *stack.Deployment, c *change) *change {
+// withDeployment fills in what a deployment changes.
+func withDeployment(d *stack.Deployment, c *change) *change {
 	signs := map[stack.Verb]string{stack.Create: "+", stack.Update: "~", stack.Remove: "−", stack.Keep: ""}
 	unchangedCount := 0
 	for _, s := range d.Steps {

@@ -42,7 +42,7 @@ type taskView struct {
 	Missing   string // why the steps on the node are not known
 }
 
-// traceStep is a step of a task's way.
+// traceStep is a step in the history of a task.
 type traceStep struct {
 	At   time.Time
 	Took time.Duration

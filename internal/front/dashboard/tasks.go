@@ -51,12 +51,13 @@ func (s *source) names(ctx context.Context) (n names, err error) {
 	return n, nil
 }
 
-// tasksOf returns the tasks of a service or a node, those that are meant to run first.
-func (s *source) tasksOf(ctx context.Context, kind, id string) ([]taskRow, error) {
-	tasks, err := cached(ctx, s, "tasks "+kind+id, func(ctx context.Context) ([]swarm.Task, error) {
+// tasksOf returns the tasks that match a filter of the API, such as "service" with an ID, or all tasks if filter is
+// empty. Those that are meant to run come first.
+func (s *source) tasksOf(ctx context.Context, filter, value string) ([]taskRow, error) {
+	tasks, err := cached(ctx, s, "tasks "+filter+value, func(ctx context.Context) ([]swarm.Task, error) {
 		filters := make(client.Filters)
-		if kind != "" {
-			filters.Add(kind, id)
+		if filter != "" {
+			filters.Add(filter, value)
 		}
 		all, err := s.api.TaskList(ctx, client.TaskListOptions{Filters: filters})
 		return all.Items, err

@@ -70,18 +70,18 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var first frameIn
-	var now size
+	var termSize size
 	if err := frames.Receive(ws, &first); err != nil {
 		return nil // the browser has gone
 	}
-	if err := json.Unmarshal(first.data, &now); err != nil || subtle.ConstantTimeCompare([]byte(now.Token), []byte(v.token)) != 1 {
+	if err := json.Unmarshal(first.data, &termSize); err != nil || subtle.ConstantTimeCompare([]byte(termSize.Token), []byte(v.token)) != 1 {
 		return errs.Deniedf("the page was opened in another session: load it again")
 	}
 	container, err := v.containerOf(ctx)
 	if err != nil {
 		return err
 	}
-	console := client.ConsoleSize{Height: now.Rows, Width: now.Cols}
+	console := client.ConsoleSize{Height: termSize.Rows, Width: termSize.Cols}
 	exec, err := v.API.ExecCreate(ctx, container, client.ExecCreateOptions{
 		TTY: true, AttachStdin: true, AttachStdout: true, AttachStderr: true, Cmd: shell, Env: []string{"TERM=xterm-256color"}, ConsoleSize: console,
 	})
@@ -109,7 +109,7 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 	for {
 		var in frameIn
 		if err := frames.Receive(ws, &in); err != nil {
-			_, _ = shell.Conn.Write([]byte("\x03\x04")) // ends the shell, which would stay otherwise
+			_, _ = shell.Conn.Write([]byte("\x03\x04")) // Ctrl-C and Ctrl-D end the shell, which would stay otherwise
 			return nil
 		}
 		if !in.text {
@@ -118,8 +118,8 @@ func (v *visit) connect(ctx context.Context, ws *websocket.Conn) error {
 			}
 			continue
 		}
-		if json.Unmarshal(in.data, &now) == nil && now.Cols > 0 && now.Rows > 0 {
-			_, _ = v.API.ExecResize(ctx, exec.ID, client.ExecResizeOptions{Height: now.Rows, Width: now.Cols}) // the shell may have ended
+		if json.Unmarshal(in.data, &termSize) == nil && termSize.Cols > 0 && termSize.Rows > 0 {
+			_, _ = v.API.ExecResize(ctx, exec.ID, client.ExecResizeOptions{Height: termSize.Rows, Width: termSize.Cols}) // the shell may have ended
 		}
 	}
 }

@@ -42,8 +42,8 @@ func (u currentUsage) node(id string) *usage    { return u.nodes[id] }
 
 // usageNow returns what everything uses. It never waits for the daemon.
 func (s *source) usageNow(context.Context) currentUsage {
-	return later(s, "usage", usageInterval, func(ctx context.Context) (u currentUsage, err error) {
-		if !s.can(ctx).ReadSwarm { // a refusal would be in the audit log
+	return cachedInBackground(s, "usage", usageInterval, func(ctx context.Context) (u currentUsage, err error) {
+		if !s.can(ctx).ReadSwarm { // the denied request would be in the audit log
 			return u, nil
 		}
 		var r usageReport
@@ -52,18 +52,18 @@ func (s *source) usageNow(context.Context) currentUsage {
 		}
 		u = currentUsage{map[string]*usage{}, map[string]*usage{}, map[string]*usage{}}
 		for _, t := range r.Tasks {
-			now := t.last()
-			if now == nil {
+			latest := t.last()
+			if latest == nil {
 				continue
 			}
-			u.tasks[t.ID] = now
+			u.tasks[t.ID] = latest
 			sum := u.services[t.ServiceID]
 			if sum == nil {
 				sum = &usage{}
 				u.services[t.ServiceID] = sum
 			}
-			sum.CPU += now.CPU
-			sum.Memory += now.Memory
+			sum.CPU += latest.CPU
+			sum.Memory += latest.Memory
 		}
 		for _, n := range r.Nodes {
 			u.nodes[n.ID] = n.last()
@@ -138,11 +138,11 @@ func (h *history) trim() {
 }
 
 // add adds the values of two series. The sum is unknown where neither is known.
-func add(sum, more []*float64) []*float64 {
-	if len(sum) < len(more) {
-		sum = append(sum, make([]*float64, len(more)-len(sum))...)
+func add(sum, values []*float64) []*float64 {
+	if len(sum) < len(values) {
+		sum = append(sum, make([]*float64, len(values)-len(sum))...)
 	}
-	for i, m := range more {
+	for i, m := range values {
 		switch {
 		case m == nil:
 		case sum[i] == nil:

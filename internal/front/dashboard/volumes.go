@@ -43,7 +43,7 @@ func volumeID(o cluster.NodeVolume) string { return "volume-" + o.NodeID + "-" +
 
 // volumeSizes returns the last known sizes by volumeID. It does not wait for the nodes.
 func (s *source) volumeSizes() map[string]string {
-	return later(s, "volume sizes", sizesEvery, func(ctx context.Context) (map[string]string, error) {
+	return cachedInBackground(s, "volume sizes", sizesEvery, func(ctx context.Context) (map[string]string, error) {
 		var all []cluster.NodeVolume
 		err := s.get(ctx, "/skep/volumes", url.Values{"size": {"1"}}, &all)
 		sizes := map[string]string{}
