@@ -53,7 +53,7 @@ func Add(ctx context.Context, o AddOptions) error {
 	if err == nil {
 		err = a.plan(ctx)
 	}
-	if err == nil && (a.manager == nil || a.through != nil) {
+	if err == nil && (a.manager == nil || a.managerHost != nil) {
 		var line string
 		line, a.writeContext, err = o.PlanContext(a.named[0].hostname, a.named[0].endpoint())
 		a.notes = append(a.notes, line)
@@ -83,7 +83,8 @@ func Add(ctx context.Context, o AddOptions) error {
 	return o.Finish(ctx, a.manager, daemons)
 }
 
-// endpoint returns the address of a context. Its client runs the host's command docker, which may be Docker's.
+// endpoint returns the address of the host for a context. A context's client runs the command docker on the host; if
+// that is Docker's own, the address must name skep's socket.
 func (h *host) endpoint() string {
 	if h.docker == "other" {
 		return h.url.String() + "/run/skep/skep.sock"
@@ -91,6 +92,7 @@ func (h *host) endpoint() string {
 	return h.url.String()
 }
 
+// joining returns the members that are not nodes of the swarm yet.
 func (a *adder) joining() []*member {
 	return slices.DeleteFunc(slices.Clone(a.members), func(m *member) bool { return m.node != nil })
 }
@@ -146,17 +148,17 @@ func (a *adder) listMembers(ctx context.Context) error {
 	var failed []error
 	for i, h := range a.named {
 		at := slices.IndexFunc(a.nodes, func(n swarm.Node) bool { return n.ID == h.swarm.NodeID })
-		twin := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
-		namesake := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
+		duplicate := slices.IndexFunc(a.named[:i], func(other *host) bool { return other.hostname == h.hostname })
+		nameTaken := slices.ContainsFunc(a.nodes, func(n swarm.Node) bool { return nameOf(&n) == h.hostname && checkReady(&n) == nil })
 		switch err := h.checkFree(); {
-		case twin >= 0:
+		case duplicate >= 0:
 			failed = append(failed, fmt.Errorf("%s and %s both have the host name %s: name each host once, and rename one if they are two",
-				a.named[twin], h, h.hostname))
+				a.named[duplicate], h, h.hostname))
 		case at >= 0:
 			a.members[at].host, a.members[at].named = h, true
 		case err != nil:
 			failed = append(failed, fmt.Errorf("%s: %w", h, err))
-		case namesake:
+		case nameTaken:
 			failed = append(failed, fmt.Errorf("%s: a node of the swarm has the host name %s already: give this host another", h.url, h.hostname))
 		default:
 			a.members = append(a.members, &member{host: h, named: true})
@@ -295,13 +297,13 @@ func (a *adder) create(ctx context.Context, m *member) error {
 	return m.askDaemon(ctx)
 }
 
-// join has a host join unless it has, and waits until its node is ready.
+// join makes a host join the swarm unless it is a node already, and waits until its node is ready.
 func (a *adder) join(ctx context.Context, m *member) error {
 	joins := m.swarm.NodeID == ""
 	if joins {
 		ctx, cancel := context.WithTimeout(ctx, daemonTime)
 		defer cancel()
-		if err := a.readSwarm(ctx); err != nil { // it has got managers meanwhile
+		if err := a.readSwarm(ctx); err != nil { // hosts that have joined meanwhile may be managers
 			return err
 		}
 		opts := client.SwarmJoinOptions{ListenAddr: listenAddr, AdvertiseAddr: m.addr.String(), JoinToken: a.swarm.JoinTokens.Worker}
@@ -326,5 +328,5 @@ func (a *adder) join(ctx context.Context, m *member) error {
 	if joins {
 		a.say("%s: has joined", m)
 	}
-	return a.remember(ctx, m.host)
+	return a.storeSSHAddress(ctx, m.host)
 }

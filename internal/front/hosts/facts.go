@@ -86,12 +86,12 @@ func (h *host) inspect(ctx context.Context) error {
 		return err
 	}
 	if h.facts = parseFacts(v); v["program"] != nil {
-		_ = h.askDaemon(ctx) // without a version, it is installed again
+		_ = h.askDaemon(ctx) // if the daemon does not answer, version stays empty and skep is installed again
 	}
 	return context.Cause(ctx)
 }
 
-// askDaemon updates what the daemon says of itself.
+// askDaemon updates h.version and h.swarm from the daemon's info.
 func (h *host) askDaemon(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTime)
 	defer cancel()
@@ -119,10 +119,10 @@ func (f *facts) checkInstallable() error {
 
 // Await calls check until it returns nil, and limits the time of each call. After the timeout it returns the last error.
 func Await(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
-	for end := time.Now().Add(timeout); ; {
-		once, cancel := context.WithTimeout(ctx, apiTime)
-		err := check(once)
-		if cancel(); err == nil || time.Now().After(end) {
+	for deadline := time.Now().Add(timeout); ; {
+		attempt, cancel := context.WithTimeout(ctx, apiTime)
+		err := check(attempt)
+		if cancel(); err == nil || time.Now().After(deadline) {
 			return err
 		}
 		select {

@@ -58,7 +58,7 @@ func parseHost(arg string) (*host, error) {
 	}
 	u, err := url.Parse(strings.TrimSuffix(text, "/"))
 	if err == nil {
-		if _, secret := u.User.Password(); secret {
+		if _, hasPassword := u.User.Password(); hasPassword {
 			return nil, errs.Invalidf("%s: ssh takes no password in a URL; use a key", u.Redacted())
 		}
 	}
@@ -109,6 +109,7 @@ func (h *host) step(ctx context.Context, args ...string) (values, error) {
 	return h.run(ctx, stepTime, nil, remoteScript, args...)
 }
 
+// run runs a script on the host through ssh, with sudo if needed, and returns the values that it prints. stdin may be nil.
 func (h *host) run(ctx context.Context, within time.Duration, stdin io.Reader, script string, args ...string) (values, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("no answer within %v", within))
 	defer cancel()

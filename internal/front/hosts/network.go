@@ -41,8 +41,9 @@ func (a *adder) chooseAddresses(ctx context.Context) error {
 	})
 }
 
-// chooseFirstAddress gives the first host the best address at which all others reach its sshd. If there is none, as behind
-// a firewall that admits only the user, it takes the best one, and checkPorts decides.
+// chooseFirstAddress gives the first host the best address at which all other hosts reach its sshd. If there is none, as
+// behind a firewall that admits only the user, it takes the best candidate, which checkPorts tests later. It reports
+// false if the host has no candidate.
 func chooseFirstAddress(ctx context.Context, first *member, others []*member) (found bool) {
 	var otherAddresses [][]address
 	for _, m := range others {
@@ -81,12 +82,14 @@ func (a *adder) firewall(ctx context.Context, m *member, action string, peers []
 	return m.changeFirewall(ctx, action, a.swarm.DataPathPort, a.hasUnderlay(), peers)
 }
 
+// changeFirewall runs the action "check", "open" or "close" on the host's rules that admit peers to the swarm's ports.
+// dataPort is the port of VXLAN, or 0 for the default. If underlay is set, the cluster port is included for UDP too.
 func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint32, underlay bool, peers []netip.Addr) (values, error) {
 	if h.firewall == "" || len(peers) == 0 {
 		return nil, nil
 	}
 	data := cmp.Or(dataPort, defaultDataPort)
-	udp := fmt.Sprintf("%d,%d,%d,%s", data, data+1, data+4, gossipPort)
+	udp := fmt.Sprintf("%d,%d,%d,%s", data, data+1, data+4, gossipPort) // VXLAN, WireGuard, VXLAN in IPsec, gossip
 	if underlay {
 		udp = clusterPort + "," + udp
 	}
@@ -101,7 +104,7 @@ func (h *host) changeFirewall(ctx context.Context, action string, dataPort uint3
 	return output, nil
 }
 
-// planFirewalls finds the rules that are missing. Hosts that the user has not named only get those for joining ones.
+// planFirewalls finds the rules that are missing. Hosts that the user has not named only get rules for joining hosts.
 func (a *adder) planFirewalls(ctx context.Context) error {
 	return each(ctx, a.members, func(m *member) error {
 		var peers []netip.Addr
@@ -131,8 +134,8 @@ func (a *adder) openPorts(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	if undone := apply("close"); undone != nil {
-		return withHint(ctx, err, fmt.Sprintf("New firewall rules are left: %v", undone))
+	if errClose := apply("close"); errClose != nil {
+		return withHint(ctx, err, fmt.Sprintf("New firewall rules are left: %v", errClose))
 	}
 	return withHint(ctx, err, unchanged)
 }
@@ -142,6 +145,7 @@ func (a *adder) checkPorts(ctx context.Context) error {
 	return each(ctx, a.members, func(m *member) error {
 		targets, args := map[string]*member{}, []string{"probe"}
 		for _, p := range a.members {
+			// Skip m itself, an m without a login, two hosts that are both nodes already, and a node that is not ready.
 			if p == m || m.host == nil || m.node != nil && p.node != nil || p.node != nil && checkReady(p.node) != nil {
 				continue
 			}
@@ -156,7 +160,7 @@ func (a *adder) checkPorts(ctx context.Context) error {
 		for _, target := range args[1:] {
 			p, port := targets[target], target[len(targets[target].addr.String())+1:]
 			switch state := output.first(target); {
-			case state == "silent" || state == "refused" && p.node != nil:
+			case state == "silent" || state == "refused" && p.node != nil: // a joining host does not listen yet
 				return fmt.Errorf("it does not reach port %s/tcp of %s at %s: open it in the firewall before that host, "+
 					"or choose another network with --advertise-addr", port, p, p.addr)
 			case state == "open" && p.node == nil:

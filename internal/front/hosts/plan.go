@@ -31,7 +31,8 @@ func (m *member) String() string {
 	return m.host.String()
 }
 
-// checkFree returns an error if a host that is not a node of the swarm must be left alone.
+// checkFree returns an error if a host that is not a node of this swarm cannot join it, because it belongs to another
+// swarm or has the state of one.
 func (f *facts) checkFree() error {
 	switch {
 	case f.dockerSwarm:
@@ -50,7 +51,7 @@ func (f *facts) checkFree() error {
 const safeManagers = 3
 
 // chooseRoles decides which of the joining hosts become managers. They do if that gives the swarm three, since two are less
-// safe than one. If role is not empty, all get it. The first host of a swarm is always a manager.
+// safe than one. If role is not empty, all joining hosts get it. The first host of a swarm is always a manager.
 func chooseRoles(members []*member, role swarm.NodeRole) {
 	var joining []*member
 	managers := 0
@@ -82,6 +83,8 @@ func candidates(own []address, others [][]address) (list []address) {
 		}
 	}
 	rank := func(a address) (n int) {
+		// The criteria are the bits of n, the most important first. The last prefers the link with the default route
+		// for a public address, and another link for a private one.
 		for _, worse := range []bool{!isPrivate(a.Addr), a.Is6(), !a.IsPrivate(), a.isDefault == isPrivate(a.Addr)} {
 			if n *= 2; worse {
 				n++

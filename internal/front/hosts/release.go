@@ -81,7 +81,7 @@ func (p Packages) open(ctx context.Context) (*release, error) {
 			r.sums[m[2]], r.version = m[1], m[3]
 		}
 	}
-	if r.version == "" || p.From == "" && r.version != p.Version { // an old release is signed too
+	if r.version == "" || p.From == "" && r.version != p.Version { // against a downgrade: an old release has a valid signature too
 		return nil, errs.NotFoundf("%s in %s lists no packages of skep %s", sumsFile, r.from, p.Version)
 	}
 	return r, nil

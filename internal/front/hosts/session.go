@@ -40,14 +40,14 @@ type Options struct {
 // session has the logins of a command, and the swarm that it works on.
 type session struct {
 	Options
-	named   []*host // by the user
-	others  []*host // by the labels of nodes
+	named   []*host // the hosts that the user has named
+	others  []*host // the hosts that were reached at the SSH addresses in the labels of nodes
 	release *release
 
-	manager client.APIClient // nil if there is no swarm yet
-	through *host            // the manager, unless that is the current context
-	swarm   swarm.Swarm
-	nodes   []swarm.Node
+	manager     client.APIClient // nil if there is no swarm yet
+	managerHost *host            // the host of manager; nil if manager is the current context's daemon
+	swarm       swarm.Swarm
+	nodes       []swarm.Node
 
 	printing sync.Mutex
 }
@@ -75,18 +75,18 @@ func (s *session) open(ctx context.Context) error {
 	if err := each(ctx, s.named, func(h *host) error { return h.inspect(ctx) }); err != nil {
 		return err
 	}
-	unusable := s.useCurrent(ctx)
+	errCurrent := s.useCurrent(ctx)
 	if s.manager == nil && len(s.named) > 0 && s.named[0].swarm.ControlAvailable {
-		s.through, s.manager = s.named[0], s.named[0].api
+		s.managerHost, s.manager = s.named[0], s.named[0].api
 	}
 	if s.manager == nil {
-		return unusable
+		return errCurrent
 	}
 	return s.readSwarm(ctx)
 }
 
-// useCurrent takes the daemon of the current context if it is a manager of skep. It returns an error if that may be in a
-// swarm, but cannot be used.
+// useCurrent sets s.manager to the daemon of the current context if that is a manager of skep. It returns an error if
+// the daemon may be in a swarm, but cannot be used.
 func (s *session) useCurrent(ctx context.Context) error {
 	if s.Current == nil {
 		return nil
@@ -139,8 +139,8 @@ func nameOf(n *swarm.Node) string { return sanitize.Strip(n.Description.Hostname
 // hostOf returns the host of a node: one that the user has named, or else the one in its label. If its daemon does not
 // answer or is locked, it is recognised by its certificate.
 func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
-	is := func(h *host) bool { return cmp.Or(h.swarm.NodeID, h.nodeID) == n.ID }
-	if i := slices.IndexFunc(s.named, is); i >= 0 {
+	isNode := func(h *host) bool { return cmp.Or(h.swarm.NodeID, h.nodeID) == n.ID }
+	if i := slices.IndexFunc(s.named, isNode); i >= 0 {
 		return s.named[i], nil
 	}
 	if n.Spec.Labels[labels.SSH] == "" {
@@ -157,14 +157,14 @@ func (s *session) hostOf(ctx context.Context, n *swarm.Node) (*host, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !is(h) {
+	if !isNode(h) {
 		return nil, fmt.Errorf("%s is another host: add the right one to the command", h.url)
 	}
 	return h, nil
 }
 
-// remember stores the SSH address of a host in a label of its node.
-func (s *session) remember(ctx context.Context, h *host) error {
+// storeSSHAddress stores the SSH address of a host in a label of its node.
+func (s *session) storeSSHAddress(ctx context.Context, h *host) error {
 	return Await(ctx, daemonTime, func(ctx context.Context) error {
 		got, err := s.manager.NodeInspect(ctx, h.swarm.NodeID, client.NodeInspectOptions{})
 		spec := got.Node.Spec

@@ -94,7 +94,7 @@ func (u *upgrader) plan(ctx context.Context) error {
 	if len(failed) > 0 {
 		return errors.Join(failed...)
 	}
-	slices.SortStableFunc(u.members, func(a, b *member) int { return cmp.Compare(a.turn(), b.turn()) })
+	slices.SortStableFunc(u.members, func(a, b *member) int { return cmp.Compare(a.upgradeOrder(), b.upgradeOrder()) })
 	if u.swarm.Spec.EncryptionConfig.AutoLockManagers {
 		got, err := u.manager.SwarmGetUnlockKey(ctx)
 		u.unlockKey = got.Key
@@ -110,10 +110,10 @@ func (u *upgrader) planNode(ctx context.Context, m *member) (err error) {
 		}
 		return err
 	}
-	switch newer := semver.Compare("v"+m.version, "v"+u.release.version); {
-	case newer > 0:
+	switch order := semver.Compare("v"+m.version, "v"+u.release.version); {
+	case order > 0:
 		return fmt.Errorf("it runs skep %s, and the packages are of the older %s", m.version, u.release.version)
-	case newer == 0 && !m.interrupted:
+	case order == 0 && !m.interrupted:
 		return nil
 	}
 	if err := m.checkInstallable(); err != nil {
@@ -125,8 +125,9 @@ func (u *upgrader) planNode(ctx context.Context, m *member) (err error) {
 	return u.release.fetch(ctx, m.install)
 }
 
-// turn orders the upgrades: managers that were begun or are not ready, the other followers, the leader, the workers.
-func (m *member) turn() int {
+// upgradeOrder returns the rank of a node among the upgrades: first the managers that have the release or are not
+// ready, then the other followers, the leader, and the workers.
+func (m *member) upgradeOrder() int {
 	switch {
 	case !m.manager:
 		return 3
@@ -158,7 +159,7 @@ func (u *upgrader) apply(ctx context.Context) error {
 			return fmt.Errorf("node %s: %w", nameOf(m.node), err)
 		}
 	}
-	return each(ctx, u.named, func(h *host) error { return u.remember(ctx, h) })
+	return each(ctx, u.named, func(h *host) error { return u.storeSSHAddress(ctx, h) })
 }
 
 // upgrade upgrades a node unless it has the release, and waits until it is ready.
@@ -208,7 +209,8 @@ func (u *upgrader) checkOtherManagers(ctx context.Context, m *member) error {
 	return nil
 }
 
-// replaceGateways calls replace if the swarm has a gateway. It does so in every run, since an earlier one may have ended before.
+// replaceGateways calls replace if the swarm has a gateway. It does so in every run, since an earlier run may have
+// been interrupted before this step.
 func (u *upgrader) replaceGateways(ctx context.Context, replace func(context.Context, client.APIClient) error) error {
 	list, err := u.manager.ServiceList(ctx, client.ServiceListOptions{Filters: make(client.Filters).Add("name", cluster.GatewayService)})
 	if err != nil || !slices.ContainsFunc(list.Items, func(s swarm.Service) bool { return s.Spec.Name == cluster.GatewayService }) {
