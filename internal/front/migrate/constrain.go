@@ -21,18 +21,21 @@ import (
 // A Docker that starts replaces all its tasks, and does not know where volumes are. A constraint leads a single replica
 // back to its data. Docker replaces no task for a change of constraints that its node meets.
 
+// needsConstraint reports whether a service has a single replica that depends on a node of the migration.
 func (inv *inventory) needsConstraint(s *service) bool {
 	return s.isPinned() && len(s.Replicas) == 1 && inv.node(s.Replicas[0].Node) != nil
 }
 
-// constraint returns that for the node of the only replica. The spaces tell it from a user's.
+// constraint returns the placement constraint for the node of the only replica. Its double spaces distinguish it from
+// a constraint that a user has written.
 func (s *service) constraint() string { return "node.id  ==  " + s.Replicas[0].Node }
 
-// constrain gives the single replicas of the nodes that on selects a constraint, and takes it from the others.
-func (m *migration) constrain(ctx context.Context, manager *client.Client, on func(*node) bool) error {
+// constrain adds the constraint to each service that needs one and whose node is selected, and removes it from the
+// services on other nodes.
+func (m *migration) constrain(ctx context.Context, manager *client.Client, selected func(*node) bool) error {
 	return inParallel(only(m.Services, m.needsConstraint), func(s *service) error {
 		return about("service", s.Spec.Name, hosts.Await(ctx, stepTime, func(ctx context.Context) error {
-			return setConstraint(ctx, manager, s.ID, s.constraint(), on(m.node(s.Replicas[0].Node)))
+			return setConstraint(ctx, manager, s.ID, s.constraint(), selected(m.node(s.Replicas[0].Node)))
 		}))
 	})
 }
@@ -86,7 +89,7 @@ func setConstraint(ctx context.Context, manager *client.Client, id, constraint s
 		object[key], object = inner, inner
 	}
 	object["Constraints"] = constraints
-	body, _ := json.Marshal(raw.Spec) // it was decoded
+	body, _ := json.Marshal(raw.Spec) // what was decoded from JSON can be encoded
 	query := url.Values{"version": {fmt.Sprint(got.Service.Version.Index)}}
 	answer, err := rawapi.Do(ctx, manager, "POST", "/services/"+id+"/update", query, bytes.NewReader(body))
 	if err != nil {
@@ -97,7 +100,7 @@ func setConstraint(ctx context.Context, manager *client.Client, id, constraint s
 
 // reportMoved names the replicas with mounts that Docker has started on another node.
 func (m *migration) reportMoved(ctx context.Context, manager *client.Client) {
-	tasks, _ := manager.TaskList(ctx, client.TaskListOptions{}) // the wait has reported a failure
+	tasks, _ := manager.TaskList(ctx, client.TaskListOptions{}) // without a list there are no warnings
 	for _, s := range only(m.Services, func(s *service) bool { return s.isPinned() && len(s.container().Mounts) > 0 }) {
 		for _, p := range s.Replicas {
 			moved := func(t swarm.Task) bool {

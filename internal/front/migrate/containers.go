@@ -15,7 +15,7 @@ import (
 )
 
 // startContainers creates the containers that skep lacks, and starts those that Docker ran. The oldest comes first, so
-// that each finds those that it names.
+// that the containers to which one refers exist before it.
 func (n *node) startContainers(ctx context.Context) error {
 	for _, c := range n.movedContainers() {
 		_, err := n.Skep().ContainerInspect(ctx, nameOf(c), client.ContainerInspectOptions{})
@@ -32,8 +32,9 @@ func (n *node) startContainers(ctx context.Context) error {
 	return nil
 }
 
-// settleImages gives each container the id of its image, if its name means another one by now.
-func (n *node) settleImages() {
+// pinChangedImages replaces the image name of a container by the image's id, unless the name is a tag that still refers
+// to that image.
+func (n *node) pinChangedImages() {
 	for _, c := range n.Containers {
 		if !slices.ContainsFunc(n.images, func(img image.Summary) bool {
 			return img.ID == c.Image && isNamed(img, c.Config.Image) && !strings.Contains(c.Config.Image, "@")
@@ -51,9 +52,10 @@ func (n *node) containerOptions(c container.InspectResponse) client.ContainerCre
 		if e == nil {
 			continue
 		}
-		if mode := string(host.NetworkMode); len(mode) >= 12 && strings.HasPrefix(e.NetworkID, mode) {
+		if mode := string(host.NetworkMode); len(mode) >= 12 && strings.HasPrefix(e.NetworkID, mode) { // an id, or a short id
 			host.NetworkMode = container.NetworkMode(name)
 		}
+		// The container's short id is dropped from its aliases, since it gets a new id.
 		aliases := only(e.Aliases, func(alias string) bool { return len(alias) != 12 || !strings.HasPrefix(c.ID, alias) })
 		endpoints[name] = &network.EndpointSettings{IPAMConfig: e.IPAMConfig, Links: e.Links, Aliases: aliases, DriverOpts: e.DriverOpts}
 		if !n.isLocal(name) { // Docker also shows an address here that it has chosen, and a task may have that by now
@@ -83,13 +85,13 @@ func (n *node) containerOptions(c container.InspectResponse) client.ContainerCre
 }
 
 // containerName returns the name of the container with an id or a name.
-func (n *node) containerName(ref string) string {
+func (n *node) containerName(idOrName string) string {
 	for _, c := range n.Containers {
-		if len(ref) >= 12 && strings.HasPrefix(c.ID, ref) {
+		if len(idOrName) >= 12 && strings.HasPrefix(c.ID, idOrName) {
 			return nameOf(c)
 		}
 	}
-	return ref
+	return idOrName
 }
 
 // keepAnonymousVolumes mounts a container's anonymous volumes by their names, since it would get empty ones.
@@ -103,6 +105,7 @@ func keepAnonymousVolumes(c container.InspectResponse) {
 			host.Mounts[i].Source = m.Name
 			continue
 		}
+		// A bind is DESTINATION or SOURCE:DESTINATION[:MODE].
 		host.Binds = only(host.Binds, func(bind string) bool {
 			parts := strings.Split(bind, ":")
 			return path.Clean(parts[min(1, len(parts)-1)]) != m.Destination

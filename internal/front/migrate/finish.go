@@ -47,14 +47,14 @@ func Finish(ctx context.Context, o Options) error {
 	return nil
 }
 
-// checkFinish returns an error unless skep serves on all hosts that are there, and can take their volumes.
+// checkFinish returns an error unless skep serves on all hosts that are present, and can take their volumes.
 func (m *migration) checkFinish(ctx context.Context) error {
-	late := only(m.present(), func(n *node) bool { return !n.serves() })
+	notServing := only(m.present(), func(n *node) bool { return !n.serves() })
 	switch {
-	case len(late) == 0:
+	case len(notServing) == 0:
 		return each(m.present(), func(n *node) error { return n.checkBinds(ctx) })
 	case m.isClosed():
-		return fmt.Errorf("%s does not run skep yet: go on with %s", late[0].Name, m.command("run"))
+		return fmt.Errorf("%s does not run skep yet: go on with %s", notServing[0].Name, m.command("run"))
 	default:
 		return errors.New("skep does not serve on all hosts: go on with " + m.command("run") + " or " + m.command("undo"))
 	}
@@ -65,8 +65,8 @@ func (n *node) checkBinds(ctx context.Context) error {
 	list, err := n.Skep().ContainerList(ctx, client.ContainerListOptions{All: true})
 	for _, c := range list.Items {
 		for _, m := range c.Mounts {
-			isOver := c.Labels[cluster.LabelTaskID] != "" && c.State != container.StateRunning // its service may be corrected
-			if m.Name == "" && !isOver && strings.HasPrefix(m.Source+"/", n.Root+"/volumes/") {
+			isEndedTask := c.Labels[cluster.LabelTaskID] != "" && c.State != container.StateRunning // its service may be corrected
+			if m.Name == "" && !isEndedTask && strings.HasPrefix(m.Source+"/", n.Root+"/volumes/") {
 				err = errors.Join(err, fmt.Errorf("container %s mounts %s, which would become empty: give it the volumes by their names",
 					strings.TrimPrefix(cmp.Or(c.Names...), "/"), m.Source))
 			}
@@ -78,7 +78,7 @@ func (n *node) checkBinds(ctx context.Context) error {
 func (m *migration) finish(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, switchTime)
 	defer cancel()
-	if err := enter(ctx, m.present(), finishing); err != nil {
+	if err := enterPhase(ctx, m.present(), finishing); err != nil {
 		return err
 	}
 	m.say("The way back is closed. What the plan has listed as lost is still in Docker's directories.")
@@ -99,7 +99,7 @@ func (m *migration) finish(ctx context.Context) error {
 			m.say("%s: you can remove Docker's packages, but do not purge them. In %s, delete all but: %s", n.Name, n.Root, strings.Join(needed, ", "))
 		}
 	}
-	if err := enter(ctx, m.present(), finished); err != nil {
+	if err := enterPhase(ctx, m.present(), finished); err != nil {
 		return err
 	}
 	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
@@ -110,7 +110,7 @@ func (m *migration) finish(ctx context.Context) error {
 		return nil
 	}
 	if m.isLocked() {
-		_ = os.Remove(m.keyPath()) // another computer may have it
+		_ = os.Remove(m.keyPath()) // the file is missing if the migration began on another computer
 	}
 	return each(m.managers(), func(n *node) error { _, err := n.step(ctx, "forget"); return err })
 }
@@ -132,7 +132,7 @@ func (n *node) pathsInUse(ctx context.Context) (names []string, err error) {
 	}
 	for _, c := range containers.Items {
 		for _, m := range c.Mounts {
-			if m.Name == "" { // a container shows the path from which it has mounted a volume
+			if m.Name == "" { // skip volumes, whose Source is the path that they had when they were mounted
 				use(m.Source)
 			}
 		}

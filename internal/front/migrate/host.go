@@ -95,8 +95,8 @@ func (h *host) receive(ctx context.Context, read func(io.Reader) error, args ...
 	return read(conn)
 }
 
-// enter stores a phase on hosts.
-func enter(ctx context.Context, nodes []*node, p phase) error {
+// enterPhase stores a phase on hosts.
+func enterPhase(ctx context.Context, nodes []*node, p phase) error {
 	return each(nodes, func(n *node) error {
 		_, err := n.step(ctx, "phase", string(p))
 		if err == nil {
@@ -143,12 +143,12 @@ func (m *migration) present() []*node {
 	return only(m.Nodes, func(n *node) bool { return n.host != nil })
 }
 
-// managers returns those of them that have the inventory: the managers, or the only host.
+// managers returns the present nodes that have the inventory: the managers, or the only host.
 func (m *migration) managers() []*node {
 	return only(m.present(), func(n *node) bool { return n.ManagerAddr != "" || m.Swarm == nil })
 }
 
-// reached reports whether a node is in one of the phases.
+// reached reports whether any present node is in one of the phases.
 func (m *migration) reached(phases ...phase) bool {
 	return slices.ContainsFunc(m.present(), func(n *node) bool { return slices.Contains(phases, n.phase) })
 }
@@ -158,7 +158,7 @@ func (n *node) serves() bool {
 	return n.phase == serving || n.phase == finishing || n.phase == finished
 }
 
-// hasServed reports whether a node has completed the switch. The others then come late.
+// hasServed reports whether any node has completed the switch. The remaining nodes then join a swarm that is in use.
 func (m *migration) hasServed() bool { return slices.ContainsFunc(m.present(), (*node).serves) }
 
 // isClosed reports whether skep has begun to take the volumes, which closes the way back.

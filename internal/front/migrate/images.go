@@ -17,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/front/migrate/dockerstate"
 )
 
-// isNamed reports whether a reference of a spec means an image. With a digest, the tag does not count.
+// isNamed reports whether the image reference ref refers to img. With a digest, the tag does not count.
 func isNamed(img image.Summary, ref string) bool {
 	named, err := reference.ParseDockerRef(ref)
 	return err == nil && (slices.Contains(slices.Concat(img.RepoTags, img.RepoDigests), reference.FamiliarString(named)) ||
@@ -35,7 +35,8 @@ func (n *node) movedImages(inv *inventory) []image.Summary {
 	})
 }
 
-// needsCopy reports whether an image is needed otherwise than by a digest.
+// needsCopy reports whether an image must be copied from Docker: it has a tag and is in no registry, a service names it
+// without a digest, or a container uses it.
 func (n *node) needsCopy(inv *inventory, img image.Summary) bool {
 	byTag := func(s *service) bool {
 		return !strings.Contains(s.container().Image, "@") && isNamed(img, s.container().Image)
@@ -113,8 +114,8 @@ func repin(ctx context.Context, holders []*node, ref string) (string, error) {
 	err = each(holders, func(n *node) error {
 		img := *n.find(ref)
 		// A digest is found under the names of its repository, and Docker has none for what it has pulled by digest.
-		own := fmt.Sprintf("%s:migrated-%.12s", reference.FamiliarName(named), strings.TrimPrefix(img.ID, "sha256:"))
-		id, err := n.copyImage(ctx, img, append(tagsOf(img), own))
+		migratedTag := fmt.Sprintf("%s:migrated-%.12s", reference.FamiliarName(named), strings.TrimPrefix(img.ID, "sha256:"))
+		id, err := n.copyImage(ctx, img, append(tagsOf(img), migratedTag))
 		ids.Store(n, id)
 		return err
 	})

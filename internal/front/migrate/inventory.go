@@ -53,20 +53,20 @@ type node struct {
 
 // details are only known while Docker runs.
 type details struct {
-	info       system.Info
-	images     []image.Summary
-	tasks      []container.InspectResponse // that run
-	filled     []string                    // the directories of tasks' anonymous volumes and of plugins that have files
-	changes    map[string][]string         // files in the writable layer, by container
-	skepInUse  string                      // why the skep that is installed cannot be used, or ""
-	hasCluster bool                        // it has cluster volumes
+	info              system.Info
+	images            []image.Summary
+	tasks             []container.InspectResponse // the running containers of tasks
+	filled            []string                    // the directories of tasks' anonymous volumes and of plugins that have files
+	changes           map[string][]string         // files in the writable layer, by container
+	skepInUse         string                      // why the skep that is installed cannot be used, or ""
+	hasClusterVolumes bool                        // it has cluster volumes
 }
 
 // service is a service with its tasks. The targets of its networks are names.
 type service struct {
 	swarm.Service
 	Replicas []replica // the tasks that have not ended, by slot
-	// Ended means that it has done its work, which it would do again if it were created as it is.
+	// Ended means that all its tasks have ended for good. They would run again if it were created with the same spec.
 	Ended bool
 }
 
@@ -74,7 +74,7 @@ type service struct {
 type replica struct {
 	ID, Node string // Node is Docker's id of it, and may be empty
 	Slot     int
-	Serves   bool
+	Serves   bool // it runs and is meant to keep running, so the switch waits for it
 }
 
 func (s *service) container() *swarm.ContainerSpec {
@@ -94,10 +94,10 @@ func (s *service) isPinned() bool {
 
 // setTasks derives Replicas and Ended from all tasks of the service.
 func (s *service) setTasks(tasks []swarm.Task) {
-	ends := []swarm.TaskState{swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
+	finalStates := []swarm.TaskState{swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
 		swarm.TaskStateRemove, swarm.TaskStateOrphaned}
 	for _, t := range tasks {
-		if !slices.Contains(ends, t.Status.State) && t.DesiredState != swarm.TaskStateShutdown && t.DesiredState != swarm.TaskStateRemove {
+		if !slices.Contains(finalStates, t.Status.State) && t.DesiredState != swarm.TaskStateShutdown && t.DesiredState != swarm.TaskStateRemove {
 			s.Replicas = append(s.Replicas, replica{t.ID, t.NodeID, t.Slot, t.Status.State == swarm.TaskStateRunning && !s.runsOnce()})
 		}
 	}
@@ -120,7 +120,7 @@ func (inv *inventory) node(id string) *node {
 	return nil
 }
 
-// versions returns those of the secrets, configs and services, by id.
+// versions returns the versions of the secrets, configs and services, by id.
 func (inv *inventory) versions() map[string]uint64 {
 	all := map[string]uint64{}
 	for _, o := range inv.Secrets {
@@ -135,8 +135,8 @@ func (inv *inventory) versions() map[string]uint64 {
 	return all
 }
 
-// wayBack returns when the first of Docker's node certificates expires. It is zero without a swarm.
-func (inv *inventory) wayBack() (end time.Time) {
+// undoDeadline returns when the first of Docker's node certificates expires. It is zero without a swarm.
+func (inv *inventory) undoDeadline() (end time.Time) {
 	for _, n := range inv.Nodes {
 		if end.IsZero() || n.Expires.Before(end) {
 			end = n.Expires
@@ -160,12 +160,12 @@ var isAnonymous = regexp.MustCompile(`^[0-9a-f]{64}$`).MatchString
 
 func nameOf(c container.InspectResponse) string { return strings.TrimPrefix(c.Name, "/") }
 
-// movedContainers returns the containers that come along. Docker removes the others when it stops.
+// movedContainers returns the containers that are migrated: all but those with --rm, which Docker removes when it stops.
 func (n *node) movedContainers() []container.InspectResponse {
 	return only(n.Containers, func(c container.InspectResponse) bool { return !c.HostConfig.AutoRemove })
 }
 
-// movedVolumes returns the named volumes, and the anonymous ones of containers that come along.
+// movedVolumes returns the named volumes, and the anonymous ones of movedContainers.
 func (n *node) movedVolumes() []volume.Volume {
 	used := map[string]bool{}
 	for _, c := range n.movedContainers() {

@@ -24,9 +24,9 @@ import (
 type creator struct {
 	*inventory
 	api       *client.Client
-	nodeIDs   map[string]string // skep's by Docker's
-	rehearsal bool              // the daemon has no plugins
-	ids       sync.Map          // of secrets and configs: skep's by Docker's
+	nodeIDs   map[string]string // maps Docker's node ids to skep's
+	rehearsal bool              // api is the daemon of the rehearsal, which has no plugins
+	ids       sync.Map          // maps Docker's ids of secrets and configs to skep's
 }
 
 // createAll creates networks, secrets, configs and services.
@@ -38,7 +38,7 @@ func (c *creator) createAll(ctx context.Context, state *dockerstate.State) error
 	if err = errors.Join(err, c.createSecrets(ctx, state), c.createConfigs(ctx, state)); err != nil {
 		return err
 	}
-	// Databases come first, so that fewer of their clients fail at their start.
+	// Pinned services, such as databases, come first, so that fewer of their clients fail at their start.
 	services := slices.Concat(only(c.Services, (*service).isPinned), only(c.Services, func(s *service) bool { return !s.isPinned() }))
 	have, err := c.api.ServiceList(ctx, client.ServiceListOptions{})
 	if err != nil {
@@ -161,12 +161,13 @@ func (c *creator) specFor(s *service) swarm.ServiceSpec {
 	return spec
 }
 
-// pin keeps the replicas that depend on their nodes there, for the nodes that on selects. Slots are numbered anew.
-func (c *creator) pin(ctx context.Context, on func(*node) bool) error {
+// pin sets the swarm's pins: each replica of a pinned service whose node is selected must run on that node. Earlier
+// pins are dropped, and slots are numbered anew.
+func (c *creator) pin(ctx context.Context, selected func(*node) bool) error {
 	var pins []string
 	for _, s := range only(c.Services, (*service).isPinned) {
 		for i, p := range s.Replicas {
-			if n := c.node(p.Node); n != nil && on(n) {
+			if n := c.node(p.Node); n != nil && selected(n) {
 				pins = append(pins, fmt.Sprintf("%s.%d=%s", s.Spec.Name, i+1, cmp.Or(c.nodeIDs[n.ID], n.Name)))
 			}
 		}

@@ -24,9 +24,10 @@ import (
 type report struct {
 	same, differs []string
 	lost          []string // needs the user's consent
-	blocks        []string
+	blocks        []string // reasons why the migration cannot begin
 }
 
+// add appends a formatted sentence to a list, unless the list has it already.
 func add(list *[]string, format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(*list, text) {
 		*list = append(*list, text)
@@ -161,7 +162,7 @@ func (r *report) reviewHost(n *node) {
 	if n.skepInUse != "" {
 		add(&r.blocks, "%s: %s.", n.Name, n.skepInUse)
 	}
-	if n.hasCluster {
+	if n.hasClusterVolumes {
 		add(&r.blocks, "Cluster volumes cannot be moved.")
 	}
 	if len(n.info.Plugins.Authorization) > 0 {
@@ -195,13 +196,13 @@ var movedSettings = strings.Fields(`default-address-pools default-runtime defaul
 	max-concurrent-uploads mtu no-new-privileges node-generic-resources proxies registry-mirrors runtimes seccomp-profile`)
 
 // settings returns skep's daemon.json, and the keys of Docker's that it lacks.
-func (n *node) settings() (moved map[string]any, left []string) {
+func (n *node) settings() (moved map[string]any, dropped []string) {
 	_ = json.Unmarshal(decoded(n.facts["settings"]), &moved) // Docker has started with it, or there is none
 	for _, key := range slices.Sorted(maps.Keys(moved)) {
 		ofPlugin := strings.HasPrefix(key, "log-") && key != "log-level" && n.hasPlugin(n.info.LoggingDriver)
 		if !slices.Contains(movedSettings, key) || ofPlugin {
 			if delete(moved, key); key != "labels" && key != "data-root" {
-				left = append(left, key)
+				dropped = append(dropped, key)
 			}
 		}
 	}
@@ -209,7 +210,7 @@ func (n *node) settings() (moved map[string]any, left []string) {
 		moved = maps.Collect(maps.All(moved))
 		moved["labels"] = n.info.Labels
 	}
-	return moved, left
+	return moved, dropped
 }
 
 func (r *report) reviewContainers(n *node) {
@@ -252,12 +253,12 @@ func (r *report) reviewContainers(n *node) {
 	}
 	for _, w := range only(n.Networks, func(w network.Network) bool { return w.Name == "bridge" && len(w.IPAM.Config) > 0 }) {
 		gateway := cmp.Or(w.IPAM.Config[0].Gateway, w.IPAM.Config[0].Subnet.Addr().Next()).String()
-		names := regexp.MustCompile(`\b` + regexp.QuoteMeta(gateway) + `\b`).MatchString
+		mentionsGateway := regexp.MustCompile(`\b` + regexp.QuoteMeta(gateway) + `\b`).MatchString
 		for _, c := range slices.Concat(n.tasks, n.Containers) {
-			if names(fmt.Sprint(c.HostConfig.PortBindings)) {
+			if mentionsGateway(fmt.Sprint(c.HostConfig.PortBindings)) {
 				add(&r.blocks, "%s: container %s publishes a port at %s, the address of docker0: choose another.", n.Name, nameOf(c), gateway)
 			}
-			if slices.ContainsFunc(slices.Concat(c.Config.Env, c.Config.Cmd, c.HostConfig.ExtraHosts), names) {
+			if slices.ContainsFunc(slices.Concat(c.Config.Env, c.Config.Cmd, c.HostConfig.ExtraHosts), mentionsGateway) {
 				add(&r.lost, "The address %s of docker0, which %s uses.", gateway, userOf(c))
 			}
 		}
@@ -300,10 +301,10 @@ func (n *node) spaceNeeded(inv *inventory) int64 {
 	return need
 }
 
-// expectedPause adds the time that Docker gives a container to stop, that of creating the swarm, and the longest wait
-// for a first health check. Applications may need more.
+// expectedPause estimates the downtime. It adds the time that Docker gives a container to stop, the time to create the
+// swarm, and the longest wait for a first health check. Applications may need more.
 func expectedPause(inv *inventory) time.Duration {
-	var check time.Duration
+	var longestCheck time.Duration
 	for _, n := range inv.Nodes {
 		for _, c := range slices.Concat(n.tasks, n.Containers) {
 			if h := c.Config.Healthcheck; h != nil && c.State.Health != nil && c.State.Running {
@@ -311,11 +312,11 @@ func expectedPause(inv *inventory) time.Duration {
 				if h.StartPeriod > 0 {
 					first = min(first, cmp.Or(h.StartInterval, 5*time.Second))
 				}
-				check = max(check, first)
+				longestCheck = max(longestCheck, first)
 			}
 		}
 	}
-	return 15*time.Second + time.Duration(len(inv.Services))*250*time.Millisecond + check
+	return 15*time.Second + time.Duration(len(inv.Services))*250*time.Millisecond + longestCheck
 }
 
 func size(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }

@@ -99,19 +99,19 @@ func (m *migration) readNodes(ctx context.Context, named []*node) error {
 	slices.SortFunc(list.Items, func(a, b swarm.Node) int { return cmp.Compare(a.Description.Hostname, b.Description.Hostname) })
 	var failed []error
 	m.Nodes = nil
-	for _, of := range list.Items {
-		if of.Status.State != swarm.NodeStateReady {
-			m.down = append(m.down, of.Description.Hostname)
+	for _, listed := range list.Items {
+		if listed.Status.State != swarm.NodeStateReady {
+			m.down = append(m.down, listed.Description.Hostname)
 			continue
 		}
-		n, err := m.findNode(ctx, of, named)
+		n, err := m.findNode(ctx, listed, named)
 		if err != nil {
-			failed = append(failed, fmt.Errorf("node %s: %w\nAdd it to the command, as ssh://USER@HOST", of.Description.Hostname, err))
+			failed = append(failed, fmt.Errorf("node %s: %w\nAdd it to the command, as ssh://USER@HOST", listed.Description.Hostname, err))
 			continue
 		}
 		at := len(m.Nodes)
-		if n.Spec = of.Spec; of.ManagerStatus != nil {
-			if n.ManagerAddr = of.ManagerStatus.Addr; of.ManagerStatus.Leader {
+		if n.Spec = listed.Spec; listed.ManagerStatus != nil {
+			if n.ManagerAddr = listed.ManagerStatus.Addr; listed.ManagerStatus.Leader {
 				at = 0
 			}
 		}
@@ -126,17 +126,17 @@ func (m *migration) readNodes(ctx context.Context, named []*node) error {
 }
 
 // findNode returns a host that the user has named, or else the one at the node's address.
-func (m *migration) findNode(ctx context.Context, of swarm.Node, named []*node) (*node, error) {
-	if i := slices.IndexFunc(named, func(n *node) bool { return n.ID == of.ID }); i >= 0 {
+func (m *migration) findNode(ctx context.Context, listed swarm.Node, named []*node) (*node, error) {
+	if i := slices.IndexFunc(named, func(n *node) bool { return n.ID == listed.ID }); i >= 0 {
 		return named[i], nil
 	}
-	addr, u := of.Status.Addr, named[0].host.URL()
-	if of.ManagerStatus != nil { // the status of a manager may have the address of its own socket
-		addr, _, _ = net.SplitHostPort(of.ManagerStatus.Addr)
+	addr, u := listed.Status.Addr, named[0].host.URL()
+	if listed.ManagerStatus != nil { // the status of a manager may have the address of its own socket
+		addr, _, _ = net.SplitHostPort(listed.ManagerStatus.Addr)
 	}
 	u.Host = strings.TrimSuffix(net.JoinHostPort(addr, u.Port()), ":")
 	n, err := m.readHost(ctx, u.String())
-	if err == nil && n.ID != of.ID {
+	if err == nil && n.ID != listed.ID {
 		err = fmt.Errorf("%s is another host", n.URL)
 	}
 	return n, err
@@ -208,7 +208,7 @@ func (m *migration) readService(ctx context.Context, api *client.Client, id stri
 	return s, nil
 }
 
-// read reads what a host has of its own.
+// read reads the host's local networks, volumes, plugins, images and containers, and its membership.
 func (n *node) read(ctx context.Context) error {
 	networks, errNetworks := n.docker.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("scope", "local")})
 	volumes, errVolumes := n.docker.VolumeList(ctx, client.VolumeListOptions{})
@@ -224,7 +224,7 @@ func (n *node) read(ctx context.Context) error {
 		n.Networks = append(n.Networks, w.Network)
 	}
 	n.Volumes = only(volumes.Items, func(v volume.Volume) bool { return v.ClusterVolume == nil })
-	n.hasCluster, n.Plugins, n.images = len(n.Volumes) < len(volumes.Items), plugins.Items, images.Items
+	n.hasClusterVolumes, n.Plugins, n.images = len(n.Volumes) < len(volumes.Items), plugins.Items, images.Items
 	return errors.Join(n.readContainers(ctx), n.readMembership(ctx), n.readSkep(ctx))
 }
 
@@ -234,9 +234,9 @@ func (n *node) readContainers(ctx context.Context) error {
 		return err
 	}
 	n.changes = map[string][]string{}
-	filled := []string{"filled"}
+	stepArgs := []string{"filled"} // the step prints those of the following directories that have files
 	for _, p := range n.Plugins {
-		filled = append(filled, n.pluginPath(p, "propagated-mount"))
+		stepArgs = append(stepArgs, n.pluginPath(p, "propagated-mount"))
 	}
 	for _, listed := range slices.Backward(list.Items) {
 		isTask := listed.Labels[cluster.LabelTaskID] != ""
@@ -254,7 +254,7 @@ func (n *node) readContainers(ctx context.Context) error {
 		case isTask:
 			n.tasks = append(n.tasks, c)
 			for _, m := range only(c.Mounts, func(m container.MountPoint) bool { return isAnonymous(m.Name) }) {
-				filled = append(filled, m.Source)
+				stepArgs = append(stepArgs, m.Source)
 			}
 		default:
 			diff, err := n.docker.ContainerDiff(ctx, c.ID, client.ContainerDiffOptions{})
@@ -264,13 +264,13 @@ func (n *node) readContainers(ctx context.Context) error {
 			n.Containers, n.changes[c.ID] = append(n.Containers, c), writtenFiles(c, diff.Changes)
 		}
 	}
-	n.settleImages()
-	output, err := n.step(ctx, filled...)
+	n.pinChangedImages()
+	output, err := n.step(ctx, stepArgs...)
 	n.filled = output["filled"]
 	return err
 }
 
-// readMembership reads what only the files of a node say.
+// readMembership reads the node's data path address and the expiry of its certificate, which only its files have.
 func (n *node) readMembership(ctx context.Context) error {
 	if n.ID == "" {
 		return nil

@@ -24,7 +24,7 @@ func Plan(ctx context.Context, o Options) error {
 		return err
 	}
 	m.printPlan(r)
-	return r.check(true)
+	return r.check(true) // losses alone are no error, since Run can accept them
 }
 
 // plan reads Docker and reviews it.
@@ -58,7 +58,7 @@ func (r *report) check(acceptLoss bool) error {
 	return nil
 }
 
-const day = "2006-01-02"
+const dateLayout = "2006-01-02"
 
 func (m *migration) printPlan(r *report) {
 	var text strings.Builder
@@ -71,7 +71,7 @@ func (m *migration) printPlan(r *report) {
 	table.Flush()
 	m.say("%sServices do not answer for about %.0f seconds, plus the time that they need to start.", &text, expectedPause(m.inventory).Seconds())
 	if m.Swarm != nil {
-		m.say("The way back is open until %s, when a certificate of Docker expires.", m.wayBack().Format(day))
+		m.say("The way back is open until %s, when a certificate of Docker expires.", m.undoDeadline().Format(dateLayout))
 	}
 	for i, list := range [][]string{r.same, r.differs, r.lost, r.blocks} {
 		if len(list) > 0 {
@@ -102,7 +102,7 @@ func Run(ctx context.Context, o Options) error {
 			return nil
 		}
 		if m.say("%s returns to Docker.", m.command("undo")); m.Swarm != nil {
-			m.say("That works until %s.", m.wayBack().Format(day))
+			m.say("That works until %s.", m.undoDeadline().Format(dateLayout))
 		}
 		return nil
 	}
@@ -137,7 +137,7 @@ func (m *migration) resume(ctx context.Context) (*dockerstate.State, error) {
 	case m.reached(undoing):
 		return nil, errors.New("this migration is being undone: go on with " + m.command("undo"))
 	case !m.reached(switching) && !m.hasServed():
-		return nil, nil // Docker may have changed since
+		return nil, nil // the switch has not begun: read Docker anew, since it may have changed
 	}
 	state := &dockerstate.State{}
 	if !m.isClosed() { // otherwise skep has all secrets, and Docker's files may be gone
@@ -195,7 +195,7 @@ func (m *migration) refresh(ctx context.Context) (*dockerstate.State, error) {
 		return nil, err
 	}
 	m.Repinned = before.Repinned
-	// A task that has started meanwhile may be one of a crash loop.
+	// Only tasks that served at both readings are waited for: one that has started meanwhile may be in a crash loop.
 	steady := map[string]bool{}
 	for _, s := range before.Services {
 		for _, p := range s.Replicas {
@@ -218,7 +218,7 @@ func (m *migration) store(ctx context.Context) error {
 	if err := each(m.managers(), func(n *node) error { return n.send(ctx, m.inventory, "save", "inventory") }); err != nil {
 		return err
 	}
-	return enter(ctx, m.Nodes, ready)
+	return enterPhase(ctx, m.Nodes, ready)
 }
 
 // switchTime bounds the switch without the wait for services.
@@ -229,7 +229,7 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 	ctx, cancel := context.WithTimeout(ctx, switchTime+m.longestGrace()+m.Timeout)
 	defer cancel()
 	todo, began := only(m.present(), func(n *node) bool { return !n.serves() }), time.Now()
-	first := !m.hasServed() // otherwise a node comes late, and the user may have changed the swarm
+	isFirstSwitch := !m.hasServed() // otherwise a node joins late, and the user may have changed the swarm
 	if len(todo) == 0 {
 		return nil
 	}
@@ -248,10 +248,10 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 			return err
 		}
 		m.say("The swarm has all nodes.")
-		if err := c.pin(ctx, func(n *node) bool { return first || n.host == nil || slices.Contains(todo, n) }); err != nil {
+		if err := c.pin(ctx, func(n *node) bool { return isFirstSwitch || n.host == nil || slices.Contains(todo, n) }); err != nil {
 			return err
 		}
-		if first {
+		if isFirstSwitch {
 			if err := c.createAll(ctx, state); err != nil {
 				return err
 			}
@@ -262,7 +262,7 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 	}
 	m.say("Waiting until everything serves.")
 	w := &watch{inventory: m.inventory, nodes: todo, engine: (*node).Skep}
-	if c != nil && first {
+	if c != nil && isFirstSwitch {
 		w.manager = c.api
 	}
 	since, err := w.await(ctx, m.Timeout)
@@ -271,22 +271,23 @@ func (m *migration) switchOver(ctx context.Context, state *dockerstate.State) er
 	}
 	m.say("Everything serves again after %.0f seconds.", since.Sub(began).Seconds())
 	if c != nil {
-		if err := m.settle(ctx, c, first); err != nil {
+		if err := m.completeSwarm(ctx, c, isFirstSwitch); err != nil {
 			return err
 		}
 	}
-	return enter(ctx, todo, serving)
+	return enterPhase(ctx, todo, serving)
 }
 
-// settle ends the pins of the nodes that are there, and locks the swarm if Docker's was locked.
-func (m *migration) settle(ctx context.Context, c *creator, first bool) error {
+// completeSwarm removes the pins of the nodes that are present. At the first switch it also locks the swarm, if
+// Docker's was locked.
+func (m *migration) completeSwarm(ctx context.Context, c *creator, isFirstSwitch bool) error {
 	if err := c.pin(ctx, func(n *node) bool { return n.host == nil }); err != nil {
 		return err
 	}
 	for _, name := range m.Without {
 		m.say("Replicas with data on %s wait for it. When it is back, run %s again.", name, m.command("run"))
 	}
-	if !first || !m.Swarm.Spec.EncryptionConfig.AutoLockManagers {
+	if !isFirstSwitch || !m.Swarm.Spec.EncryptionConfig.AutoLockManagers {
 		return nil
 	}
 	if err := c.updateSwarm(ctx, func(s *swarm.Spec) { s.EncryptionConfig.AutoLockManagers = true }); err != nil {

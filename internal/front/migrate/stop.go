@@ -32,7 +32,7 @@ func (inv *inventory) longestGrace() (longest time.Duration) {
 
 // stopDocker returns when no container of Docker runs on the hosts, and none will after a reboot.
 func (m *migration) stopDocker(ctx context.Context, nodes []*node) error {
-	if err := enter(ctx, nodes, switching); err != nil {
+	if err := enterPhase(ctx, nodes, switching); err != nil {
 		return err
 	}
 	port := uint32(defaultDataPort)
@@ -50,7 +50,7 @@ func (m *migration) stopDocker(ctx context.Context, nodes []*node) error {
 
 // stopTasks stops Docker's tasks without replacements. If Docker has stopped on a host, its nodes are paused already.
 func (m *migration) stopTasks(ctx context.Context, nodes []*node) error {
-	if !slices.ContainsFunc(m.present(), func(n *node) bool { return n.facts["unit"] == nil }) {
+	if !slices.ContainsFunc(m.present(), func(n *node) bool { return n.facts["unit"] == nil }) { // docker.service runs everywhere
 		if err := m.setPaused(ctx, m.managers()[0].docker, true); err != nil {
 			return err
 		}

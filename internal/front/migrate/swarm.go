@@ -38,17 +38,18 @@ const joinTime = time.Minute
 
 // formSwarm creates the swarm unless a host has it, and makes all hosts its nodes.
 func (m *migration) formSwarm(ctx context.Context) (*creator, error) {
-	founder, most := m.managers()[0], 0
+	founder, mostNodes := m.managers()[0], 0
 	for _, n := range m.managers() {
 		got, err := n.Skep().Info(ctx, client.InfoOptions{})
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", n.Name, err)
 		}
-		if s := got.Info.Swarm; s.ControlAvailable && max(s.Nodes, 1) > most { // a host that was lost may have begun another
-			founder, most = n, max(s.Nodes, 1)
+		// The largest swarm wins: a host that was lost during an earlier attempt may have created another.
+		if s := got.Info.Swarm; s.ControlAvailable && max(s.Nodes, 1) > mostNodes {
+			founder, mostNodes = n, max(s.Nodes, 1)
 		}
 	}
-	if most == 0 {
+	if mostNodes == 0 {
 		o := m.initOptions()
 		o.DataPathAddr = founder.DataPathAddr
 		o.ListenAddr, o.AdvertiseAddr = founder.addresses()
@@ -74,11 +75,11 @@ func (m *migration) formSwarm(ctx context.Context) (*creator, error) {
 		}
 	}
 	return c, inParallel(m.present(), func(n *node) error {
-		return about("node", n.Name, hosts.Await(ctx, joinTime, func(ctx context.Context) error { return c.settleNode(ctx, n) }))
+		return about("node", n.Name, hosts.Await(ctx, joinTime, func(ctx context.Context) error { return c.restoreNodeSpec(ctx, n) }))
 	})
 }
 
-// join has a host join unless it is one of the members, and returns the id of its node.
+// join makes a host join the founder's swarm unless it is one of the members, and returns the id of its node.
 func (n *node) join(ctx context.Context, founder *node, tokens swarm.JoinTokens, members []swarm.Node) (string, error) {
 	got, err := n.Skep().Info(ctx, client.InfoOptions{})
 	self := got.Info.Swarm
@@ -101,8 +102,8 @@ func (n *node) join(ctx context.Context, founder *node, tokens swarm.JoinTokens,
 	return got.Info.Swarm.NodeID, err
 }
 
-// settleNode gives a ready node the spec that it had in Docker.
-func (c *creator) settleNode(ctx context.Context, n *node) error {
+// restoreNodeSpec gives a ready node the spec that it had in Docker.
+func (c *creator) restoreNodeSpec(ctx context.Context, n *node) error {
 	got, err := c.api.NodeInspect(ctx, c.nodeIDs[n.ID], client.NodeInspectOptions{})
 	switch {
 	case err != nil || n.phase == serving:

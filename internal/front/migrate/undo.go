@@ -47,8 +47,8 @@ func (m *migration) planUndo(ctx context.Context) error {
 		return err
 	case first.phase == finished || m.isClosed():
 		return errors.New("there is no way back: `skep migrate finish` has taken volumes from Docker")
-	case m.Swarm != nil && time.Now().After(m.wayBack()):
-		return fmt.Errorf("there is no way back: a certificate of Docker has expired on %s", m.wayBack().Format(day))
+	case m.Swarm != nil && time.Now().After(m.undoDeadline()):
+		return fmt.Errorf("there is no way back: a certificate of Docker has expired on %s", m.undoDeadline().Format(dateLayout))
 	}
 	if err := m.loadUnlockKey(); err != nil {
 		return err
@@ -60,15 +60,15 @@ func (m *migration) planUndo(ctx context.Context) error {
 // goBack is the undo after a switch that has failed. It leaves out hosts that do not answer, unless their tasks could be
 // writing to volumes that others reach.
 func (m *migration) goBack(ctx context.Context) error {
-	lost := each(m.present(), func(n *node) error {
+	errUnreachable := each(m.present(), func(n *node) error {
 		_, err := n.Run(ctx, apiTime, nil, remoteScript, "facts")
 		if err != nil && !m.sharesVolumes() {
 			n.host = nil
 		}
 		return err
 	})
-	if lost != nil && (m.sharesVolumes() || len(m.managers()) == 0) {
-		return withHint(ctx, lost, "Services are down. Docker is not started without that host, since it is the only manager or may be\n"+
+	if errUnreachable != nil && (m.sharesVolumes() || len(m.managers()) == 0) {
+		return withHint(ctx, errUnreachable, "Services are down. Docker is not started without that host, since it is the only manager or may be\n"+
 			"using a shared volume. Start it, and go on with "+m.command("run")+" or "+m.command("undo")+
 			". If it is off and stays off, add --without and its name.")
 	}
@@ -85,11 +85,11 @@ func (m *migration) undo(ctx context.Context) error {
 	if m.Swarm != nil {
 		w.manager = m.managers()[0].docker
 	}
-	var missing error
+	var errNotServing error
 	err := m.switchBack(limited, w.manager, todo)
 	if err == nil {
 		m.say("Waiting until Docker serves.")
-		if _, missing = w.await(limited, m.Timeout); missing == nil && m.Swarm != nil {
+		if _, errNotServing = w.await(limited, m.Timeout); errNotServing == nil && m.Swarm != nil {
 			err = m.constrain(limited, w.manager, func(n *node) bool { return n.host == nil })
 			m.reportMoved(limited, w.manager)
 		}
@@ -100,8 +100,8 @@ func (m *migration) undo(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return withHint(ctx, err, "The way back is not complete, and services may be down. Go on with "+m.command("undo")+".")
-	case missing != nil:
-		return withHint(ctx, missing, "Docker runs on the hosts. Services with one replica and a mount keep a constraint for the node with their data.")
+	case errNotServing != nil:
+		return withHint(ctx, errNotServing, "Docker runs on the hosts. Services with one replica and a mount keep a constraint for the node with their data.")
 	}
 	m.say("Docker serves.")
 	return nil
@@ -109,7 +109,7 @@ func (m *migration) undo(ctx context.Context) error {
 
 // switchBack removes skep's work from the hosts, and only then starts Docker. manager is nil without a swarm.
 func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo []*node) error {
-	if err := enter(ctx, todo, undoing); err != nil {
+	if err := enterPhase(ctx, todo, undoing); err != nil {
 		return err
 	}
 	m.say("Stopping skep's tasks and containers.")
@@ -135,7 +135,7 @@ func (m *migration) switchBack(ctx context.Context, manager *client.Client, todo
 
 // endUndo removes the inventory, unless a host is left to undo.
 func (m *migration) endUndo(ctx context.Context, todo []*node) error {
-	if err := enter(ctx, todo, undone); err != nil {
+	if err := enterPhase(ctx, todo, undone); err != nil {
 		return err
 	}
 	if absent := only(m.Nodes, func(n *node) bool { return n.host == nil }); len(absent) > 0 {
@@ -214,7 +214,7 @@ func removeContainers(ctx context.Context, api *client.Client) error {
 		if err == nil {
 			_, err = api.ContainerRemove(ctx, c.ID, client.ContainerRemoveOptions{})
 		}
-		if errdefs.IsNotFound(err) || errdefs.IsConflict(err) { // the agent is removing it; a volume that stays in use is not returned
+		if errdefs.IsNotFound(err) || errdefs.IsConflict(err) { // the agent is removing it; a volume that stays in use is not returned to Docker
 			return nil
 		}
 		return about("container", c.ID, err)
@@ -235,13 +235,14 @@ func (m *migration) startDocker(ctx context.Context, n *node) error {
 	})
 }
 
-// restartContainers has those of Docker's containers run that ran before the switch. One in an overlay network needs the swarm.
+// restartContainers starts the containers of Docker that ran before the switch. It retries, since a container in an
+// overlay network starts only once the swarm is back.
 func (n *node) restartContainers(ctx context.Context) error {
 	for _, c := range n.movedContainers() {
 		err := hosts.Await(ctx, joinTime, func(ctx context.Context) (err error) {
 			if c.State.Running {
 				_, err = n.docker.ContainerStart(ctx, c.ID, client.ContainerStartOptions{})
-			} else if c.HostConfig.RestartPolicy.IsAlways() { // the daemon has started it
+			} else if c.HostConfig.RestartPolicy.IsAlways() { // it was stopped before, and the daemon's start has started it
 				_, err = n.docker.ContainerStop(ctx, c.ID, client.ContainerStopOptions{})
 			}
 			return err

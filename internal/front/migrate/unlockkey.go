@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// Only a Docker that runs tells its unlock key, and the user may have lost it. On the hosts it would defeat autolock, so
-// the client keeps it.
+// Only a running Docker returns its unlock key, and the user may have lost it. Storing the key on the hosts would defeat
+// autolock, so the client stores it.
 
 func (m *migration) isLocked() bool {
 	return m.Swarm != nil && m.Swarm.Spec.EncryptionConfig.AutoLockManagers

@@ -27,7 +27,7 @@ type watch struct {
 	manager *client.Client // nil if services do not count
 
 	firstSeen map[string]time.Time // by task, or by start of a container
-	newest    time.Time            // of those that the last check has counted
+	newest    time.Time            // the latest firstSeen among those that the last check has found steady
 }
 
 // await waits until everything serves, and returns since when it does.
@@ -92,7 +92,8 @@ func (w *watch) checkServices(ctx context.Context) error {
 	return err
 }
 
-// runningTasks returns the tasks whose containers run. A restarted manager shows those from before until their nodes report.
+// runningTasks returns the tasks whose containers run. It asks the nodes, because a restarted manager shows earlier
+// tasks as running until their nodes report.
 func (w *watch) runningTasks(ctx context.Context) (map[string]bool, error) {
 	alive := map[string]bool{}
 	for _, n := range only(w.Nodes, func(n *node) bool { return n.host != nil }) {
@@ -114,15 +115,15 @@ func (w *watch) checkContainers(ctx context.Context, n *node) (failed error) {
 		}
 		got, err := w.engine(n).ContainerInspect(ctx, nameOf(before), client.ContainerInspectOptions{})
 		wasHealthy := before.State.Health != nil && before.State.Health.Status == container.Healthy
-		switch now := got.Container.State; {
+		switch state := got.Container.State; {
 		case err != nil:
-		case now == nil:
+		case state == nil:
 			err = errors.New("it has no state")
-		case !now.Running || now.Restarting:
-			err = fmt.Errorf("it is %s, with exit code %d %s", now.Status, now.ExitCode, now.Error)
-		case wasHealthy && now.Health != nil && now.Health.Status != container.Healthy:
-			err = fmt.Errorf("it is %s", now.Health.Status)
-		case !w.isSteady(got.Container.ID + now.StartedAt):
+		case !state.Running || state.Restarting:
+			err = fmt.Errorf("it is %s, with exit code %d %s", state.Status, state.ExitCode, state.Error)
+		case wasHealthy && state.Health != nil && state.Health.Status != container.Healthy:
+			err = fmt.Errorf("it is %s", state.Health.Status)
+		case !w.isSteady(got.Container.ID + state.StartedAt):
 			err = fmt.Errorf("it has just started, after %s", count(got.Container.RestartCount, "restart"))
 		}
 		failed = errors.Join(failed, about("container", nameOf(before), err))

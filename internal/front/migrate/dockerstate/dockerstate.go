@@ -123,7 +123,7 @@ func dataKeys(file []byte, unlockKey string) (keys [][]byte, err error) {
 	if block == nil || block.Headers["raft-dek"] == "" {
 		return nil, errors.New(keyFile + " has no key for the state")
 	}
-	unlock, _ := base64.RawStdEncoding.DecodeString(strings.TrimPrefix(unlockKey, "SWMKEY-1-")) // a wrong one opens nothing
+	unlock, _ := base64.RawStdEncoding.DecodeString(strings.TrimPrefix(unlockKey, "SWMKEY-1-")) // a malformed key gives ErrLocked below
 	for _, header := range []string{"raft-dek", "raft-dek-pending"} {
 		if block.Headers[header] == "" {
 			continue

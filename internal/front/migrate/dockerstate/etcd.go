@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// etcd's own packages repair a log that they read, and link its server.
+// This file parses etcd's formats itself, because etcd's own packages repair a log that they read, and would link
+// etcd's server into the program.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -29,7 +30,7 @@ type raftLog struct {
 	commit  uint64
 }
 
-// readLog reads the segments. The last one ends at its first damaged record, since it may have been copied in a write.
+// readLog reads the segments. The last one ends at its first damaged record, since it may have been copied during a write.
 func readLog(segments [][]byte) (log raftLog, err error) {
 	for i, segment := range segments {
 		if err := log.read(segment); err != nil && i < len(segments)-1 {
