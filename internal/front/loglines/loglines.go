@@ -33,9 +33,9 @@ type Format struct {
 // Read calls yield for each line of a stream that was requested with timestamps.
 func (f Format) Read(r io.Reader, yield func(Line) error) error {
 	var last time.Time
-	to := func(errors bool) *lines {
+	newWriter := func(isStderr bool) *lines {
 		return &lines{yield: func(text string, more bool) error {
-			line := Line{Time: last, Text: text, Errors: errors, More: more}
+			line := Line{Time: last, Text: text, Errors: isStderr, More: more}
 			stamp, rest, _ := strings.Cut(text, " ")
 			if at, err := time.Parse(time.RFC3339Nano, stamp); err == nil {
 				last, line.Time, line.Stamp, line.Text = at, at, stamp, rest
@@ -46,7 +46,7 @@ func (f Format) Read(r io.Reader, yield func(Line) error) error {
 			return yield(line)
 		}}
 	}
-	out, errs := to(false), to(true)
+	out, errs := newWriter(false), newWriter(true)
 	var err error
 	if f.Raw {
 		_, err = io.Copy(out, r)

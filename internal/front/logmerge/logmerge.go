@@ -48,7 +48,7 @@ func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool,
 		if err != nil {
 			return false, err
 		}
-		h.within = h.next.More
+		h.midLine = h.next.More
 		if line, ok := <-h.Lines; ok {
 			h.next = line
 			heap.Fix(&heads, 0)
@@ -67,8 +67,8 @@ func Merge[T any](sources []Source[T], last int, yield func(T) error) (cut bool,
 // head is a source with its next line.
 type head[T any] struct {
 	Source[T]
-	next   Line[T]
-	within bool // next continues the line before
+	next    Line[T]
+	midLine bool // next continues the line before
 }
 
 // queue implements heap.Interface, with the line that comes next in front.
@@ -77,8 +77,8 @@ type queue[T any] []*head[T]
 func (q queue[T]) Len() int      { return len(q) }
 func (q queue[T]) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q queue[T]) Less(i, j int) bool {
-	if q[i].within != q[j].within {
-		return q[i].within
+	if q[i].midLine != q[j].midLine {
+		return q[i].midLine
 	}
 	return cmp.Or(q[i].next.Time.Compare(q[j].next.Time), strings.Compare(q[i].Key, q[j].Key)) < 0
 }
@@ -96,11 +96,11 @@ func (q *queue[T]) Pop() any {
 
 // tail keeps the last lines.
 type tail[T any] struct {
-	last  int
+	last  int // number of lines to keep
 	lines []Line[T]
 	whole int // number of complete lines
 	size  int
-	cut   bool
+	cut   bool // lines that were asked for were dropped because of MaxTailBytes
 }
 
 func (t *tail[T]) add(l Line[T]) {

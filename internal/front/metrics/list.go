@@ -22,7 +22,7 @@ var (
 	nodeInfo    = &metric{"swarm_node_info", gauge, []string{"swarm_id", "node_id"}, "Information related to the swarm"}
 	nodeManager = &metric{"swarm_node_manager", gauge, nil, "Whether this node is a manager or not"}
 
-	leads         = &metric{"swarm_manager_leader", gauge, nil, "Indicates if this manager node is a leader"}
+	isLeader      = &metric{"swarm_manager_leader", gauge, nil, "Indicates if this manager node is a leader"}
 	nodes         = &metric{"swarm_manager_nodes", gauge, []string{"state"}, "The number of nodes"}
 	tasks         = &metric{"swarm_manager_tasks_total", gauge, []string{"state"}, "The number of tasks in the cluster object store"}
 	services      = &metric{"swarm_manager_services_total", gauge, nil, "The number of services in the cluster object store"}
@@ -33,12 +33,12 @@ var (
 	snapshots     = &metric{"swarm_raft_snapshot_latency_seconds", histogram, nil, "Raft snapshot create latency."}
 	schedulingLag = &metric{"swarm_dispatcher_scheduling_delay_seconds", histogram, nil, "Scheduling delay is the time a task takes to go from NEW to RUNNING state."}
 
-	condition       = &metric{"skep_condition", gauge, []string{"condition", "level", "about"}, "1 for each problem of this host, as in the warnings of skep info"}
-	certificateEnds = &metric{"skep_node_certificate_expiry_timestamp_seconds", gauge, nil, "Expiry of this node's certificate, which is renewed before"}
-	managers        = &metric{"skep_managers", gauge, []string{"reachable"}, "Number of managers in the Raft group, as seen by this one"}
-	logIndex        = &metric{"skep_state_index", counter, nil, "Index of the last log entry that this manager has applied"}
-	tasksWanted     = &metric{"skep_service_tasks_wanted", gauge, []string{"service"}, "Number of tasks that the service should have"}
-	tasksRunning    = &metric{"skep_service_tasks_running", gauge, []string{"service"},
+	condition         = &metric{"skep_condition", gauge, []string{"condition", "level", "about"}, "1 for each problem of this host, as in the warnings of skep info"}
+	certificateExpiry = &metric{"skep_node_certificate_expiry_timestamp_seconds", gauge, nil, "Expiry of this node's certificate, which is renewed before"}
+	managers          = &metric{"skep_managers", gauge, []string{"reachable"}, "Number of managers in the Raft group, as seen by this one"}
+	logIndex          = &metric{"skep_state_index", counter, nil, "Index of the last log entry that this manager has applied"}
+	tasksWanted       = &metric{"skep_service_tasks_wanted", gauge, []string{"service"}, "Number of tasks that the service should have"}
+	tasksRunning      = &metric{"skep_service_tasks_running", gauge, []string{"service"},
 		"Number of tasks of the service that should run, and run on a node that is ready; absent without a leader"}
 
 	processCPU    = &metric{"process_cpu_seconds_total", counter, nil, "Total user and system CPU time spent in seconds."}
@@ -52,8 +52,8 @@ var (
 // all is every metric, in the order of the reference.
 var all = []*metric{
 	engineInfo, engineCPUs, engineMemory, containerStates, containerActions, networkActions, imageActions,
-	healthChecks, healthFailed, eventsLogged, eventListeners, nodeInfo, nodeManager, leads, nodes, tasks,
-	services, networks, secrets, configs, transactions, snapshots, schedulingLag, condition, certificateEnds,
+	healthChecks, healthFailed, eventsLogged, eventListeners, nodeInfo, nodeManager, isLeader, nodes, tasks,
+	services, networks, secrets, configs, transactions, snapshots, schedulingLag, condition, certificateExpiry,
 	managers, logIndex, tasksWanted, tasksRunning, processCPU, processMemory, processFiles, processStart,
 	goroutines, goHeap,
 }

@@ -47,7 +47,7 @@ type Server struct {
 		List(context.Context, engine.ListOptions) ([]container.Summary, error)
 	}
 	Events interface {
-		Counts() (told uint64, listeners int)
+		Counts() (published uint64, listeners int)
 	}
 	// Member is this node's membership in a swarm.
 	Member interface {
@@ -145,8 +145,8 @@ func (s *Server) engine(ctx context.Context, p *page) error {
 	p.times(imageActions, s.Measured.Times(counters.Images))
 	p.put(healthChecks, float64(s.Measured.Events(counters.HealthChecks)))
 	p.put(healthFailed, float64(s.Measured.Events(counters.HealthChecksFailed)))
-	told, listeners := s.Events.Counts()
-	p.put(eventsLogged, float64(told))
+	published, listeners := s.Events.Counts()
+	p.put(eventsLogged, float64(published))
 	p.put(eventListeners, float64(listeners))
 	return nil
 }
@@ -161,8 +161,8 @@ func (s *Server) node(ctx context.Context, p *page) {
 		p.put(nodeInfo, 1, id, info.NodeID)
 	}
 	p.put(nodeManager, boolValue(info.ControlAvailable))
-	if ends := s.Member.Certificate(); !ends.IsZero() {
-		p.put(certificateEnds, float64(ends.Unix()))
+	if expiry := s.Member.Certificate(); !expiry.IsZero() {
+		p.put(certificateExpiry, float64(expiry.Unix()))
 	}
 }
 
@@ -176,7 +176,7 @@ func boolValue(b bool) float64 {
 // manager adds the metrics of the swarm, from this manager's state.
 func (s *Server) manager(api *control.API, p *page) {
 	v := api.Store.View()
-	p.put(leads, boolValue(api.Raft.IsLeader()))
+	p.put(isLeader, boolValue(api.Raft.IsLeader()))
 	reachable, hasLeader := map[bool]int{}, false
 	for _, m := range api.Raft.Members() {
 		reachable[m.Reachable]++
@@ -216,9 +216,9 @@ var states = []cluster.State{
 // services counts tasks, in total and for each service. Without a leader no node reports its tasks, so the
 // metrics of their states are left out.
 func (s *Server) services(v store.View, hasLeader bool, p *page) {
-	in, wanted, running := map[cluster.State]int{}, map[string]int{}, map[string]int{}
+	byState, wanted, running := map[cluster.State]int{}, map[string]int{}, map[string]int{}
 	for _, t := range v.Tasks() {
-		in[t.Status.Outcome()]++
+		byState[t.Status.Outcome()]++
 		if t.Desired == cluster.StateRunning {
 			wanted[t.ServiceID]++
 			if n := v.Node(t.NodeID); t.Status.Outcome() == cluster.StateRunning && n != nil && n.Status.State == swarm.NodeStateReady {
@@ -238,7 +238,7 @@ func (s *Server) services(v store.View, hasLeader bool, p *page) {
 		return
 	}
 	for _, state := range states {
-		p.put(tasks, float64(in[state]), state.String())
+		p.put(tasks, float64(byState[state]), state.String())
 	}
 	for _, svc := range all {
 		p.put(tasksRunning, float64(running[svc.ID]), svc.Spec.Name)

@@ -41,7 +41,7 @@ func (p *page) put(m *metric, value float64, labels ...string) {
 // times adds durations, by action if the metric has a label for it.
 func (p *page) times(m *metric, all []counters.Times) {
 	if len(all) == 0 && len(m.labels) == 0 {
-		all = []counters.Times{{}}
+		all = []counters.Times{{}} // an empty histogram, so that the metric is there before its first observation
 	}
 	for _, t := range all {
 		h := promtext.Histogram{Bounds: counters.Bounds[:], Buckets: t.Buckets[:], Count: t.Count, Sum: t.Sum}

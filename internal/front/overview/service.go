@@ -21,7 +21,7 @@ type Mark string
 // Marks.
 const (
 	Good Mark = "ok"
-	Busy Mark = "busy" // on its way
+	Busy Mark = "busy" // in transition, such as starting or updating
 	Bad  Mark = "bad"
 	Off  Mark = "off" // not meant to run
 )
@@ -91,12 +91,12 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, condition string) Service 
 	if c := svc.Spec.TaskTemplate.ContainerSpec; c != nil {
 		s.Image = ShortImage(c.Image)
 	}
-	var now string
+	var activity string
 	if lacksTasks(svc) {
-		s.Why, now = stack.Progress(svc, tasks)
+		s.Why, activity = stack.Progress(svc, tasks)
 	}
 	if strings.HasPrefix(s.Why, cluster.WaitsFor) || s.Why == "is "+cluster.WaitsForMove { // nothing has failed
-		s.Why, now = "", s.Why
+		s.Why, activity = "", s.Why
 	}
 	update, st := cmp.Or(svc.UpdateStatus, &swarm.UpdateStatus{}), cmp.Or(svc.ServiceStatus, &swarm.ServiceStatus{})
 	s.Why = cmp.Or(condition, s.Why)
@@ -121,9 +121,9 @@ func ServiceOf(svc swarm.Service, tasks []swarm.Task, condition string) Service 
 	case update.Message == cluster.WaitsForSchedule && st.RunningTasks == 0:
 		s.Mark, s.Word = Off, cluster.WaitsForSchedule
 	case s.Job:
-		s.Mark, s.Word = Busy, cmp.Or(now, "job runs")
+		s.Mark, s.Word = Busy, cmp.Or(activity, "job runs")
 	case have < want:
-		s.Mark, s.Word = Busy, cmp.Or(now, "starting")
+		s.Mark, s.Word = Busy, cmp.Or(activity, "starting")
 	case update.State == swarm.UpdateStateUpdating:
 		s.Mark, s.Word = Busy, "updating"
 	case want == 0:

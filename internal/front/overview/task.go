@@ -22,7 +22,7 @@ func TaskOf(t swarm.Task, service swarm.ServiceSpec, node string) Task {
 	out := Task{Name: cmp.Or(service.Name, t.ServiceID, "container"), Current: Current(t)}
 	if node = cmp.Or(node, t.NodeID); t.Slot != 0 {
 		out.Name += "." + strconv.Itoa(t.Slot)
-	} else if node != "" && service.Mode.ReplicatedJob == nil { // whose first slot is 0
+	} else if node != "" && service.Mode.ReplicatedJob == nil { // a replicated job's slots begin at 0
 		out.Name += "." + node
 	}
 	out.Word, out.Why = string(t.Status.State), t.Status.Err

@@ -34,16 +34,16 @@ type Sender struct {
 	header http.Header
 }
 
-// idle is the time for which a Sender keeps a connection.
-const idle = time.Minute
+// idleTimeout is the time for which a Sender keeps a connection.
+const idleTimeout = time.Minute
 
 // New returns a Sender.
 func New(api client.APIClient) *Sender { return newSender(api, true) }
 
-func newSender(api client.APIClient, keep bool) *Sender {
+func newSender(api client.APIClient, keepAlive bool) *Sender {
 	dial := api.Dialer()
 	return &Sender{api: api, http: http.Client{Transport: &http.Transport{
-		DisableKeepAlives: !keep, IdleConnTimeout: idle,
+		DisableKeepAlives: !keepAlive, IdleConnTimeout: idleTimeout,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 	}}}
 }
@@ -72,7 +72,7 @@ func (s *Sender) Do(ctx context.Context, method, path string, query url.Values, 
 		addCustomHeaders(req.Header)
 	}
 	maps.Copy(req.Header, s.header)
-	if _, inMemory := body.(*bytes.Reader); inMemory { // others are archives
+	if _, inMemory := body.(*bytes.Reader); inMemory { // other bodies are archives
 		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := s.http.Do(req)

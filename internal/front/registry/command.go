@@ -59,7 +59,7 @@ func Command(docker command.Cli) *cobra.Command {
 			return r.login(ctx, docker.ConfigFile(), names)
 		})
 	login.Long, login.Args = loginHelp, cobra.ArbitraryArgs
-	add("ca", "Print the CA certificate of the registry", func(ctx context.Context, r *registry, _ []string) error { return r.authority(ctx) })
+	add("ca", "Print the CA certificate of the registry", func(ctx context.Context, r *registry, _ []string) error { return r.printCA(ctx) })
 	add("stop", "Stop the registry and keep its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, false) })
 	add("rm", "Remove the registry and its images", func(ctx context.Context, r *registry, _ []string) error { return r.stop(ctx, true) })
 	return top

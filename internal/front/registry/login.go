@@ -58,8 +58,8 @@ func (r *registry) login(ctx context.Context, config *configfile.ConfigFile, at 
 	return nil
 }
 
-// authority prints the certificate of the CA that signed the registry's.
-func (r *registry) authority(ctx context.Context) error {
+// printCA prints the certificate of the CA that signed the registry's.
+func (r *registry) printCA(ctx context.Context) error {
 	if err := r.refuseWorker(); err != nil {
 		return err
 	}

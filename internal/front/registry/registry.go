@@ -42,6 +42,7 @@ func open(ctx context.Context, api client.APIClient, out io.Writer) (*registry, 
 	return &registry{api: api, out: out, info: r.Info}, nil
 }
 
+// inSwarm reports whether the host is a manager. It is false on a worker.
 func (r *registry) inSwarm() bool { return r.info.Swarm.ControlAvailable }
 
 // worker reports whether the host is a worker, which cannot manage services.
@@ -61,7 +62,7 @@ func (r *registry) refuseWorker() error {
 func (r *registry) access(ctx context.Context) (names []string, ca string, err error) {
 	s, err := r.api.SecretInspect(ctx, accessSecret, client.SecretInspectOptions{})
 	if errdefs.IsNotFound(err) {
-		return nil, "", missing()
+		return nil, "", noRegistryError()
 	}
 	if err != nil {
 		return nil, "", err
@@ -70,7 +71,7 @@ func (r *registry) access(ctx context.Context) (names []string, ca string, err e
 	return o.Registry, o.RegistryCA, nil
 }
 
-func missing() error {
+func noRegistryError() error {
 	return errs.NotFoundf("there is no registry; start one with: skep registry start")
 }
 

@@ -18,7 +18,7 @@ func (r *registry) ownHosts() []string {
 	return []string{"localhost", "127.0.0.1", r.info.Swarm.NodeAddr, r.info.Name}
 }
 
-// rejoined returns the node that the registry's host is now, after its node with the id former has gone, or nil.
+// rejoined returns the new node of the registry's host, if its node with the id former is down or removed, or nil.
 // moved is set if the host has another address than the registry's certificate.
 func (r *registry) rejoined(ctx context.Context, former string) (node *swarm.Node, moved bool, err error) {
 	names, _, err := r.access(ctx)

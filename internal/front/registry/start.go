@@ -78,7 +78,7 @@ func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, e
 	if err != nil {
 		return false, err
 	}
-	why, orphaned, err := r.diagnose(ctx, s.Service.Spec)
+	reason, orphaned, err := r.diagnose(ctx, s.Service.Spec)
 	if err != nil {
 		return false, err
 	}
@@ -94,10 +94,10 @@ func (r *registry) takeOver(ctx context.Context, custom bool) (continued bool, e
 	case host != nil:
 		fmt.Fprintln(r.out, "Replacing the swarm's previous registry. Its images are on this host and are kept.")
 	case orphaned:
-		fmt.Fprintf(r.out, "Replacing the swarm's previous registry. Its images are lost: %s.\n", why)
-	case why != "":
+		fmt.Fprintf(r.out, "Replacing the swarm's previous registry. Its images are lost: %s.\n", reason)
+	case reason != "":
 		return false, errs.Conflictf("the swarm has a registry already, which does not answer: %s; to create a new one here, "+
-			"without its images, first run: skep registry stop", why)
+			"without its images, first run: skep registry stop", reason)
 	default:
 		return false, errs.Conflictf("the swarm has a registry already; see: skep registry status")
 	}
@@ -111,7 +111,8 @@ func (r *registry) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tar, err := xz.NewReader(archive, 0) // earlier daemons may read only the first of its streams
+	// The client decompresses the archive, since earlier daemons may read only the first of its xz streams.
+	tar, err := xz.NewReader(archive, 0) // 0: the default limit of the dictionary
 	if err != nil {
 		return fmt.Errorf("image %s: %w", image, err)
 	}
@@ -165,22 +166,22 @@ func containerAt(c container.InspectResponse) string {
 // startService creates the registry service of a swarm. Its task runs on this node, which has the
 // volume. The port is published on all nodes, and only daemons of the swarm have access.
 func (r *registry) startService(ctx context.Context, port uint16, hosts []string) error {
-	own, clientPEM, ca, err := issue(hosts)
+	serverPEM, clientPEM, ca, err := issue(hosts)
 	if err != nil {
 		return err
 	}
 	if err := r.dropSecrets(ctx); err != nil { // left by a start that was interrupted
 		return err
 	}
-	secret, err := r.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: swarm.SecretSpec{Annotations: swarm.Annotations{Name: name}, Data: own}})
+	secret, err := r.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: swarm.SecretSpec{Annotations: swarm.Annotations{Name: name}, Data: serverPEM}})
 	if err != nil {
 		return err
 	}
-	at := make([]string, len(hosts))
+	addresses := make([]string, len(hosts))
 	for i, h := range hosts {
-		at[i] = hostPort(h, port)
+		addresses[i] = hostPort(h, port)
 	}
-	if _, err := r.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: accessSpec(at, clientPEM, ca)}); err != nil {
+	if _, err := r.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: accessSpec(addresses, clientPEM, ca)}); err != nil {
 		return err
 	}
 	one := uint64(1)
@@ -204,10 +205,10 @@ func (r *registry) startService(ctx context.Context, port uint16, hosts []string
 }
 
 // accessSpec returns the secret that tells all nodes how to reach the registry at its names.
-func accessSpec(at []string, clientPEM, ca []byte) swarm.SecretSpec {
+func accessSpec(addresses []string, clientPEM, ca []byte) swarm.SecretSpec {
 	return swarm.SecretSpec{
 		Annotations: swarm.Annotations{Name: accessSecret, Labels: map[string]string{
-			labels.Registry: strings.Join(at, ","), labels.RegistryCA: string(ca),
+			labels.Registry: strings.Join(addresses, ","), labels.RegistryCA: string(ca),
 		}},
 		Data: clientPEM,
 	}
@@ -220,7 +221,7 @@ const (
 
 // awaitTask waits until the service's task runs. After ctx has ended, the error says why it does not.
 func (r *registry) awaitTask(ctx context.Context) error {
-	why := "no task yet"
+	reason := "no task yet"
 	for {
 		tasks, err := r.api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", name).Add("desired-state", "running", "ready")})
 		if err != nil && ctx.Err() == nil {
@@ -231,13 +232,13 @@ func (r *registry) awaitTask(ctx context.Context) error {
 				return nil
 			}
 			if t.Status.Err != "" {
-				why = t.Status.Err
+				reason = t.Status.Err
 			}
 		}
 		select {
 		case <-time.After(pollInterval):
 		case <-ctx.Done():
-			return errs.Unavailablef("the registry does not run yet: %s; see: skep service ps %s", why, name)
+			return errs.Unavailablef("the registry does not run yet: %s; see: skep service ps %s", reason, name)
 		}
 	}
 }

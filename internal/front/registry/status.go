@@ -55,7 +55,7 @@ func (r *registry) status(ctx context.Context) error {
 	if node, err := r.api.NodeInspect(ctx, nodeOf(s.Service.Spec), client.NodeInspectOptions{}); err == nil {
 		fmt.Fprintf(r.out, "Its images are on node %s, in the volume %s.\n", node.Node.Description.Hostname, name)
 	}
-	r.usage(names[0])
+	r.printUsage(names[0])
 	fmt.Fprintf(r.out, "\nTo let other programs of this user in, as docker manifest, crane and skopeo: skep registry login\n")
 	return nil
 }
@@ -64,7 +64,7 @@ func (r *registry) status(ctx context.Context) error {
 func (r *registry) ownStatus(ctx context.Context) error {
 	c, err := r.api.ContainerInspect(ctx, name, client.ContainerInspectOptions{})
 	if errdefs.IsNotFound(err) {
-		return missing()
+		return noRegistryError()
 	}
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (r *registry) ownStatus(ctx context.Context) error {
 	}
 	at := containerAt(c.Container)
 	fmt.Fprintf(r.out, "This host has a registry, which only the host itself reaches: %s\n", at)
-	r.usage(at)
+	r.printUsage(at)
 	return nil
 }
 
@@ -109,6 +109,6 @@ func (r *registry) diagnose(ctx context.Context, s swarm.ServiceSpec) (reason st
 	return reason, false, nil
 }
 
-func (r *registry) usage(at string) {
+func (r *registry) printUsage(at string) {
 	fmt.Fprintf(r.out, "\n    skep tag app %[1]s/app\n    skep push %[1]s/app\n", at)
 }

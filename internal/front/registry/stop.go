@@ -11,8 +11,8 @@ import (
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// stop removes the registry and, if images is set, also its images.
-func (r *registry) stop(ctx context.Context, images bool) error {
+// stop removes the registry and, if removeImages is set, also its images.
+func (r *registry) stop(ctx context.Context, removeImages bool) error {
 	if err := r.refuseWorker(); err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (r *registry) stop(ctx context.Context, images bool) error {
 		return err
 	}
 	switch {
-	case !images:
+	case !removeImages:
 		return nil
 	case node != r.info.Swarm.NodeID:
 		return errs.Conflictf("its images are still on node %s; there, type: skep volume rm %s", node, name)

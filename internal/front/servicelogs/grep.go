@@ -49,11 +49,12 @@ func (m *matcher) add(e Entry) error {
 	if m.pattern == nil {
 		return m.yield(e)
 	}
-	stream := 0
+	stream := 0 // the index into parts and text
 	if e.Stream == "stderr" {
 		stream = 1
 	}
 	m.parts[stream], m.text[stream] = append(m.parts[stream], e), append(m.text[stream], e.Line...)
+	// Wait for the rest of the line, unless it has reached the limit of bytes or of parts.
 	if e.Partial && len(m.text[stream]) < maxMatched && len(m.parts[stream]) < maxMatched>>10 {
 		return nil
 	}
@@ -68,6 +69,7 @@ func (m *matcher) flush() error {
 	return m.endLine(1)
 }
 
+// endLine yields the buffered parts of a line if it matches. stream is 0 for stdout and 1 for stderr.
 func (m *matcher) endLine(stream int) error {
 	parts, text := m.parts[stream], m.text[stream]
 	m.parts[stream], m.text[stream] = parts[:0], text[:0]
@@ -98,16 +100,16 @@ func (read readFunc) matching(pattern *regexp.Regexp) readFunc {
 
 // search yields the last lines of a log that match a pattern, and with Follow all that match afterwards.
 func search(ctx context.Context, read readFunc, pattern *regexp.Regexp, opts engine.LogsOptions, last int, yield func(Entry) error) error {
-	past, next := opts, opts
-	past.Follow = false
-	noting := readFunc(func(ctx context.Context, opts engine.LogsOptions, yield func(Entry) error) error {
+	pastOpts, followOpts := opts, opts
+	pastOpts.Follow = false
+	readAndAdvance := readFunc(func(ctx context.Context, opts engine.LogsOptions, yield func(Entry) error) error {
 		return read(ctx, opts, func(e Entry) error {
-			next.Since = e.Time.Add(time.Nanosecond)
+			followOpts.Since = e.Time.Add(time.Nanosecond)
 			return yield(e)
 		})
 	})
-	if err := merge(ctx, []readFunc{noting.matching(pattern)}, past, last, yield); err != nil || !opts.Follow {
+	if err := merge(ctx, []readFunc{readAndAdvance.matching(pattern)}, pastOpts, last, yield); err != nil || !opts.Follow {
 		return err
 	}
-	return read.matching(pattern)(ctx, next, yield)
+	return read.matching(pattern)(ctx, followOpts, yield)
 }

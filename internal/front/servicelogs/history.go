@@ -23,8 +23,8 @@ var errCut = errs.Unavailablef("warning: incomplete log stream: the lines that w
 // taskID matches what a node may name as the task of a kept log. Clients print it.
 var taskID = regexp.MustCompile(`^[a-z0-9]{1,64}$`)
 
-// merge yields the entries of several logs by time, or only so many last lines if last is not negative. The logs come
-// in their order where times are equal.
+// merge yields the entries of several logs by time, or only that many lines from the end if last is not negative.
+// Entries with equal times come in the order of reads.
 func merge(ctx context.Context, reads []readFunc, opts engine.LogsOptions, last int, yield func(Entry) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -90,9 +90,10 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 			continue
 		}
 		reads = append(reads, func(ctx context.Context, _ engine.LogsOptions, yield func(Entry) error) error {
-			all := swarm.Task{NodeID: n.ID, ServiceID: service}
-			_, err := r.read(ctx, all, r.request(all), func(e Entry) bool {
+			former := swarm.Task{NodeID: n.ID, ServiceID: service} // without an ID: the node's kept logs of the service
+			_, err := r.read(ctx, former, r.request(former), func(e Entry) bool {
 				e.Former = true
+				// Skip the entries of tasks that are read above, and those with a malformed task id.
 				return listed[e.TaskID] || !taskID.MatchString(e.TaskID) || yield(e) == nil
 			})
 			// A node that is gone may never have had a task of the service, and one of 1.0.0 keeps no logs.

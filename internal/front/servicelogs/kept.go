@@ -65,7 +65,7 @@ func lanes(logs []keptlog.Log) (all [][]keptlog.Log) {
 		case i >= 0:
 		case len(all) < maxLanes:
 			i, all = len(all), append(all, nil)
-		default: // its lines come late
+		default: // no lane is free: share one, although its lines then come out of order
 			i = n % maxLanes
 		}
 		all[i] = append(all[i], l)

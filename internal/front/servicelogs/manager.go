@@ -94,7 +94,7 @@ func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, h
 	}
 	ended := make(chan error, 1)
 	go func() {
-		ended <- read.all(ctx, sel)
+		ended <- read.readAll(ctx, sel)
 		close(read.entries)
 	}()
 	for e := range read.entries {
@@ -128,14 +128,14 @@ func (r *Reader) find(ctx context.Context, service, task string) (sel map[string
 	return map[string]map[string]bool{"service": {s.ID: true}}, c != nil && c.TTY, nil
 }
 
-// reading is one call of Logs. all owns begun; the goroutines it starts only
+// reading is one call of Logs. readAll owns begun; the goroutines it starts only
 // send entries and their results.
 type reading struct {
 	*Reader
 	opts    Options
 	pattern *regexp.Regexp // opts.Grep; nil if that is empty
 	entries chan Entry
-	begun   map[string]bool
+	begun   map[string]bool      // the tasks whose logs are being read or were read to their end
 	until   map[string]time.Time // by task, the time of the last entry that history has read
 }
 
@@ -145,16 +145,16 @@ type result struct {
 	err  error
 }
 
-// all reads the log of every task and, with Follow, of tasks that start later.
-func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error {
+// readAll reads the log of every task and, with Follow, of tasks that start later.
+func (r *reading) readAll(ctx context.Context, sel map[string]map[string]bool) error {
 	results := make(chan result)
 	running, listed := 0, false
 	missing := map[string]bool{}
-	again := time.NewTimer(0)
-	defer again.Stop()
+	poll := time.NewTimer(0)
+	defer poll.Stop()
 	for {
 		select {
-		case <-again.C:
+		case <-poll.C:
 			tasks, err := r.Control.Tasks(ctx, sel)
 			if err != nil && !r.opts.Follow {
 				return err
@@ -169,7 +169,7 @@ func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error
 			}
 			listed = listed || err == nil
 			if r.opts.Follow {
-				again.Reset(pollInterval)
+				poll.Reset(pollInterval)
 			}
 		case res := <-results:
 			running--
@@ -182,8 +182,8 @@ func (r *reading) all(ctx context.Context, sel map[string]map[string]bool) error
 			}
 			return nil
 		}
-		one := len(sel["id"]) > 0 && len(r.begun) > 0 // the log of a single task ends with the task
-		if running == 0 && (one || !r.opts.Follow) {
+		singleTask := len(sel["id"]) > 0 && len(r.begun) > 0 // the log of a single task ends with the task
+		if running == 0 && (singleTask || !r.opts.Follow) {
 			return incomplete(missing)
 		}
 	}
@@ -207,12 +207,12 @@ func incomplete(missing map[string]bool) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	var why []string
+	var reasons []string
 	for node := range missing {
-		why = append(why, fmt.Sprintf("node %s is not available", node))
+		reasons = append(reasons, fmt.Sprintf("node %s is not available", node))
 	}
-	slices.Sort(why)
-	return errs.Unavailablef("warning: incomplete log stream. some logs could not be retrieved for the following reasons: %s", strings.Join(why, ", "))
+	slices.Sort(reasons)
+	return errs.Unavailablef("warning: incomplete log stream. some logs could not be retrieved for the following reasons: %s", strings.Join(reasons, ", "))
 }
 
 // task reads one task's log to its end. With Follow, it reconnects to the node if necessary, and returns when
@@ -241,7 +241,7 @@ func (r *reading) task(ctx context.Context, t swarm.Task, isNew bool) error {
 // other managers read.
 func (r *reading) read(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
 	for tries := 0; ; tries++ {
-		at, err := r.once(ctx, t, req, send)
+		at, err := r.readStream(ctx, t, req, send)
 		if !at.IsZero() {
 			last, tries = at, 0
 			req.Since, req.Tail, req.GrepTail = at.Add(time.Nanosecond), -1, 0
@@ -272,8 +272,8 @@ func (r *reading) request(t swarm.Task) Request {
 	return req
 }
 
-// once reads one stream until it ends or send returns false, and returns the time of the last entry.
-func (r *reading) once(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
+// readStream reads one stream until it ends or send returns false, and returns the time of the last entry.
+func (r *reading) readStream(ctx context.Context, t swarm.Task, req Request, send func(Entry) bool) (last time.Time, err error) {
 	kind, pattern := Kind, r.pattern // a node of 1.0.0 sends all lines
 	if t.ID == "" {
 		kind, pattern = KindKept, nil

@@ -39,8 +39,8 @@ func (r *Reader) Trace(ctx context.Context, task string) (steps []cluster.Step, 
 	if steps, err = r.Control.Steps(ctx, t.ID); err != nil || t.NodeID == "" {
 		return steps, nil, err
 	}
-	more, missing := r.nodeSteps(ctx, t.NodeID, t.ID)
-	return append(steps, more...), missing, nil
+	fromNode, missing := r.nodeSteps(ctx, t.NodeID, t.ID)
+	return append(steps, fromNode...), missing, nil
 }
 
 func (r *Reader) nodeSteps(ctx context.Context, node, task string) (steps []cluster.Step, err error) {

@@ -69,12 +69,12 @@ type done struct {
 // run runs a command of the command line, and shows it with its result.
 func (m *model) run(args ...string) tea.Cmd {
 	m.message = "$ " + m.line(args)
-	before, ended := m.commandDone, make(chan struct{})
+	previous, ended := m.commandDone, make(chan struct{})
 	m.commandDone = ended
-	return func() tea.Msg { // one after the other
+	return func() tea.Msg { // waits for the previous command, so that commands run in order
 		defer close(ended)
-		if before != nil {
-			<-before
+		if previous != nil {
+			<-previous
 		}
 		out, err := m.commands(m.ctx, args...).CombinedOutput()
 		if err == nil {
@@ -85,6 +85,7 @@ func (m *model) run(args ...string) tea.Cmd {
 	}
 }
 
+// line returns the command line with these arguments, as it is shown to the user.
 func (m *model) line(args []string) string { return plain(m.name + " " + strings.Join(args, " ")) }
 
 // confirm runs a command if the user agrees.
@@ -135,7 +136,7 @@ func (m *model) scaleBy(n int) tea.Cmd {
 	return m.scale(s, max(0, int(*s.Spec.Mode.Replicated.Replicas)+n))
 }
 
-// scale changes the number also in the data, so that the next key counts from there.
+// scale scales a service. It also changes the number in the loaded data, so that the next + or - counts from there.
 func (m *model) scale(s *swarm.Service, to int) tea.Cmd {
 	n := uint64(to)
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
@@ -196,10 +197,11 @@ func (m *model) drain() tea.Cmd {
 		return nil
 	}
 	name := r.name
+	// The command needs the id if the name is ambiguous or looks like a flag.
 	if same := func(n swarm.Node) bool { return n.ID != r.id && n.Description.Hostname == r.name }; slices.ContainsFunc(m.data.nodes, same) || strings.HasPrefix(name, "-") {
 		name = r.id
 	}
-	if r.cells[2].text == string(swarm.NodeAvailabilityActive) {
+	if r.cells[2].text == string(swarm.NodeAvailabilityActive) { // the column AVAILABILITY
 		return m.confirm("Move all tasks away from "+r.name+"?", "node", "update", "--availability", "drain", name)
 	}
 	return m.confirm("Run tasks on "+r.name+" again?", "node", "update", "--availability", "active", name)
@@ -232,7 +234,7 @@ func (m *model) shell() tea.Cmd {
 		if output.Len() > 0 && err != nil {
 			return done{plain(strings.TrimSpace(output.String())), true}
 		}
-		if _, exited := err.(*exec.ExitError); err != nil && !exited { // otherwise it is the status of the last command
+		if _, exited := err.(*exec.ExitError); err != nil && !exited { // an ExitError is only the status of the shell's last command
 			return done{err.Error(), true}
 		}
 		return done{text, false}

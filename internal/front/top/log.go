@@ -83,17 +83,17 @@ func (l *logView) follow(ctx context.Context, cmd *exec.Cmd) {
 		}
 	}()
 	go func() {
-		if err := cmd.Run(); err != nil && ctx.Err() == nil && cmd.Process == nil {
+		if err := cmd.Run(); err != nil && ctx.Err() == nil && cmd.Process == nil { // it did not start
 			io.WriteString(out, err.Error()+"\n")
 		}
 		out.Close()
 	}()
-	var all []string
+	var pending []string
 	var due <-chan time.Time
-	for lines != nil || len(all) > 0 {
-		if lines == nil || len(all) >= maxBatch {
-			l.send(ctx, all)
-			all, due = nil, nil
+	for lines != nil || len(pending) > 0 {
+		if lines == nil || len(pending) >= maxBatch {
+			l.send(ctx, pending)
+			pending, due = nil, nil
 			continue
 		}
 		select {
@@ -102,12 +102,12 @@ func (l *logView) follow(ctx context.Context, cmd *exec.Cmd) {
 				lines = nil
 				continue
 			}
-			if all = append(all, line); due == nil {
+			if pending = append(pending, line); due == nil {
 				due = time.After(batchTime)
 			}
 		case <-due:
-			l.send(ctx, all)
-			all, due = nil, nil
+			l.send(ctx, pending)
+			pending, due = nil, nil
 		}
 	}
 }

@@ -47,20 +47,20 @@ type model struct {
 	commands    Command
 	commandDone chan struct{} // closed when the last command has ended
 
-	width, height int
-	views         []*view // the last one is shown
-	data          *data
-	err           error // of the last attempt to read data
-	findings      []overview.Finding
-	wrong         []row // problems
-	events        []events.Message
-	loading       bool // data is being read
-	resting, due  bool // after a read, the next one waits; there was a reason for one
-	help          bool
-	input         *input
-	question      *question
-	message       string // result of the last command
-	failed        bool   // message is an error
+	width, height    int
+	views            []*view // the last one is shown
+	data             *data
+	err              error // of the last attempt to read data
+	findings         []overview.Finding
+	problemRows      []row
+	events           []events.Message
+	loading          bool // data is being read
+	resting, loadDue bool // resting: in the pause after a read; loadDue: a read is wanted after it
+	help             bool
+	input            *input
+	question         *question
+	message          string // result of the last command
+	failed           bool   // message is an error
 }
 
 // Messages of the terminal library.
@@ -77,7 +77,7 @@ type (
 	rested   struct{} // the end of the pause after a read
 )
 
-// Intervals. Events cause reads earlier, but those take at most a sixth of the time.
+// Intervals. Events cause earlier reads, but the pause after each read keeps reads to a sixth of the time at most.
 const (
 	tickTime    = 10 * time.Second
 	examineTime = time.Minute
@@ -103,14 +103,15 @@ func nextTick() tea.Cmd { return tea.Tick(tickTime, func(time.Time) tea.Msg { re
 // load reads the data now or after the pause.
 func (m *model) load() tea.Cmd {
 	if m.loading || m.resting {
-		m.due = true
+		m.loadDue = true
 		return nil
 	}
 	return m.fetch()
 }
 
+// fetch starts a read of the data at once.
 func (m *model) fetch() tea.Cmd {
-	m.loading, m.due = true, false
+	m.loading, m.loadDue = true, false
 	of := m.view().scope
 	return func() tea.Msg {
 		began := time.Now()
@@ -121,6 +122,7 @@ func (m *model) fetch() tea.Cmd {
 	}
 }
 
+// examine runs the checks of `skep doctor` after a delay.
 func (m *model) examine(after time.Duration) tea.Cmd {
 	return tea.Tick(after, func(time.Time) tea.Msg { return examined(m.source.examine(m.ctx)) })
 }
@@ -152,7 +154,7 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case tick:
 		return m, tea.Batch(m.load(), nextTick())
 	case rested:
-		if m.resting = false; m.due && !m.loading {
+		if m.resting = false; m.loadDue && !m.loading {
 			return m, m.fetch()
 		}
 	case done:
@@ -164,6 +166,7 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	return m, nil
 }
 
+// loaded takes the result of a read, and starts the pause before the next one.
 func (m *model) loaded(msg loaded) tea.Cmd {
 	m.loading = false
 	m.err = msg.err
@@ -191,7 +194,7 @@ func (m *model) show() {
 	if d == nil {
 		return
 	}
-	m.wrong = d.problems(m.findings)
+	m.problemRows = d.problems(m.findings)
 	switch v.kind {
 	case services:
 		v.table.fill(serviceColumns, d.serviceRows(v.stack))
@@ -204,7 +207,7 @@ func (m *model) show() {
 	case activity:
 		v.table.fill(eventColumns, eventRows(m.events))
 	case problems:
-		v.table.fill(problemColumns, m.wrong)
+		v.table.fill(problemColumns, m.problemRows)
 	case tasks:
 		v.table.fill(taskColumns, d.taskRows(time.Now()))
 	}
@@ -217,11 +220,11 @@ func (m *model) open(v *view) tea.Cmd {
 	if v.scope == (scope{}) {
 		return nil
 	}
-	return m.now()
+	return m.loadNow()
 }
 
-// now reads the data of a view that was just opened, without the pause after events.
-func (m *model) now() tea.Cmd {
+// loadNow reads the data of a view that was just opened, without the pause after events.
+func (m *model) loadNow() tea.Cmd {
 	m.data.tasks = nil
 	m.show()
 	if m.loading {
@@ -249,7 +252,7 @@ func (m *model) back() tea.Cmd {
 	m.views = m.views[:len(m.views)-1]
 	m.show()
 	if m.view().scope != (scope{}) && m.view().scope != v.scope {
-		return m.now()
+		return m.loadNow()
 	}
 	return nil
 }
@@ -303,9 +306,10 @@ func (i *input) add(s string) {
 	}
 }
 
-func (i *input) cut(to int) {
-	i.text = string([]rune(i.text)[:to])
-	i.add("")
+// cut keeps only the first runes of the text.
+func (i *input) cut(runes int) {
+	i.text = string([]rune(i.text)[:runes])
+	i.add("") // calls changed
 }
 
 // question asks whether a command shall run.

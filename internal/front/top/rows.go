@@ -98,21 +98,21 @@ var nodeColumns = []column{{"NAME", false}, {"STATUS", false}, {"AVAILABILITY", 
 func (d *data) nodeRows() (rows []row) {
 	for _, n := range d.nodes {
 		st := overview.NodeOf(n)
-		all := n.Description.Resources
-		count, memory := float64(all.NanoCPUs)/1e9, float64(all.MemoryBytes)
+		resources := n.Description.Resources
+		cpus, memory := float64(resources.NanoCPUs)/1e9, float64(resources.MemoryBytes)
 		rows = append(rows, row{
 			id: n.ID, name: st.Name, bad: st.Mark == overview.Bad,
-			cells: []cell{text(st.Name), text(st.Word), text(string(n.Spec.Availability)), text(st.Role), of(d.cpu(n.ID), fmt.Sprintf("%.0f", count)),
-				of(d.memory(n.ID), size(memory)), text(n.Status.Addr), text(n.Description.Engine.EngineVersion)},
+			cells: []cell{text(st.Name), text(st.Word), text(string(n.Spec.Availability)), text(st.Role), withTotal(d.cpu(n.ID), fmt.Sprintf("%.0f", cpus)),
+				withTotal(d.memory(n.ID), size(memory)), text(n.Status.Addr), text(n.Description.Engine.EngineVersion)},
 		})
 	}
 	byName(rows)
 	return rows
 }
 
-// of adds what a host has to what it uses.
-func of(used cell, all string) cell {
-	used.text = cmp.Or(used.text, "-") + "/" + all
+// withTotal appends a host's capacity to a cell with its usage, as USED/TOTAL.
+func withTotal(used cell, total string) cell {
+	used.text = cmp.Or(used.text, "-") + "/" + total
 	return used
 }
 
@@ -129,16 +129,16 @@ func (d *data) stackRows() (rows []row) {
 		if name == "" {
 			continue
 		}
-		of, used := stacks[name], d.used[s.ID]
-		of.Add(s, overview.ServiceOf(s, d.explaining[s.ID], conditions[s.Spec.Name]))
-		of.cpu, of.memory = of.cpu+used.cpu, of.memory+used.memory
-		stacks[name] = of
+		stack, used := stacks[name], d.used[s.ID]
+		stack.Add(s, overview.ServiceOf(s, d.explaining[s.ID], conditions[s.Spec.Name]))
+		stack.cpu, stack.memory = stack.cpu+used.cpu, stack.memory+used.memory
+		stacks[name] = stack
 	}
 	for _, name := range slices.Sorted(maps.Keys(stacks)) {
-		of := stacks[name]
-		rows = append(rows, row{id: name, name: name, bad: of.Mark == overview.Bad, cells: []cell{
-			text(name), {fmt.Sprint(of.Services), float64(of.Services)}, {fmt.Sprintf("%d/%d", of.Running, of.Wanted), float64(of.Running)},
-			{cores(of.cpu), of.cpu}, {size(of.memory), of.memory},
+		stack := stacks[name]
+		rows = append(rows, row{id: name, name: name, bad: stack.Mark == overview.Bad, cells: []cell{
+			text(name), {fmt.Sprint(stack.Services), float64(stack.Services)}, {fmt.Sprintf("%d/%d", stack.Running, stack.Wanted), float64(stack.Running)},
+			{cores(stack.cpu), stack.cpu}, {size(stack.memory), stack.memory},
 		}})
 	}
 	return rows
@@ -164,12 +164,13 @@ func (d *data) containerRows() (rows []row) {
 		}})
 	}
 	byName(rows)
-	slices.SortStableFunc(rows, func(a, b row) int { return strings.Compare(up(b), up(a)) })
+	slices.SortStableFunc(rows, func(a, b row) int { return strings.Compare(statusPrefix(b), statusPrefix(a)) })
 	return rows
 }
 
-// up returns the word Up for containers that run, which come first.
-func up(r row) string { return r.cells[1].text[:min(2, len(r.cells[1].text))] }
+// statusPrefix returns the first two letters of a container's status. Those of running containers, "Up", sort last, so
+// the reverse order puts them first.
+func statusPrefix(r row) string { return r.cells[1].text[:min(2, len(r.cells[1].text))] }
 
 var eventColumns = []column{{"TIME", false}, {"TYPE", false}, {"EVENT", false}, {"NAME", false}, {"DETAILS", false}}
 
@@ -208,7 +209,7 @@ func (d *data) problems(findings []overview.Finding) []row {
 	}
 	for _, s := range d.serviceRows("") {
 		if s.bad {
-			services = append(services, problem(s.name, s.cells[1].text+" tasks: "+s.cells[4].text, true))
+			services = append(services, problem(s.name, s.cells[1].text+" tasks: "+s.cells[4].text, true)) // REPLICAS and STATUS
 		}
 	}
 	return slices.Concat(nodes, services, host)

@@ -27,7 +27,7 @@ func (m *model) View() tea.View {
 	default:
 		body = v.table.draw(m.width, rest)
 		if len(v.table.rows) == 0 {
-			body = append(body, "", "  "+m.nothing())
+			body = append(body, "", "  "+m.emptyText())
 		}
 	}
 	lines = append(lines, body[:min(len(body), rest)]...)
@@ -50,8 +50,8 @@ func (m *model) head() []string {
 	case m.err != nil:
 		lines = append(lines, alarm.Styled(" ! "+plain(m.err.Error())))
 	case m.data != nil && m.view().kind != problems && m.view().kind != logs && !m.help:
-		for _, p := range m.wrong {
-			if !p.bad || len(lines) == 2+shownProblems {
+		for _, p := range m.problemRows {
+			if !p.bad || len(lines) == 2+shownProblems { // after the summary and the tabs
 				continue
 			}
 			lines = append(lines, alarm.Styled(" ! "+p.cells[0].text+": "+p.cells[1].text))
@@ -96,8 +96,8 @@ func (m *model) summary() string {
 func (m *model) tabs() string {
 	var b strings.Builder
 	for i, name := range tabs {
-		if kind(i) == problems && len(m.wrong) > 0 {
-			name = fmt.Sprintf("%s (%d)", name, len(m.wrong))
+		if kind(i) == problems && len(m.problemRows) > 0 {
+			name = fmt.Sprintf("%s (%d)", name, len(m.problemRows))
 		}
 		label := fmt.Sprintf(" %d %s ", i+1, name)
 		if m.views[0].kind == kind(i) {
@@ -109,7 +109,7 @@ func (m *model) tabs() string {
 	for _, v := range m.views[1:] {
 		line += " › " + plain(v.title)
 	}
-	if over := ansi.StringWidth(line) - m.width; over > 0 && len(m.views) > 1 { // the path matters more
+	if over := ansi.StringWidth(line) - m.width; over > 0 && len(m.views) > 1 { // too wide: drop the other tabs, keep the path
 		line = " " + tabs[m.views[0].kind]
 		for _, v := range m.views[1:] {
 			line += " › " + plain(v.title)
@@ -118,8 +118,8 @@ func (m *model) tabs() string {
 	return line
 }
 
-// nothing says why a table is empty.
-func (m *model) nothing() string {
+// emptyText says why a table is empty.
+func (m *model) emptyText() string {
 	v := m.view()
 	switch {
 	case v.table.filter != "":

@@ -142,34 +142,35 @@ func (s *source) usage(ctx context.Context, used map[string]amount) error {
 // maxStats is the number of containers whose use is read one by one.
 const maxStats = 32
 
+// stats reads the use of resources container by container, for a daemon without /skep/usage.
 func (s *source) stats(ctx context.Context, used map[string]amount) error {
 	list, err := s.api.ContainerList(ctx, client.ContainerListOptions{Limit: maxStats})
 	if err != nil {
 		return err
 	}
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var group sync.WaitGroup
 	for _, c := range list.Items {
-		all.Go(func() {
+		group.Go(func() {
 			answer, err := s.api.ContainerStats(ctx, c.ID, client.ContainerStatsOptions{IncludePreviousSample: true})
 			if err != nil {
 				return // it has just ended
 			}
 			defer answer.Body.Close()
-			var now container.StatsResponse
-			if json.NewDecoder(answer.Body).Decode(&now) != nil {
+			var sample container.StatsResponse
+			if json.NewDecoder(answer.Body).Decode(&sample) != nil {
 				return
 			}
-			a := amount{memory: float64(now.MemoryStats.Usage)}
-			if took := float64(now.CPUStats.SystemUsage) - float64(now.PreCPUStats.SystemUsage); took > 0 {
-				a.cpu = (float64(now.CPUStats.CPUUsage.TotalUsage) - float64(now.PreCPUStats.CPUUsage.TotalUsage)) / took * float64(now.CPUStats.OnlineCPUs)
+			a := amount{memory: float64(sample.MemoryStats.Usage)}
+			if systemDelta := float64(sample.CPUStats.SystemUsage) - float64(sample.PreCPUStats.SystemUsage); systemDelta > 0 {
+				a.cpu = (float64(sample.CPUStats.CPUUsage.TotalUsage) - float64(sample.PreCPUStats.CPUUsage.TotalUsage)) / systemDelta * float64(sample.CPUStats.OnlineCPUs)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			used[c.ID] = a
 		})
 	}
-	all.Wait()
+	group.Wait()
 	return nil
 }
 

@@ -48,7 +48,7 @@ type table struct {
 	reverse bool
 	filter  string
 	at, top int  // selected row, and first one on the screen
-	newest  bool // the first row stays selected when others come before it
+	newest  bool // a selection on the first row stays at the top when new rows are inserted there
 }
 
 // fill replaces the content. The selected row stays selected if it still exists.
@@ -57,6 +57,7 @@ func (t *table) fill(columns []column, all []row) {
 	t.arrange()
 }
 
+// arrange derives the shown rows and the widths of the columns from all rows, the filter and the order.
 func (t *table) arrange() {
 	id := t.current().id
 	t.rows = t.rows[:0:0]
@@ -79,6 +80,7 @@ func (t *table) arrange() {
 		}
 		return by
 	})
+	// The selection follows its row, unless it is to stay on the newest one.
 	if i := slices.IndexFunc(t.rows, func(r row) bool { return r.id == id }); i >= 0 && id != "" && !(t.newest && t.at == 0) {
 		t.at = i
 	}

@@ -46,8 +46,8 @@ func Run(ctx context.Context, docker command.Cli, call Call, name string, comman
 
 // Intervals of events. They come in groups, so that a busy swarm does not redraw the page for each one.
 const (
-	gather    = 250 * time.Millisecond
-	reconnect = 2 * time.Second
+	eventBatchTime = 250 * time.Millisecond
+	reconnectDelay = 2 * time.Second
 )
 
 // follow passes the daemon's events on until ctx ends. Those of exec, which health checks cause, are left out.
@@ -63,7 +63,7 @@ func follow(ctx context.Context, api client.SystemAPIClient, send func([]events.
 					continue
 				}
 				if seen = append(seen, e); due == nil {
-					due = time.After(gather)
+					due = time.After(eventBatchTime)
 				}
 			case <-due:
 				send(seen)
@@ -75,7 +75,7 @@ func follow(ctx context.Context, api client.SystemAPIClient, send func([]events.
 			}
 		}
 		select {
-		case <-time.After(reconnect):
+		case <-time.After(reconnectDelay):
 		case <-ctx.Done():
 		}
 	}
