@@ -70,7 +70,7 @@ func newClients(c *Config, host *httpapi.Host, node *membership.Node, r *compone
 // swarmGrants returns a function that returns the grants of the swarm, if node is a manager.
 func swarmGrants(node *membership.Node) func() (httpapi.Grants, error) {
 	return func() (httpapi.Grants, error) {
-		if _, err := started(node); err != nil {
+		if _, err := awaitManager(node); err != nil {
 			return nil, err
 		}
 		return node.Grants()
@@ -78,11 +78,11 @@ func swarmGrants(node *membership.Node) func() (httpapi.Grants, error) {
 }
 
 // serve adds the clients to an API and runs their parts.
-func (s *clients) serve(ctx context.Context, group *errgroup.Group, now *atomic.Pointer[Config], api *httpapi.Server) error {
-	c := now.Load()
+func (s *clients) serve(ctx context.Context, group *errgroup.Group, current *atomic.Pointer[Config], api *httpapi.Server) error {
+	c := current.Load()
 	api.Sockets, api.Authenticate, api.Audit = s.sockets, s.remote.Authenticate, s.audit.Record
 	api.Page = newPage(s, api.Log)
-	api.Plugins = &authz.Plugins{Names: func() []string { return now.Load().AuthZ }, Call: api.Host.Plugins.Call}
+	api.Plugins = &authz.Plugins{Names: func() []string { return current.Load().AuthZ }, Call: api.Host.Plugins.Call}
 	api.TaskFiles = []string{filepath.Join(c.ExecRoot, "agent"), filepath.Join(c.DataRoot, "agent"), filepath.Join(c.DataRoot, "csi")}
 	group.Go(func() error { return s.remote.Run(ctx) })
 	group.Go(func() error { return s.audit.Run(ctx) })

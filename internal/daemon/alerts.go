@@ -8,7 +8,7 @@ import (
 // swarmAlerts returns a function that returns the calls about alerts, if node is a manager.
 func swarmAlerts(node *membership.Node) func() (httpapi.Alerts, error) {
 	return func() (httpapi.Alerts, error) {
-		if _, err := started(node); err != nil {
+		if _, err := awaitManager(node); err != nil {
 			return nil, err
 		}
 		return node.Alerts()

@@ -24,8 +24,8 @@ func Clear() error {
 	}
 	// The root file system and the network namespace of each running container are mounted there.
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(DefaultExecRoot))
-	own := func(m *mountinfo.Info) bool { return m.Mountpoint == DefaultExecRoot } // see keepInMemory
-	if err != nil || slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return !own(m) }) {
+	isExecRoot := func(m *mountinfo.Info) bool { return m.Mountpoint == DefaultExecRoot } // see keepInMemory
+	if err != nil || slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return !isExecRoot(m) }) {
 		return err
 	}
 	if len(mounts) > 0 {
@@ -34,8 +34,8 @@ func Clear() error {
 		}
 	}
 	errs := []error{network.Clear(network.Config{Log: slog.New(slog.DiscardHandler)})}
-	for _, at := range []string{"/sys/fs/cgroup/skep", "/sys/fs/cgroup/*/skep"} { // v2, v1
-		groups, _ := filepath.Glob(at)
+	for _, pattern := range []string{"/sys/fs/cgroup/skep", "/sys/fs/cgroup/*/skep"} { // v2, v1
+		groups, _ := filepath.Glob(pattern)
 		for _, g := range groups {
 			if err := os.Remove(g); !errors.Is(err, fs.ErrNotExist) {
 				errs = append(errs, err)

@@ -141,7 +141,7 @@ func open(ctx context.Context, c *Config, host *hostinfo.Host, id string, log *s
 	nets.ResolverSockets = r.resolverSockets(c)
 	nets.InUse = func(service string) { r.traffic.Add(traffic.Load{Service: service}) }
 	nets.Disconnect = func(ctx context.Context, container, network string) error {
-		return r.engine.DisconnectNetwork(ctx, container, network, true)
+		return r.engine.DisconnectNetwork(ctx, container, network, true) // force
 	}
 	if r.networks, err = network.New(nets); err != nil {
 		return r, err
@@ -200,13 +200,13 @@ func (c *Config) networks() network.Config {
 // validateHost checks the settings that depend on the host's files, users and addresses. It changes
 // nothing on the host.
 func (c *Config) validateHost() error {
-	own, err := defaults(c)
+	containerDefaults, err := defaults(c)
 	if err != nil {
 		return err
 	}
 	nets := c.networks()
 	_, tlsErr := c.tls()
-	errs := []error{own.Validate(), nets.Validate(), tlsErr, runtime.Check()}
+	errs := []error{containerDefaults.Validate(), nets.Validate(), tlsErr, runtime.Check()}
 	if c.UsernsRemap != "default" { // the user "default" is created at the start
 		_, err := hostinfo.ParseUsers(c.UsernsRemap)
 		errs = append(errs, err)
@@ -219,7 +219,7 @@ func defaults(c *Config) (spec.Defaults, error) {
 	profile, err := c.seccomp()
 	var net string
 	if c.Bridge == network.NoBridge { // containers only get a loopback interface
-		net = "none" // loopback alone
+		net = "none"
 	}
 	return spec.Defaults{
 		Network: net,

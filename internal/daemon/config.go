@@ -115,10 +115,10 @@ type Config struct {
 	CDIDirs                []string // directories of device descriptions
 	Generic                []string // generic resources of this node; see hostinfo.ParseGeneric
 
-	notices   []notice // settings without effect
-	anyClient bool     // --tlsverify=false is set
-	localTLS  bool     // the API is also served at localTLSAddr
-	open      []string // addresses at which clients are not verified
+	notices         []notice // settings without effect
+	anyClient       bool     // --tlsverify=false is set
+	localTLS        bool     // the API is also served at localTLSAddr
+	unverifiedAddrs []string // addresses at which clients are not verified
 }
 
 // Default returns the default configuration.

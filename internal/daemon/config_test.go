@@ -305,7 +305,7 @@ func TestWatchdog(t *testing.T) {
 	answers := 0
 	done := make(chan error)
 	go func() {
-		done <- watched(ctx, func(context.Context) {
+		done <- feedWatchdog(ctx, func(context.Context) {
 			if answers++; answers == 3 { // it hangs
 				<-ctx.Done()
 			}

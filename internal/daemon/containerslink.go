@@ -19,32 +19,32 @@ const (
 )
 
 // linkContainers creates the links, so that log collectors find this daemon's containers: names and
-// formats of logs are the same as Docker's. It creates the one at Docker's path only if Docker was
-// never on this host.
-func linkContainers(own, run, at string, log *slog.Logger) {
-	err := os.Remove(run) // it may link to an earlier data root
+// formats of logs are the same as Docker's. runLink leads to dataDir. dockerLink, which leads to
+// runLink, is created only if Docker was never on this host.
+func linkContainers(dataDir, runLink, dockerLink string, log *slog.Logger) {
+	err := os.Remove(runLink) // it may link to an earlier data root
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = os.Symlink(own, run)
+		err = os.Symlink(dataDir, runLink)
 	}
-	if _, there := os.Lstat(filepath.Dir(at)); err == nil && errors.Is(there, fs.ErrNotExist) {
-		if _, docker := exec.LookPath("dockerd"); docker == nil {
+	if _, errDockerDir := os.Lstat(filepath.Dir(dockerLink)); err == nil && errors.Is(errDockerDir, fs.ErrNotExist) {
+		if _, errLookup := exec.LookPath("dockerd"); errLookup == nil {
 			return
 		}
-		err = errors.Join(os.MkdirAll(filepath.Dir(at), 0o711), os.Symlink(run, at))
+		err = errors.Join(os.MkdirAll(filepath.Dir(dockerLink), 0o711), os.Symlink(runLink, dockerLink))
 	}
 	if err != nil {
-		log.Warn("cannot create the link by which log collectors find the containers' logs", "link", at, "err", err)
+		log.Warn("cannot create the link by which log collectors find the containers' logs", "link", dockerLink, "err", err)
 	}
 }
 
 // unlinkContainers removes the link at Docker's path, and then its directory if it is empty.
-func unlinkContainers(run, at string) error {
-	if to, err := os.Readlink(at); err != nil || to != run {
+func unlinkContainers(runLink, dockerLink string) error {
+	if to, err := os.Readlink(dockerLink); err != nil || to != runLink {
 		return nil // Docker's own, or none
 	}
-	if err := os.Remove(at); err != nil {
+	if err := os.Remove(dockerLink); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(at)) // fails if Docker has other files there
+	_ = os.Remove(filepath.Dir(dockerLink)) // fails if Docker has other files there
 	return nil
 }

@@ -78,10 +78,10 @@ func validate(c *Config, out io.Writer) error {
 	return err
 }
 
-func newLog(c *Config, least *slog.LevelVar, w io.Writer) *slog.Logger {
+func newLog(c *Config, levelVar *slog.LevelVar, w io.Writer) *slog.Logger {
 	level, _ := c.level() // validated
-	least.Set(level)
-	opts := &slog.HandlerOptions{Level: least}
+	levelVar.Set(level)
+	opts := &slog.HandlerOptions{Level: levelVar}
 	if c.LogFormat == "json" {
 		return slog.New(slog.NewJSONHandler(w, opts))
 	}
@@ -109,8 +109,9 @@ func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 	if slices.Contains(c.Hosts, "fd://") && c.ExecRoot == DefaultExecRoot { // systemd started it: it is the host's own daemon
 		linkContainers(filepath.Join(c.DataRoot, "containers"), runContainers, dockerContainers, log)
 	}
+	// A haltFile that exists now was meant for an earlier daemon.
 	if err := os.Remove(filepath.Join(c.ExecRoot, haltFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err // it was for an earlier daemon
+		return err
 	}
 	if err := writePid(c.PidFile); err != nil {
 		return err
@@ -141,28 +142,28 @@ func Run(ctx context.Context, c Config, l *live, log *slog.Logger) (err error) {
 		log.Warn("cannot load the image skep/whoami", "err", err)
 	}
 
-	l.now.Store(&c)
+	l.current.Store(&c)
 	host.Refresh = l.show
 	return serve(ctx, l, host, parts, listeners, log)
 }
 
 // serve runs the daemon's parts until ctx ends or one of them fails.
 func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, listeners []net.Listener, log *slog.Logger) error {
-	c := l.now.Load()
+	c := l.current.Load()
 	managers := httpapi.NewManagerListener()
 	node := swarmNode(l, host, parts, managers, log)
-	examiner := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node,
+	hostDoctor := &doctor.Doctor{Host: parts.host, Health: parts.health, DataRoot: c.DataRoot, MTU: c.MTU, Member: node,
 		Nodes: opener{node}, Underlay: parts.networks.Underlay, EgressHook: parts.networks.EgressHook, UnlimitedLogs: c.unlimitedLogs()}
 	group, ctx := errgroup.WithContext(ctx)
 	host.Warnings = func() []string {
-		examiner.ReportOverlaps(ctx)
+		hostDoctor.ReportOverlaps(ctx)
 		return parts.warnings()
 	}
 	// Containers that are being stopped still need their names and networks.
-	halted, endNetworks := context.WithCancel(context.WithoutCancel(ctx))
-	inSwarm, endSwarm := context.WithCancel(context.WithoutCancel(ctx))
-	group.Go(func() error { return parts.networks.Run(halted) })
-	group.Go(func() error { return watched(halted, parts.ping) })
+	untilHalted, endNetworks := context.WithCancel(context.WithoutCancel(ctx))
+	swarmCtx, endSwarm := context.WithCancel(context.WithoutCancel(ctx))
+	group.Go(func() error { return parts.networks.Run(untilHalted) })
+	group.Go(func() error { return feedWatchdog(untilHalted, parts.ping) })
 	group.Go(func() error { return parts.health.Watch(ctx, c.DataRoot) })
 	group.Go(func() error { return parts.usage.Run(ctx) })
 	group.Go(func() error { return parts.traffic.Sample(ctx, parts.engine.TaskCounters) })
@@ -182,10 +183,10 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 		if _, err := systemd.SdNotify(false, systemd.SdNotifyStopping); err != nil {
 			log.Warn("cannot notify systemd", "err", err)
 		}
-		halt(l.now.Load(), parts, node, endSwarm, log)
+		halt(l.current.Load(), parts, node, endSwarm, log)
 		return nil
 	})
-	group.Go(func() error { return node.Run(inSwarm) })
+	group.Go(func() error { return node.Run(swarmCtx) })
 	group.Go(func() error { return parts.data.Run(ctx, node.ReportVolumes) })
 	group.Go(func() error { return parts.share.Run(ctx) })
 	group.Go(func() error { return parts.disk.Run(ctx) })
@@ -193,19 +194,19 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	if os.Getenv("GOGC") == "" {
 		group.Go(func() error { return gctune.Tune(ctx) })
 	}
-	group.Go(func() error { return examiner.Watch(ctx) })
+	group.Go(func() error { return hostDoctor.Watch(ctx) })
 	api := &httpapi.Server{
 		Host: host, Log: log.With("component", "httpapi"),
 		Events: parts.events, Engine: parts.engine, Images: parts.images, Builds: parts.builds, Volumes: parts.volumes, Networks: allNetworks(node, parts),
 		SwarmImages: parts.share,
 		Pooled:      parts.networks.Pooled, ServiceLabels: parts.serviceLabels, GatewayPorts: parts.networks.GatewayPorts,
 		Member: node, Control: swarmState(node), Grants: swarmGrants(node), Gateway: swarmGateway(node), Logs: taskLogs{node},
-		Data: swarmData(node), Doctor: examiner, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
+		Data: swarmData(node), Doctor: hostDoctor, Usage: usage{parts.usage, node, host.ID}, TaskNodes: taskNodes{node}, Managers: managers,
 		Disks: swarmDisks{node}, Alerts: swarmAlerts(node), ManagedPlugins: parts.plugins, SwarmPlugins: swarmPlugins{node},
 		Borrowed: volume.Borrower{Store: parts.volumes},
 	}
 	limited := newClients(c, &host, node, parts, log)
-	if err := limited.serve(ctx, group, &l.now, api); err != nil {
+	if err := limited.serve(ctx, group, &l.current, api); err != nil {
 		log.Error("sockets with limited rights are not served", "err", err)
 	}
 	group.Go(func() error { return api.Serve(ctx, append(listeners, limited.group)...) })
@@ -217,20 +218,20 @@ func serve(ctx context.Context, l *live, host httpapi.Host, parts *components, l
 	return group.Wait()
 }
 
-// watched notifies systemd's watchdog, if it is enabled, each time after ping has returned. systemd
+// feedWatchdog notifies systemd's watchdog, if it is enabled, each time after ping has returned. systemd
 // restarts a daemon that hangs. Containers keep running.
-func watched(ctx context.Context, answer func(context.Context)) error {
-	limit, err := systemd.SdWatchdogEnabled(false)
-	if err != nil || limit == 0 {
+func feedWatchdog(ctx context.Context, ping func(context.Context)) error {
+	timeout, err := systemd.SdWatchdogEnabled(false)
+	if err != nil || timeout == 0 {
 		return err
 	}
 	for {
-		answer(ctx)
+		ping(ctx)
 		systemd.SdNotify(false, systemd.SdNotifyWatchdog)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(limit / 4):
+		case <-time.After(timeout / 4):
 		}
 	}
 }

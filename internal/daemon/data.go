@@ -42,7 +42,7 @@ func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Serve
 // swarmData returns a function that returns the calls about volumes and backups, if node is a manager.
 func swarmData(node *membership.Node) func() (httpapi.Data, error) {
 	return func() (httpapi.Data, error) {
-		if _, err := started(node); err != nil {
+		if _, err := awaitManager(node); err != nil {
 			return nil, err
 		}
 		return node.Data()

@@ -22,8 +22,8 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	syscall.Umask(0o022) // do not depend on the parent process
-	reclaim.ReleaseReserve(c.DataRoot)
+	syscall.Umask(0o022)               // do not depend on the parent process
+	reclaim.ReleaseReserve(c.DataRoot) // makes room for the writes below if the disk is full
 	users, err := hostinfo.ParseUsers(c.UsernsRemap)
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func makeDirs(c *Config) (exposed map[string]string, err error) {
 		err = markIfNew(c.DataRoot)
 	}
 	if err == nil && format != dataFormat {
-		_ = noteFormat(c.DataRoot) // the disk may be full: the next start tries again
+		_ = saveFormat(c.DataRoot) // the disk may be full: the next start tries again
 	}
 	return exposed, err
 }
@@ -80,6 +80,8 @@ func exposure(dir string) string {
 	return pathExposure(dir)
 }
 
+// pathExposure is exposure for one path: it checks dir and each directory above it. A directory above may be writable
+// for other users if it is sticky.
 func pathExposure(dir string) string {
 	for at := dir; ; at = filepath.Dir(at) {
 		fi, err := os.Stat(at)

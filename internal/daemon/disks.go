@@ -28,22 +28,22 @@ type swarmDisks struct{ node *membership.Node }
 
 // Disks returns the disks of all nodes, sorted by host name.
 func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.NodeDisk, error) {
-	c, err := started(s.node)
+	c, err := awaitManager(s.node)
 	if err != nil {
 		return nil, err
 	}
-	limit := diskTime
+	timeout := diskTime
 	if q.Details {
-		limit = diskDetailsTime
+		timeout = diskDetailsTime
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nodes := c.Store.View().Nodes()
 	all := make([]cluster.NodeDisk, len(nodes))
-	var asks errgroup.Group
-	asks.SetLimit(maxDisksAsked)
+	var group errgroup.Group
+	group.SetLimit(maxDisksAsked)
 	for i, n := range nodes {
-		asks.Go(func() error {
+		group.Go(func() error {
 			d, err := s.ask(ctx, n, q)
 			if err != nil {
 				d = cluster.NodeDisk{Err: fmt.Sprintf("%.300s", err)}
@@ -53,7 +53,7 @@ func (s swarmDisks) Disks(ctx context.Context, q cluster.DiskQuery) ([]cluster.N
 			return nil
 		})
 	}
-	_ = asks.Wait() // no goroutine returns an error
+	_ = group.Wait() // no goroutine returns an error
 	slices.SortStableFunc(all, func(a, b cluster.NodeDisk) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	return all, nil
 }

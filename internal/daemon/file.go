@@ -22,9 +22,9 @@ import (
 const maxConfigFile = 1 << 20
 
 // loadFile applies the settings of the configuration file that are not set by flags or the
-// environment. typed has the flags on the command line. The file may be missing, unless
+// environment. onCommandLine has the flags on the command line. The file may be missing, unless
 // --config-file names it.
-func loadFile(flags *pflag.FlagSet, typed map[string]bool, c *Config) error {
+func loadFile(flags *pflag.FlagSet, onCommandLine map[string]bool, c *Config) error {
 	raw, err := faultfs.ReadAtMost(c.ConfigFile, maxConfigFile)
 	if errors.Is(err, fs.ErrNotExist) && !flags.Changed("config-file") {
 		return nil
@@ -34,11 +34,11 @@ func loadFile(flags *pflag.FlagSet, typed map[string]bool, c *Config) error {
 		file, err = topLevel(raw)
 	}
 	if err == nil {
-		c.notices = append(c.notices, overruled(typed, file)...)
+		c.notices = append(c.notices, overriddenSettings(onCommandLine, file)...)
 		err = c.setFile(flags, file)
 	}
 	if err == nil {
-		err = check(flags, setting.name)
+		err = checkRefused(flags, setting.name)
 	}
 	if err != nil {
 		return errs.Invalidf("unable to configure the Docker daemon with file %s: %v", c.ConfigFile, err)
@@ -86,12 +86,12 @@ func topLevel(raw []byte) (map[string]json.RawMessage, error) {
 	return file, nil
 }
 
-// overruled returns the settings that are in the file and on the command line, which takes
+// overriddenSettings returns the settings that are in the file and on the command line, which takes
 // precedence. dockerd would refuse to start, but an upgrade must not stop a host's daemon. Runtimes
 // in both places are merged. The notices omit the values, which may be passwords.
-func overruled(typed map[string]bool, file map[string]json.RawMessage) (all []notice) {
+func overriddenSettings(onCommandLine map[string]bool, file map[string]json.RawMessage) (all []notice) {
 	for _, key := range slices.Sorted(maps.Keys(file)) {
-		if s, _ := settingOf(key); s.flag != "" && typed[s.flag] && s.flag != "add-runtime" {
+		if s, _ := settingOf(key); s.flag != "" && onCommandLine[s.flag] && s.flag != "add-runtime" {
 			all = append(all, notice{setting: key + " in the configuration file", note: "the command line has --" + s.flag, unmet: true})
 		}
 	}
@@ -172,7 +172,7 @@ func fileValues(flag string, raw json.RawMessage) (out []string, err error) {
 	if err := json.Unmarshal(raw, &v); err != nil {
 		return nil, err
 	}
-	return typedAs(v), nil
+	return flagValues(v), nil
 }
 
 // runcShim is the runtimeType of programs with the same command line as runc.
@@ -224,20 +224,21 @@ func (c *Config) runtimes(raw json.RawMessage) (out []string, err error) {
 	return out, nil
 }
 
-func typedAs(v any) []string {
+// flagValues converts a decoded JSON value to values of a flag, as they would be typed on the command line.
+func flagValues(v any) []string {
 	switch v := v.(type) {
 	case nil:
 		return nil
 	case []any:
 		var out []string
 		for _, e := range v {
-			out = append(out, typedAs(e)...)
+			out = append(out, flagValues(e)...)
 		}
 		return out
 	case map[string]any:
 		var out []string
 		for k, e := range v {
-			out = append(out, k+"="+strings.Join(typedAs(e), ","))
+			out = append(out, k+"="+strings.Join(flagValues(e), ","))
 		}
 		slices.Sort(out)
 		return out

@@ -115,10 +115,10 @@ var shorthand = map[string]string{"storage-driver": "s", "restart": "r"}
 // load completes parsed flags with the environment and then the configuration file, and records in c which
 // settings have no effect. A setting that is refused is an error, wherever it comes from.
 func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) {
-	typed := map[string]bool{}
-	fs.Visit(func(f *pflag.Flag) { typed[f.Name] = true })
+	onCommandLine := map[string]bool{}
+	fs.Visit(func(f *pflag.Flag) { onCommandLine[f.Name] = true })
 	flagName := func(s setting) string { return "--" + s.flag }
-	if err := check(fs, flagName); err != nil {
+	if err := checkRefused(fs, flagName); err != nil {
 		return err
 	}
 	fs.VisitAll(func(f *pflag.Flag) {
@@ -132,10 +132,10 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 	if err != nil {
 		return err
 	}
-	if err := check(fs, flagName); err != nil {
+	if err := checkRefused(fs, flagName); err != nil {
 		return err
 	}
-	if err := loadFile(fs, typed, c); err != nil {
+	if err := loadFile(fs, onCommandLine, c); err != nil {
 		return err
 	}
 	for _, s := range settings {
@@ -160,9 +160,9 @@ func load(fs *pflag.FlagSet, c *Config, getenv func(string) string) (err error) 
 	return c.Validate()
 }
 
-// check returns an error if a refused setting is used. called returns the name of a setting
+// checkRefused returns an error if a refused setting is used. nameOf returns the name of a setting
 // where it was set: as a flag or as a key of the file.
-func check(fs *pflag.FlagSet, called func(setting) string) error {
+func checkRefused(fs *pflag.FlagSet, nameOf func(setting) string) error {
 	var failures []error
 	for _, s := range settings {
 		if s.support != refused {
@@ -170,7 +170,7 @@ func check(fs *pflag.FlagSet, called func(setting) string) error {
 		}
 		for _, v := range fs.Lookup(s.flag).Value.(*unsupportedValue).values {
 			if s.unmet(v) {
-				failures = append(failures, errs.NotImplementedf("%s=%s is not supported: %s", called(s), v, s.note))
+				failures = append(failures, errs.NotImplementedf("%s=%s is not supported: %s", nameOf(s), v, s.note))
 			}
 		}
 	}
@@ -201,7 +201,7 @@ func (c *Config) logNotices(log *slog.Logger, board *health.Board) {
 		log.Warn("a label of the daemon has no effect", "err", err)
 	}
 	board.Replace(health.Setting, unmet)
-	for _, addr := range c.open {
+	for _, addr := range c.unverifiedAddrs {
 		missing := "TLS"
 		if c.TLS {
 			missing = "--tlsverify"

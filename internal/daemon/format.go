@@ -36,7 +36,7 @@ func checkFormat(root string) (format int, err error) {
 	return format, nil
 }
 
-// noteFormat stores the format of a data root.
-func noteFormat(root string) error {
+// saveFormat stores the format of a data root.
+func saveFormat(root string) error {
 	return atomicfile.Save(filepath.Join(root, formatFile), fmt.Appendln(nil, dataFormat))
 }

@@ -25,12 +25,12 @@ const haltFile = "host-goes-down"
 // setting does not reduce the containers' own stop timeouts. systemd's default timeout for services
 // is 90 s.
 func (c *Config) haltWithin() time.Duration {
-	const least, most = 75, 24 * 60 * 60
+	const minSeconds, maxSeconds = 75, 24 * 60 * 60
 	s := c.ShutdownTimeout
 	if s < 0 {
-		s = most
+		s = maxSeconds
 	}
-	return time.Duration(min(max(s, least), most)) * time.Second
+	return time.Duration(min(max(s, minSeconds), maxSeconds)) * time.Second
 }
 
 // jobTimeout is systemd's default timeout for a shutdown. After that, it forces the reboot or
@@ -57,9 +57,9 @@ func warnOfJobTimeout(within time.Duration, log *slog.Logger) {
 			continue
 		}
 		usec, _ := p.Value.Value().(uint64)
-		if at := time.Duration(min(usec, math.MaxInt64/1000)) * time.Microsecond; at > 0 && at < within {
+		if timeout := time.Duration(min(usec, math.MaxInt64/1000)) * time.Microsecond; timeout > 0 && timeout < within {
 			log.Warn("systemd ends the host before containers have had their time to end: raise JobTimeoutSec of the target, or lower --shutdown-timeout",
-				"target", target, "after", at, "shutdown-timeout", within)
+				"target", target, "after", timeout, "shutdown-timeout", within)
 		}
 	}
 }
@@ -84,6 +84,7 @@ func halt(c *Config, r *components, node *membership.Node, endSwarm func(), log 
 	r.plugins.Halt() // last, since containers need them until they have stopped
 }
 
+// hostGoesDown reports whether the host is shutting down, according to haltFile or to systemd.
 func hostGoesDown(execRoot string, log *slog.Logger) bool {
 	if _, err := os.Stat(filepath.Join(execRoot, haltFile)); err == nil {
 		return true

@@ -28,22 +28,22 @@ func hostFacts(c *Config, log *slog.Logger) (httpapi.Host, error) {
 	if err != nil {
 		return httpapi.Host{}, err
 	}
-	has := hostinfo.Read(log)
-	if has.Users, err = hostinfo.ParseUsers(c.UsernsRemap); err != nil {
+	info := hostinfo.Read(log)
+	if info.Users, err = hostinfo.ParseUsers(c.UsernsRemap); err != nil {
 		return httpapi.Host{}, err
 	}
-	if c.SELinux && !has.SELinux {
+	if c.SELinux && !info.SELinux {
 		log.Warn("SELinux is not enabled on this host: containers run without labels")
 	}
-	has.SELinux = has.SELinux && c.SELinux
-	has.CDIDirs, has.Generic, has.Plugins = c.CDIDirs, generic, plugins.New(plugins.DockerDirs())
+	info.SELinux = info.SELinux && c.SELinux
+	info.CDIDirs, info.Generic, info.Plugins = c.CDIDirs, generic, plugins.New(plugins.DockerDirs())
 	id, err := engineID(filepath.Join(c.DataRoot, "engine-id"))
 	if err != nil {
 		return httpapi.Host{}, err
 	}
 	build := version.Read()
 	h := httpapi.Host{
-		Host: has, ID: id,
+		Host: info, ID: id,
 		Version: build.Version, GitCommit: build.Commit, BuildTime: build.Time,
 		DataRoot: c.DataRoot, Labels: c.Labels, Experimental: c.Experimental, Debug: c.Debug,
 		HTTPProxy:  shownProxy(c.HTTPProxy, "HTTP_PROXY", "http_proxy"),

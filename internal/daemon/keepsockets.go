@@ -18,27 +18,29 @@ import (
 // A container that has a socket mounted keeps the file that it was started with. The sockets with limited rights
 // therefore stay open while the daemon is started again: systemd stores them (sd_notify(3), FDSTORE).
 
-// handed are the sockets that systemd has handed over to this process.
-type handed struct {
+// systemdSockets are the sockets that systemd has handed over to this process.
+type systemdSockets struct {
 	own    []net.Listener          // of the socket unit
 	stored map[string]net.Listener // by storedName
 }
 
-// storedMark begins the names of stored sockets. Sockets of the unit have its name.
-const storedMark = "skep-access-"
+// storedPrefix begins the names of stored sockets. Sockets of the unit have its name.
+const storedPrefix = "skep-access-"
 
-// takeSockets returns the sockets from systemd. The environment says which they are, so it is read once.
-var takeSockets = sync.OnceValue(func() *handed { return sortSockets(activation.Files(true)) })
+// takeSockets returns the sockets from systemd. Reading them unsets the environment variables that say which
+// they are, so it is done once.
+var takeSockets = sync.OnceValue(func() *systemdSockets { return classifySockets(activation.Files(true)) })
 
-func sortSockets(files []*os.File) *handed {
-	h := &handed{stored: map[string]net.Listener{}}
+// classifySockets separates the sockets that systemd has stored for the daemon from those of the socket unit.
+func classifySockets(files []*os.File) *systemdSockets {
+	h := &systemdSockets{stored: map[string]net.Listener{}}
 	for _, f := range files {
 		l, err := net.FileListener(f)
 		if err == nil {
 			f.Close()
 		}
 		switch {
-		case !strings.HasPrefix(f.Name(), storedMark):
+		case !strings.HasPrefix(f.Name(), storedPrefix):
 			h.own = append(h.own, l) // nil if it is no socket, as activation.Listeners returns it
 		case err == nil:
 			h.stored[f.Name()] = l
@@ -47,8 +49,8 @@ func sortSockets(files []*os.File) *handed {
 	return h
 }
 
-// storedName returns the name of a socket for systemd: its path and the number of its file, since another process
-// may have replaced the file.
+// storedName returns the name of a socket for systemd: a hash of its path and the inode of its file, since another
+// process may have replaced the file.
 func storedName(path string) (string, error) {
 	info, err := os.Lstat(path)
 	if err != nil {
@@ -58,7 +60,7 @@ func storedName(path string) (string, error) {
 	if !ok {
 		return "", errors.ErrUnsupported
 	}
-	return fmt.Sprintf("%s%x-%d", storedMark, sha256.Sum256([]byte(path)), st.Ino), nil
+	return fmt.Sprintf("%s%x-%d", storedPrefix, sha256.Sum256([]byte(path)), st.Ino), nil
 }
 
 // storedSocket is a socket that systemd keeps open. Close leaves the file for the next daemon.
@@ -96,7 +98,7 @@ func listenStored(path, group string, log *slog.Logger) (net.Listener, error) {
 }
 
 // notify sends a message to systemd, with a socket if there is one.
-func notify(message string, with *net.UnixListener) error {
+func notify(message string, socket *net.UnixListener) error {
 	addr := os.Getenv("NOTIFY_SOCKET")
 	if addr == "" {
 		return nil
@@ -107,14 +109,14 @@ func notify(message string, with *net.UnixListener) error {
 	}
 	defer unix.Close(conn)
 	to := &unix.SockaddrUnix{Name: addr}
-	if with == nil {
+	if socket == nil {
 		return unix.Sendmsg(conn, []byte(message), nil, to, 0)
 	}
-	raw, err := with.SyscallConn()
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var sent error
-	err = raw.Control(func(fd uintptr) { sent = unix.Sendmsg(conn, []byte(message), unix.UnixRights(int(fd)), to, 0) })
-	return errors.Join(err, sent)
+	var errSend error
+	err = raw.Control(func(fd uintptr) { errSend = unix.Sendmsg(conn, []byte(message), unix.UnixRights(int(fd)), to, 0) })
+	return errors.Join(err, errSend)
 }

@@ -28,7 +28,7 @@ func TestSocketsAreStored(t *testing.T) {
 	systemd.SetReadDeadline(time.Now().Add(time.Minute)) // only ends a hang
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "notify"))
 	path := filepath.Join(dir, "read.sock")
-	l, err := listenStored(path, rootAlone, slog.New(slog.DiscardHandler))
+	l, err := listenStored(path, rootOnly, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func TestSocketsAreStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := sortSockets([]*os.File{os.NewFile(uintptr(fds[0]), name), os.NewFile(f.Fd(), "skep.socket")})
+	got := classifySockets([]*os.File{os.NewFile(uintptr(fds[0]), name), os.NewFile(f.Fd(), "skep.socket")})
 	if len(got.own) != 1 || got.stored[name] == nil {
 		t.Fatalf("got %d sockets from the unit and stored sockets %v, want 1 and the stored one", len(got.own), got.stored)
 	}

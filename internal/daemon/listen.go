@@ -43,9 +43,9 @@ func listen(c *Config, log *slog.Logger) (_ []net.Listener, err error) {
 		var ls []net.Listener
 		switch proto {
 		case "unix":
-			ls, err = one(listenUnix(addr, c.Group, log))
+			ls, err = asSlice(listenUnix(addr, c.Group, log))
 		case "tcp":
-			ls, err = one(listenTCP(addr, c))
+			ls, err = asSlice(listenTCP(addr, c))
 		case "fd":
 			ls, err = inherited(c)
 		default:
@@ -76,19 +76,19 @@ func listen(c *Config, log *slog.Logger) (_ []net.Listener, err error) {
 // dockerSocket is the default path of Docker clients.
 const dockerSocket = "/run/docker.sock"
 
-// listenDocker serves Docker's socket if --docker-socket allows it, otherwise it returns nil. have
-// has the sockets that are already open. If systemd has opened one of them, Docker's path becomes a
+// listenDocker serves Docker's socket if --docker-socket allows it, otherwise it returns nil. listeners
+// are the sockets that are already open. If systemd has opened one of them, Docker's path becomes a
 // link to it. A container that has the socket mounted can then also reach later daemons, and a
 // later installation of Docker replaces the link.
-func listenDocker(c *Config, have []net.Listener, log *slog.Logger) (net.Listener, error) {
+func listenDocker(c *Config, listeners []net.Listener, log *slog.Logger) (net.Listener, error) {
 	// A daemon with another exec root runs in addition to the host's daemon.
-	if served(have, dockerSocket) || c.DockerSocket == "never" || c.DockerSocket == "auto" && c.ExecRoot != DefaultExecRoot {
+	if isServed(listeners, dockerSocket) || c.DockerSocket == "never" || c.DockerSocket == "auto" && c.ExecRoot != DefaultExecRoot {
 		return nil, nil
 	}
 	var l net.Listener
 	var err error
-	if held := heldSocket(have); held != "" {
-		err = linkSocket(dockerSocket, held)
+	if path := systemdSocketPath(listeners); path != "" {
+		err = linkSocket(dockerSocket, path)
 	} else {
 		l, err = listenUnix(dockerSocket, c.Group, log)
 	}
@@ -99,25 +99,25 @@ func listenDocker(c *Config, have []net.Listener, log *slog.Logger) (net.Listene
 	return l, err
 }
 
-// served reports whether one of the sockets is at path, or path is a link to it.
-func served(have []net.Listener, path string) bool {
-	at, err := os.Stat(path)
-	return slices.ContainsFunc(have, func(l net.Listener) bool {
+// isServed reports whether one of the sockets is at path, or path is a link to it.
+func isServed(listeners []net.Listener, path string) bool {
+	pathInfo, err := os.Stat(path)
+	return slices.ContainsFunc(listeners, func(l net.Listener) bool {
 		if l == nil || l.Addr().Network() != "unix" {
 			return false
 		}
 		if strings.HasSuffix(l.Addr().String(), path) {
 			return true
 		}
-		is, isErr := os.Stat(l.Addr().String())
-		return err == nil && isErr == nil && os.SameFile(at, is)
+		socketInfo, errSocket := os.Stat(l.Addr().String())
+		return err == nil && errSocket == nil && os.SameFile(pathInfo, socketInfo)
 	})
 }
 
-// heldSocket returns the path of the first Unix socket that systemd has passed to the daemon, or
+// systemdSocketPath returns the path of the first Unix socket that systemd has passed to the daemon, or
 // "". The daemon's own sockets have the type socketFile.
-func heldSocket(have []net.Listener) string {
-	for _, l := range have {
+func systemdSocketPath(listeners []net.Listener) string {
+	for _, l := range listeners {
 		if u, ok := l.(*net.UnixListener); ok {
 			return u.Addr().String()
 		}
@@ -128,7 +128,7 @@ func heldSocket(have []net.Listener) string {
 // linkSocket makes path a relative link to a socket. If another process serves a socket at path, it
 // returns a conflict.
 func linkSocket(path, to string) error {
-	if err := vacate(path); err != nil {
+	if err := removeStaleSocket(path); err != nil {
 		return err
 	}
 	rel, err := filepath.Rel(filepath.Dir(path), to)
@@ -150,7 +150,7 @@ func listenContainerd(c *Config, log *slog.Logger) net.Listener {
 	if _, err := exec.LookPath("containerd"); err == nil {
 		return nil // containerd may only be stopped for a moment
 	}
-	l, err := listenUnix(containerdSocket, rootAlone, log)
+	l, err := listenUnix(containerdSocket, rootOnly, log)
 	if errdefs.IsConflict(err) {
 		return nil
 	}
@@ -161,7 +161,7 @@ func listenContainerd(c *Config, log *slog.Logger) net.Listener {
 	return l
 }
 
-func one(l net.Listener, err error) ([]net.Listener, error) { return []net.Listener{l}, err }
+func asSlice(l net.Listener, err error) ([]net.Listener, error) { return []net.Listener{l}, err }
 
 func closeAll(ls []net.Listener) {
 	for _, l := range ls {
@@ -171,8 +171,8 @@ func closeAll(ls []net.Listener) {
 	}
 }
 
-// rootAlone is the group of sockets that only root can use.
-const rootAlone = ""
+// rootOnly is the group of sockets that only root can use.
+const rootOnly = ""
 
 // listenUnix opens a socket for root and a group. It replaces the socket of a daemon that has
 // ended, but not one that another process serves.
@@ -180,7 +180,7 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, err
 	}
-	if err := vacate(path); err != nil {
+	if err := removeStaleSocket(path); err != nil {
 		return nil, err
 	}
 	// No process may connect between bind and chmod.
@@ -190,7 +190,7 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if group != rootAlone {
+	if group != rootOnly {
 		if err := shareSocket(path, group, log); err != nil {
 			l.Close()
 			return nil, err
@@ -205,8 +205,8 @@ func listenUnix(path, group string, log *slog.Logger) (net.Listener, error) {
 	return socketFile{l, path, socketInfo}, nil
 }
 
-// vacate removes a socket that no process serves. If one does, it returns a conflict.
-func vacate(path string) error {
+// removeStaleSocket removes a socket that no process serves. If one does, it returns a conflict.
+func removeStaleSocket(path string) error {
 	if conn, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		conn.Close()
 		return errs.Conflictf("another process serves %s", path)
@@ -240,7 +240,7 @@ type socketFile struct {
 }
 
 func (s socketFile) Close() error {
-	if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, s.socketInfo) {
+	if info, err := os.Lstat(s.path); err == nil && os.SameFile(info, s.socketInfo) {
 		os.Remove(s.path)
 	}
 	return s.Listener.Close()
@@ -294,7 +294,7 @@ func listenTCP(addr string, c *Config) (net.Listener, error) {
 // are not verified.
 func (c *Config) secure(l net.Listener, conf *tls.Config) net.Listener {
 	if conf == nil || conf.ClientAuth != tls.RequireAndVerifyClientCert {
-		c.open = append(c.open, l.Addr().String())
+		c.unverifiedAddrs = append(c.unverifiedAddrs, l.Addr().String())
 	}
 	if conf == nil {
 		return l

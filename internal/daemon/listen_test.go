@@ -33,10 +33,10 @@ func TestDockersSocketIsALinkToSystemds(t *testing.T) {
 	other.Close()
 
 	have := []net.Listener{nil, systemd}
-	if served(have, docker) {
+	if isServed(have, docker) {
 		t.Error("another daemon's socket is reported as served by this one")
 	}
-	if got := heldSocket(have); got != held {
+	if got := systemdSocketPath(have); got != held {
 		t.Errorf("systemd holds %q", got)
 	}
 	if err := linkSocket(docker, held); err != nil {
@@ -45,7 +45,7 @@ func TestDockersSocketIsALinkToSystemds(t *testing.T) {
 	if to, err := os.Readlink(docker); err != nil || to != "skep/skep.sock" {
 		t.Errorf("link target = %q, %v; want skep/skep.sock", to, err)
 	}
-	if !served(have, docker) {
+	if !isServed(have, docker) {
 		t.Error("the daemon's own link is not reported as served")
 	}
 

@@ -12,8 +12,8 @@ import (
 // is on a disk, as in many containers, it mounts a tmpfs. The tmpfs stays when the daemon ends,
 // because containers keep running.
 func keepInMemory(dir string, log *slog.Logger) {
-	is, err := inMemory(dir)
-	if err == nil && !is {
+	ok, err := inMemory(dir)
+	if err == nil && !ok {
 		err = mountMemory(dir)
 	}
 	if err != nil {
@@ -30,8 +30,8 @@ func inMemory(dir string) (bool, error) {
 }
 
 func mountMemory(dir string) error {
-	if there, err := os.ReadDir(dir); err != nil || len(there) > 0 {
-		return fmt.Errorf("it has %d entries from an earlier daemon, whose containers may still be running (%v)", len(there), err)
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		return fmt.Errorf("it has %d entries from an earlier daemon, whose containers may still be running (%v)", len(entries), err)
 	}
 	return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=711")
 }

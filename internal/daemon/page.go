@@ -118,8 +118,8 @@ func (l *pairListener) dial(ctx context.Context, _, _ string) (net.Conn, error) 
 	var ends [2]net.Conn
 	for i, fd := range fds {
 		f := os.NewFile(uintptr(fd), "dashboard")
-		c, failed := net.FileConn(f)
-		err = errors.Join(err, failed, f.Close())
+		c, errConn := net.FileConn(f)
+		err = errors.Join(err, errConn, f.Close())
 		ends[i] = c
 	}
 	if err == nil {

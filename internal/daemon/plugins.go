@@ -29,7 +29,7 @@ func (r *components) openPlugins(ctx context.Context, c *Config, conf engine.Con
 		Dir: filepath.Join(c.DataRoot, "plugins"), RunDir: filepath.Join(c.ExecRoot, "p"),
 		Engine: engine.Config{Host: conf.Host, Layers: conf.Layers, Namespace: conf.Namespace, CgroupParent: conf.CgroupParent},
 		Files:  image.Plugins{Store: r.images, Owner: c.DataRoot}, Registry: r.host.Plugins,
-		Users:   func(name string) (now, later []string) { return r.usersOfPlugin(conf.Records, name) },
+		Users:   func(name string) (currentUsers, futureUsers []string) { return r.usersOfPlugin(conf.Records, name) },
 		Changed: r.pluginChanged, Publish: r.events.Publish, Health: r.health, Log: log,
 	})
 	if err != nil {
@@ -42,24 +42,24 @@ func (r *components) openPlugins(ctx context.Context, c *Config, conf engine.Con
 }
 
 // usersOfPlugin implements plugin.Config.Users.
-func (r *components) usersOfPlugin(records *record.Store, name string) (now, later []string) {
+func (r *components) usersOfPlugin(records *record.Store, name string) (currentUsers, futureUsers []string) {
 	all, mounted := r.volumes.OfPlugin(name)
 	for _, v := range all {
 		if slices.Contains(mounted, v) {
-			now = append(now, "volume "+v)
+			currentUsers = append(currentUsers, "volume "+v)
 		} else {
-			later = append(later, "volume "+v)
+			futureUsers = append(futureUsers, "volume "+v)
 		}
 	}
 	for _, task := range r.csiMounts.Tasks(name) {
-		now = append(now, "task "+task)
+		currentUsers = append(currentUsers, "task "+task)
 	}
 	for _, rec := range records.All() {
 		if rec.State.Running() && plugins.SameName(rec.HostConfig.LogConfig.Type, name) {
-			now = append(now, "container "+rec.Name)
+			currentUsers = append(currentUsers, "container "+rec.Name)
 		}
 	}
-	return now, later
+	return currentUsers, futureUsers
 }
 
 // reportPlugins updates the conditions of this host's managed plugins.

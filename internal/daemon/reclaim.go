@@ -59,7 +59,7 @@ func (r *components) openDisk(c *Config, records *record.Store, log *slog.Logger
 func openKeptLogs(c *Config, log *slog.Logger) *keptlog.Store {
 	budget := c.KeptLogs
 	if budget < 0 {
-		u, _ := reclaim.Measure(c.DataRoot) // the daemon has just used the directory
+		u, _ := reclaim.Measure(c.DataRoot) // not expected to fail: the daemon has just used the directory
 		budget = min(u.Size/20, 1<<30)
 	}
 	logs, err := keptlog.Open(filepath.Join(c.DataRoot, "kept-logs"), budget)
@@ -80,9 +80,9 @@ func (r *components) beforeRemoval(log *slog.Logger) func(context.Context, recor
 			return
 		}
 		r.disk.Wake()
-		of := rec.Config.Labels
+		taskLabels := rec.Config.Labels
 		l := keptlog.Log{
-			ServiceID: of[cluster.LabelServiceID], TaskID: of[cluster.LabelTaskID], Slot: cluster.SlotOfName(of[cluster.LabelTaskName]),
+			ServiceID: taskLabels[cluster.LabelServiceID], TaskID: taskLabels[cluster.LabelTaskID], Slot: cluster.SlotOfName(taskLabels[cluster.LabelTaskName]),
 			Created: rec.Created, Ended: rec.State.Finished,
 		}
 		if l.Ended.Before(l.Created) {

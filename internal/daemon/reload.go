@@ -20,11 +20,11 @@ import (
 // live has the settings of a running daemon. SIGHUP reads them again and applies those that are
 // marked with reloads.
 type live struct {
-	args   []string       // the daemon's command line
-	flags  *pflag.FlagSet // at the start of the daemon
-	level  *slog.LevelVar // the log level
-	hangup chan os.Signal
-	now    atomic.Pointer[Config]
+	args    []string       // the daemon's command line
+	flags   *pflag.FlagSet // at the start of the daemon
+	level   *slog.LevelVar // the log level
+	hangup  chan os.Signal
+	current atomic.Pointer[Config]
 }
 
 // read reads the settings again.
@@ -41,22 +41,22 @@ func (l *live) read() (Config, *pflag.FlagSet, error) {
 }
 
 // next returns the settings after a reload, and the names of changed settings that need a restart.
-func (l *live) next() (c Config, late []string, err error) {
+func (l *live) next() (c Config, needRestart []string, err error) {
 	latest, flags, err := l.read()
 	if err != nil {
 		return c, nil, err
 	}
-	c = *l.now.Load()
+	c = *l.current.Load()
 	c.Debug, c.LogLevel, c.Labels, c.ShutdownTimeout = latest.Debug, latest.LogLevel, latest.Labels, latest.ShutdownTimeout
 	c.AuthZ = latest.AuthZ
 	c.Insecure, c.Mirrors, c.notices = latest.Insecure, latest.Mirrors, latest.notices
 	c.Runtimes, c.RuntimeArgs = latest.Runtimes, latest.RuntimeArgs
 	for _, s := range settings {
 		if s.support == works && s.flag != "" && !s.reloads && !sameValue(flags.Lookup(s.flag).Value, l.flags.Lookup(s.flag).Value) {
-			late = append(late, s.name())
+			needRestart = append(needRestart, s.name())
 		}
 	}
-	return c, late, c.validateRuntimes() // the default runtime may have been removed
+	return c, needRestart, c.validateRuntimes() // the default runtime may have been removed
 }
 
 // sameValue compares the values of a flag. The order of several values does not matter.
@@ -70,7 +70,7 @@ func sameValue(a, b pflag.Value) bool {
 // reload applies the current settings to the components. If it returns an error, nothing has
 // changed.
 func (l *live) reload(r *components, host *httpapi.Host, log *slog.Logger) error {
-	c, late, err := l.next()
+	c, needRestart, err := l.next()
 	if err != nil {
 		return err
 	}
@@ -85,11 +85,11 @@ func (l *live) reload(r *components, host *httpapi.Host, log *slog.Logger) error
 	l.level.Set(level)
 	r.images.SetRegistries(c.Insecure, c.Mirrors)
 	r.engine.SetRuntimes(programs)
-	l.now.Store(&c)
+	l.current.Store(&c)
 	c.logNotices(log, r.health)
 	log.Info("settings were read again", "file", c.ConfigFile)
-	if len(late) > 0 {
-		log.Warn("changed settings take effect when the daemon is started again; containers keep running meanwhile", "settings", late)
+	if len(needRestart) > 0 {
+		log.Warn("changed settings take effect when the daemon is started again; containers keep running meanwhile", "settings", needRestart)
 	}
 	r.events.Publish(events.DaemonEventType, events.ActionReload, events.Actor{ID: host.ID, Attributes: c.attributes(host.Hostname)})
 	return nil
@@ -123,7 +123,7 @@ func (l *live) follow(ctx context.Context, r *components, host *httpapi.Host, lo
 
 // show copies the reloadable settings to the host's description in the API.
 func (l *live) show(h *httpapi.Host) {
-	c := l.now.Load()
+	c := l.current.Load()
 	h.Labels, h.Debug, h.Insecure, h.Mirrors = c.Labels, c.Debug, c.Insecure, c.Mirrors
 	h.Runtimes, h.RuntimeArgs = c.Runtimes, c.RuntimeArgs
 }

@@ -32,7 +32,7 @@ func TestReload(t *testing.T) {
 	if err := load(flags, &c, os.Getenv); err != nil {
 		t.Fatal(err)
 	}
-	l.now.Store(&c)
+	l.current.Store(&c)
 	if _, late, err := l.next(); err != nil || len(late) > 0 {
 		t.Errorf("reload without changes: settings that need a restart = %v, %v; want none", late, err)
 	}

@@ -42,21 +42,21 @@ import (
 
 // swarmNode creates the node, which connects the components to the swarm.
 func swarmNode(l *live, host httpapi.Host, r *components, managers *httpapi.ManagerListener, log *slog.Logger) *membership.Node {
-	c := l.now.Load()
-	here := func() api.NodeDescription { return host.Describe(host.Version, l.now.Load().labels()) }
+	c := l.current.Load()
+	describeHost := func() api.NodeDescription { return host.Describe(host.Version, l.current.Load().labels()) }
 	node := membership.New(membership.Config{
 		Dir: filepath.Join(c.DataRoot, "swarm"), Founded: r.founded,
 		NewAgent: func(nodeID string) membership.Agent {
 			a := agent.New(agent.Config{
 				Dir: filepath.Join(c.DataRoot, "agent"), RunDir: filepath.Join(c.ExecRoot, "agent"),
 				Runtime: agent.Host{Engine: r.engine, Events: r.events, Images: r.images, Fetch: r.share.Pull, MakeRoom: r.disk.Fetch}, Network: r.networks,
-				NodeID: nodeID, Describe: here, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: r.csiMounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
+				NodeID: nodeID, Describe: describeHost, Starts: r.starts, Registries: r.images.Trust, Provided: r.link.Provided, Volumes: r.csiMounts, Gateway: r.gateway, Health: r.health, Log: log.With("component", "agent"),
 			})
 			r.agent.Store(a)
 			return a
 		},
 		Describe: func() api.NodeDescription {
-			d := here()
+			d := describeHost()
 			d.CSIInfo, d.Engine.Plugins = r.csi.Nodes(), append(d.Engine.Plugins, r.unusablePlugins()...)
 			return describe(d, r.networks.Underlay(), r.health.Details(health.PortTaken))
 		},
@@ -113,8 +113,8 @@ func remoteDigest(images *image.Store) follow.Registry {
 
 // describe adds two items to a node's description: how the swarm's underlay is implemented, and the
 // published ports that the node cannot serve.
-func describe(d api.NodeDescription, underlay string, taken map[string]string) api.NodeDescription {
-	if underlay == "" && len(taken) == 0 {
+func describe(d api.NodeDescription, underlay string, takenPorts map[string]string) api.NodeDescription {
+	if underlay == "" && len(takenPorts) == 0 {
 		return d
 	}
 	all := maps.Clone(d.Engine.Labels)
@@ -124,11 +124,11 @@ func describe(d api.NodeDescription, underlay string, taken map[string]string) a
 	if underlay != "" {
 		all[labels.Underlay] = underlay
 	}
-	for i, port := range slices.Sorted(maps.Keys(taken)) {
+	for i, port := range slices.Sorted(maps.Keys(takenPorts)) {
 		if i == cluster.MaxTaken {
 			break
 		}
-		all[cluster.LabelTaken(port)] = taken[port]
+		all[cluster.LabelTaken(port)] = takenPorts[port]
 	}
 	d.Engine.Labels = all
 	return d
@@ -193,7 +193,7 @@ func (l *link) AskAboutImages(ctx context.Context, q cluster.ImageQuery) (cluste
 	return n.AskAboutImages(ctx, q)
 }
 
-// DialPeer connects to a node that the leader has named, so the swarm is open.
+// DialPeer connects to a node that the leader has named. Since the leader has answered, l.node is not nil.
 func (l *link) DialPeer(ctx context.Context, to cluster.ImagePeer) (net.Conn, error) {
 	return l.node.Load().DialPeer(ctx, to)
 }
@@ -213,7 +213,7 @@ const startWait = 10 * time.Second
 // swarmState returns a function that returns the state of the swarm, if node is a manager.
 func swarmState(node *membership.Node) func() (httpapi.Control, error) {
 	return func() (httpapi.Control, error) {
-		c, err := started(node)
+		c, err := awaitManager(node)
 		if err != nil {
 			return httpapi.Control{}, err
 		}
@@ -221,8 +221,8 @@ func swarmState(node *membership.Node) func() (httpapi.Control, error) {
 	}
 }
 
-// started returns the manager's API. It waits while the manager is starting.
-func started(node *membership.Node) (*control.API, error) {
+// awaitManager returns the manager's API. It waits while the manager is starting.
+func awaitManager(node *membership.Node) (*control.API, error) {
 	c, err := node.Control()
 	if !errors.Is(err, membership.ErrStarting) {
 		return c, err
@@ -245,7 +245,7 @@ func started(node *membership.Node) (*control.API, error) {
 // allNetworks returns the networks of the host and, on a manager, of the swarm.
 func allNetworks(node *membership.Node, r *components) *networks.Networks {
 	return &networks.Networks{Host: r.networks, SwarmInfo: node.Info, Swarm: func() (networks.Swarm, error) {
-		c, err := started(node)
+		c, err := awaitManager(node)
 		if err != nil {
 			return nil, err
 		}
@@ -274,7 +274,7 @@ func (t taskLogs) reader(c *control.API) *servicelogs.Reader {
 }
 
 func (t taskLogs) Logs(ctx context.Context, service, task string, opts servicelogs.Options, head func(tty bool), yield func(servicelogs.Entry) error) error {
-	c, err := started(t.node)
+	c, err := awaitManager(t.node)
 	if err != nil {
 		return err
 	}
@@ -297,7 +297,7 @@ func (t taskLogs) tail(ctx context.Context, task string) string {
 }
 
 func (t taskLogs) Trace(ctx context.Context, task string) ([]cluster.Step, error, error) {
-	c, err := started(t.node)
+	c, err := awaitManager(t.node)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -331,7 +331,7 @@ func (t taskNodes) Find(ctx context.Context, ref string) (cluster.TaskContainer,
 		err = errs.NotFoundf("No such container: %s", ref)
 	}
 	if found.NodeID == t.node.NodeID() {
-		found.NodeID = ""
+		found.NodeID = "" // the container is on this host
 	}
 	return found, err
 }
@@ -361,7 +361,7 @@ func (o opener) Ask(ctx context.Context, nodeID, kind string, req any) ([]byte, 
 // swarmGateway returns a function that returns the calls about the gateway, if node is a manager.
 func swarmGateway(node *membership.Node) func() (httpapi.Gateway, error) {
 	return func() (httpapi.Gateway, error) {
-		if _, err := started(node); err != nil {
+		if _, err := awaitManager(node); err != nil {
 			return nil, err
 		}
 		return node.Gateways()

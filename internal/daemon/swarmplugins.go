@@ -27,7 +27,7 @@ const (
 type swarmPlugins struct{ node *membership.Node }
 
 func (s swarmPlugins) calls() (*plugincalls.API, error) {
-	if _, err := started(s.node); err != nil {
+	if _, err := awaitManager(s.node); err != nil {
 		return nil, err
 	}
 	return membership.Plugins(s.node)
@@ -56,22 +56,22 @@ func (s swarmPlugins) States(ctx context.Context) ([]cluster.PluginState, error)
 	if err != nil {
 		return nil, err
 	}
-	c, err := started(s.node)
+	c, err := awaitManager(s.node)
 	if err != nil {
 		return nil, err
 	}
 	nodes := c.Store.View().Nodes()
 	byNode := make([][]cluster.PluginState, len(nodes))
-	var asks errgroup.Group
-	asks.SetLimit(maxPluginsAsked)
+	var group errgroup.Group
+	group.SetLimit(maxPluginsAsked)
 	for i, n := range nodes {
-		asks.Go(func() error {
+		group.Go(func() error {
 			reported, err := s.ask(ctx, n)
 			byNode[i] = statesOn(n, wanted, reported, err)
 			return nil
 		})
 	}
-	_ = asks.Wait() // no goroutine returns an error
+	_ = group.Wait() // no goroutine returns an error
 	all := slices.Concat(byNode...)
 	slices.SortStableFunc(all, func(a, b cluster.PluginState) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname))
@@ -96,7 +96,8 @@ func (s swarmPlugins) ask(ctx context.Context, n *cluster.Node) (states []cluste
 	return states[:min(len(states), 2*cluster.MaxPlugins)], err
 }
 
-// statesOn completes what a node has reported, or failed to, by the swarm's plugins that it has not mentioned.
+// statesOn returns the states that a node has reported, with an entry added for each wanted plugin that it has not
+// mentioned. err is the error of asking the node.
 func statesOn(n *cluster.Node, wanted []cluster.WantedPlugin, states []cluster.PluginState, err error) []cluster.PluginState {
 	for _, w := range wanted {
 		i := slices.IndexFunc(states, func(s cluster.PluginState) bool { return s.Name == w.Name })

@@ -22,10 +22,10 @@ func (u usage) Usage(ctx context.Context, q cluster.UsageQuery) (cluster.Usage, 
 	if len(q.Containers) > 0 {
 		return u.here.Usage(id, q)
 	}
-	c, err := started(u.node)
+	c, err := awaitManager(u.node)
 	if err != nil {
-		own := q.All() || len(q.Services)+len(q.Tasks) == 0 && len(q.Nodes) == 1 && q.Nodes[0] == id
-		if !own {
+		onlyThisHost := q.All() || len(q.Services)+len(q.Tasks) == 0 && len(q.Nodes) == 1 && q.Nodes[0] == id
+		if !onlyThisHost {
 			return cluster.Usage{}, err
 		}
 		return u.here.Usage(id, q)
