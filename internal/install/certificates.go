@@ -50,8 +50,8 @@ func writeCertificates(dir string, names []string) error {
 		client.write(filepath.Join(dir, "client"), ca))
 }
 
-// issue creates a key and a certificate. If ca is empty, the certificate is self-signed.
-func (ca issuer) issue(subject string, names []string, use x509.ExtKeyUsage) (issuer, error) {
+// issue creates a key and a certificate. If ca is empty, it creates a self-signed CA, and usage is ignored.
+func (ca issuer) issue(subject string, names []string, usage x509.ExtKeyUsage) (issuer, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return issuer{}, err
@@ -63,7 +63,7 @@ func (ca issuer) issue(subject string, names []string, use x509.ExtKeyUsage) (is
 	template := &x509.Certificate{
 		SerialNumber: serial, Subject: pkix.Name{CommonName: subject},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{use}, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{usage}, BasicConstraintsValid: true,
 	}
 	for _, name := range names {
 		if ip := net.ParseIP(name); ip != nil {

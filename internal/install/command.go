@@ -22,12 +22,12 @@ func InstallCommand() *cobra.Command {
 			"To upgrade, run it again with the newer programs. Containers keep running. If the new\n" +
 			"version would refuse the daemon's settings, the command reports that and changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := p.mayChange(); err != nil {
+			if err := p.checkRoot(); err != nil {
 				return err
 			}
 			p.Out, p.Tree = cmd.OutOrStdout(), cmd.Root()
 			if p.live() {
-				p.Running = running
+				p.Running = runningDaemon
 			}
 			return p.Install()
 		},
@@ -48,11 +48,11 @@ func UninstallCommand(host string, clear func() error) *cobra.Command {
 		Long: "Stop the daemon and remove the installed files. Images, containers and volumes stay on\n" +
 			"the disk. Without --force, the command refuses if containers run or the host is in a swarm.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := p.mayChange(); err != nil {
+			if err := p.checkRoot(); err != nil {
 				return err
 			}
 			if !force && p.Root == "/" {
-				if err := idle(cmd.Context(), host); err != nil {
+				if err := checkIdle(cmd.Context(), host); err != nil {
 					return err
 				}
 			}
@@ -65,16 +65,16 @@ func UninstallCommand(host string, clear func() error) *cobra.Command {
 	return c
 }
 
-// mayChange returns an error unless the user is root.
-func (p Place) mayChange() error {
+// checkRoot returns an error if the target is this host and the user is not root.
+func (p Place) checkRoot() error {
 	if p.Root == "/" && os.Geteuid() != 0 {
 		return errs.Deniedf("only root can change what is installed on this host: try it with sudo")
 	}
 	return nil
 }
 
-// idle returns an error if containers are running or the host is in a swarm.
-func idle(ctx context.Context, host string) error {
+// checkIdle returns an error if containers are running or the host is in a swarm.
+func checkIdle(ctx context.Context, host string) error {
 	c, err := client.New(client.WithHost(host))
 	if err != nil {
 		return err

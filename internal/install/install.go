@@ -125,9 +125,9 @@ func (p Place) Install() error {
 
 // modified reports whether the operator has written or changed a file: it differs from what an
 // earlier install wrote and from what this one writes.
-func (p Place) modified(path string, ours []byte, written []string) bool {
+func (p Place) modified(path string, ours []byte, manifestLines []string) bool {
 	b, err := os.ReadFile(filepath.Join(p.Root, path))
-	return err == nil && !bytes.Equal(b, ours) && !slices.Contains(written, fmt.Sprintf("%x %s", sha256.Sum256(b), path))
+	return err == nil && !bytes.Equal(b, ours) && !slices.Contains(manifestLines, fmt.Sprintf("%x %s", sha256.Sum256(b), path))
 }
 
 // live reports whether the daemon is started after the installation.
@@ -225,12 +225,12 @@ func programs() ([]file, error) {
 	if err != nil {
 		return nil, err
 	}
-	full, err := os.ReadFile("/proc/self/exe") // also if another file has its name by now
+	full, err := os.ReadFile("/proc/self/exe") // works even if the file at self was replaced
 	if err != nil {
 		return nil, err
 	}
-	typed, err := commandLine(self, full)
-	return []file{{path: skepd, content: full, mode: 0o755}, typed}, err
+	cliProgram, err := commandLine(self, full)
+	return []file{{path: skepd, content: full, mode: 0o755}, cliProgram}, err
 }
 
 // commandLine returns the small command line program in the directory of the full one. If it is
@@ -323,7 +323,7 @@ func (p Place) Uninstall() error {
 			return err
 		}
 	}
-	for _, l := range append(lines, " "+manifest) {
+	for _, l := range append(lines, " "+manifest) { // a line without a checksum is removed in any case
 		if err := p.remove(l); err != nil {
 			return err
 		}

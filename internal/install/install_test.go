@@ -278,7 +278,7 @@ func TestAnOperatorsSocketStays(t *testing.T) {
 }
 
 func TestUninstallAsksADaemon(t *testing.T) {
-	err := idle(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none.sock"))
+	err := checkIdle(t.Context(), "unix://"+filepath.Join(t.TempDir(), "none.sock"))
 	if err == nil || err.Error() != "the daemon does not run, and cannot say whether containers do: start it, or use --force" {
 		t.Errorf("without a daemon: %v", err)
 	}
@@ -311,10 +311,10 @@ func TestOnlyRootChangesThisHost(t *testing.T) {
 			}
 		})
 	}
-	if err := (Place{Root: "/"}).mayChange(); err == nil || !strings.Contains(err.Error(), "only root") {
+	if err := (Place{Root: "/"}).checkRoot(); err == nil || !strings.Contains(err.Error(), "only root") {
 		t.Errorf("this host: %v", err)
 	}
-	if err := image.mayChange(); err != nil {
+	if err := image.checkRoot(); err != nil {
 		t.Errorf("with --root: %v", err)
 	}
 }

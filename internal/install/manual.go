@@ -12,16 +12,16 @@ import (
 
 // manPages appends the man pages of a command and its subcommands.
 func manPages(all []file, cmd *cobra.Command) []file {
-	name := manual(cmd) + ".1"
+	name := manPageName(cmd) + ".1"
 	all = append(all, file{path: filepath.Join(manuals, name), content: manPage(cmd), mode: 0o644})
-	for _, sub := range shown(cmd) {
+	for _, sub := range listedCommands(cmd) {
 		all = manPages(all, sub)
 	}
 	return all
 }
 
-// shown returns the subcommands that the help lists.
-func shown(cmd *cobra.Command) (subs []*cobra.Command) {
+// listedCommands returns the subcommands that the help lists.
+func listedCommands(cmd *cobra.Command) (subs []*cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() && !sub.IsAdditionalHelpTopicCommand() {
 			subs = append(subs, sub)
@@ -30,15 +30,15 @@ func shown(cmd *cobra.Command) (subs []*cobra.Command) {
 	return subs
 }
 
-// manual returns the name of a command's man page.
-func manual(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
+// manPageName returns the name of a command's man page.
+func manPageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
 // manPage converts the help of a command to a man page.
 func manPage(cmd *cobra.Command) []byte {
 	var b bytes.Buffer
 	line := func(format string, words ...any) { fmt.Fprintf(&b, format+"\n", words...) }
-	line(`.TH "%s" "1" "" "skep" "skep"`, strings.ToUpper(manual(cmd)))
-	line(".SH NAME\n%s \\- %s", roff(manual(cmd)), roff(cmd.Short))
+	line(`.TH "%s" "1" "" "skep" "skep"`, strings.ToUpper(manPageName(cmd)))
+	line(".SH NAME\n%s \\- %s", roff(manPageName(cmd)), roff(cmd.Short))
 	path := cmd.CommandPath()
 	line(".SH SYNOPSIS\n.B %s\n%s", roff(path), roff(strings.TrimSpace(strings.TrimPrefix(cmd.UseLine(), path))))
 	line(".SH DESCRIPTION")
@@ -49,28 +49,28 @@ func manPage(cmd *cobra.Command) []byte {
 		}
 		line(".PP\n%s", roff(paragraph))
 	}
-	if subs := shown(cmd); len(subs) > 0 {
+	if subs := listedCommands(cmd); len(subs) > 0 {
 		line(".SH COMMANDS")
 		for _, sub := range subs {
-			line(".TP\n\\fB%s\\fP(1)\n%s", roff(manual(sub)), roff(sub.Short))
+			line(".TP\n\\fB%s\\fP(1)\n%s", roff(manPageName(sub)), roff(sub.Short))
 		}
 	}
 	// FlagUsages returns lines such as "  -d, --detach   What it does", with further lines
 	// indented.
 	options := ""
 	for l := range strings.Lines(cmd.NonInheritedFlags().FlagUsages()) {
-		flag, does, _ := strings.Cut(strings.TrimSpace(l), "  ")
+		flag, description, _ := strings.Cut(strings.TrimSpace(l), "  ")
 		if !strings.HasPrefix(flag, "-") {
 			options += ".br\n" + roff(strings.TrimSpace(l)) + "\n"
 			continue
 		}
-		options += ".TP\n.B " + roff(flag) + "\n" + roff(strings.TrimSpace(does)) + "\n"
+		options += ".TP\n.B " + roff(flag) + "\n" + roff(strings.TrimSpace(description)) + "\n"
 	}
 	if options != "" {
 		line(".SH OPTIONS\n%s", strings.TrimSuffix(options, "\n"))
 	}
 	if cmd.HasParent() {
-		line(".SH SEE ALSO\n\\fB%s\\fP(1)", roff(manual(cmd.Parent())))
+		line(".SH SEE ALSO\n\\fB%s\\fP(1)", roff(manPageName(cmd.Parent())))
 	}
 	return b.Bytes()
 }

@@ -20,7 +20,7 @@ func PackageCommand(clear func() error) *cobra.Command {
 	c := &cobra.Command{Use: "package", Short: "Steps of skep's packages", Hidden: true}
 	step := func(use, short string, args cobra.PositionalArgs, run func(p Place, args []string) error) {
 		c.AddCommand(&cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
-			return run(Place{Root: "/", Tree: cmd.Root(), Out: cmd.OutOrStdout(), Running: running, Clear: clear}, args)
+			return run(Place{Root: "/", Tree: cmd.Root(), Out: cmd.OutOrStdout(), Running: runningDaemon, Clear: clear}, args)
 		}})
 	}
 	step("files DIR", "Write what a package has beside the programs", cobra.ExactArgs(1), func(p Place, args []string) error {
@@ -148,7 +148,7 @@ func (p Place) keepGroup() error {
 }
 
 // keepDockerSocket keeps Docker's socket, if a unit of an earlier version has opened it, until the
-// host's next boot. Containers may have it mounted. With present units, the daemon creates a link
+// host's next boot. Containers may have it mounted. With this version's units, the daemon creates a link
 // there instead.
 func (p Place) keepDockerSocket() error {
 	if p.Root != "/" {

@@ -20,9 +20,9 @@ type Started struct {
 	Dir  string // working directory, for relative paths in the settings
 }
 
-// running returns how this host's daemon was started, or nil if systemd runs none. It reads this
+// runningDaemon returns how this host's daemon was started, or nil if systemd runs none. It reads this
 // from the process, because operators can change the unit.
-func running() (*Started, error) {
+func runningDaemon() (*Started, error) {
 	out, err := exec.Command("systemctl", "show", "--property=MainPID", "--value", "skep.service").Output()
 	pid := strings.TrimSpace(string(out))
 	if err != nil || pid == "" || pid == "0" {
@@ -68,12 +68,12 @@ func (p Place) CheckSettings() error {
 	if p.Running == nil {
 		return nil
 	}
-	was, err := p.Running()
-	if err != nil || was == nil {
+	daemon, err := p.Running()
+	if err != nil || daemon == nil {
 		return err
 	}
-	cmd := exec.Command("/proc/self/exe", append(was.Args, "--validate")...)
-	cmd.Env, cmd.Dir = was.Env, was.Dir
+	cmd := exec.Command("/proc/self/exe", append(daemon.Args, "--validate")...)
+	cmd.Env, cmd.Dir = daemon.Env, daemon.Dir
 	out, err := cmd.CombinedOutput()
 	out = bytes.TrimSpace(out)
 	if err != nil {

@@ -66,8 +66,8 @@ func present(ctx context.Context, store *image.Store, version string) (bool, err
 	if err != nil {
 		return false, err
 	}
-	ours, marked := have.Config.Labels[Label]
-	return !marked || ours == version, nil
+	installed, marked := have.Config.Labels[Label]
+	return !marked || installed == version, nil
 }
 
 // createdAt is the creation time of all versions of the image; see scripts/build-whoami.sh. Images that users

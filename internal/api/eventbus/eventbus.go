@@ -72,7 +72,7 @@ func (b *Bus) publish(scope string, typ events.Type, action events.Action, actor
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now().UTC()
-	r := &b.rings[1+slices.Index(separate, typ)]
+	r := &b.rings[1+slices.Index(separate, typ)] // ring 0 if the type is not separate
 	if r.next < ringSize {
 		r.events = append(r.events, events.Message{})
 	}
@@ -107,8 +107,8 @@ func (b *Bus) after(from cursor, types map[string]bool) (out []events.Message, m
 	return out, missed, next, b.wake
 }
 
-// now returns the cursor of the next event.
-func (b *Bus) now() cursor {
+// head returns the cursor of the next event.
+func (b *Bus) head() cursor {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return cursor{b.rings[0].next, b.rings[1].next, b.rings[2].next}
@@ -116,7 +116,7 @@ func (b *Bus) now() cursor {
 
 // Counts returns the number of events since the start and the number of listeners.
 func (b *Bus) Counts() (published uint64, listeners int) {
-	n := b.now()
+	n := b.head()
 	return n[0] + n[1] + n[2], int(b.listeners.Load())
 }
 
@@ -125,9 +125,9 @@ func (b *Bus) Counts() (published uint64, listeners int) {
 func (b *Bus) Listen(ctx context.Context, since, until time.Time, f filters.Filters, yield func(events.Message) error) error {
 	b.listeners.Add(1)
 	defer b.listeners.Add(-1)
-	var n cursor
+	var position cursor
 	if since.IsZero() && until.IsZero() {
-		n = b.now()
+		position = b.head()
 	}
 	var end <-chan time.Time
 	if !until.IsZero() {
@@ -136,8 +136,8 @@ func (b *Bus) Listen(ctx context.Context, since, until time.Time, f filters.Filt
 		end = t.C
 	}
 	for first := true; ; first = false {
-		batch, missed, next, wake := b.after(n, f["type"])
-		n = next
+		batch, missed, next, wake := b.after(position, f["type"])
+		position = next
 		if missed > 0 && !first { // at first, the missed events are just older than the ring
 			if err := yield(missedEvents(missed)); err != nil {
 				return err

@@ -54,7 +54,7 @@ type Directory struct {
 func NewProvider(all map[string]fsutil.FS) (session.Attachable, error) {
 	plain, identified := filesync.StaticDirSource{}, filesync.StaticDirSource{}
 	for name, dir := range all {
-		owned := func(identify func(string, *types.Stat)) (fsutil.FS, error) {
+		ownedByRoot := func(identify func(string, *types.Stat)) (fsutil.FS, error) {
 			return fsutil.NewFilterFS(dir, &fsutil.FilterOpt{Map: func(path string, s *types.Stat) fsutil.MapResult {
 				s.Uid, s.Gid = 0, 0
 				identify(path, s)
@@ -63,19 +63,20 @@ func NewProvider(all map[string]fsutil.FS) (session.Attachable, error) {
 		}
 		identify := func(string, *types.Stat) {}
 		var err error
-		if plain[name], err = owned(identify); err != nil {
+		if plain[name], err = ownedByRoot(identify); err != nil {
 			return nil, err
 		}
 		if d, ok := dir.(identifier); ok {
 			identify = d.Identify
 		}
-		if identified[name], err = owned(identify); err != nil {
+		if identified[name], err = ownedByRoot(identify); err != nil {
 			return nil, err
 		}
 	}
 	return offer{filesync.NewFSSyncProvider(plain), filesync.NewFSSyncProvider(identified)}, nil
 }
 
+// offer serves the same directories in both versions of the protocol: plain in version 1, identified in version 2.
 type offer struct{ plain, identified session.Attachable }
 
 func (o offer) Register(s *grpc.Server) {
@@ -84,9 +85,9 @@ func (o offer) Register(s *grpc.Server) {
 }
 
 func serve(files any, s grpc.ServerStream) error {
-	whole := &grpc.GenericServerStream[types.Packet, types.Packet]{ServerStream: s}
-	p := New(whole)
-	return errors.Join(files.(filesync.FileSyncServer).DiffCopy(batchedCall{whole, p}), p.Flush())
+	raw := &grpc.GenericServerStream[types.Packet, types.Packet]{ServerStream: s}
+	p := New(raw)
+	return errors.Join(files.(filesync.FileSyncServer).DiffCopy(batchedCall{raw, p}), p.Flush())
 }
 
 // batchedCall is a DiffCopy call whose packets are sent in batches.
@@ -116,7 +117,7 @@ func Open(ctx context.Context, c session.Caller) (_ *Stream, end func() error, e
 	if err != nil {
 		return nil, nil, err
 	}
-	return &Stream{grpcStream: s, single: true}, s.CloseSend, nil
+	return &Stream{grpcStream: s, unbatched: true}, s.CloseSend, nil
 }
 
 // codec uses the packets' generated code. It is faster than gRPC's codec, and accepts file names that are not
@@ -138,11 +139,11 @@ type grpcStream interface {
 // receives, others send.
 type Stream struct {
 	grpcStream
-	single bool // the other end does not support batches
+	unbatched bool // the other end does not support batches
 
 	mu      sync.Mutex
-	waiting []byte
-	last    *time.Timer // flushes the pending batch
+	pending []byte      // the batch that is not sent yet: each packet follows its size as a varint
+	timer   *time.Timer // flushes the pending batch
 	err     error       // the first send error
 
 	rest []byte // the unread part of the last batch
@@ -153,7 +154,7 @@ func New(s grpcStream) *Stream { return &Stream{grpcStream: s} }
 
 // SendMsg adds a packet to the batch, which is sent when it is full or after maxDelay.
 func (s *Stream) SendMsg(m any) error {
-	if s.single {
+	if s.unbatched {
 		return s.grpcStream.SendMsg(m)
 	}
 	p := m.(*types.Packet)
@@ -162,20 +163,20 @@ func (s *Stream) SendMsg(m any) error {
 	if s.err != nil {
 		return s.err
 	}
-	size, first := p.SizeVT(), len(s.waiting) == 0
-	s.waiting = binary.AppendUvarint(s.waiting, uint64(size))
-	at := len(s.waiting)
-	s.waiting = append(s.waiting, make([]byte, size)...)
-	if _, err := p.MarshalToSizedBufferVT(s.waiting[at:]); err != nil {
+	size, first := p.SizeVT(), len(s.pending) == 0
+	s.pending = binary.AppendUvarint(s.pending, uint64(size))
+	at := len(s.pending)
+	s.pending = append(s.pending, make([]byte, size)...)
+	if _, err := p.MarshalToSizedBufferVT(s.pending[at:]); err != nil {
 		return err
 	}
 	switch {
-	case len(s.waiting) >= batchSize:
+	case len(s.pending) >= batchSize:
 		return s.flush()
-	case s.last == nil:
-		s.last = time.AfterFunc(maxDelay, func() { _ = s.Flush() }) // the next SendMsg returns the error
+	case s.timer == nil:
+		s.timer = time.AfterFunc(maxDelay, func() { _ = s.Flush() }) // the next SendMsg returns the error
 	case first:
-		s.last.Reset(maxDelay)
+		s.timer.Reset(maxDelay)
 	}
 	return nil
 }
@@ -188,9 +189,9 @@ func (s *Stream) Flush() error {
 }
 
 func (s *Stream) flush() error {
-	if s.err == nil && len(s.waiting) > 0 {
-		s.err = s.grpcStream.SendMsg(&types.Packet{Data: s.waiting})
-		s.waiting = s.waiting[:0]
+	if s.err == nil && len(s.pending) > 0 {
+		s.err = s.grpcStream.SendMsg(&types.Packet{Data: s.pending})
+		s.pending = s.pending[:0]
 	}
 	return s.err
 }
@@ -199,15 +200,15 @@ var errTruncated = errors.New("a batch of the build context is truncated")
 
 // RecvMsg receives a packet.
 func (s *Stream) RecvMsg(m any) error {
-	if s.single {
+	if s.unbatched {
 		return s.grpcStream.RecvMsg(m)
 	}
 	for len(s.rest) == 0 {
-		var whole types.Packet
-		if err := s.grpcStream.RecvMsg(&whole); err != nil {
+		var batch types.Packet
+		if err := s.grpcStream.RecvMsg(&batch); err != nil {
 			return err
 		}
-		s.rest = whole.Data
+		s.rest = batch.Data
 	}
 	size, n := binary.Uvarint(s.rest)
 	if n <= 0 || size > uint64(len(s.rest)-n) {

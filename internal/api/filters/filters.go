@@ -42,8 +42,8 @@ func Labels(f Filters, key string, labels map[string]string) bool { return HasLa
 // HasLabels reports whether labels have everything wanted, LABEL or LABEL=VALUE.
 func HasLabels(labels map[string]string, wanted map[string]bool) bool {
 	for want := range wanted {
-		k, v, valued := strings.Cut(want, "=")
-		if got, there := labels[k]; !there || valued && got != v {
+		k, v, hasValue := strings.Cut(want, "=")
+		if got, found := labels[k]; !found || hasValue && got != v {
 			return false
 		}
 	}

@@ -75,9 +75,9 @@ func Tune(ctx context.Context) error {
 			return nil
 		}
 		metrics.Read(samples)
-		was := h.percent
+		previous := h.percent
 		percent, release := h.next(samples[0].Value.Uint64(), samples[1].Value.Uint64())
-		if percent != was {
+		if percent != previous {
 			debug.SetGCPercent(percent)
 		}
 		if release && h.quiet == calmAfter { // work has just ended, and a sync.Pool keeps its buffers through one collection
@@ -95,23 +95,23 @@ const briefPercent = 8 * idlePercent
 // DelayFirstGC delays the first garbage collection, so that a short command exits before it. After that collection,
 // the previous percentage is restored.
 func DelayFirstGC() {
-	was := debug.SetGCPercent(briefPercent)
-	if os.Getenv(variable) == strconv.Itoa(briefPercent) { // by DelayedGCEnviron
-		was = idlePercent
-		os.Unsetenv(variable)
+	previous := debug.SetGCPercent(briefPercent)
+	if os.Getenv(gogcVariable) == strconv.Itoa(briefPercent) { // set by DelayedGCEnviron, not by the user
+		previous = idlePercent
+		os.Unsetenv(gogcVariable)
 	}
-	first := new([64]byte) // unreachable, so the first collection runs the cleanup
-	runtime.AddCleanup(first, func(percent int) { debug.SetGCPercent(percent) }, was)
+	sentinel := new([64]byte) // unreachable, so the first collection runs the cleanup
+	runtime.AddCleanup(sentinel, func(percent int) { debug.SetGCPercent(percent) }, previous)
 }
 
-// variable is the environment variable from which Go reads the percentage when a program starts.
-const variable = "GOGC"
+// gogcVariable is the environment variable from which Go reads the percentage when a program starts.
+const gogcVariable = "GOGC"
 
 // DelayedGCEnviron returns the environment for executing a program that calls DelayFirstGC. With it the heap is not
 // collected while the packages of the program are initialised, either. A percentage of the user is kept.
 func DelayedGCEnviron(environ []string) []string {
-	if slices.ContainsFunc(environ, func(v string) bool { return strings.HasPrefix(v, variable+"=") }) {
+	if slices.ContainsFunc(environ, func(v string) bool { return strings.HasPrefix(v, gogcVariable+"=") }) {
 		return environ
 	}
-	return append(slices.Clip(environ), variable+"="+strconv.Itoa(briefPercent))
+	return append(slices.Clip(environ), gogcVariable+"="+strconv.Itoa(briefPercent))
 }

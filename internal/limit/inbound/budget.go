@@ -18,32 +18,32 @@ type Budget struct {
 	mu           sync.Mutex
 	held         int64
 	reservations list.List     // sorted by age, the oldest first
-	left         chan struct{} // closed when resources are released; nil if no caller waits
+	released     chan struct{} // closed when resources are released; nil if no caller waits
 }
 
 type reservation struct {
-	n     int64
-	since time.Time
-	evict func()
-	at    *list.Element // nil after the release
+	n       int64
+	since   time.Time
+	evict   func()
+	element *list.Element // nil after the release
 }
 
 // Take reserves n until release is called. If necessary, it waits for free resources until ctx ends. evict is
 // called if another client gets the resources. A single client counts for a quarter of the limit at most, so
 // that a large request need not wait until all others are done.
 func (p *Budget) Take(ctx context.Context, n int64, evict func()) (release func(), err error) {
-	mine := &reservation{n: min(n, max(p.Max/4, 1)), evict: evict}
+	wanted := &reservation{n: min(n, max(p.Max/4, 1)), evict: evict}
 	for {
-		wait, left := p.reserve(mine)
-		if left == nil {
+		wait, released := p.reserve(wanted)
+		if released == nil {
 			return func() {
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				p.drop(mine)
+				p.drop(wanted)
 			}, nil
 		}
 		select {
-		case <-left:
+		case <-released:
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -51,44 +51,44 @@ func (p *Budget) Take(ctx context.Context, n int64, evict func()) (release func(
 	}
 }
 
-// reserve releases the resources of old clients until there is enough for mine. If that is not possible yet,
+// reserve releases the resources of old clients until there is enough for wanted. If that is not possible yet,
 // it returns how long to wait, and a channel that is closed when resources are released.
-func (p *Budget) reserve(mine *reservation) (wait time.Duration, left <-chan struct{}) {
-	var gone []*reservation
+func (p *Budget) reserve(wanted *reservation) (wait time.Duration, released <-chan struct{}) {
+	var evicted []*reservation
 	defer func() {
-		for _, s := range gone {
+		for _, s := range evicted {
 			s.evict()
 		}
 	}()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.held+mine.n > p.Max && p.reservations.Len() > 0 {
+	for p.held+wanted.n > p.Max && p.reservations.Len() > 0 {
 		oldest := p.reservations.Front().Value.(*reservation)
 		if wait = p.Grace - time.Since(oldest.since); wait > 0 {
-			if p.left == nil {
-				p.left = make(chan struct{})
+			if p.released == nil {
+				p.released = make(chan struct{})
 			}
-			return wait, p.left
+			return wait, p.released
 		}
 		p.drop(oldest)
-		gone = append(gone, oldest)
+		evicted = append(evicted, oldest)
 	}
-	mine.since = time.Now()
-	mine.at = p.reservations.PushBack(mine)
-	p.held += mine.n
+	wanted.since = time.Now()
+	wanted.element = p.reservations.PushBack(wanted)
+	p.held += wanted.n
 	return 0, nil
 }
 
 // drop releases a reservation. It is idempotent.
 func (p *Budget) drop(s *reservation) {
-	if s.at == nil {
+	if s.element == nil {
 		return
 	}
-	p.reservations.Remove(s.at)
-	s.at = nil
+	p.reservations.Remove(s.element)
+	s.element = nil
 	p.held -= s.n
-	if p.left != nil {
-		close(p.left)
-		p.left = nil
+	if p.released != nil {
+		close(p.released)
+		p.released = nil
 	}
 }

@@ -13,16 +13,16 @@ type ConnLimit struct {
 	Max       int // in total; 0: no limit
 	PerClient int // for each client; 0: no limit
 
-	mu sync.Mutex
-	n  int
-	at uint64
-	by map[string][]*connSlot // by client, the oldest first
+	mu       sync.Mutex
+	n        int                    // connections in total
+	seq      uint64                 // of the newest connection
+	byClient map[string][]*connSlot // by client, the oldest first
 }
 
 type connSlot struct {
 	client string
 	known  bool
-	at     uint64
+	seq    uint64 // orders the connections by age
 	evict  func()
 }
 
@@ -30,33 +30,33 @@ type connSlot struct {
 // replaces it. Known clients take precedence over unknown ones. ok is false if no connection can be replaced.
 func (p *ConnLimit) Acquire(client string, known bool, evict func()) (release func(), ok bool) {
 	p.mu.Lock()
-	var gone *connSlot
-	if p.PerClient > 0 && len(p.by[client]) >= p.PerClient {
-		gone = p.by[client][0]
+	var replaced *connSlot
+	if p.PerClient > 0 && len(p.byClient[client]) >= p.PerClient {
+		replaced = p.byClient[client][0]
 	} else if p.Max > 0 && p.n >= p.Max {
-		if gone = p.victim(client, known); gone == nil {
+		if replaced = p.victim(client, known); replaced == nil {
 			p.mu.Unlock()
 			return nil, false
 		}
 	}
-	if gone != nil {
-		p.drop(gone)
+	if replaced != nil {
+		p.drop(replaced)
 	}
-	p.at++
-	mine := &connSlot{client: client, known: known, at: p.at, evict: evict}
-	if p.by == nil {
-		p.by = map[string][]*connSlot{}
+	p.seq++
+	slot := &connSlot{client: client, known: known, seq: p.seq, evict: evict}
+	if p.byClient == nil {
+		p.byClient = map[string][]*connSlot{}
 	}
-	p.by[client] = append(p.by[client], mine)
+	p.byClient[client] = append(p.byClient[client], slot)
 	p.n++
 	p.mu.Unlock()
-	if gone != nil {
-		gone.evict()
+	if replaced != nil {
+		replaced.evict()
 	}
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.drop(mine)
+		p.drop(slot)
 	}, true
 }
 
@@ -64,37 +64,37 @@ func (p *ConnLimit) Acquire(client string, known bool, evict func()) (release fu
 // clients first. A known client keeps its connections if the new client would then have as many, since many
 // clients that reconnect at once would only replace each other.
 func (p *ConnLimit) victim(client string, known bool) *connSlot {
-	var gone *connSlot
-	held := 0
-	for _, all := range p.by {
-		old := all[0]
+	var best *connSlot
+	bestCount := 0
+	for _, all := range p.byClient {
+		oldest := all[0]
 		switch {
-		case old.known && !known:
-		case gone == nil, gone.known && !old.known:
-			gone, held = old, len(all)
-		case old.known && !gone.known:
-		case len(all) > held, len(all) == held && old.at < gone.at:
-			gone, held = old, len(all)
+		case oldest.known && !known: // an unknown client never replaces a known one
+		case best == nil, best.known && !oldest.known:
+			best, bestCount = oldest, len(all)
+		case oldest.known && !best.known: // keep the unknown one as the victim
+		case len(all) > bestCount, len(all) == bestCount && oldest.seq < best.seq:
+			best, bestCount = oldest, len(all)
 		}
 	}
-	if gone != nil && gone.known && gone.client != client && held <= len(p.by[client])+1 {
+	if best != nil && best.known && best.client != client && bestCount <= len(p.byClient[client])+1 {
 		return nil
 	}
-	return gone
+	return best
 }
 
 // drop removes a connection. It is idempotent.
 func (p *ConnLimit) drop(old *connSlot) {
-	all := p.by[old.client]
+	all := p.byClient[old.client]
 	for i := range all {
 		if all[i] != old {
 			continue
 		}
 		p.n--
 		if len(all) == 1 {
-			delete(p.by, old.client)
+			delete(p.byClient, old.client)
 		} else {
-			p.by[old.client] = append(all[:i:i], all[i+1:]...)
+			p.byClient[old.client] = append(all[:i:i], all[i+1:]...)
 		}
 		return
 	}
@@ -121,8 +121,8 @@ func From(c net.Conn) netip.Addr {
 func Host(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is6() && !a.IsLinkLocalUnicast() {
-		if of, err := a.Prefix(64); err == nil {
-			return of.Addr()
+		if prefix, err := a.Prefix(64); err == nil {
+			return prefix.Addr()
 		}
 	}
 	return a

@@ -130,8 +130,8 @@ func TestRateLimitDelays(t *testing.T) {
 			p.Wait(t.Context(), fmt.Sprint(i), Rate{PerSecond: 10, Burst: 10}, 1)
 			time.Sleep(time.Second)
 		}
-		if len(p.of) > 300 {
-			t.Errorf("%d clients are tracked, want at most 300", len(p.of))
+		if len(p.byClient) > 300 {
+			t.Errorf("%d clients are tracked, want at most 300", len(p.byClient))
 		}
 	})
 }

@@ -51,7 +51,7 @@ type keyed struct {
 }
 
 // Lock locks a key, unless ctx ends first, and returns the function that unlocks it.
-func (k *Keyed) Lock(ctx context.Context, key string) (give func(), err error) {
+func (k *Keyed) Lock(ctx context.Context, key string) (unlock func(), err error) {
 	k.mu.Lock()
 	if k.byKey == nil {
 		k.byKey = map[string]*keyed{}
