@@ -34,18 +34,18 @@ func (a *additions) compare(skep, docker *cobra.Command) {
 		if !c.IsAvailableCommand() || c.Name() == "help" || c.Name() == "completion" {
 			continue
 		}
-		same := child(docker, c.Name())
-		if same == nil {
+		counterpart := child(docker, c.Name())
+		if counterpart == nil {
 			if flags := flagsOf(c, &cobra.Command{}); c.Runnable() && (!c.HasSubCommands() || len(flags) > 0) {
 				a.commands = append(a.commands, command{use(c), c.Short, flags})
 			}
-			same = &cobra.Command{}
+			counterpart = &cobra.Command{}
 		} else {
-			for _, f := range flagsOf(c, same) {
+			for _, f := range flagsOf(c, counterpart) {
 				a.addFlag(f, c.CommandPath())
 			}
 		}
-		a.compare(c, same)
+		a.compare(c, counterpart)
 	}
 }
 
@@ -116,8 +116,8 @@ type refusal struct {
 	Names  []string
 }
 
-// refused groups the refused commands and flags by reason.
-func refused() (all []*refusal) {
+// refusals groups the refused commands and flags by reason.
+func refusals() (all []*refusal) {
 	byReason := map[string]*refusal{}
 	for _, r := range cli.Refused() {
 		if byReason[r.Why] == nil {

@@ -60,7 +60,7 @@ func render() (map[string][]byte, error) {
 	t := tables{
 		Settings: daemon.Settings(), Labels: labels.All(),
 		Limits: httpapi.Limits(), MinAPI: httpapi.MinAPIVersion, MaxAPI: httpapi.MaxAPIVersion,
-		Metrics: metrics.Metrics(), Container: fieldsupport.Container(), Service: fieldsupport.Service(), Refused: refused(),
+		Metrics: metrics.Metrics(), Container: fieldsupport.Container(), Service: fieldsupport.Service(), Refused: refusals(),
 	}
 	var err error
 	if t.Routes, err = httpapi.Routes(); err != nil {

@@ -48,11 +48,11 @@ func loadLogins(dir string, ca []byte, log *slog.Logger) (*logins, error) {
 			err = errors.Join(err, os.Remove(f))
 		}
 	}
-	kept, rerr := os.ReadFile(l.file)
-	if rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
-		return nil, errors.Join(err, rerr)
+	stored, errRead := os.ReadFile(l.file)
+	if errRead != nil && !errors.Is(errRead, fs.ErrNotExist) {
+		return nil, errors.Join(err, errRead)
 	}
-	l.known = strings.Fields(string(kept))
+	l.known = strings.Fields(string(stored))
 	return l, err
 }
 
@@ -97,23 +97,23 @@ func (l *logins) add(user, password string) error {
 func (l *logins) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		user, password, hasAuth := r.BasicAuth()
-		node := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
-		why := "authentication required"
+		isNode := r.TLS != nil && len(r.TLS.VerifiedChains) > 0
+		message := "authentication required"
 		switch {
-		case node && strings.Trim(r.URL.Path, "/") != "v2", hasAuth && l.knows(user, password):
+		case isNode && strings.Trim(r.URL.Path, "/") != "v2", hasAuth && l.knows(user, password):
 			next.ServeHTTP(w, r)
 			return
-		case node && hasAuth:
+		case isNode && hasAuth:
 			err := l.add(user, password)
 			if err == nil {
 				next.ServeHTTP(w, r)
 				return
 			}
-			why = err.Error()
+			message = err.Error()
 		}
 		w.Header().Set("WWW-Authenticate", `Basic realm="skep registry"`)
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusUnauthorized)
-		fmt.Fprintf(w, `{"errors":[{"code":"UNAUTHORIZED","message":%q}]}`+"\n", why)
+		fmt.Fprintf(w, `{"errors":[{"code":"UNAUTHORIZED","message":%q}]}`+"\n", message)
 	})
 }

@@ -42,6 +42,7 @@ func serveRegistry(ctx context.Context, l net.Listener, data, certFile string) e
 		return errors.Join(err, registry.Close())
 	}
 	if server.TLSConfig != nil {
+		// The second certificate of the chain is the CA's.
 		logins, err := loadLogins(data, server.TLSConfig.Certificates[0].Certificate[1], log)
 		if err != nil {
 			return errors.Join(err, registry.Close())
@@ -51,9 +52,9 @@ func serveRegistry(ctx context.Context, l net.Listener, data, certFile string) e
 	done := make(chan error, 1)
 	go func() {
 		<-ctx.Done()
-		ending, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		shutdownCtx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		done <- errors.Join(server.Shutdown(ending), server.Close())
+		done <- errors.Join(server.Shutdown(shutdownCtx), server.Close())
 	}()
 	if server.TLSConfig != nil {
 		err = server.ServeTLS(l, "", "")
@@ -77,14 +78,14 @@ func tlsConfig(file string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := tls.X509KeyPair(pem, pem)
+	certificate, err := tls.X509KeyPair(pem, pem)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	if len(own.Certificate) < 2 {
+	if len(certificate.Certificate) < 2 {
 		return nil, fmt.Errorf("%s: the CA's certificate is missing", file)
 	}
-	authority := x509.NewCertPool()
-	authority.AppendCertsFromPEM(pem)
-	return &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: authority, ClientAuth: tls.VerifyClientCertIfGiven}, nil
+	clientCAs := x509.NewCertPool()
+	clientCAs.AppendCertsFromPEM(pem)
+	return &tls.Config{Certificates: []tls.Certificate{certificate}, ClientCAs: clientCAs, ClientAuth: tls.VerifyClientCertIfGiven}, nil
 }
