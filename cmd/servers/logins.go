@@ -84,9 +84,13 @@ func (l *logins) add(user, password string) error {
 	for _, h := range next {
 		fmt.Fprintln(&text, h)
 	}
-	if err := errors.Join(os.WriteFile(l.file+"~", text.Bytes(), 0o600), os.Rename(l.file+"~", l.file)); err != nil {
-		l.log.Error("a login is not kept", "err", err)
-		return errors.New("the registry cannot keep the password")
+	err := os.WriteFile(l.file+"~", text.Bytes(), 0o600)
+	if err == nil {
+		err = os.Rename(l.file+"~", l.file)
+	}
+	if err != nil {
+		l.log.Error("cannot store a login", "err", err)
+		return errors.New("the registry cannot store the password")
 	}
 	l.known = next
 	return nil

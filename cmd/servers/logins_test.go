@@ -7,9 +7,30 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 )
+
+func TestAFullDiskKeepsTheStoredLogins(t *testing.T) {
+	l, err := loadLogins(t.TempDir(), nil, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	password := strings.Repeat("x", minPassword)
+	if err := l.add("first", password); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink("/dev/full", l.file+"~"); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.add("second", password); err == nil {
+		t.Error("a login was accepted that could not be stored")
+	}
+	if info, err := os.Lstat(l.file); err != nil || !info.Mode().IsRegular() {
+		t.Errorf("the file of logins was replaced: %v", err)
+	}
+}
 
 // TestNodesRegisterPasswords: a password is accepted once a client with a node's certificate has sent it. It
 // survives a restart, but not a change of the CA.
