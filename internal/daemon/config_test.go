@@ -291,6 +291,30 @@ func TestPidFile(t *testing.T) {
 	}
 }
 
+func TestPidFileOfARunningDaemonStays(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "skep.pid")
+	other := exec.CommandContext(t.Context(), "sleep", "1000")
+	other.Args[0] = "/usr/bin/skepd" // as systemd starts it
+	if err := other.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Wait() })
+	pid := strconv.Itoa(other.Process.Pid)
+	// The kernel sets the command line a moment after Start has returned.
+	for cmdline := []byte{}; len(cmdline) == 0; {
+		var err error
+		if cmdline, err = os.ReadFile("/proc/" + pid + "/cmdline"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(path, []byte(pid), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := writePid(path); err == nil {
+		t.Error("the file was overwritten")
+	}
+}
+
 // The daemon notifies systemd's watchdog as long as the engine responds.
 func TestWatchdog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")

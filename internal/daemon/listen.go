@@ -342,5 +342,6 @@ func isDaemon(pid int) bool {
 		return false
 	}
 	args := strings.Split(string(raw), "\x00")
-	return len(args) > 1 && filepath.Base(args[0]) == "skep" && args[1] == "daemon"
+	name := filepath.Base(args[0])
+	return name == "skepd" || name == "skep" && len(args) > 1 && args[1] == "daemon"
 }
