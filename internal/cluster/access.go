@@ -38,8 +38,8 @@ func (r Role) Includes(other Role) bool {
 	if other == RoleWebhook {
 		return r == other || r.Includes(RoleOperate)
 	}
-	at, needs := slices.Index(Roles(), r), slices.Index(Roles(), other)
-	return needs >= 0 && at >= needs
+	rank, neededRank := slices.Index(Roles(), r), slices.Index(Roles(), other)
+	return neededRank >= 0 && rank >= neededRank
 }
 
 // ClientRights are a role and the part of the swarm that it is for. Without stacks and labels it is for the
@@ -123,7 +123,8 @@ type Grant struct {
 // GrantSessions describes the sessions of the dashboard that outlive a change of rights.
 type GrantSessions struct {
 	Version uint64 // of the grant, with which they are signed
-	// Secrets is a hash of the grant's secrets. An older leader changes those and leaves this struct as it is.
+	// Secrets is a hash of the grant's secrets. It reveals when a leader of an older release has changed the secrets,
+	// since such a leader leaves this struct as it is.
 	Secrets []byte
 }
 

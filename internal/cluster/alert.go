@@ -30,17 +30,17 @@ type Alert struct {
 	Ended time.Time `json:",omitzero"`
 	// Cause is the id of the alert of a lost node that stands for this one.
 	Cause string `json:",omitempty"`
-	// Deliveries has the state of each receiver that is to be told, by its id.
+	// Deliveries has the delivery state for each receiver that gets this alert, by the receiver's id.
 	Deliveries map[string]Delivery `json:",omitempty"`
 }
 
 // Open reports whether the alert has not ended.
 func (a *Alert) Open() bool { return a.Ended.IsZero() }
 
-// Delivery says how much a receiver knows of an alert.
+// Delivery says whether an alert has been sent to a receiver.
 type Delivery string
 
-// The states of a delivery. It is removed when the receiver has been told of the end.
+// The states of a delivery. A delivery is removed when the receiver has been notified that the alert has ended.
 const (
 	DeliveryDue  Delivery = "due"
 	DeliveryTold Delivery = "told"

@@ -13,12 +13,14 @@ import (
 func (r *ClientRights) Scoped() bool { return len(r.Stacks)+len(r.Labels) > 0 }
 
 // Owns reports whether an object with these labels is in the part of the swarm that the rights are for.
-func (r *ClientRights) Owns(of map[string]string) bool { return !r.Scoped() || len(r.Selected(of)) > 0 }
+func (r *ClientRights) Owns(object map[string]string) bool {
+	return !r.Scoped() || len(r.Selected(object)) > 0
+}
 
 // Selected returns the labels by which an object is in the part of the swarm that the rights are for.
-func (r *ClientRights) Selected(of map[string]string) (selected map[string]string) {
+func (r *ClientRights) Selected(objectLabels map[string]string) (selected map[string]string) {
 	add := func(key, value string) {
-		if has, found := of[key]; found && has == value {
+		if has, found := objectLabels[key]; found && has == value {
 			if selected == nil {
 				selected = map[string]string{}
 			}
@@ -35,7 +37,8 @@ func (r *ClientRights) Selected(of map[string]string) (selected map[string]strin
 	return selected
 }
 
-// StackOf returns the longest of the stacks that has a name in its space, or "".
+// StackOf returns the longest of the stacks whose namespace has name, or "". The namespace of a stack is all names
+// that begin with STACK_.
 func StackOf(name string, stacks ...string) (longest string) {
 	for _, stack := range stacks {
 		if len(stack) > len(longest) && strings.HasPrefix(name, stack+"_") {
@@ -45,14 +48,15 @@ func StackOf(name string, stacks ...string) (longest string) {
 	return longest
 }
 
-// SurelyNames reports whether a name is in the space of one of the stacks, whatever other stacks exist. a_b_c may be of a_b.
+// SurelyNames reports whether a name is in the namespace of one of the client's stacks, whatever other stacks exist.
+// For the stack a, the name a_b_c is not: it may belong to a stack a_b.
 func (r *ClientRights) SurelyNames(name string) bool {
 	stack := StackOf(name, r.Stacks...)
 	return stack != "" && !strings.Contains(name[len(stack)+1:], "_")
 }
 
-// Spaces returns the stacks whose names the volumes of a service may have. A client of labels has no stacks, so for it that is
-// the stack of the service.
+// Spaces returns the stacks in whose namespaces the volumes of a service with these labels may be. For a client that is
+// limited to labels, and so need not have stacks of its own, that includes the stack of the service.
 func (r *ClientRights) Spaces(service map[string]string) []string {
 	if stack := service[LabelStack]; stack != "" && len(r.Labels) > 0 {
 		return append(slices.Clone(r.Stacks), stack)
@@ -70,13 +74,14 @@ type Author struct {
 	Volumes []string `json:",omitempty"`
 	// Added are the targets of the mounts that an admin has added since. Nodes do not check these.
 	Added []string `json:",omitempty"`
-	// Earlier are the clients that wrote parts which the author has kept, and which are checked only later. A wider
-	// author would otherwise make a part work that is refused.
+	// Earlier are the clients that wrote parts of the spec which the author has kept, and which are checked only later.
+	// Without this, an update by an author with more rights would make a part work that is refused to its writer.
 	Earlier []Writer `json:",omitempty"`
-	// Revoked means that an admin has taken something away with this spec. A failed update then pauses, since the client can
-	// make it fail, and a rollback would bring that back.
+	// Revoked means that with this spec an admin has removed a reference to an object. A failed update then pauses
+	// instead of rolling back: the client can make the update fail, and a rollback would restore the reference.
 	Revoked bool `json:",omitempty"`
-	// Hooked means that the spec may have been read while it waited for a hook, and may have been given up since.
+	// Hooked means that the spec has a pre-update hook. A client may thus have read the spec while it waited for the
+	// hook, and that update may have been abandoned since.
 	Hooked bool `json:",omitempty"`
 	// Log means that a client with more rights has set the log options of the service.
 	Log bool `json:",omitempty"`
@@ -123,15 +128,17 @@ const AuthorAdmin = "admin"
 // clients. No grant can have this name.
 const AnyAdmin = "an admin"
 
-// Accepts reports whether a service takes a client's secret or config whatever their rights are: that client is its author,
-// or an admin has confirmed it. a is the author of the service, and may be nil.
+// Accepts reports whether a service may use a secret or config written by the client payload, without comparing their
+// rights: that client is also the author of the service, or an admin has confirmed the service. a is the author of the
+// service and may be nil; service are its labels.
 func (a *Author) Accepts(payload *Author, service map[string]string) bool {
 	return service[labels.Author] == AuthorAdmin || a != nil && (a.Name == payload.Name || a.Name == AnyAdmin)
 }
 
-// AuthorOf returns the author of an object, or nil if it had all rights. An author that cannot be read has none.
-func AuthorOf(of map[string]string) *Author {
-	text, found := of[labels.Author]
+// AuthorOf returns the author of an object, or nil if it had all rights. If the label cannot be parsed, it returns
+// an author without rights to any object.
+func AuthorOf(objectLabels map[string]string) *Author {
+	text, found := objectLabels[labels.Author]
 	if !found || text == AuthorAdmin {
 		return nil
 	}
@@ -155,19 +162,20 @@ func (a *Author) Scoped() bool { return a != nil && a.ClientRights.Scoped() }
 func (a *Author) Limited() bool { return a != nil && a.Role != RoleAdmin }
 
 // Squatter returns the author of an object if a service would adopt the object by referring to its name, or nil. That is
-// so if the author is a client of another part of the swarm, and the name does not say that.
+// so if the author is a client of another part of the swarm, and the name does not show it by the prefix of the
+// author's stack. object and service are the labels of the two.
 func Squatter(name string, object, service map[string]string) *Author {
 	a := AuthorOf(object)
 	if !a.Scoped() || a.Owns(service) {
 		return nil
 	}
-	if writer := AuthorOf(service); writer != nil && writer.Name == a.Name { // it has got another stack or label since
+	if writer := AuthorOf(service); writer != nil && writer.Name == a.Name { // the same client; its stacks or labels have changed
 		return nil
 	}
 	objectStack, serviceStack := object[LabelStack], service[LabelStack]
-	// A client of labels chooses its stacks, and could call one pg in order to prepare pg_data.
-	known := slices.Contains(a.Stacks, objectStack) || service[labels.Author] == AuthorAdmin
-	if known && objectStack != "" && objectStack != serviceStack && StackOf(name, objectStack, serviceStack) == objectStack {
+	// A client that is limited to labels names its stacks freely, and could call one pg in order to squat on pg_data.
+	trustedStack := slices.Contains(a.Stacks, objectStack) || service[labels.Author] == AuthorAdmin
+	if trustedStack && objectStack != "" && objectStack != serviceStack && StackOf(name, objectStack, serviceStack) == objectStack {
 		return nil
 	}
 	return a

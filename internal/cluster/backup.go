@@ -62,8 +62,8 @@ func (t *BackupTarget) Repository(path string) Repository {
 var plainName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,200}$`)
 
 // RepositoryOf returns the path of the repository for a service: that of its stack, or one of its own.
-func RepositoryOf(service string, of map[string]string) string {
-	stack := of[LabelStack]
+func RepositoryOf(service string, serviceLabels map[string]string) string {
+	stack := serviceLabels[LabelStack]
 	switch {
 	case stack == "":
 		return "services/" + service
@@ -102,7 +102,8 @@ type Backup struct {
 	Err    string `json:",omitempty"`
 	Output string `json:",omitempty"`
 
-	// Damaged means that this check or the one before has found damage, and none has read all data without since.
+	// Damaged means that this check or an earlier one has found damage, and that no check has since read all data
+	// without finding any.
 	Damaged bool `json:",omitempty"`
 
 	Snapshot string        `json:",omitempty"` // restic's id
@@ -156,7 +157,7 @@ func (b *Backup) OfService() bool { return b.Kind == BackupVolumes || b.Kind == 
 const maxOwnerLabels = 4 << 10
 
 // OwnerLabels returns the labels by which clients may own an object. Routes are left out, since they may have passwords.
-// Of too many, only the stack and the author stay.
+// If the rest exceeds maxOwnerLabels, only the labels for the stack and the author stay.
 func OwnerLabels(all map[string]string) map[string]string {
 	out, size := map[string]string{}, 0
 	for key, value := range all {

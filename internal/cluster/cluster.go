@@ -116,7 +116,7 @@ type Node struct {
 	Description *swarm.NodeDescription
 	// Role is the role in the node's certificate. Spec.Role is the desired one.
 	Role swarm.NodeRole
-	// Run is the random id of the daemon start that has the session. Rival is the address of
+	// Run is the random id of the daemon process that holds the node's session. Rival is the address of
 	// another host with the same identity, which is refused. See package dispatch.
 	Run   string `json:",omitempty"`
 	Rival string `json:",omitempty"`
@@ -204,8 +204,8 @@ type Service struct {
 	Scheduled *Scheduled `json:",omitempty"`
 	// CronjobZone is the time zone of the program swarm-cronjob when it last ran the schedule. Package cron writes it.
 	CronjobZone string `json:",omitempty"`
-	// Followed is the image to which the tag of the service leads, and FollowErr is the error while its registry
-	// does not say that. Package follow writes them.
+	// Followed is the image to which the tag of the service resolves, and FollowErr is the error while the registry
+	// does not resolve the tag. Package follow writes them.
 	Followed  *Followed `json:",omitempty"`
 	FollowErr string    `json:",omitempty"`
 	// Hook is the command that the current update still needs. It may be nil.
@@ -239,8 +239,8 @@ type Followed struct {
 
 // Scheduled says up to which time a service was started by its schedule.
 type Scheduled struct {
-	// Times is the schedule, as slot.Schedule.Times has it. If the service has another one now, the
-	// rest is not valid any more.
+	// Times is the schedule, as slot.Schedule.Times has it. If the service has another schedule now, the
+	// other fields are not valid any more.
 	Times string
 	// Since is the last time of the schedule that was handled. At first it is when the schedule was set.
 	Since time.Time
@@ -326,8 +326,8 @@ func (n *Network) Encrypted() bool {
 	if n.Spec.DriverConfiguration == nil {
 		return false
 	}
-	_, yes := n.Spec.DriverConfiguration.Options["encrypted"]
-	return yes
+	_, encrypted := n.Spec.DriverConfiguration.Options["encrypted"]
+	return encrypted
 }
 
 // Driver returns the driver of the network. The default is "overlay".

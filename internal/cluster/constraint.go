@@ -103,6 +103,7 @@ func NodeFact(n *Node, key string) string {
 	return fact
 }
 
+// nodeFact is NodeFact that also reports whether key names an attribute of nodes at all.
 func nodeFact(n *Node, key string) (fact string, known bool) {
 	switch strings.ToLower(key) {
 	case "node.id":
@@ -127,6 +128,7 @@ func nodeFact(n *Node, key string) (fact string, known bool) {
 	return "", false
 }
 
+// describedFact returns an attribute from the description that the node has reported. key is in lower case.
 func describedFact(n *Node, key string) string {
 	if n.Description == nil {
 		return ""
@@ -140,6 +142,7 @@ func describedFact(n *Node, key string) string {
 	return n.Description.Platform.Architecture
 }
 
+// cutFold is a case-insensitive strings.CutPrefix that needs a non-empty rest. Without a match it returns "".
 func cutFold(s, prefix string) (string, bool) {
 	if len(s) > len(prefix) && strings.EqualFold(s[:len(prefix)], prefix) {
 		return s[len(prefix):], true

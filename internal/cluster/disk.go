@@ -4,7 +4,8 @@ package cluster
 type DiskState struct {
 	// Full means that the node gets no new tasks while others have room.
 	Full bool `json:",omitempty"`
-	// Warning says why the disk will fill although the node has removed what it may. It is empty if all is well.
+	// Warning says why the disk will fill although the node has pruned all that it is allowed to.
+	// It is empty if all is well.
 	Warning string `json:",omitempty"`
 }
 

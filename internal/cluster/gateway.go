@@ -83,11 +83,11 @@ func (s GatewaySettings) Validate() error {
 	if s.HTTPPort == 0 || s.HTTPSPort == 0 || s.HTTPPort == s.HTTPSPort {
 		return errs.Invalidf("the gateway needs two different ports, not %d and %d", s.HTTPPort, s.HTTPSPort)
 	}
-	at := s.Metrics
-	if strings.HasPrefix(at, ":") {
-		at = "0.0.0.0" + at
+	metricsAddr := s.Metrics
+	if strings.HasPrefix(metricsAddr, ":") {
+		metricsAddr = "0.0.0.0" + metricsAddr
 	}
-	if a, err := netip.ParseAddrPort(at); at != "" && (err != nil || a.Port() == 0 || a.Port() == s.HTTPPort || a.Port() == s.HTTPSPort) {
+	if a, err := netip.ParseAddrPort(metricsAddr); metricsAddr != "" && (err != nil || a.Port() == 0 || a.Port() == s.HTTPPort || a.Port() == s.HTTPSPort) {
 		return errs.Invalidf("the address for metrics must be [IP]:PORT with a port of its own, not %.255q", s.Metrics)
 	}
 	return cmp.Or(s.CertificateSettings.validate(), s.Routing.Validate())

@@ -53,8 +53,8 @@ const hookFailed = " command has failed: "
 // HookFailed reports whether the message of an update status is the Failure of a Hook.
 func HookFailed(message string) bool { return strings.Contains(message, hookFailed) }
 
-// Waiting returns the message of the update status while the command has not ended. noNode says why it cannot
-// start, and may be empty.
+// Waiting returns the message of the update status while the command has not ended. noNode says why no node can
+// run the command, and may be empty.
 func (h *Hook) Waiting(noNode string) string {
 	if noNode == "" {
 		return hookWaits + h.Name() + " command"

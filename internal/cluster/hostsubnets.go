@@ -35,17 +35,17 @@ func widestFirst(a, b netip.Prefix) int {
 // InPools returns those of a host's subnets that overlap the swarm's address pools. Only they are stored, so that
 // a host's other networks cause no writes.
 func (c *Cluster) InPools(host []netip.Prefix) []netip.Prefix {
-	four, _ := c.AddressPools(false)
-	six, _ := c.AddressPools(true)
-	pools := slices.Concat(four, six)
+	v4, _ := c.AddressPools(false)
+	v6, _ := c.AddressPools(true)
+	pools := slices.Concat(v4, v6)
 	return CleanHostSubnets(slices.DeleteFunc(slices.Clone(host), func(p netip.Prefix) bool {
 		return !slices.ContainsFunc(pools, p.Overlaps)
 	}))
 }
 
 // ChooseSubnet returns the first subnet of pools with the given prefix length that overlaps neither used nor the
-// subnets of hosts, or the zero Prefix. If the hosts leave none, their widest subnets are disregarded first: a
-// pool may be a reserved part of one.
+// subnets of hosts, or the zero Prefix. If the subnets of hosts leave none free, they are disregarded, the widest
+// first: a pool may be a part of a host's subnet that is reserved for the swarm.
 func ChooseSubnet(pools []netip.Prefix, bits int, used, hosts []netip.Prefix) netip.Prefix {
 	hosts = slices.Compact(slices.SortedFunc(slices.Values(hosts), widestFirst))
 	for {

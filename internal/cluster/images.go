@@ -13,7 +13,7 @@ const MaxImageRefs = 100
 type ImageRequest struct {
 	// Refs are the images to look for.
 	Refs []string
-	// If Copy is not empty, the node first fetches the only image for this platform from other nodes.
+	// Copy is a platform. If it is set, Refs has one image, which the node first fetches for it from other nodes.
 	Copy string `cbor:",omitempty"`
 }
 

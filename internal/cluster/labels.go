@@ -37,30 +37,30 @@ func RightsOf(t *swarm.TaskSpec) (Rights, error) {
 }
 
 // Permissions returns the values that a node's label skep.allow must have for these rights.
-func (r Rights) Permissions() (gates []string) {
+func (r Rights) Permissions() (permissions []string) {
 	if r.Privileged {
-		gates = append(gates, labels.AllowPrivileged)
+		permissions = append(permissions, labels.AllowPrivileged)
 	}
 	if len(r.Devices.Paths)+len(r.Devices.CDI) > 0 {
-		gates = append(gates, labels.AllowDevices)
+		permissions = append(permissions, labels.AllowDevices)
 	}
 	if r.PID || r.IPC || r.UTS {
-		gates = append(gates, labels.AllowHost)
+		permissions = append(permissions, labels.AllowHost)
 	}
-	return gates
+	return permissions
 }
 
 // MissingPermission returns the first permission that a node's label skep.allow does not have, or
 // "".
-func MissingPermission(node *swarm.NodeDescription, gates []string) string {
-	if len(gates) == 0 {
+func MissingPermission(node *swarm.NodeDescription, permissions []string) string {
+	if len(permissions) == 0 {
 		return ""
 	}
 	var allowed []string
 	if node != nil {
 		allowed = labels.Parse(node.Engine.Labels).Allow
 	}
-	for _, g := range gates {
+	for _, g := range permissions {
 		if !slices.Contains(allowed, g) {
 			return g
 		}

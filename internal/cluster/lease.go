@@ -18,7 +18,7 @@ type Leased struct {
 	// Chosen are addresses that users have requested. The value is the plugin's error if it has
 	// refused one.
 	Chosen map[netip.Addr]string `json:",omitempty"`
-	// Back are not assigned any more and will be released.
+	// Back are addresses that are not assigned any more and will be released to the plugin.
 	Back []netip.Addr `json:",omitempty"`
 	// Err is the last error of the plugin.
 	Err string `json:",omitempty"`

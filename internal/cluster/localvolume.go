@@ -13,7 +13,8 @@ type LocalVolume struct {
 	Copies []VolumeCopy `json:",omitempty"`
 	// Home is the node whose copy tasks use. It stays when that node is removed.
 	Home string `json:",omitempty"`
-	// Service is the name of the last service that has used it there, and Kept is set if that service keeps its data.
+	// Service is the name of the last service that has used the volume on Home. Kept is set if --keep-data applies to
+	// that service.
 	Service string `json:",omitempty"`
 	Kept    bool   `json:",omitempty"`
 	// Left is the former Home, if a task has started elsewhere without the data.

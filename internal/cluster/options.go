@@ -31,8 +31,8 @@ func (p parsedLabels) next(spec *swarm.ServiceSpec) parsedLabels {
 	return parsedLabels{spec, labels.ParseShared(spec.Labels)}
 }
 
-// Options returns the parsed labels of the service's spec. The result must not be changed. Only a service or a spec
-// that does not come from the store is parsed on each call.
+// Options returns the parsed labels of the service's spec. The result must not be changed. The result is cached,
+// except for a service or a spec that does not come from the store, which is parsed on each call.
 func (s *Service) Options() *labels.Options { return s.labels.of(s.Spec) }
 
 // OptionsOf is Options for a spec that may be the service's own, such as the result of Written.

@@ -22,7 +22,7 @@ type Publishing struct {
 func RelayNet() netip.Prefix { return netip.MustParsePrefix("127.128.0.0/9") }
 
 // PublishingOf returns what the labels of a service say about its published ports, or nil if there are none.
-func PublishingOf(of map[string]string) (*Publishing, error) { return PublishingIn(labels.Parse(of)) }
+func PublishingOf(all map[string]string) (*Publishing, error) { return PublishingIn(labels.Parse(all)) }
 
 // PublishingIn is PublishingOf for parsed labels, which it does not change.
 func PublishingIn(o *labels.Options) (*Publishing, error) {
@@ -44,9 +44,10 @@ func (p *Publishing) Where(port swarm.PortConfig) (at []netip.Addr) {
 	if p == nil {
 		return nil
 	}
-	for _, all := range []bool{false, true} {
+	// Addresses for this very port take precedence over those for all ports.
+	for _, anyPort := range []bool{false, true} {
 		for _, a := range p.At {
-			if (a.Port == 0) == all && (all || a.Port == port.PublishedPort && a.Protocol == port.Protocol) {
+			if (a.Port == 0) == anyPort && (anyPort || a.Port == port.PublishedPort && a.Protocol == port.Protocol) {
 				at = append(at, a.Addr)
 			}
 		}

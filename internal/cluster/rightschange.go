@@ -31,6 +31,7 @@ type listChange struct {
 	add, remove []string
 }
 
+// lists pairs each list of r with the entries that c adds to it and removes from it.
 func (c RightsChange) lists(r *ClientRights) []listChange {
 	return []listChange{
 		{"stack", &r.Stacks, c.Add.Stacks, c.Remove.Stacks},

@@ -49,15 +49,15 @@ func (s Subnet) size() uint64 { return 1 << (32 - s.Prefix.Bits()) }
 
 // Fits reports whether the IPv6 subnet has an address for each IPv4 address.
 func (s Subnets) Fits() bool {
-	var all uint64
+	var total uint64
 	for _, sub := range s {
 		if !sub.Is6() {
-			all += sub.size()
+			total += sub.size()
 		}
 	}
 	six := s.IPv6()
-	room := 128 - six.Prefix.Bits()
-	return !six.Prefix.IsValid() || room >= 64 || all <= 1<<room
+	hostBits := 128 - six.Prefix.Bits()
+	return !six.Prefix.IsValid() || hostBits >= 64 || total <= 1<<hostBits
 }
 
 // IPv6For returns the IPv6 address that belongs to an IPv4 address. If the network has no IPv6, it
@@ -67,18 +67,18 @@ func (s Subnets) IPv6For(a netip.Addr) netip.Addr {
 	if !six.Prefix.IsValid() || !a.Is4() {
 		return netip.Addr{}
 	}
-	var before uint64
+	var precedingAddrs uint64
 	for _, sub := range s {
 		if sub.Is6() {
 			continue
 		}
 		if sub.Prefix.Contains(a) {
 			b := six.Prefix.Masked().Addr().As16()
-			low := binary.BigEndian.Uint64(b[8:]) + before + uint64(number(a)-number(sub.Prefix.Masked().Addr()))
+			low := binary.BigEndian.Uint64(b[8:]) + precedingAddrs + uint64(ipv4Number(a)-ipv4Number(sub.Prefix.Masked().Addr()))
 			binary.BigEndian.PutUint64(b[8:], low)
 			return netip.AddrFrom16(b)
 		}
-		before += sub.size()
+		precedingAddrs += sub.size()
 	}
 	return netip.Addr{}
 }
@@ -93,16 +93,16 @@ func (s Subnets) IPv4For(a netip.Addr) netip.Addr {
 	if [8]byte(base[:8]) != [8]byte(b[:8]) {
 		return netip.Addr{}
 	}
-	left := binary.BigEndian.Uint64(b[8:]) - binary.BigEndian.Uint64(base[8:])
+	offset := binary.BigEndian.Uint64(b[8:]) - binary.BigEndian.Uint64(base[8:])
 	for _, sub := range s {
 		switch {
 		case sub.Is6():
-		case left < sub.size():
+		case offset < sub.size():
 			var out [4]byte
-			binary.BigEndian.PutUint32(out[:], number(sub.Prefix.Masked().Addr())+uint32(left))
+			binary.BigEndian.PutUint32(out[:], ipv4Number(sub.Prefix.Masked().Addr())+uint32(offset))
 			return netip.AddrFrom4(out)
 		default:
-			left -= sub.size()
+			offset -= sub.size()
 		}
 	}
 	return netip.Addr{}
@@ -118,20 +118,20 @@ const (
 	defaultSubnetBits6 = 64
 )
 
-// AddressPools returns the ranges of one address family that the swarm's subnets are cut
-// from, and the default length of a subnet's prefix.
-func (c *Cluster) AddressPools(six bool) (pools []netip.Prefix, bits int) {
+// AddressPools returns the ranges that the swarm's subnets are cut from, and the default length of a subnet's prefix.
+// They are of IPv6 if ipv6 is set, and otherwise of IPv4. c may be nil.
+func (c *Cluster) AddressPools(ipv6 bool) (pools []netip.Prefix, bits int) {
 	if c != nil {
 		for _, pool := range c.DefaultAddrPool {
-			if pool.Addr().Is6() == six {
+			if pool.Addr().Is6() == ipv6 {
 				pools = append(pools, pool)
 			}
 		}
 	}
 	switch {
-	case six && len(pools) == 0 && c != nil:
+	case ipv6 && len(pools) == 0 && c != nil:
 		return []netip.Prefix{UniqueLocal(c.ID)}, defaultSubnetBits6
-	case six:
+	case ipv6:
 		return pools, defaultSubnetBits6
 	case len(pools) == 0:
 		pools = []netip.Prefix{DefaultPool()}
@@ -183,7 +183,7 @@ func Last(p netip.Prefix) netip.Addr {
 	return a
 }
 
-func number(a netip.Addr) uint32 {
+func ipv4Number(a netip.Addr) uint32 {
 	b := a.As4()
 	return binary.BigEndian.Uint32(b[:])
 }

@@ -31,7 +31,7 @@ type Task struct {
 	// READY to RUNNING. Zero means no delay.
 	NotBefore time.Time
 	// Rejected is the reason why managers stop a task that does not fit its node any more. See
-	// Final.
+	// StatusToRecord.
 	Rejected string
 	// Networks has the addresses of the task. Package allocate writes them.
 	Networks  []Attachment
@@ -81,8 +81,8 @@ type Status struct {
 	// Serving means that the task is running and, if it has a health check, healthy. Load
 	// balancers only use serving tasks.
 	Serving bool
-	// FitsIfReplaced means that no node has room for the task, but the node of an older task in its place
-	// would have if that task ended.
+	// FitsIfReplaced means that no node has room for the task, but the node of an older task of the same slot
+	// would have room if that task ended.
 	FitsIfReplaced bool `json:"Instead"`
 	// Ended is the terminal state of a task whose cluster volumes are still mounted on its node.
 	// Until they are unmounted, State does not change. Ended is not logged. The node reports it
@@ -206,7 +206,7 @@ func (t *Task) AddrIn(networkID string) netip.Addr {
 	return netip.Addr{}
 }
 
-// Lacks reports whether the task has got its addresses, and none in a network.
+// Lacks reports whether the task's addresses have been allocated and none of them is in the given network.
 func (t *Task) Lacks(networkID string) bool {
 	return (t.Status.State > StateNew || len(t.Networks) > 0) && !t.AddrIn(networkID).IsValid()
 }

@@ -14,9 +14,9 @@ type Step struct {
 	Node bool `json:",omitempty"` // seen by the node
 }
 
-// At records when the task reached a state, as the time since its creation.
+// At returns a copy of p that records when the task reached a state. after is the time since its creation.
 func (p Passed) At(s State, after time.Duration) Passed {
-	ms := uint32(min(max(after.Milliseconds(), 1), math.MaxUint32))
+	ms := uint32(min(max(after.Milliseconds(), 1), math.MaxUint32)) // 0 would mean unknown
 	switch s {
 	case StatePending:
 		p.Pending = ms

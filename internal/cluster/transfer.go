@@ -83,16 +83,16 @@ const (
 	ChoreSetAside ChoreOp = "set-aside" // rename a copy that has been replaced
 )
 
-// AsideMark begins the end of the name of a volume that a transfer has set aside.
+// AsideMark begins the suffix that a transfer appends to the name of a volume which it sets aside.
 const AsideMark = ".replaced-"
 
-// Reinstalls reports whether the transfer goes back to volumes that were set aside. One of them without an Original was
-// empty then, and becomes so again.
+// Reinstalls reports whether the transfer restores volumes that were set aside. In such a transfer, a volume without an
+// Original was empty at that time, and becomes empty again.
 func (t *Transfer) Reinstalls() bool {
 	return t.Source == FromExisting && slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return v.Original != "" })
 }
 
-// Needs reports whether the transfer has a volume, also under the name with which that was set aside.
+// Needs reports whether name is a volume of the transfer, or a set-aside volume that the transfer reinstalls.
 func (t *Transfer) Needs(name string) bool {
 	return t.Has(name) || t.Reinstalls() && slices.ContainsFunc(t.Volumes, func(v TransferVolume) bool { return v.Original == name })
 }
@@ -162,7 +162,7 @@ type TransferStatus struct {
 	Copied, Total int64
 }
 
-// These begin the message of an update that waits for a move. The reason follows the second.
+// These begin the message of an update that waits for a move. DataCannotGo is followed by the reason.
 const (
 	WaitsForMove = "waiting for its data to move"
 	DataCannotGo = "waiting for its data, which cannot move: "

@@ -46,7 +46,7 @@ type Series []float32
 
 // Last returns the last value. If it is unknown or there is none, known is false.
 func (s Series) Last() (value float64, known bool) {
-	if len(s) == 0 || s[len(s)-1] != s[len(s)-1] {
+	if len(s) == 0 || s[len(s)-1] != s[len(s)-1] { // only NaN differs from itself
 		return 0, false
 	}
 	return float64(s[len(s)-1]), true
@@ -63,7 +63,7 @@ func (s Series) MarshalJSON() ([]byte, error) {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		if v != v {
+		if v != v { // NaN
 			b = append(b, "null"...)
 		} else {
 			b = strconv.AppendFloat(b, float64(v), 'g', digits, 32)

@@ -116,7 +116,7 @@ type WantedNetwork struct {
 	// derived from them and from the keys of the hosts. Nodes accept all of them and send with the one before
 	// the newest, which all nodes have had for a long time.
 	HostKeys []DataKey
-	// ESP is the public key of this node for the others (Peer.ESP).
+	// ESP is this node's public key for IPsec, as other nodes get it in Peer.ESP.
 	ESP []byte
 	// Removed means that users have removed the network. It only exists for its last tasks and
 	// cannot be found by name.
