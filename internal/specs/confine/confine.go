@@ -45,10 +45,10 @@ func (o Options) Without(known Options) Options {
 
 // String lists the names of the options.
 func (o Options) String() string {
-	const most = 10
+	const maxNames = 10
 	var names []string
 	for _, x := range o {
-		if name := clip(x.Name); !slices.Contains(names, name) && len(names) < most {
+		if name := clip(x.Name); !slices.Contains(names, name) && len(names) < maxNames {
 			names = append(names, name)
 		}
 	}
@@ -64,7 +64,7 @@ func (o Options) Refuse(client string, role cluster.Role) error {
 	if slices.ContainsFunc(o, func(x Option) bool { return x.Name != o[0].Name }) {
 		subject = "each of " + subject
 	}
-	hint := "An admin can do this instead, or give all rights on the hosts: " + update(client, "--role", string(cluster.RoleAdmin))
+	hint := "An admin can do this instead, or give all rights on the hosts: " + updateCommand(client, "--role", string(cluster.RoleAdmin))
 	if !slices.ContainsFunc(o, func(x Option) bool { return x.Flag == "" }) {
 		var flags []string
 		for _, x := range slices.Compact(slices.Clone(o[:min(len(o), 10)])) {
@@ -79,7 +79,7 @@ var plainWord = regexp.MustCompile(`^[a-zA-Z0-9_./:=@+-]+$`)
 
 // Hint returns the sentence of a refusal that says how an admin gives a client the missing right.
 func Hint(client string, flags ...string) string {
-	return "An admin can allow it: " + update(client, flags...)
+	return "An admin can allow it: " + updateCommand(client, flags...)
 }
 
 // WithoutHint returns the text of a refusal up to the sentence that says what an admin can do.
@@ -88,8 +88,8 @@ func WithoutHint(refusal error) string {
 	return text
 }
 
-// update returns the command that changes the rights of a client.
-func update(client string, flags ...string) string {
+// updateCommand returns the command that changes the rights of a client.
+func updateCommand(client string, flags ...string) string {
 	words := append([]string{cluster.GrantOf(client)}, flags...)
 	for i, w := range words {
 		if w = clip(w); !plainWord.MatchString(w) { // an admin may paste the command
@@ -102,9 +102,9 @@ func update(client string, flags ...string) string {
 
 // clip limits a text from a request, and removes its control characters.
 func clip(s string) string {
-	const most = 300
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "…"
+	const maxLen = 300
+	if len(s) > maxLen {
+		s = strings.ToValidUTF8(s[:maxLen], "") + "…"
 	}
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
@@ -134,8 +134,8 @@ const swarmPrefix = "com.docker.swarm."
 // Labels returns the labels that only admin may set.
 func Labels(all map[string]string) (found Options) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		own := strings.HasPrefix(key, "skep.") && !slices.Contains(allowedLabels, key)
-		found.add(own || strings.HasPrefix(key, swarmPrefix), "the label %s", key)
+		adminOnly := strings.HasPrefix(key, "skep.") && !slices.Contains(allowedLabels, key)
+		found.add(adminOnly || strings.HasPrefix(key, swarmPrefix), "the label %s", key)
 	}
 	return found
 }
@@ -146,7 +146,7 @@ func Reserved(kind, name string) (found Options) {
 	return found
 }
 
-// Secret returns why only admin may mount a secret, such as a certificate of the gateway.
+// Secret returns why only admin may mount a secret, such as a certificate of the gateway, or nil if others may too.
 func Secret(s *swarm.SecretSpec) Options {
 	if len(Labels(s.Labels)) > 0 {
 		return Named("the secret %s", s.Name)

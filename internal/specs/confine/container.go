@@ -72,15 +72,15 @@ func Processes(hc *container.HostConfig, r *cluster.ClientRights) (found Options
 func Resources(res container.Resources, r *cluster.ClientRights) (found Options) {
 	found.add(res.CgroupParent != "", "a cgroup parent")
 	found.add(len(res.Devices)+len(res.DeviceCgroupRules) > 0, "a device of the host")
-	limited := func(p string) { // the engine's error would tell whether any file exists
+	checkLimitPath := func(p string) { // for other paths, the engine's error would reveal whether a host file exists
 		found.add(path.Clean(p) != p || !strings.HasPrefix(p, "/dev/") || strings.HasPrefix(p, "/dev/fd/") || strings.HasPrefix(p, "/dev/shm/"),
 			"a limit for %s, which is no device", p)
 	}
 	for _, d := range res.BlkioWeightDevice {
-		limited(cmp.Or(d, &blkiodev.WeightDevice{}).Path)
+		checkLimitPath(cmp.Or(d, &blkiodev.WeightDevice{}).Path)
 	}
 	for _, d := range slices.Concat(res.BlkioDeviceReadBps, res.BlkioDeviceWriteBps, res.BlkioDeviceReadIOps, res.BlkioDeviceWriteIOps) {
-		limited(cmp.Or(d, &blkiodev.ThrottleDevice{}).Path)
+		checkLimitPath(cmp.Or(d, &blkiodev.ThrottleDevice{}).Path)
 	}
 	for _, d := range res.DeviceRequests {
 		found.add(d.Driver != "cdi" || d.Count != 0 || len(d.DeviceIDs) == 0 || len(d.Capabilities)+len(d.Options) > 0, "a device of the host")
@@ -103,12 +103,14 @@ func device(kind string, r *cluster.ClientRights) Options {
 // throttlePath matches the paths that the engine masks for each CPU of the host.
 var throttlePath = regexp.MustCompile(`^/sys/devices/system/cpu/cpu[0-9]+/thermal_throttle$`)
 
-// isDefault reports whether a list of protected paths is nil or has the default ones. More are not safe either: runc mounts
-// over each in turn, and after / or a link to it the others are protected only in a tree that is covered.
+// isDefault reports whether a list of protected paths is nil or has exactly the default ones. Additional paths are not
+// safe either: runc mounts over each path in turn, and once it has mounted over / or a link to it, the remaining paths
+// are protected only in a tree that this mount covers.
 func isDefault(list, defaults []string) bool {
 	return list == nil || slices.Equal(slices.Sorted(slices.Values(list)), defaults)
 }
 
+// security returns the added capabilities and the security options that only admin may set.
 func security(caps, opts []string) (found Options) {
 	for _, c := range caps {
 		found.add(!slices.Contains(capabilities, strings.TrimPrefix(strings.ToUpper(c), "CAP_")), "the capability %s", c)
@@ -119,10 +121,10 @@ func security(caps, opts []string) (found Options) {
 	return found
 }
 
-// hostPath checks a path of the host. Cleaning can remove a template from a path, so the rights must have such a path
-// as it is written.
+// hostPath returns an option unless r allows mounting the host path p. A path with a template is not cleaned, since
+// that could remove the template; the rights must have it exactly as it is written.
 func hostPath(p string, r *cluster.ClientRights) Options {
-	if slices.Contains(strings.Split(p, "/"), "..") { // the kernel follows a link before it
+	if slices.Contains(strings.Split(p, "/"), "..") { // the kernel resolves a link before "..", unlike path.Clean
 		return Named("the host path %s", p)
 	}
 	if !strings.Contains(p, "{{") {
@@ -144,6 +146,7 @@ func propagation(p mount.Propagation) (found Options) {
 	return found
 }
 
+// mounts returns what only admin may set in mounts: host paths, shared propagation, drivers and unknown types.
 func mounts(all []mount.Mount, r *cluster.ClientRights) (found Options) {
 	for _, m := range all {
 		switch m.Type {
@@ -198,8 +201,8 @@ func volumeLabels(all []mount.Mount) (found Options) {
 
 // Tasks returns what only admin may set in the containers of a service, apart from their networks and log options.
 func Tasks(t *swarm.TaskSpec, r *cluster.ClientRights) (found Options) {
-	other := t.PluginSpec != nil || t.NetworkAttachmentSpec != nil || t.Runtime != "" && t.Runtime != swarm.RuntimeContainer
-	found.add(other, "the runtime %s", t.Runtime)
+	otherRuntime := t.PluginSpec != nil || t.NetworkAttachmentSpec != nil || t.Runtime != "" && t.Runtime != swarm.RuntimeContainer
+	found.add(otherRuntime, "the runtime %s", t.Runtime)
 	if t.Resources != nil && t.Resources.Reservations != nil {
 		for _, g := range t.Resources.Reservations.GenericResources {
 			if kind := kindOf(g); strings.Contains(kind, "/") { // nodes turn these into CDI devices

@@ -26,7 +26,7 @@ func Log(options map[string]string, r *cluster.ClientRights) (found Options) {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		switch value := options[key]; key {
 		case "syslog-address", "gelf-address", "fluentd-address":
-			found.add(!collector(value), "the log option %s=%s", key, value)
+			found.add(!allowedCollector(value), "the log option %s=%s", key, value)
 		case "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key":
 			if value != "" && !r.MayMount(value) {
 				found = append(found, Option{"the log option " + key + "=" + value, "--host-path-add", value})
@@ -38,8 +38,8 @@ func Log(options map[string]string, r *cluster.ClientRights) (found Options) {
 	return found
 }
 
-// collector reports whether everyone may send logs to an address. The logger checks what a name resolves to.
-func collector(address string) bool {
+// allowedCollector reports whether everyone may send logs to an address. The logger checks what a name resolves to.
+func allowedCollector(address string) bool {
 	if !strings.Contains(address, "/") { // unix:/path has a scheme too
 		address = "tcp://" + address
 	}

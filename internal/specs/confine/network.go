@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// networkOptions that concern the network itself only.
+// networkOptions are the options that need no role admin, since they concern only the network itself.
 var networkOptions = []string{
 	"com.docker.network.driver.mtu", "com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade",
 	hostBinding, "encrypted",
@@ -41,7 +41,7 @@ func Network(n *network.Network) (found Options) {
 }
 
 // Endpoint returns what only admin may set in an endpoint, which may be nil. A container may send from its link-local
-// addresses, and clouds have their name servers at those of IPv4.
+// addresses, and clouds have their name servers at IPv4 link-local addresses.
 func Endpoint(ep *network.EndpointSettings) (found Options) {
 	if ep == nil || ep.IPAMConfig == nil {
 		return nil

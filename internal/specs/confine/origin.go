@@ -16,8 +16,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// Origin says whose a new container is. The engine checks against it what only the node knows: the image's labels, and the
-// volumes and networks that names lead to. The zero Origin allows everything.
+// Origin says who has written a new container. The engine checks against it what only the node knows: the image's
+// labels, and the volumes and networks that names lead to. The zero Origin allows everything.
 type Origin struct {
 	Author *cluster.Author   // nil for a client with all rights; its templates are expanded
 	Labels map[string]string // of the container and, for a task, of its service
@@ -53,11 +53,11 @@ func (o Origin) ImageLabels(all map[string]string) map[string]string {
 	return all
 }
 
-// AnonymousVolume is the label of a volume that has no name of a user's.
+// AnonymousVolume is the label of a volume whose name was generated, not chosen by a user.
 const AnonymousVolume = "com.docker.volume.anonymous"
 
 // VolumeLabels returns the labels for a volume that is created for the container, so that it belongs to the same part of
-// the swarm. One that the author has only been given does not become its own.
+// the swarm. A volume that another client has given to the service (Author.Volumes) does not become the author's.
 func (o Origin) VolumeLabels(name string, specLabels map[string]string) map[string]string {
 	if o.Author == nil {
 		return specLabels
@@ -101,13 +101,13 @@ func (o Origin) OfMount(target string) []Origin {
 	return []Origin{o}
 }
 
-// CheckVolume returns an error if the container may not mount a volume. If shared is set, it does not matter whose the
-// volume is, as for that of another container which the author may enter.
+// CheckVolume returns an error if the container may not mount a volume. If shared is set, the volume's owner is not
+// checked, as for a volume of another container which the author may enter.
 func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	a := o.Author
 	if a != nil {
 		err := Volume(v, &a.ClientRights).Refuse(a.Name, a.Role)
-		if err != nil && o.Task { // the spec has the rights of the time of writing
+		if err != nil && o.Task { // the spec has the rights that its author had when it was written
 			err = fmt.Errorf("%w. Then %s runs: skep service update --force", err, clip(a.Name))
 		}
 		if err != nil {
@@ -122,9 +122,9 @@ func (o Origin) CheckVolume(v *volume.Volume, shared bool) error {
 	if shared {
 		return nil
 	}
-	if maker := cluster.Squatter(v.Name, v.Labels, o.Labels); maker != nil && (o.Task || a.Scoped()) {
+	if squatter := cluster.Squatter(v.Name, v.Labels, o.Labels); squatter != nil && (o.Task || a.Scoped()) {
 		return errs.Deniedf("the volume %s on this node was created by %s, who is limited to another part of the swarm and "+
-			"could read it: remove the volume, or choose another name", v.Name, clip(maker.Name))
+			"could read it: remove the volume, or choose another name", v.Name, clip(squatter.Name))
 	}
 	if a.Scoped() && !slices.Contains(a.Volumes, v.Name) && !OwnsVolume(&a.ClientRights, v) {
 		return ForeignVolume(a.Name, v.Name)
@@ -147,11 +147,11 @@ func (o Origin) MayBeLent(v *volume.Volume, container map[string]string) bool {
 	return o.Borrows(v) || stack != "" && stack != v.Labels[cluster.LabelStack]
 }
 
-// OwnsVolume reports whether services of a client may mount a volume: one with its label, or one of nobody in the name space
-// of its stack.
+// OwnsVolume reports whether services of a client may mount a volume: one with its label, or one without a stack and
+// an author whose name is in the namespace of one of its stacks.
 func OwnsVolume(r *cluster.ClientRights, v *volume.Volume) bool {
-	nobodys := v.Labels[cluster.LabelStack] == "" && cluster.AuthorOf(v.Labels) == nil
-	return r.Owns(v.Labels) || nobodys && cluster.StackOf(v.Name, r.Stacks...) != ""
+	unowned := v.Labels[cluster.LabelStack] == "" && cluster.AuthorOf(v.Labels) == nil
+	return r.Owns(v.Labels) || unowned && cluster.StackOf(v.Name, r.Stacks...) != ""
 }
 
 // ForeignVolume returns the error for a volume that is not a client's.
@@ -168,17 +168,18 @@ func (o Origin) LimitsLog(own map[string]string) bool {
 
 // SameRegistry reports whether two images are of one registry, so that the credentials for one may be sent for the other.
 func SameRegistry(a, b string) bool {
-	x, err := reference.ParseNormalizedNamed(a)
-	y, failed := reference.ParseNormalizedNamed(b)
-	return a == b || err == nil && failed == nil && reference.Domain(x) == reference.Domain(y)
+	x, errA := reference.ParseNormalizedNamed(a)
+	y, errB := reference.ParseNormalizedNamed(b)
+	return a == b || errA == nil && errB == nil && reference.Domain(x) == reference.Domain(y)
 }
 
-// SeesVolume reports whether the volume of any node is in a client's part of the swarm. r is nil for all rights.
-func SeesVolume(r *cluster.ClientRights, name string, of map[string]string) bool {
-	return r == nil || OwnsVolume(r, &volume.Volume{Name: name, Labels: of})
+// SeesVolume reports whether a volume with this name and labels, on whichever node, is in a client's part of the swarm.
+// r is nil for a client with all rights.
+func SeesVolume(r *cluster.ClientRights, name string, volumeLabels map[string]string) bool {
+	return r == nil || OwnsVolume(r, &volume.Volume{Name: name, Labels: volumeLabels})
 }
 
-// MayHandle reports whether a client may move or restore such a volume.
-func MayHandle(r *cluster.ClientRights, name string, of map[string]string) bool {
-	return r == nil || SeesVolume(r, name, of) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
+// MayHandle reports whether a client may move or restore a volume. The parameters are those of SeesVolume.
+func MayHandle(r *cluster.ClientRights, name string, volumeLabels map[string]string) bool {
+	return r == nil || SeesVolume(r, name, volumeLabels) && (r.Role == cluster.RoleAdmin || len(Reserved("volume", name)) == 0)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// portRange checks the published ports from first to last. A published port waits until its number is free, so it would take
-// a reserved one at the next restart.
+// portRange returns an option for each reserved port from first to last. That such a port is in use is no protection: a
+// published port waits until its number is free, and would take it when the program that has it restarts.
 func portRange(first, last uint64) (found Options) {
 	for _, p := range cluster.ReservedPorts() {
 		found.add(first <= uint64(p) && uint64(p) <= last, "publishing the port %d", p)
@@ -27,10 +27,10 @@ func portRange(first, last uint64) (found Options) {
 // ServicePorts returns the published ports of a service that only admin may use. Those of old are left out, as long as the
 // same clients reach them at the same addresses.
 func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
-	var lent []swarm.PortConfig
+	var alreadyAllowed []swarm.PortConfig
 	same := func(label string) bool { return old.Labels[label] == spec.Labels[label] }
 	if old.EndpointSpec != nil && same(labels.PublishAddress) && same(labels.PublishSources) {
-		lent = old.EndpointSpec.Ports
+		alreadyAllowed = old.EndpointSpec.Ports
 	}
 	if !same(labels.PublishAddress) {
 		for _, at := range labels.Parse(spec.Labels).PublishAddress {
@@ -38,7 +38,7 @@ func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
 		}
 	}
 	for _, p := range cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports {
-		if !slices.ContainsFunc(lent, func(q swarm.PortConfig) bool {
+		if !slices.ContainsFunc(alreadyAllowed, func(q swarm.PortConfig) bool {
 			return p.PublishedPort == q.PublishedPort && cmp.Or(p.Protocol, network.TCP) == cmp.Or(q.Protocol, network.TCP) &&
 				cluster.HostPort(p) == cluster.HostPort(q)
 		}) {
@@ -48,8 +48,9 @@ func ServicePorts(old, spec *swarm.ServiceSpec) (found Options) {
 	return found
 }
 
-// bindAddress refuses the addresses at which a port would get the packets of others: those of relays, and multicast ones,
-// whose socket is bound to all addresses beside that of a host's program.
+// bindAddress refuses the addresses at which a published port would get packets that are meant for others: those of the
+// relays for the PROXY protocol, and multicast addresses. The socket for a multicast address is bound to all addresses,
+// even if a program of the host has a socket on the same port.
 func bindAddress(a netip.Addr) (found Options) {
 	found.add(a.Unmap().IsMulticast() || cluster.RelayNet().Contains(a.Unmap()), "publishing at the address %s", a)
 	return found

@@ -60,8 +60,8 @@ func mountOptions(fileSystem, o string) (found Options) {
 	return found
 }
 
-// driver checks the driver of a volume and its options. A plugin or a file system of the host may have any data; those on a
-// network and in memory do not.
+// driver returns what only admin may set in the driver of a volume and its options. A plugin or a local file system can
+// expose any data of the host; network file systems and tmpfs cannot.
 func driver(name string, options map[string]string, r *cluster.ClientRights) (found Options) {
 	if name != "" && name != "local" {
 		return Named("the volume driver %s", name)
@@ -114,8 +114,8 @@ func NewVolume(v *volume.CreateRequest, r *cluster.ClientRights) Options {
 	return found
 }
 
-// Volume returns why only admin may mount an existing volume. Those of plugins are for everyone whom an admin has made
-// them for.
+// Volume returns why only admin may mount an existing volume. The driver and options of a plugin's volume are not
+// checked: it is for every client for which an admin has created it.
 func Volume(v *volume.Volume, r *cluster.ClientRights) Options {
 	found := slices.Concat(Labels(v.Labels), Reserved("volume", v.Name))
 	if v.Driver != "local" || v.ClusterVolume != nil {

@@ -52,7 +52,7 @@ func parse(parser cron.Parser, text, zone string) (*Schedule, error) {
 		return nil, errs.Invalidf("%v", err)
 	}
 	s := &Schedule{times: times, zone: time.UTC}
-	if spec, fields := times.(*cron.SpecSchedule); fields {
+	if spec, isSpec := times.(*cron.SpecSchedule); isSpec {
 		s.zone = spec.Location
 		words := strings.Fields(text)[1:]
 		s.hourly = words[0] == "@hourly" || len(words) >= 5 && strings.HasPrefix(words[len(words)-4], "*")
@@ -65,7 +65,7 @@ func parse(parser cron.Parser, text, zone string) (*Schedule, error) {
 
 // Next returns the first time after t, or zero if there is none. A time that the change to daylight
 // saving time skips is moved behind the gap. A time that occurs twice when daylight saving time ends
-// counts once, unless the schedule has every hour or every nth.
+// counts once, unless the hour of the schedule is * or */n.
 func (s *Schedule) Next(t time.Time) time.Time {
 	for {
 		t = s.times.Next(t.In(s.zone))
@@ -82,7 +82,7 @@ func repeated(t time.Time) bool {
 	if start.IsZero() {
 		return false
 	}
-	_, before := start.Add(-time.Nanosecond).Zone()
-	_, now := t.Zone()
-	return t.Before(start.Add(time.Duration(before-now) * time.Second))
+	_, oldOffset := start.Add(-time.Nanosecond).Zone()
+	_, offset := t.Zone()
+	return t.Before(start.Add(time.Duration(oldOffset-offset) * time.Second))
 }

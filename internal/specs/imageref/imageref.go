@@ -39,7 +39,7 @@ func Full(image string) string {
 	return named.String()
 }
 
-// IsShipped reports whether a reference in its full form is that of an image which every node has of its own.
+// IsShipped reports whether a reference in its full form names an image that is part of skep on every node.
 func IsShipped(ref string) bool {
 	return ref == Full(cluster.ShippedImage) || ref == Full(cluster.GatewayImage)
 }

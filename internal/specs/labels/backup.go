@@ -34,9 +34,9 @@ func retention(s string) (Retention, error) {
 	keep := Retention{}
 	for entry := range strings.SplitSeq(s, ",") {
 		period, count, _ := strings.Cut(strings.TrimSpace(entry), "=")
-		_, unknown := oneOf("last", "hourly", "daily", "weekly", "monthly", "yearly")(period)
+		_, periodErr := oneOf("last", "hourly", "daily", "weekly", "monthly", "yearly")(period)
 		n, err := strconv.Atoi(count)
-		if unknown != nil || err != nil || n < 1 || n > 1000 || keep[period] != 0 {
+		if periodErr != nil || err != nil || n < 1 || n > 1000 || keep[period] != 0 {
 			return nil, badValue(entry)
 		}
 		keep[period] = n

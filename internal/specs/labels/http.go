@@ -52,7 +52,7 @@ func PublicHost(name string) bool {
 	return i >= 0 && !slices.Contains(private, tld) && strings.Trim(tld, "0123456789") != ""
 }
 
-// PublicAuthority reports whether the host of a directory belongs to a well-known public authority. Any other
+// PublicAuthority reports whether the host of an ACME directory belongs to a well-known public CA. Any other CA
 // may be private, so it gets orders for all names.
 func PublicAuthority(hostname string) bool {
 	domains := []string{"letsencrypt.org", "zerossl.com", "pki.goog", "buypass.com", "buypass.no", "ssl.com", "actalis.com"}
@@ -60,7 +60,7 @@ func PublicAuthority(hostname string) bool {
 }
 
 func hostPaths(s string) (all []HostPath, err error) {
-	entries, err := list(func(entry string) (string, bool) { return entry, true })(s)
+	entries, err := list(func(entry string) (string, bool) { return entry, true })(s) // only splits and limits them
 	for _, entry := range entries {
 		h, err := ParseHostPath(entry)
 		if err != nil {
@@ -127,7 +127,7 @@ type Sharing struct {
 // Private reports whether the middlewares are found in the service's stack or group only.
 func (s Sharing) Private() bool { return s.Group != "" }
 
-// Values of the label Middlewares. The second is followed by the group.
+// Values of the label Middlewares. MiddlewaresPrivate is followed by the group.
 const (
 	MiddlewaresShared  = "shared"
 	MiddlewaresPrivate = "private:"

@@ -175,6 +175,7 @@ func checkName(on Noun, name string) error {
 func nearest(on Noun, name string) (best Label, similar bool) {
 	least := -1
 	for _, l := range table {
+		// Doubled, so that the penalty for a label of another kind of object only breaks ties.
 		distance := 2 * levenshtein.Distance(name, l.Name, nil)
 		if !slices.Contains(l.On, on) {
 			distance++
@@ -183,7 +184,7 @@ func nearest(on Noun, name string) (best Label, similar bool) {
 			best, least = l, distance
 		}
 	}
-	return best, least/2 <= 1+(len(name)-len(prefix))/4
+	return best, least/2 <= 1+(len(name)-len(prefix))/4 // one edit, and one more for every four characters
 }
 
 // Values of StackOutcome.

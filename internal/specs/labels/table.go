@@ -121,7 +121,7 @@ var table = []Label{
 	},
 	{
 		Name: FollowAge, On: []Noun{Service}, Example: "24h",
-		parse:   func(o *Options, v string) error { return set(&o.FollowAge, v, late) },
+		parse:   func(o *Options, v string) error { return set(&o.FollowAge, v, longDuration) },
 		Values:  "Duration, 1m to 168h",
 		Default: "A new image is used at once",
 		Help:    "Waits with an update until the tag has led to the image for this long, since the swarm first saw it.",
@@ -448,7 +448,7 @@ var table = []Label{
 	},
 	{
 		Name: ScheduleLate, On: []Noun{Service}, Example: "2h",
-		parse:   func(o *Options, v string) error { return set(&o.ScheduleLate, v, late) },
+		parse:   func(o *Options, v string) error { return set(&o.ScheduleLate, v, longDuration) },
 		Values:  "Duration, 1m to 168h",
 		Default: "`1h`",
 		Help:    "Makes up for a run that was missed, for example because no manager was available, up to this long after its time. Of several missed runs only the last one is made up for.",

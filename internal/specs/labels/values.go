@@ -53,6 +53,7 @@ func boolean(s string) (bool, error) {
 	return false, badValue(s)
 }
 
+// duration parses a duration from a second to a day.
 func duration(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Second || d > 24*time.Hour {
@@ -128,10 +129,11 @@ func interval(s string) (time.Duration, error) {
 	if on, err := boolean(s); err == nil && on {
 		return DefaultFollow, nil
 	}
-	return late(s)
+	return longDuration(s)
 }
 
-func late(s string) (time.Duration, error) {
+// longDuration parses a duration from a minute to a week.
+func longDuration(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Minute || d > 7*24*time.Hour {
 		return 0, badValue(s)
@@ -272,6 +274,7 @@ func secretVars(s string) (all []SecretVar, err error) {
 	return all, nil
 }
 
+// pins parses SERVICE.SLOT=NODE-ID entries, and returns the nodes by SERVICE.SLOT.
 func pins(s string) (map[string]string, error) {
 	nodes := map[string]string{}
 	for pair := range strings.SplitSeq(s, ",") {
@@ -314,9 +317,10 @@ func (a PublishedAt) String() string {
 	return fmt.Sprintf("%s/%s", netip.AddrPortFrom(a.Addr, uint16(a.Port)), a.Protocol)
 }
 
+// publishedAt parses ADDRESS:PORT[/PROTOCOL], or ADDRESS alone.
 func publishedAt(s string) (at PublishedAt, ok bool) {
-	s, proto, named := strings.Cut(s, "/")
-	if named {
+	s, proto, hasProtocol := strings.Cut(s, "/")
+	if hasProtocol {
 		at.Protocol = network.IPProtocol(strings.ToLower(proto))
 		if !slices.Contains([]network.IPProtocol{network.TCP, network.UDP, network.SCTP}, at.Protocol) {
 			return at, false
@@ -329,15 +333,16 @@ func publishedAt(s string) (at PublishedAt, ok bool) {
 			return at, false
 		}
 		addr, at.Port = full.Addr(), uint32(full.Port())
-		if !named {
+		if !hasProtocol {
 			at.Protocol = network.TCP
 		}
 	}
 	at.Addr = addr.Unmap()
 	// The kernel cannot apply DNAT to connections to ::1. Programs on the host use 127.0.0.1.
-	return at, at.Addr.Zone() == "" && !at.Addr.IsUnspecified() && !at.Addr.IsMulticast() && at.Addr != netip.IPv6Loopback() && (at.Port != 0 || !named)
+	return at, at.Addr.Zone() == "" && !at.Addr.IsUnspecified() && !at.Addr.IsMulticast() && at.Addr != netip.IPv6Loopback() && (at.Port != 0 || !hasProtocol)
 }
 
+// floating parses a floating IP: ADDRESS[/LENGTH].
 func floating(s string) (netip.Prefix, bool) {
 	if a, err := netip.ParseAddr(s); err == nil && a.Zone() == "" {
 		s = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()).String()

@@ -31,13 +31,13 @@ func (w Window) Wait(t time.Time) time.Duration {
 		return 0
 	}
 	t = t.In(w.zone)
-	now := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute + time.Duration(t.Second())*time.Second
-	open := now >= w.from && now < w.to
+	timeOfDay := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute + time.Duration(t.Second())*time.Second
+	open := timeOfDay >= w.from && timeOfDay < w.to
 	if w.to < w.from { // over midnight
-		open = now >= w.from || now < w.to
+		open = timeOfDay >= w.from || timeOfDay < w.to
 	}
 	if open {
 		return 0
 	}
-	return (w.from - now + 24*time.Hour) % (24 * time.Hour)
+	return (w.from - timeOfDay + 24*time.Hour) % (24 * time.Hour)
 }

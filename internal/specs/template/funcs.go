@@ -25,8 +25,8 @@ type Task struct {
 	Task struct{ ID, Name, Slot string }
 }
 
-// boundFuncs replace the built-in functions with which a short template could produce gigabytes.
-var boundFuncs = template.FuncMap{
+// boundedFuncs replace the built-in functions with which a short template could produce gigabytes.
+var boundedFuncs = template.FuncMap{
 	"print":   func(args ...any) (string, error) { return bounded(fmt.Sprint(args...)) },
 	"println": func(args ...any) (string, error) { return bounded(fmt.Sprintln(args...)) },
 	"printf": func(format string, args ...any) (string, error) {

@@ -54,7 +54,7 @@ func parseChecked(t *template.Template, text string) (*Template, error) {
 	if len(text) > maxText {
 		return nil, errs.Invalidf("a template is longer than %d bytes", maxText)
 	}
-	t, err := t.Funcs(boundFuncs).Parse(text)
+	t, err := t.Funcs(boundedFuncs).Parse(text)
 	if err != nil {
 		return nil, err
 	}
@@ -87,37 +87,38 @@ func (l *limitedBuilder) Write(p []byte) (int, error) {
 
 // checker rejects constructs that could run for too long: nested loops, loops over anything but a field, long
 // loop bodies, calls with too many arguments, and calls of other templates.
-type checker struct{ looped int }
+type checker struct{ looped int } // the number of nodes inside of loops so far
 
-func (c *checker) list(l *parse.ListNode, looped bool) error {
+// list checks the nodes of l. Here and in the methods below, inLoop means that they are in the body of a range.
+func (c *checker) list(l *parse.ListNode, inLoop bool) error {
 	if l == nil {
 		return nil
 	}
-	if looped {
+	if inLoop {
 		if c.looped += len(l.Nodes); c.looped > maxLooped {
 			return errs.Invalidf("a template ranges over more than %d parts of itself", maxLooped)
 		}
 	}
 	for _, n := range l.Nodes {
-		if err := c.node(n, looped); err != nil {
+		if err := c.node(n, inLoop); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *checker) node(n parse.Node, looped bool) error {
+func (c *checker) node(n parse.Node, inLoop bool) error {
 	switch n := n.(type) {
 	case *parse.ActionNode:
 		return c.pipe(n.Pipe)
 	case *parse.IfNode:
-		return c.branch(&n.BranchNode, looped)
+		return c.branch(&n.BranchNode, inLoop)
 	case *parse.WithNode:
-		return c.branch(&n.BranchNode, looped)
+		return c.branch(&n.BranchNode, inLoop)
 	case *parse.TemplateNode:
 		return errs.Invalidf("a template may not call another")
 	case *parse.RangeNode:
-		if looped || len(n.Pipe.Cmds) != 1 || len(n.Pipe.Cmds[0].Args) != 1 || n.Pipe.Cmds[0].Args[0].Type() != parse.NodeField {
+		if inLoop || len(n.Pipe.Cmds) != 1 || len(n.Pipe.Cmds[0].Args) != 1 || n.Pipe.Cmds[0].Args[0].Type() != parse.NodeField {
 			return errs.Invalidf("a template may range over a field only, and not within another range")
 		}
 		return c.branch(&n.BranchNode, true)
@@ -125,14 +126,14 @@ func (c *checker) node(n parse.Node, looped bool) error {
 	return nil
 }
 
-func (c *checker) branch(b *parse.BranchNode, looped bool) error {
+func (c *checker) branch(b *parse.BranchNode, inLoop bool) error {
 	if err := c.pipe(b.Pipe); err != nil {
 		return err
 	}
-	if err := c.list(b.List, looped); err != nil {
+	if err := c.list(b.List, inLoop); err != nil {
 		return err
 	}
-	return c.list(b.ElseList, looped)
+	return c.list(b.ElseList, inLoop)
 }
 
 func (c *checker) pipe(p *parse.PipeNode) error {
@@ -196,21 +197,21 @@ func checkFields(t *parse.Tree, nodes ...parse.Node) error {
 }
 
 func checkField(t *parse.Tree, n *parse.FieldNode) error {
-	of := reflect.TypeFor[Task]()
+	typ := reflect.TypeFor[Task]()
 	for _, name := range n.Ident {
-		if of.Kind() == reflect.Map {
+		if typ.Kind() == reflect.Map {
 			return nil // map keys are chosen by the user
 		}
 		var f reflect.StructField
-		known := of.Kind() == reflect.Struct
+		known := typ.Kind() == reflect.Struct
 		if known {
-			f, known = of.FieldByName(name)
+			f, known = typ.FieldByName(name)
 		}
 		if !known {
 			at, what := t.ErrorContext(n)
 			return fmt.Errorf("template: %s: executing %q at <%s>: can't evaluate field %s in type *template.Context", at, t.Name, what, name)
 		}
-		of = f.Type
+		typ = f.Type
 	}
 	return nil
 }
